@@ -16,7 +16,7 @@ help: ## this list
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 deps: ## install the Debian packages that are missing (needs root only then)
-	@deps/install.sh
+	@deps/install.sh build test check bench
 
 $(BUILD)/build.ninja: | deps
 	@$(CONFIGURE) -B $(BUILD)
@@ -55,17 +55,18 @@ bench: deps $(BUILD)/build.ninja ## measure against redis-server, write docs/per
 		--pubsub-client $(BUILD)/tests/bench/pubsub_load $(ARGS)
 
 bench-cluster: deps $(BUILD)/build.ninja ## three nodes beside etcd and redis-server with WAIT, write docs/performance.md (ARGS=--quick)
-	@deps/install.sh bench_packages.txt
+	@deps/install.sh bench-extra
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server cluster_load
 	@tests/bench/cluster.py --kiwi-binary $(BUILD)/src/kiwi-server --load-client $(BUILD)/tests/bench/cluster_load $(ARGS)
 
 bench-runtime: deps $(BUILD)/build.ninja ## priorities, elastic pools, ten thousand connections; write docs/performance.md (ARGS="--quick --only steps")
-	@deps/install.sh bench_packages.txt
+	@deps/install.sh bench-extra
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server kiwi-server-plain-queue runtime_load priority_channel_bench
 	@tests/bench/runtime.py --build $(BUILD) $(ARGS)
 
 fuzz: deps ## fuzz each decoder of outside bytes for SECONDS_EACH (default 60)
-	@$(CONFIGURE) -B build-fuzz -DCMAKE_CXX_COMPILER=clang++ -DCMAKE_BUILD_TYPE=Debug -DKIWI_SANITIZE=fuzzer
+	@deps/install.sh fuzz
+	@$(CONFIGURE) -B build-fuzz -DCMAKE_CXX_COMPILER=clang++-19 -DCMAKE_BUILD_TYPE=Debug -DKIWI_SANITIZE=fuzzer
 	@ninja -C build-fuzz -j$(JOBS) fuzzers
 	@utils/fuzz.py --build build-fuzz --seconds $(or $(SECONDS_EACH),60)
 
@@ -126,7 +127,7 @@ alerts: deps $(BUILD)/build.ninja ## break a cluster in nine ways and wait for t
 	@tests/monitoring/alerts_drill.py --server $(BUILD)/src/kiwi-server $(ARGS)
 
 pictures: deps $(BUILD)/build.ninja ## draw docs/grafana/*.png from a cluster with load and faults (4 minutes)
-	@deps/install.sh docs_packages.txt
+	@deps/install.sh docs
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
 	@tests/monitoring/draw_dashboards.py --server $(BUILD)/src/kiwi-server
 

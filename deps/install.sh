@@ -1,30 +1,59 @@
-#!/bin/sh
-# Installs the Debian packages that are missing: those of packages.txt and of the examples, or of the list
-# that is named. Needs root (or sudo) only if any are. Services that a package would start are not started:
-# tests start their own.
-set -eu
+#!/bin/bash
+# Usage: deps/install.sh GROUP...
+#
+# Installs the missing Debian packages of deps/packages/GROUP.txt. It needs root or sudo only if a package is missing.
+# On a system without apt, it prints the list and succeeds; CMake then names the libraries that it cannot find.
+set -euo pipefail
 cd "$(dirname "$0")"
 
-[ $# -gt 0 ] || set -- packages.txt ../examples/*/packages.txt
-missing=""
-for package in $(grep -hv '^#' "$@"); do
-  dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q '^install ok installed$' ||
-    missing="$missing $package"
-done
-[ -n "$missing" ] || exit 0
+die() {
+  echo "deps/install.sh: $*" >&2
+  exit 1
+}
 
-echo "installing:$missing"
-as_root=""
-[ "$(id -u)" = 0 ] || as_root=sudo
-policy=/usr/sbin/policy-rc.d
-made_policy=no
-if [ ! -e "$policy" ]; then
-  printf '#!/bin/sh\nexit 101\n' | $as_root tee "$policy" >/dev/null
-  $as_root chmod +x "$policy"
-  made_policy=yes
+as_root() {
+  if ((EUID == 0)); then "$@"; else sudo --preserve-env=http_proxy,https_proxy,no_proxy "$@"; fi
+}
+
+groups=$(basename -s .txt packages/*.txt | xargs)
+(($#)) || die "name at least one group: $groups"
+lists=()
+shopt -s nullglob
+for group; do
+  [[ -f packages/$group.txt ]] || die "unknown group '$group'; the groups are: $groups"
+  lists+=("packages/$group.txt")
+  [[ $group != test ]] || lists+=(../examples/*/packages.txt)
+done
+mapfile -t packages < <(grep -hEv '^(#|$)' "${lists[@]}" | sort -u)
+
+if ! command -v apt-get >/dev/null; then
+  echo "This system has no apt. Kiwi needs its equivalents of these Debian packages:"
+  echo "${packages[*]}" | fold -s -w 100 | sed 's/^/  /'
+  exit 0
 fi
-status=0
-{ $as_root apt-get update -qq &&
-  DEBIAN_FRONTEND=noninteractive $as_root apt-get install -y -qq --no-install-recommends $missing >/dev/null; } || status=$?
-[ "$made_policy" = no ] || $as_root rm -f "$policy"
-exit $status
+
+# Concurrent calls, as under `make -j`, take turns.
+exec 9<packages
+flock 9
+
+mapfile -t missing < <(printf '%s\n' "${packages[@]}" |
+  grep -vxFf <(dpkg-query -W -f '${db:Status-Status} ${Package}\n' | sed -n 's/^installed //p'))
+((${#missing[@]})) || exit 0
+
+as_root true || die "packages are missing, and this user is neither root nor able to use sudo. Run as root:
+  apt-get update && apt-get install --no-install-recommends ${missing[*]}"
+echo "Installing ${missing[*]}"
+
+# The policy keeps packages from starting their services. The tests start their own.
+policy=/usr/sbin/policy-rc.d
+if [[ ! -e $policy ]]; then
+  trap 'as_root rm -f "$policy"' EXIT
+  printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null
+  as_root chmod +x "$policy"
+fi
+
+apt=(env DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=300 -o Acquire::Retries=3)
+as_root "${apt[@]}" -q update || echo "Some package sources could not be updated; going on with the others." >&2
+output=$(as_root "${apt[@]}" install -y --no-remove --no-install-recommends "${missing[@]}" 2>&1 </dev/null) ||
+  die "apt-get install failed:
+$output"
