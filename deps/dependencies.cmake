@@ -31,5 +31,8 @@ kiwi_dependency(crypto HEADER openssl/hmac.h LIBS crypto)
 # As C++: an error of Lua is an exception, so destructors run. Static: all that runs scripts runs the same Lua.
 kiwi_dependency(lua HEADER lua5.1/lua.hpp LIBS liblua5.1-c++.a)
 kiwi_dependency(hiredis HEADER hiredis/hiredis.h LIBS hiredis)
+kiwi_dependency(lzf HEADER liblzf/lzf.h LIBS lzf)
+kiwi_dependency(isal HEADER isa-l/crc.h LIBS isal)
+kiwi_dependency(mpfr HEADER mpfr.h LIBS mpfr gmp)
 find_package(GTest REQUIRED)
 find_package(benchmark REQUIRED)

@@ -28,7 +28,7 @@ function(kiwi_library name)
   endif()
 endfunction()
 
-kiwi_library(kiwi_base DIR base DEPS deps::spdlog deps::xxhash Threads::Threads)
+kiwi_library(kiwi_base DIR base DEPS deps::crypto deps::isal deps::lzf deps::mpfr deps::spdlog deps::xxhash Threads::Threads)
 kiwi_library(kiwi_config DIR config DEPS kiwi_base kiwi_storage deps::inih)
 kiwi_library(kiwi_metrics DIR metrics DEPS kiwi_base deps::prometheus deps::microhttpd)
 kiwi_library(kiwi_fault DIR fault DEPS kiwi_base)

@@ -1,5 +1,5 @@
-// CRC-32C (Castagnoli), the checksum in the log files of RocksDB and LevelDB. Kiwi's own records
-// use Checksum64 (base/hash.h).
+// CRC-32C (Castagnoli) from ISA-L. It protects sectors, Raft frames, small metadata files, and the log
+// files of RocksDB and LevelDB.
 #pragma once
 
 #include <cstdint>
@@ -7,7 +7,7 @@
 
 namespace kiwi {
 
-// Of the bytes that `crc` is the checksum of, followed by `bytes`; 0 begins.
+// Returns the checksum of A followed by `bytes`, where `crc` is the checksum of A. Start with 0.
 uint32_t ExtendCrc32c(uint32_t crc, std::string_view bytes);
 
 }  // namespace kiwi

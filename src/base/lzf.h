@@ -1,4 +1,4 @@
-// LZF, by which Redis packs long strings in RDB files and DUMP payloads.
+// LZF from liblzf. Redis compresses long strings with it in RDB files and DUMP payloads.
 #pragma once
 
 #include <cstddef>
@@ -7,10 +7,11 @@
 
 namespace kiwi {
 
-// No packed byte stands for more.
+// One compressed byte never expands to more bytes than this.
 inline constexpr size_t kLzfGrowthMax = 264;
 
-// Appends to an empty string. False: the block is damaged, or does not unpack to `size` bytes.
+// Replaces *out by the decompressed block. Returns false, and leaves *out unspecified, if the block is
+// damaged or does not expand to `size` bytes.
 bool DecompressLzf(std::string_view block, size_t size, std::string* out);
 
 }  // namespace kiwi

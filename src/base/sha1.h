@@ -1,4 +1,4 @@
-// SHA-1, for what names things and protects nothing: scripts are called by it.
+// SHA-1 from libcrypto. Kiwi uses it to name scripts, not for security.
 #pragma once
 
 #include <string>
@@ -6,7 +6,7 @@
 
 namespace kiwi {
 
-// 40 hex digits, in lower case.
+// Returns the digest as 40 lower-case hex digits.
 std::string Sha1Hex(std::string_view bytes);
 
 }  // namespace kiwi
