@@ -1,6 +1,5 @@
-// A floating-point number with a significand of 64 bits, as the x87 unit has it, computed with
-// integers alone. INCRBYFLOAT and its relatives use it: their results are those of Redis on x86-64,
-// and the same on every node, whatever its processor and its C library make of `long double`.
+// The 80-bit floating-point number of the x87 unit, computed by MPFR. INCRBYFLOAT and HINCRBYFLOAT use
+// it instead of `long double`, so every node gets the results of Redis on x86-64, whatever its processor.
 #pragma once
 
 #include <cstdint>
@@ -9,36 +8,32 @@
 
 namespace kiwi {
 
+// Extended is a plain value that any thread may use. It keeps all 64 bits of subnormal numbers, which
+// makes no difference in the 17 decimals that it prints.
 class Extended {
  public:
-  Extended() = default;  // 0
+  // Constructs zero.
+  Extended();
 
-  // What strtold takes over the whole text (hexadecimal, "inf" and "+1" included), rounded to the
-  // nearest number, except: empty, a leading space, NaN, 5 KiB of text or more, and a magnitude that
-  // overflows or underflows to nothing. Returns false for those and leaves *value alone.
+  // Parses the whole text as strtold does (including hexadecimal, "inf" and "+1") and rounds to nearest.
+  // Returns false and leaves *value unchanged for other text, a leading space, NaN, 5 KiB of text or more,
+  // and a number that overflows or underflows to zero.
   static bool Parse(std::string_view text, Extended* value);
 
-  bool finite() const { return exponent_ != kInfinite; }
-  // As "%.17Lf" prints it, trailing zeros cut off.
+  bool finite() const;
+  // Formats the number as "%.17Lf" does, but without trailing zeros and never as "-0".
+  // The number must be finite.
   std::string ToString() const;
 
-  // Rounded to the nearest number, halfway cases to the even one. Not finite if the sum is too large
-  // or one of the two is not finite.
+  // Rounds to nearest, ties to even. The sum is not finite if it overflows or an operand is not finite.
   friend Extended operator+(const Extended& a, const Extended& b);
 
  private:
-  static constexpr int kInfinite = INT32_MAX;
+  class Mpfr;
 
-  Extended(bool negative, int exponent, uint64_t significand)
-      : negative_(negative), exponent_(exponent), significand_(significand) {}
-  // bits * 2^exponent, and a little more if `more`; bits has over 64 significant ones then.
-  static Extended Round(bool negative, unsigned __int128 bits, int exponent, bool more);
-  static Extended FromDecimal(bool negative, std::string_view digits, int exponent);
-  static bool ParseHexadecimal(bool negative, std::string_view text, Extended* value);
-  static bool ParseDecimal(bool negative, std::string_view text, Extended* value);
-
-  bool negative_ = false;
-  int exponent_ = 0;  // the value is significand_ * 2^exponent_
+  // These fields are the parts of a number in MPFR's custom interface.
+  int kind_;
+  int64_t exponent_ = 0;
   uint64_t significand_ = 0;
 };
 

@@ -9,6 +9,7 @@
 #include <cstdlib>
 #include <cstring>
 #include <string>
+#include <thread>
 
 #include "base/random.h"
 
@@ -50,6 +51,28 @@ TEST(Extended, TakesWhatRedisTakes) {
   EXPECT_FALSE(Extended::Parse(std::string(5 * 1024, '1'), &value));
   EXPECT_FALSE((Of("1.1e4932") + Of("1.1e4932")).finite());
   EXPECT_FALSE((Of("inf") + Of("-inf")).finite());
+}
+
+TEST(Extended, RejectsMpfrSyntaxExtensions) {
+  Extended value;
+  for (const char* text : {"\t1", "@inf@", "@nan@", "nan(x)", "1@2", "0x1@2", "0b1", "1p4", "ff"}) {
+    EXPECT_FALSE(Extended::Parse(text, &value)) << text;
+  }
+}
+
+TEST(Extended, HasTheX87RangeOnEveryThread) {
+  const auto check_range = [] {
+    Extended value;
+    for (const char* text : {"0x1.fffffffffffffffefp16383", "0x1.00000000000000000001p-16446"}) {
+      EXPECT_TRUE(Extended::Parse(text, &value)) << text;
+    }
+    for (const char* text : {"0x1.ffffffffffffffffp16383", "0x1p-16446", "1e99999999999999999999",
+                             "1e-99999999999999999999"}) {
+      EXPECT_FALSE(Extended::Parse(text, &value)) << text;
+    }
+  };
+  check_range();
+  std::thread(check_range).join();
 }
 
 #if LDBL_MANT_DIG == 64
