@@ -4,9 +4,9 @@
 
 #include <algorithm>
 #include <ctime>
-#include <vector>
+#include <nlohmann/json.hpp>
 
-#include "base/json.h"
+#include "base/numbers.h"
 
 namespace kiwi {
 namespace {
@@ -61,10 +61,17 @@ std::string TakeWord(std::string_view* text) {
   return word;
 }
 
-// Trace ids are text even if they are all digits: a number of 32 digits would be rounded.
-bool IsBare(const LogField& field) {
-  if (field.quoted || field.name == "trace") return false;
-  return field.value == "true" || field.value == "false" || IsJsonNumber(field.value);
+nlohmann::ordered_json TypedValue(const LogField& field) {
+  const std::string_view text = field.value;
+  // A trace id stays a string even if it consists of digits.
+  if (field.quoted || field.name == "trace") return text;
+  if (text == "true" || text == "false") return text == "true";
+  if (uint64_t number = 0; ParseUint64(text, &number)) return number;
+  if (int64_t number = 0; ParseInt64(text, &number)) return number;
+  // A fraction needs a point, so that ids such as 007 and 1e5 stay strings.
+  const bool has_point = text.find('.') != std::string_view::npos;
+  if (double number = 0; has_point && ParseDouble(text, &number)) return number;
+  return text;
 }
 
 }  // namespace
@@ -80,8 +87,12 @@ std::string UtcText(int64_t unix_us) {
 
 std::string JsonLogLine(const LogRecord& record) {
   std::string event;
-  std::vector<LogField> fields;
-  std::vector<std::string> names = {"time", "level", "module", "thread", "event"};
+  nlohmann::ordered_json line;
+  line["time"] = UtcText(record.unix_us);
+  line["level"] = record.level;
+  line["module"] = record.module;
+  line["thread"] = record.thread;
+  line["event"] = nullptr;  // This reserves the name and its position before the fields.
   for (std::string_view text = record.text; !text.empty();) {
     if (text.front() == ' ') {
       text.remove_prefix(1);
@@ -92,25 +103,11 @@ std::string JsonLogLine(const LogRecord& record) {
       event.append(event.empty() ? "" : " ").append(TakeWord(&text));
       continue;
     }
-    while (std::find(names.begin(), names.end(), field.name) != names.end()) field.name += '_';
-    names.push_back(field.name);
-    fields.push_back(std::move(field));
+    while (line.contains(field.name)) field.name += '_';
+    line[field.name] = TypedValue(field);
   }
-  std::string json =
-      fmt::format(R"({{"time":"{}","level":"{}","module":"{}","thread":{},"event":)",
-                  UtcText(record.unix_us), record.level, record.module, record.thread);
-  AppendJsonText(event, &json);
-  for (const LogField& field : fields) {
-    json.push_back(',');
-    AppendJsonText(field.name, &json);
-    json.push_back(':');
-    if (IsBare(field)) {
-      json.append(field.value);
-    } else {
-      AppendJsonText(field.value, &json);
-    }
-  }
-  return json.append("}\n");
+  line["event"] = event;
+  return line.dump(-1, ' ', false, nlohmann::ordered_json::error_handler_t::replace) + '\n';
 }
 
 }  // namespace kiwi

@@ -20,8 +20,8 @@ struct LogRecord {
   std::string_view text;  // an event, then key=value or key="a value" fields
 };
 
-// With a newline. Numbers, true and false stay what they are, except as trace ids. A field whose name is
-// taken gets a "_" behind it.
+// Returns the line with its newline. Unquoted numbers, true and false keep their type, except in trace ids.
+// A field whose name is taken gets the suffix "_". Invalid UTF-8 becomes U+FFFD.
 std::string JsonLogLine(const LogRecord& record);
 
 }  // namespace kiwi

@@ -1,13 +1,13 @@
 #include "ctl/status.h"
 
 #include <algorithm>
+#include <nlohmann/json.hpp>
 #include <vector>
-
-#include "base/json.h"
 
 namespace kiwi::ctl {
 namespace {
 
+using Json = nlohmann::ordered_json;
 using Row = std::vector<std::string>;
 
 std::string Table(const std::vector<Row>& rows) {
@@ -54,28 +54,25 @@ std::string DescribeSnapshot(const Value& snapshot) {
          (passed ? " so far" : " of about " + Megabytes(snapshot["bytes_estimated"])) + "\n";
 }
 
-std::string JsonText(const std::string& text) {
-  std::string json;
-  AppendJsonText(text, &json);
-  return json;
+Json ToJsonObject(const Value& map) {
+  Json object = Json::object();
+  for (size_t i = 0; i + 1 < map.items.size(); i += 2) {
+    const Value& value = map.items[i + 1];
+    Json& member = object[map.items[i].text];
+    if (value.list) {
+      member = Json::array();
+      for (const Value& item : value.items) member.push_back(ToJsonObject(item));
+    } else {
+      member = value.integer ? Json(value.number()) : Json(value.text);
+    }
+  }
+  return object;
 }
 
 }  // namespace
 
 std::string JsonOfMap(const Value& map) {
-  std::string json = "{";
-  for (size_t i = 0; i + 1 < map.items.size(); i += 2) {
-    const Value& value = map.items[i + 1];
-    json += (i == 0 ? "" : ",") + JsonText(map.items[i].text) + ":";
-    if (!value.list) {
-      json += value.integer ? value.text : JsonText(value.text);
-      continue;
-    }
-    json += "[";
-    for (const Value& item : value.items) json += (json.back() == '[' ? "" : ",") + JsonOfMap(item);
-    json += "]";
-  }
-  return json + "}";
+  return ToJsonObject(map).dump(-1, ' ', false, Json::error_handler_t::replace);
 }
 
 std::string DescribeGroup(const Value& status) {

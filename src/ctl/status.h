@@ -9,11 +9,11 @@ namespace kiwi::ctl {
 
 using client::Value;
 
-// Of a reply of RAFT.STATUS.
+// Formats a reply of RAFT.STATUS as a table.
 std::string DescribeGroup(const Value& status);
-// Of a map whose values are texts, numbers, or lists of such maps.
+// Formats a map of strings, integers and lists of such maps as JSON. Invalid UTF-8 becomes U+FFFD.
 std::string JsonOfMap(const Value& map);
-// Any reply, a value a line, indented; of a map, or a list of maps, a name and its value a line.
+// Formats any reply with one value per line, or with one name and its value per line if `maps` is set.
 std::string Describe(const Value& value, bool maps);
 
 }  // namespace kiwi::ctl

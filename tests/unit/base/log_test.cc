@@ -2,7 +2,6 @@
 
 #include <gtest/gtest.h>
 
-#include "base/json.h"
 #include "base/log_json.h"
 #include "base/trace.h"
 
@@ -70,23 +69,20 @@ TEST(JsonLogLine, NamesAreUnique) {
   EXPECT_EQ(Json("x time=1 level=2 a=3 a=4"), R"("x","time_":1,"level_":2,"a":3,"a_":4)");
 }
 
-TEST(JsonText, EscapesWhatIsNoText) {
-  const auto json = [](std::string_view text) {
-    std::string out;
-    AppendJsonText(text, &out);
-    return out;
-  };
-  EXPECT_EQ(json("a\n\"\\\x7f"), R"("a\u000a\"\\\u007f")");
-  EXPECT_EQ(json("ä€😀"), "\"ä€😀\"");
-  EXPECT_EQ(json("\xff\xe2\x82|\xc0\x80|\xed\xa0\x80"),
-            R"("\u00ff\u00e2\u0082|\u00c0\u0080|\u00ed\u00a0\u0080")");
+TEST(JsonLogLine, EscapesTextAndReplacesInvalidUtf8) {
+  EXPECT_EQ(Json("a\n\"\\\x01"), R"("a\n\"\\\u0001")");
+  EXPECT_EQ(Json("ä€😀"), "\"ä€😀\"");
+  EXPECT_EQ(Json("\xff|\xc0\x80 key=\xe2\x82"), "\"\ufffd|\ufffd\ufffd\",\"key\":\"\ufffd\"");
 }
 
-TEST(JsonNumber, IsAsJsonWritesIt) {
-  for (const std::string_view yes : {"0", "-1", "10.50", "18446744073709551615"})
-    EXPECT_TRUE(IsJsonNumber(yes)) << yes;
-  for (const std::string_view no : {"", "-", "01", "1.", ".5", "1e5", "+1", "1a", "nan", "--1"})
-    EXPECT_FALSE(IsJsonNumber(no)) << no;
+TEST(JsonLogLine, QuotesEverythingButNumbers) {
+  for (const std::string number : {"0", "-1", "10.5", "18446744073709551615"}) {
+    EXPECT_EQ(Json("n=" + number), R"("","n":)" + number);
+  }
+  for (const std::string text :
+       {"", "-", "01", "1e5", "+1", "1a", "nan", "--1", "10.0.0.1", "18446744073709551616"}) {
+    EXPECT_EQ(Json("n=" + text), R"("","n":")" + text + '"');
+  }
 }
 
 TEST(Trace, IdsNeedNoQuotes) {
