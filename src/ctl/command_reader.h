@@ -1,34 +1,36 @@
-// Takes a replication stream apart: commands as RESP arrays, one after another.
+// Splits a replication stream into commands with hiredis's reader, and counts the replication offset.
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/status.h"
 
+struct redisReader;
+
 namespace kiwi::ctl {
 
 class CommandReader {
  public:
+  CommandReader();
+
+  // Copies the next bytes of the stream.
   void Feed(std::string_view bytes);
-  // Returns the next command. False: more bytes are needed. kCorruption: this is no command.
+  // Stores the next command in *args. Returns false if more bytes are needed, and kCorruption if the stream
+  // holds anything but arrays of strings.
   Result<bool> Next(std::vector<std::string>* args);
-  // How many bytes the commands took that Next has returned.
+  // Returns the length of the stream up to the end of the last command that Next returned.
   uint64_t bytes() const { return bytes_; }
 
  private:
-  // Takes a line "<kind><number>". False: it is not complete.
-  Result<bool> TakeNumber(char kind, uint64_t* number);
+  std::string_view Unparsed() const;
 
-  std::string buffer_;
-  size_t at_ = 0;
-  std::vector<std::string> args_;  // of the command that is incomplete
-  uint64_t missing_ = 0;           // arguments
-  bool has_size_ = false;          // of the next argument
-  uint64_t size_ = 0;
-  uint64_t begun_bytes_ = 0;  // taken for it
+  std::unique_ptr<redisReader, void (*)(redisReader*)> reader_;
+  bool within_command_ = false;
+  uint64_t fed_bytes_ = 0;
   uint64_t bytes_ = 0;
 };
 
