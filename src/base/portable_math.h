@@ -3,6 +3,7 @@
 //
 // Made of exactly rounded operations alone, with twice the precision of a double: the results are the
 // doubles next to the true ones, save for one in many millions. Several times slower than the C library.
+// MPFR is far slower still (docs/decisions/040-libraries.md).
 #pragma once
 
 namespace kiwi {
