@@ -1,14 +1,14 @@
-// kiwi-ctl [--node host:port]… [--password P] [--timeout seconds] <command> …
+// The command line of kiwi-ctl.
 #include <unistd.h>
 
+#include <CLI/CLI.hpp>
 #include <algorithm>
 #include <cstdio>
-#include <cstdlib>
 #include <filesystem>
+#include <functional>
 #include <string>
 #include <vector>
 
-#include "base/numbers.h"
 #include "ctl/backup.h"
 #include "ctl/group.h"
 #include "ctl/import.h"
@@ -19,40 +19,9 @@
 namespace kiwi::ctl {
 namespace {
 
-constexpr char kUsage[] =
-    "kiwi-ctl [--node host:port]... [--password P] [--timeout seconds] <command>\n"
-    "\n"
-    "  status [--json]                 show members and their lag; exits with 1 without a leader\n"
-    "  add <id> <host:port> [<client-host:port>]\n"
-    "                                  add a node by its raft address; an unused node joins by\n"
-    "                                  itself, any other one needs \"join\" as well\n"
-    "  join <host:port>...             make --node, which must be alone and empty, a member of\n"
-    "                                  the cluster at these raft addresses\n"
-    "  address <id> <host:port>        set the new raft address of a member that is unreachable;\n"
-    "                                  connected members report theirs by themselves\n"
-    "  promote <id> [force]            make a learner a voter now\n"
-    "  remove <id> [force]             remove a member permanently\n"
-    "  transfer [<id>]                 make another member the leader\n"
-    "  snapshot                        write a checkpoint on --node and compact its log\n"
-    "  backup <file>                   save a backup of --node to a new file on this machine\n"
-    "  import <file.rdb> | redis://[user:password@]host:port [--follow [--until-stopped]]\n"
-    "         [--flush] [--keep-going]\n"
-    "                                  copy all data of Redis, from a file or a running server;\n"
-    "                                  --follow forwards its changes as well, until Ctrl-C\n"
-    "  restore <file> <dir> [args...]  start a server from a backup, in a new data directory\n"
-    "  trace <id>                      show what each node did for the requests with this id,\n"
-    "                                  which a client sets with CLIENT TRACE\n"
-    "  accept-loss                     let --node vote again, although it may have lost writes\n"
-    "  fault inject|list|clear|log ... inject faults into --node, for tests (fault.enabled yes)\n"
-    "  cluster create [--dir D] [--ports a,b,c] [--server PATH] [-- args...]\n"
-    "                                  run three nodes on this machine until Ctrl-C\n"
-    "\n"
-    "--node is any member (default 127.0.0.1:6379); kiwi-ctl finds the leader from there. While\n"
-    "no node accepts a command, it tries again for --timeout seconds (default 30). The password\n"
-    "can also be set in REDISCLI_AUTH, where other users of the machine do not see it, and that "
-    "of\n"
-    "the Redis to import from in KIWI_IMPORT_AUTH.\n"
-    "Exit codes: 0 done, 1 refused, 2 unknown whether the command took effect.\n";
+constexpr char kHelpFooter[] =
+    "Run kiwi-ctl SUBCOMMAND --help for its arguments.\n"
+    "Exit codes: 0 done, 1 refused, 2 unknown whether the command took effect.";
 
 using Words = std::vector<std::string>;
 
@@ -74,55 +43,24 @@ int Print(const Result<Value>& reply, bool maps = false) {
   return 0;
 }
 
-// A program beside this one.
+// Returns the path of a program in the directory of this one.
 std::string Beside(const std::string& name) {
   std::error_code error;
   const auto self = std::filesystem::read_symlink("/proc/self/exe", error);
   return error ? name : (self.parent_path() / name).string();
 }
 
-// Takes "--name value" out of the words before the first "--"; false: the value is missing.
-bool TakeOption(Words* words, const std::string& name, std::string* value) {
-  const auto end = std::find(words->begin(), words->end(), "--");
-  const auto at = std::find(words->begin(), end, name);
-  if (at == end) return true;
-  if (at + 1 == end) return false;
-  *value = *(at + 1);
-  words->erase(at, at + 2);
-  return true;
-}
-
-int CreateCluster(Words words) {
-  LocalClusterOptions options{.server = Beside("kiwi-server")};
-  std::string ports;
-  if (!TakeOption(&words, "--dir", &options.dir) || !TakeOption(&words, "--ports", &ports) ||
-      !TakeOption(&words, "--server", &options.server)) {
-    return Fail("--dir, --ports and --server each need a value");
-  }
-  if (!words.empty() && words[0] != "--")
-    return Fail("unexpected argument \"" + words[0] + "\"; put arguments of the servers after --");
-  if (!words.empty()) options.server_args.assign(words.begin() + 1, words.end());
+int CreateCluster(LocalClusterOptions options) {
   const auto password =
       std::find(options.server_args.begin(), options.server_args.end(), "--requirepass");
   if (options.server_args.end() - password > 1) options.password = *(password + 1);
-  if (!ports.empty()) options.ports.clear();
-  for (size_t begin = 0; begin < ports.size();) {
-    const size_t end = std::min(ports.find(',', begin), ports.size());
-    int64_t port = 0;
-    if (!ParseInt64(ports.substr(begin, end - begin), &port) || port < 1 || port > 55'535) {
-      return Fail("--ports needs ports from 1 to 55535, separated by commas");
-    }
-    options.ports.push_back(static_cast<int>(port));
-    begin = end + 1;
-  }
   const Status status = RunLocalCluster(options, &SystemClock());
   return status.ok() ? 0 : Fail(std::string(status.message()));
 }
 
-int Restore(const Words& words) {
-  if (words.size() < 2) return Fail("restore needs a backup file and a new data directory");
-  Words args = {Beside("kiwi-server"), "--dir", words[1], "--restore-from", words[0]};
-  args.insert(args.end(), words.begin() + 2, words.end());
+int Restore(const std::string& file, const std::string& dir, const Words& server_args) {
+  Words args = {Beside("kiwi-server"), "--dir", dir, "--restore-from", file};
+  args.insert(args.end(), server_args.begin(), server_args.end());
   std::vector<char*> argv;
   for (std::string& arg : args) argv.push_back(arg.data());
   argv.push_back(nullptr);
@@ -130,58 +68,61 @@ int Restore(const Words& words) {
   return Fail("cannot start " + args[0]);
 }
 
-// A command of the tool, as the server names it.
-struct Row {
+enum class Recipient : uint8_t { kLeader, kGivenNode };
+
+// A Forwarder is a subcommand that appends its arguments to a server command and prints the reply.
+struct Forwarder {
   const char* name;
-  const char* command;  // followed by the words
-  size_t words_min;
-  size_t words_max;
-  bool leader;
-  bool maps = false;  // its reply is one, or a list of them
+  const char* description;
+  const char* command;
+  Recipient recipient;
+  const char* args_syntax = "";
+  int args_min = 0;
+  int args_max = 0;
+  bool maps = false;  // The reply is a map or a list of maps.
 };
 
-constexpr size_t kMany = 64;
-constexpr Row kRows[] = {
-    {"add", "RAFT.NODE ADD", 2, 3, true},
-    {"address", "RAFT.NODE ADDRESS", 2, 2, true},
-    {"promote", "RAFT.NODE PROMOTE", 1, 2, true},
-    {"remove", "RAFT.NODE REMOVE", 1, 2, true},
-    {"transfer", "RAFT.TRANSFER_LEADER", 0, 1, true},
-    {"join", "RAFT.CLUSTER JOIN", 1, kMany, false},
-    {"snapshot", "RAFT.SNAPSHOT", 0, 0, false},
-    {"accept-loss", "RAFT.ACCEPT_LOSS", 0, 0, false},
-    {"fault inject", "FAULT.INJECT", 1, kMany, false},
-    {"fault list", "FAULT.LIST", 0, 0, false, true},
-    {"fault clear", "FAULT.CLEAR", 0, 1, false},
-    {"fault log", "FAULT.LOG", 0, 1, false, true},
+constexpr int kMany = 64;
+constexpr Forwarder kRaftForwarders[] = {
+    {"add", "Add a node; one that has taken writes needs \"join\" as well", "RAFT.NODE ADD",
+     Recipient::kLeader, "ID RAFT-HOST:PORT [CLIENT-HOST:PORT]", 2, 3},
+    {"join", "Make --node, which must be alone and empty, a member of a cluster",
+     "RAFT.CLUSTER JOIN", Recipient::kGivenNode, "RAFT-HOST:PORT...", 1, kMany},
+    {"address", "Set the new raft address of an unreachable member", "RAFT.NODE ADDRESS",
+     Recipient::kLeader, "ID RAFT-HOST:PORT", 2, 2},
+    {"promote", "Make a learner a voter now", "RAFT.NODE PROMOTE", Recipient::kLeader, "ID [force]",
+     1, 2},
+    {"remove", "Remove a member permanently", "RAFT.NODE REMOVE", Recipient::kLeader, "ID [force]",
+     1, 2},
+    {"transfer", "Make another member the leader", "RAFT.TRANSFER_LEADER", Recipient::kLeader,
+     "[ID]", 0, 1},
+    {"snapshot", "Write a checkpoint on --node and compact its log", "RAFT.SNAPSHOT",
+     Recipient::kGivenNode},
+    {"accept-loss", "Let --node vote again, although it may have lost writes", "RAFT.ACCEPT_LOSS",
+     Recipient::kGivenNode},
+};
+constexpr Forwarder kFaultForwarders[] = {
+    {"inject", "Inject a fault", "FAULT.INJECT", Recipient::kGivenNode, "KIND [ARGUMENT...]", 1,
+     kMany},
+    {"list", "Show the active faults", "FAULT.LIST", Recipient::kGivenNode, "", 0, 0, true},
+    {"clear", "End one fault or all faults", "FAULT.CLEAR", Recipient::kGivenNode, "[ID]", 0, 1},
+    {"log", "Show the history of faults", "FAULT.LOG", Recipient::kGivenNode, "[COUNT]", 0, 1,
+     true},
 };
 
-int RunRow(const GroupOptions& options, std::string name, Words words) {
-  if (name == "fault" && !words.empty()) {
-    name += " " + words[0];
-    words.erase(words.begin());
-  }
-  const auto* const row = std::find_if(std::begin(kRows), std::end(kRows),
-                                       [&name](const Row& r) { return name == r.name; });
-  if (row == std::end(kRows)) return Fail("unknown command \"" + name + "\"; see kiwi-ctl --help");
-  if (words.size() < row->words_min)
-    return Fail(name + " needs more arguments; see kiwi-ctl --help");
-  if (words.size() > row->words_max)
-    return Fail(name + " takes fewer arguments; see kiwi-ctl --help");
-  Words command;
-  const std::string text = row->command;
+int Forward(const GroupOptions& options, const Forwarder& forwarder, const Words& args) {
+  const std::string text = forwarder.command;
   const size_t space = text.find(' ');
-  command.push_back(text.substr(0, space));
+  Words command = {text.substr(0, space)};
   if (space != std::string::npos) command.push_back(text.substr(space + 1));
-  command.insert(command.end(), words.begin(), words.end());
+  command.insert(command.end(), args.begin(), args.end());
   Group group(options, &SystemClock());
-  return Print(row->leader ? group.TellLeader(command) : group.TellAny(command), row->maps);
+  const bool to_leader = forwarder.recipient == Recipient::kLeader;
+  return Print(to_leader ? group.TellLeader(command) : group.TellAny(command), forwarder.maps);
 }
 
 // Scripts and probes go by the exit code: a cluster without a leader serves no writes.
-int ShowStatus(const GroupOptions& options, const Words& words) {
-  const bool json = words == Words{"--json"};
-  if (!words.empty() && !json) return Fail("status takes no argument but --json");
+int ShowStatus(const GroupOptions& options, bool json) {
   const Result<Value> status = Group(options, &SystemClock()).Status(true);
   if (!status.ok() || status->error) return Print(status);
   std::fputs((json ? JsonOfMap(*status) + "\n" : DescribeGroup(*status)).c_str(), stdout);
@@ -192,97 +133,188 @@ int ShowStatus(const GroupOptions& options, const Words& words) {
               ": writes wait until a majority of the members can elect one");
 }
 
-int ShowTrace(const GroupOptions& options, const Words& words) {
-  if (words.size() != 1) return Fail("trace needs one argument, the id");
-  const auto nodes = CollectTrace(options, words[0]);
+int ShowTrace(const GroupOptions& options, const std::string& id) {
+  const auto nodes = CollectTrace(options, id);
   if (!nodes.ok()) return Fail(std::string(nodes.status().message()));
   if (std::all_of(nodes->begin(), nodes->end(), [](const auto& n) { return n.events.empty(); })) {
-    return Fail("no node has lines about " + words[0] +
+    return Fail("no node has lines about " + id +
                 ": clients set an id with CLIENT TRACE, and nodes keep the last 8192 lines");
   }
-  std::fputs(DrawTrace(words[0], *nodes).c_str(), stdout);
+  std::fputs(DrawTrace(id, *nodes).c_str(), stdout);
   return 0;
 }
 
-int ImportFrom(const GroupOptions& group, const Words& words) {
-  ImportOptions options{.group = group};
-  const std::pair<const char*, bool*> kFlags[] = {{"--follow", &options.follow},
-                                                  {"--until-stopped", &options.until_stopped},
-                                                  {"--flush", &options.flush},
-                                                  {"--keep-going", &options.keep_going}};
-  for (const std::string& word : words) {
-    const auto* const flag = std::find_if(std::begin(kFlags), std::end(kFlags),
-                                          [&word](const auto& f) { return word == f.first; });
-    if (flag != std::end(kFlags)) {
-      *flag->second = true;
-    } else if (options.source.empty() && !word.starts_with("--")) {
-      options.source = word;
-    } else {
-      return Fail("unexpected argument \"" + word + "\"; see kiwi-ctl --help");
+// CommandLine declares the options and subcommands, and runs the subcommand that the user selects.
+class CommandLine {
+ public:
+  CommandLine() {
+    app_.require_subcommand(0, 1);
+    AddConnectionOptions();
+    AddInspection();
+    for (const Forwarder& forwarder : kRaftForwarders) AddForwarder(&app_, forwarder);
+    AddBackupAndRestore();
+    AddImport();
+    AddFault();
+    AddLocalCluster();
+    app_.footer(kHelpFooter);  // Subcommands would inherit the footer if it were set earlier.
+  }
+
+  // Returns the exit code. `words` does not include the program's name.
+  int Run(Words words) {
+    // CLI11 would rewrite server arguments such as "[::1]", so it never sees them.
+    const Words name = {"cluster", "create"};
+    const auto create = std::search(words.begin(), words.end(), name.begin(), name.end());
+    const auto separator = std::find(create, words.end(), "--");
+    if (separator != words.end()) local_.server_args.assign(separator + 1, words.end());
+    words.erase(separator, words.end());
+    if (!words.empty() && words[0] == "help") words[0] = "--help";
+
+    const std::string overview = app_.help();
+    try {
+      app_.parse(Words(words.rbegin(), words.rend()));  // CLI11 takes the words from the back.
+    } catch (const CLI::CallForHelp&) {
+      const std::string details = app_.get_subcommands().empty() ? "" : "\n" + app_.help();
+      std::fputs((overview + details).c_str(), stdout);
+      return 0;
+    } catch (const CLI::ParseError& error) {
+      return Fail(std::string(error.what()) + "; see kiwi-ctl --help");
     }
-  }
-  if (options.source.empty()) return Fail("import needs an RDB file, or redis://host:port");
-  if (options.until_stopped && !options.follow) return Fail("--until-stopped needs --follow");
-  if (options.follow && !options.source.starts_with("redis://")) {
-    return Fail("--follow needs a running server, redis://host:port");
-  }
-  return Import(options, &SystemClock());
-}
+    if (!action_) {
+      std::fputs(overview.c_str(), stderr);
+      return 1;
+    }
 
-// Before a "--", behind which words are somebody else's.
-bool AsksForHelp(const Words& words) {
-  const auto end = std::find(words.begin(), words.end(), "--");
-  return words[0] == "help" || std::find(words.begin(), end, "--help") != end;
-}
-
-int Main(Words words) {
-  if (words.empty() || AsksForHelp(words)) {
-    std::fputs(kUsage, words.empty() ? stderr : stdout);
-    return words.empty() ? 1 : 0;
-  }
-  GroupOptions options;
-  if (const char* password = std::getenv("REDISCLI_AUTH"); password != nullptr) {
-    options.password = password;
-  }
-  while (words[0].starts_with("--")) {
-    if (words.size() < 3)
-      return Fail("an option has no value, or the command is missing; see kiwi-ctl --help");
-    int64_t seconds = 0;
-    if (words[0] == "--node") {
-      const Result<Address> node = ParseAddress(words[1]);
+    for (const std::string& text : nodes_) {
+      const Result<Address> node = ParseAddress(text);
       if (!node.ok()) return Fail(std::string(node.status().message()));
-      options.nodes.push_back(*node);
-    } else if (words[0] == "--password") {
-      options.password = words[1];
-    } else if (words[0] == "--timeout" && ParseInt64(words[1], &seconds) && seconds > 0 &&
-               seconds <= 86'400) {
-      options.timeout_ms = seconds * 1000;
-    } else {
-      return Fail("unknown option, or a value that is not allowed: " + words[0] + " " + words[1]);
+      connection_.nodes.push_back(*node);
     }
-    words.erase(words.begin(), words.begin() + 2);
+    connection_.timeout_ms = int64_t{timeout_s_} * 1000;
+    return action_();
   }
-  if (options.nodes.empty()) options.nodes.push_back({.host = "127.0.0.1", .port = 6379});
-  const std::string name = words[0];
-  words.erase(words.begin());
-  if (name == "cluster" && !words.empty() && words[0] == "create") {
-    return CreateCluster({words.begin() + 1, words.end()});
+
+ private:
+  using Action = std::function<int()>;
+
+  CLI::App* Add(CLI::App* parent, const char* name, const char* description, Action action) {
+    CLI::App* const command = parent->add_subcommand(name, description);
+    return command->callback([this, selected = std::move(action)] { action_ = selected; });
   }
-  if (name == "restore") return Restore(words);
-  if (name == "import") return ImportFrom(options, words);
-  if (name == "backup" && words.size() == 1) {
-    Group group(options, &SystemClock());
-    return Print(FetchBackup(&group, words[0]), /*maps=*/true);
+
+  void AddConnectionOptions() {
+    app_.add_option("--node", nodes_, "Any member (default 127.0.0.1:6379); may be repeated")
+        ->option_text("HOST:PORT")
+        ->allow_extra_args(false);
+    app_.add_option("--password", connection_.password,
+                    "Set REDISCLI_AUTH instead to hide it from other users")
+        ->option_text("PASSWORD")
+        ->envname("REDISCLI_AUTH")
+        ->take_last();
+    app_.add_option("--timeout", timeout_s_,
+                    "Retry this long while no node accepts a command (default 30)")
+        ->option_text("SECONDS")
+        ->check(CLI::Range(1, 86'400))
+        ->take_last();
   }
-  if (name == "backup") return Fail("backup needs one argument, the new file");
-  if (name == "trace") return ShowTrace(options, words);
-  if (name != "status") return RunRow(options, name, std::move(words));
-  return ShowStatus(options, words);
-}
+
+  void AddInspection() {
+    CLI::App* const status =
+        Add(&app_, "status", "Show members and their lag; exit with 1 without a leader",
+            [this] { return ShowStatus(connection_, json_); });
+    status->add_flag("--json", json_, "Print JSON instead of a table");
+
+    CLI::App* const trace = Add(&app_, "trace", "Show the steps of traced requests on all nodes",
+                                [this] { return ShowTrace(connection_, trace_id_); });
+    trace->add_option("id", trace_id_, "The id that a client set with CLIENT TRACE")->required();
+  }
+
+  void AddForwarder(CLI::App* parent, const Forwarder& forwarder) {
+    CLI::App* const command = Add(parent, forwarder.name, forwarder.description, [this, forwarder] {
+      return Forward(connection_, forwarder, args_);
+    });
+    if (forwarder.args_max == 0) return;
+    command->add_option("argument", args_)
+        ->option_text(forwarder.args_syntax)
+        ->expected(std::max(forwarder.args_min, 1), forwarder.args_max)
+        ->required(forwarder.args_min > 0);
+  }
+
+  void AddBackupAndRestore() {
+    CLI::App* const backup = Add(&app_, "backup", "Save a backup of --node", [this] {
+      Group group(connection_, &SystemClock());
+      return Print(FetchBackup(&group, file_), /*maps=*/true);
+    });
+    backup->add_option("file", file_, "A new file on this machine")->required();
+
+    CLI::App* const restore = Add(&app_, "restore", "Start a server from a backup", [this] {
+      return Restore(file_, dir_, app_.remaining(/*recurse=*/true));
+    });
+    restore->add_option("file", file_, "The backup")->required();
+    restore->add_option("dir", dir_, "A new data directory")->required();
+    restore->prefix_command()->footer("Further arguments go to kiwi-server.");
+  }
+
+  void AddImport() {
+    CLI::App* const command = Add(&app_, "import", "Copy all data of Redis", [this] {
+      if (import_.follow && !import_.source.starts_with("redis://")) {
+        return Fail("--follow needs a running server, redis://host:port");
+      }
+      import_.group = connection_;
+      return Import(import_, &SystemClock());
+    });
+    command
+        ->add_option("source", import_.source, "An RDB file, or redis://[user:password@]host:port")
+        ->required();
+    command->add_flag("--follow", import_.follow, "Forward later changes as well, until Ctrl-C");
+    command
+        ->add_flag("--until-stopped", import_.until_stopped,
+                   "Keep following while Redis is unreachable")
+        ->needs("--follow");
+    command->add_flag("--flush", import_.flush, "Delete the data in Kiwi first");
+    command->add_flag("--keep-going", import_.keep_going, "Skip data that the cluster refuses");
+    command->footer("The password of Redis can also be set in KIWI_IMPORT_AUTH.");
+  }
+
+  void AddFault() {
+    CLI::App* const fault =
+        app_.add_subcommand("fault", "Inject faults into --node (needs fault.enabled yes)");
+    for (const Forwarder& forwarder : kFaultForwarders) AddForwarder(fault, forwarder);
+    fault->require_subcommand(1);
+  }
+
+  void AddLocalCluster() {
+    CLI::App* const cluster = app_.add_subcommand("cluster", "Run a cluster on this machine");
+    cluster->require_subcommand(1);
+    CLI::App* const create = Add(cluster, "create", "Run three nodes until Ctrl-C",
+                                 [this] { return CreateCluster(local_); });
+    create->add_option("--dir", local_.dir, "Directory for data and logs")->capture_default_str();
+    create->add_option("--ports", local_.ports, "Client ports (default 7001,7002,7003)")
+        ->option_text("A,B,C")
+        ->delimiter(',')
+        ->check(CLI::Range(1, 55'535));
+    create->add_option("--server", local_.server, "Path of kiwi-server");
+    create->footer("Arguments after -- go to every kiwi-server.");
+  }
+
+  CLI::App app_{"Operate a Kiwi cluster. kiwi-ctl finds the leader from any member.", "kiwi-ctl"};
+  Action action_;
+
+  // Parsing fills these fields.
+  Words nodes_ = {"127.0.0.1:6379"};
+  int timeout_s_ = 30;
+  GroupOptions connection_;
+  ImportOptions import_;
+  LocalClusterOptions local_{.server = Beside("kiwi-server")};
+  Words args_;
+  std::string file_;
+  std::string dir_;
+  std::string trace_id_;
+  bool json_ = false;
+};
 
 }  // namespace
 }  // namespace kiwi::ctl
 
 int main(int argc, char** argv) {
-  return kiwi::ctl::Main(std::vector<std::string>(argv + 1, argv + argc));
+  return kiwi::ctl::CommandLine().Run(std::vector<std::string>(argv + 1, argv + argc));
 }
