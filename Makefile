@@ -7,6 +7,9 @@ CONF ?= conf/kiwi.conf
 TEST_JOBS ?= $(shell echo $$((2 * $(JOBS))))
 CTEST = ctest --output-on-failure --no-tests=error -j$(TEST_JOBS)
 CONFIGURE = cmake -S . -G Ninja
+SOAK = /usr/bin/python3 -m pytest --build-dir=$(BUILD) --soak -sv $(if $(SEED),--seed=$(SEED)) $(ARGS)
+# The benchmarks import tests/testing.
+export PYTHONPATH := $(CURDIR)/tests
 
 .DEFAULT_GOAL := help
 .PHONY: queues model help deps build run test check fmt asan tsan bench bench-cluster bench-runtime fuzz tcl sim sim-mutants crash chaos hostile alerts pictures cluster clients coverage clean
@@ -76,8 +79,7 @@ tcl: deps $(BUILD)/build.ninja ## Redis 7.0's own test suite against Kiwi (UNIT=
 
 model: deps $(BUILD)/build.ninja ## random commands of all families: Redis answers the same, and nodes agree (SECONDS=3600 SEED=7; without end by default)
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@tests/integration/model.py --server $(BUILD)/src/kiwi-server $(if $(SECONDS),--seconds $(SECONDS)) \
-	  $(if $(SEED),--seed $(SEED)) $(ARGS)
+	@$(SOAK) tests/integration/commands/model_test.py --seconds=$(or $(SECONDS),inf)
 
 sim: deps $(BUILD)/build.ninja ## the deterministic Raft simulator (SEEDS=10000, or SEED=7 TRACE=1 for one; EVENTS=5000)
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-sim
@@ -91,18 +93,10 @@ sim-mutants: deps $(BUILD)/build.ninja ## break the Raft core in known ways: the
 crash: deps $(BUILD)/build.ninja ## kill -9 under load and within snapshots, again and again: nothing acknowledged is lost (BACKEND=lmdb for the one of examples/)
 ifdef BACKEND
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server-$(BACKEND)
-	@tests/integration/crash_test.py --server $(BUILD)/src/kiwi-server-$(BACKEND) --engine $(BACKEND) --kills 80
+	@$(SOAK) tests/integration/durability -k "example_backend and $(BACKEND)"
 else
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@tests/integration/crash_test.py --server $(BUILD)/src/kiwi-server --kills 50
-	@tests/integration/crash_test.py --server $(BUILD)/src/kiwi-server --engine rocksdb --kills 10
-	@tests/integration/crash_test.py --server $(BUILD)/src/kiwi-server --engine leveldb --kills 10
-	@tests/integration/crash_test.py --server $(BUILD)/src/kiwi-server --kills 50 --file-layer
-	@tests/integration/crash_test.py --server $(BUILD)/src/kiwi-server --engine rocksdb --kills 10 --file-layer
-	@tests/integration/crash_test.py --server $(BUILD)/src/kiwi-server --engine leveldb --kills 10 --file-layer
-	@tests/integration/crash_test.py --server $(BUILD)/src/kiwi-server --kills 10 --file-layer --lie-about .segment
-	@tests/integration/snapshot_crash_test.py --server $(BUILD)/src/kiwi-server --kills 80
-	@tests/integration/snapshot_crash_test.py --server $(BUILD)/src/kiwi-server --engine rocksdb --kills 24
+	@$(SOAK) tests/integration/durability -k "not example_backend"
 endif
 
 cluster: deps $(BUILD)/build.ninja ## build and start three nodes on loopback, ports 7001 to 7003, until Ctrl-C (DIR=kiwi-cluster PORTS=a,b,c)
@@ -111,30 +105,28 @@ cluster: deps $(BUILD)/build.ninja ## build and start three nodes on loopback, p
 
 chaos: deps $(BUILD)/build.ninja ## real servers, clients and faults, all results judged (SECONDS=600 SEED=7 NODES=5 ARGS=--readindex)
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server linearize
-	@tests/chaos/chaos.py --server $(BUILD)/src/kiwi-server --linearize $(BUILD)/tests/chaos/linearize \
-	  --seconds $(or $(SECONDS),60) --nodes $(or $(NODES),3) $(if $(SEED),--seed $(SEED)) $(ARGS)
+	@$(SOAK) tests/chaos/chaos_test.py --seconds=$(or $(SECONDS),60) --nodes=$(or $(NODES),3)
 
 queues: deps $(BUILD)/build.ninja ## a thousand workers take jobs in three ways while nodes are killed (SECONDS=60)
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@tests/chaos/queues.py --server $(BUILD)/src/kiwi-server --seconds $(or $(SECONDS),60) $(ARGS)
+	@$(SOAK) tests/chaos/queues_test.py --seconds=$(or $(SECONDS),60)
 
 hostile: deps $(BUILD)/build.ninja ## clients that mean harm, by turns: memory, descriptors and the latency of a quiet client stay flat (SECONDS=1800)
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@tests/integration/hostile_load.py --server $(BUILD)/src/kiwi-server --seconds $(or $(SECONDS),1800) $(ARGS)
+	@$(SOAK) tests/integration/limits/hostile_load_test.py --seconds=$(or $(SECONDS),1800)
 
-alerts: deps $(BUILD)/build.ninja ## break a cluster in nine ways and wait for the alerts of docs/alerts (8 minutes; ARGS="--only slow_disk")
+alerts: deps $(BUILD)/build.ninja ## break a cluster in nine ways and wait for the alerts of docs/alerts (8 minutes; ARGS="-k slow_disk")
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@tests/monitoring/alerts_drill.py --server $(BUILD)/src/kiwi-server $(ARGS)
+	@$(SOAK) tests/monitoring/alerts_test.py
 
 pictures: deps $(BUILD)/build.ninja ## draw docs/grafana/*.png from a cluster with load and faults (4 minutes)
 	@deps/install.sh docs
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
 	@tests/monitoring/draw_dashboards.py --server $(BUILD)/src/kiwi-server
 
-clients: deps $(BUILD)/build.ninja ## programs written for Redis (BullMQ, socket.io, …) through crashes and failovers (ROUNDS=2 ARGS=bullmq)
+clients: deps $(BUILD)/build.ninja ## programs written for Redis (BullMQ, socket.io, …) through crashes and failovers (ROUNDS=2 ARGS="-k bullmq")
 	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@tests/clients/clients_test.py --server $(BUILD)/src/kiwi-server --folder $(BUILD)/clients \
-	  --rounds $(or $(ROUNDS),2) $(ARGS)
+	@$(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)
 
 coverage: deps ## line and branch coverage of src/ by the unit tests and a bounded simulation (ONLY=raft/core for one folder)
 	@$(CONFIGURE) -B build-coverage -DCMAKE_BUILD_TYPE=Debug -DKIWI_SANITIZE=coverage

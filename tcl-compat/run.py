@@ -24,9 +24,12 @@ import subprocess
 import sys
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-sys.path.insert(0, str(ROOT / "tests" / "integration"))
-from cluster_group import Group  # noqa: E402
-from server import KIWI, Server, free_port, wait_until  # noqa: E402
+sys.path.insert(0, str(ROOT / "tests"))
+from testing import paths  # noqa: E402
+from testing.cluster import Cluster  # noqa: E402
+from testing.ports import free_port  # noqa: E402
+from testing.server import Reference, Server  # noqa: E402
+from testing.wait import wait_until  # noqa: E402
 
 HERE = ROOT / "tcl-compat"
 TREE = ROOT / "build" / "tcl"
@@ -113,17 +116,17 @@ def fresh_server(args):
     options = {"raft.fsync": "everysec", **mode}
     if args.server == "redis":
         options = {"save": "", "enable-debug-command": "yes", "enable-protected-configs": "yes", **mode}
-        with Server(shutil.which("redis-server"), options, kind="redis") as server:
+        with Reference(options) as server:
             if args.cluster_mode:
                 with server.client() as client:
                     client.command("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
                     wait_until("the cluster is up", lambda: b"cluster_state:ok" in client.command("CLUSTER", "INFO"))
             yield server
     elif args.through:
-        with Group(args.kiwi_binary, options) as group:
+        with Cluster(options, binary=args.kiwi_binary) as group:
             yield group.leader() if args.through == "leader" else group.followers()[0]
     else:
-        with Server(args.kiwi_binary, options) as server:
+        with Server(options, binary=args.kiwi_binary) as server:
             yield server
 
 
@@ -170,7 +173,7 @@ def write_document(scores, fixed):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--kiwi-binary", default=str(KIWI))
+    parser.add_argument("--kiwi-binary", default=str(paths.kiwi_server()))
     parser.add_argument("--server", choices=("kiwi", "redis"), default="kiwi")
     parser.add_argument("--through", choices=("leader", "follower"),
                         help="three nodes; the suite speaks to this one")

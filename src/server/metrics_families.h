@@ -1,5 +1,5 @@
 // Every family of metrics that the server tells: docs/metrics.md is checked against these tables
-// (tests/integration/metrics_test.py), so that it stays true.
+// (tests/integration/operations/metrics_test.py), so that it stays true.
 #pragma once
 
 #include "metrics/scrape.h"

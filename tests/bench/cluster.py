@@ -3,7 +3,7 @@
 
 SET throughput and latency at 50 connections, 64-byte values, pipeline 1 and 16; everything is synced
 before it is acknowledged (raft.fsync always; etcd's default; appendfsync always, one master and two
-replicas, WAIT 1 behind each pipeline). All nine processes are up, only one group is driven at a time;
+replicas, WAIT 1 behind each pipeline). All nine processes are up, only one cluster is driven at a time;
 the order changes from round to round. Then the time without service: after kill -9 of Kiwi's leader,
 and at a graceful transfer. The tables of docs/performance.md are rewritten.
 """
@@ -20,13 +20,13 @@ import threading
 import time
 import urllib.request
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path.insert(0, str(ROOT / "tests" / "chaos"))
-from group import Cluster  # noqa: E402
-from resp import Client  # noqa: E402
-from server import KIWI, Server, free_port, wait_until  # noqa: E402
-
-import report  # noqa: E402
+import report
+from testing import paths
+from testing.cluster import Cluster
+from testing.ports import free_port
+from testing.resp import Client
+from testing.server import Reference, close_all
+from testing.wait import wait_until
 
 CONNECTIONS = 50
 DEPTHS = (1, 16)
@@ -39,12 +39,12 @@ TRANSFER_SECONDS_WANTED = (0.05, 0.05)
 BEGIN, END = "<!-- cluster figures begin -->", "<!-- cluster figures end -->"
 
 
-class KiwiGroup:
+class KiwiCluster:
     kind = "resp"
 
     def __init__(self, args, folder):
-        options = {"fault.enabled": "no", "fault.file-layer": "no", **dict(args.kiwi_option)}
-        self.cluster = Cluster(args.kiwi_nodes, args.kiwi_binary, options, folder / "kiwi")
+        options = {"raft.fsync": "always", **dict(args.kiwi_option)}
+        self.cluster = Cluster(options, args.kiwi_nodes, binary=args.kiwi_binary, folder=folder / "kiwi")
 
     def start(self):
         self.cluster.start()
@@ -53,19 +53,18 @@ class KiwiGroup:
         return wait_until("one leader", self.cluster.agreed_leader, 20, 0.1).port
 
     def stop(self):
-        self.cluster.remove()
+        self.cluster.close()
 
 
-class RedisGroup:
+class RedisCluster:
     kind = "resp-wait"
 
     def __init__(self, args, folder):
-        binary = shutil.which("redis-server")
         options = {"appendonly": "yes", "appendfsync": "always", "save": ""}
-        self.servers = [Server(binary, options, folder / "redis1", kind="redis")]
+        self.servers = [Reference(options, folder=folder / "redis1")]
         for i in (2, 3):
             follow = {**options, "replicaof": f"127.0.0.1 {self.servers[0].port}"}
-            self.servers.append(RedisReplica(binary, follow, folder / f"redis{i}", kind="redis"))
+            self.servers.append(RedisReplica(follow, folder=folder / f"redis{i}"))
 
     def start(self):
         for server in self.servers:
@@ -77,18 +76,17 @@ class RedisGroup:
         return self.servers[0].port
 
     def stop(self):
-        for server in self.servers:
-            server.kill()
+        close_all(self.servers)
 
 
-class RedisReplica(Server):
+class RedisReplica(Reference):
     def command_line(self):
         line = super().command_line()
         at = line.index("--replicaof") + 1
         return line[:at] + line[at].split() + line[at + 1:]
 
 
-class EtcdGroup:
+class EtcdCluster:
     kind = "etcd"
 
     def __init__(self, args, folder):
@@ -129,35 +127,36 @@ class EtcdGroup:
             process.wait(10)
 
 
-GROUPS = {"kiwi": KiwiGroup, "redis": RedisGroup, "etcd": EtcdGroup}
+CLUSTERS = {"kiwi": KiwiCluster, "redis": RedisCluster, "etcd": EtcdCluster}
 
 
-def drive(args, group, depth):
-    done = subprocess.run([args.load_client, group.kind, str(group.port()), str(CONNECTIONS), str(depth), str(args.seconds)],
+def drive(args, cluster, depth):
+    done = subprocess.run([args.load_client, cluster.kind, str(cluster.port()), str(CONNECTIONS), str(depth),
+                           str(args.seconds)],
                           capture_output=True, text=True, timeout=args.seconds + 60)
     if done.returncode != 0:
-        raise RuntimeError(f"{group.kind}: {done.stderr}")
+        raise RuntimeError(f"{cluster.kind}: {done.stderr}")
     return json.loads(done.stdout)
 
 
 def throughput(args, systems, folder):
     """{system: {depth: [figures, …]}}, by turns."""
-    groups = {name: GROUPS[name](args, folder) for name in systems}
+    clusters = {name: CLUSTERS[name](args, folder) for name in systems}
     figures = {name: {depth: [] for depth in DEPTHS} for name in systems}
     try:
-        for group in groups.values():
-            group.start()
+        for cluster in clusters.values():
+            cluster.start()
         for i in range(args.rounds):
             for depth in DEPTHS:
                 for name in systems[i % len(systems):] + systems[:i % len(systems)]:
                     time.sleep(1.0)  # what the one before left to do
-                    got = drive(args, groups[name], depth)
+                    got = drive(args, clusters[name], depth)
                     figures[name][depth].append(got)
                     print(f"{name:6} P={depth:<3} {got['rate'] / 1e3:8.1f} k/s  p50 {got['p50_ms']:7.2f} ms  "
                           f"p99 {got['p99_ms']:7.2f} ms", flush=True)
     finally:
-        for group in groups.values():
-            group.stop()
+        for cluster in clusters.values():
+            cluster.stop()
     return figures
 
 
@@ -186,13 +185,15 @@ class Prober(threading.Thread):
 def longest_gap(cluster, disturb):
     """Seconds in which no client of any node was answered OK, around disturb(leader)."""
     leader = cluster.wait_serving(60)
-    probers = [Prober(node) for node in cluster.nodes.values()]
+    probers = [Prober(node) for node in cluster.servers]
     for prober in probers:
         prober.start()
     time.sleep(0.5)
     at = time.monotonic()
     disturb(leader)
-    served = lambda: any(p.answered and p.answered[-1] > at + 0.3 for p in probers)
+
+    def served():
+        return any(p.answered and p.answered[-1] > at + 0.3 for p in probers)
     time.sleep(1.0)
     wait_until("service again", served, 60, 0.05)
     time.sleep(0.5)
@@ -205,7 +206,7 @@ def longest_gap(cluster, disturb):
 
 
 def pauses(args, folder):
-    cluster = KiwiGroup(args, folder / "pauses").cluster
+    cluster = KiwiCluster(args, folder / "pauses").cluster
     figures = {"kill": [], "transfer": []}
     try:
         cluster.start()
@@ -216,18 +217,18 @@ def pauses(args, folder):
                 killed.append(leader)
                 leader.kill()
             figures["kill"].append(longest_gap(cluster, kill))
-            killed[0].server.start(wait=False)
+            killed[0].start(wait=False)
             print(f"kill -9 of the leader: {figures['kill'][-1]:.3f} s without service", flush=True)
         for _ in range(args.kills if args.transfers is None else args.transfers):
             def transfer(leader):
                 target = min(i for i in cluster.nodes if i != leader.id)
-                reply = cluster.say(leader, "transfer", id=target)
+                reply = leader.ask("RAFT.TRANSFER_LEADER", target)
                 if reply != "OK":
                     raise RuntimeError(f"the transfer: {reply}")
             figures["transfer"].append(longest_gap(cluster, transfer))
             print(f"graceful transfer: {figures['transfer'][-1] * 1e3:.0f} ms without service", flush=True)
     finally:
-        cluster.remove()
+        cluster.close()
     return figures
 
 
@@ -245,17 +246,21 @@ def gap_rows(gaps):
 
 
 def tables(figures, gaps, args, load):
-    cell = lambda parts, key, scale=1.0, digits=1: report.cell([p[key] for p in parts], scale, digits)
+    def cell(parts, key, scale=1.0, digits=1):
+        return report.cell([p[key] for p in parts], scale, digits)
     out = [f"Machine: {report.machine().replace('both servers', 'all nodes')}.",
-           f"Runs: {args.rounds} rounds of {args.seconds:g} s, {time.strftime('%Y-%m-%d')}, load average before the run "
+           f"Runs: {args.rounds} rounds of {args.seconds:g} s, {time.strftime('%Y-%m-%d')}, "
+           "load average before the run "
            f"{load:.1f} (a quiet machine has less than 0.5).", "",
-           "| three nodes, SET, 50 connections | pipeline | thousand a second | p50 ms | p99 ms | Kiwi's rate : this, by rounds | wanted | reached |",
+           "| three nodes, SET, 50 connections | pipeline | thousand a second | p50 ms | p99 ms | Kiwi's rate : this, "
+           "by rounds | wanted | reached |",
            "|---|---:|---:|---:|---:|---:|---:|---|"]
     label = {"kiwi": "Kiwi, fsync always", "redis": "redis-server 7.0, appendfsync always, WAIT 1", "etcd": "etcd 3.4"}
     for depth in DEPTHS:
         for name in figures:
             parts = figures[name][depth]
-            row = f"| {label[name]} | {depth} | {cell(parts, 'rate', 1e3)} | {cell(parts, 'p50_ms', 1, 2)} | {cell(parts, 'p99_ms', 1, 2)} |"
+            row = (f"| {label[name]} | {depth} | {cell(parts, 'rate', 1e3)} | {cell(parts, 'p50_ms', 1, 2)} | "
+                   f"{cell(parts, 'p99_ms', 1, 2)} |")
             if name == "kiwi":
                 out.append(row + " | | |")
                 continue
@@ -270,10 +275,10 @@ def tables(figures, gaps, args, load):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--kiwi-binary", default=str(KIWI))
+    parser.add_argument("--kiwi-binary", default=str(paths.kiwi_server()))
     parser.add_argument("--kiwi-nodes", type=int, default=3, help="1, to try this script itself")
     parser.add_argument("--kiwi-option", nargs=2, action="append", default=[], metavar=("KEY", "VALUE"))
-    parser.add_argument("--load-client", default=str(ROOT / "build/tests/bench/cluster_load"))
+    parser.add_argument("--load-client", default=str(paths.ROOT / "build/tests/bench/cluster_load"))
     parser.add_argument("--systems", default=",".join(SYSTEMS), help="none: only the time without service")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=5)
@@ -295,7 +300,7 @@ def main():
     text = tables(figures, gaps, args, load) if "kiwi" in figures else "\n".join(gap_rows(gaps)) if gaps else ""
     print("\n" + text)
     if not args.quick and args.kiwi_nodes > 1 and set(SYSTEMS) == set(figures) and gaps:
-        document = ROOT / "docs" / "performance.md"
+        document = paths.ROOT / "docs" / "performance.md"
         head, rest = document.read_text().split(BEGIN)
         document.write_text(f"{head}{BEGIN}\n{text}{END}{rest.split(END)[1]}")
     return 0

@@ -19,7 +19,7 @@ WRITES = {
     "ZINCRBY": ("ZINCRBY", "zset", "1", "member:__rand_int__"),
     "HSET": ("HSET", "hash", "field:__rand_int__", "value:__rand_int__"),
     "XADD": ("XADD", "stream", "*", "field", "value:__rand_int__"),
-    "XREADGROUP": ("XREADGROUP", "GROUP", "group", "consumer", "COUNT", "1", "STREAMS", "stream", ">"),  # what XADD added
+    "XREADGROUP": ("XREADGROUP", "GROUP", "group", "consumer", "COUNT", "1", "STREAMS", "stream", ">"),
     "XACK": ("XACK", "pending", "group", "__rand_int__-1"),
     "MSET 10": ("MSET", *("key:__rand_int__", "value") * 10),
     "PFADD": ("PFADD", "hll", "member:__rand_int__"),

@@ -1,6 +1,6 @@
 """Bytes an element takes in collections of several sizes, by what the server frees when they go."""
-from resp import info
-from server import wait_until
+from testing.resp import info
+from testing.wait import wait_until
 
 ELEMENTS = 1_000_000
 SIZES = (10, 100, 1000, ELEMENTS)
@@ -48,7 +48,9 @@ def bytes_each(server, kind, size):
     with server.client(120) as client:
         client.command("FLUSHALL")
         fill_streams(client, size) if kind == "stream" else fill(client, KINDS[kind], size)
-        used = lambda: int(info(client, "memory")["used_memory"])
+
+        def used():
+            return int(info(client, "memory")["used_memory"])
         full = used()
         client.command("FLUSHALL")
         wait_until("all is freed", lambda: info(client, "memory").get("lazyfree_pending_objects") == "0", 60)

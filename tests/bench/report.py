@@ -23,7 +23,8 @@ def median(values):
 
 
 def cell(values, scale=1.0, digits=1):
-    show = lambda v: f"{v / scale:.{digits}f}"
+    def show(v):
+        return f"{v / scale:.{digits}f}"
     if len(values) == 1:
         return show(values[0])
     return f"{show(median(values))} ({show(min(values))}-{show(max(values))})"
@@ -44,7 +45,8 @@ def line(name, figures):
         return (f"{name:20} redis {cell(figures['redis'])} %  kiwi {cell(figures['kiwi'])} %  "
                 f"ratio {cell(paired(figures), 1, 2)}")
     if name.startswith("elements"):
-        return f"{name:26} redis {cell(figures['redis'])} B  kiwi {cell(figures['kiwi'])} B  ratio {cell(paired(figures), 1, 2)}"
+        return (f"{name:26} redis {cell(figures['redis'])} B  kiwi {cell(figures['kiwi'])} B  "
+                f"ratio {cell(paired(figures), 1, 2)}")
     if name == "restart":
         return "\n".join(f"restart  {what:26} {cell(values, 1, 2)} s" for what, values in figures.items())
     if name == "recovery":
@@ -71,13 +73,15 @@ def machine():
 
 def tables(results):
     # Bytes an element depend on none of these.
-    runs = sorted({(r["rounds"], r["seconds"], r["load"]) for name, r in results.items() if not name.startswith("elements")})
+    runs = sorted({(r["rounds"], r["seconds"], r["load"])
+                   for name, r in results.items() if not name.startswith("elements")})
     out = [f"Machine of the latest run: {machine()}.",
            "Latest run: " + "; ".join(f"{n} rounds of {s:g} s, load average before the run {l}" for n, s, l in runs) +
            " (a quiet machine has less than 0.5).", ""]
     rates = [n for n in TARGETS if n in results]
     if rates:
-        out += ["| thousand operations a second | redis-server 7.0 | Kiwi | ratio, by rounds | wanted | reached | measured |",
+        out += ["| thousand operations a second | redis-server 7.0 | Kiwi | ratio, by rounds | wanted | "
+                "reached | measured |",
                 "|---|---:|---:|---:|---:|---|---|"]
         for name in rates:
             figures = results[name]["figures"]
@@ -88,12 +92,14 @@ def tables(results):
         out.append("")
     mixed = [n for n in results if n.startswith("mixed")]
     if mixed:
-        out += ["| one connection, thousand commands a second | pure SET | SET and GET by turns | ratio | wanted | reached | measured |",
+        out += ["| one connection, thousand commands a second | pure SET | SET and GET by turns | ratio | wanted | "
+                "reached | measured |",
                 "|---|---:|---:|---:|---:|---|---|"]
         for name in mixed:
             figures = results[name]["figures"]
             ratio = median(figures["mixed"]) / median(figures["set"])
-            out.append(f"| {name.replace('mixed ', '')} | {cell(figures['set'], 1e3)} | {cell(figures['mixed'], 1e3)} | "
+            out.append(f"| {name.replace('mixed ', '')} | {cell(figures['set'], 1e3)} | "
+                       f"{cell(figures['mixed'], 1e3)} | "
                        f"{ratio:.2f} | 0.5 | {verdict(ratio >= 0.5)} | {results[name]['date']} |")
         out.append("")
     out += types_table(results)
@@ -105,26 +111,30 @@ def tables(results):
     if "memory" in results:
         figures = results["memory"]["figures"]
         ratio = median(figures["kiwi"]) / median(figures["redis"])
-        out += ["| resident bytes a key (16 B key, 64 B value, a million, after a checkpoint) | redis-server 7.0 | Kiwi | ratio | wanted | reached | measured |",
+        out += ["| resident bytes a key (16 B key, 64 B value, a million, after a checkpoint) | redis-server 7.0 | "
+                "Kiwi | ratio | wanted | reached | measured |",
                 "|---|---:|---:|---:|---:|---|---|",
                 f"| RSS less the empty server's | {cell(figures['redis'])} | {cell(figures['kiwi'])} | {ratio:.2f} | "
                 f"at most 0.75 | {verdict(ratio <= 0.75)} | {results['memory']['date']} |", ""]
     if "recovery" in results:
-        out += ["| kill -9 just before a checkpoint is due | seconds until the first GET | wanted | reached | measured |", "|---|---:|---:|---|---|"]
+        out += ["| kill -9 just before a checkpoint is due | seconds until the first GET | wanted | "
+                "reached | measured |", "|---|---:|---:|---|---|"]
         for (what, values), limit in zip(results["recovery"]["figures"].items(), (1, 6)):
             out.append(f"| {what} | {cell(values, 1, 2)} | at most {limit} | {verdict(median(values) <= limit)} | "
                        f"{results['recovery']['date']} |")
         out.append("")
     if "stalls" in results:
         figures = results["stalls"]["figures"]
-        out += ["| SETs for five minutes, ten million keys, everysec | redis-server 7.0 | Kiwi | wanted | reached | measured |",
+        out += ["| SETs for five minutes, ten million keys, everysec | redis-server 7.0 | Kiwi | wanted | "
+                "reached | measured |",
                 "|---|---:|---:|---:|---|---|",
                 f"| the longest, in ms | {cell(figures['redis'])} | {cell(figures['kiwi'])} | at most 50 | "
                 f"{verdict(max(figures['kiwi']) <= 50)} | {results['stalls']['date']} |", ""]
     if "restart" in results:
         figures = results["restart"]["figures"]
         base = median(figures["redis AOF"])
-        out += ["| restart with a million keys | seconds until all is served | ratio to Redis with AOF | wanted | reached | measured |",
+        out += ["| restart with a million keys | seconds until all is served | ratio to Redis with AOF | wanted | "
+                "reached | measured |",
                 "|---|---:|---:|---:|---|---|"]
         for what, values in figures.items():
             ratio = median(values) / base

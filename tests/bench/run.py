@@ -33,21 +33,20 @@ import argparse
 import json
 import os
 import pathlib
-import shutil
 import subprocess
 import sys
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path.insert(0, str(ROOT / "tests" / "integration"))
-import against  # noqa: E402
-import data_types  # noqa: E402
-import elements  # noqa: E402
-import hit_rate  # noqa: E402
-import report  # noqa: E402
-from cluster_group import Group  # noqa: E402
-from resp import RespError, encode, info  # noqa: E402
-from server import KIWI, Server, wait_until  # noqa: E402
+import against
+import data_types
+import elements
+import hit_rate
+import report
+from testing import paths
+from testing.cluster import Cluster
+from testing.resp import RespError, encode, info
+from testing.server import Reference, Server
+from testing.wait import wait_until
 
 KEYS = 1_000_000
 MANY_KEYS = 10_000_000
@@ -57,7 +56,7 @@ PIPELINES = (1, 16)
 SUBSCRIBERS = 100
 MIXED_DEPTHS = (16, 100)
 RATE, LONGEST_MS = 1, -1  # columns of redis-benchmark's table
-RESULTS = ROOT / "build" / "bench" / "results.json"
+RESULTS = paths.ROOT / "build" / "bench" / "results.json"
 
 # What each durability class asks of each server.
 CLASSES = {
@@ -86,25 +85,16 @@ class Bench:
         self.results = {}
 
     def server(self, side, options):
-        if side in ("old", "new"):
-            binary = self.args.against if side == "old" else self.args.kiwi_binary
-            return self.own_folder(Server(binary, {**options, **dict(self.args.kiwi_option)}, folder=self.folder(side)))
-        kiwi = side == "kiwi" and self.args.kiwi_binary != "redis"
-        if side == "kiwi" and not kiwi:
-            options = CLASSES["everysec"][1]  # --kiwi-binary redis: to try this script itself
-        binary = self.args.kiwi_binary if kiwi else shutil.which("redis-server")
-        if kiwi:
-            options = {**options, **dict(self.args.kiwi_option)}
-        return self.own_folder(
-            Server(binary, options, kind="kiwi" if kiwi else "redis", folder=self.folder(side)))
+        if side == "redis":
+            server = Reference(options, folder=self.folder(side))
+        else:
+            server = Server({**options, **dict(self.args.kiwi_option)}, folder=self.folder(side),
+                            binary=self.args.against if side == "old" else self.args.kiwi_binary)
+        server.owns_folder = True
+        return server
 
     def folder(self, side):
         return self.args.dir and f"{self.args.dir}/kiwi-bench-{os.getpid()}-{side}-{time.time_ns()}"
-
-    @staticmethod
-    def own_folder(server):
-        server.owns_folder = True
-        return server
 
     def pair(self, kind):
         return {"redis": self.server("redis", CLASSES[kind][1]),
@@ -209,7 +199,7 @@ class Bench:
         kiwi, redis = servers["kiwi"], servers["redis"]
         with redis.client(60) as client:
             client.pipeline([("CONFIG", "SET", key, value) for key, value in CLASSES[kind][1].items()])
-        kiwi.stop(60)
+        kiwi.stop()
         kiwi.args.update(CLASSES[kind][0])
         kiwi.start()
         wait_until("the keys are served", lambda: serves_a_key(kiwi), 120, 0.1)
@@ -222,9 +212,9 @@ class Bench:
                 self.rounds(f"blocking {kind}", handovers, servers)
         if self.args.kiwi_binary == "redis":
             return
-        with (Group(self.args.kiwi_binary, CLASSES["always"][0]) as group,
+        with (Cluster(CLASSES["always"][0], binary=self.args.kiwi_binary) as cluster,
               self.server("redis", CLASSES["always"][1]) as redis):
-            self.rounds("blocking always, Kiwi on three nodes", handovers, {"redis": redis, "kiwi": group.leader()})
+            self.rounds("blocking always, Kiwi on three nodes", handovers, {"redis": redis, "kiwi": cluster.leader()})
 
     def eviction(self):
         """Percent of reads that find their key, with a fifth of the data in memory."""
@@ -268,9 +258,10 @@ class Bench:
         with self.server("kiwi", CLASSES["always"][0]) as server:
             prefill(server)
             for depth in MIXED_DEPTHS:
-                run = lambda mode, n: float(subprocess.run(
-                    [self.args.mixed_client, str(server.port), mode, str(depth), str(n)],
-                    check=True, capture_output=True, text=True, timeout=300).stdout)
+                def run(mode, n):
+                    return float(subprocess.run(
+                        [self.args.mixed_client, str(server.port), mode, str(depth), str(n)],
+                        check=True, capture_output=True, text=True, timeout=300).stdout)
                 amount = int(run("set", 5000) * self.args.seconds)
                 figures = {"set": [], "mixed": []}
                 for i in range(self.args.rounds):
@@ -316,7 +307,7 @@ class Bench:
                 times = []
                 for _ in range(self.args.rounds):
                     settle([server])
-                    server.kill() if "kill" in name else server.stop(60)
+                    server.kill() if "kill" in name else server.stop()
                     begin = time.monotonic()
                     server.start(wait=False)
                     wait_until("all keys are served", lambda: key_count(server) == KEYS, 120, 0.005)
@@ -361,7 +352,7 @@ def redis_benchmark(port, test, pipeline, requests, numbers=KEYS, column=RATE):
     what = ["-t", test] if isinstance(test, str) else list(test)
     name = what[-1] if isinstance(test, str) else " ".join(test).lower()
     done = subprocess.run(
-        ["redis-benchmark", "-h", "127.0.0.1", "-p", str(port), "-c", str(CONNECTIONS), "-d",
+        [paths.reference("redis-benchmark"), "-h", "127.0.0.1", "-p", str(port), "-c", str(CONNECTIONS), "-d",
          str(VALUE_BYTES), "-r", str(numbers), "-P", str(pipeline), "--csv", "-n",
          str(requests or 20000 * pipeline), *what],
         capture_output=True, text=True, timeout=900)
@@ -487,9 +478,9 @@ def steady_rss(server, seconds=30):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--kiwi-binary", default=str(KIWI), help='or "redis", to try the script')
-    parser.add_argument("--mixed-client", default=str(ROOT / "build/tests/bench/mixed_pipeline"))
-    parser.add_argument("--pubsub-client", default=str(ROOT / "build/tests/bench/pubsub_load"))
+    parser.add_argument("--kiwi-binary", default=str(paths.kiwi_server()))
+    parser.add_argument("--mixed-client", default=str(paths.ROOT / "build/tests/bench/mixed_pipeline"))
+    parser.add_argument("--pubsub-client", default=str(paths.ROOT / "build/tests/bench/pubsub_load"))
     parser.add_argument("--kiwi-option", nargs=2, action="append", default=[], metavar=("KEY", "VALUE"))
     parser.add_argument("--dir", help="where the data folders go (default: the temporary folder)")
     parser.add_argument("--only", default="", help="parts, separated by commas")
@@ -528,7 +519,7 @@ def main():
         measured = {name: {"date": time.strftime("%Y-%m-%d"), **conditions, "figures": figures}
                     for name, figures in bench.results.items()}
         RESULTS.write_text(json.dumps({**known, **measured}, indent=1))
-        report.write(ROOT / "docs" / "performance.md", measured)
+        report.write(paths.ROOT / "docs" / "performance.md", measured)
     return 0
 
 

@@ -15,7 +15,6 @@ import argparse
 import json
 import os
 import pathlib
-import random
 import re
 import shutil
 import subprocess
@@ -24,18 +23,18 @@ import tempfile
 import threading
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path.insert(0, str(ROOT / "tests" / "integration"))
-import runtime_report as report  # noqa: E402
-from resp import encode, info  # noqa: E402
-from server import Server, wait_until  # noqa: E402
+import runtime_report as report
+from testing import paths
+from testing.resp import info
+from testing.server import Server
+from testing.wait import wait_until
 
 KEYS = 200_000
 # Functions that record figures or write log lines.
 RECORDS = re.compile(r"Executor::(Record|CountLap|EndLap)|RecordStages|StageBlock|StatsBlock|StallWatch|MetricsService|"
                      r"spdlog|fmt::")
 HASH_FIELDS = {"big": 10_000, "mid": 1000, "small": 10}
-DOCUMENT = ROOT / "docs" / "performance.md"
+DOCUMENT = paths.ROOT / "docs" / "performance.md"
 
 # The flood: O(N) commands on their own connections, and pipelines of SETs.
 FLOOD = (f"scans:priority={{low}},connections=50,mix=keys+hmid*4+scan*4,keys={KEYS}",
@@ -52,7 +51,7 @@ class Bench:
 
     def server(self, options=None, binary=None):
         options = {**(options or {}), **dict(self.args.kiwi_option)}
-        return Server(binary or self.args.kiwi_binary, options)
+        return Server(options, binary=binary or self.args.kiwi_binary)
 
     def load(self, server, seconds, classes, *more):
         """A load client in a process of its own."""
@@ -153,13 +152,15 @@ class Bench:
                 print(report.cost_line(name, names, figures[name]), flush=True)
         finally:
             for server in servers.values():
-                server.remove()
+                server.close()
         return figures
 
     def steps(self):
         seconds = self.args.step_seconds * len(report.STEPS)
         # Network: pipelines of GETs. Storage: HGETALL of a big hash, which no loop runs.
-        rates = lambda full, least=1: "/".join(str(max(least, round(full * s))) for s in report.STEPS)
+
+        def rates(full, least=1):
+            return "/".join(str(max(least, round(full * s))) for s in report.STEPS)
         classes = (f"gets:connections=50,depth=16,mix=get,keys={KEYS},rate={rates(self.args.step_gets)}",
                    f"scans:connections=200,mix=hgetall,rate={rates(self.args.step_scans)}")
         fixed = {"runtime.network-threads-min": os.cpu_count(), "runtime.storage-threads-min": 8}
@@ -172,7 +173,7 @@ class Bench:
                     figures[mode].append(self.one_climb(server, seconds, classes))
                     print(report.steps_line(mode, figures[mode][-1]), flush=True)
         if not self.args.quick:
-            report.plot_steps(figures["elastic"][0], ROOT / "docs")
+            report.plot_steps(figures["elastic"][0], paths.ROOT / "docs")
         return report.steps(figures, self.args.step_seconds)
 
     def one_climb(self, server, seconds, classes):
@@ -186,7 +187,8 @@ class Bench:
         after = watcher.finish()
         return {"load": result, "seen": watcher.seen, "resizes": watcher.resizes,
                 "cpu": server_cpu(server) - cpu_before,
-                "thread_seconds": {pool: float(after[f"{pool}_thread_seconds"]) - float(before[f"{pool}_thread_seconds"])
+                "thread_seconds": {pool: float(after[f"{pool}_thread_seconds"]) -
+                                   float(before[f"{pool}_thread_seconds"])
                                    for pool in ("network", "storage")},
                 "moves": int(after["network_moves"])}
 
@@ -303,7 +305,8 @@ def server_cpu(server):
 
 
 def benchmark_command(server, test, pipeline):
-    return ["redis-benchmark", "-h", "127.0.0.1", "-p", str(server.port), "-c", "50", "-d", "64", "-r", str(KEYS),
+    return [paths.reference("redis-benchmark"), "-h", "127.0.0.1", "-p", str(server.port), "-c", "50", "-d", "64", "-r",
+            str(KEYS),
             "-P", str(pipeline), "-t", test]
 
 
@@ -335,7 +338,7 @@ def fields(start, count):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--build", default=str(ROOT / "build"), help="where the servers and clients are")
+    parser.add_argument("--build", default=str(paths.ROOT / "build"), help="where the servers and clients are")
     parser.add_argument("--kiwi-option", nargs=2, action="append", default=[], metavar=("KEY", "VALUE"))
     parser.add_argument("--only", default="", help="parts, separated by commas")
     parser.add_argument("--rounds", type=int, default=5, help="of priority, weighted and metrics")
@@ -371,7 +374,8 @@ def main():
         if block is None:
             continue
         text = "\n".join([f"Measured {time.strftime('%Y-%m-%d')}, load average before {load:.1f} "
-                          f"(a quiet machine has less than 0.5); `make bench-runtime ARGS=\"--only {part}\"`.", ""] + block)
+                          f"(a quiet machine has less than 0.5); `make bench-runtime ARGS=\"--only {part}\"`.", ""] +
+                         block)
         print(f"\n== {part} ({time.monotonic() - begin:.0f} s)\n{text}\n", flush=True)
         if not args.quick:
             report.write(DOCUMENT, part, text)

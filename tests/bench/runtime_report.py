@@ -33,18 +33,24 @@ def mixed_line(mode, got):
 
 
 def priority(alone, figures, rounds, seconds):
-    out = [f"{rounds} rounds of {seconds:g} s each, by turns; ms, median of the rounds with the least and the greatest.", "",
-           "| High, beside the flood | alone, p99 | p50 with priorities | without | p99 with priorities | without | p99, ratio by rounds | wanted | reached |",
+    out = [f"{rounds} rounds of {seconds:g} s each, by turns; ms, "
+           "median of the rounds with the least and the greatest.", "",
+           "| High, beside the flood | alone, p99 | p50 with priorities | without | p99 with priorities | without | "
+           "p99, ratio by rounds | wanted | reached |",
            "|---|---:|---:|---:|---:|---:|---:|---|---|"]
-    column = lambda mode, kind, key: cell([got[kind][key] for got in figures[mode]], 1, 2)
+
+    def column(mode, kind, key):
+        return cell([got[kind][key] for got in figures[mode]], 1, 2)
     for kind, name in KIND_NAMES.items():
         ratios = [w[kind]["p99_ms"] / wo[kind]["p99_ms"] for w, wo in zip(figures["with"], figures["without"])]
-        out.append(f"| {name} | {alone[kind]['p99_ms']:.2f} | {column('with', kind, 'p50_ms')} | {column('without', kind, 'p50_ms')} | "
+        out.append(f"| {name} | {alone[kind]['p99_ms']:.2f} | {column('with', kind, 'p50_ms')} | "
+                   f"{column('without', kind, 'p50_ms')} | "
                    f"{column('with', kind, 'p99_ms')} | {column('without', kind, 'p99_ms')} | {cell(ratios, 1, 3)} | "
                    f"{WANTED_RATIO} (at most {REQUIRED_RATIO}) | {reached(median(ratios))} |")
     out += ["", "| the flood meanwhile, commands a second | with priorities | without |", "|---|---:|---:|"]
     for name, text in (("scans", "KEYS, HGETALL of 1000 fields, SCAN (1 : 4 : 4)"), ("sets", "SET, pipelines of 50")):
-        out.append(f"| {text} | " + " | ".join(cell([g[name]["rate"] for g in figures[m]], 1, 0) for m in ("with", "without")) + " |")
+        out.append(f"| {text} | " +
+                   " | ".join(cell([g[name]["rate"] for g in figures[m]], 1, 0) for m in ("with", "without")) + " |")
     return out
 
 
@@ -55,8 +61,10 @@ def reached(ratio):
 
 
 def weighted(figures, rounds, seconds):
-    out = [f"HGETALL of 10 000 fields from 16 connections of each level, as fast as they are answered; {rounds} rounds of {seconds:g} s.", "",
-           "| scheduling | High, a second | Normal | Low | shares | wanted | reached |", "|---|---:|---:|---:|---|---|---|"]
+    out = ["HGETALL of 10 000 fields from 16 connections of each level, as fast as they are answered; "
+           f"{rounds} rounds of {seconds:g} s.", "",
+           "| scheduling | High, a second | Normal | Low | shares | wanted | reached |",
+           "|---|---:|---:|---:|---|---|---|"]
     for scheduling, parts in figures.items():
         rates = {level: [p[level]["rate"] for p in parts] for level in ("high", "normal", "low")}
         total = sum(median(r) for r in rates.values())
@@ -90,19 +98,22 @@ def ratios_of(sides, figures, key):
 def cost_line(name, sides, figures):
     mean, low, high = confidence(ratios_of(sides, figures, "rate"))
     return (f"{name:18} {sides[0]} {cell([f['rate'] for f in figures[sides[0]]], 1e3)} k/s  "
-            f"{sides[1]} {cell([f['rate'] for f in figures[sides[1]]], 1e3)} k/s  ratio {mean:.4f} ({low:.4f}-{high:.4f})")
+            f"{sides[1]} {cell([f['rate'] for f in figures[sides[1]]], 1e3)} k/s  "
+            f"ratio {mean:.4f} ({low:.4f}-{high:.4f})")
 
 
 def cost(sides, figures, limit, more):
     rounds = len(next(iter(figures.values()))[sides[0]])
     out = [f"{rounds} rounds, by turns; redis-benchmark, 50 connections, 64-byte values, `raft.fsync no`.", "",
-           f"| thousand operations a second | priority channel | one plain queue | ratio, 95 % interval | server's CPU a command, ratio | wanted | reached |",
+           "| thousand operations a second | priority channel | one plain queue | ratio, 95 % interval | "
+           "server's CPU a command, ratio | wanted | reached |",
            "|---|---:|---:|---:|---:|---|---|"]
     for name, by_side in figures.items():
         mean, low, high = confidence(ratios_of(sides, by_side, "rate"))
         cpu = confidence(ratios_of(sides, by_side, "cpu_us"))
         rates = [cell([f["rate"] for f in by_side[side]], 1e3) for side in sides]
-        known = "yes" if low >= 1 - limit else "**no**" if high < 1 - limit else f"{verdict(mean >= 1 - limit)}, within the spread"
+        known = ("yes" if low >= 1 - limit else "**no**" if high < 1 - limit else
+                 f"{verdict(mean >= 1 - limit)}, within the spread")
         out.append(f"| {name} | {rates[0]} | {rates[1]} | {mean:.4f} ({low:.4f}-{high:.4f}) | "
                    f"{cpu[0]:.4f} ({cpu[1]:.4f}-{cpu[2]:.4f}) | at least {1 - limit:g} | {known} |")
     return out + more
@@ -110,12 +121,14 @@ def cost(sides, figures, limit, more):
 
 def channel_alone(benchmarks):
     """A push and a pop, in ns, medians of the repetitions."""
-    times = {name.split("/")[0]: 1e9 / b["items_per_second"] for name, b in benchmarks.items() if "items_per_second" in b}
+    times = {name.split("/")[0]: 1e9 / b["items_per_second"]
+             for name, b in benchmarks.items() if "items_per_second" in b}
     plain, levels = times["BM_PlainQueue"], times["BM_ChannelThreeLevels"]
     more = levels - plain
     # A batch passes the channel, not a command; a core passes so many batches a second at pipeline 1.
     batches = 100_000
-    return ["", f"Alone (tests/bench/priority_channel_bench.cc), a push and a pop of one task: plain queue {plain:.0f} ns, "
+    return ["", "Alone (tests/bench/priority_channel_bench.cc), "
+            f"a push and a pop of one task: plain queue {plain:.0f} ns, "
             f"priority channel {times['BM_ChannelOneLevel']:.0f} ns with one level in use, {levels:.0f} ns with three, "
             f"{times['BM_ChannelWeighted']:.0f} ns weighted. {more:.0f} ns more × {batches:,} batches a second "
             f"(pipeline 1, one core) is {more * batches / 1e7:.2f} % of a core (wanted: under 5; "
@@ -125,7 +138,8 @@ def channel_alone(benchmarks):
 def metrics(shares):
     """shares: by load, percent of the server's processor time, one for each round."""
     out = ["redis-benchmark, 50 connections, 64-byte values, sampled by perf.", "",
-           "| percent of the server's processor time | figures and log lines | wanted | reached |", "|---|---:|---:|---|"]
+           "| percent of the server's processor time | figures and log lines | wanted | reached |",
+           "|---|---:|---:|---|"]
     for load, percents in shares.items():
         out.append(f"| {load} | {cell(percents, 1, 2)} | under 1 | {verdict(median(percents) < 1)} |")
     return out
@@ -143,7 +157,8 @@ def done(run):
 
 def steps_line(mode, run):
     return (f"{mode:8} {done(run) / 1e3:.1f} k/s  thread-seconds {sum(run['thread_seconds'].values()):.0f}  "
-            f"cpu {run['cpu']:.1f} s  p99 {run['load']['gets']['p99_ms']:.1f}, {run['load']['scans']['p99_ms']:.1f} ms  "
+            f"cpu {run['cpu']:.1f} s  p99 {run['load']['gets']['p99_ms']:.1f}, "
+            f"{run['load']['scans']['p99_ms']:.1f} ms  "
             f"resizes {len(run['resizes'])}  reactions {reactions(run)} ms")
 
 
@@ -156,8 +171,10 @@ def steps(figures, step_seconds):
             ("p99 of HGETALL, ms", lambda r: r["load"]["scans"]["p99_ms"], 1),
             ("resizes", lambda r: len(r["resizes"]), 0))
     out = ["![offered load, queue, threads and p99 over time](runtime_steps.png)", "",
-           f"Load of {', '.join(f'{s * 100:.0f} %' for s in STEPS)}, {step_seconds:g} s each; {len(figures['elastic'])} rounds, by turns.", "",
-           "| over the whole climb | elastic | fixed at the maximum | ratio | wanted | reached |", "|---|---:|---:|---:|---|---|"]
+           f"Load of {', '.join(f'{s * 100:.0f} %' for s in STEPS)}, {step_seconds:g} s each; "
+           f"{len(figures['elastic'])} rounds, by turns.", "",
+           "| over the whole climb | elastic | fixed at the maximum | ratio | wanted | reached |",
+           "|---|---:|---:|---:|---|---|"]
     for name, value, digits in rows:
         values = {mode: [value(run) for run in runs] for mode, runs in figures.items()}
         fixed = median(values["fixed"])
@@ -171,11 +188,13 @@ def steps(figures, step_seconds):
                    f"{'' if ratio is None else f'{ratio:.2f}'} | {wanted} | {ok} |")
     times = sorted(t for run in figures["elastic"] for t in reactions(run))
     if times:
-        out += ["", f"From the last look at which a pool was not under pressure (or might not grow) until it was resized: "
+        out += ["", "From the last look at which a pool was not under pressure (or might not grow) until it "
+                "was resized: "
                 f"{median(times):.0f} ms (median of {len(times)} growths, {times[0]} to {times[-1]}); wanted: at most "
                 f"{WANTED_REACTION_MS}; reached: {verdict(times[-1] <= WANTED_REACTION_MS)}."]
     out += ["", "Resizes of the first elastic round: " + "; ".join(
-        f"{r['s']:.1f} s {r['pool']} {r['from']} to {r['to']} ({r['cause']})" for r in figures["elastic"][0]["resizes"]) + "."]
+        f"{r['s']:.1f} s {r['pool']} {r['from']} to {r['to']} ({r['cause']})"
+        for r in figures["elastic"][0]["resizes"]) + "."]
     return out
 
 
@@ -205,7 +224,8 @@ plot f skip 1 using 1:6 with lines lw 2 title 'queue'
 set ylabel 'threads'; set yrange [0:10]
 plot f skip 1 using 1:7 with steps lw 2 title 'loops', '' skip 1 using 1:8 with steps lw 2 title 'workers'
 set ylabel 'p99, ms'; set yrange [0.01:*]; set logscale y; set xlabel 'seconds' offset 0,0.5
-plot f skip 1 using 1:($4 > 0 ? $4 : 1/0) with lines title 'GET, pipeline 16', '' skip 1 using 1:($5 > 0 ? $5 : 1/0) with lines title 'HGETALL'
+plot f skip 1 using 1:($4 > 0 ? $4 : 1/0) with lines title 'GET, pipeline 16', \
+     '' skip 1 using 1:($5 > 0 ? $5 : 1/0) with lines title 'HGETALL'
 """
     subprocess.run(["gnuplot"], input=script, text=True, check=True, timeout=60)
 
@@ -214,10 +234,14 @@ plot f skip 1 using 1:($4 > 0 ? $4 : 1/0) with lines title 'GET, pipeline 16', '
 
 def crowd(clients, processes, seconds, swings, results, figures):
     replies = sum(r["rate"] for r in results) * seconds
-    return [f"{clients:,} connections from {processes} processes, each with pipelines of 24 commands (SET, GET, INCR of its own keys); "
+    return [f"{clients:,} connections from {processes} processes, each with pipelines of 24 commands (SET, GET, "
+            "INCR of its own keys); "
             f"the loops set to 4, 1, 3, 2 in turn, {swings} times in {seconds:g} s.", "",
-            "| connections | commands a second | replies compared | wrong, missing or out of order | connections dropped | moves between loops | p99 of a pipeline, ms |",
+            "| connections | commands a second | replies compared | wrong, missing or out of order | "
+            "connections dropped | moves between loops | p99 of a pipeline, ms |",
             "|---:|---:|---:|---:|---:|---:|---:|",
-            f"| {clients:,} | {sum(r['rate'] for r in results):,.0f} | {replies:,.0f} | 0 | 0 | {int(figures['network_moves']):,} | "
+            f"| {clients:,} | {sum(r['rate'] for r in results):,.0f} | {replies:,.0f} | 0 | 0 | "
+            f"{int(figures['network_moves']):,} | "
             f"{max(r['p99_ms'] for r in results):.0f} |", "",
-            "(A client ends the run with an error at the first byte that is not the one it expects, and at a broken connection.)"]
+            "(A client ends the run with an error at the first byte that is not the one it expects, "
+            "and at a broken connection.)"]

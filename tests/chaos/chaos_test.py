@@ -1,189 +1,111 @@
-#!/usr/bin/env python3
-"""Real servers, concurrent clients, and a nemesis; at the end, one question: was every promise kept?
+"""Runs concurrent clients against real servers while a nemesis injects faults. See README.md.
 
-Starts NODES servers on loopback, lets clients work on them while the nemesis kills, pauses, partitions
-and skews (all drawn from the seed), heals, and then checks:
-- all nodes come to one applied index and one digest,
-- the history of all clients is linearizable, final reads through every node included (so that no
-  acknowledged write is missing): tests/chaos/linearize,
-- no server ended by itself.
-Prints the figures and the command that repeats the run. After a violation the folders, logs and the
-history stay, and their place is printed. Exit: 0 all promises kept, 1 not.
+After the faults are healed, all nodes must have the same data, and the history of all clients must be linearizable.
+The history includes final reads through every node, so it also shows any acknowledged write that is missing.
 """
-import argparse
 import json
 import multiprocessing
-import pathlib
 import random
-import re
-import shutil
 import subprocess
-import sys
-import tempfile
 import time
 
-import nemesis as nemesis_module
+import pytest
+
 import workload
-from group import ROOT, Cluster, RespError, wait_until
-from server import KIWI
+from nemesis import Nemesis
+from testing import paths
+from testing.cluster import Cluster, wait_equal
+from testing.ctl import succeeded
+from testing.server import FAULTS
+from testing.wait import wait_until
 
 PROCESSES = 4
+CLIENTS_PER_PROCESS = 5
 MOST_NODES = 16
 
 
-class Violation(Exception):
-    pass
-
-
-class NotBegun(Violation):
-    """There was no run: it shows nothing."""
+class NotLinearizable(AssertionError):
+    """No order of the operations explains the replies that the clients got."""
 
 
 class Run:
-    def __init__(self, args):
-        self.args = args
-        self.folder = pathlib.Path(tempfile.mkdtemp(prefix=f"kiwi-chaos-{args.seed}-", dir=args.dir))
-        options = dict(args.option)
-        options.setdefault("raft.snapshot-entries", "1500")  # so that who lags needs a snapshot
-        if args.readindex:
-            options["raft.read-mode"] = "readindex"
-        self.cluster = Cluster(args.nodes, args.server, options, self.folder)
+    """One chaos run, whose histories go into `folder`. `faults` and `without` hold names of nemesis.FAULTS."""
+
+    def __init__(self, folder, seed, nodes, *, faults=(), without=(), readindex=False, options=None):
+        self.folder = folder
+        args = {**FAULTS, "raft.snapshot-entries": 1500}  # A node that lags then needs a snapshot.
+        if readindex:
+            args["raft.read-mode"] = "readindex"
+        self.cluster = Cluster(args | (options or {}), nodes)
         self.ports = multiprocessing.Array("i", MOST_NODES)
-        self.stop = multiprocessing.Event()
-        self.begin = time.monotonic()
+        skew_ms = 3_600_000 if nodes > 1 else 200
         self.settings = {
-            "seed": args.seed, "folder": str(self.folder), "begin": self.begin, "pace": args.pace,
-            "follower_reads": 0.2, "weak_reads": args.weak_reads, "skew_ms": args.skew_ms,
-            "drift_percent": 50 if args.readindex else 9, "alone": args.nodes == 1,
-            # Time is counted by monotonic clocks, but while a lone node is down by its wall clock.
-            "expiry_slack_ms": None if args.readindex else 30 if args.nodes > 1 else 30 + 2 * args.skew_ms,
+            "seed": seed, "folder": str(folder), "pace": 150, "follower_reads": 0.2, "weak_reads": 0.2,
+            "skew_ms": skew_ms, "drift_percent": 50 if readindex else 9, "alone": nodes == 1,
+            # Monotonic clocks count the time, except while a standalone node is down.
+            "expiry_slack_ms": None if readindex else 30 if nodes > 1 else 30 + 2 * skew_ms,
         }
-        self.nemesis = None
-        self.first_term = 0
+        self.nemesis = Nemesis(self.cluster, random.Random(f"{seed}-nemesis"),
+                               {**self.settings, "members_changed": self.publish_ports}, faults, without)
+        self.first_term = self.begin = self.ran = 0
+
+    def check(self, seconds):
+        """Injects faults for `seconds`, and then checks the nodes and the history."""
+        print(f"histories and data folders stay in {self.folder} after a failure")
+        leader = self.cluster.start().wait_serving()
+        wait_until("the function is loaded",
+                   lambda: leader.ask("FUNCTION", "LOAD", "REPLACE", workload.LIBRARY) == b"chaos")
+        self.first_term = self.term()
+        self.disturb(seconds)
+        self.report()
+        wait_equal(self.cluster.servers)
+        workload.read_back(self.cluster.servers, workload.all_keys(self.ran), self.folder / "history.final")
+        self.check_history()
+
+    def disturb(self, seconds):
+        self.publish_ports()
+        self.begin = time.monotonic()
+        stop = multiprocessing.Event()
+        arguments = (CLIENTS_PER_PROCESS, self.members, {**self.settings, "begin": self.begin}, stop)
+        clients = [multiprocessing.Process(target=workload.run_threads, args=(i, *arguments)) for i in range(PROCESSES)]
+        for client in clients:
+            client.start()
+        try:
+            while time.monotonic() < self.begin + seconds:
+                self.nemesis.round(self.log)
+            time.sleep(1)  # The history ends with a second without faults.
+        finally:
+            self.ran = time.monotonic() - self.begin
+            stop.set()
+            for client in clients:
+                client.join(30)
+                client.kill()
+        assert [client.exitcode for client in clients] == [0] * PROCESSES, "a client failed or hangs"
+
+    def check_history(self):
+        history = self.folder / "history"
+        with open(history, "wb") as out:
+            for part in sorted(self.folder.glob("history.*")):
+                out.write(part.read_bytes())
+        result = subprocess.run([paths.build_dir / "tests" / "chaos" / "linearize", history], capture_output=True,
+                                text=True, timeout=300, check=False)
+        if result.returncode == 1:
+            raise NotLinearizable(result.stdout[-6000:] + result.stderr[-2000:])
+        print(succeeded(result))
 
     def log(self, text):
-        line = f"{time.monotonic() - self.begin:7.1f} s  {text}"
-        with open(self.folder / "nemesis.log", "a") as out:
-            out.write(line + "\n")
-        if self.args.verbose:
-            print(line, flush=True)
+        print(f"{time.monotonic() - self.begin:7.1f} s  {text}", flush=True)
 
     def publish_ports(self):
-        ports = [node.port for node in self.cluster.nodes.values()]
+        ports = [node.port for node in self.cluster.servers]
         with self.ports.get_lock():
             self.ports[:] = ports + [0] * (MOST_NODES - len(ports))
 
     def members(self):
         return [port for port in self.ports if port]
 
-    def clients(self):
-        threads = max(1, self.args.clients // PROCESSES)
-        settings = {**self.settings, "begin": self.begin}
-        return [multiprocessing.Process(target=workload.run_threads,
-                                        args=(i, threads, self.members, settings, self.stop), daemon=True)
-                for i in range(PROCESSES)]
-
-    def go(self):
-        """The whole run; raises Violation."""
-        try:
-            self.cluster.start()
-        except (RuntimeError, TimeoutError) as error:
-            raise NotBegun(f"the cluster does not start: {error}") from error
-        node = next(iter(self.cluster.nodes.values()))
-        wait_until("the function is loaded", lambda: node.ask(
-            "FUNCTION", "LOAD", "REPLACE", workload.LIBRARY) == b"chaos", 30)
-        missing = self.cluster.probe()
-        self.nemesis = nemesis_module.Nemesis(
-            self.cluster, random.Random(f"{self.args.seed}-nemesis"),
-            {**self.settings, "members_changed": self.publish_ports},
-            [f for f in self.args.faults.split(",") if f], self.args.without.split(","), missing)
-        print(f"faults: {', '.join(self.nemesis.shares) or 'none'}", flush=True)
-        if self.nemesis.unavailable:
-            print(f"not available: {', '.join(self.nemesis.unavailable)}", flush=True)
-            for what, why in missing.items():
-                print(f"  {what}: {why.split(', with args')[0]}", flush=True)
-        if not self.nemesis.shares:
-            raise NotBegun("none of the faults asked for is available")
-        self.first_term = self.term()
-        self.begin = time.monotonic()
-        self.publish_ports()
-        clients = self.clients()
-        for client in clients:
-            client.start()
-        try:
-            self.disturb()
-            time.sleep(1.0)  # and a little peace
-        finally:
-            self.ran = time.monotonic() - self.begin
-            self.stop.set()
-            for client in clients:
-                client.join(30)
-        stuck = [c for c in clients if c.is_alive()]
-        for client in stuck:
-            client.kill()
-        if stuck:
-            raise Violation("clients did not end: a reply never came within its deadline")
-        self.compare_nodes()
-        self.read_back()
-        self.judge()
-
     def term(self):
-        return max(int(n.status().get("term", 0)) for n in self.cluster.nodes.values())
-
-    def disturb(self):
-        until = self.begin + self.args.seconds
-        while time.monotonic() < until:
-            try:
-                self.nemesis.round(self.log)
-            except (TimeoutError, RuntimeError) as error:
-                raise Violation(f"after healing: {error}") from error
-
-    def compare_nodes(self):
-        cluster = self.cluster
-
-        def settled():
-            leader = cluster.agreed_leader()
-            applied = {n.status().get("applied_index") for n in cluster.nodes.values()}
-            return leader and len(applied) == 1
-        try:
-            wait_until("all nodes have applied the same", settled, 30, 0.2)
-        except TimeoutError as error:
-            raise Violation(f"{error}: {cluster.describe()}") from error
-
-        digests = {}
-
-        def equal():
-            # Expiry goes on by entries of its own, so the nodes are asked again until they meet.
-            for node in cluster.nodes.values():
-                digests[node.id] = node.ask("DEBUG", "DIGEST", timeout=30)
-            return len({str(d) for d in digests.values()}) == 1
-        try:
-            wait_until("all nodes have the same digest", equal, 20, 0.3)
-        except TimeoutError as error:
-            raise Violation(f"{error}: {digests}; {cluster.describe()}") from error
-        if isinstance(next(iter(digests.values())), RespError):
-            raise Violation(f"DEBUG DIGEST: {digests}")
-        self.log(f"digest {next(iter(digests.values()))}")
-
-    def read_back(self):
-        keys = workload.all_keys(self.ran)
-        try:
-            workload.read_back(self.cluster.nodes.values(), keys, self.folder / "history.final")
-        except (OSError, RuntimeError, TimeoutError) as error:
-            raise Violation(f"the final reads: {error}; {self.cluster.describe()}") from error
-
-    def judge(self):
-        history = self.folder / "history"
-        with open(history, "wb") as out:
-            for part in sorted(self.folder.glob("history.*")):
-                with open(part, "rb") as lines:
-                    shutil.copyfileobj(lines, out)
-        begin = time.monotonic()
-        done = subprocess.run([self.args.linearize, str(history)], capture_output=True, text=True, timeout=300)
-        self.judged = done.stdout.splitlines()[0] if done.stdout else done.stderr
-        self.judging_seconds = time.monotonic() - begin
-        if done.returncode != 0:
-            raise Violation(f"{done.stdout[-6000:]}{done.stderr[-2000:]}")
+        return max(int(n.status().get("term", 0)) for n in self.cluster.servers)
 
     def report(self):
         totals = {"counts": {}, "errors": {}, "answered": {}}
@@ -201,70 +123,36 @@ class Run:
         print(f"errors: {json.dumps(dict(sorted(totals['errors'].items(), key=lambda e: -e[1])[:12]))}")
         faults = ", ".join(f"{n} {c}" for n, c in sorted(self.nemesis.count.items()))
         print(f"faults: {faults or 'none'}; slowest healing {self.nemesis.slowest_heal:.1f} s; "
-              f"elections: term {self.first_term} → {self.last_term}")
-
-    def judge_logs(self):
-        """A server that saw a broken promise of its own says so in its log."""
-        for log in self.folder.glob("*.log"):
-            found = re.search(r".*(?:CHECK failed|Sanitizer|terminate called).*", log.read_text(errors="replace"))
-            if found:
-                raise Violation(f"{log.name}: {found[0][:300]}")
+              f"elections: term {self.first_term} → {self.term()}")
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--linearize", default=str(ROOT / "build/tests/chaos/linearize"))
-    parser.add_argument("--nodes", type=int, default=3, help="1: a single durable node, killed and paused")
-    parser.add_argument("--seconds", type=float, default=60)
-    parser.add_argument("--seed", type=int, default=int(time.time()) % 1_000_000)
-    parser.add_argument("--clients", type=int, default=20)
-    parser.add_argument("--pace", type=float, default=150, help="operations a second of one client; 0: no limit")
-    parser.add_argument("--faults", default="", help="only these, separated by commas: " + ", ".join(nemesis_module.FAULTS))
-    parser.add_argument("--readindex", action="store_true", help="no lease reads; clocks may drift without limit")
-    parser.add_argument("--weak-reads", type=float, default=0.2,
-                        help="share of the connections that ask for bounded reads, or for any")
-    parser.add_argument("--skew-ms", type=int, help="greatest skew of a wall clock (an hour; of a lone node 200)")
-    parser.add_argument("--without", default="", help="leave these faults out")
-    parser.add_argument("--option", nargs=2, action="append", default=[], metavar=("KEY", "VALUE"))
-    parser.add_argument("--dir", help="where the data folders go (default: the temporary folder)")
-    parser.add_argument("--expect-violation", action="store_true", help="with --faults lying-disk: 0 if one was seen")
-    parser.add_argument("--keep", action="store_true", help="keep the folders after a good run too")
-    parser.add_argument("--verbose", action="store_true", help="say what the nemesis does")
-    args = parser.parse_args()
-    args.skew_ms = args.skew_ms or (3_600_000 if args.nodes > 1 else 200)
-    again = " ".join(["tests/chaos/chaos.py", *sys.argv[1:]] + ([] if "--seed" in sys.argv else [f"--seed {args.seed}"]))
-    print(f"chaos: {args.nodes} nodes, {args.clients} clients, {args.seconds:g} s, seed {args.seed}", flush=True)
-
-    run = Run(args)
-    failure = None
-    try:
-        run.go()
-    except Violation as violation:
-        failure = violation
-    finally:
-        run.last_term = run.term() if run.nemesis else 0
-        run.cluster.remove(keep=True)
-    try:
-        run.judge_logs()
-    except Violation as violation:
-        failure = failure or violation
-    if hasattr(run, "ran"):
-        run.report()
-    if args.expect_violation:
-        seen = failure is not None and not isinstance(failure, NotBegun)
-        shutil.rmtree(run.folder, ignore_errors=True)
-        print(f"ok, the violation was seen: {str(failure)[:500]}" if seen else
-              f"FAILED: no violation was seen ({failure})\nagain: {again}")
-        return 0 if seen else 1
-    if failure:
-        print(f"VIOLATION: {failure}\nnodes' folders, logs, history: {run.folder}\nagain: {again}")
-        return 1
-    if not args.keep:
-        shutil.rmtree(run.folder, ignore_errors=True)
-    print(f"{run.judged} ({run.judging_seconds:.1f} s); digests equal\nagain: {again}\nok")
-    return 0
+@pytest.mark.slow
+def test_one_node_is_linearizable(tmp_path, seed):
+    Run(tmp_path, seed, nodes=1).check(seconds=10)
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+# These runs leave restores to restore_test.py and to `make chaos`.
+@pytest.mark.parametrize("seconds", [6, pytest.param(75, marks=pytest.mark.slow)])
+def test_three_nodes_are_linearizable(tmp_path, seed, seconds):
+    Run(tmp_path, seed, nodes=3, without=["restored-backup"]).check(seconds)
+
+
+@pytest.mark.slow
+def test_five_nodes_are_linearizable_without_leases(tmp_path, seed):
+    Run(tmp_path, seed, nodes=5, without=["restored-backup"], readindex=True).check(seconds=45)
+
+
+@pytest.mark.slow
+def test_writes_lost_by_a_lying_disk_are_noticed(tmp_path, seed):
+    # A checkpoint that was never synced would make the node refuse to start, and leave no history to check.
+    run = Run(tmp_path, seed, nodes=1, faults=["lying-disk"], options={"raft.snapshot-entries": 1_000_000})
+    with pytest.raises(NotLinearizable):
+        run.check(seconds=4)
+
+
+@pytest.mark.soak
+def test_a_long_run_is_linearizable(tmp_path, seed, pytestconfig):
+    option = pytestconfig.option
+    faults, without = (names.replace(",", " ").split() for names in (option.faults, option.without))
+    Run(tmp_path, seed, option.nodes, faults=faults, without=without, readindex=option.readindex,
+        options=dict(pair.split("=", 1) for pair in option.server_option)).check(option.seconds)

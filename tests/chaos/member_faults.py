@@ -1,12 +1,15 @@
 """Members that come, go, restart, and lose their disks."""
-import re
 import shutil
 import time
 
 from fault import HEAL_SECONDS, Fault
-from group import RespError, as_dict, wait_until
+from testing.resp import RespError, as_dict
+from testing.wait import wait_until
 
-STOP_SECONDS = 60
+
+def set_contacts(node, cluster):
+    """Configures the node to join through the current members."""
+    node.args["raft.join"] = ",".join(f"127.0.0.1:{other.raft_port}" for other in cluster.servers if other is not node)
 
 
 class Restart(Fault):
@@ -14,20 +17,20 @@ class Restart(Fault):
     what they did last and the restart, or without."""
 
     def start(self):
-        nodes = self.chance.sample(sorted(self.cluster.nodes.values(), key=lambda n: n.id), len(self.cluster.nodes))
+        nodes = self.chance.sample(sorted(self.cluster.servers, key=lambda n: n.id), len(self.cluster.nodes))
         saved = [n for n in nodes if self.chance.random() < 0.3]
         for node in saved:
-            self.cluster.say(node, "checkpoint")
+            node.ask("RAFT.SNAPSHOT")
         self.victims = nodes if self.chance.random() < 0.5 else nodes[:max(1, len(nodes) // 2)]
         what = f"restart {self.name_of(self.victims)}, checkpoints on {[n.id for n in saved]}"
         for node in self.victims:
-            node.stop(STOP_SECONDS) if self.chance.random() < 0.5 else node.kill()
+            node.stop() if self.chance.random() < 0.5 else node.kill()
         return what
 
     def heal(self):
         for node in self.chance.sample(self.victims, len(self.victims)):
-            if not node.server.alive():
-                node.server.start(wait=False)
+            if not node.alive():
+                node.start(wait=False)
 
 
 class EmptiedDisk(Fault):
@@ -42,65 +45,64 @@ class EmptiedDisk(Fault):
             return None
         what = f"empty the disk of {self.name_of([self.victim])}"
         self.victim.kill()
-        shutil.rmtree(self.victim.server.folder)
-        self.victim.server.folder.mkdir()
-        if "raft.join" in self.victim.server.args:
-            self.cluster.let_join(self.victim)
+        shutil.rmtree(self.victim.folder)
+        self.victim.folder.mkdir()
+        if "raft.join" in self.victim.args:
+            set_contacts(self.victim, self.cluster)
         if self.chance.random() < 0.5:
-            self.victim.server.start(wait=False)  # beside other faults' healing, or later
+            self.victim.start(wait=False)  # beside other faults' healing, or later
         return what
 
     def heal(self):
         victim = self.victim
-        if not victim.server.alive():
-            victim.server.start(wait=False)
+        if not victim.alive():
+            victim.start(wait=False)
         wait_until(f"{victim.id} votes again after it has lost its disk; {self.cluster.describe()}",
                    lambda: victim.id in self.cluster.voters() and victim.answers(), HEAL_SECONDS, 0.1)
 
 
 class RestoredBackup(EmptiedDisk):
-    """Somebody restores a backup on one member beside a healthy majority: it belongs to a cluster of its own then, which
-    harms nobody. Emptied, the member comes back."""
+    """One member restores a backup, and so forms a harmless cluster of its own. It rejoins after it is emptied."""
 
     def start(self):
         voters = self.cluster.voters()
-        known = [n for i, n in sorted(self.cluster.nodes.items()) if i in voters and "raft.initial-members" in n.server.args]
+        known = [n for i, n in sorted(self.cluster.nodes.items()) if i in voters and "raft.initial-members" in n.args]
         if not known:
             return None
         self.victim = victim = self.chance.choice(known)
         name = f"backup-{time.monotonic_ns()}"
-        file = self.cluster.folder / name
+        file = victim.folder.with_name(name)
         reply = victim.ask("RAFT.BACKUP", name, timeout=60)
+        if not isinstance(reply, list):
+            return None
         victim.kill()
-        if isinstance(reply, list):
-            shutil.move(as_dict(reply)["path"], file)
-        shutil.rmtree(victim.server.folder)
-        victim.server.folder.mkdir()
-        victim.server.args["restore-from"] = file
-        victim.server.start(wait=False)
-        return f"restore a backup on {self.name_of([victim])}: {reply if isinstance(reply, RespError) else 'OK'}"
+        shutil.move(as_dict(reply)["path"], file)
+        shutil.rmtree(victim.folder)
+        victim.folder.mkdir()
+        victim.args["restore-from"] = file
+        victim.start(wait=False)
+        return f"restore a backup on {self.name_of([victim])}"
 
     def heal(self):
         victim = self.victim
         victim.kill()
-        del victim.server.args["restore-from"]
-        shutil.rmtree(victim.server.folder)
-        victim.server.folder.mkdir()
+        del victim.args["restore-from"]
+        shutil.rmtree(victim.folder)
+        victim.folder.mkdir()
         super().heal()
 
 
 class Replacement(Fault):
     """A member is removed, and a new node of a fresh id and an empty folder takes its place."""
-    needs = ("remove",)
     alone = True
     least_nodes = 3
 
     def start(self):
-        leader = self.cluster.leader()
+        leader = self.cluster.claimed_leader()
         if not leader:
             return None
         victim = self.some(0.25)
-        reply = self.cluster.say(leader, "remove", id=victim.id)
+        reply = leader.ask("RAFT.NODE", "REMOVE", victim.id)
         self.victim = victim
         self.certain = reply == "OK" or (isinstance(reply, RespError) and not reply.startswith("UNKNOWN"))
         return f"remove {victim.id}: {reply}"
@@ -115,12 +117,12 @@ class Replacement(Fault):
             return  # the removal was refused
         victim.kill()
         del cluster.nodes[victim.id]
-        cluster.removed.append(victim)
         self.settings["members_changed"]()
-        new_id = max([*cluster.nodes, *(n.id for n in cluster.removed)]) + 1
-        node = cluster.start_joining(new_id)
-        cluster.nodes[new_id] = node
-        wait_until(f"{new_id} is a voter; {cluster.describe()}", lambda: new_id in cluster.voters(), HEAL_SECONDS, 0.1)
+        node = cluster.new_node()
+        set_contacts(node, cluster)
+        cluster.nodes[node.id] = node.start(wait=False)
+        wait_until(f"{node.id} is a voter; {cluster.describe()}", lambda: node.id in cluster.voters(), HEAL_SECONDS,
+                   0.1)
         self.settings["members_changed"]()
         # What the members know of each other must survive their restart.
         if self.chance.random() < 0.6:

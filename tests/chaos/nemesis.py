@@ -1,9 +1,38 @@
-"""What goes wrong during a chaos run, drawn from one seed: each fault begins, holds, and is healed."""
+"""The faults of a chaos run, drawn from one seed. Each fault begins, lasts for a while, and is healed."""
 import time
 
 from fault import HEAL_SECONDS, Fault
-from group import RespError, wait_until
 from member_faults import EmptiedDisk, Replacement, Restart, RestoredBackup
+from testing.resp import ok
+from testing.wait import wait_until
+
+COMMANDS = {
+    "partition": "FAULT.INJECT partition from {a} to {b}",
+    "drop": "FAULT.INJECT drop from {a} to {b} probability {p}",
+    "delay": "FAULT.INJECT delay {ms} from {a} to {b}",
+    "duplicate": "FAULT.INJECT duplicate from {a} to {b} probability {p}",
+    "reorder": "FAULT.INJECT reorder {ms} from {a} to {b} probability {p}",
+    "clock-skew": "FAULT.INJECT clock-skew {ms}",
+    "clock-drift": "FAULT.INJECT clock-drift {percent}",
+    "fsync-error": "FAULT.INJECT fsync-error",
+    "disk-full": "FAULT.INJECT disk-full",
+    "slow-disk": "FAULT.INJECT slow-disk {ms}",
+    "lying-disk": "FAULT.DISK lie-all-syncs 1",
+}
+
+
+def inject(node, fault, **values):
+    """Injects a fault of COMMANDS. The node may be down, but it must not refuse the command."""
+    ok(node.ask(*COMMANDS[fault].format(**values).split()))
+
+
+def clear(node):
+    """Clears all faults of a running node. It repeats, because an injection may arrive late."""
+    def cleared():
+        replies = [node.ask("FAULT.CLEAR"), node.ask("FAULT.DISK", "clear", 1), node.ask("FAULT.LIST")]
+        return not node.alive() or replies[1:] == ["OK", []]
+    wait_until(f"node {node.id} has no faults", cleared, pause=0.05)
+
 
 class Kill(Fault):
     def start(self):
@@ -15,13 +44,13 @@ class Kill(Fault):
 
     def heal(self):
         for node in self.victims:
-            if node.id in self.cluster.nodes and not node.server.alive():
-                node.server.start(wait=False)
+            if node.id in self.cluster.nodes and not node.alive():
+                node.start(wait=False)
                 # Now and then the recovery itself is hit.
                 if self.chance.random() < 0.15:
                     time.sleep(self.chance.uniform(0.0, 0.2))
                     node.kill()
-                    node.server.start(wait=False)
+                    node.start(wait=False)
 
 
 class Pause(Fault):
@@ -45,13 +74,13 @@ class LinkFault(Fault):
         for a, b in pairs:
             for node_id in (a, b):
                 node = self.cluster.nodes.get(node_id)
-                if node and node.server.alive() and not node.paused:
-                    self.cluster.say(node, what, a=a, b=b, **words)
+                if node and node.alive() and not node.paused:
+                    inject(node, what, a=a, b=b, **words)
 
     def heal(self):
-        for node in self.cluster.nodes.values():
-            if node.server.alive() and not node.paused:
-                self.cluster.clear(node)
+        for node in self.cluster.servers:
+            if node.alive() and not node.paused:
+                clear(node)
 
     def ids(self):
         return sorted(self.cluster.nodes)
@@ -65,8 +94,6 @@ def both_ways(left, right):
 
 
 class Halves(LinkFault):
-    needs = ("partition",)
-
     def start(self):
         ids = self.shuffled()
         cut = self.chance.randint(1, len(ids) - 1)
@@ -75,10 +102,8 @@ class Halves(LinkFault):
 
 
 class IsolatedLeader(LinkFault):
-    needs = ("partition",)
-
     def start(self):
-        node = self.cluster.leader() or self.some()
+        node = self.cluster.claimed_leader() or self.some()
         if not node:
             return None
         self.inject("partition", both_ways([node.id], [i for i in self.ids() if i != node.id]))
@@ -86,8 +111,6 @@ class IsolatedLeader(LinkFault):
 
 
 class OneWay(LinkFault):
-    needs = ("partition",)
-
     def start(self):
         node = self.some(0.7)
         if not node:
@@ -103,7 +126,6 @@ class OneWay(LinkFault):
 
 class Bridge(LinkFault):
     """One node sees both halves, which do not see each other."""
-    needs = ("partition",)
     least_nodes = 3
 
     def start(self):
@@ -115,11 +137,10 @@ class Bridge(LinkFault):
 
 class BadLinks(LinkFault):
     """Loss, delay, doubling and overtaking on all links."""
-    needs = ("drop", "delay", "duplicate", "reorder")
 
     def start(self):
         pairs = [(a, b) for a in self.ids() for b in self.ids() if a != b]
-        chosen = self.chance.sample(self.needs, self.chance.randint(1, len(self.needs)))
+        chosen = self.chance.sample(("drop", "delay", "duplicate", "reorder"), self.chance.randint(1, 4))
         words = {"p": round(self.chance.uniform(0.02, 0.3), 2), "ms": self.chance.randint(5, 80)}
         for what in chosen:
             self.inject(what, pairs, **words)
@@ -135,13 +156,11 @@ class OnNode(LinkFault):
         if not self.node:
             return None
         text = f"{what} on {self.name_of([self.node])} {words or ''}"
-        reply = self.cluster.say(self.node, what, **words)
-        return f"{text}: {reply}" if isinstance(reply, RespError) else text
+        inject(self.node, what, **words)
+        return text
 
 
 class ClockSkew(OnNode):
-    needs = ("clock-skew",)
-
     def start(self):
         limit = self.settings["skew_ms"]
         return self.tell("clock-skew", ms=self.chance.randint(-limit, limit))
@@ -149,7 +168,6 @@ class ClockSkew(OnNode):
 
 class ClockDrift(OnNode):
     """Leases allow for clocks that run so much (raft.clock-drift-percent) too fast or too slow."""
-    needs = ("clock-drift",)
 
     def start(self):
         limit = self.settings["drift_percent"]
@@ -158,16 +176,15 @@ class ClockDrift(OnNode):
 
 class Crash(Kill):
     """The process ends itself, in the middle of what it does."""
-    needs = ("crash",)
 
     def start(self):
         self.node = self.some()
         if not self.node:
             return None
         self.victims = [self.node]
-        self.process = self.node.server.process
+        self.process = self.node.process
         what = f"crash {self.name_of(self.victims)}"
-        self.cluster.say(self.node, "crash")
+        self.node.crash()
         return what
 
     def heal(self):
@@ -178,22 +195,17 @@ class Crash(Kill):
 
 
 class SlowDisk(OnNode):
-    needs = ("slow-disk",)
-
     def start(self):
         return self.tell("slow-disk", ms=self.chance.randint(5, 300))
 
 
 class DiskFull(OnNode):
-    needs = ("disk-full",)
-
     def start(self):
         return self.tell("disk-full")
 
 
 class FsyncError(OnNode):
     """A failed sync is never retried as if it had worked: the node starts anew."""
-    needs = ("fsync-error",)
 
     def start(self):
         return self.tell("fsync-error")
@@ -201,53 +213,49 @@ class FsyncError(OnNode):
     def heal(self):
         super().heal()
         self.node.kill()
-        self.node.server.start(wait=False)
+        self.node.start(wait=False)
 
 
 class LyingDisk(Fault):
     """Against the rules: syncs that do nothing, then all nodes die. The run must see the loss, or it proves nothing."""
-    needs = ("lying-disk",)
     alone = True
 
     def start(self):
-        for node in self.cluster.nodes.values():
-            self.cluster.say(node, "lying-disk")
+        for node in self.cluster.servers:
+            inject(node, "lying-disk")
         return "all disks lie"
 
     def heal(self):
-        for node in self.cluster.nodes.values():
+        for node in self.cluster.servers:
             node.kill()
-        for node in self.cluster.nodes.values():
-            node.server.start(wait=False)
+        for node in self.cluster.servers:
+            node.start(wait=False)
 
 
 class Checkpoint(Fault):
-    needs = ("checkpoint",)
-
     def start(self):
         node = self.some(0.3)
         if not node:
             return None
-        self.cluster.say(node, "checkpoint")
+        node.ask("RAFT.SNAPSHOT")
         return f"checkpoint on {node.id}"
 
 
 class Transfer(Fault):
-    needs = ("transfer",)
     least_nodes = 2
 
     def start(self):
-        leader = self.cluster.leader()
+        leader = self.cluster.claimed_leader()
         if not leader:
             return None
         target = self.chance.choice([i for i in sorted(self.cluster.nodes) if i != leader.id])
-        return f"transfer from {leader.id} to {target}: {self.cluster.say(leader, 'transfer', id=target)}"
+        return f"transfer from {leader.id} to {target}: {leader.ask('RAFT.TRANSFER_LEADER', target)}"
 
 
 FAULTS = {
     "kill": (Kill, 5), "pause": (Pause, 4), "halves": (Halves, 4), "isolated-leader": (IsolatedLeader, 3),
-    "one-way": (OneWay, 4), "bridge": (Bridge, 2), "bad-links": (BadLinks, 3), "clock-skew": (ClockSkew, 3), "clock-drift": (ClockDrift, 2),
-    "crash": (Crash, 1),
+    "one-way": (OneWay, 4), "bridge": (Bridge, 2), "bad-links": (BadLinks, 3), "clock-skew": (ClockSkew, 3),
+    "clock-drift": (ClockDrift, 2), "crash": (Crash, 1),
     "slow-disk": (SlowDisk, 2), "disk-full": (DiskFull, 2), "fsync-error": (FsyncError, 2),
     "checkpoint": (Checkpoint, 1), "transfer": (Transfer, 3), "membership": (Replacement, 2),
     "restart": (Restart, 2), "emptied-disk": (EmptiedDisk, 2),
@@ -258,20 +266,17 @@ ONLY_IF_NAMED = ("lying-disk",)
 
 
 class Nemesis:
-    def __init__(self, cluster, chance, settings, only, without, missing):
+    def __init__(self, cluster, chance, settings, only, without):
         self.cluster = cluster
         self.chance = chance
         self.settings = settings
         self.count = {}
         self.slowest_heal = 0.0
         self.shares = {}
-        self.unavailable = []
+        assert {*only, *without} <= set(FAULTS), f"the known faults are {list(FAULTS)}"
         for name, (kind, share) in FAULTS.items():
-            lacks = [n for n in kind.needs if n in missing]
-            if lacks:
-                self.unavailable.append(name)
-            elif (kind.least_nodes <= len(cluster.nodes) and name not in without and
-                  (name in only if only else name not in ONLY_IF_NAMED)):
+            if (kind.least_nodes <= len(cluster.nodes) and name not in without and
+                    (name in only if only else name not in ONLY_IF_NAMED)):
                 self.shares[name] = share
 
     def draw(self):

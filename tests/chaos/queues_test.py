@@ -1,20 +1,17 @@
-#!/usr/bin/env python3
 """Queues under faults: a thousand workers wait in three ways while nodes are killed.
 
 BLPOP delivers no job twice, and a job is missing only if the reply to its pop was lost. Workers that take jobs
 with BLMOVE, or with XREADGROUP and claim what was left, miss none.
 """
-import argparse
 import asyncio
-import pathlib
 import random
-import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "integration"))
-from cluster_group import Group  # noqa: E402
-from resp import RespError, encode  # noqa: E402
-from server import KIWI, wait_until  # noqa: E402
+import pytest
+
+from testing.cluster import Cluster
+from testing.resp import RespError, encode
+from testing.wait import wait_until
 
 JOBS_A_SECOND = 300  # for each queue
 DRAIN_SECONDS = 60
@@ -81,15 +78,15 @@ class Queue:
 
 
 class Run:
-    def __init__(self, group, workers):
-        self.group = group
+    def __init__(self, cluster, workers):
+        self.cluster = cluster
         self.workers = workers
         self.producing = True
         self.working = True
         self.popped, self.moved, self.read = (Queue(name) for name in ("popped", "moved", "read"))
 
     def ports(self):
-        return [server.port for server in self.group.alive()]
+        return [server.port for server in self.cluster.alive()]
 
     async def again(self, step, while_true):
         """Repeats a step of a worker through all faults."""
@@ -160,7 +157,7 @@ class Run:
         kills = 0
         while time.monotonic() < until:
             await asyncio.sleep(random.uniform(1, 3))
-            server = random.choice(self.group.servers)
+            server = random.choice(self.cluster.servers)
             server.kill()
             kills += 1
             await asyncio.sleep(random.uniform(0.5, 2))
@@ -186,33 +183,29 @@ class Run:
         return kills
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--seconds", type=float, default=30)
-    parser.add_argument("--workers", type=int, default=1000)
-    args = parser.parse_args()
-    with Group(args.server) as group:
-        with group.leader().client() as client:
+def check_queues(workers, seconds):
+    with Cluster() as cluster:
+        with cluster.leader().client() as client:
             assert client.command("XGROUP", "CREATE", "read", "group", "0", "MKSTREAM") == "OK"
-        wait_until("all nodes serve", lambda: len(group.followers()) == 2)
-        run = Run(group, args.workers)
-        kills = asyncio.run(run.all(args.seconds))
+        wait_until("all nodes serve", lambda: len(cluster.followers()) == 2)
+        run = Run(cluster, workers)
+        kills = asyncio.run(run.all(seconds))
     twice = [job for job, times in run.popped.got.items() if times > 1]
     for queue in (run.popped, run.moved, run.read):
         print(f"{queue.name}: {len(queue.added)} jobs, {len(queue.got)} done, {len(queue.missing())} missing, "
               f"{queue.lost_replies} replies lost")
-    print(f"{args.workers} workers, {kills} nodes killed")
-    wrong = [what for what, found in (
-        (f"BLPOP delivered twice: {twice[:5]}", twice),
-        ("BLPOP lost jobs whose replies arrived", len(run.popped.missing()) > run.popped.lost_replies),
-        (f"BLMOVE lost {list(run.moved.missing())[:5]}", run.moved.missing()),
-        (f"the stream lost {list(run.read.missing())[:5]}", run.read.missing()),
-        ("nothing was done", not run.popped.got or not run.moved.got or not run.read.got)) if found]
-    for what in wrong:
-        print("FAILED: " + what)
-    return 1 if wrong else 0
+    print(f"{workers} workers, {kills} nodes killed")
+    assert not twice, "BLPOP delivered jobs twice"
+    assert len(run.popped.missing()) <= run.popped.lost_replies, "BLPOP lost jobs whose replies arrived"
+    assert not run.moved.missing() and not run.read.missing()
+    assert run.popped.got and run.moved.got and run.read.got
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.slow
+def test_no_job_is_lost_while_nodes_are_killed():
+    check_queues(workers=300, seconds=10)
+
+
+@pytest.mark.soak
+def test_a_thousand_workers_lose_no_job(pytestconfig):
+    check_queues(workers=1000, seconds=pytestconfig.option.seconds)

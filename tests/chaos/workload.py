@@ -11,13 +11,11 @@ then, and judged like all others.
 import json
 import pathlib
 import random
-import sys
-import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "integration"))
-from resp import Client, RespError, encode  # noqa: E402
-from server import wait_until  # noqa: E402
+from testing.resp import Client, RespError, encode
+from testing.wait import wait_until
 
 EPOCH_SECONDS = 5
 ACCOUNTS = 4
@@ -195,8 +193,12 @@ class ChaosClient:
         if operation == "CAS":
             fresh = str(self.chance.randrange(10**9) * 1000) if family == "c" else fresh
             return self.compare_and_set(key, fresh)
-        ok = lambda reply: "OK" if reply == "OK" else value_text(reply)
-        number = lambda reply: f":{reply}"
+
+        def ok(reply):
+            return "OK" if reply == "OK" else value_text(reply)
+
+        def number(reply):
+            return f":{reply}"
         if operation == "GET":
             self.do(key, "GET", ("GET", key), value_text)
         elif operation == "SET":
@@ -300,7 +302,9 @@ class ChaosClient:
         if first and replies[0] != "OK":  # then the write was one of its own
             self.recorder.write(start, key, f"SET {new}", self.result(replies[1], lambda r: "OK"))
             return self.abandon()
-        show = lambda reply: "FAIL" if reply is None else "OK"
+
+        def show(reply):
+            return "FAIL" if reply is None else "OK"
         done = replies[-1]
         inner = done[0] if isinstance(done, list) and done and isinstance(done[0], RespError) else done
         self.recorder.write(start, key, f"CAS {old} {new}", self.result(inner, show))
@@ -331,14 +335,10 @@ def run_threads(process, threads, ports, settings, stop):
                 time.sleep(0.01)
         client.disconnect()
         recorder.close()
-        results.append((recorder.counts, recorder.errors, recorder.answered))
+        return recorder.counts, recorder.errors, recorder.answered
 
-    results = []
-    running = [threading.Thread(target=live, args=(i,)) for i in range(threads)]
-    for thread in running:
-        thread.start()
-    for thread in running:
-        thread.join()
+    with ThreadPoolExecutor(threads) as pool:
+        results = list(pool.map(live, range(threads)))
     totals = {"counts": {}, "errors": {}, "answered": {}}
     for parts in results:
         for name, part in zip(totals, parts):

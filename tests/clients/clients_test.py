@@ -1,22 +1,21 @@
-#!/usr/bin/env python3
 """Runs programs that are written for Redis while their server, or the leader of three, is killed with
 kill -9 and comes back. Each program judges its own outcome; see README.md."""
-import argparse
+import fcntl
 import json
 import os
 import pathlib
+import shutil
 import subprocess
-import sys
 import threading
-import time
 from dataclasses import dataclass
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE.parent / "integration"))
-from cluster_group import Group  # noqa: E402
-from server import KIWI  # noqa: E402
+import pytest
 
-SKIPPED = 77
+from testing import paths
+from testing.cluster import Cluster
+
+HERE = pathlib.Path(__file__).resolve().parent
+
 ANSWER_SECONDS = 90
 
 
@@ -25,7 +24,7 @@ class Program:
     script: str
     library: str
     mode: str  # see connections.js
-    quick: bool = False  # is part of `make test`
+    quick: bool = False  # also runs outside `make clients`
     waits_for_node: bool = False  # stays with a killed master until it is back
 
 
@@ -56,23 +55,23 @@ PROGRAMS = {
 }
 
 
-def install(folder):
-    """npm ci into `folder`; False if npm or its registry is not there."""
-    folder.mkdir(parents=True, exist_ok=True)
-    for name in ("package.json", "package-lock.json"):
-        (folder / name).write_bytes((HERE / name).read_bytes())
+@pytest.fixture(scope="session")
+def node_modules():
+    """Installs the packages of package-lock.json into the build folder, and returns their folder."""
+    if not shutil.which("npm"):
+        pytest.skip("npm is not installed")
+    folder = paths.build_dir / "clients"
+    folder.mkdir(exist_ok=True)
     stamp = folder / "node_modules" / ".installed"
     wanted = (HERE / "package-lock.json").read_text()
-    if stamp.is_file() and stamp.read_text() == wanted:
-        return True
-    try:
-        subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"], cwd=folder,
-                       timeout=180, check=True, capture_output=True)
-    except (OSError, subprocess.SubprocessError) as error:
-        print(f"skipped: npm cannot install the programs here: {error}")
-        return False
-    stamp.write_text(wanted)
-    return True
+    with open(folder / "install.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # Each xdist worker runs this fixture.
+        if not stamp.is_file() or stamp.read_text() != wanted:
+            for name in ("package.json", "package-lock.json"):
+                shutil.copy(HERE / name, folder)
+            subprocess.run(["npm", "ci", "--no-audit", "--no-fund", "--ignore-scripts"], cwd=folder, check=True)
+            stamp.write_text(wanted)
+    return stamp.parent
 
 
 class Script:
@@ -111,54 +110,37 @@ class Script:
         self.process.wait()
 
 
-def run(binary, modules, program, nodes, rounds):
-    """Returns the program's verdict."""
-    cluster = program.mode == "cluster"
-    with Group(binary, {"cluster-enabled": "yes" if cluster else "no"}, size=nodes) as group:
-        leader = group.leader()
-        others = [s for s in group.servers if s is not leader]
-        # A plain client is given a follower, which forwards its writes.
-        servers = [leader] + others if cluster else others + [leader]
-        with Script(program, modules, [s.port for s in servers]) as script:
-            try:
-                script.work()
-                for n in range(rounds):
-                    leader = group.leader()
-                    leader.stop() if n % 2 else leader.kill()
-                    if nodes > 1:
-                        group.leader(other_than=leader)
-                        if not program.waits_for_node and (program.mode != "plain" or servers[0].alive()):
-                            script.work()
-                    leader.start()
+def check_program(request, program, nodes, rounds):
+    """Runs the program while the leader is killed and stopped by turns, and checks the program's verdict."""
+    modules = request.getfixturevalue("node_modules") if program.script.endswith(".js") else ""
+    cluster_mode = program.mode == "cluster"
+    cluster = Cluster({"cluster-enabled": "yes" if cluster_mode else "no"}, nodes).start()
+    # A plain client is given a follower, which forwards its writes.
+    servers = [cluster.leader(), *cluster.followers()] if cluster_mode else [*cluster.followers(), cluster.leader()]
+    with Script(program, modules, [server.port for server in servers]) as script:
+        script.work()
+        for n in range(rounds):
+            leader = cluster.leader()
+            leader.stop() if n % 2 else leader.kill()
+            if nodes > 1:
+                cluster.leader(other_than=leader)
+                if not program.waits_for_node and (program.mode != "plain" or servers[0].alive()):
                     script.work()
-                return script.ask("end")
-            except (RuntimeError, TimeoutError) as error:
-                return {"failed": str(error)}
+            leader.start()
+            script.work()
+        verdict = script.ask("end")
+    print(json.dumps(verdict)[:1500])
+    assert not (verdict.get("failed") or verdict["faults"] or verdict["unexpected"])
 
 
-def main():
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--folder", default=str(KIWI.parent.parent / "clients"), help="where npm installs")
-    parser.add_argument("--rounds", type=int, default=2, help="the leader is killed, then stopped, by turns")
-    parser.add_argument("--nodes", type=int, choices=(1, 3), action="append", help="one node, three, or both")
-    parser.add_argument("--quick", action="store_true", help="only the programs that `make test` runs")
-    parser.add_argument("programs", nargs="*", help=", ".join(PROGRAMS))
-    args = parser.parse_args()
-    folder = pathlib.Path(args.folder)
-    if not install(folder):
-        sys.exit(SKIPPED)
-    failed = 0
-    for name in args.programs or [n for n, p in PROGRAMS.items() if p.quick or not args.quick]:
-        for nodes in args.nodes or (1, 3):
-            begin = time.monotonic()
-            verdict = run(args.server, folder / "node_modules", PROGRAMS[name], nodes, args.rounds)
-            bad = verdict.get("failed") or verdict["faults"] or verdict["unexpected"]
-            failed += bool(bad)
-            print(f"{'FAILED' if bad else 'ok'} {name}, {nodes} node{'s' if nodes > 1 else ''}, "
-                  f"{time.monotonic() - begin:.1f} s: {json.dumps(verdict)[:1500]}", flush=True)
-    sys.exit(1 if failed else 0)
+@pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.slow] if program.script.endswith(".js") else [])
+                                  for name, program in PROGRAMS.items() if program.quick])
+def test_a_program_survives_a_failover(request, name):
+    check_program(request, PROGRAMS[name], nodes=3, rounds=1)
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.soak
+@pytest.mark.parametrize("nodes", [1, 3], ids=["standalone", "replicated"])
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_a_program_survives_kills_and_restarts(request, name, nodes):
+    check_program(request, PROGRAMS[name], nodes, request.config.option.rounds)

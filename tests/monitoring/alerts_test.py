@@ -1,40 +1,35 @@
-#!/usr/bin/env python3
-"""`make alerts`: breaks a cluster of three in real ways, and waits for the alerts of docs/alerts/kiwi.yml.
+"""Tests the alerts of docs/alerts/kiwi.yml, with recorded series and against a real cluster.
 
-Each fault must raise the alerts that stand beside it, and they must end after the repair. Takes about eight
-minutes, because the rules wait before they fire, and they are used as they are.
+`make alerts` breaks a cluster in real ways. Each fault must raise its alerts, and they must end after the repair. This
+takes minutes, because the unchanged rules wait before they fire.
 """
-import argparse
 import contextlib
-import sys
+import subprocess
 import threading
 import time
 
-from watched_cluster import Load, Prometheus, WatchedCluster
-from resp import RespError
-from server import KIWI, wait_until
-from small_disk import SmallDisk, SmallDiskServer
+import pytest
+
+from testing import paths
+from testing.cluster import Cluster
+from testing.resp import RespError, ok
+from testing.small_disk import SmallDisk, SmallDiskServer
+from testing.wait import wait_until
+from watched_cluster import Load, Prometheus
 
 SECONDS = 300  # for an alert to begin or to end
 OPTIONS = {"fault.enabled": "yes", "runtime.breaker.min-failures": 8, "runtime.breaker.timeout-low-ms": 500}
 
 
-def ask(server, *command):
-    with server.client(timeout=60) as client:
-        reply = client.command(*command)
-    assert not isinstance(reply, RespError), (command, reply)
-    return reply
-
-
 @contextlib.contextmanager
 def injected(servers, *fault):
     for server in servers:
-        ask(server, "FAULT.INJECT", *fault)
+        ok(server.command("FAULT.INJECT", *fault))
     try:
         yield
     finally:
         for server in servers:
-            ask(server, "FAULT.CLEAR")
+            ok(server.command("FAULT.CLEAR"))
 
 
 def slow_disk(cluster):
@@ -90,7 +85,7 @@ def requests_time_out(cluster):
     leader, stopping = cluster.leader(), threading.Event()
 
     def write():
-        with leader.client(timeout=60) as client:
+        with leader.client() as client:
             client.command("CLIENT", "PRIORITY", "low")
             while not stopping.is_set():
                 if isinstance(client.command("SET", "low", "x"), RespError):
@@ -112,14 +107,14 @@ def requests_time_out(cluster):
 def leaders_cut_off(cluster):
     """Six leaders, one after the other."""
     for _ in range(6):
-        leader = cluster.leader(60)
+        leader = cluster.leader()
         with injected([leader], "partition"):
             others = [s for s in cluster.servers if s is not leader]
-            wait_until("another leader", lambda: any(ask(s, "ROLE")[0] == b"master" for s in others), 60, 0.2)
+            wait_until("another leader", lambda: any(ok(s.command("ROLE"))[0] == b"master" for s in others), 60, 0.2)
     yield
 
 
-FAULTS = [
+DRILLS = [
     (slow_disk, {"KiwiSlowSyncs"}),
     (node_cut_off, {"KiwiPartition", "KiwiReplicationLag", "KiwiNodeCannotServe"}),
     (disks_of_a_majority_fail, {"KiwiWriteStall", "KiwiNodeCannotServe"}),
@@ -128,7 +123,7 @@ FAULTS = [
     (all_stopped, {"KiwiNoLeader", "KiwiNodeCannotServe"}),
     (disk_nearly_full, {"KiwiDiskSpace"}),
     (requests_time_out, {"KiwiBreakerOpen"}),
-    (leaders_cut_off, {"KiwiRepeatedElections"}),  # the last one: it looks back ten minutes
+    (leaders_cut_off, {"KiwiRepeatedElections"}),
 ]
 
 
@@ -136,35 +131,25 @@ def drill(cluster, prometheus, fault, expected):
     begin = time.monotonic()
     with fault(cluster):
         wait_until(f"{expected} fire", lambda: expected <= prometheus.alerts(), SECONDS, 1)
-        print(f"ok      {fault.__name__}: {time.monotonic() - begin:.0f} s")
+        print(f"{fault.__name__}: {time.monotonic() - begin:.0f} s")
         for alert in prometheus.get("alerts")["alerts"]:
             if alert["state"] == "firing":
                 print(f"        {alert['labels']['alertname']}: {alert['annotations']['summary']}", flush=True)
-    if fault is not leaders_cut_off:
+    if fault is not leaders_cut_off:  # Its alert looks back ten minutes.
         wait_until("all alerts end", lambda: not prometheus.alerts() - {"KiwiRepeatedElections"}, SECONDS, 1)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--only", default="", help="the name of one fault")
-    args = parser.parse_args()
-    cluster = WatchedCluster(args.server, OPTIONS)
-    last = cluster.servers[2]
-    cluster.servers[2] = SmallDiskServer(args.server, SmallDisk(400), last.args, last.port)
-    failed = 0
-    with cluster, Load(cluster), Prometheus(cluster.targets(), "5s") as prometheus:
+def test_the_rules_pass_their_unit_tests():
+    subprocess.run(["promtool", "test", "rules", paths.ROOT / "docs" / "alerts" / "kiwi_test.yml"], check=True)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault, expected", DRILLS, ids=[fault.__name__ for fault, _ in DRILLS])
+def test_a_fault_raises_its_alerts(fault, expected):
+    cluster = Cluster(OPTIONS, metrics=True)
+    if fault is disk_nearly_full:
+        cluster.nodes[3] = SmallDiskServer(SmallDisk(400), cluster.nodes[3].args)
+    with Load(cluster.start()), Prometheus(cluster, "5s") as prometheus:
         # Rates need a sample from before the fault.
         wait_until("all nodes were scraped", lambda: len(prometheus.query("kiwi_info offset 5s")) == 3, 60, 1)
-        for fault, expected in FAULTS:
-            if args.only in ("", fault.__name__):
-                try:
-                    drill(cluster, prometheus, fault, expected)
-                except (AssertionError, TimeoutError, OSError) as error:
-                    failed += 1
-                    print(f"FAILED  {fault.__name__}: {error}; firing: {prometheus.alerts()}", flush=True)
-    return 1 if failed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        drill(cluster, prometheus, fault, expected)

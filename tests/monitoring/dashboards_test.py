@@ -1,13 +1,16 @@
-#!/usr/bin/env python3
 """Runs the query of every panel of docs/grafana against three nodes with load: each must return data."""
-import argparse
 import json
 import math
 import re
+import subprocess
 import sys
 
-from watched_cluster import ROOT, Load, Prometheus, WatchedCluster
-from server import KIWI, wait_until
+import pytest
+
+from testing import paths
+from testing.cluster import STEADY
+from testing.wait import wait_until
+from watched_cluster import Load, Prometheus
 
 SECONDS = 60
 # What Grafana puts in place of the variables.
@@ -16,7 +19,7 @@ VARIABLES = {"$job": "kiwi", "$instance": ".*", "$__rate_interval": "10s", "$__r
 
 def queries():
     """(panel, legend, query) of all dashboards."""
-    for path in sorted((ROOT / "docs" / "grafana").glob("*.json")):
+    for path in sorted((paths.ROOT / "docs" / "grafana").glob("*.json")):
         dashboard = json.loads(path.read_text())
         for panel in dashboard["panels"]:
             for target in panel.get("targets", []):
@@ -36,30 +39,24 @@ def problem(prometheus, legend, query):
     return f"the legend names {missing}, which the series lack" if missing else ""
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", default=str(KIWI))
-    binary = parser.parse_args().server
-    left = list(queries())
-    count = len(left)
-    assert count > 50, "the dashboards are gone"
+def test_the_json_files_match_their_generator():
+    subprocess.run([sys.executable, paths.ROOT / "docs" / "grafana" / "dashboards.py", "--check"], check=True)
 
-    with WatchedCluster(binary) as cluster, Load(cluster), Prometheus(cluster.targets()) as prometheus:
+
+def test_every_panel_shows_data(start_cluster):
+    left = list(queries())
+    assert len(left) > 50, "the dashboards are gone"
+
+    cluster = start_cluster(STEADY, metrics=True)
+    with Load(cluster), Prometheus(cluster) as prometheus:
         def all_show_data():
             left[:] = [q for q in left if problem(prometheus, *q[1:])]
             return not left
         try:
             wait_until("", all_show_data, SECONDS, 1)
         except TimeoutError:
-            for panel, legend, query in left:
-                print(f"FAILED  {panel}: {problem(prometheus, legend, query)}: {query}")
-            return 1
+            pytest.fail("\n".join(f"{panel}: {problem(prometheus, legend, query)}: {query}"
+                                  for panel, legend, query in left))
         clusters = prometheus.get("label/job/values", **{"match[]": "kiwi_info"})
         assert clusters == ["kiwi"], clusters  # the dashboards' variable
         assert not prometheus.alerts(), f"alerts of a healthy cluster: {prometheus.alerts()}"
-    print(f"ok      {count} queries return data")
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -13,16 +13,15 @@ import re
 import threading
 import time
 
-import matplotlib
-from watched_cluster import ROOT, Load, Prometheus, WatchedCluster
-from server import KIWI
+import matplotlib.dates
+import matplotlib.pyplot as plt
+from matplotlib.ticker import MultipleLocator
 
-matplotlib.use("Agg")
-import matplotlib.dates  # noqa: E402
-import matplotlib.pyplot as plt  # noqa: E402
-from matplotlib.ticker import MultipleLocator  # noqa: E402
+from testing import paths
+from testing.cluster import Cluster
+from watched_cluster import Load, Prometheus
 
-FOLDER = ROOT / "docs" / "grafana"
+FOLDER = paths.ROOT / "docs" / "grafana"
 INCHES = (0.75, 0.38)  # of one cell of Grafana's grid
 COLOURS = {"green": "#73bf69", "red": "#f2495c", "yellow": "#fade2a", "blue": "#5794f2"}
 STEP = 2
@@ -33,7 +32,7 @@ OPTIONS = {"fault.enabled": "yes", "runtime.breaker.min-failures": 8, "runtime.b
 def flood(cluster, seconds, clients, pause=0.0):
     """Clients of low priority write and list keys."""
     end = time.monotonic() + seconds
-    leader = cluster.leader(60)
+    leader = cluster.leader()
 
     def write():
         with contextlib.suppress(OSError), leader.client(timeout=60) as client:
@@ -59,14 +58,14 @@ def events(cluster):
     time.sleep(30)
     flood(cluster, 20, 40)
     time.sleep(20)
-    leader = cluster.leader(60)
+    leader = cluster.leader()
     leader.kill()
     time.sleep(15)
     leader.start()
     time.sleep(20)
     inject(cluster.followers()[0], 20, "partition")
     time.sleep(20)
-    slow = threading.Thread(target=inject, args=(cluster.leader(60), 20, "slow-disk", 700))
+    slow = threading.Thread(target=inject, args=(cluster.leader(), 20, "slow-disk", 700))
     slow.start()
     flood(cluster, 15, 12, pause=0.1)
     slow.join()
@@ -164,11 +163,12 @@ def draw(prometheus, name, begin, end):
 
 
 def main():
+    matplotlib.use("Agg")
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", default=str(KIWI))
+    parser.add_argument("--server", default=str(paths.kiwi_server()))
     args = parser.parse_args()
-    with WatchedCluster(args.server, OPTIONS) as cluster, Load(cluster), \
-            Prometheus(cluster.targets()) as prometheus:
+    with Cluster(OPTIONS, metrics=True, binary=args.server) as cluster, Load(cluster), \
+            Prometheus(cluster) as prometheus:
         begin = time.time() + 5
         events(cluster)
         for name in ("runtime", "raft", "storage"):

@@ -3,7 +3,6 @@ import json
 import pathlib
 import shutil
 import subprocess
-import sys
 import tempfile
 import threading
 import time
@@ -11,19 +10,18 @@ import urllib.error
 import urllib.parse
 import urllib.request
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path.insert(0, str(ROOT / "tests" / "integration"))
+from testing import paths
+from testing.ports import free_port
+from testing.wait import wait_until
 
-from cluster_group import Group  # noqa: E402
-from server import free_port, wait_until  # noqa: E402
-
-RULES = ROOT / "docs" / "alerts" / "kiwi.yml"
+RULES = paths.ROOT / "docs" / "alerts" / "kiwi.yml"
 
 
 class Prometheus:
-    """Scrapes `targets` (host:port) as the job `kiwi` and evaluates docs/alerts/kiwi.yml."""
+    """Scrapes the nodes of `cluster` as the job `kiwi` and evaluates docs/alerts/kiwi.yml."""
 
-    def __init__(self, targets, interval="1s"):
+    def __init__(self, cluster, interval="1s"):
+        targets = [f"127.0.0.1:{node.metrics_port}" for node in cluster.servers]
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kiwi-prometheus-"))
         self.port = free_port()
         config = {
@@ -78,18 +76,6 @@ class Prometheus:
     def alerts(self, state="firing"):
         """Names of the alerts in this state; state="": all that are pending or firing."""
         return {a["labels"]["alertname"] for a in self.get("alerts")["alerts"] if state in ("", a["state"])}
-
-
-class WatchedCluster(Group):
-    """`with WatchedCluster(binary) as cluster, Prometheus(cluster.targets()) as prometheus`."""
-
-    def __init__(self, binary, args=None):
-        super().__init__(binary, args)
-        for server in self.servers:
-            server.args["metrics.port"] = free_port()
-
-    def targets(self):
-        return [f"127.0.0.1:{server.args['metrics.port']}" for server in self.servers]
 
 
 class Load:

@@ -1,254 +1,128 @@
-"""A group of servers on loopback: starts them, breaks them, asks them. Used by chaos.py and by the bench.
-
-What is said to a server in words that may change stands here alone: FORMS and raft_options.
-"""
-import pathlib
+"""Runs a cluster of servers on loopback."""
 import re
-import shutil
-import signal
-import sys
-import tempfile
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-sys.path.insert(0, str(ROOT / "tests" / "integration"))
-from resp import Client, RespError  # noqa: E402
-from server import KIWI, Server, free_port, wait_until  # noqa: E402
+from testing.ports import free_port
+from testing.resp import RespError
+from testing.server import Server, close_all
+from testing.wait import wait_until
 
-# Each command with its arguments; where there is more than one form, the first that is known counts.
-FORMS = {
-    "partition": ["FAULT.INJECT partition from {a} to {b}"],
-    "drop": ["FAULT.INJECT drop from {a} to {b} probability {p}"],
-    "delay": ["FAULT.INJECT delay {ms} from {a} to {b}"],
-    "duplicate": ["FAULT.INJECT duplicate from {a} to {b} probability {p}"],
-    "reorder": ["FAULT.INJECT reorder {ms} from {a} to {b} probability {p}"],
-    "clock-skew": ["FAULT.INJECT clock-skew {ms}"],
-    "clock-drift": ["FAULT.INJECT clock-drift {percent}"],
-    "crash": ["FAULT.INJECT crash"],
-    "fsync-error": ["FAULT.INJECT fsync-error", "FAULT.DISK fail-all-syncs 1"],
-    "disk-full": ["FAULT.INJECT disk-full", "FAULT.DISK space-left 4096"],
-    "lying-disk": ["FAULT.DISK lie-all-syncs 1"],
-    "slow-disk": ["FAULT.INJECT slow-disk {ms}", "FAULT.DISK slow-sync-ms {ms}"],
-    "clear": ["FAULT.CLEAR", "FAULT.DISK clear 1"],
-    "transfer": ["RAFT.TRANSFER_LEADER {id}"],
-    "remove": ["RAFT.NODE REMOVE {id}"],
-    "add": ["RAFT.NODE ADD {id} {address}"],
-    "join": ["RAFT.CLUSTER JOIN {address}"],
-    "checkpoint": ["RAFT.SNAPSHOT", "BGSAVE"],
-}
-# These answer once the group has done it.
-WAITING = ("transfer", "remove", "add", "join", "checkpoint")
-OPERATOR_SECONDS = 30.0
-ANSWER_SECONDS = 15.0  # of a server that runs, on a machine that is busy
-PAUSED_SECONDS = 1.0
-EXAMPLE = {"a": 1, "b": 2, "p": 0.01, "ms": 1, "percent": 1, "id": 1, "address": "127.0.0.1:1"}
-
-
-def raft_options(node_id, port, members, extra):
-    """members: {id: raft port}; empty for a node that is to join later."""
-    options = {"raft.fsync": "always", "fault.enabled": "yes", "fault.file-layer": "yes"}
-    if port:
-        options.update({"raft.node-id": node_id, "raft.bind": "127.0.0.1", "raft.port": port})
-    if members:
-        options["raft.initial-members"] = ",".join(f"{i}@127.0.0.1:{p}" for i, p in members.items())
-    options.update(extra)
-    return options
-
-
-def as_dict(reply):
-    """RAFT.STATUS of RESP2 (names and values by turns) or RESP3, as text → text or number."""
-    if isinstance(reply, list):
-        reply = dict(zip(reply[::2], reply[1::2]))
-    text = lambda v: v.decode() if isinstance(v, bytes) else v
-    return {text(k).replace("-", "_"): text(v) for k, v in reply.items()} if isinstance(reply, dict) else {}
-
-
-class Node:
-    def __init__(self, node_id, server, raft_port):
-        self.id = node_id
-        self.server = server
-        self.raft_port = raft_port
-        self.paused = False
-
-    @property
-    def port(self):
-        return self.server.port
-
-    def ask(self, *command, timeout=ANSWER_SECONDS):
-        """One command on a connection of its own; None when the node does not answer."""
-        try:
-            with Client(self.port, timeout=PAUSED_SECONDS if self.paused else timeout) as client:
-                return client.command(*command)
-        except OSError:
-            return None
-
-    def status(self):
-        return as_dict(self.ask("RAFT.STATUS"))
-
-    def leads(self):
-        return self.status().get("role") == "leader"
-
-    def answers(self):
-        return self.ask("PING") == "PONG"
-
-    def pause(self):
-        """Returns once every thread stands still: until then it could answer the others."""
-        if self.server.alive():
-            self.server.process.send_signal(signal.SIGSTOP)
-            self.paused = True
-            tasks = pathlib.Path(f"/proc/{self.server.process.pid}/task")
-            wait_until("the process is stopped", lambda: all(
-                (task / "stat").read_text().rpartition(")")[2].split()[0] in "TXZ" for task in tasks.iterdir()), 20)
-
-    def resume(self):
-        if self.paused and self.server.alive():
-            self.server.process.send_signal(signal.SIGCONT)
-        self.paused = False
-
-    def kill(self):
-        self.server.kill()
-        self.paused = False
-
-    def stop(self, seconds):
-        """As an operator does."""
-        self.resume()
-        self.server.stop(seconds)
+ELECTION = "raft.election-timeout-min-ms"
+# With this timeout, a busy machine causes no election. Tests that count terms or rely on one leader need it.
+STEADY = {ELECTION: 1500}
 
 
 class Cluster:
-    def __init__(self, count, binary=KIWI, options=None, folder=None):
-        self.folder = pathlib.Path(folder or tempfile.mkdtemp(prefix="kiwi-cluster-"))
-        self.binary = binary
-        self.options = options or {}
-        self.nodes = {}  # members, by id
-        self.removed = []
-        ports = {i: free_port() for i in range(1, count + 1)} if count > 1 else {1: None}
-        for i, port in ports.items():
-            self.nodes[i] = self._make(i, port, ports if count > 1 else {})
-        self.known = {}  # fault → its form, see probe()
+    """Servers that share the options `args`. A `with` block starts and closes them.
 
-    def _make(self, node_id, port, members):
-        server = Server(self.binary, raft_options(node_id, port, members, self.options),
-                        folder=self.folder / f"node{node_id}")
-        return Node(node_id, server, port)
+    `nodes` maps the ids of the members to their servers; a test that changes the membership updates it.
+    A cluster of size 1 is a standalone server. With `metrics`, each node gets a metrics port.
+    """
 
-    def start(self, seconds=30):
-        for node in self.nodes.values():
-            node.server.start(wait=False)
-        self.wait_serving(seconds)
+    def __init__(self, args=None, size=3, *, metrics=False, binary=None, folder=None):
+        self._args, self._metrics, self._binary, self._folder = args or {}, metrics, binary, folder
+        self._created = []
+        self.nodes = {i: self.new_node(i) for i in range(1, size + 1)}
+        members = ",".join(f"{node.id}@127.0.0.1:{node.raft_port}" for node in self.servers)
+        for node in self.servers:
+            if size == 1:
+                del node.args["raft.port"]
+            else:
+                node.args["raft.initial-members"] = members
+
+    def __enter__(self):
+        try:
+            return self.start()
+        except BaseException:
+            self.close()
+            raise
+
+    def __exit__(self, *unused):
+        self.close()
+
+    @property
+    def servers(self):
+        return list(self.nodes.values())
+
+    def new_node(self, node_id=None):
+        """Returns a server with the cluster's options, neither started nor a member. The default id is unused."""
+        node_id = node_id or max(node.id for node in self._created) + 1
+        args = {"raft.node-id": node_id, "raft.port": free_port(), **self._args}
+        if self._metrics:
+            args["metrics.port"] = free_port()
+        self._created.append(Server(args, binary=self._binary, folder=self._folder and self._folder / f"node{node_id}"))
+        return self._created[-1]
+
+    def start(self):
+        """Starts all members, waits until they know the leader and each other's addresses, and returns self."""
+        for node in self.servers:
+            node.start(wait=False)
+        for node in self.servers:
+            node.wait_ready()
+        self.leader()
+        if len(self.nodes) > 1:
+            self._wait("all nodes know each other's client addresses",
+                       lambda: all(all(node.members("client_address").values()) for node in self.servers))
         return self
 
-    def wait_serving(self, seconds=30):
-        """Until all members see the same leader and each takes a write; returns the leader's node."""
-        def ready():
-            for node in self.nodes.values():
-                if not node.server.alive():
-                    raise RuntimeError(f"node {node.id} ended with {node.server.process.returncode}: "
-                                       f"{node.server.log_tail()}")
-            leader = self.agreed_leader()
-            writes = leader and all(node.ask("SET", "chaos:serving", node.id) == "OK" for node in self.nodes.values())
-            return leader if writes else None
-        try:
-            return wait_until("every node takes writes and sees one leader", ready, seconds, 0.1)
-        except TimeoutError as error:
-            raise TimeoutError(f"{error}; {self.describe()}") from error
+    def close(self):
+        close_all(self._created)
+
+    def alive(self):
+        return [node for node in self.servers if node.alive()]
+
+    def leader(self, other_than=None):
+        """Waits until all running members name the same leader, and returns it."""
+        return self._wait("all nodes know one leader",
+                          lambda: (leader := self.agreed_leader()) is not other_than and leader)
+
+    def followers(self):
+        leader = self.leader()
+        return [node for node in self.alive() if node is not leader]
 
     def agreed_leader(self):
-        states = {i: node.status() for i, node in self.nodes.items()}
-        leaders = {s.get("leader_id") for s in states.values()}
-        if len(leaders) != 1:
-            return None
-        leader = self.nodes.get(int(leaders.pop() or 0))
-        return leader if leader and states[leader.id].get("role") == "leader" else None
+        """Returns the running leader that all running members name right now, or None."""
+        ports = set()
+        for node in self.alive():
+            role = node.ask("ROLE")
+            if not isinstance(role, list):
+                return None
+            ports.add(node.port if role[0] == b"master" else role[2])
+        return next((node for node in self.alive() if ports == {node.port}), None)
 
-    def leader(self):
-        """The node that says it leads, of the highest term, or None."""
-        found = [(n.status(), n) for n in self.nodes.values() if n.server.alive() and not n.paused]
-        found = [(s.get("term", 0), n.id, n) for s, n in found if s.get("role") == "leader"]
-        return max(found)[2] if found else None
+    def claimed_leader(self):
+        """Returns the node that claims to lead in the highest term right now, or None."""
+        states = {node: node.status() for node in self.alive() if not node.paused}
+        leaders = [node for node, state in states.items() if state.get("role") == "leader"]
+        return max(leaders, key=lambda node: states[node]["term"], default=None)
 
     def voters(self):
-        """Their ids, as the leader knows them; none without a leader."""
-        leader = self.leader()
+        """Returns the ids of the voters as the leader knows them; the set is empty without a leader."""
+        leader = self.claimed_leader()
         return {int(i) for i in re.findall(r"\d+", str(leader.status().get("voters", "")))} if leader else set()
 
+    def wait_serving(self, seconds=60):
+        """Waits until every member knows the leader and accepts a write to the key "serving". Returns the leader."""
+        def serving():
+            leader = all(node.check_alive() for node in self.servers) and self.agreed_leader()
+            return leader and all(node.ask("SET", "serving", node.id) == "OK" for node in self.servers) and leader
+        return self._wait("every node knows the leader and accepts writes", serving, seconds)
+
     def describe(self):
-        lines = []
-        for node in self.nodes.values():
-            if not node.server.alive():
-                lines.append(f"{node.id}: not running")
-                continue
-            state = node.status()
-            shown = ("role", "leader_id", "term", "commit_index", "applied_index", "last_index", "voters", "storage_error")
-            lines.append(f"{node.id}: " + (", ".join(f"{k} {state[k]}" for k in shown if state.get(k) not in (None, ""))
-                                           or "no answer"))
-        return "; ".join(lines)
+        """Returns the Raft state of all members in one line."""
+        fields = ("role", "leader_id", "term", "commit_index", "applied_index", "last_index", "voters", "storage_error")
+        states = {node.id: node.status() for node in self.servers}
+        return str({i: {f: state[f] for f in fields if state.get(f)} or "no answer" for i, state in states.items()})
 
-    def say(self, node, what, **words):
-        """Says a command of FORMS to a node; returns its reply, or None."""
-        form = self.known.get(what) or FORMS[what][0]
-        return node.ask(*form.format(**words).split(), timeout=OPERATOR_SECONDS if what in WAITING else ANSWER_SECONDS)
+    def _wait(self, what, condition, seconds=60):
+        try:
+            return wait_until(what, condition, seconds, 0.03)
+        except TimeoutError as error:
+            raise TimeoutError(f"{error}; {self.describe()}") from None
 
-    def probe(self):
-        """Finds which commands of FORMS the servers know; returns those they do not, with the reason."""
-        node = max(self.nodes.values(), key=lambda n: (not n.leads(), n.id))
-        missing = {}
-        # What would disturb the group is not tried, only asked for.
-        for what in (*WAITING, "crash"):
-            for form in FORMS[what]:
-                info = node.ask("COMMAND", "INFO", form.split()[0])
-                if info and info[0]:
-                    self.known.setdefault(what, form)
-            if what not in self.known:
-                missing[what] = "no such command"
-        for what in ("clear", "partition", "drop", "delay", "duplicate", "reorder", "clock-skew", "clock-drift",
-                     "slow-disk", "lying-disk", "disk-full", "fsync-error"):
-            for form in FORMS[what]:
-                reply = node.ask(*form.format(**EXAMPLE).split())
-                if reply is not None and not isinstance(reply, RespError):
-                    self.known[what] = form
-                    break
-                missing[what] = str(reply)
-            if what in self.known:
-                missing.pop(what, None)
-                self.clear(node)
-        # A failed sync is never retried as if it had worked: the node may need a new start.
-        node.kill()
-        node.server.start(wait=False)
-        self.wait_serving()
-        return missing
 
-    def clear(self, node):
-        """Ends all faults of a node, of which an order may be late: until none is left, or the process has ended."""
-        def cleared():
-            if not node.server.alive():
-                return True
-            for form in FORMS["clear"]:
-                if isinstance(node.ask(*form.split()), (RespError, type(None))):
-                    return False
-            return node.ask("FAULT.LIST") == []
-        wait_until(f"node {node.id} has no faults", cleared, 60, 0.05)
-
-    def join(self, node_id):
-        """Starts a node of a fresh id, which is alone until it is told to join; returns it."""
-        node = self._make(node_id, free_port(), {})
-        node.server.start(wait=False)
-        wait_until(f"the new node {node_id} answers", node.answers, 20, 0.05)
-        return node
-
-    def start_joining(self, node_id):
-        """Starts a node of a fresh id that joins by itself; returns it."""
-        node = self._make(node_id, free_port(), {})
-        self.let_join(node)
-        node.server.start(wait=False)
-        return node
-
-    def let_join(self, node):
-        """Whom the node's configuration tells it to ask: the members of today."""
-        others = [n.raft_port for n in self.nodes.values() if n.id != node.id]
-        node.server.args["raft.join"] = ",".join(f"127.0.0.1:{port}" for port in others)
-
-    def remove(self, keep=False):
-        for node in [*self.nodes.values(), *self.removed]:
-            node.kill()
-        if not keep:
-            shutil.rmtree(self.folder, ignore_errors=True)
+def wait_equal(servers):
+    """Waits until all servers have the same applied index and the same data."""
+    def equal():
+        first, *others = [(server.status().get("applied_index"), server.ask("DEBUG", "DIGEST")) for server in servers]
+        return None not in first and not isinstance(first[1], RespError) and all(other == first for other in others)
+    wait_until("all nodes have the same data", equal, pause=0.05)

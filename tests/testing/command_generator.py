@@ -1,4 +1,4 @@
-"""Random commands of all groups on keys, valid and malformed, from a seed.
+"""Random commands of all families on keys, valid and malformed, from a seed.
 
 Keys, fields and values come from small pools, so that commands meet on the same keys. Times to live
 are far in the future or in the past, so that no reply hangs on the clock.
@@ -66,8 +66,7 @@ def without_long_waits(args):
 
 
 class Generator:
-    def __init__(self, seed, only=None):
-        self.only = only  # the group of commands, by the name of its method
+    def __init__(self, seed):
         self.random = random.Random(seed)
         self.started_ms = int(time.time() * 1000)
         self.stream_ms = 1  # ids of streams go on from here, so that most are accepted
@@ -153,7 +152,7 @@ class Generator:
             lambda: [b"GETSET", k(), v()],
             lambda: [b"GETDEL", k()],
             lambda: [b"GETEX", k()] + self.one([], [b"PERSIST"], self.expire_option(),
-                                              self.expire_option() + [b"PERSIST"]),
+                                               self.expire_option() + [b"PERSIST"]),
             lambda: [self.one(b"GETRANGE", b"SUBSTR"), k(), n(), n()],
             lambda: [b"SETRANGE", k(), self.one(b"0", b"1", b"5", b"20", b"600000000", n()), v()],
             lambda: [b"APPEND", k(), v()],
@@ -165,8 +164,8 @@ class Generator:
             lambda: [b"MSET"] + self.pairs(k, v),
             lambda: [b"MSETNX"] + self.pairs(k, v, 2),
             lambda: [b"LCS", k(), k()] + self.one([], [], [b"LEN"], [b"IDX"], [b"IDX", b"WITHMATCHLEN"],
-                                                 [b"IDX", b"MINMATCHLEN", n()],
-                                                 [b"MINMATCHLEN", n()], [b"LEN", b"IDX"]),
+                                                  [b"IDX", b"MINMATCHLEN", n()],
+                                                  [b"MINMATCHLEN", n()], [b"LEN", b"IDX"]),
         )()
 
     def bit_offset(self):
@@ -175,24 +174,34 @@ class Generator:
         return b"%d" % self.random.randrange(self.one(10, 100, 100, 1000, 30000))
 
     def field_operations(self, may_write):
-        offset = lambda: b"#%d" % self.random.randrange(20) if self.chance(0.3) else self.bit_offset()
+        def offset():
+            return b"#%d" % self.random.randrange(20) if self.chance(0.3) else self.bit_offset()
         # Not near -2^63: SET with OVERFLOW SAT takes that for too large in Redis.
-        value = lambda: self.one(self.random.choice(NUMBERS), b"9223372036854775807", b"-4611686018427387904",
-                                 b"%d" % self.random.randrange(-300, 300))
+
+        def value():
+            return self.one(self.random.choice(NUMBERS), b"9223372036854775807", b"-4611686018427387904",
+                            b"%d" % self.random.randrange(-300, 300))
         operations = []
         while self.chance(0.7):
             place = [self.random.choice(ODD_FIELD_TYPES if self.chance(0.03) else FIELD_TYPES), offset()]
             operations += self.one([b"GET"] + place, *([
                 [b"SET"] + place + [value()], [b"INCRBY"] + place + [value()],
-                [b"OVERFLOW", self.one(b"WRAP", b"SAT", b"sat", b"FAIL", b"FAIL")]] if may_write or self.chance(0.1) else []))
+                [b"OVERFLOW", self.one(b"WRAP", b"SAT", b"sat", b"FAIL", b"FAIL")]] if may_write or self.chance(0.1)
+                else []))
         return operations
 
     def bits(self):
-        k = lambda: self.key(HLL_KEYS if self.chance(0.05) else STRING_KEYS)
-        n = lambda: self.one(self.integer(), b"%d" % self.random.randrange(-50, 50))
-        unit = lambda: self.one([], [b"BIT"], [b"byte"], [b"bit"], [b"x"] if self.chance(0.1) else [])
+        def k():
+            return self.key(HLL_KEYS if self.chance(0.05) else STRING_KEYS)
+
+        def n():
+            return self.one(self.integer(), b"%d" % self.random.randrange(-50, 50))
+
+        def unit():
+            return self.one([], [b"BIT"], [b"byte"], [b"bit"], [b"x"] if self.chance(0.1) else [])
         return self.one(
-            lambda: [b"SETBIT", k(), self.bit_offset(), self.one(b"0", b"1", b"1", b"1", b"2" if self.chance(0.1) else b"0")],
+            lambda: [b"SETBIT", k(), self.bit_offset(),
+                     self.one(b"0", b"1", b"1", b"1", b"2" if self.chance(0.1) else b"0")],
             lambda: [b"SETBIT", k(), self.bit_offset(), b"1"],
             lambda: [b"GETBIT", k(), self.bit_offset()],
             lambda: [b"BITCOUNT", k()] + self.one([], [n(), n()] + unit(), [n(), n()] + unit()),
@@ -206,8 +215,12 @@ class Generator:
 
     def hyperloglogs(self):
         k, c = lambda: self.key(HLL_KEYS), lambda: self.random.choice(COUNTED_KEYS)
-        e = lambda: self.one(self.value(), b"%d" % self.random.randrange(100000))
-        many = lambda: [b"%d" % self.random.randrange(1000000) for _ in range(self.random.randrange(1500))]
+
+        def e():
+            return self.one(self.value(), b"%d" % self.random.randrange(100000))
+
+        def many():
+            return [b"%d" % self.random.randrange(1000000) for _ in range(self.random.randrange(1500))]
         return self.one(
             lambda: [b"PFADD", k(), e()],
             lambda: [b"PFADD", k(), e()],
@@ -222,7 +235,8 @@ class Generator:
             lambda: [b"PFDEBUG", self.one(b"getreg", b"todense"), k()] if self.chance(0.2) else [b"STRLEN", k()],
             lambda: [b"GET", k()],
             lambda: [b"DEL", k()],
-            lambda: [b"SETRANGE", k(), b"%d" % self.random.randrange(30), self.value()[:3]] if self.chance(0.1) else [b"PFADD", k()],
+            lambda: [b"SETRANGE", k(), b"%d" % self.random.randrange(30), self.value()[:3]] if self.chance(0.1)
+            else [b"PFADD", k()],
             lambda: [b"APPEND", k(), b"\x05"] if self.chance(0.1) else [b"GETRANGE", k(), b"0", b"100"],
         )()
 
@@ -278,19 +292,35 @@ class Generator:
     def range_options(self):
         options = []
         while self.chance(0.4):
-            options += self.one([b"WITHSCORES"], [b"LIMIT", self.integer(), self.integer()], [b"BYSCORE"], [b"BYLEX"], [b"REV"])
+            options += self.one([b"WITHSCORES"], [b"LIMIT", self.integer(), self.integer()], [b"BYSCORE"], [b"BYLEX"],
+                                [b"REV"])
         return options
 
     def zsets(self):
         k, m, n = lambda: self.key(ZSET_KEYS), self.field, self.integer
-        same = lambda: self.random.choice(LEX_KEYS)
-        score = lambda: self.one(self.integer, self.floating)()
-        bound = lambda: self.one(b"-inf", b"+inf", score(), b"(" + score())
-        lex = lambda: self.one(b"-", b"+", b"[" + m(), b"(" + m())
-        source = lambda: self.key(self.one(ZSET_KEYS, ZSET_KEYS, SET_KEYS))
-        flags = lambda: self.some(lambda: self.one(b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"), 2) if self.chance(0.4) else []
-        combine = lambda: [b"2", source(), source()] + self.one(
-            [], [b"WEIGHTS", score(), score()], [b"AGGREGATE", self.one(b"SUM", b"MIN", b"max", b"x")])
+
+        def same():
+            return self.random.choice(LEX_KEYS)
+
+        def score():
+            return self.one(self.integer, self.floating)()
+
+        def bound():
+            return self.one(b"-inf", b"+inf", score(), b"(" + score())
+
+        def lex():
+            return self.one(b"-", b"+", b"[" + m(), b"(" + m())
+
+        def source():
+            return self.key(self.one(ZSET_KEYS, ZSET_KEYS, SET_KEYS))
+
+        def flags():
+            return self.some(lambda: self.one(b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"),
+                             2) if self.chance(0.4) else []
+
+        def combine():
+            return [b"2", source(), source()] + self.one(
+                [], [b"WEIGHTS", score(), score()], [b"AGGREGATE", self.one(b"SUM", b"MIN", b"max", b"x")])
         what = self.one(b"ZUNION", b"ZINTER", b"ZDIFF")
         return self.one(
             lambda: [b"ZADD", k()] + flags() + self.pairs(score, m, 5),
@@ -339,10 +369,19 @@ class Generator:
 
     def geo(self):
         k, m = lambda: self.random.choice(GEO_KEYS), self.field
-        unit = lambda: self.one(b"km", b"km", b"km", b"mi", b"M", b"ft", b"x") if self.chance(0.5) else b"km"
-        flags = lambda: self.some(lambda: self.one(b"NX", b"XX", b"CH"), 2) if self.chance(0.3) else []
-        origin = lambda: self.one([b"FROMMEMBER", m()], [b"FROMLONLAT"] + self.place())
-        shape = lambda: self.one([b"BYRADIUS", self.distance(), unit()], [b"BYBOX", self.distance(), self.distance(), unit()])
+
+        def unit():
+            return self.one(b"km", b"km", b"km", b"mi", b"M", b"ft", b"x") if self.chance(0.5) else b"km"
+
+        def flags():
+            return self.some(lambda: self.one(b"NX", b"XX", b"CH"), 2) if self.chance(0.3) else []
+
+        def origin():
+            return self.one([b"FROMMEMBER", m()], [b"FROMLONLAT"] + self.place())
+
+        def shape():
+            return self.one([b"BYRADIUS", self.distance(), unit()],
+                            [b"BYBOX", self.distance(), self.distance(), unit()])
 
         def options(more=()):
             chosen = []
@@ -353,7 +392,8 @@ class Generator:
 
         store = [[b"STORE", k()], [b"STOREDIST", DISTANCES]] if self.chance(0.3) else []
         return self.one(
-            lambda: [b"GEOADD", k()] + flags() + [x for _ in range(self.random.randrange(1, 6)) for x in self.place() + [m()]],
+            lambda: [b"GEOADD", k()] + flags() +
+            [x for _ in range(self.random.randrange(1, 6)) for x in self.place() + [m()]],
             lambda: [b"GEOADD", k()] + [x for i in range(200) for x in self.place() + [b"n%d" % i]]
             if self.chance(0.1) else [b"GEOPOS", k()] + self.some(m),
             lambda: [self.one(b"GEOPOS", b"GEOHASH"), k()] + self.some(m),
@@ -362,17 +402,21 @@ class Generator:
             lambda: [b"GEOSEARCH", k()] + origin() + shape() + options(),
             lambda: [b"GEOSEARCHSTORE", k(), k()] + origin() + shape() + options(),
             lambda: [b"GEOSEARCHSTORE", DISTANCES, k()] + origin() + shape() + [b"STOREDIST"] + options(),
-            lambda: [self.one(b"GEORADIUS", b"GEORADIUS", b"GEORADIUS_RO"), k()] + self.place() + [self.distance(), unit()] +
+            lambda: [self.one(b"GEORADIUS", b"GEORADIUS", b"GEORADIUS_RO"), k()] + self.place() +
+            [self.distance(), unit()] +
             options(store),
-            lambda: [self.one(b"GEORADIUSBYMEMBER", b"GEORADIUSBYMEMBER_RO"), k(), m(), self.distance(), unit()] + options(store),
+            lambda: [self.one(b"GEORADIUSBYMEMBER", b"GEORADIUSBYMEMBER_RO"), k(), m(), self.distance(), unit()] +
+            options(store),
             lambda: [b"ZREM", k()] + self.some(m),
         )()
 
     def sort(self):
-        pattern = lambda: self.one(b"k*", b"k*", b"k*->f1", b"*", b"#", b"nosuch", b"k*->", b"k4->*", self.value())
+        def pattern():
+            return self.one(b"k*", b"k*", b"k*->f1", b"*", b"#", b"nosuch", b"k*->", b"k4->*", self.value())
         args = [self.one(b"SORT", b"SORT", b"SORT_RO"), self.random.choice(SET_KEYS + LIST_KEYS + LEX_KEYS + [b"k5"])]
         while self.chance(0.6):
-            args += self.one([b"ALPHA"], [b"ALPHA"], [b"ALPHA"], [b"ASC"], [b"DESC"], [b"LIMIT", self.integer(), self.integer()],
+            args += self.one([b"ALPHA"], [b"ALPHA"], [b"ALPHA"], [b"ASC"], [b"DESC"],
+                             [b"LIMIT", self.integer(), self.integer()],
                              [b"BY", pattern()], [b"GET", pattern()])
         # Not by numbers: Redis may take the errno of an earlier command for that of one.
         stores = b"ALPHA" in args and b"BY" not in args and self.chance(0.5)
@@ -380,12 +424,24 @@ class Generator:
 
     def lists(self):
         k, v, n = lambda: self.key(LIST_KEYS), self.value, self.integer
-        end = lambda: self.one(b"LEFT", b"RIGHT", b"left", b"x" if self.chance(0.1) else b"right")
-        timeout = lambda: self.one(b"0.01", b"0.001", b"-1", b"x", b"1e-5", b"0x1p-9", b"inf") if self.chance(0.1) else b"0.001"
-        position = lambda: self.one(n, lambda: b"%d" % self.random.randrange(-900, 900))()
-        many = lambda: [b"%d" % i if i % 3 else b"element %d " % i * (i % 11 + 1) for i in range(self.random.randrange(400))]
-        search = lambda: self.one([], [b"RANK", n()], [b"COUNT", n()], [b"MAXLEN", n()], [b"RANK", n(), b"COUNT", b"0"],
-                                  [b"count", b"2", b"rank", b"-1", b"maxlen", b"10"])
+
+        def end():
+            return self.one(b"LEFT", b"RIGHT", b"left", b"x" if self.chance(0.1) else b"right")
+
+        def timeout():
+            return self.one(b"0.01", b"0.001", b"-1", b"x", b"1e-5", b"0x1p-9",
+                            b"inf") if self.chance(0.1) else b"0.001"
+
+        def position():
+            return self.one(n, lambda: b"%d" % self.random.randrange(-900, 900))()
+
+        def many():
+            return [b"%d" % i if i % 3 else b"element %d " % i * (i % 11 + 1)
+                    for i in range(self.random.randrange(400))]
+
+        def search():
+            return self.one([], [b"RANK", n()], [b"COUNT", n()], [b"MAXLEN", n()], [b"RANK", n(), b"COUNT", b"0"],
+                            [b"count", b"2", b"rank", b"-1", b"maxlen", b"10"])
         return self.one(
             lambda: [self.one(b"LPUSH", b"RPUSH"), k()] + self.some(v, 6),
             lambda: [self.one(b"LPUSH", b"RPUSH"), k()] + self.some(v, 6),
@@ -398,7 +454,8 @@ class Generator:
             lambda: [b"LINSERT", k(), self.one(b"BEFORE", b"after", b"AFTER", b"x"), self.one(n, v)(), v()],
             lambda: [b"LRANGE", k(), position(), position()],
             lambda: [b"LRANGE", k(), b"0", b"-1"],
-            lambda: [b"LTRIM", k(), self.one(b"0", b"1", b"-300", position()), self.one(b"-1", b"-2", b"500", position())],
+            lambda: [b"LTRIM", k(), self.one(b"0", b"1", b"-300", position()),
+                     self.one(b"-1", b"-2", b"500", position())],
             lambda: [b"LREM", k(), n(), self.one(n, v)()],
             lambda: [b"LPOS", k(), self.one(n, v)()] + search(),
             lambda: [b"LMOVE", k(), k(), end(), end()],
@@ -429,21 +486,29 @@ class Generator:
     def trim_options(self):
         count, at = b"%d" % self.random.randrange(300), self.stream_id()
         return self.one([b"MAXLEN", count], [b"MAXLEN", b"=", count], [b"MINID", at], [b"MINID", b"=", at],
-                        [b"MAXLEN", b"~", count], [b"MINID", b"~", at], [b"MAXLEN", b"~", count, b"LIMIT", self.integer()],
+                        [b"MAXLEN", b"~", count], [b"MINID", b"~", at],
+                        [b"MAXLEN", b"~", count, b"LIMIT", self.integer()],
                         [b"MINID", b"~", at, b"LIMIT", b"150"], [b"MAXLEN", count, b"LIMIT", b"10"])
 
     def interval(self):
-        ends = lambda end: self.one(end, end, self.stream_id(), self.stream_id(), b"(" + self.stream_id())
+        def ends(end):
+            return self.one(end, end, self.stream_id(), self.stream_id(), b"(" + self.stream_id())
         return [ends(b"-"), ends(b"+")]
 
     def streams(self):
         k, i, n = lambda: self.key(STREAM_KEYS), self.stream_id, self.integer
         group, consumer = lambda: self.random.choice(GROUPS), lambda: self.random.choice(CONSUMERS)
-        count = lambda: self.one([], [], [b"COUNT", self.one(b"1", b"2", b"5", n())])
+
+        def count():
+            return self.one([], [], [b"COUNT", self.one(b"1", b"2", b"5", n())])
         # Either far longer ago than a run takes, or just now.
-        idle = lambda: self.one(b"0", b"0", b"100000000")
+
+        def idle():
+            return self.one(b"0", b"0", b"100000000")
         names = self.one([b"f"], [b"f"], [b"f", b"1"], [self.field()])
-        entry = lambda: [x for name in names for x in (name, self.value())]
+
+        def entry():
+            return [x for name in names for x in (name, self.value())]
         return self.one(
             lambda: [b"XADD", k(), self.new_stream_id()] + entry(),
             lambda: [b"XADD", k(), self.new_stream_id()] + entry(),
@@ -451,7 +516,8 @@ class Generator:
             lambda: [b"XGROUP", b"CREATE", k(), group(), b"0", b"MKSTREAM"],
             lambda: [b"XREADGROUP", b"GROUP", group(), consumer(), b"COUNT", b"3", b"STREAMS", k(), b">"],
             lambda: [b"XREADGROUP", b"GROUP", group(), consumer(), b"STREAMS", k(), b">"],
-            lambda: [b"XADD", k()] + self.one([], [b"NOMKSTREAM"], []) + self.trim_options() + [self.new_stream_id()] + entry(),
+            lambda: [b"XADD", k()] + self.one([], [b"NOMKSTREAM"], []) + self.trim_options() + [self.new_stream_id()] +
+            entry(),
             lambda: [b"XLEN", k()],
             lambda: [b"XRANGE", k()] + self.interval() + count(),
             lambda: [b"XREVRANGE", k()] + self.interval()[::-1] + count(),
@@ -463,7 +529,8 @@ class Generator:
             lambda: [b"XREADGROUP", b"GROUP", group(), consumer()] + count() + [b"STREAMS", k(), k(), b">", b">"],
             lambda: [b"XGROUP", b"CREATE", k(), group(), self.one(b"0", b"$", i())] +
             self.one([], [b"MKSTREAM"], [b"ENTRIESREAD", n()]),
-            lambda: [b"XGROUP", b"SETID", k(), group(), self.one(b"0", b"$", i())] + self.one([], [b"ENTRIESREAD", n()]),
+            lambda: [b"XGROUP", b"SETID", k(), group(), self.one(b"0", b"$", i())] +
+            self.one([], [b"ENTRIESREAD", n()]),
             lambda: [b"XGROUP", self.one(b"CREATECONSUMER", b"DELCONSUMER"), k(), group(), consumer()],
             lambda: [b"XGROUP", b"DESTROY", k(), group()] if self.chance(0.1) else [b"XLEN", k()],
             lambda: [b"XACK", k(), group()] + self.some(i),
@@ -493,7 +560,9 @@ class Generator:
 
     def generic(self):
         k, n = self.key, self.integer
-        db = lambda: self.one(b"0", b"1", b"2", b"3", n())
+
+        def db():
+            return self.one(b"0", b"1", b"2", b"3", n())
         return self.one(
             lambda: [self.one(b"DEL", b"UNLINK")] + self.some(k, 2),
             lambda: [self.one(b"EXISTS", b"TOUCH")] + self.some(k),
@@ -503,7 +572,7 @@ class Generator:
             lambda: [b"RANDOMKEY"],
             lambda: [self.one(b"RENAME", b"RENAMENX"), k(), k()],
             lambda: [b"COPY", k(), k()] + self.one([], [b"REPLACE"], [b"DB", db()],
-                                                  [b"DB", db(), b"REPLACE"]),
+                                                   [b"DB", db(), b"REPLACE"]),
             lambda: [b"MOVE", k(), db()],
             lambda: [b"SELECT", self.one(b"0", b"1", b"2")],
             lambda: [b"DBSIZE"],
@@ -555,7 +624,7 @@ class Generator:
         return args or [b"GET"]
 
     def command(self):
-        make = getattr(self, self.only) if self.only else self.one(
+        make = self.one(
             self.strings, self.strings, self.hashes, self.hashes, self.sets, self.sets, self.zsets, self.zsets,
             self.lists, self.lists, self.streams, self.streams, self.bits, self.bits, self.hyperloglogs,
             self.hyperloglogs, self.generic, self.geo, self.sort, self.scripts)
@@ -574,7 +643,8 @@ class Generator:
         if args[0].lower() == b"xread":
             args = [b"$" if arg[:1] == b"+" else arg for arg in args]
         # What would fill the machine's memory, or end the test.
-        if args[0].lower() in (b"hrandfield", b"srandmember", b"zrandmember") and len(args) > 2 and args[2][:2] == b"-9":
+        if args[0].lower() in (b"hrandfield", b"srandmember",
+                               b"zrandmember") and len(args) > 2 and args[2][:2] == b"-9":
             args[2] = b"-9"
         if args[0].lower() in (b"setbit", b"bitfield"):
             args = [b"7" if arg == b"2147483648" or arg.startswith(b"-92233") else arg for arg in args]

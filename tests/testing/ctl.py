@@ -1,47 +1,22 @@
-"""A cluster that an operator runs with kiwi-ctl."""
-import pathlib
+"""Runs kiwi-ctl."""
+import os
 import subprocess
-import sys
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "chaos"))
-from group import Cluster, as_dict  # noqa: E402
-
-# Where a story keeps to a leader or counts terms: a busy machine elects nobody by itself.
-ELECTION = "raft.election-timeout-min-ms"
-STEADY = {ELECTION: 1500}
+from testing import paths
 
 
-def tool(binary, node, *words, timeout=60):
-    """kiwi-ctl beside the server, told of one node."""
-    path = pathlib.Path(binary).with_name("kiwi-ctl")
-    command = [path, "--node", f"127.0.0.1:{node.port}", *map(str, words)]
-    return subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)
+def ctl_command(*words, node=None):
+    """Returns the command line of kiwi-ctl, addressed to the server `node` if one is given."""
+    return [paths.kiwi_ctl(), *(["--node", f"127.0.0.1:{node.port}"] if node else []), *map(str, words)]
 
 
-def done(result):
+def ctl(*words, node=None, timeout=60, env=None):
+    """Runs kiwi-ctl and returns the CompletedProcess. `env` adds to the environment."""
+    return subprocess.run(ctl_command(*words, node=node), capture_output=True, text=True, timeout=timeout,
+                          check=False, env=os.environ | (env or {}))
+
+
+def succeeded(result):
+    """Asserts that a CompletedProcess has exit code 0, and returns its output."""
     assert result.returncode == 0, result
     return result.stdout
-
-
-def members(node):
-    return {m["id"]: m["role"] for m in map(as_dict, node.status().get("members", []))}
-
-
-class Running:
-    """`with Running(binary) as cluster`; the nodes' logs are shown when a story fails."""
-
-    def __init__(self, binary, options=None):
-        self.cluster = Cluster(3, binary, options)
-
-    def __enter__(self):
-        try:
-            return self.cluster.start()
-        except BaseException as error:
-            self.__exit__(type(error))
-            raise
-
-    def __exit__(self, kind, *unused):
-        if kind:
-            for node in [*self.cluster.nodes.values(), *self.cluster.removed]:
-                print(f"--- node {node.id}\n{node.server.log_tail(20)}", file=sys.stderr)
-        self.cluster.remove()

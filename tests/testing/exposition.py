@@ -91,7 +91,7 @@ def check_histogram(name, family):
     for (sample, labels), value in family.samples.items():
         bound = dict(labels).get("le")
         assert (bound is not None) == sample.endswith("_bucket"), (sample, labels)
-        others = tuple(l for l in labels if l[0] != "le")
+        others = tuple(label for label in labels if label[0] != "le")
         one = series.setdefault(others, {"buckets": []})
         if bound is None:
             one[sample.rsplit("_", 1)[1]] = value
@@ -108,3 +108,12 @@ def value(families, name, sample="", **labels):
     """Of one series; sample: _sum or _count of a histogram. 0 where the series is not there."""
     family = families[name]
     return family.samples.get((name + sample, tuple(sorted(labels.items()))), 0.0)
+
+
+def health(server):
+    """Returns the status and the text of /health. The status is 0 if the endpoint does not answer."""
+    try:
+        status, text = get(server.metrics_port, "/health")
+        return status, text.strip()
+    except OSError as error:
+        return 0, str(error)

@@ -18,7 +18,7 @@ import random
 import re
 import threading
 
-from resp import RespError, encode
+from testing.resp import RespError, encode
 
 KINDS = ("set", "set", "hash", "incr", "append", "multi")
 
@@ -128,7 +128,6 @@ class Writer(threading.Thread):
         self._check_counter(client, max(reached, self.acked))
         self._check_pair(client, max(reached, self.acked))
         self.kept += [n for n in done if self.kind_of[n] == "set"]
-
 
     def _present(self, client):
         """The operations of this life whose effect is there; each value is compared byte by byte."""

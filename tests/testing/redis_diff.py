@@ -1,25 +1,15 @@
-#!/usr/bin/env python3
-"""Sends the same seeded random commands to Kiwi and to redis-server and compares the replies.
+"""Sends the same random commands to Kiwi and to the reference server, and compares the replies.
 
-With --server it starts both servers itself; with the two ports it uses servers that run already,
-and which must be expendable: every run begins with FLUSHALL. Commands come in batches
-(pipelines), many of them malformed. Replies whose order or content is free (KEYS, SCAN, HGETALL,
-RANDOMKEY, HRANDFIELD) are compared as sets or by what must hold for them; times to live may differ
-by the time that the run itself takes. At the end the whole content of both is compared.
-
-Exit status 1 when anything differed. A failure is replayed by its seed; --trace N prints the
-commands that touched the keys of the Nth one.
+Commands come in pipelines, and many are malformed. Replies whose order or content is unspecified (KEYS, SCAN, HGETALL,
+RANDOMKEY, HRANDFIELD) are compared as sets or by their invariants. Times to live may differ by TIME_SLACK_MS.
 """
-import argparse
 import re
-import shutil
 import socket
-import sys
 import time
 
-import server
-from command_generator import COUNTED_KEYS, DISTANCES, Generator
+from testing.command_generator import COUNTED_KEYS, DISTANCES, Generator
 
+BATCH = 50  # This many commands form one pipeline.
 TIME_SLACK_MS = 3000
 NO_NUMBER = "ERR One or more scores can't be converted into double"
 
@@ -272,13 +262,12 @@ def info_shapes(client):
 
 
 class Comparison:
-    def __init__(self, options):
-        self.options = options
-        self.kiwi = Client(options.kiwi_port, options.resp)
-        self.redis = Client(options.redis_port, options.resp)
+    """Connections to both servers in protocol version `resp`. The first difference raises an AssertionError."""
+
+    def __init__(self, kiwi, redis, resp):
+        self.kiwi = Client(kiwi.port, resp)
+        self.redis = Client(redis.port, resp)
         self.history = []
-        self.differences = 0
-        self.replies = {}  # how many of each kind redis-server gave, by command
 
     def both(self, *args):
         self.kiwi.call(*args)
@@ -289,40 +278,21 @@ class Comparison:
         self.both("SELECT", 0)
         self.history = []
 
-    def report(self, what, kiwi, redis, about=None):
-        self.differences += 1
-        print("DIFFERENCE %d: %s\n  kiwi:  %s\n  redis: %s" %
-              (self.differences, what, shorten(kiwi), shorten(redis)))
-        if self.options.trace == self.differences:
-            for args in self.history:
-                if about is None or about == b"*" or about in args or args[0].lower() in (b"select", b"move"):
-                    print("   ", shorten(args))
+    def report(self, what, kiwi, redis, key=None):
+        """Prints the earlier commands on `key`, and raises."""
+        for args in self.history:
+            if key in args or (key and args[0].lower() in (b"select", b"move")):
+                print(shorten(args))
+        raise AssertionError(f"{what}\n  kiwi:  {shorten(kiwi)}\n  redis: {shorten(redis)}")
 
     def run_batch(self, commands):
-        """True when all replies agreed."""
         self.kiwi.send(commands)
         self.redis.send(commands)
-        agreed = True
         for args in commands:
             kiwi, redis = self.kiwi.read(), self.redis.read()
             self.history.append(args)
-            self.count(args, redis)
-            if agreed and not same(args, kiwi, redis):
+            if not same(args, kiwi, redis):
                 self.report(shorten(args), kiwi, redis, args[1] if len(args) > 1 else None)
-                agreed = False  # what follows in the batch may only follow from it
-        return agreed
-
-    def count(self, args, reply):
-        name = args[0].lower()
-        kind = "error" if isinstance(reply, Error) else "null" if reply in (None, [], 0) else "ok"
-        self.replies.setdefault(name, {"ok": 0, "null": 0, "error": 0})[kind] += 1
-
-    def print_counts(self):
-        """Whether the generator reaches what it is meant to reach."""
-        for name, kinds in sorted(self.replies.items()):
-            if sum(kinds.values()) > 20:
-                print("%-14s %s" % (name.decode("latin1"),
-                                    "  ".join("%s %d" % item for item in kinds.items())))
 
     def compare_contents(self):
         kiwi, redis = contents(self.kiwi), contents(self.redis)
@@ -331,7 +301,7 @@ class Comparison:
             if a == b or (a and b and len(a) == 3 and a[:2] == b[:2] and
                           close(a[2], b[2], TIME_SLACK_MS)):
                 continue
-            self.report("content of %r" % (place,), a, b)
+            self.report("content of %r" % (place,), a, b, place[1])
 
     def exchange_dumps(self):
         """What one dumps the other restores, and the value is the same."""
@@ -381,6 +351,19 @@ class Comparison:
             elif kiwi[name] != redis[name] and not INFO_FREE_FORM.match(name):
                 self.report("INFO's field " + name, kiwi[name], redis[name])
 
+    def compare_random_commands(self, seed, count):
+        """Compares the replies to `count` commands, and from time to time all data."""
+        generator = Generator(seed)
+        self.reset()
+        for batch in range(1, count // BATCH + 1):
+            self.run_batch([generator.command() for _ in range(BATCH)])
+            if batch % 40 == 0:
+                self.expire_soon(generator)
+                self.compare_contents()
+                self.exchange_dumps()
+                self.reset()
+        self.compare_contents()
+
     def expire_soon(self, generator):
         """Keys with short lives: both servers must have dropped them when their time is over."""
         keys = [generator.key() for _ in range(6)]
@@ -399,78 +382,3 @@ class Comparison:
 def shorten(value, limit=400):
     text = repr(value)
     return text if len(text) <= limit else text[:limit] + "… (%d)" % len(text)
-
-
-def compare(options):
-    """One run; how many differences it found."""
-    comparison = Comparison(options)
-    generator = Generator(options.seed, options.only)
-    if not options.no_command_info:
-        comparison.compare_command_info()
-        comparison.compare_info()
-    comparison.reset()
-    sent = 0
-    batches = 0
-    while sent < options.count and comparison.differences < options.max_differences:
-        commands = [generator.command() for _ in range(min(options.batch, options.count - sent))]
-        if not comparison.run_batch(commands):
-            comparison.reset()
-        sent += len(commands)
-        batches += 1
-        if batches % 40 == 0:
-            comparison.expire_soon(generator)
-            comparison.compare_contents()
-            comparison.exchange_dumps()
-            comparison.reset()
-    comparison.compare_contents()
-    if options.counts:
-        comparison.print_counts()
-    print("%d commands, seed %d, RESP%d: %d differences" %
-          (sent, options.seed, options.resp, comparison.differences))
-    if comparison.differences:
-        print("replay: %s --seed %d --count %d --batch %d --resp %d, with --server or the ports" %
-              (sys.argv[0], options.seed, options.count, options.batch, options.resp))
-    return comparison.differences
-
-
-def compare_own_servers(options):
-    """The same against servers of our own, once a protocol version."""
-    redis = shutil.which("redis-server")
-    if redis is None:
-        sys.exit("redis-server is not installed: nothing to compare with")
-    differences = 0
-    small = {"stream-node-max-entries": "7"}  # approximate trimming goes by whole nodes
-    with server.Server(binary=options.server, args=small) as kiwi, \
-            server.Server(binary=redis, kind="redis", args={"save": "", "appendonly": "no", **small}) as other:
-        options.kiwi_port, options.redis_port = kiwi.port, other.port
-        for resp in [options.resp] if options.resp else [2, 3]:
-            options.resp = resp
-            differences += compare(options)
-    return differences
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--server", help="Kiwi's binary: start it and a redis-server, and end them")
-    parser.add_argument("--kiwi-port", type=int)
-    parser.add_argument("--redis-port", type=int)
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--count", type=int, default=10000, help="how many commands")
-    parser.add_argument("--batch", type=int, default=50, help="how many a pipeline")
-    parser.add_argument("--resp", type=int, choices=(2, 3), default=None)
-    parser.add_argument("--max-differences", type=int, default=20)
-    parser.add_argument("--only", help="one group of commands: strings, hashes, sets, zsets, streams, generic")
-    parser.add_argument("--trace", type=int, default=0)
-    parser.add_argument("--no-command-info", action="store_true")
-    parser.add_argument("--counts", action="store_true", help="print what kinds of replies came")
-    options = parser.parse_args()
-    if options.server:
-        return 1 if compare_own_servers(options) else 0
-    if not options.kiwi_port or not options.redis_port:
-        parser.error("give --server, or --kiwi-port and --redis-port")
-    options.resp = options.resp or 2
-    return 1 if compare(options) else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

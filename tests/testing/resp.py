@@ -3,7 +3,10 @@
 Every wait has a deadline. An error reply is a value (RespError), not an exception: tests look at it.
 A connection that ends or stalls raises ConnectionError or TimeoutError.
 """
+import select
 import socket
+
+TIMEOUT_SECONDS = 60  # A healthy server answers within this time, even on a busy machine.
 
 
 class RespError(str):
@@ -24,7 +27,7 @@ def encode(*args):
 
 
 class Client:
-    def __init__(self, port=None, host="127.0.0.1", path=None, timeout=10.0):
+    def __init__(self, port=None, host="127.0.0.1", path=None, timeout=TIMEOUT_SECONDS):
         if path:
             self.sock = socket.socket(socket.AF_UNIX)
             self.sock.settimeout(timeout)
@@ -124,6 +127,37 @@ class Client:
         return body
 
 
+def ok(reply):
+    """Asserts that the reply is not an error, and returns it."""
+    assert not isinstance(reply, RespError), reply
+    return reply
+
+
+def error_of(reply):
+    """Asserts that the reply is an error, and returns its text."""
+    assert isinstance(reply, RespError), reply
+    return str(reply)
+
+
+def pairs(reply):
+    """Returns a RESP2 map, in which names and values alternate, as a dict."""
+    return dict(zip(reply[::2], reply[1::2]))
+
+
+def as_dict(reply):
+    """Returns a RESP2 map as a dict with decoded strings. Any other reply gives an empty dict."""
+    if not isinstance(reply, list):
+        return {}
+    return pairs([part.decode() if isinstance(part, bytes) else part for part in reply])
+
+
+def unanswered(client):
+    """Returns true if the client has no reply to read right now."""
+    poller = select.poll()
+    poller.register(client.sock, select.POLLIN)
+    return not client.buffer[client.at:] and not poller.poll(0)
+
+
 def info(client, section="everything"):
     """INFO as a dict of text. A name that occurs twice fails: tools would keep the last one."""
     reply = client.command("INFO", section)
@@ -135,7 +169,7 @@ def info(client, section="everything"):
 
 
 def fetch_backup(client, path):
-    """What `kiwi-ctl backup` does: a backup in pieces, into a file on this machine."""
+    """Downloads a backup in pieces to `path`, as `kiwi-ctl backup` does."""
     with open(path, "wb") as file:
         while True:
             reply = client.command("RAFT.FETCH_BACKUP", file.tell())

@@ -1,230 +1,283 @@
-"""Starts and stops servers for tests: on a free port, in a data folder of their own, with deadlines.
-
-A server is always ended by the process id that we started; `with Server(...)` ends it in any case.
-"""
-import fcntl
+"""Runs server processes for tests, and accounts for the exit of every one of them."""
+import contextlib
 import os
 import pathlib
-import random
+import re
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
-import time
 
-from resp import Client, RespError
+from testing import paths
+from testing.ports import free_port
+from testing.resp import TIMEOUT_SECONDS, Client, as_dict, ok
+from testing.wait import wait_until
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
-KIWI = ROOT / "build" / "src" / "kiwi-server"
-START_SECONDS = 120
+PROCESS_SECONDS = 120  # A process gets this long to start or to exit.
+FATAL_REPORT = re.compile(r"(ERROR|WARNING|FATAL): \w+Sanitizer|:\d+: runtime error: |CHECK failed|terminate called")
 
-
-# Ports of tests lie below those that the kernel hands out by itself.
-TOOL_PORTS = range(22000, 22700)  # for servers that use ports 9000 and 10000 above as well
-PORTS = range(20000, 31000)
-PORTS_A_PROCESS = 200
-
-
-class _Ports:
-    """Ports that no other test process gives out: each has a block of them, by a lock that ends with it."""
-
-    def __init__(self):
-        self.lock = None
-        self.left = []
-
-    def take(self):
-        for _ in range(2 * PORTS_A_PROCESS):
-            if not self.left:
-                self.left = self._block()
-            port = self.left.pop(0)
-            if is_free(port):
-                return port
-        raise RuntimeError("no free port")
-
-    def _block(self):
-        if self.lock is None:
-            folder = pathlib.Path(tempfile.gettempdir()) / f"kiwi-test-ports-{os.getuid()}"
-            folder.mkdir(exist_ok=True)
-            begins = [p for p in PORTS[::PORTS_A_PROCESS] if self._of_block(p)]
-            random.SystemRandom().shuffle(begins)
-            for begin in begins:
-                lock = os.open(folder / str(begin), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o644)
-                try:
-                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                except BlockingIOError:
-                    os.close(lock)
-                    continue
-                self.lock, self.begin = lock, begin
-                break
-            else:
-                raise RuntimeError("more tests at once than blocks of ports")
-        return self._of_block(self.begin)
-
-    @staticmethod
-    def _of_block(begin):
-        block = range(begin, begin + PORTS_A_PROCESS)
-        return [p for p in block if p not in TOOL_PORTS]
+# These options enable FAULT.INJECT. The file layer keeps unsynced data in memory, so kill() acts as a power cut.
+FAULTS = {"fault.enabled": "yes", "fault.file-layer": "yes"}
+# These pools have room for a long reader, for the applier that waits for it, and for the commands of the test.
+FIXED_POOLS = {"runtime.network-threads-min": 1, "runtime.network-threads-max": 1,
+               "runtime.storage-threads-min": 4, "runtime.storage-threads-max": 4}
+LOG_ENGINES = ("segments", "rocksdb", "leveldb")
 
 
-_ports = _Ports()
+class ServerFailure(Exception):
+    """A server exited in a way that nobody asked for, or did not exit when it should."""
 
 
-def is_free(port):
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(("127.0.0.1", port))
-            return True
-        except OSError:
-            return False
+def tail(path, lines):
+    return "\n".join(path.read_text(errors="replace").splitlines()[-lines:])
 
 
-def free_port():
-    """A port that nobody listens on now and that is given out to nobody else soon."""
-    return _ports.take()
+class Supervisor:
+    """Owns every Server that is created until finish(). Their logs and data go into `folder`."""
+
+    current = None
+
+    def __init__(self, folder):
+        self.folder = folder
+        self.servers = []
+        Supervisor.current = self
+
+    def logs(self):
+        return sorted(self.folder.glob("*.log*"))
+
+    def finish(self):
+        """Stops all servers. Returns a message for each wrong exit and for each log with a fatal report."""
+        Supervisor.current = None
+        with contextlib.suppress(ServerFailure):  # Each server also records its failures.
+            close_all(self.servers)
+        failures = [failure for server in self.servers for failure in server.failures]
+        for log in self.logs():
+            text = log.read_text(errors="replace")
+            if report := FATAL_REPORT.search(text):
+                start = text.rfind("\n", 0, report.start()) + 1
+                failures.append(f"{log.name} has a fatal report:\n{text[start:start + 4000]}")
+        return failures
 
 
-def wait_until(what, condition, seconds=60.0, pause=0.01):
-    """Waits for condition() to be true and returns its value; fails with `what` at the deadline."""
-    deadline = time.monotonic() + seconds
-    while True:
-        value = condition()
-        if value:
-            return value
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"after {seconds} s: {what}")
-        time.sleep(pause)
+def close_all(servers):
+    """Closes the servers in reverse order, even if some of them raise."""
+    with contextlib.ExitStack() as stack:
+        for server in servers:
+            stack.callback(server.close)
 
 
 class Server:
-    """A server process. `args` are extra options (a dict, key → value).
+    """A kiwi-server on a free port, which keeps its data folder and its log through restarts.
 
-    folder: the data folder; made and removed with the server if not given.
-    binary: Kiwi's, or a redis-server (kind="redis") for comparison.
+    `args` maps options to values and may change between starts. A `with` block starts and closes the server.
+    Only stop(), kill(), crash() and expect_exit() make an exit legitimate. After any other exit, they and start()
+    raise ServerFailure, and the test fails even if it catches the exception.
     """
 
-    def __init__(self, binary=KIWI, args=None, folder=None, kind="kiwi", port=None):
-        self.binary = str(binary)
+    def __init__(self, args=None, *, binary=None, folder=None, port=None):
         self.args = dict(args or {})
-        self.kind = kind
-        self.owns_folder = folder is None
-        self.folder = pathlib.Path(folder or tempfile.mkdtemp(prefix="kiwi-test-"))
-        self.folder.mkdir(parents=True, exist_ok=True)
+        self.binary = binary or paths.kiwi_server()
         self.port = port or free_port()
         self.process = None
-        self.log = self.folder.with_name(self.folder.name + ".log")
+        self.paused = False
+        self.failures = []
+        self._expected_codes = set()
+        self._was_ready = False
+        self._supervisor = Supervisor.current
+        descriptor, log = tempfile.mkstemp(".log", f"{pathlib.Path(self.binary).name}-{self.port}-",
+                                           self._supervisor and self._supervisor.folder)
+        os.close(descriptor)
+        self.log = pathlib.Path(log)
+        self.owns_folder = folder is None
+        self.folder = pathlib.Path(folder or self.log.with_suffix(""))
+        self.folder.mkdir(parents=True, exist_ok=True)
+        if self._supervisor:
+            self._supervisor.servers.append(self)
+
+    def __repr__(self):
+        return f"<node {self.id}, {self.log.stem}>"
+
+    def __enter__(self):
+        try:
+            return self.start()
+        except BaseException:
+            self.close()
+            raise
+
+    def __exit__(self, *unused):
+        self.close()
+
+    @property
+    def id(self):
+        return int(self.args.get("raft.node-id", 1))
+
+    @property
+    def raft_port(self):
+        return self.args["raft.port"]
+
+    @property
+    def metrics_port(self):
+        return self.args["metrics.port"]
 
     def command_line(self):
-        options = {"port": self.port, "bind": "127.0.0.1", "dir": self.folder}
-        if self.kind == "kiwi":
-            options["enable-debug-command"] = "yes"  # DEBUG DIGEST
-        options.update(self.args)
-        line = [self.binary]
-        for key, value in options.items():
-            line += [f"--{key}", str(value)]
-        return line
+        options = {"port": self.port, "bind": "127.0.0.1", "dir": self.folder, "enable-debug-command": "yes"}
+        words = [word for key, value in (options | self.args).items() for word in (f"--{key}", str(value))]
+        return [str(self.binary), *words]
 
-    def start(self, wait=True):
-        assert self.process is None or self.process.poll() is not None, "already running"
+    def start(self, wait=True, command=None, pass_fds=()):
+        """Starts a process and returns self. `command` replaces command_line() and must exec the server."""
+        assert not self.alive(), f"{self} is already running"
+        self._reap()
+        self._expected_codes, self._was_ready = set(), False
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(self.command_line(), stdout=log, stderr=log,
-                                            stdin=subprocess.DEVNULL, start_new_session=True)
+            self.process = subprocess.Popen(command or self.command_line(), stdin=subprocess.DEVNULL, stdout=log,
+                                            stderr=log, pass_fds=pass_fds, start_new_session=True)
         if wait:
             self.wait_ready()
         return self
 
-    def wait_ready(self, seconds=START_SECONDS):
-        """Until PING is answered with PONG (not -LOADING)."""
-        wait_until(f"{self.binary} on port {self.port} answers PING; {self.log_tail()}",
-                   self._answers, seconds, 0.005)
+    def refused_start(self, command=None):
+        """Starts a process that must exit with code 1, and returns its output."""
+        offset = self.log.stat().st_size
+        self.start(wait=False, command=command).expect_exit(1)
+        return self.log.read_bytes()[offset:].decode(errors="replace")
 
-    def _answers(self):
-        if self.process.poll() is not None:
-            raise RuntimeError(f"the server ended with {self.process.returncode}: {self.log_tail()}")
-        try:
-            with Client(self.port, timeout=5) as client:
-                reply = client.command("PING")
-                return reply == "PONG" and not isinstance(reply, RespError)
-        except OSError:
-            return False
-
-    def client(self, timeout=10.0):
-        return Client(self.port, timeout=timeout)
+    def wait_ready(self):
+        """Waits until the server has loaded its data and answers PING."""
+        wait_until(f"{self} answers PING", lambda: self.check_alive() and self.answers(), PROCESS_SECONDS)
+        self._was_ready = True
 
     def alive(self):
         return self.process is not None and self.process.poll() is None
 
-    def kill(self):
-        """kill -9, and waits for the end."""
-        if self.alive():
-            self.process.send_signal(signal.SIGKILL)
-        if self.process:
-            self.process.wait(60)  # it may be within a long sync
+    def check_alive(self):
+        """Returns True, or raises ServerFailure if the process has exited."""
+        if not self.alive():
+            raise ServerFailure(f"{self} exited with {self.process.returncode}:\n{self.log_tail()}")
+        return True
 
-    def stop(self, seconds=20):
-        """SIGTERM; returns the exit code. A server that does not end in time is killed, and that raises."""
-        if self.alive():
-            self.process.terminate()
+    def stop(self):
+        """Sends SIGTERM and waits for exit code 0."""
+        self.resume()
         try:
-            return self.process.wait(seconds)
-        except subprocess.TimeoutExpired:
-            self.kill()
-            raise TimeoutError(f"SIGTERM did not end the server in {seconds} s: {self.log_tail()}")
+            # A process that has only just started does not handle the signal yet.
+            wait_until(f"{self} listens", lambda: self._was_ready or not self.alive() or self.ask("PING"))
+        finally:
+            self._end(signal.SIGTERM, 0)
 
-    def wait_exit(self, seconds=20):
-        return self.process.wait(seconds)
+    def kill(self):
+        """Sends SIGKILL and waits for the exit."""
+        self._end(signal.SIGKILL, -signal.SIGKILL)
+
+    def crash(self):
+        """Asks the server to kill itself, and does not wait for the exit."""
+        if self.alive():
+            self._expected_codes.add(-signal.SIGKILL)
+            self.ask("FAULT.INJECT", "crash")
+
+    def expect_exit(self, *codes):
+        """Waits until the process exits by itself with one of `codes`. A negative code is a signal."""
+        self._expected_codes = set(codes)
+        self._reap()
+
+    def close(self):
+        """Stops the server and removes its files, except for a log that a Supervisor still needs."""
+        self.stop()
+        if self.owns_folder:
+            shutil.rmtree(self.folder, ignore_errors=True)
+        if not self._supervisor:
+            self.log.unlink(missing_ok=True)
+
+    def _end(self, signal_number, code):
+        if self.alive():
+            self._expected_codes.add(code)
+            self.process.send_signal(signal_number)
+        self._reap()
+
+    def _reap(self):
+        if self.process is None:
+            return
+        try:
+            code = self.process.wait(PROCESS_SECONDS)
+            problem = None if code in self._expected_codes else f"exited unexpectedly with {code}"
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            code, problem = self.process.wait(), f"did not exit within {PROCESS_SECONDS} s"
+        self.paused = False
+        self._expected_codes = {code}  # Each exit is reported once.
+        if problem:
+            self.failures.append(f"{self} {problem}:\n{self.log_tail()}")
+            raise ServerFailure(self.failures[-1])
+
+    def pause(self):
+        """Sends SIGSTOP, and returns when every thread has stopped."""
+        if self.alive():
+            self.process.send_signal(signal.SIGSTOP)
+            os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+            self.paused = True
+
+    def resume(self):
+        if self.paused:
+            self.process.send_signal(signal.SIGCONT)
+        self.paused = False
+
+    def client(self, timeout=TIMEOUT_SECONDS):
+        return Client(self.port, timeout=timeout)
+
+    def command(self, *command, db=0, timeout=TIMEOUT_SECONDS):
+        """Sends one command on a new connection, and returns the reply, which may be a RespError."""
+        with self.client(timeout) as client:
+            if db:
+                ok(client.command("SELECT", db))
+            return client.command(*command)
+
+    def ask(self, *command, timeout=30):
+        """Works like command(), but returns None if the server is down or does not answer."""
+        try:
+            return self.command(*command, timeout=1 if self.paused else timeout)
+        except OSError:
+            return None
+
+    def answers(self):
+        return self.ask("PING") == "PONG"
+
+    def status(self):
+        """Returns RAFT.STATUS as a dict, which is empty if the server does not answer."""
+        return as_dict(self.ask("RAFT.STATUS"))
+
+    def leads(self):
+        return self.status().get("role") == "leader"
+
+    def members(self, field="role"):
+        """Returns one field of each member that this node knows, by node id."""
+        return {member["id"]: member.get(field) for member in map(as_dict, self.status().get("members", []))}
+
+    def log_tail(self, lines=15):
+        return tail(self.log, lines)
 
     def rss_bytes(self):
         return self._memory("VmRSS")
 
     def peak_bytes(self):
-        """The most memory that the process has used since forget_peak."""
+        """Returns the highest resident memory since the start or since forget_peak()."""
         return self._memory("VmHWM")
 
     def forget_peak(self):
         pathlib.Path(f"/proc/{self.process.pid}/clear_refs").write_text("5")
 
     def _memory(self, field):
-        for line in pathlib.Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
-            if line.startswith(f"{field}:"):
-                return int(line.split()[1]) * 1024
-        raise RuntimeError(f"no {field}")
-
-    def log_tail(self, lines=15):
-        try:
-            text = self.log.read_text(errors="replace")
-        except FileNotFoundError:
-            return ""
-        return "\n".join(text.splitlines()[-lines:])
-
-    def remove(self):
-        """Ends the server and removes what it wrote."""
-        self.kill()
-        if self.owns_folder:
-            shutil.rmtree(self.folder, ignore_errors=True)
-        self.log.unlink(missing_ok=True)
-
-    def __enter__(self):
-        return self.start()
-
-    def __exit__(self, *unused):
-        self.remove()
+        status = pathlib.Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(re.search(rf"{field}:\s+(\d+) kB", status)[1]) << 10
 
 
-def redis_server(**options):
-    """A redis-server that stores nothing, to compare with."""
-    path = shutil.which("redis-server")
-    assert path, "redis-server is not installed; `make deps` installs it"
-    return Server(path, {"save": "", "appendonly": "no", **options}, kind="redis")
+class Reference(Server):
+    """The pinned redis-server. It stores nothing unless `args` says so."""
+
+    def __init__(self, args=None, *, folder=None):
+        super().__init__({"save": "", "appendonly": "no", **(args or {})}, binary=paths.reference("redis-server"),
+                         folder=folder)
 
 
-def wait_equal(servers, seconds=60.0):
-    """Waits until all servers have the same data."""
-    def digests():
-        found = set()
-        for server in servers:
-            with server.client(timeout=60) as client:
-                found.add(client.command("DEBUG", "DIGEST"))
-        return found
-    wait_until("all nodes have the same data", lambda: len(digests()) == 1, seconds)
+def refused_start(*arguments):
+    """Runs kiwi-server with exactly these arguments, expects exit code 1, and returns the output."""
+    return Server().refused_start([paths.kiwi_server(), *map(str, arguments)])

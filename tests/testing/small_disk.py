@@ -7,11 +7,9 @@ import shutil
 import subprocess
 import tempfile
 
-from server import Server
+import pytest
 
-
-class NoNamespaces(Exception):
-    """This machine lets nobody mount."""
+from testing.server import Server
 
 
 class SmallDisk:
@@ -24,7 +22,7 @@ class SmallDisk:
         if self.holder.stdout.readline().strip() != b"mounted":
             why = self.holder.stderr.read().decode().strip()
             self.remove()
-            raise NoNamespaces(why)
+            pytest.skip(f"this machine does not allow mounting a tmpfs in a namespace: {why}")
 
     def inside(self, path=""):
         """The same place as seen from here."""
@@ -56,9 +54,8 @@ class SmallDisk:
 class SmallDiskServer(Server):
     """A server with its data folder on the disk."""
 
-    def __init__(self, binary, disk, args=None, port=None):
-        # It begins in the namespace's root folder.
-        super().__init__(pathlib.Path(binary).resolve(), args, folder=disk.folder / "data", port=port)
+    def __init__(self, disk, args=None):
+        super().__init__(args, folder=disk.folder / "data")
         self.disk = disk
 
     def command_line(self):
@@ -70,7 +67,8 @@ class SmallDiskServer(Server):
         folder = self.disk.inside("data")
         return sorted(p.name for p in folder.iterdir() if p.name.startswith("state"))
 
-    def remove(self):
-        super().remove()
-        self.disk.remove()
-        shutil.rmtree(self.folder.parent, ignore_errors=True)
+    def close(self):
+        try:
+            super().close()
+        finally:
+            self.disk.remove()

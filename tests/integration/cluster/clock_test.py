@@ -1,16 +1,13 @@
-#!/usr/bin/env python3
 """Wall clocks that are wrong for a while: times to live go on, absolute times mean the corrected clock."""
-import random
-import sys
 import time
 
-from cluster_group import Group
-from resp import RespError, encode
-from server import Server, wait_until
-from stories import run_stories
+import pytest
+
+from testing.resp import RespError, encode
+from testing.wait import wait_until
 
 DAY_MS = 86_400_000
-FAULTS = {"fault.enabled": "yes", "fault.file-layer": "no"}
+CLOCK_FAULTS = {"fault.enabled": "yes", "fault.file-layer": "no"}
 
 
 def set_clock(client, ahead_ms):
@@ -20,10 +17,11 @@ def set_clock(client, ahead_ms):
 
 def expiry_works(client, ahead_ms=0):
     """Both kinds of expiry, on a server whose wall clock is so much ahead of this test's."""
-    now_s = lambda: time.time() + ahead_ms / 1000
-    assert client.command("SET", "lock", "me", "PX", 300) == "OK"
-    assert 0 <= client.command("PTTL", "lock") <= 300
-    wait_until("the lock expires", lambda: client.command("GET", "lock") is None, 20)
+    def now_s():
+        return time.time() + ahead_ms / 1000
+    *_, (stored, left_ms) = client.pipeline([("MULTI",), ("SET", "lock", "me", "PX", 300), ("PTTL", "lock"), ("EXEC",)])
+    assert stored == "OK" and 0 <= left_ms <= 300
+    wait_until("the lock expires", lambda: client.command("GET", "lock") is None)
     at_s = int(now_s()) + 3600
     assert client.command("SET", "session", "x", "EXAT", at_s) == "OK"
     assert client.command("EXPIRETIME", "session") == at_s
@@ -33,86 +31,79 @@ def expiry_works(client, ahead_ms=0):
     assert abs(int(seconds) - now_s()) < 600, seconds
     at_ms = int(now_s() * 1000) + 300
     assert client.command("SET", "soon", "x", "PXAT", at_ms) == "OK"
-    wait_until("it expires", lambda: client.command("EXISTS", "soon") == 0, 20)
+    wait_until("it expires", lambda: client.command("EXISTS", "soon") == 0)
 
 
-def one_write_while_the_clock_was_ahead(binary):
-    for days in (1, -1):
-        with Server(binary, FAULTS) as server:
-            with server.client() as client:
-                client.command("SET", "lives", "v", "PX", 2 * DAY_MS)
-                set_clock(client, days * DAY_MS)
-                client.command("SET", "anything", 1)
-                expiry_works(client, days * DAY_MS)
-                set_clock(client, 0)
-                expiry_works(client)
-                assert client.command("PTTL", "lives") > 1.9 * DAY_MS, "setting the clock cost it time"
+@pytest.mark.parametrize("days", [1, -1])
+def test_expiry_works_after_the_clock_is_corrected(days, start_node):
+    node = start_node(CLOCK_FAULTS)
+    with node.client() as client:
+        client.command("SET", "lives", "v", "PX", 2 * DAY_MS)
+        set_clock(client, days * DAY_MS)
+        client.command("SET", "anything", 1)
+        expiry_works(client, days * DAY_MS)
+        set_clock(client, 0)
+        expiry_works(client)
+        assert client.command("PTTL", "lives") > 1.9 * DAY_MS, "setting the clock cost it time"
 
 
-def a_restart_with_the_clock_set_right(binary):
-    with Server(binary, FAULTS) as server:
-        with server.client() as client:
-            set_clock(client, DAY_MS)
-            client.command("SET", "anything", 1)
-        assert server.stop() == 0
-        server.start()
-        with server.client() as client:
-            expiry_works(client)
+def test_expiry_works_after_a_restart_with_a_corrected_clock(start_node):
+    node = start_node(CLOCK_FAULTS)
+    with node.client() as client:
+        set_clock(client, DAY_MS)
+        client.command("SET", "anything", 1)
+    node.stop()
+    node.start()
+    with node.client() as client:
+        expiry_works(client)
 
 
-def an_idle_server_learns_that_its_clock_was_set(binary):
+def test_an_idle_server_learns_that_its_clock_was_set(start_node):
     """Else a restart would take the difference for time that has passed."""
-    with Server(binary, FAULTS) as server:
-        with server.client() as client:
-            set_clock(client, -DAY_MS)
-            client.command("SET", "lives", "v", "PX", DAY_MS // 2)
-            set_clock(client, 0)
-            wait_until("it says what time it is",
-                       lambda: abs(int(client.command("TIME")[0]) - time.time()) < 600, 20)
-        server.kill()
-        server.start()
-        with server.client() as client:
-            assert client.command("GET", "lives") == b"v"
+    node = start_node(CLOCK_FAULTS)
+    with node.client() as client:
+        set_clock(client, -DAY_MS)
+        client.command("SET", "lives", "v", "PX", DAY_MS // 2)
+        set_clock(client, 0)
+        wait_until("it says what time it is",
+                   lambda: abs(int(client.command("TIME")[0]) - time.time()) < 600, 20)
+    node.kill()
+    node.start()
+    with node.client() as client:
+        assert client.command("GET", "lives") == b"v"
 
 
-def leaders_whose_clocks_differ(binary):
-    with Group(binary, FAULTS) as group:
-        leader = group.leader()
-        with leader.client() as client:
-            set_clock(client, DAY_MS)
-            client.command("SET", "lives", "v", "PX", DAY_MS // 2)
-            expiry_works(client, DAY_MS)
-        leader.kill()
-        with group.leader(other_than=leader).client() as client:
-            wait_until("the new leader takes writes", lambda: client.command("SET", "anything", 2) == "OK")
-            expiry_works(client)
-            assert client.command("PTTL", "lives") > 0.4 * DAY_MS
+def test_expiry_works_across_leaders_with_different_clocks(start_cluster):
+    cluster = start_cluster(CLOCK_FAULTS)
+    leader = cluster.leader()
+    with leader.client() as client:
+        set_clock(client, DAY_MS)
+        client.command("SET", "lives", "v", "PX", DAY_MS // 2)
+        expiry_works(client, DAY_MS)
+    leader.kill()
+    with cluster.leader(other_than=leader).client() as client:
+        wait_until("the new leader takes writes", lambda: client.command("SET", "anything", 2) == "OK")
+        expiry_works(client)
+        assert client.command("PTTL", "lives") > 0.4 * DAY_MS
 
 
-def expired_keys_stay_gone_while_the_leader_changes(binary):
-    """No entry tells the time between the key's end and the reads: they have it deleted, and the next leader may have to."""
-    chance, end = random.Random(), time.monotonic() + 10
-    with Group(binary) as group:
-        group.leader()
-        admins = [server.client() for server in group.servers]
-        readers = [server.client() for server in group.servers for _ in range(8)]
-        keys = [f"key:{i}" for i in range(len(readers))]
-        while time.monotonic() < end:
-            if set(readers[0].pipeline([("SET", key, "v", "PX", 5) for key in keys])) != {"OK"}:
-                continue
-            time.sleep(0.025)  # longer than they live, by any leader's clock
-            for admin in admins:
-                admin.send(encode("RAFT.TRANSFER_LEADER"))
-            time.sleep(chance.uniform(0, 0.02))  # at any moment of the change
-            for reader, key in zip(readers, keys):
-                reader.send(encode("GET", key))
-            replies = [reader.read() for reader in readers]
-            assert b"v" not in replies, replies
-            for admin in admins:
-                admin.read()
-
-
-if __name__ == "__main__":
-    sys.exit(run_stories([one_write_while_the_clock_was_ahead, a_restart_with_the_clock_set_right,
-                          an_idle_server_learns_that_its_clock_was_set, leaders_whose_clocks_differ,
-                          expired_keys_stay_gone_while_the_leader_changes], __doc__))
+def test_expired_keys_stay_gone_while_the_leader_changes(cluster, chance):
+    """No entry advances the time before the reads, so they trigger the deletion, possibly under the next leader."""
+    end = time.monotonic() + 10
+    cluster.leader()
+    admins = [server.client() for server in cluster.servers]
+    readers = [server.client() for server in cluster.servers for _ in range(8)]
+    keys = [f"key:{i}" for i in range(len(readers))]
+    while time.monotonic() < end:
+        if set(readers[0].pipeline([("SET", key, "v", "PX", 5) for key in keys])) != {"OK"}:
+            continue
+        time.sleep(0.025)  # longer than they live, by any leader's clock
+        for admin in admins:
+            admin.send(encode("RAFT.TRANSFER_LEADER"))
+        time.sleep(chance.uniform(0, 0.02))  # at any moment of the change
+        for reader, key in zip(readers, keys):
+            reader.send(encode("GET", key))
+        replies = [reader.read() for reader in readers]
+        assert b"v" not in replies, replies
+        for admin in admins:
+            admin.read()

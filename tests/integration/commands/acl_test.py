@@ -1,26 +1,20 @@
-#!/usr/bin/env python3
 """ACL users: the replies of redis-server 7.0, on one node and on three, through restarts and snapshots."""
 import hashlib
-import sys
 
-from cluster_group import Group
-from resp import info
-from server import Server, free_port, redis_server, wait_until
-from stories import run_stories
+from testing.cluster import Cluster
+from testing.resp import info, pairs
+from testing.server import Server
+from testing.wait import wait_until
 
 PASSWORD = "kiwi-Secret-31415"
 HASH = hashlib.sha256(PASSWORD.encode()).hexdigest()
 
 
-def login(server, user, password, timeout=10):
-    client = server.client(timeout)
+def login(server, user, password):
+    client = server.client()
     reply = client.command("AUTH", user, password)
     assert reply == "OK", (user, reply)
     return client
-
-
-def as_dict(reply):
-    return dict(zip(reply[::2], reply[1::2]))
 
 
 def is_closed(client):
@@ -35,29 +29,33 @@ def is_closed(client):
 # --- beside redis-server ---
 
 RULES = [
-    (), ("on",), ("off", "nopass"), ("on", ">pw"), (f"#{HASH}",), ("#abc",), ("<nopw",), (">a", ">a", "<a"), (f"!{HASH}",),
-    ("sanitize-payload",), ("skip-sanitize-payload",), ("nopass", "sanitize-payload"), ("nopass", ">x"), ("",),
-    ("~a", "~b", "~a"), ("%R~a", "%W~b", "%RW~c", "%rw~d"), ("%R~a", "%W~a"), ("%~",), ("%",), ("%RW",), ("%X~a",), ("%RR~a",),
-    ("allkeys", "~a"), ("~a", "allkeys"), ("~*",), ("~a b",), ("resetkeys", "~a"), ("~",),
+    (), ("on",), ("off", "nopass"), ("on", ">pw"), (f"#{HASH}",), ("#abc",), ("<nopw",), (">a", ">a", "<a"),
+    (f"!{HASH}",), ("sanitize-payload",), ("skip-sanitize-payload",), ("nopass", "sanitize-payload"), ("nopass", ">x"),
+    ("",), ("~a", "~b", "~a"), ("%R~a", "%W~b", "%RW~c", "%rw~d"), ("%R~a", "%W~a"), ("%~",), ("%",), ("%RW",),
+    ("%X~a",), ("%RR~a",), ("allkeys", "~a"), ("~a", "allkeys"), ("~*",), ("~a b",), ("resetkeys", "~a"), ("~",),
     ("&a", "&b*", "&a"), ("allchannels", "&a"), ("&*",), ("&a", "resetchannels"), ("& a",),
-    ("+get",), ("+GET",), ("+@all",), ("allcommands",), ("+@all", "-get"), ("+@all", "nocommands"), ("+@string",), ("+@STRING", "-get"),
-    ("-@all", "+@hash"), ("+@all", "-@hash"), ("+@list", "+@set", "-sadd"), ("+config|get",), ("+CONFIG|GET",), ("+config", "-config|set"),
-    ("+config|get", "+config"), ("+config|nosuch",), ("+config|get|port",), ("+config|",), ("-config|get",), ("+nosuch",), ("-nosuch",),
-    ("+@nosuch",), ("+select|0",), ("+select|0", "+select|1"), ("+select|0", "+select"), ("+select|0", "-select"), ("-select|0",),
-    ("+select|",), ("+get|a|b",), ("+debug|object",), ("nonsense",), ("+",), ("-",), ("+@",), ("@get",),
-    ("(+get ~a)",), ("(+get", "~a)"), ("( +get ~a )",), ("(",), (")",), ("()",), (" () ",), ("(nonsense)",), ("(allkeys ~a)",), ("(+get ~a", "x"),
-    ("(+get ~a)", "(+set ~b)"), ("(+get ~a)", "clearselectors"), ("on", "nopass", "~a", "+@all", "(+get ~b)", "reset"), ("reset",),
-    ("on", "nopass", "+@all", "~*", "&*"), ("on", "nopass", "+@all", "~*", "&*", "-@dangerous"),
+    ("+get",), ("+GET",), ("+@all",), ("allcommands",), ("+@all", "-get"), ("+@all", "nocommands"), ("+@string",),
+    ("+@STRING", "-get"), ("-@all", "+@hash"), ("+@all", "-@hash"), ("+@list", "+@set", "-sadd"), ("+config|get",),
+    ("+CONFIG|GET",), ("+config", "-config|set"), ("+config|get", "+config"), ("+config|nosuch",),
+    ("+config|get|port",), ("+config|",), ("-config|get",), ("+nosuch",), ("-nosuch",), ("+@nosuch",), ("+select|0",),
+    ("+select|0", "+select|1"), ("+select|0", "+select"), ("+select|0", "-select"), ("-select|0",), ("+select|",),
+    ("+get|a|b",), ("+debug|object",), ("nonsense",), ("+",), ("-",), ("+@",), ("@get",), ("(+get ~a)",),
+    ("(+get", "~a)"), ("( +get ~a )",), ("(",), (")",), ("()",), (" () ",), ("(nonsense)",), ("(allkeys ~a)",),
+    ("(+get ~a", "x"), ("(+get ~a)", "(+set ~b)"), ("(+get ~a)", "clearselectors"),
+    ("on", "nopass", "~a", "+@all", "(+get ~b)", "reset"), ("reset",), ("on", "nopass", "+@all", "~*", "&*"),
+    ("on", "nopass", "+@all", "~*", "&*", "-@dangerous"),
 ]
 
 CALLS = [
-    ("acl", "whoami"), ("acl", "users"), ("acl", "cat"), ("acl", "cat", "nosuch"), ("acl", "cat", "read", "x"), ("acl",), ("acl", "nosuch"),
-    ("acl", "genpass", "0"), ("acl", "genpass", "5000"), ("acl", "genpass", "x"), ("acl", "genpass", "1", "2"), ("acl", "getuser", "nobody"),
-    ("acl", "getuser"), ("acl", "deluser"), ("acl", "deluser", "nobody"), ("acl", "deluser", "default"), ("acl", "setuser"),
-    ("acl", "setuser", "a b"), ("acl", "setuser", "a\0b"), ("acl", "load"), ("acl", "save"), ("acl", "load", "x"), ("acl", "log", "x"),
-    ("acl", "log", "-1"), ("acl", "log", "1", "2"), ("acl", "dryrun", "nobody", "get", "a"), ("acl", "dryrun", "default", "nosuch"),
-    ("acl", "dryrun", "default", "get"), ("acl", "dryrun", "default", "get", "a"), ("acl", "dryrun", "default", "config", "nosuch"),
-    ("acl", "help", "x"), ("auth", "x"), ("auth", "default", "x"), ("auth", "nobody", "x"), ("auth", "a", "b", "c"),
+    ("acl", "whoami"), ("acl", "users"), ("acl", "cat"), ("acl", "cat", "nosuch"), ("acl", "cat", "read", "x"),
+    ("acl",), ("acl", "nosuch"), ("acl", "genpass", "0"), ("acl", "genpass", "5000"), ("acl", "genpass", "x"),
+    ("acl", "genpass", "1", "2"), ("acl", "getuser", "nobody"), ("acl", "getuser"), ("acl", "deluser"),
+    ("acl", "deluser", "nobody"), ("acl", "deluser", "default"), ("acl", "setuser"), ("acl", "setuser", "a b"),
+    ("acl", "setuser", "a\0b"), ("acl", "load"), ("acl", "save"), ("acl", "load", "x"), ("acl", "log", "x"),
+    ("acl", "log", "-1"), ("acl", "log", "1", "2"), ("acl", "dryrun", "nobody", "get", "a"),
+    ("acl", "dryrun", "default", "nosuch"), ("acl", "dryrun", "default", "get"),
+    ("acl", "dryrun", "default", "get", "a"), ("acl", "dryrun", "default", "config", "nosuch"), ("acl", "help", "x"),
+    ("auth", "x"), ("auth", "default", "x"), ("auth", "nobody", "x"), ("auth", "a", "b", "c"),
     ("hello", "2", "auth", "nobody", "x"), ("client", "kill", "user", "nobody"), ("client", "kill", "user", "default"),
 ]
 
@@ -66,13 +64,15 @@ CALLS = [
 CHECKED_OTHERWISE = {b"pfmerge", b"zdiffstore", b"zinterstore", b"zunionstore", b"zrank", b"zrevrank"}
 
 NUMBERED = [
-    "sort {a} store {b}", "sort {a} limit 0 1 store {b}", "sort_ro {a}", "zunionstore {a} 2 {b} {b}", "zinter 2 {a} {b}", "zdiff 1 {a}",
-    "sintercard 2 {a} {b}", "lmpop 1 {a} left", "blmpop 0 2 {a} {b} left", "zmpop 1 {a} min", "bzmpop 0 1 {a} min", "sintercard -1 {a}",
-    "xread count 1 streams {a} {b} 0 0", "xreadgroup group g c streams {a} >", "georadius {a} 1 1 1 m store {b}",
-    "georadius {a} 1 1 1 m storedist {b}", "georadius_ro {a} 1 1 1 m", "georadiusbymember {a} m 1 m store {b}", "set {a} v get",
-    "set {a} v ex 10", "bitfield {a} get u8 0", "bitfield {a} set u8 0 1", "bitfield {a} overflow wrap get u8 0", "bitfield_ro {a} get u8 0",
-    "memory usage {a}", "object encoding {a}", "xinfo stream {a}", "xgroup create {a} g 0", "bitop and {a} {b} {b}", "pfcount {a} {b}",
-    "pfmerge {a} {b}", "mset {a} 1 {b} 2", "lcs {a} {b}", "zrangestore {a} {b} 0 1", "getex {a} persist", "copy {a} {b}", "smove {a} {b} m",
+    "sort {a} store {b}", "sort {a} limit 0 1 store {b}", "sort_ro {a}", "zunionstore {a} 2 {b} {b}",
+    "zinter 2 {a} {b}", "zdiff 1 {a}", "sintercard 2 {a} {b}", "lmpop 1 {a} left", "blmpop 0 2 {a} {b} left",
+    "zmpop 1 {a} min", "bzmpop 0 1 {a} min", "sintercard -1 {a}", "xread count 1 streams {a} {b} 0 0",
+    "xreadgroup group g c streams {a} >", "georadius {a} 1 1 1 m store {b}", "georadius {a} 1 1 1 m storedist {b}",
+    "georadius_ro {a} 1 1 1 m", "georadiusbymember {a} m 1 m store {b}", "set {a} v get", "set {a} v ex 10",
+    "bitfield {a} get u8 0", "bitfield {a} set u8 0 1", "bitfield {a} overflow wrap get u8 0",
+    "bitfield_ro {a} get u8 0", "memory usage {a}", "object encoding {a}", "xinfo stream {a}", "xgroup create {a} g 0",
+    "bitop and {a} {b} {b}", "pfcount {a} {b}", "pfmerge {a} {b}", "mset {a} 1 {b} 2", "lcs {a} {b}",
+    "zrangestore {a} {b} 0 1", "getex {a} persist", "copy {a} {b}", "smove {a} {b} m",
 ]
 
 
@@ -84,74 +84,78 @@ def same_user(kiwi, redis):
     """Replies of ACL GETUSER. Single commands stand in no particular order."""
     if kiwi is None or redis is None:
         return kiwi == redis
-    kiwi, redis = as_dict(kiwi), as_dict(redis)
+    kiwi, redis = pairs(kiwi), pairs(redis)
     if list(kiwi) != list(redis):
         return False
     return all(words(kiwi[field]) == words(redis[field]) if field == b"commands"
-               else len(kiwi[field]) == len(redis[field]) and all(map(same_user, kiwi[field], redis[field])) if field == b"selectors"
+               else len(kiwi[field]) == len(redis[field]) and all(map(same_user, kiwi[field], redis[field])) if field ==
+               b"selectors"
                else kiwi[field] == redis[field] for field in redis)
 
 
-def replies_are_those_of_redis(binary):
-    with Server(binary) as ours, redis_server(**{"enable-debug-command": "yes"}) as theirs, \
-            ours.client() as kiwi, theirs.client() as redis:
-        def both(*args):
-            return kiwi.command(*args), redis.command(*args)
+def test_replies_match_redis(node, reference):
+    kiwi = node.client()
+    redis = reference.client()
 
-        differences = []
+    def both(*args):
+        return kiwi.command(*args), redis.command(*args)
 
-        def expect(same, args, a, b):
-            if not same:
-                differences.append(f"{args}\n    kiwi  {a!r}\n    redis {b!r}")
+    differences = []
 
-        for call in CALLS:
-            a, b = both(*call)
-            expect(sorted(a) == sorted(b) if call == ("acl", "cat") else a == b and type(a) is type(b), call, a, b)
-        for i, rules in enumerate(RULES):
-            name = f"u{i}"
-            a, b = both("ACL", "SETUSER", name, *rules)
-            expect(a == b, rules, a, b)
-            a, b = both("ACL", "GETUSER", name)
-            expect(same_user(a, b), rules, a, b)
-        a, b = both("ACL", "LIST")
-        for line, other in zip(a, b):
-            expect(words(line) == words(other), "ACL LIST", line, other)
-        expect(len(a) == len(b), "ACL LIST", len(a), len(b))
-        both("ACL", "SETUSER", "keys", "+@all", "%R~r*", "%W~w*", "~rw*")
-        shared = set(kiwi.command("COMMAND", "LIST")) & set(redis.command("COMMAND", "LIST")) - CHECKED_OTHERWISE
-        keys = ["r1", "w1", "rw1", "x1"]
-        calls = [[*name.decode().split("|"), *[key] * count] for name in sorted(shared) for key in keys for count in range(1, 6)]
-        calls += [form.format(a=first, b=second).split() for form in NUMBERED for first in keys for second in keys]
-        for call in calls:
-            a, b = both("ACL", "DRYRUN", "keys", *call)
-            expect(a == b, call, a, b)
-        assert not differences, f"{len(differences)} replies differ:\n" + "\n".join(differences[:30])
+    def expect(same, args, a, b):
+        if not same:
+            differences.append(f"{args}\n    kiwi  {a!r}\n    redis {b!r}")
+
+    for call in CALLS:
+        a, b = both(*call)
+        expect(sorted(a) == sorted(b) if call == ("acl", "cat") else a == b and type(a) is type(b), call, a, b)
+    for i, rules in enumerate(RULES):
+        name = f"u{i}"
+        a, b = both("ACL", "SETUSER", name, *rules)
+        expect(a == b, rules, a, b)
+        a, b = both("ACL", "GETUSER", name)
+        expect(same_user(a, b), rules, a, b)
+    a, b = both("ACL", "LIST")
+    for line, other in zip(a, b):
+        expect(words(line) == words(other), "ACL LIST", line, other)
+    expect(len(a) == len(b), "ACL LIST", len(a), len(b))
+    both("ACL", "SETUSER", "keys", "+@all", "%R~r*", "%W~w*", "~rw*")
+    shared = set(kiwi.command("COMMAND", "LIST")) & set(redis.command("COMMAND", "LIST")) - CHECKED_OTHERWISE
+    keys = ["r1", "w1", "rw1", "x1"]
+    calls = [[*name.decode().split("|"), *[key] * count] for name in sorted(shared) for key in keys
+             for count in range(1, 6)]
+    calls += [form.format(a=first, b=second).split() for form in NUMBERED for first in keys for second in keys]
+    for call in calls:
+        a, b = both("ACL", "DRYRUN", "keys", *call)
+        expect(a == b, call, a, b)
+    assert not differences, f"{len(differences)} replies differ:\n" + "\n".join(differences[:30])
 
 
 # What several connections do, one after the other: (connection, command …). "+name user password" opens one.
 SCENES = [
     ("admin", "ACL", "SETUSER", "bob", "on", ">pw", "+@all", "-@string", "+set", "-debug", "~b:*", "&*"),
     ("+bob", "bob", "pw"),
-    ("bob", "ACL", "WHOAMI"), ("bob", "GET", "b:1"), ("bob", "SET", "x", "1"), ("bob", "SET", "b:1", "1"), ("bob", "DEBUG", "SLEEP", "0"),
-    ("bob", "MULTI"), ("bob", "SET", "b:1", "2"), ("bob", "GET", "b:1"), ("bob", "EXEC"),
-    ("bob", "MULTI"), ("bob", "SET", "b:1", "3"), ("bob", "SADD", "b:2", "1"), ("bob", "DEL", "b:3"),
+    ("bob", "ACL", "WHOAMI"), ("bob", "GET", "b:1"), ("bob", "SET", "x", "1"), ("bob", "SET", "b:1", "1"),
+    ("bob", "DEBUG", "SLEEP", "0"), ("bob", "MULTI"), ("bob", "SET", "b:1", "2"), ("bob", "GET", "b:1"),
+    ("bob", "EXEC"), ("bob", "MULTI"), ("bob", "SET", "b:1", "3"), ("bob", "SADD", "b:2", "1"), ("bob", "DEL", "b:3"),
     ("admin", "ACL", "SETUSER", "bob", "-set", "resetkeys", "~b:2"),
     ("bob", "EXEC"), ("bob", "SMEMBERS", "b:2"),
-    ("bob", "MULTI"), ("bob", "SMEMBERS", "b:2"), ("admin", "ACL", "SETUSER", "bob", "-exec"), ("bob", "EXEC"), ("bob", "SMEMBERS", "b:2"),
-    ("admin", "ACL", "SETUSER", "bob", "+@all", "allkeys"), ("bob", "RPUSH", "b:l", "1"),
+    ("bob", "MULTI"), ("bob", "SMEMBERS", "b:2"), ("admin", "ACL", "SETUSER", "bob", "-exec"), ("bob", "EXEC"),
+    ("bob", "SMEMBERS", "b:2"), ("admin", "ACL", "SETUSER", "bob", "+@all", "allkeys"), ("bob", "RPUSH", "b:l", "1"),
     ("admin", "ACL", "SETUSER", "bob", "reset", "on", "nopass", "+sort", "~b:l"),
-    ("bob", "SORT", "b:l", "BY", "v*"), ("bob", "SORT", "b:l", "BY", "nokeys"), ("bob", "SORT", "b:l", "GET", "v*"), ("bob", "SORT", "b:l"),
-    ("bob", "ACL", "WHOAMI"), ("bob", "AUTH", "default", "x"), ("bob", "ACL", "WHOAMI"), ("bob", "AUTH", "bob", "anything"),
-    ("admin", "CONFIG", "SET", "requirepass", "door"), ("+new",), ("new", "GET", "a"), ("new", "HELLO", "2"), ("new", "PING"),
-    ("new", "AUTH", "wrong"), ("new", "AUTH", "door"), ("new", "ACL", "WHOAMI"), ("new", "RESET"), ("new", "GET", "a"),
-    ("admin", "ACL", "GETUSER", "default"), ("admin", "CONFIG", "GET", "requirepass"), ("admin", "CONFIG", "SET", "requirepass", ""),
-    ("new", "GET", "a"), ("admin", "ACL", "SETUSER", "default", "off"), ("+off",), ("off", "GET", "a"), ("admin", "GET", "a"),
+    ("bob", "SORT", "b:l", "BY", "v*"), ("bob", "SORT", "b:l", "BY", "nokeys"), ("bob", "SORT", "b:l", "GET", "v*"),
+    ("bob", "SORT", "b:l"), ("bob", "ACL", "WHOAMI"), ("bob", "AUTH", "default", "x"), ("bob", "ACL", "WHOAMI"),
+    ("bob", "AUTH", "bob", "anything"), ("admin", "CONFIG", "SET", "requirepass", "door"), ("+new",),
+    ("new", "GET", "a"), ("new", "HELLO", "2"), ("new", "PING"), ("new", "AUTH", "wrong"), ("new", "AUTH", "door"),
+    ("new", "ACL", "WHOAMI"), ("new", "RESET"), ("new", "GET", "a"), ("admin", "ACL", "GETUSER", "default"),
+    ("admin", "CONFIG", "GET", "requirepass"), ("admin", "CONFIG", "SET", "requirepass", ""), ("new", "GET", "a"),
+    ("admin", "ACL", "SETUSER", "default", "off"), ("+off",), ("off", "GET", "a"), ("admin", "GET", "a"),
     ("admin", "ACL", "SETUSER", "default", "on"), ("admin", "ACL", "SETUSER", "default", "-get"), ("admin", "GET", "a"),
     ("admin", "ACL", "SETUSER", "default", "+@all"), ("admin", "ACL", "LOG", "50"),
     ("admin", "CONFIG", "SET", "acl-pubsub-default", "allchannels"), ("admin", "ACL", "SETUSER", "eve", "(+get)"),
     ("admin", "ACL", "GETUSER", "eve"), ("admin", "ACL", "SETUSER", "eve", "&a"),
-    ("admin", "CONFIG", "SET", "acllog-max-len", "2"), ("bob", "GET", "1"), ("bob", "GET", "2"), ("bob", "DEL", "3"), ("admin", "ACL", "LOG"),
-    ("admin", "ACL", "DELUSER", "bob", "eve", "bob"), ("bob", "PING"),
+    ("admin", "CONFIG", "SET", "acllog-max-len", "2"), ("bob", "GET", "1"), ("bob", "GET", "2"), ("bob", "DEL", "3"),
+    ("admin", "ACL", "LOG"), ("admin", "ACL", "DELUSER", "bob", "eve", "bob"), ("bob", "PING"),
 ]
 
 
@@ -160,7 +164,7 @@ def without_moments(reply):
     if not isinstance(reply, list):
         return reply
     if reply[:1] == [b"count"]:
-        return [field for field in reply if field not in (as_dict(reply)[b"age-seconds"], as_dict(reply)[b"client-info"])]
+        return [field for field in reply if field not in (pairs(reply)[b"age-seconds"], pairs(reply)[b"client-info"])]
     return [without_moments(part) for part in reply]
 
 
@@ -182,32 +186,30 @@ def play(server):
     return replies
 
 
-def connections_see_what_they_see_of_redis(binary):
-    with Server(binary) as kiwi, redis_server(**{"enable-debug-command": "yes"}) as redis:
-        for scene, a, b in zip(SCENES, play(kiwi), play(redis)):
-            assert a == b, f"{scene}\n    kiwi  {a!r}\n    redis {b!r}"
+def test_permission_changes_reach_connections_as_in_redis(node, reference):
+    for scene, a, b in zip(SCENES, play(node), play(reference)):
+        assert a == b, f"{scene}\n    kiwi  {a!r}\n    redis {b!r}"
 
 
 # --- durable, and equal on all nodes ---
 
-def users_survive_a_kill_and_checkpoints(binary):
-    with Server(binary) as server:
-        with server.client() as admin:
-            assert admin.command("ACL", "SETUSER", "bob", "on", f">{PASSWORD}", "~b:*", "+@all") == "OK"
-            assert admin.command("SAVE") == "OK"  # bob comes from the checkpoint, eve from the log
-            assert admin.command("ACL", "SETUSER", "eve", "on", "nopass", "+get", "(+set ~x)") == "OK"
-            before = admin.command("ACL", "LIST")
-        server.kill()
-        server.start()
-        with login(server, "bob", PASSWORD) as bob, server.client() as admin:
-            assert admin.command("ACL", "LIST") == before
-            assert bob.command("SET", "b:1", "1") == "OK" and bob.command("SET", "a", "1").startswith("NOPERM")
-            assert admin.command("ACL", "DELUSER", "bob") == 1 and is_closed(bob)
-            assert admin.command("SAVE") == "OK"
-        server.kill()
-        server.start()
-        with server.client() as admin:
-            assert admin.command("ACL", "USERS") == [b"default", b"eve"]
+def test_users_survive_a_kill_and_checkpoints(node):
+    with node.client() as admin:
+        assert admin.command("ACL", "SETUSER", "bob", "on", f">{PASSWORD}", "~b:*", "+@all") == "OK"
+        assert admin.command("SAVE") == "OK"  # bob comes from the checkpoint, eve from the log
+        assert admin.command("ACL", "SETUSER", "eve", "on", "nopass", "+get", "(+set ~x)") == "OK"
+        before = admin.command("ACL", "LIST")
+    node.kill()
+    node.start()
+    with login(node, "bob", PASSWORD) as bob, node.client() as admin:
+        assert admin.command("ACL", "LIST") == before
+        assert bob.command("SET", "b:1", "1") == "OK" and bob.command("SET", "a", "1").startswith("NOPERM")
+        assert admin.command("ACL", "DELUSER", "bob") == 1 and is_closed(bob)
+        assert admin.command("SAVE") == "OK"
+    node.kill()
+    node.start()
+    with node.client() as admin:
+        assert admin.command("ACL", "USERS") == [b"default", b"eve"]
 
 
 def holds_password(path):
@@ -217,58 +219,59 @@ def holds_password(path):
         return False
 
 
-def no_password_is_written_anywhere(binary):
-    def files_with_it(server):
-        files = [server.log, *(p for p in server.folder.rglob("*") if p.is_file())]
+def test_no_password_is_written_anywhere(start_node):
+    def files_with_it(node):
+        files = [node.log, *(p for p in node.folder.rglob("*") if p.is_file())]
         return [str(p) for p in files if holds_password(p)]
 
-    with Server(binary, {"slowlog-log-slower-than": 0, "loglevel": "debug"}) as server, server.client() as admin:
-        assert admin.command("ACL", "SETUSER", "bob", "on", f">{PASSWORD}", "+@all") == "OK"
-        assert "Error" in admin.command("ACL", "SETUSER", "bob", f">{PASSWORD}", "nonsense")
-        assert admin.command("ACL", "SETUSER", "bob", f">{PASSWORD}x", f"<{PASSWORD}x") == "OK"
-        assert admin.command("CONFIG", "SET", "requirepass", PASSWORD) == "OK"
-        login(server, "bob", PASSWORD).close()
-        assert files_with_it(server) == [], "while the log still has the entries"
-        assert admin.command("SAVE") == "OK"
-        assert PASSWORD not in str(admin.command("SLOWLOG", "GET", 100)) + str(admin.command("ACL", "LOG"))
-        assert HASH in str(admin.command("ACL", "LIST"))
-        server.stop()
-        assert files_with_it(server) == []
+    node = start_node({"slowlog-log-slower-than": 0, "loglevel": "debug"})
+    admin = node.client()
+    assert admin.command("ACL", "SETUSER", "bob", "on", f">{PASSWORD}", "+@all") == "OK"
+    assert "Error" in admin.command("ACL", "SETUSER", "bob", f">{PASSWORD}", "nonsense")
+    assert admin.command("ACL", "SETUSER", "bob", f">{PASSWORD}x", f"<{PASSWORD}x") == "OK"
+    assert admin.command("CONFIG", "SET", "requirepass", PASSWORD) == "OK"
+    login(node, "bob", PASSWORD).close()
+    assert files_with_it(node) == [], "while the log still has the entries"
+    assert admin.command("SAVE") == "OK"
+    assert PASSWORD not in str(admin.command("SLOWLOG", "GET", 100)) + str(admin.command("ACL", "LOG"))
+    assert HASH in str(admin.command("ACL", "LIST"))
+    node.stop()
+    assert files_with_it(node) == []
 
 
-def three_nodes_have_the_same_users(binary):
+def test_three_nodes_have_the_same_users(start_cluster):
     small = {"raft.snapshot-entries": 200, "raft.log-max-bytes": "4mb", "raft.snapshot-bytes": "1mb"}
-    with Group(binary, small) as group:
-        follower, behind = group.followers()
-        with follower.client() as admin:
-            assert admin.command("ACL", "SETUSER", "bob", "on", f">{PASSWORD}", "~b:*", "+@all") == "OK"
-        for server in group.servers:
-            def known(server=server):
-                with server.client() as client:
-                    return client.command("AUTH", "bob", PASSWORD) == "OK"
-            wait_until("bob is known on all nodes", known)
-        bobs = [login(server, "bob", PASSWORD) for server in group.servers]
-        assert all(bob.command("SET", "a", 1).startswith("NOPERM") for bob in bobs)
-        behind.kill()
-        with follower.client(60) as admin:  # more than the log keeps: the third node gets a snapshot
-            assert admin.command("ACL", "SETUSER", "eve", "on", "nopass", "+get") == "OK"
-            assert admin.command("ACL", "DELUSER", "bob") == 1
-            for _ in range(12):
-                assert set(admin.pipeline([("SET", f"k{i}", "x" * 2000) for i in range(500)])) == {"OK"}
-            assert all(is_closed(bob) for bob in bobs), "a deleted user's connections are closed on all nodes"
-            wanted = admin.command("ACL", "LIST")
-        behind.start()
-        with behind.client(60) as client:
+    cluster = start_cluster(small)
+    follower, behind = cluster.followers()
+    with follower.client() as admin:
+        assert admin.command("ACL", "SETUSER", "bob", "on", f">{PASSWORD}", "~b:*", "+@all") == "OK"
+    for server in cluster.servers:
+        def known(server=server):
+            with server.client() as client:
+                return client.command("AUTH", "bob", PASSWORD) == "OK"
+        wait_until("bob is known on all nodes", known)
+    bobs = [login(server, "bob", PASSWORD) for server in cluster.servers]
+    assert all(bob.command("SET", "a", 1).startswith("NOPERM") for bob in bobs)
+    behind.kill()
+    with follower.client() as admin:  # more than the log keeps: the third node gets a snapshot
+        assert admin.command("ACL", "SETUSER", "eve", "on", "nopass", "+get") == "OK"
+        assert admin.command("ACL", "DELUSER", "bob") == 1
+        for _ in range(12):
+            assert set(admin.pipeline([("SET", f"k{i}", "x" * 2000) for i in range(500)])) == {"OK"}
+        assert all(is_closed(bob) for bob in bobs), "a deleted user's connections are closed on all nodes"
+        wanted = admin.command("ACL", "LIST")
+    behind.start()
+    with behind.client() as client:
+        assert client.command("ACL", "LIST") == wanted
+        assert "snapshot" in behind.log.read_text(errors="replace")
+    for server in cluster.servers:
+        server.kill()
+    for server in cluster.servers:
+        server.start(wait=False)
+    for server in cluster.servers:
+        server.wait_ready()
+        with server.client() as client:
             assert client.command("ACL", "LIST") == wanted
-            assert "snapshot" in behind.log.read_text(errors="replace")
-        for server in group.servers:
-            server.kill()
-        for server in group.servers:
-            server.start(wait=False)
-        for server in group.servers:
-            server.wait_ready()
-            with server.client(60) as client:
-                assert client.command("ACL", "LIST") == wanted
 
 
 # --- the configuration ---
@@ -276,8 +279,8 @@ def three_nodes_have_the_same_users(binary):
 class Configured(Server):
     """A server with a configuration file."""
 
-    def __init__(self, binary, text, args=None):
-        super().__init__(binary, args)
+    def __init__(self, text, args=None):
+        super().__init__(args)
         self.file = self.folder.with_name(self.folder.name + ".conf")
         self.file.write_text(text)
 
@@ -295,127 +298,103 @@ class Configured(Server):
                 return login(self, user, password)
             except (ConnectionError, AssertionError):
                 return None
-        return wait_until(f"{user} may log in; {self.log_tail()}", answers, 60)
-
-    def remove(self):
-        super().remove()
-        self.file.unlink(missing_ok=True)
+        return wait_until(f"{user} may log in", answers)
 
 
-def configured_users_follow_their_file(binary):
+def test_configured_users_follow_their_file():
     lines = f"[network]\nuser = default on >{PASSWORD} ~* &* +@all\nuser = bob on nopass +get (+set ~x)\n"
-    server = Configured(binary, lines)
-    try:
-        with server.open_for("default", PASSWORD) as admin:
-            assert admin.command("ACL", "USERS") == [b"bob", b"default"]
-            assert admin.command("CONFIG", "GET", "user") == [b"user", b""], "it holds passwords"
-            assert admin.command("ACL", "SETUSER", "later", "on", "nopass", "+get") == "OK"
-            assert admin.command("ACL", "SETUSER", "bob", "+del") == "OK"
-            wanted = admin.command("ACL", "LIST")
-            assert admin.command("CONFIG", "REWRITE") == "OK"
-        assert PASSWORD not in server.file.read_text() and HASH in server.file.read_text()
-        server.kill()
-        with server.open_for("default", PASSWORD) as admin:
-            assert admin.command("ACL", "LIST") == wanted
-        server.kill()
-        server.file.write_text(f"[network]\nrequirepass = {PASSWORD}2\n")
-        with server.open_for("default", PASSWORD + "2") as admin:  # bob and later went with their lines
-            assert admin.command("ACL", "USERS") == [b"default"]
-        server.kill()
-        server.file.write_text("")
-        server.start()
-        server.kill()
-        server.file.write_text("[network]\nuser = a on\nuser = a off\n")
-        server.start(wait=False)
-        assert server.wait_exit() == 1 and "Duplicate user" in server.log_tail()
-    finally:
-        server.remove()
+    server = Configured(lines)
+    with server.open_for("default", PASSWORD) as admin:
+        assert admin.command("ACL", "USERS") == [b"bob", b"default"]
+        assert admin.command("CONFIG", "GET", "user") == [b"user", b""], "it holds passwords"
+        assert admin.command("ACL", "SETUSER", "later", "on", "nopass", "+get") == "OK"
+        assert admin.command("ACL", "SETUSER", "bob", "+del") == "OK"
+        wanted = admin.command("ACL", "LIST")
+        assert admin.command("CONFIG", "REWRITE") == "OK"
+    assert PASSWORD not in server.file.read_text() and HASH in server.file.read_text()
+    server.kill()
+    with server.open_for("default", PASSWORD) as admin:
+        assert admin.command("ACL", "LIST") == wanted
+    server.kill()
+    server.file.write_text(f"[network]\nrequirepass = {PASSWORD}2\n")
+    with server.open_for("default", PASSWORD + "2") as admin:  # bob and later went with their lines
+        assert admin.command("ACL", "USERS") == [b"default"]
+    server.kill()
+    server.file.write_text("")
+    server.start()
+    server.kill()
+    server.file.write_text("[network]\nuser = a on\nuser = a off\n")
+    assert "Duplicate user" in server.refused_start()
 
 
-def an_acl_file_is_loaded_and_saved(binary):
-    server = Server(binary)
+def test_an_acl_file_is_loaded_and_saved():
+    server = Server()
     file = server.folder / "users.acl"
     file.write_text(f"user bob on >{PASSWORD} ~* +@all\n")
     server.args["aclfile"] = file
-    with server, server.client() as admin:
-        bob = login(server, "bob", PASSWORD)
-        assert admin.command("ACL", "SETUSER", "eve", "on", "nopass", "+get") == "OK"
-        assert admin.command("ACL", "SAVE") == "OK"
-        assert PASSWORD not in file.read_text() and "user eve on nopass" in file.read_text()
-        assert admin.command("ACL", "DELUSER", "eve") == 1
-        assert bob.command("ACL", "LOAD") == "OK" and is_closed(bob), "all but the default user begin anew"
-        assert admin.command("ACL", "USERS") == [b"bob", b"default", b"eve"]
-        file.write_text("user bob +nosuch\nuser bob on\n")
-        wrong = admin.command("ACL", "LOAD")
-        assert "'+nosuch'" in wrong and "Duplicate user 'bob'" in wrong, wrong
-        assert admin.command("ACL", "USERS") == [b"bob", b"default", b"eve"]
-        server.stop()
-        server.start(wait=False)
-        assert server.wait_exit() == 1 and "'+nosuch'" in server.log_tail()
+    admin = server.start().client()
+    bob = login(server, "bob", PASSWORD)
+    assert admin.command("ACL", "SETUSER", "eve", "on", "nopass", "+get") == "OK"
+    assert admin.command("ACL", "SAVE") == "OK"
+    assert PASSWORD not in file.read_text() and "user eve on nopass" in file.read_text()
+    assert admin.command("ACL", "DELUSER", "eve") == 1
+    assert bob.command("ACL", "LOAD") == "OK" and is_closed(bob), "all but the default user begin anew"
+    assert admin.command("ACL", "USERS") == [b"bob", b"default", b"eve"]
+    file.write_text("user bob +nosuch\nuser bob on\n")
+    wrong = admin.command("ACL", "LOAD")
+    assert "'+nosuch'" in wrong and "Duplicate user 'bob'" in wrong, wrong
+    assert admin.command("ACL", "USERS") == [b"bob", b"default", b"eve"]
+    server.stop()
+    assert "'+nosuch'" in server.refused_start()
 
 
-def a_cluster_has_one_password(binary):
+def test_a_cluster_has_one_password():
     """A new cluster takes the password of its nodes' files. A node that alone has one ends."""
     with_password = {"requirepass": PASSWORD}
-    ports = [free_port() for _ in range(3)]
-    members = ",".join(f"{i + 1}@127.0.0.1:{port}" for i, port in enumerate(ports))
-    servers = [Server(binary, {"raft.node-id": i + 1, "raft.port": port, "raft.initial-members": members, **with_password})
-               for i, port in enumerate(ports)]
-    try:
-        for server in servers:
-            server.start(wait=False)
+    servers = Cluster(with_password).servers
+    for server in servers:
+        server.start(wait=False)
 
-        def answers(server):
-            try:
-                with server.client() as client:
-                    assert client.command("GET", "a").startswith("NOAUTH"), "nobody is let in without it, ever"
-                    return client.command("AUTH", PASSWORD) == "OK" and client.command("SET", "a", 1) == "OK"
-            except ConnectionError:
-                return False
-        for server in servers:
-            wait_until("the cluster serves who knows the password", lambda server=server: answers(server), 60)
-        with login(servers[0], "default", PASSWORD) as admin:
-            # By then each has compared its file with the cluster; else it would end as well.
-            wait_until("all are up for a while", lambda: int(info(admin, "server")["uptime_in_seconds"]) >= 3)
-            assert admin.command("CONFIG", "SET", "requirepass", "") == "OK"
-        servers[2].stop()
-        servers[2].start(wait=False)
-        assert servers[2].wait_exit(60) == 1, "it would let everybody in"
-        assert "sets a password, but its cluster has none" in servers[2].log_tail()
-        servers[2].args["requirepass"] = ""
-        servers[2].start()
-    finally:
-        for server in servers:
-            server.remove()
+    def answers(server):
+        try:
+            with server.client() as client:
+                assert client.command("GET", "a").startswith("NOAUTH"), "nobody is let in without it, ever"
+                return client.command("AUTH", PASSWORD) == "OK" and client.command("SET", "a", 1) == "OK"
+        except ConnectionError:
+            return False
+    for server in servers:
+        wait_until("the cluster serves who knows the password", lambda server=server: answers(server))
+    with login(servers[0], "default", PASSWORD) as admin:
+        # By then each has compared its file with the cluster; else it would end as well.
+        wait_until("all are up for a while", lambda: int(info(admin, "server")["uptime_in_seconds"]) >= 3)
+        assert admin.command("CONFIG", "SET", "requirepass", "") == "OK"
+    servers[2].stop()
+    servers[2].start(wait=False)
+    servers[2].expect_exit(1)  # It would let everybody in.
+    assert "sets a password, but its cluster has none" in servers[2].log_tail()
+    servers[2].args["requirepass"] = ""
+    servers[2].start()
 
 
-def priorities_of_users(binary):
-    with Server(binary, {"runtime.priority.user-priorities": "batch low"}) as server, server.client() as admin:
-        assert admin.command("ACL", "SETUSER", "batch", "on", "nopass", "~*", "+@all") == "OK"
-        admin.command("CLIENT", "PRIORITY", "high")
+def test_requests_get_the_priority_of_their_user(start_node):
+    node = start_node({"runtime.priority.user-priorities": "batch low"})
+    admin = node.client()
+    assert admin.command("ACL", "SETUSER", "batch", "on", "nopass", "~*", "+@all") == "OK"
+    admin.command("CLIENT", "PRIORITY", "high")
 
-        def low_requests():
-            text = admin.command("INFO", "runtime").decode()
-            return int(next(line for line in text.splitlines() if line.startswith("requests_low:")).split(":")[1])
+    def low_requests():
+        text = admin.command("INFO", "runtime").decode()
+        return int(next(line for line in text.splitlines() if line.startswith("requests_low:")).split(":")[1])
 
-        with login(server, "batch", "x") as batch, server.client() as other:
-            for client, wanted in ((batch, 20), (other, 0)):
-                before = low_requests()
-                for _ in range(20):
-                    client.command("GET", "a")
-                assert low_requests() - before == wanted
-            assert admin.command("CONFIG", "SET", "runtime.priority.user-priorities", "") == "OK"
-            batch.command("GET", "a")
+    with login(node, "batch", "x") as batch, node.client() as other:
+        for client, wanted in ((batch, 20), (other, 0)):
             before = low_requests()
             for _ in range(20):
-                batch.command("GET", "a")
-            assert low_requests() == before
-
-
-STORIES = [replies_are_those_of_redis, connections_see_what_they_see_of_redis, users_survive_a_kill_and_checkpoints,
-           no_password_is_written_anywhere, three_nodes_have_the_same_users, configured_users_follow_their_file,
-           an_acl_file_is_loaded_and_saved, a_cluster_has_one_password, priorities_of_users]
-
-
-if __name__ == "__main__":
-    sys.exit(run_stories(STORIES, __doc__))
+                client.command("GET", "a")
+            assert low_requests() - before == wanted
+        assert admin.command("CONFIG", "SET", "runtime.priority.user-priorities", "") == "OK"
+        batch.command("GET", "a")
+        before = low_requests()
+        for _ in range(20):
+            batch.command("GET", "a")
+        assert low_requests() == before

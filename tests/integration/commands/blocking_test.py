@@ -1,19 +1,14 @@
-#!/usr/bin/env python3
 """Clients that wait for a key: in which order they are served, by which node, and what ends their wait."""
-import sys
 import threading
 import time
 
-from cluster_group import Group
-from resp import RespError, encode, info
-from server import Server, redis_server, wait_until
-from stories import run_stories
+from testing.resp import RespError, encode, info
+from testing.server import FAULTS
+from testing.wait import wait_until
 
 
 def blocked(server):
-    with server.client() as client:
-        lines = client.command("INFO", "clients").decode().splitlines()
-    return int(next(line for line in lines if line.startswith("blocked_clients:")).split(":")[1])
+    return int(info(server, "clients")["blocked_clients"])
 
 
 def wait_blocked(server, count):
@@ -23,101 +18,103 @@ def wait_blocked(server, count):
 def waiting(server, *command):
     """A client whose command has begun to wait."""
     before = blocked(server)
-    client = server.client(timeout=30)
+    client = server.client()
     client.send(encode(*command))
     wait_blocked(server, before + 1)
     return client
 
 
-def first_come_first_served(binary):
-    with Server(binary) as server, server.client() as client:
-        for push, pop in ((("RPUSH", "q", "a", "b", "c"), ("BLPOP", "q", 0)),
-                          (("ZADD", "q", 1, "a", 2, "b", 3, "c"), ("BZPOPMIN", "q", 0))):
-            clients = [waiting(server, *pop) for _ in range(4)]
-            client.command(*push)
-            assert [c.read()[1] for c in clients[:3]] == [b"a", b"b", b"c"]
-            client.command(push[0], "q", *push[2:-1][-1:] if push[0] == "RPUSH" else (1, "d"))
-            assert clients[3].read()[0] == b"q"
-            assert client.command("EXISTS", "q") == 0
+def test_blocked_clients_are_served_in_order(node, client):
+    for push, pop in ((("RPUSH", "q", "a", "b", "c"), ("BLPOP", "q", 0)),
+                      (("ZADD", "q", 1, "a", 2, "b", 3, "c"), ("BZPOPMIN", "q", 0))):
+        clients = [waiting(node, *pop) for _ in range(4)]
+        client.command(*push)
+        assert [c.read()[1] for c in clients[:3]] == [b"a", b"b", b"c"]
+        client.command(push[0], "q", *push[2:-1][-1:] if push[0] == "RPUSH" else (1, "d"))
+        assert clients[3].read()[0] == b"q"
+        assert client.command("EXISTS", "q") == 0
 
 
-def a_turn_is_passed_on(binary):
+def test_leftover_elements_go_to_the_next_blocked_client(node, client):
     """What a woken client leaves is for the next one; one that comes too late waits no longer than it wanted."""
-    with Server(binary) as server, server.client() as client:
-        first, second = waiting(server, "BLPOP", "k1", "k2", 0), waiting(server, "BLPOP", "k2", 0)
-        client.pipeline([("MULTI",), ("RPUSH", "k2", "x"), ("RPUSH", "k1", "y"), ("EXEC",)])
-        assert first.read() == [b"k2", b"x"], "the key that had an element first serves first, as in Redis"
-        client.command("RPUSH", "k2", "z")
-        assert second.read() == [b"k2", b"z"]
-        client.command("SET", "text", "t")
-        refused, served = waiting(server, "BLMOVE", "q", "text", "LEFT", "LEFT", 0), waiting(server, "BLPOP", "q", 0)
+    first, second = waiting(node, "BLPOP", "k1", "k2", 0), waiting(node, "BLPOP", "k2", 0)
+    client.pipeline([("MULTI",), ("RPUSH", "k2", "x"), ("RPUSH", "k1", "y"), ("EXEC",)])
+    assert first.read() == [b"k2", b"x"], "the key that had an element first serves first, as in Redis"
+    client.command("RPUSH", "k2", "z")
+    assert second.read() == [b"k2", b"z"]
+    client.command("SET", "text", "t")
+    refused, served = waiting(node, "BLMOVE", "q", "text", "LEFT", "LEFT", 0), waiting(node, "BLPOP", "q", 0)
+    client.command("RPUSH", "q", "x")
+    assert isinstance(refused.read(), RespError) and served.read() == [b"q", b"x"]
+    rivals = [node.client() for _ in range(8)]
+    for _ in range(20):
         client.command("RPUSH", "q", "x")
-        assert isinstance(refused.read(), RespError) and served.read() == [b"q", b"x"]
-        rivals = [server.client() for _ in range(8)]
-        for _ in range(20):
-            client.command("RPUSH", "q", "x")
-            for rival in rivals:
-                rival.send(encode("BLPOP", "q", "0.02"))
-            assert sorted(map(str, (rival.read() for rival in rivals)))[:-1] == ["None"] * 7
+        for rival in rivals:
+            rival.send(encode("BLPOP", "q", "0.02"))
+        assert sorted(map(str, (rival.read() for rival in rivals)))[:-1] == ["None"] * 7
 
 
-def the_pushing_client_sees_them_served(binary):
+def test_a_push_replies_after_blocked_clients_are_served(node, client):
     """Its reply waits for them, through chains of lists as well."""
-    with Server(binary) as server, server.client() as client:
-        for _ in range(50):
-            mover = waiting(server, "BLMOVE", "a", "b", "LEFT", "RIGHT", 0)
-            taker = waiting(server, "BLPOP", "b", 0)
-            client.command("RPUSH", "a", "x")
-            assert client.command("EXISTS", "a", "b") == 0
-            assert mover.read() == b"x" and taker.read() == [b"b", b"x"]
+    for _ in range(50):
+        mover = waiting(node, "BLMOVE", "a", "b", "LEFT", "RIGHT", 0)
+        taker = waiting(node, "BLPOP", "b", 0)
+        client.command("RPUSH", "a", "x")
+        assert client.command("EXISTS", "a", "b") == 0
+        assert mover.read() == b"x" and taker.read() == [b"b", b"x"]
 
 
-def one_sync_is_enough_for_both(binary):
+def test_a_push_and_its_pop_share_one_sync(start_node):
     """The push and the command of the client that waits for it come into the log together."""
-    with Server(binary, {"raft.fsync": "always"}) as server, server.client() as client, server.client() as waits:
-        syncs = lambda: int(info(client, "raft")["raft_log_syncs"])
-        before = syncs()
-        for push, pop in (("RPUSH q x", "BLPOP q 0"), ("ZADD z 1 x", "BZPOPMIN z 0"), ("LPUSH q x", "BLMOVE q r LEFT LEFT 0")):
-            for _ in range(20):
-                waits.send(encode(*pop.split()))
-                wait_blocked(server, 1)
-                client.command(*push.split())
-                assert b"x" in waits.read()
-        assert syncs() - before < 90, "60 handovers"
+    node = start_node({"raft.fsync": "always"})
+    client = node.client()
+    waits = node.client()
+
+    def syncs():
+        return int(info(client, "raft")["raft_log_syncs"])
+    before = syncs()
+    for push, pop in (("RPUSH q x", "BLPOP q 0"), ("ZADD z 1 x", "BZPOPMIN z 0"),
+                      ("LPUSH q x", "BLMOVE q r LEFT LEFT 0")):
+        for _ in range(20):
+            waits.send(encode(*pop.split()))
+            wait_blocked(node, 1)
+            client.command(*push.split())
+            assert b"x" in waits.read()
+    assert syncs() - before < 90, "60 handovers"
 
 
-def a_value_of_another_type_serves_nobody(binary):
-    with Server(binary) as server, server.client() as client:
-        client.command("SET", "text", "t")
-        with waiting(server, "BLMOVE", "q", "text", "LEFT", "LEFT", 0) as refused:
-            client.command("RPUSH", "q", "x")
-            assert isinstance(refused.read(), RespError)
-        client.command("DEL", "q")
-        waits = [waiting(server, *pop.split()) for pop in ("BLPOP q 0", "BLMOVE q r LEFT LEFT 0", "BZPOPMIN q 0")]
-        client.command("HSET", "q", "f", "v")
-        for push in (("RPUSH", "q", "x"), ("ZADD", "q", 1, "x")):
-            assert isinstance(client.command(*push), RespError)
-        assert blocked(server) == 3
-        client.command("DEL", "q")
-        client.command("RPUSH", "q", "x", "y")
-        assert waits[0].read() == [b"q", b"x"] and waits[1].read() == b"y"
-        client.command("ZADD", "q", 1, "x")
-        assert waits[2].read() == [b"q", b"x", b"1"]
+def test_a_value_of_another_type_serves_nobody(node, client):
+    client.command("SET", "text", "t")
+    with waiting(node, "BLMOVE", "q", "text", "LEFT", "LEFT", 0) as refused:
+        client.command("RPUSH", "q", "x")
+        assert isinstance(refused.read(), RespError)
+    client.command("DEL", "q")
+    waits = [waiting(node, *pop.split()) for pop in ("BLPOP q 0", "BLMOVE q r LEFT LEFT 0", "BZPOPMIN q 0")]
+    client.command("HSET", "q", "f", "v")
+    for push in (("RPUSH", "q", "x"), ("ZADD", "q", 1, "x")):
+        assert isinstance(client.command(*push), RespError)
+    assert blocked(node) == 3
+    client.command("DEL", "q")
+    client.command("RPUSH", "q", "x", "y")
+    assert waits[0].read() == [b"q", b"x"] and waits[1].read() == b"y"
+    client.command("ZADD", "q", 1, "x")
+    assert waits[2].read() == [b"q", b"x", b"1"]
 
 
-def a_push_that_fails_disturbs_few(binary):
+def test_a_failed_push_affects_at_most_one_blocked_client(start_node):
     """At most the client whose command was logged with it hears of the failure."""
-    options = {"raft.fsync": "always", "fault.enabled": "yes", "fault.file-layer": "yes"}
-    with Server(binary, options) as server, server.client() as client:
-        clients = [waiting(server, "BLPOP", "q", 0) for _ in range(5)]
-        client.command("FAULT.DISK", "fail-all-syncs", 1)
-        assert isinstance(client.command("RPUSH", "q", "lost"), RespError)
-        assert blocked(server) >= 4
-        client.command("FAULT.DISK", "clear", "")
-        wait_until("writes are taken again", lambda: client.command("SET", "probe", 1) == "OK")
-        client.command("RPUSH", "q", *range(5))
-        replies = [c.read() for c in clients]
-        assert sum(isinstance(reply, RespError) for reply in replies) <= 1, replies
+    options = {"raft.fsync": "always", **FAULTS}
+    node = start_node(options)
+    client = node.client()
+    clients = [waiting(node, "BLPOP", "q", 0) for _ in range(5)]
+    client.command("FAULT.DISK", "fail-all-syncs", 1)
+    assert isinstance(client.command("RPUSH", "q", "lost"), RespError)
+    assert blocked(node) >= 4
+    client.command("FAULT.DISK", "clear", "")
+    wait_until("writes are taken again", lambda: client.command("SET", "probe", 1) == "OK")
+    client.command("RPUSH", "q", *range(5))
+    replies = [c.read() for c in clients]
+    assert sum(isinstance(reply, RespError) for reply in replies) <= 1, replies
 
 
 THREADS = {"runtime.network-threads-min": 4, "runtime.network-threads-max": 4}
@@ -128,74 +125,81 @@ def resize(client, threads):
     assert client.command("CONFIG", "SET", *words) == "OK"
 
 
-def nothing_refuses_who_waits(binary):
+def test_blocked_clients_outlast_disk_errors_and_full_memory(start_node):
     """Neither a failed disk nor full memory ends a wait, even if the connection moves to another network thread."""
-    options = {"raft.fsync": "always", "fault.enabled": "yes", "fault.file-layer": "yes", **THREADS}
-    with Server(binary, options) as server, server.client() as client:
-        clients = [waiting(server, "BLMOVE", "q", "r", "LEFT", "LEFT", 0) for _ in range(8)]
-        client.command("FAULT.DISK", "fail-all-syncs", 1)
-        assert isinstance(client.command("SET", "lost", 1), RespError)
-        client.command("CONFIG", "SET", "maxmemory", 1)
-        resize(client, 1)
-        wait_until("the threads have ended", lambda: info(client, "runtime")["network_threads_alive"] == "1")
-        assert blocked(server) == len(clients), f"{blocked(server)} of them still wait"
-        client.command("FAULT.DISK", "clear", "")
-        client.command("CONFIG", "SET", "maxmemory", 0)
-        wait_until("writes are taken again", lambda: client.command("SET", "probe", 1) == "OK")
-        client.command("RPUSH", "q", *range(len(clients)))
-        assert [c.read() for c in clients] == [str(i).encode() for i in range(len(clients))]
+    options = {"raft.fsync": "always", **FAULTS, **THREADS}
+    node = start_node(options)
+    client = node.client()
+    clients = [waiting(node, "BLMOVE", "q", "r", "LEFT", "LEFT", 0) for _ in range(8)]
+    client.command("FAULT.DISK", "fail-all-syncs", 1)
+    assert isinstance(client.command("SET", "lost", 1), RespError)
+    client.command("CONFIG", "SET", "maxmemory", 1)
+    resize(client, 1)
+    wait_until("the threads have ended", lambda: info(client, "runtime")["network_threads_alive"] == "1")
+    assert blocked(node) == len(clients), f"{blocked(node)} of them still wait"
+    client.command("FAULT.DISK", "clear", "")
+    client.command("CONFIG", "SET", "maxmemory", 0)
+    wait_until("writes are taken again", lambda: client.command("SET", "probe", 1) == "OK")
+    client.command("RPUSH", "q", *range(len(clients)))
+    assert [c.read() for c in clients] == [str(i).encode() for i in range(len(clients))]
 
 
-def a_killed_client_takes_nothing(binary):
+def test_a_killed_client_takes_nothing(start_node):
     """Not even before its connection is closed."""
-    with Server(binary, THREADS) as server, server.client() as client:
-        for kill in (lambda number: ("CLIENT", "KILL", "ID", number), lambda _: ("ACL", "DELUSER", "worker")) * 25:
-            client.command("ACL", "SETUSER", "worker", "on", "nopass", "allkeys", "allcommands")
-            with server.client() as waits:
-                waits.command("AUTH", "worker", "any")
-                number = waits.command("CLIENT", "ID")
-                waits.send(encode("BLPOP", "q", 0))
-                wait_blocked(server, 1)
-                assert client.command(*kill(number)) == 1
-                client.command("RPUSH", "q", "x")
-                wait_blocked(server, 0)
-                assert client.command("LPOP", "q") == b"x"
+    node = start_node(THREADS)
+    client = node.client()
+    for kill in (lambda number: ("CLIENT", "KILL", "ID", number), lambda _: ("ACL", "DELUSER", "worker")) * 25:
+        client.command("ACL", "SETUSER", "worker", "on", "nopass", "allkeys", "allcommands")
+        with node.client() as waits:
+            waits.command("AUTH", "worker", "any")
+            number = waits.command("CLIENT", "ID")
+            waits.send(encode("BLPOP", "q", 0))
+            wait_blocked(node, 1)
+            assert client.command(*kill(number)) == 1
+            client.command("RPUSH", "q", "x")
+            wait_blocked(node, 0)
+            assert client.command("LPOP", "q") == b"x"
 
 
-def a_pause_keeps_nobody_waiting(binary):
+def test_client_unblock_works_during_a_pause(start_node):
     """A waiting client is let go in time, even if the connection moves during CLIENT PAUSE."""
-    with Server(binary, THREADS) as server, server.client() as client:
-        clients = [waiting(server, "BLPOP", "q", 0) for _ in range(8)]
-        numbers = [line.split()[0][3:] for line in client.command("CLIENT", "LIST").decode().splitlines() if "blpop" in line]
-        client.command("CLIENT", "PAUSE", 600_000, "WRITE")
-        resize(client, 1)
-        wait_until("the threads have ended", lambda: info(client, "runtime")["network_threads_alive"] == "1")
-        assert [client.command("CLIENT", "UNBLOCK", number) for number in numbers] == [1] * 8
-        assert [c.read() for c in clients] == [None] * 8
+    node = start_node(THREADS)
+    client = node.client()
+    clients = [waiting(node, "BLPOP", "q", 0) for _ in range(8)]
+    numbers = [line.split()[0][3:]
+               for line in client.command("CLIENT", "LIST").decode().splitlines() if "blpop" in line]
+    client.command("CLIENT", "PAUSE", 600_000, "WRITE")
+    resize(client, 1)
+    wait_until("the threads have ended", lambda: info(client, "runtime")["network_threads_alive"] == "1")
+    assert [client.command("CLIENT", "UNBLOCK", number) for number in numbers] == [1] * 8
+    assert [c.read() for c in clients] == [None] * 8
 
 
-def waiters_move_between_threads(binary):
+def test_waiters_move_between_threads(start_node):
     """Each job is given once while connections move all the time."""
     jobs, popped, done = 4000, [], threading.Event()
-    with Server(binary, THREADS) as server, server.client(timeout=60) as client, server.client(timeout=60) as admin:
-        def work():
-            with server.client(timeout=60) as worker:
-                while not done.is_set():
-                    reply = worker.command("BLPOP", "urgent", "jobs", "0.2")
-                    popped.extend(reply[1:] if reply else ())
+    node = start_node(THREADS)
+    client = node.client()
+    admin = node.client()
 
-        workers = [threading.Thread(target=work) for _ in range(16)]
-        for worker in workers:
-            worker.start()
-        for job in range(jobs):
-            if job % 100 == 0:
-                resize(admin, 1 if job % 200 else 4)
-            client.command("RPUSH", "jobs", job)
-        wait_until("the queue is empty", lambda: client.command("LLEN", "jobs") == 0)
-        done.set()
-        for worker in workers:
-            worker.join()
-        assert sorted(map(int, popped)) == list(range(jobs)), f"{len(popped)} given, {len(set(popped))} different ones"
+    def work():
+        with node.client() as worker:
+            while not done.is_set():
+                reply = worker.command("BLPOP", "urgent", "jobs", "0.2")
+                popped.extend(reply[1:] if reply else ())
+
+    workers = [threading.Thread(target=work, daemon=True) for _ in range(16)]
+    for worker in workers:
+        worker.start()
+    for job in range(jobs):
+        if job % 100 == 0:
+            resize(admin, 1 if job % 200 else 4)
+        client.command("RPUSH", "jobs", job)
+    wait_until("the queue is empty", lambda: client.command("LLEN", "jobs") == 0)
+    done.set()
+    for worker in workers:
+        worker.join()
+    assert sorted(map(int, popped)) == list(range(jobs)), f"{len(popped)} given, {len(set(popped))} different ones"
 
 
 def moments(server):
@@ -219,7 +223,8 @@ def moments(server):
         yield told("BLMPOP 0 3 a b c LEFT", "SET a text", "RPUSH c x")
         yield told("BLPOP a b 0", "MULTI", "RPUSH b x", "RPUSH a y", "EXEC")
         # It needs no room: the element is there already.
-        yield told("BLMOVE q r LEFT LEFT 0", "RPUSH p x", "CONFIG SET maxmemory 1", "RENAME p q", "CONFIG SET maxmemory 0")
+        yield told("BLMOVE q r LEFT LEFT 0", "RPUSH p x", "CONFIG SET maxmemory 1", "RENAME p q",
+                   "CONFIG SET maxmemory 0")
         # Streams and groups that go.
         for gone in ("DEL s", "PEXPIRE s 20", "XGROUP DESTROY s g", "SET s text"):
             client.command("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
@@ -233,133 +238,121 @@ def moments(server):
                 yield wait, waits.sock.recv(100)
 
 
-def told_as_by_redis(binary):
-    with Server(binary) as server, redis_server() as redis:
-        for ours, theirs in zip(moments(server), moments(redis), strict=True):
-            assert ours == theirs, f"{ours}, and Redis {theirs}"
+def test_blocked_clients_get_the_same_replies_as_from_redis(node, reference):
+    for ours, theirs in zip(moments(node), moments(reference), strict=True):
+        assert ours == theirs, f"{ours}, and Redis {theirs}"
 
 
-def a_wait_ends(binary):
-    with Server(binary) as server, server.client() as client:
-        with server.client() as waits:
-            assert waits.command("BLPOP", "q", "0.05") is None
-            assert waits.command("BLMOVE", "q", "r", "LEFT", "LEFT", "0.05") is None
-            assert isinstance(waits.command("BLPOP", "q", -1), RespError)
-            number = waits.command("CLIENT", "ID")
-            for how, reply in (("TIMEOUT", None), ("ERROR", "UNBLOCKED client unblocked via CLIENT UNBLOCK")):
-                waits.send(encode("BLPOP", "q", 0))
-                wait_blocked(server, 1)
-                assert client.command("CLIENT", "UNBLOCK", number, how) == 1
-                assert waits.read() == reply
-            # Another type is not what it waits for.
+def test_timeout_unblock_and_disconnect_end_a_wait(node, client):
+    with node.client() as waits:
+        assert waits.command("BLPOP", "q", "0.05") is None
+        assert waits.command("BLMOVE", "q", "r", "LEFT", "LEFT", "0.05") is None
+        assert isinstance(waits.command("BLPOP", "q", -1), RespError)
+        number = waits.command("CLIENT", "ID")
+        for how, reply in (("TIMEOUT", None), ("ERROR", "UNBLOCKED client unblocked via CLIENT UNBLOCK")):
             waits.send(encode("BLPOP", "q", 0))
-            wait_blocked(server, 1)
-            client.command("SET", "q", 1)
-            client.command("DEL", "q")
-            client.command("RPUSH", "q", "x")
-            assert waits.read() == [b"q", b"x"]
-        # Who has left takes nothing.
-        waiting(server, "BLPOP", "q", 0).close()
-        wait_blocked(server, 0)
-        client.command("RPUSH", "q", "y")
-        assert client.command("LLEN", "q") == 1
-        assert client.pipeline([("MULTI",), ("BLPOP", "none", 0), ("EXEC",)])[-1] == [None]
-
-
-def databases_change_under_them(binary):
-    with Server(binary) as server, server.client() as client:
-        waits = waiting(server, "BLPOP", "q", 0)
-        client.command("SELECT", 1)
+            wait_blocked(node, 1)
+            assert client.command("CLIENT", "UNBLOCK", number, how) == 1
+            assert waits.read() == reply
+        # Another type is not what it waits for.
+        waits.send(encode("BLPOP", "q", 0))
+        wait_blocked(node, 1)
+        client.command("SET", "q", 1)
+        client.command("DEL", "q")
         client.command("RPUSH", "q", "x")
-        client.command("SWAPDB", 0, 1)
         assert waits.read() == [b"q", b"x"]
-        waits = waiting(server, "BLPOP", "q", 0)
-        client.command("FLUSHALL")
-        client.command("RPUSH", "p", "y")
-        client.command("MOVE", "p", 0)
-        client.command("SELECT", 0)
-        client.command("RENAME", "p", "q")
-        assert waits.read() == [b"q", b"y"]
+    # Who has left takes nothing.
+    waiting(node, "BLPOP", "q", 0).close()
+    wait_blocked(node, 0)
+    client.command("RPUSH", "q", "y")
+    assert client.command("LLEN", "q") == 1
+    assert client.pipeline([("MULTI",), ("BLPOP", "none", 0), ("EXEC",)])[-1] == [None]
 
 
-def a_wait_begins_before_later_commands(binary):
+def test_swapdb_move_and_rename_wake_blocked_clients(node, client):
+    waits = waiting(node, "BLPOP", "q", 0)
+    client.command("SELECT", 1)
+    client.command("RPUSH", "q", "x")
+    client.command("SWAPDB", 0, 1)
+    assert waits.read() == [b"q", b"x"]
+    waits = waiting(node, "BLPOP", "q", 0)
+    client.command("FLUSHALL")
+    client.command("RPUSH", "p", "y")
+    client.command("MOVE", "p", 0)
+    client.command("SELECT", 0)
+    client.command("RENAME", "p", "q")
+    assert waits.read() == [b"q", b"y"]
+
+
+def test_a_wait_begins_before_later_commands(start_node):
     """Even while the only worker is busy."""
-    with Server(binary, {"runtime.storage-threads-max": 1}) as server, server.client() as client, server.client() as sleeper:
-        for removal in (("DEL", "s"), ("FLUSHALL",)) * 3:
-            client.pipeline([("XADD", "s", "1-0", "f", "v"), ("XGROUP", "CREATE", "s", "g", "$")])
-            with server.client() as reader:
-                reader.command("PING")
-                sleeper.send(encode("DEBUG", "SLEEP", "0.1"))
-                reader.send(encode("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">"))
-                client.command(*removal)
-                assert "no longer exists" in str(reader.read()), removal
-            assert sleeper.read() == "OK"
+    node = start_node({"runtime.storage-threads-max": 1})
+    client = node.client()
+    sleeper = node.client()
+    for removal in (("DEL", "s"), ("FLUSHALL",)) * 3:
+        client.pipeline([("XADD", "s", "1-0", "f", "v"), ("XGROUP", "CREATE", "s", "g", "$")])
+        with node.client() as reader:
+            reader.command("PING")
+            sleeper.send(encode("DEBUG", "SLEEP", "0.1"))
+            reader.send(encode("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">"))
+            client.command(*removal)
+            assert "no longer exists" in str(reader.read()), removal
+        assert sleeper.read() == "OK"
 
 
-def any_node_serves_and_a_failover_keeps_them(binary):
-    with Group(binary) as group:
-        leader = group.leader()
-        follower, other = group.followers()
-        for server in (leader, follower):
-            waits = waiting(server, "BLPOP", "q", 0)
-            with other.client() as client:
-                client.command("RPUSH", "q", "x")
-            assert waits.read() == [b"q", b"x"]
-        waits = waiting(follower, "BLPOP", "q", 0)
-        leader.kill()
-        group.leader(other_than=leader)
+def test_clients_block_on_any_node_and_through_a_failover(cluster):
+    leader = cluster.leader()
+    follower, other = cluster.followers()
+    for server in (leader, follower):
+        waits = waiting(server, "BLPOP", "q", 0)
         with other.client() as client:
-            client.command("RPUSH", "q", "y")
-        assert waits.read() == [b"q", b"y"]
+            client.command("RPUSH", "q", "x")
+        assert waits.read() == [b"q", b"x"]
+    waits = waiting(follower, "BLPOP", "q", 0)
+    leader.kill()
+    cluster.leader(other_than=leader)
+    with other.client() as client:
+        client.command("RPUSH", "q", "y")
+    assert waits.read() == [b"q", b"y"]
 
 
-def no_job_is_given_twice(binary):
+def test_no_job_is_given_twice(cluster):
     """Workers pop what producers push, while each node is killed in turn."""
     jobs, popped, in_doubt = 3000, [], []
-    with Group(binary) as group:
-        done = threading.Event()
+    done = threading.Event()
 
-        def work(server):
-            while not done.is_set():
-                try:
-                    with server.client(timeout=5) as client:
-                        while not done.is_set():
-                            reply = client.command("BLPOP", "jobs", "0.5")
-                            if isinstance(reply, RespError):
-                                in_doubt.append(reply)
-                            elif reply is not None:
-                                popped.append(int(reply[1]))
-                except OSError as error:  # the reply to its pop may be lost
-                    in_doubt.append(error)
-                    time.sleep(0.05)
+    def work(server):
+        while not done.is_set():
+            try:
+                with server.client(timeout=5) as client:
+                    while not done.is_set():
+                        reply = client.command("BLPOP", "jobs", "0.5")
+                        if isinstance(reply, RespError):
+                            in_doubt.append(reply)
+                        elif reply is not None:
+                            popped.append(int(reply[1]))
+            except OSError as error:  # the reply to its pop may be lost
+                in_doubt.append(error)
+                time.sleep(0.05)
 
-        workers = [threading.Thread(target=work, args=(s,)) for s in group.servers for _ in range(8)]
-        for worker in workers:
-            worker.start()
-        pushed = 0
-        for server in group.servers * 2:
-            with group.leader().client(timeout=30) as client:
-                for _ in range(jobs // 6):
-                    assert not isinstance(client.command("RPUSH", "jobs", pushed), RespError)
-                    pushed += 1
-            server.kill()
-            group.leader(other_than=server)
-            server.start()
-        with group.leader().client(timeout=30) as client:
-            wait_until("the queue is empty", lambda: client.command("LLEN", "jobs") == 0)
-        time.sleep(0.6)
-        done.set()
-        for worker in workers:
-            worker.join()
-        assert len(popped) == len(set(popped)), "a job was given twice"
-        missing = set(range(pushed)) - set(popped)
-        assert len(missing) <= len(in_doubt), f"{len(missing)} jobs are missing"
-
-
-if __name__ == "__main__":
-    sys.exit(run_stories([first_come_first_served, a_turn_is_passed_on, the_pushing_client_sees_them_served,
-                          one_sync_is_enough_for_both, a_value_of_another_type_serves_nobody,
-                          a_push_that_fails_disturbs_few, nothing_refuses_who_waits, a_killed_client_takes_nothing,
-                          a_pause_keeps_nobody_waiting, waiters_move_between_threads, told_as_by_redis, a_wait_ends,
-                          databases_change_under_them, a_wait_begins_before_later_commands,
-                          any_node_serves_and_a_failover_keeps_them, no_job_is_given_twice], __doc__))
+    workers = [threading.Thread(target=work, args=(s,), daemon=True) for s in cluster.servers for _ in range(8)]
+    for worker in workers:
+        worker.start()
+    pushed = 0
+    for server in cluster.servers * 2:
+        with cluster.leader().client() as client:
+            for _ in range(jobs // 6):
+                assert not isinstance(client.command("RPUSH", "jobs", pushed), RespError)
+                pushed += 1
+        server.kill()
+        cluster.leader(other_than=server)
+        server.start()
+    with cluster.leader().client() as client:
+        wait_until("the queue is empty", lambda: client.command("LLEN", "jobs") == 0)
+    time.sleep(0.6)
+    done.set()
+    for worker in workers:
+        worker.join()
+    assert len(popped) == len(set(popped)), "a job was given twice"
+    missing = set(range(pushed)) - set(popped)
+    assert len(missing) <= len(in_doubt), f"{len(missing)} jobs are missing"

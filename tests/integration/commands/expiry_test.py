@@ -1,11 +1,19 @@
-#!/usr/bin/env python3
-"""Stories of keys whose time comes while nobody writes: reads see it exactly, through the log."""
-import argparse
-import sys
+"""Tests of keys whose time comes while nobody writes: reads see it exactly, through the log."""
 import time
 
-from resp import RespError, info
-from server import KIWI, Server, wait_until
+import pytest
+
+from testing.resp import RespError, info
+from testing.server import FAULTS
+from testing.wait import wait_until
+
+
+@pytest.fixture(params=["always", "everysec"])
+def client(request, start_node):
+    """A connection to a server without active expiry, for each value of raft.fsync."""
+    with start_node({"raft.fsync": request.param}).client() as connection:
+        assert connection.command("DEBUG", "SET-ACTIVE-EXPIRE", "0") == "OK"
+        yield connection
 
 
 def past(deadline):
@@ -26,7 +34,7 @@ def make(client, lifetime_ms, *keys):
     return max(made[len(keys):]) / 1000 + 0.001
 
 
-def a_read_sees_the_exact_time_and_deletes(client):
+def test_a_read_sees_the_exact_time_and_deletes(client):
     past(make(client, 30, "a", "b", "c"))
     assert client.command("DBSIZE") == 3, "nobody has looked"
     assert client.command("GET", "a") is None
@@ -43,7 +51,7 @@ def a_read_sees_the_exact_time_and_deletes(client):
     assert client.command("HGETALL", "k") == [], "a slow read"
 
 
-def counted_once(client):
+def test_an_expired_key_is_counted_once(client):
     client.command("CONFIG", "RESETSTAT")
     before = info(client, "stats")["expired_keys"]
     past(make(client, 20, "k"))
@@ -54,7 +62,7 @@ def counted_once(client):
     assert "calls=1," in info(client, "commandstats")["cmdstat_get"]
 
 
-def walks(client):
+def test_keys_scan_and_randomkey_skip_expired_keys(client):
     client.command("SET", "stays", "v")
     for read, answer in ((("KEYS", "*"), [b"stays"]), (("SCAN", "0"), [b"0", [b"stays"]]),
                          (("RANDOMKEY",), b"stays")):
@@ -64,11 +72,11 @@ def walks(client):
     client.command("FLUSHALL")
 
 
-def time_counts_down_while_nobody_writes(client):
+def test_time_counts_down_while_nobody_writes(client):
     client.command("SET", "k", "v", "PX", 100_000)
     client.command("SET", "idle", "v")
     first = client.command("PTTL", "k")
-    wait_until("the time counts down", lambda: first - client.command("PTTL", "k") >= 1200, 20)
+    wait_until("the time counts down", lambda: first - client.command("PTTL", "k") >= 1200)
     assert client.command("OBJECT", "IDLETIME", "idle") >= 1
     begin = time.monotonic()
     client.command("GET", "idle")
@@ -76,7 +84,7 @@ def time_counts_down_while_nobody_writes(client):
     assert idle <= 1 + time.monotonic() - begin, idle
 
 
-def a_transaction_of_reads(client):
+def test_transactions_see_keys_expire(client):
     past(make(client, 20, "k", "l"))
     client.command("MULTI")
     for command in (("GET", "k"), ("CLIENT", "SETNAME", "once"), ("EXISTS", "l"), ("DBSIZE",)):
@@ -100,7 +108,7 @@ def a_transaction_of_reads(client):
     assert client.command("EXEC") is None, "a watched key went by its time"
 
 
-def pipelines(client):
+def test_pipelines_see_keys_expire(client):
     past(make(client, 20, "a", "b"))
     replies = client.pipeline([["PING"], ["GET", "a"], ["SET", "a", "new"], ["GET", "a"],
                                ["GET", "b"], ["DBSIZE"], ["HGETALL", "b"], ["PING"]])
@@ -108,64 +116,40 @@ def pipelines(client):
     client.command("FLUSHALL")
 
 
-def periodic_work_pauses(binary):
-    with Server(binary) as server, server.client() as client:
-        assert client.command("DEBUG", "PAUSE-CRON", "1") == "OK"
-        past(make(client, 20, "k"))
-        time.sleep(0.5)  # five rounds of the work that would delete it
-        assert client.command("DBSIZE") == 1
-        assert client.command("DEBUG", "PAUSE-CRON", "0") == "OK"
-        wait_until("the key is deleted", lambda: client.command("DBSIZE") == 0, 20)
+def test_pause_cron_stops_active_expiry(node):
+    client = node.client()
+    assert client.command("DEBUG", "PAUSE-CRON", "1") == "OK"
+    past(make(client, 20, "k"))
+    time.sleep(0.5)  # five rounds of the work that would delete it
+    assert client.command("DBSIZE") == 1
+    assert client.command("DEBUG", "PAUSE-CRON", "0") == "OK"
+    wait_until("the key is deleted", lambda: client.command("DBSIZE") == 0)
 
 
-def nothing_is_deleted_while_clients_are_paused(binary):
-    with Server(binary) as server, server.client() as client:
-        deadline = make(client, 500, "a", "b", "c")
-        assert client.command("CLIENT", "PAUSE", "100000", "WRITE") == "OK"
-        past(deadline)
-        assert client.command("MGET", "a", "b") == [None, None], "their time counts all the same"
-        time.sleep(0.3)  # three rounds of the work that would delete them
-        assert client.command("DBSIZE") == 3
-        assert info(client, "stats")["expired_keys"] == "0"
-        assert client.command("CLIENT", "UNPAUSE") == "OK"
-        assert client.command("MGET", "a", "b", "c") == [None, None, None]
-        assert client.command("DBSIZE") == 0, "the first read after the pause deletes them"
-        assert info(client, "stats")["expired_keys"] == "3"
+def test_nothing_is_deleted_while_clients_are_paused(node):
+    client = node.client()
+    deadline = make(client, 500, "a", "b", "c")
+    assert client.command("CLIENT", "PAUSE", "100000", "WRITE") == "OK"
+    past(deadline)
+    assert client.command("MGET", "a", "b") == [None, None], "their time counts all the same"
+    time.sleep(0.3)  # three rounds of the work that would delete them
+    assert client.command("DBSIZE") == 3
+    assert info(client, "stats")["expired_keys"] == "0"
+    assert client.command("CLIENT", "UNPAUSE") == "OK"
+    assert client.command("MGET", "a", "b", "c") == [None, None, None]
+    assert client.command("DBSIZE") == 0, "the first read after the pause deletes them"
+    assert info(client, "stats")["expired_keys"] == "3"
 
 
-def the_log_takes_no_writes(binary):
+def test_keys_do_not_expire_while_the_log_fails(start_node):
     """Reads go on; what no client saw expired lives on until the log sees its time come."""
-    with Server(binary, {"raft.fsync": "always", "fault.enabled": "yes",
-                         "fault.file-layer": "yes"}) as server:
-        with server.client() as client:
-            assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", "0") == "OK"
-            deadline = make(client, 2000, "k")
-            assert client.command("FAULT.DISK", "fail-all-syncs", "1") == "OK"
-            while not isinstance(client.command("SET", "x", "y"), RespError):
-                pass
-            past(deadline)
-            assert client.command("GET", "k") == b"v"
-            assert client.command("PTTL", "k") == 0
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", default=str(KIWI))
-    args = parser.parse_args()
-    for mode in ("always", "everysec"):
-        with Server(args.server, {"raft.fsync": mode}) as server, server.client() as client:
-            assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", "0") == "OK"
-            for story in (a_read_sees_the_exact_time_and_deletes, counted_once, walks,
-                          time_counts_down_while_nobody_writes, a_transaction_of_reads, pipelines):
-                client.command("FLUSHALL")
-                story(client)
-                print(f"ok      {story.__name__} ({mode})", flush=True)
-    for story in (periodic_work_pauses, nothing_is_deleted_while_clients_are_paused,
-                  the_log_takes_no_writes):
-        story(args.server)
-        print(f"ok      {story.__name__}", flush=True)
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    node = start_node({"raft.fsync": "always", **FAULTS})
+    with node.client() as client:
+        assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", "0") == "OK"
+        deadline = make(client, 2000, "k")
+        assert client.command("FAULT.DISK", "fail-all-syncs", "1") == "OK"
+        while not isinstance(client.command("SET", "x", "y"), RespError):
+            pass
+        past(deadline)
+        assert client.command("GET", "k") == b"v"
+        assert client.command("PTTL", "k") == 0

@@ -1,12 +1,8 @@
-#!/usr/bin/env python3
 """notify-keyspace-events: the events that redis-server raises for the same commands, on every node."""
-import sys
 import time
 
-from cluster_group import Group
-from resp import RespError
-from server import Server, redis_server, wait_until
-from stories import run_stories
+from testing.resp import RespError
+from testing.wait import wait_until
 
 COMMANDS = """
 SET s 1 | SET s 1 EX 100 | SET s 2 KEEPTTL | SETEX s 10 v | PSETEX s 10000 v | SETNX n 1 | SETNX n 1
@@ -34,21 +30,26 @@ GEORADIUS g 15 37 200 km STORE g3 | GEOSEARCHSTORE g2 g FROMLONLAT 1 1 BYRADIUS 
 XADD x1 1-1 a b | XADD x1 2-1 a b | XDEL x1 1-1 | XDEL x1 9-9 | XTRIM x1 MAXLEN 100 | XTRIM x1 MAXLEN 0 | XSETID x1 9-9
 XADD x1 10-1 a b | XGROUP CREATE x1 grp 0 | XGROUP CREATECONSUMER x1 grp me | XGROUP SETID x1 grp 0
 XREADGROUP GROUP grp me STREAMS x1 > | XREADGROUP GROUP grp you STREAMS x1 0 | XADD x1 MAXLEN 1 11-1 a b
-XCLAIM x1 grp new 0 10-1 | XAUTOCLAIM x1 grp newer 0 0 | XACK x1 grp 10-1 | XGROUP DELCONSUMER x1 grp me | XGROUP DESTROY x1 grp
+XCLAIM x1 grp new 0 10-1 | XAUTOCLAIM x1 grp newer 0 0 | XACK x1 grp 10-1
+XGROUP DELCONSUMER x1 grp me | XGROUP DESTROY x1 grp
 RPUSH nums 3 1 2 | SORT nums STORE sorted | SORT none STORE sorted | SORT nums
 MULTI | SET s 1 | LPUSH l 1 | LPOP l | EXEC | SWAPDB 0 1 | FLUSHALL
 CONFIG SET notify-keyspace-events KEm | GET none | MGET none s none2 | LRANGE none 0 -1
 EXISTS none s none2 | TTL none | PTTL none | EXPIRETIME none | PEXPIRETIME none | TYPE none | TOUCH none
-STRLEN none | GETRANGE none 0 1 | LCS none none2 | GETBIT none 1 | BITCOUNT none | BITPOS none 1 | BITFIELD_RO none GET u8 0
+STRLEN none | GETRANGE none 0 1 | LCS none none2 | GETBIT none 1
+BITCOUNT none | BITPOS none 1 | BITFIELD_RO none GET u8 0
 PFCOUNT none | PFCOUNT none none2 | DUMP none | OBJECT ENCODING none | MEMORY USAGE none | SORT_RO none | KEYS none
-LLEN none | LINDEX none 0 | LPOS none a | SCARD none | SISMEMBER none a | SMISMEMBER none a | SMEMBERS none | SRANDMEMBER none
+LLEN none | LINDEX none 0 | LPOS none a | SCARD none | SISMEMBER none a
+SMISMEMBER none a | SMEMBERS none | SRANDMEMBER none
 SINTER none none2 | SUNION none none2 | SDIFF none none2 | SINTERCARD 2 none none2 | SSCAN none 0
 HGET none f | HMGET none f | HGETALL none | HLEN none | HEXISTS none f | HRANDFIELD none | HSCAN none 0 | HSTRLEN none f
 ZCARD none | ZSCORE none a | ZMSCORE none a | ZRANK none a | ZRANGE none 0 1 | ZCOUNT none 0 1 | ZLEXCOUNT none - +
-ZRANDMEMBER none | ZSCAN none 0 | ZUNION 2 none none2 | ZINTER 2 none none2 | ZDIFF 2 none none2 | ZINTERCARD 2 none none2
+ZRANDMEMBER none | ZSCAN none 0 | ZUNION 2 none none2 | ZINTER 2 none none2
+ZDIFF 2 none none2 | ZINTERCARD 2 none none2
 GEOPOS none a | GEODIST none a b | GEOHASH none a | GEOSEARCH none FROMLONLAT 1 1 BYRADIUS 1 km
 XLEN none | XRANGE none - + | XINFO STREAM none | XPENDING none grp
-EXPIRE none 1 | DEL none | SETNX none3 v | INCR none4 | APPEND none5 x | LPOP none | SADD none6 a | PERSIST none | RENAME none x
+EXPIRE none 1 | DEL none | SETNX none3 v | INCR none4 | APPEND none5 x
+LPOP none | SADD none6 a | PERSIST none | RENAME none x
 """
 
 
@@ -59,7 +60,7 @@ def commands():
 
 
 def listener(server):
-    client = server.client(timeout=20)
+    client = server.client()
     assert client.command("PSUBSCRIBE", "__key*", "end")[1] == b"__key*"
     client.read()
     return client
@@ -76,64 +77,59 @@ def events_of(client, heard, command):
     return events
 
 
-def as_in_redis(binary):
-    redis = redis_server()
+def test_events_match_redis(node, reference):
     wrong = []
-    with redis, Server(binary) as kiwi, redis.client() as theirs, kiwi.client() as ours:
-        for client in (theirs, ours):
-            assert client.command("CONFIG", "SET", "notify-keyspace-events", "KEA") == "OK"
-            assert client.command("CONFIG", "GET", "notify-keyspace-events")[1] == b"AKE"
-        heard = listener(redis), listener(kiwi)
-        for command in commands():
-            expected, got = events_of(theirs, heard[0], command), events_of(ours, heard[1], command)
-            if got != expected:
-                wrong.append(f"{b' '.join(command).decode()}: {got} instead of {expected}")
+    theirs, ours = reference.client(), node.client()
+    for client in (theirs, ours):
+        assert client.command("CONFIG", "SET", "notify-keyspace-events", "KEA") == "OK"
+        assert client.command("CONFIG", "GET", "notify-keyspace-events")[1] == b"AKE"
+    heard = listener(reference), listener(node)
+    for command in commands():
+        expected, got = events_of(theirs, heard[0], command), events_of(ours, heard[1], command)
+        if got != expected:
+            wrong.append(f"{b' '.join(command).decode()}: {got} instead of {expected}")
     assert not wrong, "\n" + "\n".join(wrong)
 
 
-def expired_keys_are_told_once(binary):
-    with Server(binary, {"notify-keyspace-events": "Ex"}) as server, server.client() as client:
-        heard = listener(server)
+def test_an_expired_key_raises_one_event(start_node):
+    node = start_node({"notify-keyspace-events": "Ex"})
+    client = node.client()
+    heard = listener(node)
 
-        def expired():
-            client.command("PUBLISH", "end", "x")
-            keys = []
-            while (got := heard.read())[2] != b"end":
-                assert got[2] == b"__keyevent@0__:expired", got
-                keys.append(got[3])
-            return keys
+    def expired():
+        client.command("PUBLISH", "end", "x")
+        keys = []
+        while (got := heard.read())[2] != b"end":
+            assert got[2] == b"__keyevent@0__:expired", got
+            keys.append(got[3])
+        return keys
 
-        for i in range(50):
-            client.command("SET", f"k{i}", "v", "PX", 1 + i)
-            if i % 3 == 0:
-                time.sleep(0.005)
-                client.command("GET", f"k{i}")
-        wait_until("all have expired", lambda: client.command("DBSIZE") == 0)
-        assert sorted(expired()) == sorted(b"k%d" % i for i in range(50))
-        client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0)
-        client.command("SET", "k", "v", "PX", 1)
-        time.sleep(0.01)
-        client.command("SET", "k", "v")  # nobody has seen it end before
-        assert expired() == [b"k"]
+    for i in range(50):
+        client.command("SET", f"k{i}", "v", "PX", 1 + i)
+        if i % 3 == 0:
+            time.sleep(0.005)
+            client.command("GET", f"k{i}")
+    wait_until("all have expired", lambda: client.command("DBSIZE") == 0)
+    assert sorted(expired()) == sorted(b"k%d" % i for i in range(50))
+    client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    client.command("SET", "k", "v", "PX", 1)
+    time.sleep(0.01)
+    client.command("SET", "k", "v")  # nobody has seen it end before
+    assert expired() == [b"k"]
 
 
-def each_node_tells_its_own_clients(binary):
-    with Group(binary) as group:
-        heard = [listener(s) for s in group.servers]
-        with group.followers()[0].client() as client:
-            assert client.command("CONFIG", "SET", "notify-keyspace-events", "K$") == "OK"
+def test_each_node_notifies_its_own_clients(cluster):
+    heard = [listener(s) for s in cluster.servers]
+    with cluster.followers()[0].client() as client:
+        assert client.command("CONFIG", "SET", "notify-keyspace-events", "K$") == "OK"
+        for i in range(100):
+            assert client.command("SET", "k", i) == "OK"
+        for each in heard:
             for i in range(100):
-                assert client.command("SET", "k", i) == "OK"
-            for each in heard:
-                for i in range(100):
-                    assert each.read() == [b"pmessage", b"__key*", b"__keyspace@0__:k", b"set"]
-        for server in group.servers:
-            with server.client() as client:
-                wait_until("the setting is in force on all nodes", lambda c=client: c.command(
-                    "CONFIG", "GET", "notify-keyspace-events") == [b"notify-keyspace-events", b"$K"])
-                reply = client.command("CONFIG", "SET", "notify-keyspace-events", "KQ")
-                assert isinstance(reply, RespError), reply
-
-
-if __name__ == "__main__":
-    sys.exit(run_stories([as_in_redis, expired_keys_are_told_once, each_node_tells_its_own_clients], __doc__))
+                assert each.read() == [b"pmessage", b"__key*", b"__keyspace@0__:k", b"set"]
+    for server in cluster.servers:
+        with server.client() as client:
+            wait_until("the setting is in force on all nodes", lambda c=client: c.command(
+                "CONFIG", "GET", "notify-keyspace-events") == [b"notify-keyspace-events", b"$K"])
+            reply = client.command("CONFIG", "SET", "notify-keyspace-events", "KQ")
+            assert isinstance(reply, RespError), reply

@@ -1,37 +1,75 @@
-#!/usr/bin/env python3
-"""Random commands of all families, one seed after the other, until the time is up or something differs.
-
-With each seed, redis-server must give the same replies and hold the same data (redis_diff.py), and three nodes must
-agree, of which one has its data from the log and one from a snapshot (agreement_test.py).
-"""
-import argparse
+"""Random commands of all families: the reference server gives the same replies, and all nodes get the same data."""
 import itertools
-import pathlib
-import subprocess
-import sys
+import random
 import time
 
-from agreement_test import random_writes_have_one_result
-from server import KIWI
+import pytest
 
-DIFF = pathlib.Path(__file__).with_name("redis_diff.py")
+from testing import redis_diff
+from testing.cluster import Cluster, wait_equal
+from testing.command_generator import Generator
+from testing.server import Reference, Server
 
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--seed", type=int, default=int(time.time()), help="the first one")
-    parser.add_argument("--seconds", type=float, default=float("inf"))
-    parser.add_argument("--count", type=int, default=50_000, help="how many commands a seed")
-    args = parser.parse_args()
-    end = time.monotonic() + args.seconds
-    for seed in itertools.count(args.seed):
-        subprocess.run([DIFF, "--server", args.server, "--seed", str(seed), "--count", str(args.count)], check=True)
-        random_writes_have_one_result(args.server, seed)
-        print(f"seed {seed}: three nodes agree", flush=True)
-        if time.monotonic() > end:
-            return
+SMALL_STREAM_NODES = {"stream-node-max-entries": 7}  # Approximate trimming removes whole nodes.
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def check_nodes_agree(seed):
+    """Checks random writes on three nodes, one of which catches up from a snapshot.
+
+    The result of SPOP depends on the internal order of the members, so that order must be equal too.
+    """
+    generator = Generator(seed)
+    with Cluster({"raft.snapshot-entries": 100, "raft.snapshot-bytes": "64kb"}) as cluster:
+        def write(count):
+            with cluster.leader().client() as client:
+                for _ in range(count // 50):
+                    commands = [generator.command() for _ in range(50)]
+                    client.pipeline([[b"SPOP", c[1], b"2"] if c[0].lower() == b"spop" and len(c) > 1 else c
+                                     for c in commands])
+        write(5000)
+        wait_equal(cluster.servers)
+        away = cluster.followers()[0]
+        away.kill()
+        write(5000)
+        dice = random.Random(seed)
+        cluster.leader().command("ZADD", "mixed",
+                                 *(w for _ in range(3000) for w in (dice.randrange(50), dice.randbytes(3).hex())))
+        assert cluster.leader().command("SAVE") == "OK"
+        away.start()
+        wait_equal(cluster.servers)
+        # Members that are not in order: what is found must not depend on how a node's tree has grown.
+        cluster.leader().command("ZREMRANGEBYLEX", "mixed", "[7", "+")
+        wait_equal(cluster.servers)
+        write(5000)
+        wait_equal(cluster.servers)
+        assert "snapshot installed" in away.log.read_text()
+
+
+@pytest.mark.parametrize("resp", [2, 3])
+def test_command_info_matches_redis(node, reference, resp):
+    redis_diff.Comparison(node, reference, resp).compare_command_info()
+
+
+@pytest.mark.parametrize("resp", [2, 3])
+def test_random_commands_and_info_match_redis(start_node, start_reference, resp):
+    comparison = redis_diff.Comparison(start_node(SMALL_STREAM_NODES), start_reference(SMALL_STREAM_NODES), resp)
+    comparison.compare_info()
+    comparison.compare_random_commands(seed=1, count=10_000)
+    comparison.compare_info()
+
+
+def test_random_writes_have_one_result():
+    check_nodes_agree(seed=7)
+
+
+@pytest.mark.soak
+def test_one_seed_after_another(seed, pytestconfig):
+    deadline = time.monotonic() + pytestconfig.option.seconds
+    for current in itertools.count(seed):
+        print(f"seed {current}", flush=True)
+        with Server(SMALL_STREAM_NODES) as node, Reference(SMALL_STREAM_NODES) as reference:
+            for resp in (2, 3):
+                redis_diff.Comparison(node, reference, resp).compare_random_commands(current, 50_000)
+        check_nodes_agree(current)
+        if time.monotonic() > deadline:
+            break

@@ -1,69 +1,60 @@
-#!/usr/bin/env python3
 """Writes that change nothing are answered like reads: they need no entry in the log."""
-import sys
+from testing.resp import info
+from testing.wait import wait_until
 
-from cluster_group import Group
-from resp import info
-from server import Server, wait_until
-from stories import run_stories
-
-SETUP = (("SADD", "set", "a", "b"), ("SET", "lock", "mine"), ("PFADD", "hll", "a", "b"), ("XADD", "stream", "1-0", "f", "v"),
+SETUP = (("SADD", "set", "a", "b"), ("SET", "lock", "mine"), ("PFADD", "hll", "a", "b"),
+         ("XADD", "stream", "1-0", "f", "v"),
          ("XGROUP", "CREATE", "stream", "group", "0"), ("XGROUP", "CREATE", "stream", "done", "$"),
          ("SETBIT", "bits", 9, 1), ("ZADD", "zset", 5, "a"), ("GEOADD", "places", 13, 38, "a"))
-IDLE = {("SADD", "set", "b", "a"): 0, ("SREM", "set", "x"): 0, ("SETNX", "lock", "yours"): 0, ("DEL", "none"): 0,
-        ("SET", "lock", "yours", "NX", "PX", 1000): None, ("SET", "none", "v", "XX"): None, ("UNLINK", "none", "other"): 0,
-        ("PFADD", "hll", "b"): 0, ("XACK", "stream", "group", "1-0"): 0, ("XACK", "stream", "none", "1-0"): 0,
-        ("XREADGROUP", "GROUP", "done", "consumer", "STREAMS", "stream", ">"): None,
-        ("SETBIT", "bits", 9, 1): 1, ("SETBIT", "bits", 3, 0): 0, ("GEOADD", "places", 13, 38, "a"): 0,
-        ("ZADD", "zset", "GT", 4, "a"): 0, ("ZADD", "zset", "XX", "CH", 5, "a", 1, "b"): 0, ("ZREM", "none", "a"): 0,
-        ("ZREMRANGEBYSCORE", "zset", 0, 4): 0, ("ZREMRANGEBYRANK", "zset", 1, -1): 0, ("ZPOPMIN", "none"): [],
-        ("LPOP", "none"): None, ("RPOP", "none", 2): None, ("RPOPLPUSH", "none", "other"): None, ("SPOP", "none"): None,
-        ("LMOVE", "none", "other", "LEFT", "RIGHT"): None, ("LREM", "none", 0, "a"): 0, ("LTRIM", "none", 0, 9): "OK",
-        ("RPUSHX", "none", "a"): 0, ("HDEL", "none", "f"): 0, ("EXPIRE", "none", 100): 0}
+NO_OPS = {("SADD", "set", "b", "a"): 0, ("SREM", "set", "x"): 0, ("SETNX", "lock", "yours"): 0, ("DEL", "none"): 0,
+          ("SET", "lock", "yours", "NX", "PX", 1000): None, ("SET", "none", "v", "XX"): None,
+          ("UNLINK", "none", "other"): 0,
+          ("PFADD", "hll", "b"): 0, ("XACK", "stream", "group", "1-0"): 0, ("XACK", "stream", "none", "1-0"): 0,
+          ("XREADGROUP", "GROUP", "done", "consumer", "STREAMS", "stream", ">"): None,
+          ("SETBIT", "bits", 9, 1): 1, ("SETBIT", "bits", 3, 0): 0, ("GEOADD", "places", 13, 38, "a"): 0,
+          ("ZADD", "zset", "GT", 4, "a"): 0, ("ZADD", "zset", "XX", "CH", 5, "a", 1, "b"): 0, ("ZREM", "none", "a"): 0,
+          ("ZREMRANGEBYSCORE", "zset", 0, 4): 0, ("ZREMRANGEBYRANK", "zset", 1, -1): 0, ("ZPOPMIN", "none"): [],
+          ("LPOP", "none"): None, ("RPOP", "none", 2): None, ("RPOPLPUSH", "none", "other"): None,
+          ("SPOP", "none"): None, ("LMOVE", "none", "other", "LEFT", "RIGHT"): None, ("LREM", "none", 0, "a"): 0,
+          ("LTRIM", "none", 0, 9): "OK", ("RPUSHX", "none", "a"): 0, ("HDEL", "none", "f"): 0,
+          ("EXPIRE", "none", 100): 0}
 
 
 def applied(client):
     return int(info(client, "raft")["raft_applied_index"])
 
 
-def they_need_no_log(binary):
-    with Server(binary) as server, server.client() as client:
-        client.pipeline(SETUP)
-        before = applied(client)
-        for command, reply in IDLE.items():
-            assert [client.command(*command) for _ in range(3)] == [reply] * 3, command
-            assert applied(client) == before, f"{command} was logged"
-        assert client.command("SADD", "set", "c") == 1 and applied(client) > before
-        assert client.command("GET", "lock") == b"mine"
+def test_noop_writes_are_not_logged(client):
+    client.pipeline(SETUP)
+    before = applied(client)
+    for command, reply in NO_OPS.items():
+        assert [client.command(*command) for _ in range(3)] == [reply] * 3, command
+        assert applied(client) == before, f"{command} was logged"
+    assert client.command("SADD", "set", "c") == 1 and applied(client) > before
+    assert client.command("GET", "lock") == b"mine"
 
 
-def they_see_what_came_before(binary):
-    with Server(binary) as server, server.client() as client:
-        commands = [("SADD", "s", "x"), ("SADD", "s", "x"), ("DEL", "s"), ("DEL", "s"), ("SADD", "s", "x"), ("SADD", "s", "x")]
-        for _ in range(50):
-            assert client.pipeline(commands) == [1, 0, 1, 0, 1, 0]
-            assert client.pipeline([("SADD", "s", "x"), ("DEL", "s")]) == [0, 1]
+def test_noop_writes_see_earlier_writes_of_their_pipeline(client):
+    commands = [("SADD", "s", "x"), ("SADD", "s", "x"), ("DEL", "s"), ("DEL", "s"), ("SADD", "s", "x"),
+                ("SADD", "s", "x")]
+    for _ in range(50):
+        assert client.pipeline(commands) == [1, 0, 1, 0, 1, 0]
+        assert client.pipeline([("SADD", "s", "x"), ("DEL", "s")]) == [0, 1]
 
 
-def a_lock_can_be_taken_once_it_has_expired(binary):
-    with Server(binary) as server, server.client() as client:
-        for i in range(5):
-            assert client.command("SET", "lock", i, "NX", "PX", 50) == "OK"
-            assert client.command("SET", "lock", "x", "NX", "PX", 50) is None
-            wait_until("the lock expires", lambda: client.command("SETNX", "lock", "next") == 1, 10, 0.005)
-            client.command("DEL", "lock")
+def test_a_lock_can_be_taken_once_it_has_expired(client):
+    for i in range(5):
+        assert client.command("SET", "lock", i, "NX", "PX", 600_000) == "OK"
+        assert client.command("SET", "lock", "x", "NX", "PX", 50) is None
+        assert client.command("PEXPIRE", "lock", 50) == 1
+        wait_until("the lock expires", lambda: client.command("SETNX", "lock", "next") == 1, 10, 0.005)
+        client.command("DEL", "lock")
 
 
-def on_every_node(binary):
-    with Group(binary) as group:
-        for server in group.servers:
-            with server.client() as client:
-                client.command("FLUSHALL")
-                client.pipeline(SETUP)
-                for command, reply in IDLE.items():
-                    assert client.command(*command) == reply, command
-
-
-if __name__ == "__main__":
-    sys.exit(run_stories([they_need_no_log, they_see_what_came_before, a_lock_can_be_taken_once_it_has_expired,
-                          on_every_node], __doc__))
+def test_noop_writes_work_on_every_node(cluster):
+    for server in cluster.servers:
+        with server.client() as client:
+            client.command("FLUSHALL")
+            client.pipeline(SETUP)
+            for command, reply in NO_OPS.items():
+                assert client.command(*command) == reply, command

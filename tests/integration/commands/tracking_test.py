@@ -1,14 +1,10 @@
-#!/usr/bin/env python3
 """CLIENT TRACKING: a client that keeps what it has read is told of every change, on any node."""
 import random
-import sys
 import threading
 import time
 
-from cluster_group import Group
-from resp import Push, RespError, encode
-from server import Server, wait_until
-from stories import run_stories
+from testing.resp import Push, RespError, encode
+from testing.wait import wait_until
 
 
 def tracking(server, *options, timeout=20):
@@ -24,142 +20,137 @@ def invalidated(client):
     return push[1]
 
 
-def a_key_that_was_read(binary):
-    with Server(binary) as server, server.client() as other:
-        other.pipeline([("SET", "a", 1), ("SET", "b", 1), ("HSET", "h", "f", 1)])
-        client = tracking(server)
-        assert client.pipeline([("GET", "a"), ("HGETALL", "h"), ("GET", "none")])[0] == b"1"
-        other.pipeline([("SET", "b", 2), ("SET", "a", 2), ("SET", "a", 3), ("HDEL", "h", "f"), ("SET", "none", 1)])
-        assert [invalidated(client) for _ in range(3)] == [[b"a"], [b"h"], [b"none"]], "each once"
-        # Its own change comes behind the reply.
-        assert client.command("GET", "a") == b"3"
-        assert client.command("INCR", "a") == 4
-        assert invalidated(client) == [b"a"]
-        # Reads inside a transaction count.
-        assert client.pipeline([("MULTI",), ("GET", "a"), ("GET", "b"), ("EXEC",)])[-1] == [b"4", b"2"]
-        other.command("PEXPIRE", "b", 20)
-        assert invalidated(client) == [b"b"]
-        assert client.command("GET", "b") in (b"2", None)
-        other.command("FLUSHALL")
-        while (keys := invalidated(client)) is not None:
-            assert keys == [b"b"], keys  # it had expired before
+def test_a_key_that_was_read_is_invalidated_once(node):
+    other = node.client()
+    other.pipeline([("SET", "a", 1), ("SET", "b", 1), ("HSET", "h", "f", 1)])
+    client = tracking(node)
+    assert client.pipeline([("GET", "a"), ("HGETALL", "h"), ("GET", "none")])[0] == b"1"
+    other.pipeline([("SET", "b", 2), ("SET", "a", 2), ("SET", "a", 3), ("HDEL", "h", "f"), ("SET", "none", 1)])
+    assert [invalidated(client) for _ in range(3)] == [[b"a"], [b"h"], [b"none"]], "each once"
+    # Its own change comes behind the reply.
+    assert client.command("GET", "a") == b"3"
+    assert client.command("INCR", "a") == 4
+    assert invalidated(client) == [b"a"]
+    # Reads inside a transaction count.
+    assert client.pipeline([("MULTI",), ("GET", "a"), ("GET", "b"), ("EXEC",)])[-1] == [b"4", b"2"]
+    other.command("PEXPIRE", "b", 20)
+    assert invalidated(client) == [b"b"]
+    assert client.command("GET", "b") in (b"2", None)
+    other.command("FLUSHALL")
+    while (keys := invalidated(client)) is not None:
+        assert keys == [b"b"], keys  # it had expired before
 
 
-def a_client_that_blocks_is_told_before(binary):
-    with Server(binary) as server, server.client() as other:
-        client = tracking(server)
-        slow = ("EVAL", "for i = 1, 1e8 do end return 1", 0)
-        client.command(*slow)  # from now on, a worker runs it
-        client.command("GET", "a")
-        client.send(encode(*slow) + encode("BLPOP", "none", 0))
-        other.command("SET", "a", 1)  # while the script runs, unless the machine is busy
-        assert sorted([client.read(), client.read()], key=str) == [1, [b"invalidate", [b"a"]]]
+def test_a_blocked_client_gets_pending_invalidations(node):
+    other = node.client()
+    client = tracking(node)
+    slow = ("EVAL", "for i = 1, 1e8 do end return 1", 0)
+    client.command(*slow)  # from now on, a worker runs it
+    client.command("GET", "a")
+    client.send(encode(*slow) + encode("BLPOP", "none", 0))
+    other.command("SET", "a", 1)  # while the script runs, unless the machine is busy
+    assert sorted([client.read(), client.read()], key=str) == [1, [b"invalidate", [b"a"]]]
 
 
-def modes(binary):
-    with Server(binary) as server, server.client() as other:
-        client = tracking(server, "OPTIN")
-        client.command("GET", "a")
-        assert client.pipeline([("CLIENT", "CACHING", "YES"), ("GET", "b"), ("GET", "c")])[0] == "OK"
-        other.pipeline([("SET", key, 1) for key in "abc"])
-        assert invalidated(client) == [b"b"]
-        client = tracking(server, "OPTOUT", "NOLOOP")
-        client.pipeline([("CLIENT", "CACHING", "NO"), ("GET", "a"), ("GET", "b"), ("GET", "c")])
-        client.command("SET", "b", 2)
-        other.pipeline([("SET", key, 2) for key in "abc"])
-        assert invalidated(client) == [b"c"], "neither what it left out nor what it changed itself"
-        client = tracking(server, "BCAST", "PREFIX", "user:", "PREFIX", "item:")
-        other.pipeline([("MSET", "user:1", 1, "user:2", 1, "other", 1), ("SET", "item:1", 1)])
-        got = [invalidated(client)]
-        while sum(map(len, got)) < 3:
-            got.append(invalidated(client))
-        assert sorted(sum(got, [])) == [b"item:1", b"user:1", b"user:2"], got
-        refused = client.command("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "user:1")
-        assert isinstance(refused, RespError) and "overlaps with an existing prefix 'user:'" in refused, refused
+def test_optin_optout_and_bcast_select_keys(node):
+    other = node.client()
+    client = tracking(node, "OPTIN")
+    client.command("GET", "a")
+    assert client.pipeline([("CLIENT", "CACHING", "YES"), ("GET", "b"), ("GET", "c")])[0] == "OK"
+    other.pipeline([("SET", key, 1) for key in "abc"])
+    assert invalidated(client) == [b"b"]
+    client = tracking(node, "OPTOUT", "NOLOOP")
+    client.pipeline([("CLIENT", "CACHING", "NO"), ("GET", "a"), ("GET", "b"), ("GET", "c")])
+    client.command("SET", "b", 2)
+    other.pipeline([("SET", key, 2) for key in "abc"])
+    assert invalidated(client) == [b"c"], "neither what it left out nor what it changed itself"
+    client = tracking(node, "BCAST", "PREFIX", "user:", "PREFIX", "item:")
+    other.pipeline([("MSET", "user:1", 1, "user:2", 1, "other", 1), ("SET", "item:1", 1)])
+    got = [invalidated(client)]
+    while sum(map(len, got)) < 3:
+        got.append(invalidated(client))
+    assert sorted(sum(got, [])) == [b"item:1", b"user:1", b"user:2"], got
+    refused = client.command("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "user:1")
+    assert isinstance(refused, RespError) and "overlaps with an existing prefix 'user:'" in refused, refused
 
 
-def another_connection_gets_the_messages(binary):
-    with Server(binary) as server, server.client() as other, server.client(20) as reader, server.client() as client:
-        number = reader.command("CLIENT", "ID")
-        assert reader.command("SUBSCRIBE", "__redis__:invalidate")[0] == b"subscribe"
-        assert client.command("CLIENT", "TRACKING", "ON", "REDIRECT", number) == "OK"
-        assert client.command("CLIENT", "GETREDIR") == number
-        client.command("GET", "a")
-        other.command("SET", "a", 1)
-        assert reader.read() == [b"message", b"__redis__:invalidate", [b"a"]]
-        client.command("HELLO", 3)
-        client.command("GET", "a")
-        reader.close()
-        wait_until("it has left", lambda: b"id=%d " % number not in other.command("CLIENT", "LIST"))
-        other.command("SET", "a", 2)
-        push = client.read()
-        assert push == [b"tracking-redir-broken", number], push
+def test_another_connection_gets_the_messages(node, client):
+    other = node.client()
+    reader = node.client()
+    number = reader.command("CLIENT", "ID")
+    assert reader.command("SUBSCRIBE", "__redis__:invalidate")[0] == b"subscribe"
+    assert client.command("CLIENT", "TRACKING", "ON", "REDIRECT", number) == "OK"
+    assert client.command("CLIENT", "GETREDIR") == number
+    client.command("GET", "a")
+    other.command("SET", "a", 1)
+    assert reader.read() == [b"message", b"__redis__:invalidate", [b"a"]]
+    client.command("HELLO", 3)
+    client.command("GET", "a")
+    reader.close()
+    wait_until("it has left", lambda: b"id=%d " % number not in other.command("CLIENT", "LIST"))
+    other.command("SET", "a", 2)
+    push = client.read()
+    assert push == [b"tracking-redir-broken", number], push
 
 
-def the_table_is_limited(binary):
-    with Server(binary, {"tracking-table-max-keys": 10}) as server, server.client() as other:
-        client = tracking(server)
-        client.send(b"".join(encode("GET", f"k{i}") for i in range(100)))
-        told = sum(isinstance(client.read(), Push) for _ in range(190))
-        assert told == 90, told
-        assert b"tracking_total_keys:10\r\n" in other.command("INFO", "stats")
-        # A lower limit counts at once, not only when the server next tidies up.
-        assert other.command("DEBUG", "PAUSE-CRON", 1) == "OK"
-        other.command("CONFIG", "SET", "tracking-table-max-keys", 4)
-        assert b"tracking_total_keys:4\r\n" in other.command("INFO", "stats")
-        assert len([invalidated(client) for _ in range(6)]) == 6
+def test_the_table_is_limited(start_node):
+    node = start_node({"tracking-table-max-keys": 10})
+    other = node.client()
+    client = tracking(node)
+    client.send(b"".join(encode("GET", f"k{i}") for i in range(100)))
+    told = sum(isinstance(client.read(), Push) for _ in range(190))
+    assert told == 90, told
+    assert b"tracking_total_keys:10\r\n" in other.command("INFO", "stats")
+    # A lower limit counts at once, not only when the server next tidies up.
+    assert other.command("DEBUG", "PAUSE-CRON", 1) == "OK"
+    other.command("CONFIG", "SET", "tracking-table-max-keys", 4)
+    assert b"tracking_total_keys:4\r\n" in other.command("INFO", "stats")
+    assert len([invalidated(client) for _ in range(6)]) == 6
 
 
-def caches_stay_right_on_all_nodes(binary):
+def test_caches_stay_right_on_all_nodes(cluster):
     """Each client keeps what it has read until it is told otherwise. At the end all caches are right."""
     keys = [f"k{i}" for i in range(20)]
-    with Group(binary) as group:
-        stop = threading.Event()
-        caches = []
+    stop = threading.Event()
+    caches = []
 
-        def write(server, seed):
-            draw = random.Random(seed)
-            with server.client(timeout=30) as client:
-                while not stop.is_set():
-                    client.command("INCR", draw.choice(keys))
-
-        def read(server, seed):
-            draw = random.Random(seed)
-            client, cache = tracking(server, timeout=30), {}
-
-            def ask(*command):
-                client.send(encode(*command))
-                while isinstance(reply := client.read(), Push):
-                    cache.clear() if reply[1] is None else [cache.pop(k, None) for k in reply[1]]
-                return reply
-
-            caches.append((ask, cache))
+    def write(server, seed):
+        draw = random.Random(seed)
+        with server.client() as client:
             while not stop.is_set():
-                key = draw.choice(keys).encode()
-                if key not in cache:
-                    cache[key] = ask("GET", key)
+                client.command("INCR", draw.choice(keys))
 
-        threads = [threading.Thread(target=work, args=(server, i))
-                   for i, server in enumerate(group.servers) for work in (write, read)]
-        for thread in threads:
-            thread.start()
-        time.sleep(3)  # the length of the load
-        stop.set()
-        for thread in threads:
-            thread.join()
-        with group.leader().client() as client:
-            truth = dict(zip((k.encode() for k in keys), client.command("MGET", *keys)))
+    def read(server, seed):
+        draw = random.Random(seed)
+        client, cache = tracking(server, timeout=30), {}
 
-        def right():
-            for ask, _ in caches:
-                ask("PING")
-            return all(truth[key] == value for _, cache in caches for key, value in cache.items())
+        def ask(*command):
+            client.send(encode(*command))
+            while isinstance(reply := client.read(), Push):
+                cache.clear() if reply[1] is None else [cache.pop(k, None) for k in reply[1]]
+            return reply
 
-        assert len(caches) == 3
-        wait_until("the last messages arrive, and every cache is right", right, 20)
+        caches.append((ask, cache))
+        while not stop.is_set():
+            key = draw.choice(keys).encode()
+            if key not in cache:
+                cache[key] = ask("GET", key)
 
+    threads = [threading.Thread(target=work, args=(server, i), daemon=True)
+               for i, server in enumerate(cluster.servers) for work in (write, read)]
+    for thread in threads:
+        thread.start()
+    time.sleep(3)  # the length of the load
+    stop.set()
+    for thread in threads:
+        thread.join()
+    with cluster.leader().client() as client:
+        truth = dict(zip((k.encode() for k in keys), client.command("MGET", *keys)))
 
-if __name__ == "__main__":
-    sys.exit(run_stories([a_key_that_was_read, a_client_that_blocks_is_told_before, modes,
-                          another_connection_gets_the_messages, the_table_is_limited,
-                          caches_stay_right_on_all_nodes], __doc__))
+    def right():
+        for ask, _ in caches:
+            ask("PING")
+        return all(truth[key] == value for _, cache in caches for key, value in cache.items())
+
+    assert len(caches) == 3
+    wait_until("the last messages arrive, and every cache is right", right)

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Whether EXEC runs after what a watched key went through: as redis-server answers the same script.
 
 Each script runs against a lone server, and against a cluster of three whose watching client is connected to
@@ -6,13 +5,9 @@ the leader and the other one to a follower, or the reverse; each time with an EX
 that only reads.
 """
 import shlex
-import sys
 import time
 
-from cluster_group import Group
-from resp import RespError
-from server import Server, redis_server
-from stories import run_stories
+from testing.resp import ok
 
 # The steps before EXEC. WATCH, UNWATCH and what follows "own" are the watching client's, the rest is sent by
 # another one. Steps of our own:
@@ -121,11 +116,6 @@ own select 1; watch k; own select 0; select 1; set k 1; del k
 TRANSACTIONS = (("SET", "result", 1), ("GET", "result"))
 
 
-def ok(reply):
-    assert not isinstance(reply, RespError), reply
-    return reply
-
-
 def take(words, watcher, other):
     name, *args = words
     if name == "own":
@@ -175,17 +165,11 @@ def compare(redis, watching, writing):
     assert not wrong, "\n  ".join(["", *wrong])
 
 
-def a_lone_server(binary):
-    with redis_server() as redis, Server(binary) as server:
-        compare(redis, server, server)
+def test_watch_matches_redis_on_one_node(reference, node):
+    compare(reference, node, node)
 
 
-def a_leader_and_a_follower(binary):
-    with redis_server() as redis, Group(binary) as group:
-        leader, follower = group.leader(), group.followers()[0]
-        compare(redis, leader, follower)
-        compare(redis, follower, leader)
-
-
-if __name__ == "__main__":
-    sys.exit(run_stories([a_lone_server, a_leader_and_a_follower], __doc__))
+def test_watch_matches_redis_across_nodes(reference, cluster):
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    compare(reference, leader, follower)
+    compare(reference, follower, leader)

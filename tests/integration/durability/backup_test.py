@@ -1,16 +1,14 @@
-#!/usr/bin/env python3
 """A backup taken under write load is one moment of the data, holds all that was acknowledged before
 it, and becomes a server of its own; what is no backup, or no empty directory, is refused.
 """
-import argparse
 import pathlib
-import shutil
-import subprocess
-import tempfile
 import threading
 
-from resp import RespError, fetch_backup
-from server import Server, free_port, wait_until
+import pytest
+
+from testing.resp import RespError, fetch_backup
+from testing.server import Server
+from testing.wait import wait_until
 
 WRITERS = 4
 
@@ -22,23 +20,19 @@ class Load:
         self.server = server
         self.acknowledged = [0] * WRITERS
         self.stop = threading.Event()
-        self.failure = None
-        self.threads = [threading.Thread(target=self._write, args=(i,)) for i in range(WRITERS)]
+        self.threads = [threading.Thread(target=self._write, args=(i,), daemon=True) for i in range(WRITERS)]
 
     def _write(self, writer):
-        try:
-            with self.server.client(timeout=60) as client:
-                while not self.stop.is_set():
-                    n = self.acknowledged[writer] + 1
-                    client.command("MULTI")
-                    client.command("SET", f"count:{writer}", n)
-                    client.command("SET", f"key:{writer}:{n}", "v" * (n % 2000))
-                    client.command("HSET", f"hash:{writer}", f"field {n}", n)
-                    reply = client.command("EXEC")
-                    assert not isinstance(reply, RespError), reply
-                    self.acknowledged[writer] = n
-        except Exception as error:  # told by the main thread
-            self.failure = error
+        with self.server.client() as client:
+            while not self.stop.is_set():
+                n = self.acknowledged[writer] + 1
+                client.command("MULTI")
+                client.command("SET", f"count:{writer}", n)
+                client.command("SET", f"key:{writer}:{n}", "v" * (n % 2000))
+                client.command("HSET", f"hash:{writer}", f"field {n}", n)
+                reply = client.command("EXEC")
+                assert not isinstance(reply, RespError), reply
+                self.acknowledged[writer] = n
 
     def __enter__(self):
         for thread in self.threads:
@@ -49,12 +43,10 @@ class Load:
         self.stop.set()
         for thread in self.threads:
             thread.join()
-        if self.failure:
-            raise self.failure
 
 
 def backup(server, path):
-    with server.client(timeout=60) as client:
+    with server.client() as client:
         reply = client.command("RAFT.BACKUP", path)
     assert not isinstance(reply, RespError), reply
     report = {reply[i].decode(): reply[i + 1] for i in range(0, len(reply), 2)}
@@ -62,10 +54,6 @@ def backup(server, path):
     assert file.stat().st_size == report["bytes"] > 0, report
     assert report["index"] > 0 and report["term"] > 0, report
     return file
-
-
-def restored(binary, file, work, name, args):
-    return Server(binary, args={"restore-from": file, **args}, folder=work / name)
 
 
 def check_moment(client, at_least):
@@ -81,89 +69,72 @@ def check_moment(client, at_least):
     assert client.command("DBSIZE") == keys + 1, "nothing from behind the moment"
 
 
-def test_under_load(binary, work, args):
-    folder = work / "backups"
-    with Server(binary, args={**args, "storage.backup-dir": folder}, folder=work / "first") as server:
-        with server.client() as client:
+@pytest.fixture(params=["segments", "rocksdb"])
+def args(request):
+    return {"raft.log-engine": request.param}
+
+
+def test_a_backup_under_load_is_consistent_and_restores(start_node, tmp_path, args):
+    folder = tmp_path / "backups"
+    with Server({**args, "storage.backup-dir": folder}, folder=tmp_path / "first") as node:
+        with node.client() as client:
             client.command("SET", "large", "L" * 3_000_000)
-        with Load(server) as load:
-            wait_until("writes flow", lambda: min(load.acknowledged) > 200, 60)
+        with Load(node) as load:
+            wait_until("writes flow", lambda: min(load.acknowledged) > 200)
             before = list(load.acknowledged)
-            file = backup(server, "monday")
+            file = backup(node, "monday")
             assert file == folder / "monday", file
             wait_until("writes go on", lambda: min(
                 a - b for a, b in zip(load.acknowledged, before)) > 50, 60)
         # Quiet now: the next backup holds exactly what the server holds.
-        second = backup(server, "tuesday")
-        with server.client() as client:
+        second = backup(node, "tuesday")
+        with node.client() as client:
             digest = client.command("DEBUG", "DIGEST")
             refused = client.command("RAFT.BACKUP", "tuesday")
             assert isinstance(refused, RespError) and "exists" in str(refused), refused
-            (folder / "link").symlink_to(work / "elsewhere")
+            (folder / "link").symlink_to(tmp_path / "elsewhere")
             refused = client.command("RAFT.BACKUP", "link")
             assert isinstance(refused, RespError) and "exists" in str(refused), refused
             # No client chooses the place, or writes over a file of the server's.
-            for name in ("../outside", work / "outside", "a/b", ".hidden", "..", "", "x\0y", "x" * 201):
+            for name in ("../outside", tmp_path / "outside", "a/b", ".hidden", "..", "", "x\0y", "x" * 201):
                 refused = client.command("RAFT.BACKUP", name)
                 assert isinstance(refused, RespError) and "plain file name" in str(refused), (name, refused)
             assert sorted(f.name for f in folder.iterdir()) == ["link", "monday", "tuesday"]
             refused = client.command("RAFT.FETCH_BACKUP", 5)
             assert isinstance(refused, RespError) and "start again at 0" in str(refused), refused
-            fetch_backup(client, work / "fetched")
+            fetch_backup(client, tmp_path / "fetched")
 
-    with restored(binary, file, work, "of monday", args) as server:
-        with server.client() as client:
+    with Server({"restore-from": file, **args}, folder=tmp_path / "of monday") as node:
+        with node.client() as client:
             check_moment(client, before)
-    with restored(binary, work / "fetched", work, "fetched one", args) as server, server.client() as client:
+    with Server({"restore-from": tmp_path / "fetched", **args}, folder=tmp_path / "fetched one") as node, \
+            node.client() as client:
         assert client.command("DEBUG", "DIGEST") == digest
-    with restored(binary, second, work, "of tuesday", args) as server:
-        with server.client() as client:
-            assert client.command("DEBUG", "DIGEST") == digest
-            assert client.command("SET", "written", "afterwards") == "OK"
-        # Once more with the option would be a restore over data.
-        server.stop()
-        output = subprocess.run(server.command_line(), capture_output=True, timeout=30, check=False)
-        assert output.returncode != 0 and b"empty data directory" in output.stderr, output.stderr
-        del server.args["restore-from"]
-        server.start()
-        server.kill()
-        server.start()
-        with server.client() as client:
-            assert client.command("GET", "written") == b"afterwards"
-            client.command("DEL", "written")
-            assert client.command("DEBUG", "DIGEST") == digest
+    node = start_node({"restore-from": second, **args}, folder=tmp_path / "of tuesday")
+    with node.client() as client:
+        assert client.command("DEBUG", "DIGEST") == digest
+        assert client.command("SET", "written", "afterwards") == "OK"
+    # Once more with the option would be a restore over data.
+    node.stop()
+    assert "empty data directory" in node.refused_start()
+    del node.args["restore-from"]
+    node.start()
+    node.kill()
+    node.start()
+    with node.client() as client:
+        assert client.command("GET", "written") == b"afterwards"
+        client.command("DEL", "written")
+        assert client.command("DEBUG", "DIGEST") == digest
 
 
-def test_refusals(binary, work, args):
-    damaged = work / "damaged"
-    content = bytearray((work / "backups" / "tuesday").read_bytes())
+def test_a_damaged_or_missing_backup_is_refused(tmp_path, start_node, args):
+    node = start_node(args)
+    assert node.command("DEBUG", "POPULATE", 10_000, "key", 300) == "OK"
+    content = bytearray(backup(node, "monday").read_bytes())
+    (tmp_path / "cut").write_bytes(content[:-1])
     content[len(content) // 2] ^= 1
-    damaged.write_bytes(content)
-    cut = work / "cut"
-    cut.write_bytes((work / "backups" / "tuesday").read_bytes()[:-1])
-    for file in (damaged, cut, work / "not there"):
-        folder = work / "refused"
-        line = Server(binary, args={"restore-from": file, **args}, folder=folder,
-                      port=free_port()).command_line()
-        output = subprocess.run(line, capture_output=True, timeout=30, check=False)
-        assert output.returncode != 0 and str(file).encode() in output.stderr, output.stderr
-        assert [f.name for f in folder.iterdir()] in ([], ["kiwi.lock"]), list(folder.iterdir())
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", required=True)
-    options = parser.parse_args()
-    for engine in ("segments", "rocksdb"):
-        work = pathlib.Path(tempfile.mkdtemp(prefix="kiwi-backup-"))
-        try:
-            args = {"raft.log-engine": engine}
-            test_under_load(options.server, work, args)
-            test_refusals(options.server, work, args)
-            print(f"{engine}: ok")
-        finally:
-            shutil.rmtree(work, ignore_errors=True)
-
-
-if __name__ == "__main__":
-    main()
+    (tmp_path / "damaged").write_bytes(content)
+    for name in ("damaged", "cut", "missing"):
+        refusing = Server({"restore-from": tmp_path / name, **args})
+        assert str(tmp_path / name) in refusing.refused_start()
+        assert [file.name for file in refusing.folder.iterdir()] in ([], ["kiwi.lock"])

@@ -1,30 +1,22 @@
-#!/usr/bin/env python3
-"""kill -9 at random moments under pipelined writes of several clients, again and again.
+"""Kills a server at random moments under pipelined writes, including during recovery and checkpoints.
 
-After each restart every acknowledged write must be there, none torn; what was in flight may be there or
-not, but whole and in order (load.py judges). Some kills hit the recovery itself; checkpoints are asked
-for under way, so that some hit those.
-
-  --file-layer         over the server's own file layer, which throws away what was not synced
-  --lie-about .log     files of that name are not synced although the layer says so: the test must then
-                       see a loss, or it proves nothing
+After each restart, every acknowledged write must be there. Writes in flight may be missing, but none may be torn or out
+of order (testing/load.py). A power cut is a kill that also discards all data that were not synced.
 """
-import argparse
 import random
-import sys
+import re
 import time
 
-from load import Torn, Writer
-from resp import RespError
-from server import KIWI, Server
+import pytest
 
+from testing import paths
+from testing.load import Torn, Writer
+from testing.resp import ok
+from testing.server import FAULTS, LOG_ENGINES, ServerFailure
 
-def options(args):
-    out = {"raft.log-engine": args.engine, "raft.fsync": "always"}
-    if args.file_layer:
-        out.update({"fault.enabled": "yes", "fault.file-layer": "yes"})
-    out.update(dict(args.option))
-    return out
+LONG_RUNS = [pytest.param(engine, 50 if engine == "segments" else 10, marks=pytest.mark.soak) for engine in LOG_ENGINES]
+EXAMPLE_ENGINES = [name for path in sorted(paths.ROOT.glob("examples/*/CMakeLists.txt"))
+                   for name in re.findall(r"kiwi_storage_example\((\w+)", path.read_text())]
 
 
 def one_life(server, writers, chance, lie_about):
@@ -39,94 +31,70 @@ def one_life(server, writers, chance, lie_about):
     until = time.monotonic() + chance.uniform(0.05, 1.2)
     while time.monotonic() < until:
         if chance.random() < 0.1:
-            try:
-                with server.client() as client:
-                    client.command("BGSAVE")
-            except OSError as error:
-                raise Torn(f"the server is gone before the kill: {error} {server.log_tail()}") from error
+            server.command("BGSAVE")
         time.sleep(0.02)
-    if not server.alive():
-        raise Torn(f"the server ended by itself: {server.log_tail()}")
     server.kill()
     for writer in writers:
         writer.join(30)
 
 
-def restart(server, chance):
-    """Starts again; every fourth time, kills the recovery once before."""
-    if chance.random() < 0.25:
+def restart(server, chance, may_refuse):
+    """Starts the server again, sometimes after a kill in recovery. `may_refuse` turns a refusal into Torn."""
+    if chance.random() < 0.25 and not may_refuse:
         server.start(wait=False)
         time.sleep(chance.uniform(0.0, 0.15))
         server.kill()
-    server.start()
-
-
-def run(args):
-    chance = random.Random(args.seed)
-    server = Server(args.server, options(args)) if args.kind == "kiwi" else Server(
-        args.server, {"appendonly": "yes", "appendfsync": "always", "save": ""}, kind="redis")
-    writers = [Writer(f"w{i}", server, depth=args.depth, seed=args.seed) for i in range(args.clients)]
-    total = 0
     try:
         server.start()
-        for kill in range(1, args.kills + 1):
-            one_life(server, writers, chance, args.lie_about)
-            restart(server, chance)
-            with server.client(timeout=60) as client:
-                for writer in writers:
-                    writer.check(client)
-                if kill % 10 == 0 or kill == args.kills:
-                    for writer in writers:
-                        writer.check_kept(client)
-            total += sum(w.acked - w.first + 1 for w in writers)
-            if args.verbose:
-                print(f"kill {kill}: {total} writes acknowledged so far", flush=True)
-            writers = [w.clone() for w in writers]
+    except ServerFailure as failure:
+        if may_refuse:
+            server.expect_exit(1)
+        raise Torn("the server refuses its data") from failure
+
+
+def crash_repeatedly(server, kills, seed, lie_about=None):
+    """Raises Torn if data are lost. Syncs of files whose name contains `lie_about` do nothing."""
+    chance = random.Random(seed)
+    writers = [Writer(f"w{i}", server, depth=32, seed=seed) for i in range(4)]
+    for kill in range(1, kills + 1):
+        one_life(server, writers, chance, lie_about)
+        restart(server, chance, may_refuse=bool(lie_about))
         with server.client() as client:
-            digest = client.command("DEBUG", "DIGEST")
-        code = server.stop()
-        if code != 0:
-            raise Torn(f"SIGTERM ended the server with {code}: {server.log_tail()}")
-        server.start()
-        with server.client(timeout=60) as client:
-            if not isinstance(digest, RespError) and client.command("DEBUG", "DIGEST") != digest:
-                raise Torn("a clean restart changed the data")
-        return total
-    finally:
-        server.remove()
+            for writer in writers:
+                writer.check(client)
+                if kill % 10 == 0 or kill == kills:
+                    writer.check_kept(client)
+        writers = [writer.clone() for writer in writers]
+    digest = ok(server.command("DEBUG", "DIGEST"))
+    server.stop()
+    assert server.start().command("DEBUG", "DIGEST") == digest, "a clean restart changed the data"
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--kind", choices=("kiwi", "redis"), default="kiwi")
-    parser.add_argument("--engine", default="segments")
-    parser.add_argument("--kills", type=int, default=10)
-    parser.add_argument("--clients", type=int, default=4)
-    parser.add_argument("--depth", type=int, default=32)
-    parser.add_argument("--seed", type=int, default=int(time.time()))
-    parser.add_argument("--file-layer", action="store_true")
-    parser.add_argument("--lie-about", default="")
-    parser.add_argument("--option", nargs=2, action="append", default=[], metavar=("KEY", "VALUE"))
-    parser.add_argument("--verbose", action="store_true")
-    args = parser.parse_args()
-
-    replay = " ".join(["tests/integration/crash_test.py", *sys.argv[1:], f"--seed {args.seed}"])
-    try:
-        total = run(args)
-    except (Torn, RuntimeError, TimeoutError) as error:
-        if args.lie_about:
-            print(f"ok: with the syncs of {args.lie_about} left out, the loss was seen: {error}")
-            return 0
-        print(f"FAILED: {error}\nagain: {replay}")
-        return 1
-    if args.lie_about:
-        print(f"FAILED: {args.lie_about} was never synced and {args.kills} kills showed no loss\nagain: {replay}")
-        return 1
-    print(f"ok: {args.kills} kills ({args.engine}{', unsynced data thrown away' if args.file_layer else ''}), "
-          f"{total} acknowledged writes, none lost or torn")
-    return 0
+def options(engine):
+    return {"raft.log-engine": engine, "raft.fsync": "always"}
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.parametrize("engine, kills", [("segments", 5), *LONG_RUNS])
+def test_kills_lose_no_acknowledged_write(start_node, engine, kills, seed):
+    crash_repeatedly(start_node(options(engine)), kills, seed)
+
+
+@pytest.mark.parametrize("engine, kills", [*((engine, 4) for engine in LOG_ENGINES), *LONG_RUNS])
+def test_power_cuts_lose_no_acknowledged_write(start_node, engine, kills, seed):
+    crash_repeatedly(start_node(options(engine) | FAULTS), kills, seed)
+
+
+@pytest.mark.parametrize("engine, files", [("segments", ".segment"), ("rocksdb", ".log"), ("leveldb", ".log"),
+                                           pytest.param("segments", ".segment", marks=pytest.mark.soak, id="soak")])
+def test_omitted_syncs_are_noticed(start_node, engine, files, seed):
+    """The tests above prove something only if they fail for a log that is never synced."""
+    node = start_node(options(engine) | FAULTS)
+    with pytest.raises(Torn):
+        crash_repeatedly(node, 10, seed, lie_about=files)
+
+
+@pytest.mark.parametrize("kills", [5, pytest.param(80, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("engine", EXAMPLE_ENGINES)
+def test_an_example_backend_loses_no_acknowledged_write(start_node, engine, kills, seed):
+    node = start_node(options(engine), binary=paths.kiwi_server().with_name(f"kiwi-server-{engine}"))
+    crash_repeatedly(node, kills, seed)

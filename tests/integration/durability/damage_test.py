@@ -1,25 +1,23 @@
-#!/usr/bin/env python3
 """Flips bits in the files of a data directory: all that was acknowledged is served, or the start is
 refused with a message that names a file. Never is something else served in silence.
 
 The one case that no checksum can tell from a crash is damage in the last record of the newest log: it
-looks like a torn write and is cut off (docs/formats.md). So the last writes of the story are markers
+looks like a torn write and is cut off (docs/formats.md). So the last writes of the test are markers
 that may be lost together with what lies behind the damage, but only as a suffix.
 """
-import argparse
-import os
-import pathlib
-import random
+import itertools
 import re
 import shutil
-import sys
-import tempfile
 
-from resp import RespError
-from server import KIWI, Server, wait_until
+import pytest
+
+from testing.resp import RespError
+from testing.server import LOG_ENGINES, Server, ServerFailure
+from testing.wait import wait_until
 
 KEYS = 2000
 TAIL = 50
+NAMES_THE_DAMAGE = r"\d{6}\.(log|sst|ldb|segment)|MANIFEST|CURRENT|data-label|state/checkpoint|file|offset|index"
 
 
 def value_of(i):
@@ -28,7 +26,7 @@ def value_of(i):
 
 def fill(server):
     """KEYS keys under a checkpoint, then as many in the log behind it, then the markers."""
-    with server.client(30) as client:
+    with server.client() as client:
         for part in range(2):
             for start in range(0, KEYS, 500):
                 replies = client.pipeline([("SET", f"k:{part}:{i}", value_of(i))
@@ -58,78 +56,32 @@ def flip(path, chance):
     return at
 
 
-def judge(server):
-    """Looks at all the keys through a running server: 'served', or what is wrong."""
-    with server.client(30) as client:
-        for part in range(2):
-            for start in range(0, KEYS, 500):
-                span = range(start, start + 500)
-                values = client.command("MGET", *(f"k:{part}:{i}" for i in span))
-                if isinstance(values, RespError):
-                    return "refused", str(values)
-                for i, value in zip(span, values):
-                    if value != value_of(i):
-                        return "WRONG", f"k:{part}:{i} is {str(value)[:60]}"
-        values = client.command("MGET", *(f"tail:{i}" for i in range(TAIL)))
-        there = [value is not None for value in values]
-        if any(v is not None and v != value_of(i) for i, v in enumerate(values)):
-            return "WRONG", "a marker holds another value"
-        if there != sorted(there, reverse=True):
-            return "WRONG", f"the lost markers are no suffix: {there}"
-        return ("served", "") if all(there) else ("cut", f"{there.count(False)} markers")
+def check_served(server):
+    """Asserts that the server either serves the right data or answers with an error."""
+    for part, start in itertools.product(range(2), range(0, KEYS, 500)):
+        span = range(start, start + 500)
+        values = server.command("MGET", *(f"k:{part}:{i}" for i in span))
+        if isinstance(values, RespError):
+            return
+        assert values == [value_of(i) for i in span]
+    markers = server.command("MGET", *(f"tail:{i}" for i in range(TAIL)))
+    lost = markers.count(None)
+    assert markers == [value_of(i) for i in range(TAIL - lost)] + [None] * lost
 
 
-def trial(args, engine, original, chance):
-    with tempfile.TemporaryDirectory(prefix="kiwi-damage-") as scratch:
-        folder = pathlib.Path(scratch) / "data"
-        shutil.copytree(original, folder)
-        victim = chance.choice(victims(folder))
-        at = flip(victim, chance)
-        what = f"{victim.relative_to(folder)} at {at} of {victim.stat().st_size}"
-        server = Server(args.server, {"raft.log-engine": engine}, folder=folder)
+@pytest.mark.parametrize("engine", LOG_ENGINES)
+def test_a_flipped_bit_is_harmless_or_refused(start_node, engine, chance):
+    original = start_node({"raft.log-engine": engine, "raft.fsync": "always"})
+    fill(original)
+    original.kill()
+    for _ in range(10):
+        copy = Server(original.args)
+        shutil.copytree(original.folder, copy.folder, dirs_exist_ok=True)
+        victim = chance.choice(victims(copy.folder))
+        print(f"flipped a bit of {victim} at offset {flip(victim, chance)}")
         try:
-            server.start()
-            outcome, detail = judge(server)
-        except RuntimeError:
-            text = server.log_tail(40)
-            named = re.search(r"[\w./-]*(\d{6}\.(log|sst|ldb|segment)|MANIFEST|CURRENT|data-label|state/checkpoint|file|offset|index)", text)
-            crashed = server.process.returncode < 0
-            outcome = "refused" if named and not crashed else "WRONG"
-            detail = f"exit {server.process.returncode}: {text.splitlines()[-1] if text else ''}"
-        finally:
-            server.remove()
-        return outcome, f"{what}: {detail}"
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--flips", type=int, default=10, help="for each log engine")
-    parser.add_argument("--seed", type=int, default=int.from_bytes(os.urandom(4), "big"))
-    parser.add_argument("--verbose", action="store_true")
-    args = parser.parse_args()
-    chance = random.Random(args.seed)
-    wrong = 0
-    for engine in ("segments", "rocksdb", "leveldb"):
-        counts = {}
-        server = Server(args.server, {"raft.log-engine": engine, "raft.fsync": "always"})
-        try:
-            server.start()
-            fill(server)
-            server.kill()
-            for _ in range(args.flips):
-                outcome, detail = trial(args, engine, server.folder, chance)
-                counts[outcome] = counts.get(outcome, 0) + 1
-                if outcome == "WRONG" or args.verbose:
-                    print(f"{outcome}: {engine} {detail}", flush=True)
-                wrong += outcome == "WRONG"
-        finally:
-            server.remove()
-        print(f"{engine}: {counts}", flush=True)
-    if wrong:
-        print(f"again: tests/integration/damage_test.py --flips {args.flips} --seed {args.seed}")
-    return 1 if wrong else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+            check_served(copy.start())
+        except ServerFailure:
+            copy.expect_exit(1)
+            assert re.search(NAMES_THE_DAMAGE, copy.log_tail(40))
+        copy.close()

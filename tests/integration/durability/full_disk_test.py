@@ -1,59 +1,35 @@
-#!/usr/bin/env python3
-"""Stories of disks that are really full: on one node, under a follower, under the leader, under a snapshot.
+"""Tests of disks that are really full: on one node, under a follower, under the leader, under a snapshot.
 
 disk_test.py makes the server's own file layer refuse; here the kernel does. Writes are refused or go
 elsewhere, nothing acknowledged is lost, and when space is given back all goes on by itself.
 """
-import contextlib
-import pathlib
 import random
 import re
-import shutil
-import sys
-import tempfile
-import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "chaos"))
-from group import Cluster, as_dict  # noqa: E402
-from load import Writer  # noqa: E402
-from server import wait_until  # noqa: E402
-from small_disk import NoNamespaces, SmallDisk, SmallDiskServer  # noqa: E402
-from stories import run_stories  # noqa: E402
+import pytest
 
-SKIPPED = 77
+from testing.cluster import STEADY, Cluster, wait_equal
+from testing.load import Writer
+from testing.resp import as_dict
+from testing.small_disk import SmallDisk, SmallDiskServer
+from testing.wait import wait_until
+
 REFUSED = r"^(MISCONF|UNKNOWN|EXECABORT|CLUSTERDOWN|NOTLEADER)"
 DISK_MB = 64
-OPTIONS = {"fault.enabled": "no", "fault.file-layer": "no", "raft.log-write-buffer-bytes": "4mb",
+OPTIONS = {"raft.log-write-buffer-bytes": "4mb",
            "raft.snapshot-bytes": "8mb", "raft.log-max-bytes": "16mb"}
 
 
-@contextlib.contextmanager
-def lone_node(binary, options):
-    server = SmallDiskServer(binary, SmallDisk(DISK_MB), options)
-    try:
-        yield server.start()
-    except BaseException:
-        print(server.log_tail(30), file=sys.stderr)
-        raise
-    finally:
-        server.remove()
+def lone_node(options):
+    return SmallDiskServer(SmallDisk(DISK_MB), options).start()
 
 
-@contextlib.contextmanager
-def group(binary):
-    """Three nodes; the third has the small disk. A busy machine makes none of them lose its leader."""
-    cluster = Cluster(3, binary, {**OPTIONS, "raft.election-timeout-min-ms": 1500})
-    node = cluster.nodes[3]
-    node.server = SmallDiskServer(binary, SmallDisk(DISK_MB), node.server.args)
-    try:
-        yield cluster.start(), node
-    except BaseException:
-        for each in cluster.nodes.values():
-            print(f"--- node {each.id}\n{each.server.log_tail(25)}", file=sys.stderr)
-        raise
-    finally:
-        cluster.remove()
-        node.server.remove()
+@pytest.fixture
+def cluster():
+    """Three nodes, of which the third has the small disk."""
+    cluster = Cluster(OPTIONS | STEADY)
+    cluster.nodes[3] = SmallDiskServer(SmallDisk(DISK_MB), cluster.nodes[3].args)
+    return cluster.start()
 
 
 def lead(cluster, node, wanted):
@@ -64,25 +40,17 @@ def lead(cluster, node, wanted):
             return None
         if (leader is node) == wanted:
             return leader
-        leader.ask("RAFT.TRANSFER_LEADER", *([node.id] if wanted else []), timeout=10)
+        leader.ask("RAFT.TRANSFER_LEADER", *([node.id] if wanted else []))
         return None
-    return wait_until(f"leadership; {cluster.describe()}", moved, 30, 0.05)
-
-
-def same_everywhere(cluster, seconds=30):
-    def digests():
-        applied = {n.status().get("applied_index") for n in cluster.nodes.values()}
-        found = {str(n.ask("DEBUG", "DIGEST")) for n in cluster.nodes.values()}
-        return len(applied) == 1 and len(found) == 1 and None not in applied
-    wait_until("equal digests", digests, seconds, 0.05)
+    return wait_until("leadership", moved, 30, 0.05)
 
 
 def writers_at(*nodes):
-    writers = [Writer(f"w{i}", node.server, depth=8, seed=7) for i, node in enumerate(nodes)]
+    writers = [Writer(f"w{i}", node, depth=8, seed=7) for i, node in enumerate(nodes)]
     for writer in writers:
         writer.tolerate = REFUSED
         writer.start()
-    wait_until("the load runs", lambda: all(w.acked > 200 for w in writers), 30)
+    wait_until("the load runs", lambda: all(w.acked > 200 for w in writers))
     return writers
 
 
@@ -100,7 +68,7 @@ def judge(writers, node):
     for writer in writers:
         writer.join(40)
         assert not writer.is_alive(), "a client waits for ever"
-    with node.server.client(timeout=60) as client:
+    with node.client() as client:
         for writer in writers:
             writer.check(client)
 
@@ -112,24 +80,16 @@ def value(number):
 
 def write_state(node):
     """Fills what the log has reserved within a few dozen calls: on a busy machine, small writes take long for that."""
-    return str(node.ask("SET", "probe", random.randbytes(200_000), timeout=20))
+    return str(node.ask("SET", "probe", random.randbytes(200_000)))
 
 
-def checkpoints_go_on(binary):
+def test_checkpoints_resume_when_space_returns(tmp_path):
     """The disk of the states is full, the log's is not: the log runs full, as no checkpoint lets it shrink.
     Writes are refused then; with space, nobody has to say a word for all to go on."""
-    logs = pathlib.Path(tempfile.mkdtemp(prefix="kiwi-logs-"))
-    options = {"raft.log-dir": logs / "log", "raft.snapshot-bytes": "1mb", "raft.log-max-bytes": "8mb",
+    options = {"raft.log-dir": tmp_path / "log", "raft.snapshot-bytes": "1mb", "raft.log-max-bytes": "8mb",
                "raft.log-write-buffer-bytes": "1mb"}
-    try:
-        with lone_node(binary, options) as server:
-            checkpoints_go_on_at(server)
-    finally:
-        shutil.rmtree(logs)
-
-
-def checkpoints_go_on_at(server):
-    with server.client(timeout=30) as client:
+    server = lone_node(options)
+    with server.client() as client:
         def write(count, kind):
             replies = [client.command("SET", f"key{i % 200}", value(i + kind)) for i in range(count)]
             return "OK" if replies.count("OK") == count else next(r for r in replies if r != "OK")
@@ -151,134 +111,123 @@ def checkpoints_go_on_at(server):
         assert client.command("DEBUG", "DIGEST") == digest
 
 
-def a_lone_node(binary):
+def test_a_full_standalone_node_refuses_writes_and_recovers():
     """State and log on one disk: refused while it is full, and nothing is lost of what was not."""
-    with lone_node(binary, {**OPTIONS, "raft.snapshot-bytes": "1mb"}) as server:
-        def write_state():
-            with server.client(timeout=20) as client:
-                return str(client.command("SET", "probe", "x" * 100))
-        writers = [Writer(f"w{i}", server, depth=8, seed=3) for i in range(3)]
+    server = lone_node({**OPTIONS, "raft.snapshot-bytes": "1mb"})
+
+    def write_state():
+        with server.client() as client:
+            return str(client.command("SET", "probe", "x" * 100))
+    writers = [Writer(f"w{i}", server, depth=8, seed=3) for i in range(3)]
+    for writer in writers:
+        writer.tolerate = REFUSED
+        writer.start()
+    wait_until("the load runs", lambda: all(w.acked > 500 for w in writers))
+    for _ in range(3):
+        server.disk.fill()
+        wait_until("writes are refused", lambda: write_state().startswith("MISCONF"), 20, 0.01)
+        server.disk.give_back()
+        wait_until("writes are taken again", lambda: write_state() == "OK", 20, 0.01)
+        goes_on(writers)
+    with server.client() as client:
+        wait_until("a checkpoint is written", lambda: client.command("SAVE") == "OK", 20, 0.1)
+    server.kill()
+    for writer in writers:
+        writer.join(30)
+    server.start()
+    with server.client() as client:
         for writer in writers:
-            writer.tolerate = REFUSED
-            writer.start()
-        wait_until("the load runs", lambda: all(w.acked > 500 for w in writers), 30)
-        for _ in range(3):
-            server.disk.fill()
-            wait_until("writes are refused", lambda: write_state().startswith("MISCONF"), 20, 0.01)
-            server.disk.give_back()
-            wait_until("writes are taken again", lambda: write_state() == "OK", 20, 0.01)
-            goes_on(writers)
-        with server.client(timeout=20) as client:
-            wait_until("a checkpoint is written", lambda: client.command("SAVE") == "OK", 20, 0.1)
-        server.kill()
-        for writer in writers:
-            writer.join(30)
-        server.start()
-        with server.client(timeout=60) as client:
-            for writer in writers:
-                writer.check(client)
+            writer.check(client)
 
 
-def a_follower(binary):
+def test_a_full_follower_refuses_writes_and_catches_up(cluster):
     """It refuses its own clients' writes, the others go on; afterwards it catches up."""
-    with group(binary) as (cluster, node):
-        leader = lead(cluster, node, False)
-        writers = writers_at(leader, node)
-        node.server.disk.fill()
-        refused = wait_until("its clients are refused", lambda: re.match("MISCONF.*", write_state(node)), 30, 0.05)
-        assert len(refused[0]) > 30, f"not a clear error: {refused[0]}"
-        goes_on(writers[:1])
-        assert cluster.leader() is leader
-        wait_until(f"its status says why; {cluster.describe()}",
-                   lambda: "space" in node.status().get("storage_error", "").lower(), 30, 0.05)
-        node.server.disk.give_back()
-        wait_until("it takes writes again", lambda: write_state(node) == "OK", 30, 0.05)
-        goes_on(writers)
-        judge(writers, leader)
-        same_everywhere(cluster)
+    node = cluster.nodes[3]
+    leader = lead(cluster, node, False)
+    writers = writers_at(leader, node)
+    node.disk.fill()
+    refused = wait_until("its clients are refused", lambda: re.match("MISCONF.*", write_state(node)), 30, 0.05)
+    assert len(refused[0]) > 30, f"not a clear error: {refused[0]}"
+    goes_on(writers[:1])
+    assert cluster.leader() is leader
+    wait_until("its status says why",
+               lambda: "space" in node.status().get("storage_error", "").lower(), 30, 0.05)
+    node.disk.give_back()
+    wait_until("it takes writes again", lambda: write_state(node) == "OK", 30, 0.05)
+    goes_on(writers)
+    judge(writers, leader)
+    wait_equal(cluster.servers)
 
 
-def the_leader(binary):
+def test_a_full_leader_hands_over(cluster):
     """It hands over to a node whose disk is well, and comes back as a follower."""
-    with group(binary) as (cluster, node):
-        lead(cluster, node, True)
-        others = [n for n in cluster.nodes.values() if n is not node]
-        writers = writers_at(node, others[0])
-        node.server.disk.fill()
-        wait_until(f"another leads; {cluster.describe()}",
-                   lambda: any(n.leads() for n in others) and write_state(others[0]) == "OK", 30, 0.05)
-        goes_on(writers[1:])
-        node.server.disk.give_back()
-        wait_until("it takes writes again", lambda: write_state(node) == "OK", 30, 0.05)
-        goes_on(writers)
-        judge(writers, others[0])
-        same_everywhere(cluster)
+    node = cluster.nodes[3]
+    lead(cluster, node, True)
+    others = [n for n in cluster.servers if n is not node]
+    writers = writers_at(node, others[0])
+    node.disk.fill()
+    wait_until("another leads",
+               lambda: any(n.leads() for n in others) and write_state(others[0]) == "OK", 30, 0.05)
+    goes_on(writers[1:])
+    node.disk.give_back()
+    wait_until("it takes writes again", lambda: write_state(node) == "OK", 30, 0.05)
+    goes_on(writers)
+    judge(writers, others[0])
+    wait_equal(cluster.servers)
 
 
-def killed_while_full(binary):
+def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
     """A node that dies on a full disk starts, or says why not; with space it has lost nothing."""
-    with group(binary) as (cluster, node):
-        leader = lead(cluster, node, False)
-        writers = writers_at(leader)
-        for _ in range(3):
-            node.server.disk.fill()
-            wait_until("its clients are refused", lambda: re.match("MISCONF", write_state(node)), 30, 0.05)
-            node.kill()
-            node.server.start(wait=False)
-            def settled():
-                ended = not node.server.alive()
-                return ended or node.status().get("leader_id") in [n.id for n in cluster.nodes.values() if n is not node]
-            wait_until(f"it follows, or ends; {node.server.log_tail(5)}", settled, 30, 0.05)
-            if not node.server.alive():
-                assert "No space left" in node.server.log_tail(5), node.server.log_tail(5)
-            node.server.disk.give_back()
-            if not node.server.alive():
-                node.server.start(wait=False)
-            wait_until(f"it takes writes; {node.server.log_tail(5)}", lambda: write_state(node) == "OK", 30, 0.05)
-        judge(writers, node)
-        same_everywhere(cluster)
-
-
-def a_snapshot_finds_no_room(binary):
-    """It is tried again and again, leaves nothing behind each time, and goes through once there is room."""
-    with group(binary) as (cluster, node):
-        leader = lead(cluster, node, False)
+    node = cluster.nodes[3]
+    leader = lead(cluster, node, False)
+    writers = writers_at(leader)
+    for _ in range(3):
+        node.disk.fill()
+        wait_until("its clients are refused", lambda: re.match("MISCONF", write_state(node)), 30, 0.05)
         node.kill()
-        last = leader.status()["last_index"]
-        with leader.server.client(timeout=60) as client:
-            for i in range(0, 2000, 50):
-                client.pipeline([("SET", f"key{k}", value(k)) for k in range(i, i + 50)])
-        wait_until("the log begins behind what it has", lambda: leader.ask("RAFT.SNAPSHOT", timeout=20) == "OK" and
-                   leader.status().get("first_index", 0) > last + 1, 30, 0.1)
-        node.server.disk.fill(leave=6 << 20)
-        node.server.start(wait=False)
-        def refusals():
-            return node.server.log_tail(10000).count("cannot receive a snapshot")
-        wait_until(f"it does not fit; {node.server.log_tail(5)}", lambda: refusals() >= 2, 40, 0.05)
-        def nothing_fits():  # once the stage under way is gone, not even its beginning
-            node.server.disk.fill()
-            return leader.server.log_tail(10000).count("bytes=0 error=") >= 2
-        wait_until("it is refused at once", nothing_fits, 60, 0.05)
-        assert node.server.states() == ["state"], node.server.states()
-        assert write_state(leader) == "OK"
-        node.server.disk.give_back()
-        wait_until(f"it catches up; {node.server.log_tail(5)}", lambda: write_state(node) == "OK", 60, 0.05)
-        same_everywhere(cluster)
-        wait_until(f"one state; {node.server.states()}", lambda: len(node.server.states()) == 1, 20, 0.05)
-        assert node.ask("GET", "key1999") == value(1999)
+        node.start(wait=False)
+
+        def settled():
+            ended = not node.alive()
+            return ended or node.status().get("leader_id") in [n.id for n in cluster.servers if n is not node]
+        wait_until("it follows, or ends", settled, 30, 0.05)
+        if not node.alive():
+            node.expect_exit(1)
+            assert "No space left" in node.log_tail(5), node.log_tail(5)
+        node.disk.give_back()
+        if not node.alive():
+            node.start(wait=False)
+        wait_until("it takes writes", lambda: write_state(node) == "OK", 30, 0.05)
+    judge(writers, node)
+    wait_equal(cluster.servers)
 
 
-STORIES = (checkpoints_go_on, a_lone_node, a_follower, the_leader, killed_while_full, a_snapshot_finds_no_room)
+def test_a_snapshot_is_retried_until_it_fits(cluster):
+    """It is tried again and again, leaves nothing behind each time, and goes through once there is room."""
+    node = cluster.nodes[3]
+    leader = lead(cluster, node, False)
+    node.kill()
+    last = leader.status()["last_index"]
+    with leader.client() as client:
+        for i in range(0, 2000, 50):
+            client.pipeline([("SET", f"key{k}", value(k)) for k in range(i, i + 50)])
+    wait_until("the log begins behind what it has", lambda: leader.ask("RAFT.SNAPSHOT") == "OK" and
+               leader.status().get("first_index", 0) > last + 1, 30, 0.1)
+    node.disk.fill(leave=6 << 20)
+    node.start(wait=False)
 
+    def refusals():
+        return node.log_tail(10000).count("cannot receive a snapshot")
+    wait_until("it does not fit", lambda: refusals() >= 2, 40, 0.05)
 
-def main():
-    try:
-        SmallDisk(1).remove()
-    except NoNamespaces as reason:
-        print(f"skipped: no small disk on this machine: {reason}")
-        return SKIPPED
-    return run_stories(STORIES, __doc__)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    def nothing_fits():  # once the stage under way is gone, not even its beginning
+        node.disk.fill()
+        return leader.log_tail(10000).count("bytes=0 error=") >= 2
+    wait_until("it is refused at once", nothing_fits, 60, 0.05)
+    assert node.states() == ["state"], node.states()
+    assert write_state(leader) == "OK"
+    node.disk.give_back()
+    wait_until("it catches up", lambda: write_state(node) == "OK", 60, 0.05)
+    wait_equal(cluster.servers)
+    wait_until(f"one state; {node.states()}", lambda: len(node.states()) == 1, 20, 0.05)
+    assert node.ask("GET", "key1999") == value(1999)

@@ -2,6 +2,7 @@
 """Writes tests/golden/<version>/<engine>-<ending>/: once for each released version and log engine.
 
 `clean` was ended by SIGTERM, `killed` by kill -9 with writes behind the last checkpoint.
+Run it with PYTHONPATH=tests.
 """
 import argparse
 import json
@@ -9,8 +10,10 @@ import shutil
 import sys
 
 import golden_data
-from resp import RespError
-from server import KIWI, ROOT, Server, wait_until
+from testing import paths
+from testing.resp import RespError
+from testing.server import LOG_ENGINES, Server
+from testing.wait import wait_until
 
 
 def send(client, commands):
@@ -21,14 +24,13 @@ def send(client, commands):
 
 
 def make(args, engine, ending):
-    target = ROOT / "tests" / "golden" / args.version / f"{engine}-{ending}"
+    target = paths.ROOT / "tests" / "golden" / args.version / f"{engine}-{ending}"
     if target.exists():
         print(f"{target} is there already; a golden directory never changes")
         return 1
-    server = Server(args.server, {"raft.log-engine": engine, "raft.fsync": "always",
-                                  "raft.snapshot-bytes": "1mb"})
-    try:
-        server.start()
+    server = Server({"raft.log-engine": engine, "raft.fsync": "always", "raft.snapshot-bytes": "1mb"},
+                    binary=args.server)
+    with server:
         with server.client() as client:
             send(client, golden_data.before_checkpoint())
             send(client, [("BGSAVE",)])
@@ -41,19 +43,17 @@ def make(args, engine, ending):
         shutil.copytree(server.folder, target / "data", ignore=shutil.ignore_patterns(
             "LOG", "LOG.old*", "OPTIONS-*", "LOCK", "kiwi.lock"))
         (target / "expected.json").write_text(json.dumps(seen, indent=1) + "\n")
-    finally:
-        server.remove()
     size = sum(f.stat().st_size for f in target.rglob("*") if f.is_file())
-    print(f"{target.relative_to(ROOT)}: {size >> 10} KiB")
+    print(f"{target.relative_to(paths.ROOT)}: {size >> 10} KiB")
     return 0
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--server", default=str(KIWI))
+    parser.add_argument("--server", default=str(paths.kiwi_server()))
     parser.add_argument("--version", required=True, help="the version that writes it, such as 0.1.0")
     args = parser.parse_args()
-    return max(make(args, engine, ending) for engine in ("segments", "rocksdb", "leveldb")
+    return max(make(args, engine, ending) for engine in LOG_ENGINES
                for ending in ("clean", "killed"))
 
 

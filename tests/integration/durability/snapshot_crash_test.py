@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """kill -9 in the middle of snapshots, again and again, at both ends.
 
 Each round a follower is left behind the leader's log, gets a snapshot, and somebody dies at a moment of it:
@@ -14,17 +13,16 @@ Each round a follower is left behind the leader's log, gets a snapshot, and some
 A receiver that died is started among paused nodes first: it has the old state or the new one, and no
 folder of another. Then all are one again: equal digests, every acknowledged write there.
 """
-import argparse
-import pathlib
+import itertools
 import random
-import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "chaos"))
-from group import Cluster, as_dict  # noqa: E402
-from load import Torn, Writer  # noqa: E402
-from resp import RespError  # noqa: E402
-from server import KIWI, wait_until  # noqa: E402
+import pytest
+
+from testing.load import Torn, Writer
+from testing.resp import RespError, as_dict, ok
+from testing.server import FAULTS
+from testing.wait import wait_until
 
 MOMENTS = ("chunks", "staged", "installed", "checkpoint", "staged", "sender", "both", "leadership")
 KEYS, VALUE_BYTES = 500, 20_000
@@ -33,20 +31,13 @@ SLOW_SYNC_MS = 100
 REFUSED = r"^(UNKNOWN|CLUSTERDOWN|NOTLEADER)"
 
 
-def say(node, *command):
-    reply = node.ask(*command, timeout=30)
-    if reply is None or isinstance(reply, RespError):
-        raise RuntimeError(f"{command} on node {node.id}: {reply}")
-    return reply
-
-
 def states(node):
-    return sorted(p.name for p in node.server.folder.iterdir() if p.name.startswith("state"))
+    return sorted(p.name for p in node.folder.iterdir() if p.name.startswith("state"))
 
 
 def local_state(node):
     """(applied index, digest) of the node as it is, whoever leads."""
-    with node.server.client(timeout=10) as client:
+    with node.client(timeout=10) as client:
         assert client.command("CLIENT", "CONSISTENCY", "ANY") == "OK"
         return as_dict(client.command("RAFT.STATUS"))["applied_index"], str(client.command("DEBUG", "DIGEST"))
 
@@ -55,18 +46,18 @@ def equal_everywhere(cluster):
     """Waits for one applied index and one digest; returns them."""
     def one():
         try:
-            found = {local_state(n) for n in cluster.nodes.values()}
+            found = {local_state(n) for n in cluster.servers}
         except (OSError, KeyError):
             return None
         return found.pop() if len(found) == 1 else None
-    return wait_until(f"equal digests; {cluster.describe()}", one, 60, 0.05)
+    return wait_until("equal digests", one, 60, 0.05)
 
 
 class Lines:
     """What a node's log says from here on."""
 
     def __init__(self, node):
-        self.path = node.server.log
+        self.path = node.log
         self.begin = self.path.stat().st_size
 
     def have(self, text):
@@ -79,36 +70,17 @@ class Lines:
 
 
 class Rounds:
-    def __init__(self, args):
-        self.args = args
-        self.chance = random.Random(args.seed)
-        options = {"raft.snapshot-bytes-per-second": BYTES_PER_SECOND, "raft.log-engine": args.engine}
-        self.cluster = Cluster(3, args.server, options)
+    def __init__(self, cluster, seed):
+        self.cluster = cluster
+        self.seed = seed
+        self.chance = random.Random(seed)
         self.writers = []
         self.acked = 0
         self.found = {"old": 0, "new": 0}
-        self.number = 0
-
-    def run(self):
-        try:
-            self.cluster.start(60)
-            for self.number in range(1, self.args.kills + 1):
-                moment = self.args.moment or MOMENTS[(self.number - 1) % len(MOMENTS)]
-                begin = time.monotonic()
-                self.one(moment)
-                if self.args.verbose:
-                    print(f"round {self.number}: {moment}, {time.monotonic() - begin:.1f} s, "
-                          f"{self.acked} writes acknowledged so far", flush=True)
-        except BaseException:
-            for node in self.cluster.nodes.values():
-                print(f"--- node {node.id}\n{node.server.log_tail(25)}", file=sys.stderr)
-            raise
-        finally:
-            self.cluster.remove()
 
     def one(self, moment):
         leader = self.cluster.wait_serving(60)
-        receiver = self.chance.choice([n for n in self.cluster.nodes.values() if n is not leader])
+        receiver = self.chance.choice([n for n in self.cluster.servers if n is not leader])
         old = self.leave_behind(leader, receiver)
         quiet = moment in ("chunks", "staged", "installed", "checkpoint")
         new = local_state(leader)
@@ -117,40 +89,40 @@ class Rounds:
         lines = Lines(receiver)
         # With the file layer a kill is a power cut, too; without it the windows are as they really are.
         layer = moment in ("staged", "checkpoint") or self.chance.random() < 0.5
-        receiver.server.args["fault.file-layer"] = "yes" if layer else "no"
-        receiver.server.start(wait=False)
+        receiver.args["fault.file-layer"] = "yes" if layer else "no"
+        receiver.start(wait=False)
         killed = self.strike(moment, leader, receiver, lines, layer)
         if quiet:
             self.check_alone(receiver, old, new)
         for node in killed:
-            if not node.server.alive():
-                node.server.start(wait=False)
+            if not node.alive():
+                node.start(wait=False)
         self.cluster.wait_serving(60)
         if not quiet:
             self.judge_load()
-        for node in self.cluster.nodes.values():
-            say(node, "FAULT.CLEAR")
+        for node in self.cluster.servers:
+            ok(node.command("FAULT.CLEAR"))
         equal_everywhere(self.cluster)
-        for node in self.cluster.nodes.values():
-            wait_until(f"one state on node {node.id}: {states(node)}", lambda n=node: len(states(n)) == 1, 20)
+        for node in self.cluster.servers:
+            wait_until(f"one state on node {node.id}: {states(node)}", lambda n=node: len(states(n)) == 1)
 
     def leave_behind(self, leader, receiver):
         """The receiver's state is a checkpoint, and the others' logs begin behind it."""
         equal_everywhere(self.cluster)
-        wait_until("a checkpoint", lambda: receiver.ask("RAFT.SNAPSHOT", timeout=30) == "OK", 30)
+        wait_until("a checkpoint", lambda: receiver.ask("RAFT.SNAPSHOT") == "OK")
         old = equal_everywhere(self.cluster)
         # Alone it may not know that what came behind this is committed.
         checkpointed = receiver.status()["snapshot_index"]
         receiver.kill()
-        with leader.server.client(timeout=60) as client:
+        with leader.client() as client:
             for i in range(0, KEYS, 50):
                 replies = client.pipeline([("SET", f"bulk{k}", self.chance.randbytes(VALUE_BYTES))
                                            for k in range(i, i + 50)])
                 assert replies == ["OK"] * 50, replies
         self.begin_load(leader)
-        wait_until("some load", lambda: all(w.acked - w.first > 50 for w in self.writers), 30)
+        wait_until("some load", lambda: all(w.acked - w.first > 50 for w in self.writers))
         self.judge_load()
-        for node in self.cluster.nodes.values():
+        for node in self.cluster.servers:
             if node is not receiver:
                 wait_until(f"the log of node {node.id} begins behind it", lambda n=node: n.ask(
                     "RAFT.SNAPSHOT", timeout=30) == "OK" and n.status()["first_index"] > old[0] + 1, 60, 0.1)
@@ -161,7 +133,7 @@ class Rounds:
         chance = self.chance
         wait_until("the receiver answers", receiver.answers, 30, 0.002)
         if layer and moment in ("staged", "checkpoint"):
-            say(receiver, "FAULT.INJECT", "slow-disk", SLOW_SYNC_MS)
+            ok(receiver.command("FAULT.INJECT", "slow-disk", SLOW_SYNC_MS))
         if moment in ("chunks", "sender", "both", "leadership"):
             lines.wait("receiving a snapshot")
             part = chance.uniform(0, 0.9)
@@ -173,11 +145,11 @@ class Rounds:
         else:
             lines.wait("snapshot installed")
             if moment == "checkpoint":
-                receiver.ask("BGSAVE", timeout=20)
+                receiver.ask("BGSAVE")
             time.sleep(chance.uniform(0, 3 * SLOW_SYNC_MS / 1000 if moment == "checkpoint" else 0.05))
         if moment == "leadership":
-            third = next(n for n in self.cluster.nodes.values() if n not in (leader, receiver))
-            assert not isinstance(leader.ask("RAFT.TRANSFER_LEADER", third.id, timeout=20), RespError)
+            third = next(n for n in self.cluster.servers if n not in (leader, receiver))
+            assert not isinstance(leader.ask("RAFT.TRANSFER_LEADER", third.id), RespError)
             return []
         killed = {"sender": [leader], "both": [leader, receiver]}.get(moment, [receiver])
         for node in killed:
@@ -193,11 +165,11 @@ class Rounds:
 
     def check_alone(self, receiver, old, new):
         """Nobody speaks with it: what it has is what the crash left."""
-        others = [n for n in self.cluster.nodes.values() if n is not receiver]
+        others = [n for n in self.cluster.servers if n is not receiver]
         for node in others:
             node.pause()
         try:
-            receiver.server.start()
+            receiver.start()
             applied, digest = local_state(receiver)
             which = {old[1]: "old", new[1]: "new"}.get(digest)
             if which is None or applied < old[0]:
@@ -211,8 +183,8 @@ class Rounds:
                 node.resume()
 
     def begin_load(self, leader):
-        self.writers = [w.clone(leader.server) for w in self.writers] or [
-            Writer(f"w{i}", leader.server, depth=8, seed=self.args.seed) for i in range(2)]
+        self.writers = [w.clone(leader) for w in self.writers] or [
+            Writer(f"w{i}", leader, depth=8, seed=self.seed) for i in range(2)]
         for writer in self.writers:
             writer.tolerate = REFUSED
             writer.start()
@@ -224,36 +196,21 @@ class Rounds:
             writer.join(60)
             if writer.is_alive():
                 raise Torn("a client waits for ever")
-        node = self.chance.choice([n for n in self.cluster.nodes.values() if n.server.alive()])
-        with node.server.client(timeout=60) as client:
+        node = self.chance.choice([n for n in self.cluster.servers if n.alive()])
+        with node.client() as client:
             for writer in self.writers:
                 writer.check(client)
                 writer.check_kept(client)
         self.acked += sum(w.acked - w.first + 1 for w in self.writers)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--engine", default="segments")
-    parser.add_argument("--kills", type=int, default=8)
-    parser.add_argument("--moment", choices=sorted(set(MOMENTS)), help="only this one")
-    parser.add_argument("--seed", type=int, default=int(time.time()))
-    parser.add_argument("--verbose", action="store_true")
-    args = parser.parse_args()
-    rounds = Rounds(args)
-    try:
-        rounds.run()
-        if args.kills >= len(MOMENTS) and not args.moment and 0 in rounds.found.values():
-            raise Torn(f"all crashes left one kind of state: {rounds.found}")
-    except (Torn, AssertionError, RuntimeError, TimeoutError) as error:
-        replay = " ".join(["tests/integration/snapshot_crash_test.py", *sys.argv[1:], f"--seed {args.seed}"])
-        print(f"FAILED: round {rounds.number}: {type(error).__name__}: {error}\nagain: {replay}")
-        return 1
-    print(f"ok: {args.kills} snapshots interrupted ({args.engine}), the old state found {rounds.found['old']} times "
-          f"and the new one {rounds.found['new']}; {rounds.acked} acknowledged writes, none lost")
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.parametrize("engine, kills", [pytest.param("segments", 16, marks=pytest.mark.slow),
+                                           pytest.param("segments", 80, marks=pytest.mark.soak),
+                                           pytest.param("rocksdb", 24, marks=pytest.mark.soak)])
+def test_interrupted_snapshots_leave_the_old_state_or_the_new(start_cluster, engine, kills, seed):
+    options = {"raft.snapshot-bytes-per-second": BYTES_PER_SECOND, "raft.log-engine": engine}
+    rounds = Rounds(start_cluster(FAULTS | options), seed)
+    for moment in itertools.islice(itertools.cycle(MOMENTS), kills):
+        print(f"next moment: {moment}; {rounds.acked} writes were acknowledged so far", flush=True)
+        rounds.one(moment)
+    assert all(rounds.found.values()), "all crashes left the same kind of state"

@@ -1,13 +1,12 @@
-#!/usr/bin/env python3
 """Keys make room for others as maxmemory-policy says, and the same ones on all nodes."""
-import sys
 import threading
 import time
 
-from cluster_group import Group
-from resp import RespError, info
-from server import Server, wait_equal, wait_until
-from stories import run_stories
+import pytest
+
+from testing.cluster import wait_equal
+from testing.resp import RespError, info
+from testing.wait import wait_until
 
 LIMIT = 8_000_000
 VALUE = "x" * 1000
@@ -29,109 +28,104 @@ def used(client):
 
 
 def expect_within_limit(client):
-    wait_until("the data are below maxmemory", lambda: used(client) <= LIMIT * 1.02, 30)
+    wait_until("the data are below maxmemory", lambda: used(client) <= LIMIT * 1.02)
 
 
-def old_keys_go_first(binary):
-    with Server(binary, options("allkeys-lru")) as server, server.client(timeout=60) as client:
-        fill(client, keys=3000)
-        loved = [f"k{i}" for i in range(0, 3000, 30)]
-        for begin in range(0, KEYS, 500):
-            fill(client, f"n{begin}:", 500)
-            if begin % 5000 == 0:  # access times have seconds
-                moment = client.command("TIME")[0]
-                wait_until("the next second", lambda m=moment: client.command("TIME")[0] != m, pause=0.05)
-            client.pipeline([("GET", key) for key in loved])
-        kept = sum(client.pipeline([("EXISTS", key) for key in loved]))
-        others = sum(client.pipeline([("EXISTS", f"k{i}") for i in range(1, 3000, 30)]))
-        assert kept >= 95 and others <= 20, (kept, others)
-        assert int(info(client, "stats")["evicted_keys"]) > KEYS / 2
+def test_lru_evicts_old_keys_first(start_node):
+    node = start_node(options("allkeys-lru"))
+    client = node.client()
+    fill(client, keys=3000)
+    loved = [f"k{i}" for i in range(0, 3000, 30)]
+    for begin in range(0, KEYS, 500):
+        fill(client, f"n{begin}:", 500)
+        if begin % 5000 == 0:  # access times have seconds
+            moment = client.command("TIME")[0]
+            wait_until("the next second", lambda m=moment: client.command("TIME")[0] != m, pause=0.05)
+        client.pipeline([("GET", key) for key in loved])
+    kept = sum(client.pipeline([("EXISTS", key) for key in loved]))
+    others = sum(client.pipeline([("EXISTS", f"k{i}") for i in range(1, 3000, 30)]))
+    assert kept >= 95 and others <= 20, (kept, others)
+    assert int(info(client, "stats")["evicted_keys"]) > KEYS / 2
+    expect_within_limit(client)
+
+
+def test_lfu_keeps_frequent_keys(start_node):
+    node = start_node(options("allkeys-lfu"))
+    client = node.client()
+    fill(client, keys=1000)
+    for _ in range(300):
+        client.pipeline([("GET", f"k{i}") for i in range(100)])
+    # Each counter grows by chance; the mean hardly differs between runs.
+    counters = client.pipeline([("OBJECT", "FREQ", f"k{i}") for i in range(100)])
+    assert sum(counters) / 100 > 10, counters
+    fill(client, "n")
+    kept = sum(client.pipeline([("EXISTS", f"k{i}") for i in range(100)]))
+    assert kept >= 95, kept
+
+
+@pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])
+def test_volatile_policies_evict_only_keys_with_a_ttl(policy, start_node):
+    node = start_node(options(policy))
+    client = node.client()
+    fill(client, "forever", 2000)
+    fill(client, "soon", 1000, ("EX", 1000))
+    fill(client, "late", 20_000, ("EX", 100_000))
+    assert client.command("EXISTS", *[f"forever{i}" for i in range(2000)]) == 2000, policy
+    if policy == "volatile-ttl":
+        assert client.command("EXISTS", *[f"soon{i}" for i in range(1000)]) < 50
+    client.command("CONFIG", "SET", "maxmemory-policy", "noeviction")
+    reply = [r for r in client.pipeline([("SET", f"x{i}", VALUE) for i in range(10_000)]) if r != "OK"]
+    assert reply and reply[0].startswith("OOM "), "noeviction refuses"
+    client.command("CONFIG", "SET", "maxmemory-policy", policy)
+    client.pipeline([("PERSIST", f"{name}{i}") for name in ("soon", "late") for i in range(20_000)])
+    reply = client.pipeline([("SET", f"x{i}", VALUE) for i in range(10_000)])[-1]
+    assert isinstance(reply, RespError) and reply.startswith("OOM "), "no key is left that may go"
+
+
+def test_a_lower_limit_takes_effect(start_node):
+    node = start_node({"maxmemory-policy": "allkeys-random"})
+    client = node.client()
+    fill(client)
+    assert used(client) > 3 * LIMIT
+    assert client.command("CLIENT", "PAUSE", 100_000, "WRITE") == "OK"
+    assert client.command("CONFIG", "SET", "maxmemory", LIMIT) == "OK"
+    time.sleep(0.3)  # three rounds
+    assert client.command("DBSIZE") == KEYS, "no key goes while clients are paused"
+    assert client.command("CLIENT", "UNPAUSE") == "OK"
+    expect_within_limit(client)
+    assert client.command("DBSIZE") > 3000, "no more than needed goes"
+
+
+def test_large_values_fit(start_node):
+    node = start_node(options("allkeys-lru"))
+    client = node.client()
+    fill(client)
+    before = client.command("DBSIZE")
+    assert client.command("SET", "huge", "x" * (LIMIT + 1)).startswith("OOM "), "it can never fit"
+    assert client.command("DBSIZE") > before * 0.9, "nothing goes for it"
+    assert client.command("SETRANGE", "large", LIMIT // 2, "x") == LIMIT // 2 + 1
+    *_, made = client.pipeline([("MULTI",), ("SETRANGE", "other", LIMIT // 2, "x"), ("SET", "a", 1), ("EXEC",)])
+    assert made == [LIMIT // 2 + 1, "OK"], made
+    expect_within_limit(client)
+
+
+def test_all_nodes_evict_the_same_keys(start_cluster):
+    cluster = start_cluster(options("allkeys-lru"))
+
+    def run(server, prefix):
+        with server.client() as client:
+            fill(client, prefix, 10_000)
+
+    threads = [threading.Thread(target=run, args=(s, f"{i}:"), daemon=True) for i, s in enumerate(cluster.servers)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+
+    wait_equal(cluster.servers)
+    last = cluster.servers[0]
+    last.kill()
+    last.start()
+    wait_equal(cluster.servers)
+    with last.client() as client:
         expect_within_limit(client)
-
-
-def frequent_keys_stay(binary):
-    with Server(binary, options("allkeys-lfu")) as server, server.client(timeout=60) as client:
-        fill(client, keys=1000)
-        for _ in range(300):
-            client.pipeline([("GET", f"k{i}") for i in range(100)])
-        # Each counter grows by chance; the mean hardly differs between runs.
-        counters = client.pipeline([("OBJECT", "FREQ", f"k{i}") for i in range(100)])
-        assert sum(counters) / 100 > 10, counters
-        fill(client, "n")
-        kept = sum(client.pipeline([("EXISTS", f"k{i}") for i in range(100)]))
-        assert kept >= 95, kept
-
-
-def only_keys_with_a_time_to_live_go(binary):
-    for policy in ("volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"):
-        with Server(binary, options(policy)) as server, server.client(timeout=60) as client:
-            fill(client, "forever", 2000)
-            fill(client, "soon", 1000, ("EX", 1000))
-            fill(client, "late", 20_000, ("EX", 100_000))
-            assert client.command("EXISTS", *[f"forever{i}" for i in range(2000)]) == 2000, policy
-            if policy == "volatile-ttl":
-                assert client.command("EXISTS", *[f"soon{i}" for i in range(1000)]) < 50
-            client.command("CONFIG", "SET", "maxmemory-policy", "noeviction")
-            reply = [r for r in client.pipeline([("SET", f"x{i}", VALUE) for i in range(10_000)]) if r != "OK"]
-            assert reply and reply[0].startswith("OOM "), "noeviction refuses"
-            client.command("CONFIG", "SET", "maxmemory-policy", policy)
-            client.pipeline([("PERSIST", f"{name}{i}") for name in ("soon", "late") for i in range(20_000)])
-            reply = client.pipeline([("SET", f"x{i}", VALUE) for i in range(10_000)])[-1]
-            assert isinstance(reply, RespError) and reply.startswith("OOM "), "no key is left that may go"
-
-
-def a_lower_limit_takes_effect(binary):
-    with Server(binary, {"maxmemory-policy": "allkeys-random"}) as server, server.client(timeout=60) as client:
-        fill(client)
-        assert used(client) > 3 * LIMIT
-        assert client.command("CLIENT", "PAUSE", 100_000, "WRITE") == "OK"
-        assert client.command("CONFIG", "SET", "maxmemory", LIMIT) == "OK"
-        time.sleep(0.3)  # three rounds
-        assert client.command("DBSIZE") == KEYS, "no key goes while clients are paused"
-        assert client.command("CLIENT", "UNPAUSE") == "OK"
-        expect_within_limit(client)
-        assert client.command("DBSIZE") > 3000, "no more than needed goes"
-
-
-def large_values_fit(binary):
-    with Server(binary, options("allkeys-lru")) as server, server.client(timeout=60) as client:
-        fill(client)
-        before = client.command("DBSIZE")
-        assert client.command("SET", "huge", "x" * (LIMIT + 1)).startswith("OOM "), "it can never fit"
-        assert client.command("DBSIZE") > before * 0.9, "nothing goes for it"
-        assert client.command("SETRANGE", "large", LIMIT // 2, "x") == LIMIT // 2 + 1
-        *_, made = client.pipeline([("MULTI",), ("SETRANGE", "other", LIMIT // 2, "x"), ("SET", "a", 1), ("EXEC",)])
-        assert made == [LIMIT // 2 + 1, "OK"], made
-        expect_within_limit(client)
-
-
-def all_nodes_keep_the_same(binary):
-    with Group(binary, options("allkeys-lru")) as group:
-        failed = []
-
-        def run(server, prefix):
-            try:
-                with server.client(timeout=60) as client:
-                    fill(client, prefix, 10_000)
-            except AssertionError as error:
-                failed.append(error)
-
-        threads = [threading.Thread(target=run, args=(s, f"{i}:")) for i, s in enumerate(group.servers)]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join()
-        assert not failed, failed[0]
-
-        wait_equal(group.servers)
-        last = group.servers[0]
-        last.kill()
-        last.start()
-        wait_equal(group.servers)
-        with last.client() as client:
-            expect_within_limit(client)
-
-
-if __name__ == "__main__":
-    sys.exit(run_stories([old_keys_go_first, frequent_keys_stay, only_keys_with_a_time_to_live_go,
-                          a_lower_limit_takes_effect, large_values_fit, all_nodes_keep_the_same], __doc__))

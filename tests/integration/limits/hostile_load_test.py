@@ -1,33 +1,33 @@
-#!/usr/bin/env python3
 """Hostile clients of several kinds by turns, for as long as wanted, beside one quiet client.
 
 After each kind the server's memory and descriptors are recorded, and how long the quiet client waited meanwhile.
 Round after round these must stay as they were: what grows is what somebody can use to stop the server.
 """
-import argparse
 import multiprocessing
 import os
 import random
 import re
 import socket
 import statistics
-import sys
 import time
 
-from resp import Client, RespError, encode
-from server import KIWI, Server, wait_until
+import pytest
+
+from testing.resp import Client, RespError, encode
+from testing.server import Server
+from testing.wait import wait_until
 
 OPTIONS = {"maxmemory": "256mb", "client-output-buffer-limit": "normal 256mb 0 0"}
 ANSWER_SECONDS = 30  # within which the quiet client is answered, whatever happens
 ROUNDS_TO_WARM = 2  # memory that later rounds use again
 GROWTH_MAX = 64 << 20
 # They end the server or the session's dialogue, or change what is measured.
-LEFT_OUT = re.compile(r"^(shutdown|debug|monitor|config\|(set|rewrite|resetstat)|client\|(pause|kill|reply)|raft\..*|fault\..*|"
-                      r"save|quit|.*subscribe)\b")
+LEFT_OUT = re.compile(r"^(shutdown|debug|monitor|config\|(set|rewrite|resetstat)|client\|(pause|kill|reply)|"
+                      r"raft\..*|fault\..*|save|quit|.*subscribe)\b")
 EXTREMES = [b"", b"0", b"-1", b"1", b"536870911", b"536870912", b"4294967296", b"9223372036854775807",
-            b"-9223372036854775808", b"9223372036854775808", b"1e400", b"nan", b"-inf", b"0.1", b"*", b"*a*a*a*b", b"[", b"\\",
-            b"\x00\r\n$-1\r\n", b"\xff" * 300, b"x" * 100_000, b"EX", b"PX", b"KEEPTTL", b"GET", b"COUNT", b"MATCH", b"LIMIT",
-            b"ID", b"TYPE", b"normal", b"REPLACE", b"BY", b"WITHVALUES"]
+            b"-9223372036854775808", b"9223372036854775808", b"1e400", b"nan", b"-inf", b"0.1", b"*", b"*a*a*a*b", b"[",
+            b"\\", b"\x00\r\n$-1\r\n", b"\xff" * 300, b"x" * 100_000, b"EX", b"PX", b"KEEPTTL", b"GET", b"COUNT",
+            b"MATCH", b"LIMIT", b"ID", b"TYPE", b"normal", b"REPLACE", b"BY", b"WITHVALUES"]
 KEYS = [b"key%d" % i for i in range(8)]
 
 
@@ -85,7 +85,8 @@ def idle_floods(port, seconds, chance):
         crowd = []
         for _ in range(500):
             crowd.append(socket.create_connection(("127.0.0.1", port), timeout=5))
-            crowd[-1].send(chance.choice((b"", b"*3\r\n$3\r\nSE", b"*2\r\n$3\r\nGET\r\n$536870912\r\n", b"GET /", b"MULTI\r\n")))
+            crowd[-1].send(chance.choice((b"", b"*3\r\n$3\r\nSE", b"*2\r\n$3\r\nGET\r\n$536870912\r\n", b"GET /",
+                                          b"MULTI\r\n")))
         time.sleep(0.5)
         for sock in crowd:
             sock.close()
@@ -95,7 +96,8 @@ def huge_pipelines(port, seconds, chance):
     """All requests before the first reply, in one transaction or by themselves."""
     for _ in until(seconds):
         count = chance.choice((1000, 50_000, 200_000))
-        words = chance.choice((("SET", "key", "v"), ("GET", "key"), ("INCR", "counter"), ("WATCH", "key"), ("KEYS", "*")))
+        words = chance.choice((("SET", "key", "v"), ("GET", "key"), ("INCR", "counter"), ("WATCH", "key"),
+                               ("KEYS", "*")))
         request = encode(*words) * (count if words[0] != "KEYS" else 1000)
         if chance.random() < 0.3:
             request = encode("MULTI") + request + encode("EXEC")
@@ -139,20 +141,15 @@ def rest_of(server, client):
     return server.rss_bytes(), descriptors, threads
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--seconds", type=float, default=1800)
-    parser.add_argument("--each", type=float, default=20, help="seconds of each kind in a round")
-    parser.add_argument("--seed", type=int, default=int.from_bytes(os.urandom(4), "big"))
-    args = parser.parse_args()
-    print(f"seed {args.seed}\nround kind                 memory MB  descriptors  threads  quiet client ms: median   p99    max")
-    chance = random.Random(args.seed)
+def attack(seconds, seconds_each, chance):
+    """Runs rounds of all kinds of clients until `seconds` have passed."""
+    print("round kind                 memory MB  descriptors  threads  quiet client ms: median   p99    max")
     rests = []
-    with Server(args.server, OPTIONS) as server, server.client(ANSWER_SECONDS) as client:
-        for number, _ in enumerate(until(args.seconds), 1):
+    with Server(OPTIONS) as server, server.client(ANSWER_SECONDS) as client:
+        for number, _ in enumerate(until(seconds), 1):
             for kind in KINDS:
-                processes = [multiprocessing.Process(target=run_kind, args=(kind, server.port, args.each, chance.random()))
+                processes = [multiprocessing.Process(target=run_kind,
+                                                     args=(kind, server.port, seconds_each, chance.random()))
                              for _ in range(2)]
                 for process in processes:
                     process.start()
@@ -160,16 +157,21 @@ def main():
                 assert all(process.exitcode == 0 for process in processes), f"{kind.__name__} failed"
                 memory, descriptors, threads = rest_of(server, client)
                 print(f"{number:5} {kind.__name__:20} {memory >> 20:9} {descriptors:12} {threads:8} "
-                      f"{statistics.median(waits):24.2f} {waits[len(waits) * 99 // 100]:5.1f} {waits[-1]:6.1f}", flush=True)
+                      f"{statistics.median(waits):24.2f} {waits[len(waits) * 99 // 100]:5.1f} {waits[-1]:6.1f}",
+                      flush=True)
                 rests.append((number, memory, descriptors))
-        assert server.stop() == 0
     warm = [rest for rest in rests if rest[0] <= ROUNDS_TO_WARM]
     memory_max, descriptors_max = (max(rest[i] for rest in warm) for i in (1, 2))
     for number, memory, descriptors in rests:
         assert memory <= memory_max + GROWTH_MAX, f"memory grows: {memory >> 20} MB in round {number}"
         assert descriptors <= descriptors_max + 8, f"descriptors leak: {descriptors} in round {number}"
-    return 0
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.slow
+def test_a_quiet_client_is_served_beside_hostile_ones(chance):
+    attack(1, 4, chance)
+
+
+@pytest.mark.soak
+def test_memory_and_descriptors_stay_flat(chance, pytestconfig):
+    attack(pytestconfig.option.seconds, 20, chance)

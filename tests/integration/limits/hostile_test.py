@@ -1,21 +1,20 @@
-#!/usr/bin/env python3
-"""Clients that mean harm or know no better: after each, a fresh client is answered at once.
-
-Each story runs against one server with a limited reply buffer and a bounded number of clients; the
-server must stay the same process through all of them.
-"""
-import argparse
-import os
-import random
+"""Malicious and broken clients do not keep the server from answering others."""
 import socket
 import struct
-import sys
 import time
 
-from resp import Client, RespError, encode
-from server import KIWI, Server, wait_until
+import pytest
+
+from testing.resp import encode
 
 IDLE_CLIENTS = 1000
+
+
+@pytest.fixture
+def node(node):
+    """A server that must answer a new client at the end of the test."""
+    yield node
+    assert node.answers()
 
 
 def closed_or_error(port, raw, seconds=20):
@@ -38,19 +37,19 @@ def closed_or_error(port, raw, seconds=20):
 
 
 def send_and_leave(port, raw):
-    with socket.create_connection(("127.0.0.1", port), timeout=5) as sock:
+    with socket.create_connection(("127.0.0.1", port), timeout=60) as sock:
         try:
             sock.sendall(raw)
         except OSError:
             pass
 
 
-def garbage(server, chance):
+def test_random_bytes_do_no_harm(node, chance):
     for _ in range(200):
-        send_and_leave(server.port, chance.randbytes(chance.randint(1, 3000)))
+        send_and_leave(node.port, chance.randbytes(chance.randint(1, 3000)))
 
 
-def broken_resp(server, _):
+def test_protocol_errors_match_redis(node):
     """Frames that no client may send; the ones with a known answer are compared with Redis's text."""
     answers = {
         b"*1\r\n$-5\r\n": b"-ERR Protocol error: invalid bulk length",
@@ -66,59 +65,58 @@ def broken_resp(server, _):
         b"*1\r\n$" + b"1" * 70000: b"-ERR Protocol error: too big bulk count string",
     }
     for raw, expected in answers.items():
-        got = closed_or_error(server.port, raw)
+        got = closed_or_error(node.port, raw)
         assert got.startswith(expected), f"{raw[:40]!r}: {got[:120]!r}, not {expected!r}"
     for raw in (b"*0\r\n", b"*-1\r\n", b"\r\n\r\n"):
-        with server.client() as client:
+        with node.client() as client:
             client.send(raw + encode("PING"))
             assert client.read() == "PONG", raw
 
 
-def http_runs_no_commands(server, _):
+def test_http_runs_no_commands(node):
     """A web page can make a browser send such requests: their bodies must not be executed."""
     attack = encode("SET", "hacked", 1) + b"SET hacked 1\r\n"
     for raw in (b"POST / HTTP/1.1\r\nHost: x\r\n\r\n", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"host: x\r\n",
                 encode("post", "/")):
-        closed_or_error(server.port, raw + attack)
-        with server.client() as client:
+        closed_or_error(node.port, raw + attack)
+        with node.client() as client:
             assert client.command("GET", "hacked") is None, raw
-    if server.kind == "kiwi":
-        assert server.log.read_text().count("possible attack") == 1, "one warning a minute"
+    assert node.log.read_text().count("possible attack") == 1, "one warning a minute"
 
 
-def oversized_promises(server, _):
+def test_announced_sizes_reserve_no_memory(node):
     """Many clients that announce huge arguments and send nothing cost next to nothing."""
-    before = server.rss_bytes()
+    before = node.rss_bytes()
     socks = []
     for _ in range(100):
-        sock = socket.create_connection(("127.0.0.1", server.port), timeout=5)
+        sock = socket.create_connection(("127.0.0.1", node.port), timeout=60)
         sock.sendall(b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$536870912\r\nx")
         socks.append(sock)
     for _ in range(100):
-        sock = socket.create_connection(("127.0.0.1", server.port), timeout=5)
+        sock = socket.create_connection(("127.0.0.1", node.port), timeout=60)
         sock.sendall(b"*1000000\r\n$3\r\nDEL\r\n$1\r\nx\r\n")
         socks.append(sock)
-    answers_fresh_client(server)
-    grown = server.rss_bytes() - before
+    assert node.answers()
+    grown = node.rss_bytes() - before
     for sock in socks:
         sock.close()
     assert grown < 200 << 20, f"200 announcements cost {grown >> 20} MB"
 
 
-def byte_by_byte(server, _):
-    with server.client() as client:
+def test_commands_may_arrive_byte_by_byte(node):
+    with node.client() as client:
         raw = encode("SET", "slow", "v" * 50) + encode("GET", "slow") + b"PING\r\n"
         for i in range(len(raw)):
             client.send(raw[i:i + 1])
         assert [client.read(), client.read(), client.read()] == ["OK", b"v" * 50, "PONG"]
 
 
-def cut_anywhere(server, chance):
+def test_a_pipeline_may_be_split_anywhere(node, chance):
     """A pipeline of big and small arguments, cut at random places."""
     big = chance.randbytes(300000)
     raw = b"".join(encode("SET", f"cut:{i}", big if i % 7 == 0 else i) + encode("GET", f"cut:{i}")
                    for i in range(50))
-    with server.client() as client:
+    with node.client() as client:
         at = 0
         got = []
         while at < len(raw):
@@ -131,12 +129,12 @@ def cut_anywhere(server, chance):
             assert got[0] == "OK" and got[1] == want, f"cut:{i}"
 
 
-def never_reading(server, _):
+def test_a_client_that_never_reads_uses_bounded_memory(node):
     """A client that asks for gigabytes and reads nothing is stopped, not fed from memory."""
-    with server.client() as client:
+    with node.client() as client:
         assert client.command("SET", "large", b"x" * (1 << 20)) == "OK"
-    before = server.rss_bytes()
-    sock = socket.create_connection(("127.0.0.1", server.port), timeout=5)
+    before = node.rss_bytes()
+    sock = socket.create_connection(("127.0.0.1", node.port), timeout=60)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
     sock.settimeout(1)
     request = encode("GET", "large") * 100
@@ -146,32 +144,32 @@ def never_reading(server, _):
     except OSError:
         pass  # it stopped reading us, or closed: both are right
     for _ in range(20):
-        answers_fresh_client(server)
+        assert node.answers()
         time.sleep(0.05)
-    grown = server.rss_bytes() - before
+    grown = node.rss_bytes() - before
     sock.close()
     assert grown < 200 << 20, f"a client that does not read costs {grown >> 20} MB"
 
 
-def resets(server, chance):
+def test_connection_resets_do_no_harm(node, chance):
     """Connections that are reset with replies under way."""
     for _ in range(200):
-        sock = socket.create_connection(("127.0.0.1", server.port), timeout=5)
+        sock = socket.create_connection(("127.0.0.1", node.port), timeout=60)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         sock.sendall(encode("SET", "r", "x" * 1000) * chance.randint(1, 50) + encode("GET", "r") * 20)
         sock.close()
 
 
-def idle_crowd(server, _):
+def test_idle_connections_do_not_block_new_ones(node):
     """A thousand idle connections, some within a half-sent command, and a fresh client beside them."""
     socks = []
     for i in range(IDLE_CLIENTS):
-        sock = socket.create_connection(("127.0.0.1", server.port), timeout=10)
+        sock = socket.create_connection(("127.0.0.1", node.port), timeout=10)
         if i % 3 == 0:
             sock.sendall(b"*3\r\n$3\r\nSE")
         socks.append(sock)
-    answers_fresh_client(server)
-    with server.client() as client:
+    assert node.answers()
+    with node.client() as client:
         text = client.command("INFO", "clients").decode()
         count = int(text.split("connected_clients:")[1].split()[0])
         assert count >= IDLE_CLIENTS, f"connected_clients says {count}"
@@ -179,11 +177,11 @@ def idle_crowd(server, _):
         sock.close()
 
 
-def too_many_clients(server, _):
+def test_clients_beyond_maxclients_are_refused(node):
     """Past maxclients a client is told so; it is served again when others have left."""
-    with server.client() as admin:
+    with node.client() as admin:
         assert admin.command("CONFIG", "SET", "maxclients", "50") == "OK"
-        crowd = [socket.create_connection(("127.0.0.1", server.port), timeout=5) for _ in range(60)]
+        crowd = [socket.create_connection(("127.0.0.1", node.port), timeout=60) for _ in range(60)]
         refused = 0
         for sock in crowd:
             sock.settimeout(20)
@@ -199,9 +197,9 @@ def too_many_clients(server, _):
         assert admin.command("CONFIG", "SET", "maxclients", "10000") == "OK"
 
 
-def deep_pipeline(server, _):
+def test_a_deep_pipeline_is_answered_completely(node):
     """A hundred thousand commands before the first reply is read, from a client that does read later."""
-    with server.client(timeout=30) as client:
+    with node.client() as client:
         count = 100000
         raw = encode("INCR", "deep") * count
         client.sock.setblocking(False)
@@ -219,48 +217,3 @@ def deep_pipeline(server, _):
             except BlockingIOError:
                 time.sleep(0.001)
         assert got.endswith(b":%d\r\n" % count), got[-40:]
-
-
-def answers_fresh_client(server):
-    begin = time.monotonic()
-    with Client(server.port, timeout=5) as client:
-        reply = client.command("PING")
-        assert reply == "PONG" and not isinstance(reply, RespError), reply
-    assert time.monotonic() - begin < 5
-
-
-STORIES = [garbage, broken_resp, http_runs_no_commands, oversized_promises, byte_by_byte, cut_anywhere, never_reading, resets,
-           idle_crowd, too_many_clients, deep_pipeline]
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--server", default=str(KIWI))
-    parser.add_argument("--kind", choices=("kiwi", "redis"), default="kiwi")
-    parser.add_argument("--only", default="")
-    parser.add_argument("--seed", type=int, default=int.from_bytes(os.urandom(4), "big"))
-    args = parser.parse_args()
-    failed = []
-    with Server(args.server, {} if args.kind == "kiwi" else {"save": ""}, kind=args.kind) as server:
-        for story in STORIES:
-            if args.only and args.only != story.__name__:
-                continue
-            try:
-                story(server, random.Random(args.seed))
-                wait_until("a fresh client is answered", lambda: answers_fresh_client(server) is None, 5)
-                assert server.alive()
-                print(f"ok      {story.__name__}", flush=True)
-            except Exception as error:  # one story's failure must not hide the others
-                failed.append(story.__name__)
-                print(f"FAILED  {story.__name__}: {type(error).__name__}: {error}", flush=True)
-                if not server.alive():
-                    print(f"the server ended: {server.log_tail()}")
-                    break
-        assert failed or server.stop() == 0, "SIGTERM did not end the server with 0"
-    if failed:
-        print(f"again: tests/integration/hostile_test.py --seed {args.seed} --only {failed[0]}")
-    return 1 if failed else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

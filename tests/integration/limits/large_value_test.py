@@ -1,24 +1,22 @@
-#!/usr/bin/env python3
-"""Stories of a value of 512 MB, the largest there is, on its way through a group: nobody loses the
-leader over it, whatever way it takes."""
+"""A value of 512 MB, the largest possible, passes through a cluster without causing an election."""
 import multiprocessing
-import pathlib
 import random
 import re
-import sys
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "chaos"))
-from cluster_group import Group  # noqa: E402
-from resp import Client  # noqa: E402
-from server import wait_until  # noqa: E402
-from stories import run_stories  # noqa: E402
+import pytest
+
+from testing.resp import Client
+from testing.wait import wait_until
 
 MB = 1 << 20
 SIZE = 512 * MB
 PATIENCE = 240  # for a disk that takes a few megabytes a second
 # Twice the default: what once held up a heartbeat here did so for longer, a busy machine rarely does.
 OPTIONS = {"raft.election-timeout-min-ms": 1000}
+
+
+pytestmark = [pytest.mark.slow, pytest.mark.exclusive, pytest.mark.timeout(1200)]
 
 
 def send_value(client, key, chunk):
@@ -29,10 +27,10 @@ def send_value(client, key, chunk):
     client.send(b"\r\n")
 
 
-def elections(group):
+def elections(cluster):
     """What moves when a node loses its leader: terms, and the leader each node knows of."""
     found = {}
-    for server in group.alive():
+    for server in cluster.alive():
         with server.client(PATIENCE) as client:
             info = client.command("INFO", "raft").decode()
         fields = dict(line.split(":", 1) for line in info.splitlines() if ":" in line)
@@ -40,14 +38,14 @@ def elections(group):
     return found
 
 
-def lost_leaders(group):
-    return sum(s.log.read_text(errors="replace").count("leader changed leader=0 ") for s in group.servers)
+def lost_leaders(cluster):
+    return sum(s.log.read_text(errors="replace").count("leader changed leader=0 ") for s in cluster.servers)
 
 
-def check_everywhere(group, key, probe):
+def check_everywhere(cluster, key, probe):
     """All nodes hold it, and the same."""
     digests = set()
-    for server in group.servers:
+    for server in cluster.servers:
         with server.client(PATIENCE) as client:
             assert client.command("STRLEN", key) == SIZE, server.log_tail()
             offset, part = probe
@@ -99,12 +97,6 @@ class Beside:
             assert replies["INCR"] == list(range(first, first + len(replies["INCR"]))), replies["INCR"][:3]
 
 
-def memory(server, field):
-    """VmRSS or VmHWM (the peak) of its process, in bytes."""
-    status = pathlib.Path(f"/proc/{server.process.pid}/status").read_text()
-    return int(re.search(rf"{field}:\s+(\d+) kB", status)[1]) << 10
-
-
 def used(server):
     """Bytes that the server counts as its data."""
     with server.client(PATIENCE) as client:
@@ -115,58 +107,58 @@ def value_of(seed, size=MB):
     return random.Random(seed).randbytes(size)
 
 
-def replicates_without_an_election(binary):
+def test_a_large_value_replicates_without_an_election(start_cluster):
     """Through the leader, all alike (which compresses a thousand times), and through a follower, random.
     """
-    with Group(binary, OPTIONS) as group:
-        leader = group.leader()
-        for through, chunk in ((leader, b"x" * MB), (group.followers()[0], value_of(1))):
-            before, lost = elections(group), lost_leaders(group)
-            with Beside(leader) as beside, through.client(PATIENCE) as client:
-                send_value(client, b"big", chunk)
-                begin = time.monotonic()
-                reply = client.read()
-                took_s = time.monotonic() - begin
-            assert reply == "OK", (reply, through.log_tail())
-            # On a quiet machine, 50 and 10 ms.
-            longest = beside.longest_ms
-            assert longest["INCR"] < 3000 and longest["PING"] < 1000, longest
-            peaks = [memory(server, "VmHWM") / SIZE for server in group.servers]
-            print(f"{SIZE >> 20} MB through the {'leader' if through is leader else 'follower'}: answered "
-                  f"{took_s:.1f} s after its last byte; another client's write waited {longest['INCR']} ms, its PING "
-                  f"{longest['PING']} ms; peak memory {max(peaks):.1f} times the value's size")
-            assert max(peaks) < 3, peaks  # of the second one: the first is still there
-            check_everywhere(group, "big", (SIZE - 100, chunk[-100:]))
-            assert elections(group) == before, (before, elections(group))
-            assert lost_leaders(group) == lost, [s.log_tail() for s in group.servers]
+    cluster = start_cluster(OPTIONS)
+    leader = cluster.leader()
+    for through, chunk in ((leader, b"x" * MB), (cluster.followers()[0], value_of(1))):
+        before, lost = elections(cluster), lost_leaders(cluster)
+        with Beside(leader) as beside, through.client(PATIENCE) as client:
+            send_value(client, b"big", chunk)
+            begin = time.monotonic()
+            reply = client.read()
+            took_s = time.monotonic() - begin
+        assert reply == "OK", (reply, through.log_tail())
+        # On a quiet machine, 50 and 10 ms.
+        longest = beside.longest_ms
+        assert longest["INCR"] < 3000 and longest["PING"] < 1000, longest
+        peaks = [server.peak_bytes() / SIZE for server in cluster.servers]
+        print(f"{SIZE >> 20} MB through the {'leader' if through is leader else 'follower'}: answered "
+              f"{took_s:.1f} s after its last byte; another client's write waited {longest['INCR']} ms, its PING "
+              f"{longest['PING']} ms; peak memory {max(peaks):.1f} times the value's size")
+        assert max(peaks) < 3, peaks  # of the second one: the first is still there
+        check_everywhere(cluster, "big", (SIZE - 100, chunk[-100:]))
+        assert elections(cluster) == before, (before, elections(cluster))
+        assert lost_leaders(cluster) == lost, [s.log_tail() for s in cluster.servers]
 
 
-def a_follower_that_missed_it_gets_it(binary):
+def test_a_follower_catches_up_on_a_large_value(start_cluster):
     """It was down meanwhile: the leader reads the value back from its log, and leads on."""
     # Else a checkpoint would do instead of the log.
     options = {**OPTIONS, "raft.snapshot-bytes": "4gb", "raft.log-max-bytes": "8gb"}
-    with Group(binary, options) as group:
-        leader, down = group.leader(), group.followers()[1]
-        down.stop()
-        chunk = value_of(2)
-        with leader.client(PATIENCE) as client:
-            send_value(client, b"big", chunk)
-            assert client.read() == "OK"
-            for i in range(200):  # of which none is in the leader's memory any more, but the last ones
-                assert client.command("SET", f"after{i}", "v" * 100_000) == "OK"
-        before = elections(group)
-        lost = lost_leaders(group)
-        with Beside(leader):
-            down.start()
+    cluster = start_cluster(options)
+    leader, down = cluster.leader(), cluster.followers()[1]
+    down.stop()
+    chunk = value_of(2)
+    with leader.client(PATIENCE) as client:
+        send_value(client, b"big", chunk)
+        assert client.read() == "OK"
+        for i in range(200):  # of which none is in the leader's memory any more, but the last ones
+            assert client.command("SET", f"after{i}", "v" * 100_000) == "OK"
+    before = elections(cluster)
+    lost = lost_leaders(cluster)
+    with Beside(leader):
+        down.start()
 
-            def caught_up():
-                with down.client(PATIENCE) as client:
-                    return client.command("GET", "after199") == b"v" * 100_000
-            wait_until(f"the follower has caught up; {down.log_tail()}", caught_up, PATIENCE, 0.2)
-        check_everywhere(group, "big", (SIZE - 100, chunk[-100:]))
-        after = elections(group)
-        assert before.items() <= after.items(), (before, after)
-        assert lost_leaders(group) == lost, [s.log_tail() for s in group.servers]
+        def caught_up():
+            with down.client(PATIENCE) as client:
+                return client.command("GET", "after199") == b"v" * 100_000
+        wait_until("the follower has caught up", caught_up, PATIENCE, 0.2)
+    check_everywhere(cluster, "big", (SIZE - 100, chunk[-100:]))
+    after = elections(cluster)
+    assert before.items() <= after.items(), (before, after)
+    assert lost_leaders(cluster) == lost, [s.log_tail() for s in cluster.servers]
 
 
 def half_way(server, before):
@@ -174,16 +166,16 @@ def half_way(server, before):
     wait_until("an upload is under way", lambda: used(server) > before + SIZE // 4, PATIENCE, 0.01)
 
 
-def check_outcome(group, reply, old, chunk):
+def check_outcome(cluster, reply, old, chunk):
     """An acknowledged value is everywhere; another one is there as a whole, or not at all."""
-    with group.leader().client(PATIENCE) as client:
+    with cluster.leader().client(PATIENCE) as client:
         size = client.command("STRLEN", "big")
     assert size == SIZE or (reply != "OK" and size == len(old)), (reply, size)
     probe = chunk[-100:] if size == SIZE else old
 
     def same():
         digests = set()
-        for server in group.servers:
+        for server in cluster.servers:
             with server.client(PATIENCE) as client:
                 if client.command("GETRANGE", "big", size - len(probe), size - 1) != probe:
                     return False
@@ -192,42 +184,36 @@ def check_outcome(group, reply, old, chunk):
     wait_until("all nodes hold the same", same, PATIENCE, 0.2)
 
 
-def survives_kills_in_the_middle(binary):
+def test_a_large_value_stays_atomic_through_kills(start_cluster):
     """kill -9 of a node that receives it, of the leader, and of the node that sends it, each half way."""
     # Checkpoints and snapshots are small enough to be written meanwhile.
     options = {**OPTIONS, "raft.snapshot-bytes": "8mb", "raft.log-max-bytes": "64mb"}
-    with Group(binary, options) as group:
-        replies = {}
-        for victim in ("receiver", "leader", "sender"):
-            leader = group.leader()
-            through, other = group.followers()
-            if victim == "receiver":
-                through, other = leader, through
-            killed = {"receiver": other, "leader": leader, "sender": through}[victim]
-            with leader.client(PATIENCE) as client:
-                assert client.command("SET", "big", victim) == "OK"
-            watched = other if killed is not other else leader
-            wait_until("the last value is gone", lambda: used(watched) < SIZE // 8, PATIENCE, 0.1)
-            before = used(watched)
-            chunk = value_of(victim)
-            with through.client(PATIENCE) as client:
-                send_value(client, b"big", chunk)
-                half_way(watched, before)
-                killed.kill()
-                killed.start()
-                try:
-                    replies[victim] = client.read()
-                except ConnectionError as error:
-                    replies[victim] = repr(error)
-            check_outcome(group, replies[victim], victim.encode(), chunk)
-        print(replies)
-        assert replies["receiver"] == "OK" and replies["sender"] != "OK", replies
-        # Nobody sends the rest of the last one.
-        for server in group.servers:
-            wait_until("the rest of the upload is dropped", lambda s=server: used(s) < SIZE // 8, PATIENCE, 0.5)
-
-
-STORIES = [replicates_without_an_election, a_follower_that_missed_it_gets_it, survives_kills_in_the_middle]
-
-if __name__ == "__main__":
-    sys.exit(run_stories(STORIES, __doc__))
+    cluster = start_cluster(options)
+    replies = {}
+    for victim in ("receiver", "leader", "sender"):
+        leader = cluster.leader()
+        through, other = cluster.followers()
+        if victim == "receiver":
+            through, other = leader, through
+        killed = {"receiver": other, "leader": leader, "sender": through}[victim]
+        with leader.client(PATIENCE) as client:
+            assert client.command("SET", "big", victim) == "OK"
+        watched = other if killed is not other else leader
+        wait_until("the last value is gone", lambda: used(watched) < SIZE // 8, PATIENCE, 0.1)
+        before = used(watched)
+        chunk = value_of(victim)
+        with through.client(PATIENCE) as client:
+            send_value(client, b"big", chunk)
+            half_way(watched, before)
+            killed.kill()
+            killed.start()
+            try:
+                replies[victim] = client.read()
+            except ConnectionError as error:
+                replies[victim] = repr(error)
+        check_outcome(cluster, replies[victim], victim.encode(), chunk)
+    print(replies)
+    assert replies["receiver"] == "OK" and replies["sender"] != "OK", replies
+    # Nobody sends the rest of the last one.
+    for server in cluster.servers:
+        wait_until("the rest of the upload is dropped", lambda s=server: used(s) < SIZE // 8, PATIENCE, 0.5)

@@ -1,24 +1,25 @@
-#!/usr/bin/env python3
 """Runs the commands of docs/guides one by one and compares what they print. `…` stands for any text.
 
 Ports 7001 to 7003 of the pages are three nodes, 9722 is the first one's endpoint for metrics, and 6379 is a
 redis-server.
 """
-import argparse
+import contextlib
+import itertools
 import os
-import pathlib
 import re
 import shutil
 import signal
 import subprocess
-import sys
-import tempfile
 
-from cluster_group import Group
-from operations_test import pattern
-from server import KIWI, ROOT, Server, free_port, wait_until
+import pytest
 
-GUIDES = ROOT / "docs" / "guides"
+from testing import paths
+from testing.cluster import STEADY
+from testing.documents import pattern
+from testing.server import FAULTS
+from testing.wait import wait_until
+
+GUIDES = paths.ROOT / "docs" / "guides"
 # Repeated until they show it.
 LOOKS = ("curl", "redis-cli -p 7002 get", "redis-cli -p 7001 dbsize", "kiwi-ctl --node 127.0.0.1:7001 status",
          "kiwi-ctl --node 127.0.0.1:7001 trace", "tail")
@@ -42,13 +43,14 @@ def steps(text):
 class Reader:
     """Somebody who follows the guides in a folder of their own."""
 
-    def __init__(self, binary, group, redis):
-        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kiwi-guides-"))
-        (self.folder / "docs").symlink_to(ROOT / "docs")
+    def __init__(self, folder, cluster, redis):
+        self.folder = folder
+        (self.folder / "docs").symlink_to(paths.ROOT / "docs")
         self.redis = redis
-        self.ports = {"6379": redis.port, "9722": group.servers[0].args["metrics.port"]}
-        self.ports |= {str(7001 + i): server.port for i, server in enumerate(group.servers)}
-        self.environment = os.environ | {"PATH": f"{pathlib.Path(binary).resolve().parent}:{os.environ['PATH']}"}
+        self.ports = {"6379": redis.port, "9722": cluster.servers[0].args["metrics.port"]}
+        self.ports |= {str(7001 + i): server.port for i, server in enumerate(cluster.servers)}
+        programs = f"{paths.kiwi_server().parent}:{paths.reference('redis-cli').parent}"
+        self.environment = os.environ | {"PATH": f"{programs}:{os.environ['PATH']}"}
         self.shells = []
 
     def run(self, command):
@@ -63,6 +65,8 @@ class Reader:
         done = subprocess.run(["bash", "-o", "pipefail", "-c", translated], cwd=self.folder, timeout=SECONDS,
                               env=self.environment, text=True, stdout=subprocess.PIPE,
                               stderr=subprocess.STDOUT, check=False)
+        if command == "redis-cli -p 6379 shutdown":
+            self.redis.expect_exit(0)
         return done.stdout
 
     def follow(self, page, section, command, shown):
@@ -81,9 +85,7 @@ class Reader:
         if page == "monitor.md" and section == "Prometheus":
             text = re.search(r"```yaml\n(.*?)```", (GUIDES / page).read_text(), re.S)[1]
             (self.folder / "prometheus.yml").write_text(text)
-            shutil.copy(ROOT / "docs" / "alerts" / "kiwi.yml", self.folder)
-        if not self.redis.alive():  # a page has shut it down
-            self.redis.start()
+            shutil.copy(paths.ROOT / "docs" / "alerts" / "kiwi.yml", self.folder)
         with self.redis.client() as client:
             if section.startswith("1. "):
                 client.pipeline([("SET", f"key {i}", i, "EX", 10000) for i in range(1000)])
@@ -91,37 +93,17 @@ class Reader:
             elif section.startswith("2. "):  # as clients did during the copy
                 client.pipeline([("DEL", "key 1", "key 2"), ("LPUSH", "new 1", 1), ("SET", "new 2", 2)])
 
-    def remove(self):
+    def close(self):
         for shell in self.shells:
             shell.send_signal(signal.SIGTERM)
             shell.wait(10)
-        shutil.rmtree(self.folder)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", default=str(KIWI))
-    binary = parser.parse_args().server
-    group = Group(binary, {"fault.enabled": "yes"})
-    for server in group.servers:
-        server.args["metrics.port"] = free_port()
-    with group, Server("redis-server", kind="redis") as redis:
-        reader = Reader(binary, group, redis)
-        try:
-            for page in sorted(GUIDES.glob("*.md")):
-                with group.leader().client() as client:
-                    client.command("FLUSHALL")
-                before = None
-                for section, command, shown in steps(page.read_text()):
-                    if section != before:
-                        reader.prepare(page.name, section)
-                        before = section
-                    reader.follow(page.name, section, command, shown)
-                print(f"ok      {page.name}", flush=True)
-        finally:
-            reader.remove()
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.parametrize("page", [path.name for path in sorted(GUIDES.glob("*.md")) if steps(path.read_text())])
+def test_a_guide_shows_what_its_commands_print(tmp_path, start_cluster, reference, page):
+    cluster = start_cluster(FAULTS | STEADY, metrics=True)
+    with contextlib.closing(Reader(tmp_path, cluster, reference)) as reader:
+        for section, its_steps in itertools.groupby(steps((GUIDES / page).read_text()), key=lambda step: step[0]):
+            reader.prepare(page, section)
+            for step in its_steps:
+                reader.follow(page, *step)

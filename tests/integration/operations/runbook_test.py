@@ -1,24 +1,23 @@
-#!/usr/bin/env python3
 """Follows docs/operations.md: runs its commands one by one on servers of its own and compares what they show.
 
 Each machine of the page is a folder here, and its addresses are ports of this machine. systemctl is played by
 this test; the other commands run as they stand there.
 """
-import argparse
-import pathlib
+import collections
 import re
 import shlex
-import shutil
 import subprocess
-import sys
-import tempfile
 
-from resp import RespError
-from server import KIWI, ROOT, Server, free_port, wait_until
+from testing import paths
+from testing.ctl import ctl_command
+from testing.documents import pattern
+from testing.ports import free_port
+from testing.resp import ok
+from testing.server import Server
+from testing.wait import wait_until
 
-PAGE = ROOT / "docs" / "operations.md"
+PAGE = paths.ROOT / "docs" / "operations.md"
 LOOKS = ("curl", "kiwi-ctl status")  # repeated until they show what the page says
-PORTS = ("6379", "16379", "9722")
 SECONDS = 120
 
 
@@ -40,11 +39,10 @@ class Page:
 
 
 class Machines:
-    def __init__(self, binary, conf):
-        self.binary, self.conf = pathlib.Path(binary), conf
-        self.root = pathlib.Path(tempfile.mkdtemp(prefix="kiwi-operations-"))
+    def __init__(self, root, conf):
+        self.root = root
         (self.root / "backup").mkdir()
-        self.ports, self.servers, self.environment = {}, {}, {}
+        self.ports, self.servers, self.environment = collections.defaultdict(free_port), {}, {}
         self.seen = {}  # NODE_ID and CLUSTER_ID of the page, as a status has shown them
         for machine in range(1, 5):
             etc = self.root / str(machine) / "etc" / "kiwi"
@@ -53,7 +51,7 @@ class Machines:
             (etc / "kiwi.conf").write_text(own)
 
     def port(self, host, port):
-        return self.ports.setdefault((str(host), port), free_port())
+        return self.ports[str(host), port]
 
     def translate(self, machine, text):
         """Addresses and folders of the page, as they are here."""
@@ -76,11 +74,10 @@ class Machines:
         (folder / "real.conf").write_text(text + "\n[fault]\nenabled = yes\n")
         server = self.servers.get(machine)
         if server is None:
-            server = self.servers[machine] = Server(self.binary, folder=folder / "run")
+            server = self.servers[machine] = Server()
         server.port = self.port(host, "6379")
         words = shlex.split(self.translate(machine, self.environment.get(machine, "")))
-        server.command_line = lambda: [str(self.binary), str(folder / "real.conf"), *words]
-        server.start(wait=False)
+        server.start(wait=False, command=[server.binary, folder / "real.conf", *words])
 
     def systemctl(self, machine, act, what):
         if act == "set-environment":
@@ -90,7 +87,7 @@ class Machines:
         else:
             assert act in ("start", "stop", "restart") and what == "kiwi", (act, what)
             if act != "start" and self.servers[machine].alive():
-                assert self.servers[machine].stop(60) == 0
+                self.servers[machine].stop()
             if act != "stop":
                 self.start(machine)
 
@@ -102,27 +99,12 @@ class Machines:
         if words[0] in ("sed", "mv"):
             assert all(str(self.root) in path for path in words if path.startswith("/")), words
         if words[0] == "kiwi-ctl":
-            words[:1] = [str(self.binary.with_name("kiwi-ctl")), "--node", f"127.0.0.1:{self.servers[machine].port}"]
+            words = ctl_command(*words[1:], node=self.servers[machine])
         done = subprocess.run(words, capture_output=True, text=True, timeout=SECONDS, check=False)
         return done.stdout + done.stderr
 
     def ask(self, machine, *command):
-        with self.servers[machine].client(60) as client:
-            reply = client.command(*command)
-        assert not isinstance(reply, RespError), (command, reply)
-        return reply
-
-    def remove(self):
-        for server in self.servers.values():
-            server.remove()
-        shutil.rmtree(self.root, ignore_errors=True)
-
-
-def pattern(line):
-    """A whole line; … stands for anything, also for nothing."""
-    parts = [r"\s+".join(map(re.escape, part.split())) for part in line.split("…")]
-    return r"^\s*" + r".*".join(parts).replace("CLUSTER_ID", r"(?P<cluster>\d+)").replace(
-        "NODE_ID", r"(?P<node>\d+)") + r"\s*$"
+        return ok(self.servers[machine].command(*command))
 
 
 def follow(machines, section, machine, command, shown):
@@ -158,36 +140,23 @@ def prepare(machines, section):
             machines.ask(1, "SET", "fills", "x" * 1_000_000)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--server", default=str(KIWI))
+def test_the_runbook_shows_what_its_commands_print(tmp_path):
     page = Page(PAGE.read_text())
-    machines = Machines(parser.parse_args().server, page.conf)
+    machines = Machines(tmp_path, page.conf)
     before = None
-    try:
-        for machine in (1, 2, 3):
-            machines.start(machine)
-        for machine in (1, 2, 3):
-            machines.servers[machine].wait_ready()
-        for section, machine, command, shown in page.steps:
-            if section != before:
-                print(f"--- {section}", flush=True)
-                prepare(machines, section)
-                if section == "Restore":
-                    assert machines.ask(2, "GET", "before Lost majority") == b"yes", "the survivor had it"
-                before = section
-            follow(machines, section, machine, command, shown)
-            if command.startswith("df "):
-                machines.ask(2, "FAULT.CLEAR")  # the operator makes room
-        assert machines.ask(1, "GET", "before Back up") == b"yes"
-        assert machines.ask(3, "GET", "before Slow disk") is None, "that was after the backup"
-    except BaseException:
-        for machine, server in machines.servers.items():
-            print(f"--- machine {machine}\n{server.log_tail(15)}", file=sys.stderr)
-        raise
-    finally:
-        machines.remove()
-
-
-if __name__ == "__main__":
-    main()
+    for machine in (1, 2, 3):
+        machines.start(machine)
+    for machine in (1, 2, 3):
+        machines.servers[machine].wait_ready()
+    for section, machine, command, shown in page.steps:
+        if section != before:
+            print(f"--- {section}", flush=True)
+            prepare(machines, section)
+            if section == "Restore":
+                assert machines.ask(2, "GET", "before Lost majority") == b"yes", "the survivor had it"
+            before = section
+        follow(machines, section, machine, command, shown)
+        if command.startswith("df "):
+            machines.ask(2, "FAULT.CLEAR")  # the operator makes room
+    assert machines.ask(1, "GET", "before Back up") == b"yes"
+    assert machines.ask(3, "GET", "before Slow disk") is None, "that was after the backup"

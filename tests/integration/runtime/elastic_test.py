@@ -1,16 +1,13 @@
-#!/usr/bin/env python3
-"""Stories of a server whose pools grow and shrink while clients are busy."""
+"""Tests of a server whose pools grow and shrink while clients are busy."""
 import contextlib
 import random
 import selectors
 import socket
-import sys
 import threading
 import time
 
-from resp import encode, info
-from server import Server, wait_until
-from stories import run_stories
+from testing.resp import encode, info
+from testing.wait import wait_until
 
 
 class Talker:
@@ -147,7 +144,7 @@ def loops_are(client, count):
 def victims_are_killed(server, control, rounds):
     """Clients that wait for nothing, die by CLIENT KILL, and nobody else does."""
     for _ in range(rounds):
-        with server.client(60) as victim:
+        with server.client() as victim:
             victim_id = victim.command("CLIENT", "ID")
             assert control.command("CLIENT", "KILL", "ID", victim_id) == 1
             try:
@@ -156,59 +153,60 @@ def victims_are_killed(server, control, rounds):
                 pass
 
 
-def loops_come_and_go_under_pipelines(binary, clients=300, swings=12):
+def test_loops_come_and_go_under_pipelines(start_node, clients=300, swings=12):
     """Loops grow and shrink between 1 and 4: every reply right, in order, and nobody is dropped."""
     options = {"runtime.priority.queue-normal": 16, "runtime.priority.queue-low": 16, "raft.fsync": "no"}
-    with Server(binary, options) as server, server.client(60) as control:
-        crowds = [Crowd(server.port, [f"c{j}-{i}" for i in range(clients // 3)], 1) for j in range(3)]
+    node = start_node(options)
+    control = node.client()
+    crowds = [Crowd(node.port, [f"c{j}-{i}" for i in range(clients // 3)], 1) for j in range(3)]
+    for crowd in crowds:
+        crowd.start()
+    assert control.command("CLIENT", "PRIORITY", "HIGH") == "OK"
+    for swing in range(swings):
+        count = (4, 1, 3, 2)[swing % 4]
+        set_loops(control, count)
+        victims_are_killed(node, control, 5)
+        listed = control.command("CLIENT", "LIST").decode().splitlines()
+        assert len(listed) >= clients, len(listed)
+        wait_until(f"{count} loops run", lambda: loops_are(control, count), 60, 0.02)
+        before = [crowd.rounds() for crowd in crowds]
+        wait_until("all go on", lambda: all(c.failure or c.rounds() > b + 50
+                                            for c, b in zip(crowds, before)), 60)
         for crowd in crowds:
-            crowd.start()
-        assert control.command("CLIENT", "PRIORITY", "HIGH") == "OK"
-        for swing in range(swings):
-            count = (4, 1, 3, 2)[swing % 4]
-            set_loops(control, count)
-            victims_are_killed(server, control, 5)
-            listed = control.command("CLIENT", "LIST").decode().splitlines()
-            assert len(listed) >= clients, len(listed)
-            wait_until(f"{count} loops run; {runtime(control)}", lambda: loops_are(control, count), 60, 0.02)
-            before = [crowd.rounds() for crowd in crowds]
-            wait_until("all go on", lambda: all(c.failure or c.rounds() > b + 50
-                                                for c, b in zip(crowds, before)), 60)
-            for crowd in crowds:
-                crowd.check()
-        for crowd in crowds:
-            crowd.finish()
-        figures = runtime(control)
-        assert int(figures["network_moves"]) > clients, figures
-        assert int(figures["backpressure_events"]) > 0, figures
-        assert int(figures["backpressure_waiting_clients"]) == 0, figures
-        assert float(figures["network_thread_seconds"]) > 0
-        set_loops(control, 1)
-        wait_until("one loop is left", lambda: loops_are(control, 1), 60, 0.02)
+            crowd.check()
+    for crowd in crowds:
+        crowd.finish()
+    figures = runtime(control)
+    assert int(figures["network_moves"]) > clients, figures
+    assert int(figures["backpressure_events"]) > 0, figures
+    assert int(figures["backpressure_waiting_clients"]) == 0, figures
+    assert float(figures["network_thread_seconds"]) > 0
+    set_loops(control, 1)
+    wait_until("one loop is left", lambda: loops_are(control, 1), 60, 0.02)
 
 
-def paused_clients_wait_and_move(binary):
+def test_paused_clients_wait_and_move(node):
     """CLIENT PAUSE: those that wait are counted as blocked, move between loops, and go on after it."""
-    with Server(binary) as server, server.client(60) as control:
-        waiting = [server.client(60) for _ in range(20)]
-        assert control.command("CLIENT", "PAUSE", 600000, "WRITE") == "OK"
-        for i, client in enumerate(waiting):
-            client.send(encode("SET", f"k{i}", i) + encode("GET", f"k{i}"))
-        wait_until("all are blocked", lambda: info(control, "clients")["blocked_clients"] == "20")
-        for count in (4, 1):
-            set_loops(control, count)
-            wait_until(f"{count} loops", lambda: loops_are(control, count), 30, 0.02)
-            # One that is between two loops waits in neither.
-            wait_until("all wait again", lambda: info(control, "clients")["blocked_clients"] == "20")
-        killed = waiting.pop()
-        address = "{}:{}".format(*killed.sock.getsockname())
-        assert control.command("CLIENT", "KILL", "ADDR", address) == 1
-        wait_until("one fewer", lambda: info(control, "clients")["blocked_clients"] == "19")
-        assert control.command("CLIENT", "UNPAUSE") == "OK"
-        for i, client in enumerate(waiting):
-            assert [client.read(), client.read()] == ["OK", str(i).encode()]
-            client.close()
-        wait_until("none waits", lambda: info(control, "clients")["blocked_clients"] == "0")
+    control = node.client()
+    waiting = [node.client() for _ in range(20)]
+    assert control.command("CLIENT", "PAUSE", 600000, "WRITE") == "OK"
+    for i, client in enumerate(waiting):
+        client.send(encode("SET", f"k{i}", i) + encode("GET", f"k{i}"))
+    wait_until("all are blocked", lambda: info(control, "clients")["blocked_clients"] == "20")
+    for count in (4, 1):
+        set_loops(control, count)
+        wait_until(f"{count} loops", lambda: loops_are(control, count), 30, 0.02)
+        # One that is between two loops waits in neither.
+        wait_until("all wait again", lambda: info(control, "clients")["blocked_clients"] == "20")
+    killed = waiting.pop()
+    address = "{}:{}".format(*killed.sock.getsockname())
+    assert control.command("CLIENT", "KILL", "ADDR", address) == 1
+    wait_until("one fewer", lambda: info(control, "clients")["blocked_clients"] == "19")
+    assert control.command("CLIENT", "UNPAUSE") == "OK"
+    for i, client in enumerate(waiting):
+        assert [client.read(), client.read()] == ["OK", str(i).encode()]
+        client.close()
+    wait_until("none waits", lambda: info(control, "clients")["blocked_clients"] == "0")
 
 
 @contextlib.contextmanager
@@ -217,7 +215,7 @@ def flood(server, clients=24):
     stop = threading.Event()
 
     def sleep_on():
-        with contextlib.suppress(OSError), server.client(60) as client:
+        with contextlib.suppress(OSError), server.client() as client:
             while not stop.is_set():
                 client.pipeline([("DEBUG", "SLEEP", "0.02")] * 4)
 
@@ -236,36 +234,37 @@ FLOOD_OPTIONS = {"runtime.scaling.storage-queue-high": 4, "runtime.scaling.stora
                  "runtime.scaling.storage-response-high-us": 10**9, "raft.fsync": "no"}
 
 
-def workers_follow_the_queue(binary):
+def test_workers_follow_the_queue(start_node):
     """A flood of slow commands makes the storage pool grow, and its end makes it shrink."""
-    with Server(binary, FLOOD_OPTIONS | {"runtime.scaling.shrink-sustain-ms": 200}) as server:
-        with server.client(60) as control:
-            assert runtime(control)["storage_threads"] == "1"
-            with flood(server):
-                wait_until("the pool grows", lambda: int(runtime(control)["storage_threads"]) >= 4, 60, 0.05)
-            wait_until("it shrinks", lambda: runtime(control)["storage_threads"] == "1", 60, 0.05)
-            wait_until("threads end", lambda: runtime(control)["storage_threads_alive"] == "1", 60, 0.05)
-            figures = runtime(control)
-            assert int(figures["storage_grown"]) >= 3 and int(figures["storage_shrunk"]) >= 3, figures
-            assert "cause=low-pressure" in figures["storage_resize_0"], figures
+    node = start_node(FLOOD_OPTIONS | {"runtime.scaling.shrink-sustain-ms": 200})
+    with node.client() as control:
+        assert runtime(control)["storage_threads"] == "1"
+        with flood(node):
+            wait_until("the pool grows", lambda: int(runtime(control)["storage_threads"]) >= 4, 60, 0.05)
+        wait_until("it shrinks", lambda: runtime(control)["storage_threads"] == "1", 60, 0.05)
+        wait_until("threads end", lambda: runtime(control)["storage_threads_alive"] == "1", 60, 0.05)
+        figures = runtime(control)
+        assert int(figures["storage_grown"]) >= 3 and int(figures["storage_shrunk"]) >= 3, figures
+        assert "cause=low-pressure" in figures["storage_resize_0"], figures
 
 
-def a_failed_growth_is_reverted(binary):
+def test_a_failed_growth_is_reverted(start_node):
     """What a growth must bring is set so high that none does: it is undone, and not tried again soon."""
     vain = {"runtime.storage-threads-min": 2, "runtime.scaling.min-gain-percent": 100}
-    with Server(binary, FLOOD_OPTIONS | vain) as server, server.client(60) as control:
-        with flood(server):
-            wait_until(f"a growth is taken back; {runtime(control)}",
-                       lambda: runtime(control)["storage_failed_growths"] == "1", 30, 0.05)
-            figures = runtime(control)
-            assert int(figures["storage_barred_ms"]) > 0, figures
-            assert "cause=failed-growth" in figures["storage_resize_0"], figures
+    node = start_node(FLOOD_OPTIONS | vain)
+    control = node.client()
+    with flood(node):
+        wait_until("a growth is taken back",
+                   lambda: runtime(control)["storage_failed_growths"] == "1", 30, 0.05)
+        figures = runtime(control)
+        assert int(figures["storage_barred_ms"]) > 0, figures
+        assert "cause=failed-growth" in figures["storage_resize_0"], figures
 
 
-def one_long_task_holds_up_nobody(binary):
+def test_one_long_task_holds_up_nobody(node, client):
     """MIGRATE waits for a server that does not answer, and takes the only worker with it."""
-    with Server(binary) as server, server.client(60) as client, server.client(60) as other, \
-            socket.create_server(("127.0.0.1", 0)) as silent:
+    other = node.client()
+    with socket.create_server(("127.0.0.1", 0)) as silent:
         client.pipeline([("SET", "a", 1), ("SET", "b", 1)])
         move = ("MIGRATE", "127.0.0.1", silent.getsockname()[1], "a", 0, 15000)
         mover = threading.Thread(target=client.command, args=move, daemon=True)
@@ -274,11 +273,3 @@ def one_long_task_holds_up_nobody(binary):
             assert other.command("DEL", "b") == 1
             assert mover.is_alive(), "DEL had to wait for it"
         mover.join(60)
-
-
-STORIES = [loops_come_and_go_under_pipelines, paused_clients_wait_and_move, workers_follow_the_queue,
-           a_failed_growth_is_reverted, one_long_task_holds_up_nobody]
-
-
-if __name__ == "__main__":
-    sys.exit(run_stories(STORIES, __doc__))

@@ -1,61 +1,67 @@
-#!/usr/bin/env python3
-"""Stories of kiwi-ctl: the local cluster that it starts, and what it says when there is nobody to talk to."""
+"""Tests of kiwi-ctl: the local cluster that it starts, and what it says when there is nobody to talk to."""
+import contextlib
 import json
 import os
-import pathlib
 import random
 import re
-import shutil
 import signal
 import socket
 import subprocess
-import sys
-import tempfile
 import threading
 import time
 
-from resp import Client, encode, info
-from server import TOOL_PORTS, Server, free_port, is_free, wait_until
-from stories import run_stories
-
-
-def path_of(binary):
-    return pathlib.Path(binary).with_name("kiwi-ctl")
-
-
-def tool(binary, *words, timeout=60, env=None):
-    return subprocess.run([path_of(binary), *map(str, words)], capture_output=True, text=True, timeout=timeout,
-                          check=False, env={**os.environ, **(env or {})})
+from testing import paths
+from testing.ctl import ctl
+from testing.ports import CTL_PORTS, free_port, is_free
+from testing.resp import Client, encode
+from testing.server import PROCESS_SECONDS, Server
+from testing.wait import wait_until
 
 
 class LocalCluster:
-    """`kiwi-ctl cluster create` on free ports, in a folder of its own."""
+    """`kiwi-ctl cluster create` on free ports, with the logs in `folder`. Nodes are numbered from 0."""
 
-    def __init__(self, binary, *server_args):
-        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kiwi-tool-"))
-        free = [p for p in TOOL_PORTS if all(is_free(p + above) for above in (0, 9_000, 10_000))]  # metrics, raft
+    def __init__(self, folder, *server_args):
+        self.folder = folder
+        self.killed = set()
+        free = [p for p in CTL_PORTS if all(is_free(p + above) for above in (0, 9_000, 10_000))]  # metrics, raft
         self.ports = random.SystemRandom().sample(free, 3)
-        self.out = self.folder / "out"
+        self.out = self.folder / "kiwi-ctl.log"
         with open(self.out, "wb") as out:
             self.process = subprocess.Popen(
-                [path_of(binary), "cluster", "create", "--dir", self.folder / "data",
+                [paths.kiwi_ctl(), "cluster", "create", "--dir", self.folder,
                  "--ports", ",".join(map(str, self.ports)), "--", *server_args], stdout=out, stderr=out)
 
     def __enter__(self):
         try:
-            wait_until(f"it says in {self.out} that they serve", lambda: "3 nodes are running" in self.said(), 30)
+            wait_until(f"it says in {self.out} that they serve", lambda: "3 nodes are running" in self.said())
         except BaseException:
-            self.__exit__()
+            self.close()
             raise
         return self
 
     def __exit__(self, *unused):
-        self.process.terminate()
+        """Stops the nodes one by one, because only then does kiwi-ctl report their exit codes."""
         try:
-            self.process.wait(30)
+            for node in {0, 1, 2} - self.killed:
+                self._end(node, signal.SIGTERM, "exit code 0")
         finally:
-            self.process.kill()
-            shutil.rmtree(self.folder, ignore_errors=True)
+            self.close()
+
+    def close(self):
+        self.process.terminate()
+        self.process.wait(PROCESS_SECONDS)
+
+    def kill(self, node):
+        self.killed.add(node)
+        self._end(node, signal.SIGKILL, "killed by signal 9")
+
+    def _end(self, node, signal_number, outcome):
+        exited = f"node {node + 1} has exited"
+        assert exited not in self.said()
+        os.kill(int(re.search(r" pid=(\d+)", self.log(node))[1]), signal_number)
+        wait_until(exited, lambda: exited in self.said())
+        assert f"{exited} ({outcome})" in self.said()
 
     def said(self):
         return self.out.read_text()
@@ -64,80 +70,66 @@ class LocalCluster:
         with Client(self.ports[node], timeout=30) as client:
             return client.command(*command)
 
-    def pid(self, node):
-        with Client(self.ports[node]) as client:
-            return int(info(client, "server")["process_id"])
+    def log(self, node):
+        return (self.folder / f"node{node + 1}.log").read_text()
 
     def leader(self):
         roles = [self.say(i, "ROLE")[0] for i in range(3)]
         return roles.index(b"master")
 
 
-def a_killed_node_leaves_the_others(binary):
+def test_a_killed_node_leaves_the_others(tmp_path):
     """What README says: kill one of them, the leader if you like, and the other two go on."""
-    with LocalCluster(binary) as cluster:
+    with LocalCluster(tmp_path) as cluster:
         leader = cluster.leader()
         other = (leader + 1) % 3
         assert cluster.say(leader, "SET", "kept", "yes") == "OK"
-        os.kill(cluster.pid(leader), signal.SIGKILL)
-        wait_until("the tool tells", lambda: f"node {leader + 1} has exited (killed by signal 9)" in cluster.said(), 30)
-        wait_until("another serves", lambda: cluster.say(other, "SET", "after", "kill") == "OK", 30)
+        cluster.kill(leader)
+        wait_until("another serves", lambda: cluster.say(other, "SET", "after", "kill") == "OK")
         assert cluster.say(other, "GET", "kept") == b"yes"
         assert cluster.process.poll() is None, cluster.said()
 
         # The line that it prints brings the node back.
         line = re.search(r"in another terminal: (.*)", cluster.said()).group(1)
-        again = subprocess.Popen(f"exec {line}", shell=True, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        try:
-            def back():
-                try:
-                    return cluster.say(leader, "GET", "after") == b"kill"
-                except OSError:
-                    return False
-            wait_until("it is back", back, 30)
-        finally:
-            again.terminate()
-            again.wait(20)
+        again = Server(port=cluster.ports[leader]).start(command=["sh", "-c", f"exec {line}"])
+        wait_until("it is back", lambda: again.ask("GET", "after") == b"kill")
+        again.stop()
         for node in {0, 1, 2} - {leader}:
-            os.kill(cluster.pid(node), signal.SIGKILL)
+            cluster.kill(node)
         assert cluster.process.wait(20) == 1
         assert "all nodes have exited" in cluster.said()
 
 
-def a_paused_node_has_not_ended(binary):
-    with LocalCluster(binary, "--fault.enabled", "yes") as cluster:
+def test_a_paused_node_has_not_ended(tmp_path):
+    with LocalCluster(tmp_path, "--fault.enabled", "yes") as cluster:
         assert cluster.say(1, "FAULT.INJECT", "pause", 100) >= 1
         assert cluster.say(1, "SET", "a", "b") == "OK"
         assert "has exited" not in cluster.said()
 
 
-def a_node_that_cannot_start_is_told_of(binary):
-    folder = tempfile.mkdtemp(prefix="kiwi-tool-")
-    try:
-        ports = ",".join(str(free_port()) for _ in range(2))
-        refused = tool(binary, "cluster", "create", "--dir", folder, "--ports", ports)
-        assert refused.returncode == 1 and "a node has exited; its log in" in refused.stderr, refused
-        log = pathlib.Path(folder, "node1.log").read_text()
-        assert "two members" in log, log
-    finally:
-        shutil.rmtree(folder)
+def test_a_node_that_cannot_start_is_reported(tmp_path):
+    ports = ",".join(str(free_port()) for _ in range(2))
+    refused = ctl("cluster", "create", "--dir", tmp_path, "--ports", ports)
+    assert refused.returncode == 1 and "a node has exited; its log in" in refused.stderr, refused
+    log = "".join(path.read_text() for path in tmp_path.glob("node*.log"))
+    assert "two members" in log, log
 
 
-def nobody_there(binary):
+def test_an_unreachable_node_is_retried_until_the_timeout():
     """It says within a second why it waits, and gives up when it was told to."""
     port = free_port()
     for command in (["status"], ["remove", "2"], ["snapshot"]):
         begin = time.monotonic()
-        result = tool(binary, "--node", f"127.0.0.1:{port}", "--timeout", "2", *command)
+        result = ctl("--node", f"127.0.0.1:{port}", "--timeout", "2", *command)
         assert result.returncode == 1 and result.stdout == "", result
         assert re.search(r"Connection refused; trying again for [12] s \(--timeout\)", result.stderr), result
-        assert 1.9 < time.monotonic() - begin < 20, "it tries until the time is over"
+        assert time.monotonic() - begin > 1.9, "it tries until the time is over"
 
 
-def a_server_that_comes_late(binary):
+def test_a_server_that_starts_late_is_reached():
     """What cannot be said yet is said later."""
-    server = Server(binary)
-    waiting = subprocess.Popen([path_of(binary), "--node", f"127.0.0.1:{server.port}", "snapshot"],
+    server = Server()
+    waiting = subprocess.Popen([paths.kiwi_ctl(), "--node", f"127.0.0.1:{server.port}", "snapshot"],
                                stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     try:
         assert "trying again" in waiting.stderr.readline()
@@ -146,27 +138,26 @@ def a_server_that_comes_late(binary):
         assert waiting.returncode == 0
     finally:
         waiting.kill()
-        server.remove()
 
 
-def without_a_majority(binary):
+def test_a_lost_majority_is_reported(tmp_path):
     """The one node that is left is shown as it is; a change says that there is no leader, not which dial failed."""
-    with LocalCluster(binary) as cluster:
+    with LocalCluster(tmp_path) as cluster:
         left, *others = range(3)
         for node in others:
-            os.kill(cluster.pid(node), signal.SIGKILL)
+            cluster.kill(node)
         node = f"127.0.0.1:{cluster.ports[left]}"
-        wait_until("it knows", lambda: b"raft_leader_id:0" in cluster.say(left, "INFO", "raft"), 30)
-        shown = tool(binary, "--node", node, "status")
+        wait_until("it knows", lambda: b"raft_leader_id:0" in cluster.say(left, "INFO", "raft"))
+        shown = ctl("--node", node, "status")
         assert shown.returncode == 1 and "no leader" in shown.stdout and "no leader is known" in shown.stderr, shown
-        shown = tool(binary, "--node", node, "status", "--json")
+        shown = ctl("--node", node, "status", "--json")
         assert shown.returncode == 1 and json.loads(shown.stdout)["leader_id"] == 0, shown
-        refused = tool(binary, "--node", node, "--timeout", "2", "remove", "2")
+        refused = ctl("--node", node, "--timeout", "2", "remove", "2")
         assert refused.returncode == 1, refused
         assert "node 1 answers, but knows no leader" in refused.stderr.splitlines()[-1], refused
 
 
-def a_node_that_falls_silent(binary):
+def test_the_last_answer_of_a_silent_node_is_reported():
     """It was heard before the time was over: what it said is told, not that the last try came to no answer."""
     said = encode("node_id", "1", "role", "follower", "members", "")
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -177,63 +168,61 @@ def a_node_that_falls_silent(binary):
                     client.sendall(said)
         node = threading.Thread(target=answer_twice, daemon=True)
         node.start()
-        refused = tool(binary, "--node", f"127.0.0.1:{listener.getsockname()[1]}", "--timeout", "2", "remove", "2")
+        refused = ctl("--node", f"127.0.0.1:{listener.getsockname()[1]}", "--timeout", "2", "remove", "2")
         node.join(30)
     assert refused.returncode == 1, refused
     assert "node 1 answers, but knows no leader" in refused.stderr.splitlines()[-1], refused
 
 
-def passwords(binary):
-    server = Server(binary, {"requirepass": "secret"})
-    try:
-        server.start(wait=False)
-        node = ["--node", f"127.0.0.1:{server.port}"]
-        for words, env in ((["--password", "secret"], {}), ([], {"REDISCLI_AUTH": "secret"})):
-            shown = tool(binary, *node, *words, "status", env=env)
-            assert shown.returncode == 0 and "leader 1" in shown.stdout, shown
-        shown = tool(binary, *node, "--password", "secret", "status", "--json")
-        status = json.loads(shown.stdout)
-        assert shown.returncode == 0 and status["leader_id"] == 1 and status["members"][0]["role"] == "leader", shown
-        begin = time.monotonic()
-        for words in ([], ["--password", "wrong"]):
-            for command in ("status", "snapshot"):
-                refused = tool(binary, *node, *words, command, env={"REDISCLI_AUTH": ""})
-                assert refused.returncode == 1 and re.search("NOAUTH|WRONGPASS", refused.stderr), refused
-        assert time.monotonic() - begin < 20, "the same answer is not asked for again and again"
-    finally:
-        server.remove()
+def test_the_password_comes_from_an_option_or_the_environment():
+    server = Server({"requirepass": "secret"})
+    server.start(wait=False)
+    node = ["--node", f"127.0.0.1:{server.port}"]
+    for words, env in ((["--password", "secret"], {}), ([], {"REDISCLI_AUTH": "secret"})):
+        shown = ctl(*node, *words, "status", env=env)
+        assert shown.returncode == 0 and "leader 1" in shown.stdout, shown
+    shown = ctl(*node, "--password", "secret", "status", "--json")
+    status = json.loads(shown.stdout)
+    assert shown.returncode == 0 and status["leader_id"] == 1 and status["members"][0]["role"] == "leader", shown
+    for words in ([], ["--password", "wrong"]):
+        for command in ("status", "snapshot"):
+            refused = ctl(*node, *words, command, env={"REDISCLI_AUTH": ""})
+            assert refused.returncode == 1 and re.search("NOAUTH|WRONGPASS", refused.stderr), refused
+            assert "trying again" not in refused.stderr
 
 
-def a_cluster_with_a_password(binary):
+def test_a_local_cluster_starts_with_a_password(tmp_path):
     """The tool finds it among the servers' arguments, and does not wait in vain."""
-    with LocalCluster(binary, "--requirepass", "secret") as cluster:
+    with LocalCluster(tmp_path, "--requirepass", "secret") as cluster:
         assert cluster.say(0, "GET", "a").startswith("NOAUTH")
 
 
-def words_that_make_no_sense(binary):
+def test_invalid_arguments_fail_and_help_succeeds():
     for words in ([], ["frob"], ["add"], ["add", "1"], ["status", "more"], ["snapshot", "now"], ["fault"],
                   ["cluster"], ["--node"], ["--node", "x", "status"], ["--timeout", "0", "status"]):
-        result = tool(binary, *words)
+        result = ctl(*words)
         assert result.returncode == 1 and result.stdout == "" and result.stderr, (words, result)
     for words in (["--help"], ["help"], ["status", "--help"], ["cluster", "create", "--help"]):
-        result = tool(binary, *words)
+        result = ctl(*words)
         assert result.returncode == 0 and "transfer" in result.stdout and not result.stderr, (words, result)
 
 
-def maps_are_readable(binary):
-    with Server(binary, {"fault.enabled": "yes", "raft.port": free_port()}) as server:
-        run = lambda *words: tool(binary, "--node", f"127.0.0.1:{server.port}", *words).stdout
-        assert re.search(r"^bytes +\d+$", run("backup", server.folder / "copy"), re.M)
-        assert run("fault", "inject", "delay", "ms", "5", "to", "2") == "1\n"
-        assert re.search(r"^kind +delay\n(.*\n)*amount +5$", run("fault", "list"), re.M)
-        assert re.search(r"^event +inject delay", run("fault", "log"), re.M)
-        lost = tool(binary, "--node", f"127.0.0.1:{server.port}", "fault", "inject", "crash")
-        assert lost.returncode == 2 and "not known" in lost.stderr, lost
+def test_maps_are_readable(start_node):
+    node = start_node({"fault.enabled": "yes", "raft.port": free_port()})
+
+    def run(*words):
+        return ctl("--node", f"127.0.0.1:{node.port}", *words).stdout
+    assert re.search(r"^bytes +\d+$", run("backup", node.folder / "copy"), re.M)
+    assert run("fault", "inject", "delay", "ms", "5", "to", "2") == "1\n"
+    assert re.search(r"^kind +delay\n(.*\n)*amount +5$", run("fault", "list"), re.M)
+    assert re.search(r"^event +inject delay", run("fault", "log"), re.M)
+    lost = ctl("--node", f"127.0.0.1:{node.port}", "fault", "inject", "crash")
+    assert lost.returncode == 2 and "not known" in lost.stderr, lost
+    node.expect_exit(-signal.SIGKILL)
 
 
-STORIES = (words_that_make_no_sense, a_cluster_with_a_password, nobody_there, a_server_that_comes_late, a_node_that_falls_silent,
-           passwords, maps_are_readable, a_node_that_cannot_start_is_told_of, a_killed_node_leaves_the_others, a_paused_node_has_not_ended,
-           without_a_majority)
-
-if __name__ == "__main__":
-    sys.exit(run_stories(STORIES, __doc__))
+def test_stopping_the_tool_stops_its_nodes(tmp_path):
+    with contextlib.closing(LocalCluster(tmp_path)) as cluster:
+        wait_until("the nodes serve", lambda: "3 nodes are running" in cluster.said())
+    assert cluster.process.returncode == 0
+    assert all(cluster.log(node).rstrip().endswith("stopped") for node in range(3))

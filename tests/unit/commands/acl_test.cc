@@ -1,4 +1,5 @@
-// ACL commands, rules and permissions. tests/integration/acl_test.py compares more of them with redis-server.
+// Tests ACL commands, rules and permissions. tests/integration/commands/acl_test.py compares more
+// of them with redis-server.
 #include <gtest/gtest.h>
 
 #include <algorithm>

@@ -1,5 +1,5 @@
 // Scripts and functions as they are applied. What the executor does with them is tested with the server
-// (tests/integration/scripts_test.py).
+// (tests/integration/commands/scripts_test.py).
 #include <string>
 
 #include "commands/script_call.h"

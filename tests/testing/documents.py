@@ -1,0 +1,9 @@
+"""Compares the output of commands with the output that a document shows."""
+import re
+
+
+def pattern(line):
+    """A whole line; … stands for anything, also for nothing."""
+    parts = [r"\s+".join(map(re.escape, part.split())) for part in line.split("…")]
+    return r"^\s*" + r".*".join(parts).replace("CLUSTER_ID", r"(?P<cluster>\d+)").replace(
+        "NODE_ID", r"(?P<node>\d+)") + r"\s*$"

@@ -1,0 +1,21 @@
+"""Locations of the repository and of the programs that tests run."""
+import pathlib
+
+ROOT = pathlib.Path(__file__).resolve().parents[2]
+build_dir = ROOT / "build"  # pytest replaces it with --build-dir.
+
+
+def kiwi_server():
+    return build_dir / "src" / "kiwi-server"
+
+
+def kiwi_ctl():
+    return build_dir / "src" / "kiwi-ctl"
+
+
+def reference(program):
+    """Returns the path of a program of the pinned Redis, such as redis-cli."""
+    path = ROOT / ".cache" / "redis" / "src" / program
+    if not path.exists():
+        raise FileNotFoundError(f"{path} is missing; deps/reference.sh builds it")
+    return path

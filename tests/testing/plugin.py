@@ -1,0 +1,152 @@
+"""The options, fixtures and hooks that all Python tests share. See tests/README.md."""
+import fcntl
+import os
+import pathlib
+import random
+import re
+import resource
+import shutil
+
+import pytest
+
+from testing import paths
+from testing.cluster import STEADY, Cluster
+from testing.server import Reference, Server, Supervisor, tail
+
+SUPERVISOR = pytest.StashKey[Supervisor]()
+FAILED = pytest.StashKey[bool]()
+
+
+def pytest_addoption(parser):
+    add = parser.getgroup("kiwi").addoption
+    add("--build-dir", type=pathlib.Path, default=paths.build_dir, help="the build to test (default: build)")
+    add("--seed", type=int, help="the seed of randomized tests (default: a new one for each test)")
+    add("--soak", action="store_true", help="run the tests marked soak instead of the others")
+    add("--seconds", type=float, default=60, help="the duration of a soak test that runs by the clock")
+    add("--rounds", type=int, default=2, help="the number of failovers in a soak test of client programs")
+
+
+def pytest_configure(config):
+    paths.build_dir = config.option.build_dir.resolve()
+    # Some tests open more connections than the usual soft limit of 1024 descriptors allows.
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, 16384)), hard))
+
+
+def pytest_collection_modifyitems(config, items):
+    unwanted = [item for item in items if bool(item.get_closest_marker("soak")) != config.option.soak]
+    config.hook.pytest_deselected(items=unwanted)
+    items[:] = [item for item in items if item not in unwanted]
+    # Exclusive tests come last, so that the workers drain only once.
+    items.sort(key=lambda item: bool(item.get_closest_marker("exclusive")))
+    if config.option.soak:
+        for item in items:
+            item.add_marker(pytest.mark.timeout(0), append=False)
+
+
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_runtest_protocol(item):
+    """Holds a readers-writer lock among the xdist workers. Waiting for it does not count against the timeout."""
+    if not hasattr(item.config, "workerinput"):
+        yield
+        return
+    shared = pathlib.Path(item.config.option.basetemp).parent
+    with open(shared / "machine.lock", "a+") as machine:
+        # The turnstile keeps other tests from overtaking an exclusive test that waits.
+        with open(shared / "turnstile.lock", "a+") as turnstile:
+            fcntl.lockf(turnstile, fcntl.LOCK_EX)
+            fcntl.lockf(machine, fcntl.LOCK_EX if item.get_closest_marker("exclusive") else fcntl.LOCK_SH)
+        yield
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item):
+    """Shows and keeps the logs of a test that failed, and removes the files of a test that passed."""
+    report = (yield).get_result()
+    supervisor = item.stash.get(SUPERVISOR, None)
+    if supervisor is None:
+        return
+    kept = paths.build_dir / "test-logs" / re.sub(r"[^\w.-]+", "-", f"{item.path.stem}.{item.name}").strip("-")
+    if report.failed:
+        item.stash[FAILED] = True
+        report.sections += [(str(kept / log.name), tail(log, 20)) for log in supervisor.logs()]
+    if report.when != "teardown":
+        return
+    if FAILED in item.stash:
+        shutil.rmtree(kept, ignore_errors=True)
+        kept.mkdir(parents=True)
+        for log in supervisor.logs():
+            shutil.copyfile(log, kept / log.name)
+    else:
+        shutil.rmtree(supervisor.folder)
+
+
+@pytest.fixture(autouse=True)
+def supervise_servers(request, tmp_path, monkeypatch):
+    """Stops every server of the test, and fails on an unexpected exit or a sanitizer report."""
+    # Reports go to files, so that they are also found for processes whose output nobody reads.
+    for name in ("ASAN_OPTIONS", "TSAN_OPTIONS", "UBSAN_OPTIONS"):
+        monkeypatch.setenv(name, f"{os.environ.get(name, '')} log_path={tmp_path}/sanitizer.log")
+    supervisor = request.node.stash[SUPERVISOR] = Supervisor(tmp_path)
+    yield
+    if failures := supervisor.finish():
+        pytest.fail("\n\n".join(failures), pytrace=False)
+
+
+@pytest.fixture
+def start_node():
+    """A function that takes the arguments of Server and returns a running server."""
+    return lambda *args, **kwargs: Server(*args, **kwargs).start()
+
+
+@pytest.fixture
+def start_cluster():
+    """A function that takes the arguments of Cluster and returns a running cluster."""
+    return lambda *args, **kwargs: Cluster(*args, **kwargs).start()
+
+
+@pytest.fixture
+def start_reference():
+    """A function that takes the arguments of Reference and returns a running redis-server."""
+    return lambda *args, **kwargs: Reference(*args, **kwargs).start()
+
+
+@pytest.fixture
+def node(start_node):
+    """A standalone server with default options."""
+    return start_node()
+
+
+@pytest.fixture
+def client(node):
+    """A connection to `node`."""
+    with node.client() as connection:
+        yield connection
+
+
+@pytest.fixture
+def cluster(start_cluster):
+    """Three nodes that keep their leader on a busy machine."""
+    return start_cluster(STEADY)
+
+
+@pytest.fixture
+def reference(start_reference):
+    """The redis-server to compare with."""
+    return start_reference()
+
+
+@pytest.fixture
+def seed(request):
+    """The seed of a randomized test. A failure shows how to replay it."""
+    value = request.config.option.seed
+    if value is None:
+        value = random.SystemRandom().randrange(1 << 31)
+    print(f"to replay {request.node.nodeid}, add --seed={value}")
+    return value
+
+
+@pytest.fixture
+def chance(seed):
+    """A random number generator that starts from `seed`."""
+    return random.Random(seed)

@@ -1,0 +1,52 @@
+"""Fills servers with random data, and compares a copy with its source."""
+from testing import redis_diff
+from testing.resp import info
+from testing.wait import wait_until
+
+LIBRARY = "#!lua name=lib\nredis.register_function('answer', function() return 42 end)"
+
+
+def without_reads(held):
+    """How many entries a group has read is not known to replicas of Redis either."""
+    kind, *rest = held
+    if kind != "+stream":
+        return held
+    stream = redis_diff.fields(rest[0])
+    groups = [{name: value for name, value in redis_diff.fields(group).items() if name not in (b"entries-read", b"lag")}
+              for group in stream[b"groups"]]
+    return kind, {**stream, b"groups": groups}, *rest[1:]
+
+
+def first_difference(ours, theirs, *path):
+    """Where two nested values differ first."""
+    if type(ours) is type(theirs) and isinstance(ours, (dict, list, tuple)) and len(ours) == len(theirs):
+        for key in ours if isinstance(ours, dict) else range(len(ours)):
+            theirs_there = theirs.get(key) if isinstance(theirs, dict) else theirs[key]
+            if ours[key] != theirs_there:
+                return first_difference(ours[key], theirs_there, *path, key)
+    return *path, redis_diff.shorten(ours), redis_diff.shorten(theirs)
+
+
+def differences(kiwi, redis):
+    """What the two servers hold differently; times to live may differ by what a clock may be off."""
+    ours, theirs = ({place: without_reads(held) for place, held in redis_diff.contents(client).items()}
+                    for client in (kiwi, redis))
+    places = [place for place in set(ours) | set(theirs)
+              if place not in ours or place not in theirs or ours[place][:2] != theirs[place][:2] or
+              not redis_diff.close(ours[place][2], theirs[place][2], 5)]
+    return [first_difference(ours.get(place), theirs.get(place), place) for place in places[:5]]
+
+
+def random_commands(client, generator, count):
+    """What cannot stand inside a pipeline, or ends the data, is left out."""
+    commands = [generator.command() for _ in range(count)]
+    commands = [c for c in commands if c and c[0].lower() not in (b"flushall", b"flushdb")]
+    client.send(commands)
+    for _ in commands:
+        client.read()
+
+
+def follow(redis, server):
+    redis.command("REPLICAOF", "127.0.0.1", server.port)
+    wait_until("the replica has the data",
+               lambda: info(redis, "replication")["master_link_status"] == "up", 60)
