@@ -1,65 +1,81 @@
-# One static library a folder. What a folder may link is what it may include (utils/layers.txt).
-function(kiwi_library name)
-  cmake_parse_arguments(ARG "" "DIR" "DEPS" ${ARGN})
-  file(GLOB sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/${ARG_DIR}/*.cc)
-  if(ARG_DIR STREQUAL "keyspace")
-    file(GLOB more CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/keyspace/types/*.cc)
-    list(APPEND sources ${more})
+# Adds the sources in and below `folder` to `target`, except those of a main(). A unity build compiles
+# up to 16 sources of one folder together, so their private names must differ (docs/decisions/022).
+function(kiwi_add_sources target folder)
+  file(GLOB_RECURSE sources CONFIGURE_DEPENDS ${folder}/*.cc)
+  list(FILTER sources EXCLUDE REGEX "[/_]main\\.cc$")
+  target_sources(${target} PRIVATE ${sources})
+  set_target_properties(${target} PROPERTIES UNITY_BUILD_MODE GROUP)
+  foreach(source IN LISTS sources)
+    cmake_path(GET source PARENT_PATH parent)
+    cmake_path(GET parent FILENAME group)
+    math(EXPR batch "0${count_${group}} / 16")
+    math(EXPR count_${group} "0${count_${group}} + 1")
+    set_source_files_properties(${source} PROPERTIES UNITY_GROUP ${group}_${batch})
+  endforeach()
+endfunction()
+
+# Defines the static library kiwi_<folder>, which links the further arguments. utils/layers.txt says
+# what each folder may include.
+function(kiwi_library folder)
+  string(REPLACE "/" "_" name kiwi_${folder})
+  add_library(${name} STATIC)
+  kiwi_add_sources(${name} ${folder})
+  target_link_libraries(${name} PUBLIC ${ARGN})
+  if(NOT name STREQUAL "kiwi_base")
+    target_link_libraries(${name} PUBLIC kiwi_base)
+    target_precompile_headers(${name} REUSE_FROM kiwi_base)
   endif()
-  list(FILTER sources EXCLUDE REGEX "/main\\.cc$")
-  if(NOT sources)
-    add_library(${name} INTERFACE)
-    target_include_directories(${name} INTERFACE ${CMAKE_CURRENT_SOURCE_DIR})
-    target_link_libraries(${name} INTERFACE ${ARG_DEPS})
-  else()
-    kiwi_join_sources(sources ${ARG_DIR})
-    add_library(${name} STATIC ${sources})
-    target_include_directories(${name} PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
-    target_link_libraries(${name} PUBLIC ${ARG_DEPS})
-    if(name STREQUAL "kiwi_base")
-      # Parsed once for all libraries: half of the time of a small file went into these.
-      target_precompile_headers(${name} PRIVATE
-        <algorithm> <array> <atomic> <chrono> <cstdint> <cstring> <deque> <functional> <limits> <map>
-        <memory> <optional> <span> <string> <string_view> <thread> <utility> <vector>
-        <spdlog/fmt/fmt.h>)
-    else()
-      target_precompile_headers(${name} REUSE_FROM kiwi_base)
-    endif()
+  set_property(GLOBAL APPEND PROPERTY KIWI_FOLDERS ${folder})
+endfunction()
+
+# Defines a server program. The further arguments go to add_executable(); their definitions replace
+# those of the libraries.
+function(kiwi_server_executable name)
+  add_executable(${name} ${ARGN} $<TARGET_OBJECTS:kiwi_server_main>)
+  target_link_libraries(${name} PRIVATE kiwi_server)
+  if(NOT KIWI_SANITIZE)  # Sanitizers bring their own allocator.
+    target_link_libraries(${name} PRIVATE deps::jemalloc)
   endif()
 endfunction()
 
-kiwi_library(kiwi_base DIR base DEPS deps::crypto deps::isal deps::lzf deps::mpfr deps::spdlog deps::xxhash Threads::Threads)
-kiwi_library(kiwi_config DIR config DEPS kiwi_base kiwi_storage deps::inih)
-kiwi_library(kiwi_metrics DIR metrics DEPS kiwi_base deps::prometheus deps::microhttpd)
-kiwi_library(kiwi_fault DIR fault DEPS kiwi_base)
-kiwi_library(kiwi_protocol DIR protocol DEPS kiwi_base)
-kiwi_library(kiwi_runtime DIR runtime DEPS kiwi_base kiwi_metrics kiwi_fault deps::concurrentqueue)
-kiwi_library(kiwi_storage DIR storage DEPS kiwi_base kiwi_metrics kiwi_fault deps::rocksdb deps::leveldb)
-kiwi_library(kiwi_net DIR net DEPS kiwi_base kiwi_runtime kiwi_metrics kiwi_fault deps::uv deps::concurrentqueue)
-kiwi_library(kiwi_keyspace DIR keyspace DEPS kiwi_base kiwi_storage kiwi_metrics deps::lz4)
-kiwi_library(kiwi_raft_core DIR raft/core DEPS kiwi_base)
-kiwi_library(kiwi_raft_storage DIR raft/storage DEPS kiwi_base kiwi_raft_core kiwi_storage)
-kiwi_library(kiwi_raft_transport DIR raft/transport DEPS kiwi_base kiwi_raft_core kiwi_net kiwi_metrics
-             kiwi_fault deps::lz4 deps::crypto)
-kiwi_library(kiwi_raft_node DIR raft/node DEPS kiwi_base kiwi_raft_core kiwi_raft_storage
-             kiwi_raft_transport kiwi_runtime kiwi_metrics)
-kiwi_library(kiwi_script DIR script DEPS kiwi_base kiwi_keyspace kiwi_protocol deps::lua)
-kiwi_library(kiwi_client DIR client DEPS kiwi_base deps::hiredis)
-kiwi_library(kiwi_commands DIR commands
-             DEPS kiwi_base kiwi_keyspace kiwi_protocol kiwi_script kiwi_client deps::crypto)
-kiwi_library(kiwi_datadir DIR datadir DEPS kiwi_base kiwi_config kiwi_keyspace kiwi_raft_node kiwi_storage)
-kiwi_library(kiwi_request DIR request DEPS kiwi_base kiwi_protocol kiwi_keyspace kiwi_commands kiwi_datadir
-             kiwi_raft_node kiwi_storage kiwi_runtime kiwi_net kiwi_metrics kiwi_fault)
-kiwi_library(kiwi_membership DIR membership DEPS kiwi_base kiwi_config kiwi_commands kiwi_request kiwi_datadir
-             kiwi_raft_node)
-kiwi_library(kiwi_ctl DIR ctl DEPS kiwi_base kiwi_client)
-kiwi_library(kiwi_server DIR server DEPS kiwi_base kiwi_config kiwi_membership kiwi_request)
+kiwi_library(base deps::crypto deps::isal deps::json deps::lzf deps::mpfr deps::spdlog deps::xxhash
+             Threads::Threads)
+set_source_files_properties(base/build.cc PROPERTIES COMPILE_DEFINITIONS KIWI_VERSION="${PROJECT_VERSION}")
+target_include_directories(kiwi_base PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
+target_precompile_headers(kiwi_base PRIVATE
+  <algorithm> <array> <atomic> <chrono> <cmath> <condition_variable> <cstdint> <cstring> <deque>
+  <filesystem> <functional> <limits> <map> <memory> <mutex> <optional> <set> <span> <string>
+  <string_view> <thread> <unordered_map> <utility> <vector> <spdlog/fmt/fmt.h>)
 
-if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/server/main.cc)
-  add_executable(kiwi-server server/main.cc)
-  # jemalloc only where no sanitizer brings an allocator of its own.
-  target_link_libraries(kiwi-server PRIVATE kiwi_server $<$<STREQUAL:${KIWI_SANITIZE},>:deps::jemalloc>)
-endif()
+kiwi_library(metrics deps::prometheus deps::microhttpd)
+kiwi_library(fault)
+kiwi_library(protocol)
+kiwi_library(client deps::hiredis)
+kiwi_library(runtime kiwi_metrics kiwi_fault deps::concurrentqueue)
+kiwi_library(storage kiwi_metrics kiwi_fault deps::rocksdb deps::leveldb)
+kiwi_library(config kiwi_storage deps::inih)
+kiwi_library(net kiwi_runtime deps::uv)
+kiwi_library(keyspace kiwi_storage deps::lz4)
+kiwi_library(raft/core)
+kiwi_library(raft/storage kiwi_raft_core kiwi_storage)
+kiwi_library(raft/transport kiwi_raft_core kiwi_net deps::lz4)
+kiwi_library(raft/node kiwi_raft_storage kiwi_raft_transport)
+kiwi_library(script kiwi_keyspace kiwi_protocol deps::lua)
+kiwi_library(commands kiwi_script kiwi_client)
+kiwi_library(datadir kiwi_config kiwi_keyspace kiwi_raft_node)
+kiwi_library(request kiwi_commands kiwi_datadir)
+kiwi_library(membership kiwi_request)
+kiwi_library(server kiwi_membership)
+kiwi_library(ctl kiwi_client deps::cli11)
+
+# Tests, benchmarks and examples replace these sources at link time, so each needs its own object file.
+set_source_files_properties(commands/feature_level.cc commands/table.cc runtime/priority_channel.cc
+                            storage/backends.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+
+add_library(kiwi_server_main OBJECT server/main.cc)
+target_link_libraries(kiwi_server_main PRIVATE kiwi_server)
+target_precompile_headers(kiwi_server_main REUSE_FROM kiwi_base)
+kiwi_server_executable(kiwi-server)
 
 add_executable(kiwi-ctl ctl/main.cc)
 target_link_libraries(kiwi-ctl PRIVATE kiwi_ctl)

@@ -1,36 +1,44 @@
-# tests/unit mirrors src/: one executable a folder, unit_<folder with _>, of all its *_test.cc.
-# Other kinds (sim, integration, monitoring, chaos, fuzz, bench) have a CMakeLists.txt of their own.
-# Parsed once for all of them; the source is there because CMake wants one.
-add_library(tests_precompiled STATIC testing/precompiled.cc)
-target_link_libraries(tests_precompiled PRIVATE kiwi_base GTest::gmock GTest::gtest)
-target_precompile_headers(tests_precompiled PRIVATE
-  <algorithm> <array> <atomic> <chrono> <cstdint> <deque> <filesystem> <functional> <map> <memory>
-  <optional> <set> <string> <string_view> <thread> <utility> <vector>
-  <gtest/gtest.h> <gmock/gmock.h> <spdlog/fmt/fmt.h>)
+# Defines the tests that are written in C++, which ctest runs, and the programs that pytest needs.
+kiwi_dependency(gmock libgmock-dev MODULE gmock)
 
-file(GLOB_RECURSE unit_dirs LIST_DIRECTORIES true CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/unit/*)
-foreach(dir IN LISTS unit_dirs)
-  if(IS_DIRECTORY ${dir})
-    file(GLOB sources CONFIGURE_DEPENDS ${dir}/*.cc)
-    file(RELATIVE_PATH folder ${CMAKE_CURRENT_SOURCE_DIR}/unit ${dir})
-    string(REPLACE "/" "_" folder ${folder})
-    if(sources AND TARGET kiwi_${folder})
-      file(RELATIVE_PATH path ${CMAKE_CURRENT_SOURCE_DIR} ${dir})
-      kiwi_join_sources(sources ${path})
-      add_executable(unit_${folder} ${sources})
-      target_include_directories(unit_${folder} PRIVATE ${CMAKE_SOURCE_DIR}/tests)
-      target_link_libraries(unit_${folder} PRIVATE kiwi_${folder} GTest::gmock GTest::gtest GTest::gtest_main)
-      target_precompile_headers(unit_${folder} REUSE_FROM tests_precompiled)
-      # Saves a third of the compiler's time; what the tests call is optimized as in the server.
-      target_compile_options(unit_${folder} PRIVATE $<$<CONFIG:RelWithDebInfo>:-O1>)
-      # Where the compiler ran: a compiler cache may make __FILE__ relative to it.
-      add_test(NAME unit_${folder} COMMAND unit_${folder} WORKING_DIRECTORY ${CMAKE_BINARY_DIR})
-      set_tests_properties(unit_${folder} PROPERTIES TIMEOUT 300 LABELS unit)
-    endif()
+# Test code links kiwi_testing. It is optimised less than the libraries, which shortens the build.
+add_library(kiwi_testing INTERFACE)
+target_include_directories(kiwi_testing INTERFACE ${CMAKE_CURRENT_SOURCE_DIR})
+target_compile_definitions(kiwi_testing INTERFACE KIWI_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
+target_compile_options(kiwi_testing INTERFACE $<IF:$<CONFIG:Debug>,-O0,-Og>)
+target_link_libraries(kiwi_testing INTERFACE kiwi_base deps::gmock)
+
+add_library(kiwi_test_main STATIC testing/main.cc)
+target_link_libraries(kiwi_test_main PUBLIC kiwi_testing)
+get_target_property(common_headers kiwi_base PRECOMPILE_HEADERS)
+target_precompile_headers(kiwi_test_main PRIVATE ${common_headers} <gmock/gmock.h>)
+
+# kiwi_unit_test(<name> LIBRARIES <target>... [SOURCES <file>...] [ARGS <argument>...])
+#
+# Defines a GoogleTest program and its test.
+add_custom_target(unit_tests)
+function(kiwi_unit_test name)
+  cmake_parse_arguments(ARG "" "" "LIBRARIES;SOURCES;ARGS" ${ARGN})
+  add_executable(${name} ${ARG_SOURCES})
+  target_link_libraries(${name} PRIVATE ${ARG_LIBRARIES} kiwi_test_main)
+  target_precompile_headers(${name} REUSE_FROM kiwi_test_main)
+  add_dependencies(unit_tests ${name})
+  add_test(NAME ${name} COMMAND ${name} ${ARG_ARGS})
+  set_tests_properties(${name} PROPERTIES LABELS unit)
+endfunction()
+
+# tests/unit mirrors src: the tests of kiwi_<folder> form the program unit_<folder>.
+get_property(folders GLOBAL PROPERTY KIWI_FOLDERS)
+foreach(folder IN LISTS folders)
+  file(GLOB exists CONFIGURE_DEPENDS unit/${folder})
+  if(exists)
+    string(REPLACE "/" "_" name ${folder})
+    kiwi_unit_test(unit_${name} LIBRARIES kiwi_${name})
+    kiwi_add_sources(unit_${name} unit/${folder})
   endif()
 endforeach()
-foreach(kind sim integration monitoring chaos clients fuzz bench)
-  if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${kind}/CMakeLists.txt)
-    add_subdirectory(${kind})
-  endif()
-endforeach()
+
+add_subdirectory(chaos)
+add_subdirectory(fuzz)
+add_subdirectory(integration)
+add_subdirectory(sim)

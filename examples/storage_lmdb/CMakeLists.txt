@@ -1,2 +1,2 @@
-kiwi_dependency(lmdb HEADER lmdb.h LIBS lmdb)
+kiwi_dependency(lmdb liblmdb-dev MODULE lmdb)
 kiwi_storage_example(lmdb deps::lmdb)

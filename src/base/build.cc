@@ -55,6 +55,8 @@ int OnObject(dl_phdr_info* object, size_t, void* found) {
 
 }  // namespace
 
+constexpr std::string_view kKiwiVersion = KIWI_VERSION;
+
 const std::string& BuildId() {
   static const auto* const id = [] {
     auto* const text = new std::string;

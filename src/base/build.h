@@ -6,7 +6,8 @@
 
 namespace kiwi {
 
-inline constexpr std::string_view kKiwiVersion = "0.1.0";
+// The version of the CMake project: major.minor.patch.
+extern const std::string_view kKiwiVersion;
 
 // 16 hexadecimal digits, from the linker's build id: two builds of one version have different ones
 // unless they are the same, byte for byte. "0" if the program was linked without.

@@ -4,7 +4,7 @@
 
 #include "runtime/priority_channel.h"
 
-#include <concurrentqueue/concurrentqueue.h>
+#include <concurrentqueue.h>
 
 #include <algorithm>
 #include <optional>
@@ -29,7 +29,7 @@
 #ifdef KIWI_THREAD_SANITIZER
 extern "C" const char* __tsan_default_suppressions();  // NOLINT(bugprone-reserved-identifier)
 extern "C" const char* __tsan_default_suppressions() {
-  return "race:concurrentqueue/concurrentqueue.h\n";
+  return "race:concurrentqueue.h\n";
 }
 #endif
 

@@ -1,7 +1,7 @@
 // A lock-free queue of tasks with a known length.
 #pragma once
 
-#include <concurrentqueue/concurrentqueue.h>
+#include <concurrentqueue.h>
 
 #include <atomic>
 #include <cstddef>

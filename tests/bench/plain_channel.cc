@@ -2,7 +2,7 @@
 // bound, the same wake-ups and the same promises, but no levels. Linked into kiwi-server-plain-queue
 // instead of src/runtime/priority_channel.cc, so that what is measured is the server as it is, and the
 // server has no switch for it. A level's depth is everybody's.
-#include <concurrentqueue/concurrentqueue.h>
+#include <concurrentqueue.h>
 
 #include <optional>
 

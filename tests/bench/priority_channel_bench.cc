@@ -1,7 +1,7 @@
 // What priorities cost: a push and a pop through the priority channel, against one plain queue of
 // the same kind; by one thread (a net loop that helps), and handed from one thread to another.
 #include <benchmark/benchmark.h>
-#include <concurrentqueue/concurrentqueue.h>
+#include <concurrentqueue.h>
 
 #include <array>
 #include <atomic>

@@ -175,8 +175,7 @@ TEST(Config, PrintedFileNamesEveryOptionWithItsDefault) {
 }
 
 TEST(Config, ShippedFileHasDefaults) {
-  const auto root = std::filesystem::path(__FILE__).parent_path().parent_path();
-  const auto path = root.parent_path().parent_path() / "conf" / "kiwi.conf";
+  const std::filesystem::path path = KIWI_SOURCE_DIR "/conf/kiwi.conf";
   const auto text = ReadConfigFile(path.string());
   ASSERT_TRUE(text.ok()) << text.status().message();
   for (const auto& [option, value] : OptionsIn(*text)) {

@@ -368,7 +368,7 @@ bool Story::Check(const Words& w) {
 }  // namespace
 
 std::vector<std::string> Stories() {
-  const auto folder = std::filesystem::path(__FILE__).parent_path() / "stories";
+  const std::filesystem::path folder = KIWI_SOURCE_DIR "/tests/unit/raft/core/stories";
   std::vector<std::string> paths;
   for (const auto& file : std::filesystem::directory_iterator(folder)) {
     if (file.path().extension() == ".story") paths.push_back(file.path().string());
