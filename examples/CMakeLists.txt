@@ -15,7 +15,7 @@ function(kiwi_storage_example name)
 
   # unit_storage already tests the memory backend.
   kiwi_unit_test(unit_storage_${name} LIBRARIES storage_${name} ARGS --gtest_filter=-*/memory*
-                 SOURCES ${PROJECT_SOURCE_DIR}/tests/unit/storage/backend_contract_test.cc ${tests})
+                 SOURCES ${PROJECT_SOURCE_DIR}/tests/unit/storage/kv/backend_contract_test.cc ${tests})
 endfunction()
 
 file(GLOB examples CONFIGURE_DEPENDS */CMakeLists.txt)

@@ -60,17 +60,23 @@ kiwi_library(raft/core)
 kiwi_library(raft/storage kiwi_raft_core kiwi_storage)
 kiwi_library(raft/transport kiwi_raft_core kiwi_net deps::lz4)
 kiwi_library(raft/node kiwi_raft_storage kiwi_raft_transport)
+kiwi_library(raft/snapshot kiwi_raft_node)
 kiwi_library(script kiwi_keyspace kiwi_protocol deps::lua)
-kiwi_library(commands kiwi_script kiwi_client)
+# These two link each other: ACL rules name commands, and the command table lists the ACL command.
+kiwi_library(acl kiwi_commands)
+kiwi_library(commands kiwi_acl kiwi_script kiwi_client)
+kiwi_library(connection kiwi_commands kiwi_net)
+kiwi_library(replication kiwi_connection)
+kiwi_library(pubsub kiwi_replication kiwi_raft_snapshot)
 kiwi_library(datadir kiwi_config kiwi_keyspace kiwi_raft_node)
-kiwi_library(request kiwi_commands kiwi_datadir)
+kiwi_library(request kiwi_pubsub kiwi_datadir)
 kiwi_library(membership kiwi_request)
 kiwi_library(server kiwi_membership)
 kiwi_library(ctl kiwi_client deps::cli11)
 
 # Tests, benchmarks and examples replace these sources at link time, so each needs its own object file.
-set_source_files_properties(commands/feature_level.cc commands/table.cc runtime/priority_channel.cc
-                            storage/backends.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
+set_source_files_properties(commands/core/feature_level.cc commands/core/table.cc runtime/priority_channel.cc
+                            storage/kv/backends.cc PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 
 add_library(kiwi_server_main OBJECT server/main.cc)
 target_link_libraries(kiwi_server_main PRIVATE kiwi_server)

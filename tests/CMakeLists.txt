@@ -38,6 +38,9 @@ foreach(folder IN LISTS folders)
   endif()
 endforeach()
 
+# The ACL tests send commands through the harness of the command tests.
+target_sources(unit_acl PRIVATE unit/commands/harness.cc)
+
 add_subdirectory(chaos)
 add_subdirectory(fuzz)
 add_subdirectory(integration)

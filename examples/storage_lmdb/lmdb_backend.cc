@@ -23,10 +23,10 @@
 #include "base/hash.h"
 #include "base/mutex.h"
 #include "base/new_file.h"
-#include "storage/backends.h"
-#include "storage/bounded_iterator.h"
-#include "storage/managed_backend.h"
-#include "storage/memory_backend.h"
+#include "storage/kv/backends.h"
+#include "storage/kv/bounded_iterator.h"
+#include "storage/kv/managed_backend.h"
+#include "storage/kv/memory_backend.h"
 
 namespace kiwi::storage {
 namespace {
@@ -341,7 +341,7 @@ Result<std::unique_ptr<Backend>> OpenLmdb(const BackendOptions& options) {
 
 }  // namespace
 
-// Takes the place of src/storage/backends.cc.
+// Takes the place of src/storage/kv/backends.cc.
 std::span<const BackendKind> Backends() {
   static constexpr BackendKind kBackends[] = {
       {.name = "memory", .open = OpenMemory, .on_disk = false},

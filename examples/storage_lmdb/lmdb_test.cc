@@ -4,7 +4,7 @@
 #include <filesystem>
 #include <string>
 
-#include "storage/factory.h"
+#include "storage/kv/factory.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::storage {

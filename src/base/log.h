@@ -25,10 +25,7 @@ enum class LogLevel : int8_t { kTrace = -2, kDebug, kInfo, kWarn, kError, kOff }
 enum class LogFormat : uint8_t { kText, kJson };
 
 // The folders of src/; lines of other files count as "other".
-inline constexpr std::array<std::string_view, 19> kLogModules = {
-    "other",   "base",     "client",     "commands", "config", "ctl",      "datadir",
-    "fault",   "keyspace", "membership", "metrics",  "net",    "protocol", "raft",
-    "request", "runtime",  "script",     "server",   "storage"};
+inline constexpr auto kLogModules = std::to_array<std::string_view>({"other", "acl", "base", "client", "commands", "config", "connection", "ctl", "datadir", "fault", "keyspace", "membership", "metrics", "net", "protocol", "pubsub", "raft", "rdb", "replication", "request", "runtime", "script", "server", "storage"});
 using LogLevels = std::array<LogLevel, kLogModules.size()>;
 
 // Index into kLogModules of a source file.

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "config/option.h"
-#include "storage/backend_names.h"
+#include "storage/kv/backend_names.h"
 
 namespace kiwi::config {
 

@@ -26,7 +26,7 @@
 
 #include "base/status.h"
 #include "raft/core/types.h"
-#include "storage/directory_lock.h"
+#include "storage/fs/directory_lock.h"
 
 namespace kiwi::server {
 

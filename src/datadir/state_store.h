@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "base/status.h"
-#include "storage/files.h"
-#include "storage/folder_watch.h"
+#include "storage/fs/files.h"
+#include "storage/fs/folder_watch.h"
 
 namespace kiwi::server {
 

@@ -5,7 +5,7 @@
 #include <cstring>
 #include <string>
 
-#include "keyspace/body_walk.h"
+#include "keyspace/body_cursor.h"
 #include "keyspace/memory.h"
 
 namespace kiwi::keyspace {

@@ -25,7 +25,7 @@ struct Cause {
   mutable ChangeListener* at_end = nullptr;     // its OnCommandDone is called after the handler
   mutable uint64_t last_key = 0;                // hash of the key that it has changed last
   // Not null while somebody follows the commands: takes others with the same effect where the arguments do
-  // not say what was done (commands/effects.h).
+  // not say what was done (commands/types/effects.h).
   std::vector<std::vector<std::string>>* effects = nullptr;
 };
 

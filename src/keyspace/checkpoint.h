@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 #include "keyspace/keyspace.h"
-#include "storage/files.h"
+#include "storage/fs/files.h"
 
 namespace kiwi::keyspace {
 

@@ -11,7 +11,7 @@
 
 #include "base/status.h"
 #include "keyspace/meta.h"
-#include "storage/files.h"
+#include "storage/fs/files.h"
 
 namespace kiwi::keyspace {
 

@@ -19,7 +19,7 @@
 #include "keyspace/checkpoint_hook.h"
 #include "keyspace/impl.h"
 #include "keyspace/page.h"
-#include "storage/files.h"
+#include "storage/fs/files.h"
 
 namespace kiwi::keyspace {
 

@@ -6,7 +6,7 @@
 
 #include "base/check.h"
 #include "keyspace/blob.h"
-#include "keyspace/key_walk.h"
+#include "keyspace/key_cursor.h"
 #include "keyspace/memory.h"
 
 namespace kiwi::keyspace {

@@ -11,7 +11,7 @@
 
 #include "keyspace/change.h"
 #include "keyspace/checkpoint_hook.h"
-#include "keyspace/db_shard.h"
+#include "keyspace/db_stripe.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/modified_cells.h"
 #include "keyspace/reaper.h"

@@ -6,7 +6,7 @@
 #include "base/coding.h"
 #include "base/log.h"
 #include "membership/health_check.h"
-#include "request/pubsub.h"
+#include "pubsub/pubsub.h"
 
 namespace kiwi::server {
 namespace {

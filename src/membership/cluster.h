@@ -17,16 +17,16 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "commands/group_view.h"
+#include "commands/views/membership_view.h"
 #include "membership/admin_thread.h"
-#include "membership/formation.h"
+#include "membership/bootstrap.h"
 #include "membership/join_gate.h"
 #include "membership/join_wire.h"
 #include "membership/lag_times.h"
 #include "membership/pending_answers.h"
 #include "raft/node/node.h"
 #include "raft/node/peers.h"
-#include "raft/node/snapshot_mover.h"
+#include "raft/snapshot/transfer.h"
 #include "raft/transport/transport.h"
 
 namespace kiwi::server {
@@ -55,7 +55,7 @@ inline constexpr raft::ServiceKind kJoinKind = 5 | raft::kServiceJoin;
 inline constexpr raft::ServiceKind kInviteKind = 6 | raft::kServiceJoin;
 // a follower asks whether the leader accepts its writes
 inline constexpr raft::ServiceKind kHealthKind = 8;
-// 9 and 10: request/pubsub.h
+// 9 and 10: pubsub/pubsub.h
 inline constexpr raft::ServiceKind kSyncedKind = 11;  // up to where is the log on your disk?
 
 class HealthCheck;

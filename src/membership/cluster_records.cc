@@ -5,7 +5,7 @@
 
 #include "base/log.h"
 #include "membership/cluster.h"
-#include "request/pubsub.h"
+#include "pubsub/pubsub.h"
 
 namespace kiwi::server {
 namespace {

@@ -7,7 +7,7 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "base/thread.h"
-#include "commands/feature_level.h"
+#include "commands/core/feature_level.h"
 #include "membership/impl.h"
 #include "membership/own_start.h"
 

@@ -16,7 +16,7 @@
 #include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/random.h"
-#include "commands/group_view.h"
+#include "commands/views/membership_view.h"
 #include "datadir/identity.h"
 #include "membership/own_node.h"
 

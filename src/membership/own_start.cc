@@ -5,11 +5,11 @@
 #include <string_view>
 #include <vector>
 
-#include "commands/acl_write.h"
-#include "commands/settings.h"
+#include "acl/writes.h"
+#include "commands/admin/settings.h"
 #include "raft/core/message.h"
 #include "raft/node/entry_codec.h"
-#include "request/removal.h"
+#include "request/admission/removal.h"
 
 namespace kiwi::server {
 namespace {

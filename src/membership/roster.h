@@ -7,7 +7,7 @@
 #include <string>
 
 #include "base/clock.h"
-#include "commands/cluster_state.h"
+#include "commands/views/cluster_state.h"
 #include "raft/node/node.h"
 #include "raft/transport/transport.h"
 

@@ -29,24 +29,24 @@
 
 #include "base/ticks.h"
 #include "base/trace.h"
-#include "commands/command.h"
-#include "commands/rest.h"
+#include "commands/core/command.h"
+#include "commands/core/deferred_reply.h"
 #include "keyspace/due_keys.h"
 #include "net/loop.h"
 #include "raft/node/read_queue.h"
-#include "request/blocked_wait.h"
-#include "request/breaker_watch.h"
-#include "request/local_proposal.h"
-#include "request/removal.h"
-#include "request/requests.h"
-#include "request/session_state.h"
+#include "request/blocking/blocked_wait.h"
+#include "request/admission/breaker_watch.h"
+#include "request/apply/local_proposal.h"
+#include "request/admission/removal.h"
+#include "request/session/requests.h"
+#include "request/session/session_state.h"
 #include "request/stage_stats.h"
 #include "runtime/priority_channel.h"
 
 namespace kiwi::server {
 
-class HeldReply;   // request/executor.h
-struct LargeArgs;  // request/large_args.h
+class HeldReply;   // request/execute/executor.h
+struct LargeArgs;  // request/execute/large_args.h
 
 // The reason why reads of a batch may run on this node. kNone: they may not. kWeak: the connection accepts
 // older data. kQuorum, kLease: a quorum or the leader's lease proves that they see all acknowledged writes.

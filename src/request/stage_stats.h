@@ -9,7 +9,7 @@
 //   apply    until all its replies are there; of a pass without writes: its execution
 //   reply    back on the connection's loop, and handed to the socket's output
 //
-// One batch in sixteen is timed (request/session.cc); each of its commands counts once in each stage.
+// One batch in sixteen is timed (request/session/session.cc); each of its commands counts once in each stage.
 // Passes that read and wrote nothing count by what made their reads new enough, too.
 // Recording is done by the connection's loop, in its own block.
 #pragma once

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/log.h"
-#include "commands/rdb_writer.h"
+#include "commands/keys/rdb_writer.h"
 #include "datadir/snapshot_keeper.h"
 #include "keyspace/checkpoint_loader.h"
 

@@ -5,8 +5,8 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "commands/replica_view.h"
-#include "request/engine.h"
+#include "commands/views/replica_view.h"
+#include "request/apply/engine.h"
 
 namespace kiwi::server {
 

@@ -16,15 +16,15 @@
 #include "base/thread.h"
 #include "config/command_line.h"
 #include "config/config.h"
-#include "server/backup.h"
+#include "server/admin/backup.h"
 #include "server/descriptors.h"
-#include "server/fault_admin.h"
+#include "server/admin/fault_admin.h"
 #include "server/server.h"
-#include "server/server_commands.h"
-#include "server/settings.h"
-#include "server/settings_cluster.h"
-#include "server/settings_runtime.h"
-#include "server/settings_users.h"
+#include "server/admin/server_commands.h"
+#include "server/settings/settings.h"
+#include "server/settings/settings_cluster.h"
+#include "server/settings/settings_runtime.h"
+#include "server/settings/settings_users.h"
 
 // Read by jemalloc at start: free pages go back to the system after a second, by a thread of its
 // own, so that what a checkpoint used for a moment does not stay.

@@ -10,13 +10,13 @@
 #include "base/log.h"
 #include "base/numbers.h"
 #include "base/ticks.h"
-#include "commands/redact.h"
+#include "commands/core/redact.h"
 #include "keyspace/uploads.h"
 #include "net/connection.h"
-#include "request/internal_write.h"
-#include "request/upload.h"
-#include "request/urgent.h"
-#include "server/allocator.h"
+#include "request/execute/internal_write.h"
+#include "request/execute/upload.h"
+#include "request/execute/urgent.h"
+#include "server/stats/allocator.h"
 
 namespace kiwi::server {
 

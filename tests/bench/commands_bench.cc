@@ -6,7 +6,7 @@
 #include <string_view>
 #include <vector>
 
-#include "commands/command.h"
+#include "commands/core/command.h"
 #include "keyspace/keyspace.h"
 #include "protocol/reply_writer.h"
 

@@ -12,8 +12,8 @@
 
 #include "raft/storage/log_record.h"
 #include "raft/storage/log_storage.h"
-#include "storage/backend.h"
-#include "storage/factory.h"
+#include "storage/kv/backend.h"
+#include "storage/kv/factory.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi {

@@ -9,7 +9,7 @@
 #include "base/coding.h"
 #include "base/crc32c.h"
 #include "datadir/identity.h"
-#include "datadir/run_mark.h"
+#include "datadir/unclean_shutdown_marker.h"
 #include "membership/join_wire.h"
 
 namespace {

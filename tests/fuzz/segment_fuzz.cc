@@ -10,7 +10,7 @@
 
 #include "raft/storage/segment_items.h"
 #include "raft/storage/segment_replay.h"
-#include "storage/sectors.h"
+#include "storage/fs/sectors.h"
 #include "testing/memory_blocks.h"
 
 namespace {

@@ -8,7 +8,7 @@
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/keyspace.h"
-#include "storage/files.h"
+#include "storage/fs/files.h"
 
 using namespace kiwi::keyspace;  // NOLINT(google-build-using-namespace)
 

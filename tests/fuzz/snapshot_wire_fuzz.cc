@@ -5,7 +5,7 @@
 #include <string>
 #include <string_view>
 
-#include "raft/node/snapshot_wire.h"
+#include "raft/snapshot/wire.h"
 
 namespace {
 

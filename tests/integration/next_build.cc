@@ -1,7 +1,7 @@
 // What makes kiwi-server-next a build one feature level ahead of kiwi-server: the level, and a command
 // that the other does not know. See upgrade_test.py.
-#include "commands/command.h"
-#include "commands/feature_level.h"
+#include "commands/core/command.h"
+#include "commands/core/feature_level.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {

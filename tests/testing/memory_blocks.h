@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "base/status.h"
-#include "storage/block_folder.h"
+#include "storage/fs/block_folder.h"
 
 namespace kiwi::testing {
 

@@ -4,7 +4,7 @@
 #include <new>
 
 #include "base/hash.h"
-#include "keyspace/body_walk.h"
+#include "keyspace/body_cursor.h"
 #include "keyspace/memory.h"
 #include "keyspace/types/packed_hash.h"
 

@@ -9,7 +9,7 @@
 #include "keyspace/types/hash_table.h"
 #include "keyspace/types/packed_hash.h"
 #include "keyspace/types/type.h"
-#include "keyspace/types/value_walk.h"
+#include "keyspace/types/value_cursor.h"
 
 namespace kiwi::keyspace {
 namespace {

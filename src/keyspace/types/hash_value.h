@@ -12,7 +12,7 @@
 #include "keyspace/body.h"
 #include "keyspace/edit.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/types/element_walk.h"
+#include "keyspace/types/element_cursor.h"
 
 namespace kiwi::keyspace {
 

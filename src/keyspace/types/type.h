@@ -8,7 +8,7 @@
 #include "keyspace/body.h"
 #include "keyspace/digest.h"
 #include "keyspace/object.h"
-#include "keyspace/types/element_walk.h"
+#include "keyspace/types/element_cursor.h"
 
 namespace kiwi::keyspace {
 

@@ -16,7 +16,7 @@
 #include "raft/core/storage.h"
 #include "raft/storage/log_record.h"
 #include "raft/storage/log_state.h"
-#include "storage/backend.h"
+#include "storage/kv/backend.h"
 
 namespace kiwi::raft {
 

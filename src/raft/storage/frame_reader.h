@@ -6,7 +6,7 @@
 
 #include "base/status.h"
 #include "raft/storage/segment_format.h"
-#include "storage/sectors.h"
+#include "storage/fs/sectors.h"
 
 namespace kiwi::raft {
 

@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "raft/storage/durable_log.h"
-#include "storage/backend.h"
+#include "storage/kv/backend.h"
 
 namespace kiwi::raft {
 

@@ -10,8 +10,8 @@
 
 #include "raft/storage/log_storage.h"
 #include "raft/storage/segment_log.h"
-#include "storage/disk_files.h"
-#include "storage/factory.h"
+#include "storage/fs/disk_files.h"
+#include "storage/kv/factory.h"
 
 namespace kiwi::raft {
 namespace {

@@ -1,5 +1,5 @@
 // Format of the log's segments (docs/formats.md). A segment is a file with one stream of bytes
-// (storage/sectors.h): a header, which fills the first block with copies, then frames. A frame is one
+// (storage/fs/sectors.h): a header, which fills the first block with copies, then frames. A frame is one
 // atomic mutation of the log: a head, then items, which are the keys and values of log_record.h.
 #pragma once
 
@@ -10,8 +10,8 @@
 
 #include "base/status.h"
 #include "raft/core/types.h"
-#include "storage/block_folder.h"
-#include "storage/sectors.h"
+#include "storage/fs/block_folder.h"
+#include "storage/fs/sectors.h"
 
 namespace kiwi::raft {
 

@@ -10,7 +10,7 @@
 #include "raft/core/types.h"
 #include "raft/storage/entry_places.h"
 #include "raft/storage/log_state.h"
-#include "storage/sectors.h"
+#include "storage/fs/sectors.h"
 
 namespace kiwi::raft {
 

@@ -22,12 +22,12 @@
 #include "raft/storage/entry_places.h"
 #include "raft/storage/segment_format.h"
 #include "raft/storage/segment_pool.h"
-#include "storage/block_folder.h"
-#include "storage/directory_lock.h"
-#include "storage/failure_latch.h"
-#include "storage/folder_watch.h"
-#include "storage/io_meter.h"
-#include "storage/sectors.h"
+#include "storage/fs/block_folder.h"
+#include "storage/fs/directory_lock.h"
+#include "storage/kv/failure_latch.h"
+#include "storage/fs/folder_watch.h"
+#include "storage/kv/io_meter.h"
+#include "storage/fs/sectors.h"
 
 namespace kiwi::raft {
 

@@ -14,9 +14,9 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "storage/block_folder.h"
-#include "storage/failure_latch.h"
-#include "storage/sectors.h"
+#include "storage/fs/block_folder.h"
+#include "storage/kv/failure_latch.h"
+#include "storage/fs/sectors.h"
 
 namespace kiwi::raft {
 

@@ -14,11 +14,11 @@
 #include <utility>
 #include <vector>
 
-#include "commands/handler_call.h"
-#include "commands/pubsub_view.h"
-#include "commands/server_view.h"
-#include "commands/session_view.h"
-#include "commands/tracking_view.h"
+#include "commands/core/handler_call.h"
+#include "commands/views/pubsub_view.h"
+#include "commands/views/server_view.h"
+#include "commands/views/session_view.h"
+#include "commands/views/tracking_view.h"
 #include "protocol/request_parser.h"
 #include "unit/commands/harness.h"
 

@@ -2,9 +2,9 @@
 
 #include <cstdlib>
 
-#include "commands/blocking.h"
-#include "commands/handler_call.h"
-#include "commands/rest.h"
+#include "commands/core/blocking.h"
+#include "commands/core/handler_call.h"
+#include "commands/core/deferred_reply.h"
 #include "protocol/reply_writer.h"
 #include "protocol/request_parser.h"
 

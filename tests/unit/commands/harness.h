@@ -9,7 +9,7 @@
 #include <string_view>
 #include <vector>
 
-#include "commands/command.h"
+#include "commands/core/command.h"
 #include "keyspace/keyspace.h"
 
 namespace kiwi::commands {

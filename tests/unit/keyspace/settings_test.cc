@@ -9,7 +9,7 @@
 #include "keyspace/checkpoint.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/types/string_value.h"
-#include "storage/files.h"
+#include "storage/fs/files.h"
 
 namespace kiwi::keyspace {
 namespace {

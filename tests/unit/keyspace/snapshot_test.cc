@@ -9,7 +9,7 @@
 
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_file.h"
-#include "storage/files.h"
+#include "storage/fs/files.h"
 #include "workload.h"
 
 namespace kiwi::keyspace {

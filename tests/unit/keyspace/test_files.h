@@ -6,7 +6,7 @@
 #include <string>
 #include <utility>
 
-#include "storage/files.h"
+#include "storage/fs/files.h"
 
 namespace kiwi::keyspace {
 

@@ -15,10 +15,10 @@
 
 #include "base/random.h"
 #include "config/config.h"
-#include "request/internal_write.h"
-#include "server/server_commands.h"
-#include "server/settings.h"
-#include "server/settings_cluster.h"
+#include "request/execute/internal_write.h"
+#include "server/admin/server_commands.h"
+#include "server/settings/settings.h"
+#include "server/settings/settings_cluster.h"
 #include "testing/temp_dir.h"
 #include "testing/wait.h"
 

@@ -5,8 +5,8 @@
 #include <string>
 
 #include "keyspace/keyspace.h"
-#include "request/engine.h"
-#include "request/internal_write.h"
+#include "request/apply/engine.h"
+#include "request/execute/internal_write.h"
 #include "testing/temp_dir.h"
 #include "testing/wait.h"
 

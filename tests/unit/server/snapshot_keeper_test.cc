@@ -13,9 +13,9 @@
 #include <vector>
 
 #include "keyspace/types/string_value.h"
-#include "request/engine.h"
-#include "server/backup.h"
-#include "storage/file_layer.h"
+#include "request/apply/engine.h"
+#include "server/admin/backup.h"
+#include "storage/fs/fault_injection_fs.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::server {

@@ -368,10 +368,10 @@ bool Story::Check(const Words& w) {
 }  // namespace
 
 std::vector<std::string> Stories() {
-  const std::filesystem::path folder = KIWI_SOURCE_DIR "/tests/unit/raft/core/stories";
+  const std::filesystem::path folder = KIWI_SOURCE_DIR "/tests/unit/raft/core/scenarios";
   std::vector<std::string> paths;
   for (const auto& file : std::filesystem::directory_iterator(folder)) {
-    if (file.path().extension() == ".story") paths.push_back(file.path().string());
+    if (file.path().extension() == ".scenario") paths.push_back(file.path().string());
   }
   std::sort(paths.begin(), paths.end());
   return paths;

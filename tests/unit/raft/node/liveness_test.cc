@@ -8,7 +8,7 @@
 #include <utility>
 #include <vector>
 
-#include "group_fakes.h"
+#include "cluster_fakes.h"
 
 namespace kiwi::raft {
 namespace {

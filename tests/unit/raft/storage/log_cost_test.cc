@@ -6,7 +6,7 @@
 #include <string>
 
 #include "raft/storage/log_storage.h"
-#include "storage/factory.h"
+#include "storage/kv/factory.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::raft {

@@ -9,8 +9,8 @@
 #include "raft/storage/log_record.h"
 #include "raft/storage/log_storage.h"
 #include "raft/storage/open_log.h"
-#include "storage/factory.h"
-#include "storage/file_layer.h"
+#include "storage/kv/factory.h"
+#include "storage/fs/fault_injection_fs.h"
 #include "testing/damage.h"
 #include "testing/temp_dir.h"
 

@@ -12,7 +12,7 @@
 #include "base/random.h"
 #include "raft/storage/memory_storage.h"
 #include "raft/storage/open_log.h"
-#include "storage/file_layer.h"
+#include "storage/fs/fault_injection_fs.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::raft {

@@ -10,8 +10,8 @@
 
 #include "raft/storage/open_log.h"
 #include "raft/storage/segment_replay.h"
-#include "storage/file_layer.h"
-#include "storage/sectors.h"
+#include "storage/fs/fault_injection_fs.h"
+#include "storage/fs/sectors.h"
 #include "testing/damage.h"
 #include "testing/memory_blocks.h"
 #include "testing/temp_dir.h"

@@ -1,0 +1,54 @@
+#include "acl/log.h"
+
+#include <algorithm>
+#include <cstdlib>
+
+namespace kiwi::commands {
+namespace {
+
+constexpr int64_t kSimilarMs = 60'000;
+constexpr size_t kComparedEntries = 10;
+// A key may have a gigabyte; nobody reads all of it here.
+constexpr size_t kObjectBytesMax = 1024;
+
+bool Similar(const AclLogEntry& a, const AclLogEntry& b) {
+  return a.denied.kind == b.denied.kind && a.context == b.context &&
+         std::abs(a.unix_ms - b.unix_ms) <= kSimilarMs && a.denied.object == b.denied.object &&
+         a.user == b.user;
+}
+
+}  // namespace
+
+void AclLog::Add(AclLogEntry entry) {
+  if (entry.denied.object.size() > kObjectBytesMax) entry.denied.object.resize(kObjectBytesMax);
+  if (entry.user.size() > kObjectBytesMax) entry.user.resize(kObjectBytesMax);
+  MutexLock lock(mu_);
+  const auto end =
+      entries_.begin() + static_cast<std::ptrdiff_t>(std::min(kComparedEntries, entries_.size()));
+  const auto similar = std::find_if(entries_.begin(), end,
+                                    [&](const AclLogEntry& old) { return Similar(old, entry); });
+  if (similar != end) {
+    entry.count += similar->count;
+    entries_.erase(similar);
+  }
+  entries_.push_front(std::move(entry));
+  while (entries_.size() > length_max_) entries_.pop_back();
+}
+
+std::vector<AclLogEntry> AclLog::Newest(size_t count_max) const {
+  MutexLock lock(mu_);
+  const size_t count = std::min(count_max, entries_.size());
+  return {entries_.begin(), entries_.begin() + static_cast<std::ptrdiff_t>(count)};
+}
+
+void AclLog::Reset() {
+  MutexLock lock(mu_);
+  entries_.clear();
+}
+
+void AclLog::SetMaxLength(size_t length) {
+  MutexLock lock(mu_);
+  length_max_ = length;
+}
+
+}  // namespace kiwi::commands

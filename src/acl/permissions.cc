@@ -1,0 +1,300 @@
+#include "acl/permissions.h"
+
+#include <algorithm>
+#include <array>
+
+#include "base/check.h"
+#include "base/glob.h"
+#include "base/text.h"
+#include "commands/core/args.h"
+#include "commands/core/command_names.h"
+#include "commands/core/key_access.h"
+
+namespace kiwi::commands {
+namespace {
+
+// Returns the access that a pattern must grant to a command which does this to a key.
+uint8_t AccessFor(uint16_t key_flags) {
+  uint8_t access = 0;
+  if (key_flags & kKeyAccess) access |= kReadsKeys;
+  if (key_flags & (kKeyInsert | kKeyDelete | kKeyUpdate)) access |= kWritesKeys;
+  return access;
+}
+
+template <typename Visit>
+void ForEachPublicCommand(Visit visit) {
+  for (const Command& command : CommandTable::Get().commands()) {
+    if (command.Is(kInternal)) continue;
+    visit(command);
+    for (const Command& subcommand : command.subcommands) visit(subcommand);
+  }
+}
+
+}  // namespace
+
+std::string DeniedText(const Denied& denied) {
+  std::string text = "NOPERM this user has no permissions to ";
+  switch (denied.kind) {
+    case DeniedKind::kKey:
+      return text + "access one of the keys used as arguments";
+    case DeniedKind::kChannel:
+      return text + "access one of the channels used as arguments";
+    default:
+      return text + "run the '" + denied.object + "' command";
+  }
+}
+
+// --- from rules to permissions ---
+
+const AclPermissions::CommandSet& AclPermissions::Everything() {
+  static const CommandSet everything = [] {
+    KIWI_CHECK(CommandTable::Get().id_count() <= static_cast<int>(kCommandsMax),
+               "more commands than ACL bitmaps hold");
+    CommandSet all;
+    ForEachPublicCommand([&](const Command& command) { all.set(static_cast<size_t>(command.id)); });
+    return all;
+  }();
+  return everything;
+}
+
+// A container's rules are also about its subcommands.
+AclPermissions::CommandSet AclPermissions::SetOf(const Command& command) {
+  CommandSet set;
+  set.set(static_cast<size_t>(command.id));
+  for (const Command& subcommand : command.subcommands) {
+    set.set(static_cast<size_t>(subcommand.id));
+  }
+  return set;
+}
+
+const std::vector<AclPermissions::CategorySets>& AclPermissions::Categories() {
+  static const std::vector<CategorySets> categories = [] {
+    std::vector<CategorySets> all;
+    for (const std::string_view name : CategoryNames(~uint32_t{0})) {
+      CategorySets& sets = all.emplace_back(CategorySets{.name = name, .members = {}, .ruled = {}});
+      const uint32_t category = *CategoryByName(name);
+      ForEachPublicCommand([&](const Command& command) {
+        if ((AclCategories(*command.row) & category) == 0) return;
+        sets.members.set(static_cast<size_t>(command.id));
+        sets.ruled |= SetOf(command);
+      });
+    }
+    return all;
+  }();
+  return categories;
+}
+
+AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) {
+  for (const CategorySets& category : Categories()) {
+    if (EqualsIgnoreCase(name, category.name)) return category.ruled;
+  }
+  return {};
+}
+
+// Names that this build does not have are left out: another version may have stored them.
+AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) {
+  Selector selector{.rules = rules};
+  for (const std::string& rule : rules.commands) {
+    if (rule == "+@all") {
+      selector.allowed = Everything();
+      selector.future_commands = true;
+      continue;
+    }
+    const bool allow = rule.front() == '+';
+    const std::string_view name = std::string_view(rule).substr(1);
+    CommandSet set;
+    if (name.starts_with('@')) {
+      set = SetOfCategory(name.substr(1));
+    } else if (const Command* const command = CommandTable::Get().FindByName(name)) {
+      set = SetOf(*command);
+    } else if (const size_t bar = name.find('|'); bar != std::string_view::npos) {
+      const Command* const whole = CommandTable::Get().FindByName(name.substr(0, bar));
+      if (whole != nullptr && whole->subcommands.empty() && allow) {
+        selector.first_args.push_back(
+            {.command_id = whole->id, .arg = std::string(name.substr(bar + 1))});
+      }
+    }
+    std::erase_if(selector.first_args, [&](const FirstArg& arg) {
+      return set.test(static_cast<size_t>(arg.command_id));
+    });
+    selector.allowed = allow ? selector.allowed | set : selector.allowed & ~set;
+  }
+  selector.all_commands = selector.future_commands && selector.allowed == Everything();
+  return selector;
+}
+
+AclPermissions::AclPermissions(const AclUserRules& rules) {
+  for (const AclSelectorRules& selector : rules.selectors) {
+    selectors_.push_back(Compile(selector));
+    const Selector& compiled = selectors_.back();
+    unrestricted_ = unrestricted_ || (compiled.all_commands && compiled.rules.all_keys &&
+                                      compiled.rules.all_channels);
+  }
+}
+
+// --- checks ---
+
+// The keys of the command that is checked, looked for once for all selectors.
+class AclPermissions::KeyCache {
+ public:
+  const std::vector<KeyUse>& Of(const Command& command, Args args) {
+    thread_local std::vector<KeyUse> uses;  // of one check at a time
+    if (!found_) {
+      uses.clear();
+      FindKeyUses(command, args, &uses);
+      found_ = true;
+    }
+    return uses;
+  }
+
+ private:
+  bool found_ = false;
+};
+
+bool AclPermissions::AllowsCommand(const Selector& selector, const Command& command, Args args) {
+  if (selector.all_commands || command.Is(kNoAuth)) return true;
+  if (selector.allowed.test(static_cast<size_t>(command.id))) return true;
+  return args.size() > 1 && std::any_of(selector.first_args.begin(), selector.first_args.end(),
+                                        [&](const FirstArg& allowed) {
+                                          return allowed.command_id == command.id &&
+                                                 AsciiLower(allowed.arg) == AsciiLower(args[1]);
+                                        });
+}
+
+bool AclPermissions::AllowsKey(const Selector& selector, std::string_view key, uint16_t key_flags) {
+  if (selector.rules.all_keys) return true;
+  const uint8_t access = AccessFor(key_flags);
+  return std::any_of(
+      selector.rules.keys.begin(), selector.rules.keys.end(), [&](const AclKeyPattern& allowed) {
+        return (allowed.access & access) == access && GlobMatch(allowed.pattern, key);
+      });
+}
+
+bool AclPermissions::AllowsChannel(const Selector& selector, std::string_view channel,
+                                   bool is_pattern) {
+  if (selector.rules.all_channels) return true;
+  const auto& channels = selector.rules.channels;
+  return std::any_of(channels.begin(), channels.end(), [&](const std::string& allowed) {
+    return is_pattern ? allowed == channel : GlobMatch(allowed, channel);
+  });
+}
+
+DeniedKind AclPermissions::CheckSelector(const Selector& selector, const Command& command,
+                                         Args args, KeyCache& keys, int* position) {
+  if (!AllowsCommand(selector, command, args)) return DeniedKind::kCommand;
+  const bool names_keys = (command.row->key_flags & kKeyNotKey) == 0;  // not shard channels
+  if (!selector.rules.all_keys && names_keys) {
+    for (const KeyUse& use : keys.Of(command, args)) {
+      if (AllowsKey(selector, args[static_cast<size_t>(use.position)], use.flags)) continue;
+      *position = use.position;
+      return DeniedKind::kKey;
+    }
+  }
+  const ChannelRange& channels = command.row->channels;
+  if (channels.first == 0 || selector.rules.all_channels) return DeniedKind::kNothing;
+  const int argc = static_cast<int>(args.size());
+  const int last = channels.last < 0 ? argc + channels.last : channels.last;
+  for (int i = channels.first; i <= last && i < argc; ++i) {
+    if (AllowsChannel(selector, args[static_cast<size_t>(i)], channels.are_patterns)) continue;
+    *position = i;
+    return DeniedKind::kChannel;
+  }
+  return DeniedKind::kNothing;
+}
+
+Denied AclPermissions::Check(const Command& command, Args args) const {
+  if (unrestricted_) return {};
+  KeyCache keys;
+  DeniedKind reason = DeniedKind::kCommand;
+  int refused = 0;
+  for (const Selector& selector : selectors_) {
+    int position = 0;
+    const DeniedKind kind = CheckSelector(selector, command, args, keys, &position);
+    if (kind == DeniedKind::kNothing) return {};
+    if (kind > reason || (kind == reason && position > refused)) {
+      reason = kind;
+      refused = position;
+    }
+  }
+  return {.kind = reason,
+          .object = reason == DeniedKind::kCommand
+                        ? command.full_name
+                        : std::string(args[static_cast<size_t>(refused)])};
+}
+
+bool AclPermissions::AllowsKey(std::string_view key, uint16_t key_flags) const {
+  return std::any_of(selectors_.begin(), selectors_.end(),
+                     [&](const Selector& selector) { return AllowsKey(selector, key, key_flags); });
+}
+
+bool AclPermissions::AllowsChannel(std::string_view channel, bool is_pattern) const {
+  return std::any_of(selectors_.begin(), selectors_.end(), [&](const Selector& selector) {
+    return AllowsChannel(selector, channel, is_pattern);
+  });
+}
+
+bool AclPermissions::AllowsReadingAllKeys(const Command& command, Args args) const {
+  KeyCache keys;
+  int position = 0;
+  return std::any_of(selectors_.begin(), selectors_.end(), [&](const Selector& selector) {
+    const auto& patterns = selector.rules.keys;
+    const bool all = selector.rules.all_keys ||
+                     std::any_of(patterns.begin(), patterns.end(), [](const AclKeyPattern& key) {
+                       return key.pattern == "*" && (key.access & kReadsKeys) != 0;
+                     });
+    return all && CheckSelector(selector, command, args, keys, &position) == DeniedKind::kNothing;
+  });
+}
+
+// --- back to rules ---
+
+// Takes the category that says most and leaves least to correct, until none helps; then corrects command
+// by command.
+std::string AclPermissions::DescribeCommands(size_t selector_index) const {
+  const Selector& selector = selectors_[selector_index];
+  const CommandSet& target = selector.allowed;
+  const bool adds = !selector.future_commands;
+  std::string text = adds ? "-@all" : "+@all";
+  CommandSet told = adds ? CommandSet() : Everything();
+  const auto tell = [&](std::string_view name, const CommandSet& set, bool allow) {
+    text += allow ? " +" : " -";
+    text += name;
+    told = allow ? told | set : told & ~set;
+  };
+
+  CommandSet open = adds ? target : Everything() & ~target;  // not told yet
+  std::vector<bool> used(Categories().size());
+  for (;;) {
+    size_t best = used.size();
+    size_t least_wrong = kCommandsMax;
+    size_t most_right = 0;
+    for (size_t i = 0; i < used.size(); ++i) {
+      const CommandSet& members = Categories()[i].members;
+      const size_t right = (members & open).count();
+      const size_t wrong = members.count() - right;
+      if (used[i] || right <= wrong || wrong > least_wrong) continue;
+      if (wrong == least_wrong && right <= most_right) continue;
+      best = i;
+      least_wrong = wrong;
+      most_right = right;
+    }
+    if (best == used.size()) break;
+    const CategorySets& category = Categories()[best];
+    tell("@" + std::string(category.name), category.ruled, adds);
+    open &= ~category.ruled;
+    used[best] = true;
+  }
+  ForEachPublicCommand([&](const Command& command) {
+    const auto id = static_cast<size_t>(command.id);
+    if (target.test(id) != told.test(id)) {
+      tell(command.full_name, SetOf(command), target.test(id));
+    }
+    if (target.test(id)) return;
+    for (const FirstArg& allowed : selector.first_args) {
+      if (allowed.command_id == command.id) text += " +" + command.full_name + "|" + allowed.arg;
+    }
+  });
+  return text;
+}
+
+}  // namespace kiwi::commands

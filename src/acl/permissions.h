@@ -1,0 +1,88 @@
+// The permissions of an ACL user: a bitmap over the ids of all commands, and patterns of keys and channels.
+// Immutable, so that any thread may use it.
+//
+// Everything that runs a command on behalf of a user asks Check: connections before a command is run or
+// queued, and EXEC again; scripts for each command that they call.
+#pragma once
+
+#include <bitset>
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "acl/rules.h"
+#include "commands/core/command.h"
+
+namespace kiwi::commands {
+
+// In Redis's order: of several selectors that refuse, the highest reason counts.
+enum class DeniedKind : uint8_t { kNothing, kCommand, kKey, kChannel, kAuth };
+
+struct Denied {
+  DeniedKind kind = DeniedKind::kNothing;
+  std::string object;  // the command's full name, the key or the channel
+  explicit operator bool() const { return kind != DeniedKind::kNothing; }
+};
+
+// "NOPERM this user has no permissions to …", as Redis words it for a command that is refused.
+std::string DeniedText(const Denied& denied);
+
+class AclPermissions {
+ public:
+  explicit AclPermissions(const AclUserRules& rules);
+
+  // Everything is allowed, now and in future versions.
+  bool unrestricted() const { return unrestricted_; }
+  // The arity is right.
+  Denied Check(const Command& command, Args args) const;
+  // key_flags: of KeyFlag, what is to be done with the key.
+  bool AllowsKey(std::string_view key, uint16_t key_flags) const;
+  // is_pattern: of PSUBSCRIBE, which must be allowed literally.
+  bool AllowsChannel(std::string_view channel, bool is_pattern) const;
+  // True if one selector allows the command and also reading every key (SORT … BY).
+  bool AllowsReadingAllKeys(const Command& command, Args args) const;
+
+  // The command rules of a selector (0: the user's own) as Redis shows them: the categories that fit best, then
+  // single commands.
+  std::string DescribeCommands(size_t selector) const;
+
+ private:
+  static constexpr size_t kCommandsMax = 1024;
+  using CommandSet = std::bitset<kCommandsMax>;  // by command id
+
+  struct FirstArg {  // +select|0: a command that is allowed with this first argument only
+    int command_id;
+    std::string arg;
+  };
+  struct Selector {
+    AclSelectorRules rules;
+    CommandSet allowed;
+    std::vector<FirstArg> first_args;
+    bool all_commands = false;
+    bool future_commands = false;  // begins with +@all
+  };
+  class KeyCache;
+
+  static Selector Compile(const AclSelectorRules& rules);
+  static const CommandSet& Everything();
+  static CommandSet SetOf(const Command& command);
+  struct CategorySets {
+    std::string_view name;
+    CommandSet members;
+    CommandSet ruled;  // what a rule about the category is about: subcommands of members as well
+  };
+  static const std::vector<CategorySets>& Categories();    // in the order of ACL CAT
+  static CommandSet SetOfCategory(std::string_view name);  // as `ruled`; empty if there is none
+  static bool AllowsCommand(const Selector& selector, const Command& command, Args args);
+  static bool AllowsKey(const Selector& selector, std::string_view key, uint16_t key_flags);
+  static bool AllowsChannel(const Selector& selector, std::string_view channel, bool is_pattern);
+  // position: of the argument that is refused.
+  static DeniedKind CheckSelector(const Selector& selector, const Command& command, Args args,
+                                  KeyCache& keys, int* position);
+
+  std::vector<Selector> selectors_;
+  bool unrestricted_ = false;
+};
+
+}  // namespace kiwi::commands

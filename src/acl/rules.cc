@@ -1,0 +1,414 @@
+#include "acl/rules.h"
+
+#include <openssl/evp.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/ascii.h"
+#include "base/check.h"
+#include "base/coding.h"
+#include "base/split_args.h"
+#include "base/text.h"
+#include "commands/core/args.h"
+#include "commands/core/command.h"
+#include "commands/core/command_names.h"
+
+namespace kiwi::commands {
+namespace {
+
+constexpr size_t kHashDigits = 64;
+
+bool IsHash(std::string_view text) {
+  return text.size() == kHashDigits && std::all_of(text.begin(), text.end(), [](char c) {
+           return (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
+         });
+}
+
+// --- command rules ---
+
+// Checks the name in a rule such as "+config|get"; `name` begins behind the sign.
+AclError CheckCommandName(std::string_view name, bool allow) {
+  const auto find = [](std::string_view full_name) -> const Command* {
+    const Command* const command = CommandTable::Get().FindByName(full_name);
+    return command == nullptr || command->Is(kInternal) ? nullptr : command;
+  };
+  const size_t bar = name.rfind('|');
+  if (!allow || bar == std::string_view::npos) {
+    return find(name) == nullptr ? AclError::kUnknownName : AclError::kNone;
+  }
+  const Command* const command = find(name.substr(0, bar));
+  if (command == nullptr) return AclError::kUnknownName;
+  if (command->parent != nullptr) return AclError::kArgOfSubcommand;
+  if (bar + 1 == name.size()) return AclError::kSyntax;
+  const bool known = command->subcommands.empty() || find(name) != nullptr;
+  return known ? AclError::kNone : AclError::kUnknownName;
+}
+
+AclError CheckName(std::string_view rule) {
+  if (rule.starts_with("+@") || rule.starts_with("-@")) {
+    return CategoryByName(rule.substr(2)) ? AclError::kNone : AclError::kUnknownName;
+  }
+  return CheckCommandName(rule.substr(1), rule.front() == '+');
+}
+
+// True if a rule about `later` decides about all that one about `earlier` does.
+bool Covers(std::string_view later, std::string_view earlier) {
+  return earlier.starts_with(later) &&
+         (earlier.size() == later.size() || earlier[later.size()] == '|');
+}
+
+// Appends the rule and drops those that it makes meaningless, so that the list stays short however often
+// a user is changed.
+void AddCommandRule(std::string_view rule, std::vector<std::string>* rules) {
+  const size_t bar = rule.find('|');
+  const std::string lower = AsciiLower(rule.substr(1));
+  std::erase_if(*rules, [&](const std::string& earlier) {
+    return earlier != "+@all" && Covers(lower, AsciiLower(std::string_view(earlier).substr(1)));
+  });
+  // An argument (select|0) keeps its case.
+  std::string added = AsciiLower(rule.substr(0, bar));
+  if (bar != std::string_view::npos) added += rule.substr(bar);
+  rules->push_back(std::move(added));
+}
+
+// --- patterns ---
+
+// "%RW~pattern" or "~pattern".
+AclError AddKeyPattern(std::string_view rule, AclSelectorRules* selector) {
+  if (selector->all_keys) return AclError::kAfterAllKeys;
+  AclKeyPattern added{.pattern = {}, .access = kReadsAndWritesKeys};
+  size_t at = 1;
+  if (rule.front() == '%') {
+    added.access = 0;
+    for (; at < rule.size() && rule[at] != '~'; ++at) {
+      const char letter = static_cast<char>(rule[at] | 0x20);
+      const uint8_t access = letter == 'r' ? kReadsKeys : letter == 'w' ? kWritesKeys : 0;
+      if (access == 0 || (added.access & access) != 0) return AclError::kSyntax;
+      added.access |= access;
+    }
+    if (added.access == 0) return AclError::kSyntax;
+    at = std::min(at + 1, rule.size());
+  }
+  added.pattern = rule.substr(at);
+  if (HasBlanks(added.pattern)) return AclError::kSyntax;
+  for (AclKeyPattern& key : selector->keys) {
+    if (key.pattern != added.pattern) continue;
+    key.access |= added.access;
+    return AclError::kNone;
+  }
+  selector->keys.push_back(std::move(added));
+  return AclError::kNone;
+}
+
+AclError AddChannelPattern(std::string_view pattern, AclSelectorRules* selector) {
+  if (selector->all_channels) return AclError::kAfterAllChannels;
+  if (HasBlanks(pattern)) return AclError::kSyntax;
+  auto& channels = selector->channels;
+  if (std::find(channels.begin(), channels.end(), pattern) == channels.end()) {
+    channels.emplace_back(pattern);
+  }
+  return AclError::kNone;
+}
+
+void SetAllKeys(bool all, AclSelectorRules* selector) {
+  selector->all_keys = all;
+  selector->keys.clear();
+}
+
+void SetAllChannels(bool all, AclSelectorRules* selector) {
+  selector->all_channels = all;
+  selector->channels.clear();
+}
+
+// --- selectors and users ---
+
+AclError ApplyToSelector(std::string_view rule, const AclRuleContext& context,
+                         AclSelectorRules* selector) {
+  const auto is = [rule](std::string_view lower) { return EqualsIgnoreCase(rule, lower); };
+  if (is("allkeys") || rule == "~*") {
+    SetAllKeys(true, selector);
+  } else if (is("resetkeys")) {
+    SetAllKeys(false, selector);
+  } else if (is("allchannels") || rule == "&*") {
+    SetAllChannels(true, selector);
+  } else if (is("resetchannels")) {
+    SetAllChannels(false, selector);
+  } else if (is("allcommands") || is("+@all")) {
+    selector->commands = {"+@all"};
+  } else if (is("nocommands") || is("-@all")) {
+    selector->commands.clear();
+  } else if (rule.starts_with('~') || rule.starts_with('%')) {
+    return AddKeyPattern(rule, selector);
+  } else if (rule.starts_with('&')) {
+    return AddChannelPattern(rule.substr(1), selector);
+  } else if (rule.starts_with('+') || rule.starts_with('-')) {
+    const AclError error = context.check_names ? CheckName(rule) : AclError::kNone;
+    if (error != AclError::kNone) return error;
+    AddCommandRule(rule, &selector->commands);
+  } else {
+    return AclError::kSyntax;
+  }
+  return AclError::kNone;
+}
+
+// "(+get ~key)".
+AclError AddSelector(std::string_view rule, const AclRuleContext& context, AclUserRules* user) {
+  std::vector<std::string> words;
+  (void)SplitArgs(rule.substr(1, rule.size() - 2), &words);  // unbalanced quotes: an empty selector
+  AclSelectorRules selector{.all_channels = context.all_channels};
+  for (const std::string& word : words) {
+    const AclError error = ApplyToSelector(word, context, &selector);
+    if (error != AclError::kNone) return error;
+  }
+  user->selectors.push_back(std::move(selector));
+  return AclError::kNone;
+}
+
+// ">password", "#hash", "<password" or "!hash".
+AclError ChangePassword(std::string_view rule, AclUserRules* user) {
+  const char kind = rule.front();
+  std::string hash(rule.substr(1));
+  if (kind == '>' || kind == '<') {
+    hash = HashPassword(hash);
+  } else if (!IsHash(hash)) {
+    return AclError::kBadHash;
+  }
+  auto& passwords = user->passwords;
+  const auto found = std::find(passwords.begin(), passwords.end(), hash);
+  if (kind == '>' || kind == '#') {
+    if (found == passwords.end()) passwords.push_back(std::move(hash));
+    user->nopass = false;
+  } else {
+    if (found == passwords.end()) return AclError::kNoSuchPassword;
+    passwords.erase(found);
+  }
+  return AclError::kNone;
+}
+
+// --- records ---
+
+constexpr uint8_t kRecordFormat = 1;
+
+enum UserFlag : uint8_t { kOn = 1, kNoPass = 2, kSanitize = 4, kSkipSanitize = 8 };
+enum SelectorFlag : uint8_t { kAllKeys = 1, kAllChannels = 2 };
+
+void PutStrings(std::string* out, const std::vector<std::string>& strings) {
+  PutVarint(out, strings.size());
+  for (const std::string& text : strings) PutLengthPrefixed(out, text);
+}
+
+bool GetStrings(std::string_view* in, std::vector<std::string>* strings) {
+  uint64_t count = 0;
+  if (!GetVarint(in, &count) || count > in->size()) return false;
+  for (uint64_t i = 0; i < count; ++i) {
+    std::string_view text;
+    if (!GetLengthPrefixed(in, &text)) return false;
+    strings->emplace_back(text);
+  }
+  return true;
+}
+
+bool GetSelector(std::string_view* in, AclSelectorRules* selector) {
+  uint8_t flags = 0;
+  uint64_t keys = 0;
+  if (!GetFixed(in, &flags) || !GetVarint(in, &keys) || keys > in->size()) return false;
+  selector->all_keys = (flags & kAllKeys) != 0;
+  selector->all_channels = (flags & kAllChannels) != 0;
+  for (uint64_t i = 0; i < keys; ++i) {
+    uint8_t access = 0;
+    std::string_view pattern;
+    if (!GetFixed(in, &access) || !GetLengthPrefixed(in, &pattern)) return false;
+    selector->keys.push_back({.pattern = std::string(pattern), .access = access});
+  }
+  return GetStrings(in, &selector->channels) && GetStrings(in, &selector->commands);
+}
+
+}  // namespace
+
+std::string_view AclErrorText(AclError error) {
+  switch (error) {
+    case AclError::kNone:
+      return "";
+    case AclError::kUnknownName:
+      return "Unknown command or category name in ACL";
+    case AclError::kSyntax:
+      return "Syntax error";
+    case AclError::kAfterAllKeys:
+      return "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does "
+             "not have any effect. Try 'resetkeys' to start with an empty list of patterns";
+    case AclError::kAfterAllChannels:
+      return "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and "
+             "does not have any effect. Try 'resetchannels' to start with an empty list of "
+             "channels";
+    case AclError::kNoSuchPassword:
+      return "The password you are trying to remove from the user does not exist";
+    case AclError::kBadHash:
+      return "The password hash must be exactly 64 characters and contain only lowercase "
+             "hexadecimal characters";
+    case AclError::kArgOfSubcommand:
+      return "Allowing first-arg of a subcommand is not supported";
+  }
+  return "";
+}
+
+AclUserRules OpenUser() {
+  return {.on = true,
+          .nopass = true,
+          .selectors = {{.all_keys = true, .all_channels = true, .commands = {"+@all"}}}};
+}
+
+AclUserRules NewUser(const AclRuleContext& context) {
+  return {.selectors = {{.all_channels = context.all_channels}}};
+}
+
+AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclUserRules* user) {
+  const auto is = [rule](std::string_view lower) { return EqualsIgnoreCase(rule, lower); };
+  if (rule.empty()) return AclError::kNone;
+  if (is("on")) {
+    user->on = true;
+  } else if (is("off")) {
+    user->on = false;
+  } else if (is("sanitize-payload")) {
+    user->sanitize = SanitizePayload::kYes;
+  } else if (is("skip-sanitize-payload")) {
+    user->sanitize = SanitizePayload::kNo;
+  } else if (is("nopass") || is("resetpass")) {
+    user->nopass = is("nopass");
+    user->passwords.clear();
+  } else if (std::string_view("><#!").find(rule.front()) != std::string_view::npos) {
+    return ChangePassword(rule, user);
+  } else if (rule.front() == '(' && rule.back() == ')') {
+    return AddSelector(rule, context, user);
+  } else if (is("clearselectors")) {
+    user->selectors.resize(1);
+  } else if (is("reset")) {
+    *user = NewUser(context);
+    user->sanitize = SanitizePayload::kYes;
+  } else {
+    return ApplyToSelector(rule, context, &user->selectors.front());
+  }
+  return AclError::kNone;
+}
+
+const std::string_view* JoinSelectors(const std::vector<std::string_view>& words,
+                                      std::vector<std::string>* rules) {
+  const std::string_view* open = nullptr;
+  std::string selector;
+  for (const std::string_view& word : words) {
+    if (word.starts_with('(') && !word.ends_with(')')) {
+      selector = word;
+      open = &word;
+    } else if (open == nullptr) {
+      rules->emplace_back(word);
+    } else {
+      selector += ' ';
+      selector += word;
+      if (!word.ends_with(')')) continue;
+      rules->push_back(std::exchange(selector, {}));
+      open = nullptr;
+    }
+  }
+  return open;
+}
+
+std::string WithoutPassword(std::string_view rule) {
+  if (rule.starts_with('>')) return "#" + HashPassword(rule.substr(1));
+  if (rule.starts_with('<')) return "!" + HashPassword(rule.substr(1));
+  return std::string(rule);
+}
+
+std::string HashPassword(std::string_view password) {
+  unsigned char digest[EVP_MAX_MD_SIZE];
+  unsigned int size = 0;
+  KIWI_CHECK(
+      EVP_Digest(password.data(), password.size(), digest, &size, EVP_sha256(), nullptr) == 1,
+      "OpenSSL computes no SHA-256");
+  static constexpr char kDigits[] = "0123456789abcdef";
+  std::string hex;
+  for (unsigned int i = 0; i < size; ++i) {
+    hex += kDigits[digest[i] >> 4];
+    hex += kDigits[digest[i] & 15];
+  }
+  return hex;
+}
+
+bool HasBlanks(std::string_view text) {
+  return std::any_of(text.begin(), text.end(), [](char c) { return c == '\0' || IsSpace(c); });
+}
+
+std::string EncodeUser(const AclUserRules& user) {
+  std::string out;
+  PutFixed(&out, kRecordFormat);
+  uint8_t flags = (user.on ? kOn : 0) | (user.nopass ? kNoPass : 0);
+  if (user.sanitize == SanitizePayload::kYes) flags |= kSanitize;
+  if (user.sanitize == SanitizePayload::kNo) flags |= kSkipSanitize;
+  PutFixed(&out, flags);
+  PutStrings(&out, user.passwords);
+  PutVarint(&out, user.selectors.size());
+  for (const AclSelectorRules& selector : user.selectors) {
+    PutFixed<uint8_t>(&out, static_cast<uint8_t>((selector.all_keys ? kAllKeys : 0) |
+                                                 (selector.all_channels ? kAllChannels : 0)));
+    PutVarint(&out, selector.keys.size());
+    for (const AclKeyPattern& key : selector.keys) {
+      PutFixed(&out, key.access);
+      PutLengthPrefixed(&out, key.pattern);
+    }
+    PutStrings(&out, selector.channels);
+    PutStrings(&out, selector.commands);
+  }
+  return out;
+}
+
+Status DecodeUser(std::string_view in, AclUserRules* user) {
+  const Status malformed{StatusCode::kCorruption, "malformed record of an ACL user"};
+  uint8_t format = 0;
+  uint8_t flags = 0;
+  if (!GetFixed(&in, &format)) return malformed;
+  if (format != kRecordFormat) {
+    return {StatusCode::kSerialization, "an ACL user of format " + std::to_string(format) +
+                                            ", but this build reads format " +
+                                            std::to_string(kRecordFormat)};
+  }
+  uint64_t selectors = 0;
+  if (!GetFixed(&in, &flags) || !GetStrings(&in, &user->passwords) || !GetVarint(&in, &selectors) ||
+      selectors == 0 || selectors > in.size()) {
+    return malformed;
+  }
+  user->on = (flags & kOn) != 0;
+  user->nopass = (flags & kNoPass) != 0;
+  user->sanitize = (flags & kSanitize) != 0       ? SanitizePayload::kYes
+                   : (flags & kSkipSanitize) != 0 ? SanitizePayload::kNo
+                                                  : SanitizePayload::kUnset;
+  user->selectors.assign(selectors, {});
+  for (AclSelectorRules& selector : user->selectors) {
+    if (!GetSelector(&in, &selector)) return malformed;
+  }
+  return in.empty() ? Status() : malformed;
+}
+
+std::string KeyPatternsText(const AclSelectorRules& selector) {
+  if (selector.all_keys) return "~*";
+  std::string text;
+  for (const AclKeyPattern& key : selector.keys) {
+    if (!text.empty()) text += ' ';
+    if (key.access == kReadsKeys) text += "%R";
+    if (key.access == kWritesKeys) text += "%W";
+    text += '~';
+    text += key.pattern;
+  }
+  return text;
+}
+
+std::string ChannelPatternsText(const AclSelectorRules& selector) {
+  if (selector.all_channels) return "&*";
+  std::string text;
+  for (const std::string& channel : selector.channels) {
+    if (!text.empty()) text += ' ';
+    text += '&';
+    text += channel;
+  }
+  return text;
+}
+
+}  // namespace kiwi::commands

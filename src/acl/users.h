@@ -1,0 +1,122 @@
+// The ACL users as this node sees them. They are records of the keyspace ("user:alice"), so that all nodes
+// hold the same; this class follows the records and keeps each user ready to be checked.
+//
+// Sessions keep the AclUser that they have looked up, and look it up again when version() has changed.
+// That is one comparison for each command; no lock is taken while users stay as they are.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "acl/log.h"
+#include "acl/permissions.h"
+#include "acl/rules.h"
+#include "keyspace/records.h"
+
+namespace kiwi::commands {
+
+inline constexpr std::string_view kUserRecords = "user:";
+
+// Immutable: a changed user is a new object.
+struct AclUser {
+  AclUser(std::string_view user_name, uint64_t user_life, AclUserRules user_rules)
+      : name(user_name), life(user_life), rules(std::move(user_rules)), permissions(rules) {}
+
+  const std::string name;
+  const uint64_t life;  // another one after the user was deleted and made anew; of this process
+  const AclUserRules rules;
+  const AclPermissions permissions;
+
+  bool open() const {
+    return rules.on && rules.nopass;
+  }  // connections need no AUTH, if it is default
+  // "on nopass ~* &* +@all", as ACL LIST shows it behind the name.
+  std::string Describe() const;
+};
+using AclUserRef = std::shared_ptr<const AclUser>;
+
+// The user of that name as the records have it: for scripts, which apply on every node and may look at
+// nothing else. Null: there is none.
+AclUserRef UserInRecords(const keyspace::Records& records, std::string_view name);
+
+// Thread-safe.
+class AclUsers final : public keyspace::RecordListener {
+ public:
+  AclUsers();
+
+  // Once, before clients are served, with no change under way: takes over the users and follows them from now on.
+  void Follow(keyspace::Records* records);
+  // Called on the thread that applies a change of a user who was there; must be quick. now: null if the
+  // user was deleted. Before Follow.
+  using OnChanged = std::function<void(const AclUser& before, const AclUser* now)>;
+  void SetOnChanged(OnChanged on_changed) { on_changed_ = std::move(on_changed); }
+
+  // Rises with each change; never 0.
+  uint64_t version() const { return version_.load(std::memory_order_acquire); }
+  // For what depends on a user's name but is kept elsewhere (user-priorities).
+  void Touch() { version_.fetch_add(1); }
+
+  AclUserRef Find(std::string_view name) const KIWI_EXCLUDES(mu_);  // null: there is none
+  AclUserRef Default() const { return Find(kDefaultUser); }
+  std::vector<AclUserRef> All() const KIWI_EXCLUDES(mu_);  // by name
+  // Null: no such user, a wrong password, or the user is off.
+  AclUserRef Authenticate(std::string_view name, std::string_view password) const;
+  // False once the user was deleted, even if there is a new one of that name.
+  bool Exists(const AclUser& user) const;
+
+  // True if the records let everybody in without a password.
+  bool RecordsAreOpen() const KIWI_EXCLUDES(mu_);
+  // Until ReleaseDefault, the default user is this one while the records have no password: a node whose
+  // configuration sets one admits nobody without it before it knows its cluster's users.
+  void HoldDefault(const AclUserRules& rules) KIWI_EXCLUDES(mu_);
+  void ReleaseDefault() KIWI_EXCLUDES(mu_);
+
+  // acl-pubsub-default.
+  void SetAllChannels(bool all) { all_channels_ = all; }
+  AclRuleContext rule_context() const { return {.all_channels = all_channels_}; }
+  AclLog& log() { return log_; }
+
+  // While a connection deletes users, it is not closed for it: it gets its reply first.
+  class Spared {
+   public:
+    Spared(AclUsers* users, uint64_t client_id);
+    ~Spared();
+
+   private:
+    AclUsers& users_;
+    const uint64_t id_;
+  };
+  bool IsSpared(uint64_t client_id) const KIWI_EXCLUDES(mu_);
+
+  // --- keyspace::RecordListener; the default user's record is never removed ---
+  void OnRecordChanged(std::string_view name, const std::string* text) override;
+  void OnRecordsReplaced() override;
+
+ private:
+  using Map = std::map<std::string, AclUserRef, std::less<>>;
+
+  AclUserRef Put(std::string_view name, uint64_t life, AclUserRules rules) KIWI_REQUIRES(mu_);
+  void TellChange(const AclUserRef& before, const AclUserRef& now) const;
+
+  std::atomic<uint64_t> version_{1};
+  std::atomic<bool> all_channels_{false};
+  const keyspace::Records* records_ = nullptr;
+  OnChanged on_changed_;
+  AclLog log_;
+  mutable Mutex mu_;
+  Map users_ KIWI_GUARDED_BY(mu_);
+  AclUserRef held_default_ KIWI_GUARDED_BY(mu_);
+  uint64_t next_life_ KIWI_GUARDED_BY(mu_) = 1;
+  std::multiset<uint64_t> spared_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::commands

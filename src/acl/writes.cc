@@ -1,0 +1,173 @@
+#include "acl/writes.h"
+
+#include "acl/users.h"
+#include "commands/core/args.h"
+#include "commands/core/command.h"
+
+namespace kiwi::commands {
+namespace {
+
+constexpr std::string_view kAllChannels = "allchannels";
+constexpr std::string_view kNoChannels = "resetchannels";
+
+// The names that the configuration had when it was last applied, each behind a blank.
+constexpr std::string_view kNamesInFile = "users-in-file";
+
+std::string RecordOf(std::string_view user) {
+  return std::string(kUserRecords) + std::string(user);
+}
+
+std::string JoinNames(const AclUserTable& users) {
+  std::string names;
+  for (const auto& [name, rules] : users) names += " " + name;
+  return names;
+}
+
+void Store(keyspace::Records& records, const std::string& name, const AclUserRules& rules) {
+  std::string text = EncodeUser(rules);
+  const keyspace::Records::Text present = records.Find(RecordOf(name));
+  if (present == nullptr || *present != text) records.Set(RecordOf(name), std::move(text));
+}
+
+// Reads the pairs of a name and a record. False: the error is written.
+bool UserTableArgs(Context& ctx, AclUserTable* users) {
+  if (ctx.args.size() % 2 == 0) {
+    ctx.reply.Error(kSyntaxError);
+    return false;
+  }
+  for (size_t i = 1; i < ctx.args.size(); i += 2) {
+    AclUserRules rules;
+    if (const Status status = DecodeUser(ctx.args[i + 1], &rules); !status.ok()) {
+      ctx.reply.Error("ERR " + std::string(status.message()));
+      return false;
+    }
+    users->insert_or_assign(std::string(ctx.args[i]), std::move(rules));
+  }
+  return true;
+}
+
+void SetUser(Context& ctx) {
+  keyspace::Records& records = ctx.keyspace.records();
+  const AclRuleContext context{.all_channels = ctx.args[2] == kAllChannels, .check_names = false};
+  AclUserRules rules = NewUser(context);
+  if (const AclUserRef present = UserInRecords(records, ctx.args[1])) rules = present->rules;
+  for (const std::string_view rule : ctx.args.subspan(3)) {
+    const AclError error = ApplyAclRule(rule, context, &rules);
+    if (error == AclError::kNone) continue;
+    return ctx.reply.Error("ERR Error in ACL SETUSER modifier '" + std::string(UpToNul(rule)) +
+                           "': " + std::string(AclErrorText(error)));
+  }
+  std::string record = EncodeUser(rules);
+  if (record.size() > kUserBytesMax) {
+    return ctx.reply.Error("ERR The rules of one user may take at most 16 MB");
+  }
+  records.Set(RecordOf(ctx.args[1]), std::move(record));
+  ctx.reply.Ok();
+}
+
+void DeleteUsers(Context& ctx) {
+  int64_t deleted = 0;
+  for (const std::string_view name : ctx.args.subspan(1)) {
+    if (name != kDefaultUser) deleted += ctx.keyspace.records().Remove(RecordOf(name));
+  }
+  ctx.reply.Integer(deleted);
+}
+
+void ReplaceUsers(Context& ctx) {
+  AclUserTable users;
+  users.emplace(kDefaultUser, OpenUser());
+  if (!UserTableArgs(ctx, &users)) return;
+  keyspace::Records& records = ctx.keyspace.records();
+  std::vector<std::string> old;
+  records.ForEach(kUserRecords, [&](std::string_view record, const keyspace::Records::Text&) {
+    if (record != RecordOf(kDefaultUser)) old.emplace_back(record);
+  });
+  for (const std::string& record : old) records.Remove(record);
+  for (const auto& [name, rules] : users) Store(records, name, rules);
+  ctx.reply.Ok();
+}
+
+void FileUsers(Context& ctx) {
+  AclUserTable users;
+  if (!UserTableArgs(ctx, &users)) return;
+  keyspace::Records& records = ctx.keyspace.records();
+  const keyspace::Records::Text before = records.Find(kNamesInFile);
+  std::string_view rest;
+  if (before != nullptr) rest = *before;
+  while (!rest.empty()) {
+    rest.remove_prefix(1);
+    const std::string_view name = rest.substr(0, rest.find(' '));
+    rest.remove_prefix(name.size());
+    if (users.contains(name)) continue;
+    if (name == kDefaultUser) {
+      Store(records, std::string(name), OpenUser());
+    } else {
+      records.Remove(RecordOf(name));
+    }
+  }
+  for (const auto& [name, rules] : users) Store(records, name, rules);
+  if (!UsersAreSettled(records)) Store(records, std::string(kDefaultUser), OpenUser());
+  records.Set(kNamesInFile, JoinNames(users));
+  ctx.reply.Ok();
+}
+
+void FirstUsers(Context& ctx) {
+  UsersAreSettled(ctx.keyspace.records()) ? ctx.reply.Ok() : FileUsers(ctx);
+}
+
+constexpr CommandRow Row(std::string_view name, Handler handler, int arity,
+                         std::string_view summary) {
+  return {.name = name,
+          .handler = handler,
+          .arity = arity,
+          .flags = kWrite | kInternal | kAllShards,
+          .group = Group::kServer,
+          .since = "7.0.0",
+          .complexity = "O(N) where N is the size of the users' rules",
+          .summary = summary};
+}
+
+constexpr CommandRow kRows[] = {
+    Row(kSetUserCommand, SetUser, -3, "Changes or creates an ACL user."),
+    Row(kDeleteUsersCommand, DeleteUsers, -2, "Deletes ACL users."),
+    Row(kReplaceUsersCommand, ReplaceUsers, -1, "Replaces all ACL users."),
+    Row(kFileUsersCommand, FileUsers, -1, "Applies the ACL users of a node's configuration."),
+    Row(kFirstUsersCommand, FirstUsers, -1, "Gives a new cluster the users of its first leader."),
+};
+
+}  // namespace
+
+std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRuleContext& context,
+                                            const std::vector<std::string>& rules) {
+  std::vector<std::string> args = {std::string(kSetUserCommand), std::string(user),
+                                   std::string(context.all_channels ? kAllChannels : kNoChannels)};
+  for (const std::string& rule : rules) args.push_back(WithoutPassword(rule));
+  return args;
+}
+
+std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTable& users) {
+  std::vector<std::string> args = {std::string(name)};
+  for (const auto& [user, rules] : users) {
+    args.push_back(user);
+    args.push_back(EncodeUser(rules));
+  }
+  return args;
+}
+
+bool UsersAreSettled(const keyspace::Records& records) {
+  return records.Find(RecordOf(kDefaultUser)) != nullptr;
+}
+
+bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& users) {
+  const keyspace::Records::Text names = records.Find(kNamesInFile);
+  if (!UsersAreSettled(records) || names == nullptr || *names != JoinNames(users)) return false;
+  for (const auto& [name, rules] : users) {
+    const keyspace::Records::Text record = records.Find(RecordOf(name));
+    if (record == nullptr || *record != EncodeUser(rules)) return false;
+  }
+  return true;
+}
+
+std::span<const CommandRow> AclWriteCommands() { return kRows; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,360 @@
+// ACL: the users and what they may do. The rules are in acl/rules.h, what follows from them in
+// acl/permissions.h. Users change through the log (acl/writes.h); the log of refusals is this node's own.
+#include <openssl/rand.h>
+
+#include <algorithm>
+#include <string>
+
+#include "base/check.h"
+#include "base/numbers.h"
+#include "acl/users.h"
+#include "acl/writes.h"
+#include "commands/core/args.h"
+#include "commands/core/command.h"
+#include "commands/admin/command_docs.h"
+#include "commands/core/command_names.h"
+#include "commands/core/help.h"
+#include "commands/core/redact.h"
+#include "commands/views/server_view.h"
+#include "commands/views/session_view.h"
+
+namespace kiwi::commands {
+namespace {
+
+// --- users ---
+
+void WhoAmI(Context& ctx) { ctx.reply.Bulk(ctx.session->user().name); }
+
+void Users(Context& ctx) {
+  const std::vector<AclUserRef> users = ctx.server->users().All();
+  ctx.reply.Array(users.size());
+  for (const AclUserRef& user : users) ctx.reply.Bulk(user->name);
+}
+
+void List(Context& ctx) {
+  const std::vector<AclUserRef> users = ctx.server->users().All();
+  ctx.reply.Array(users.size());
+  for (const AclUserRef& user : users) {
+    ctx.reply.Bulk("user " + user->name + " " + user->Describe());
+  }
+}
+
+void ReplySelector(Context& ctx, const AclUser& user, size_t index) {
+  const AclSelectorRules& selector = user.rules.selectors[index];
+  ctx.reply.Bulk("commands");
+  ctx.reply.Bulk(user.permissions.DescribeCommands(index));
+  ctx.reply.Bulk("keys");
+  ctx.reply.Bulk(KeyPatternsText(selector));
+  ctx.reply.Bulk("channels");
+  ctx.reply.Bulk(ChannelPatternsText(selector));
+}
+
+void GetUser(Context& ctx) {
+  const AclUserRef user = ctx.server->users().Find(ctx.args[2]);
+  if (user == nullptr) return ctx.reply.Null();
+  const AclUserRules& rules = user->rules;
+  std::vector<std::string_view> flags = {rules.on ? "on" : "off"};
+  if (rules.nopass) flags.emplace_back("nopass");
+  if (rules.sanitize == SanitizePayload::kNo) flags.emplace_back("skip-sanitize-payload");
+  if (rules.sanitize == SanitizePayload::kYes) flags.emplace_back("sanitize-payload");
+  ctx.reply.Map(6);
+  ctx.reply.Bulk("flags");
+  ctx.reply.Set(flags.size());
+  for (const std::string_view flag : flags) ctx.reply.Bulk(flag);
+  ctx.reply.Bulk("passwords");
+  ctx.reply.Array(rules.passwords.size());
+  for (const std::string& hash : rules.passwords) ctx.reply.Bulk(hash);
+  ReplySelector(ctx, *user, 0);
+  ctx.reply.Bulk("selectors");
+  ctx.reply.Array(rules.selectors.size() - 1);
+  for (size_t i = 1; i < rules.selectors.size(); ++i) {
+    ctx.reply.Map(3);
+    ReplySelector(ctx, *user, i);
+  }
+}
+
+// Answers what the write answers, once all is applied here. A connection whose own user is gone by then
+// is closed behind the reply.
+void ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
+  AclUsers& users = ctx.server->users();
+  const AclUsers::Spared spared(&users, ctx.session->id());
+  const std::vector<std::string_view> args(write.begin(), write.end());
+  const std::string reply = ctx.server->ExecuteWrite(0, args);
+  if (reply.empty()) {
+    return ctx.reply.Error("ERR users cannot be changed inside a transaction");
+  }
+  ctx.reply.buffer() += reply;
+  if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
+}
+
+// Tries the rules here first: the log gets none that is wrong, and no password.
+void SetUser(Context& ctx) {
+  const std::string_view name = ctx.args[2];
+  if (HasBlanks(name)) {
+    return ctx.reply.Error("ERR Usernames can't contain spaces or null characters");
+  }
+  const Args given = ctx.args.subspan(3);
+  const std::vector<std::string_view> words(given.begin(), given.end());
+  std::vector<std::string> rules;
+  if (const std::string_view* open = JoinSelectors(words, &rules); open != nullptr) {
+    return ctx.reply.Error("ERR Unmatched parenthesis in acl selector starting at '" +
+                           std::string(UpToNul(*open)) + "'.");
+  }
+  AclUsers& users = ctx.server->users();
+  const AclRuleContext context = users.rule_context();
+  const AclUserRef present = users.Find(name);
+  AclUserRules user = present != nullptr ? present->rules : NewUser(context);
+  for (const std::string& rule : rules) {
+    const AclError error = ApplyAclRule(rule, context, &user);
+    if (error == AclError::kNone) continue;
+    return ctx.reply.Error("ERR Error in ACL SETUSER modifier '" + std::string(UpToNul(rule)) +
+                           "': " + std::string(AclErrorText(error)));
+  }
+  ChangeUsers(ctx, MakeSetUserCommand(name, context, rules));
+}
+
+void DelUser(Context& ctx) {
+  std::vector<std::string> write = {std::string(kDeleteUsersCommand)};
+  for (const std::string_view name : ctx.args.subspan(2)) {
+    if (name == kDefaultUser) {
+      return ctx.reply.Error("ERR The 'default' user cannot be removed");
+    }
+    write.emplace_back(name);
+  }
+  ChangeUsers(ctx, write);
+}
+
+void ReplyFileStatus(Context& ctx, const Status& status) {
+  status.ok() ? ctx.reply.Ok() : ctx.reply.Error("ERR " + std::string(status.message()));
+}
+
+void Load(Context& ctx) {
+  AclUsers& users = ctx.server->users();
+  const AclUsers::Spared spared(&users, ctx.session->id());
+  ReplyFileStatus(ctx, ctx.server->LoadUsers());
+  if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
+}
+
+void Save(Context& ctx) { ReplyFileStatus(ctx, ctx.server->SaveUsers()); }
+
+// --- permissions ---
+
+void ReplyNames(Context& ctx, const std::vector<std::string_view>& names) {
+  ctx.reply.Array(names.size());
+  for (const std::string_view name : names) ctx.reply.Bulk(name);
+}
+
+void Cat(Context& ctx) {
+  if (ctx.args.size() > 3) {
+    return ReplySubcommandError(ctx, "ACL");
+  }
+  if (ctx.args.size() == 2) return ReplyNames(ctx, CategoryNames(~uint32_t{0}));
+  const std::optional<Category> category = CategoryByName(ctx.args[2]);
+  if (!category) {
+    return ctx.reply.Error("ERR Unknown category '" + std::string(UpToNul(ctx.args[2])) + "'");
+  }
+  std::vector<std::string_view> names;
+  for (const Command& command : CommandTable::Get().commands()) {
+    if (!IsPublic(command)) continue;
+    if (AclCategories(*command.row) & *category) names.push_back(command.full_name);
+    for (const Command& subcommand : command.subcommands) {
+      if (AclCategories(*subcommand.row) & *category) names.push_back(subcommand.full_name);
+    }
+  }
+  ReplyNames(ctx, names);
+}
+
+void DryRun(Context& ctx) {
+  const AclUserRef user = ctx.server->users().Find(ctx.args[2]);
+  if (user == nullptr) {
+    return ctx.reply.Error("ERR User '" + std::string(UpToNul(ctx.args[2])) + "' not found");
+  }
+  const Args args = ctx.args.subspan(3);
+  const Command* const command = CommandTable::Get().Find(args);
+  if (command == nullptr || command->Is(kInternal)) {
+    return ctx.reply.Error("ERR Command '" + std::string(UpToNul(args[0])) + "' not found");
+  }
+  if (!CommandTable::ArityOk(*command, args.size())) {
+    return ctx.reply.Error(CommandTable::ArityError(*command));
+  }
+  const Denied denied = user->permissions.Check(*command, args);
+  const std::string begin = "This user has no permissions to ";
+  switch (denied.kind) {
+    case DeniedKind::kKey:
+      return ctx.reply.Bulk(begin + "access the '" + denied.object + "' key");
+    case DeniedKind::kChannel:
+      return ctx.reply.Bulk(begin + "access the '" + denied.object + "' channel");
+    case DeniedKind::kCommand:
+      return ctx.reply.Bulk(begin + "run the '" + denied.object + "' command");
+    default:
+      return ctx.reply.Ok();
+  }
+}
+
+void GenPass(Context& ctx) {
+  constexpr int64_t kBitsMax = 4096;
+  int64_t bits = 256;
+  if (ctx.args.size() > 3) return ReplySubcommandError(ctx, "ACL");
+  if (ctx.args.size() == 3 && !IntArg(ctx, ctx.args[2], &bits)) return;
+  if (bits <= 0 || bits > kBitsMax) {
+    return ctx.reply.Error(
+        "ERR ACL GENPASS argument must be the number of bits for the output password, a positive "
+        "number up to 4096");
+  }
+  const auto digits = static_cast<size_t>((bits + 3) / 4);
+  std::string password(digits, '\0');
+  KIWI_CHECK(
+      RAND_bytes(reinterpret_cast<unsigned char*>(password.data()), static_cast<int>(digits)) == 1,
+      "OpenSSL gives no random bytes");
+  for (char& c : password) c = "0123456789abcdef"[c & 15];
+  ctx.reply.Bulk(password);
+}
+
+// --- the log of refusals ---
+
+std::string_view ReasonName(DeniedKind kind) {
+  switch (kind) {
+    case DeniedKind::kKey:
+      return "key";
+    case DeniedKind::kChannel:
+      return "channel";
+    case DeniedKind::kAuth:
+      return "auth";
+    default:
+      return "command";
+  }
+}
+
+std::string_view ContextName(AclContext context) {
+  switch (context) {
+    case AclContext::kTopLevel:
+      return "toplevel";
+    case AclContext::kMulti:
+      return "multi";
+    case AclContext::kScript:
+      return "lua";
+  }
+  return "unknown";
+}
+
+void Log(Context& ctx) {
+  AclLog& log = ctx.server->users().log();
+  int64_t count = 10;
+  if (ctx.args.size() > 3) return ReplySubcommandError(ctx, "ACL");
+  if (ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "reset")) {
+    log.Reset();
+    return ctx.reply.Ok();
+  }
+  if (ctx.args.size() == 3 && !IntArg(ctx, ctx.args[2], &count)) return;
+  const int64_t now_ms = ctx.server->clock().WallMs();
+  const auto entries = log.Newest(static_cast<size_t>(std::max<int64_t>(count, 0)));
+  ctx.reply.Array(entries.size());
+  for (const AclLogEntry& entry : entries) {
+    ctx.reply.Map(7);
+    ctx.reply.Bulk("count");
+    ctx.reply.Integer(static_cast<int64_t>(entry.count));
+    ctx.reply.Bulk("reason");
+    ctx.reply.Bulk(ReasonName(entry.denied.kind));
+    ctx.reply.Bulk("context");
+    ctx.reply.Bulk(ContextName(entry.context));
+    ctx.reply.Bulk("object");
+    ctx.reply.Bulk(entry.denied.object);
+    ctx.reply.Bulk("username");
+    ctx.reply.Bulk(entry.user);
+    ctx.reply.Bulk("age-seconds");
+    ctx.reply.Double(static_cast<double>(now_ms - entry.unix_ms) / 1000);
+    ctx.reply.Bulk("client-info");
+    ctx.reply.Bulk(entry.client_info);
+  }
+}
+
+void Help(Context& ctx) {
+  static constexpr std::string_view kLines[] = {
+      "CAT [<category>]",
+      "    Return the categories of commands, or the commands of one category.",
+      "DELUSER <username> [<username> ...]",
+      "    Delete users and close their connections.",
+      "DRYRUN <username> <command> [<arg> ...]",
+      "    Check whether a user may run a command, without running it.",
+      "GENPASS [<bits>]",
+      "    Return a random password, of 256 bits by default.",
+      "GETUSER <username>",
+      "    Return the permissions of a user.",
+      "LIST",
+      "    Return all users with their rules, in the format of an ACL file.",
+      "LOAD",
+      "    Replace all users by those of the ACL file.",
+      "LOG [<count> | RESET]",
+      "    Return the commands that this node has refused recently.",
+      "SAVE",
+      "    Write all users to the ACL file.",
+      "SETUSER <username> [<rule> ...]",
+      "    Create or change a user.",
+      "USERS",
+      "    Return the names of the users.",
+      "WHOAMI",
+      "    Return the user of this connection.",
+  };
+  ReplyHelp(ctx, "ACL", kLines);
+}
+
+constexpr uint32_t kOpen = kNoScript | kLoading | kStale;
+constexpr uint32_t kAdminOnly = kOpen | kAdmin;
+
+constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint32_t flags,
+                         std::string_view complexity, std::string_view summary,
+                         std::string_view since = "6.0.0") {
+  return {.name = name,
+          .handler = handler,
+          .arity = arity,
+          .flags = flags,
+          .group = Group::kServer,
+          .since = since,
+          .complexity = complexity,
+          .summary = summary};
+}
+
+constexpr std::string_view kPerUser = "O(N). Where N is the number of configured users.";
+
+constexpr CommandRow kSubcommands[] = {
+    Row("cat", Cat, -2, kOpen, "O(1) since the categories and commands are a fixed set.",
+        "Answers the categories of commands, or the commands of one."),
+    Row("deluser", DelUser, -3, kAdminOnly, "O(1) amortized time considering the typical user.",
+        "Deletes users and closes their connections."),
+    Row("dryrun", DryRun, -4, kAdminOnly | kReadsKeyspace, "O(1).",
+        "Answers whether a user may run a command, without running it.", "7.0.0"),
+    Row("genpass", GenPass, -2, kOpen, "O(1)", "Answers a random password."),
+    Row("getuser", GetUser, 3, kAdminOnly | kReadsKeyspace,
+        "O(N). Where N is the number of password, command and pattern rules that the user has.",
+        "Answers what a user may do."),
+    Row("help", Help, 2, kLoading | kStale, "O(1)", kHelpSummary),
+    Row("list", List, 2, kAdminOnly | kReadsKeyspace, kPerUser,
+        "Answers all users with their rules."),
+    Row("load", Load, 2, kAdminOnly, kPerUser, "Replaces all users by those of the ACL file."),
+    Row("log", Log, -2, kAdminOnly, "O(N) with N being the number of entries shown.",
+        "Answers what this node has refused lately."),
+    Row("save", Save, 2, kAdminOnly | kReadsKeyspace, kPerUser,
+        "Writes all users to the ACL file."),
+    Row("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace,
+        "O(N). Where N is the number of rules provided.", "Creates or changes a user.")
+        .WithRedact(redact::AclSetuser),
+    Row("users", Users, 2, kAdminOnly | kReadsKeyspace, kPerUser,
+        "Answers the names of the users."),
+    Row("whoami", WhoAmI, 2, kOpen, "O(1)", "Answers the user of the connection."),
+};
+
+constexpr CommandRow kRows[] = {
+    {.name = "acl",
+     .arity = -2,
+     .group = Group::kServer,
+     .since = "6.0.0",
+     .complexity = "Depends on subcommand.",
+     .summary = "Shows and changes users and what they may do.",
+     .subcommands = kSubcommands},
+};
+
+}  // namespace
+
+std::span<const CommandRow> AclCommands() { return kRows; }
+
+}  // namespace kiwi::commands

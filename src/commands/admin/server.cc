@@ -1,0 +1,245 @@
+// The server as a whole: its clock, its role, making data durable at once, and shutting down.
+#include <string>
+
+#include "base/numbers.h"
+#include "commands/core/args.h"
+#include "commands/cluster/cluster_topology.h"
+#include "commands/core/command.h"
+#include "commands/views/server_view.h"
+#include "commands/views/session_view.h"
+#include "commands/core/version.h"
+
+namespace kiwi::commands {
+namespace {
+
+void Time(Context& ctx) {
+  const int64_t now_us = ctx.server->UnixUs();
+  ctx.reply.Array(2);
+  ctx.reply.BulkInteger(now_us / 1'000'000);
+  ctx.reply.BulkInteger(now_us % 1'000'000);
+}
+
+void Role(Context& ctx) { WriteRole(ctx.server->DescribeCluster(), ctx.reply); }
+
+bool WaitTimeoutArg(Context& ctx, std::string_view text) {
+  int64_t timeout_ms = 0;
+  if (!ParseInt64(text, &timeout_ms)) {
+    ctx.reply.Error("ERR timeout is not an integer or out of range");
+  } else if (timeout_ms < 0) {
+    ctx.reply.Error("ERR timeout is negative");
+  } else {
+    return true;
+  }
+  return false;
+}
+
+// Counts the other nodes that have the connection's last write in their logs. The write was acknowledged, so these
+// and the leader are a majority. The executor has waited before, if the client asked for it.
+void Wait(Context& ctx) {
+  int64_t replicas = 0;
+  if (!IntArg(ctx, ctx.args[1], &replicas) || !WaitTimeoutArg(ctx, ctx.args[2])) return;
+  ctx.reply.Integer(static_cast<int64_t>(ctx.server->ReplicasWith(ctx.session->last_write())));
+}
+
+// Like WAIT, but counts only logs that are on a disk, and this node's own as well.
+void WaitAof(Context& ctx) {
+  int64_t own = 0;
+  int64_t replicas = 0;
+  if (!RangeArg(ctx, ctx.args[1], 0, 1, &own) || !CountArg(ctx, ctx.args[2], &replicas) ||
+      !WaitTimeoutArg(ctx, ctx.args[3])) {
+    return;
+  }
+  const SyncedNodes synced = ctx.server->SyncedWith(ctx.session->last_write());
+  if (own > 0 && !synced.keeps_log) {
+    return ctx.reply.Error(
+        "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
+  }
+  ctx.reply.Array(2);
+  ctx.reply.Integer(synced.own ? 1 : 0);
+  ctx.reply.Integer(static_cast<int64_t>(synced.others));
+}
+
+void Lolwut(Context& ctx) {
+  ctx.reply.Verbatim(
+      "A kiwi lays an egg of a fifth of its own weight, and it hatches.\n"
+      "Redis ver. " +
+      std::string(kRedisVersion) + "\n");
+}
+
+// --- durability ---
+
+void LastSave(Context& ctx) {
+  InfoFigures figures;
+  ctx.server->CollectInfo(kNeedBasics, &figures);
+  ctx.reply.Integer(figures.persistence.last_checkpoint_unix_s);
+}
+
+void ReplyCheckpointError(Context& ctx, const Status& status) {
+  if (status.code() == StatusCode::kBusy) {
+    ctx.reply.Error("ERR Background save already in progress");
+  } else {
+    ctx.reply.Error("ERR checkpoint failed: " + std::string(status.message()));
+  }
+}
+
+void Save(Context& ctx) {
+  const Status status = ctx.server->Checkpoint(true);
+  if (!status.ok()) return ReplyCheckpointError(ctx, status);
+  ctx.reply.Ok();
+}
+
+void BgSave(Context& ctx) {
+  const bool schedule = ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "schedule");
+  if (ctx.args.size() > 1 && !schedule) return ctx.reply.Error(kSyntaxError);
+  const Status status = ctx.server->Checkpoint(false);
+  if (!status.ok()) return ReplyCheckpointError(ctx, status);
+  ctx.reply.Simple("Background saving started");
+}
+
+// A checkpoint is what bounds the log here, as the rewritten file does in Redis.
+void BgRewriteAof(Context& ctx) {
+  const Status status = ctx.server->Checkpoint(false);
+  if (status.code() == StatusCode::kBusy) {
+    return ctx.reply.Error("ERR Background append only file rewriting already in progress");
+  }
+  if (!status.ok()) return ReplyCheckpointError(ctx, status);
+  ctx.reply.Simple("Background append only file rewriting started");
+}
+
+// --- the end ---
+
+void Shutdown(Context& ctx) {
+  ShutdownRequest request;
+  bool abort = false;
+  for (const std::string_view arg : ctx.args.subspan(1)) {
+    if (EqualsIgnoreCase(arg, "nosave") && request.save != ShutdownRequest::Save::kYes) {
+      request.save = ShutdownRequest::Save::kNo;
+    } else if (EqualsIgnoreCase(arg, "save") && request.save != ShutdownRequest::Save::kNo) {
+      request.save = ShutdownRequest::Save::kYes;
+    } else if (EqualsIgnoreCase(arg, "now")) {
+      request.now = true;
+    } else if (EqualsIgnoreCase(arg, "force")) {
+      request.force = true;
+    } else if (EqualsIgnoreCase(arg, "abort")) {
+      abort = true;
+    } else {
+      return ctx.reply.Error(kSyntaxError);
+    }
+  }
+  if (abort) {
+    if (ctx.args.size() != 2) return ctx.reply.Error(kSyntaxError);
+    if (!ctx.server->AbortShutdown()) return ctx.reply.Error("ERR No shutdown in progress.");
+    return ctx.reply.Ok();
+  }
+  const Status status = ctx.server->RequestShutdown(request);
+  if (!status.ok()) {
+    return ctx.reply.Error("ERR Errors trying to SHUTDOWN. Check logs. " +
+                           std::string(status.message()));
+  }
+  ctx.session->CloseAfterReply();  // the closed connection is the answer
+}
+
+constexpr uint32_t kOperator = kAdmin | kNoScript;
+constexpr std::string_view kCheckpointCost =
+    "O(N) where N is the number of keys changed since the last one";
+
+constexpr CommandRow kRows[] = {
+    {.name = "bgrewriteaof",
+     .handler = BgRewriteAof,
+     .arity = 1,
+     .flags = kOperator | kNoAsyncLoading,
+     .group = Group::kServer,
+     .since = "1.0.0",
+     .complexity = "O(1)",
+     .summary = "Starts a durable checkpoint, which takes the place of an append-only file."},
+    {.name = "bgsave",
+     .handler = BgSave,
+     .arity = -1,
+     .flags = kOperator | kNoAsyncLoading,
+     .group = Group::kServer,
+     .since = "1.0.0",
+     .complexity = "O(1)",
+     .summary = "Starts a durable checkpoint of the keyspace."},
+    {.name = "lastsave",
+     .handler = LastSave,
+     .arity = 1,
+     .flags = kLoading | kStale | kFast,
+     .group = Group::kServer,
+     .categories = kCatAdmin | kCatDangerous,
+     .since = "1.0.0",
+     .complexity = "O(1)",
+     .summary = "Answers when the last checkpoint became durable, in Unix seconds.",
+     .tips = "nondeterministic_output"},
+    {.name = "lolwut",
+     .handler = Lolwut,
+     .arity = -1,
+     .flags = kFast,
+     .group = Group::kServer,
+     .categories = kCatRead,
+     .since = "5.0.0",
+     .complexity = "O(1)",
+     .summary = "Shows the version, and something about birds."},
+    {.name = "role",
+     .handler = Role,
+     .arity = 1,
+     .flags = kNoScript | kLoading | kStale | kFast,
+     .group = Group::kServer,
+     .categories = kCatAdmin | kCatDangerous,
+     .since = "2.8.12",
+     .complexity = "O(1)",
+     .summary = "Answers the replication role."},
+    {.name = "save",
+     .handler = Save,
+     .arity = 1,
+     .flags = kOperator | kNoAsyncLoading | kNoMulti,
+     .group = Group::kServer,
+     .since = "1.0.0",
+     .complexity = kCheckpointCost,
+     .summary = "Makes a checkpoint of the keyspace and answers when it is durable."},
+    {.name = "shutdown",
+     .handler = Shutdown,
+     .arity = -1,
+     .flags = kOperator | kLoading | kStale | kNoMulti | kAllowBusy,
+     .group = Group::kServer,
+     .since = "1.0.0",
+     .complexity = "O(N) where N is the number of keys changed since the last checkpoint",
+     .summary = "Ends the server."},
+    {.name = "time",
+     .handler = Time,
+     .arity = 1,
+     .flags = kLoading | kStale | kFast,
+     .group = Group::kServer,
+     .since = "2.6.0",
+     .complexity = "O(1)",
+     .summary = "Answers the server's clock: Unix seconds and microseconds.",
+     .tips = "nondeterministic_output",
+     .special = Special::kTime},
+    {.name = "wait",
+     .handler = Wait,
+     .arity = 3,
+     .flags = kNoScript | kAwaitsReplicas,
+     .group = Group::kGeneric,
+     .categories = kCatConnection,
+     .since = "3.0.0",
+     .complexity = "O(1)",
+     .summary = "Waits until other nodes have the connection's writes; answers how many have.",
+     .tips = "request_policy:all_shards response_policy:agg_min"},
+    {.name = "waitaof",
+     .handler = WaitAof,
+     .arity = 4,
+     .flags = kNoScript | kAwaitsReplicas,
+     .group = Group::kGeneric,
+     .categories = kCatConnection,
+     .since = "7.2.0",
+     .complexity = "O(1)",
+     .summary =
+         "Waits until the connection's writes are on the disks of this node and others; answers "
+         "of how many.",
+     .tips = "request_policy:all_shards response_policy:agg_min"},
+};
+
+}  // namespace
+
+std::span<const CommandRow> ServerCommands() { return kRows; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,74 @@
+#include "commands/admin/settings.h"
+
+#include "base/numbers.h"
+#include "commands/core/args.h"
+#include "commands/core/command.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::KeyspaceOptions;
+using keyspace::Setting;
+
+void ChangeSettings(Context& ctx, KeyspaceOptions wanted) {
+  if (ctx.args.size() % 2 == 0) return ctx.reply.Error(kSyntaxError);
+  for (size_t i = 1; i < ctx.args.size(); i += 2) {
+    const Setting* const setting = keyspace::FindSetting(ctx.args[i]);
+    if (setting == nullptr) {
+      return ctx.reply.Error("ERR unknown setting '" + std::string(UpToNul(ctx.args[i])) + "'");
+    }
+    if (!IntArg(ctx, ctx.args[i + 1], &(wanted.*setting->value))) return;
+  }
+  const Status changed = ctx.keyspace.ChangeSettings(wanted);
+  if (!changed.ok()) return ctx.reply.Error("ERR " + std::string(changed.message()));
+  ctx.reply.Ok();
+}
+
+void Config(Context& ctx) {
+  KeyspaceOptions wanted = ctx.keyspace.options();
+  wanted.settled = true;
+  ChangeSettings(ctx, wanted);
+}
+
+void FirstConfig(Context& ctx) {
+  if (ctx.keyspace.options().settled) return ctx.reply.Ok();
+  Config(ctx);
+}
+
+constexpr uint32_t kFlags = kWrite | kInternal | kAllShards;
+
+constexpr CommandRow kRows[] = {
+    {.name = kConfigCommand,
+     .handler = Config,
+     .arity = -1,
+     .flags = kFlags,
+     .group = Group::kServer,
+     .since = "7.0.0",
+     .complexity = "O(N) where N is the number of settings",
+     .summary = "Changes settings that are equal on all nodes."},
+    {.name = kFirstConfigCommand,
+     .handler = FirstConfig,
+     .arity = -1,
+     .flags = kFlags,
+     .group = Group::kServer,
+     .since = "7.0.0",
+     .complexity = "O(N) where N is the number of settings",
+     .summary = "Gives a new cluster the settings of its first leader."},
+};
+
+}  // namespace
+
+std::vector<std::string> MakeConfigCommand(std::string_view name, const KeyspaceOptions& present,
+                                           const KeyspaceOptions& wanted) {
+  std::vector<std::string> args = {std::string(name)};
+  for (const Setting& setting : keyspace::kSettings) {
+    if (present.*setting.value == wanted.*setting.value) continue;
+    args.emplace_back(setting.name);
+    args.push_back(std::to_string(wanted.*setting.value));
+  }
+  return args;
+}
+
+std::span<const CommandRow> SettingCommands() { return kRows; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,178 @@
+// The commands by which Redis's operators change roles, and MODULE. Replication here is the Raft group's:
+// FAILOVER moves its leadership, and who asks for something else learns how it is done.
+#include <string>
+
+#include "base/numbers.h"
+#include "commands/core/args.h"
+#include "commands/cluster/change_reply.h"
+#include "commands/views/membership_view.h"
+#include "commands/core/help.h"
+#include "commands/views/server_view.h"
+
+namespace kiwi::commands {
+namespace {
+
+struct FailoverTarget {
+  std::string_view host;  // empty: any voter that is up to date
+  int64_t port = 0;
+};
+
+// Returns false, with the reply written, if the options make no sense.
+bool ParseFailover(Context& ctx, FailoverTarget* target, bool* abort) {
+  for (size_t i = 1; i < ctx.args.size(); ++i) {
+    const size_t left = ctx.args.size() - i - 1;
+    int64_t timeout_ms = 0;
+    if (EqualsIgnoreCase(ctx.args[i], "to") && left >= 2 && target->host.empty()) {
+      target->host = ctx.args[i + 1];
+      if (!IntArg(ctx, ctx.args[i + 2], &target->port)) return false;
+      i += 2;
+    } else if (EqualsIgnoreCase(ctx.args[i], "timeout") && left >= 1) {
+      if (!IntArg(ctx, ctx.args[++i], &timeout_ms)) return false;
+      if (timeout_ms <= 0) {
+        ctx.reply.Error("ERR FAILOVER timeout must be greater than 0");
+        return false;
+      }
+    } else if (EqualsIgnoreCase(ctx.args[i], "abort") && ctx.args.size() == 2) {
+      *abort = true;
+    } else if (!EqualsIgnoreCase(ctx.args[i], "force")) {
+      ctx.reply.Error(kSyntaxError);
+      return false;
+    }
+  }
+  return true;
+}
+
+void Failover(Context& ctx) {
+  FailoverTarget target;
+  bool abort = false;
+  if (!ParseFailover(ctx, &target, &abort)) return;
+  if (abort) return ctx.reply.Error("ERR No failover in progress.");
+  const ClusterState cluster = ctx.server->DescribeCluster();
+  if (!cluster.leads()) {
+    return ctx.reply.Error("ERR FAILOVER is not valid when server is a replica.");
+  }
+  if (cluster.nodes.size() < 2) {
+    return ctx.reply.Error("ERR FAILOVER requires connected replicas.");
+  }
+  uint64_t id = 0;
+  for (const ClusterNode& node : cluster.nodes) {
+    if (!node.leader && node.host == target.host && node.port == target.port) id = node.node;
+  }
+  if (id == 0 && !target.host.empty()) {
+    return ctx.reply.Error("ERR FAILOVER target HOST and PORT is not a replica.");
+  }
+  ReplyChange(ctx, ctx.server->group()->TransferLeader(id));
+}
+
+void ReplicaOf(Context& ctx) {
+  if (EqualsIgnoreCase(ctx.args[1], "no") && EqualsIgnoreCase(ctx.args[2], "one")) {
+    return ctx.reply.Ok();  // it follows no server outside its own cluster
+  }
+  int64_t port = 0;
+  if (!ParseInt64(ctx.args[2], &port) || port < 0 || port > UINT16_MAX)
+    return ctx.reply.Error("ERR Invalid master port");
+  ctx.reply.Error(
+      "ERR Kiwi replicates within its own cluster only: RAFT.CLUSTER JOIN makes this node a member "
+      "of "
+      "another one, and RAFT.TRANSFER_LEADER changes the leader");
+}
+
+void ModuleList(Context& ctx) { ctx.reply.Array(0); }
+
+void RefuseModule(Context& ctx) {
+  ctx.reply.Error("ERR Kiwi cannot load modules written for Redis");
+}
+
+void ModuleHelp(Context& ctx) {
+  static constexpr std::string_view kLines[] = {
+      "LIST",
+      "    Return a list of loaded modules. It is always empty.",
+  };
+  ReplyHelp(ctx, "MODULE", kLines);
+}
+
+constexpr uint32_t kChange = kAdmin | kNoScript | kNoAsyncLoading;
+
+constexpr CommandRow kModuleSubcommands[] = {
+    {.name = "help",
+     .handler = ModuleHelp,
+     .arity = 2,
+     .flags = kLoading | kStale,
+     .group = Group::kServer,
+     .since = "5.0.0",
+     .complexity = "O(1)",
+     .summary = kHelpSummary},
+    {.name = "list",
+     .handler = ModuleList,
+     .arity = 2,
+     .flags = kAdmin | kNoScript,
+     .group = Group::kServer,
+     .since = "4.0.0",
+     .complexity = "O(1)",
+     .summary = "Returns an empty list: there are no modules.",
+     .tips = "nondeterministic_output_order"},
+    {.name = "load",
+     .handler = RefuseModule,
+     .arity = -3,
+     .flags = kChange,
+     .group = Group::kServer,
+     .since = "4.0.0",
+     .complexity = "O(1)",
+     .summary = "Refused: there are no modules."},
+    {.name = "loadex",
+     .handler = RefuseModule,
+     .arity = -3,
+     .flags = kChange,
+     .group = Group::kServer,
+     .since = "7.0.0",
+     .complexity = "O(1)",
+     .summary = "Refused: there are no modules."},
+    {.name = "unload",
+     .handler = RefuseModule,
+     .arity = 3,
+     .flags = kChange,
+     .group = Group::kServer,
+     .since = "4.0.0",
+     .complexity = "O(1)",
+     .summary = "Refused: there are no modules."},
+};
+
+constexpr CommandRow kRows[] = {
+    {.name = "failover",
+     .handler = Failover,
+     .arity = -1,
+     .flags = kAdmin | kNoScript | kStale | kNoMulti,
+     .group = Group::kServer,
+     .since = "6.2.0",
+     .complexity = "O(1)",
+     .summary = "Hands the leadership to another node; returns once that has happened."},
+    {.name = "module",
+     .arity = -2,
+     .group = Group::kServer,
+     .since = "4.0.0",
+     .complexity = "Depends on subcommand.",
+     .summary = "Shows that there are no modules.",
+     .subcommands = kModuleSubcommands},
+    {.name = "replicaof",
+     .handler = ReplicaOf,
+     .arity = 3,
+     .flags = kAdmin | kNoScript | kStale | kNoAsyncLoading,
+     .group = Group::kServer,
+     .since = "5.0.0",
+     .complexity = "O(1)",
+     .summary = "Refused but for NO ONE: nodes replicate within their cluster."},
+    {.name = "slaveof",
+     .handler = ReplicaOf,
+     .arity = 3,
+     .flags = kAdmin | kNoScript | kStale | kNoAsyncLoading,
+     .group = Group::kServer,
+     .since = "1.0.0",
+     .complexity = "O(1)",
+     .summary = "Refused but for NO ONE: nodes replicate within their cluster."},
+};
+
+}  // namespace
+
+std::span<const CommandRow> ReplicationCommands() { return kRows; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,36 @@
+// Calls the handlers of commands. Nobody else does: the applier, the executor and scripts use this function.
+#pragma once
+
+#include <cstdint>
+
+#include "commands/core/command.h"
+#include "keyspace/keyspace.h"
+#include "protocol/reply_writer.h"
+
+namespace kiwi::commands {
+
+// A log may name databases that this node does not have any more.
+bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index);
+
+// The fields are those of Context, except for:
+struct HandlerCall {
+  Args args;
+  int64_t db = 0;
+  const keyspace::Moment& moment;  // of the entry, if the command is applied
+  uint64_t seed = 0;
+  uint64_t client_id = 0;          // who is the cause of the changes: a client of this node; else 0
+  SessionView* session = nullptr;  // null: the command is applied, and may change keys
+  ServerView* server = nullptr;
+  Rest* rest = nullptr;
+  ScriptRun* script = nullptr;
+};
+
+// The caller holds the shards of the command, exclusively if it writes.
+void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
+                 protocol::ReplyWriter& reply);
+
+// Calls Idle::answer of a command that has one. The caller holds the command's shards, at least shared.
+bool AnswerIdle(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
+                protocol::ReplyWriter& reply);
+
+}  // namespace kiwi::commands

@@ -1,0 +1,25 @@
+#include "commands/core/help.h"
+
+#include <string>
+
+#include "commands/core/args.h"
+
+namespace kiwi::commands {
+
+void ReplyHelp(Context& ctx, std::string_view command, std::span<const std::string_view> lines) {
+  ctx.reply.Array(lines.size() + 3);
+  ctx.reply.Simple(std::string(command) +
+                   " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
+  for (const std::string_view line : lines) ctx.reply.Simple(line);
+  ctx.reply.Simple("HELP");
+  ctx.reply.Simple("    Print this help.");
+}
+
+void ReplySubcommandError(Context& ctx, std::string_view command) {
+  constexpr size_t kShownBytes = 128;
+  ctx.reply.Error("ERR unknown subcommand or wrong number of arguments for '" +
+                  std::string(UpToNul(ctx.args[1].substr(0, kShownBytes))) + "'. Try " +
+                  std::string(command) + " HELP.");
+}
+
+}  // namespace kiwi::commands

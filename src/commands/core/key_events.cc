@@ -1,0 +1,96 @@
+#include "commands/core/key_events.h"
+
+#include <utility>
+
+#include "base/numbers.h"
+#include "commands/core/args.h"
+
+namespace kiwi::commands {
+namespace {
+
+using Raise = FunctionRef<void(char event_class, std::string_view event)>;
+
+constexpr char kGeneric = 'g';
+
+bool HasOption(Args args, size_t first, std::string_view option) {
+  for (size_t i = first; i < args.size(); ++i) {
+    if (EqualsIgnoreCase(args[i], option)) return true;
+  }
+  return false;
+}
+
+// LMPOP, ZMPOP and their blocking forms: the end stands behind the keys.
+std::string_view PopEvent(const keyspace::Cause& cause, char event_class) {
+  const Args args = cause.args;
+  const size_t at = cause.command.front() == 'b' ? 2 : 1;
+  int64_t keys = 0;
+  if (args.size() <= at || !ParseInt64(args[at], &keys)) return {};
+  const size_t side = at + 1 + static_cast<size_t>(keys);
+  if (side >= args.size()) return {};
+  if (event_class == 'z') return EqualsIgnoreCase(args[side], "min") ? "zpopmin" : "zpopmax";
+  return EqualsIgnoreCase(args[side], "left") ? "lpop" : "rpop";
+}
+
+// The source loses an element at one end, and the target gets it. They may be one list.
+void RaisePushed(const ChangedKey& change, Args args, Raise raise) {
+  const bool sides_named = args.size() >= 5;
+  const bool pops_left = sides_named && EqualsIgnoreCase(args[3], "left");
+  const bool pushes_left = !sides_named || EqualsIgnoreCase(args[4], "left");
+  if (change.key == args[2]) raise('l', pushes_left ? "lpush" : "rpush");
+  if (change.key == args[1]) raise('l', pops_left ? "lpop" : "rpop");
+}
+
+}  // namespace
+
+void ForEachKeyEvent(const ChangedKey& change, const keyspace::Cause& cause, Raise raise) {
+  if (change.created && change.exists) raise('n', "new");
+  const Command* const command = CommandTable::Get().FindByName(cause.command);
+  if (command == nullptr || command->row->events.event_class == 0) return;
+  const KeyEvents& events = command->row->events;
+  const Args args = cause.args;
+  const bool exists = change.exists;
+  const auto raise_own = [&](std::string_view event) {
+    if (!event.empty()) raise(events.event_class, event);
+  };
+  switch (events.rule) {
+    case EventRule::kChanges:
+      raise_own(events.event);
+      break;
+    case EventRule::kStores:
+    case EventRule::kExpires:
+      if (exists) raise_own(events.event);
+      break;
+    case EventRule::kSets:
+      raise_own(events.event);
+      if (exists && change.expires && !HasOption(args, 3, "keepttl")) {
+        raise(kGeneric, "expire");
+      }
+      break;
+    case EventRule::kGetEx:
+      if (exists) raise_own(change.expires ? "expire" : "persist");
+      break;
+    case EventRule::kMoves:
+      if (cause.command.starts_with("rename") && args[1] == args[2]) return;
+      // MOVE has one name in two databases.
+      if (exists && (change.key != args[1] || cause.command == "move"))
+        return raise_own(events.other);
+      raise_own(events.event);
+      if (events.event_class == kGeneric) return;  // the key went as a whole
+      break;
+    case EventRule::kPushes:
+      RaisePushed(change, args, raise);
+      break;
+    case EventRule::kPopsSide:
+      raise_own(PopEvent(cause, events.event_class));
+      break;
+    case EventRule::kZadd:
+      raise_own(HasOption(args, 2, "incr") ? "zincr" : "zadd");
+      break;
+    case EventRule::kEvicts:
+      return raise_own(events.event);
+  }
+  if (!cause.also.empty()) raise_own(std::exchange(cause.also, {}));
+  if (!exists) raise(kGeneric, "del");
+}
+
+}  // namespace kiwi::commands

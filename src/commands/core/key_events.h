@@ -1,0 +1,32 @@
+// The keyspace events of Redis: what notify-keyspace-events publishes for the change of a key.
+#pragma once
+
+#include <string>
+#include <string_view>
+
+#include "base/function_ref.h"
+#include "commands/core/command.h"
+#include "keyspace/change.h"
+
+namespace kiwi::commands {
+
+// What a command has made of a key.
+struct ChangedKey {
+  int db = 0;
+  std::string key;
+  bool created = false;  // it did not exist before
+  bool exists = false;
+  bool expires = false;  // it has a time to live
+};
+
+// Calls raise(class, event) for each event of the change, in Redis's order. The class is one of
+// keyspace::kEventClasses.
+void ForEachKeyEvent(const ChangedKey& change, const keyspace::Cause& cause,
+                     FunctionRef<void(char event_class, std::string_view event)> raise);
+
+// The change of the next key that the handler changes has this event as well.
+inline void AddKeyEvent(const Context& ctx, std::string_view event) {
+  if (const keyspace::Cause* cause = ctx.db.moment().cause; cause != nullptr) cause->also = event;
+}
+
+}  // namespace kiwi::commands

@@ -1,0 +1,74 @@
+// The arguments that SCAN and the SCANs of collections share, and their reply.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string_view>
+#include <vector>
+
+#include "commands/core/command.h"
+
+namespace kiwi::commands {
+
+// A pattern as KEYS and MATCH take it: a glob (base/glob.h), but one with more than a thousand stars
+// that something follows matches nothing, because Redis gives up there.
+class KeyPattern {
+ public:
+  explicit KeyPattern(std::string_view glob);
+
+  bool Matches(std::string_view text) const;
+  // Has taken so long that no shard may be held meanwhile; or that whoever asks must be content with
+  // what was found. It is the sum over all texts since Forget().
+  bool slow() const { return excess_ > kSlowExcess; }
+  bool hopeless() const { return excess_ > kHopelessExcess; }
+  void Forget() { excess_ = 0; }
+  bool literal() const { return kind_ == Kind::kLiteral; }  // matches only itself
+
+ private:
+  enum class Kind : uint8_t { kAll, kNothing, kLiteral, kGlob };
+
+  static constexpr size_t kSlowExcess = 200'000;  // steps: about a millisecond
+  static constexpr size_t kHopelessExcess = 500'000'000;
+
+  std::string_view glob_;
+  Kind kind_;
+  mutable size_t excess_ = 0;
+};
+
+struct ScanOptions {
+  uint64_t cursor = 0;
+  size_t count = 10;
+  KeyPattern match{"*"};
+  std::optional<std::string_view> type;  // SCAN only; any case
+};
+
+// Reads a cursor as leniently as Redis does, which takes what strtoul takes. False: the error is
+// written.
+bool ParseCursor(Context& ctx, std::string_view text, uint64_t* cursor);
+// Reads the options from args[first] on.
+bool ParseScanOptions(Context& ctx, size_t first, bool with_type, ScanOptions* options);
+// The reply of a SCAN whose elements come one by one, and its cursor behind them.
+class ScanReply {
+ public:
+  explicit ScanReply(protocol::ReplyWriter& reply) : reply_(reply), begin_(reply.buffer().size()) {}
+  void Add(std::string_view element) {
+    reply_.Bulk(element);
+    ++count_;
+  }
+  void End(uint64_t cursor);
+  // Nothing was written, but for the error.
+  void TakeBack() { reply_.buffer().resize(begin_); }
+  void Fail(std::string_view error) {
+    TakeBack();
+    reply_.Error(error);
+  }
+
+ private:
+  protocol::ReplyWriter& reply_;
+  const size_t begin_;
+  size_t count_ = 0;
+};
+
+void ReplyScan(Context& ctx, uint64_t cursor, const std::vector<std::string_view>& elements);
+
+}  // namespace kiwi::commands

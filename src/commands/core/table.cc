@@ -1,0 +1,417 @@
+#include <algorithm>
+#include <array>
+#include <cstring>
+#include <deque>
+
+#include "base/check.h"
+#include "base/numbers.h"
+#include "commands/core/command.h"
+#include "commands/core/growth.h"
+
+namespace kiwi::commands {
+
+// The families, one row each: ROW(Name) stands for NameCommands(), which a file of its own defines. COMMAND LIST
+// answers in this order.
+#define KIWI_FAMILIES(ROW) \
+  ROW(String)              \
+  ROW(StringRange)         \
+  ROW(Numeric)             \
+  ROW(Lcs)                 \
+  ROW(Hash)                \
+  ROW(HashRead)            \
+  ROW(List)                \
+  ROW(ListRead)            \
+  ROW(ListBlocking)        \
+  ROW(Set)                 \
+  ROW(SetRead)             \
+  ROW(SetAlgebra)          \
+  ROW(Zset)                \
+  ROW(ZsetPop)             \
+  ROW(ZsetRead)            \
+  ROW(ZsetRange)           \
+  ROW(ZsetAlgebra)         \
+  ROW(Geo)                 \
+  ROW(GeoSearch)           \
+  ROW(Sort)                \
+  ROW(Stream)              \
+  ROW(StreamRead)          \
+  ROW(StreamGroup)         \
+  ROW(StreamInfo)          \
+  ROW(Bitmap)              \
+  ROW(Bitop)               \
+  ROW(Bitfield)            \
+  ROW(Hyperloglog)         \
+  ROW(Generic)             \
+  ROW(Expire)              \
+  ROW(Scan)                \
+  ROW(Object)              \
+  ROW(Dump)                \
+  ROW(Connection)          \
+  ROW(Client)              \
+  ROW(Server)              \
+  ROW(KeyspaceAdmin)       \
+  ROW(Info)                \
+  ROW(Config)              \
+  ROW(Command)             \
+  ROW(Memory)              \
+  ROW(Slowlog)             \
+  ROW(Latency)             \
+  ROW(Debug)               \
+  ROW(Eval)                \
+  ROW(Script)              \
+  ROW(Function)            \
+  ROW(Transaction)         \
+  ROW(Raft)                \
+  ROW(Fault)               \
+  ROW(Setting)             \
+  ROW(Upload)              \
+  ROW(Cluster)             \
+  ROW(Acl)                 \
+  ROW(AclWrite)            \
+  ROW(Sentinel)            \
+  ROW(Replication)         \
+  ROW(Sync)                \
+  ROW(Migrate)             \
+  ROW(Pubsub)
+
+#define KIWI_ROW(name) std::span<const CommandRow> name##Commands();
+KIWI_FAMILIES(KIWI_ROW)
+#undef KIWI_ROW
+
+#ifdef KIWI_NEXT_BUILD  // kiwi-server-next, for the test of rolling upgrades
+std::span<const CommandRow> NextBuildCommands();
+#endif
+
+namespace {
+
+constexpr std::span<const CommandRow> (*kFamilies[])() = {
+#define KIWI_ROW(name) name##Commands,
+    KIWI_FAMILIES(KIWI_ROW)
+#undef KIWI_ROW
+#ifdef KIWI_NEXT_BUILD
+        NextBuildCommands,
+#endif
+};
+
+// How much of names and arguments an error text repeats.
+constexpr size_t kShownBytes = 128;
+
+constexpr size_t kMaxNameBytes = 23;
+
+// A name in lower case as three words, its length in the last byte: two names are equal when their
+// words are.
+using PackedName = std::array<uint64_t, 3>;
+
+uint64_t LoadUpTo8(const char* p, size_t n) {
+  if (n >= 8) {
+    uint64_t word;
+    std::memcpy(&word, p, 8);
+    return word;
+  }
+  if (n >= 4) {  // two loads that may overlap
+    uint32_t low, high;
+    std::memcpy(&low, p, 4);
+    std::memcpy(&high, p + n - 4, 4);
+    return low | (uint64_t{high} << (8 * (n - 4)));
+  }
+  uint64_t word = 0;
+  for (size_t i = 0; i < n; ++i) word |= uint64_t{static_cast<unsigned char>(p[i])} << (8 * i);
+  return word;
+}
+
+// Eight ASCII letters at once: a byte is an upper-case letter when adding what lacks to 'A' sets
+// its top bit and adding what lacks to '[' does not.
+uint64_t ToLower8(uint64_t word) {
+  constexpr uint64_t kOnes = 0x0101010101010101ULL;
+  const uint64_t low = word & (kOnes * 0x7f);
+  const uint64_t upper = ((low + kOnes * (0x80 - 'A')) & ~(low + kOnes * (0x80 - '['))) & ~word;
+  return word | ((upper & (kOnes * 0x80)) >> 2);
+}
+
+bool Pack(std::string_view name, PackedName* packed) {
+  if (name.empty() || name.size() > kMaxNameBytes) return false;
+  const size_t n = name.size();
+  *packed = {ToLower8(LoadUpTo8(name.data(), n)), 0, 0};
+  if (n > 8) (*packed)[1] = ToLower8(LoadUpTo8(name.data() + 8, n - 8));
+  if (n > 16) (*packed)[2] = ToLower8(LoadUpTo8(name.data() + 16, n - 16));
+  (*packed)[2] |= uint64_t{n} << 56;
+  return true;
+}
+
+std::string Upper(std::string_view text) {
+  std::string upper(text);
+  for (char& c : upper) {
+    if (c >= 'a' && c <= 'z') c = static_cast<char>(c - 0x20);
+  }
+  return upper;
+}
+
+// As printf's "%.*s" takes it: ends at a NUL or after `limit` bytes.
+std::string_view Shown(std::string_view text, size_t limit) {
+  return text.substr(0, std::min(text.find('\0'), limit));
+}
+
+// The argument positions that `keys` stands for; false when argc is too small for them.
+bool KeyBounds(const KeyRange& keys, size_t argc, int* last) {
+  const int count = static_cast<int>(argc);
+  *last = keys.last < 0 ? count + keys.last : keys.last;
+  return keys.first < count && *last < count && *last >= keys.first;
+}
+
+// For kWritesIfStored: the first key is the source.
+bool NamesTarget(const CommandRow& row, Args args) {
+  std::vector<int> positions;
+  row.find_keys(args, &positions);
+  std::erase(positions, kUnnamedKeys);
+  return positions.size() > 1;
+}
+
+}  // namespace
+
+// Open addressing over the packed names; a subcommand is found under its container's id.
+struct CommandTable::Impl {
+  std::vector<Command> commands;
+  // Rows that clients see with other flags than those by which they run, and the commands to these: reads of
+  // what writes with some options only, and writes of what Redis does not flag so.
+  std::deque<CommandRow> variant_rows;
+  std::deque<Command> variants;
+  std::vector<const Command*> variants_by_id;
+  std::vector<const Command*> by_id;
+  std::vector<PackedName> names;  // by id
+  std::vector<uint16_t> parents;  // by id; kTopLevel for a command of its own
+  std::vector<uint16_t> slots;    // id, or kEmpty; a power of two, at most a quarter full
+  uint64_t mask = 0;
+
+  static constexpr uint16_t kTopLevel = 0xffff;
+  static constexpr uint16_t kEmpty = 0xffff;
+
+  Impl();
+  void Number(Command& command);
+  void Insert(uint16_t id);
+  void AddVariant(const Command& command, uint32_t removed, uint32_t added);
+  uint64_t Slot(const PackedName& name, uint16_t parent) const {
+    uint64_t hash = (name[0] ^ parent) * 0x9e3779b97f4a7c15ULL;
+    hash ^= (name[1] ^ (name[2] >> 7) ^ (hash >> 29)) * 0xbf58476d1ce4e5b9ULL;
+    return (hash >> 40) & mask;
+  }
+  const Command* Lookup(std::string_view name, uint16_t parent) const;
+};
+
+CommandTable::Impl::Impl() {
+  for (const auto family : kFamilies) {
+    for (const CommandRow& row : family()) {
+      Command& command = commands.emplace_back();
+      command.row = &row;
+      command.full_name = row.name;
+      for (const CommandRow& sub_row : row.subcommands) {
+        Command& sub = command.subcommands.emplace_back();
+        sub.row = &sub_row;
+        sub.full_name = std::string(row.name) + "|" + std::string(sub_row.name);
+      }
+    }
+  }
+  for (Command& command : commands) {  // only now, when nothing moves any more
+    Number(command);
+    for (Command& sub : command.subcommands) {
+      sub.parent = &command;
+      Number(sub);
+      if (sub.Is(kLogged)) AddVariant(sub, 0, kWrite);
+    }
+    if (command.Is(kWritesIfStored)) AddVariant(command, kWrite | kDenyOom, kReadOnly);
+    if (command.Is(kLogged)) AddVariant(command, 0, kWrite);
+  }
+  size_t size = 64;
+  while (size < by_id.size() * 4) size *= 2;
+  slots.assign(size, kEmpty);
+  mask = size - 1;
+  for (size_t id = 0; id < by_id.size(); ++id) Insert(static_cast<uint16_t>(id));
+}
+
+void CommandTable::Impl::Number(Command& command) {
+  command.id = static_cast<int>(by_id.size());
+  by_id.push_back(&command);
+  PackedName packed;
+  KIWI_CHECK(Pack(command.row->name, &packed), "a command's name is empty or too long");
+  names.push_back(packed);
+  parents.push_back(command.parent ? static_cast<uint16_t>(command.parent->id) : kTopLevel);
+  KIWI_CHECK(by_id.size() < kEmpty, "too many commands");
+}
+
+void CommandTable::Impl::AddVariant(const Command& command, uint32_t removed, uint32_t added) {
+  CommandRow& row = variant_rows.emplace_back(*command.row);
+  row.flags = (row.flags & ~removed) | added;
+  Command& variant = variants.emplace_back(command);
+  variant.row = &row;
+  variants_by_id.resize(std::max(variants_by_id.size(), static_cast<size_t>(command.id) + 1));
+  variants_by_id[static_cast<size_t>(command.id)] = &variant;
+}
+
+void CommandTable::Impl::Insert(uint16_t id) {
+  KIWI_CHECK(Lookup(by_id[id]->row->name, parents[id]) == nullptr, "two commands of one name");
+  uint64_t slot = Slot(names[id], parents[id]);
+  while (slots[slot] != kEmpty) slot = (slot + 1) & mask;
+  slots[slot] = id;
+}
+
+const Command* CommandTable::Impl::Lookup(std::string_view name, uint16_t parent) const {
+  PackedName packed;
+  if (!Pack(name, &packed)) return nullptr;
+  for (uint64_t slot = Slot(packed, parent);; slot = (slot + 1) & mask) {
+    const uint16_t id = slots[slot];
+    if (id == kEmpty) return nullptr;
+    if (names[id] == packed && parents[id] == parent) return by_id[id];
+  }
+}
+
+CommandTable::CommandTable() : impl_(new Impl) {}
+
+const CommandTable& CommandTable::Get() {
+  static const CommandTable& table =
+      *new CommandTable;  // never destroyed: threads may outlive main
+  return table;
+}
+
+const Command* CommandTable::Find(Args args) const {
+  if (args.empty()) return nullptr;
+  const Command* command = impl_->Lookup(args[0], Impl::kTopLevel);
+  if (command == nullptr) return nullptr;
+  if (!command->subcommands.empty() && args.size() > 1) {
+    command = impl_->Lookup(args[1], static_cast<uint16_t>(command->id));
+    if (command == nullptr) return nullptr;
+  }
+  if (command->Is(kLogged) || (command->Is(kWritesIfStored) && !NamesTarget(*command->row, args)))
+      [[unlikely]] {
+    return impl_->variants_by_id[static_cast<size_t>(command->id)];
+  }
+  return command;
+}
+
+const Command* CommandTable::FindByName(std::string_view full_name) const {
+  const size_t bar = full_name.find('|');
+  const Command* command = impl_->Lookup(full_name.substr(0, bar), Impl::kTopLevel);
+  if (command == nullptr || bar == std::string_view::npos) return command;
+  return impl_->Lookup(full_name.substr(bar + 1), static_cast<uint16_t>(command->id));
+}
+
+std::span<const Command> CommandTable::commands() const { return impl_->commands; }
+int CommandTable::id_count() const { return static_cast<int>(impl_->by_id.size()); }
+
+const Command& CommandTable::ById(int id) const {
+  KIWI_CHECK(id >= 0 && id < id_count(), "no command has this id");
+  return *impl_->by_id[static_cast<size_t>(id)];
+}
+
+std::string CommandTable::UnknownCommandError(Args args) {
+  if (args.empty()) return "ERR unknown command ''";
+  const Command* command = Get().impl_->Lookup(args[0], Impl::kTopLevel);
+  std::string text;
+  if (command != nullptr && !command->subcommands.empty() && args.size() > 1) {
+    text = "ERR unknown subcommand '" + std::string(Shown(args[1], kShownBytes)) + "'. Try " +
+           Upper(Shown(args[0], std::string_view::npos)) + " HELP.";
+  } else {
+    std::string list;
+    for (size_t i = 1; i < args.size() && list.size() < kShownBytes; ++i) {
+      list += "'";
+      list += Shown(args[i], kShownBytes + 1 - list.size());
+      list += "' ";
+    }
+    text = "ERR unknown command '" + std::string(Shown(args[0], kShownBytes)) +
+           "', with args beginning with: " + list;
+  }
+  for (char& c : text) {
+    if (c == '\r' || c == '\n') c = ' ';
+  }
+  return text;
+}
+
+bool CommandTable::ArityOk(const Command& command, size_t argc) {
+  const int arity = command.row->arity;
+  return arity >= 0 ? argc == static_cast<size_t>(arity) : argc >= static_cast<size_t>(-arity);
+}
+
+std::string CommandTable::ArityError(const Command& command) {
+  return "ERR wrong number of arguments for '" + command.full_name + "' command";
+}
+
+bool CommandTable::KeyPositions(const Command& command, Args args, std::vector<int>* positions) {
+  const CommandRow& row = *command.row;
+  if (row.find_keys != nullptr) {
+    const bool found = row.find_keys(args, positions);
+    std::erase(*positions, kUnnamedKeys);
+    return found;
+  }
+  if (row.keys.first == 0) return true;
+  int last = 0;
+  if (!KeyBounds(row.keys, args.size(), &last)) return false;
+  for (int i = row.keys.first; i <= last; i += row.keys.step) positions->push_back(i);
+  return true;
+}
+
+keyspace::ShardSet CommandTable::Shards(const Command& command, Args args) {
+  const CommandRow& row = *command.row;
+  keyspace::ShardSet shards;
+  if (command.Is(kAllShards)) {
+    shards.AddAll();
+  } else if (row.find_keys != nullptr) {
+    std::vector<int> positions;
+    if (row.find_keys(args, &positions)) {
+      for (const int i : positions) {
+        i == kUnnamedKeys ? shards.AddAll() : shards.AddKey(args[static_cast<size_t>(i)]);
+      }
+    }
+  } else if (int last = 0; row.keys.first > 0 && KeyBounds(row.keys, args.size(), &last)) {
+    for (int i = row.keys.first; i <= last; i += row.keys.step) {
+      shards.AddKey(args[static_cast<size_t>(i)]);
+    }
+  }
+  return shards;
+}
+
+bool FindNumberedKeys(Args args, std::vector<int>* positions) {
+  int64_t count = 0;
+  if (args.size() < 3 || !ParseInt64(args[1], &count) || count < 1 ||
+      count > static_cast<int64_t>(args.size()) - 2) {
+    return false;
+  }
+  for (int64_t i = 0; i < count; ++i) positions->push_back(static_cast<int>(i) + 2);
+  return true;
+}
+
+bool FindNumberedKeysBehindFirst(Args args, std::vector<int>* positions) {
+  std::vector<int> found;
+  if (args.empty() || !FindNumberedKeys(args.subspan(1), &found)) return false;
+  for (const int position : found) positions->push_back(position + 1);
+  return true;
+}
+
+uint64_t GrowthOfArgs(Args args) {
+  constexpr uint64_t kOverhead = 96;  // of a key, a field or a value, at most
+  uint64_t bytes = kOverhead;
+  for (const std::string_view arg : args.subspan(1)) bytes += arg.size() + kOverhead;
+  return Allocated(bytes);
+}
+
+uint64_t GrowthOf(const Command& command, Args args, const keyspace::Db* db) {
+  return command.row->growth != nullptr ? command.row->growth(args, db) : GrowthOfArgs(args);
+}
+
+uint32_t AclCategories(const CommandRow& row) {
+  uint32_t categories = row.categories;
+  if (row.flags & kWrite) categories |= kCatWrite;
+  if ((row.flags & kReadOnly) && !(row.flags & kScript)) categories |= kCatRead;
+  if (row.flags & kAdmin) categories |= kCatAdmin | kCatDangerous;
+  if (row.flags & kPubsub) categories |= kCatPubsub;
+  if (row.flags & kBlocking) categories |= kCatBlocking;
+  categories |= row.flags & kFast ? kCatFast : kCatSlow;
+  return categories;
+}
+
+std::vector<KeySpec> KeySpecs(const CommandRow& row) {
+  if (!row.key_specs.empty()) return {row.key_specs.begin(), row.key_specs.end()};
+  if (row.keys.first == 0) return {};
+  const auto last =
+      row.keys.last < 0 ? row.keys.last : static_cast<int8_t>(row.keys.last - row.keys.first);
+  return {{.flags = row.key_flags, .begin = row.keys.first, .last = last, .step = row.keys.step}};
+}
+
+}  // namespace kiwi::commands

@@ -1,7 +1,0 @@
-#include "commands/feature_level.h"
-
-namespace kiwi::commands {
-
-uint64_t SupportedFeatureLevel() { return 1; }
-
-}  // namespace kiwi::commands

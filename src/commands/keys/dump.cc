@@ -1,0 +1,277 @@
+// DUMP and RESTORE.
+#include <algorithm>
+#include <functional>
+#include <limits>
+#include <memory>
+#include <string>
+#include <utility>
+
+#include "commands/core/args.h"
+#include "commands/keys/dump_format.h"
+#include "commands/keys/dump_stream.h"
+#include "commands/types/effects.h"
+#include "commands/core/growth.h"
+#include "commands/core/large_reply.h"
+#include "keyspace/types/element_cursor.h"
+#include "keyspace/types/hash_value.h"
+#include "keyspace/types/list_value.h"
+#include "keyspace/types/set_value.h"
+#include "keyspace/types/stream_value.h"
+#include "keyspace/types/string_value.h"
+#include "keyspace/types/zset_value.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::Db;
+using keyspace::ElementWalk;
+using keyspace::kNoExpiry;
+using keyspace::Object;
+using protocol::ReplyWriter;
+
+// Encodes a value as DUMP answers it.
+struct Payload {
+  size_t elements = 1;
+  std::function<std::string()> encode;  // is called once
+};
+
+// hold: the value can be encoded after its lock is released.
+template <std::string (*kEncode)(const ElementWalk&), bool kReverse = false>
+Payload DumpElements(const Db& db, const Object& object, bool hold) {
+  constexpr keyspace::ElementRange kRange{.reverse = kReverse};
+  ElementWalk walk =
+      hold ? HoldElements(db.keyspace(), object, kRange) : WalkElements(object, kRange);
+  return {walk.size, [walk = std::move(walk)] { return kEncode(walk); }};
+}
+
+constexpr auto DumpList = DumpElements<EncodeListDump>;
+constexpr auto DumpSet = DumpElements<EncodeSetDump>;
+constexpr auto DumpZset = DumpElements<EncodeZsetDump, /*kReverse=*/true>;  // as Redis does
+constexpr auto DumpHash = DumpElements<EncodeHashDump>;
+
+Payload DumpStream(const Db& db, const Object& object, bool /*hold*/) {
+  // A copy shares what it holds.
+  return {.encode = [stream = StreamOf(object), moment = db.moment()] {
+    return EncodeStreamDump(stream, [&](int64_t at_ms) { return moment.ToUnixMs(at_ms); });
+  }};
+}
+
+Payload DumpString(const Db& db, const Object& object, bool hold) {
+  if (!hold) {
+    return {.encode = [&object] {
+      keyspace::StringScratch scratch;
+      return EncodeStringDump(StringBytes(object, scratch));
+    }};
+  }
+  keyspace::StringScratch scratch;
+  const auto held =
+      std::make_shared<HeldString>(db.keyspace(), &object, StringBytes(object, scratch));
+  return {.encode = [held] { return EncodeStringDump(held->Bytes()); }};
+}
+
+Payload PayloadOf(const Db& db, const Object& object, bool hold) {
+  // By type: DumpString and so on.
+  constexpr Payload (*kDump[])(const Db&, const Object&, bool) = {
+#define KIWI_ROW(name) Dump##name,
+      KIWI_TYPES(KIWI_ROW)
+#undef KIWI_ROW
+  };
+  return kDump[static_cast<size_t>(object.type())](db, object, hold);
+}
+
+void Dump(Context& ctx) {
+  const Object* const object = ctx.db.Find(ctx.args[1]);
+  if (object == nullptr) return ctx.reply.Null();
+  const Payload payload = PayloadOf(ctx.db, *object, /*hold=*/false);
+  const size_t bytes = object->memory_bytes();
+  const bool much = bytes > kMaxBytesAtOnce || payload.elements > kMaxStepsAtOnce;
+  if (!much || ctx.rest == nullptr) return ctx.reply.Bulk(payload.encode());
+  if (!ctx.rest->Accepts()) return;
+  ctx.rest->Add(ctx.reply, bytes,
+                [held = PayloadOf(ctx.db, *object, /*hold=*/true)](ReplyWriter& reply) {
+                  reply.Bulk(held.encode());
+                  return true;
+                });
+}
+
+}  // namespace
+
+std::string DumpKey(const Db& db, std::string_view key) {
+  const Object* const object = db.Find(key);
+  return object == nullptr ? std::string() : PayloadOf(db, *object, /*hold=*/false).encode();
+}
+
+namespace {
+
+struct RestoreOptions {
+  bool replace = false;
+  bool absolute_ttl = false;
+  int64_t idle_s = -1;
+  int64_t frequency = -1;
+};
+
+bool ParseRestoreOptions(Context& ctx, RestoreOptions* options) {
+  for (size_t i = 4; i < ctx.args.size(); ++i) {
+    const std::string_view option = ctx.args[i];
+    const bool has_value = i + 1 < ctx.args.size();
+    if (EqualsIgnoreCase(option, "replace")) {
+      options->replace = true;
+    } else if (EqualsIgnoreCase(option, "absttl")) {
+      options->absolute_ttl = true;
+    } else if (EqualsIgnoreCase(option, "idletime") && has_value && options->frequency == -1) {
+      if (!IntArg(ctx, ctx.args[++i], &options->idle_s)) return false;
+      if (options->idle_s < 0) {
+        ctx.reply.Error("ERR Invalid IDLETIME value, must be >= 0");
+        return false;
+      }
+    } else if (EqualsIgnoreCase(option, "freq") && has_value && options->idle_s == -1) {
+      if (!IntArg(ctx, ctx.args[++i], &options->frequency)) return false;
+      if (options->frequency < 0 || options->frequency > 255) {
+        ctx.reply.Error("ERR Invalid FREQ value, must be >= 0 and <= 255");
+        return false;
+      }
+    } else {
+      ctx.reply.Error(kSyntaxError);
+      return false;
+    }
+  }
+  return true;
+}
+
+// When the key expires by TTL and ABSTTL; 0 is never.
+int64_t ExpireTime(Context& ctx, int64_t ttl, bool absolute) {
+  if (ttl == 0) return kNoExpiry;
+  if (absolute) return ctx.db.moment().FromUnixMs(ttl);
+  int64_t at_ms = 0;
+  const bool overflow = __builtin_add_overflow(ttl, ctx.now_ms(), &at_ms);
+  return overflow ? std::numeric_limits<int64_t>::max() : at_ms;
+}
+
+// Only a string is written together with its time of expiry; Store sets that of the others.
+void StoreString(Context& ctx, DumpedValue& value, int64_t at_ms) {
+  StringSet(ctx.db, ctx.args[1], value.string, at_ms);
+}
+
+void StoreList(Context& ctx, DumpedValue& value, int64_t) {
+  keyspace::ListWriter list(ctx.db, ctx.args[1]);
+  for (const std::string& element : value.elements) list.Insert(list.size(), element);
+}
+
+void StoreSet(Context& ctx, DumpedValue& value, int64_t) {
+  keyspace::SetWriter set(ctx.db, ctx.args[1]);
+  for (const auto& [member, none] : value.fields) set.Add(member);
+}
+
+void StoreZset(Context& ctx, DumpedValue& value, int64_t) {
+  keyspace::ZsetWriter set(ctx.db, ctx.args[1]);
+  for (const auto& [member, score] : value.fields) set.Set(member, ScoreOf(score));
+}
+
+void StoreHash(Context& ctx, DumpedValue& value, int64_t) {
+  keyspace::HashWriter hash(ctx.db, ctx.args[1]);
+  for (const auto& [field, content] : value.fields) hash.Set(field, content);
+}
+
+void StoreStream(Context& ctx, DumpedValue& value, int64_t) {
+  value.stream.ConvertTimes([&](int64_t unix_ms) { return ctx.db.moment().FromUnixMs(unix_ms); });
+  const keyspace::StreamWriter stored(ctx.db, ctx.args[1], std::move(value.stream));
+}
+
+void Store(Context& ctx, DumpedValue& value, int64_t at_ms) {
+  // By type: StoreString and so on.
+  constexpr void (*kStore[])(Context&, DumpedValue&, int64_t) = {
+#define KIWI_ROW(name) Store##name,
+      KIWI_TYPES(KIWI_ROW)
+#undef KIWI_ROW
+  };
+  kStore[static_cast<size_t>(value.type)](ctx, value, at_ms);
+  const std::string_view key = ctx.args[1];
+  if (at_ms != kNoExpiry && !ctx.db.FindNoTouch(key)->has_expiry()) ctx.db.SetExpiry(key, at_ms);
+}
+
+// Keeps for eviction what the options tell of the key's use. A key that was idle for longer than there is
+// time counts as used at the beginning of it.
+void NoteUse(Context& ctx, const RestoreOptions& options) {
+  if (options.idle_s < 0 && options.frequency < 0) return;
+  const int64_t now_s = ctx.now_ms() / 1000;
+  const int64_t used_s =
+      std::clamp<int64_t>(now_s - std::max<int64_t>(options.idle_s, 0), 1, now_s);
+  const uint8_t frequency = options.frequency < 0 ? keyspace::Access::kNewFrequency
+                                                  : static_cast<uint8_t>(options.frequency);
+  ctx.db.FindNoTouch(ctx.args[1])
+      ->NoteAccess(keyspace::Access(static_cast<uint32_t>(used_s), frequency));
+}
+
+void Restore(Context& ctx) {
+  RestoreOptions options;
+  if (!ParseRestoreOptions(ctx, &options)) return;
+  const std::string_view key = ctx.args[1];
+  if (!options.replace && ctx.db.Find(key) != nullptr) {
+    return ctx.reply.Error("BUSYKEY Target key name already exists.");
+  }
+  int64_t ttl = 0;
+  if (!IntArg(ctx, ctx.args[2], &ttl)) return;
+  if (ttl < 0) return ctx.reply.Error("ERR Invalid TTL value, must be >= 0");
+  if (!VerifyDump(ctx.args[3])) {
+    return ctx.reply.Error("ERR DUMP payload version or checksum are wrong");
+  }
+  DumpedValue value;
+  if (!DecodeDump(ctx.args[3], &value)) return ctx.reply.Error("ERR Bad data format");
+
+  ctx.db.Delete(key);
+  const int64_t at_ms = ExpireTime(ctx, ttl, options.absolute_ttl);
+  if (at_ms == kNoExpiry || at_ms > ctx.now_ms()) {
+    Store(ctx, value, at_ms);
+    NoteUse(ctx, options);
+  }
+  ctx.reply.Ok();
+}
+
+uint64_t GrowthOfRestore(Args args, const keyspace::Db*) {
+  return GrowthOfArgs(args.first(2)) + Allocated(DumpedBytesMax(args[3]));
+}
+
+constexpr CommandRow kRows[] = {
+    {.name = "dump",
+     .handler = Dump,
+     .arity = 2,
+     .flags = kReadOnly,
+     .keys = {1, 1, 1},
+     .categories = kCatKeyspace,
+     .since = "2.6.0",
+     .complexity = "O(N) where N is the size of the value",
+     .summary = "Answers a value in a form that RESTORE takes.",
+     .key_flags = kKeyRO | kKeyAccess,
+     .tips = "nondeterministic_output"},
+    {.name = "restore",
+     .handler = Restore,
+     .arity = -4,
+     .flags = kWrite | kDenyOom,
+     .keys = {1, 1, 1},
+     .categories = kCatKeyspace | kCatDangerous,
+     .since = "2.6.0",
+     .complexity = "O(N) where N is the size of the value",
+     .summary = "Creates a key from what DUMP answered.",
+     .key_flags = kKeyOW | kKeyUpdate,
+     .growth = GrowthOfRestore,
+     .events = {'g', "restore", EventRule::kStores},
+     .effect = effects::Restore},
+    {.name = "restore-asking",
+     .handler = Restore,
+     .arity = -4,
+     .flags = kWrite | kDenyOom | kAsking,
+     .keys = {1, 1, 1},
+     .categories = kCatKeyspace | kCatDangerous,
+     .since = "3.0.0",
+     .complexity = "O(N) where N is the size of the value",
+     .summary = "Creates a key from what DUMP answered, as MIGRATE asks for it.",
+     .key_flags = kKeyOW | kKeyUpdate,
+     .growth = GrowthOfRestore,
+     .effect = effects::State},
+};
+
+}  // namespace
+
+std::span<const CommandRow> DumpCommands() { return kRows; }
+
+}  // namespace kiwi::commands

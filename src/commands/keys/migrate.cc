@@ -1,0 +1,210 @@
+// MIGRATE: moves keys to another server, Kiwi or Redis.
+#include <algorithm>
+#include <string>
+#include <vector>
+
+#include "base/numbers.h"
+#include "client/client.h"
+#include "commands/core/args.h"
+#include "commands/keys/dump_format.h"
+#include "commands/core/redact.h"
+#include "commands/views/server_view.h"
+
+namespace kiwi::commands {
+namespace {
+
+// Keys may change while they are on their way. Those are sent again, so many times.
+constexpr int kTries = 16;
+
+struct Migration {
+  client::Address target;
+  int64_t db = 0;
+  int64_t timeout_ms = 0;
+  bool copy = false;
+  bool replace = false;
+  std::vector<std::string> login;  // AUTH and its arguments
+  std::vector<std::string> keys;
+};
+
+// False: the error is written.
+bool ParseOptions(Context& ctx, Migration* migration) {
+  for (size_t i = 6; i < ctx.args.size(); ++i) {
+    const size_t left = ctx.args.size() - i - 1;
+    if (EqualsIgnoreCase(ctx.args[i], "copy")) {
+      migration->copy = true;
+    } else if (EqualsIgnoreCase(ctx.args[i], "replace")) {
+      migration->replace = true;
+    } else if (EqualsIgnoreCase(ctx.args[i], "auth") && left >= 1) {
+      migration->login = {"AUTH", std::string(ctx.args[i + 1])};
+      i += 1;
+    } else if (EqualsIgnoreCase(ctx.args[i], "auth2") && left >= 2) {
+      migration->login = {"AUTH", std::string(ctx.args[i + 1]), std::string(ctx.args[i + 2])};
+      i += 2;
+    } else if (EqualsIgnoreCase(ctx.args[i], "keys")) {
+      if (!ctx.args[3].empty()) {
+        ctx.reply.Error(
+            "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string");
+        return false;
+      }
+      migration->keys.assign(ctx.args.begin() + static_cast<std::ptrdiff_t>(i) + 1, ctx.args.end());
+      return true;
+    } else {
+      ctx.reply.Error(kSyntaxError);
+      return false;
+    }
+  }
+  migration->keys = {std::string(ctx.args[3])};
+  return true;
+}
+
+bool ParseMigration(Context& ctx, Migration* migration) {
+  constexpr int64_t kDefaultTimeoutMs = 1000;
+  int64_t port = 0;
+  if (!ParseOptions(ctx, migration) || !IntArg(ctx, ctx.args[5], &migration->timeout_ms) ||
+      !IntArg(ctx, ctx.args[4], &migration->db) || !IntArg(ctx, ctx.args[2], &port)) {
+    return false;
+  }
+  if (migration->timeout_ms <= 0) migration->timeout_ms = kDefaultTimeoutMs;
+  migration->target = {.host = std::string(ctx.args[1]), .port = static_cast<int>(port)};
+  return true;
+}
+
+struct DumpedKey {
+  std::string key;
+  std::string ttl_ms;   // 0: none
+  std::string payload;  // empty: there is no such key
+};
+
+std::vector<DumpedKey> DumpKeys(Context& ctx, const std::vector<std::string>& keys) {
+  std::vector<DumpedKey> dumped;
+  keyspace::ShardSet shards;
+  for (const std::string& key : keys) shards.AddKey(key);
+  ctx.server->ReadKeyspace(ctx.db.index(), shards, [&](keyspace::Db& db) {
+    for (const std::string& key : keys) {
+      const keyspace::Object* const object = db.Find(key);
+      if (object == nullptr) {
+        dumped.push_back({.key = key, .ttl_ms = {}, .payload = {}});
+        continue;
+      }
+      const int64_t left_ms =
+          object->has_expiry() ? std::max<int64_t>(1, object->expire_at_ms() - db.display_ms()) : 0;
+      dumped.push_back(
+          {.key = key, .ttl_ms = std::to_string(left_ms), .payload = DumpKey(db, key)});
+    }
+  });
+  return dumped;
+}
+
+// Connects, logs in and selects the database. Null: the error is written.
+std::unique_ptr<client::Client> Connect(Context& ctx, const Migration& migration) {
+  Result<std::unique_ptr<client::Client>> connected =
+      client::Client::Connect(migration.target, /*password=*/"", migration.timeout_ms);
+  if (!connected.ok()) {
+    ctx.reply.Error("IOERR error or timeout connecting to the client");
+    return nullptr;
+  }
+  for (const auto& command :
+       {migration.login, std::vector<std::string>{"SELECT", std::to_string(migration.db)}}) {
+    if (command.empty()) continue;
+    const Result<client::Value> reply = (*connected)->Command(command);
+    if (reply.ok() && !reply->error) continue;
+    ctx.reply.Error(reply.ok() ? "ERR Target instance replied with error: " + reply->text
+                               : "IOERR error or timeout reading to target instance");
+    return nullptr;
+  }
+  return std::move(*connected);
+}
+
+// Makes the key at the target what it is here. False: the error is written.
+bool Send(Context& ctx, const DumpedKey& key, bool replace, client::Client& target) {
+  std::vector<std::string> command = {"DEL", key.key};
+  if (!key.payload.empty()) command = {"RESTORE", key.key, key.ttl_ms, key.payload};
+  if (!key.payload.empty() && replace) command.emplace_back("REPLACE");
+  const Result<client::Value> reply = target.Command(command);
+  if (reply.ok() && !reply->error) return true;
+  ctx.reply.Error(reply.ok() ? "ERR Target instance replied with error: " + reply->text
+                             : "IOERR error or timeout reading to target instance");
+  return false;
+}
+
+// Deletes the key here, unless it has changed since the log index: `changed` says so. False: the error is
+// written.
+bool Remove(Context& ctx, const std::string& key, const std::string& since, bool* changed) {
+  const std::string_view args[] = {"_migrated", key, since};
+  const std::string reply = ctx.server->ExecuteWrite(ctx.db.index(), args);
+  *changed = reply != ":1\r\n";
+  if (!reply.starts_with('-')) return true;
+  ctx.reply.buffer() += reply;
+  return false;
+}
+
+void Migrate(Context& ctx) {
+  if (ctx.server == nullptr || ctx.session == nullptr) {
+    return ctx.reply.Error("ERR MIGRATE cannot run inside a transaction or a script");
+  }
+  Migration migration;
+  if (!ParseMigration(ctx, &migration)) return;
+  std::unique_ptr<client::Client> target;
+  for (int tries = 0; tries < kTries; ++tries) {
+    const std::string since = std::to_string(ctx.server->AppliedIndex());
+    std::vector<DumpedKey> keys = DumpKeys(ctx, migration.keys);
+    // One that was sent before, and deleted here since, is deleted there as well.
+    if (tries == 0) std::erase_if(keys, [](const DumpedKey& key) { return key.payload.empty(); });
+    if (keys.empty()) return ctx.reply.Simple("NOKEY");
+    if (target == nullptr) target = Connect(ctx, migration);
+    if (target == nullptr) return;
+    migration.keys.clear();
+    for (const DumpedKey& key : keys) {
+      if (!Send(ctx, key, migration.replace || tries > 0, *target)) return;
+      if (migration.copy || key.payload.empty()) continue;
+      bool changed = false;
+      if (!Remove(ctx, key.key, since, &changed)) return;
+      if (changed) migration.keys.push_back(key.key);
+    }
+    if (migration.keys.empty()) return ctx.reply.Ok();
+  }
+  ctx.reply.Error("ERR These keys change too often to be moved: " + migration.keys.front());
+}
+
+bool FindMigratedKeys(Args args, std::vector<int>* positions) {
+  for (size_t i = 6; i < args.size(); ++i) {
+    if (EqualsIgnoreCase(args[i], "keys")) {
+      if (!args[3].empty()) return true;  // an error, which the command reports
+      for (++i; i < args.size(); ++i) positions->push_back(static_cast<int>(i));
+      return true;
+    }
+    if (EqualsIgnoreCase(args[i], "auth")) i += 1;
+    if (EqualsIgnoreCase(args[i], "auth2")) i += 2;
+  }
+  positions->push_back(3);
+  return true;
+}
+
+constexpr uint16_t kMoved = kKeyRW | kKeyAccess | kKeyDelete;
+constexpr KeySpec kKeys[] = {
+    {.flags = kMoved, .begin = 3},
+    {.flags = kMoved | kKeyIncomplete, .begin = -2, .last = -1, .keyword = "KEYS"},
+};
+
+constexpr CommandRow kRows[] = {
+    {.name = "migrate",
+     .handler = Migrate,
+     .arity = -6,
+     .flags = kWrite | kMovableKeys,
+     .keys = {3, 3, 1},
+     .categories = kCatKeyspace | kCatDangerous,
+     .since = "2.6.0",
+     .complexity = "O(N) where N is the size of the values",
+     .summary = "Moves keys to another server.",
+     .find_keys = FindMigratedKeys,
+     .key_specs = kKeys,
+     .tips = "nondeterministic_output",
+     .special = Special::kMigrate,
+     .redact = redact::Migrate},
+};
+
+}  // namespace
+
+std::span<const CommandRow> MigrateCommands() { return kRows; }
+
+}  // namespace kiwi::commands

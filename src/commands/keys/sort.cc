@@ -1,0 +1,404 @@
+// SORT: the elements of a set, list or sorted set in an order of their own, or in that of other keys, which
+// a pattern names for each element.
+#include <algorithm>
+#include <cerrno>
+#include <cmath>
+#include <cstdlib>
+#include <memory>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/numbers.h"
+#include "commands/core/args.h"
+#include "commands/types/effects.h"
+#include "commands/core/large_reply.h"
+#include "commands/types/member_table.h"
+#include "keyspace/types/element_cursor.h"
+#include "keyspace/types/hash_value.h"
+#include "keyspace/types/list_value.h"
+#include "keyspace/types/string_value.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::Db;
+using keyspace::Element;
+using keyspace::ElementRange;
+using keyspace::ElementWalk;
+using keyspace::HashReader;
+using keyspace::kStringBytesMax;
+using keyspace::ListWriter;
+using keyspace::Object;
+using keyspace::StringScratch;
+using keyspace::Type;
+using protocol::ReplyWriter;
+
+// --- patterns ---
+
+// "weight_*" is the string under that key, with the element in the place of the star; "user_*->name" the
+// field of a hash.
+class Pattern {
+ public:
+  explicit Pattern(std::string_view text) : text_(text), star_(text.find('*')) {
+    if (star_ == std::string_view::npos) return;
+    const size_t arrow = text.find("->", star_ + 1);
+    if (arrow == std::string_view::npos || arrow + 2 == text.size()) return;
+    field_ = text.substr(arrow + 2);
+    text_ = text.substr(0, arrow);
+  }
+
+  bool is_element() const { return text_ == "#"; }
+  bool names_keys() const { return star_ != std::string_view::npos; }
+  std::string_view field() const { return field_; }  // empty: a string is wanted
+
+  // The string or hash; null if there is none.
+  const Object* Find(const Db& db, std::string_view element) {
+    if (!names_keys()) return nullptr;
+    key_.assign(text_.substr(0, star_)).append(element).append(text_.substr(star_ + 1));
+    const Object* const object = db.Find(key_);
+    const Type type = field_.empty() ? Type::kString : Type::kHash;
+    return object != nullptr && object->type() == type ? object : nullptr;
+  }
+  std::optional<std::string_view> Value(const Db& db, std::string_view element,
+                                        StringScratch& scratch) {
+    if (is_element()) return element;
+    const Object* const object = Find(db, element);
+    if (object == nullptr) return std::nullopt;
+    if (field_.empty()) return StringBytes(*object, scratch);
+    return HashReader(*object).Get(field_);
+  }
+
+ private:
+  std::string_view text_;
+  size_t star_;
+  std::string_view field_;
+  std::string key_;
+};
+
+// --- arguments ---
+
+struct SortArgs {
+  std::string_view error;  // empty: they make sense
+  bool descending = false;
+  bool alphabetic = false;
+  std::optional<Pattern> by;
+  bool unsorted = false;  // any BY names no keys
+  std::vector<Pattern> gets;
+  int64_t offset = 0;
+  int64_t count = -1;
+  int target = 0;  // position of the key to store under; 0: there is none
+
+  bool reads_unnamed() const {
+    return (by && by->names_keys()) ||
+           std::any_of(gets.begin(), gets.end(), [](const Pattern& p) { return p.names_keys(); });
+  }
+};
+
+SortArgs ParseSortArgs(Args args, bool may_store) {
+  SortArgs result;
+  for (size_t i = 2; i < args.size(); ++i) {
+    const size_t left = args.size() - i - 1;
+    if (EqualsIgnoreCase(args[i], "asc")) {
+      result.descending = false;
+    } else if (EqualsIgnoreCase(args[i], "desc")) {
+      result.descending = true;
+    } else if (EqualsIgnoreCase(args[i], "alpha")) {
+      result.alphabetic = true;
+    } else if (left >= 2 && EqualsIgnoreCase(args[i], "limit")) {
+      if (!ParseInt64(args[i + 1], &result.offset) || !ParseInt64(args[i + 2], &result.count)) {
+        result.error = kNotInteger;
+        return result;
+      }
+      i += 2;
+    } else if (left >= 1 && may_store && EqualsIgnoreCase(args[i], "store")) {
+      result.target = static_cast<int>(++i);
+    } else if (left >= 1 && EqualsIgnoreCase(args[i], "by")) {
+      result.by.emplace(args[++i]);
+      result.unsorted = result.unsorted || !result.by->names_keys();
+    } else if (left >= 1 && EqualsIgnoreCase(args[i], "get")) {
+      result.gets.emplace_back(args[++i]);
+    } else {
+      result.error = kSyntaxError;
+      return result;
+    }
+  }
+  return result;
+}
+
+// --- elements ---
+
+bool HasElements(const Object& object) {
+  return object.type() == Type::kList || object.type() == Type::kSet ||
+         object.type() == Type::kZset;
+}
+
+// --- sorting ---
+
+// An element and what it is sorted by.
+struct Item {
+  std::string element;
+  double number = 0;
+  std::optional<std::string> text = {};  // of another key; what has none comes first
+};
+
+// As strtod alone takes it: nothing is 0, a NUL ends it.
+bool ParseWeight(std::string_view text, double* number) {
+  if (ParseDouble(text, number)) return true;
+  const std::string terminated(text);
+  char* end = nullptr;
+  errno = 0;
+  *number = std::strtod(terminated.c_str(), &end);
+  return *end == '\0' && errno != ERANGE && !std::isnan(*number);
+}
+
+// Equal ones are in the order of their bytes, so that the result is the same everywhere.
+bool IsBefore(const Item& a, const Item& b) {
+  if (a.number != b.number) return a.number < b.number;
+  if (a.text != b.text) return a.text < b.text;
+  return a.element < b.element;
+}
+
+class Sorter {
+ public:
+  Sorter(SortArgs args, const Object& object, bool for_script)
+      : args_(std::move(args)), sorts_(!args_.unsorted) {
+    // A set has no order that could be stored, or that a script may rely on.
+    if (!sorts_ && object.type() == Type::kSet && (args_.target != 0 || for_script)) {
+      sorts_ = args_.alphabetic = true;
+      args_.by.reset();
+    }
+    const auto size = static_cast<int64_t>(WalkElements(object).size);
+    const int64_t begin = std::clamp<int64_t>(args_.offset, 0, size);
+    const int64_t left = size - begin;
+    const int64_t count = args_.count < 0 ? left : std::min(args_.count, left);
+    wanted_ = {static_cast<size_t>(begin), static_cast<size_t>(begin + count)};
+    source_.end = static_cast<size_t>(size);
+    if (sorts_) return;
+    const bool backwards = args_.descending && object.type() != Type::kSet;
+    source_ = backwards ? ElementRange{source_.end - wanted_.end, source_.end - wanted_.begin, true}
+                        : wanted_;
+  }
+
+  const SortArgs& args() const { return args_; }
+  // Which elements must be added.
+  const ElementRange& source() const { return source_; }
+
+  // db: for what the elements are sorted by, if that lies under other keys.
+  void Add(std::string_view element, const Db* db) {
+    Item& item = items_.emplace_back(Item{.element = std::string(element)});
+    if (!sorts_) return;
+    StringScratch scratch;
+    std::optional<std::string_view> value = element;
+    if (args_.by) value = args_.by->Value(*db, element, scratch);
+    if (!value) return;
+    if (!args_.alphabetic) {
+      failed_ = !ParseWeight(*value, &item.number) || failed_;
+    } else if (args_.by) {
+      item.text = *value;
+    }
+  }
+
+  // Returns what is wanted, in order. False: a number is none, and the error is written.
+  bool Finish(ReplyWriter& reply, std::span<const Item>* result) {
+    if (failed_) {
+      reply.Error("ERR One or more scores can't be converted into double");
+      return false;
+    }
+    if (!sorts_) {
+      *result = items_;
+      return true;
+    }
+    const auto before = [this](const Item& a, const Item& b) {
+      return args_.descending ? IsBefore(b, a) : IsBefore(a, b);
+    };
+    if (wanted_.end == items_.size()) {
+      std::sort(items_.begin(), items_.end(), before);
+    } else {
+      std::partial_sort(items_.begin(), items_.begin() + static_cast<std::ptrdiff_t>(wanted_.end),
+                        items_.end(), before);
+    }
+    *result = std::span(items_).subspan(wanted_.begin, wanted_.end - wanted_.begin);
+    return true;
+  }
+
+ private:
+  SortArgs args_;
+  bool sorts_;           // else the elements keep the order in which they are added
+  ElementRange wanted_;  // of the result
+  ElementRange source_;
+  bool failed_ = false;
+  std::vector<Item> items_;
+};
+
+// --- replies ---
+
+void ReplyElements(ReplyWriter& reply, std::span<const Item> items) {
+  reply.Array(items.size());
+  for (const Item& item : items) reply.Bulk(item.element);
+}
+
+void ReplyValues(Context& ctx, std::span<const Item> items, std::vector<Pattern> gets) {
+  ReplyBound bound(ctx);
+  if (!bound.Admits(items.size() * gets.size())) return;
+  CopyBudget budget(ctx);
+  ctx.reply.Array(items.size() * gets.size());
+  for (const Item& item : items) {
+    for (Pattern& get : gets) {
+      const Object* const object = get.Find(ctx.db, item.element);
+      if (get.is_element()) {
+        ctx.reply.Bulk(item.element);
+      } else if (object == nullptr) {
+        ctx.reply.Null();
+      } else if (!(get.field().empty() ? ReplyString(ctx, *object, budget)
+                                       : ReplyField(ctx, *object, get.field(), budget))) {
+        return;
+      }
+    }
+    if (bound.Exceeded()) return;
+  }
+}
+
+// Puts the result as a list in the place of whatever is under the key.
+void Store(Context& ctx, std::string_view key, std::span<const Item> items,
+           std::vector<Pattern> gets) {
+  std::vector<std::string> values;
+  int64_t bytes = 0;
+  const auto add = [&](std::string_view value) {
+    bytes += static_cast<int64_t>(value.size() + sizeof(std::string));
+    if (bytes <= kStringBytesMax) values.emplace_back(value);
+  };
+  for (const Item& item : items) {
+    if (gets.empty()) add(item.element);
+    for (Pattern& get : gets) {
+      StringScratch scratch;
+      add(get.Value(ctx.db, item.element, scratch).value_or(""));
+    }
+    if (bytes > kStringBytesMax) return ctx.reply.Error("ERR the result would exceed 1 GB");
+  }
+  ctx.db.Delete(key);
+  if (!values.empty()) {
+    ListWriter list(ctx.db, key);
+    for (size_t i = 0; i < values.size(); ++i) list.Insert(i, values[i]);
+  }
+  ctx.reply.Integer(static_cast<int64_t>(values.size()));
+}
+
+// Sorts behind the locks what needs no other key.
+void LeaveSort(Context& ctx, const Object& object, Sorter sorter) {
+  if (!ctx.rest->Accepts()) return;
+  ElementWalk held = HoldElements(ctx.keyspace, object, sorter.source());
+  ctx.rest->Add(ctx.reply, object.memory_bytes(),
+                [held = std::move(held), sorter = std::move(sorter)](ReplyWriter& reply) mutable {
+                  held.for_each([&](const Element& each) { sorter.Add(each.text, nullptr); });
+                  std::span<const Item> items;
+                  if (sorter.Finish(reply, &items)) ReplyElements(reply, items);
+                  return true;
+                });
+}
+
+template <bool kMayStore>
+void Sort(Context& ctx) {
+  SortArgs args = ParseSortArgs(ctx.args, kMayStore);
+  if (!args.error.empty()) return ctx.reply.Error(args.error);
+  const Object* const object = ctx.db.Find(ctx.args[1]);
+  const std::string_view target =
+      args.target == 0 ? "" : ctx.args[static_cast<size_t>(args.target)];
+  if (object == nullptr) {
+    return args.target == 0 ? ctx.reply.Array(0) : Store(ctx, target, {}, {});
+  }
+  if (!HasElements(*object)) return ctx.reply.Error(kWrongType);
+  Sorter sorter(std::move(args), *object, ctx.script != nullptr);
+  const ElementRange source = sorter.source();
+  if (ctx.rest != nullptr && source.end - source.begin > kMaxStepsAtOnce &&
+      !sorter.args().reads_unnamed() && sorter.args().gets.empty()) {
+    return LeaveSort(ctx, *object, std::move(sorter));
+  }
+  WalkElements(*object, source).for_each([&](const Element& element) {
+    sorter.Add(element.text, &ctx.db);
+  });
+  std::span<const Item> items;
+  if (!sorter.Finish(ctx.reply, &items)) return;
+  if (sorter.args().target != 0) return Store(ctx, target, items, sorter.args().gets);
+  if (sorter.args().gets.empty()) return ReplyElements(ctx.reply, items);
+  ReplyValues(ctx, items, sorter.args().gets);
+}
+
+// --- the rows ---
+
+bool FindSortKeys(Args args, std::vector<int>* positions) {
+  const SortArgs sort = ParseSortArgs(args, /*may_store=*/true);
+  positions->push_back(1);
+  if (sort.target != 0) positions->push_back(sort.target);
+  if (sort.reads_unnamed()) positions->push_back(kUnnamedKeys);
+  return true;
+}
+
+bool FindSortRoKeys(Args args, std::vector<int>* positions) {
+  positions->push_back(1);
+  if (ParseSortArgs(args, /*may_store=*/false).reads_unnamed()) positions->push_back(kUnnamedKeys);
+  return true;
+}
+
+uint64_t GrowthOfSort(Args args, const Db* db) {
+  if (db == nullptr) return kUnknownGrowth;
+  SortArgs sort = ParseSortArgs(args, /*may_store=*/true);
+  uint64_t bytes = GrowthOfArgs(args.first(2));
+  const Object* const object = db->FindNoTouch(args[1]);
+  if (object == nullptr || !HasElements(*object)) return bytes;
+  WalkElements(*object).for_each([&](const Element& element) {
+    if (sort.gets.empty()) bytes += element.text.size() + kMemberBytesMax;
+    for (Pattern& get : sort.gets) {
+      StringScratch scratch;
+      bytes += get.Value(*db, element.text, scratch).value_or("").size() + kMemberBytesMax;
+    }
+  });
+  return bytes;
+}
+
+constexpr KeySpec kSortKeys[] = {
+    {.flags = kKeyRO | kKeyAccess, .begin = 1},
+    {.flags = kKeyRO | kKeyAccess,
+     .notes = "BY and GET name keys by the elements",
+     .unknown = true},
+    {.flags = kKeyOW | kKeyUpdate, .notes = "STORE may stand anywhere", .unknown = true},
+};
+
+constexpr uint32_t kCategories = kCatSet | kCatSortedSet | kCatList | kCatDangerous;
+constexpr std::string_view kCost =
+    "O(N+M*log(M)) where N is the number of elements and M that of the returned ones";
+
+constexpr CommandRow kRows[] = {
+    {.name = "sort",
+     .handler = Sort<true>,
+     .arity = -2,
+     .flags = kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
+     .keys = {1, 1, 1},
+     .categories = kCategories,
+     .since = "1.0.0",
+     .complexity = kCost,
+     .summary = "Sorts the elements of a list, set or sorted set, and may store the result.",
+     .find_keys = FindSortKeys,
+     .key_specs = kSortKeys,
+     .growth = GrowthOfSort,
+     .events = {'l', "sortstore", EventRule::kStores},
+     .effect = effects::State},
+    {.name = "sort_ro",
+     .handler = Sort<false>,
+     .arity = -2,
+     .flags = kReadOnly | kMovableKeys,
+     .keys = {1, 1, 1},
+     .categories = kCategories,
+     .since = "7.0.0",
+     .complexity = kCost,
+     .summary = "Sorts the elements of a list, set or sorted set.",
+     .find_keys = FindSortRoKeys,
+     .key_specs = std::span(kSortKeys).first(2)},
+};
+
+}  // namespace
+
+std::span<const CommandRow> SortCommands() { return kRows; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,22 @@
+// Writes whose large arguments come through the log ahead of them, in pieces (keyspace/uploads.h). Between two
+// pieces other writes have their turn, and no node has to hold a large entry. docs/formats.md has the commands.
+#pragma once
+
+#include <string_view>
+
+#include "commands/core/command.h"
+
+namespace kiwi::commands {
+
+inline constexpr std::string_view kUploadCommand = "_upload";           // id size offset bytes
+inline constexpr std::string_view kDropUploadCommand = "_upload-drop";  // id
+// number (place id)... command; the arguments at the places are empty.
+inline constexpr std::string_view kWithUploadsCommand = "_with-uploads";
+
+inline constexpr std::string_view kUploadLostError =
+    "TRYAGAIN The cluster has not received the whole value; nothing has changed";
+
+// Returns true if the command's arguments may be uploaded, except for its keys.
+bool TakesUploads(const Command& command);
+
+}  // namespace kiwi::commands

@@ -1,0 +1,155 @@
+// SCRIPT: the scripts that are stored, and the one that runs.
+#include <string>
+
+#include "base/sha1.h"
+#include "commands/core/args.h"
+#include "commands/core/command.h"
+#include "commands/core/help.h"
+#include "keyspace/scripts.h"
+#include "script/pool.h"
+#include "script/watch.h"
+
+namespace kiwi::commands {
+namespace {
+
+void Load(Context& ctx) {
+  const std::string_view text = ctx.args[2];
+  uint32_t flags = 0;
+  if (const std::string error = script::ParseScriptHead(text, &flags); !error.empty()) {
+    return ctx.reply.Error(error);
+  }
+  auto loaded = std::make_shared<keyspace::StoredScript>(text, Sha1Hex(text), flags);
+  {
+    const script::InterpreterLease interpreter(script::InterpreterLease::For::kApply);
+    const std::string error = interpreter->Load({.id = loaded->id, .text = loaded->text});
+    if (!error.empty()) return ctx.reply.Error(error);
+  }
+  ctx.reply.Bulk(ctx.keyspace.scripts().Add(loaded, ctx.now_ms())->sha);
+}
+
+void Exists(Context& ctx) {
+  const Args shas = ctx.args.subspan(2);
+  ctx.reply.Array(shas.size());
+  for (const std::string_view sha : shas) {
+    std::string lower(sha);
+    for (char& c : lower) c = static_cast<char>(c >= 'A' && c <= 'Z' ? c + 32 : c);
+    ctx.reply.Integer(ctx.keyspace.scripts().Find(lower).script != nullptr ? 1 : 0);
+  }
+}
+
+void Flush(Context& ctx) {
+  const bool ok =
+      ctx.args.size() == 2 || (ctx.args.size() == 3 && (EqualsIgnoreCase(ctx.args[2], "async") ||
+                                                        EqualsIgnoreCase(ctx.args[2], "sync")));
+  if (!ok) return ctx.reply.Error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
+  ctx.keyspace.scripts().Flush(ctx.now_ms());
+  ctx.reply.Ok();
+}
+
+void Kill(Context& ctx) {
+  const std::string error = script::ScriptWatch::Kill(/*functions=*/false);
+  error.empty() ? ctx.reply.Ok() : ctx.reply.Error(error);
+}
+
+// Scripts run on all nodes and begin anew when they write, so there is none to step through.
+void Debug(Context& ctx) {
+  const std::string_view mode = ctx.args[2];
+  if (EqualsIgnoreCase(mode, "no")) return ctx.reply.Ok();
+  if (EqualsIgnoreCase(mode, "yes") || EqualsIgnoreCase(mode, "sync")) {
+    return ctx.reply.Error("ERR Kiwi has no debugger for scripts; use redis.log");
+  }
+  ctx.reply.Error("ERR Use SCRIPT DEBUG YES/SYNC/NO");
+}
+
+void Help(Context& ctx) {
+  static constexpr std::string_view kLines[] = {
+      "DEBUG (YES|SYNC|NO)",
+      "    Kiwi has no debugger for scripts.",
+      "EXISTS <sha1> [<sha1> ...]",
+      "    Check whether scripts are stored.",
+      "FLUSH [ASYNC|SYNC]",
+      "    Remove all scripts.",
+      "KILL",
+      "    Stop the running script, unless it has written.",
+      "LOAD <script>",
+      "    Store a script without running it.",
+  };
+  ReplyHelp(ctx, "SCRIPT", kLines);
+}
+
+constexpr CommandRow kSubcommands[] = {
+    {.name = "debug",
+     .handler = Debug,
+     .arity = 3,
+     .flags = kNoScript,
+     .group = Group::kScripting,
+     .categories = kCatScripting,
+     .since = "3.2.0",
+     .complexity = "O(1)",
+     .summary = "Sets the debug mode of scripts."},
+    {.name = "exists",
+     .handler = Exists,
+     .arity = -3,
+     .flags = kNoScript | kReadsKeyspace,
+     .group = Group::kScripting,
+     .categories = kCatScripting,
+     .since = "2.6.0",
+     .complexity = "O(N) where N is the number of scripts asked for",
+     .summary = "Answers whether scripts are stored.",
+     .tips = "request_policy:all_shards response_policy:agg_logical_and"},
+    {.name = "flush",
+     .handler = Flush,
+     .arity = -2,
+     .flags = kNoScript | kLogged,
+     .group = Group::kScripting,
+     .categories = kCatScripting,
+     .since = "2.6.0",
+     .complexity = "O(N) where N is the number of stored scripts",
+     .summary = "Removes all stored scripts.",
+     .tips = "request_policy:all_nodes response_policy:all_succeeded"},
+    {.name = "help",
+     .handler = Help,
+     .arity = 2,
+     .flags = kLoading | kStale,
+     .group = Group::kScripting,
+     .categories = kCatScripting,
+     .since = "5.0.0",
+     .complexity = "O(1)",
+     .summary = kHelpSummary},
+    {.name = "kill",
+     .handler = Kill,
+     .arity = 2,
+     .flags = kNoScript | kAllowBusy | kCheap,  // all workers may be busy with scripts
+     .group = Group::kScripting,
+     .categories = kCatScripting,
+     .since = "2.6.0",
+     .complexity = "O(1)",
+     .summary = "Ends the script that runs.",
+     .tips = "request_policy:all_shards response_policy:one_succeeded"},
+    {.name = "load",
+     .handler = Load,
+     .arity = 3,
+     .flags = kNoScript | kStale | kLogged,
+     .group = Group::kScripting,
+     .categories = kCatScripting,
+     .since = "2.6.0",
+     .complexity = "O(N) where N is the length of the script",
+     .summary = "Stores a script.",
+     .tips = "request_policy:all_nodes response_policy:all_succeeded"},
+};
+
+constexpr CommandRow kRows[] = {
+    {.name = "script",
+     .arity = -2,
+     .group = Group::kScripting,
+     .since = "2.6.0",
+     .complexity = "Depends on subcommand.",
+     .summary = "Manages stored scripts.",
+     .subcommands = kSubcommands},
+};
+
+}  // namespace
+
+std::span<const CommandRow> ScriptCommands() { return kRows; }
+
+}  // namespace kiwi::commands

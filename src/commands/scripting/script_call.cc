@@ -1,0 +1,334 @@
+#include "commands/scripting/script_call.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/numbers.h"
+#include "base/sha1.h"
+#include "base/text.h"
+#include "commands/core/args.h"
+#include "commands/scripting/script_host.h"
+#include "commands/views/session_view.h"
+#include "script/pool.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::ScriptStore;
+
+constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script. Please use EVAL.";
+constexpr size_t kShaBytes = 40;
+
+// How a call names its program in the log.
+enum LoggedKind : char {
+  kBySha = 's',      // an EVAL of a script that all nodes had
+  kByText = 't',     // an EVAL of one that they did not
+  kByShaOnly = 'h',  // an EVALSHA: a flush before it counts
+  kByFunction = 'f',
+};
+constexpr char kOutOfMemory = 'm';
+constexpr char kEnoughMemory = '-';
+constexpr size_t kLoggedHeadBytes = 2;
+// Ends the name of the user who calls, which is empty if that user may do everything. No name holds it.
+constexpr char kUserEnd = '\0';
+
+struct LoggedName {
+  LoggedKind kind = kBySha;
+  bool out_of_memory = false;
+  std::string_view user;
+  std::string_view body;
+};
+
+// Returns false if the log holds something else.
+bool ParseLoggedName(std::string_view text, LoggedName* name) {
+  const size_t end = text.find(kUserEnd, kLoggedHeadBytes);
+  if (text.size() < kLoggedHeadBytes || end == std::string_view::npos) return false;
+  *name = {.kind = static_cast<LoggedKind>(text[0]),
+           .out_of_memory = text[1] == kOutOfMemory,
+           .user = text.substr(kLoggedHeadBytes, end - kLoggedHeadBytes),
+           .body = text.substr(end + 1)};
+  return true;
+}
+
+enum class Kind : uint8_t { kText, kSha, kFunction };
+
+Kind KindOf(std::string_view command) {
+  if (command[0] == 'f' || command[0] == 'F') return Kind::kFunction;
+  constexpr std::string_view kEvalSha = "evalsha";
+  return EqualsIgnoreCase(command.substr(0, kEvalSha.size()), kEvalSha) ? Kind::kSha : Kind::kText;
+}
+
+bool IsReadOnlyCommand(std::string_view command) {
+  constexpr std::string_view kSuffix = "_ro";
+  return command.size() > kSuffix.size() &&
+         EqualsIgnoreCase(command.substr(command.size() - kSuffix.size()), kSuffix);
+}
+
+ScriptTarget Target(keyspace::ScriptRef script, bool replicated) {
+  if (script == nullptr) return {.error = std::string(kUnknownScript)};
+  const auto* const found = script.get();
+  return {.program = script,
+          .script = std::move(script),
+          .name = found->sha,
+          .flags = found->flags,
+          .replicated = replicated};
+}
+
+ScriptTarget FunctionTarget(std::string_view name, const ScriptStore& scripts) {
+  const ScriptStore::FoundFunction found = scripts.FindFunction(name);
+  if (found.library == nullptr) return {.error = "ERR Function not found"};
+  return {.program = found.library,
+          .name = found.function->name,
+          .flags = found.function->flags,
+          .replicated = true};
+}
+
+ScriptTarget TextTarget(std::string_view text, ScriptStore& scripts) {
+  ScriptStore::Found found = scripts.FindText(text);
+  if (found.script != nullptr) return Target(std::move(found.script), found.replicated);
+  uint32_t flags = 0;
+  if (std::string error = script::ParseScriptHead(text, &flags); !error.empty()) {
+    return {.error = std::move(error)};
+  }
+  return Target(std::make_shared<keyspace::StoredScript>(text, Sha1Hex(text), flags), false);
+}
+
+ScriptTarget ShaTarget(std::string_view sha, const ScriptStore& scripts) {
+  if (sha.size() != kShaBytes) return {.error = std::string(kUnknownScript)};
+  ScriptStore::Found found = scripts.Find(sha);
+  if (found.script == nullptr) found = scripts.Find(AsciiLower(sha));
+  return Target(std::move(found.script), found.replicated);
+}
+
+// In apply: what the log says must be there, is. Scripts become known to all nodes by their first write.
+ScriptTarget LoggedTarget(const LoggedName& name, ScriptStore& scripts, int64_t now_ms) {
+  const std::string_view body = name.body;
+  switch (name.kind) {
+    case kBySha:
+      return Target(scripts.Revive(body), true);
+    case kByShaOnly: {
+      ScriptTarget found = ShaTarget(body, scripts);
+      return found.replicated ? std::move(found) : Target(nullptr, false);
+    }
+    case kByText: {
+      uint32_t flags = 0;
+      if (std::string error = script::ParseScriptHead(body, &flags); !error.empty()) {
+        return {.error = std::move(error)};
+      }
+      const auto added = std::make_shared<keyspace::StoredScript>(body, Sha1Hex(body), flags);
+      return Target(scripts.AddRepeated(added, now_ms), false);
+    }
+    case kByFunction:
+      return FunctionTarget(body, scripts);
+    default:
+      return {.error = "ERR malformed call of a script in the log"};
+  }
+}
+
+// Reads the number of keys. False: *error says why.
+bool CountKeys(Args args, bool function, size_t* count, std::string_view* error) {
+  int64_t number = 0;
+  if (!ParseInt64(args[2], &number)) {
+    *error = function ? "ERR Bad number of keys provided" : kNotInteger;
+  } else if (number > static_cast<int64_t>(args.size()) - 3) {
+    *error = "ERR Number of keys can't be greater than number of args";
+  } else if (number < 0) {
+    *error = "ERR Number of keys can't be negative";
+  } else {
+    *count = static_cast<size_t>(number);
+    return true;
+  }
+  return false;
+}
+
+bool FindScriptKeys(Args args, std::vector<int>* positions) {
+  size_t count = 0;
+  std::string_view error;
+  if (args.size() < 3 || !CountKeys(args, false, &count, &error)) return false;
+  for (size_t i = 0; i < count; ++i) positions->push_back(static_cast<int>(i) + 3);
+  return true;
+}
+
+// --- the call ---
+
+void RunScript(Context& ctx) {
+  const bool logged = ctx.args[0] == kLoggedScript;
+  const bool applied = ctx.session == nullptr;
+  ScriptStore& scripts = ctx.keyspace.scripts();
+  LoggedName name;
+  if (logged && !ParseLoggedName(ctx.args[1], &name)) {
+    return ctx.reply.Error("ERR malformed call of a script in the log");
+  }
+  ScriptTarget own;
+  if (ctx.script == nullptr) {
+    own = logged ? LoggedTarget(name, scripts, ctx.now_ms()) : FindScript(ctx.args, scripts);
+  }
+  const ScriptTarget& target = ctx.script != nullptr ? ctx.script->target : own;
+  const bool function = target.script == nullptr && target.program != nullptr;
+  size_t key_count = 0;
+  std::string_view count_error;
+  const bool counted =
+      CountKeys(ctx.args, function || (!logged && KindOf(ctx.args[0]) == Kind::kFunction),
+                &key_count, &count_error);
+  // Redis looks for a function first, and for a script last.
+  if (!counted && (target.program != nullptr || target.error == kUnknownScript)) {
+    return ctx.reply.Error(count_error);
+  }
+  if (target.program == nullptr) return ctx.reply.Error(target.error);
+
+  const bool read_only_command = !logged && IsReadOnlyCommand(ctx.args[0]);
+  const bool declared = (target.flags & script::kUndeclared) == 0;
+  const bool no_writes = (target.flags & script::kNoWrites) != 0;
+  if (read_only_command && declared && !no_writes) {
+    return ctx.reply.Error("ERR Can not execute a script with write flag using *_ro command.");
+  }
+  const bool out_of_memory =
+      logged ? name.out_of_memory : ctx.script != nullptr && ctx.script->out_of_memory;
+  script::WatchedCall watched(target.name, ctx.args, function, /*killable=*/!applied);
+  const AclUserRef logged_user =
+      name.user.empty() ? nullptr : UserInRecords(ctx.keyspace.records(), name.user);
+  if (!name.user.empty() && logged_user == nullptr) {
+    return ctx.reply.Error("NOPERM The user who called the script was deleted");
+  }
+  const AclUser* const user = ctx.session != nullptr ? &ctx.session->user() : logged_user.get();
+  ScriptHost host(ctx, target,
+                  {.may_write = applied,
+                   .read_only = read_only_command || no_writes,
+                   .out_of_memory = out_of_memory && (target.flags & script::kAllowOom) == 0,
+                   .user = user == nullptr || user->permissions.unrestricted() ? nullptr : user,
+                   .run = ctx.script},
+                  watched);
+  const script::InterpreterLease interpreter(applied ? script::InterpreterLease::For::kApply
+                                                     : script::InterpreterLease::For::kRead);
+  const int64_t budget = ctx.script != nullptr ? ctx.script->budget : script::Interpreter::kBudget;
+  const size_t begin = ctx.reply.buffer().size();
+  const script::CallResult result = interpreter->Call(
+      {.id = target.program->id, .text = target.program->text, .library = function},
+      {.name = target.name,
+       .keys = ctx.args.subspan(3, key_count),
+       .args = ctx.args.subspan(3 + key_count),
+       .seed = ctx.seed,
+       .budget = budget},
+      host, ctx.reply);
+  if (result.compiled && !target.replicated && target.script != nullptr) {
+    scripts.Remember(target.script);
+  }
+  if (result.stop != script::Stop::kAbandoned) {
+    target.program->habits.slow.store(result.work > kQuickScriptWork, std::memory_order_relaxed);
+  }
+  if (ctx.script != nullptr && result.stop == script::Stop::kBudget &&
+      budget < script::Interpreter::kBudget) {
+    ctx.reply.buffer().resize(begin);
+    ctx.script->end = ScriptRun::End::kSlow;
+  }
+  if (ctx.script != nullptr && ctx.script->end == ScriptRun::End::kAnswered) host.WriteLog();
+}
+
+constexpr std::string_view kKeysNote =
+    "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE";
+constexpr std::string_view kReadKeysNote =
+    "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS";
+constexpr uint16_t kAnyUse = kKeyRW | kKeyAccess | kKeyUpdate;
+constexpr uint16_t kReadUse = kKeyRO | kKeyAccess;
+
+constexpr KeySpec kKeys[] = {
+    {.flags = kAnyUse, .begin = 2, .last = -1, .notes = kKeysNote, .numbered = true}};
+constexpr KeySpec kShaKeys[] = {{.flags = kAnyUse, .begin = 2, .last = -1, .numbered = true}};
+constexpr KeySpec kReadKeys[] = {
+    {.flags = kReadUse, .begin = 2, .last = -1, .notes = kReadKeysNote, .numbered = true}};
+constexpr KeySpec kShaReadKeys[] = {{.flags = kReadUse, .begin = 2, .last = -1, .numbered = true}};
+
+// kCheap: a net loop may begin it, with a small budget.
+constexpr uint32_t kFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys | kMovableKeys |
+                            kScript | kAllShards | kCheap;
+
+constexpr CommandRow MakeRow(std::string_view name, uint32_t flags, std::string_view since,
+                             std::string_view complexity, std::string_view summary,
+                             std::span<const KeySpec> keys) {
+  return {.name = name,
+          .handler = RunScript,
+          .arity = -3,
+          .flags = kFlags | flags,
+          .group = Group::kScripting,
+          .categories = kCatScripting,
+          .since = since,
+          .complexity = complexity,
+          .summary = summary,
+          .find_keys = FindScriptKeys,
+          .key_specs = keys};
+}
+
+constexpr std::string_view kScriptCost = "Depends on the script that is executed.";
+constexpr std::string_view kFunctionCost = "Depends on the function that is executed.";
+
+constexpr CommandRow kRows[] = {
+    MakeRow("eval", kLogged, "2.6.0", kScriptCost, "Runs a Lua script.", kKeys),
+    MakeRow("evalsha", kLogged, "2.6.0", kScriptCost, "Runs a stored Lua script by its SHA-1.",
+            kShaKeys),
+    MakeRow("eval_ro", kReadOnly, "7.0.0", kScriptCost, "Runs a Lua script that only reads.",
+            kReadKeys),
+    MakeRow("evalsha_ro", kReadOnly, "7.0.0", kScriptCost,
+            "Runs a stored Lua script that only reads, by its SHA-1.", kShaReadKeys),
+    MakeRow("fcall", kLogged, "7.0.0", kFunctionCost, "Calls a function.", kKeys),
+    MakeRow("fcall_ro", kReadOnly, "7.0.0", kFunctionCost, "Calls a function that only reads.",
+            kReadKeys),
+    {.name = kLoggedScript,
+     .handler = RunScript,
+     .arity = -3,
+     .flags = kWrite | kInternal | kScript | kAllShards,
+     .group = Group::kScripting,
+     .since = "7.0.0",
+     .complexity = kScriptCost,
+     .summary = "A call of a script or function, as the log holds it.",
+     .find_keys = FindScriptKeys},
+};
+
+}  // namespace
+
+ScriptTarget FindScript(Args args, ScriptStore& scripts) {
+  switch (KindOf(args[0])) {
+    case Kind::kText:
+      return TextTarget(args[1], scripts);
+    case Kind::kSha:
+      return ShaTarget(args[1], scripts);
+    case Kind::kFunction:
+      return FunctionTarget(args[1], scripts);
+  }
+  return {};
+}
+
+keyspace::ShardSet NamedShards(Args args) {
+  keyspace::ShardSet shards;
+  std::vector<int> positions;
+  (void)FindScriptKeys(args, &positions);
+  for (const int i : positions) shards.AddKey(args[static_cast<size_t>(i)]);
+  return shards;
+}
+
+std::string LoggedScriptName(Args args, const ScriptTarget& target, const AclUser& user,
+                             bool out_of_memory) {
+  const Kind kind = KindOf(args[0]);
+  const auto name = [&](LoggedKind logged, std::string_view body) {
+    std::string text{logged, out_of_memory ? kOutOfMemory : kEnoughMemory};
+    if (!user.permissions.unrestricted()) text += user.name;
+    text += kUserEnd;
+    return text.append(body);
+  };
+  if (target.program == nullptr) {  // it may be there by the time that this is applied
+    constexpr LoggedKind kKinds[] = {kByText, kByShaOnly, kByFunction};
+    return name(kKinds[static_cast<size_t>(kind)], args[1]);
+  }
+  if (kind == Kind::kFunction) return name(kByFunction, target.name);
+  if (!target.replicated) return name(kByText, target.program->text);
+  return name(kind == Kind::kText ? kBySha : kByShaOnly, target.name);
+}
+
+std::string_view MemoryRefusal(const ScriptTarget& target, bool out_of_memory) {
+  constexpr uint32_t kMayBegin = script::kUndeclared | script::kAllowOom | script::kNoWrites;
+  if (!out_of_memory || target.program == nullptr || (target.flags & kMayBegin) != 0) return {};
+  return "OOM command not allowed when used memory > 'maxmemory'.";
+}
+
+std::span<const CommandRow> EvalCommands() { return kRows; }
+
+}  // namespace kiwi::commands

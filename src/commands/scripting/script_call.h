@@ -1,0 +1,65 @@
+// Calls of scripts and functions (EVAL, EVALSHA, FCALL and their like).
+//
+// A call runs as a read first. When it comes to a command that writes, that run is given up, and the call
+// goes to the log; then every node runs it, alike. In the log it has a form of its own, kLoggedScript, which
+// names a script by its SHA-1 wherever all nodes have it.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "acl/users.h"
+#include "commands/core/command.h"
+#include "keyspace/scripts.h"
+
+namespace kiwi::commands {
+
+// A call that does no more than this is quick enough for a net loop; about a quarter of a millisecond.
+inline constexpr int64_t kQuickScriptWork = 50'000;
+
+// _script <kind, flag, name or text> numkeys key … arg …
+inline constexpr std::string_view kLoggedScript = "_script";
+
+// What a call runs.
+struct ScriptTarget {
+  std::shared_ptr<const keyspace::StoredProgram> program;  // null: see error
+  keyspace::ScriptRef script;                              // null for functions
+  std::string_view name;  // of the function, or the script's SHA-1; lives as long as the program
+  uint32_t flags = 0;     // script::ScriptFlag
+  bool replicated = false;
+  std::string error;
+};
+ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
+
+// How the executor wants a call to run as a read, and what came of it.
+struct ScriptRun {
+  enum class End : uint8_t {
+    kAnswered,
+    kWrites,     // it must go to the log
+    kOtherKeys,  // it uses keys whose shards are not held
+    kSlow,       // it needs more than the budget
+  };
+
+  const ScriptTarget& target;
+  keyspace::ShardSet held;
+  int64_t budget = 0;
+  bool out_of_memory = false;  // what may add memory is refused
+  End end = End::kAnswered;
+  bool reads_keys = false;  // it has called a command that does
+};
+
+// The shards of the keys that the call names.
+keyspace::ShardSet NamedShards(Args args);
+
+// The second argument of the form in the log; the first is kLoggedScript, and the others stay.
+// It names the user, if that one may not do everything.
+std::string LoggedScriptName(Args args, const ScriptTarget& target, const AclUser& user,
+                             bool out_of_memory);
+
+// The error for calls that may not begin without free memory, or empty.
+std::string_view MemoryRefusal(const ScriptTarget& target, bool out_of_memory);
+
+}  // namespace kiwi::commands

@@ -1,0 +1,219 @@
+#include "commands/scripting/script_host.h"
+
+#include <algorithm>
+#include <atomic>
+#include <chrono>
+#include <thread>
+
+#include "base/log.h"
+#include "base/numbers.h"
+#include "base/random.h"
+#include "base/ticks.h"
+#include "commands/core/args.h"
+#include "commands/core/handler_call.h"
+#include "keyspace/change.h"
+
+namespace kiwi::commands {
+namespace {
+
+std::atomic<bool> g_allow_all{false};
+std::atomic<ScriptHost::Observer> g_observer{nullptr};
+
+// Commands on no key that are alike on all nodes; a script that is applied may call no others.
+constexpr std::string_view kAlike[] = {"ping", "echo", "time", "select"};
+// Reads whose answers differ between nodes.
+constexpr std::string_view kDifferent[] = {"object|idletime", "object|freq", "memory|usage"};
+
+template <size_t kCount>
+bool IsOneOf(const Command& command, const std::string_view (&names)[kCount]) {
+  return std::find(std::begin(names), std::end(names), command.full_name) != std::end(names);
+}
+
+// What every node has to do alike, so that the call must go to the log.
+bool MustBeLogged(const Command& command) {
+  return command.Is(kWrite) || command.Is(Special::kPublish);
+}
+
+std::string_view DeniedInScript(DeniedKind kind) {
+  switch (kind) {
+    case DeniedKind::kNothing:
+      return {};
+    case DeniedKind::kKey:
+      return "ERR The user executing the script can't access at least one of the keys mentioned in "
+             "the command arguments";
+    case DeniedKind::kChannel:
+      return "ERR The user executing the script can't publish to the channel mentioned in the "
+             "command";
+    default:
+      return "ERR The user executing the script can't run this command or subcommand";
+  }
+}
+
+bool AsksToBlock(Args args) {
+  for (const std::string_view arg : args) {
+    if (EqualsIgnoreCase(arg, "streams")) return false;
+    if (EqualsIgnoreCase(arg, "block")) return true;
+  }
+  return false;
+}
+
+// Redis's suite lets time pass in a script that writes. What is applied has no server to ask.
+bool SleepsForTest(const Command& command, Args args) {
+  return g_allow_all.load(std::memory_order_relaxed) && command.full_name == "debug" &&
+         args.size() == 3 && EqualsIgnoreCase(args[1], "sleep");
+}
+void SleepForTest(Args args, protocol::ReplyWriter& reply) {
+  double seconds = 0;
+  if (!ParseDouble(args[2], &seconds)) return reply.Error(kNotFloat);
+  std::this_thread::sleep_for(std::chrono::duration<double>(std::min(seconds, 1.0)));
+  reply.Ok();
+}
+
+// As QueuedCommands::Shards: server commands may look at the whole keyspace.
+keyspace::ShardSet ShardsOf(const Command& command, Args args) {
+  keyspace::ShardSet shards = CommandTable::Shards(command, args);
+  if (!command.Is(kWrite | kReadOnly | kFast)) shards.AddAll();
+  return shards;
+}
+
+}  // namespace
+
+void ScriptHost::AllowAll(bool on) { g_allow_all.store(on); }
+
+void ScriptHost::SetObserver(Observer observer) { g_observer.store(observer); }
+
+std::string ScriptHost::Refusal(const Command& command, Args args) const {
+  if (!CommandTable::ArityOk(command, args.size()) || !command.subcommands.empty()) {
+    return "ERR Wrong number of args calling Redis command from script";
+  }
+  const bool allow_all = g_allow_all.load(std::memory_order_relaxed) && !command.Is(kScript);
+  if ((command.Is(kNoScript) && !allow_all) || command.row->handler == nullptr) {
+    return "ERR This Redis command is not allowed from script";
+  }
+  if (options_.user != nullptr) {
+    const Denied denied = options_.user->permissions.Check(command, args);
+    if (denied) return std::string(DeniedInScript(denied.kind));
+  }
+  if (command.Is(kBlocking) && AsksToBlock(args)) {
+    return "ERR " + command.full_name + " command is not allowed with BLOCK option from scripts";
+  }
+  if (MustBeLogged(command) && options_.read_only) {
+    return "ERR Write commands are not allowed from read-only scripts.";
+  }
+  if (command.Is(kDenyOom) && options_.out_of_memory) {
+    return "OOM command not allowed when used memory > 'maxmemory'.";
+  }
+  if (!options_.may_write || command.Is(Special::kPublish)) return {};
+  if (SleepsForTest(command, args)) return {};
+  const bool on_keys = command.Is(kWrite | kReadOnly);
+  if (on_keys ? IsOneOf(command, kDifferent) : !IsOneOf(command, kAlike)) {
+    return "ERR This Redis command is not allowed from a script that writes: its answer differs "
+           "between nodes";
+  }
+  return {};
+}
+
+bool ScriptHost::Call(Args args, int resp_version, std::string* reply_bytes) noexcept {
+  protocol::ReplyWriter reply(reply_bytes, resp_version);
+  const Command* const command = CommandTable::Get().Find(args);
+  if (command == nullptr || command->Is(kInternal)) {
+    reply.Error("ERR Unknown Redis command called from script");
+    return true;
+  }
+  if (const std::string refusal = Refusal(*command, args); !refusal.empty()) {
+    reply.Error(refusal);
+    if (const Observer observer = g_observer.load())
+      observer({*command, args, db_, 0, *reply_bytes, true});
+    return true;
+  }
+  if (!options_.may_write && MustBeLogged(*command)) {
+    if (options_.run != nullptr) return GiveUp(ScriptRun::End::kWrites);
+    reply.Error("ERR Write commands are not allowed from read-only scripts.");
+    return true;
+  }
+  if (options_.run != nullptr) {
+    options_.run->reads_keys = options_.run->reads_keys || command->Is(kReadOnly);
+    const uint64_t held = options_.run->held.bits();
+    if (held != ~uint64_t{0} && (ShardsOf(*command, args).bits() & ~held) != 0) {
+      return GiveUp(ScriptRun::End::kOtherKeys);
+    }
+  }
+  const Observer observer = g_observer.load(std::memory_order_relaxed);
+  if (observer == nullptr) {
+    Run(*command, args, reply);
+    return true;
+  }
+  const uint64_t start = Ticks::Now();
+  Run(*command, args, reply);
+  const auto elapsed_ns = static_cast<int64_t>(Ticks::ToNs(start, Ticks::Now()));
+  observer({*command, args, db_, elapsed_ns, *reply_bytes});
+  return true;
+}
+
+void ScriptHost::Run(const Command& command, Args args, protocol::ReplyWriter& reply) {
+  if (command.Is(Special::kSelect)) return Select(args, reply);
+  if (command.Is(Special::kTime)) return Time(reply);
+  if (command.Is(Special::kPublish)) return Publish(command, args, reply);
+  if (ctx_.server == nullptr && SleepsForTest(command, args)) return SleepForTest(args, reply);
+  const keyspace::Moment& moment = ctx_.db.moment();
+  CallHandler(ctx_.keyspace, command,
+              {.args = args,
+               .db = db_,
+               .moment = moment,
+               .seed = Random(ctx_.seed + ++calls_).Next(),
+               .client_id = moment.cause == nullptr ? 0 : moment.cause->client_id,
+               .session = ctx_.session,
+               .server = ctx_.server,
+               .script = &inner_},
+              reply);
+}
+
+// The number of receivers differs between nodes, and a script must not: it is always told of none.
+void ScriptHost::Publish(const Command& command, Args args, protocol::ReplyWriter& reply) {
+  ctx_.keyspace.TellPublished(command.full_name == "spublish", args[1], args[2]);
+  reply.Integer(0);
+}
+
+void ScriptHost::Select(Args args, protocol::ReplyWriter& reply) {
+  keyspace::Db db(ctx_.keyspace, db_, ctx_.db.moment());
+  Context context{.args = args, .db = db, .keyspace = ctx_.keyspace, .reply = reply};
+  int index = 0;
+  if (!DbArg(context, args[1], &index)) return;
+  db_ = index;
+  reply.Ok();
+}
+
+void ScriptHost::Time(protocol::ReplyWriter& reply) {
+  if (unix_ms_ == 0) unix_ms_ = ctx_.db.moment().ToUnixMs(ctx_.db.display_ms());
+  reply.Array(2);
+  reply.BulkInteger(unix_ms_ / 1000);
+  reply.BulkInteger(unix_ms_ % 1000 * 1000);
+}
+
+std::optional<bool> ScriptHost::MayCall(Args args) {
+  const Command* const command = CommandTable::Get().Find(args);
+  if (command == nullptr || command->Is(kInternal)) return std::nullopt;
+  if (options_.user == nullptr || !CommandTable::ArityOk(*command, args.size())) return true;
+  return !options_.user->permissions.Check(*command, args);
+}
+
+void ScriptHost::Log(int level, std::string_view text) {
+  constexpr size_t kHeldLinesMax = 100;
+  log_.emplace_back(level, text);
+  if (options_.run == nullptr || log_.size() == kHeldLinesMax) WriteLog();
+}
+
+void ScriptHost::WriteLog() {
+  for (const auto& [level, text] : log_) {
+    if (level <= 1) {
+      KIWI_LOG(kDebug, "script: {}", text);
+    } else if (level == 2) {
+      KIWI_LOG(kInfo, "script: {}", text);
+    } else {
+      KIWI_LOG(kWarn, "script: {}", text);
+    }
+  }
+  log_.clear();
+}
+
+}  // namespace kiwi::commands

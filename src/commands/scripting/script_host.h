@@ -1,0 +1,83 @@
+// Runs the commands of a script: on the keyspace of its call, at its moment.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "acl/users.h"
+#include "commands/core/command.h"
+#include "commands/scripting/script_call.h"
+#include "script/host.h"
+#include "script/watch.h"
+
+namespace kiwi::commands {
+
+// A command that a script has called, or was refused to.
+struct ScriptCommand {
+  const Command& command;
+  Args args;
+  int db = 0;
+  int64_t elapsed_ns = 0;
+  std::string_view reply;
+  bool refused = false;
+};
+
+class ScriptHost final : public script::Host {
+ public:
+  struct Options {
+    bool may_write = false;         // it is applied; else its first write ends the run
+    bool read_only = false;         // writes are errors
+    bool out_of_memory = false;     // so are commands that may add memory
+    const AclUser* user = nullptr;  // who calls the script; null: may do everything
+    ScriptRun* run = nullptr;       // of a read, whose shards may not be enough; null: all are held
+  };
+  ScriptHost(Context& ctx, const ScriptTarget& target, const Options& options,
+             script::WatchedCall& watched)
+      : ctx_(ctx),
+        options_(options),
+        watched_(watched),
+        inner_{.target = target},
+        db_(ctx.db.index()) {}
+
+  bool Call(Args args, int resp_version, std::string* reply) noexcept override;
+  std::optional<bool> MayCall(Args args) override;
+  void Log(int level, std::string_view text) override;
+  script::Stop Poll() override { return watched_.Poll(); }
+
+  // Writes the lines of a read's log, which wait for its end: a run that was given up is repeated, and logs
+  // them again.
+  void WriteLog();
+
+  // DEBUG SET-DISABLE-DENY-SCRIPTS, for tests: commands that scripts may not call are allowed.
+  static void AllowAll(bool on);
+
+  // Told of each command that a script has called, or was refused to. Before the first script.
+  using Observer = void (*)(const ScriptCommand& call);
+  static void SetObserver(Observer observer);
+
+ private:
+  // The text of the refusal, or empty.
+  std::string Refusal(const Command& command, Args args) const;
+  bool GiveUp(ScriptRun::End end) {
+    options_.run->end = end;
+    return false;
+  }
+  void Run(const Command& command, Args args, protocol::ReplyWriter& reply);
+  void Select(Args args, protocol::ReplyWriter& reply);
+  void Time(protocol::ReplyWriter& reply);
+  void Publish(const Command& command, Args args, protocol::ReplyWriter& reply);
+
+  Context& ctx_;
+  const Options options_;
+  script::WatchedCall& watched_;
+  ScriptRun inner_;      // shows the commands that a script calls them
+  int db_;               // SELECT in a script does not reach beyond it
+  uint64_t calls_ = 0;   // each has a seed of its own
+  int64_t unix_ms_ = 0;  // as TIME has told it; it stands still while a script runs
+  std::vector<std::pair<int, std::string>> log_;  // lines that wait: level and text
+};
+
+}  // namespace kiwi::commands

@@ -1,0 +1,147 @@
+// BITOP: strings combined bit by bit. A string that is shorter than the longest one counts as padded with
+// zero bytes.
+#include <algorithm>
+#include <cstring>
+#include <optional>
+#include <vector>
+
+#include "commands/core/args.h"
+#include "commands/core/growth.h"
+#include "keyspace/types/string_value.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::kNoExpiry;
+using keyspace::Object;
+using keyspace::StringScratch;
+using keyspace::Type;
+
+enum class Operation : uint8_t { kAnd, kOr, kXor, kNot };
+
+std::optional<Operation> ParseOperation(std::string_view text) {
+  if (EqualsIgnoreCase(text, "and")) return Operation::kAnd;
+  if (EqualsIgnoreCase(text, "or")) return Operation::kOr;
+  if (EqualsIgnoreCase(text, "xor")) return Operation::kXor;
+  if (EqualsIgnoreCase(text, "not")) return Operation::kNot;
+  return std::nullopt;
+}
+
+// Replaces each word of `to` by what `combine` makes of it and its counterpart.
+template <typename Combine>
+void CombineWords(char* to, std::string_view from, Combine combine) {
+  size_t i = 0;
+  for (; i + sizeof(uint64_t) <= from.size(); i += sizeof(uint64_t)) {
+    uint64_t a;
+    uint64_t b;
+    std::memcpy(&a, to + i, sizeof(a));
+    std::memcpy(&b, from.data() + i, sizeof(b));
+    a = combine(a, b);
+    std::memcpy(to + i, &a, sizeof(a));
+  }
+  for (; i < from.size(); ++i) {
+    to[i] = static_cast<char>(combine(static_cast<uint8_t>(to[i]), static_cast<uint8_t>(from[i])));
+  }
+}
+
+// `to` has `size` bytes; `from` has no more.
+void CombineInto(char* to, size_t size, std::string_view from, Operation operation) {
+  switch (operation) {
+    case Operation::kAnd:
+      CombineWords(to, from, [](uint64_t a, uint64_t b) { return a & b; });
+      std::memset(to + from.size(), 0, size - from.size());
+      break;
+    case Operation::kOr:
+      CombineWords(to, from, [](uint64_t a, uint64_t b) { return a | b; });
+      break;
+    case Operation::kXor:
+      CombineWords(to, from, [](uint64_t a, uint64_t b) { return a ^ b; });
+      break;
+    case Operation::kNot:  // of one string alone, which `to` is a copy of
+      CombineWords(to, from, [](uint64_t, uint64_t b) { return ~b; });
+      break;
+  }
+}
+
+// Goes through all strings block by block, so that the result is written to memory once.
+void Combine(char* to, size_t size, std::span<const std::string_view> sources,
+             Operation operation) {
+  constexpr size_t kBlockBytes = 16 << 10;
+  for (size_t at = 0; at < size; at += kBlockBytes) {
+    const size_t block = std::min(kBlockBytes, size - at);
+    const auto part = [&](std::string_view source) {
+      return source.substr(std::min(at, source.size()), block);
+    };
+    const std::string_view first = part(sources[0]);
+    std::memset(std::copy(first.begin(), first.end(), to + at), 0, block - first.size());
+    if (operation == Operation::kNot) CombineInto(to + at, block, first, operation);
+    for (const std::string_view source : sources.subspan(1)) {
+      CombineInto(to + at, block, part(source), operation);
+    }
+  }
+}
+
+void Bitop(Context& ctx) {
+  const std::optional<Operation> operation = ParseOperation(ctx.args[1]);
+  if (!operation) return ctx.reply.Error(kSyntaxError);
+  const Args keys = ctx.args.subspan(3);
+  if (operation == Operation::kNot && keys.size() != 1) {
+    return ctx.reply.Error("ERR BITOP NOT must be called with a single source key.");
+  }
+  std::vector<StringScratch> scratch(keys.size());
+  std::vector<std::string_view> sources(keys.size());
+  size_t size = 0;
+  for (size_t i = 0; i < keys.size(); ++i) {
+    const Object* object = nullptr;
+    if (!FindOfType(ctx, keys[i], Type::kString, &object)) return;
+    if (object != nullptr) sources[i] = StringBytes(*object, scratch[i]);
+    size = std::max(size, sources[i].size());
+  }
+  if (size == 0) {
+    ctx.db.Delete(ctx.args[2]);
+  } else {
+    StringBuild(ctx.db, ctx.args[2], size, kNoExpiry,
+                [&](char* to) { Combine(to, size, sources, *operation); });
+  }
+  ctx.reply.Integer(static_cast<int64_t>(size));
+}
+
+// The result is as long as the longest of the strings.
+uint64_t GrowthOfBitop(Args args, const keyspace::Db* db) {
+  if (db == nullptr) return kUnknownGrowth;
+  size_t size = 0;
+  for (const std::string_view key : args.subspan(3)) {
+    const Object* const object = db->FindNoTouch(key);
+    if (object != nullptr && object->type() == Type::kString) {
+      size = std::max(size, StringLength(*object));
+    }
+  }
+  return GrowthOfArgs(args.first(3)) + Allocated(size);
+}
+
+constexpr KeySpec kKeys[] = {
+    {.flags = kKeyOW | kKeyUpdate, .begin = 2},
+    {.flags = kKeyRO | kKeyAccess, .begin = 3, .last = -1},
+};
+
+constexpr CommandRow kRows[] = {
+    {.name = "bitop",
+     .handler = Bitop,
+     .arity = -4,
+     .flags = kWrite | kDenyOom,
+     .keys = {2, -1, 1},
+     .group = Group::kBitmap,
+     .categories = kCatBitmap,
+     .since = "2.6.0",
+     .complexity = "O(N) where N is the total length of the strings",
+     .summary = "Stores what AND, OR, XOR or NOT makes of strings, bit by bit.",
+     .key_specs = kKeys,
+     .growth = GrowthOfBitop,
+     .events = {'$', "set", EventRule::kStores}},
+};
+
+}  // namespace
+
+std::span<const CommandRow> BitopCommands() { return kRows; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,188 @@
+#include "commands/types/effects.h"
+
+#include <algorithm>
+#include <iterator>
+#include <vector>
+
+#include "commands/core/args.h"
+#include "commands/keys/dump_format.h"
+#include "commands/types/stream_args.h"
+#include "keyspace/types/hash_value.h"
+#include "keyspace/types/string_value.h"
+#include "protocol/reply_writer.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::Object;
+
+bool HasTime(Args options) {
+  constexpr std::string_view kTimes[] = {"ex", "px", "exat", "pxat"};
+  return std::any_of(options.begin(), options.end(), [&](std::string_view option) {
+    return std::any_of(std::begin(kTimes), std::end(kTimes),
+                       [&](std::string_view time) { return EqualsIgnoreCase(option, time); });
+  });
+}
+
+void SetUntil(const AppliedCommand& done, std::string_view value, EffectWriter& out) {
+  const Object* const object = done.object();
+  if (object == nullptr) return effects::Delete(done, out);
+  out.Add({"set", done.key(), value, "PXAT", done.ExpiryOf(*object)});
+}
+
+}  // namespace
+
+namespace effects {
+
+void AsSent(const AppliedCommand& done, EffectWriter& out) { out.Add(done.args()); }
+
+void AsNoted(const AppliedCommand& done, EffectWriter& out) {
+  for (const std::vector<std::string>& command : *done.cause.effects) {
+    out.Add(std::vector<std::string_view>(command.begin(), command.end()));
+  }
+}
+
+void Delete(const AppliedCommand& done, EffectWriter& out) { out.Add({"del", done.key()}); }
+
+void Expiry(const AppliedCommand& done, EffectWriter& out) {
+  const Object* const object = done.object();
+  if (object == nullptr) return Delete(done, out);
+  if (!object->has_expiry()) return out.Add({"persist", done.key()});
+  out.Add({"pexpireat", done.key(), done.ExpiryOf(*object)});
+}
+
+void Set(const AppliedCommand& done, EffectWriter& out) {
+  if (!HasTime(done.args().subspan(3))) return AsSent(done, out);
+  SetUntil(done, done.args()[2], out);
+}
+
+void Setex(const AppliedCommand& done, EffectWriter& out) { SetUntil(done, done.args()[3], out); }
+
+// Not every machine adds floating-point numbers alike.
+void IncrByFloat(const AppliedCommand& done, EffectWriter& out) {
+  keyspace::StringScratch scratch;
+  out.Add({"set", done.key(), keyspace::StringBytes(*done.object(), scratch), "KEEPTTL"});
+}
+
+void HincrByFloat(const AppliedCommand& done, EffectWriter& out) {
+  const std::string_view field = done.args()[2];
+  if (const auto value = keyspace::HashReader(*done.object()).Get(field)) {
+    out.Add({"hset", done.key(), field, *value});
+  }
+}
+
+void PopUnblocked(const AppliedCommand& done, EffectWriter& out) {
+  out.Add({done.cause.command.substr(1), done.changes.front().key});
+}
+
+void MoveUnblocked(const AppliedCommand& done, EffectWriter& out) {
+  std::vector<std::string_view> args(done.args().begin(), done.args().end() - 1);
+  args[0] = done.cause.command.substr(1);
+  out.Add(args);
+}
+
+void Restore(const AppliedCommand& done, EffectWriter& out) {
+  const Object* const object = done.object();
+  if (object == nullptr) return Delete(done, out);
+  std::vector<std::string_view> args(done.args().begin(), done.args().end());
+  const bool absolute = std::any_of(args.begin() + 4, args.end(), [](std::string_view option) {
+    return EqualsIgnoreCase(option, "absttl");
+  });
+  if (!object->has_expiry() || absolute) return out.Add(args);
+  const std::string expiry = done.ExpiryOf(*object);
+  args[2] = expiry;
+  args.push_back("ABSTTL");
+  out.Add(args);
+}
+
+// Redis trims other pieces than we do, so it is told how many entries stay.
+void Xadd(const AppliedCommand& done, EffectWriter& out) {
+  const Object* const object = done.object();
+  if (object == nullptr) return;
+  const keyspace::Stream& stream = keyspace::StreamOf(*object);
+  const Args args = done.args();
+  size_t at = 2;
+  bool trims = false;
+  for (; at < args.size(); ++at) {
+    if (EqualsIgnoreCase(args[at], "nomkstream")) continue;
+    if (EqualsIgnoreCase(args[at], "limit")) {
+      ++at;
+    } else if (EqualsIgnoreCase(args[at], "maxlen") || EqualsIgnoreCase(args[at], "minid")) {
+      trims = true;
+      at += args[at + 1] == "=" || args[at + 1] == "~" ? 2 : 1;
+    } else {
+      break;
+    }
+  }
+  const std::string id = StreamIdText(stream.last_id);
+  const std::string length = std::to_string(stream.size());
+  std::vector<std::string_view> command = {"xadd", done.key()};
+  if (trims) command.insert(command.end(), {"MAXLEN", "=", length});
+  command.push_back(id);
+  command.insert(command.end(), args.begin() + static_cast<std::ptrdiff_t>(at) + 1, args.end());
+  out.Add(command);
+}
+
+void Xtrim(const AppliedCommand& done, EffectWriter& out) {
+  const std::string length = std::to_string(keyspace::StreamOf(*done.object()).size());
+  out.Add({"xtrim", done.key(), "MAXLEN", "=", length});
+}
+
+void Functions(const AppliedCommand& done, EffectWriter& out) {
+  out.Add({"function", "restore", DumpFunctions(done.db.keyspace()), "flush"});
+}
+
+void State(const AppliedCommand& done, EffectWriter& out) {
+  for (const ChangedKey& change : done.changes) {
+    const Object* const object = done.db.FindNoTouch(change.key);
+    if (object == nullptr) {
+      out.Add({"del", change.key});
+      continue;
+    }
+    const std::string expiry = object->has_expiry() ? done.ExpiryOf(*object) : "0";
+    out.Add({"restore", change.key, expiry, DumpKey(done.db, change.key), "REPLACE", "ABSTTL"});
+  }
+}
+
+}  // namespace effects
+
+void AppendCommand(std::span<const std::string_view> args, std::string* out) {
+  protocol::ReplyWriter writer(out, /*resp_version=*/2);
+  writer.Array(args.size());
+  for (const std::string_view arg : args) writer.Bulk(arg);
+}
+
+void EffectList::Add(int db, std::span<const std::string_view> args) {
+  if (size_ == 0) {
+    first_db_ = db;
+  } else if (db != last_db_) {
+    AppendCommand({"select", std::to_string(db)}, &bytes_);
+  }
+  last_db_ = db;
+  AppendCommand(args, &bytes_);
+  ++size_;
+}
+
+std::string EffectList::Encode() const {
+  if (size_ <= 1) return bytes_;
+  std::string all;
+  AppendCommand({"multi"}, &all);
+  all += bytes_;
+  AppendCommand({"exec"}, &all);
+  return all;
+}
+
+void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, EffectList* list) {
+  const keyspace::Cause& cause = *db.moment().cause;
+  const Command* const command = CommandTable::Get().FindByName(cause.command);
+  const CommandRow& row = *command->row;
+  // A command without keys may have an effect though no key has changed.
+  const bool has_keys = row.keys.first != 0 || row.find_keys != nullptr;
+  if (changes.empty() && (has_keys || row.effect == nullptr)) return;
+  EffectWriter out(db.index(), list);
+  const AppliedCommand done{.db = db, .cause = cause, .changes = changes};
+  if (row.effect != nullptr) return row.effect(done, out);
+  command->Is(kInternal) ? effects::State(done, out) : effects::AsSent(done, out);
+}
+
+}  // namespace kiwi::commands

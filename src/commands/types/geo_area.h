@@ -1,0 +1,57 @@
+// Distances on Earth, and areas in which members of a sorted set of places are searched.
+#pragma once
+
+#include <optional>
+#include <vector>
+
+#include "commands/types/geo_index.h"
+
+namespace kiwi::commands {
+
+// Whose sines are used. What a write stores must not hang on the last bit of the C library's; reads take
+// those, which are faster and the same as in Redis.
+enum class Trigonometry : uint8_t { kLibrary, kPortable };
+
+// Measures in metres from one place, on a sphere.
+class DistanceFrom {
+ public:
+  explicit DistanceFrom(const Place& from, Trigonometry trigonometry = Trigonometry::kLibrary);
+  double To(const Place& place) const;
+
+ private:
+  Trigonometry trigonometry_;
+  double longitude_;  // in radians
+  double latitude_;
+  double cosine_;  // of the latitude
+};
+
+// A circle, or a box whose sides lead north and east.
+class GeoArea {
+ public:
+  static GeoArea Circle(const Place& center, double radius_m, Trigonometry trigonometry);
+  static GeoArea Box(const Place& center, double width_m, double height_m,
+                     Trigonometry trigonometry);
+
+  // Of the cells that cover the area, nine at most, in the order in which Redis searches them.
+  std::vector<Cell::Scores> Scores() const;
+  // From the center; nothing if the place lies outside.
+  std::optional<double> DistanceTo(const Place& place) const;
+
+ private:
+  GeoArea(const Place& center, bool is_box, double half_width_m, double half_height_m,
+          Trigonometry trigonometry);
+  Cell::Edges edges() const;
+  int Depth() const;
+  std::optional<double> DistanceTo(const Place& place, const DistanceFrom& center,
+                                   Trigonometry trigonometry, double slack) const;
+
+  Place center_;
+  bool is_box_;
+  double half_width_m_;  // of a circle the radius, as is the height
+  double half_height_m_;
+  Trigonometry trigonometry_;
+  DistanceFrom quick_;
+  DistanceFrom exact_;
+};
+
+}  // namespace kiwi::commands

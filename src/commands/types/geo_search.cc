@@ -1,0 +1,457 @@
+// Searches for places: GEOSEARCH, and GEORADIUS with its kin, whose arguments are older.
+#include <algorithm>
+#include <limits>
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/numbers.h"
+#include "commands/types/effects.h"
+#include "commands/types/geo_area.h"
+#include "commands/types/geo_args.h"
+#include "commands/core/growth.h"
+#include "commands/types/member_table.h"
+#include "commands/core/deferred_reply.h"
+#include "commands/types/zset_args.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::Object;
+using keyspace::ScoredMember;
+using keyspace::ScoredRange;
+using keyspace::Type;
+using keyspace::ZsetReader;
+using protocol::ReplyWriter;
+
+enum class Order : uint8_t { kAsFound, kNearestFirst, kFarthestFirst };
+
+// What is wanted of the members in an area.
+struct Wanted {
+  Order order = Order::kAsFound;
+  size_t count = 0;   // 0: all
+  bool any = false;   // the first ones that are found, not the nearest ones
+  double unit_m = 1;  // of distances
+  bool distance = false;
+  bool score = false;
+  bool place = false;
+};
+
+struct Found {
+  std::string_view member;
+  double score;
+  double distance_m;
+  size_t number;  // as they are found
+};
+
+// Collects the members that lie in an area.
+class Finder {
+ public:
+  Finder(const GeoArea& area, const Wanted& wanted)
+      : area_(area), most_(wanted.any ? wanted.count : std::numeric_limits<size_t>::max()) {}
+
+  bool full() const { return found_.size() >= most_; }
+  void Try(const ScoredMember& item) {
+    if (full()) return;
+    const auto distance_m = area_.DistanceTo(PlaceOf(item.score));
+    if (distance_m) found_.push_back({item.member, item.score, *distance_m, found_.size()});
+  }
+
+  // In order, and no more than wanted.
+  std::vector<Found> Take(const Wanted& wanted) {
+    const size_t count = wanted.count == 0 ? found_.size() : std::min(wanted.count, found_.size());
+    const auto end = found_.begin() + static_cast<std::ptrdiff_t>(count);
+    const bool reverse = wanted.order == Order::kFarthestFirst;
+    const auto before = [&](const Found& a, const Found& b) {
+      if (a.distance_m == b.distance_m) return a.number < b.number;
+      return (a.distance_m < b.distance_m) != reverse;
+    };
+    if (wanted.order != Order::kAsFound) {
+      end == found_.end() ? std::sort(found_.begin(), end, before)
+                          : std::partial_sort(found_.begin(), end, found_.end(), before);
+    }
+    found_.resize(count);
+    return std::move(found_);
+  }
+
+ private:
+  const GeoArea& area_;
+  const size_t most_;
+  std::vector<Found> found_;
+};
+
+// Tries the members of the cells that cover the area. False: there are more than `steps_max`.
+bool SearchCells(const ZsetReader& set, const GeoArea& area, size_t steps_max, Finder& finder) {
+  size_t steps = 0;
+  for (const Cell::Scores& cell : area.Scores()) {
+    set.VisitFrom(cell.begin, [&](const ScoredMember& item) {
+      if (item.score >= cell.end || finder.full() || ++steps > steps_max) return false;
+      finder.Try(item);
+      return true;
+    });
+    if (steps > steps_max) return false;
+  }
+  return true;
+}
+
+void ReplyFound(ReplyWriter& reply, const std::vector<Found>& found, const Wanted& wanted) {
+  reply.Array(found.size());
+  const int extras = wanted.distance + wanted.score + wanted.place;
+  for (const Found& one : found) {
+    if (extras > 0) reply.Array(static_cast<size_t>(extras) + 1);
+    reply.Bulk(one.member);
+    if (wanted.distance) ReplyDistance(reply, one.distance_m / wanted.unit_m);
+    if (wanted.score) reply.Integer(static_cast<int64_t>(one.score));
+    if (wanted.place) ReplyPlace(reply, PlaceOf(one.score));
+  }
+}
+
+// The same, behind the locks: holds the members of the cells as they are now.
+void LeaveSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const Wanted& wanted) {
+  if (!ctx.rest->Accepts()) return;
+  const auto held = std::make_shared<std::vector<ScoredRange>>();
+  for (const auto& [begin, end] : area.Scores()) {
+    held->push_back(set.tree()->Range(set.CountBelow(begin, false), set.CountBelow(end, false)));
+  }
+  ctx.rest->Add(ctx.reply, 0, [held, area, wanted](ReplyWriter& reply) {
+    Finder finder(area, wanted);
+    for (const ScoredRange& range : *held) {
+      range.ForEach(/*reverse=*/false, [&](const ScoredMember& item) { finder.Try(item); });
+    }
+    ReplyFound(reply, finder.Take(wanted), wanted);
+    return true;
+  });
+}
+
+// --- arguments ---
+
+enum class Form : uint8_t { kRadius, kRadiusByMember, kSearch };
+
+// The arguments of one call.
+class Query {
+ public:
+  // False: the reply is written.
+  bool Parse(Context& ctx, Form form, bool may_store, size_t source_at);
+
+  const Object* source = nullptr;  // null: the key is missing
+  Wanted wanted;
+  std::string_view target;  // of a call that stores
+  bool stores = false;
+  bool stores_distance = false;
+
+  GeoArea Area() const {
+    const Trigonometry trigonometry = stores ? Trigonometry::kPortable : Trigonometry::kLibrary;
+    return is_box_ ? GeoArea::Box(center_, width_ * wanted.unit_m, height_ * wanted.unit_m,
+                                  trigonometry)
+                   : GeoArea::Circle(center_, width_ * wanted.unit_m, trigonometry);
+  }
+
+ private:
+  bool Fail(Context& ctx, std::string_view error) {
+    ctx.reply.Error(error);
+    return false;
+  }
+  bool ParseOption(Context& ctx, Form form, bool may_store, size_t* at);
+  bool ParseCount(Context& ctx, std::string_view text);
+  bool ParseSearchOption(Context& ctx, bool may_store, size_t* at);
+  bool MemberArg(Context& ctx, std::string_view member);
+  bool RadiusArg(Context& ctx, std::string_view radius, std::string_view unit);
+  bool BoxArg(Context& ctx, Args args);
+  bool Check(Context& ctx, Form form);
+
+  enum class From : uint8_t { kNowhere, kMember, kPlace };
+  From from_ = From::kNowhere;
+  Place center_;
+  bool has_area_ = false;
+  bool is_box_ = false;
+  double width_ = 0;  // in the unit; the radius of a circle
+  double height_ = 0;
+};
+
+bool Query::MemberArg(Context& ctx, std::string_view member) {
+  from_ = From::kMember;
+  if (source == nullptr) return true;  // nothing will be found
+  const auto score = ZsetReader(*source).Score(member);
+  if (!score) return Fail(ctx, "ERR could not decode requested zset member");
+  center_ = PlaceOf(*score);
+  return true;
+}
+
+bool Query::RadiusArg(Context& ctx, std::string_view radius, std::string_view unit) {
+  has_area_ = true;
+  if (!ParseDouble(radius, &width_)) return Fail(ctx, "ERR need numeric radius");
+  if (width_ < 0) return Fail(ctx, "ERR radius cannot be negative");
+  return UnitArg(ctx, unit, &wanted.unit_m);
+}
+
+bool Query::BoxArg(Context& ctx, Args args) {
+  has_area_ = is_box_ = true;
+  if (!ParseDouble(args[0], &width_)) return Fail(ctx, "ERR need numeric width");
+  if (!ParseDouble(args[1], &height_)) return Fail(ctx, "ERR need numeric height");
+  if (width_ < 0 || height_ < 0) return Fail(ctx, "ERR height or width cannot be negative");
+  return UnitArg(ctx, args[2], &wanted.unit_m);
+}
+
+bool Query::ParseCount(Context& ctx, std::string_view text) {
+  int64_t count = 0;
+  if (!IntArg(ctx, text, &count)) return false;
+  if (count <= 0) return Fail(ctx, "ERR COUNT must be > 0");
+  wanted.count = static_cast<size_t>(count);
+  return true;
+}
+
+// The options of GEOSEARCH alone.
+bool Query::ParseSearchOption(Context& ctx, bool may_store, size_t* at) {
+  const std::string_view option = ctx.args[*at];
+  const Args values = ctx.args.subspan(*at + 1);
+  if (may_store && EqualsIgnoreCase(option, "storedist")) {
+    stores_distance = true;
+  } else if (EqualsIgnoreCase(option, "frommember") && !values.empty() && from_ != From::kPlace) {
+    *at += 1;
+    return MemberArg(ctx, values[0]);
+  } else if (EqualsIgnoreCase(option, "fromlonlat") && values.size() >= 2 &&
+             from_ != From::kMember) {
+    *at += 2;
+    from_ = From::kPlace;
+    return PlaceArg(ctx, values[0], values[1], &center_);
+  } else if (EqualsIgnoreCase(option, "byradius") && values.size() >= 2 && !is_box_) {
+    *at += 2;
+    return RadiusArg(ctx, values[0], values[1]);
+  } else if (EqualsIgnoreCase(option, "bybox") && values.size() >= 3 && (is_box_ || !has_area_)) {
+    *at += 3;
+    return BoxArg(ctx, values);
+  } else {
+    return Fail(ctx, kSyntaxError);
+  }
+  return true;
+}
+
+// Reads the option at *at, and leaves *at at its last argument.
+bool Query::ParseOption(Context& ctx, Form form, bool may_store, size_t* at) {
+  const std::string_view option = ctx.args[*at];
+  const bool has_value = *at + 1 < ctx.args.size();
+  if (EqualsIgnoreCase(option, "withdist")) {
+    wanted.distance = true;
+  } else if (EqualsIgnoreCase(option, "withhash")) {
+    wanted.score = true;
+  } else if (EqualsIgnoreCase(option, "withcoord")) {
+    wanted.place = true;
+  } else if (EqualsIgnoreCase(option, "any")) {
+    wanted.any = true;
+  } else if (EqualsIgnoreCase(option, "asc")) {
+    wanted.order = Order::kNearestFirst;
+  } else if (EqualsIgnoreCase(option, "desc")) {
+    wanted.order = Order::kFarthestFirst;
+  } else if (EqualsIgnoreCase(option, "count") && has_value) {
+    return ParseCount(ctx, ctx.args[++*at]);
+  } else if (form == Form::kSearch) {
+    return ParseSearchOption(ctx, may_store, at);
+  } else if (may_store && has_value &&
+             (EqualsIgnoreCase(option, "store") || EqualsIgnoreCase(option, "storedist"))) {
+    stores = true;
+    stores_distance = EqualsIgnoreCase(option, "storedist");
+    target = ctx.args[++*at];
+  } else {
+    return Fail(ctx, kSyntaxError);
+  }
+  return true;
+}
+
+bool Query::Check(Context& ctx, Form form) {
+  const std::string name(UpToNul(ctx.args[0]));
+  if (stores && (wanted.distance || wanted.score || wanted.place)) {
+    return Fail(ctx, std::string(form == Form::kSearch ? "ERR GEOSEARCHSTORE"
+                                                       : "ERR STORE option in GEORADIUS") +
+                         " is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
+  }
+  if (from_ == From::kNowhere) {
+    return Fail(ctx, "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for " + name);
+  }
+  if (!has_area_) {
+    return Fail(ctx, "ERR exactly one of BYRADIUS and BYBOX can be specified for " + name);
+  }
+  if (wanted.any && wanted.count == 0) {
+    return Fail(ctx, "ERR the ANY argument requires COUNT argument");
+  }
+  // The nearest ones are wanted, unless any will do.
+  if (wanted.count != 0 && !wanted.any && wanted.order == Order::kAsFound) {
+    wanted.order = Order::kNearestFirst;
+  }
+  return true;
+}
+
+bool Query::Parse(Context& ctx, Form form, bool may_store, size_t source_at) {
+  if (!FindOfType(ctx, ctx.args[source_at], Type::kZset, &source)) return false;
+  size_t at = source_at + 1;
+  if (form == Form::kSearch) {
+    stores = may_store;
+    if (stores) target = ctx.args[1];
+  } else if (form == Form::kRadius) {
+    from_ = From::kPlace;
+    if (!PlaceArg(ctx, ctx.args[2], ctx.args[3], &center_) ||
+        !RadiusArg(ctx, ctx.args[4], ctx.args[5])) {
+      return false;
+    }
+    at = 6;
+  } else {
+    if (!MemberArg(ctx, ctx.args[2])) return false;
+    has_area_ = true;
+    if (source != nullptr && !RadiusArg(ctx, ctx.args[3], ctx.args[4])) return false;
+    at = 5;
+  }
+  for (; at < ctx.args.size(); ++at) {
+    if (!ParseOption(ctx, form, may_store, &at)) return false;
+  }
+  return Check(ctx, form);
+}
+
+// --- commands ---
+
+void Store(Context& ctx, const Query& query) {
+  std::vector<std::pair<std::string, double>> items;  // copies: they may lie in the target
+  if (query.source != nullptr) {
+    const GeoArea area = query.Area();
+    Finder finder(area, query.wanted);
+    SearchCells(ZsetReader(*query.source), area, std::numeric_limits<size_t>::max(), finder);
+    for (const Found& one : finder.Take(query.wanted)) {
+      items.emplace_back(one.member,
+                         query.stores_distance ? one.distance_m / query.wanted.unit_m : one.score);
+    }
+  }
+  StoreMembers(ctx, query.target, items);
+}
+
+template <Form kForm, bool kMayStore>
+void Search(Context& ctx) {
+  Query query;
+  const bool has_target = kForm == Form::kSearch && kMayStore;  // the first key
+  if (!query.Parse(ctx, kForm, kMayStore, has_target ? 2 : 1)) return;
+  if (query.stores) return Store(ctx, query);
+  if (query.source == nullptr) return ctx.reply.Array(0);
+  const ZsetReader set(*query.source);
+  const GeoArea area = query.Area();
+  Finder finder(area, query.wanted);
+  const bool may_leave = ctx.rest != nullptr && set.tree() != nullptr;
+  if (!SearchCells(set, area, may_leave ? kMaxStepsAtOnce : set.size(), finder)) {
+    return LeaveSearch(ctx, set, area, query.wanted);
+  }
+  ReplyFound(ctx.reply, finder.Take(query.wanted), query.wanted);
+}
+
+// Where GEORADIUS and GEORADIUSBYMEMBER store; 0: they do not. The last option counts.
+int TargetPosition(Args args) {
+  int position = 0;
+  for (size_t i = 5; i + 1 < args.size(); ++i) {
+    if (!EqualsIgnoreCase(args[i], "store") && !EqualsIgnoreCase(args[i], "storedist")) continue;
+    position = static_cast<int>(++i);
+  }
+  return position;
+}
+
+bool FindRadiusKeys(Args args, std::vector<int>* positions) {
+  positions->push_back(1);
+  if (const int target = TargetPosition(args); target != 0) positions->push_back(target);
+  return true;
+}
+
+uint64_t GrowthOfStore(std::string_view source, const keyspace::Db* db) {
+  if (db == nullptr) return kUnknownGrowth;
+  const Object* const object = db->FindNoTouch(source);
+  if (object == nullptr || object->type() != Type::kZset) return 0;
+  return 2 * object->memory_bytes() + ZsetReader(*object).size() * kMemberBytesMax;
+}
+uint64_t GrowthOfRadius(Args args, const keyspace::Db* db) { return GrowthOfStore(args[1], db); }
+uint64_t GrowthOfSearchstore(Args args, const keyspace::Db* db) {
+  return GrowthOfStore(args[2], db);
+}
+
+constexpr uint16_t kTargetFlags = kKeyOW | kKeyUpdate;
+constexpr KeySpec kSearchstoreKeys[] = {
+    {.flags = kTargetFlags, .begin = 1},
+    {.flags = kKeyRO | kKeyAccess, .begin = 2},
+};
+constexpr KeySpec kRadiusKeys[] = {
+    {.flags = kKeyRO | kKeyAccess, .begin = 1},
+    {.flags = kTargetFlags, .begin = 6, .keyword = "STORE"},
+    {.flags = kTargetFlags, .begin = 6, .keyword = "STOREDIST"},
+};
+constexpr KeySpec kRadiusByMemberKeys[] = {
+    {.flags = kKeyRO | kKeyAccess, .begin = 1},
+    {.flags = kTargetFlags, .begin = 5, .keyword = "STORE"},
+    {.flags = kTargetFlags, .begin = 5, .keyword = "STOREDIST"},
+};
+
+constexpr std::string_view kCost =
+    "O(N+log(M)) where N is the number of members in the cells that cover the area and M that of "
+    "all";
+
+constexpr CommandRow ReadRow(std::string_view name, Handler handler, int arity,
+                             std::string_view since, std::string_view summary) {
+  return {.name = name,
+          .handler = handler,
+          .arity = arity,
+          .flags = kReadOnly,
+          .keys = {1, 1, 1},
+          .group = Group::kGeo,
+          .categories = kCatGeo,
+          .since = since,
+          .complexity = kCost,
+          .summary = summary,
+          .key_flags = kKeyRO | kKeyAccess};
+}
+
+constexpr CommandRow RadiusRow(std::string_view name, Handler handler, int arity,
+                               std::span<const KeySpec> keys, std::string_view summary) {
+  return {.name = name,
+          .handler = handler,
+          .arity = arity,
+          .flags = kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
+          .keys = {1, 1, 1},
+          .group = Group::kGeo,
+          .categories = kCatGeo,
+          .since = "3.2.0",
+          .complexity = kCost,
+          .summary = summary,
+          .find_keys = FindRadiusKeys,
+          .key_specs = keys,
+          .growth = GrowthOfRadius};
+}
+
+constexpr std::string_view kAroundPlace = "Returns the members within a distance of a place.";
+constexpr std::string_view kAroundMember = "Returns the members within a distance of a member.";
+
+constexpr CommandRow kRows[] = {
+    ReadRow("geosearch", Search<Form::kSearch, false>, -7, "6.2.0",
+            "Returns the members inside a circle or a box."),
+    {.name = "geosearchstore",
+     .handler = Search<Form::kSearch, true>,
+     .arity = -8,
+     .flags = kWrite | kDenyOom,
+     .keys = {1, 2, 1},
+     .group = Group::kGeo,
+     .categories = kCatGeo,
+     .since = "6.2.0",
+     .complexity = kCost,
+     .summary = "Stores the members inside a circle or a box in another sorted set.",
+     .key_specs = kSearchstoreKeys,
+     .growth = GrowthOfSearchstore,
+     .events = {'z', "geosearchstore", EventRule::kStores},
+     .effect = effects::State},
+    RadiusRow("georadius", Search<Form::kRadius, true>, -6, kRadiusKeys, kAroundPlace)
+        .Raising({'z', "georadiusstore", EventRule::kStores})
+        .WithEffect(effects::State),
+    RadiusRow("georadiusbymember", Search<Form::kRadiusByMember, true>, -5, kRadiusByMemberKeys,
+              kAroundMember)
+        .Raising({'z', "georadiusstore", EventRule::kStores})
+        .WithEffect(effects::State),
+    ReadRow("georadius_ro", Search<Form::kRadius, false>, -6, "3.2.10", kAroundPlace),
+    ReadRow("georadiusbymember_ro", Search<Form::kRadiusByMember, false>, -5, "3.2.10",
+            kAroundMember),
+};
+
+}  // namespace
+
+std::span<const CommandRow> GeoSearchCommands() { return kRows; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,299 @@
+// Hashes: the commands that read one.
+#include <algorithm>
+#include <limits>
+#include <memory>
+#include <vector>
+
+#include "base/random.h"
+#include "commands/core/args.h"
+#include "commands/core/large_reply.h"
+#include "commands/types/random_fields.h"
+#include "commands/core/scan_options.h"
+#include "keyspace/types/hash_value.h"
+#include "keyspace/types/value_cursor.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::HashField;
+using keyspace::HashImage;
+using keyspace::HashReader;
+using keyspace::HashWalk;
+using keyspace::Object;
+using keyspace::Type;
+using protocol::ReplyWriter;
+
+bool FindHash(Context& ctx, const Object** object) {
+  return FindOfType(ctx, ctx.args[1], Type::kHash, object);
+}
+
+void Hget(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr) return ctx.reply.Null();
+  CopyBudget budget(ctx);
+  if (!ReplyField(ctx, *object, ctx.args[2], budget)) return;
+}
+
+void Hmget(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  ReplyBound bound(ctx);
+  CopyBudget budget(ctx);
+  ctx.reply.Array(ctx.args.size() - 2);
+  for (const std::string_view field : ctx.args.subspan(2)) {
+    if (object == nullptr) {
+      ctx.reply.Null();
+    } else if (!ReplyField(ctx, *object, field, budget)) {
+      return;
+    }
+    if (bound.Exceeded()) return;
+  }
+}
+
+void Hlen(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  ctx.reply.Integer(object ? static_cast<int64_t>(HashReader(*object).size()) : 0);
+}
+
+void Hstrlen(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  const auto value = object ? HashReader(*object).Get(ctx.args[2]) : std::nullopt;
+  ctx.reply.Integer(value ? static_cast<int64_t>(value->size()) : 0);
+}
+
+void Hexists(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  ctx.reply.Integer(object && HashReader(*object).Get(ctx.args[2]));
+}
+
+void ReplyAll(Context& ctx, bool fields, bool values) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr) return fields && values ? ctx.reply.Map(0) : ctx.reply.Array(0);
+  const auto write = [fields, values](ReplyWriter& reply, auto& hash) {
+    fields&& values ? reply.Map(hash.size()) : reply.Array(hash.size());
+    hash.ForEach([&](HashField pair) {
+      if (fields) reply.Bulk(pair.field);
+      if (values) reply.Bulk(pair.value);
+    });
+    return true;
+  };
+  if (IsLargeHash(ctx, *object)) {
+    if (!ctx.rest->Accepts()) return;
+    const auto walk = std::make_shared<HashWalk>(ctx.keyspace, *object);
+    return ctx.rest->Add(ctx.reply, object->memory_bytes(),
+                         [walk, write](ReplyWriter& reply) { return write(reply, *walk); });
+  }
+  HashReader hash(*object);
+  write(ctx.reply, hash);
+}
+
+void Hkeys(Context& ctx) { ReplyAll(ctx, true, false); }
+void Hvals(Context& ctx) { ReplyAll(ctx, false, true); }
+void Hgetall(Context& ctx) { ReplyAll(ctx, true, true); }
+
+void HrandfieldOne(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr) return ctx.reply.Null();
+  const HashReader hash(*object);
+  Random random(ctx.seed);
+  ctx.reply.Bulk(hash.At(random.Below(hash.size())).field);
+}
+
+void Hrandfield(Context& ctx) {
+  if (ctx.args.size() == 2) return HrandfieldOne(ctx);
+  constexpr int64_t kMax = std::numeric_limits<int64_t>::max();
+  int64_t count = 0;
+  if (!RangeArg(ctx, ctx.args[2], -kMax, kMax, &count)) return;
+  const bool with_values = ctx.args.size() == 4;
+  if (ctx.args.size() > 4 || (with_values && !EqualsIgnoreCase(ctx.args[3], "withvalues"))) {
+    return ctx.reply.Error(kSyntaxError);
+  }
+  if (with_values && (count < -kMax / 2 || count > kMax / 2)) {
+    return ctx.reply.Error("ERR value is out of range");
+  }
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr || count == 0) return ctx.reply.Array(0);
+  const HashReader hash(*object);
+  if (ctx.rest != nullptr && AreManyPicks(*object, hash.size(), count)) {
+    if (!ctx.rest->Accepts()) return;
+    const auto walk = std::make_shared<HashWalk>(ctx.keyspace, *object);
+    return ctx.rest->Add(ctx.reply, 0, [=, seed = ctx.seed](ReplyWriter& reply) {
+      const HashImage image(*walk);
+      FieldPicker(reply, image, seed, with_values).Pick(count);
+      return true;
+    });
+  }
+  FieldPicker(ctx.reply, hash, ctx.seed, with_values).Pick(count);
+}
+
+// The positions that HashReader::Scan visits, in steps.
+void LeaveScan(Context& ctx, const Object& object, const ScanOptions& options) {
+  const size_t size = HashReader(object).size();
+  const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
+  const size_t begin = end - std::min(options.count, end);
+  const auto walk = std::make_shared<HashWalk>(ctx.keyspace, object, begin, end);
+  ctx.rest->Add(ctx.reply, 0, [=, match = options.match](ReplyWriter& reply) {
+    ScanReply scan(reply);
+    walk->ForEach([&](HashField pair) {
+      if (match.hopeless() || !match.Matches(pair.field)) return;
+      scan.Add(pair.field);
+      scan.Add(pair.value);
+    });
+    match.hopeless() ? scan.Fail("ERR the pattern is too complex for this many fields")
+                     : scan.End(walk->begin());
+    return true;
+  });
+}
+
+void Hscan(Context& ctx) {
+  ScanOptions options;
+  if (!ParseCursor(ctx, ctx.args[2], &options.cursor)) return;
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr) return ReplyScan(ctx, 0, {});
+  if (!ParseScanOptions(ctx, 3, false, &options)) return;
+  if (options.count <= kMaxStepsAtOnce || !IsLargeHash(ctx, *object)) {
+    std::vector<std::string_view> elements;
+    const HashReader hash(*object);
+    const uint64_t next = hash.Scan(options.cursor, options.count, [&](HashField pair) {
+      if (options.match.slow() && ctx.rest != nullptr) return;
+      if (!options.match.Matches(pair.field)) return;
+      elements.push_back(pair.field);
+      elements.push_back(pair.value);
+    });
+    if (!options.match.slow() || ctx.rest == nullptr) return ReplyScan(ctx, next, elements);
+  }
+  if (!ctx.rest->Accepts()) return;
+  LeaveScan(ctx, *object, options);
+}
+
+constexpr CommandRow kRows[] = {
+    {.name = "hget",
+     .handler = Hget,
+     .arity = 3,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "2.0.0",
+     .complexity = "O(1)",
+     .summary = "Answers the value of a field of a hash.",
+     .key_flags = kKeyRO | kKeyAccess},
+    {.name = "hmget",
+     .handler = Hmget,
+     .arity = -3,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "2.0.0",
+     .complexity = "O(N) where N is the number of fields",
+     .summary = "Answers the values of several fields of a hash.",
+     .key_flags = kKeyRO | kKeyAccess},
+    {.name = "hlen",
+     .handler = Hlen,
+     .arity = 2,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "2.0.0",
+     .complexity = "O(1)",
+     .summary = "Answers how many fields a hash has.",
+     .key_flags = kKeyRO},
+    {.name = "hstrlen",
+     .handler = Hstrlen,
+     .arity = 3,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "3.2.0",
+     .complexity = "O(1)",
+     .summary = "Answers the length of the value of a field.",
+     .key_flags = kKeyRO},
+    {.name = "hexists",
+     .handler = Hexists,
+     .arity = 3,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "2.0.0",
+     .complexity = "O(1)",
+     .summary = "Answers whether a hash has a field.",
+     .key_flags = kKeyRO},
+    {.name = "hkeys",
+     .handler = Hkeys,
+     .arity = 2,
+     .flags = kReadOnly,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "2.0.0",
+     .complexity = "O(N) where N is the number of fields",
+     .summary = "Answers all fields of a hash.",
+     .key_flags = kKeyRO | kKeyAccess,
+     .tips = "nondeterministic_output_order"},
+    {.name = "hvals",
+     .handler = Hvals,
+     .arity = 2,
+     .flags = kReadOnly,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "2.0.0",
+     .complexity = "O(N) where N is the number of fields",
+     .summary = "Answers all values of a hash.",
+     .key_flags = kKeyRO | kKeyAccess,
+     .tips = "nondeterministic_output_order"},
+    {.name = "hgetall",
+     .handler = Hgetall,
+     .arity = 2,
+     .flags = kReadOnly,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "2.0.0",
+     .complexity = "O(N) where N is the number of fields",
+     .summary = "Answers all fields of a hash with their values.",
+     .key_flags = kKeyRO | kKeyAccess,
+     .tips = "nondeterministic_output_order"},
+    {.name = "hrandfield",
+     .handler = Hrandfield,
+     .arity = -2,
+     .flags = kReadOnly,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "6.2.0",
+     .complexity = "O(N) where N is the number of fields asked for",
+     .summary = "Answers random fields of a hash, different ones or with repetition.",
+     .key_flags = kKeyRO | kKeyAccess,
+     .tips = "nondeterministic_output"},
+    {.name = "hscan",
+     .handler = Hscan,
+     .arity = -3,
+     .flags = kReadOnly,
+     .keys = {1, 1, 1},
+     .group = Group::kHash,
+     .categories = kCatHash,
+     .since = "2.8.0",
+     .complexity = "O(1) for every call, O(N) for a walk over N fields",
+     .summary = "Answers the next fields of a walk over a hash, with their values.",
+     .key_flags = kKeyRO | kKeyAccess,
+     .tips = "nondeterministic_output"},
+};
+
+}  // namespace
+
+std::span<const CommandRow> HashReadCommands() { return kRows; }
+
+}  // namespace kiwi::commands

@@ -1,0 +1,190 @@
+#include "commands/types/stream_args.h"
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdlib>
+#include <memory>
+
+#include "base/numbers.h"
+#include "commands/types/effects.h"
+#include "commands/core/key_events.h"
+#include "commands/core/deferred_reply.h"
+
+namespace kiwi::commands {
+
+using keyspace::Stream;
+using keyspace::StreamEntries;
+using keyspace::StreamEntry;
+using keyspace::StreamGroup;
+using keyspace::StreamId;
+using keyspace::StreamRange;
+using protocol::ReplyWriter;
+
+namespace {
+
+constexpr size_t kMaxIdChars = 127;
+constexpr std::string_view kNoIdBefore = "ERR invalid end ID for the interval";
+constexpr std::string_view kNoIdBehind = "ERR invalid start ID for the interval";
+
+bool ParseHalf(std::string_view text, uint64_t* value) {
+  if (ParseUint64(text, value)) return true;
+  int64_t negative = 0;
+  if (text.empty() || ParseInt64(text, &negative)) return false;
+  // Redis leaves the rest to strtoull: spaces, signs, leading zeros.
+  const std::string number(text);
+  char* end = nullptr;
+  errno = 0;
+  *value = std::strtoull(number.c_str(), &end, 10);
+  return errno == 0 && end != number.c_str() && *end == '\0';
+}
+
+// Reads one end of an interval. False: the error is written.
+bool EndArg(Context& ctx, std::string_view text, uint64_t missing_seq, StreamId* id,
+            bool* excluded) {
+  *excluded = text.size() > 1 && text[0] == '(';
+  if (*excluded) text.remove_prefix(1);
+  if (ParseStreamId(text, id, {.missing_seq = missing_seq, .may_be_end = !*excluded})) return true;
+  ctx.reply.Error(kInvalidStreamId);
+  return false;
+}
+
+void WriteRange(ReplyWriter& reply, const StreamEntries& entries, const StreamRange& range,
+                uint64_t count) {
+  reply.Array(static_cast<size_t>(count));
+  entries.ForEach(range, [&](const StreamEntry& entry) { ReplyStreamEntry(reply, entry); });
+}
+
+}  // namespace
+
+bool ParseStreamId(std::string_view text, StreamId* id, StreamIdForm form) {
+  if (text.size() > kMaxIdChars) return false;
+  text = UpToNul(text);
+  if (text == "-" || text == "+") {
+    *id = text == "-" ? StreamId() : StreamId::Max();
+    return form.may_be_end;
+  }
+  const size_t dash = text.find('-');
+  if (!ParseHalf(text.substr(0, dash), &id->ms)) return false;
+  id->seq = form.missing_seq;
+  if (dash == std::string_view::npos) return true;
+  const std::string_view seq = text.substr(dash + 1);
+  if (form.any_seq != nullptr && seq == "*") {
+    *form.any_seq = true;
+    id->seq = 0;
+    return true;
+  }
+  return ParseHalf(seq, &id->seq);
+}
+
+bool StreamIdArg(Context& ctx, std::string_view text, StreamId* id) {
+  if (ParseStreamId(text, id)) return true;
+  ctx.reply.Error(kInvalidStreamId);
+  return false;
+}
+
+bool StreamStartArg(Context& ctx, std::string_view from, StreamId* start) {
+  bool excluded = false;
+  if (!EndArg(ctx, from, 0, start, &excluded)) return false;
+  if (!excluded || start->Increment()) return true;
+  ctx.reply.Error(kNoIdBehind);
+  return false;
+}
+
+bool StreamIntervalArg(Context& ctx, std::string_view from, std::string_view to,
+                       StreamRange* range) {
+  bool excluded = false;
+  if (!StreamStartArg(ctx, from, &range->from)) return false;
+  if (!EndArg(ctx, to, UINT64_MAX, &range->to, &excluded)) return false;
+  if (!excluded || range->to.Decrement()) return true;
+  ctx.reply.Error(kNoIdBefore);
+  return false;
+}
+
+// --- replies ---
+
+void ReplyStreamId(ReplyWriter& reply, StreamId id) {
+  char text[2 * kMaxInt64Chars + 1];
+  char* end = std::to_chars(text, text + kMaxInt64Chars, id.ms).ptr;
+  *end++ = '-';
+  end = std::to_chars(end, end + kMaxInt64Chars, id.seq).ptr;
+  reply.Bulk({text, static_cast<size_t>(end - text)});
+}
+
+std::string StreamIdText(StreamId id) {
+  return std::to_string(id.ms) + "-" + std::to_string(id.seq);
+}
+
+void ReplyStreamEntry(ReplyWriter& reply, const StreamEntry& entry) {
+  reply.Array(2);
+  ReplyStreamId(reply, entry.id);
+  reply.Array(2 * entry.field_count);
+  entry.ForEach([&](std::string_view field, std::string_view value) {
+    reply.Bulk(field);
+    reply.Bulk(value);
+  });
+}
+
+bool ReplyStreamRange(Context& ctx, const StreamEntries& entries, const StreamRange& range) {
+  const uint64_t count = entries.Count(range);
+  const size_t bytes = count == 0 ? 0 : entries.memory_bytes() / entries.size() * count;
+  if (ctx.rest == nullptr || (count <= kMaxStepsAtOnce && bytes <= kMaxBytesAtOnce)) {
+    WriteRange(ctx.reply, entries, range, count);
+    return true;
+  }
+  if (ctx.rest->dropped()) return true;
+  if (!ctx.rest->Accepts()) return false;
+  // A copy shares the leaves.
+  const auto held = std::make_shared<StreamEntries>(entries);
+  ctx.rest->Add(ctx.reply, bytes, [held, range, count](ReplyWriter& reply) {
+    WriteRange(reply, *held, range, count);
+    return true;
+  });
+  return true;
+}
+
+// --- groups ---
+
+std::string NoGroupError(std::string_view key, std::string_view group, std::string_view behind) {
+  return "NOGROUP No such key '" + std::string(UpToNul(key)) + "' or consumer group '" +
+         std::string(UpToNul(group)) + "'" + std::string(behind);
+}
+
+std::string NoSuchGroupError(std::string_view key, std::string_view group) {
+  return "NOGROUP No such consumer group '" + std::string(UpToNul(group)) + "' for key name '" +
+         std::string(UpToNul(key)) + "'";
+}
+
+bool FindStreamGroup(Context& ctx, std::string_view key, std::string_view name,
+                     const Stream** stream, const StreamGroup** group) {
+  const keyspace::Object* object = nullptr;
+  if (!FindOfType(ctx, key, keyspace::Type::kStream, &object)) return false;
+  *stream = object == nullptr ? nullptr : &StreamOf(*object);
+  *group = object == nullptr ? nullptr : (*stream)->FindGroup(name);
+  if (*group != nullptr) return true;
+  ctx.reply.Error(NoGroupError(key, name));
+  return false;
+}
+
+keyspace::StreamConsumer& SeeConsumer(Context& ctx, keyspace::StreamGroup& group,
+                                      std::string_view name) {
+  if (group.FindConsumer(name) == nullptr) AddKeyEvent(ctx, "xgroup-createconsumer");
+  return group.SeeConsumer(name, ctx.now_ms());
+}
+
+void NotePending(const Context& ctx, std::string_view key, const keyspace::StreamGroup& group,
+                 std::string_view consumer, std::span<const StreamId> ids) {
+  if (!WantsEffects(ctx)) return;
+  const bool is_new = !ctx.db.moment().cause->also.empty();
+  if (ids.empty() && is_new) {
+    NoteEffect(ctx, "xgroup", "createconsumer", key, group.name, consumer);
+  }
+  for (const StreamId id : ids) {
+    const keyspace::PendingEntry& entry = *group.pending().Find(id);
+    NoteEffect(ctx, "xclaim", key, group.name, consumer, "0", StreamIdText(id), "TIME",
+               std::to_string(ShownUnixMs(ctx, entry.delivered_ms)), "RETRYCOUNT",
+               std::to_string(entry.deliveries), "FORCE", "JUSTID", "LASTID",
+               StreamIdText(group.last_id));
+  }
+}
+
+}  // namespace kiwi::commands

@@ -1,0 +1,457 @@
+// Consumer groups of streams: XGROUP, and what consumers do with entries that were delivered.
+#include <algorithm>
+#include <limits>
+#include <string>
+#include <vector>
+
+#include "base/numbers.h"
+#include "commands/types/effects.h"
+#include "commands/core/help.h"
+#include "commands/types/stream_args.h"
+
+namespace kiwi::commands {
+
+using keyspace::Object;
+using keyspace::PendingEntry;
+using keyspace::Stream;
+using keyspace::StreamConsumer;
+using keyspace::StreamGroup;
+using keyspace::StreamId;
+using keyspace::StreamLookup;
+using keyspace::StreamOf;
+using keyspace::StreamWriter;
+using keyspace::Type;
+
+namespace {
+
+constexpr StreamWriter::Of kGroups = StreamWriter::Of::kGroups;
+
+// --- XGROUP ---
+
+struct GroupOptions {
+  bool make_stream = false;
+  int64_t entries_read = StreamGroup::kUnknown;
+};
+
+bool ParseGroupOptions(Context& ctx, bool creates, GroupOptions* options) {
+  for (size_t at = 5; at < ctx.args.size(); ++at) {
+    if (creates && EqualsIgnoreCase(ctx.args[at], "mkstream")) {
+      options->make_stream = true;
+    } else if (EqualsIgnoreCase(ctx.args[at], "entriesread") && at + 1 < ctx.args.size()) {
+      if (!IntArg(ctx, ctx.args[++at], &options->entries_read)) return false;
+      if (options->entries_read < StreamGroup::kUnknown) {
+        ctx.reply.Error("ERR value for ENTRIESREAD must be positive or -1");
+        return false;
+      }
+    } else {
+      ReplySubcommandError(ctx, "XGROUP");
+      return false;
+    }
+  }
+  return true;
+}
+
+// Finds the stream of an XGROUP command, which must exist. False: the error is written.
+bool FindStream(Context& ctx, const Stream** stream) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[2], Type::kStream, &object)) return false;
+  if (object == nullptr) {
+    ctx.reply.Error(
+        "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to "
+        "use the MKSTREAM option to create an empty stream automatically.");
+    return false;
+  }
+  *stream = &StreamOf(*object);
+  return true;
+}
+
+// Finds the group of an XGROUP command, which must exist. False: the error is written.
+bool FindGroup(Context& ctx, const StreamGroup** group) {
+  const Stream* stream = nullptr;
+  if (!FindStream(ctx, &stream)) return false;
+  *group = stream->FindGroup(ctx.args[3]);
+  if (*group == nullptr) ctx.reply.Error(NoSuchGroupError(ctx.args[2], ctx.args[3]));
+  return *group != nullptr;
+}
+
+void GroupCreate(Context& ctx) {
+  GroupOptions options;
+  if (!ParseGroupOptions(ctx, /*creates=*/true, &options)) return;
+  const Object* object = nullptr;
+  const Stream* stream = nullptr;
+  if (options.make_stream) {
+    if (!FindOfType(ctx, ctx.args[2], Type::kStream, &object)) return;
+    if (object != nullptr) stream = &StreamOf(*object);
+  } else if (!FindStream(ctx, &stream)) {
+    return;
+  }
+  StreamGroup group(ctx.args[3]);
+  group.entries_read = options.entries_read;
+  if (UpToNul(ctx.args[4]) == "$") {
+    if (stream != nullptr) group.last_id = stream->last_id;
+  } else if (!StreamIdArg(ctx, ctx.args[4], &group.last_id)) {
+    return;
+  }
+  if (stream != nullptr && stream->FindGroup(ctx.args[3]) != nullptr) {
+    return ctx.reply.Error("BUSYGROUP Consumer Group name already exists");
+  }
+  StreamWriter(ctx.db, ctx.args[2], kGroups)->AddGroup(std::move(group));
+  ctx.reply.Ok();
+}
+
+void GroupSetId(Context& ctx) {
+  GroupOptions options;
+  if (!ParseGroupOptions(ctx, /*creates=*/false, &options)) return;
+  const StreamGroup* found = nullptr;
+  if (!FindGroup(ctx, &found)) return;
+  StreamId id;
+  const bool last = UpToNul(ctx.args[4]) == "$";
+  if (!last && !ParseStreamId(ctx.args[4], &id, {.may_be_end = true})) {
+    return ctx.reply.Error(kInvalidStreamId);
+  }
+  StreamWriter stream(ctx.db, ctx.args[2], kGroups);
+  stream->ChangeGroup(ctx.args[3], [&](StreamGroup& group) {
+    group.last_id = last ? stream->last_id : id;
+    group.entries_read = options.entries_read;
+  });
+  ctx.reply.Ok();
+}
+
+void GroupDestroy(Context& ctx) {
+  const Stream* stream = nullptr;
+  if (!FindStream(ctx, &stream)) return;
+  if (stream->FindGroup(ctx.args[3]) == nullptr) return ctx.reply.Integer(0);
+  StreamWriter(ctx.db, ctx.args[2], kGroups).RemoveGroup(ctx.args[3]);
+  ctx.reply.Integer(1);
+}
+
+void CreateConsumer(Context& ctx) {
+  const StreamGroup* found = nullptr;
+  if (!FindGroup(ctx, &found)) return;
+  if (found->FindConsumer(ctx.args[4]) != nullptr) return ctx.reply.Integer(0);
+  StreamWriter(ctx.db, ctx.args[2], kGroups)->ChangeGroup(ctx.args[3], [&](StreamGroup& group) {
+    group.SeeConsumer(ctx.args[4], ctx.now_ms());
+  });
+  ctx.reply.Integer(1);
+}
+
+void DeleteConsumer(Context& ctx) {
+  const StreamGroup* found = nullptr;
+  if (!FindGroup(ctx, &found)) return;
+  if (found->FindConsumer(ctx.args[4]) == nullptr) return ctx.reply.Integer(0);
+  size_t pending = 0;
+  StreamWriter(ctx.db, ctx.args[2], kGroups)->ChangeGroup(ctx.args[3], [&](StreamGroup& group) {
+    pending = group.RemoveConsumer(ctx.args[4]);
+  });
+  ctx.reply.Integer(static_cast<int64_t>(pending));
+}
+
+void GroupHelp(Context& ctx) {
+  static constexpr std::string_view kLines[] = {
+      "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
+      "    Create a group that reads what comes behind an id; $ is the last one.",
+      "CREATECONSUMER <key> <group> <consumer>",
+      "    Create a consumer.",
+      "DELCONSUMER <key> <group> <consumer>",
+      "    Remove a consumer and what is pending for it.",
+      "DESTROY <key> <group>",
+      "    Remove a group.",
+      "SETID <key> <group> <id|$> [ENTRIESREAD <count>]",
+      "    Set the id behind which a group goes on.",
+  };
+  ReplyHelp(ctx, "XGROUP", kLines);
+}
+
+// --- XACK ---
+
+bool AcknowledgesNothing(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kStream, &object)) return true;
+  const StreamGroup* const group =
+      object == nullptr ? nullptr : StreamOf(*object).FindGroup(ctx.args[2]);
+  if (group != nullptr) {
+    StreamId id;
+    for (const std::string_view text : ctx.args.subspan(3)) {
+      if (!ParseStreamId(text, &id) || group->pending().Find(id) != nullptr) return false;
+    }
+  }
+  ctx.reply.Integer(0);
+  return true;
+}
+
+void Xack(Context& ctx) {
+  if (AcknowledgesNothing(ctx)) return;
+  StreamId id;
+  for (const std::string_view text : ctx.args.subspan(3)) {
+    if (!StreamIdArg(ctx, text, &id)) return;
+  }
+  int64_t removed = 0;
+  StreamWriter(ctx.db, ctx.args[1], kGroups)->ChangeGroup(ctx.args[2], [&](StreamGroup& group) {
+    for (const std::string_view text : ctx.args.subspan(3)) {
+      removed += ParseStreamId(text, &id) && group.RemovePending(id);
+    }
+  });
+  ctx.reply.Integer(removed);
+}
+
+// --- XCLAIM and XAUTOCLAIM ---
+
+struct ClaimArgs {
+  int64_t min_idle_ms = 0;
+  std::vector<StreamId> ids;
+  StreamId last_id;
+  int64_t delivered_ms = 0;
+  int64_t deliveries = -1;  // below 0: one more than before
+  bool force = false;
+  bool only_ids = false;
+};
+
+bool MinIdleArg(Context& ctx, std::string_view command, int64_t* min_idle_ms) {
+  if (ParseInt64(ctx.args[4], min_idle_ms)) return true;
+  ctx.reply.Error("ERR Invalid min-idle-time argument for " + std::string(command));
+  return false;
+}
+
+// Reads the number behind one of XCLAIM's options.
+bool ClaimNumberArg(Context& ctx, std::string_view option, std::string_view text, int64_t* value) {
+  if (ParseInt64(text, value)) return true;
+  ctx.reply.Error("ERR Invalid " + std::string(option) + " option argument for XCLAIM");
+  return false;
+}
+
+bool ParseClaim(Context& ctx, ClaimArgs* claim) {
+  if (!MinIdleArg(ctx, "XCLAIM", &claim->min_idle_ms)) return false;
+  size_t at = 5;
+  for (StreamId id; at < ctx.args.size() && ParseStreamId(ctx.args[at], &id); ++at) {
+    claim->ids.push_back(id);
+  }
+  const int64_t now_ms = ctx.now_ms();
+  claim->delivered_ms = now_ms;
+  for (; at < ctx.args.size(); ++at) {
+    const std::string_view option = ctx.args[at];
+    const bool has_value = at + 1 < ctx.args.size();
+    int64_t number = 0;
+    if (EqualsIgnoreCase(option, "force")) {
+      claim->force = true;
+    } else if (EqualsIgnoreCase(option, "justid")) {
+      claim->only_ids = true;
+    } else if (EqualsIgnoreCase(option, "idle") && has_value) {
+      if (!ClaimNumberArg(ctx, "IDLE", ctx.args[++at], &number)) return false;
+      const bool overflow = __builtin_sub_overflow(now_ms, number, &claim->delivered_ms);
+      if (overflow) claim->delivered_ms = now_ms;
+    } else if (EqualsIgnoreCase(option, "time") && has_value) {
+      if (!ClaimNumberArg(ctx, "TIME", ctx.args[++at], &number)) return false;
+      claim->delivered_ms = number < 0 ? now_ms : ctx.db.moment().FromUnixMs(number);
+    } else if (EqualsIgnoreCase(option, "retrycount") && has_value) {
+      if (!ClaimNumberArg(ctx, "RETRYCOUNT", ctx.args[++at], &claim->deliveries)) return false;
+    } else if (EqualsIgnoreCase(option, "lastid") && has_value) {
+      if (!StreamIdArg(ctx, ctx.args[++at], &claim->last_id)) return false;
+    } else {
+      ctx.reply.Error("ERR Unrecognized XCLAIM option '" + std::string(UpToNul(option)) + "'");
+      return false;
+    }
+  }
+  // The clocks of clients may be ahead.
+  if (claim->delivered_ms < 0 || claim->delivered_ms > now_ms) claim->delivered_ms = now_ms;
+  return true;
+}
+
+// Makes a pending entry the consumer's that claims. A consumer that gets nothing is not created.
+void Claim(Context& ctx, const ClaimArgs& claim, StreamId id, StreamGroup& group) {
+  StreamConsumer& consumer = SeeConsumer(ctx, group, ctx.args[3]);
+  const bool forced = group.pending().Find(id) == nullptr;
+  PendingEntry& entry = group.Assign(id, consumer);
+  if (forced) entry.deliveries = 1;
+  entry.delivered_ms = claim.delivered_ms;
+  if (claim.deliveries >= 0) {
+    entry.deliveries = static_cast<uint64_t>(claim.deliveries);
+  } else if (!claim.only_ids) {
+    ++entry.deliveries;
+  }
+}
+
+void NoteClaimed(const Context& ctx, const StreamGroup& group, std::span<const StreamId> claimed,
+                 std::span<const StreamId> gone) {
+  NotePending(ctx, ctx.args[1], group, ctx.args[3], claimed);
+  for (const StreamId id : gone) {
+    NoteEffect(ctx, "xack", ctx.args[1], group.name, StreamIdText(id));
+  }
+}
+
+// Answers the claimed entries, or their ids.
+void ReplyClaimed(Context& ctx, const Stream& stream, const std::vector<StreamId>& ids,
+                  bool only_ids) {
+  ReplyBound bound(ctx);
+  StreamLookup entries(stream);  // which has them all
+  ctx.reply.Array(ids.size());
+  for (const StreamId id : ids) {
+    if (only_ids) {
+      ReplyStreamId(ctx.reply, id);
+    } else {
+      ReplyStreamEntry(ctx.reply, *entries.Find(id));
+      if (bound.Exceeded()) return;
+    }
+  }
+}
+
+void Xclaim(Context& ctx) {
+  const Stream* found = nullptr;
+  const StreamGroup* found_group = nullptr;
+  if (!FindStreamGroup(ctx, ctx.args[1], ctx.args[2], &found, &found_group)) return;
+  ClaimArgs claim;
+  if (!ParseClaim(ctx, &claim)) return;
+  std::vector<StreamId> claimed;
+  std::vector<StreamId> gone;  // from the stream, but were pending
+  StreamWriter stream(ctx.db, ctx.args[1], kGroups);
+  StreamLookup entries(*stream);
+  stream->ChangeGroup(ctx.args[2], [&](StreamGroup& group) {
+    group.last_id = std::max(group.last_id, claim.last_id);
+    for (const StreamId id : claim.ids) {
+      if (entries.Find(id) == nullptr) {
+        if (group.RemovePending(id)) gone.push_back(id);
+        continue;
+      }
+      const PendingEntry* const entry = group.pending().Find(id);
+      if (entry == nullptr && !claim.force) continue;
+      if (entry != nullptr && ctx.now_ms() - entry->delivered_ms < claim.min_idle_ms) continue;
+      Claim(ctx, claim, id, group);
+      claimed.push_back(id);
+    }
+    NoteClaimed(ctx, group, claimed, gone);
+  });
+  ReplyClaimed(ctx, *stream, claimed, claim.only_ids);
+}
+
+bool ParseAutoclaim(Context& ctx, StreamId* start, int64_t* count, ClaimArgs* claim) {
+  constexpr int64_t kCountMax = std::numeric_limits<int64_t>::max() / 16;
+  if (!MinIdleArg(ctx, "XAUTOCLAIM", &claim->min_idle_ms)) return false;
+  if (!StreamStartArg(ctx, ctx.args[5], start)) return false;
+  for (size_t at = 6; at < ctx.args.size(); ++at) {
+    if (EqualsIgnoreCase(ctx.args[at], "count") && at + 1 < ctx.args.size()) {
+      if (!ParseInt64(ctx.args[++at], count) || *count < 1 || *count > kCountMax) {
+        ctx.reply.Error("ERR COUNT must be > 0");
+        return false;
+      }
+    } else if (EqualsIgnoreCase(ctx.args[at], "justid")) {
+      claim->only_ids = true;
+    } else {
+      ctx.reply.Error(kSyntaxError);
+      return false;
+    }
+  }
+  claim->delivered_ms = ctx.now_ms();
+  return true;
+}
+
+void Xautoclaim(Context& ctx) {
+  constexpr int64_t kVisitedPerClaim = 10;
+  StreamId next;
+  int64_t count = 100;
+  ClaimArgs claim;
+  if (!ParseAutoclaim(ctx, &next, &count, &claim)) return;
+  const Stream* found = nullptr;
+  const StreamGroup* found_group = nullptr;
+  if (!FindStreamGroup(ctx, ctx.args[1], ctx.args[2], &found, &found_group)) return;
+  std::vector<StreamId> claimed;
+  std::vector<StreamId> gone;  // from the stream
+  StreamWriter stream(ctx.db, ctx.args[1], kGroups);
+  StreamLookup entries(*stream);
+  stream->ChangeGroup(ctx.args[2], [&](StreamGroup& group) {
+    const PendingEntry* entry = group.pending().AtOrAfter(next);
+    for (int64_t visits = count * kVisitedPerClaim; visits > 0 && count > 0 && entry != nullptr;
+         --visits) {
+      const StreamId id = entry->id;
+      if (entries.Find(id) == nullptr) {
+        group.RemovePending(id);
+        gone.push_back(id);
+        --count;
+      } else if (ctx.now_ms() - entry->delivered_ms >= claim.min_idle_ms) {
+        Claim(ctx, claim, id, group);
+        claimed.push_back(id);
+        --count;
+      }
+      next = id;
+      entry = next.Increment() ? group.pending().AtOrAfter(next) : nullptr;
+    }
+    next = entry == nullptr ? StreamId() : entry->id;
+    NoteClaimed(ctx, group, claimed, gone);
+  });
+  ctx.reply.Array(3);
+  ReplyStreamId(ctx.reply, next);
+  ReplyClaimed(ctx, *stream, claimed, claim.only_ids);
+  ctx.reply.Array(gone.size());
+  for (const StreamId id : gone) ReplyStreamId(ctx.reply, id);
+}
+
+// --- rows ---
+
+constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint32_t flags,
+                         KeyRange keys, uint16_t key_flags, std::string_view since,
+                         std::string_view complexity, std::string_view summary,
+                         std::string_view tips = {}, uint8_t fast_args_max = 64) {
+  return {.name = name,
+          .handler = handler,
+          .arity = arity,
+          .flags = flags,
+          .keys = keys,
+          .group = Group::kStream,
+          .categories = kCatStream,
+          .since = since,
+          .complexity = complexity,
+          .summary = summary,
+          .key_flags = key_flags,
+          .tips = tips,
+          .fast_args_max = fast_args_max};
+}
+
+constexpr KeyRange kFirst = {1, 1, 1};
+constexpr KeyRange kSecond = {2, 2, 1};
+
+constexpr CommandRow kGroupRows[] = {
+    Row("create", GroupCreate, -5, kWrite | kDenyOom, kSecond, kKeyRW | kKeyInsert, "5.0.0", "O(1)",
+        "Creates a consumer group.")
+        .Raising({'t', "xgroup-create"}),
+    Row("createconsumer", CreateConsumer, 5, kWrite | kDenyOom, kSecond, kKeyRW | kKeyInsert,
+        "6.2.0", "O(1)", "Creates a consumer.")
+        .Raising({'t', "xgroup-createconsumer"}),
+    Row("delconsumer", DeleteConsumer, 5, kWrite, kSecond, kKeyRW | kKeyDelete, "5.0.0",
+        "O(N) where N is the number of its pending entries",
+        "Removes a consumer and what is pending for it.")
+        .Raising({'t', "xgroup-delconsumer"}),
+    Row("destroy", GroupDestroy, 4, kWrite, kSecond, kKeyRW | kKeyDelete, "5.0.0",
+        "O(N) where N is the number of pending entries", "Removes a consumer group.")
+        .Raising({'t', "xgroup-destroy"}),
+    Row("help", GroupHelp, 2, kLoading | kStale, {}, 0, "5.0.0", "O(1)", kHelpSummary),
+    Row("setid", GroupSetId, -5, kWrite, kSecond, kKeyRW | kKeyUpdate, "5.0.0", "O(1)",
+        "Sets the id behind which a group goes on.")
+        .Raising({'t', "xgroup-setid"}),
+};
+
+constexpr CommandRow kRows[] = {
+    {.name = "xgroup",
+     .arity = -2,
+     .group = Group::kStream,
+     .since = "5.0.0",
+     .complexity = "Depends on the subcommand",
+     .summary = "Creates and changes consumer groups.",
+     .subcommands = kGroupRows},
+    Row("xack", Xack, -4, kWrite | kFast, kFirst, kKeyRW | kKeyUpdate, "5.0.0",
+        "O(log(N)) for each id", "Notes that entries were processed.")
+        .WithIdle({AcknowledgesNothing}),
+    Row("xclaim", Xclaim, -6, kWrite | kFast, kFirst, kKeyRW | kKeyUpdate, "5.0.0",
+        "O(log(N)) for each id", "Gives pending entries to another consumer.", kAnyReply)
+        .Raising({'t'})
+        .WithEffect(effects::AsNoted),
+    Row("xautoclaim", Xautoclaim, -6, kWrite | kFast, kFirst, kKeyRW | kKeyDelete, "6.2.0",
+        "O(M*log(N)) where M is the number of entries looked at",
+        "Gives entries that are pending for long to another consumer.", kAnyReply,
+        /*fast_args_max=*/0)
+        .Raising({'t'})
+        .WithEffect(effects::AsNoted),
+};
+
+}  // namespace
+
+std::span<const CommandRow> StreamGroupCommands() { return kRows; }
+
+}  // namespace kiwi::commands

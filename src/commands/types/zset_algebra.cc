@@ -1,0 +1,360 @@
+// Intersections, unions and differences of sorted sets. Sets take part, each member with score 1.
+#include <algorithm>
+#include <cmath>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "base/numbers.h"
+#include "base/text.h"
+#include "commands/core/growth.h"
+#include "commands/types/member_table.h"
+#include "commands/types/zset_args.h"
+#include "keyspace/types/set_value.h"
+
+namespace kiwi::commands {
+
+using keyspace::Object;
+using keyspace::ScoredMember;
+using keyspace::SetReader;
+using keyspace::Type;
+using keyspace::ZsetReader;
+
+bool NumberedKeysArg(Context& ctx, size_t at, Args* keys) {
+  int64_t count = 0;
+  if (!IntArg(ctx, ctx.args[at], &count)) return false;
+  if (count < 1) {
+    ctx.reply.Error("ERR at least 1 input key is needed for '" + AsciiLower(ctx.args[0]) +
+                    "' command");
+    return false;
+  }
+  if (count > static_cast<int64_t>(ctx.args.size() - at) - 1) {
+    ctx.reply.Error(kSyntaxError);
+    return false;
+  }
+  *keys = ctx.args.subspan(at + 1, static_cast<size_t>(count));
+  return true;
+}
+
+namespace {
+
+enum class Operation : uint8_t { kIntersection, kUnion, kDifference };
+enum class Aggregate : uint8_t { kSum, kMin, kMax };
+
+// A set or sorted set that takes part.
+class Source {
+ public:
+  Source(const Object* object, double weight) : weight_(weight) {
+    if (object == nullptr) return;
+    if (object->type() == Type::kSet) {
+      set_.emplace(*object);
+    } else {
+      sorted_.emplace(*object);
+    }
+  }
+
+  size_t size() const { return set_ ? set_->size() : sorted_ ? sorted_->size() : 0; }
+  bool Has(std::string_view member) const {
+    return set_ ? set_->Contains(member) : sorted_ && sorted_->Score(member).has_value();
+  }
+  // Weighted.
+  std::optional<double> Score(std::string_view member) const {
+    if (set_) return set_->Contains(member) ? std::optional(weight_) : std::nullopt;
+    const auto score = sorted_ ? sorted_->Score(member) : std::nullopt;
+    return score ? std::optional(Weighted(*score)) : std::nullopt;
+  }
+  void ForEach(FunctionRef<void(std::string_view member, double score)> visit) const {
+    if (set_) return set_->ForEach([&](std::string_view member) { visit(member, weight_); });
+    if (!sorted_) return;
+    sorted_->ForEach(0, sorted_->size(), /*reverse=*/false,
+                     [&](const ScoredMember& item) { visit(item.member, Weighted(item.score)); });
+  }
+
+  // Visits some members, from `position` on (0 for the first call). Returns the next position, or 0 behind the last one.
+  uint64_t VisitSome(uint64_t position, FunctionRef<void(std::string_view member)> visit) const {
+    constexpr size_t kPortion = 128;
+    if (set_) return set_->Scan(position, kPortion, visit);
+    const uint64_t end = std::min<uint64_t>(size(), position + kPortion);
+    if (position < end) {
+      sorted_->ForEach(position, end, /*reverse=*/false,
+                       [&](const ScoredMember& item) { visit(item.member); });
+    }
+    return end < size() ? end : 0;
+  }
+
+ private:
+  double Weighted(double score) const {
+    const double weighted = score * weight_;
+    return std::isnan(weighted) ? 0 : weighted;  // infinity times 0
+  }
+
+  double weight_;
+  std::optional<SetReader> set_;
+  std::optional<ZsetReader> sorted_;
+};
+
+double Put(Aggregate how, double a, double b) {
+  if (how == Aggregate::kMin) return std::min(a, b);
+  if (how == Aggregate::kMax) return std::max(a, b);
+  const double sum = a + b;
+  return std::isnan(sum) ? 0 : sum;  // infinities of both signs
+}
+
+// Sources are sorted by size before, except for a difference: Redis adds scores in that order.
+MemberScores Combine(Operation operation, Aggregate how, const std::vector<Source>& sources) {
+  MemberScores result;
+  if (operation == Operation::kUnion) {
+    for (const Source& source : sources) {
+      source.ForEach([&](std::string_view member, double score) {
+        const auto [at, is_new] = result.try_emplace(std::string(member), score);
+        if (!is_new) at->second = Put(how, at->second, score);
+      });
+    }
+    return result;
+  }
+  size_t others_size = 0;
+  for (size_t i = 1; i < sources.size(); ++i) others_size += sources[i].size();
+  if (operation == Operation::kDifference &&
+      TableIsFaster(sources[0].size(), others_size, sources.size() - 1)) {
+    MemberSet removed;
+    for (size_t i = 1; i < sources.size(); ++i) {
+      sources[i].ForEach([&](std::string_view member, double) { removed.emplace(member); });
+    }
+    sources[0].ForEach([&](std::string_view member, double score) {
+      if (!removed.contains(member)) result.emplace(member, score);
+    });
+    return result;
+  }
+  sources[0].ForEach([&](std::string_view member, double score) {
+    for (size_t i = 1; i < sources.size(); ++i) {
+      const std::optional<double> other = sources[i].Score(member);
+      if (other.has_value() != (operation == Operation::kIntersection)) return;
+      if (other) score = Put(how, score, *other);
+    }
+    result.emplace(member, score);
+  });
+  return result;
+}
+
+struct CombineOptions {
+  std::vector<double> weights;
+  Aggregate aggregate = Aggregate::kSum;
+  bool with_scores = false;
+};
+
+bool ParseCombineOptions(Context& ctx, size_t at, Operation operation, bool may_have_scores,
+                         CombineOptions* options) {
+  const bool weighs = operation != Operation::kDifference;
+  const auto fail = [&](std::string_view error) {
+    ctx.reply.Error(error);
+    return false;
+  };
+  while (at < ctx.args.size()) {
+    const std::string_view option = ctx.args[at++];
+    const size_t left = ctx.args.size() - at;
+    if (weighs && left >= options->weights.size() && EqualsIgnoreCase(option, "weights")) {
+      for (double& weight : options->weights) {
+        if (!ParseDouble(ctx.args[at++], &weight)) return fail("ERR weight value is not a float");
+      }
+    } else if (weighs && left >= 1 && EqualsIgnoreCase(option, "aggregate")) {
+      const std::string_view how = ctx.args[at++];
+      if (EqualsIgnoreCase(how, "sum")) {
+        options->aggregate = Aggregate::kSum;
+      } else if (EqualsIgnoreCase(how, "min")) {
+        options->aggregate = Aggregate::kMin;
+      } else if (EqualsIgnoreCase(how, "max")) {
+        options->aggregate = Aggregate::kMax;
+      } else {
+        return fail(kSyntaxError);
+      }
+    } else if (may_have_scores && EqualsIgnoreCase(option, "withscores")) {
+      options->with_scores = true;
+    } else {
+      return fail(kSyntaxError);
+    }
+  }
+  return true;
+}
+
+// Finds the sources; keys of other types than sets and sorted sets are an error, which is written.
+bool FindSources(Context& ctx, Operation operation, Args keys, const std::vector<double>& weights,
+                 std::vector<Source>* sources) {
+  struct Found {
+    const Object* object;
+    double weight;
+    size_t size;
+  };
+  std::vector<Found> found;
+  for (size_t i = 0; i < keys.size(); ++i) {
+    const Object* const object = ctx.db.Find(keys[i]);
+    if (object != nullptr && object->type() != Type::kSet && object->type() != Type::kZset) {
+      ctx.reply.Error(kWrongType);
+      return false;
+    }
+    found.push_back({object, weights[i], Source(object, 1).size()});
+  }
+  if (operation != Operation::kDifference) {
+    std::stable_sort(found.begin(), found.end(),
+                     [](const Found& a, const Found& b) { return a.size < b.size; });
+  }
+  sources->reserve(found.size());
+  for (const Found& one : found) sources->emplace_back(one.object, one.weight);
+  return true;
+}
+
+// Reads the arguments from "numkeys" at `at` on, and combines. False: the reply is written.
+bool CombineArgs(Context& ctx, size_t at, Operation operation, bool may_have_scores,
+                 CombineOptions* options, MemberScores* result) {
+  Args keys;
+  if (!NumberedKeysArg(ctx, at, &keys)) return false;
+  options->weights.assign(keys.size(), 1);
+  for (const std::string_view key : keys) {  // their types are checked before the options
+    const Object* const object = ctx.db.FindNoTouch(key);
+    if (object == nullptr || object->type() == Type::kSet || object->type() == Type::kZset)
+      continue;
+    ctx.reply.Error(kWrongType);
+    return false;
+  }
+  if (!ParseCombineOptions(ctx, at + 1 + keys.size(), operation, may_have_scores, options)) {
+    return false;
+  }
+  std::vector<Source> sources;
+  if (!FindSources(ctx, operation, keys, options->weights, &sources)) return false;
+  *result = Combine(operation, options->aggregate, sources);
+  return true;
+}
+
+template <Operation kOperation>
+void Reply(Context& ctx) {
+  CombineOptions options;
+  MemberScores result;
+  if (!CombineArgs(ctx, 1, kOperation, /*may_have_scores=*/true, &options, &result)) return;
+  std::vector<ScoredMember> items;
+  items.reserve(result.size());
+  for (const auto& [member, score] : result) items.push_back({member, score});
+  std::sort(items.begin(), items.end());
+  ReplyMemberCount(ctx.reply, items.size(), options.with_scores);
+  for (const ScoredMember& item : items) ReplyMember(ctx.reply, item, options.with_scores);
+}
+
+template <Operation kOperation>
+void Store(Context& ctx) {
+  CombineOptions options;
+  MemberScores result;
+  if (!CombineArgs(ctx, 2, kOperation, /*may_have_scores=*/false, &options, &result)) return;
+  // In order: what is added must not hang on the order of a hash table.
+  std::vector<ScoredMember> items;
+  items.reserve(result.size());
+  for (const auto& [member, score] : result) items.push_back({member, score});
+  std::sort(items.begin(), items.end());
+  StoreMembers(ctx, ctx.args[1], items);
+}
+
+void Zintercard(Context& ctx) {
+  Args keys;
+  if (!NumberedKeysArg(ctx, 1, &keys)) return;
+  int64_t limit = 0;
+  std::vector<Source> sources;
+  const std::vector<double> weights(keys.size(), 1);
+  if (!FindSources(ctx, Operation::kIntersection, keys, weights, &sources)) return;
+  if (!CardLimitArg(ctx, keys.size() + 2, &limit)) return;
+  const auto others = std::span(sources).subspan(1);
+  int64_t count = 0;
+  uint64_t position = 0;
+  do {
+    position = sources[0].VisitSome(position, [&](std::string_view member) {
+      count += std::all_of(others.begin(), others.end(),
+                           [&](const Source& source) { return source.Has(member); });
+    });
+  } while (position != 0 && (limit == 0 || count < limit));
+  ctx.reply.Integer(limit == 0 ? count : std::min(count, limit));
+}
+
+bool FindStoreKeys(Args args, std::vector<int>* positions) {
+  positions->push_back(1);
+  return FindNumberedKeysBehindFirst(args, positions);
+}
+
+uint64_t GrowthOfStore(Args args, const keyspace::Db* db) {
+  std::vector<int> positions;
+  if (db == nullptr) return kUnknownGrowth;
+  uint64_t bytes = GrowthOfArgs(args.first(2));
+  if (!FindStoreKeys(args, &positions)) return bytes;
+  for (size_t i = 1; i < positions.size(); ++i) {
+    const Object* const object = db->FindNoTouch(args[static_cast<size_t>(positions[i])]);
+    if (object != nullptr && (object->type() == Type::kSet || object->type() == Type::kZset)) {
+      bytes += 2 * object->memory_bytes() + Source(object, 1).size() * kMemberBytesMax;
+    }
+  }
+  return bytes;
+}
+
+constexpr KeySpec kReadKeys[] = {
+    {.flags = kKeyRO | kKeyAccess, .begin = 1, .last = -1, .numbered = true},
+};
+constexpr KeySpec kStoreKeys[] = {
+    {.flags = kKeyOW | kKeyUpdate, .begin = 1},
+    {.flags = kKeyRO | kKeyAccess, .begin = 2, .last = -1, .numbered = true},
+};
+
+constexpr std::string_view kCost =
+    "O(N)+O(M*log(M)) where N is the size of all sets and M that of the result";
+
+constexpr CommandRow ReadRow(std::string_view name, Handler handler, std::string_view summary) {
+  return {.name = name,
+          .handler = handler,
+          .arity = -3,
+          .flags = kReadOnly | kMovableKeys,
+          .group = Group::kSortedSet,
+          .categories = kCatSortedSet,
+          .since = "6.2.0",
+          .complexity = kCost,
+          .summary = summary,
+          .find_keys = FindNumberedKeys,
+          .key_specs = kReadKeys};
+}
+
+constexpr CommandRow StoreRow(std::string_view name, Handler handler, std::string_view since,
+                              std::string_view summary) {
+  return {.name = name,
+          .handler = handler,
+          .arity = -4,
+          .flags = kWrite | kDenyOom | kMovableKeys,
+          .keys = {1, 1, 1},
+          .group = Group::kSortedSet,
+          .categories = kCatSortedSet,
+          .since = since,
+          .complexity = kCost,
+          .summary = summary,
+          .find_keys = FindStoreKeys,
+          .key_specs = kStoreKeys,
+          .growth = GrowthOfStore};
+}
+
+constexpr CommandRow Since7(CommandRow row) {
+  row.since = "7.0.0";
+  return row;
+}
+
+constexpr CommandRow kRows[] = {
+    ReadRow("zunion", Reply<Operation::kUnion>, "Returns the members that at least one set has."),
+    ReadRow("zinter", Reply<Operation::kIntersection>, "Returns the members that all sets have."),
+    ReadRow("zdiff", Reply<Operation::kDifference>,
+            "Returns the members of the first set that no other has."),
+    Since7(ReadRow("zintercard", Zintercard, "Returns how many members all sets have.")),
+    StoreRow("zunionstore", Store<Operation::kUnion>, "2.0.0",
+             "Stores the members that at least one set has.")
+        .Raising({'z', "zunionstore", EventRule::kStores}),
+    StoreRow("zinterstore", Store<Operation::kIntersection>, "2.0.0",
+             "Stores the members that all sets have.")
+        .Raising({'z', "zinterstore", EventRule::kStores}),
+    StoreRow("zdiffstore", Store<Operation::kDifference>, "6.2.0",
+             "Stores the members of the first set that no other has.")
+        .Raising({'z', "zdiffstore", EventRule::kStores}),
+};
+
+}  // namespace
+
+std::span<const CommandRow> ZsetAlgebraCommands() { return kRows; }
+
+}  // namespace kiwi::commands

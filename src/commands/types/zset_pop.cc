@@ -1,0 +1,197 @@
+// Sorted sets: the commands that take members from one end, and their kin that wait for some.
+#include <algorithm>
+#include <string>
+
+#include "commands/core/blocking.h"
+#include "commands/types/effects.h"
+#include "commands/types/pop_args.h"
+#include "commands/types/zset_args.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::Object;
+using keyspace::ScoredMember;
+using keyspace::Type;
+using keyspace::ZsetReader;
+using keyspace::ZsetWriter;
+
+// Removes up to `count` members from one end and replies with each, in pairs or flat.
+void Pop(Context& ctx, std::string_view key, bool greatest, size_t count, bool pairs) {
+  const ZsetReader set(*ctx.db.FindNoTouch(key));
+  const size_t popped = std::min(count, set.size());
+  const size_t begin = greatest ? set.size() - popped : 0;
+  set.ForEach(begin, begin + popped, greatest, [&](const ScoredMember& item) {
+    if (pairs) ctx.reply.Array(2);
+    ctx.reply.Bulk(item.member);
+    ctx.reply.Double(item.score);
+  });
+  ZsetWriter(ctx.db, key).RemoveRange(begin, begin + popped);
+}
+
+template <bool kGreatest>
+void Zpop(Context& ctx) {
+  if (ctx.args.size() > 3) return ctx.reply.Error(kSyntaxError);
+  const bool many = ctx.args.size() == 3;
+  int64_t wanted = 1;
+  if (many && !CountArg(ctx, ctx.args[2], &wanted)) return;
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kZset, &object)) return;
+  if (object == nullptr || wanted == 0) return ctx.reply.Array(0);
+  const size_t count = std::min(static_cast<size_t>(wanted), ZsetReader(*object).size());
+  const bool pairs = many && ctx.reply.resp3();
+  ctx.reply.Array(pairs ? count : 2 * count);
+  Pop(ctx, ctx.args[1], kGreatest, count, pairs);
+}
+
+// BZPOPMIN, BZPOPMAX key [key ...] timeout
+template <bool kGreatest>
+void Bzpop(Context& ctx) {
+  if (!TimeoutArg(ctx, ctx.args.back())) return;
+  for (const std::string_view key : ctx.args.subspan(1, ctx.args.size() - 2)) {
+    const Object* object = nullptr;
+    if (!FindOfType(ctx, key, Type::kZset, &object)) return;
+    if (IsMissing(ctx, key, object)) continue;
+    ctx.reply.Array(3);
+    ctx.reply.Bulk(key);
+    return Pop(ctx, key, kGreatest, 1, /*pairs=*/false);
+  }
+  ctx.reply.NullArray();
+}
+
+// numkeys key [key ...] MIN|MAX [COUNT count]
+void PopFromFirst(Context& ctx, Args args) {
+  PopRequest request;
+  const std::string_view error = ParsePopRequest(args, "min", "max", &request);
+  if (!error.empty()) return ctx.reply.Error(error);
+  for (const std::string_view key : request.keys) {
+    const Object* object = nullptr;
+    if (!FindOfType(ctx, key, Type::kZset, &object)) return;
+    if (IsMissing(ctx, key, object)) continue;
+    const size_t count = std::min(request.count, ZsetReader(*object).size());
+    ctx.reply.Array(2);
+    ctx.reply.Bulk(key);
+    ctx.reply.Array(count);
+    NoteEffect(ctx, request.last ? "zpopmax" : "zpopmin", key, std::to_string(count));
+    return Pop(ctx, key, request.last, count, /*pairs=*/true);
+  }
+  ctx.reply.NullArray();
+}
+
+void Zmpop(Context& ctx) { PopFromFirst(ctx, ctx.args.subspan(1)); }
+
+void Bzmpop(Context& ctx) {
+  if (!TimeoutArg(ctx, ctx.args[1])) return;
+  PopFromFirst(ctx, ctx.args.subspan(2));
+}
+
+bool BzmpopReady(Args args, const keyspace::Db& db) {
+  return ReadyOfRequest(args, db, "min", "max");
+}
+
+constexpr uint16_t kPopped = kKeyRW | kKeyAccess | kKeyDelete;
+constexpr KeySpec kZmpopKeys[] = {{.flags = kPopped, .begin = 1, .last = -1, .numbered = true}};
+constexpr KeySpec kBzmpopKeys[] = {{.flags = kPopped, .begin = 2, .last = -1, .numbered = true}};
+
+constexpr std::string_view kCost = "O(log(N)+M) where M is the number of members removed";
+constexpr std::string_view kCostOfMany =
+    "O(K)+O(M*log(N)) where K is the number of keys and M that of members removed";
+
+size_t Members(const Object& set, std::string_view /*queue*/) { return ZsetReader(set).size(); }
+
+constexpr Blocking kPops{
+    .type = Type::kZset, .servable = Members, .ready = ReadyOfKeys, .timeout_ms = TimeoutOfKeys};
+constexpr Blocking kPopsMany{
+    .type = Type::kZset, .servable = Members, .ready = BzmpopReady, .timeout_ms = TimeoutOfRequest};
+
+constexpr CommandRow kRows[] = {
+    {.name = "zpopmin",
+     .handler = Zpop<false>,
+     .arity = -2,
+     .flags = kWrite | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "5.0.0",
+     .complexity = kCost,
+     .summary = "Removes the members with the lowest scores and returns them.",
+     .key_flags = kPopped,
+     .idle = {WithoutKey<Zpop<false>>},
+     .fast_args_max = 2,
+     .events = {'z', "zpopmin"}},
+    {.name = "zpopmax",
+     .handler = Zpop<true>,
+     .arity = -2,
+     .flags = kWrite | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "5.0.0",
+     .complexity = kCost,
+     .summary = "Removes the members with the highest scores and returns them.",
+     .key_flags = kPopped,
+     .idle = {WithoutKey<Zpop<true>>},
+     .fast_args_max = 2,
+     .events = {'z', "zpopmax"}},
+    {.name = "zmpop",
+     .handler = Zmpop,
+     .arity = -4,
+     .flags = kWrite | kMovableKeys,
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "7.0.0",
+     .complexity = kCostOfMany,
+     .summary = "Removes members from the first sorted set that has any and returns them.",
+     .find_keys = FindNumberedKeys,
+     .key_specs = kZmpopKeys,
+     .events = {'z', "", EventRule::kPopsSide},
+     .effect = effects::AsNoted},
+    {.name = "bzpopmin",
+     .handler = Bzpop<false>,
+     .arity = -3,
+     .flags = kWrite | kNoScript | kBlocking | kFast,
+     .keys = {1, -2, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "5.0.0",
+     .complexity = "O(log(N))",
+     .summary = "Waits for a sorted set with members and removes the one with the lowest score.",
+     .key_flags = kPopped,
+     .blocking = &kPops,
+     .events = {'z', "zpopmin"},
+     .effect = effects::PopUnblocked},
+    {.name = "bzpopmax",
+     .handler = Bzpop<true>,
+     .arity = -3,
+     .flags = kWrite | kNoScript | kBlocking | kFast,
+     .keys = {1, -2, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "5.0.0",
+     .complexity = "O(log(N))",
+     .summary = "Waits for a sorted set with members and removes the one with the highest score.",
+     .key_flags = kPopped,
+     .blocking = &kPops,
+     .events = {'z', "zpopmax"},
+     .effect = effects::PopUnblocked},
+    {.name = "bzmpop",
+     .handler = Bzmpop,
+     .arity = -5,
+     .flags = kWrite | kBlocking | kMovableKeys,
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "7.0.0",
+     .complexity = kCostOfMany,
+     .summary = "Waits for a sorted set with members and removes some of them.",
+     .find_keys = FindNumberedKeysBehindFirst,
+     .key_specs = kBzmpopKeys,
+     .blocking = &kPopsMany,
+     .events = {'z', "", EventRule::kPopsSide},
+     .effect = effects::AsNoted},
+};
+
+}  // namespace
+
+std::span<const CommandRow> ZsetPopCommands() { return kRows; }
+
+}  // namespace kiwi::commands

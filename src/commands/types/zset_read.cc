@@ -1,0 +1,263 @@
+// Sorted sets: members, ranks, random picks and walks. Ranges are in zset_range.cc.
+#include <algorithm>
+#include <limits>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/numbers.h"
+#include "base/random.h"
+#include "commands/types/random_fields.h"
+#include "commands/core/deferred_reply.h"
+#include "commands/core/scan_options.h"
+#include "commands/types/zset_args.h"
+#include "keyspace/types/element_cursor.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::Object;
+using keyspace::ScoredMember;
+using keyspace::Type;
+using keyspace::ZsetReader;
+using protocol::ReplyWriter;
+
+bool FindZset(Context& ctx, const Object** object) {
+  return FindOfType(ctx, ctx.args[1], Type::kZset, object);
+}
+
+void Zcard(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  ctx.reply.Integer(object == nullptr ? 0 : static_cast<int64_t>(ZsetReader(*object).size()));
+}
+
+void ReplyScore(Context& ctx, const Object* object, std::string_view member) {
+  const auto score = object == nullptr ? std::nullopt : ZsetReader(*object).Score(member);
+  score ? ctx.reply.Double(*score) : ctx.reply.Null();
+}
+
+void Zscore(Context& ctx) {
+  const Object* object = nullptr;
+  if (FindZset(ctx, &object)) ReplyScore(ctx, object, ctx.args[2]);
+}
+
+void Zmscore(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  ctx.reply.Array(ctx.args.size() - 2);
+  for (const std::string_view member : ctx.args.subspan(2)) ReplyScore(ctx, object, member);
+}
+
+template <bool kReverse>
+void Zrank(Context& ctx) {
+  const bool with_score = ctx.args.size() == 4 && EqualsIgnoreCase(ctx.args[3], "withscore");
+  if (ctx.args.size() > 3 && !with_score) {  // to Redis 7.0 any further argument is one too many
+    return ReplyArityError(ctx, kReverse ? "zrevrank" : "zrank");
+  }
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  std::optional<ZsetReader> set;
+  if (object != nullptr) set.emplace(*object);
+  const auto rank = set ? set->Rank(ctx.args[2]) : std::nullopt;
+  if (!rank) return with_score ? ctx.reply.NullArray() : ctx.reply.Null();
+  if (with_score) ctx.reply.Array(2);
+  ctx.reply.Integer(static_cast<int64_t>(kReverse ? set->size() - 1 - *rank : *rank));
+  if (with_score) ctx.reply.Double(set->At(*rank).score);
+}
+
+// Picks `count` of the members: different ones, or as many as there are; below 0: so many independent
+// ones.
+template <typename At>  // at(i): the member at a position below size
+void PickMembers(ReplyWriter& reply, uint64_t seed, size_t size, At at, int64_t count,
+                 bool with_scores) {
+  Random random(seed);
+  const auto pick = [&](size_t i) { ReplyMember(reply, at(i), with_scores); };
+  if (count < 0) {
+    ReplyBound bound(reply);
+    const auto picks = static_cast<uint64_t>(-count);
+    if (!bound.Admits(picks)) return;
+    ReplyMemberCount(reply, static_cast<size_t>(picks), with_scores);
+    for (uint64_t i = 0; i < picks; ++i) {
+      pick(random.Below(size));
+      if (bound.Exceeded()) return;
+    }
+    return;
+  }
+  const auto wanted = static_cast<size_t>(std::min<uint64_t>(static_cast<uint64_t>(count), size));
+  ReplyMemberCount(reply, wanted, with_scores);
+  if (wanted < size) return PickPositions(random, size, wanted, pick);
+  for (size_t i = 0; i < size; ++i) pick(i);
+}
+
+void Zrandmember(Context& ctx) {
+  constexpr int64_t kMax = std::numeric_limits<int64_t>::max();
+  const bool many = ctx.args.size() > 2;
+  int64_t count = 0;
+  if (many && !RangeArg(ctx, ctx.args[2], -kMax, kMax, &count)) return;
+  const bool with_scores = ctx.args.size() == 4;
+  if (ctx.args.size() > 4 || (with_scores && !EqualsIgnoreCase(ctx.args[3], "withscores"))) {
+    return ctx.reply.Error(kSyntaxError);
+  }
+  if (with_scores && (count < -kMax / 2 || count > kMax / 2)) {
+    return ctx.reply.Error("ERR value is out of range");
+  }
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  if (!many) {
+    if (object == nullptr) return ctx.reply.Null();
+    const ZsetReader set(*object);
+    return ctx.reply.Bulk(set.At(Random(ctx.seed).Below(set.size())).member);
+  }
+  if (object == nullptr || count == 0) return ctx.reply.Array(0);
+  const ZsetReader set(*object);
+  if (ctx.rest != nullptr && AreManyPicks(*object, set.size(), count)) {
+    if (!ctx.rest->Accepts()) return;
+    keyspace::ElementWalk held = HoldElements(ctx.keyspace, *object);
+    return ctx.rest->Add(
+        ctx.reply, 0,
+        [held = std::move(held), count, with_scores, seed = ctx.seed](ReplyWriter& reply) {
+          std::vector<ScoredMember> items;
+          items.reserve(held.size);
+          held.for_each([&](const keyspace::Element& member) {
+            items.push_back({member.text, member.score});
+          });
+          PickMembers(
+              reply, seed, items.size(), [&](size_t i) { return items[i]; }, count, with_scores);
+          return true;
+        });
+  }
+  const auto at = [&](size_t i) {  // by position, which is faster than by rank
+    return set.tree() != nullptr ? set.tree()->AtPosition(i) : set.At(i);
+  };
+  PickMembers(ctx.reply, ctx.seed, set.size(), at, count, with_scores);
+}
+
+void AddScored(ScanReply& scan, const ScoredMember& item) {
+  char score[kMaxDoubleChars];
+  scan.Add(item.member);
+  scan.Add({score, static_cast<size_t>(FormatDouble(score, item.score) - score)});
+}
+
+void Zscan(Context& ctx) {
+  ScanOptions options;
+  if (!ParseCursor(ctx, ctx.args[2], &options.cursor)) return;
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  if (object == nullptr) return ReplyScan(ctx, 0, {});
+  if (!ParseScanOptions(ctx, 3, false, &options)) return;
+  // More would hold up writes; who scans goes on with the cursor.
+  const size_t count = std::min(options.count, kMaxStepsAtOnce);
+  const ZsetReader set(*object);
+  ScanReply scan(ctx.reply);
+  const bool may_leave = ctx.rest != nullptr;
+  const uint64_t next = set.Scan(options.cursor, count, [&](const ScoredMember& item) {
+    if (may_leave && options.match.slow()) return;
+    if (options.match.Matches(item.member)) AddScored(scan, item);
+  });
+  if (!may_leave || !options.match.slow()) return scan.End(next);
+  scan.TakeBack();
+  if (!ctx.rest->Accepts()) return;
+  // The pattern is tried behind the locks.
+  std::vector<std::pair<std::string, double>> items;
+  set.Scan(options.cursor, count,
+           [&](const ScoredMember& item) { items.emplace_back(item.member, item.score); });
+  ctx.rest->Add(ctx.reply, 0,
+                [items = std::move(items), match = options.match, next](ReplyWriter& reply) {
+                  ScanReply matching(reply);
+                  for (const auto& [member, score] : items) {
+                    if (match.Matches(member)) AddScored(matching, {member, score});
+                  }
+                  matching.End(next);
+                  return true;
+                });
+}
+
+constexpr CommandRow kRows[] = {
+    {.name = "zcard",
+     .handler = Zcard,
+     .arity = 2,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "1.2.0",
+     .complexity = "O(1)",
+     .summary = "Returns the number of members of a sorted set.",
+     .key_flags = kKeyRO},
+    {.name = "zscore",
+     .handler = Zscore,
+     .arity = 3,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "1.2.0",
+     .complexity = "O(1)",
+     .summary = "Returns the score of a member.",
+     .key_flags = kKeyRO | kKeyAccess},
+    {.name = "zmscore",
+     .handler = Zmscore,
+     .arity = -3,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "6.2.0",
+     .complexity = "O(N) where N is the number of members to look up",
+     .summary = "Returns the scores of several members.",
+     .key_flags = kKeyRO | kKeyAccess},
+    {.name = "zrank",
+     .handler = Zrank<false>,
+     .arity = -3,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "2.0.0",
+     .complexity = "O(log(N))",
+     .summary = "Returns how many members have a lower score.",
+     .key_flags = kKeyRO | kKeyAccess},
+    {.name = "zrevrank",
+     .handler = Zrank<true>,
+     .arity = -3,
+     .flags = kReadOnly | kFast,
+     .keys = {1, 1, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "2.0.0",
+     .complexity = "O(log(N))",
+     .summary = "Returns how many members have a higher score.",
+     .key_flags = kKeyRO | kKeyAccess},
+    {.name = "zrandmember",
+     .handler = Zrandmember,
+     .arity = -2,
+     .flags = kReadOnly,
+     .keys = {1, 1, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "6.2.0",
+     .complexity = "O(N) where N is the number of members to return",
+     .summary = "Returns random members of a sorted set.",
+     .key_flags = kKeyRO | kKeyAccess,
+     .tips = "nondeterministic_output"},
+    {.name = "zscan",
+     .handler = Zscan,
+     .arity = -3,
+     .flags = kReadOnly,
+     .keys = {1, 1, 1},
+     .group = Group::kSortedSet,
+     .categories = kCatSortedSet,
+     .since = "2.8.0",
+     .complexity = "O(1) for every call, O(N) for a walk over N members",
+     .summary = "Returns the next members of a walk over a sorted set, with their scores.",
+     .key_flags = kKeyRO | kKeyAccess,
+     .tips = "nondeterministic_output"},
+};
+
+}  // namespace
+
+std::span<const CommandRow> ZsetReadCommands() { return kRows; }
+
+}  // namespace kiwi::commands

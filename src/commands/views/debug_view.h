@@ -1,0 +1,33 @@
+// What DEBUG does to a running server, so that tests meet what is rare. Implemented by the server; any
+// thread.
+#pragma once
+
+#include <cstdint>
+
+#include "base/status.h"
+#include "keyspace/keyspace.h"
+
+namespace kiwi::commands {
+
+class DebugView {
+ public:
+  virtual ~DebugView() = default;
+
+  virtual void SetActiveExpire(bool on) = 0;
+  // Pauses the periodic work that a single Redis server has as well; the cluster's goes on.
+  virtual void PauseCron(bool on) = 0;
+  // Writes a checkpoint and loads it, as a restart would.
+  virtual Status Reload() = 0;
+  // Occupies the executing thread, in pieces: returns early when the server shuts down.
+  virtual void SleepUs(int64_t us) = 0;
+  // Occupies it as a slow reader of these shards: holds them shared.
+  virtual void HoldShards(keyspace::ShardSet shards, int64_t us) = 0;
+  virtual int ShardHolders() const = 0;  // calls of HoldShards that hold them now
+  virtual void ReleaseShards() = 0;      // ends those before their time
+  // Before what a read has left (commands/core/deferred_reply.h) is run: waits while PauseReads says so.
+  virtual void BeforeRest() = 0;
+  virtual void PauseReads(bool on) = 0;
+  virtual int PausedReads() const = 0;
+};
+
+}  // namespace kiwi::commands

@@ -1,0 +1,100 @@
+// Settings for client connections. Sessions read them whenever they need them, and CONFIG SET can change them
+// at any time.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "commands/core/command.h"
+#include "commands/views/session_view.h"
+#include "runtime/priority.h"
+
+namespace kiwi::server {
+
+// client-output-buffer-limit of a class of clients; 0: no limit.
+struct OutputLimit {
+  size_t hard_bytes = 0;
+  size_t soft_bytes = 0;
+  int64_t soft_seconds = 0;
+};
+
+enum class DebugAccess : uint8_t { kNo, kLocal, kYes };
+
+// Thread-safe.
+class ClientSettings {
+ public:
+  explicit ClientSettings(DebugAccess debug_access);
+
+  void SetTimeout(int64_t ms) { timeout_ms_ = ms; }
+  int64_t timeout_ms() const { return timeout_ms_.load(kRelaxed); }
+  void SetQueryBufferLimit(size_t bytes) { query_buffer_limit_ = bytes; }
+  size_t query_buffer_limit() const { return query_buffer_limit_.load(kRelaxed); }
+  void SetOutputLimits(const OutputLimit& normal, const OutputLimit& pubsub,
+                       const OutputLimit& replica);
+  OutputLimit output_limit() const { return normal_output_.Get(); }
+  OutputLimit pubsub_output_limit() const { return pubsub_output_.Get(); }
+  OutputLimit replica_output_limit() const { return replica_output_.Get(); }
+  // Unsent replies beyond which a connection is neither read nor executed further.
+  void SetReplyBacklog(size_t bytes) { reply_backlog_bytes_ = bytes; }
+  size_t reply_backlog() const { return reply_backlog_bytes_.load(kRelaxed); }
+  bool DebugAllowed(bool local) const {
+    return debug_access_ == DebugAccess::kYes || (debug_access_ == DebugAccess::kLocal && local);
+  }
+
+  // Sets the priorities for connections that have not used CLIENT PRIORITY. high, low: full names of commands.
+  // others: all other commands. users: levels that replace `others` for these users, and limit their commands.
+  using UserPriorities = std::map<std::string, runtime::Priority, std::less<>>;
+  void SetDefaultPriorities(runtime::Priority others, UserPriorities users,
+                            const std::vector<std::string>& high,
+                            const std::vector<std::string>& low) KIWI_EXCLUDES(mu_);
+  // Which of the tables of DefaultPriority holds for this user.
+  size_t PriorityTableOf(std::string_view user) const KIWI_EXCLUDES(mu_);
+  runtime::Priority DefaultPriority(const commands::Command& command, size_t table) const {
+    return default_priorities_[table][static_cast<size_t>(command.id)].load(kRelaxed);
+  }
+  // For connections that have not used CLIENT CONSISTENCY.
+  void SetDefaultConsistency(commands::ReadConsistency reads) { default_consistency_ = reads; }
+  commands::ReadConsistency default_consistency() const {
+    return default_consistency_.load(kRelaxed);
+  }
+
+ private:
+  static constexpr auto kRelaxed = std::memory_order_relaxed;
+
+  struct AtomicOutputLimit {
+    void Set(const OutputLimit& limit);
+    OutputLimit Get() const {
+      return {.hard_bytes = hard_bytes.load(kRelaxed),
+              .soft_bytes = soft_bytes.load(kRelaxed),
+              .soft_seconds = soft_seconds.load(kRelaxed)};
+    }
+    std::atomic<size_t> hard_bytes{0};
+    std::atomic<size_t> soft_bytes{0};
+    std::atomic<int64_t> soft_seconds{0};
+  };
+
+  const DebugAccess debug_access_;
+  std::atomic<int64_t> timeout_ms_{0};
+  std::atomic<size_t> query_buffer_limit_{size_t{1} << 30};
+  std::atomic<size_t> reply_backlog_bytes_{size_t{1} << 20};
+  AtomicOutputLimit normal_output_;
+  AtomicOutputLimit pubsub_output_;
+  AtomicOutputLimit replica_output_;
+  // By command id. The first table is for users without a level, then comes one for each level.
+  static constexpr size_t kPriorityTables = 1 + runtime::kPriorityCount;
+  using PriorityTable = std::vector<std::atomic<runtime::Priority>>;
+  std::array<PriorityTable, kPriorityTables> default_priorities_;
+  std::atomic<commands::ReadConsistency> default_consistency_{commands::ReadConsistency{}};
+  mutable Mutex mu_;
+  UserPriorities user_priorities_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::server

@@ -1,0 +1,111 @@
+#include "connection/push_queue.h"
+
+#include <utility>
+
+#include "connection/client_settings.h"
+
+namespace kiwi::server {
+namespace {
+
+constexpr size_t kOverhead = 64;  // of a queued message beside its bytes
+
+// Queues to which this thread has added the first message, and whose loops do not know yet.
+thread_local std::vector<std::shared_ptr<PushQueue>> t_unaware;
+
+}  // namespace
+
+void PushQueue::Add(const PushMessage& message) {
+  MutexLock lock(mu_);
+  if (closed_ || overflow_) return;
+  bytes_ += message->size() + kOverhead;
+  const OutputLimit limit =
+      replica_ ? settings_.replica_output_limit() : settings_.pubsub_output_limit();
+  if (limit.hard_bytes != 0 && bytes_ > limit.hard_bytes) {
+    Drop();
+  } else {
+    messages_.push_back(message);
+  }
+  Tell();
+}
+
+void PushQueue::End() {
+  MutexLock lock(mu_);
+  Drop();
+  Tell();
+}
+
+void PushQueue::ServeReplica() {
+  MutexLock lock(mu_);
+  replica_ = true;
+}
+
+void PushQueue::Drop() {
+  overflow_ = true;
+  messages_ = {};
+}
+
+void PushQueue::Tell() {
+  if (!std::exchange(told_, true)) t_unaware.push_back(shared_from_this());
+}
+
+void PushQueue::Wake() {
+  if (t_unaware.empty()) [[likely]]
+    return;
+  for (const std::shared_ptr<PushQueue>& queue : t_unaware) {
+    MutexLock lock(queue->mu_);
+    queue->Post();
+  }
+  t_unaware.clear();
+}
+
+// Without a loop the connection is on its way to one, and SetLoop posts again.
+void PushQueue::Post() {
+  told_ = false;
+  if (loop_ == nullptr || closed_) return;
+  self_ = shared_from_this();
+  posted_to_ = loop_;
+  told_ = loop_->Post(this);
+  if (!told_) self_.reset();
+}
+
+void PushQueue::SetLoop(net::Loop* loop) {
+  MutexLock lock(mu_);
+  loop_ = loop;
+  PostIfAny();
+}
+
+void PushQueue::Remind() {
+  MutexLock lock(mu_);
+  PostIfAny();
+}
+
+void PushQueue::PostIfAny() {
+  if (!told_ && (overflow_ || !messages_.empty())) Post();
+}
+
+void PushQueue::Close() {
+  MutexLock lock(mu_);
+  closed_ = true;
+  messages_ = {};
+}
+
+bool PushQueue::Take(std::vector<PushMessage>* messages) {
+  MutexLock lock(mu_);
+  messages->swap(messages_);
+  bytes_ = 0;
+  return !overflow_;
+}
+
+void PushQueue::RunOnLoop() {
+  std::shared_ptr<PushQueue> self;
+  {
+    MutexLock lock(mu_);
+    self = std::move(self_);
+    told_ = false;
+    if (closed_) return;
+    if (loop_ != posted_to_) return Post();  // the connection has moved meanwhile
+  }
+  receiver_->OnPushes();
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,150 @@
+#include "membership/membership_admin.h"
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+#include <utility>
+
+#include "base/log.h"
+
+namespace kiwi::server {
+namespace {
+
+constexpr int64_t kChangeMs = 10'000;
+constexpr int64_t kTransferMs = 5'000;
+
+bool Contains(const std::vector<raft::NodeId>& ids, raft::NodeId id) {
+  return std::binary_search(ids.begin(), ids.end(), id);
+}
+
+std::string PartOf(const raft::NodeStatus& status, bool removed) {
+  const raft::Membership& conf = status.membership;
+  if (removed) return "removed";
+  if (!status.takes_part) return "waiting";
+  if (status.distrusted) return "distrusted";
+  if (Contains(conf.voters, status.id) || Contains(conf.voters_outgoing, status.id)) return "voter";
+  if (Contains(conf.learners, status.id)) return "learner";
+  return conf.voters.empty() ? "joining" : "removed";
+}
+
+}  // namespace
+
+GroupAdmin::GroupAdmin(const OwnNode& own, std::function<void()> request_restart)
+    : own_(own), joining_(own, std::move(request_restart)) {}
+
+// --- what there is ---
+
+commands::GroupReport GroupAdmin::Report() {
+  const raft::NodeStatus status = own_.node().GetStatus();
+  Cluster* const cluster = own_.cluster;
+  commands::GroupReport report;
+  report.cluster_id = status.membership.cluster_id;
+  report.node_id = status.id;
+  report.leader_id = status.leader;
+  report.part = PartOf(status, cluster != nullptr && cluster->removed());
+  DescribeMembers(status, &report);
+  if (cluster == nullptr) return report;
+  for (const raft::SnapshotProgress& snapshot : cluster->mover().progress()) {
+    report.snapshots.push_back(
+        {.peer = snapshot.peer,
+         .sending = snapshot.direction == raft::SnapshotProgress::Direction::kSending,
+         .bytes_done = snapshot.bytes_done,
+         .bytes_estimated = snapshot.estimated_bytes,
+         .started_unix_ms = snapshot.started_unix_ms});
+  }
+  return report;
+}
+
+void GroupAdmin::DescribeMembers(const raft::NodeStatus& status, commands::GroupReport* report) {
+  Cluster* const cluster = own_.cluster;
+  const int64_t lag_now_ms = own_.clock->MonotonicNs() / 1'000'000;
+  const int64_t link_now_ms = SystemClock().MonotonicNs() / 1'000'000;  // as the transport's
+  std::vector<raft::PeerLinkStats> links;
+  if (cluster != nullptr) links = cluster->transport().stats();
+  const auto lag_ms = [&](raft::LogIndex match) -> int64_t {
+    return cluster != nullptr ? cluster->lag_times().LagMs(lag_now_ms, match) : 0;
+  };
+  for (const raft::Member& known : status.membership.members) {
+    commands::MemberReport member{.id = known.id,
+                                  .raft = {known.raft_host, known.raft_port},
+                                  .client = {known.client_host, known.client_port}};
+    if (known.id == status.leader) report->leader_client = member.client;
+    const bool voter = Contains(status.membership.voters, known.id);
+    member.role = known.id == status.leader ? "leader" : voter ? "voter" : "learner";
+    for (const raft::PeerLinkStats& link : links) {
+      if (link.id != known.id) continue;
+      member.connected = link.connected;
+      if (link.last_contact_ms >= 0) {
+        member.last_contact_ms = std::max<int64_t>(0, link_now_ms - link.last_contact_ms);
+      }
+    }
+    if (known.id == status.id) {
+      member.connected = true;
+      member.last_contact_ms = 0;
+    }
+    for (const raft::Core::PeerProgress& peer : status.peers) {
+      if (peer.id != known.id) continue;
+      member.state = peer.state;
+      member.match = static_cast<int64_t>(peer.match);
+      member.lag_entries =
+          static_cast<int64_t>(status.last_index - std::min(status.last_index, peer.match));
+      member.lag_ms = member.lag_entries == 0 ? 0 : lag_ms(peer.match);
+    }
+    report->members.push_back(std::move(member));
+  }
+}
+
+// --- changes ---
+
+Status GroupAdmin::TransferLeader(uint64_t id) {
+  KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
+  raft::Node& node = own_.node();
+  if (!node.is_leader()) return cluster->NotLeader();
+  if (id == node.id()) return {};
+  const Status begun = node.TransferLeadership(id);
+  if (begun.code() == StatusCode::kNotLeader) return cluster->NotLeader();
+  KIWI_RETURN_IF_ERROR(begun);
+  const int64_t deadline_ns = own_.clock->MonotonicNs() + kTransferMs * 1'000'000;
+  while (node.is_leader() || node.leader() == raft::kNoNode) {
+    if (own_.draining() || own_.clock->MonotonicNs() > deadline_ns) {
+      return {StatusCode::kAborted, "no other node took over the leadership in time"};
+    }
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+  return {};
+}
+
+Status GroupAdmin::AddNode(uint64_t id, const commands::HostPort& raft,
+                           const commands::HostPort& client) {
+  KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
+  return cluster->AddNode({.id = id,
+                           .raft_host = raft.host,
+                           .raft_port = raft.port,
+                           .client_host = client.host,
+                           .client_port = client.port},
+                          kChangeMs);
+}
+
+Status GroupAdmin::PromoteNode(uint64_t id, bool force) {
+  KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
+  return cluster->PromoteNode(id, force, kChangeMs);
+}
+
+Status GroupAdmin::RemoveNode(uint64_t id, bool force) {
+  KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
+  KIWI_LOG(kInfo, "removing a node id={} force={}", id, force);
+  return cluster->RemoveNode(id, force, kChangeMs);
+}
+
+Status GroupAdmin::SetAddress(uint64_t id, const commands::HostPort& raft) {
+  KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
+  return cluster->SetAddress(id, raft.host, raft.port, kChangeMs);
+}
+
+Status GroupAdmin::AcceptLoss() {
+  Cluster* const cluster = own_.cluster;
+  const bool begins = cluster != nullptr && !own_.node().takes_part();
+  return begins ? cluster->BeginWithoutMissing() : own_.engine->AcceptLoss();
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,127 @@
+#include "pubsub/channels.h"
+
+#include <utility>
+
+#include "base/glob.h"
+#include "protocol/reply_writer.h"
+
+namespace kiwi::server {
+namespace {
+
+using protocol::ReplyWriter;
+
+PushMessage Encode(std::string_view type, std::string_view pattern, std::string_view channel,
+                   std::string_view message) {
+  constexpr size_t kFraming = 64;
+  auto bytes = std::make_shared<std::string>();
+  bytes->reserve(kFraming + pattern.size() + channel.size() + message.size());
+  ReplyWriter writer(bytes.get(), 2);
+  const bool by_pattern = type == "pmessage";
+  writer.Array(by_pattern ? 4 : 3);
+  writer.Bulk(type);
+  if (by_pattern) writer.Bulk(pattern);
+  writer.Bulk(channel);
+  writer.Bulk(message);
+  return bytes;
+}
+
+void SendToAll(const Channel& channel, const PushMessage& message) {
+  for (const Subscription* subscription : channel.subscribers) subscription->queue->Add(message);
+}
+
+}  // namespace
+
+std::string_view Channels::Add(SubscriptionKind kind, std::string_view name,
+                               Subscription* subscription) {
+  WriterLock lock(mu_);
+  Table& names = tables_[static_cast<size_t>(kind)];
+  auto found = names.find(name);
+  if (found == names.end()) {
+    found = names.emplace(name, Channel()).first;
+    found->second.name = found->first;
+  }
+  Channel& channel = found->second;
+  subscription->channel = &channel;
+  subscription->place = channel.subscribers.size();
+  channel.subscribers.push_back(subscription);
+  if (kind != SubscriptionKind::kShardChannel) ++listeners_;
+  NoteChange(kind, name);
+  return channel.name;
+}
+
+void Channels::Remove(SubscriptionKind kind, Subscription* subscription) {
+  WriterLock lock(mu_);
+  Channel& channel = *subscription->channel;
+  NoteChange(kind, channel.name);
+  if (kind != SubscriptionKind::kShardChannel) --listeners_;
+  Subscription* const last = channel.subscribers.back();
+  last->place = subscription->place;
+  channel.subscribers[last->place] = last;
+  channel.subscribers.pop_back();
+  if (!channel.subscribers.empty()) return;
+  Table& names = tables_[static_cast<size_t>(kind)];
+  names.erase(names.find(channel.name));
+}
+
+uint64_t Channels::Deliver(SubscriptionKind kind, std::string_view channel,
+                           std::string_view message) const {
+  const bool sharded = kind == SubscriptionKind::kShardChannel;
+  ReaderLock lock(mu_);
+  uint64_t receivers = 0;
+  if (const auto found = table(kind).find(channel); found != table(kind).end()) {
+    SendToAll(found->second, Encode(sharded ? "smessage" : "message", {}, channel, message));
+    receivers = found->second.subscribers.size();
+  }
+  if (sharded) return receivers;  // patterns are not for these
+  for (const auto& [pattern, subscribed] : table(SubscriptionKind::kPattern)) {
+    if (!GlobMatch(pattern, channel)) continue;
+    SendToAll(subscribed, Encode("pmessage", pattern, channel, message));
+    receivers += subscribed.subscribers.size();
+  }
+  return receivers;
+}
+
+size_t Channels::Count(SubscriptionKind kind) const {
+  ReaderLock lock(mu_);
+  return table(kind).size();
+}
+
+uint64_t Channels::Subscribers(SubscriptionKind kind, std::string_view name) const {
+  ReaderLock lock(mu_);
+  const auto found = table(kind).find(name);
+  return found == table(kind).end() ? 0 : found->second.subscribers.size();
+}
+
+std::vector<SubscriberCount> Channels::List(SubscriptionKind kind) const {
+  ReaderLock lock(mu_);
+  std::vector<SubscriberCount> list;
+  list.reserve(table(kind).size());
+  for (const auto& [name, channel] : table(kind)) {
+    list.push_back({.kind = kind, .name = name, .count = channel.subscribers.size()});
+  }
+  return list;
+}
+
+void Channels::NoteChange(SubscriptionKind kind, std::string_view name) {
+  if (!notes_changes_) return;
+  changes_[static_cast<size_t>(kind)].emplace(name);
+  changed_ = true;
+}
+
+std::vector<SubscriberCount> Channels::TakeChanges() {
+  std::vector<SubscriberCount> list;
+  WriterLock lock(mu_);
+  changed_ = false;
+  for (size_t i = 0; i < changes_.size(); ++i) {
+    const auto kind = static_cast<SubscriptionKind>(i);
+    while (!changes_[i].empty()) {
+      std::string name = std::move(changes_[i].extract(changes_[i].begin()).value());
+      const auto found = table(kind).find(name);
+      const uint64_t count = found == table(kind).end() ? 0 : found->second.subscribers.size();
+      list.push_back({.kind = kind, .name = std::move(name), .count = count});
+    }
+  }
+  return list;
+}
+
+}  // namespace kiwi::server

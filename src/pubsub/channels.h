@@ -1,0 +1,90 @@
+// Who listens to what on this node: channels, patterns and shard channels, each with its subscribers.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <unordered_set>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/string_hash.h"
+#include "commands/views/pubsub_view.h"
+#include "connection/push_queue.h"
+
+namespace kiwi::server {
+
+using commands::SubscriptionKind;
+
+struct Channel;
+
+// One client's subscription to one name. The client owns it; the rest is guarded by Channels.
+struct Subscription {
+  explicit Subscription(std::shared_ptr<PushQueue> client) : queue(std::move(client)) {}
+
+  const std::shared_ptr<PushQueue> queue;
+  Channel* channel = nullptr;
+  size_t place = 0;  // among the channel's subscribers
+};
+
+struct Channel {
+  std::string_view name;  // the key under which it is stored
+  std::vector<Subscription*> subscribers;
+};
+
+// How many subscribers a name has.
+struct SubscriberCount {
+  SubscriptionKind kind = SubscriptionKind::kChannel;
+  std::string name;
+  uint64_t count = 0;
+};
+
+// Thread-safe.
+class Channels {
+ public:
+  // Returns the name, which lives as long as the subscription. It must be removed before it is destroyed.
+  std::string_view Add(SubscriptionKind kind, std::string_view name, Subscription* subscription)
+      KIWI_EXCLUDES(mu_);
+  void Remove(SubscriptionKind kind, Subscription* subscription) KIWI_EXCLUDES(mu_);
+
+  // Sends a message to the subscribers on this node and returns their number. PushQueue::Wake is to
+  // follow. kind: as PubsubView::Publish.
+  uint64_t Deliver(SubscriptionKind kind, std::string_view channel, std::string_view message) const
+      KIWI_EXCLUDES(mu_);
+  // False: nobody listens to any channel, which saves others the work of making messages.
+  bool has_listeners() const { return listeners_.load(std::memory_order_relaxed) != 0; }
+
+  size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // of names
+  uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const KIWI_EXCLUDES(mu_);
+  std::vector<SubscriberCount> List(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);
+
+  // Notes the names whose counts change from now on, for other nodes.
+  void NoteChanges() { notes_changes_ = true; }
+  bool changed() const { return changed_.load(std::memory_order_relaxed); }
+  // Their present counts, since the last call.
+  std::vector<SubscriberCount> TakeChanges() KIWI_EXCLUDES(mu_);
+
+ private:
+  using Table = std::unordered_map<std::string, Channel, StringHash, std::equal_to<>>;
+  using Names = std::unordered_set<std::string, StringHash, std::equal_to<>>;
+
+  const Table& table(SubscriptionKind kind) const KIWI_REQUIRES_SHARED(mu_) {
+    return tables_[static_cast<size_t>(kind)];
+  }
+  void NoteChange(SubscriptionKind kind, std::string_view name) KIWI_REQUIRES(mu_);
+
+  std::atomic<size_t> listeners_{0};  // to channels and patterns
+  std::atomic<bool> notes_changes_{false};
+  std::atomic<bool> changed_{false};
+
+  mutable SharedMutex mu_;
+  std::array<Table, commands::kSubscriptionKinds> tables_ KIWI_GUARDED_BY(mu_);
+  std::array<Names, commands::kSubscriptionKinds> changes_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::server

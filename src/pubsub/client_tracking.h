@@ -1,0 +1,50 @@
+// CLIENT TRACKING of one connection.
+#pragma once
+
+#include <memory>
+
+#include "commands/core/command.h"
+#include "commands/views/tracking_view.h"
+#include "pubsub/tracking.h"
+
+namespace kiwi::server {
+
+class Subscriptions;
+
+// Belongs to the thread that executes the client's batch, else to its loop.
+class ClientTracking final : public commands::TrackingView {
+ public:
+  // All outlive it.
+  ClientTracking(Tracking* tracking, Subscriptions* subscriptions,
+                 const std::shared_ptr<ClientRecord>* record)
+      : tracking_(tracking), subscriptions_(subscriptions), record_(*record) {}
+  ~ClientTracking() override { Disable(); }
+
+  bool on() const { return client_ != nullptr; }
+  // Returns true if the keys that the command reads, or the transaction that it executes, are tracked. Call
+  // this once for a command: it uses up what CLIENT CACHING has said.
+  bool Decide(const commands::Command& command);
+  // The command has read its keys, whose shards are held.
+  void NoteRead(const commands::Command& command, commands::Args args);
+
+  // --- commands::TrackingView ---
+  const commands::TrackingOptions* options() const override {
+    return client_ == nullptr ? nullptr : &client_->options;
+  }
+  bool caching_given() const override { return caching_given_; }
+  bool redirect_broken() const override { return record_->Has(ClientRecord::kRedirectBroken); }
+  void Enable(commands::TrackingOptions options) override;
+  void Disable() override;
+  void GiveCaching() override { caching_given_ = true; }
+
+ private:
+  void Show();
+
+  Tracking* const tracking_;
+  Subscriptions* const subscriptions_;
+  const std::shared_ptr<ClientRecord>& record_;
+  std::shared_ptr<const TrackedClient> client_;  // null: off
+  bool caching_given_ = false;
+};
+
+}  // namespace kiwi::server

@@ -1,0 +1,61 @@
+#include "pubsub/keyspace_events.h"
+
+#include <string>
+#include <utility>
+
+namespace kiwi::server {
+
+using keyspace::EventClass;
+
+void KeyspaceEvents::OnKeyChanged(const keyspace::KeyChange& change) {
+  next_.OnKeyChanged(change);
+  if (change.cause == nullptr || !(Wanted(~int64_t{0}) || feed_.any())) [[likely]]
+    return;
+  change.cause->at_end = this;
+  // A value that changes its encoding, or is stored over another one, changes more than once.
+  const bool again =
+      !changed_.empty() && changed_.back().db == change.db && changed_.back().key == change.key;
+  if (!again) {
+    changed_.push_back(
+        {.db = change.db, .key = std::string(change.key), .created = change.created});
+  }
+  changed_.back().exists = change.object != nullptr;
+  changed_.back().expires = change.object != nullptr && change.object->has_expiry();
+}
+
+void KeyspaceEvents::OnCommandDone(const keyspace::Db& db) {
+  const std::vector<commands::ChangedKey> changed = std::exchange(changed_, {});
+  if (feed_.any()) feed_.NoteCommand(db, changed);
+  if (!Wanted(~int64_t{0})) return;
+  for (const commands::ChangedKey& change : changed) {
+    commands::ForEachKeyEvent(change, *db.moment().cause,
+                              [&](char event_class, std::string_view event) {
+                                Publish(event_class, event, change.db, change.key);
+                              });
+  }
+}
+
+void KeyspaceEvents::OnKeyExpired(int db, std::string_view key) {
+  next_.OnKeyExpired(db, key);
+  if (feed_.any()) feed_.NoteExpired(db, key);
+  if (Wanted(EventClass('x'))) Publish('x', "expired", db, key);
+}
+
+void KeyspaceEvents::OnKeysMissed(const std::vector<keyspace::MissedKey>& missed) {
+  for (const keyspace::MissedKey& key : missed) Publish('m', "keymiss", key.db, key.key);
+}
+
+void KeyspaceEvents::Publish(char event_class, std::string_view event, int db,
+                             std::string_view key) {
+  const int64_t wanted = classes();
+  if ((wanted & EventClass(event_class)) == 0) return;
+  const std::string suffix = "@" + std::to_string(db) + "__:";
+  if ((wanted & EventClass('K')) != 0) {
+    channels_.Deliver(SubscriptionKind::kChannel, "__keyspace" + suffix + std::string(key), event);
+  }
+  if ((wanted & EventClass('E')) != 0) {
+    channels_.Deliver(SubscriptionKind::kChannel, "__keyevent" + suffix + std::string(event), key);
+  }
+}
+
+}  // namespace kiwi::server

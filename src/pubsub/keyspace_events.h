@@ -1,0 +1,59 @@
+// Publishes changes of keys to this node's subscribers, as notify-keyspace-events asks for, and passes them
+// to the replication feed. Every node raises the events from what it applies; nothing is sent between nodes.
+#pragma once
+
+#include <string_view>
+#include <vector>
+
+#include "commands/core/key_events.h"
+#include "keyspace/change.h"
+#include "keyspace/keyspace.h"
+#include "pubsub/channels.h"
+#include "replication/feed.h"
+
+namespace kiwi::server {
+
+// Told of changes by the applier, and of missed keys by whoever runs reads.
+class KeyspaceEvents final : public keyspace::ChangeListener {
+ public:
+  // next: is told of all changes first. All outlive it.
+  KeyspaceEvents(const keyspace::Keyspace* keyspace, const Channels* channels,
+                 ReplicationFeed* feed, keyspace::ChangeListener* next)
+      : keyspace_(*keyspace), channels_(*channels), feed_(*feed), next_(*next) {}
+
+  // --- keyspace::ChangeListener ---
+  void OnKeyChanged(const keyspace::KeyChange& change) override;
+  void OnKeyExpired(int db, std::string_view key) override;
+  void OnCommandDone(const keyspace::Db& db) override;
+  void OnRecordApplied() override { feed_.EndRecord(); }
+  void OnContentsReplaced() override { feed_.CloseAll(); }
+  void OnDatabaseChanged(int db) override { next_.OnDatabaseChanged(db); }
+  void OnPublished(bool sharded, std::string_view channel, std::string_view message) override {
+    channels_.Deliver(sharded ? SubscriptionKind::kShardChannel : SubscriptionKind::kChannel,
+                      channel, message);
+    feed_.Publish(sharded, channel, message);
+  }
+  void OnEntryApplied() override {
+    feed_.EndEntry();
+    next_.OnEntryApplied();
+  }
+
+  // Returns true if somebody may want to know which keys reads do not find.
+  bool wants_misses() const { return Wanted(keyspace::EventClass('m')); }
+  void OnKeysMissed(const std::vector<keyspace::MissedKey>& missed);
+
+ private:
+  int64_t classes() const {
+    return keyspace_.Get(&keyspace::KeyspaceOptions::notify_keyspace_events);
+  }
+  bool Wanted(int64_t some) const { return channels_.has_listeners() && (classes() & some) != 0; }
+  void Publish(char event_class, std::string_view event, int db, std::string_view key);
+
+  const keyspace::Keyspace& keyspace_;
+  const Channels& channels_;
+  ReplicationFeed& feed_;
+  keyspace::ChangeListener& next_;
+  std::vector<commands::ChangedKey> changed_;  // by the present command; the applier's
+};
+
+}  // namespace kiwi::server

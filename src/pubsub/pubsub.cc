@@ -1,0 +1,237 @@
+#include "pubsub/pubsub.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/coding.h"
+#include "base/glob.h"
+#include "base/log.h"
+#include "base/log_limiter.h"
+
+namespace kiwi::server {
+namespace {
+
+// Messages for a node that has not taken so many bytes are dropped: they share its lane with writes.
+constexpr size_t kUnsentMax = size_t{16} << 20;
+constexpr size_t kCountsBytes = 256 << 10;  // of one message, about
+
+enum CountsFlag : uint8_t { kForgetOthers = 1 };  // what was told before does not hold any more
+
+bool GetKind(std::string_view* in, SubscriptionKind* kind) {
+  uint8_t number = 0;
+  if (!GetFixed(in, &number) || number >= commands::kSubscriptionKinds) return false;
+  *kind = static_cast<SubscriptionKind>(number);
+  return true;
+}
+
+void WarnMalformed(raft::NodeId from) {
+  static LogLimiter limiter(10'000);
+  if (limiter.Due()) KIWI_LOG(kWarn, "ignored a malformed pub/sub message of a node from={}", from);
+}
+
+}  // namespace
+
+// --- for commands ---
+
+uint64_t Pubsub::Publish(SubscriptionKind kind, std::string_view channel,
+                         std::string_view message) {
+  const uint64_t here = Deliver(kind, channel, message);
+  if (!any_peer_.load(std::memory_order_relaxed)) return here;
+  SendToPeers(kind, channel, message);
+  return here + (counts_all_nodes_ ? ReceiversElsewhere(kind, channel) : 0);
+}
+
+uint64_t Pubsub::Deliver(SubscriptionKind kind, std::string_view channel,
+                         std::string_view message) {
+  if (feed_ != nullptr) feed_->Publish(kind == SubscriptionKind::kShardChannel, channel, message);
+  return channels_.Deliver(kind, channel, message);
+}
+
+std::vector<std::string> Pubsub::Names(SubscriptionKind kind, std::string_view pattern) const {
+  std::set<std::string> names;
+  for (SubscriberCount& channel : channels_.List(kind)) {
+    if (GlobMatch(pattern, channel.name)) names.insert(std::move(channel.name));
+  }
+  if (counts_all_nodes_) {
+    ReaderLock lock(counts_mu_);
+    for (const auto& [node, counts] : counts_) {
+      for (const auto& [name, count] : counts[static_cast<size_t>(kind)]) {
+        if (GlobMatch(pattern, name)) names.insert(name);
+      }
+    }
+  }
+  return {names.begin(), names.end()};
+}
+
+uint64_t Pubsub::Subscribers(SubscriptionKind kind, std::string_view name) const {
+  uint64_t count = channels_.Subscribers(kind, name);
+  if (!counts_all_nodes_) return count;
+  ReaderLock lock(counts_mu_);
+  for (const auto& [node, counts] : counts_) {
+    const auto& names = counts[static_cast<size_t>(kind)];
+    if (const auto found = names.find(name); found != names.end()) count += found->second;
+  }
+  return count;
+}
+
+uint64_t Pubsub::ReceiversElsewhere(SubscriptionKind kind, std::string_view channel) const {
+  uint64_t receivers = 0;
+  ReaderLock lock(counts_mu_);
+  for (const auto& [node, counts] : counts_) {
+    const auto& names = counts[static_cast<size_t>(kind)];
+    if (const auto found = names.find(channel); found != names.end()) receivers += found->second;
+    if (kind == SubscriptionKind::kShardChannel) continue;
+    for (const auto& [pattern, count] : counts[static_cast<size_t>(SubscriptionKind::kPattern)]) {
+      if (GlobMatch(pattern, channel)) receivers += count;
+    }
+  }
+  return receivers;
+}
+
+// --- to other nodes ---
+
+void Pubsub::SendToPeers(SubscriptionKind kind, std::string_view channel,
+                         std::string_view message) {
+  std::string payload;
+  payload.reserve(channel.size() + message.size() + 1 + kMaxVarint64Bytes);
+  PutFixed(&payload, static_cast<uint8_t>(kind));
+  PutLengthPrefixed(&payload, channel);
+  payload += message;
+  ReaderLock lock(peers_mu_);
+  for (const raft::NodeId peer : up_) {
+    const bool takes_more = wire_->Unsent(peer, kPublishKind) <= kUnsentMax;
+    if (takes_more && wire_->Send(peer, kPublishKind, payload).ok()) continue;
+    static LogLimiter limiter(10'000);
+    if (limiter.Due()) {
+      KIWI_LOG(kWarn, "dropped published messages for a node that receives too slowly node={}",
+               peer);
+    }
+  }
+}
+
+void Pubsub::OnPeerUp(raft::NodeId peer) {
+  channels_.NoteChanges();
+  {
+    WriterLock lock(peers_mu_);
+    std::erase(up_, peer);
+    up_.push_back(peer);
+    any_peer_ = true;
+  }
+  any_behind_ = true;
+  Maintain();
+}
+
+void Pubsub::OnPeerDown(raft::NodeId peer) {
+  {
+    WriterLock lock(peers_mu_);
+    std::erase(up_, peer);
+    any_peer_ = !up_.empty();
+  }
+  MutexLock lock(telling_mu_);
+  informed_.erase(peer);
+}
+
+std::vector<raft::NodeId> Pubsub::PeersUp() const {
+  ReaderLock lock(peers_mu_);
+  return up_;
+}
+
+void Pubsub::TellPeers() {
+  while (channels_.changed()) {
+    if (!telling_mu_.TryLock()) return;  // who holds it looks again
+    const std::vector<SubscriberCount> changes = channels_.TakeChanges();
+    for (auto peer = informed_.begin(); peer != informed_.end();) {
+      if (SendCounts(*peer, changes, /*all=*/false)) {
+        ++peer;
+      } else {
+        peer = informed_.erase(peer);
+        any_behind_ = true;
+      }
+    }
+    telling_mu_.Unlock();
+  }
+}
+
+void Pubsub::Maintain() {
+  TellChanges();
+  if (!any_behind_.load(std::memory_order_relaxed) || !telling_mu_.TryLock()) return;
+  any_behind_ = false;
+  std::vector<SubscriberCount> counts;
+  for (const raft::NodeId peer : PeersUp()) {
+    if (informed_.count(peer) != 0) continue;
+    if (counts.empty()) {
+      for (size_t kind = 0; kind < commands::kSubscriptionKinds; ++kind) {
+        std::vector<SubscriberCount> list = channels_.List(static_cast<SubscriptionKind>(kind));
+        std::move(list.begin(), list.end(), std::back_inserter(counts));
+      }
+    }
+    if (SendCounts(peer, counts, /*all=*/true)) {
+      informed_.insert(peer);
+    } else {
+      any_behind_ = true;
+    }
+  }
+  telling_mu_.Unlock();
+  TellChanges();  // of those who found the lock held
+}
+
+bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all) {
+  std::string payload(1, static_cast<char>(all ? kForgetOthers : 0));
+  for (const SubscriberCount& channel : counts) {
+    PutFixed(&payload, static_cast<uint8_t>(channel.kind));
+    PutLengthPrefixed(&payload, channel.name);
+    PutVarint(&payload, channel.count);
+    if (payload.size() < kCountsBytes) continue;
+    if (!wire_->Send(to, kSubscribersKind, std::exchange(payload, std::string(1, 0))).ok()) {
+      return false;
+    }
+  }
+  return (payload.size() == 1 && !all) || wire_->Send(to, kSubscribersKind, payload).ok();
+}
+
+// --- from other nodes ---
+
+void Pubsub::OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload) {
+  kind == kPublishKind ? OnPublished(from, payload) : OnCounts(from, payload);
+}
+
+void Pubsub::OnPublished(raft::NodeId from, std::string_view payload) {
+  SubscriptionKind kind;
+  std::string_view channel;
+  if (!GetKind(&payload, &kind) || kind == SubscriptionKind::kPattern ||
+      !GetLengthPrefixed(&payload, &channel)) {
+    return WarnMalformed(from);
+  }
+  Deliver(kind, channel, payload);
+  PushQueue::Wake();
+}
+
+void Pubsub::OnCounts(raft::NodeId from, std::string_view payload) {
+  uint8_t flags = 0;
+  if (!GetFixed(&payload, &flags)) return WarnMalformed(from);
+  WriterLock lock(counts_mu_);
+  Counts& counts = counts_[from];
+  if ((flags & kForgetOthers) != 0) counts = {};
+  while (!payload.empty()) {
+    SubscriptionKind kind;
+    std::string_view name;
+    uint64_t count = 0;
+    if (!GetKind(&payload, &kind) || !GetLengthPrefixed(&payload, &name) ||
+        !GetVarint(&payload, &count)) {
+      return WarnMalformed(from);
+    }
+    auto& names = counts[static_cast<size_t>(kind)];
+    if (count != 0) {
+      names.insert_or_assign(std::string(name), count);
+    } else if (const auto found = names.find(name); found != names.end()) {
+      names.erase(found);
+    }
+  }
+}
+
+void Pubsub::OnPeerSilent(raft::NodeId peer) {
+  WriterLock lock(counts_mu_);
+  counts_.erase(peer);
+}
+
+}  // namespace kiwi::server

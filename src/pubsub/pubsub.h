@@ -1,0 +1,100 @@
+// Publishes messages on all nodes, and knows how many subscribers the other nodes have.
+//
+// Messages travel beside the log: a node sends each one to all others, which pass it to their own
+// clients. A node also tells the others each change of its subscriber counts, and all of them to a node that
+// has connected (again). A node that does not take its messages in time loses some, as slow clients do.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <set>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/string_hash.h"
+#include "commands/views/pubsub_view.h"
+#include "raft/snapshot/host.h"
+#include "pubsub/channels.h"
+#include "replication/feed.h"
+
+namespace kiwi::server {
+
+// Requests on the service streams between nodes (docs/formats.md).
+inline constexpr raft::ServiceKind kPublishKind = 9;
+inline constexpr raft::ServiceKind kSubscribersKind = 10;
+
+// Thread-safe.
+class Pubsub final : public commands::PubsubView {
+ public:
+  // counts_all_nodes: false with cluster-enabled, as in a Redis Cluster.
+  explicit Pubsub(bool counts_all_nodes) : counts_all_nodes_(counts_all_nodes) {}
+
+  Channels& channels() { return channels_; }
+  // Before clients; it outlives their use. It gets all messages.
+  void SetFeed(ReplicationFeed* feed) { feed_ = feed; }
+
+  // --- commands::PubsubView ---
+  uint64_t Publish(SubscriptionKind kind, std::string_view channel,
+                   std::string_view message) override;
+  std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const override;
+  uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const override;
+
+  // --- other nodes; nothing here waits ---
+  // The way to them. Before the first peer; it outlives their use.
+  void SetWire(raft::SnapshotWire* wire) { wire_ = wire; }
+  void OnPeerUp(raft::NodeId peer) KIWI_EXCLUDES(telling_mu_);     // it takes messages from now on
+  void OnPeerDown(raft::NodeId peer) KIWI_EXCLUDES(telling_mu_);   // no longer
+  void OnPeerSilent(raft::NodeId peer) KIWI_EXCLUDES(counts_mu_);  // it sends none any more
+  void OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload);
+  // Tells the others which counts have changed. Call this at the end of each iteration of a loop, before
+  // replies leave: whoever knows of a subscription then finds it counted on the other nodes.
+  void TellChanges() {
+    if (channels_.changed()) [[unlikely]]
+      TellPeers();
+  }
+  // A few times a second: repeats what could not be sent.
+  void Maintain() KIWI_EXCLUDES(telling_mu_);
+
+ private:
+  using Counts = std::array<std::unordered_map<std::string, uint64_t, StringHash, std::equal_to<>>,
+                            commands::kSubscriptionKinds>;
+
+  // To this node's clients; returns their number.
+  uint64_t Deliver(SubscriptionKind kind, std::string_view channel, std::string_view message);
+  std::vector<raft::NodeId> PeersUp() const KIWI_EXCLUDES(peers_mu_);
+  void SendToPeers(SubscriptionKind kind, std::string_view channel, std::string_view message)
+      KIWI_EXCLUDES(peers_mu_);
+  void TellPeers() KIWI_EXCLUDES(telling_mu_);
+  bool SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all)
+      KIWI_REQUIRES(telling_mu_);
+  uint64_t ReceiversElsewhere(SubscriptionKind kind, std::string_view channel) const
+      KIWI_EXCLUDES(counts_mu_);
+  void OnPublished(raft::NodeId from, std::string_view payload);
+  void OnCounts(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(counts_mu_);
+
+  const bool counts_all_nodes_;
+  raft::SnapshotWire* wire_ = nullptr;
+  ReplicationFeed* feed_ = nullptr;
+  Channels channels_;
+  std::atomic<bool> any_peer_{false};    // in up_
+  std::atomic<bool> any_behind_{false};  // a peer may be missing in informed_
+
+  mutable SharedMutex counts_mu_;
+  std::map<raft::NodeId, Counts> counts_ KIWI_GUARDED_BY(counts_mu_);  // of the other nodes
+
+  mutable SharedMutex peers_mu_;
+  std::vector<raft::NodeId> up_ KIWI_GUARDED_BY(peers_mu_);
+
+  // Held while counts are read and sent, so that they arrive in order.
+  Mutex telling_mu_;
+  // Peers that were sent all counts, and each change since.
+  std::set<raft::NodeId> informed_ KIWI_GUARDED_BY(telling_mu_);
+};
+
+}  // namespace kiwi::server

@@ -1,0 +1,72 @@
+// What one client listens to: channels, patterns, shard channels, and MONITOR.
+#pragma once
+
+#include <array>
+#include <cstddef>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <unordered_map>
+#include <vector>
+
+#include "commands/views/pubsub_view.h"
+#include "pubsub/channels.h"
+#include "connection/client_registry.h"
+#include "pubsub/monitors.h"
+#include "connection/push_queue.h"
+
+namespace kiwi::server {
+
+// Belongs to the thread that executes the client's batch, else to its loop.
+class Subscriptions final : public commands::SubscriptionsView {
+ public:
+  // All outlive it. record: shows the figures in CLIENT LIST.
+  Subscriptions(Channels* channels, Monitors* monitors, const ClientSettings* settings,
+                PushQueue::Receiver* client, ClientRecord* record)
+      : channels_(channels),
+        monitors_(monitors),
+        settings_(settings),
+        client_(client),
+        record_(record) {}
+  ~Subscriptions() override;
+
+  // A client without any costs little: the queue is made for the first one, and stays.
+  bool any() const { return subscribed() || monitors(); }
+  bool subscribed() const { return names_ != nullptr && total() != 0; }
+  bool monitors() const { return is_monitor_; }
+  void MakeQueue();                                  // unless there is one
+  PushQueue* queue() const { return queue_.get(); }  // null: it has never listened
+  const std::shared_ptr<PushQueue>& shared_queue() const { return queue_; }
+  size_t bytes() const { return bytes_; }
+  // Ends all of them. Messages that have arrived stay in the queue.
+  void Clear();
+
+  // --- commands::SubscriptionsView ---
+  void Subscribe(SubscriptionKind kind, std::string_view name) override;
+  void Unsubscribe(SubscriptionKind kind, std::string_view name) override;
+  std::vector<std::string> Names(SubscriptionKind kind) const override;
+  size_t Count(SubscriptionKind kind) const override {
+    return names_ == nullptr ? 0 : (*names_)[static_cast<size_t>(kind)].size();
+  }
+  void WriteArrived(protocol::ReplyWriter& reply) override;
+  bool Monitor() override;
+
+ private:
+  // The names lie in Channels.
+  using ByName = std::unordered_map<std::string_view, std::unique_ptr<Subscription>, StringHash>;
+  using ByKind = std::array<ByName, commands::kSubscriptionKinds>;
+
+  void Show();
+
+  Channels* const channels_;
+  Monitors* const monitors_;
+  const ClientSettings* const settings_;
+  PushQueue::Receiver* const client_;
+  ClientRecord* const record_;
+  std::shared_ptr<PushQueue> queue_;
+  std::unique_ptr<ByKind> names_;  // null: it has never subscribed
+  size_t bytes_ = 0;
+  bool is_monitor_ = false;
+};
+
+}  // namespace kiwi::server

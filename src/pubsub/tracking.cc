@@ -1,0 +1,230 @@
+#include "pubsub/tracking.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "protocol/reply_writer.h"
+#include "connection/push_queue.h"
+
+namespace kiwi::server {
+namespace {
+
+using protocol::ReplyWriter;
+
+constexpr std::string_view kChannel = "__redis__:invalidate";
+
+// all: any key may have changed.
+void WriteKeys(ReplyWriter& writer, std::span<const std::string_view> keys, bool all) {
+  if (all) return writer.Null();
+  writer.Array(keys.size());
+  for (const std::string_view key : keys) writer.Bulk(key);
+}
+
+// For a RESP3 client, or for a RESP2 client in the form of a message of the channel.
+PushMessage Encode(bool resp3, std::span<const std::string_view> keys, bool all) {
+  auto bytes = std::make_shared<std::string>();
+  ReplyWriter writer(bytes.get(), resp3 ? 3 : 2);
+  if (resp3) {
+    writer.Array(2);
+    writer.Bulk("invalidate");
+  } else {
+    writer.Array(3);
+    writer.Bulk("message");
+    writer.Bulk(kChannel);
+  }
+  WriteKeys(writer, keys, all);
+  return bytes;
+}
+
+PushMessage EncodeBroken(uint64_t redirect) {
+  auto bytes = std::make_shared<std::string>();
+  ReplyWriter writer(bytes.get(), 3);
+  writer.Array(2);
+  writer.Bulk("tracking-redir-broken");
+  writer.Integer(static_cast<int64_t>(redirect));
+  return bytes;
+}
+
+bool IsResp3(const ClientRecord& client) {
+  return client.resp_version.load(std::memory_order_relaxed) == 3;
+}
+
+}  // namespace
+
+void Tracking::Add(const std::shared_ptr<const TrackedClient>& client,
+                   std::span<const std::string> prefixes) {
+  WriterLock lock(mu_);
+  clients_[client->record->id] = client;
+  for (const std::string& name : prefixes) {
+    const auto [prefix, is_new] = prefixes_.try_emplace(name);
+    prefix->second.clients.push_back(client->record->id);
+    if (is_new) ++prefix_lengths_[name.size()];
+  }
+  client_count_ = clients_.size();
+  prefix_count_ = prefixes_.size();
+}
+
+void Tracking::Remove(const TrackedClient& client) {
+  WriterLock lock(mu_);
+  clients_.erase(client.record->id);
+  for (const std::string& name : client.options.prefixes) {
+    const auto prefix = prefixes_.find(name);
+    if (prefix == prefixes_.end()) continue;
+    std::erase(prefix->second.clients, client.record->id);
+    if (!prefix->second.clients.empty()) continue;
+    prefixes_.erase(prefix);
+    if (--prefix_lengths_[name.size()] == 0) prefix_lengths_.erase(name.size());
+  }
+  client_count_ = clients_.size();
+  prefix_count_ = prefixes_.size();
+}
+
+void Tracking::NoteRead(uint64_t client_id, std::string_view key) {
+  Part& part = PartOf(key);
+  {
+    MutexLock lock(part.mu);
+    auto found = part.keys.find(key);
+    if (found == part.keys.end()) {
+      found = part.keys.emplace(std::string(key), Readers()).first;
+      ++key_count_;
+    }
+    Readers& readers = found->second;
+    const auto place = std::lower_bound(readers.begin(), readers.end(), client_id);
+    if (place != readers.end() && *place == client_id) return;
+    readers.insert(place, client_id);
+    ++item_count_;
+  }
+  const size_t limit = max_keys_.load(std::memory_order_relaxed);
+  if (limit != 0 && key_count_.load(std::memory_order_relaxed) > limit) ForgetOne(part, key);
+}
+
+bool Tracking::ForgetOne(Part& part, std::string_view except) {
+  std::string key;
+  Readers readers;
+  {
+    MutexLock lock(part.mu);
+    auto victim = part.keys.begin();
+    if (victim != part.keys.end() && victim->first == except) ++victim;
+    if (victim == part.keys.end()) return false;
+    key = victim->first;
+    readers = std::move(victim->second);
+    part.keys.erase(victim);
+  }
+  --key_count_;
+  item_count_ -= readers.size();
+  TellReaders(readers, key, 0);
+  return true;
+}
+
+void Tracking::Maintain() {
+  const size_t limit = max_keys_;
+  for (size_t i = 0, empty = 0; limit != 0 && key_count_ > limit && empty < kParts; ++i) {
+    empty = ForgetOne(parts_[i % kParts], {}) ? 0 : empty + 1;
+  }
+}
+
+TrackingFigures Tracking::figures() const {
+  return {.keys = key_count_, .items = item_count_, .prefixes = prefix_count_};
+}
+
+void Tracking::OnKeyChanged(const keyspace::KeyChange& change) {
+  next_.OnKeyChanged(change);
+  if (client_count_.load(std::memory_order_relaxed) == 0) [[likely]]
+    return;
+  Invalidate(change.key, change.cause == nullptr ? 0 : change.cause->client_id);
+}
+
+void Tracking::OnKeyExpired(int db, std::string_view key) {
+  next_.OnKeyExpired(db, key);
+  if (client_count_.load(std::memory_order_relaxed) != 0) Invalidate(key, 0);
+}
+
+void Tracking::OnDatabaseChanged(int db) {
+  next_.OnDatabaseChanged(db);
+  if (client_count_.load(std::memory_order_relaxed) != 0 || key_count_ != 0) emptied_ = true;
+}
+
+void Tracking::Invalidate(std::string_view key, uint64_t cause_id) {
+  Readers readers;
+  Part& part = PartOf(key);
+  {
+    MutexLock lock(part.mu);
+    const auto found = part.keys.find(key);
+    if (found != part.keys.end()) {
+      readers = std::move(found->second);
+      part.keys.erase(found);
+      --key_count_;
+      item_count_ -= readers.size();
+    }
+  }
+  if (!readers.empty()) TellReaders(readers, key, cause_id);
+  if (prefix_count_.load(std::memory_order_relaxed) == 0) return;
+  WriterLock lock(mu_);
+  for (const auto& [length, count] : prefix_lengths_) {
+    if (length > key.size()) break;
+    const auto prefix = prefixes_.find(key.substr(0, length));
+    if (prefix == prefixes_.end()) continue;
+    prefix->second.changed.insert_or_assign(std::string(key), cause_id);
+    changed_ = true;
+  }
+}
+
+void Tracking::TellReaders(const Readers& readers, std::string_view key, uint64_t cause_id) {
+  ReaderLock lock(mu_);
+  for (const uint64_t id : readers) {
+    const auto found = clients_.find(id);
+    if (found == clients_.end()) continue;
+    const TrackedClient& client = *found->second;
+    if (client.options.broadcast || (client.options.no_loop && id == cause_id)) continue;
+    Send(client, {&key, 1}, /*all=*/false);
+  }
+}
+
+// Messages of a whole entry go together: those of a transaction's keys are one message for a prefix.
+void Tracking::OnEntryApplied() {
+  next_.OnEntryApplied();
+  if (emptied_.load(std::memory_order_relaxed) && emptied_.exchange(false)) {
+    for (Part& part : parts_) {
+      MutexLock lock(part.mu);
+      key_count_ -= part.keys.size();
+      for (const auto& [key, readers] : part.keys) item_count_ -= readers.size();
+      part.keys.clear();
+    }
+    ReaderLock lock(mu_);
+    for (const auto& [id, client] : clients_) Send(*client, {}, /*all=*/true);
+  }
+  if (!changed_.load(std::memory_order_relaxed) || !changed_.exchange(false)) return;
+  WriterLock lock(mu_);
+  for (auto& [name, prefix] : prefixes_) {
+    if (prefix.changed.empty()) continue;
+    const auto changed = std::exchange(prefix.changed, {});
+    std::vector<std::string_view> keys;
+    for (const uint64_t id : prefix.clients) {
+      const TrackedClient& client = *clients_[id];
+      keys.clear();
+      for (const auto& [key, cause_id] : changed) {
+        if (!client.options.no_loop || cause_id != id) keys.push_back(key);
+      }
+      if (!keys.empty()) Send(client, keys, /*all=*/false);
+    }
+  }
+}
+
+void Tracking::Send(const TrackedClient& client, std::span<const std::string_view> keys,
+                    bool all) const {
+  const uint64_t redirect = client.options.redirect;
+  const std::shared_ptr<ClientRecord> target =
+      redirect == 0 ? client.record : registry_.Find(redirect);
+  if (target == nullptr) {
+    client.record->SetFlag(ClientRecord::kRedirectBroken, true);
+    const std::shared_ptr<PushQueue> queue = client.record->push_queue();
+    if (queue != nullptr && IsResp3(*client.record)) queue->Add(EncodeBroken(redirect));
+    return;
+  }
+  const bool resp3 = IsResp3(*target);
+  if (!resp3 && (redirect == 0 || !target->subscribed())) return;  // it could not tell what it is
+  const std::shared_ptr<PushQueue> queue = target->push_queue();
+  if (queue != nullptr) queue->Add(Encode(resp3, keys, all));
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,211 @@
+#include "replication/feed.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.h"
+
+namespace kiwi::server {
+
+ReplicationFeed::ReplicationFeed(keyspace::Keyspace* keyspace, const ClientSettings* settings)
+    : keyspace_(*keyspace), settings_(*settings) {}
+
+void ReplicationFeed::BeginStream() {
+  if (stream_) return;
+  stream_.emplace(backlog_bytes_);
+  any_ = true;
+  keyspace_.FollowCommands(true);
+}
+
+void ReplicationFeed::EndStream(std::string_view why) {
+  KIWI_LOG(kInfo, "freed the backlog for Redis replicas: {}", why);
+  stream_.reset();
+  any_ = false;
+  keyspace_.FollowCommands(false);
+}
+
+void ReplicationFeed::Join(Replica replica) {
+  replicas_.push_back(std::move(replica));
+  followed_to_ = stream_->end();
+  left_ms_ = 0;
+  sent_ = true;  // it has heard from us just now
+}
+
+void ReplicationFeed::Add(std::shared_ptr<PushQueue> replica) {
+  MutexLock lock(mu_);
+  BeginStream();
+  ++counts_.full_syncs;
+  Join({.queue = std::move(replica)});
+}
+
+std::optional<commands::StreamPosition> ReplicationFeed::Start(const PushQueue& replica,
+                                                               uint64_t index) {
+  MutexLock lock(mu_);
+  const auto found = std::find_if(replicas_.begin(), replicas_.end(),
+                                  [&](const Replica& r) { return r.queue.get() == &replica; });
+  if (found == replicas_.end()) return std::nullopt;
+  // Entries come in order. Messages and pings before the last one that is known already are left
+  // out.
+  const std::vector<Held> held = std::exchange(found->held, {});
+  const auto known = std::find_if(held.rbegin(), held.rend(), [index](const Held& h) {
+    return h.index != ReplicatedUnit::kNoIndex && h.index <= index;
+  });
+  const auto first = known.base();
+  for (auto next = first; next != held.end(); ++next) found->queue->Add(next->message);
+  found->started = true;
+  stream_->SelectAnew();
+  return commands::StreamPosition{stream_->id(),
+                                  first != held.end() ? first->offset : stream_->end()};
+}
+
+bool ReplicationFeed::Resume(std::shared_ptr<PushQueue> replica,
+                             const commands::StreamPosition& position) {
+  MutexLock lock(mu_);
+  std::optional<std::string> missed;
+  if (stream_ && stream_->id() == position.id) missed = stream_->ReadFrom(position.offset);
+  // Its queue could not take it, and it would come again and again.
+  const size_t limit = settings_.replica_output_limit().hard_bytes;
+  if (!missed || (limit != 0 && missed->size() > limit / 2)) {
+    ++counts_.partial_syncs_refused;
+    return false;
+  }
+  ++counts_.partial_syncs;
+  KIWI_LOG(kInfo, "a Redis replica has come back offset={} missed_bytes={}", position.offset,
+           missed->size());
+  if (!missed->empty()) replica->Add(std::make_shared<const std::string>(*std::move(missed)));
+  Join({.queue = std::move(replica), .started = true});
+  return true;
+}
+
+size_t ReplicationFeed::started() {
+  MutexLock lock(mu_);
+  return static_cast<size_t>(std::count_if(replicas_.begin(), replicas_.end(),
+                                           [](const Replica& replica) { return replica.started; }));
+}
+
+void ReplicationFeed::Remove(const PushQueue& replica) {
+  MutexLock lock(mu_);
+  std::erase_if(replicas_, [&](const Replica& r) { return r.queue.get() == &replica; });
+}
+
+void ReplicationFeed::CloseAll() {
+  MutexLock lock(mu_);
+  if (!stream_) return;
+  for (const Replica& replica : replicas_) replica.queue->End();
+  replicas_.clear();
+  EndStream("all data were replaced, so replicas must begin anew");
+}
+
+void ReplicationFeed::Send(const ReplicatedUnit& unit) {
+  if (!stream_) return;
+  sent_ = true;
+  const bool all_started = std::all_of(replicas_.begin(), replicas_.end(),
+                                       [](const Replica& replica) { return replica.started; });
+  if (!all_started) stream_->SelectAnew();
+  const uint64_t offset = stream_->end();
+  const PushMessage message = stream_->Add(unit);
+  if (!replicas_.empty()) {
+    followed_to_ = stream_->end();
+  } else if (stream_->backlog_begin() > followed_to_) {
+    return EndStream("all have missed more than it holds");
+  }
+  const size_t limit = settings_.replica_output_limit().hard_bytes;
+  std::erase_if(replicas_, [&](Replica& replica) {
+    if (replica.started) {
+      replica.queue->Add(message);
+      return false;
+    }
+    replica.held_bytes += message->size() + sizeof(Held);
+    replica.held.push_back({unit.index, offset, message});
+    if (limit == 0 || replica.held_bytes <= limit) return false;
+    replica.queue->End();
+    return true;
+  });
+}
+
+void ReplicationFeed::Publish(bool sharded, std::string_view channel, std::string_view message) {
+  if (!any()) return;
+  ReplicatedUnit unit;
+  commands::AppendCommand({sharded ? "spublish" : "publish", channel, message}, &unit.commands);
+  MutexLock lock(mu_);
+  Send(unit);
+}
+
+void ReplicationFeed::Maintain(int64_t now_ms) {
+  if (!any()) return;
+  MutexLock lock(mu_);
+  if (replicas_.empty()) {
+    if (left_ms_ == 0) left_ms_ = now_ms;
+    if (backlog_ttl_s_ == 0 || (now_ms - left_ms_) / 1000 < backlog_ttl_s_) return;
+    return EndStream("none has come back");
+  }
+  left_ms_ = 0;
+  if (std::exchange(sent_, false)) sent_ms_ = now_ms;
+  if (now_ms - sent_ms_ < ping_period_ms_) return;
+  ReplicatedUnit ping;
+  commands::AppendCommand({"ping"}, &ping.commands);
+  Send(ping);
+  sent_ms_ = now_ms;
+}
+
+void ReplicationFeed::SetBacklog(size_t bytes, int64_t ttl_s) {
+  MutexLock lock(mu_);
+  backlog_bytes_ = bytes;
+  backlog_ttl_s_ = ttl_s;
+  if (stream_) stream_->SetBacklogBytes(bytes);
+}
+
+commands::ReplicationFigures ReplicationFeed::GetFigures() {
+  MutexLock lock(mu_);
+  commands::ReplicationFigures figures = counts_;
+  figures.backlog_size = std::max(backlog_bytes_, ReplicationStream::kBacklogBytesMin);
+  if (stream_) {
+    figures.stream = {stream_->id(), stream_->end()};
+    figures.backlog_begin = stream_->backlog_begin();
+  }
+  return figures;
+}
+
+void ReplicationFeed::ResetCounts() {
+  MutexLock lock(mu_);
+  counts_ = {};
+}
+
+// --- the applier ---
+
+void ReplicationFeed::NoteExpired(int db, std::string_view key) { expired_.emplace_back(db, key); }
+
+void ReplicationFeed::NoteCommand(const keyspace::Db& db,
+                                  std::span<const commands::ChangedKey> changes) {
+  // The stream began while the command ran, which has noted no effects then.
+  if (db.moment().cause->effects == nullptr) return;
+  const uint64_t index = db.moment().log_index;
+  if (!expired_.empty()) {
+    MutexLock lock(mu_);
+    for (const auto& [place, key] : std::exchange(expired_, {})) {
+      ReplicatedUnit unit{.index = index, .first_db = place, .last_db = place, .commands = {}};
+      commands::AppendCommand({"del", key}, &unit.commands);
+      Send(unit);
+    }
+  }
+  noted_index_ = index;
+  commands::AddEffects(db, changes, &noted_);
+}
+
+void ReplicationFeed::EndRecord() {
+  if (noted_.size() == 0) return;
+  const ReplicatedUnit unit{.index = noted_index_,
+                            .first_db = noted_.first_db(),
+                            .last_db = noted_.last_db(),
+                            .commands = noted_.Encode()};
+  noted_.Clear();
+  MutexLock lock(mu_);
+  Send(unit);
+}
+
+void ReplicationFeed::EndEntry() {
+  if (noted_.size() != 0) noted_.Clear();
+  expired_.clear();
+}
+
+}  // namespace kiwi::server

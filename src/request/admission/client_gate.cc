@@ -1,0 +1,22 @@
+#include "request/admission/client_gate.h"
+
+namespace kiwi::server {
+
+// LOADING is what Redis says while it loads its data: client libraries wait and try again. A node that was
+// removed never serves again: CLUSTERDOWN makes them look for another one.
+std::string ClientGate::Error() const {
+  if (!removed()) return "LOADING Kiwi is joining a cluster and has not received its data yet";
+  std::string error = "CLUSTERDOWN This node was removed from its cluster";
+  MutexLock lock(mu_);
+  if (!members_.empty()) error += "; its members serve clients at " + members_;
+  return error;
+}
+
+std::string ClientGate::Explain() const {
+  if (removed()) return "this node was removed from its cluster";
+  if (!Has(kMustJoin) && !Has(kJoining)) return "this node waits for its cluster's data";
+  MutexLock lock(mu_);
+  return "this node is joining a cluster" + (waits_for_.empty() ? "" : ": " + waits_for_);
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,87 @@
+#include "request/admission/dispatcher.h"
+
+#include <algorithm>
+
+#include "base/check.h"
+#include "request/batch.h"
+#include "request/admission/breaker.h"
+#include "request/session/loop_state.h"
+#include "request/session/session_state.h"
+
+namespace kiwi::server {
+
+using runtime::Affinity;
+using runtime::Priority;
+
+SubmitResult Dispatcher::Submit(Batch& batch) {
+  if (batch.outcome.rest
+          .pending()) {  // the rest of a reply: it was admitted before, and counts since then
+    Resume(batch);
+    return SubmitResult::kTaken;
+  }
+  if (pause_until_ms_.load(std::memory_order_relaxed) != 0 && !batch.waits_on() &&
+      (pause_all_.load(std::memory_order_relaxed) || batch.MayReplicate())) {
+    return SubmitResult::kPaused;  // the end of the pause submits it again
+  }
+  if (batch.requests.on_keyspace() && !breaker_.all_closed()) [[unlikely]]
+    AskBreaker(batch);
+  const Affinity affinity = AffinityOf(batch);
+  if (!channel_.TryPush(&batch, batch.priority(), affinity)) {
+    if (!batch.submission.refused) return SubmitResult::kFull;
+    KIWI_CHECK(channel_.TryPush(&batch, Priority::kCritical, affinity),
+               "Critical is never refused");
+  }
+  under_way_.fetch_add(1, std::memory_order_relaxed);
+  return SubmitResult::kTaken;
+}
+
+// The loop itself answers refused requests at once. They wait neither for a worker nor for room in the level.
+void Dispatcher::AskBreaker(Batch& batch) {
+  if (batch.submission.probe) return;  // the channel had no room for it
+  const auto admission =
+      breaker_.Admit(batch.priority(), batch.submission.judged, batch.submission.since_ns);
+  batch.submission.refused = admission.verdict == runtime::CircuitBreaker::Verdict::kRefused;
+  batch.submission.probe = admission.verdict == runtime::CircuitBreaker::Verdict::kProbe;
+  batch.watched.probe = admission.probe;
+}
+
+void Dispatcher::Resume(Batch& batch) {
+  const Affinity affinity = AffinityOf(batch);
+  net::Loop& home = batch.session().loop();
+  const net::LoopHold hold(home);
+  if (!channel_.TryPush(&batch, batch.priority(), affinity)) {
+    KIWI_CHECK(channel_.TryPush(&batch, Priority::kCritical, affinity),
+               "Critical is never refused");
+  }
+  if (affinity == Affinity::kAny) home.Wake();
+}
+
+Affinity Dispatcher::AffinityOf(const Batch& batch) const {
+  if (batch.submission.refused && !batch.requests.own_pace()) [[unlikely]]
+    return Affinity::kAny;
+  return helping() && !batch.needs_worker() ? Affinity::kAny : Affinity::kWorkerOnly;
+}
+
+void Dispatcher::ResubmitWaiting() {
+  loops_.ForEachLoop([](net::Loop& loop) {
+    loop.PostFunction([&loop] { LoopState::Of(loop).ResubmitWaiting(); });
+  });
+}
+
+void Dispatcher::Pause(commands::PauseMode mode, int64_t until_ms) {
+  // A pause is only ever made stricter and longer, as in Redis; UNPAUSE ends it.
+  pause_all_ = pause_all_ || mode == commands::PauseMode::kAll;
+  pause_until_ms_ = std::max(pause_until_ms_.load(), until_ms);
+}
+
+void Dispatcher::Unpause() {
+  pause_until_ms_ = 0;
+  pause_all_ = false;
+  ResubmitWaiting();
+}
+
+void Dispatcher::EndPauseInTime(int64_t now_ms) {
+  if (const int64_t until = pause_until_ms_.load(); until != 0 && now_ms >= until) Unpause();
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,446 @@
+#include "request/apply/applier.h"
+
+#include <algorithm>
+
+#include "base/log.h"
+#include "commands/core/args.h"
+#include "commands/core/handler_call.h"
+#include "datadir/checkpoint_host.h"
+#include "datadir/snapshot_keeper.h"
+#include "keyspace/prefetch.h"
+#include "request/batch.h"
+#include "request/blocking/blocked_clients.h"
+#include "request/execute/executor.h"
+#include "request/execute/large_args.h"
+#include "request/session/session_state.h"
+#include "request/execute/small_values.h"
+
+namespace kiwi::server {
+
+using commands::Args;
+using commands::Command;
+using commands::CommandTable;
+using keyspace::LockMode;
+using keyspace::ShardLock;
+using protocol::ReplyWriter;
+
+namespace {
+
+Status WouldWait() { return {StatusCode::kBusy, {}}; }
+
+// Returns an error if this write cannot run, else an empty string. command: the result of the table's Find.
+// A command above the cluster's feature level counts as unknown, because older builds do not have it.
+std::string WhyUnfit(const Command* command, Args args, uint64_t feature_level) {
+  if (command == nullptr || !command->Is(commands::kWrite) || command->row->handler == nullptr ||
+      command->row->feature_level > feature_level) {
+    return CommandTable::UnknownCommandError(args);
+  }
+  return CommandTable::ArityOk(*command, args.size()) ? "" : CommandTable::ArityError(*command);
+}
+
+}  // namespace
+
+Applier::Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
+                 SnapshotKeeper* snapshots, const raft::EntryTime& clock)
+    : keyspace_(keyspace), checkpointer_(checkpointer), snapshots_(snapshots), clock_(clock) {}
+
+Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
+                      MayBlock may_block) {
+  may_block_ = may_block;
+  short_since_ = 0;
+  std::string_view records = entry.bytes();
+  raft::Envelope envelope;
+  KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&records, &envelope));
+  if (progress_.index != entry.index) {
+    AdvanceClock(envelope.time);
+    progress_ = {.index = entry.index,
+                 .position = {.moment = {.now_ms = clock_.now_ms,
+                                         .unix_offset_ms = clock_.unix_offset_ms,
+                                         .log_index = entry.index},
+                              .seed = envelope.seed,
+                              .feature_level = envelope.feature_level}};
+  }
+  const Status status = ApplyRecords(records, local);
+  if (status.code() != StatusCode::kBusy) progress_.index = 0;
+  ServeBlocked(nullptr);
+  keyspace_->TellEntryApplied();
+  if (Executor::CurrentLoop() == nullptr)
+    PushQueue::Wake();  // a loop does at the end of its iteration
+  return status;
+}
+
+// The clock never goes back: an entry with an earlier time stamp than its predecessor uses the later one.
+void Applier::AdvanceClock(const raft::EntryTime& time) {
+  clock_ = {.now_ms = std::max(clock_.now_ms, time.now_ms), .unix_offset_ms = time.unix_offset_ms};
+}
+
+Status Applier::ApplyRecords(std::string_view records, std::span<raft::Proposal* const> local) {
+  ApplyPosition& position = progress_.position;
+  if (local.empty()) return Replay(position, records);
+  for (; progress_.proposals < local.size(); ++progress_.proposals) {
+    raft::Proposal* const proposal = local[progress_.proposals];
+    if (proposal->remote()) {
+      KIWI_RETURN_IF_ERROR(Replay(position, proposal->records()));
+      proposal->Replayed();
+    } else if (!static_cast<LocalProposal*>(proposal)->ApplyLocal(*this, position)) {
+      return WouldWait();
+    }
+    progress_.replayed = 0;
+  }
+  return {};
+}
+
+Status Applier::Replay(ApplyPosition& position, std::string_view all) {
+  reader_ = {};
+  std::string_view records = all.substr(progress_.replayed);
+  size_t not_prefetched = records.size();
+  for (;; progress_.replayed = all.size() - records.size()) {
+    if (records.size() <= not_prefetched) not_prefetched = PrefetchRecords(records);
+    if (!reader_.Next(&records)) return reader_.status();
+    if (reader_.kind() == raft::RecordKind::kTransaction) {
+      KIWI_RETURN_IF_ERROR(ReplayTransaction(position, reader_.transaction()));
+      EndRecord(nullptr);
+      continue;
+    }
+    if (reader_.kind() == raft::RecordKind::kOrigin) {
+      const raft::Origin& origin = reader_.origin();
+      if (origin.node == node_id_ && may_block_ == MayBlock::kNo) return WouldWait();  // taken once
+      raft::Proposal* const ours =
+          origin.node == node_id_ ? forwarded_->Take(origin.incarnation, origin.sequence) : nullptr;
+      if (ours == nullptr) continue;  // its records are replayed like all others
+      records.remove_prefix(origin.length);
+      static_cast<LocalProposal*>(ours)->ApplyLocal(*this, position);
+      continue;
+    }
+    const raft::CommandRecord& record = reader_.command();
+    const Command* const command = FindWrite(record);
+    if (command == nullptr) {
+      ++position.ordinal;
+      continue;
+    }
+    discarded_replies_.clear();
+    ReplyWriter reply(&discarded_replies_, 2);
+    if (!RunWrite(position, *command, record.args, record.db, reply, &unread_)) return WouldWait();
+    EndRecord(nullptr);
+  }
+}
+
+// Prefetches the keys of the first records. Returns the size of what is behind them.
+size_t Applier::PrefetchRecords(std::string_view records) {
+  keyspace::Prefetch prefetch(*keyspace_);
+  while (!prefetch.full() && ahead_.Next(&records)) {
+    const raft::CommandRecord& record = ahead_.command();
+    // Nearly all writes have their first key here. Another word does no harm.
+    if (ahead_.kind() != raft::RecordKind::kCommand || record.args.size() < 2) continue;
+    if (commands::HasDatabase(*keyspace_, record.db))
+      prefetch.Add(static_cast<int>(record.db), record.args[1]);
+  }
+  prefetch.Run();
+  return records.size();
+}
+
+Status Applier::ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record) {
+  keyspace::ShardSet shards;
+  std::vector<const Command*> resolved;
+  for (size_t i = 0; i < record.command_count; ++i) {
+    resolved.push_back(FindWrite(record.commands[i]));
+    if (resolved.back() == nullptr) continue;
+    shards.Merge(CommandTable::Shards(*resolved.back(), record.commands[i].args));
+  }
+  for (const raft::WatchedKey& watch : record.watches) shards.AddKey(watch.key);
+  if (MustLeave()) return WouldWait();
+  const ShardLock lock(*keyspace_, shards, LockMode::kExclusive, may_block_);
+  if (!lock.held()) return WouldWait();
+  const uint64_t seed = CommandSeed(position.seed, position.ordinal++);  // spent even if it aborts
+  for (const raft::WatchedKey& watch : record.watches) {
+    if (WatchedKeyChanged(*keyspace_, position.moment, watch)) return {};
+  }
+  for (size_t i = 0; i < resolved.size(); ++i) {
+    if (resolved[i] == nullptr) continue;
+    discarded_replies_.clear();
+    ReplyWriter reply(&discarded_replies_, 2);
+    CallHandler(*keyspace_, *resolved[i],
+                {.args = record.commands[i].args,
+                 .db = static_cast<int64_t>(record.commands[i].db),
+                 .moment = position.moment,
+                 .seed = CommandSeed(seed, i),
+                 .rest = &unread_},
+                reply);
+  }
+  return {};
+}
+
+// Returns the same result on all nodes, also if their builds differ.
+const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
+  const Command* const command = CommandTable::Get().Find(record.args);
+  const std::string why = WhyUnfit(command, record.args, progress_.position.feature_level);
+  if (why.empty()) return command;
+  KIWI_LOG(kWarn, "command in the log has no effect index={} error=\"{}\"", progress_.index, why);
+  return nullptr;
+}
+
+bool Applier::TakeRoom(uint64_t bytes) {
+  // The node that forwarded the write has made room for it, which this one may not have applied yet.
+  const uint64_t limit = executor_->evictor().enabled() ? 0 : executor_->max_memory();
+  return executor_->memory().Take(limit, bytes);
+}
+
+void Applier::ReturnRoom(uint64_t bytes) { executor_->memory().Return(bytes); }
+
+Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const {
+  const auto check = [&](const raft::CommandRecord& c, uint32_t excluded) -> Status {
+    const Command* const command = CommandTable::Get().Find(c.args);
+    std::string why = WhyUnfit(command, c.args, feature_level);
+    if (why.empty() && command->Is(excluded) && !command->Is(commands::kScript))
+      why = "ERR Command not allowed inside a transaction";
+    if (why.empty() && !commands::HasDatabase(*keyspace_, c.db)) why = commands::kDbOutOfRange;
+    return why.empty() ? Status() : Status(StatusCode::kInvalidArgument, std::move(why));
+  };
+  if (record.kind() == raft::RecordKind::kCommand) return check(record.command(), 0);
+  const raft::TransactionRecord& transaction = record.transaction();
+  for (const raft::WatchedKey& watch : transaction.watches) {
+    if (!commands::HasDatabase(*keyspace_, watch.db)) {
+      return {StatusCode::kInvalidArgument, std::string(commands::kDbOutOfRange)};
+    }
+  }
+  for (size_t i = 0; i < transaction.command_count; ++i) {
+    KIWI_RETURN_IF_ERROR(check(transaction.commands[i], commands::kNoMulti | commands::kInternal));
+  }
+  return {};
+}
+
+bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args args,
+                       uint64_t db_index, ReplyWriter& reply, commands::Rest* rest,
+                       uint64_t client_id) {
+  if (MustLeave()) return false;
+  const ShardLock lock(*keyspace_,
+                       holds_all_ ? keyspace::ShardSet() : CommandTable::Shards(command, args),
+                       LockMode::kExclusive, may_block_);
+  if (!lock.held()) return false;
+  const uint64_t seed = CommandSeed(position.seed, position.ordinal++);
+  CallHandler(*keyspace_, command,
+              {.args = args,
+               .db = static_cast<int64_t>(db_index),
+               .moment = position.moment,
+               .seed = seed,
+               .client_id = client_id,
+               .rest = rest},
+              reply);
+  return true;
+}
+
+bool Applier::AllShards::Take() {
+  if (lock_ && ++calls_ < kCallsMax) return true;
+  Release();
+  keyspace::ShardSet all;
+  all.AddAll();
+  lock_.emplace(*applier_.keyspace_, all, LockMode::kExclusive, applier_.may_block_);
+  applier_.holds_all_ = lock_->held();
+  return applier_.holds_all_;
+}
+
+void Applier::AllShards::Release() {
+  lock_.reset();
+  calls_ = 0;
+  applier_.holds_all_ = false;
+}
+
+bool Applier::IsScriptWrite(const Batch& batch, size_t item) {
+  return item < batch.pass.next && batch.requests[item].state == ItemState::kWrite &&
+         batch.requests[item].command->Is(commands::kScript);
+}
+
+bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
+  batch.session().NoteWrite(position.moment.log_index);
+  Pass& pass = batch.pass;
+  pass.timer.Restart();
+  size_t prefetched = pass.applied;
+  AllShards all_shards(this);
+  for (; pass.applied < pass.next; ++pass.applied) {
+    if (pass.applied == prefetched) prefetched = PrefetchItems(batch, pass.applied);
+    const bool script = IsScriptWrite(batch, pass.applied);
+    if (script && IsScriptWrite(batch, pass.applied + 1) && !all_shards.Take()) return false;
+    if (!script) all_shards.Release();
+    if (!ApplyItem(position, batch, batch.requests[pass.applied])) return false;
+    // The clients that it wakes may need the shards.
+    if (!script || !IsScriptWrite(batch, pass.applied + 1) ||
+        (blocked_ != nullptr && blocked_->woken())) {
+      all_shards.Release();
+    }
+    // One that waits again has no reply that could wait for others.
+    EndRecord(pass.found_nothing ? nullptr : &batch);
+  }
+  if (!RemoveKeys(position, batch)) return false;
+  FinishBatch(batch);
+  return true;
+}
+
+void Applier::FinishBatch(Batch& batch) {
+  // Released last, so that a woken client gets its reply before the client that woke it.
+  const std::shared_ptr<HeldReply> held = std::move(batch.pass.held_reply);
+  if (batch.pass.found_nothing) return executor_->WaitAgain(batch);
+  if (held == nullptr || !held->IsOf(batch)) executor_->Complete(batch);
+}
+
+void Applier::EndRecord(Batch* cause) {
+  keyspace_->TellRecordApplied();
+  ServeBlocked(cause);
+}
+
+void Applier::ServeBlocked(Batch* cause) {
+  if (blocked_ == nullptr || !blocked_->woken()) [[likely]]
+    return;
+  for (Batch* const woken : blocked_->TakeServable()) {
+    if (cause != nullptr) {
+      if (cause->pass.held_reply == nullptr) {
+        cause->pass.held_reply = std::make_shared<HeldReply>(executor_, cause);
+      }
+      woken->pass.held_reply = cause->pass.held_reply;
+    }
+    executor_->ProposeWoken(*woken);
+  }
+}
+
+// Prefetches the keys of items from `first` on. Returns the first item that it left out.
+size_t Applier::PrefetchItems(const Batch& batch, size_t first) {
+  // One key alone is found as quickly without, unless a script is about to begin.
+  if (batch.pass.next - first == 1 && !IsScriptWrite(batch, first)) return batch.pass.next;
+  keyspace::Prefetch prefetch(*keyspace_);
+  size_t i = first;
+  for (; i < batch.pass.next && !prefetch.full(); ++i) {
+    const Item& item = batch.requests[i];
+    if (item.state != ItemState::kWrite && item.state != ItemState::kRead) continue;
+    const Args args = batch.ArgsOf(item);
+    size_t key = static_cast<size_t>(item.command->row->keys.first);
+    if (item.command->Is(commands::kScript) && args.size() > 3 && args[2] != "0") key = 3;
+    if (key > 0) prefetch.Add(item.db, args[key], ElementHint(*item.command, args));
+  }
+  prefetch.Run();
+  return i;
+}
+
+bool Applier::ApplyItem(ApplyPosition& position, Batch& batch, Item& item) {
+  std::string& replies = batch.outcome.replies;
+  commands::Rest& rest = batch.outcome.rest;
+  const size_t begin = replies.size();
+  const size_t parts = rest.parts();
+  ReplyWriter reply(&replies, item.resp_version);
+  switch (item.state) {
+    case ItemState::kAnswered:
+      replies.append(batch.pass.side, item.side_begin, item.side_end - item.side_begin);
+      return true;
+    case ItemState::kWrite: {
+      if (item.on_small_values && !IsStillShort(position, batch, item)) return false;
+      Executor::ScriptCalls calls(executor_->monitors());
+      const Command* logged = item.command;
+      Args args = batch.ArgsOf(item);
+      if (batch.IsUploaded(batch.pass.applied)) [[unlikely]] {
+        args = batch.large_args->logged;
+        logged = CommandTable::Get().Find(args);
+      }
+      if (!executor_->Timed(
+              *item.command, batch, batch.ArgsOf(item), reply,
+              [&] {
+                return RunWrite(position, *logged, args, item.db, reply, &rest,
+                                batch.session().id());
+              },
+              executor_->SharesLap(batch, batch.pass.applied, batch.pass.next))) {
+        return false;
+      }
+      calls.Tell();
+      break;
+    }
+    case ItemState::kRead:
+      if (!executor_->RunRead(item, position.moment, may_block_, batch, reply)) {
+        return false;
+      }
+      break;
+    case ItemState::kExec:
+      if (MustLeave() || !executor_->RunTransaction(batch, *item.transaction, position.moment,
+                                                    CommandSeed(position.seed, position.ordinal),
+                                                    may_block_, reply)) {
+        return false;
+      }
+      // One without writes has no record, and takes no seed from those that have one.
+      position.ordinal += item.transaction->queue.has_write();
+      break;
+    case ItemState::kWaiting:
+      KIWI_CHECK(false, "an item of the pass was not executed");
+  }
+  if (item.state == ItemState::kWrite && batch.wait.item == batch.pass.applied) {
+    const std::string_view answer = std::string_view(replies).substr(begin);
+    // One that came ahead of its element waits on if there is none, but a value of another type. So does one that
+    // pops, if another of its keys has such a value.
+    const commands::Blocking& blocking = *item.command->row->blocking;
+    const bool pops = blocking.type != keyspace::Type::kStream && !blocking.first_key_only;
+    batch.pass.retry_keys = answer.front() == '-' && pops && batch.wait.waited();
+    batch.pass.found_nothing = ReplyWriter::IsNull(answer) || batch.pass.retry_keys ||
+                               (answer.front() == '-' && blocked_->CameInVain(batch));
+    blocked_->CommandDone(batch, batch.pass.found_nothing ? BlockedClients::Outcome::kFoundNothing
+                                                          : BlockedClients::Outcome::kAnswered);
+    if (batch.pass.found_nothing) replies.resize(begin);
+  }
+  if (item.suppressed) {
+    rest.TakeBack(parts);
+    replies.resize(begin);
+  }
+  return true;
+}
+
+bool Applier::IsStillShort(const ApplyPosition& position, const Batch& batch, const Item& item) {
+  constexpr uint64_t kShortWritesNs = 1'000'000;
+  if (may_block_ == MayBlock::kYes) return true;
+  const uint64_t now = Ticks::Now();
+  if (short_since_ == 0) short_since_ = now;
+  return Ticks::ToNs(short_since_, now) < kShortWritesNs &&
+         NamesSmallValues(*keyspace_, *item.command, batch.ArgsOf(item), item.db, position.moment);
+}
+
+// The last records of a batch whose next item waits for them (Executor::ExpireFirst).
+bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
+  Pass& pass = batch.pass;
+  std::array<std::string_view, 3> storage;
+  for (; pass.applied - pass.next < pass.removals.size(); ++pass.applied) {
+    const Removal& removal = pass.removals[pass.applied - pass.next];
+    const Args args = removal.Args(&storage);
+    const Command* const command = CommandTable::Get().Find(args);
+    discarded_replies_.clear();
+    ReplyWriter reply(&discarded_replies_, 2);
+    if (!RunWrite(position, *command, args, static_cast<uint64_t>(removal.db), reply, &unread_)) {
+      return false;
+    }
+    keyspace_->TellRecordApplied();
+    if (discarded_replies_ == ":1\r\n") executor_->CountRemoved(removal.evicts());
+  }
+  return true;
+}
+
+bool Applier::BeginCheckpoint(const raft::SnapshotMeta& meta, MayBlock may_block) {
+  keyspace::ShardSet all;
+  all.AddAll();
+  const ShardLock lock(*keyspace_, all, LockMode::kExclusive, may_block);
+  if (!lock.held()) return false;
+  checkpointer_->Begin({.applied_index = meta.index, .host = EncodeCheckpointHost({meta, clock_})});
+  return true;
+}
+
+Status Applier::RunCheckpoint() { return checkpointer_->Run(); }
+
+Result<std::unique_ptr<raft::SnapshotReader>> Applier::OpenSnapshot(size_t chunk_bytes) {
+  return snapshots_->OpenSnapshot(chunk_bytes);
+}
+
+Result<std::unique_ptr<raft::SnapshotStage>> Applier::StageSnapshot() {
+  return snapshots_->StageSnapshot();
+}
+
+Status Applier::InstallSnapshot(raft::SnapshotStage& stage) {
+  KIWI_RETURN_IF_ERROR(snapshots_->InstallSnapshot(stage));
+  AdvanceClock(stage.clock());
+  ServeBlocked(nullptr);
+  keyspace_->TellEntryApplied();
+  PushQueue::Wake();
+  return {};
+}
+
+}  // namespace kiwi::server

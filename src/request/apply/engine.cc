@@ -1,0 +1,429 @@
+#include "request/apply/engine.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/log.h"
+#include "base/random.h"
+#include "commands/core/feature_level.h"
+#include "datadir/checkpoint_host.h"
+#include "datadir/identity.h"
+#include "keyspace/checkpoint_file.h"
+
+namespace kiwi::server {
+namespace {
+
+// More elections than there can have been since any checkpoint.
+constexpr raft::Term kTermsForgotten = 1'000'000;
+constexpr int64_t kTellNs = 10'000'000'000;
+// The log is compacted by whole segments, a few for each checkpoint.
+constexpr uint64_t kSegmentBytesMin = 1 << 20;
+constexpr uint64_t kSegmentBytesMax = 16 << 20;
+constexpr uint64_t kSegmentsPerCheckpoint = 4;
+
+// Returns the applied index of the checkpoint in that directory; 0: there is none.
+uint64_t CheckpointIndex(const EngineOptions& options, const std::string& name) {
+  const auto store = StateStore::Open(StateOptionsOf(options), name);
+  if (!store.ok()) return 0;
+  const auto file = keyspace::CheckpointFile::Open((*store)->files());
+  return file.ok() ? (*file)->meta().applied_index : 0;
+}
+
+// Such a node keeps nothing: its next start may begin a cluster, with a configuration that says so.
+bool WaitsToJoin(const EngineOptions& options) {
+  return options.bootstrap.membership == raft::Membership();
+}
+
+}  // namespace
+
+raft::OpenLogOptions LogOptionsOf(const EngineOptions& options) {
+  raft::OpenLogOptions log;
+  log.backend.name = options.log_engine;
+  log.backend.path = options.log_dir.empty() ? options.dir + "/log" : options.log_dir;
+  log.backend.profile = storage::Profile::kLog;
+  log.backend.write_buffer_bytes = options.log_buffer_bytes;
+  log.backend.block_cache_bytes = 1 << 20;  // entries are read once, at start
+  log.backend.max_open_files = options.max_open_files;
+  log.backend.background_threads = options.background_threads;
+  log.backend.file_layer = options.file_layer;
+  log.cache_bytes = options.log_cache_bytes;
+  log.segment_bytes = std::clamp(options.node.snapshot_bytes / kSegmentsPerCheckpoint,
+                                 kSegmentBytesMin, kSegmentBytesMax);
+  return log;
+}
+
+StateOptions StateOptionsOf(const EngineOptions& options) {
+  return {.data_dir = options.dir,
+          .in_memory = options.log_engine == "memory",
+          .file_layer = options.file_layer};
+}
+
+DataPlace PlaceOf(const EngineOptions& options) {
+  // A node that joins has told the cluster which log it begins.
+  const raft::Member* const self = options.bootstrap.membership.Find(options.node.core.id);
+  return {.dir = options.dir,
+          .log_path = LogOptionsOf(options).backend.path,
+          .log_engine = options.log_engine,
+          .node_id = options.node.core.id,
+          .incarnation = self != nullptr ? self->incarnation : 0,
+          .accepted_loss = options.accepted_loss};
+}
+
+Result<std::unique_ptr<Engine>> Engine::Open(const EngineOptions& options, Clock* clock) {
+  std::unique_ptr<Engine> engine(new Engine);
+  engine->dir_ = options.dir;
+  const DataPlace place = PlaceOf(options);
+  KIWI_ASSIGN_OR_RETURN(engine->lock_, LockDataDir(options.dir));
+  KIWI_RETURN_IF_ERROR(WipeIfMarked(options.dir, place.log_path));
+  KIWI_ASSIGN_OR_RETURN(engine->label_, ClaimData(place));
+  engine->clock_ = clock;
+  KIWI_RETURN_IF_ERROR(engine->OpenLog(options));
+  KIWI_RETURN_IF_ERROR(engine->CheckInitialMembers(options));
+  KIWI_RETURN_IF_ERROR(engine->OpenState(options));
+  KIWI_RETURN_IF_ERROR(engine->MarkRun(options));
+  KIWI_RETURN_IF_ERROR(engine->MaybeRecover(options));
+  const int64_t start_ns = clock->MonotonicNs();
+  KIWI_RETURN_IF_ERROR(engine->Load(options));
+  if (!WaitsToJoin(options)) KIWI_RETURN_IF_ERROR(CompleteDataLabel(place, &engine->label_));
+  KIWI_LOG(kInfo, "state loaded applied={} ms={}", engine->applied_index_,
+           (clock->MonotonicNs() - start_ns) / 1'000'000);
+  if (options.log_engine != "memory") {
+    for (const std::string& name : ListStateDirs(options.dir)) {
+      if (name == engine->store_->name()) continue;
+      KIWI_LOG(kInfo, "removing unreferenced state directory dir={}", name);
+      KIWI_RETURN_IF_ERROR(RemoveStateDir(options.dir, name));
+    }
+  }
+
+  engine->snapshots_ =
+      std::make_unique<SnapshotKeeper>(SnapshotKeeperOptions{.state = StateOptionsOf(options),
+                                                             .keyspace = options.keyspace,
+                                                             .load_threads = options.load_threads},
+                                       std::move(engine->store_), engine->checkpointer_.get());
+  engine->applier_ = std::make_unique<Applier>(engine->keyspace_.get(), engine->checkpointer_.get(),
+                                               engine->snapshots_.get(), engine->entry_time_);
+  raft::NodeOptions node = options.node;
+  node.core.applied = engine->applied_index_;
+  node.clock = engine->entry_time_;
+  node.incarnation = engine->initial_.incarnation;
+  node.log_on_disk = engine->log_on_disk();
+  node.feature_level = commands::SupportedFeatureLevel();
+  node.core.random_seed = EntropySeed();
+  engine->distrust_marked_ = engine->run_mark_ && engine->run_mark_->distrusted();
+  node.core.distrusted = engine->distrust_marked_;
+  raft::DurableLog* const log = engine->log_.get();
+  engine->node_ = std::make_unique<raft::Node>(
+      node, log,
+      [log, raw = engine.get()] {
+        KIWI_RETURN_IF_ERROR(raw->CheckFolders());
+        return log->Resume();
+      },
+      [log] { return log->ReleaseSpace(); }, engine->applier_.get(), clock);
+  engine->node_->SetStorageCheck([raw = engine.get()] { return raw->CheckFolders(); });
+  engine->applier_->SetForwarded(node.core.id, &engine->node_->forwarded());
+  return engine;
+}
+
+Engine::~Engine() {
+  if (node_) node_->Stop();
+  if (node_ && node_->stopped_clean() && run_mark_ && run_mark_->running()) {
+    if (const Status s = run_mark_->End(); !s.ok()) {
+      KIWI_LOG(kWarn, "cannot record the clean shutdown error=\"{}\"", s.ToString());
+    }
+  }
+  node_.reset();
+  applier_.reset();
+  checkpointer_.reset();
+  snapshots_.reset();  // and with it the state's files
+}
+
+bool Engine::HoldsKeys() {
+  keyspace::ShardSet all;
+  all.AddAll();
+  const keyspace::ShardLock lock(*keyspace_, all, keyspace::LockMode::kShared);
+  for (int i = 0; i < keyspace_->databases(); ++i) {
+    if (keyspace::Db(*keyspace_, i, {}).size() != 0) return true;
+  }
+  return false;
+}
+
+void Engine::LeaveMemory() {
+  // For leak checkers. Volatile, or the compiler would leave the store out.
+  [[maybe_unused]] static const keyspace::Keyspace* volatile left = nullptr;
+  left = keyspace_.release();
+}
+
+Status Engine::OpenLog(const EngineOptions& options) {
+  KIWI_ASSIGN_OR_RETURN(log_, raft::OpenLog(LogOptionsOf(options)));
+  KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
+  if (const uint64_t level = initial_.membership.FeatureLevel();
+      level > commands::SupportedFeatureLevel()) {
+    return {StatusCode::kConfig, "the cluster of this node is at feature level " +
+                                     std::to_string(level) + ", and this build supports " +
+                                     std::to_string(commands::SupportedFeatureLevel()) +
+                                     ": start the newer version that the node ran before"};
+  }
+  if (initial_.incarnation == 0 && label_.phase != DataLabel::Phase::kComplete) {
+    initial_.incarnation = label_.incarnation;
+    raft::LogBatch batch;
+    batch.incarnation = &initial_.incarnation;
+    KIWI_RETURN_IF_ERROR(log_->Write(batch));
+  }
+  const DataPlace place = PlaceOf(options);
+  if (options.log_engine != "memory") {
+    folders_ = {storage::FolderWatch(place.dir), storage::FolderWatch(place.log_path)};
+  }
+  return CheckIncarnation(place, label_, initial_.incarnation);
+}
+
+// Members go on whatever the option says: it may still stand in their files. But a node that was always
+// alone would ignore it, while the others form a cluster without it.
+Status Engine::CheckInitialMembers(const EngineOptions& options) const {
+  const raft::NodeId self = options.node.core.id;
+  const raft::Membership& stored = initial_.membership;
+  const bool always_alone = stored.voters == std::vector<raft::NodeId>{self} &&
+                            stored.voters_term == 0 && stored.last_id <= self;
+  const size_t wanted = options.bootstrap.membership.voters.size();
+  if (wanted < 2 || !always_alone) return {};
+  return {StatusCode::kConfig,
+          "raft.initial-members names " + std::to_string(wanted) +
+              " nodes for a new cluster, but " + options.dir +
+              " holds the data of a single node. To keep the data, remove the option here and let "
+              "the other nodes join this one (RAFT.CLUSTER JOIN). To start without the data, use "
+              "an empty dir"};
+}
+
+// The survivor of a lost majority becomes the only member of a new cluster. All that its log holds counts
+// as committed, and its record of the membership is newer than any change in there. The cluster's id
+// makes this happen once, however often the server is started so.
+Status Engine::MaybeRecover(const EngineOptions& options) {
+  if (options.recover_as_new_cluster.empty()) return {};
+  const raft::NodeId self = options.node.core.id;
+  const raft::Membership old = initial_.membership;
+  const std::string own = std::to_string(self) + "@" + std::to_string(old.cluster_id);
+  if (options.recover_as_new_cluster != own) {
+    KIWI_LOG(kWarn,
+             "--recover-as-new-cluster has no effect, it names another node or cluster given={} "
+             "this_node={}",
+             options.recover_as_new_cluster, own);
+    return {};
+  }
+  if (old.voters.empty()) {
+    return {StatusCode::kConfig,
+            "there is nothing to recover: this node has joined a cluster, but "
+            "has not received any data"};
+  }
+  const raft::LogIndex last = log_->LastIndex();
+  raft::Membership alone;
+  alone.voters = {self};
+  alone.index = last;
+  KIWI_ASSIGN_OR_RETURN(alone.voters_term, log_->TermAt(last));
+  alone.cluster_id = EntropySeed() | 1;
+  alone.last_id = old.last_id;
+  if (const raft::Member* const known = old.Find(self); known != nullptr) alone.Put(*known);
+  const raft::HardState hard_state{
+      .term = std::max(initial_.hard_state.term, alone.voters_term) + 1,
+      .vote = self,
+      .commit = last};
+  raft::LogBatch batch;
+  batch.membership = &alone;
+  batch.hard_state = &hard_state;
+  KIWI_RETURN_IF_ERROR(log_->Write(batch));
+  KIWI_LOG(
+      kWarn,
+      "continuing alone as a new cluster old_cluster={} new_cluster={} entries={} committed={}",
+      old.cluster_id, alone.cluster_id, last, initial_.hard_state.commit);
+  KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
+  return run_mark_ ? run_mark_->Trusted() : Status();
+}
+
+Status Engine::CheckFolders() const {
+  for (const storage::FolderWatch& folder : folders_) KIWI_RETURN_IF_ERROR(folder.Check());
+  return snapshots_->CheckFolder();
+}
+
+Status Engine::MarkRun(const EngineOptions& options) {
+  if (options.log_engine == "memory") return {};
+  std::string boot_id = options.boot_id;
+  if (boot_id.empty()) {
+    // Unknown, each start may be in another life of the machine.
+    Result<std::string> id = MachineBootId();
+    boot_id = id.ok() ? *std::move(id) : "unknown-" + std::to_string(EntropySeed());
+  }
+  const bool lax = options.node.fsync != raft::FsyncMode::kAlways;
+  KIWI_ASSIGN_OR_RETURN(run_mark_, RunMark::Begin(options.dir, lax, boot_id));
+  if (label_.phase == DataLabel::Phase::kLogLost) return run_mark_->Distrust();
+  return {};
+}
+
+bool Engine::MaintainTrust() {
+  if (!distrust_marked_.load(std::memory_order_relaxed)) return false;
+  if (!node_->distrusted()) return true;
+  const int64_t now_ns = clock_->MonotonicNs();
+  if (node_->leader() != raft::kNoNode) told_ns_ = now_ns;
+  if (told_ns_ != 0 && now_ns - told_ns_ < kTellNs) return false;
+  told_ns_ = now_ns;
+  KIWI_LOG(kError,
+           "this node may have lost acknowledged writes: the machine has restarted, and raft.fsync "
+           "was not always. It neither votes nor leads until a leader has caught it up, and no "
+           "leader is known node={}. If a majority of the nodes is in this state, none can lead. "
+           "To continue with the remaining data, run RAFT.ACCEPT_LOSS on each node of a majority",
+           node_->id());
+  return false;
+}
+
+void Engine::WriteTrust() {
+  Status status = node_->SyncLog();
+  if (status.ok()) status = run_mark_->Trusted();
+  if (status.ok()) {
+    distrust_marked_ = false;
+  } else {
+    KIWI_LOG(kWarn, "cannot record that this node may vote again, trying again error=\"{}\"",
+             status.ToString());
+  }
+}
+
+Status Engine::AcceptLoss() {
+  if (!node_->distrusted()) {
+    return {StatusCode::kInvalidArgument, "nothing to accept: this node has not lost any writes"};
+  }
+  KIWI_LOG(kWarn, "an operator accepts that acknowledged writes may be lost node={}", node_->id());
+  node_->Trust();
+  return {};
+}
+
+Status Engine::OpenState(const EngineOptions& options) {
+  KIWI_ASSIGN_OR_RETURN(const std::string name, ChooseState(options));
+  KIWI_ASSIGN_OR_RETURN(store_, StateStore::Open(StateOptionsOf(options), name));
+  return {};
+}
+
+Result<std::string> Engine::ChooseState(const EngineOptions& options) const {
+  if (options.log_engine == "memory") return std::string(kFirstStateDir);
+  const std::vector<std::string> found = ListStateDirs(options.dir);
+  const bool log_begun = !initial_.membership.voters.empty() || log_->LastIndex() != 0;
+  if (label_.phase == DataLabel::Phase::kLogLost && !log_begun) {
+    // The newest, which may be a snapshot that was about to be installed.
+    std::pair<uint64_t, std::string> newest = {0, kFirstStateDir};
+    for (const std::string& name : found) {
+      newest = std::max(newest, {CheckpointIndex(options, name), name});
+    }
+    return newest.second;
+  }
+  const std::string named = initial_.state_dir.empty() ? kFirstStateDir : initial_.state_dir;
+  const bool there = std::find(found.begin(), found.end(), named) != found.end();
+  if (there || label_.phase == DataLabel::Phase::kBeginning) return named;
+  return Status(StatusCode::kCorruption, "the log in " + PlaceOf(options).log_path + " names " +
+                                             options.dir + "/" + named +
+                                             " as the state directory, which is missing");
+}
+
+Status Engine::Load(const EngineOptions& options) {
+  keyspace::KeyspaceOptions keyspace = options.keyspace;
+  keyspace.hash_seed = options.bootstrap.hash_seed != 0
+                           ? options.bootstrap.hash_seed
+                           : EntropySeed();  // replaced by the stored one, if there is a checkpoint
+  keyspace_ = std::make_unique<keyspace::Keyspace>(keyspace);
+  checkpointer_ = std::make_unique<keyspace::Checkpointer>(
+      keyspace_.get(), &store_->files(),
+      keyspace::CheckpointOptions{.bytes_per_second = options.checkpoint_bytes_per_second});
+  const Result<keyspace::CheckpointMeta> loaded = checkpointer_->Load(options.load_threads);
+  KIWI_RETURN_IF_ERROR(loaded.status().WithContext(options.dir + "/" + store_->name() + "/" +
+                                                   keyspace::kCheckpointName));
+  const keyspace::CheckpointMeta& meta = *loaded;
+  applied_index_ = meta.applied_index;
+  const bool fresh_log = initial_.membership.voters.empty();
+  const std::string* const state_dir =
+      initial_.state_dir.empty() && store_->name() != kFirstStateDir ? &store_->name() : nullptr;
+  CheckpointHost host;
+  if (!meta.host.empty()) {
+    KIWI_ASSIGN_OR_RETURN(host, DecodeCheckpointHost(applied_index_, meta.host));
+    entry_time_ = host.clock;
+  }
+  const auto write_checkpoint = [&] {
+    keyspace::ShardSet all;
+    all.AddAll();
+    {
+      const keyspace::ShardLock lock(*keyspace_, all, keyspace::LockMode::kExclusive);
+      checkpointer_->Begin({.applied_index = applied_index_, .host = EncodeCheckpointHost(host)});
+    }
+    return checkpointer_->Run();
+  };
+
+  if (meta.host.empty() && !WaitsToJoin(options)) {
+    if (label_.phase == DataLabel::Phase::kComplete) {
+      return {StatusCode::kCorruption,
+              options.dir + "/" + store_->name() +
+                  " holds no checkpoint, without which the log cannot be used: " +
+                  "restore the folder, or restore a backup into an empty one"};
+    }
+    // The seed must be on disk before the first entry: replay depends on it.
+    host.meta.membership = options.bootstrap.membership;
+    KIWI_RETURN_IF_ERROR(write_checkpoint());
+  }
+  if (fresh_log && applied_index_ == 0) return BeginLog(host.meta.membership, state_dir);
+  if (applied_index_ + 1 < log_->FirstIndex()) {
+    return {StatusCode::kCorruption, "the log begins at " + std::to_string(log_->FirstIndex()) +
+                                         ", but the checkpoint ends at " +
+                                         std::to_string(applied_index_)};
+  }
+  // The log was lost behind a checkpoint, as a whole or its unsynced end in a crash of the machine: the
+  // checkpoint is the newest state that there is.
+  if (log_->LastIndex() < applied_index_) {
+    return BeginLogBehind(host.meta, options.node.core.id, state_dir);
+  }
+  // Since the checkpoint this node has left its cluster (MaybeRecover). Whoever joins it gets the
+  // membership out of the checkpoint, and would look for the old members.
+  if (host.meta.membership.cluster_id != initial_.membership.cluster_id) {
+    host.meta.membership = initial_.membership;
+    return write_checkpoint();
+  }
+  // A crash may have kept the newest membership from the log, which alone is asked from here on.
+  if (host.meta.membership.index > initial_.membership.index) {
+    return log_->SetMembership(host.meta.membership);
+  }
+  return {};
+}
+
+Status Engine::BeginLog(const raft::Membership& membership, const std::string* state_dir) {
+  raft::LogBatch batch;
+  batch.membership = &membership;
+  batch.state_dir = state_dir;
+  // As in BeginLogBehind, of a member that had no checkpoint yet.
+  const raft::HardState forgotten{.term = kTermsForgotten};
+  if (label_.phase == DataLabel::Phase::kLogLost && membership.voters.size() > 1) {
+    batch.hard_state = &forgotten;
+  }
+  return log_->Write(batch);
+}
+
+Status Engine::BeginLogBehind(const raft::SnapshotMeta& snapshot, raft::NodeId node_id,
+                              const std::string* state_dir) {
+  KIWI_LOG(
+      kWarn,
+      "log is older than the checkpoint, continuing from the checkpoint log_end={} checkpoint={}",
+      log_->LastIndex(), applied_index_);
+  raft::HardState hard_state = initial_.hard_state;
+  const bool alone = snapshot.membership.voters == std::vector<raft::NodeId>{node_id};
+  if (alone && hard_state.term < snapshot.term) {
+    hard_state = {.term = snapshot.term, .vote = node_id};
+  } else if (!alone && hard_state.term < snapshot.term) {
+    // Terms and votes are always synced: without them the whole log is gone, with all that this node
+    // has promised the others. It keeps out of every term that it may have voted in.
+    KIWI_LOG(
+        kError,
+        "the log is lost, this node will not vote until it has caught up with a leader node={}",
+        node_id);
+    hard_state.term = snapshot.term + kTermsForgotten;
+    if (run_mark_) KIWI_RETURN_IF_ERROR(run_mark_->Distrust());
+  }
+  hard_state.commit = snapshot.index;
+  raft::LogBatch batch;
+  batch.hard_state = &hard_state;
+  batch.snapshot = &snapshot;
+  batch.state_dir = state_dir;
+  return log_->Write(batch);
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,120 @@
+#include "request/blocking/replica_waits.h"
+
+#include <algorithm>
+#include <chrono>
+#include <optional>
+#include <utility>
+
+#include "base/thread.h"
+#include "request/batch.h"
+#include "request/session/session_state.h"
+
+namespace kiwi::server {
+namespace {
+
+// Followers answer within a few of these.
+constexpr auto kLookAgain = std::chrono::milliseconds(2);
+// How often they are asked what they have synced: with raft.fsync everysec that takes up to a
+// second.
+constexpr int64_t kAskAgainNs = 20'000'000;
+
+}  // namespace
+
+ReplicaWaits::Progress::Progress(raft::Node& node)
+    : node_(node),
+      leads_(node.is_leader()),
+      written_(node.CountReplicas()),
+      synced_(node.CountSynced()) {}
+
+bool ReplicaWaits::Progress::IsOver(const AwaitedNodes& awaited) const {
+  if (!awaited.synced) return !leads_ || written_.With(awaited.index) >= awaited.replicas;
+  if (awaited.own && !node_.log_on_disk()) return true;  // the handler refuses that
+  if (awaited.own && node_.SyncedIndex(awaited.index) < awaited.index) return false;
+  return synced_.With(awaited.index) >= awaited.replicas;
+}
+
+ReplicaWaits::ReplicaWaits(raft::Node* node, Clock* clock, std::function<void(Batch&)> resume)
+    : node_(node), clock_(clock), resume_(std::move(resume)) {}
+
+ReplicaWaits::~ReplicaWaits() { Stop(); }
+
+void ReplicaWaits::Add(Batch* batch, const AwaitedNodes& awaited, int64_t deadline_ns) {
+  if (awaited.synced && awaited.replicas > 0) node_->AskSynced(awaited.index);
+  {
+    MutexLock lock(mu_);
+    const bool started = thread_.joinable() || stopping_ ||
+                         StartThread("kiwi-wait", &thread_, [this] { Thread(); }).ok();
+    if (!stopping_ && started) {  // else it answers what it knows now
+      waiting_.push_back({batch, awaited, deadline_ns});
+      if (waiting_.size() == 1) changed_.NotifyAll();  // else it looks again soon
+      return;
+    }
+  }
+  Resume({{batch, awaited, deadline_ns}});
+}
+
+void ReplicaWaits::Stop() {
+  std::vector<Waiting> left;
+  std::thread thread;
+  {
+    MutexLock lock(mu_);
+    stopping_ = true;
+    left.swap(waiting_);
+    thread.swap(thread_);
+    changed_.NotifyAll();
+  }
+  Resume(left);
+  if (thread.joinable()) thread.join();
+}
+
+void ReplicaWaits::Resume(const std::vector<Waiting>& over) {
+  for (const Waiting& waiting : over) {
+    resume_(*waiting.batch);
+  }
+}
+
+// Takes all waits that are over. Asks the node once for all of them, without the lock that Add needs.
+std::vector<ReplicaWaits::Waiting> ReplicaWaits::TakeOver() {
+  const Progress progress(*node_);
+  const int64_t now_ns = clock_->MonotonicNs();
+  std::vector<Waiting> over;
+  MutexLock lock(mu_);
+  std::erase_if(waiting_, [&](const Waiting& waiting) {
+    const bool is_over = (waiting.deadline_ns != 0 && now_ns >= waiting.deadline_ns) ||
+                         waiting.batch->session().closing() ||
+                         waiting.batch->session().unblocked() || progress.IsOver(waiting.awaited);
+    if (is_over) over.push_back(waiting);
+    return is_over;
+  });
+  return over;
+}
+
+// For all that still wait, at once.
+void ReplicaWaits::AskSynced(int64_t now_ns) {
+  if (now_ns - asked_ns_ < kAskAgainNs) return;
+  asked_ns_ = now_ns;
+  std::optional<raft::LogIndex> wanted;
+  {
+    MutexLock lock(mu_);
+    for (const auto& [batch, awaited, deadline_ns] : waiting_) {
+      if (awaited.synced && awaited.replicas > 0)
+        wanted = std::max(wanted.value_or(0), awaited.index);
+    }
+  }
+  if (wanted) node_->AskSynced(*wanted);
+}
+
+void ReplicaWaits::Thread() {
+  for (;;) {
+    {
+      MutexLock lock(mu_);
+      while (!stopping_ && waiting_.empty()) changed_.Wait(mu_);
+      if (!stopping_) changed_.WaitFor(mu_, kLookAgain);
+      if (stopping_) return;
+    }
+    Resume(TakeOver());
+    AskSynced(clock_->MonotonicNs());
+  }
+}
+
+}  // namespace kiwi::server

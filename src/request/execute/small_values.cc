@@ -1,0 +1,45 @@
+#include "request/execute/small_values.h"
+
+#include <vector>
+
+#include "commands/core/short_calls.h"
+
+namespace kiwi::server {
+namespace {
+
+// About 600 elements of usual size, and at most 4000 small integers.
+constexpr size_t kSmallBytes = size_t{8} << 10;
+
+// SETRANGE far behind the end, for example.
+bool GrowsMuch(const commands::Command& command, commands::Args args) {
+  if (!command.Is(commands::kWrite)) return false;
+  const uint64_t growth = commands::GrowthOf(command, args, nullptr);
+  return growth > commands::kShortGrowth && growth != commands::kUnknownGrowth;
+}
+
+}  // namespace
+
+bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& command,
+                      commands::Args args, int db, const keyspace::Moment& moment) {
+  size_t bytes = 0;
+  for (const std::string_view arg : args) bytes += arg.size();
+  std::vector<int> keys;
+  if (bytes > kSmallBytes || !commands::CommandTable::KeyPositions(command, args, &keys) ||
+      keys.empty() || GrowsMuch(command, args)) {
+    return false;
+  }
+  const keyspace::ShardSet shards = commands::CommandTable::Shards(command, args);
+  if (shards.bits() == ~uint64_t{0}) return false;  // SORT BY, for example
+  const keyspace::ShardLock lock(keyspace, shards, keyspace::LockMode::kSharedBriefly,
+                                 MayBlock::kNo);
+  if (!lock.held()) return false;
+  const keyspace::Db database(keyspace, db, moment);
+  for (const int i : keys) {
+    const keyspace::Object* const object = database.FindNoTouch(args[static_cast<size_t>(i)]);
+    if (object != nullptr) bytes += object->memory_bytes();
+    if (bytes > kSmallBytes) return false;
+  }
+  return true;
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,151 @@
+#include "request/execute/upload.h"
+
+#include <sys/mman.h>
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+
+#include "base/numbers.h"
+#include "commands/keys/upload.h"
+#include "request/admission/errors.h"
+#include "request/execute/internal_write.h"
+#include "request/execute/large_args.h"
+
+namespace kiwi::server {
+namespace {
+
+constexpr size_t kPieceBytes = size_t{256} << 10;
+constexpr int kPiecesUnderWay = 4;
+// Pieces get lost when the leader changes.
+constexpr int kRepeatsMax = 10;
+constexpr uintptr_t kPageBytes = 4096;
+
+}  // namespace
+
+Upload::Upload(raft::Node& node, Executor& executor, Batch& batch)
+    : node_(node),
+      executor_(executor),
+      batch_(batch),
+      args_(*batch.large_args),
+      repeats_left_(kRepeatsMax) {}
+
+void Upload::Begin(raft::Node& node, Executor& executor, Batch& batch) {
+  auto* const upload = new Upload(node, executor, batch);  // Finish deletes it
+  upload->mu_.Lock();
+  upload->Advance();
+}
+
+void Upload::Drop(raft::Node& node, const std::string& id) {
+  InternalWrite::Propose(node, runtime::Priority::kLow, 0,
+                         {std::string(commands::kDropUploadCommand), id},
+                         [](const std::string&) {});
+}
+
+void Upload::Advance() {
+  if (proposing_) return mu_.Unlock();  // that thread looks again
+  proposing_ = true;
+  for (Piece piece; TakeNext(&piece);) {
+    ++under_way_;
+    mu_.Unlock();
+    Propose(piece);  // may have its reply at return
+    mu_.Lock();
+  }
+  proposing_ = false;
+  const bool over = under_way_ == 0;
+  mu_.Unlock();
+  if (over) Finish();
+}
+
+// Returns false if enough are under way, and after the last one.
+bool Upload::TakeNext(Piece* piece) {
+  if (!args_.error.empty() || under_way_ == kPiecesUnderWay) return false;
+  if (repeats_) {
+    if (under_way_ > 0) return false;
+    repeats_ = false;
+    next_ = held_;
+  }
+  if (next_ == args_.arguments[argument_].bytes.size()) {
+    if (under_way_ > 0 || argument_ + 1 == args_.arguments.size()) return false;
+    ++argument_;
+    next_ = held_ = 0;
+    given_back_ = 0;
+  }
+  const uint64_t size = args_.arguments[argument_].bytes.size();
+  const uint64_t end = std::min<uint64_t>(next_ + kPieceBytes, size);
+  *piece = {.argument = argument_, .begin = std::exchange(next_, end), .end = end};
+  return true;
+}
+
+void Upload::Propose(const Piece& piece) {
+  const LargeArgs::Argument& argument = args_.arguments[piece.argument];
+  const std::string_view bytes = argument.bytes.substr(piece.begin, piece.end - piece.begin);
+  InternalWrite::ProposeBulk(
+      node_, batch_.priority(), bytes.size(),
+      {std::string(commands::kUploadCommand), argument.id, std::to_string(argument.bytes.size()),
+       std::to_string(piece.begin), std::string(bytes)},
+      [this, piece](const std::string& reply) { OnReply(piece, reply); });
+  node_.WakeLog();
+}
+
+void Upload::OnReply(const Piece& piece, std::string_view reply) {
+  mu_.Lock();
+  --under_way_;
+  NoteReply(piece, reply);
+  Advance();
+}
+
+// reply: how much of the argument is in the keyspace, or an error.
+void Upload::NoteReply(const Piece& piece, std::string_view reply) {
+  reply.remove_suffix(2);  // the end of the line
+  uint64_t held = 0;
+  if (!reply.starts_with(':') || !ParseUint64(reply.substr(1), &held)) {
+    reply.remove_prefix(1);
+    const bool lost = reply == ProposalErrorText(raft::ProposalError::kUnknown);
+    if (lost && Repeat()) return;
+    if (args_.error.empty()) args_.error = lost ? kNoLeaderError : reply;
+    return;
+  }
+  if (held > held_) {
+    ReturnRoom(held - held_);
+    held_ = held;
+    GiveBackInput();
+  }
+  if (held >= piece.end) return;
+  // A piece before it was lost, or all of the upload.
+  if (held < held_ || !Repeat()) args_.error = commands::kUploadLostError;
+}
+
+bool Upload::Repeat() {
+  if (!repeats_ && repeats_left_-- == 0) return false;
+  return repeats_ = true;
+}
+
+// They count as the keyspace's now.
+void Upload::ReturnRoom(uint64_t bytes) {
+  Pass::Room& room = batch_.pass.room;
+  room.growth -= std::min(bytes, room.growth);
+  bytes = std::min(bytes, room.taken);
+  room.taken -= bytes;
+  executor_.memory().Return(bytes);
+}
+
+void Upload::GiveBackInput() {
+  const auto begin = reinterpret_cast<uintptr_t>(args_.arguments[argument_].bytes.data());
+  if (given_back_ == 0) given_back_ = (begin + kPageBytes - 1) / kPageBytes * kPageBytes;
+  const uintptr_t end = (begin + held_) / kPageBytes * kPageBytes;
+  if (end <= given_back_) return;
+  (void)madvise(reinterpret_cast<void*>(given_back_), end - given_back_, MADV_DONTNEED);
+  given_back_ = end;
+}
+
+void Upload::Finish() {
+  const std::unique_ptr<Upload> self(this);
+  if (!args_.error.empty()) {
+    for (const LargeArgs::Argument& argument : args_.arguments) Drop(node_, argument.id);
+    node_.WakeLog();
+  }
+  executor_.Resume(batch_);
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,69 @@
+// One client that replicates from this node.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <optional>
+
+#include "commands/views/replica_view.h"
+#include "connection/client_registry.h"
+#include "replication/feed.h"
+#include "pubsub/subscriptions.h"
+
+namespace kiwi::server {
+
+// Belongs to the thread that executes the client's batch, else to its loop.
+class ReplicaClient final : public commands::ReplicaView {
+ public:
+  // All outlive it. subscriptions: have the client's queue.
+  ReplicaClient(ReplicationFeed* feed, Subscriptions* subscriptions, ClientRecord* record)
+      : feed_(*feed), subscriptions_(*subscriptions), record_(*record) {}
+  ~ReplicaClient() override { End(); }
+
+  void End() {
+    if (!follows_) return;
+    follows_ = false;
+    feed_.Remove(*subscriptions_.queue());
+    record_.SetFlag(ClientRecord::kReplica, false);
+  }
+
+  // --- commands::ReplicaView ---
+  commands::ReplicaOptions& options() override { return options_; }
+  bool follows() const override { return follows_; }
+  void Follow() override {
+    if (follows_) return;
+    Begin();
+    feed_.Add(subscriptions_.shared_queue());
+  }
+  std::optional<commands::StreamPosition> Start(uint64_t index) override {
+    auto position = feed_.Start(*subscriptions_.queue(), index);
+    record_.SetFlag(ClientRecord::kSynchronized, position.has_value());
+    return position;
+  }
+  bool Resume(const commands::StreamPosition& position) override {
+    Begin();
+    const bool resumed = feed_.Resume(subscriptions_.shared_queue(), position);
+    record_.SetFlag(ClientRecord::kSynchronized, resumed);
+    if (!resumed) End();
+    return resumed;
+  }
+  void Acknowledge(uint64_t offset) override {
+    record_.acknowledged.store(offset, std::memory_order_relaxed);
+  }
+
+ private:
+  void Begin() {
+    follows_ = true;
+    subscriptions_.MakeQueue();
+    subscriptions_.queue()->ServeReplica();
+    record_.SetFlag(ClientRecord::kReplica, true);
+  }
+
+  ReplicationFeed& feed_;
+  Subscriptions& subscriptions_;
+  ClientRecord& record_;
+  commands::ReplicaOptions options_;
+  bool follows_ = false;
+};
+
+}  // namespace kiwi::server

@@ -1,0 +1,455 @@
+#include "request/session/session.h"
+
+#include <algorithm>
+#include <array>
+#include <span>
+#include <utility>
+
+#include "base/log.h"
+#include "base/log_limiter.h"
+#include "base/ticks.h"
+#include "commands/core/args.h"
+#include "net/loop_pool.h"
+#include "request/session/backpressure.h"
+#include "request/blocking/blocked_clients.h"
+#include "request/admission/breaker.h"
+#include "request/admission/dispatcher.h"
+#include "request/stats.h"
+
+namespace kiwi::server {
+
+using commands::Command;
+using commands::CommandTable;
+using runtime::Priority;
+
+namespace {
+
+constexpr size_t kMaxBatchRequests = 1024;
+constexpr size_t kMaxBatchBytes = 256 << 10;  // then the rest waits for the next batch
+// While a batch is under way, reading goes on up to this much.
+constexpr size_t kMaxInputAhead = 64 << 10;
+// One of so many batches is timed, unless it is slow.
+constexpr uint8_t kTimedBatches = 16;
+// Replies of this size are handed over, not copied.
+constexpr size_t kLargeReplies = 64 << 10;
+
+// Detects HTTP requests. A web page can make a browser send them to this port, with commands in the body.
+bool IsHttp(std::string_view command) {
+  return commands::EqualsIgnoreCase(command, "post") ||
+         commands::EqualsIgnoreCase(command, "host:");
+}
+
+}  // namespace
+
+Session::Session(const SessionServices* services, net::Connection* connection,
+                 std::shared_ptr<ClientRecord> record)
+    : services_(*services),
+      connection_(connection),
+      record_(std::move(record)),
+      home_(&LoopState::Of(connection->loop())),
+      state_(*services, record_, connection->peer_is_loopback() || connection->is_unix(),
+             &connection->loop(), this),
+      batch_(this),
+      last_active_ms_(record_->endpoint.created_ms) {
+  batches_ = static_cast<uint8_t>(record_->id);  // else the first one of each connection is picked
+  connection_->SetHandler(this);
+  home_->Add(this);
+}
+
+Session::~Session() {
+  if (holds_loop_) home_->loop().Release();
+}
+
+void Session::OnInput(net::Connection& connection) {
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  last_active_ms_ = now_ns / 1'000'000;
+  if (batch_under_way_) {
+    if (connection.input().size() >= kMaxInputAhead) connection.PauseReading();
+    return WatchBlocked();
+  }
+  Pump(now_ns);
+}
+
+void Session::OnDrained(net::Connection&) {
+  over_soft_since_ms_ = 0;
+  if (batch_under_way_ || moving_) return;
+  Pump(SystemClock().MonotonicNs());
+  home_->loop().Wake();  // the iteration has drained the channel already
+}
+
+void Session::OnEndOfInput(net::Connection&) {
+  state_.NoteEndOfInput();
+  if (!batch_under_way_) {
+    Pump(SystemClock().MonotonicNs());
+  } else {
+    WatchBlocked();
+  }
+}
+
+void Session::OnClosed(net::Connection& connection, const Status& reason) {
+  services_.on_closed(state_, reason);
+  if (moving_) {
+    SetHome(connection.loop());
+  } else {
+    home_->Remove(*this);
+  }
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  if (waits_) StopWaiting(now_ns);
+  EndUnread(now_ns);
+  connection_ = nullptr;
+  state_.NoteClosed();
+  if (batch_under_way_) services_.blocked->End(id(), WaitEnd::kClosed);
+  if (batch_under_way_ || batch_.outcome.rest.pending()) {
+    home_->loop().Hold();
+    holds_loop_ = true;
+  }
+  DeleteIfDone();
+}
+
+// Replies that are not written yet are dropped first, by a worker, because that takes locks.
+void Session::DeleteIfDone() {
+  if (!state_.closed() || batch_under_way_) return;
+  if (batch_.outcome.rest.pending() && !services_.dispatcher->draining()) {
+    batch_under_way_ = true;
+    batch_.submission.timed = false;
+    batch_.submission.since_ns = SystemClock().MonotonicNs();
+    services_.dispatcher->Submit(batch_);
+    return;
+  }
+  if (batch_.outcome.rest.pending()) services_.dispatcher->OnBatchBack();
+  // If it had the turn at a key, the next client has it now.
+  services_.blocked->CommandDone(batch_, BlockedClients::Outcome::kFailed);
+  const std::unique_ptr<Session> owned(this);
+}
+
+// --- from loop to loop ---
+
+void Session::OnMoveWanted(net::Connection& connection, net::Loop& target) {
+  if (batch_under_way_ && !waits_ && !StopBlocking()) {
+    move_wanted_ = true;
+    return;
+  }
+  LeaveHome();
+  connection.MoveTo(target, [this](net::Connection&) { Arrive(); });
+}
+
+// A client that waits for a key does not hold its loop: the command runs again on the next one, and keeps its
+// place. False: the command is under way.
+bool Session::StopBlocking() {
+  if (!services_.blocked->Withdraw(id())) return false;
+  services_.dispatcher->OnBatchBack();
+  batch_under_way_ = false;
+  home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, SystemClock().MonotonicNs());
+  return true;
+}
+
+// No batch is under way, so that nobody else looks for the session here. CLIENT KILL marks the
+// record before it asks every loop, and Arrive looks at the mark.
+void Session::LeaveHome() {
+  if (waits_) StopWaiting(SystemClock().MonotonicNs());
+  home_->Remove(*this);
+  move_wanted_ = false;
+  moving_ = true;
+  if (PushQueue* const queue = state_.subscriptions().queue(); queue != nullptr)
+    queue->SetLoop(nullptr);
+}
+
+void Session::SetHome(net::Loop& loop) {
+  home_ = &LoopState::Of(loop);
+  state_.SetLoop(&loop);
+}
+
+void Session::Arrive() {
+  moving_ = false;
+  SetHome(connection_->loop());
+  home_->Add(this);
+  if (PushQueue* const queue = state_.subscriptions().queue(); queue != nullptr)
+    queue->SetLoop(&loop());
+  if (record_->Has(ClientRecord::kCloseSoon)) {
+    CloseSoon(kKilled);
+    return;
+  }
+  Pump(SystemClock().MonotonicNs());
+}
+
+// Parses and submits until a batch is under way or there is nothing to do. No batch is under way.
+void Session::Pump(int64_t now_ns) {
+  if (state_.closed() || connection_ == nullptr || moving_) return;
+  const bool replies_left = batch_.outcome.rest.pending();
+  if (!replies_left && (state_.closing() || services_.dispatcher->draining())) return;
+  if (connection_->unsent_bytes() > services_.settings->reply_backlog()) return AwaitReader(now_ns);
+  EndUnread(now_ns);
+  if (batch_.finished() && !replies_left) {
+    batch_.Reset();
+    PickForTiming();
+    if (parse_failed_ || !ParseBatch()) {
+      if (state_.input_ended()) {
+        connection_->CloseAfterFlush();
+      } else if (!parse_failed_) {
+        connection_->ResumeReading();
+      }
+      Publish();
+      return;
+    }
+    if (batch_.trace_id != nullptr) [[unlikely]]
+      TraceReceived();
+    ++batches_;
+    if (batch_.requests.size() == 1) {  // several are prefetched when they run
+      home_->upcoming_keys().Add(*services_.keyspace, state_.db(), batch_.requests[0],
+                                 batch_.ArgsOf(batch_.requests[0]));
+    }
+    services_.stats->Local().Add(RequestsOf(batch_.priority()), batch_.requests.size());
+  }
+  Submit(now_ns, /*again=*/false);
+  if (connection_->input().size() < kMaxInputAhead) connection_->ResumeReading();
+}
+
+void Session::PickForTiming() {
+  picked_ = batches_ % kTimedBatches == 0;
+  batch_.outcome.times.sampled = picked_ && services_.stages->enabled();
+  if (batch_.outcome.times.sampled) batch_.outcome.times.begun = Ticks::Now();
+  if (batch_.trace_id != state_.trace_id()) [[unlikely]]
+    batch_.trace_id = state_.trace_id();
+}
+
+void Session::TraceReceived() {
+  const Command* const first = batch_.requests[0].command;
+  KIWI_TRACE(*batch_.trace_id, "request received command={} commands={} bytes={} client={}",
+             first == nullptr ? "unknown" : first->full_name, batch_.requests.size(),
+             batch_.requests.bytes_held(), record_->endpoint.address);
+}
+
+// The pass that is done, if it was sampled; the next one begins anew.
+void Session::RecordStages() {
+  PassTimes& times = batch_.outcome.times;
+  constexpr size_t kCommandsMax = 16;  // different ones; others of a batch are left out
+  std::array<StageBlock::CommandCount, kCommandsMax> counts;
+  size_t used = 0;
+  bool reads = false;
+  for (size_t i = batch_.pass.begin; i < batch_.pass.next; ++i) {
+    const Command* const command = batch_.requests[i].command;
+    if (command == nullptr) continue;
+    reads = reads || command->Is(commands::kReadOnly);
+    size_t at = 0;
+    while (at < used && counts[at].command_id != command->id) ++at;
+    if (at == kCommandsMax) continue;
+    if (at == used) counts[used++] = {.command_id = command->id, .count = 0};
+    ++counts[at].count;
+  }
+  const StageDurations stages = MeasureStages(times, Ticks::Now());
+  StageBlock& block = services_.stages->Local();
+  block.Record(batch_.priority(), stages, std::span(counts).first(used));
+  const bool granted = batch_.pass.read_grant != ReadGrant::kNone;
+  if (reads && granted && times.log.proposed == 0) block.RecordReads(KindOfReads(), stages);
+  times.NextPass();
+  if (batch_.outcome.rest.pending()) times.sampled = false;  // what follows is sent, not executed
+}
+
+ReadKind Session::KindOfReads() const {
+  switch (state_.consistency().level) {
+    case commands::ReadLevel::kLinearizable:
+      break;
+    case commands::ReadLevel::kBounded:
+      return ReadKind::kBounded;
+    case commands::ReadLevel::kAny:
+      return ReadKind::kAny;
+  }
+  return batch_.pass.read_grant == ReadGrant::kLease ? ReadKind::kLease : ReadKind::kReadIndex;
+}
+
+// Fills the batch from the input. False: no complete request is there.
+bool Session::ParseBatch() {
+  bool any = ParseInput();
+  while (!any && !parse_failed_ && connection_->input().Pull(parser_.bytes_wanted())) {
+    any = ParseInput();
+  }
+  connection_->SetReadHint(parser_.bytes_wanted());
+  return !OverInputLimit() && any;
+}
+
+bool Session::ParseInput() {
+  const std::string_view input = connection_->input().data();
+  if (input.empty()) return false;
+  const int64_t bulk_max = services_.keyspace->Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
+  (void)state_.FollowUser();  // a deleted one is refused by the executor
+  const bool authenticated = state_.authenticated();
+  const protocol::ParserLimits limits = {.max_bulk_bytes = static_cast<uint64_t>(bulk_max),
+                                         .authenticated = authenticated};
+  // Before AUTH each request is executed on its own, since it may lift the limits for the next.
+  const size_t max_requests = authenticated ? kMaxBatchRequests : 1;
+  Requests& requests = batch_.requests;
+  std::vector<std::string_view>& parsed = requests.parsed_args();
+  size_t used = 0;
+  while (requests.size() < max_requests && used < kMaxBatchBytes) {
+    const size_t first = parsed.size();
+    size_t consumed = 0;
+    const auto status = parser_.Next(input.substr(used), limits, &parsed, &consumed);
+    if (status == protocol::ParseStatus::kNeedMore) {
+      used += consumed;
+      break;
+    }
+    if (status == protocol::ParseStatus::kError) {
+      parse_failed_ = true;
+      break;
+    }
+    used += consumed;
+    if (parsed.size() == first) continue;  // an empty request
+    const commands::Args args(parsed.data() + first, parsed.size() - first);
+    const Command* command = CommandTable::Get().Find(args);
+    if (command == nullptr && IsHttp(args[0])) {
+      CloseHttpClient();
+      return false;
+    }
+    if (command != nullptr && command->Is(commands::kInternal)) command = nullptr;
+    const Priority priority = state_.PriorityOf(command);
+    if (!requests.empty() && priority != requests.priority()) {  // cut where the priority changes
+      parsed.resize(first);
+      used -= consumed;
+      break;
+    }
+    requests.Add(command, first, priority);
+    if (command != nullptr && command->Is(commands::Special::kEndsBatch)) {  // it changes parsing
+      break;
+    }
+  }
+  if (used > 0 || !requests.empty()) requests.TakeInput(*connection_, used);
+  if (parse_failed_) AddProtocolError();
+  return !requests.empty();
+}
+
+// Runs nothing of what was read with it, as Redis does.
+void Session::CloseHttpClient() {
+  static LogLimiter limiter(60'000);
+  if (limiter.Due()) {
+    KIWI_LOG(kWarn,
+             "possible attack: a client sent an HTTP request (POST or Host:) to the port for Redis "
+             "clients. A web page may be trying to run commands through somebody's browser. The "
+             "connection was closed client={}",
+             record_->endpoint.address);
+  }
+  batch_.Reset();
+  parse_failed_ = true;
+  connection_->Close({StatusCode::kInvalidArgument, "the client speaks HTTP"});
+}
+
+void Session::AddProtocolError() {
+  protocol_error_ = parser_.error();
+  batch_.requests.AddProtocolError(protocol_error_);
+  connection_->PauseReading();
+}
+
+void Session::BeginPass(int64_t now_ns) {
+  held_up_ = false;
+  const bool executes =  // else it only sends replies
+      batch_.requests.on_keyspace() && !batch_.outcome.rest.pending();
+  batch_.submission = {
+      .since_ns = now_ns,
+      .timed = (batch_.needs_worker() || picked_) && !batch_.outcome.rest.pending(),
+      .judged = executes && !batch_.requests.own_pace() && services_.breaker->enabled()};
+  batch_.outcome.end = BatchEnd::kDone;
+  if (!batch_.submission.judged) return;
+  batch_.watched.since_ns = now_ns;
+  batch_.watched.level = batch_.priority();
+  home_->watch().Begin(batch_.watched);
+}
+
+void Session::Submit(int64_t now_ns, bool again) {
+  Publish();
+  PublishUnsent();
+  batch_under_way_ = true;
+  if (batch_.outcome.times.sampled && !again) batch_.outcome.times.submitted = Ticks::Now();
+  if (!again || held_since_ns_ == 0) BeginPass(now_ns);  // a pause of the clients does not count
+  const SubmitResult result = services_.dispatcher->Submit(batch_);
+  if (result != SubmitResult::kFull) EndHolding(now_ns);
+  if (result == SubmitResult::kTaken) return;
+  waits_ = true;
+  if (result == SubmitResult::kFull && held_since_ns_ == 0) {
+    services_.backpressure->full.Begin(held_since_ns_ = now_ns);
+    held_up_ = true;
+  }
+  if (result == SubmitResult::kPaused) {
+    record_->SetFlag(ClientRecord::kBlocked, true);
+    home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
+  }
+  wait_ticket_ = home_->Wait({.session = this,
+                              .requests = batch_.requests.size() - batch_.pass.next,
+                              .refused = result == SubmitResult::kFull});
+  connection_->PauseReading();
+  WatchBlocked();
+}
+
+// For good: the session closes or moves.
+void Session::StopWaiting(int64_t now_ns) {
+  LeaveQueue();
+  EndHolding(now_ns);
+  home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
+}
+
+void Session::LeaveQueue() {
+  home_->StopWaiting(wait_ticket_);
+  record_->SetFlag(ClientRecord::kBlocked, false);
+  waits_ = batch_under_way_ = false;
+}
+
+void Session::EndHolding(int64_t now_ns) {
+  if (held_since_ns_ == 0) return;
+  services_.backpressure->full.End(std::exchange(held_since_ns_, 0), now_ns);
+}
+
+void Session::Resubmit() {
+  LeaveQueue();
+  Submit(SystemClock().MonotonicNs(), /*again=*/true);
+}
+
+void Session::OnPassDone() {
+  PassOutcome& outcome = batch_.outcome;
+  const int64_t now_ns = SystemClock().MonotonicNs();
+  if (!outcome.rest.pending()) services_.dispatcher->OnBatchBack();
+  batch_under_way_ = false;
+  if (batch_.submission.timed && !batch_.submission.refused)
+    home_->CountResponse(Ticks::ToNs(outcome.times.dequeued, Ticks::Now()));
+  if (!batch_.requests.own_pace())
+    home_->CountLatency(now_ns - batch_.submission.since_ns, held_up_);
+  home_->watch().End(batch_.watched,
+                     batch_.submission.refused ? BatchEnd::kProvedNothing : outcome.end, now_ns);
+  if (state_.closed() || connection_ == nullptr) {
+    DeleteIfDone();
+    return;
+  }
+  if (state_.replies_overflow()) return CloseOver("client-output-buffer-limit");
+  if (batch_.trace_id != nullptr) [[unlikely]]
+    KIWI_TRACE(*batch_.trace_id, "replying bytes={}", outcome.replies.size());
+  if (!outcome.replies.empty()) {
+    reply_peak_ = std::max(reply_peak_, outcome.replies.size());
+    services_.stats->Local().Add(Counter::kOutputBytes, outcome.replies.size());
+    if (outcome.replies.size() >= kLargeReplies) {
+      connection_->Write(std::move(outcome.replies));
+      outcome.replies.clear();
+    } else {
+      connection_->Write(std::string_view(outcome.replies));
+      outcome.replies.clear();
+    }
+    if (OverOutputLimit(now_ns / 1'000'000)) return;
+  }
+  // A pass may have made way for the next request, which comes before what the client is told of that.
+  if (!outcome.rest.pending() && batch_.finished()) SendPushes(now_ns / 1'000'000);
+  if (outcome.times.sampled) RecordStages();
+  if (state_.closing() && !outcome.rest.pending()) {
+    connection_->CloseAfterFlush();
+    return;
+  }
+  if (move_wanted_) {
+    move_wanted_ = false;
+    if (services_.loops->MoveAway(*connection_, [this](net::Connection&) { Arrive(); })) {
+      LeaveHome();
+      return;
+    }
+  }
+  Pump(now_ns);
+}
+
+void Session::CloseSoon(std::string_view reason) {
+  if (connection_ != nullptr) connection_->Close({StatusCode::kAborted, std::string(reason)});
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,189 @@
+// Limits for the input and output that the server buffers for a client, and their figures for CLIENT LIST.
+#include <algorithm>
+
+#include "base/log.h"
+#include "request/session/backpressure.h"
+#include "request/admission/client_gate.h"
+#include "request/session/session.h"
+
+namespace kiwi::server {
+namespace {
+
+constexpr auto kRelaxed = std::memory_order_relaxed;
+
+constexpr size_t kMaxInputOfStrangers = size_t{1} << 20;
+// Stop reading ahead for a client while all others together hold more than this.
+constexpr int64_t kReadAheadOfOthers = 32 << 20;
+// Close a client after this time if it reads no replies and its requests fill the memory for them.
+constexpr int64_t kStuckMs = 10'000;
+// CLIENT LIST shows the largest replies of such a period, as Redis does.
+constexpr int64_t kReplyPeakMs = 5'000;
+
+}  // namespace
+
+// --- input ---
+
+// Unauthenticated clients have a low limit, as in Redis. Call this only while no batch is under way, or while it
+// waits in a pause.
+size_t Session::InputLimit() const {
+  const size_t limit = services_.settings->query_buffer_limit();
+  return state_.authenticated() ? limit : std::min(limit, kMaxInputOfStrangers);
+}
+
+// An unfinished request, what waits for EXEC and the names of subscriptions count together.
+bool Session::OverInputLimit() {
+  const size_t unfinished = batch_.requests.empty() ? connection_->input().size() : 0;
+  if (state_.transaction_bytes() + state_.subscriptions().bytes() + unfinished <= InputLimit())
+    return false;
+  CloseOver("client-query-buffer-limit");
+  return true;
+}
+
+// Replies wait unread. Some clients write all of their requests before they read the first reply: their
+// requests are taken in, and executed once they read. One such client may have as much as a request may
+// be large; many share less.
+void Session::AwaitReader(int64_t now_ns) {
+  if (unread_since_ns_ == 0) services_.backpressure->unread.Begin(unread_since_ns_ = now_ns);
+  NoteReadAhead(connection_->input().size());
+  const bool wanted = !parse_failed_ && !state_.closing() && read_ahead_ < InputLimit();
+  const int64_t others =
+      services_.backpressure->read_ahead.load(kRelaxed) - static_cast<int64_t>(read_ahead_);
+  if (wanted && others <= kReadAheadOfOthers) {
+    connection_->SetReadHint(net::Connection::kReadAhead);
+    connection_->ResumeReading();
+  } else {
+    connection_->PauseReading();
+  }
+  Publish();
+  PublishUnsent();
+}
+
+void Session::NoteReadAhead(size_t bytes) {
+  services_.backpressure->read_ahead.fetch_add(
+      static_cast<int64_t>(bytes) - static_cast<int64_t>(read_ahead_), kRelaxed);
+  read_ahead_ = bytes;
+}
+
+// A client that waits for long, for others or in a pause, is read on as Redis does: else nobody would
+// see that it leaves.
+void Session::WatchBlocked() {
+  if (!batch_under_way_ || !record_->Has(ClientRecord::kBlocked)) return;
+  if (state_.input_ended()) return CloseSoon("it left while it waited");
+  if (connection_->input().size() >
+      (waits_ ? InputLimit() : services_.settings->query_buffer_limit())) {
+    return CloseOver("client-query-buffer-limit");
+  }
+  // Most clients send nothing while they wait, and need no buffer.
+  if (connection_->input().size() > 0) connection_->SetReadHint(net::Connection::kReadAhead);
+  connection_->ResumeReading();
+}
+
+void Session::EndUnread(int64_t now_ns) {
+  if (unread_since_ns_ == 0) [[likely]]
+    return;
+  services_.backpressure->unread.End(std::exchange(unread_since_ns_, 0), now_ns);
+  NoteReadAhead(0);
+  if (connection_ != nullptr) connection_->SetReadHint(0);
+}
+
+// Such a client would wait for the server for ever, and the server for it; or others would wait for the
+// memory that it holds. One that has asked for all it wants may read as slowly as it likes.
+bool Session::IsStuck(int64_t now_ms) {
+  const size_t unsent = connection_->unsent_bytes();
+  const bool fills_memory =
+      read_ahead_ >= InputLimit() ||
+      (read_ahead_ > 0 && services_.backpressure->read_ahead.load(kRelaxed) > kReadAheadOfOthers);
+  if (!fills_memory || state_.input_ended() || state_.closing() || unsent != stuck_unsent_) {
+    stuck_unsent_ = unsent;
+    stuck_since_ms_ = now_ms;
+    return false;
+  }
+  return now_ms - stuck_since_ms_ > kStuckMs;
+}
+
+// --- output ---
+
+// Replies that are still to be written count as if they were.
+size_t Session::UnsentBytes() const {
+  return connection_->unsent_bytes() + (batch_under_way_ ? 0 : batch_.outcome.rest.bytes());
+}
+
+// Monitors are normal clients, as in Redis. But they are sent what they have not asked for one by one, and
+// must not fill the memory where normal clients have no limit.
+OutputLimit Session::OutputLimitOfClass() const {
+  if (record_->Has(ClientRecord::kReplica)) return services_.settings->replica_output_limit();
+  const OutputLimit normal = services_.settings->output_limit();
+  const bool unlimited_monitor = record_->Has(ClientRecord::kMonitor) && normal.hard_bytes == 0;
+  const bool is_pubsub = record_->subscribed() || unlimited_monitor;
+  return is_pubsub ? services_.settings->pubsub_output_limit() : normal;
+}
+
+bool Session::OverOutputLimit(int64_t now_ms) {
+  const OutputLimit limit = OutputLimitOfClass();
+  const size_t unsent = UnsentBytes();
+  bool over = limit.hard_bytes != 0 && unsent > limit.hard_bytes;
+  if (limit.soft_bytes == 0 || unsent <= limit.soft_bytes) {
+    over_soft_since_ms_ = 0;
+  } else if (over_soft_since_ms_ == 0) {
+    over_soft_since_ms_ = now_ms;
+  } else {
+    over = over || now_ms - over_soft_since_ms_ > limit.soft_seconds * 1000;
+  }
+  if (over) CloseOver("client-output-buffer-limit");
+  return over;
+}
+
+void Session::CloseOver(std::string_view limit) {
+  KIWI_LOG(kWarn, "client closed: it exceeds {} id={} address={} input={} queued={} unsent={}",
+           limit, id(), record_->endpoint.address, connection_->input().size(),
+           record_->queued_bytes.load(kRelaxed), UnsentBytes());
+  connection_->Close({StatusCode::kBusy, std::string(limit) + " exceeded"});
+}
+
+void Session::Tick(int64_t now_ms) {
+  if (connection_ == nullptr || OverOutputLimit(now_ms)) return;
+  if (now_ms - reply_peak_since_ms_ >= kReplyPeakMs) {
+    reply_peak_ = 0;
+    reply_peak_since_ms_ = now_ms;
+  }
+  if (!batch_under_way_) Publish();
+  PublishUnsent();
+  WatchBlocked();
+  if (unread_since_ns_ != 0 && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
+  if (IsStuck(now_ms)) return CloseOver("client-query-buffer-limit");
+  const bool idle = !batch_under_way_ || record_->Has(ClientRecord::kBlocked);
+  if (idle && services_.gate->EndsConnection(record_->endpoint.created_ms, now_ms)) {
+    connection_->Close({StatusCode::kAborted, "this node was removed from its cluster"});
+    return;
+  }
+  const int64_t timeout_ms = services_.settings->timeout_ms();
+  if (timeout_ms > 0 && !batch_under_way_ && !state_.listens() &&
+      now_ms - last_active_ms_ > timeout_ms) {
+    connection_->Close({StatusCode::kAborted, "idle for longer than timeout"});
+  }
+}
+
+// --- CLIENT LIST ---
+
+// Updates the figures that CLIENT LIST shows. Call this on the loop, while no batch is under way.
+void Session::Publish() {
+  const net::InputBuffer& input = connection_->input();
+  record_->active_ms.store(last_active_ms_, kRelaxed);
+  record_->db.store(state_.db(), kRelaxed);
+  record_->resp_version.store(state_.resp_version(), kRelaxed);
+  record_->priority.store(static_cast<int>(state_.priority()), kRelaxed);
+  record_->queued_commands.store(
+      state_.in_transaction() ? static_cast<int>(state_.queue().size()) : -1, kRelaxed);
+  record_->queued_bytes.store(state_.transaction_bytes(), kRelaxed);
+  record_->watched_keys.store(state_.transaction().watches.size(), kRelaxed);
+  record_->query_bytes.store(input.size(), kRelaxed);
+  record_->query_free_bytes.store(input.capacity() - input.size(), kRelaxed);
+  record_->argument_bytes.store(batch_.requests.bytes_held(), kRelaxed);
+  record_->reply_buffer_bytes.store(batch_.outcome.replies.capacity(), kRelaxed);
+  record_->reply_buffer_peak.store(reply_peak_, kRelaxed);
+}
+
+// Do not call it right after Write(): the loop has not flushed yet, and the figure would be too high.
+void Session::PublishUnsent() { record_->unsent_bytes.store(UnsentBytes(), kRelaxed); }
+
+}  // namespace kiwi::server

@@ -1,0 +1,51 @@
+// Messages that other clients cause: of channels, and for MONITOR.
+#include "request/session/session.h"
+#include "request/stats.h"
+
+namespace kiwi::server {
+namespace {
+
+// Larger messages are sent from where they lie, one copy for all clients.
+constexpr size_t kCopiedMax = 16 << 10;
+
+}  // namespace
+
+// They follow the replies of the batch in progress, unless that waits for something.
+void Session::OnPushes() {
+  if (connection_ == nullptr || moving_) return;
+  const bool executes = batch_under_way_ && !waits_ && !record_->Has(ClientRecord::kBlocked);
+  if (executes || (!batch_under_way_ && batch_.outcome.rest.pending())) return;
+  SendPushes(home_->loop().woke_ns() / 1'000'000);
+}
+
+void Session::SendPushes(int64_t now_ms) {
+  PushQueue* const queue = state_.subscriptions().queue();
+  if (queue == nullptr) [[likely]]
+    return;
+  std::vector<PushMessage> messages;
+  if (!queue->Take(&messages)) return CloseOver("client-output-buffer-limit");
+  const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
+  // Left by a transaction that has ended all subscriptions: a RESP2 client could not tell what they are.
+  const bool unexpected = !resp3 && !record_->subscribed() &&
+                          !record_->Has(ClientRecord::kMonitor) &&
+                          !record_->Has(ClientRecord::kReplica);
+  if (messages.empty() || unexpected) return;
+  size_t sent = 0;
+  for (const PushMessage& message : messages) {
+    std::string_view bytes = *message;
+    sent += bytes.size();
+    if (resp3 && bytes.front() == '*') {
+      connection_->Write(">");
+      bytes.remove_prefix(1);
+    }
+    if (bytes.size() <= kCopiedMax) {
+      connection_->Write(bytes);
+    } else {
+      connection_->WriteShared(message, bytes);
+    }
+  }
+  services_.stats->Local().Add(Counter::kOutputBytes, sent);
+  (void)OverOutputLimit(now_ms);
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,158 @@
+#include "request/session/session_state.h"
+
+#include "base/clock.h"
+#include "pubsub/pubsub.h"
+
+namespace kiwi::server {
+
+using runtime::Priority;
+
+namespace {
+
+// Replies of one EXEC where client-output-buffer-limit names no hard limit.
+constexpr size_t kMaxExecReplies = size_t{1} << 30;
+
+}  // namespace
+
+SessionState::SessionState(const SessionServices& services, std::shared_ptr<ClientRecord> record,
+                           bool is_local, net::Loop* loop, PushQueue::Receiver* pushes)
+    : services_(services),
+      record_(std::move(record)),
+      is_local_(is_local),
+      loop_(loop),
+      subscriptions_(&services.pubsub->channels(), services.monitors, services.settings, pushes,
+                     record_.get()),
+      tracking_(services.tracking, &subscriptions_, &record_),
+      replica_(services.feed, &subscriptions_, record_.get()) {
+  LogOut();
+}
+
+Priority SessionState::ChosenPriority() const {
+  switch (priority_) {
+    case commands::ClientPriority::kHigh:
+      return Priority::kHigh;
+    case commands::ClientPriority::kNormal:
+      return Priority::kNormal;
+    case commands::ClientPriority::kLow:
+      return Priority::kLow;
+  }
+  return Priority::kNormal;
+}
+
+SessionState::ReplyGate SessionState::TakeReplyGate() {
+  if (reply_off_) return ReplyGate::kDrop;
+  if (skip_replies_ == 0) return ReplyGate::kSend;
+  --skip_replies_;
+  return ReplyGate::kDrop;
+}
+
+size_t SessionState::reply_bytes_max() const {
+  const size_t hard = services_.settings->output_limit().hard_bytes;
+  return hard != 0 ? hard : kMaxExecReplies;
+}
+
+void SessionState::SetReplyMode(commands::ReplyMode mode) {
+  switch (mode) {
+    case commands::ReplyMode::kOn:
+      reply_off_ = false;
+      skip_replies_ = 0;
+      return;
+    case commands::ReplyMode::kOff:
+      reply_off_ = true;
+      return;
+    case commands::ReplyMode::kSkipNext:
+      if (!reply_off_) skip_replies_ = 2;
+      return;
+  }
+}
+
+commands::ReadConsistency SessionState::consistency() const {
+  return consistency_.value_or(services_.settings->default_consistency());
+}
+
+bool SessionState::MayUseProtected() const { return services_.settings->DebugAllowed(is_local_); }
+
+bool SessionState::RunsInsideMulti(const commands::Command& command) const {
+  return command.Is(commands::Special::kLeavesMulti);
+}
+
+void SessionState::EndTransaction() {
+  in_multi_ = false;
+  transaction_refused_ = false;
+  transaction_.queue.Clear();
+  Unwatch();
+}
+
+Transaction SessionState::TakeTransaction() {
+  Transaction taken = std::move(transaction_);
+  transaction_ = {};
+  EndTransaction();
+  return taken;
+}
+
+void SessionState::RestoreTransaction(Transaction transaction) {
+  transaction_ = std::move(transaction);
+  in_multi_ = true;
+}
+
+void SessionState::Reset() {
+  EndTransaction();
+  subscriptions_.Clear();
+  replica_.End();
+  tracking_.Disable();
+  SetName({});
+  reply_off_ = false;
+  skip_replies_ = 0;
+  SetNoEvict(false);
+  SetNoTouch(false);
+  db_ = 0;
+  read_only_ = false;
+  consistency_.reset();
+  trace_ = nullptr;
+  resp_version_ = 2;
+  priority_ = commands::ClientPriority::kNormal;
+  priority_chosen_ = false;
+  LogOut();
+}
+
+// A new connection, or RESET.
+void SessionState::LogOut() {
+  const uint64_t as_of = services_.users->version();
+  commands::AclUserRef user = services_.users->Default();
+  authenticated_ = user->open();
+  SetUser(std::move(user), as_of);
+}
+
+void SessionState::LogIn(commands::AclUserRef user) {
+  authenticated_ = true;
+  SetUser(std::move(user), user_as_of_);
+}
+
+// as_of: the version before the look-up, so that a change meanwhile is noticed.
+void SessionState::SetUser(commands::AclUserRef user, uint64_t as_of) {
+  if (user_ == nullptr || user_->name != user->name) record_->SetUser(user->name);
+  user_ = std::move(user);
+  user_as_of_ = as_of;
+  unrestricted_as_of_ = authenticated() && user_->permissions.unrestricted() ? as_of : 0;
+  priority_table_ = services_.settings->PriorityTableOf(user_->name);
+}
+
+bool SessionState::FollowUser() {
+  const uint64_t as_of = services_.users->version();
+  if (as_of == user_as_of_) return true;
+  commands::AclUserRef user = services_.users->Find(user_->name);
+  if (user == nullptr || user->life != user_->life) return false;
+  SetUser(std::move(user), as_of);
+  return true;
+}
+
+void SessionState::SetName(std::string_view name) {
+  name_ = name;
+  record_->SetName(name);
+}
+
+commands::ClientInfo SessionState::Describe() const {
+  return record_->Describe(SystemClock().MonotonicNs() / 1'000'000);
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,228 @@
+// The protocol state of a connection: what its commands see and change. It belongs to the thread that runs the
+// connection's batch, or to the connection's loop while none is under way.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/trace.h"
+#include "acl/users.h"
+#include "commands/views/session_view.h"
+#include "keyspace/keyspace.h"
+#include "net/loop.h"
+#include "connection/client_registry.h"
+#include "connection/client_settings.h"
+#include "pubsub/client_tracking.h"
+#include "connection/push_queue.h"
+#include "request/session/replica_client.h"
+#include "request/session/session_services.h"
+#include "pubsub/subscriptions.h"
+#include "request/session/transaction.h"
+#include "runtime/priority.h"
+
+namespace kiwi::server {
+
+class SessionState final : public commands::SessionView {
+ public:
+  // All outlive it. is_local: a unix socket, or the loopback interface. pushes: told of messages for the
+  // client.
+  SessionState(const SessionServices& services, std::shared_ptr<ClientRecord> record, bool is_local,
+               net::Loop* loop, PushQueue::Receiver* pushes);
+
+  // --- the connection: the session changes it on its loop, and whoever has the batch reads it ---
+  net::Loop& loop() const { return *loop_; }  // to which a batch under way returns
+  void SetLoop(net::Loop* loop) { loop_ = loop; }
+  void NoteClosed() { closed_ = true; }
+  bool closed() const { return closed_.load(std::memory_order_relaxed); }
+  bool closing() const { return close_after_reply_ || closed(); }
+  // The client has left, or sends no more.
+  void NoteEndOfInput() { input_ended_ = true; }
+  bool input_ended() const { return input_ended_.load(); }
+  const std::string& address() const { return record_->endpoint.address; }
+
+  // --- replies ---
+  enum class ReplyGate : uint8_t { kSend, kDrop };
+  // Returns kDrop if CLIENT REPLY suppresses the reply of the current request. Call this once for each request,
+  // because it counts those that SKIP suppresses.
+  ReplyGate TakeReplyGate();
+  // The limit for the reply of one EXEC. Beyond it the session closes without an answer.
+  size_t reply_bytes_max() const;
+  void OverflowReplies() { replies_overflow_ = true; }
+  bool replies_overflow() const { return replies_overflow_; }
+
+  // --- what the client may do ---
+  bool MayUseProtected() const;
+  // True: the user may do everything, and no user has changed since that was found out. Then nothing else
+  // needs to be asked. One comparison.
+  bool unrestricted() const { return unrestricted_as_of_ == services_.users->version(); }
+  // Looks the user up again if users have changed. False: this one was deleted.
+  bool FollowUser();
+  bool RunsInsideMulti(const commands::Command& command) const;
+
+  // --- requests ---
+  // The level of a request; null: of an unknown command.
+  runtime::Priority PriorityOf(const commands::Command* command) const {
+    return priority_chosen_ || command == nullptr
+               ? ChosenPriority()
+               : services_.settings->DefaultPriority(*command, priority_table_);
+  }
+  const TraceId& trace_id() const { return trace_; }  // null: the client does not trace them
+  void NoteCommand(const commands::Command& command) {
+    record_->last_command.store(command.id, std::memory_order_relaxed);
+  }
+  // A request was refused: a transaction that is being queued will not be executed.
+  void NoteRefused() { transaction_refused_ = transaction_refused_ || in_multi_; }
+  void NoteWrite(uint64_t log_index) { last_write_ = log_index; }
+  bool read_only() const { return read_only_; }
+  // The moment of one of its commands, whose reads leave access times alone if it wants that.
+  keyspace::Moment MomentFor(const commands::Command& command, keyspace::Moment moment) const {
+    moment.notes_access = !record_->Has(ClientRecord::kNoTouch) || command.Is(commands::kWrite) ||
+                          command.Is(commands::Special::kTouch);
+    return moment;
+  }
+
+  // --- messages ---
+  bool listens() const { return subscriptions_.any() || replica_.follows(); }
+  // It is sent what happens, without subscribing to channels: MONITOR and SYNC.
+  bool follows() const { return subscriptions_.monitors() || replica_.follows(); }
+
+  // --- transactions ---
+  QueuedCommands& queue() { return transaction_.queue; }
+  const QueuedCommands& queue() const { return transaction_.queue; }
+  const Transaction& transaction() const { return transaction_; }
+  bool transaction_refused() const { return transaction_refused_; }
+  // Size of all queued commands and watched keys. EXEC writes them as one record.
+  size_t transaction_bytes() const { return transaction_.bytes(); }
+  void BeginTransaction() { in_multi_ = true; }
+  void EndTransaction();  // and unwatches
+  Transaction TakeTransaction();
+  // Puts back what was taken and not run: the EXEC will come again.
+  void RestoreTransaction(Transaction transaction);
+  void AddWatch(Watch watch) {  // of the present database
+    watch.db = db_;
+    transaction_.AddWatch(std::move(watch));
+  }
+  void Unwatch() { transaction_.Unwatch(); }
+  class ExecutingTransaction;  // sets in_exec_ for its life
+
+  // --- commands that wait ---
+  // For a while in which its batch waits for something, by a command's wish.
+  void SetBlocked(bool on) {
+    record_->SetFlag(ClientRecord::kWaits, on);
+    record_->SetFlag(ClientRecord::kBlocked, on);
+    if (on && subscriptions_.queue() != nullptr) subscriptions_.queue()->Remind();
+  }
+  // Its connection is about to be closed, by CLIENT KILL for example; any thread.
+  bool killed() const { return record_->Has(ClientRecord::kCloseSoon); }
+  // CLIENT UNBLOCK has ended the wait; any thread.
+  bool unblocked() const { return record_->Has(ClientRecord::kUnblocked); }
+  // True: with an error. Forgets it.
+  bool TakeUnblocked() {
+    const bool by_error = record_->Has(ClientRecord::kUnblockedByError);
+    record_->SetFlag(ClientRecord::kUnblocked, false);
+    record_->SetFlag(ClientRecord::kUnblockedByError, false);
+    return by_error;
+  }
+
+  // --- commands::SessionView ---
+  uint64_t id() const override { return record_->id; }
+  commands::ClientInfo Describe() const override;
+  int db() const override { return db_; }
+  void SetDb(int index) override { db_ = index; }
+  std::string_view name() const override { return name_; }
+  void SetName(std::string_view name) override;
+  void SetLibraryName(std::string_view name) override { record_->SetLibraryName(name); }
+  void SetLibraryVersion(std::string_view version) override { record_->SetLibraryVersion(version); }
+  int resp_version() const override { return resp_version_; }
+  void SetRespVersion(int version) override {
+    resp_version_ = version;
+    record_->resp_version.store(version, std::memory_order_relaxed);
+    if (version == 3) subscriptions_.MakeQueue();  // others may redirect their messages to it
+  }
+  bool authenticated() const override { return authenticated_ || user_->open(); }
+  const commands::AclUser& user() const override { return *user_; }
+  void LogIn(commands::AclUserRef user) override;
+  void SetReplyMode(commands::ReplyMode mode) override;
+  commands::ClientPriority priority() const override { return priority_; }
+  void SetPriority(commands::ClientPriority priority) override {
+    priority_ = priority;
+    priority_chosen_ = true;
+  }
+  void SetNoEvict(bool on) override { record_->SetFlag(ClientRecord::kNoEvict, on); }
+  void SetNoTouch(bool on) override { record_->SetFlag(ClientRecord::kNoTouch, on); }
+  void SetReadOnly(bool on) override { read_only_ = on; }
+  commands::ReadConsistency consistency() const override;
+  void SetConsistency(commands::ReadConsistency consistency) override {
+    consistency_ = consistency;
+  }
+  uint64_t last_write() const override { return last_write_; }
+  std::string_view trace() const override {
+    return trace_ == nullptr ? std::string_view() : std::string_view(*trace_);
+  }
+  void SetTrace(std::string_view id) override {
+    trace_ = id.empty() ? nullptr : std::make_shared<const std::string>(id);
+  }
+  void CloseAfterReply() override { close_after_reply_ = true; }
+  void Reset() override;
+  bool in_transaction() const override { return in_multi_ || in_exec_; }
+  Subscriptions& subscriptions() override { return subscriptions_; }
+  commands::ReplicaView& replica() override { return replica_; }
+  ClientTracking& tracking() override { return tracking_; }
+
+ private:
+  runtime::Priority ChosenPriority() const;
+  void LogOut();
+  void SetUser(commands::AclUserRef user, uint64_t as_of);
+
+  const SessionServices& services_;
+  const std::shared_ptr<ClientRecord> record_;
+  const bool is_local_;
+  net::Loop* loop_;
+  std::atomic<bool> closed_{false};
+  std::atomic<bool> input_ended_{false};
+
+  int db_ = 0;
+  int resp_version_ = 2;
+  bool authenticated_ = false;
+  commands::AclUserRef user_;
+  uint64_t user_as_of_ = 0;          // AclUsers::version() when user_ was looked up
+  uint64_t unrestricted_as_of_ = 0;  // the same, or 0 if the user is restricted
+  size_t priority_table_ = 0;        // of ClientSettings
+  bool in_multi_ = false;
+  bool in_exec_ = false;
+  bool transaction_refused_ = false;
+  bool reply_off_ = false;
+  uint8_t skip_replies_ = 0;  // 2: this reply and the next; 1: this one
+  bool close_after_reply_ = false;
+  bool replies_overflow_ = false;
+  bool read_only_ = false;                                // READONLY
+  std::optional<commands::ReadConsistency> consistency_;  // CLIENT CONSISTENCY; else the server's
+  uint64_t last_write_ = 0;                               // log index
+  TraceId trace_;                                         // CLIENT TRACE
+  commands::ClientPriority priority_ = commands::ClientPriority::kNormal;
+  bool priority_chosen_ = false;  // by CLIENT PRIORITY; else each command has its default
+  Transaction transaction_;
+  std::string name_;
+  Subscriptions subscriptions_;
+  ClientTracking tracking_;
+  ReplicaClient replica_;
+};
+
+// While a transaction runs its commands, its session counts as inside it.
+class SessionState::ExecutingTransaction {
+ public:
+  explicit ExecutingTransaction(SessionState& session) : session_(session) {
+    session_.in_exec_ = true;
+  }
+  ~ExecutingTransaction() { session_.in_exec_ = false; }
+
+ private:
+  SessionState& session_;
+};
+
+}  // namespace kiwi::server

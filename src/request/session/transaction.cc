@@ -1,0 +1,162 @@
+#include "request/session/transaction.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/numbers.h"
+#include "base/random.h"
+#include "request/admission/command_kind.h"
+
+namespace kiwi::server {
+
+using commands::Args;
+using commands::Command;
+using commands::CommandTable;
+
+namespace {
+
+// Transactions with more arguments or watched keys than this run on a worker.
+constexpr size_t kFastQueueArguments = 256;
+
+std::vector<std::string_view> Views(const std::vector<std::string>& args) {
+  return {args.begin(), args.end()};
+}
+
+}  // namespace
+
+size_t QueuedCommands::BytesOf(Args args) {
+  size_t bytes = 0;
+  for (const std::string_view arg : args) bytes += arg.size() + sizeof(std::string);
+  return bytes;
+}
+
+void QueuedCommands::Add(const Command* command, Args args) {
+  Queued queued{.command = command, .args = {args.begin(), args.end()}};
+  bytes_ += BytesOf(args);
+  arguments_ += args.size();
+  Count(queued);
+  slow_ = slow_ || !IsFast(*command, args) || command->Is(commands::kScript) ||
+          arguments_ > kFastQueueArguments || bytes_ > kFastBytes;
+  commands_.push_back(std::move(queued));
+}
+
+void QueuedCommands::ResolveDatabases(int db, int databases) {
+  for (Queued& queued : commands_) {
+    queued.db = db;
+    if (!queued.command->Is(commands::Special::kSelect) || queued.args.size() != 2 ||
+        !queued.refusal.empty()) {
+      continue;
+    }
+    int64_t index = 0;
+    if (ParseInt64(queued.args[1], &index) && index >= 0 && index < databases) {
+      db = static_cast<int>(index);
+    }
+  }
+}
+
+void QueuedCommands::Clear() { *this = {}; }
+
+void QueuedCommands::Count(const Queued& queued) {
+  if (!queued.refusal.empty()) return;
+  has_write_ = has_write_ || queued.command->Is(commands::kWrite);
+  has_deny_oom_ = has_deny_oom_ || queued.command->Is(commands::kDenyOom);
+}
+
+void QueuedCommands::Refuse(size_t index, std::string error) {
+  commands_[index].refusal = std::move(error);
+  has_write_ = has_deny_oom_ = false;
+  for (const Queued& queued : commands_) Count(queued);
+}
+
+keyspace::ShardSet QueuedCommands::Shards() const {
+  keyspace::ShardSet shards;
+  for (const Queued& queued : commands_) {
+    if (!queued.refusal.empty()) continue;
+    const auto args = Views(queued.args);
+    shards.Merge(CommandTable::Shards(*queued.command, args));
+    // Server commands may look at the whole keyspace (INFO, DEBUG DIGEST …).
+    if (!queued.command->Is(commands::kWrite | commands::kReadOnly | commands::kFast)) {
+      shards.AddAll();
+    }
+  }
+  return shards;
+}
+
+uint64_t QueuedCommands::LargestValue(keyspace::Keyspace& keyspace,
+                                      const keyspace::Moment& moment) const {
+  uint64_t largest = 0;
+  std::vector<int> positions;
+  for (const Queued& queued : commands_) {
+    positions.clear();
+    if (!CommandTable::KeyPositions(*queued.command, Views(queued.args), &positions)) continue;
+    for (int db = 0; db < keyspace.databases(); ++db) {
+      const keyspace::Db database(keyspace, db, moment);
+      for (const int i : positions) {
+        const auto* object = database.FindNoTouch(queued.args[static_cast<size_t>(i)]);
+        if (object != nullptr) largest = std::max<uint64_t>(largest, object->memory_bytes());
+      }
+    }
+  }
+  return largest;
+}
+
+void Transaction::AddWatch(Watch watch) {
+  const size_t bytes = sizeof(Watch) + watch.key.size();
+  if (watches.insert(std::move(watch)).second) watch_bytes += bytes;
+}
+
+void Transaction::Unwatch() {
+  watches = std::unordered_set<Watch, Watch::Hash>();  // clear() would keep the memory
+  watch_bytes = 0;
+}
+
+bool Transaction::slow() const { return queue.slow() || watches.size() > kFastQueueArguments; }
+
+keyspace::ShardSet Transaction::Shards() const {
+  keyspace::ShardSet shards = queue.Shards();
+  for (const Watch& watch : watches) shards.AddKey(watch.key);
+  return shards;
+}
+
+void Transaction::NoteExpired(keyspace::Keyspace& keyspace, const keyspace::Moment& moment) const {
+  for (const Watch& watch : watches) {
+    keyspace::Db(keyspace, watch.db, moment).NoteExpired(watch.key);
+  }
+  std::vector<int> positions;
+  for (const auto& queued : queue.commands()) {
+    if (!queued.command->Is(commands::kReadOnly) || !queued.refusal.empty()) continue;
+    const keyspace::Db db(keyspace, queued.db, moment);
+    const auto args = Views(queued.args);
+    if (CommandTable::Shards(*queued.command, args).bits() == ~uint64_t{0}) db.NoteAllExpired();
+    positions.clear();
+    if (!CommandTable::KeyPositions(*queued.command, args, &positions)) continue;
+    for (const int i : positions) db.NoteExpired(queued.args[static_cast<size_t>(i)]);
+  }
+}
+
+void Transaction::AppendRecord(std::string* out) const {
+  if (!queue.has_write()) return;
+  std::vector<raft::WatchedKey> watched;
+  watched.reserve(watches.size());
+  for (const Watch& watch : watches) watched.push_back(watch.Record());
+  size_t writes = 0;
+  for (const auto& queued : queue.commands()) writes += queued.is_write();
+  raft::AppendTransactionHeader(watched, writes, out);
+  for (const auto& queued : queue.commands()) {
+    if (!queued.is_write()) continue;
+    raft::AppendCommandBody(static_cast<uint64_t>(queued.db), Views(queued.args), out);
+  }
+}
+
+uint64_t CommandSeed(uint64_t seed, uint64_t ordinal) {
+  return Random(seed ^ (ordinal * 0x9e3779b97f4a7c15ULL)).Next();
+}
+
+bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::Moment& moment,
+                       const raft::WatchedKey& watch) {
+  if (watch.db >= static_cast<uint64_t>(keyspace.databases())) return true;  // it went meanwhile
+  const keyspace::Db db(keyspace, static_cast<int>(watch.db), moment);
+  return db.ChangedSince(watch.key, watch.index, watch.existed);
+}
+
+}  // namespace kiwi::server

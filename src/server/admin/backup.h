@@ -1,0 +1,34 @@
+// Backups: a snapshot stream (docs/formats.md) in a file, and a data directory made of one.
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "base/status.h"
+#include "datadir/snapshot_keeper.h"
+#include "raft/core/types.h"
+#include "request/apply/engine.h"
+
+namespace kiwi::server {
+
+struct BackupInfo {
+  std::string path;
+  raft::LogIndex index = 0;  // the last entry that it covers
+  raft::Term term = 0;
+  uint64_t bytes = 0;
+};
+
+// Where a backup of this name goes. kInvalidArgument: it is not the name of a file alone, so that
+// clients choose no other place.
+Result<std::string> BackupPath(const std::string& folder, const std::string& name);
+
+// Writes the last durable checkpoint into a new file; durable at return. Nothing is left under the
+// path unless it is whole. kInvalidArgument: there is a file already.
+Result<BackupInfo> WriteBackup(SnapshotKeeper& snapshots, const std::string& path);
+
+// Makes a data directory of a backup, to be opened as a cluster of one node with a log that begins
+// behind it. kInvalidArgument: the directory is not empty; damage and files cut short are refused,
+// and leave it empty.
+Status RestoreBackup(const EngineOptions& options, const std::string& path);
+
+}  // namespace kiwi::server

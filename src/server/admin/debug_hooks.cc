@@ -1,0 +1,58 @@
+#include "server/admin/debug_hooks.h"
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+
+namespace kiwi::server {
+
+Status DebugHooks::Reload() {
+  if (Executor::HoldsShards()) {
+    return {StatusCode::kInvalidArgument, "not allowed inside MULTI"};
+  }
+  constexpr int kTries = 100;  // others write meanwhile
+  Status status;
+  for (int i = 0; i < kTries && !server_.draining(); ++i) {
+    KIWI_RETURN_IF_ERROR(server_.engine().node().WaitCheckpoint());
+    status = server_.engine().checkpointer().Reload(/*threads=*/1);
+    if (status.code() != StatusCode::kBusy) break;
+  }
+  return status;
+}
+
+void DebugHooks::SleepUs(int64_t us) {
+  constexpr int64_t kPieceUs = 10'000;
+  const int64_t end_ns = server_.clock().MonotonicNs() + us * 1000;
+  while (!server_.draining()) {
+    const int64_t left_us = (end_ns - server_.clock().MonotonicNs()) / 1000;
+    if (left_us <= 0) return;
+    std::this_thread::sleep_for(std::chrono::microseconds(std::min(left_us, kPieceUs)));
+  }
+}
+
+void DebugHooks::HoldShards(keyspace::ShardSet shards, int64_t us) {
+  constexpr int64_t kPieceUs = 1000;
+  const int64_t end_ns = server_.clock().MonotonicNs() + us * 1000;
+  view_.ReadKeyspace(0, shards, [&](keyspace::Db&) {
+    const uint64_t releases = shard_releases_.load();
+    shard_holders_.fetch_add(1);
+    while (shard_releases_.load() == releases && server_.clock().MonotonicNs() < end_ns &&
+           !server_.draining()) {
+      SleepUs(kPieceUs);
+    }
+    shard_holders_.fetch_sub(1);
+  });
+}
+
+void DebugHooks::BeforeRest() {
+  if (!reads_pause_.load(std::memory_order_relaxed)) return;
+  constexpr int64_t kPieceUs = 1000;
+  paused_reads_.fetch_add(1);
+  while (reads_pause_.load() && !server_.draining()) {
+    SleepUs(kPieceUs);
+    server_.engine().keyspace().BetweenHolds();
+  }
+  paused_reads_.fetch_sub(1);
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,128 @@
+#include "server/settings/cluster_settings.h"
+
+#include <chrono>
+#include <optional>
+#include <string>
+#include <thread>
+#include <vector>
+
+#include "base/log.h"
+#include "commands/core/feature_level.h"
+#include "commands/admin/settings.h"
+#include "request/execute/executor.h"
+#include "request/execute/internal_write.h"
+
+namespace kiwi::server {
+namespace {
+
+using keyspace::KeyspaceOptions;
+using keyspace::Setting;
+
+KeyspaceOptions InForce(Engine& engine) {
+  KeyspaceOptions options;
+  for (const Setting& setting : keyspace::kSettings) {
+    options.*setting.value = engine.keyspace().Get(setting.value);
+  }
+  return options;
+}
+
+// With the first start of a newer build the feature level of a lone node rises. In a cluster with peers,
+// each tells its own (membership/cluster_records.cc).
+void RecordFeatureLevel(raft::Node& node) {
+  std::optional<raft::Member> own = node.FindMember(node.id());
+  if (!own || own->feature_level == commands::SupportedFeatureLevel()) return;
+  own->feature_level = commands::SupportedFeatureLevel();
+  raft::ConfChange change;
+  change.steps.push_back({.type = raft::ConfChangeType::kUpdate, .node = own->id});
+  change.members.push_back(*own);
+  const Result<raft::ProposeResult> proposed = node.ProposeConfChange(change);
+  if (!proposed.ok()) {
+    KIWI_LOG(kWarn, "cannot record the feature level of this build error=\"{}\"",
+             proposed.status().ToString());
+    return;
+  }
+  while (node.applied_index() < proposed->index && node.is_leader() && !node.storage_failed()) {
+    node.ApplyCommitted(MayBlock::kYes);
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+}
+
+}  // namespace
+
+bool IsAlone(const raft::NodeStatus& status) {
+  return status.membership.voters == std::vector<raft::NodeId>{status.id} &&
+         status.membership.learners.empty();
+}
+
+Status ChangeSettings(Engine& engine, const KeyspaceOptions& wanted) {
+  const std::vector<std::string> args =
+      commands::MakeConfigCommand(commands::kConfigCommand, InForce(engine), wanted);
+  if (args.size() == 1) return {};
+  const std::string reply = ExecuteInternalWrite(engine.node(), 0, args);
+  if (!reply.starts_with('-')) return {};
+  std::string error = reply.substr(1, reply.find('\r') - 1);
+  if (error.starts_with("ERR ")) error.erase(0, 4);
+  return {StatusCode::kUnavailable, std::move(error)};
+}
+
+void ClusterSettings::ApplyFileIfAlone() {
+  if (!IsAlone(engine_.node().GetStatus())) return;
+  step_ = Step::kDone;
+  RecordFeatureLevel(engine_.node());
+  // Each by itself: one that is refused keeps none of the others back.
+  for (const Setting& setting : keyspace::kSettings) {
+    KeyspaceOptions wanted = InForce(engine_);
+    wanted.*setting.value = configured_.*setting.value;
+    if (const Status changed = ChangeSettings(engine_, wanted); !changed.ok()) {
+      KIWI_LOG(kWarn,
+               "cannot apply a setting of the configuration, keeping the previous value name={} "
+               "configured={} in_force={} error=\"{}\"",
+               setting.name, configured_.*setting.value, engine_.keyspace().Get(setting.value),
+               changed.message());
+    }
+  }
+}
+
+void ClusterSettings::Maintain() {
+  if (step_ == Step::kAsk && engine_.node().leader() != raft::kNoNode) {
+    step_ = Step::kWait;
+    engine_.node().AwaitRead(this);
+  } else if (step_ == Step::kCompare) {
+    if (engine_.keyspace().settled()) {
+      TellDifferences();
+      step_ = Step::kDone;
+    } else if (engine_.node().is_leader()) {
+      ProposeFirst();
+    } else {
+      step_ = Step::kAsk;  // the leader is about to settle them
+    }
+  }
+}
+
+void ClusterSettings::ProposeFirst() {
+  step_ = Step::kWait;
+  InternalWrite::Propose(
+      engine_.node(), runtime::Priority::kHigh, 0,
+      commands::MakeConfigCommand(commands::kFirstConfigCommand, InForce(engine_), configured_),
+      [this](const std::string& reply) {
+        if (reply.starts_with('-')) {
+          KIWI_LOG(kWarn, "cannot store the settings of the new cluster, trying again error=\"{}\"",
+                   reply.substr(1, reply.find('\r') - 1));
+        }
+        step_ = Step::kAsk;
+      });
+  engine_.node().Kick(Executor::ThreadMayBlock());
+}
+
+void ClusterSettings::TellDifferences() {
+  for (const Setting& setting : keyspace::kSettings) {
+    const int64_t in_force = engine_.keyspace().Get(setting.value);
+    if (in_force == configured_.*setting.value) continue;
+    KIWI_LOG(kWarn,
+             "a setting in this node's configuration has no effect, because the cluster uses "
+             "another value; CONFIG SET changes it on all nodes name={} configured={} in_force={}",
+             setting.name, configured_.*setting.value, in_force);
+  }
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,53 @@
+// Brings the ACL users of this node's configuration into the log, as ClusterSettings does for settings. A
+// node without peers applies them at every start. A new cluster takes those of its first leader; from then
+// on the cluster's users count, and a node whose configuration differs says so once. A node whose
+// configuration sets a password while its cluster has none ends: it would let everybody in.
+#pragma once
+
+#include <atomic>
+#include <functional>
+
+#include "base/status.h"
+#include "acl/users.h"
+#include "acl/writes.h"
+#include "raft/node/read_queue.h"
+#include "request/apply/engine.h"
+
+namespace kiwi::server {
+
+class ClusterUsers final : private raft::ReadWaiter {
+ public:
+  // Both outlive it.
+  ClusterUsers(Engine* engine, commands::AclUsers* users) : engine_(*engine), users_(*users) {}
+
+  // configured: the users that the configuration names. unfit: called at most once, by Maintain, if this
+  // node must not serve its cluster. Before the node starts.
+  using Unfit = std::function<void(Status why)>;
+  void Configure(commands::AclUserTable configured, Unfit unfit);
+
+  // Once the node has started, before clients are served. May wait.
+  Status ApplyFileIfAlone();
+  // A few times a second, one thread. Never waits.
+  void Maintain();
+
+ private:
+  enum class Step : uint8_t { kAsk, kWait, kCompare, kDone };
+
+  void ReadReady(raft::ReadProof /*proof*/) override { step_ = Step::kCompare; }
+  void ReadRefused() override { step_ = Step::kAsk; }
+  bool DemandsPassword() const;
+  void ProposeFirst();
+  void Compare();
+
+  Engine& engine_;
+  commands::AclUsers& users_;
+  commands::AclUserTable configured_;
+  Unfit unfit_;
+  std::atomic<Step> step_{Step::kAsk};
+};
+
+// Changes users by one of the writes of acl/writes.h and waits for it. Not on a net loop, nor while
+// shard locks are held.
+Status ChangeUsers(Engine& engine, const std::vector<std::string>& write);
+
+}  // namespace kiwi::server

@@ -1,0 +1,336 @@
+#include "server/settings/settings.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdlib>
+#include <cstring>
+#include <filesystem>
+
+#include "base/numbers.h"
+#include "script/watch.h"
+#include "server/settings/cluster_settings.h"
+#include "server/descriptors.h"
+#include "server/settings/settings_cluster.h"
+#include "server/settings/settings_metrics.h"
+#include "server/settings/settings_runtime.h"
+#include "server/settings/settings_scaling.h"
+#include "server/settings/settings_users.h"
+
+namespace kiwi::server {
+
+using config::Config;
+
+namespace {
+
+raft::FsyncMode FsyncOf(const std::string& name) {
+  if (name == "everysec") return raft::FsyncMode::kEverysec;
+  if (name == "no") return raft::FsyncMode::kNo;
+  return raft::FsyncMode::kAlways;
+}
+
+LogLevels LogLevelsOf(const Config& config) {
+  return *ParseLogLevels(config.Get<"loglevel">(), config.Get<"log.levels">());  // checked before
+}
+
+LogFormat LogFormatOf(const Config& config) {
+  return config.Get<"log.format">() == "json" ? LogFormat::kJson : LogFormat::kText;
+}
+
+DebugAccess DebugAccessOf(const std::string& name) {
+  if (name == "yes") return DebugAccess::kYes;
+  return name == "local" ? DebugAccess::kLocal : DebugAccess::kNo;
+}
+
+raft::NodeOptions MakeNodeOptions(const Config& config) {
+  raft::NodeOptions node;
+  const int64_t heartbeat_ms = config.Get<"raft.heartbeat-ms">();
+  node.core.id = static_cast<raft::NodeId>(config.Get<"raft.node-id">());
+  // Fine enough that two nodes rarely draw the same election timeout.
+  node.tick_ms = std::max<int64_t>(5, heartbeat_ms / 5);
+  const int64_t election_ms = config.Get<"raft.election-timeout-min-ms">();
+  node.core.heartbeat_ticks = static_cast<int>(heartbeat_ms / node.tick_ms);
+  node.core.election_ticks = static_cast<int>(election_ms / node.tick_ms);
+  // Two clocks that drift apart count differently by twice that; and a tick is cut off at each end.
+  node.core.lease_margin_ticks =
+      1 + static_cast<int>(node.core.election_ticks * 2 * config.Get<"raft.clock-drift-percent">() /
+                           100);
+  node.core.max_uncommitted_bytes =
+      static_cast<uint64_t>(config.Get<"raft.max-uncommitted-bytes">());
+  node.fsync = FsyncOf(config.Get<"raft.fsync">());
+  node.max_entry_bytes = static_cast<size_t>(config.Get<"raft.max-entry-bytes">());
+  node.snapshot_entries = static_cast<uint64_t>(config.Get<"raft.snapshot-entries">());
+  node.snapshot_bytes = static_cast<uint64_t>(config.Get<"raft.snapshot-bytes">());
+  node.snapshot_percent = static_cast<uint64_t>(config.Get<"raft.snapshot-percent">());
+  node.log_max_bytes = static_cast<uint64_t>(config.Get<"raft.log-max-bytes">());
+  node.storage_retry_ms = config.Get<"raft.storage-retry-ms">();
+  node.leader_wait_ms = config.Get<"raft.leader-wait-ms">();
+  return node;
+}
+
+// The rows of the two tables say the same of an option.
+constexpr bool SettingsAreOptions() {
+  for (const keyspace::Setting& setting : keyspace::kSettings) {
+    const size_t option = config::IndexOf(setting.name);
+    if (option == config::kOptionCount) return false;
+    const config::OptionRow& row = config::kOptions[option];
+    const bool in_numbers = row.type != config::OptionType::kEnum;
+    if (!row.Has(config::kMutable)) return false;
+    if (in_numbers && (row.min != setting.min || row.max != setting.max)) return false;
+  }
+  return true;
+}
+static_assert(SettingsAreOptions());
+static_assert(config::kEventClasses == keyspace::kEventClasses);
+// Many commands in one entry stay far below the longest that there may be.
+static_assert(config::kOptions[config::IndexOf("raft.max-entry-bytes")].max <=
+              static_cast<int64_t>(raft::kProposalBytesMax / 2));
+
+keyspace::KeyspaceOptions SettingsOf(const Config& config) {
+  keyspace::KeyspaceOptions options;
+  for (const keyspace::Setting& setting : keyspace::kSettings) {
+    options.*setting.value = config.GetNumber(setting.name);
+  }
+  return options;
+}
+
+EngineOptions MakeEngineOptions(const Config& config) {
+  EngineOptions engine;
+  engine.dir = config.Get<"dir">();
+  engine.log_dir = config.Get<"raft.log-dir">();
+  engine.log_engine = config.Get<"raft.log-engine">();
+  engine.boot_id = config.Get<"fault.boot-id">();
+  engine.log_buffer_bytes = static_cast<size_t>(config.Get<"raft.log-write-buffer-bytes">());
+  engine.log_cache_bytes = static_cast<uint64_t>(config.Get<"raft.log-cache-bytes">());
+  engine.checkpoint_bytes_per_second =
+      static_cast<uint64_t>(config.Get<"storage.checkpoint-bytes-per-second">());
+  engine.max_open_files = static_cast<int>(config.Get<"storage.max-open-files">());
+  engine.background_threads = static_cast<int>(config.Get<"storage.background-threads">());
+  engine.keyspace = SettingsOf(config);
+  engine.node = MakeNodeOptions(config);
+  return engine;
+}
+
+// Tried, since rights do not tell of a file system that is read-only. Empty: it can be written to.
+std::string WhyNotWritable(const std::string& folder) {
+  std::error_code error;
+  std::filesystem::create_directories(folder, error);
+  if (error) return "cannot be created: " + error.message();
+  std::string probe = folder + "/.writable-XXXXXX";
+  const int fd = mkostemp(probe.data(), O_CLOEXEC);
+  if (fd < 0 && (errno == ENOSPC || errno == EDQUOT)) return {};  // what is there can be read
+  if (fd < 0) return std::string("cannot be written to: ") + std::strerror(errno);
+  close(fd);
+  unlink(probe.c_str());
+  return {};
+}
+
+std::string BackupFolder(const Config& config) {
+  const std::string folder = config.Get<"storage.backup-dir">();
+  return folder.empty() ? config.Get<"dir">() + "/backups" : folder;
+}
+
+OutputLimit LimitOf(const config::OutputLimit& limit) {
+  return {.hard_bytes = limit.hard_bytes,
+          .soft_bytes = limit.soft_bytes,
+          .soft_seconds = limit.soft_seconds};
+}
+
+Status ChangeMaxClients(const Config& config, Server* server) {
+  const int64_t wanted = config.Get<"maxclients">();
+  const int64_t fit = ClientsThatFit(wanted, server->options().descriptors_reserved);
+  if (fit < wanted) {
+    return {
+        StatusCode::kConfig,
+        "The operating system is not able to handle the specified number of clients, try with " +
+            std::to_string(fit)};
+  }
+  server->SetMaxClients(static_cast<size_t>(wanted));
+  return {};
+}
+
+// What is shown is in force, and CONFIG SET goes through the log.
+void BindClusterSettings(Config* config, Server* server) {
+  config->SetInForce([server] {
+    std::vector<std::pair<std::string_view, int64_t>> values;
+    for (const keyspace::Setting& setting : keyspace::kSettings) {
+      values.emplace_back(setting.name, server->engine().keyspace().Get(setting.value));
+    }
+    return values;
+  });
+  for (const keyspace::Setting& setting : keyspace::kSettings) {
+    config->OnChange(setting.name, [server](const Config& changed) {
+      if (Executor::HoldsShards()) {
+        return Status(StatusCode::kInvalidArgument,
+                      "this setting cannot be changed inside a transaction");
+      }
+      return ChangeSettings(server->engine(), SettingsOf(changed));
+    });
+  }
+}
+
+// The other nodes of a cluster send clients to the port that this one has told them at its start.
+Status ChangePort(const Config& config, Server* server) {
+  const auto port = static_cast<int>(config.Get<"port">());
+  if (port == server->ports().port()) return {};
+  const bool announced = config.Get<"raft.announce-port">() == 0;
+  if (announced && server->cluster() != nullptr) {
+    return {StatusCode::kInvalidArgument,
+            "the other nodes send clients to the old port; change it in the configuration file and "
+            "restart this node"};
+  }
+  const Status status = server->SetPort(port, announced);
+  if (status.ok()) return {};
+  return {status.code(), "Unable to listen on this port: " + std::string(status.message())};
+}
+
+}  // namespace
+
+ServerOptions MakeServerOptions(const Config& config) {
+  ServerOptions options;
+  options.engine = MakeEngineOptions(config);
+  options.settings = options.engine.keyspace;
+  options.backup_dir = BackupFolder(config);
+  options.listener.bind = config.Get<"bind">();
+  options.listener.port = static_cast<int>(config.Get<"port">());
+  options.listener.backlog = static_cast<int>(config.Get<"tcp-backlog">());
+  options.listener.unix_socket = config.Get<"unixsocket">();
+  options.listener.unix_socket_permissions = static_cast<unsigned>(config.Get<"unixsocketperm">());
+  options.sentinel_port = static_cast<int>(config.Get<"network.sentinel-port">());
+  options.sentinel_master_name = config.Get<"network.sentinel-master-name">();
+  options.loop.read_chunk_bytes = static_cast<size_t>(config.Get<"network.read-chunk-bytes">());
+  options.channel = MakeChannelOptions(config);
+  options.breaker = MakeBreakerSettings(config);
+  options.elastic = MakeElasticOptions(config);
+  options.metrics = MakeMetricsOptions(config);
+  options.debug_access = DebugAccessOf(config.Get<"enable-debug-command">());
+  return options;
+}
+
+LogOptions MakeLogOptions(const Config& config) {
+  return {.levels = LogLevelsOf(config),
+          .format = LogFormatOf(config),
+          .file = config.Get<"logfile">()};
+}
+
+FaultOptions MakeFaultOptions(const Config& config, raft::NodeId node) {
+  return {.node = node,
+          .file_layer = config.Get<"fault.file-layer">() != "no",
+          .probability = static_cast<double>(config.Get<"fault.probability-percent">()) / 100,
+          .amounts = {{"delay", config.Get<"fault.delay-ms">()},
+                      {"reorder", config.Get<"fault.reorder-ms">()},
+                      {"pause", config.Get<"fault.pause-ms">()},
+                      {"slow-disk", config.Get<"fault.slow-disk-ms">()},
+                      {"disk-full", config.Get<"fault.disk-full-bytes">()},
+                      {"clock-skew", config.Get<"fault.clock-skew-ms">()},
+                      {"clock-drift", config.Get<"fault.clock-drift-percent">()}}};
+}
+
+Status CheckFolders(const Config& config) {
+  for (const std::string_view option : {"dir", "raft.log-dir"}) {
+    const std::string folder = *config.Find(option);
+    if (folder.empty()) continue;
+    if (const std::string why = WhyNotWritable(folder); !why.empty()) {
+      return {StatusCode::kConfig, config.Where(option) + ": " + why +
+                                       "; allowed: a folder that this user may create or write to"};
+    }
+    // Clients choose the names of backups.
+    std::error_code ignored;
+    if (std::filesystem::equivalent(folder, BackupFolder(config), ignored)) {
+      return {StatusCode::kConfig,
+              config.Where("storage.backup-dir") +
+                  ": the server keeps its own files there; allowed: a folder for backups only"};
+    }
+  }
+  return {};
+}
+
+void BindSettings(Config* config, Server* server) {
+  // Each setting is brought in once now, and again by its listener.
+  auto bind = [config](std::initializer_list<std::string_view> names, auto apply) {
+    apply(*config);
+    config->OnChange(names, [apply](const Config& changed) {
+      apply(changed);
+      return Status::Ok();
+    });
+  };
+  server->SetMaxClients(static_cast<size_t>(config->Get<"maxclients">()));
+  config->OnChange("maxclients", [server](const Config& c) { return ChangeMaxClients(c, server); });
+  config->OnChange("port", [server](const Config& c) { return ChangePort(c, server); });
+  bind({"shutdown-timeout"}, [server](const Config& c) {
+    server->SetShutdownTimeout(c.Get<"shutdown-timeout">() * 1000);
+  });
+  bind({"timeout"}, [server](const Config& c) {
+    server->client_settings().SetTimeout(c.Get<"timeout">() * 1000);
+  });
+  bind({"tcp-keepalive"}, [server](const Config& c) {
+    server->SetKeepAlive(static_cast<int>(c.Get<"tcp-keepalive">()));
+  });
+  bind({"protected-mode"},
+       [server](const Config& c) { server->SetProtectedMode(c.Get<"protected-mode">()); });
+  bind({"client-query-buffer-limit"}, [server](const Config& c) {
+    server->client_settings().SetQueryBufferLimit(
+        static_cast<size_t>(c.Get<"client-query-buffer-limit">()));
+  });
+  bind({"client-output-buffer-limit"}, [server](const Config& c) {
+    const config::OutputLimits limits = c.Get<"client-output-buffer-limit">();
+    server->client_settings().SetOutputLimits(LimitOf(limits.normal), LimitOf(limits.pubsub),
+                                              LimitOf(limits.replica));
+  });
+  bind({"repl-ping-replica-period"}, [server](const Config& c) {
+    server->feed().SetPingPeriod(c.Get<"repl-ping-replica-period">() * 1000);
+  });
+  bind({"repl-backlog-size", "repl-backlog-ttl"}, [server](const Config& c) {
+    server->feed().SetBacklog(static_cast<size_t>(c.Get<"repl-backlog-size">()),
+                              c.Get<"repl-backlog-ttl">());
+  });
+  bind({"network.reply-backlog-bytes"}, [server](const Config& c) {
+    server->client_settings().SetReplyBacklog(
+        static_cast<size_t>(c.Get<"network.reply-backlog-bytes">()));
+  });
+  bind({"network.read-only"}, [server](const Config& c) {
+    server->executor().RefuseWrites(Executor::kReadOnly, c.Get<"network.read-only">());
+  });
+  bind({"min-replicas-to-write"},
+       [server](const Config& c) { server->SetMinReplicas(c.Get<"min-replicas-to-write">()); });
+  bind({"runtime.storage-reserve"}, [server](const Config& c) {
+    server->workers().SetReserve(c.Get<"runtime.storage-reserve">());
+  });
+  bind({"runtime.helping"},
+       [server](const Config& c) { server->dispatcher().SetHelping(c.Get<"runtime.helping">()); });
+  bind({"loglevel", "log.levels"}, [](const Config& c) { SetLogLevels(LogLevelsOf(c)); });
+  bind({"log.format"}, [](const Config& c) { SetLogFormat(LogFormatOf(c)); });
+  bind({"slowlog-max-len"}, [server](const Config& c) {
+    server->slowlog().SetMaxLength(static_cast<size_t>(c.Get<"slowlog-max-len">()));
+  });
+  bind({"busy-reply-threshold"}, [](const Config& c) {
+    script::ScriptWatch::SetThresholdMs(c.Get<"busy-reply-threshold">());
+  });
+  bind({"slowlog-log-slower-than", "latency-monitor-threshold"}, [server](const Config& c) {
+    server->latency().SetThresholdMs(c.Get<"latency-monitor-threshold">());
+    server->UpdateSlowThreshold(c.Get<"slowlog-log-slower-than">());
+  });
+  bind({"tracking-table-max-keys"}, [server](const Config& c) {
+    server->tracking().SetMaxKeys(static_cast<size_t>(c.Get<"tracking-table-max-keys">()));
+  });
+  bind({"latency-tracking"}, [server](const Config& c) {
+    server->stats().SetLatencyTracking(c.Get<"latency-tracking">());
+  });
+  bind({"latency-tracking-info-percentiles"}, [server](const Config& c) {
+    std::vector<double> percents;
+    for (const std::string& word : c.Get<"latency-tracking-info-percentiles">()) {
+      if (double percent = 0; ParseDouble(word, &percent)) percents.push_back(percent);
+    }
+    server->stats().SetLatencyPercentiles(std::move(percents));
+  });
+  BindScaling(config, server);
+  BindMetrics(config, server);
+  BindRuntime(config, server);
+  BindCluster(config, server);
+  BindClusterSettings(config, server);
+  BindUsers(config, server);
+}
+
+}  // namespace kiwi::server

@@ -1,0 +1,14 @@
+// The metrics section of the configuration.
+#pragma once
+
+#include "config/config.h"
+#include "server/stats/metrics_service.h"
+#include "server/server.h"
+
+namespace kiwi::server {
+
+MetricsOptions MakeMetricsOptions(const config::Config& config);
+// As BindSettings.
+void BindMetrics(config::Config* config, Server* server);
+
+}  // namespace kiwi::server

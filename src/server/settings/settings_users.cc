@@ -1,0 +1,144 @@
+#include "server/settings/settings_users.h"
+
+#include <cerrno>
+#include <cstring>
+#include <fstream>
+#include <iterator>
+#include <vector>
+
+#include "base/log.h"
+#include "acl/file.h"
+#include "config/rewrite.h"
+#include "server/settings/cluster_users.h"
+
+namespace kiwi::server {
+
+using commands::AclRuleContext;
+using commands::AclUserTable;
+using commands::kDefaultUser;
+using config::Config;
+
+namespace {
+
+constexpr std::string_view kNoAclFile =
+    "This Redis instance is not configured to use an ACL file. You may want to specify users via "
+    "the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis "
+    "configuration file set) in order to store users in the Redis configuration.";
+
+AclRuleContext ContextOf(const Config& config) {
+  return {.all_channels = config.Get<"acl-pubsub-default">() == "allchannels"};
+}
+
+// What requirepass stands for, as rules for the default user.
+std::vector<std::string> PasswordRules(const Config& config) {
+  const std::string password = config.Get<"requirepass">();
+  if (password.empty()) return {"resetpass", "nopass"};
+  std::vector<std::string> rules = {"resetpass", ">" + password};
+  for (const std::string& other : config.Get<"network.other-passwords">()) {
+    rules.push_back(">" + other);
+  }
+  return rules;
+}
+
+commands::AclUserRules DefaultUserOf(const Config& config) {
+  commands::AclUserRules user = commands::OpenUser();
+  for (const std::string& rule : PasswordRules(config)) {
+    (void)commands::ApplyAclRule(rule, ContextOf(config), &user);  // cannot be wrong
+  }
+  return user;
+}
+
+// Errors in Redis's words, empty if there are none.
+std::string ReadAclFile(const std::string& path, const AclRuleContext& context,
+                        AclUserTable* users) {
+  std::ifstream file(path, std::ios::binary);
+  if (!file) {
+    return "Error loading ACLs, opening file '" + path + "': " + std::strerror(errno);
+  }
+  const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
+  return commands::ParseAclFile(text, path, context, users);
+}
+
+Status ChangePassword(const Config& config, Server* server) {
+  if (Executor::HoldsShards()) {
+    return {StatusCode::kInvalidArgument, "this setting cannot be changed inside a transaction"};
+  }
+  return ChangeUsers(server->engine(), commands::MakeSetUserCommand(kDefaultUser, ContextOf(config),
+                                                                    PasswordRules(config)));
+}
+
+// The `user` lines for CONFIG REWRITE. Without any users but what requirepass makes of the default one, there
+// are none.
+std::vector<std::string> UserLines(const Config& config, const Server& server) {
+  if (!config.Get<"aclfile">().empty()) return {};
+  std::vector<std::string> lines;
+  for (const commands::AclUserRef& user : server.users().All()) {
+    if (user->name == kDefaultUser && user->rules == DefaultUserOf(config)) continue;
+    lines.push_back(user->name + " " + user->Describe());
+  }
+  return lines;
+}
+
+}  // namespace
+
+Result<AclUserTable> ConfiguredUsers(const Config& config) {
+  const AclRuleContext context = ContextOf(config);
+  AclUserTable users;
+  if (const std::string path = config.Get<"aclfile">(); !path.empty()) {
+    const std::string errors = ReadAclFile(path, context, &users);
+    if (errors.empty()) return users;
+    return Status(StatusCode::kConfig, config.Where("aclfile") + ": " + errors);
+  }
+  for (const std::string& line : config.Get<"user">()) {
+    const size_t before = users.size();
+    Status added = commands::AddConfiguredUser(line, context, &users);
+    if (added.ok() && users.size() == before) {
+      added = {StatusCode::kInvalidArgument,
+               "Duplicate user found. A user can only be defined once in config files"};
+    }
+    if (!added.ok()) {
+      return Status(StatusCode::kConfig,
+                    config.Where("user") + ": " + std::string(added.message()));
+    }
+  }
+  if (!config.Get<"requirepass">().empty())
+    users.try_emplace(std::string(kDefaultUser), DefaultUserOf(config));
+  return users;
+}
+
+void BindUsers(Config* config, Server* server) {
+  const auto set_defaults = [server](const Config& c) {
+    server->users().SetAllChannels(ContextOf(c).all_channels);
+    server->users().log().SetMaxLength(static_cast<size_t>(c.Get<"acllog-max-len">()));
+    return Status();
+  };
+  (void)set_defaults(*config);
+  config->OnChange({"acl-pubsub-default", "acllog-max-len"}, set_defaults);
+  config->OnChange({"requirepass", "network.other-passwords"},
+                   [server](const Config& c) { return ChangePassword(c, server); });
+  config->SetUsersInForce([config, server] { return UserLines(*config, *server); });
+}
+
+Status LoadAclFile(const std::string& path, Server& server) {
+  if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
+  if (Executor::HoldsShards()) {
+    return {StatusCode::kAborted, "users cannot be changed inside a transaction"};
+  }
+  AclUserTable users;
+  std::string errors = ReadAclFile(path, server.users().rule_context(), &users);
+  if (!errors.empty()) return {StatusCode::kInvalidArgument, std::move(errors)};
+  return ChangeUsers(server.engine(),
+                     commands::MakeUsersCommand(commands::kReplaceUsersCommand, users));
+}
+
+Status SaveAclFile(const std::string& path, Server& server) {
+  if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
+  const Status written = config::ReplaceFile(path, commands::FormatAclFile(server.users().All()));
+  if (written.ok()) return {};
+  KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());
+  return {StatusCode::kIo,
+          "There was an error trying to save the ACLs. Please check the server logs for more "
+          "information"};
+}
+
+}  // namespace kiwi::server

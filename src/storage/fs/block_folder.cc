@@ -1,0 +1,345 @@
+#include "storage/fs/block_folder.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+#include <cerrno>
+#include <cstdio>
+#include <cstring>
+#include <filesystem>
+#include <utility>
+
+#include "base/check.h"
+#include "base/mutex.h"
+#include "base/new_file.h"
+
+namespace kiwi::storage {
+namespace {
+
+// Suffix of files that are being created.
+constexpr char kUnfinished[] = ".new";
+// A new file is synced piece by piece, so that it delays the log's own writes only briefly.
+constexpr size_t kFillBytes = size_t{1} << 20;
+
+Status BlockError(const std::string& what, const std::string& path) {
+  const StatusCode code = errno == ENOENT                      ? StatusCode::kNotFound
+                          : errno == ENOSPC || errno == EDQUOT ? StatusCode::kNoSpace
+                                                               : StatusCode::kIo;
+  return {code, "cannot " + what + " " + path + ": " + std::strerror(errno)};
+}
+
+Status RefusedAfterError(const std::string& path) {
+  return {StatusCode::kIo, path + ": an earlier write or sync of this file failed"};
+}
+
+bool WriteBlocks(int fd, uint64_t offset, std::string_view blocks) {
+  while (!blocks.empty()) {
+    const ssize_t n = pwrite(fd, blocks.data(), blocks.size(), static_cast<off_t>(offset));
+    if (n < 0 && errno == EINTR) continue;
+    if (n <= 0) return false;
+    blocks.remove_prefix(static_cast<size_t>(n));
+    offset += static_cast<uint64_t>(n);
+  }
+  return true;
+}
+
+// --- the system's files ---
+
+class SystemBlockFile final : public BlockFile {
+ public:
+  SystemBlockFile(std::string path, bool direct) : path_(std::move(path)), direct_(direct) {}
+  ~SystemBlockFile() override {
+    if (direct_fd_ >= 0) close(direct_fd_);
+    if (cached_fd_ >= 0) close(cached_fd_);
+  }
+  SystemBlockFile(const SystemBlockFile&) = delete;
+  SystemBlockFile& operator=(const SystemBlockFile&) = delete;
+
+  Status Open() {
+    int& fd = direct_ ? direct_fd_ : cached_fd_;
+    fd = open(path_.c_str(), O_RDWR | O_CLOEXEC | (direct_ ? O_DIRECT | O_DSYNC : 0));
+    if (fd < 0) return BlockError("open", path_);
+    const off_t end = lseek(fd, 0, SEEK_END);
+    if (end < 0) return BlockError("seek in", path_);
+    size_ = static_cast<uint64_t>(end) / kBlockBytes * kBlockBytes;
+    return {};
+  }
+
+  uint64_t size() const override { return size_; }
+
+  Status Write(uint64_t offset, std::string_view blocks, bool sync) override {
+    if (failed_.load(std::memory_order_acquire)) return RefusedAfterError(path_);
+    const bool all_synced =
+        cached_writes_.load(std::memory_order_relaxed) == synced_.load(std::memory_order_acquire);
+    if (sync && direct_ && all_synced) {
+      return WriteBlocks(direct_fd_, offset, blocks) ? Status() : Fail("write");
+    }
+    if (cached_fd_ < 0) cached_fd_ = open(path_.c_str(), O_RDWR | O_CLOEXEC);
+    if (cached_fd_ < 0 || !WriteBlocks(cached_fd_, offset, blocks)) return Fail("write");
+    cached_writes_.fetch_add(1, std::memory_order_release);
+    if (sync) return Sync();
+    WriteBehind(offset, offset + blocks.size());
+    return {};
+  }
+
+  // The system reports a failed sync once. The lock keeps a second caller from taking the sync after
+  // it for a success.
+  Status Sync() override {
+    MutexLock lock(sync_mu_);
+    if (failed_.load(std::memory_order_acquire)) return RefusedAfterError(path_);
+    const uint64_t writes = cached_writes_.load(std::memory_order_acquire);
+    if (writes == synced_.load(std::memory_order_relaxed)) return {};
+    if (fdatasync(cached_fd_) != 0) return Fail("sync");
+    synced_.store(writes, std::memory_order_release);
+    return {};
+  }
+
+  Status Read(uint64_t offset, size_t size, char* out) const override {
+    const int fd = direct_ ? direct_fd_ : cached_fd_;
+    while (size > 0) {
+      const ssize_t n = pread(fd, out, size, static_cast<off_t>(offset));
+      if (n < 0 && errno == EINTR) continue;
+      if (n < 0) return BlockError("read", path_);
+      if (n == 0) return {StatusCode::kCorruption, path_ + " is shorter than when it was opened"};
+      out += n;
+      offset += static_cast<uint64_t>(n);
+      size -= static_cast<size_t>(n);
+    }
+    return {};
+  }
+
+ private:
+  Status Fail(const std::string& what) {
+    const Status status = BlockError(what, path_);
+    failed_.store(true, std::memory_order_release);
+    return status;
+  }
+
+  // Lets the system write steadily, so that the next sync finds little left.
+  void WriteBehind(uint64_t offset, uint64_t end) {
+    begun_ = std::min(begun_, offset);  // a file may be written from its beginning again
+    if (end - begun_ < kWriteBehindBytes) return;
+    const auto begin = static_cast<off_t>(begun_);
+    (void)sync_file_range(cached_fd_, begin, static_cast<off_t>(end) - begin,
+                          SYNC_FILE_RANGE_WRITE);
+    begun_ = end;
+  }
+
+  static constexpr uint64_t kWriteBehindBytes = 1 << 20;
+
+  const std::string path_;
+  const bool direct_;
+  int direct_fd_ = -1;
+  // Through the page cache: for writes that need not be durable yet, and for all where there is no
+  // direct I/O. Opened when first needed, before cached_writes_ is raised.
+  int cached_fd_ = -1;
+  uint64_t size_ = 0;
+  uint64_t begun_ = 0;  // the system was told to write what lies before; of the thread that writes
+  std::atomic<bool> failed_{false};
+  std::atomic<uint64_t> cached_writes_{0};
+  std::atomic<uint64_t> synced_{0};  // so many of them are durable
+  Mutex sync_mu_;
+};
+
+// Removes the file unless it was finished.
+class UnfinishedFile {
+ public:
+  explicit UnfinishedFile(const std::string& path)
+      : path_(path), fd_(open(path.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0644)) {}
+  ~UnfinishedFile() {
+    if (fd_ >= 0) close(fd_);
+    if (fd_ >= 0 && !finished_) unlink(path_.c_str());
+  }
+  UnfinishedFile(const UnfinishedFile&) = delete;
+  UnfinishedFile& operator=(const UnfinishedFile&) = delete;
+
+  Status Fill(uint64_t size, BlockFolder::Blocks blocks) {
+    if (fd_ < 0) return BlockError("create", path_);
+    if (blocks == BlockFolder::Blocks::kReserved) {
+      errno = posix_fallocate(fd_, 0, static_cast<off_t>(size));
+      return errno == 0 && fsync(fd_) == 0 ? Status() : BlockError("reserve space for", path_);
+    }
+    const std::string zeros(std::min<uint64_t>(size, kFillBytes), '\0');
+    for (uint64_t done = 0; done < size;) {
+      const uint64_t part = std::min<uint64_t>(size - done, zeros.size());
+      if (!WriteBlocks(fd_, done, std::string_view(zeros).substr(0, part)) || fdatasync(fd_) != 0) {
+        return BlockError("write", path_);
+      }
+      done += part;
+    }
+    return fsync(fd_) == 0 ? Status() : BlockError("sync", path_);
+  }
+  Status Rename(const std::string& to) {
+    if (std::rename(path_.c_str(), to.c_str()) != 0) return BlockError("rename", path_);
+    finished_ = true;
+    return {};
+  }
+
+ private:
+  const std::string path_;
+  const int fd_;
+  bool finished_ = false;
+};
+
+// Some file systems take the flags and refuse the first write.
+bool TakesDirectWrites(const std::string& folder) {
+  const std::string path = folder + "/direct" + kUnfinished;
+  const int fd =
+      open(path.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC | O_DIRECT | O_DSYNC, 0644);
+  if (fd < 0) return false;
+  BlockBuffer block;
+  block.Resize(kBlockBytes, 0);
+  std::memset(block.data(), 0, kBlockBytes);
+  const bool written = WriteBlocks(fd, 0, {block.data(), kBlockBytes});
+  const bool full = !written && (errno == ENOSPC || errno == EDQUOT);
+  close(fd);
+  unlink(path.c_str());
+  return written || full;
+}
+
+class SystemBlockFolder final : public BlockFolder {
+ public:
+  explicit SystemBlockFolder(std::string path)
+      : path_(std::move(path)), direct_(TakesDirectWrites(path_)) {}
+
+  Result<std::vector<std::string>> List() const override {
+    std::vector<std::string> names;
+    std::error_code error;
+    for (const auto& file : std::filesystem::directory_iterator(path_, error)) {
+      names.push_back(file.path().filename().string());
+    }
+    if (error) return Status(StatusCode::kIo, "cannot list " + path_ + ": " + error.message());
+    return names;
+  }
+  Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
+                                            Blocks blocks) override {
+    {
+      UnfinishedFile file(Path(name) + kUnfinished);
+      KIWI_RETURN_IF_ERROR(file.Fill(size, blocks));
+      KIWI_RETURN_IF_ERROR(file.Rename(Path(name)));
+    }
+    KIWI_RETURN_IF_ERROR(SyncDirectory(path_));
+    return Open(name);
+  }
+  Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const override {
+    auto file = std::make_unique<SystemBlockFile>(Path(name), direct_);
+    KIWI_RETURN_IF_ERROR(file->Open());
+    return std::unique_ptr<BlockFile>(std::move(file));
+  }
+  Status Remove(const std::string& name) override {
+    const bool gone = unlink(Path(name).c_str()) == 0 || errno == ENOENT;
+    return gone ? Status() : BlockError("remove", Path(name));
+  }
+  std::string_view SyncMethod() const override {
+    return direct_ ? "O_DIRECT with O_DSYNC" : "fdatasync";
+  }
+
+ private:
+  std::string Path(const std::string& name) const { return path_ + "/" + name; }
+  const std::string path_;
+  const bool direct_;
+};
+
+// --- a FileLayer's files ---
+
+class LayerBlockFile final : public BlockFile {
+ public:
+  LayerBlockFile(FileLayer* layer, FileLayer::Handle handle, uint64_t size)
+      : layer_(*layer), handle_(std::move(handle)), size_(size / kBlockBytes * kBlockBytes) {}
+
+  uint64_t size() const override { return size_; }
+  Status Write(uint64_t offset, std::string_view blocks, bool sync) override {
+    if (failed_.load()) return RefusedAfterError(handle_.path);
+    KIWI_RETURN_IF_ERROR(Note(layer_.Overwrite(handle_, offset, blocks)));
+    return sync ? Sync() : Status();
+  }
+  Status Sync() override {
+    MutexLock lock(sync_mu_);
+    return failed_.load() ? RefusedAfterError(handle_.path) : Note(layer_.Sync(handle_));
+  }
+  Status Read(uint64_t offset, size_t size, char* out) const override {
+    KIWI_ASSIGN_OR_RETURN(const size_t read, layer_.Read(handle_, offset, size, out));
+    if (read == size) return {};
+    return {StatusCode::kCorruption, handle_.path + " is shorter than when it was opened"};
+  }
+
+ private:
+  Status Note(Status status) {
+    if (!status.ok()) failed_.store(true);
+    return status;
+  }
+
+  FileLayer& layer_;
+  const FileLayer::Handle handle_;
+  const uint64_t size_;
+  std::atomic<bool> failed_{false};
+  Mutex sync_mu_;  // a second caller must not miss the first one's failure
+};
+
+class LayerBlockFolder final : public BlockFolder {
+ public:
+  LayerBlockFolder(std::string path, FileLayer* layer)
+      : path_(std::move(path)), layer_(*layer), session_(layer->session()) {}
+
+  Result<std::vector<std::string>> List() const override { return layer_.List(session_, path_); }
+  Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
+                                            Blocks /*blocks*/) override {
+    const std::string unfinished = Path(name) + kUnfinished;
+    if (const Status status = Fill(unfinished, size); !status.ok()) {
+      (void)layer_.Remove(session_, unfinished);
+      return status;
+    }
+    KIWI_RETURN_IF_ERROR(layer_.Rename(session_, unfinished, Path(name)));
+    KIWI_RETURN_IF_ERROR(layer_.SyncDirectory(session_, path_));
+    return Open(name);
+  }
+  Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const override {
+    KIWI_ASSIGN_OR_RETURN(FileLayer::Handle handle, layer_.Open(session_, Path(name)));
+    KIWI_ASSIGN_OR_RETURN(const uint64_t size, layer_.Size(handle));
+    return std::unique_ptr<BlockFile>(
+        std::make_unique<LayerBlockFile>(&layer_, std::move(handle), size));
+  }
+  Status Remove(const std::string& name) override {
+    const Status status = layer_.Remove(session_, Path(name));
+    return status.code() == StatusCode::kNotFound ? Status() : status;
+  }
+  std::string_view SyncMethod() const override { return "the file layer for tests"; }
+
+ private:
+  std::string Path(const std::string& name) const { return path_ + "/" + name; }
+  Status Fill(const std::string& path, uint64_t size) {
+    KIWI_ASSIGN_OR_RETURN(const FileLayer::Handle file, layer_.Create(session_, path));
+    KIWI_RETURN_IF_ERROR(layer_.Append(file, std::string(size, '\0')));
+    return layer_.Sync(file);
+  }
+  const std::string path_;
+  FileLayer& layer_;
+  const uint64_t session_;
+};
+
+}  // namespace
+
+void BlockBuffer::Resize(size_t size, size_t kept) {
+  size = std::max<size_t>(RoundUpToBlock(size), kBlockBytes);
+  std::unique_ptr<char, Free> bytes(static_cast<char*>(std::aligned_alloc(kBlockBytes, size)));
+  KIWI_CHECK(bytes != nullptr, "out of memory");
+  if (kept > 0) std::memcpy(bytes.get(), bytes_.get(), std::min(kept, size));
+  bytes_ = std::move(bytes);
+  size_ = size;
+}
+
+Result<std::unique_ptr<BlockFolder>> OpenBlockFolder(const std::string& path, FileLayer* layer) {
+  std::error_code error;
+  if (!std::filesystem::is_directory(path, error)) {
+    return Status(StatusCode::kIo, "cannot open the folder " + path + ": " +
+                                       (error ? error.message() : "not a folder"));
+  }
+  if (layer != nullptr) {
+    return std::unique_ptr<BlockFolder>(std::make_unique<LayerBlockFolder>(path, layer));
+  }
+  return std::unique_ptr<BlockFolder>(std::make_unique<SystemBlockFolder>(path));
+}
+
+}  // namespace kiwi::storage

@@ -1,0 +1,80 @@
+// Files of fixed size that are overwritten in place, block by block: for a log whose writes must
+// become durable quickly. Their blocks were written before, so a write changes no metadata of the
+// file system. Where the file system supports direct I/O, a durable write is one system call
+// (O_DIRECT with O_DSYNC); elsewhere it is a write and an fdatasync.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <cstdlib>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "storage/fs/fault_injection_fs.h"
+
+namespace kiwi::storage {
+
+// Unit of all reads and writes. Memory, offsets and sizes must be multiples of it.
+inline constexpr size_t kBlockBytes = 4096;
+
+constexpr uint64_t RoundUpToBlock(uint64_t bytes) {
+  return (bytes + kBlockBytes - 1) / kBlockBytes * kBlockBytes;
+}
+
+// Memory for whole blocks.
+class BlockBuffer {
+ public:
+  char* data() { return bytes_.get(); }
+  const char* data() const { return bytes_.get(); }
+  size_t size() const { return size_; }
+  // Replaces the memory by at least this much. Keeps the first `kept` bytes; the rest is undefined.
+  void Resize(size_t size, size_t kept);
+
+ private:
+  struct Free {
+    void operator()(char* bytes) const { std::free(bytes); }
+  };
+  std::unique_ptr<char, Free> bytes_;
+  size_t size_ = 0;
+};
+
+// Threads: one writes at a time; Sync and Read may run beside it.
+class BlockFile {
+ public:
+  virtual ~BlockFile() = default;
+  virtual uint64_t size() const = 0;
+  // With `sync`, this and all earlier writes are durable at return. After an error, all later
+  // writes and syncs fail until the file is opened again.
+  virtual Status Write(uint64_t offset, std::string_view blocks, bool sync) = 0;
+  // Makes all writes durable that returned before this call.
+  virtual Status Sync() = 0;
+  virtual Status Read(uint64_t offset, size_t size, char* out) const = 0;
+};
+
+// Thread-safe.
+class BlockFolder {
+ public:
+  enum class Blocks {
+    kWritten,   // later writes are quick; creating the file writes all of it
+    kReserved,  // the space is taken, but nothing is written yet
+  };
+
+  virtual ~BlockFolder() = default;
+  virtual Result<std::vector<std::string>> List() const = 0;
+  // Creates a file of zeros. It is durable at return, with its name; after an error there is none.
+  virtual Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
+                                                    Blocks blocks) = 0;
+  virtual Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const = 0;
+  // Not durable: the file may be there again after a crash.
+  virtual Status Remove(const std::string& name) = 0;
+  // How writes become durable, for the server's log.
+  virtual std::string_view SyncMethod() const = 0;
+};
+
+// The folder must exist. `layer` may be null; otherwise it must outlive the folder and its files.
+Result<std::unique_ptr<BlockFolder>> OpenBlockFolder(const std::string& path, FileLayer* layer);
+
+}  // namespace kiwi::storage

@@ -1,0 +1,107 @@
+// A file system for tests, below a storage backend. It simulates power failures, and injects faults
+// on request (file_faults.h). It sits between an engine's adapter and the real files:
+//
+//   - Appended data stay in memory until the file is synced, and only then are written to the real
+//     file. Reads see them at once. The same holds for overwritten sectors.
+//   - Overwritten sectors stay in memory in the same way. A power failure may keep any of them.
+//   - Creating, renaming or deleting a file happens only in memory until its directory is synced.
+//     Then the operations are applied to the real directory, in order.
+//
+// So the real directory always contains exactly what would remain after a power failure. Killing
+// the process loses all unsynced data, and Crash() does the same without ending the process. The
+// real files are not fsynced themselves, because the layer is for tests only.
+//
+// A failed sync loses its data permanently, as on Linux: a later sync of that file succeeds and
+// leaves zeros in their place, or what was there before they were overwritten. New directories are
+// created at once.
+//
+// Thread-safe. Paths are absolute or relative to the working directory. Nobody else may use the
+// files while the layer knows them.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/random.h"
+#include "base/status.h"
+#include "storage/fs/file_faults.h"
+
+namespace kiwi::storage {
+
+class FileLayer {
+ public:
+  // The seed is used for partially lost writes and flipped bits.
+  explicit FileLayer(uint64_t seed = 1) : faults_(seed), random_(seed) {}
+  FileLayer(const FileLayer&) = delete;
+  FileLayer& operator=(const FileLayer&) = delete;
+
+  FileFaults& faults() { return faults_; }
+
+  enum class Tails { kDrop, kTear };
+  // Drops all data that are not durable. With kTear, a random part of each file's unsynced end
+  // survives, and any of its overwritten sectors. All earlier users of the layer get errors from now
+  // on; see session().
+  void Crash(Tails tails = Tails::kDrop);
+
+  // An adapter reads this once and passes it to each call, which identifies users from before a
+  // crash.
+  uint64_t session() const;
+
+  class Node;
+  struct Handle {
+    std::shared_ptr<Node> node;
+    std::string path;
+    uint64_t session = 0;
+  };
+
+  // Errors: kNotFound, kNoSpace, kIo.
+  Result<Handle> Create(uint64_t session, const std::string& path);  // replaces a file of that name
+  Result<Handle> Open(uint64_t session, const std::string& path);
+  Status Append(const Handle& handle, std::string_view data);
+  // Whole sectors of 512 bytes, of a synced file and within it. Takes no space.
+  Status Overwrite(const Handle& handle, uint64_t offset, std::string_view sectors);
+  Status Sync(const Handle& handle);
+  Result<size_t> Read(const Handle& handle, uint64_t offset, size_t size, char* out);
+  Result<uint64_t> Size(const Handle& handle);
+  Status Truncate(const Handle& handle, uint64_t size);  // durable at return
+
+  Status SyncDirectory(uint64_t session, const std::string& path);
+  Status Rename(uint64_t session, const std::string& from, const std::string& to);
+  Status Remove(uint64_t session, const std::string& path);
+  bool Exists(uint64_t session, const std::string& path);
+  Result<std::vector<std::string>> List(uint64_t session, const std::string& path);
+
+ private:
+  struct Operation {
+    enum class Kind { kCreate, kRename, kRemove };
+    Kind kind;
+    std::string name;
+    std::string to;              // kRename
+    std::shared_ptr<Node> node;  // kCreate
+  };
+  struct Directory {
+    std::map<std::string, std::shared_ptr<Node>> names;  // as the engine sees it
+    std::map<std::string, std::shared_ptr<Node>> real;   // as it is on disk
+    std::vector<Operation> pending;                      // operations that turn `real` into `names`
+  };
+
+  Status CheckSession(uint64_t session) const KIWI_REQUIRES(mu_);
+  Result<Directory*> Load(const std::string& path) KIWI_REQUIRES(mu_);
+  Result<std::shared_ptr<Node>> Find(const std::string& path) KIWI_REQUIRES(mu_);
+  Status MakeReal(const std::string& directory, Directory* state, const Operation& operation)
+      KIWI_REQUIRES(mu_);
+
+  FileFaults faults_;
+
+  mutable Mutex mu_;
+  uint64_t session_ KIWI_GUARDED_BY(mu_) = 1;
+  Random random_ KIWI_GUARDED_BY(mu_);
+  std::map<std::string, Directory> directories_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::storage

@@ -1,0 +1,286 @@
+#include "storage/fs/files.h"
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <filesystem>
+#include <map>
+#include <utility>
+
+#include "base/mutex.h"
+#include "base/new_file.h"
+
+namespace kiwi::storage {
+namespace {
+
+Status IoError(const std::string& what, const std::string& path) {
+  const StatusCode code = errno == ENOENT                      ? StatusCode::kNotFound
+                          : errno == ENOSPC || errno == EDQUOT ? StatusCode::kNoSpace
+                                                               : StatusCode::kIo;
+  return {code, "cannot " + what + " " + path + ": " + std::strerror(errno)};
+}
+
+// --- the system's ---
+
+class Descriptor {
+ public:
+  explicit Descriptor(int fd) : fd_(fd) {}
+  ~Descriptor() {
+    if (fd_ >= 0) close(fd_);
+  }
+  Descriptor(const Descriptor&) = delete;
+  Descriptor& operator=(const Descriptor&) = delete;
+  int get() const { return fd_; }
+
+ private:
+  const int fd_;
+};
+
+// Holds on to a file that loses its name, and then frees its blocks in steps. The file system would free a
+// gigabyte at once, and every sync on the disk would wait for that: up to 0.3 s. A step of 2 MB takes 0.5 ms.
+class LosesItsName {
+ public:
+  explicit LosesItsName(const std::string& path) : fd_(open(path.c_str(), O_RDWR | O_CLOEXEC)) {}
+
+  void Free() {
+    struct stat stat {};
+    if (fd_.get() < 0 || fstat(fd_.get(), &stat) != 0 || stat.st_nlink != 0) return;
+    if (flock(fd_.get(), LOCK_EX | LOCK_NB) != 0) return;  // somebody reads it, and frees it later
+    const off_t step = std::max<off_t>(kStepBytes, stat.st_size / kStepsMax);
+    for (off_t size = stat.st_size; size > step;) {
+      size -= step;
+      if (ftruncate(fd_.get(), size) != 0 || fsync(fd_.get()) != 0) return;
+    }
+  }
+
+ private:
+  static constexpr off_t kStepBytes = 2 << 20;
+  static constexpr off_t kStepsMax = 1000;  // each waits for the disk
+  const Descriptor fd_;
+};
+
+class SystemWriter final : public FileWriter {
+ public:
+  explicit SystemWriter(std::string path)
+      : path_(std::move(path)),
+        fd_(open(path_.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644)) {}
+  bool opened() const { return fd_.get() >= 0; }
+
+  Status Append(std::string_view bytes) override {
+    while (!bytes.empty()) {
+      const ssize_t n = write(fd_.get(), bytes.data(), bytes.size());
+      if (n < 0 && errno == EINTR) continue;
+      if (n < 0) return IoError("write", path_);
+      bytes.remove_prefix(static_cast<size_t>(n));
+      written_ += n;
+    }
+    return {};
+  }
+  // The system reports an error once. Later syncs could succeed although data are lost.
+  Status Sync() override {
+    if (failure_.ok() && fdatasync(fd_.get()) != 0) failure_ = IoError("sync", path_);
+    if (failure_.ok()) synced_ = written_;
+    return failure_;
+  }
+  Status SyncPart() override { return written_ - synced_ < kUnsyncedMax ? failure_ : Sync(); }
+
+ private:
+  static constexpr off_t kUnsyncedMax = 2 << 20;
+
+  const std::string path_;
+  const Descriptor fd_;
+  off_t written_ = 0;
+  off_t synced_ = 0;  // of written_
+  Status failure_;    // of a sync
+};
+
+class SystemReader final : public FileReader {
+ public:
+  explicit SystemReader(std::string path)
+      : path_(std::move(path)), fd_(open(path_.c_str(), O_RDONLY | O_CLOEXEC)) {
+    if (fd_.get() >= 0)
+      size_ = static_cast<uint64_t>(std::max<off_t>(0, lseek(fd_.get(), 0, SEEK_END)));
+  }
+  // Returns false if the file has just lost its name and its blocks (LosesItsName).
+  bool Lock() const { return flock(fd_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK; }
+  bool opened() const { return fd_.get() >= 0; }
+
+  uint64_t size() const override { return size_; }
+  Result<size_t> Read(uint64_t offset, size_t size, char* out) const override {
+    size_t done = 0;
+    while (done < size) {
+      const ssize_t n =
+          pread(fd_.get(), out + done, size - done, static_cast<off_t>(offset + done));
+      if (n < 0 && errno == EINTR) continue;
+      if (n < 0) return IoError("read", path_);
+      if (n == 0) break;
+      done += static_cast<size_t>(n);
+    }
+    return done;
+  }
+
+ private:
+  const std::string path_;
+  const Descriptor fd_;
+  uint64_t size_ = 0;
+};
+
+class SystemFiles final : public Files {
+ public:
+  explicit SystemFiles(std::string directory) : directory_(std::move(directory)) {}
+
+  Result<std::unique_ptr<FileWriter>> Create(const std::string& name) override {
+    auto writer = std::make_unique<SystemWriter>(Path(name));
+    if (!writer->opened()) return IoError("create", Path(name));
+    return std::unique_ptr<FileWriter>(std::move(writer));
+  }
+  Result<std::unique_ptr<FileReader>> Open(const std::string& name) const override {
+    for (;;) {
+      auto reader = std::make_unique<SystemReader>(Path(name));
+      if (!reader->opened()) return IoError("open", Path(name));
+      if (reader->Lock()) return std::unique_ptr<FileReader>(std::move(reader));
+    }
+  }
+  Status Replace(const std::string& from, const std::string& to) override {
+    LosesItsName old(Path(to));
+    if (rename(Path(from).c_str(), Path(to).c_str()) != 0) return IoError("rename", Path(from));
+    KIWI_RETURN_IF_ERROR(SyncDirectory(directory_));
+    old.Free();
+    return {};
+  }
+  Status Remove(const std::string& name) override {
+    LosesItsName old(Path(name));
+    if (unlink(Path(name).c_str()) != 0 && errno != ENOENT) return IoError("remove", Path(name));
+    old.Free();
+    return {};
+  }
+
+ private:
+  std::string Path(const std::string& name) const { return directory_ + "/" + name; }
+  const std::string directory_;
+};
+
+// --- a FileLayer's ---
+
+class LayerFile final : public FileWriter, public FileReader {
+ public:
+  LayerFile(FileLayer* layer, FileLayer::Handle handle, uint64_t size)
+      : layer_(*layer), handle_(std::move(handle)), size_(size) {}
+
+  Status Append(std::string_view bytes) override { return layer_.Append(handle_, bytes); }
+  Status Sync() override { return layer_.Sync(handle_); }
+  uint64_t size() const override { return size_; }
+  Result<size_t> Read(uint64_t offset, size_t size, char* out) const override {
+    return layer_.Read(handle_, offset, size, out);
+  }
+
+ private:
+  FileLayer& layer_;
+  const FileLayer::Handle handle_;
+  const uint64_t size_;
+};
+
+class LayerFiles final : public Files {
+ public:
+  LayerFiles(std::string directory, FileLayer* layer)
+      : directory_(std::move(directory)), layer_(*layer), session_(layer->session()) {}
+
+  Result<std::unique_ptr<FileWriter>> Create(const std::string& name) override {
+    KIWI_ASSIGN_OR_RETURN(FileLayer::Handle handle, layer_.Create(session_, Path(name)));
+    return std::unique_ptr<FileWriter>(std::make_unique<LayerFile>(&layer_, std::move(handle), 0));
+  }
+  Result<std::unique_ptr<FileReader>> Open(const std::string& name) const override {
+    KIWI_ASSIGN_OR_RETURN(FileLayer::Handle handle, layer_.Open(session_, Path(name)));
+    KIWI_ASSIGN_OR_RETURN(const uint64_t size, layer_.Size(handle));
+    return std::unique_ptr<FileReader>(
+        std::make_unique<LayerFile>(&layer_, std::move(handle), size));
+  }
+  Status Replace(const std::string& from, const std::string& to) override {
+    KIWI_RETURN_IF_ERROR(layer_.Rename(session_, Path(from), Path(to)));
+    return layer_.SyncDirectory(session_, directory_);
+  }
+  Status Remove(const std::string& name) override {
+    const Status status = layer_.Remove(session_, Path(name));
+    return status.code() == StatusCode::kNotFound ? Status() : status;
+  }
+
+ private:
+  std::string Path(const std::string& name) const { return directory_ + "/" + name; }
+  const std::string directory_;
+  FileLayer& layer_;
+  const uint64_t session_;
+};
+
+// --- in memory ---
+
+class MemoryFile final : public FileWriter, public FileReader {
+ public:
+  explicit MemoryFile(std::shared_ptr<std::string> bytes) : bytes_(std::move(bytes)) {}
+
+  Status Append(std::string_view bytes) override {
+    bytes_->append(bytes);
+    return {};
+  }
+  Status Sync() override { return {}; }
+  uint64_t size() const override { return bytes_->size(); }
+  Result<size_t> Read(uint64_t offset, size_t size, char* out) const override {
+    const std::string_view all = *bytes_;
+    return offset >= all.size() ? size_t{0} : all.copy(out, size, offset);
+  }
+
+ private:
+  const std::shared_ptr<std::string> bytes_;
+};
+
+class MemoryFiles final : public Files {
+ public:
+  Result<std::unique_ptr<FileWriter>> Create(const std::string& name) override {
+    auto bytes = std::make_shared<std::string>();
+    MutexLock lock(mu_);
+    files_[name] = bytes;
+    return std::unique_ptr<FileWriter>(std::make_unique<MemoryFile>(std::move(bytes)));
+  }
+  Result<std::unique_ptr<FileReader>> Open(const std::string& name) const override {
+    MutexLock lock(mu_);
+    const auto found = files_.find(name);
+    if (found == files_.end()) return Status(StatusCode::kNotFound, name + " does not exist");
+    return std::unique_ptr<FileReader>(std::make_unique<MemoryFile>(found->second));
+  }
+  Status Replace(const std::string& from, const std::string& to) override {
+    MutexLock lock(mu_);
+    auto moved = files_.extract(from);
+    if (moved.empty()) return {StatusCode::kNotFound, from + " does not exist"};
+    files_[to] = std::move(moved.mapped());
+    return {};
+  }
+  Status Remove(const std::string& name) override {
+    MutexLock lock(mu_);
+    files_.erase(name);
+    return {};
+  }
+
+ private:
+  mutable Mutex mu_;
+  std::map<std::string, std::shared_ptr<std::string>> files_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace
+
+Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FileLayer* layer) {
+  std::error_code error;
+  std::filesystem::create_directories(directory, error);
+  if (error) return Status(StatusCode::kIo, "cannot create " + directory + ": " + error.message());
+  if (layer != nullptr) {
+    return std::unique_ptr<Files>(std::make_unique<LayerFiles>(directory, layer));
+  }
+  return std::unique_ptr<Files>(std::make_unique<SystemFiles>(directory));
+}
+
+std::unique_ptr<Files> OpenMemoryFiles() { return std::make_unique<MemoryFiles>(); }
+
+}  // namespace kiwi::storage

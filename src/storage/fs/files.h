@@ -1,0 +1,51 @@
+// The files of one directory, for data that are written from start to end and then replace an older
+// file. They are files of the system, of a FileLayer (tests), or in memory.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "storage/fs/fault_injection_fs.h"
+
+namespace kiwi::storage {
+
+// Used by one thread at a time.
+class FileWriter {
+ public:
+  virtual ~FileWriter() = default;
+  virtual Status Append(std::string_view bytes) = 0;  // kNoSpace, kIo
+  virtual Status Sync() = 0;
+  // For whoever may wait for the disk: syncs if much was appended since the last time. All other syncs on the disk
+  // would wait for that (docs/decisions/036).
+  virtual Status SyncPart() { return {}; }
+};
+
+// Thread-safe. The file stays readable after it was replaced or removed.
+class FileReader {
+ public:
+  virtual ~FileReader() = default;
+  virtual uint64_t size() const = 0;
+  // Returns fewer bytes than `size` only at the end of the file.
+  virtual Result<size_t> Read(uint64_t offset, size_t size, char* out) const = 0;
+};
+
+// Thread-safe, but each file has only one writer.
+class Files {
+ public:
+  virtual ~Files() = default;
+  // Creates a file, and replaces an existing one with this name.
+  virtual Result<std::unique_ptr<FileWriter>> Create(const std::string& name) = 0;
+  virtual Result<std::unique_ptr<FileReader>> Open(const std::string& name) const = 0;  // kNotFound
+  // Replaces `to` by `from`, which must be synced. Durable at return.
+  virtual Status Replace(const std::string& from, const std::string& to) = 0;
+  virtual Status Remove(const std::string& name) = 0;  // ok if there is none
+};
+
+// Creates the directory if it is missing. `layer` may be null; otherwise it must outlive the files.
+Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FileLayer* layer);
+std::unique_ptr<Files> OpenMemoryFiles();
+
+}  // namespace kiwi::storage

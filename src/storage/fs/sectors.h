@@ -1,0 +1,114 @@
+// A stream of bytes in a BlockFile. It is cut into sectors of 512 bytes, the unit that a disk writes
+// as a whole. Each ends with a mark of the stream and a checksum of its own, so that a reader can
+// tell apart what no length or checksum of a whole record could:
+//
+//   a write that a crash has torn   each sector is intact, but some are not of this stream, or old
+//   damage                          a sector is neither
+//
+// Positions count the stream's bytes from the begin of the file, without marks and checksums.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "storage/fs/block_folder.h"
+
+namespace kiwi::storage {
+
+inline constexpr size_t kSectorBytes = 512;
+// Behind them: mark u32, CRC-32C u32 of all before.
+inline constexpr size_t kSectorContentBytes = kSectorBytes - 2 * sizeof(uint32_t);
+// Bytes of the stream in a block.
+inline constexpr size_t kBlockContentBytes = kBlockBytes / kSectorBytes * kSectorContentBytes;
+
+constexpr uint64_t FileOffset(uint64_t position) {
+  return position / kSectorContentBytes * kSectorBytes + position % kSectorContentBytes;
+}
+// Bytes of the stream that fit in a file of this size, and the reverse.
+constexpr uint64_t ContentBytes(uint64_t file_bytes) {
+  return file_bytes / kSectorBytes * kSectorContentBytes;
+}
+constexpr uint64_t FileBytes(uint64_t content_bytes) {
+  return RoundUpToBlock((content_bytes + kSectorContentBytes - 1) / kSectorContentBytes *
+                        kSectorBytes);
+}
+
+// Appends to a stream. Bytes that were written never change, although their sector and block may be
+// written again together with what follows.
+//
+// Threads: Sync(), durable() and synced() may run beside all other functions, which belong to one thread.
+class SectorWriter {
+ public:
+  // `position` must be the begin of a block. Nothing before it is written.
+  SectorWriter(std::shared_ptr<BlockFile> file, uint32_t mark, uint64_t position);
+
+  // Prepares memory for so many more bytes.
+  void Reserve(uint64_t bytes);
+  void Append(std::string_view bytes);
+  // Writes what was appended since the last call, at once.
+  Status Write(bool sync);
+  Status Sync();
+
+  uint64_t position() const { return position_; }  // end of what was appended
+  uint64_t pending() const { return position_ - written_.load(std::memory_order_relaxed); }
+  // Everything before this position is durable.
+  uint64_t durable() const { return durable_.load(std::memory_order_acquire); }
+  bool synced() const { return durable() == written_.load(std::memory_order_acquire); }
+  uint64_t capacity() const { return ContentBytes(file_->size()); }
+  uint64_t memory_bytes() const { return buffer_bytes_.load(std::memory_order_relaxed); }
+
+ private:
+  void Resize(uint64_t size, uint64_t kept);
+  void NoteDurable(uint64_t position);
+
+  const std::shared_ptr<BlockFile> file_;
+  const uint32_t mark_;
+  BlockBuffer buffer_;         // begins with the block in which the last write ended
+  uint64_t buffer_begin_ = 0;  // its offset in the file
+  uint64_t position_ = 0;
+  std::atomic<uint64_t> written_{0};
+  std::atomic<uint64_t> durable_{0};
+  std::atomic<uint64_t> buffer_bytes_{0};
+};
+
+// Reads a stream, as it was when each part of it was first asked for. Used by one thread.
+class SectorReader {
+ public:
+  enum class Found {
+    kAll,
+    kPart,    // some sectors were never written, or belong to another stream
+    kDamage,  // a sector is damaged
+  };
+
+  // Reads about `window_bytes` of the file at a time.
+  SectorReader(std::shared_ptr<const BlockFile> file, uint32_t mark, size_t window_bytes);
+
+  // Replaces *out by the bytes at [position, position + bytes), which are valid only if all were
+  // found. Errors: the file cannot be read.
+  Result<Found> Read(uint64_t position, uint64_t bytes, std::string* out);
+  // Offset in the file of the first sector that was not found by the last call.
+  uint64_t failed_offset() const { return failed_offset_; }
+  uint64_t capacity() const { return ContentBytes(file_->size()); }
+
+ private:
+  Result<const char*> Sector(uint64_t offset);
+
+  const std::shared_ptr<const BlockFile> file_;
+  const uint32_t mark_;
+  const size_t window_bytes_;
+  BlockBuffer window_;
+  uint64_t window_begin_ = 0;
+  uint64_t window_end_ = 0;
+  uint64_t failed_offset_ = 0;
+};
+
+// Returns the content of the first intact sector in the file's first block, whose sectors are copies of
+// each other. Empty: none was written. kCorruption: all are damaged.
+Result<std::string> ReadFirstBlock(const BlockFile& file);
+
+}  // namespace kiwi::storage

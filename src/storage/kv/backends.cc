@@ -1,0 +1,19 @@
+// Compiled by itself and without another symbol, so that a program can replace it.
+#include "storage/kv/backends.h"
+
+#include "storage/kv/leveldb/backend.h"
+#include "storage/kv/memory_backend.h"
+#include "storage/kv/rocksdb/backend.h"
+
+namespace kiwi::storage {
+
+std::span<const BackendKind> Backends() {
+  static constexpr BackendKind kBackends[] = {
+      {.name = "rocksdb", .open = OpenRocksDb},
+      {.name = "leveldb", .open = OpenLevelDb},
+      {.name = "memory", .open = OpenMemory, .on_disk = false},
+  };
+  return kBackends;
+}
+
+}  // namespace kiwi::storage

@@ -1,0 +1,52 @@
+// Interface for adapters of on-disk engines. ManagedBackend (managed_backend.h) turns an engine
+// into a Backend: it adds the directory lock, the failed state, Resume and the totals of writes. So
+// an engine need not remember a failure, nor recover while it is open.
+#pragma once
+
+#include <atomic>
+#include <memory>
+#include <string_view>
+
+#include "base/status.h"
+#include "storage/kv/backend.h"
+#include "storage/kv/backend_options.h"
+
+namespace kiwi::storage {
+
+// Held by every iterator and snapshot of an engine, which cannot be closed while there is one.
+class View {
+ public:
+  explicit View(std::atomic<int>* views) : views_(views) { views_->fetch_add(1); }
+  ~View() { views_->fetch_sub(1); }
+  View(const View&) = delete;
+  View& operator=(const View&) = delete;
+
+ private:
+  std::atomic<int>* views_;
+};
+
+// For all functions, see Backend.
+class Engine {
+ public:
+  virtual ~Engine() = default;
+  virtual Status Write(const WriteOptions& options, WriteBatch* batch) = 0;
+  virtual Status Sync() = 0;
+  virtual Status Flush() = 0;
+  virtual Status Get(const ReadOptions& options, std::string_view key,
+                     std::string* value) const = 0;
+  virtual std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const = 0;
+  virtual std::unique_ptr<const Snapshot> GetSnapshot() const = 0;
+  virtual Stats GetStats() const = 0;
+};
+
+// Constant that describes one kind of engine.
+struct EngineKind {
+  std::string_view name;
+  // Opens a directory that is locked, and refuses damaged data (kCorruption). `views` outlives the
+  // engine.
+  Result<std::unique_ptr<Engine>> (*open)(const BackendOptions& options, std::atomic<int>* views);
+  // Creates a batch that works with every instance, including those opened later.
+  std::unique_ptr<WriteBatch> (*new_batch)();
+};
+
+}  // namespace kiwi::storage

@@ -1,0 +1,64 @@
+#include "storage/kv/factory.h"
+
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "storage/kv/backend_names.h"
+#include "storage/kv/backends.h"
+
+namespace kiwi::storage {
+namespace {
+
+// The engines make only the last component of the path.
+Status MakeDirectories(const std::string& path) {
+  for (size_t end = path.find('/', 1);; end = path.find('/', end + 1)) {
+    const std::string part = path.substr(0, end);
+    if (mkdir(part.c_str(), 0755) != 0 && errno != EEXIST) {
+      return {errno == ENOSPC ? StatusCode::kNoSpace : StatusCode::kIo,
+              "cannot create the directory " + part + ": " + std::strerror(errno)};
+    }
+    if (end == std::string::npos) return {};
+  }
+}
+
+}  // namespace
+
+std::string_view BackendNames() {
+  static const std::string names = [] {
+    std::string list;
+    for (const BackendKind& kind : Backends())
+      list.append(list.empty() ? "" : "|").append(kind.name);
+    return list;
+  }();
+  return names;
+}
+
+Result<std::unique_ptr<Backend>> OpenBackend(const BackendOptions& options) {
+  const std::span<const BackendKind> kinds = Backends();
+  const auto kind = std::find_if(kinds.begin(), kinds.end(), [&options](const BackendKind& each) {
+    return each.name == options.name;
+  });
+  if (kind == kinds.end()) {
+    return Status(StatusCode::kConfig, "unknown storage backend '" + options.name +
+                                           "'; known: " + std::string(BackendNames()));
+  }
+  if (!kind->on_disk) return kind->open(options);
+  if (options.path.empty()) {
+    return Status(StatusCode::kConfig, "the " + options.name + " backend needs a path");
+  }
+  if (options.file_layer != nullptr && !kind->file_layer) {
+    return Status(StatusCode::kConfig, "the " + options.name +
+                                           " backend cannot inject faults into its files: set "
+                                           "fault.file-layer to no");
+  }
+  KIWI_RETURN_IF_ERROR(MakeDirectories(options.path));
+  return kind->open(options);
+}
+
+}  // namespace kiwi::storage

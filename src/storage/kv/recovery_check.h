@@ -1,0 +1,30 @@
+// Checks a directory before an engine opens it, because the engines' own recovery accepts more
+// damage. For RocksDB and LevelDB, which use the same file names.
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "base/status.h"
+#include "storage/fs/fault_injection_fs.h"
+#include "storage/kv/manifest.h"
+
+namespace kiwi::storage {
+
+struct RecoveryCheck {
+  bool is_new = true;  // there is no database yet
+  ManifestSummary manifest;
+  std::vector<std::string> files;
+};
+
+// Returns kCorruption with file and offset for:
+//   - damage in a write-ahead log or in the MANIFEST, or an incomplete log that is not the last;
+//   - a missing CURRENT, or one that names no MANIFEST;
+//   - missing writes between the tables and the logs, or between two logs, according to their
+//     sequence numbers: either a log file was lost, or the last edit of the MANIFEST, which moved
+//     its writes into a table.
+// Durably removes an incomplete write at the end of the last log. The caller must hold the
+// directory's lock. `layer` may be null.
+Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory, FileLayer* layer);
+
+}  // namespace kiwi::storage

@@ -1,0 +1,20 @@
+// File systems for RocksDB.
+#pragma once
+
+#include <rocksdb/file_system.h>
+
+#include <memory>
+
+#include "storage/fs/fault_injection_fs.h"
+
+namespace kiwi::storage {
+
+// RocksDB's files on a FileLayer, which must outlive them. They are valid until the layer's next
+// simulated crash.
+std::shared_ptr<rocksdb::FileSystem> NewRocksLayerFiles(FileLayer* layer);
+
+// Extends `target` so that write-ahead logs become durable in order (wal_order.h).
+std::shared_ptr<rocksdb::FileSystem> NewRocksOrderedWals(
+    std::shared_ptr<rocksdb::FileSystem> target);
+
+}  // namespace kiwi::storage

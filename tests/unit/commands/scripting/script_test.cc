@@ -1,0 +1,103 @@
+// Scripts and functions as they are applied. What the executor does with them is tested with the server
+// (tests/integration/commands/scripts_test.py).
+#include <string>
+
+#include "commands/scripting/script_call.h"
+#include "unit/commands/harness.h"
+
+namespace kiwi::commands {
+namespace {
+
+class ScriptTest : public CommandTest {};
+
+TEST_F(ScriptTest, SeesKeysAndWrites) {
+  EXPECT_EQ(RunArgs({"EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", "1", "a", "b"}), "OK");
+  EXPECT_EQ(Run("GET a"), "\"b\"");
+  EXPECT_EQ(RunArgs({"EVAL", "return {KEYS[2], ARGV[1], #ARGV}", "2", "a", "b", "c"}),
+            "[\"b\", \"c\", 1]");
+  EXPECT_EQ(RunArgs({"EVAL", "return 1", "2", "a"}),
+            "-ERR Number of keys can't be greater than number of args");
+}
+
+TEST_F(ScriptTest, SelectAndTimeStayWithinACall) {
+  SetUnixOffset(5000);
+  EXPECT_EQ(
+      RunArgs({"EVAL",
+               "redis.call('SELECT', 3) redis.call('SET', 'a', 'b') return redis.call('TIME')",
+               "0"}),
+      "[\"1700000005\", \"0\"]");
+  EXPECT_EQ(Run("EXISTS a"), "0");
+  Select(3);
+  EXPECT_EQ(Run("EXISTS a"), "1");
+}
+
+TEST_F(ScriptTest, RefusesWhatDiffersBetweenNodes) {
+  for (const char* const call :
+       {"'INFO'", "'CLIENT', 'ID'", "'OBJECT', 'IDLETIME', 'a'", "'MEMORY', 'USAGE', 'a'",
+        "'EVAL', 'return 1', 0", "'MULTI'", "'BLPOP', 'a', 0", "'_script', 's-x', 0",
+        "'CONFIG', 'GET', 'x'"}) {
+    EXPECT_EQ(RunArgs({"EVAL", std::string("return redis.pcall(") + call + ")", "0"}).substr(0, 4),
+              "-ERR")
+        << call;
+  }
+}
+
+TEST_F(ScriptTest, NamesOfCallsInTheLog) {
+  const std::string text = "return redis.call('INCR', 'n')";
+  keyspace::ScriptStore& scripts = keyspace().scripts();
+  const AclUsers users;
+  const auto logged = [&](const std::vector<std::string_view>& args, bool out_of_memory = false) {
+    return LoggedScriptName(args, FindScript(args, scripts), *users.Default(), out_of_memory);
+  };
+  // The kind, whether memory was short, the end of the user's name (none here), and what is called.
+  const auto name = [](std::string_view kind, std::string_view body) {
+    return std::string(kind) + '\0' + std::string(body);
+  };
+  const std::string first = logged({"EVAL", text, "0"});
+  EXPECT_EQ(first, name("t-", text)) << "no node has it";
+  EXPECT_EQ(RunArgs({"_script", first, "0"}), "1");
+  EXPECT_EQ(logged({"EVAL", text, "0"}), first) << "it may never come again";
+  EXPECT_EQ(RunArgs({"_script", first, "0"}), "2");
+  const std::string by_text = logged({"EVAL", text, "0"});
+  const std::string sha = by_text.substr(3);
+  EXPECT_EQ(by_text, name("s-", sha));
+  EXPECT_EQ(sha.size(), 40U);
+  const std::string by_sha = logged({"EVALSHA", sha, "0"}, /*out_of_memory=*/true);
+  EXPECT_EQ(by_sha, name("hm", sha));
+
+  Run("SCRIPT FLUSH");
+  EXPECT_EQ(RunArgs({"_script", name("h-", sha), "0"}).substr(0, 9), "-NOSCRIPT");
+  EXPECT_EQ(RunArgs({"_script", by_text, "0"}), "3") << "an EVAL never answers NOSCRIPT";
+  EXPECT_EQ(RunArgs({"_script", name("h-", sha), "0"}), "4") << "and stores the script again";
+  EXPECT_EQ(RunArgs({"_script", by_sha, "0"}).substr(0, 4), "-OOM");
+}
+
+TEST_F(ScriptTest, FunctionsAreLoadedDumpedAndRestored) {
+  const std::string library =
+      "#!lua name=l\nredis.register_function('f', function(keys, args) return args[1] end)";
+  EXPECT_EQ(RunArgs({"FUNCTION", "LOAD", library}), "\"l\"");
+  EXPECT_EQ(RunArgs({"FUNCTION", "LOAD", library}), "-ERR Library 'l' already exists");
+  EXPECT_EQ(Run("FCALL F 0 x"), "\"x\"");
+  const std::string payload = Bulk("FUNCTION DUMP");
+  EXPECT_EQ(Run("FUNCTION DELETE l"), "OK");
+  EXPECT_EQ(Run("FCALL f 0 x"), "-ERR Function not found");
+  EXPECT_EQ(RunArgs({"FUNCTION", "RESTORE", payload}), "OK");
+  EXPECT_EQ(RunArgs({"FUNCTION", "RESTORE", payload}), "-ERR Library l already exists");
+  EXPECT_EQ(RunArgs({"FUNCTION", "RESTORE", payload, "REPLACE"}), "OK");
+  EXPECT_EQ(Run("FCALL f 0 x"), "\"x\"");
+  EXPECT_EQ(RunArgs({"FUNCTION", "LOAD", "#!lua name=m\nredis.register_function('F', print)"}),
+            "-ERR Error registering functions: ERR user_function:2: Script attempted to access "
+            "nonexistent global variable 'print'");
+  EXPECT_EQ(
+      RunArgs({"FUNCTION", "LOAD", "#!lua name=m\nredis.register_function('F', function() end)"}),
+      "-ERR Function F already exists");
+}
+
+// What redis-server 7.0 has dumped; its strings are packed.
+TEST_F(ScriptTest, ReadsWhatRedisDumped) {
+  EXPECT_EQ(RunArgs({"FUNCTION", "RESTORE", std::string("\xf5\x00", 2)}),
+            "-ERR DUMP payload version or checksum are wrong");
+}
+
+}  // namespace
+}  // namespace kiwi::commands

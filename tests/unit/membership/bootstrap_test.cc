@@ -1,0 +1,79 @@
+// Which nodes with new logs may begin a cluster: none that has lost its log.
+#include "membership/bootstrap.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+namespace kiwi::server {
+namespace {
+
+using ::testing::ElementsAre;
+using ::testing::IsEmpty;
+
+constexpr uint64_t kOwnLog = 11;
+
+raft::Membership First(const std::vector<raft::NodeId>& ids) {
+  raft::Membership first;
+  first.voters = ids;
+  for (const raft::NodeId id : ids) first.Put({.id = id});
+  return first;
+}
+
+raft::PeerIdentity New(raft::NodeId id) { return {.id = id, .incarnation = 10 * id + 1}; }
+
+raft::PeerIdentity Member(raft::NodeId id, uint64_t knows) {
+  return {.id = id, .incarnation = 10 * id + 1, .begun = true, .knows = knows};
+}
+
+// Node 1 of five.
+class FormationTest : public ::testing::Test {
+ protected:
+  Formation node_{1, kOwnLog, First({1, 2, 3, 4, 5})};
+};
+
+TEST_F(FormationTest, BeginsOnceAllOthersAreNewToo) {
+  for (const raft::NodeId id : {2, 3, 4}) node_.Heard(New(id));
+  EXPECT_FALSE(node_.MayBegin()) << "node 5 may know of writes that this node has lost";
+  EXPECT_THAT(node_.Missing(), ElementsAre(5));
+  node_.Heard(New(5));
+  EXPECT_TRUE(node_.MayBegin());
+  EXPECT_THAT(node_.Missing(), IsEmpty());
+  const raft::Membership begun = node_.Begun();
+  EXPECT_EQ(begun.Find(1)->incarnation, kOwnLog);
+  EXPECT_EQ(begun.Find(5)->incarnation, 51u);
+}
+
+TEST_F(FormationTest, OneMemberThatKnowsAnotherLogIsEnoughToStayOut) {
+  for (const raft::NodeId id : {2, 3, 4}) node_.Heard(New(id));
+  node_.Heard(Member(5, /*knows=*/99));
+  EXPECT_FALSE(node_.MayBegin());
+  EXPECT_TRUE(node_.formed_without());
+  node_.Heard(New(5));
+  EXPECT_FALSE(node_.MayBegin()) << "node 5 may have lost its log as well, since";
+}
+
+TEST_F(FormationTest, AMemberThatJoinedLaterKnowsAsMuch) {
+  node_.Heard(Member(6, /*knows=*/99));
+  EXPECT_TRUE(node_.formed_without());
+}
+
+TEST_F(FormationTest, WhoIsLateBeginsWithThoseThatKnowItsLog) {
+  node_.Heard(New(2));
+  for (const raft::NodeId id : {3, 4, 5}) node_.Heard(Member(id, kOwnLog));
+  EXPECT_TRUE(node_.MayBegin());
+}
+
+TEST_F(FormationTest, MissingNodesWillHaveToJoin) {
+  for (const raft::NodeId id : {2, 3}) node_.Heard(New(id));
+  const raft::Membership begun = node_.Begun();
+  EXPECT_NE(begun.Find(4)->incarnation, 0u) << "0 would be any log";
+  EXPECT_NE(begun.Find(4)->incarnation, begun.Find(5)->incarnation);
+}
+
+TEST(Formation, ALoneNodeBeginsAtOnce) {
+  const Formation lone(1, kOwnLog, First({1}));
+  EXPECT_TRUE(lone.MayBegin());
+}
+
+}  // namespace
+}  // namespace kiwi::server
