@@ -3,7 +3,7 @@ project(kiwi VERSION 0.1.0 LANGUAGES CXX)
 
 option(BUILD_TESTING "Build the tests and the examples" ON)
 option(KIWI_BENCHMARKS "Define the targets of tests/bench" OFF)
-option(CMAKE_UNITY_BUILD "Compile several sources of a folder at a time" OFF)
+option(CMAKE_UNITY_BUILD "Compile several sources of a folder at a time" ON)
 set(KIWI_SANITIZE "" CACHE STRING "address (with undefined), thread, fuzzer, coverage, or empty")
 
 if(NOT CMAKE_BUILD_TYPE)
@@ -28,6 +28,8 @@ add_compile_options(-ffp-contract=off)
 add_compile_options(-Wno-missing-field-initializers)
 if(CMAKE_CXX_COMPILER_ID STREQUAL "Clang")
   add_compile_options(-Wthread-safety -Wreserved-identifier)
+  # std::stable_sort of libstdc++ 12 calls a function that the same library deprecates.
+  add_compile_options(-Wno-deprecated-declarations)
 else()
   # g++ 12 reports overlaps and overflows in std::string that do not exist (its bug 105651).
   add_compile_options(-Wno-restrict -Wno-array-bounds -Wno-stringop-overflow -Wno-stringop-overread

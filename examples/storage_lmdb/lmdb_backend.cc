@@ -345,7 +345,7 @@ Result<std::unique_ptr<Backend>> OpenLmdb(const BackendOptions& options) {
 std::span<const BackendKind> Backends() {
   static constexpr BackendKind kBackends[] = {
       {.name = "memory", .open = OpenMemory, .on_disk = false},
-      {.name = "lmdb", .open = OpenLmdb, .file_layer = false},
+      {.name = "lmdb", .open = OpenLmdb, .fault_fs = false},
   };
   return kBackends;
 }

@@ -5,7 +5,7 @@
 #include "base/ascii.h"
 #include "base/split_args.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 namespace {
 
 std::string_view Trimmed(std::string_view text) {
@@ -115,4 +115,4 @@ Status AddConfiguredUser(std::string_view definition, const AclRuleContext& cont
   return {};
 }
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

@@ -8,7 +8,7 @@
 #include "acl/users.h"
 #include "acl/writes.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 
 // Reads an aclfile: one "user <name> <rule> …" a line. The default user is open unless a line says
 // otherwise. Returns all errors in one line, as Redis words them, or an empty string.
@@ -21,4 +21,4 @@ std::string FormatAclFile(const std::vector<AclUserRef>& users);
 Status AddConfiguredUser(std::string_view definition, const AclRuleContext& context,
                          AclUserTable* users);
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

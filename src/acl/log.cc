@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <cstdlib>
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 namespace {
 
 constexpr int64_t kSimilarMs = 60'000;
@@ -51,4 +51,4 @@ void AclLog::SetMaxLength(size_t length) {
   length_max_ = length;
 }
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

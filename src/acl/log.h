@@ -7,10 +7,10 @@
 #include <string>
 #include <vector>
 
-#include "base/mutex.h"
 #include "acl/permissions.h"
+#include "base/mutex.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 
 enum class AclContext : uint8_t { kTopLevel, kMulti, kScript };
 
@@ -37,4 +37,4 @@ class AclLog {
   std::deque<AclLogEntry> entries_ KIWI_GUARDED_BY(mu_);  // newest first
 };
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

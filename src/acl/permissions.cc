@@ -10,23 +10,24 @@
 #include "commands/core/command_names.h"
 #include "commands/core/key_access.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 namespace {
 
 // Returns the access that a pattern must grant to a command which does this to a key.
 uint8_t AccessFor(uint16_t key_flags) {
   uint8_t access = 0;
-  if (key_flags & kKeyAccess) access |= kReadsKeys;
-  if (key_flags & (kKeyInsert | kKeyDelete | kKeyUpdate)) access |= kWritesKeys;
+  if (key_flags & commands::kKeyAccess) access |= kReadsKeys;
+  if (key_flags & (commands::kKeyInsert | commands::kKeyDelete | commands::kKeyUpdate))
+    access |= kWritesKeys;
   return access;
 }
 
 template <typename Visit>
 void ForEachPublicCommand(Visit visit) {
-  for (const Command& command : CommandTable::Get().commands()) {
-    if (command.Is(kInternal)) continue;
+  for (const commands::Command& command : commands::CommandTable::Get().commands()) {
+    if (command.Is(commands::kInternal)) continue;
     visit(command);
-    for (const Command& subcommand : command.subcommands) visit(subcommand);
+    for (const commands::Command& subcommand : command.subcommands) visit(subcommand);
   }
 }
 
@@ -48,20 +49,21 @@ std::string DeniedText(const Denied& denied) {
 
 const AclPermissions::CommandSet& AclPermissions::Everything() {
   static const CommandSet everything = [] {
-    KIWI_CHECK(CommandTable::Get().id_count() <= static_cast<int>(kCommandsMax),
+    KIWI_CHECK(commands::CommandTable::Get().id_count() <= static_cast<int>(kCommandsMax),
                "more commands than ACL bitmaps hold");
     CommandSet all;
-    ForEachPublicCommand([&](const Command& command) { all.set(static_cast<size_t>(command.id)); });
+    ForEachPublicCommand(
+        [&](const commands::Command& command) { all.set(static_cast<size_t>(command.id)); });
     return all;
   }();
   return everything;
 }
 
 // A container's rules are also about its subcommands.
-AclPermissions::CommandSet AclPermissions::SetOf(const Command& command) {
+AclPermissions::CommandSet AclPermissions::SetOf(const commands::Command& command) {
   CommandSet set;
   set.set(static_cast<size_t>(command.id));
-  for (const Command& subcommand : command.subcommands) {
+  for (const commands::Command& subcommand : command.subcommands) {
     set.set(static_cast<size_t>(subcommand.id));
   }
   return set;
@@ -70,11 +72,11 @@ AclPermissions::CommandSet AclPermissions::SetOf(const Command& command) {
 const std::vector<AclPermissions::CategorySets>& AclPermissions::Categories() {
   static const std::vector<CategorySets> categories = [] {
     std::vector<CategorySets> all;
-    for (const std::string_view name : CategoryNames(~uint32_t{0})) {
+    for (const std::string_view name : commands::CategoryNames(~uint32_t{0})) {
       CategorySets& sets = all.emplace_back(CategorySets{.name = name, .members = {}, .ruled = {}});
-      const uint32_t category = *CategoryByName(name);
-      ForEachPublicCommand([&](const Command& command) {
-        if ((AclCategories(*command.row) & category) == 0) return;
+      const uint32_t category = *commands::CategoryByName(name);
+      ForEachPublicCommand([&](const commands::Command& command) {
+        if ((commands::AclCategories(*command.spec) & category) == 0) return;
         sets.members.set(static_cast<size_t>(command.id));
         sets.ruled |= SetOf(command);
       });
@@ -86,7 +88,7 @@ const std::vector<AclPermissions::CategorySets>& AclPermissions::Categories() {
 
 AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) {
   for (const CategorySets& category : Categories()) {
-    if (EqualsIgnoreCase(name, category.name)) return category.ruled;
+    if (commands::EqualsIgnoreCase(name, category.name)) return category.ruled;
   }
   return {};
 }
@@ -105,10 +107,12 @@ AclPermissions::Selector AclPermissions::Compile(const AclSelectorRules& rules) 
     CommandSet set;
     if (name.starts_with('@')) {
       set = SetOfCategory(name.substr(1));
-    } else if (const Command* const command = CommandTable::Get().FindByName(name)) {
+    } else if (const commands::Command* const command =
+                   commands::CommandTable::Get().FindByName(name)) {
       set = SetOf(*command);
     } else if (const size_t bar = name.find('|'); bar != std::string_view::npos) {
-      const Command* const whole = CommandTable::Get().FindByName(name.substr(0, bar));
+      const commands::Command* const whole =
+          commands::CommandTable::Get().FindByName(name.substr(0, bar));
       if (whole != nullptr && whole->subcommands.empty() && allow) {
         selector.first_args.push_back(
             {.command_id = whole->id, .arg = std::string(name.substr(bar + 1))});
@@ -137,11 +141,11 @@ AclPermissions::AclPermissions(const AclUserRules& rules) {
 // The keys of the command that is checked, looked for once for all selectors.
 class AclPermissions::KeyCache {
  public:
-  const std::vector<KeyUse>& Of(const Command& command, Args args) {
-    thread_local std::vector<KeyUse> uses;  // of one check at a time
+  const std::vector<commands::KeyUse>& Of(const commands::Command& command, commands::Args args) {
+    thread_local std::vector<commands::KeyUse> uses;  // of one check at a time
     if (!found_) {
       uses.clear();
-      FindKeyUses(command, args, &uses);
+      commands::FindKeyUses(command, args, &uses);
       found_ = true;
     }
     return uses;
@@ -151,8 +155,9 @@ class AclPermissions::KeyCache {
   bool found_ = false;
 };
 
-bool AclPermissions::AllowsCommand(const Selector& selector, const Command& command, Args args) {
-  if (selector.all_commands || command.Is(kNoAuth)) return true;
+bool AclPermissions::AllowsCommand(const Selector& selector, const commands::Command& command,
+                                   commands::Args args) {
+  if (selector.all_commands || command.Is(commands::kNoAuth)) return true;
   if (selector.allowed.test(static_cast<size_t>(command.id))) return true;
   return args.size() > 1 && std::any_of(selector.first_args.begin(), selector.first_args.end(),
                                         [&](const FirstArg& allowed) {
@@ -179,18 +184,19 @@ bool AclPermissions::AllowsChannel(const Selector& selector, std::string_view ch
   });
 }
 
-DeniedKind AclPermissions::CheckSelector(const Selector& selector, const Command& command,
-                                         Args args, KeyCache& keys, int* position) {
+DeniedKind AclPermissions::CheckSelector(const Selector& selector, const commands::Command& command,
+                                         commands::Args args, KeyCache& keys, int* position) {
   if (!AllowsCommand(selector, command, args)) return DeniedKind::kCommand;
-  const bool names_keys = (command.row->key_flags & kKeyNotKey) == 0;  // not shard channels
+  const bool names_keys =
+      (command.spec->key_flags & commands::kKeyNotKey) == 0;  // not shard channels
   if (!selector.rules.all_keys && names_keys) {
-    for (const KeyUse& use : keys.Of(command, args)) {
+    for (const commands::KeyUse& use : keys.Of(command, args)) {
       if (AllowsKey(selector, args[static_cast<size_t>(use.position)], use.flags)) continue;
       *position = use.position;
       return DeniedKind::kKey;
     }
   }
-  const ChannelRange& channels = command.row->channels;
+  const commands::ChannelRange& channels = command.spec->channels;
   if (channels.first == 0 || selector.rules.all_channels) return DeniedKind::kNothing;
   const int argc = static_cast<int>(args.size());
   const int last = channels.last < 0 ? argc + channels.last : channels.last;
@@ -202,7 +208,7 @@ DeniedKind AclPermissions::CheckSelector(const Selector& selector, const Command
   return DeniedKind::kNothing;
 }
 
-Denied AclPermissions::Check(const Command& command, Args args) const {
+Denied AclPermissions::Check(const commands::Command& command, commands::Args args) const {
   if (unrestricted_) return {};
   KeyCache keys;
   DeniedKind reason = DeniedKind::kCommand;
@@ -233,7 +239,8 @@ bool AclPermissions::AllowsChannel(std::string_view channel, bool is_pattern) co
   });
 }
 
-bool AclPermissions::AllowsReadingAllKeys(const Command& command, Args args) const {
+bool AclPermissions::AllowsReadingAllKeys(const commands::Command& command,
+                                          commands::Args args) const {
   KeyCache keys;
   int position = 0;
   return std::any_of(selectors_.begin(), selectors_.end(), [&](const Selector& selector) {
@@ -284,7 +291,7 @@ std::string AclPermissions::DescribeCommands(size_t selector_index) const {
     open &= ~category.ruled;
     used[best] = true;
   }
-  ForEachPublicCommand([&](const Command& command) {
+  ForEachPublicCommand([&](const commands::Command& command) {
     const auto id = static_cast<size_t>(command.id);
     if (target.test(id) != told.test(id)) {
       tell(command.full_name, SetOf(command), target.test(id));
@@ -297,4 +304,4 @@ std::string AclPermissions::DescribeCommands(size_t selector_index) const {
   return text;
 }
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

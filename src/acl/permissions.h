@@ -14,7 +14,7 @@
 #include "acl/rules.h"
 #include "commands/core/command.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 
 // In Redis's order: of several selectors that refuse, the highest reason counts.
 enum class DeniedKind : uint8_t { kNothing, kCommand, kKey, kChannel, kAuth };
@@ -35,13 +35,13 @@ class AclPermissions {
   // Everything is allowed, now and in future versions.
   bool unrestricted() const { return unrestricted_; }
   // The arity is right.
-  Denied Check(const Command& command, Args args) const;
+  Denied Check(const commands::Command& command, commands::Args args) const;
   // key_flags: of KeyFlag, what is to be done with the key.
   bool AllowsKey(std::string_view key, uint16_t key_flags) const;
   // is_pattern: of PSUBSCRIBE, which must be allowed literally.
   bool AllowsChannel(std::string_view channel, bool is_pattern) const;
   // True if one selector allows the command and also reading every key (SORT … BY).
-  bool AllowsReadingAllKeys(const Command& command, Args args) const;
+  bool AllowsReadingAllKeys(const commands::Command& command, commands::Args args) const;
 
   // The command rules of a selector (0: the user's own) as Redis shows them: the categories that fit best, then
   // single commands.
@@ -66,7 +66,7 @@ class AclPermissions {
 
   static Selector Compile(const AclSelectorRules& rules);
   static const CommandSet& Everything();
-  static CommandSet SetOf(const Command& command);
+  static CommandSet SetOf(const commands::Command& command);
   struct CategorySets {
     std::string_view name;
     CommandSet members;
@@ -74,15 +74,16 @@ class AclPermissions {
   };
   static const std::vector<CategorySets>& Categories();    // in the order of ACL CAT
   static CommandSet SetOfCategory(std::string_view name);  // as `ruled`; empty if there is none
-  static bool AllowsCommand(const Selector& selector, const Command& command, Args args);
+  static bool AllowsCommand(const Selector& selector, const commands::Command& command,
+                            commands::Args args);
   static bool AllowsKey(const Selector& selector, std::string_view key, uint16_t key_flags);
   static bool AllowsChannel(const Selector& selector, std::string_view channel, bool is_pattern);
   // position: of the argument that is refused.
-  static DeniedKind CheckSelector(const Selector& selector, const Command& command, Args args,
-                                  KeyCache& keys, int* position);
+  static DeniedKind CheckSelector(const Selector& selector, const commands::Command& command,
+                                  commands::Args args, KeyCache& keys, int* position);
 
   std::vector<Selector> selectors_;
   bool unrestricted_ = false;
 };
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

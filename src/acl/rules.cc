@@ -14,7 +14,7 @@
 #include "commands/core/command.h"
 #include "commands/core/command_names.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 namespace {
 
 constexpr size_t kHashDigits = 64;
@@ -29,15 +29,15 @@ bool IsHash(std::string_view text) {
 
 // Checks the name in a rule such as "+config|get"; `name` begins behind the sign.
 AclError CheckCommandName(std::string_view name, bool allow) {
-  const auto find = [](std::string_view full_name) -> const Command* {
-    const Command* const command = CommandTable::Get().FindByName(full_name);
-    return command == nullptr || command->Is(kInternal) ? nullptr : command;
+  const auto find = [](std::string_view full_name) -> const commands::Command* {
+    const commands::Command* const command = commands::CommandTable::Get().FindByName(full_name);
+    return command == nullptr || command->Is(commands::kInternal) ? nullptr : command;
   };
   const size_t bar = name.rfind('|');
   if (!allow || bar == std::string_view::npos) {
     return find(name) == nullptr ? AclError::kUnknownName : AclError::kNone;
   }
-  const Command* const command = find(name.substr(0, bar));
+  const commands::Command* const command = find(name.substr(0, bar));
   if (command == nullptr) return AclError::kUnknownName;
   if (command->parent != nullptr) return AclError::kArgOfSubcommand;
   if (bar + 1 == name.size()) return AclError::kSyntax;
@@ -47,7 +47,7 @@ AclError CheckCommandName(std::string_view name, bool allow) {
 
 AclError CheckName(std::string_view rule) {
   if (rule.starts_with("+@") || rule.starts_with("-@")) {
-    return CategoryByName(rule.substr(2)) ? AclError::kNone : AclError::kUnknownName;
+    return commands::CategoryByName(rule.substr(2)) ? AclError::kNone : AclError::kUnknownName;
   }
   return CheckCommandName(rule.substr(1), rule.front() == '+');
 }
@@ -125,7 +125,9 @@ void SetAllChannels(bool all, AclSelectorRules* selector) {
 
 AclError ApplyToSelector(std::string_view rule, const AclRuleContext& context,
                          AclSelectorRules* selector) {
-  const auto is = [rule](std::string_view lower) { return EqualsIgnoreCase(rule, lower); };
+  const auto is = [rule](std::string_view lower) {
+    return commands::EqualsIgnoreCase(rule, lower);
+  };
   if (is("allkeys") || rule == "~*") {
     SetAllKeys(true, selector);
   } else if (is("resetkeys")) {
@@ -263,7 +265,9 @@ AclUserRules NewUser(const AclRuleContext& context) {
 }
 
 AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclUserRules* user) {
-  const auto is = [rule](std::string_view lower) { return EqualsIgnoreCase(rule, lower); };
+  const auto is = [rule](std::string_view lower) {
+    return commands::EqualsIgnoreCase(rule, lower);
+  };
   if (rule.empty()) return AclError::kNone;
   if (is("on")) {
     user->on = true;
@@ -411,4 +415,4 @@ std::string ChannelPatternsText(const AclSelectorRules& selector) {
   return text;
 }
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

@@ -10,7 +10,7 @@
 
 #include "base/status.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 
 inline constexpr std::string_view kDefaultUser = "default";
 
@@ -98,4 +98,4 @@ Status DecodeUser(std::string_view encoded, AclUserRules* user);
 std::string KeyPatternsText(const AclSelectorRules& selector);
 std::string ChannelPatternsText(const AclSelectorRules& selector);
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

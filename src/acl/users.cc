@@ -4,7 +4,7 @@
 
 #include "base/log.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 namespace {
 
 std::string RecordOf(std::string_view user) {
@@ -195,4 +195,4 @@ AclUserRef AclUsers::Put(std::string_view name, uint64_t life, AclUserRules rule
   return user;
 }
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

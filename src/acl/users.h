@@ -16,13 +16,13 @@
 #include <string_view>
 #include <vector>
 
-#include "base/mutex.h"
 #include "acl/log.h"
 #include "acl/permissions.h"
 #include "acl/rules.h"
+#include "base/mutex.h"
 #include "keyspace/records.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 
 inline constexpr std::string_view kUserRecords = "user:";
 
@@ -119,4 +119,4 @@ class AclUsers final : public keyspace::RecordListener {
   std::multiset<uint64_t> spared_ KIWI_GUARDED_BY(mu_);
 };
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

@@ -4,16 +4,16 @@
 #include "commands/core/args.h"
 #include "commands/core/command.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 namespace {
 
-constexpr std::string_view kAllChannels = "allchannels";
-constexpr std::string_view kNoChannels = "resetchannels";
+constexpr std::string_view kAllChannelsRule = "allchannels";
+constexpr std::string_view kNoChannelsRule = "resetchannels";
 
 // The names that the configuration had when it was last applied, each behind a blank.
 constexpr std::string_view kNamesInFile = "users-in-file";
 
-std::string RecordOf(std::string_view user) {
+std::string UserRecord(std::string_view user) {
   return std::string(kUserRecords) + std::string(user);
 }
 
@@ -25,14 +25,14 @@ std::string JoinNames(const AclUserTable& users) {
 
 void Store(keyspace::Records& records, const std::string& name, const AclUserRules& rules) {
   std::string text = EncodeUser(rules);
-  const keyspace::Records::Text present = records.Find(RecordOf(name));
-  if (present == nullptr || *present != text) records.Set(RecordOf(name), std::move(text));
+  const keyspace::Records::Text present = records.Find(UserRecord(name));
+  if (present == nullptr || *present != text) records.Set(UserRecord(name), std::move(text));
 }
 
 // Reads the pairs of a name and a record. False: the error is written.
-bool UserTableArgs(Context& ctx, AclUserTable* users) {
+bool UserTableArgs(commands::Context& ctx, AclUserTable* users) {
   if (ctx.args.size() % 2 == 0) {
-    ctx.reply.Error(kSyntaxError);
+    ctx.reply.Error(commands::kSyntaxError);
     return false;
   }
   for (size_t i = 1; i < ctx.args.size(); i += 2) {
@@ -46,48 +46,50 @@ bool UserTableArgs(Context& ctx, AclUserTable* users) {
   return true;
 }
 
-void SetUser(Context& ctx) {
+void SetUser(commands::Context& ctx) {
   keyspace::Records& records = ctx.keyspace.records();
-  const AclRuleContext context{.all_channels = ctx.args[2] == kAllChannels, .check_names = false};
+  const AclRuleContext context{.all_channels = ctx.args[2] == kAllChannelsRule,
+                               .check_names = false};
   AclUserRules rules = NewUser(context);
   if (const AclUserRef present = UserInRecords(records, ctx.args[1])) rules = present->rules;
   for (const std::string_view rule : ctx.args.subspan(3)) {
     const AclError error = ApplyAclRule(rule, context, &rules);
     if (error == AclError::kNone) continue;
-    return ctx.reply.Error("ERR Error in ACL SETUSER modifier '" + std::string(UpToNul(rule)) +
+    return ctx.reply.Error("ERR Error in ACL SETUSER modifier '" +
+                           std::string(commands::UpToNul(rule)) +
                            "': " + std::string(AclErrorText(error)));
   }
   std::string record = EncodeUser(rules);
   if (record.size() > kUserBytesMax) {
     return ctx.reply.Error("ERR The rules of one user may take at most 16 MB");
   }
-  records.Set(RecordOf(ctx.args[1]), std::move(record));
+  records.Set(UserRecord(ctx.args[1]), std::move(record));
   ctx.reply.Ok();
 }
 
-void DeleteUsers(Context& ctx) {
+void DeleteUsers(commands::Context& ctx) {
   int64_t deleted = 0;
   for (const std::string_view name : ctx.args.subspan(1)) {
-    if (name != kDefaultUser) deleted += ctx.keyspace.records().Remove(RecordOf(name));
+    if (name != kDefaultUser) deleted += ctx.keyspace.records().Remove(UserRecord(name));
   }
   ctx.reply.Integer(deleted);
 }
 
-void ReplaceUsers(Context& ctx) {
+void ReplaceUsers(commands::Context& ctx) {
   AclUserTable users;
   users.emplace(kDefaultUser, OpenUser());
   if (!UserTableArgs(ctx, &users)) return;
   keyspace::Records& records = ctx.keyspace.records();
   std::vector<std::string> old;
   records.ForEach(kUserRecords, [&](std::string_view record, const keyspace::Records::Text&) {
-    if (record != RecordOf(kDefaultUser)) old.emplace_back(record);
+    if (record != UserRecord(kDefaultUser)) old.emplace_back(record);
   });
   for (const std::string& record : old) records.Remove(record);
   for (const auto& [name, rules] : users) Store(records, name, rules);
   ctx.reply.Ok();
 }
 
-void FileUsers(Context& ctx) {
+void FileUsers(commands::Context& ctx) {
   AclUserTable users;
   if (!UserTableArgs(ctx, &users)) return;
   keyspace::Records& records = ctx.keyspace.records();
@@ -102,7 +104,7 @@ void FileUsers(Context& ctx) {
     if (name == kDefaultUser) {
       Store(records, std::string(name), OpenUser());
     } else {
-      records.Remove(RecordOf(name));
+      records.Remove(UserRecord(name));
     }
   }
   for (const auto& [name, rules] : users) Store(records, name, rules);
@@ -111,36 +113,38 @@ void FileUsers(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void FirstUsers(Context& ctx) {
+void FirstUsers(commands::Context& ctx) {
   UsersAreSettled(ctx.keyspace.records()) ? ctx.reply.Ok() : FileUsers(ctx);
 }
 
-constexpr CommandRow Row(std::string_view name, Handler handler, int arity,
-                         std::string_view summary) {
+constexpr commands::CommandSpec WriteSpec(std::string_view name, commands::Handler handler,
+                                          int arity, std::string_view summary) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
-          .flags = kWrite | kInternal | kAllShards,
-          .group = Group::kServer,
+          .flags = commands::kWrite | commands::kInternal | commands::kAllStripes,
+          .group = commands::Group::kServer,
           .since = "7.0.0",
           .complexity = "O(N) where N is the size of the users' rules",
           .summary = summary};
 }
 
-constexpr CommandRow kRows[] = {
-    Row(kSetUserCommand, SetUser, -3, "Changes or creates an ACL user."),
-    Row(kDeleteUsersCommand, DeleteUsers, -2, "Deletes ACL users."),
-    Row(kReplaceUsersCommand, ReplaceUsers, -1, "Replaces all ACL users."),
-    Row(kFileUsersCommand, FileUsers, -1, "Applies the ACL users of a node's configuration."),
-    Row(kFirstUsersCommand, FirstUsers, -1, "Gives a new cluster the users of its first leader."),
+constexpr commands::CommandSpec kAclWriteCommands[] = {
+    WriteSpec(kSetUserCommand, SetUser, -3, "Changes or creates an ACL user."),
+    WriteSpec(kDeleteUsersCommand, DeleteUsers, -2, "Deletes ACL users."),
+    WriteSpec(kReplaceUsersCommand, ReplaceUsers, -1, "Replaces all ACL users."),
+    WriteSpec(kFileUsersCommand, FileUsers, -1, "Applies the ACL users of a node's configuration."),
+    WriteSpec(kFirstUsersCommand, FirstUsers, -1,
+              "Gives a new cluster the users of its first leader."),
 };
 
 }  // namespace
 
 std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRuleContext& context,
                                             const std::vector<std::string>& rules) {
-  std::vector<std::string> args = {std::string(kSetUserCommand), std::string(user),
-                                   std::string(context.all_channels ? kAllChannels : kNoChannels)};
+  std::vector<std::string> args = {
+      std::string(kSetUserCommand), std::string(user),
+      std::string(context.all_channels ? kAllChannelsRule : kNoChannelsRule)};
   for (const std::string& rule : rules) args.push_back(WithoutPassword(rule));
   return args;
 }
@@ -155,19 +159,23 @@ std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTa
 }
 
 bool UsersAreSettled(const keyspace::Records& records) {
-  return records.Find(RecordOf(kDefaultUser)) != nullptr;
+  return records.Find(UserRecord(kDefaultUser)) != nullptr;
 }
 
 bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& users) {
   const keyspace::Records::Text names = records.Find(kNamesInFile);
   if (!UsersAreSettled(records) || names == nullptr || *names != JoinNames(users)) return false;
   for (const auto& [name, rules] : users) {
-    const keyspace::Records::Text record = records.Find(RecordOf(name));
+    const keyspace::Records::Text record = records.Find(UserRecord(name));
     if (record == nullptr || *record != EncodeUser(rules)) return false;
   }
   return true;
 }
 
-std::span<const CommandRow> AclWriteCommands() { return kRows; }
+}  // namespace kiwi::acl
+
+namespace kiwi::commands {
+
+std::span<const CommandSpec> AclWriteCommands() { return acl::kAclWriteCommands; }
 
 }  // namespace kiwi::commands

@@ -9,7 +9,7 @@
 #include "acl/rules.h"
 #include "keyspace/records.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 
 // <user> <allchannels|resetchannels> [rule …]: changes or creates a user. The second argument is the
 // acl-pubsub-default of the node that was asked.
@@ -36,4 +36,4 @@ bool UsersAreSettled(const keyspace::Records& records);
 // True if kFileUsersCommand would change nothing.
 bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& users);
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

@@ -8,14 +8,14 @@ namespace {
 // Gives up after so many steps and reports no match: they can be the product of both lengths.
 constexpr size_t kMaxSteps = 10'000'000;
 
-unsigned char Fold(char c, bool ignore_case) {
+unsigned char FoldCase(char c, bool ignore_case) {
   const auto byte = static_cast<unsigned char>(c);
   return ignore_case && byte >= 'A' && byte <= 'Z' ? static_cast<unsigned char>(byte + 32) : byte;
 }
 
 // `pattern` begins behind the '['. Says in *used how many bytes the class took, its ']' included.
 bool ClassMatches(std::string_view pattern, char text, bool ignore_case, size_t* used) {
-  const unsigned char wanted = Fold(text, ignore_case);
+  const unsigned char wanted = FoldCase(text, ignore_case);
   size_t i = 0;
   const bool negated = !pattern.empty() && pattern[0] == '^';
   if (negated) ++i;
@@ -25,15 +25,15 @@ bool ClassMatches(std::string_view pattern, char text, bool ignore_case, size_t*
       found |= pattern[i + 1] == text;  // an escaped byte is never folded, as in Redis
       i += 2;
     } else if (i + 2 < pattern.size() && pattern[i + 1] == '-') {
-      unsigned char low = Fold(pattern[i], ignore_case);
-      unsigned char high = Fold(pattern[i + 2], ignore_case);
+      unsigned char low = FoldCase(pattern[i], ignore_case);
+      unsigned char high = FoldCase(pattern[i + 2], ignore_case);
       if (static_cast<unsigned char>(pattern[i]) > static_cast<unsigned char>(pattern[i + 2])) {
         std::swap(low, high);
       }
       found |= wanted >= low && wanted <= high;
       i += 3;
     } else {
-      found |= Fold(pattern[i], ignore_case) == wanted;
+      found |= FoldCase(pattern[i], ignore_case) == wanted;
       ++i;
     }
   }
@@ -55,12 +55,12 @@ bool ElementMatches(std::string_view pattern, char text, bool ignore_case, size_
     case '\\':
       if (pattern.size() >= 2) {
         *used = 2;
-        return Fold(pattern[1], ignore_case) == Fold(text, ignore_case);
+        return FoldCase(pattern[1], ignore_case) == FoldCase(text, ignore_case);
       }
       [[fallthrough]];
     default:
       *used = 1;
-      return Fold(pattern[0], ignore_case) == Fold(text, ignore_case);
+      return FoldCase(pattern[0], ignore_case) == FoldCase(text, ignore_case);
   }
 }
 

@@ -25,7 +25,11 @@ enum class LogLevel : int8_t { kTrace = -2, kDebug, kInfo, kWarn, kError, kOff }
 enum class LogFormat : uint8_t { kText, kJson };
 
 // The folders of src/; lines of other files count as "other".
-inline constexpr auto kLogModules = std::to_array<std::string_view>({"other", "acl", "base", "client", "commands", "config", "connection", "ctl", "datadir", "fault", "keyspace", "membership", "metrics", "net", "protocol", "pubsub", "raft", "rdb", "replication", "request", "runtime", "script", "server", "storage"});
+inline constexpr auto kLogModules = std::to_array<std::string_view>(
+    {"other",       "acl",     "base",     "client", "commands", "config",
+     "connection",  "ctl",     "datadir",  "fault",  "keyspace", "membership",
+     "metrics",     "net",     "protocol", "pubsub", "raft",     "rdb",
+     "replication", "request", "runtime",  "script", "server",   "storage"});
 using LogLevels = std::array<LogLevel, kLogModules.size()>;
 
 // Index into kLogModules of a source file.

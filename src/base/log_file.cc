@@ -39,8 +39,8 @@ LogFile::~LogFile() {
 }
 
 bool LogFile::FollowPath() {
-  struct stat there {};
-  struct stat open_one {};
+  struct stat there{};
+  struct stat open_one{};
   const bool exists = stat(path_.c_str(), &there) == 0;
   if (exists && fd_ >= 0 && fstat(fd_, &open_one) == 0 && IsSameFile(there, open_one)) return true;
   if (!exists) {

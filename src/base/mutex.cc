@@ -7,7 +7,7 @@
 namespace kiwi {
 namespace {
 
-// Shards are held for about a microsecond: a short spin saves most sleeps.
+// Stripes are held for about a microsecond: a short spin saves most sleeps.
 constexpr int kSpins = 64;
 
 void Pause() {

@@ -39,7 +39,7 @@ static_assert(OrdersAreOptions());
 constexpr size_t kUserPriorities = IndexOf("runtime.priority.user-priorities");
 
 // Why these are no pairs of a user and a level; empty if they are.
-std::string FindUnfitUser(const std::vector<std::string>& words) {
+std::string FindUserError(const std::vector<std::string>& words) {
   if (words.size() % 2 != 0) return "needs pairs of a user's name and a priority";
   for (size_t i = 0; i < words.size(); i += 2) {
     const std::string& level = words[i + 1];
@@ -68,7 +68,7 @@ std::optional<Conflict> FindMemberConflict(std::span<const Value> values) {
   };
   const auto members = ParseMembers(values[kInitialMembers].text);
   if (!members.ok()) return refuse(std::string(members.status().message()));
-  std::string unfit = FindUnfitMembers(*members, static_cast<uint64_t>(values[kNodeId].number));
+  std::string unfit = FindMembersError(*members, static_cast<uint64_t>(values[kNodeId].number));
   if (!unfit.empty()) return refuse(std::move(unfit));
   const int64_t factor = values[kReplicationFactor].number;
   if (factor == 2) {
@@ -194,7 +194,7 @@ std::optional<Conflict> FindConflict(std::span<const Value> values) {
     return Conflict{IndexOf("bind"),
                     "names no address to listen on; to turn TCP off, set port to 0"};
   }
-  if (std::string reason = FindUnfitUser(values[kUserPriorities].words); !reason.empty()) {
+  if (std::string reason = FindUserError(values[kUserPriorities].words); !reason.empty()) {
     return Conflict{kUserPriorities, std::move(reason)};
   }
   constexpr size_t kLogLevels = IndexOf("log.levels");
@@ -213,9 +213,9 @@ std::optional<Conflict> FindConflict(std::span<const Value> values) {
   if (!values[kBootId].text.empty() && values[IndexOf("fault.enabled")].number == 0) {
     return Conflict{kBootId, "needs fault.enabled yes"};
   }
-  constexpr size_t kFileLayer = IndexOf("fault.file-layer");
-  if (values[kFileLayer].text == "yes" && values[IndexOf("fault.enabled")].number == 0) {
-    return Conflict{kFileLayer, "needs fault.enabled yes", "auto or no"};
+  constexpr size_t kFaultInjectionFs = IndexOf("fault.file-layer");
+  if (values[kFaultInjectionFs].text == "yes" && values[IndexOf("fault.enabled")].number == 0) {
+    return Conflict{kFaultInjectionFs, "needs fault.enabled yes", "auto or no"};
   }
   constexpr size_t kReplicaOf = IndexOf("replicaof");
   if (!values[kReplicaOf].words.empty()) {

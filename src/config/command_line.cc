@@ -95,7 +95,7 @@ std::string UsageText() {
       "Set options in the configuration file, in their [section], or on the command line, which\n"
       "takes precedence. Options:\n";
   std::string_view section;
-  for (const OptionRow& row : kOptions) {
+  for (const OptionSpec& row : kOptions) {
     if (row.Has(kNoEffect)) continue;
     if (row.section != section) text += fmt::format("\n[{}]\n", section = row.section);
     text += fmt::format("  --{} {}\n      {}\n", DisplayName(row),
@@ -123,7 +123,7 @@ std::string AllOptionsAsFile() {
   std::string text =
       "# All options of kiwi-server with their defaults. (live): can be changed by CONFIG SET.\n";
   std::string_view section;
-  for (const OptionRow& row : kOptions) {
+  for (const OptionSpec& row : kOptions) {
     if (row.Has(kNoEffect)) continue;
     if (row.section != section) text += fmt::format("\n[{}]\n", section = row.section);
     text += "\n";

@@ -46,7 +46,7 @@ Status ReadEntries(const std::vector<IniEntry>& entries, const std::string& path
     const std::string where = fmt::format("{}:{}", path, entry.line);
     const auto option = FindOption(entry.section, entry.key);
     if (!option) return UnknownKey(where, entry);
-    const OptionRow& row = kOptions[*option];
+    const OptionSpec& row = kOptions[*option];
     std::string& place = (*places)[*option];
     if (!place.empty() && row.type != OptionType::kLines) {
       return Error(fmt::format("{}: [{}] {}: set twice, first at {}", where, entry.section,
@@ -73,7 +73,7 @@ Status ReadOverrides(std::span<const Override> overrides, std::vector<Value>* va
       return Error(fmt::format("command line: --{}: unknown option{}", given.name,
                                DidYouMean(NearestOption(given.name))));
     }
-    const OptionRow& row = kOptions[*option];
+    const OptionSpec& row = kOptions[*option];
     // `--save ""` and `--bind "a b"` come as one word that stands for several.
     auto value = given.words.size() == 1
                      ? ParseValueText(row, given.words[0], /*verbatim=*/true, (*values)[*option])
@@ -89,7 +89,7 @@ Status ReadOverrides(std::span<const Override> overrides, std::vector<Value>* va
   return {};
 }
 
-std::string Shown(const OptionRow& row, const Value& value) {
+std::string Shown(const OptionSpec& row, const Value& value) {
   return row.Has(kSecret) ? std::string() : value.text;
 }
 
@@ -143,7 +143,7 @@ Result<std::unique_ptr<Config>> Config::Parse(std::string_view text, const std::
 }
 
 std::string Config::WhereLocked(size_t option, std::optional<size_t> with) const {
-  const OptionRow& row = kOptions[option];
+  const OptionSpec& row = kOptions[option];
   const std::string_view value = row.Has(kSecret) ? kHidden : values_[option].text;
   std::string place = places_[option];
   const bool given = !place.empty();

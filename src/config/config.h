@@ -3,7 +3,7 @@
 //
 //   auto config = Config::Load(command_line).value();
 //   const int64_t port = config->Get<"port">();
-//   const bool helping = config->Get<"runtime.helping">();
+//   const bool inline-execution = config->Get<"runtime.inline-execution">();
 //
 // A name that is no option, or a type that does not fit, does not compile. Any thread may read.
 // What a hot path needs is copied into an atomic of its own by OnChange: reading here takes a lock.

@@ -92,7 +92,7 @@ Result<std::vector<Contact>> ParseContacts(std::string_view text) {
   return ParseList(text, &ParseContact);
 }
 
-std::string FindUnfitMembers(const std::vector<MemberAddress>& members, uint64_t self) {
+std::string FindMembersError(const std::vector<MemberAddress>& members, uint64_t self) {
   if (members.empty()) return {};
   for (size_t i = 0; i < members.size(); ++i) {
     for (size_t j = 0; j < i; ++j) {

@@ -33,7 +33,7 @@ Result<std::vector<MemberAddress>> ParseMembers(std::string_view text);
 Result<std::vector<Contact>> ParseContacts(std::string_view text);
 // Why these cannot begin a cluster with node `self` among them; empty if they can. None can: it begins
 // alone.
-std::string FindUnfitMembers(const std::vector<MemberAddress>& members, uint64_t self);
+std::string FindMembersError(const std::vector<MemberAddress>& members, uint64_t self);
 
 // A numeric IPv4 or IPv6 address.
 bool IsNumericAddress(const std::string& text);

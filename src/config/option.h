@@ -41,7 +41,7 @@ inline constexpr int64_t kKiB = 1024;
 inline constexpr int64_t kMiB = 1024 * kKiB;
 inline constexpr int64_t kQueueMax = 1 << 24;
 
-struct OptionRow {
+struct OptionSpec {
   std::string_view section;
   std::string_view name;
   OptionType type = OptionType::kString;
@@ -70,8 +70,8 @@ struct OptionRow {
 };
 
 // Makers of rows, so that a table reads as one. The section is put in by option_table.h.
-constexpr OptionRow Bool(std::string_view name, std::string_view fallback, uint8_t flags,
-                         std::string_view doc, std::string_view alias = {}) {
+constexpr OptionSpec Bool(std::string_view name, std::string_view fallback, uint8_t flags,
+                          std::string_view doc, std::string_view alias = {}) {
   return {.name = name,
           .type = OptionType::kBool,
           .fallback = fallback,
@@ -79,8 +79,8 @@ constexpr OptionRow Bool(std::string_view name, std::string_view fallback, uint8
           .alias = alias,
           .doc = doc};
 }
-constexpr OptionRow Int(std::string_view name, std::string_view fallback, int64_t min, int64_t max,
-                        uint8_t flags, std::string_view doc, std::string_view alias = {}) {
+constexpr OptionSpec Int(std::string_view name, std::string_view fallback, int64_t min, int64_t max,
+                         uint8_t flags, std::string_view doc, std::string_view alias = {}) {
   return {.name = name,
           .type = OptionType::kInt,
           .fallback = fallback,
@@ -90,8 +90,8 @@ constexpr OptionRow Int(std::string_view name, std::string_view fallback, int64_
           .alias = alias,
           .doc = doc};
 }
-constexpr OptionRow Bytes(std::string_view name, std::string_view fallback, int64_t min,
-                          int64_t max, uint8_t flags, std::string_view doc) {
+constexpr OptionSpec Bytes(std::string_view name, std::string_view fallback, int64_t min,
+                           int64_t max, uint8_t flags, std::string_view doc) {
   return {.name = name,
           .type = OptionType::kBytes,
           .fallback = fallback,
@@ -100,9 +100,10 @@ constexpr OptionRow Bytes(std::string_view name, std::string_view fallback, int6
           .max = max,
           .doc = doc};
 }
-constexpr OptionRow Enum(std::string_view name, std::string_view fallback, std::string_view choices,
-                         uint8_t flags, std::string_view doc, std::string_view alias = {},
-                         std::string_view (*more_choices)() = nullptr) {
+constexpr OptionSpec Enum(std::string_view name, std::string_view fallback,
+                          std::string_view choices, uint8_t flags, std::string_view doc,
+                          std::string_view alias = {},
+                          std::string_view (*more_choices)() = nullptr) {
   return {.name = name,
           .type = OptionType::kEnum,
           .fallback = fallback,
@@ -113,13 +114,13 @@ constexpr OptionRow Enum(std::string_view name, std::string_view fallback, std::
           .doc = doc};
 }
 // Of a type that needs nothing more than its name.
-constexpr OptionRow Of(OptionType type, std::string_view name, std::string_view fallback,
-                       uint8_t flags, std::string_view doc, std::string_view alias = {}) {
+constexpr OptionSpec Of(OptionType type, std::string_view name, std::string_view fallback,
+                        uint8_t flags, std::string_view doc, std::string_view alias = {}) {
   return {
       .name = name, .type = type, .fallback = fallback, .flags = flags, .alias = alias, .doc = doc};
 }
-constexpr OptionRow Text(std::string_view name, std::string_view fallback, uint8_t flags,
-                         std::string_view doc, std::string_view alias = {}) {
+constexpr OptionSpec Text(std::string_view name, std::string_view fallback, uint8_t flags,
+                          std::string_view doc, std::string_view alias = {}) {
   return Of(OptionType::kString, name, fallback, flags, doc, alias);
 }
 

@@ -49,11 +49,11 @@ class Nearest {
   std::string name_;
 };
 
-bool HasName(const OptionRow& row, std::string_view name) {
+bool HasName(const OptionSpec& row, std::string_view name) {
   return row.name == name || (!row.alias.empty() && row.alias == name);
 }
 
-std::string Range(const OptionRow& row, std::string_view what) {
+std::string Range(const OptionSpec& row, std::string_view what) {
   if (row.max == kNoLimit) return fmt::format("{} of at least {}", what, row.min);
   return fmt::format("{} from {} to {}", what, row.min, row.max);
 }
@@ -66,7 +66,7 @@ std::string Listed(std::string_view choices) {
 
 }  // namespace
 
-std::string DisplayName(const OptionRow& row) {
+std::string DisplayName(const OptionSpec& row) {
   return row.Has(kOwn) ? fmt::format("{}.{}", row.section, row.name) : std::string(row.name);
 }
 
@@ -75,7 +75,7 @@ std::optional<size_t> FindOption(std::string_view name) {
   std::optional<size_t> own;
   int own_count = 0;
   for (size_t i = 0; i < kOptionCount; ++i) {
-    const OptionRow& row = kOptions[i];
+    const OptionSpec& row = kOptions[i];
     if (IsQualifiedName(row, lower)) return i;
     if (!HasName(row, lower)) continue;
     if (!row.Has(kOwn)) return i;
@@ -97,12 +97,12 @@ std::optional<size_t> FindOption(std::string_view section, std::string_view name
 
 bool IsSection(std::string_view section) {
   return std::any_of(kOptions.begin(), kOptions.end(),
-                     [&](const OptionRow& row) { return row.section == section; });
+                     [&](const OptionSpec& row) { return row.section == section; });
 }
 
 std::string NearestOption(std::string_view name) {
   Nearest nearest(name);
-  for (const OptionRow& row : kOptions) {
+  for (const OptionSpec& row : kOptions) {
     const std::string shown = DisplayName(row);
     nearest.Offer(shown, shown);
     nearest.Offer(row.name, shown);
@@ -113,7 +113,7 @@ std::string NearestOption(std::string_view name) {
 
 std::string NearestOption(std::string_view section, std::string_view name) {
   Nearest nearest(name);
-  for (const OptionRow& row : kOptions) {
+  for (const OptionSpec& row : kOptions) {
     if (row.section == section) nearest.Offer(row.name, row.name);
   }
   return nearest.Take();
@@ -121,11 +121,11 @@ std::string NearestOption(std::string_view section, std::string_view name) {
 
 std::string NearestSection(std::string_view section) {
   Nearest nearest(section);
-  for (const OptionRow& row : kOptions) nearest.Offer(row.section, row.section);
+  for (const OptionSpec& row : kOptions) nearest.Offer(row.section, row.section);
   return nearest.Take();
 }
 
-std::string DescribeAllowed(const OptionRow& row) {
+std::string DescribeAllowed(const OptionSpec& row) {
   switch (row.type) {
     case OptionType::kBool:
       return "yes or no";

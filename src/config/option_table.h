@@ -25,11 +25,11 @@ inline constexpr size_t kOptionCount =
     std::size(kStorageOptions) + std::size(kMetricsOptions) + std::size(kFaultOptions) +
     std::size(kLogOptions) + std::size(kCompatOptions);
 
-constexpr std::array<OptionRow, kOptionCount> JoinSections() {
-  std::array<OptionRow, kOptionCount> all = {};
+constexpr std::array<OptionSpec, kOptionCount> JoinSections() {
+  std::array<OptionSpec, kOptionCount> all = {};
   size_t next = 0;
   const auto add = [&](std::string_view section, const auto& rows) {
-    for (const OptionRow& row : rows) {
+    for (const OptionSpec& row : rows) {
       all[next] = row;
       all[next++].section = section;
     }
@@ -47,10 +47,10 @@ constexpr std::array<OptionRow, kOptionCount> JoinSections() {
   add("compat", kCompatOptions);
   return all;
 }
-inline constexpr std::array<OptionRow, kOptionCount> kOptions = JoinSections();
+inline constexpr std::array<OptionSpec, kOptionCount> kOptions = JoinSections();
 
 // "section.name" without building it.
-constexpr bool IsQualifiedName(const OptionRow& row, std::string_view text) {
+constexpr bool IsQualifiedName(const OptionSpec& row, std::string_view text) {
   return text.size() == row.section.size() + 1 + row.name.size() &&
          text.substr(0, row.section.size()) == row.section && text[row.section.size()] == '.' &&
          text.substr(row.section.size() + 1) == row.name;
@@ -69,8 +69,8 @@ constexpr size_t IndexOf(std::string_view name) {
 constexpr bool NamesAreDistinct() {
   for (size_t i = 0; i < kOptionCount; ++i) {
     for (size_t j = i + 1; j < kOptionCount; ++j) {
-      const OptionRow& a = kOptions[i];
-      const OptionRow& b = kOptions[j];
+      const OptionSpec& a = kOptions[i];
+      const OptionSpec& b = kOptions[j];
       if (a.name == b.name && (a.section == b.section || (!a.Has(kOwn) && !b.Has(kOwn)))) {
         return false;
       }
@@ -92,7 +92,7 @@ struct FixedString {
 };
 
 // As CONFIG GET and INFO show it: "port", "raft.fsync".
-std::string DisplayName(const OptionRow& row);
+std::string DisplayName(const OptionSpec& row);
 
 // By any spelling of its name or alias, in any case.
 std::optional<size_t> FindOption(std::string_view name);
@@ -106,6 +106,6 @@ std::string NearestOption(std::string_view section, std::string_view name);
 std::string NearestSection(std::string_view section);
 
 // What a value may be: "an integer from 0 to 65535".
-std::string DescribeAllowed(const OptionRow& row);
+std::string DescribeAllowed(const OptionSpec& row);
 
 }  // namespace kiwi::config

@@ -6,7 +6,7 @@
 
 namespace kiwi::config {
 
-inline constexpr OptionRow kCompatOptions[] = {
+inline constexpr OptionSpec kCompatOptions[] = {
     // [compat]
     Enum("activedefrag", "no", "no", kMutable | kNoEffect, "jemalloc keeps its own settings."),
     Int("active-defrag-cycle-max", "25", 1, 99, kMutable | kNoEffect, "See activedefrag."),

@@ -6,7 +6,7 @@
 
 namespace kiwi::config {
 
-inline constexpr OptionRow kRaftOptions[] = {
+inline constexpr OptionSpec kRaftOptions[] = {
     // [raft]
     Int("node-id", "1", 1, kNoLimit, kOwn,
         "Number of this node in its cluster, above 0. Never give it to another node later."),
@@ -111,7 +111,7 @@ inline constexpr OptionRow kRaftOptions[] = {
          "accepts every command, and there are 16 databases."),
 };
 
-inline constexpr OptionRow kStorageOptions[] = {
+inline constexpr OptionSpec kStorageOptions[] = {
     // [storage]
     Text("dir", "./data", 0,
          "Folder of all data. It is created if missing, and locked against a second server."),

@@ -5,7 +5,7 @@
 
 namespace kiwi::config {
 
-inline constexpr OptionRow kRuntimeOptions[] = {
+inline constexpr OptionSpec kRuntimeOptions[] = {
     // [runtime]
     Int("network-threads-min", "1", 1, 256, kOwn | kMutable, "Minimum number of event loops."),
     Int("network-threads-max", "4", 1, 256, kOwn | kMutable,
@@ -13,7 +13,7 @@ inline constexpr OptionRow kRuntimeOptions[] = {
         "is higher."),
     Int("storage-threads-min", "1", 1, 256, kOwn | kMutable, "Minimum number of storage workers."),
     Int("storage-threads-max", "8", 1, 256, kOwn | kMutable, "Maximum number of storage workers."),
-    Bool("helping", "yes", kOwn | kMutable,
+    Bool("inline-execution", "yes", kOwn | kMutable,
          "Inline execution: let an idle event loop execute fast commands itself instead of waking "
          "a worker."),
     Bool("storage-reserve", "yes", kOwn | kMutable,
@@ -24,7 +24,7 @@ inline constexpr OptionRow kRuntimeOptions[] = {
         "requests first, and keeps the last 3 seconds for closing the log."),
 };
 
-inline constexpr OptionRow kScalingOptions[] = {
+inline constexpr OptionSpec kScalingOptions[] = {
     // [runtime.scaling]
     Bool("enabled", "yes", kOwn | kMutable,
          "Resize both thread pools between their minimum and maximum."),
@@ -35,15 +35,15 @@ inline constexpr OptionRow kScalingOptions[] = {
     Int("shrink-sustain-ms", "2000", 0, 3600000, kOwn | kMutable,
         "Shrink a pool after its load was low for this many milliseconds. Also the time between "
         "two shrinks."),
-    Int("judge-after-ms", "300", 50, 60000, kOwn | kMutable,
+    Int("evaluate-after-ms", "300", 50, 60000, kOwn | kMutable,
         "Milliseconds after a growth until its effect on throughput is evaluated."),
     Int("min-gain-percent", "3", 0, 100, kOwn | kMutable,
         "Revert a growth that raises throughput by less than this percentage, unless it lowers the "
         "load considerably."),
-    Int("bar-ms", "10000", 0, 3600000, kOwn | kMutable,
+    Int("cooldown-ms", "10000", 0, 3600000, kOwn | kMutable,
         "Milliseconds that a pool does not grow after a failed growth. Doubles with each further "
         "failure."),
-    Int("bar-max-ms", "160000", 0, 36000000, kOwn | kMutable,
+    Int("cooldown-max-ms", "160000", 0, 36000000, kOwn | kMutable,
         "Upper limit for that doubling, in milliseconds."),
     Int("network-increment", "1", 1, 64, kOwn | kMutable, "Number of event loops added at a time."),
     Int("network-decrement", "1", 1, 64, kOwn | kMutable,
@@ -81,7 +81,7 @@ inline constexpr OptionRow kScalingOptions[] = {
         "again."),
 };
 
-inline constexpr OptionRow kPriorityOptions[] = {
+inline constexpr OptionSpec kPriorityOptions[] = {
     // [runtime.priority]
     Enum("scheduling", "strict", "strict|weighted", kOwn | kMutable,
          "strict: always serve higher priorities first. weighted: share the time by the weights "
@@ -113,7 +113,7 @@ inline constexpr OptionRow kPriorityOptions[] = {
        "default-priority for that user, and high-commands cannot raise it."),
 };
 
-inline constexpr OptionRow kBreakerOptions[] = {
+inline constexpr OptionSpec kBreakerOptions[] = {
     // [runtime.breaker]
     Bool("enabled", "yes", kOwn | kMutable,
          "Circuit breaker: while too many requests of a priority fail, answer its requests with "

@@ -5,7 +5,7 @@
 
 namespace kiwi::config {
 
-inline constexpr OptionRow kNetworkOptions[] = {
+inline constexpr OptionSpec kNetworkOptions[] = {
     // [network]
     Of(OptionType::kWords, "bind", "127.0.0.1 -::1", 0,
        "Addresses to listen on. With a leading -, an address that this machine lacks is skipped. * "
@@ -91,7 +91,7 @@ inline constexpr OptionRow kNetworkOptions[] = {
           "Maximum size of one read from a socket."),
 };
 
-inline constexpr OptionRow kLogOptions[] = {
+inline constexpr OptionSpec kLogOptions[] = {
     // [log]
     Enum("loglevel", "notice", "trace|debug|verbose|notice|warning|error", kMutable,
          "Least important level that is logged."),
@@ -112,7 +112,7 @@ inline constexpr OptionRow kLogOptions[] = {
         "Record events in the latency monitor that take at least this many milliseconds; 0: off."),
 };
 
-inline constexpr OptionRow kMetricsOptions[] = {
+inline constexpr OptionSpec kMetricsOptions[] = {
     // [metrics]
     Bool("latency-tracking", "yes", kMutable, "Keep a latency histogram of every command."),
     Of(OptionType::kPercentiles, "latency-tracking-info-percentiles", "50 99 99.9", kMutable,
@@ -142,7 +142,7 @@ inline constexpr OptionRow kMetricsOptions[] = {
         "Length of the history in seconds; it holds at most 10000 samples."),
 };
 
-inline constexpr OptionRow kFaultOptions[] = {
+inline constexpr OptionSpec kFaultOptions[] = {
     // [fault]
     Bool("enabled", "no", kOwn, "Accept FAULT commands. Never enable this in production."),
     Enum("file-layer", "auto", "auto|yes|no", kOwn,

@@ -41,7 +41,7 @@ std::string_view CommentOf(std::string_view line) {
 constexpr size_t kLineBytes = 196;
 
 // "key = value" in as many lines as it takes.
-std::vector<std::string> Spell(std::string_view key, const OptionRow& row, const Value& value,
+std::vector<std::string> Spell(std::string_view key, const OptionSpec& row, const Value& value,
                                std::string_view comment) {
   const std::vector<std::string> words = FileWords(row, value);
   if (row.type == OptionType::kLines) {
@@ -169,7 +169,7 @@ Result<std::string> RewriteText(std::string_view text, std::span<const Value> va
     if (!option) continue;  // not ours to judge: a start refuses it
     const bool again = present[*option];
     present[*option] = true;
-    const OptionRow& row = kOptions[*option];
+    const OptionSpec& row = kOptions[*option];
     if (row.type == OptionType::kLines) {  // all of them at the place of the first
       if (lines_written[*option].text == values[*option].text) continue;
       const auto all = Spell(entry.key, row, values[*option], "");
@@ -191,7 +191,7 @@ Result<std::string> RewriteText(std::string_view text, std::span<const Value> va
   std::vector<std::string> tail;
   std::string_view tail_section;
   for (size_t i = 0; i < kOptionCount; ++i) {
-    const OptionRow& row = kOptions[i];
+    const OptionSpec& row = kOptions[i];
     if (present[i] || values[i].text == defaults[i].text) continue;
     const std::vector<std::string> spelled = Spell(row.name, row, values[i], "");
     const auto end = ends.find(row.section);

@@ -26,7 +26,7 @@ std::vector<std::string_view> Split(std::string_view choices) {
   return list;
 }
 
-Status CheckRange(const OptionRow& row, int64_t number) {
+Status CheckRange(const OptionSpec& row, int64_t number) {
   if (number >= row.min && number <= row.max) return {};
   return Bad(fmt::format("argument must be between {} and {} inclusive", row.min, row.max));
 }
@@ -34,7 +34,7 @@ Status CheckRange(const OptionRow& row, int64_t number) {
 // AUTH takes no longer arguments from a client that has yet to give the password.
 constexpr size_t kMaxStringBytes = 16384;
 
-Result<Value> ParseInt(const OptionRow& row, const std::string& word) {
+Result<Value> ParseInt(const OptionSpec& row, const std::string& word) {
   Value value;
   if (!ParseInt64(word, &value.number)) return Bad("argument couldn't be parsed into an integer");
   KIWI_RETURN_IF_ERROR(CheckRange(row, value.number));
@@ -42,7 +42,7 @@ Result<Value> ParseInt(const OptionRow& row, const std::string& word) {
   return value;
 }
 
-Result<Value> ParseBytes(const OptionRow& row, const std::string& word) {
+Result<Value> ParseBytes(const OptionSpec& row, const std::string& word) {
   uint64_t bytes = 0;
   if (!ParseMemorySize(word, &bytes) || bytes > static_cast<uint64_t>(kNoLimit)) {
     return Bad("argument must be a memory value");
@@ -54,7 +54,7 @@ Result<Value> ParseBytes(const OptionRow& row, const std::string& word) {
   return value;
 }
 
-Result<Value> ParseBytesOrPercent(const OptionRow& row, const std::string& word) {
+Result<Value> ParseBytesOrPercent(const OptionSpec& row, const std::string& word) {
   if (word.empty() || word.back() != '%') {
     auto value = ParseBytes(row, word);
     if (!value.ok()) return Bad("argument must be a memory or percent value");
@@ -69,7 +69,7 @@ Result<Value> ParseBytesOrPercent(const OptionRow& row, const std::string& word)
   return value;
 }
 
-Result<Value> ParseOctal(const OptionRow& row, const std::string& word) {
+Result<Value> ParseOctal(const OptionSpec& row, const std::string& word) {
   Value value;
   const char* end = word.data() + word.size();
   const auto parsed = std::from_chars(word.data(), end, value.number, 8);
@@ -83,7 +83,7 @@ Result<Value> ParseOctal(const OptionRow& row, const std::string& word) {
   return value;
 }
 
-Result<Value> ParseChoices(const OptionRow& row, std::span<const std::string> words) {
+Result<Value> ParseChoices(const OptionSpec& row, std::span<const std::string> words) {
   const std::string all = row.AllChoices();
   const std::vector<std::string_view> choices = Split(all);
   Value value;
@@ -166,7 +166,7 @@ Result<Value> ParseSavePoints(std::span<const std::string> words) {
   return value;
 }
 
-Result<Value> ParseIntegers(const OptionRow& row, std::span<const std::string> words) {
+Result<Value> ParseIntegers(const OptionSpec& row, std::span<const std::string> words) {
   if (words.size() != row.words) return Bad("wrong number of arguments");
   Value value;
   int64_t last = row.min;
@@ -236,7 +236,7 @@ Value LinesValue(std::vector<std::string> lines) {
   return value;
 }
 
-Result<Value> ParseValue(const OptionRow& row, std::span<const std::string> words,
+Result<Value> ParseValue(const OptionSpec& row, std::span<const std::string> words,
                          const Value& current) {
   switch (row.type) {
     case OptionType::kEnumSet:
@@ -292,7 +292,7 @@ Result<Value> ParseValue(const OptionRow& row, std::span<const std::string> word
   }
 }
 
-Result<Value> ParseNumber(const OptionRow& row, int64_t number) {
+Result<Value> ParseNumber(const OptionSpec& row, int64_t number) {
   if (row.type == OptionType::kEvents) {
     std::string letters;
     for (size_t i = 0; i < kEventClasses.size(); ++i) {
@@ -309,7 +309,7 @@ Result<Value> ParseNumber(const OptionRow& row, int64_t number) {
   return ParseValueText(row, std::to_string(number), /*verbatim=*/true, {});
 }
 
-Result<Value> ParseValueText(const OptionRow& row, std::string_view text, bool verbatim,
+Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool verbatim,
                              const Value& current) {
   if (row.type == OptionType::kLines) return AddLine(current, std::string(text));
   std::vector<std::string> words;
@@ -322,7 +322,7 @@ Result<Value> ParseValueText(const OptionRow& row, std::string_view text, bool v
   return ParseValue(row, words, current);
 }
 
-Value DefaultValue(const OptionRow& row) {
+Value DefaultValue(const OptionSpec& row) {
   auto value = ParseValueText(row, row.fallback, /*verbatim=*/false, {});
   KIWI_CHECK(value.ok(), "the default of a row is not allowed by the row");
   return std::move(value).value();
@@ -331,13 +331,13 @@ Value DefaultValue(const OptionRow& row) {
 std::span<const Value> DefaultValues() {
   static const auto* const kDefaults = [] {
     auto values = std::make_unique<std::vector<Value>>();
-    for (const OptionRow& row : kOptions) values->push_back(DefaultValue(row));
+    for (const OptionSpec& row : kOptions) values->push_back(DefaultValue(row));
     return values.release();  // never destroyed: threads may read it until the very end
   }();
   return *kDefaults;
 }
 
-std::vector<std::string> FileWords(const OptionRow& row, const Value& value) {
+std::vector<std::string> FileWords(const OptionSpec& row, const Value& value) {
   const auto quote = [](const std::string& word) {
     std::string quoted = QuoteArg(word);
     if (quoted[0] == ';' || quoted[0] == '#') quoted = "\"" + quoted + "\"";

@@ -40,16 +40,16 @@ struct Value {
 
 // kInvalidArgument: the message is Redis's own for CONFIG SET. `current` stands for what the words
 // do not say (the other classes of output limits).
-Result<Value> ParseValue(const OptionRow& row, std::span<const std::string> words,
+Result<Value> ParseValue(const OptionSpec& row, std::span<const std::string> words,
                          const Value& current);
 // From one text: as CONFIG SET gets it (`verbatim`: a single value is taken as it is), or as it
 // stands in a file (there quotes are undone).
-Result<Value> ParseValueText(const OptionRow& row, std::string_view text, bool verbatim,
+Result<Value> ParseValueText(const OptionSpec& row, std::string_view text, bool verbatim,
                              const Value& current);
 // From Value::number, of options that have one.
-Result<Value> ParseNumber(const OptionRow& row, int64_t number);
+Result<Value> ParseNumber(const OptionSpec& row, int64_t number);
 // The default of a row; a row whose default it does not allow ends the process (a unit test looks).
-Value DefaultValue(const OptionRow& row);
+Value DefaultValue(const OptionSpec& row);
 // Of all options, by index into kOptions; made once.
 std::span<const Value> DefaultValues();
 
@@ -57,6 +57,6 @@ std::span<const Value> DefaultValues();
 Value LinesValue(std::vector<std::string> lines);
 
 // Spelled for the file, each word quoted where it must be; none for an empty value.
-std::vector<std::string> FileWords(const OptionRow& row, const Value& value);
+std::vector<std::string> FileWords(const OptionSpec& row, const Value& value);
 
 }  // namespace kiwi::config

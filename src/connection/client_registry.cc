@@ -5,7 +5,7 @@
 
 #include "commands/core/command.h"
 
-namespace kiwi::server {
+namespace kiwi::connection {
 
 using commands::ClientInfo;
 
@@ -106,30 +106,30 @@ ClientInfo ClientRecord::Describe(int64_t now_ms) const {
 std::shared_ptr<ClientRecord> ClientRegistry::Add(ClientEndpoint endpoint, CloseFn close) {
   const uint64_t id = next_id_.fetch_add(1, std::memory_order_relaxed);
   auto record = std::make_shared<ClientRecord>(id, std::move(endpoint));
-  Shard& shard = ShardOf(id);
-  MutexLock lock(shard.mu);
-  shard.entries.emplace(id, Entry{record, std::move(close)});
+  Stripe& stripe = StripeOf(id);
+  MutexLock lock(stripe.mu);
+  stripe.entries.emplace(id, Entry{record, std::move(close)});
   count_.fetch_add(1, std::memory_order_relaxed);
   return record;
 }
 
 void ClientRegistry::Remove(uint64_t id) {
-  Shard& shard = ShardOf(id);
-  MutexLock lock(shard.mu);
-  const auto it = shard.entries.find(id);
-  if (it == shard.entries.end()) return;
+  Stripe& stripe = StripeOf(id);
+  MutexLock lock(stripe.mu);
+  const auto it = stripe.entries.find(id);
+  if (it == stripe.entries.end()) return;
   if (!it->second.record->Has(ClientRecord::kCloseSoon)) {
     count_.fetch_sub(1, std::memory_order_relaxed);
   }
-  shard.entries.erase(it);
+  stripe.entries.erase(it);
 }
 
 std::vector<ClientInfo> ClientRegistry::List(const commands::ClientFilter& filter,
                                              int64_t now_ms) const {
   std::vector<ClientInfo> clients;
-  for (const Shard& shard : shards_) {
-    MutexLock lock(shard.mu);
-    for (const auto& [id, entry] : shard.entries) {
+  for (const Stripe& stripe : stripes_) {
+    MutexLock lock(stripe.mu);
+    for (const auto& [id, entry] : stripe.entries) {
       if (entry.record->Has(ClientRecord::kCloseSoon)) continue;
       ClientInfo info = entry.record->Describe(now_ms);
       if (filter.Matches(info)) clients.push_back(std::move(info));
@@ -143,9 +143,9 @@ std::vector<ClientInfo> ClientRegistry::List(const commands::ClientFilter& filte
 size_t ClientRegistry::Kill(const commands::ClientFilter& filter, uint64_t self_id,
                             int64_t now_ms) {
   size_t count = 0;
-  for (Shard& shard : shards_) {
-    MutexLock lock(shard.mu);
-    for (auto& [id, entry] : shard.entries) {
+  for (Stripe& stripe : stripes_) {
+    MutexLock lock(stripe.mu);
+    for (auto& [id, entry] : stripe.entries) {
       if (entry.record->Has(ClientRecord::kCloseSoon)) continue;  // told so before
       if (!filter.Matches(entry.record->Describe(now_ms))) continue;
       ++count;
@@ -156,25 +156,25 @@ size_t ClientRegistry::Kill(const commands::ClientFilter& filter, uint64_t self_
 }
 
 std::shared_ptr<ClientRecord> ClientRegistry::Find(uint64_t id) const {
-  const Shard& shard = ShardOf(id);
-  MutexLock lock(shard.mu);
-  const auto it = shard.entries.find(id);
-  return it == shard.entries.end() ? nullptr : it->second.record;
+  const Stripe& stripe = StripeOf(id);
+  MutexLock lock(stripe.mu);
+  const auto it = stripe.entries.find(id);
+  return it == stripe.entries.end() ? nullptr : it->second.record;
 }
 
 void ClientRegistry::CloseUser(const std::string& user, FunctionRef<bool(uint64_t)> spared,
                                int64_t now_ms) {
   const commands::ClientFilter filter{.user = user};
-  for (Shard& shard : shards_) {
-    MutexLock lock(shard.mu);
-    for (auto& [id, entry] : shard.entries) {
+  for (Stripe& stripe : stripes_) {
+    MutexLock lock(stripe.mu);
+    for (auto& [id, entry] : stripe.entries) {
       if (entry.record->Has(ClientRecord::kCloseSoon) || spared(id)) continue;
       if (filter.Matches(entry.record->Describe(now_ms))) Close(id, entry);
     }
   }
 }
 
-// The entry's shard is locked.
+// The entry's stripe is locked.
 void ClientRegistry::Close(uint64_t id, Entry& entry) {
   entry.record->SetFlag(ClientRecord::kCloseSoon, true);
   count_.fetch_sub(1, std::memory_order_relaxed);
@@ -182,10 +182,10 @@ void ClientRegistry::Close(uint64_t id, Entry& entry) {
 }
 
 bool ClientRegistry::Unblock(uint64_t id, bool by_error) {
-  Shard& shard = ShardOf(id);
-  MutexLock lock(shard.mu);
-  const auto it = shard.entries.find(id);
-  if (it == shard.entries.end()) return false;
+  Stripe& stripe = StripeOf(id);
+  MutexLock lock(stripe.mu);
+  const auto it = stripe.entries.find(id);
+  if (it == stripe.entries.end()) return false;
   ClientRecord& record = *it->second.record;
   if (!record.Has(ClientRecord::kWaits) || record.Has(ClientRecord::kUnblocked)) return false;
   if (by_error) record.SetFlag(ClientRecord::kUnblockedByError, true);
@@ -194,10 +194,10 @@ bool ClientRegistry::Unblock(uint64_t id, bool by_error) {
 }
 
 void ClientRegistry::ForEach(const std::function<void(ClientRecord&)>& visit) const {
-  for (const Shard& shard : shards_) {
-    MutexLock lock(shard.mu);
-    for (const auto& [id, entry] : shard.entries) visit(*entry.record);
+  for (const Stripe& stripe : stripes_) {
+    MutexLock lock(stripe.mu);
+    for (const auto& [id, entry] : stripe.entries) visit(*entry.record);
   }
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::connection

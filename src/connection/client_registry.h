@@ -21,7 +21,7 @@
 #include "commands/views/client_info.h"
 #include "commands/views/pubsub_view.h"
 
-namespace kiwi::server {
+namespace kiwi::connection {
 
 class PushQueue;
 
@@ -147,18 +147,18 @@ class ClientRegistry {
     CloseFn close;
   };
   // Spread by id, so that connecting clients of several loops seldom meet.
-  static constexpr size_t kShards = 16;
-  struct Shard {
+  static constexpr size_t kStripes = 16;
+  struct Stripe {
     mutable Mutex mu;
     std::unordered_map<uint64_t, Entry> entries KIWI_GUARDED_BY(mu);
   };
   void Close(uint64_t id, Entry& entry);
-  Shard& ShardOf(uint64_t id) { return shards_[id % kShards]; }
-  const Shard& ShardOf(uint64_t id) const { return shards_[id % kShards]; }
+  Stripe& StripeOf(uint64_t id) { return stripes_[id % kStripes]; }
+  const Stripe& StripeOf(uint64_t id) const { return stripes_[id % kStripes]; }
 
   std::atomic<uint64_t> next_id_{1};
   std::atomic<size_t> count_{0};
-  std::array<Shard, kShards> shards_;
+  std::array<Stripe, kStripes> stripes_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::connection

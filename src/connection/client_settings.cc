@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-namespace kiwi::server {
+namespace kiwi::connection {
 
 using runtime::Priority;
 
@@ -61,4 +61,4 @@ size_t ClientSettings::PriorityTableOf(std::string_view user) const {
   return it == user_priorities_.end() ? 0 : 1 + static_cast<size_t>(it->second);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::connection

@@ -17,7 +17,7 @@
 #include "commands/views/session_view.h"
 #include "runtime/priority.h"
 
-namespace kiwi::server {
+namespace kiwi::connection {
 
 // client-output-buffer-limit of a class of clients; 0: no limit.
 struct OutputLimit {
@@ -97,4 +97,4 @@ class ClientSettings {
   UserPriorities user_priorities_ KIWI_GUARDED_BY(mu_);
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::connection

@@ -4,7 +4,7 @@
 
 #include "connection/client_settings.h"
 
-namespace kiwi::server {
+namespace kiwi::connection {
 namespace {
 
 constexpr size_t kOverhead = 64;  // of a queued message beside its bytes
@@ -108,4 +108,4 @@ void PushQueue::RunOnLoop() {
   receiver_->OnPushes();
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::connection

@@ -10,7 +10,7 @@
 #include "base/mutex.h"
 #include "net/loop.h"
 
-namespace kiwi::server {
+namespace kiwi::connection {
 
 class ClientSettings;
 
@@ -77,4 +77,4 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   std::shared_ptr<PushQueue> self_ KIWI_GUARDED_BY(mu_);  // while it is posted
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::connection

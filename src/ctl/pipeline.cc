@@ -19,7 +19,7 @@ namespace kiwi::ctl {
 namespace {
 
 constexpr size_t kWrittenTogether = size_t{64} << 10;
-constexpr int64_t kSecondNs = 1'000'000'000;
+constexpr int64_t kNsPerSecond = 1'000'000'000;
 constexpr int64_t kPauseMs = 200;  // before what failed is sent again
 constexpr uint64_t kRefusalsShown = 20;
 
@@ -173,7 +173,7 @@ Status Pipeline::Pump(int64_t wait_ms, int other_fd) {
     poll(fds.data(), fds.size(), static_cast<int>(std::min<int64_t>(wait_ms, 1000)));
     if (fds[0].revents & ~POLLOUT) status = Read();
   }
-  if (const int64_t now_ns = clock_->MonotonicNs(); now_ns - second_ns_ >= kSecondNs) {
+  if (const int64_t now_ns = clock_->MonotonicNs(); now_ns - second_ns_ >= kNsPerSecond) {
     second_ns_ = now_ns;
     options_.on_second();
   }

@@ -3,7 +3,7 @@
 #include "base/coding.h"
 #include "raft/core/message.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
 constexpr uint64_t kHostFormat = 1;
@@ -35,4 +35,4 @@ Result<CheckpointHost> DecodeCheckpointHost(uint64_t applied_index, std::string_
   return host;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

@@ -11,7 +11,7 @@
 #include "raft/node/entry_codec.h"
 #include "raft/node/snapshot.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 
 // In CheckpointMeta::host (docs/formats.md).
 struct CheckpointHost {
@@ -21,4 +21,4 @@ struct CheckpointHost {
 std::string EncodeCheckpointHost(const CheckpointHost& host);
 Result<CheckpointHost> DecodeCheckpointHost(uint64_t applied_index, std::string_view bytes);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

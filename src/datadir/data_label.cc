@@ -14,16 +14,16 @@
 #include "config/rewrite.h"
 #include "datadir/state_store.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
 namespace fs = std::filesystem;
 using Phase = DataLabel::Phase;
 
-constexpr std::string_view kMagic = "KIWI-DATA";
-constexpr uint8_t kFormat = 1;
+constexpr std::string_view kLabelMagic = "KIWI-DATA";
+constexpr uint8_t kLabelFormat = 1;
 
-Status Damaged() { return {StatusCode::kCorruption, "damaged data label"}; }
+Status DamagedLabel() { return {StatusCode::kCorruption, "damaged data label"}; }
 Status Refuse(std::string why) { return {StatusCode::kConfig, std::move(why)}; }
 
 std::string DefaultLogPath(const std::string& dir) { return dir + "/log"; }
@@ -84,8 +84,8 @@ Status RefuseLostLog(const DataPlace& place, const DataLabel& label) {
 }  // namespace
 
 std::string EncodeDataLabel(const DataLabel& label) {
-  std::string out(kMagic);
-  out.push_back(static_cast<char>(kFormat));
+  std::string out(kLabelMagic);
+  out.push_back(static_cast<char>(kLabelFormat));
   out.push_back(static_cast<char>(label.phase));
   PutFixed(&out, label.incarnation);
   PutVarint(&out, label.node_id);
@@ -96,19 +96,20 @@ std::string EncodeDataLabel(const DataLabel& label) {
 }
 
 Result<DataLabel> DecodeDataLabel(std::string_view bytes) {
-  if (bytes.size() < kMagic.size() + 1 + sizeof(uint32_t) || !bytes.starts_with(kMagic)) {
-    return Damaged();
+  if (bytes.size() < kLabelMagic.size() + 1 + sizeof(uint32_t) || !bytes.starts_with(kLabelMagic)) {
+    return DamagedLabel();
   }
   std::string_view body = bytes.substr(0, bytes.size() - sizeof(uint32_t));
   std::string_view tail = bytes.substr(body.size());
   uint32_t crc = 0;
-  if (!GetFixed(&tail, &crc) || crc != ExtendCrc32c(0, body)) return Damaged();
-  body.remove_prefix(kMagic.size());
+  if (!GetFixed(&tail, &crc) || crc != ExtendCrc32c(0, body)) return DamagedLabel();
+  body.remove_prefix(kLabelMagic.size());
   uint8_t format = 0;
-  if (!GetFixed(&body, &format)) return Damaged();
-  if (format != kFormat) {
-    return Status(StatusCode::kSerialization,
-                  fmt::format("data label of format {}; this build reads {}", format, kFormat));
+  if (!GetFixed(&body, &format)) return DamagedLabel();
+  if (format != kLabelFormat) {
+    return Status(
+        StatusCode::kSerialization,
+        fmt::format("data label of format {}; this build reads {}", format, kLabelFormat));
   }
   DataLabel label;
   uint8_t phase = 0;
@@ -119,7 +120,7 @@ Result<DataLabel> DecodeDataLabel(std::string_view bytes) {
       !GetLengthPrefixed(&body, &log_path) || !body.empty() ||
       phase < static_cast<uint8_t>(Phase::kRestoring) ||
       phase > static_cast<uint8_t>(Phase::kComplete)) {
-    return Damaged();
+    return DamagedLabel();
   }
   label.phase = static_cast<Phase>(phase);
   label.log_engine = log_engine;
@@ -232,4 +233,4 @@ Status RemoveData(const std::string& dir, const std::string& log_path) {
   return {};
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

@@ -28,7 +28,7 @@
 #include "raft/core/types.h"
 #include "storage/fs/directory_lock.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 
 inline constexpr char kDataLabelFileName[] = "data-label";
 
@@ -87,4 +87,4 @@ bool HoldsFiles(const std::string& path);
 // interruption.
 Status RemoveData(const std::string& dir, const std::string& log_path);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

@@ -10,22 +10,22 @@
 #include "config/rewrite.h"
 #include "datadir/data_label.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
-constexpr std::string_view kMagic = "KIWI-ID";
-constexpr uint8_t kFormat = 1;
+constexpr std::string_view kIdentityMagic = "KIWI-ID";
+constexpr uint8_t kIdentityFormat = 1;
 constexpr uint8_t kWipe = 1;
 
-Status Damaged(const std::string& what) {
+Status DamagedIdentity(const std::string& what) {
   return {StatusCode::kCorruption, "damaged identity: " + what};
 }
 
 }  // namespace
 
 std::string EncodeIdentity(const Identity& identity) {
-  std::string out(kMagic);
-  out.push_back(static_cast<char>(kFormat));
+  std::string out(kIdentityMagic);
+  out.push_back(static_cast<char>(kIdentityFormat));
   out.push_back(static_cast<char>(identity.wipe ? kWipe : 0));
   PutVarint(&out, identity.node_id);
   raft::EncodeMembership(identity.membership, &out);
@@ -34,27 +34,29 @@ std::string EncodeIdentity(const Identity& identity) {
 }
 
 Result<Identity> DecodeIdentity(std::string_view bytes) {
-  constexpr size_t kHead = kMagic.size() + 2;
-  if (bytes.size() < kHead + sizeof(uint32_t) || !bytes.starts_with(kMagic)) {
-    return Damaged("not an identity file");
+  constexpr size_t kHead = kIdentityMagic.size() + 2;
+  if (bytes.size() < kHead + sizeof(uint32_t) || !bytes.starts_with(kIdentityMagic)) {
+    return DamagedIdentity("not an identity file");
   }
   std::string_view body = bytes.substr(0, bytes.size() - sizeof(uint32_t));
   std::string_view tail = bytes.substr(body.size());
   uint32_t crc = 0;
-  if (!GetFixed(&tail, &crc) || crc != ExtendCrc32c(0, body)) return Damaged("wrong checksum");
-  const auto format = static_cast<uint8_t>(body[kMagic.size()]);
-  if (format != kFormat) {
+  if (!GetFixed(&tail, &crc) || crc != ExtendCrc32c(0, body))
+    return DamagedIdentity("wrong checksum");
+  const auto format = static_cast<uint8_t>(body[kIdentityMagic.size()]);
+  if (format != kIdentityFormat) {
     return Status(StatusCode::kSerialization, "identity of format " + std::to_string(format) +
-                                                  "; this build reads " + std::to_string(kFormat));
+                                                  "; this build reads " +
+                                                  std::to_string(kIdentityFormat));
   }
   Identity identity;
-  identity.wipe = (static_cast<uint8_t>(body[kMagic.size() + 1]) & kWipe) != 0;
+  identity.wipe = (static_cast<uint8_t>(body[kIdentityMagic.size() + 1]) & kWipe) != 0;
   body.remove_prefix(kHead);
   if (!GetVarint(&body, &identity.node_id) || identity.node_id == raft::kNoNode) {
-    return Damaged("invalid node id");
+    return DamagedIdentity("invalid node id");
   }
   KIWI_ASSIGN_OR_RETURN(identity.membership, raft::DecodeMembership(&body));
-  if (!body.empty()) return Damaged("too long");
+  if (!body.empty()) return DamagedIdentity("too long");
   return identity;
 }
 
@@ -89,4 +91,4 @@ Status WipeIfMarked(const std::string& dir, const std::string& log_path) {
   return WriteIdentity(dir, *identity);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

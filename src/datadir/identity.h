@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "raft/core/message.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 
 struct Identity {
   raft::NodeId node_id = raft::kNoNode;
@@ -33,4 +33,4 @@ Status WriteIdentity(const std::string& dir, const Identity& identity);
 // interruption.
 Status WipeIfMarked(const std::string& dir, const std::string& log_path);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

@@ -5,7 +5,7 @@
 #include "base/log.h"
 #include "base/new_file.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
 class Reader final : public raft::SnapshotReader {
@@ -148,4 +148,4 @@ Status SnapshotKeeper::InstallSnapshot(raft::SnapshotStage& snapshot) {
   return {};
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

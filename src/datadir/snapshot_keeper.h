@@ -17,7 +17,7 @@
 #include "keyspace/reaper.h"
 #include "raft/node/snapshot.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 
 struct SnapshotKeeperOptions {
   StateOptions state;
@@ -63,4 +63,4 @@ class SnapshotKeeper {
   keyspace::Reaper reaper_;  // closes and removes replaced states
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

@@ -10,7 +10,7 @@
 #include "base/random.h"
 #include "keyspace/checkpoint_file.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
 namespace fs = std::filesystem;
@@ -56,7 +56,7 @@ Result<std::shared_ptr<StateStore>> StateStore::Open(const StateOptions& options
   if (options.in_memory) {
     store->files_ = storage::OpenMemoryFiles();
   } else {
-    KIWI_ASSIGN_OR_RETURN(store->files_, storage::OpenFiles(path, options.file_layer));
+    KIWI_ASSIGN_OR_RETURN(store->files_, storage::OpenFiles(path, options.fault_fs));
   }
   store->watch_.emplace(path);
   return store;
@@ -77,4 +77,4 @@ uint64_t StateStore::disk_bytes() const {
   return file.ok() ? (*file)->size() : 0;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

@@ -14,7 +14,7 @@
 #include "storage/fs/files.h"
 #include "storage/fs/folder_watch.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 
 inline constexpr char kFirstStateDir[] = "state";
 
@@ -28,8 +28,8 @@ Status RemoveStateDir(const std::string& data_dir, const std::string& name);
 
 struct StateOptions {
   std::string data_dir;
-  bool in_memory = false;                    // nothing is stored on disk
-  storage::FileLayer* file_layer = nullptr;  // for tests; must outlive the store
+  bool in_memory = false;                         // nothing is stored on disk
+  storage::FaultInjectionFs* fault_fs = nullptr;  // for tests; must outlive the store
 };
 
 // Shared by its users: the owner of the checkpointer, and snapshots that are being sent. Closes
@@ -61,4 +61,4 @@ class StateStore {
   std::optional<storage::FolderWatch> watch_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

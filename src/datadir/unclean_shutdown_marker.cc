@@ -9,52 +9,54 @@
 #include "base/crc32c.h"
 #include "config/rewrite.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
-constexpr std::string_view kMagic = "KIWI-RUN";
-constexpr uint8_t kFormat = 1;
+constexpr std::string_view kMarkerMagic = "KIWI-RUN";
+constexpr uint8_t kMarkerFormat = 1;
 constexpr uint8_t kRunning = 1;
-constexpr uint8_t kDistrusted = 2;
+constexpr uint8_t kLogMaybeTruncated = 2;
 
-Status Damaged() { return {StatusCode::kCorruption, "damaged run mark"}; }
+Status DamagedMarker() { return {StatusCode::kCorruption, "damaged run mark"}; }
 
 }  // namespace
 
-std::string EncodeRunMark(const RunMarkState& state) {
-  std::string out(kMagic);
-  out.push_back(static_cast<char>(kFormat));
-  out.push_back(
-      static_cast<char>((state.running ? kRunning : 0) | (state.distrusted ? kDistrusted : 0)));
+std::string EncodeShutdownMarker(const ShutdownMarkerState& state) {
+  std::string out(kMarkerMagic);
+  out.push_back(static_cast<char>(kMarkerFormat));
+  out.push_back(static_cast<char>((state.running ? kRunning : 0) |
+                                  (state.log_maybe_truncated ? kLogMaybeTruncated : 0)));
   PutLengthPrefixed(&out, state.boot_id);
   PutFixed<uint32_t>(&out, ExtendCrc32c(0, out));
   return out;
 }
 
-Result<RunMarkState> DecodeRunMark(std::string_view bytes) {
-  if (bytes.size() < kMagic.size() + 2 + sizeof(uint32_t) || !bytes.starts_with(kMagic)) {
-    return Damaged();
+Result<ShutdownMarkerState> DecodeShutdownMarker(std::string_view bytes) {
+  if (bytes.size() < kMarkerMagic.size() + 2 + sizeof(uint32_t) ||
+      !bytes.starts_with(kMarkerMagic)) {
+    return DamagedMarker();
   }
   std::string_view body = bytes.substr(0, bytes.size() - sizeof(uint32_t));
   std::string_view tail = bytes.substr(body.size());
   uint32_t crc = 0;
-  if (!GetFixed(&tail, &crc) || crc != ExtendCrc32c(0, body)) return Damaged();
-  body.remove_prefix(kMagic.size());
+  if (!GetFixed(&tail, &crc) || crc != ExtendCrc32c(0, body)) return DamagedMarker();
+  body.remove_prefix(kMarkerMagic.size());
   uint8_t format = 0;
   uint8_t flags = 0;
   std::string_view boot_id;
-  if (!GetFixed(&body, &format)) return Damaged();
-  if (format != kFormat) {
+  if (!GetFixed(&body, &format)) return DamagedMarker();
+  if (format != kMarkerFormat) {
     return Status(StatusCode::kSerialization, "run mark of format " + std::to_string(format) +
-                                                  "; this build reads " + std::to_string(kFormat));
+                                                  "; this build reads " +
+                                                  std::to_string(kMarkerFormat));
   }
-  if (!GetFixed(&body, &flags) || (flags & ~(kRunning | kDistrusted)) != 0 ||
+  if (!GetFixed(&body, &flags) || (flags & ~(kRunning | kLogMaybeTruncated)) != 0 ||
       !GetLengthPrefixed(&body, &boot_id) || !body.empty()) {
-    return Damaged();
+    return DamagedMarker();
   }
-  return RunMarkState{.running = (flags & kRunning) != 0,
-                      .distrusted = (flags & kDistrusted) != 0,
-                      .boot_id = std::string(boot_id)};
+  return ShutdownMarkerState{.running = (flags & kRunning) != 0,
+                             .log_maybe_truncated = (flags & kLogMaybeTruncated) != 0,
+                             .boot_id = std::string(boot_id)};
 }
 
 Result<std::string> MachineBootId() {
@@ -64,46 +66,50 @@ Result<std::string> MachineBootId() {
   return Status(StatusCode::kUnavailable, "cannot read the boot id of this machine");
 }
 
-Result<RunMark> RunMark::Begin(const std::string& dir, bool lax, const std::string& boot_id) {
-  RunMark mark(dir + "/" + kRunMarkFileName);
+Result<UncleanShutdownMarker> UncleanShutdownMarker::Begin(const std::string& dir, bool lax,
+                                                           const std::string& boot_id) {
+  UncleanShutdownMarker mark(dir + "/" + kShutdownMarkerFileName);
   std::error_code error;
   const bool found = std::filesystem::exists(mark.path_, error);
   if (!found && !error && !lax) return mark;
-  RunMarkState last;
+  ShutdownMarkerState last;
   if (found) {
     std::ifstream file(mark.path_, std::ios::binary);
     const std::string bytes((std::istreambuf_iterator<char>(file)),
                             std::istreambuf_iterator<char>());
     if (!file) return Status(StatusCode::kIo, "cannot read " + mark.path_);
-    Result<RunMarkState> read = DecodeRunMark(bytes);
+    Result<ShutdownMarkerState> read = DecodeShutdownMarker(bytes);
     if (read.status().code() == StatusCode::kSerialization) return read.status();
-    last = read.ok() ? *std::move(read) : RunMarkState{.running = true};
+    last = read.ok() ? *std::move(read) : ShutdownMarkerState{.running = true};
   }
   const bool lost = last.running && last.boot_id != boot_id;
   // Opening a log puts what it finds on the disk: from here on it is this run that matters.
-  KIWI_RETURN_IF_ERROR(mark.Store(
-      {.running = lax, .distrusted = last.distrusted || lost, .boot_id = lax ? boot_id : ""}));
+  KIWI_RETURN_IF_ERROR(mark.Store({.running = lax,
+                                   .log_maybe_truncated = last.log_maybe_truncated || lost,
+                                   .boot_id = lax ? boot_id : ""}));
   return mark;
 }
 
-Status RunMark::Distrust() {
-  RunMarkState state = state_;
-  state.distrusted = true;
+Status UncleanShutdownMarker::MarkLogMaybeTruncated() {
+  ShutdownMarkerState state = state_;
+  state.log_maybe_truncated = true;
   return Store(state);
 }
 
-Status RunMark::Trusted() {
-  RunMarkState state = state_;
-  state.distrusted = false;
+Status UncleanShutdownMarker::MarkLogComplete() {
+  ShutdownMarkerState state = state_;
+  state.log_maybe_truncated = false;
   return Store(state);
 }
 
-Status RunMark::End() { return Store({.running = false, .distrusted = state_.distrusted}); }
+Status UncleanShutdownMarker::End() {
+  return Store({.running = false, .log_maybe_truncated = state_.log_maybe_truncated});
+}
 
-Status RunMark::Store(const RunMarkState& state) {
-  KIWI_RETURN_IF_ERROR(config::ReplaceFile(path_, EncodeRunMark(state)));
+Status UncleanShutdownMarker::Store(const ShutdownMarkerState& state) {
+  KIWI_RETURN_IF_ERROR(config::ReplaceFile(path_, EncodeShutdownMarker(state)));
   state_ = state;
   return {};
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

@@ -10,47 +10,48 @@
 
 #include "base/status.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 
-inline constexpr char kRunMarkFileName[] = "run-mark";
+inline constexpr char kShutdownMarkerFileName[] = "run-mark";
 
-struct RunMarkState {
-  bool running = false;     // some writes may not be on disk
-  bool distrusted = false;  // writes may be lost, and no leader has restored them yet
-  std::string boot_id;      // of the machine, while running
-  bool operator==(const RunMarkState&) const = default;
+struct ShutdownMarkerState {
+  bool running = false;              // some writes may not be on disk
+  bool log_maybe_truncated = false;  // writes may be lost, and no leader has restored them yet
+  std::string boot_id;               // of the machine, while running
+  bool operator==(const ShutdownMarkerState&) const = default;
 };
 
-std::string EncodeRunMark(const RunMarkState& state);
-Result<RunMarkState> DecodeRunMark(std::string_view bytes);
+std::string EncodeShutdownMarker(const ShutdownMarkerState& state);
+Result<ShutdownMarkerState> DecodeShutdownMarker(std::string_view bytes);
 
 // Returns an id that changes with each start of the machine. kUnavailable: the system does not
 // provide one.
 Result<std::string> MachineBootId();
 
 // Not thread-safe.
-class RunMark {
+class UncleanShutdownMarker {
  public:
   // Reads the mark of the last run, and marks this run if it is `lax` (raft.fsync is not always).
   // Call it under the directory's lock, before the first write. A malformed file counts as lost
   // writes.
-  static Result<RunMark> Begin(const std::string& dir, bool lax, const std::string& boot_id);
+  static Result<UncleanShutdownMarker> Begin(const std::string& dir, bool lax,
+                                             const std::string& boot_id);
 
   bool running() const { return state_.running; }
-  bool distrusted() const { return state_.distrusted; }
+  bool log_maybe_truncated() const { return state_.log_maybe_truncated; }
   // Records that acknowledged writes were lost for another reason.
-  Status Distrust();
+  Status MarkLogMaybeTruncated();
   // Records that the lost writes are restored and on disk.
-  Status Trusted();
+  Status MarkLogComplete();
   // Records that the run ends with the whole log on disk.
   Status End();
 
  private:
-  explicit RunMark(std::string path) : path_(std::move(path)) {}
-  Status Store(const RunMarkState& state);
+  explicit UncleanShutdownMarker(std::string path) : path_(std::move(path)) {}
+  Status Store(const ShutdownMarkerState& state);
 
   std::string path_;
-  RunMarkState state_;
+  ShutdownMarkerState state_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

@@ -104,7 +104,7 @@ bool LinkFaults::Hits(const LinkFaultRule& rule, uint64_t from, uint64_t to) {
   return static_cast<double>(random_.Below(kScale)) < rule.probability * kScale;
 }
 
-LinkVerdict LinkFaults::Judge(uint64_t from, uint64_t to, std::string_view what) {
+LinkVerdict LinkFaults::Evaluate(uint64_t from, uint64_t to, std::string_view what) {
   LinkVerdict verdict;
   if (!active()) return verdict;
   MutexLock lock(mu_);

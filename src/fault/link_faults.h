@@ -69,13 +69,13 @@ class LinkFaults {
   // The last kEventsKept orders and the last kEventsKept messages met, oldest first: however many
   // messages a rule meets, what was done stays known.
   std::vector<LinkFaultEvent> Events() const;
-  // For faults of other kinds (crash, pause …), so that one log tells a run's story: an id of the
+  // For faults of other kinds (crash, pause …), so that one log tells a run's scenario: an id of the
   // same row, and an order to remember.
   uint64_t TakeId();
   void Record(std::string what, uint64_t from, uint64_t to);
 
   // What happens to a Raft message. what: for the event log.
-  LinkVerdict Judge(uint64_t from, uint64_t to, std::string_view what);
+  LinkVerdict Evaluate(uint64_t from, uint64_t to, std::string_view what);
   // What the service stream from → to suffers: it is cut, or each message is held up.
   bool Partitioned(uint64_t from, uint64_t to) const;
   int64_t ServiceDelayMs(uint64_t from, uint64_t to);

@@ -23,16 +23,16 @@ class BytesImage final : public PieceImage {
 class BlobImage final : public ValueImage {
  public:
   BlobImage(Keyspace& keyspace, Blob& blob)
-      : size_(blob.size()), walk_(keyspace, blob, 0, blob.size()) {}
+      : size_(blob.size()), cursor_(keyspace, blob, 0, blob.size()) {}
 
   void Save(ValueSink& out) override {
     out.AppendVarint(size_);
-    for (std::string part; walk_.Next(&part); part.clear()) out.Append(part);
+    for (std::string part; cursor_.Next(&part); part.clear()) out.Append(part);
   }
 
  private:
   const size_t size_;
-  BlobWalk walk_;
+  BlobCursor cursor_;
 };
 
 }  // namespace

@@ -16,13 +16,13 @@ class Keyspace;
 class ValueImage {
  public:
   virtual ~ValueImage() = default;
-  // Writes what Body::Save would have written then. The thread holds no shard; this takes the value's
+  // Writes what Body::Save would have written then. The thread holds no stripe; this takes the value's
   // own for a short time at a time.
   virtual void Save(ValueSink& out) = 0;
 };
 
 // Reference counted: the object holds one reference, a running checkpoint or a walk another. Only
-// what holds it through the object changes it, under the shard's exclusive lock.
+// what holds it through the object changes it, under the stripe's exclusive lock.
 class Body {
  public:
   explicit Body(int home) : home_(static_cast<uint8_t>(home)) {}
@@ -30,10 +30,12 @@ class Body {
   Body(const Body&) = delete;
   Body& operator=(const Body&) = delete;
 
-  // The shard whose lock guards it. Changes with the old and the new one held exclusively, so that
+  // The stripe whose lock guards it. Changes with the old and the new one held exclusively, so that
   // who holds one, and finds it here, knows that it stays.
   int home() const { return home_.load(std::memory_order_acquire); }
-  void set_home(int shard) { home_.store(static_cast<uint8_t>(shard), std::memory_order_release); }
+  void set_home(int stripe) {
+    home_.store(static_cast<uint8_t>(stripe), std::memory_order_release);
+  }
 
   virtual size_t memory_bytes() const = 0;
   // Allocations to give back: decides whether a thread of its own frees it.
@@ -45,7 +47,7 @@ class Body {
   static constexpr int kPrefetchSteps = 3;
   virtual void Prefetch(uint64_t /*element_hash*/, int /*step*/) const {}
 
-  // --- for checkpoints; the shard is held, shared or exclusive ---
+  // --- for checkpoints; the stripe is held, shared or exclusive ---
   // Writes what the type's load function (types/type.h) reads.
   virtual void Save(ValueSink& out) const = 0;
   // Returns an image of a value that takes long to write, for Save without locks. The keyspace outlives it.

@@ -13,49 +13,49 @@ constexpr size_t kPiecesOfFields = 64;  // under one hold
 
 }  // namespace
 
-void PiecedBody::TellWalks(size_t piece) {
-  for (BodyWalk* walk = walks_; walk != nullptr; walk = walk->next_walk_) {
-    walk->PieceChanging(piece);
+void PiecedBody::NotifyCursors(size_t piece) {
+  for (BodyCursor* cursor = cursors_; cursor != nullptr; cursor = cursor->next_cursor_) {
+    cursor->PieceChanging(piece);
   }
 }
 
-BodyWalk::BodyWalk(Keyspace& keyspace, PiecedBody& body, size_t begin, size_t end)
+BodyCursor::BodyCursor(Keyspace& keyspace, PiecedBody& body, size_t begin, size_t end)
     : keyspace_(keyspace), body_(body), next_(begin), end_(std::min(end, body.piece_count())) {
   body_.Ref();
-  MutexLock lock(keyspace_.impl().walks_mu);
-  next_walk_ = std::exchange(body.walks_, this);
+  MutexLock lock(keyspace_.impl().cursors_mu);
+  next_cursor_ = std::exchange(body.cursors_, this);
 }
 
-BodyWalk::~BodyWalk() {
+BodyCursor::~BodyCursor() {
   Keyspace::Impl& impl = keyspace_.impl();
   Held([&] {
-    MutexLock lock(impl.walks_mu);
-    BodyWalk** link = &body_.walks_;
-    while (*link != this) link = &(*link)->next_walk_;
-    *link = next_walk_;
+    MutexLock lock(impl.cursors_mu);
+    BodyCursor** link = &body_.cursors_;
+    while (*link != this) link = &(*link)->next_cursor_;
+    *link = next_cursor_;
   });
   // The last that has it frees it, where that holds up nobody.
   if (body_.Unref()) impl.reaper.Discard(std::shared_ptr<Body>(&body_));
 }
 
-void BodyWalk::Held(FunctionRef<void()> run) {
+void BodyCursor::Held(FunctionRef<void()> run) {
   for (bool done = false; !done;) {
     const int home = body_.home();
-    ShardSet one;
-    one.AddSlot(static_cast<uint16_t>(home * kSlotsPerShard));
-    const ShardLock lock(keyspace_, one, LockMode::kShared);
+    StripeSet one;
+    one.AddSlot(static_cast<uint16_t>(home * kSlotsPerStripe));
+    const StripeLock lock(keyspace_, one, LockMode::kShared);
     done = body_.home() == home;
     if (done) run();
   }
 }
 
-void BodyWalk::PieceChanging(size_t piece) {
+void BodyCursor::PieceChanging(size_t piece) {
   if (piece < next_ || piece >= end_ || kept_.contains(piece)) return;
   kept_.emplace(piece, body_.Freeze(piece));
 }
 
-bool BodyWalk::Pass(size_t count,
-                    FunctionRef<void(size_t piece, std::unique_ptr<PieceImage> kept)> visit) {
+bool BodyCursor::Pass(size_t count,
+                      FunctionRef<void(size_t piece, std::unique_ptr<PieceImage> kept)> visit) {
   bool any = false;
   keyspace_.BetweenHolds();
   Held([&] {
@@ -67,15 +67,15 @@ bool BodyWalk::Pass(size_t count,
   return any;
 }
 
-BlobWalk::BlobWalk(Keyspace& keyspace, Blob& blob, size_t offset, size_t size)
-    : BodyWalk(keyspace, blob, offset / Blob::kPieceBytes,
-               (offset + size + Blob::kPieceBytes - 1) / Blob::kPieceBytes),
+BlobCursor::BlobCursor(Keyspace& keyspace, Blob& blob, size_t offset, size_t size)
+    : BodyCursor(keyspace, blob, offset / Blob::kPieceBytes,
+                 (offset + size + Blob::kPieceBytes - 1) / Blob::kPieceBytes),
       offset_(offset),
       last_(offset + size) {
   KIWI_CHECK(last_ <= blob.size(), "bytes that the blob has");
 }
 
-bool BlobWalk::Next(std::string* out) {
+bool BlobCursor::Next(std::string* out) {
   size_t begin = 0;
   std::unique_ptr<PieceImage> image;
   const auto part = [&](std::string_view piece) {
@@ -93,11 +93,11 @@ bool BlobWalk::Next(std::string* out) {
   return any;
 }
 
-TableWalk::TableWalk(Keyspace& keyspace, HashTable& table, size_t begin, size_t end)
-    : BodyWalk(keyspace, table, begin / HashTable::kPieceFields,
-               (end + HashTable::kPieceFields - 1) / HashTable::kPieceFields) {}
+TableCursor::TableCursor(Keyspace& keyspace, HashTable& table, size_t begin, size_t end)
+    : BodyCursor(keyspace, table, begin / HashTable::kPieceFields,
+                 (end + HashTable::kPieceFields - 1) / HashTable::kPieceFields) {}
 
-bool TableWalk::Next(std::vector<std::unique_ptr<FieldsImage>>* images) {
+bool TableCursor::Next(std::vector<std::unique_ptr<FieldsImage>>* images) {
   images->clear();
   return Pass(kPiecesOfFields, [&](size_t piece, std::unique_ptr<PieceImage> kept) {
     if (kept == nullptr) kept = body().Freeze(piece);

@@ -1,10 +1,10 @@
-// Walks over one large value as it is at one moment, which hold its shard's lock for a few pieces at
+// Walks over one large value as it is at one moment, which hold its stripe's lock for a few pieces at
 // a time.
 //
 // While a walk is registered with a body, it is told before a piece changes or goes, and keeps an
 // image of one that it has not come to: of each at most once, so that what it keeps is no larger
 // than the value was. A body that is deleted or replaced stays with the walk, and nobody changes it
-// any more. A body that moves to another key (RENAME) may change its shard: the walk follows.
+// any more. A body that moves to another key (RENAME) may change its stripe: the walk follows.
 #pragma once
 
 #include <cstddef>
@@ -21,17 +21,17 @@
 
 namespace kiwi::keyspace {
 
-// Used by one thread, which holds no shard save where it is made.
-class BodyWalk {
+// Used by one thread, which holds no stripe save where it is made.
+class BodyCursor {
  public:
-  // Walks the pieces [begin, end), or fewer if the body ends before. The caller holds the body's shard during this
+  // Walks the pieces [begin, end), or fewer if the body ends before. The caller holds the body's stripe during this
   // call. The keyspace outlives the walk.
-  BodyWalk(Keyspace& keyspace, PiecedBody& body, size_t begin, size_t end);
-  ~BodyWalk();  // takes the body's shard, shared, for an instant
-  BodyWalk(const BodyWalk&) = delete;
-  BodyWalk& operator=(const BodyWalk&) = delete;
+  BodyCursor(Keyspace& keyspace, PiecedBody& body, size_t begin, size_t end);
+  ~BodyCursor();  // takes the body's stripe, shared, for an instant
+  BodyCursor(const BodyCursor&) = delete;
+  BodyCursor& operator=(const BodyCursor&) = delete;
 
-  // The applier, before the change, with the body's shard held exclusively.
+  // The applier, before the change, with the body's stripe held exclusively.
   void PieceChanging(size_t piece);
 
  protected:
@@ -42,22 +42,22 @@ class BodyWalk {
 
  private:
   friend class PiecedBody;
-  // Runs it with the body's shard held.
+  // Runs it with the body's stripe held.
   void Held(FunctionRef<void()> run);
 
   Keyspace& keyspace_;
   PiecedBody& body_;  // a reference of it is held
-  // Guarded by the lock of the body's shard, as is the list that they hang on.
+  // Guarded by the lock of the body's stripe, as is the list that they hang on.
   size_t next_;
   const size_t end_;
   std::map<size_t, std::unique_ptr<PieceImage>> kept_;  // from next_ on
-  BodyWalk* next_walk_;                                 // of the same body
+  BodyCursor* next_cursor_;                             // of the same body
 };
 
 // Bytes of a blob.
-class BlobWalk final : public BodyWalk {
+class BlobCursor final : public BodyCursor {
  public:
-  BlobWalk(Keyspace& keyspace, Blob& blob, size_t offset, size_t size);
+  BlobCursor(Keyspace& keyspace, Blob& blob, size_t offset, size_t size);
   // Appends the next bytes, up to a piece. False: there are no more.
   bool Next(std::string* out);
 
@@ -67,9 +67,9 @@ class BlobWalk final : public BodyWalk {
 };
 
 // Fields of a table, by their positions.
-class TableWalk final : public BodyWalk {
+class TableCursor final : public BodyCursor {
  public:
-  TableWalk(Keyspace& keyspace, HashTable& table, size_t begin, size_t end);
+  TableCursor(Keyspace& keyspace, HashTable& table, size_t begin, size_t end);
   // Replaces *images by the next pieces, up to 4096 fields. False: there are no more.
   bool Next(std::vector<std::unique_ptr<FieldsImage>>* images);
 };

@@ -38,15 +38,15 @@ struct KeyChange {
   bool created = false;            // there was no such key before
 };
 
-// Told of changes by the applier, which holds the shards of the command exclusively. Must be quick and
-// must take no shard lock.
+// Told of changes by the applier, which holds the stripes of the command exclusively. Must be quick and
+// must take no stripe lock.
 class ChangeListener {
  public:
   virtual ~ChangeListener() = default;
   virtual void OnKeyChanged(const KeyChange& change) = 0;
   // A key that was past its time was removed. Nobody could see it any more: it is no change.
   virtual void OnKeyExpired(int /*db*/, std::string_view /*key*/) {}
-  // See Cause::at_end. The database and its moment are the command's. The shards are still held.
+  // See Cause::at_end. The database and its moment are the command's. The stripes are still held.
   virtual void OnCommandDone(const Db& /*db*/) {}
   // A command, a transaction or a script was applied as a whole. Only told of while somebody follows the
   // commands (Keyspace::FollowCommands).
@@ -58,7 +58,7 @@ class ChangeListener {
   // A script that is applied sends a message. Every node tells its own clients.
   virtual void OnPublished(bool /*sharded*/, std::string_view /*channel*/,
                            std::string_view /*message*/) {}
-  // All changes of a log entry, or of a snapshot, were told. No shard is held.
+  // All changes of a log entry, or of a snapshot, were told. No stripe is held.
   virtual void OnEntryApplied() {}
 };
 
@@ -67,7 +67,7 @@ class ChangeListener {
 class CommandCall {
  public:
   // moment: of the log entry, or of the read that runs the script.
-  CommandCall(Keyspace& keyspace, int db, const Moment& moment, const Cause& cause);
+  CommandCall(Keyspace& keyspace, int db, const AccessContext& access, const Cause& cause);
   ~CommandCall();
   CommandCall(const CommandCall&) = delete;
   CommandCall& operator=(const CommandCall&) = delete;

@@ -61,9 +61,9 @@ Status Checkpointer::Reload(int threads) {
   KIWI_RETURN_IF_ERROR(file.status());
   Keyspace loaded(impl_->keyspace->options());
   KIWI_RETURN_IF_ERROR(CheckpointLoader(&loaded, file->get()).Load(threads));
-  ShardSet all;
+  StripeSet all;
   all.AddAll();
-  const ShardLock shards(*impl_->keyspace, all, LockMode::kExclusive);
+  const StripeLock stripes(*impl_->keyspace, all, LockMode::kExclusive);
   MutexLock lock(impl_->mu);
   const auto records = [](const Keyspace& of) { return Records::Encode(of.records().Freeze()); };
   if (impl_->phase != Impl::Phase::kIdle || loaded.Digest(0) != impl_->keyspace->Digest(0) ||
@@ -131,9 +131,9 @@ void Checkpointer::TakeOver(Checkpointer& loaded) {
   }
   auto fresh = std::make_shared<CheckpointWriter>(impl_->keyspace, files, impl_->options);
   {
-    ShardSet all;
+    StripeSet all;
     all.AddAll();
-    const ShardLock lock(*impl_->keyspace, all, LockMode::kExclusive);
+    const StripeLock lock(*impl_->keyspace, all, LockMode::kExclusive);
     old->Detach();
     impl_->keyspace->TakeContents(*loaded.impl_->keyspace);
   }

@@ -37,10 +37,10 @@ class Checkpointer {
   // when there is none) with its seed and settings. Uses up to `threads` threads.
   Result<CheckpointMeta> Load(int threads);
 
-  // Freezes the state. All shards held exclusively by the caller; takes some microseconds a database.
+  // Freezes the state. All stripes held exclusively by the caller; takes some microseconds a database.
   // One checkpoint at a time.
   void Begin(CheckpointMeta meta);
-  // Writes the state that Begin froze; takes shard locks (shared) by itself, some tens of microseconds at
+  // Writes the state that Begin froze; takes stripe locks (shared) by itself, some tens of microseconds at
   // a time; durable at return. After an error (disk full) the checkpoint before counts.
   Status Run();
 
@@ -58,7 +58,7 @@ class Checkpointer {
 
   // Puts what `loaded` has loaded, from other files into another keyspace, in the place of what is here,
   // and goes on writing to those files. A checkpoint that is begun is given up: its Run returns kAborted.
-  // Readers go on until all shards are taken, for some hundred microseconds; no mutation and no Begin
+  // Readers go on until all stripes are taken, for some hundred microseconds; no mutation and no Begin
   // runs meanwhile. At return nothing uses the old files any more. `loaded` and its keyspace are spent.
   void TakeOver(Checkpointer& loaded);
 

@@ -20,7 +20,7 @@ inline constexpr char kUnfinishedName[] = "checkpoint.new";
 
 enum class BlockKind : uint8_t {
   kMeta = 'M',        // the first, and one alone
-  kCells = 'C',       // modified_cells.h, of one shard after the other
+  kCells = 'C',       // modified_cells.h, of one stripe after the other
   kRecords = 'R',     // records.h
   kPages = 'P',       // page.h
   kValues = 'V',      // values beside their objects, each behind its object's head

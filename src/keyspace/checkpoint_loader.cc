@@ -39,10 +39,10 @@ Status InParallel(int threads, size_t count, FunctionRef<Status(size_t)> task) {
   return first_error;
 }
 
-ShardSet ShardOfSlot(uint16_t slot) {
-  ShardSet shards;
-  shards.AddSlot(slot);
-  return shards;
+StripeSet StripeOfSlot(uint16_t slot) {
+  StripeSet stripes;
+  stripes.AddSlot(slot);
+  return stripes;
 }
 
 void FreeLeaf(Leaf* leaf) {
@@ -89,7 +89,7 @@ Status CheckpointLoader::Adopt() {
   const StoredMeta& meta = file_.meta();
   impl_.StoreHashSeed(meta.options.hash_seed);
   impl_.StoreSettings(meta.options);
-  EmptyDatabases();  // their shards hash by the old seed
+  EmptyDatabases();  // their stripes hash by the old seed
   for (size_t i = 0; i < meta.databases.size(); ++i) {
     impl_.floors[i] = {.flushed = meta.databases[i].flushed_floor,
                        .swapped = meta.databases[i].swapped_floor};
@@ -139,13 +139,13 @@ Result<std::string> CheckpointLoader::ReadAll(const CheckpointFile::Run& run) co
 Status CheckpointLoader::LoadCells(const CheckpointFile::Run& run) {
   KIWI_ASSIGN_OR_RETURN(const std::string cells, ReadAll(run));
   std::string_view in = cells;
-  for (ShardState& shard : impl_.shards) {
+  for (StripeState& stripe : impl_.stripes) {
     uint64_t count = 0;
     if (!GetVarint(&in, &count) || count > ModifiedCells::kCells) return Corrupt("malformed cells");
     for (size_t cell = 0; cell < count; ++cell) {
       uint64_t log_index = 0;
       if (!GetVarint(&in, &log_index)) return Corrupt("malformed cells");
-      shard.cells.Note(cell, log_index);
+      stripe.cells.Note(cell, log_index);
     }
   }
   return in.empty() ? Status() : Corrupt("malformed cells");
@@ -168,17 +168,18 @@ Status CheckpointLoader::LoadPages(const CheckpointFile::Run& run) {
 Status CheckpointLoader::LoadPage(std::string_view* in) {
   PageHead page;
   Leaf* leaf = nullptr;
-  DbShard* shard = nullptr;
+  DbStripe* stripe = nullptr;
   const auto begin = [&](const PageHead& head) -> Status {
     if (head.database >= impl_.databases.size()) return Corrupt("a page of an unknown database");
     page = head;
     leaf = Leaf::New(head.depth, head.count);
-    const ShardLock lock(keyspace_, ShardOfSlot(head.slot), LockMode::kExclusive);
-    shard = &impl_.MakeShard(impl_.database(static_cast<int>(head.database)), ShardOf(head.slot));
+    const StripeLock lock(keyspace_, StripeOfSlot(head.slot), LockMode::kExclusive);
+    stripe =
+        &impl_.MakeStripe(impl_.database(static_cast<int>(head.database)), StripeOf(head.slot));
     return {};
   };
   const auto add = [&](const ObjectHead& head, std::string_view value) -> Status {
-    const uint64_t hash = shard->Hash(head.key);
+    const uint64_t hash = stripe->Hash(head.key);
     const bool mine = page.depth == 0 || ((hash ^ page.first_hash) >> (64 - page.depth)) == 0;
     if (!mine || leaf->Find(hash, head.key) != Leaf::kNotFound) {
       return Corrupt("a page holds a key that is not its own");
@@ -191,8 +192,8 @@ Status CheckpointLoader::LoadPage(std::string_view* in) {
   Status status = TakePage(in, begin, add);
   if (leaf == nullptr) return status;
   if (status.ok()) {
-    const ShardLock lock(keyspace_, ShardOfSlot(page.slot), LockMode::kExclusive);
-    if (!shard->Install(page.slot, page.first_hash, leaf)) status = Corrupt("two pages overlap");
+    const StripeLock lock(keyspace_, StripeOfSlot(page.slot), LockMode::kExclusive);
+    if (!stripe->Install(page.slot, page.first_hash, leaf)) status = Corrupt("two pages overlap");
   }
   if (!status.ok()) FreeLeaf(leaf);
   return status;
@@ -236,29 +237,29 @@ Status CheckpointLoader::LoadValue(ValueSource& in) {
     return Corrupt("a value of a malformed key");
   }
   const uint16_t slot = KeySlot(head.key);
-  const int home = ShardOf(slot);
+  const int home = StripeOf(slot);
   Body* const body =
       RowOf(head.shape.type).load(head.shape.encoding, home, impl_.options.hash_seed, in);
   if (body == nullptr) return Corrupt("a malformed value");
   head.shape.has_body = true;
   Object* const object = Object::New(head.shape, head.key, sizeof(body));
   object->set_body(body);
-  const ShardLock lock(keyspace_, ShardOfSlot(slot), LockMode::kExclusive);
-  DbShard& shard = impl_.MakeShard(impl_.database(static_cast<int>(database)), home);
-  const uint64_t hash = shard.Hash(head.key);
-  if (shard.table(slot).Find(hash, head.key) != nullptr) {
+  const StripeLock lock(keyspace_, StripeOfSlot(slot), LockMode::kExclusive);
+  DbStripe& stripe = impl_.MakeStripe(impl_.database(static_cast<int>(database)), home);
+  const uint64_t hash = stripe.Hash(head.key);
+  if (stripe.table(slot).Find(hash, head.key) != nullptr) {
     impl_.FreeObject(object);
     return Corrupt("a key occurs twice");
   }
-  shard.Insert(slot, hash, object);
+  stripe.Insert(slot, hash, object);
   return {};
 }
 
 Status CheckpointLoader::CheckCounts() const {
   for (size_t i = 0; i < file_.meta().databases.size(); ++i) {
     uint64_t keys = 0;
-    for (const auto& shard : impl_.databases[i]->shards) {
-      keys += shard == nullptr ? 0 : shard->count();
+    for (const auto& stripe : impl_.databases[i]->stripes) {
+      keys += stripe == nullptr ? 0 : stripe->count();
     }
     const uint64_t wanted = file_.meta().databases[i].keys;
     if (keys == wanted) continue;

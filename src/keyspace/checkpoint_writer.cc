@@ -17,10 +17,10 @@ constexpr size_t kUsualPageBytes = 4 << 10;
 constexpr size_t kSavedAtOnceBytes = 16 << 10;  // of a value; beyond it an image is taken
 constexpr auto kPauseMax = std::chrono::milliseconds(20);
 
-ShardSet OneShard(int shard) {
-  ShardSet shards;
-  shards.AddSlot(static_cast<uint16_t>(shard * kSlotsPerShard));
-  return shards;
+StripeSet OneStripe(int stripe) {
+  StripeSet stripes;
+  stripes.AddSlot(static_cast<uint16_t>(stripe * kSlotsPerStripe));
+  return stripes;
 }
 
 }  // namespace
@@ -36,7 +36,7 @@ CheckpointWriter::~CheckpointWriter() {
 void CheckpointWriter::Detach() {
   detached_ = true;
   impl_.checkpoint.saver = nullptr;
-  active_ = false;  // what it holds goes with it, when no shard is held
+  active_ = false;  // what it holds goes with it, when no stripe is held
 }
 
 void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
@@ -51,7 +51,8 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
   for (size_t i = 0; i < databases_.size(); ++i) {
     places_[databases_[i]->id] = static_cast<uint32_t>(i);
     uint64_t keys = 0;
-    for (const auto& shard : databases_[i]->shards) keys += shard == nullptr ? 0 : shard->count();
+    for (const auto& stripe : databases_[i]->stripes)
+      keys += stripe == nullptr ? 0 : stripe->count();
     meta_.databases.push_back({.keys = keys,
                                .flushed_floor = impl_.floors[i].flushed,
                                .swapped_floor = impl_.floors[i].swapped});
@@ -64,14 +65,14 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
                       .head = std::move(upload.head),
                       .image = std::move(upload.bytes)});
   }
-  for (const ShardState& shard : impl_.shards) {
-    const std::span<const uint64_t> cells = shard.cells.all();
+  for (const StripeState& stripe : impl_.stripes) {
+    const std::span<const uint64_t> cells = stripe.cells.all();
     cells_.emplace_back(cells.begin(), cells.end());
   }
   active_.store(true, std::memory_order_release);
 }
 
-// --- saving a leaf, with its shard held ---
+// --- saving a leaf, with its stripe held ---
 
 void CheckpointWriter::SaveLeaf(uint32_t database_id, uint16_t slot, uint64_t first_hash,
                                 Leaf& leaf) {
@@ -150,8 +151,8 @@ Status CheckpointWriter::Write() {
   }
   KIWI_RETURN_IF_ERROR(WriteLargeValues());  // the uploads
   for (uint32_t database = 0; database < databases_.size(); ++database) {
-    for (int shard = 0; shard < kShardCount; ++shard) {
-      KIWI_RETURN_IF_ERROR(WriteShard(database, shard));
+    for (int stripe = 0; stripe < kStripeCount; ++stripe) {
+      KIWI_RETURN_IF_ERROR(WriteShard(database, stripe));
     }
   }
   KIWI_RETURN_IF_ERROR(WriteWaiting());
@@ -170,17 +171,17 @@ std::string CheckpointWriter::EncodeCells() const {
   return out;
 }
 
-Status CheckpointWriter::WriteShard(uint32_t database, int shard) {
+Status CheckpointWriter::WriteShard(uint32_t database, int stripe) {
   const uint32_t number = impl_.checkpoint.number;
-  uint16_t slot = 0;  // in the shard
+  uint16_t slot = 0;  // in the stripe
   uint64_t from = 0;  // the first hash of the next leaf
-  while (slot < kSlotsPerShard) {
+  while (slot < kSlotsPerStripe) {
     {
-      const ShardLock lock(keyspace_, OneShard(shard), LockMode::kShared);
-      const DbShard* const keys = databases_[database]->shards[static_cast<size_t>(shard)].get();
+      const StripeLock lock(keyspace_, OneStripe(stripe), LockMode::kShared);
+      const DbStripe* const keys = databases_[database]->stripes[static_cast<size_t>(stripe)].get();
       if (keys == nullptr) return {};
-      for (int left = kLeavesPerHold; slot < kSlotsPerShard && left > 0;) {
-        const auto whole_slot = static_cast<uint16_t>(shard * kSlotsPerShard + slot);
+      for (int left = kLeavesPerHold; slot < kSlotsPerStripe && left > 0;) {
+        const auto whole_slot = static_cast<uint16_t>(stripe * kSlotsPerStripe + slot);
         bool all = true;
         keys->table(whole_slot).ForEachLeaf(from, [&](uint64_t first_hash, Leaf& leaf) {
           if (left == 0) {
@@ -309,7 +310,7 @@ void CheckpointWriter::Forget() {
   cells_.clear();
   records_.clear();
   scripts_ = {};
-  std::deque<LargeValue> large;  // freed without the lock: an image takes that of its shard
+  std::deque<LargeValue> large;  // freed without the lock: an image takes that of its stripe
   MutexLock lock(waiting_mu_);
   std::string().swap(pages_);
   std::string().swap(values_);

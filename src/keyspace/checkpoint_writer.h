@@ -28,12 +28,12 @@ class CheckpointWriter final : public LeafSaver {
   CheckpointWriter(Keyspace* keyspace, storage::Files* files, const CheckpointOptions& options);
   ~CheckpointWriter() override;
 
-  // All shards held exclusively.
+  // All stripes held exclusively.
   void Begin(uint64_t applied_index, std::string host);
   Status Run();
   // Any thread: a Run that is going on ends soon, with kAborted.
   void Cancel() { cancelled_.store(true, std::memory_order_relaxed); }
-  // The keyspace belongs to another writer from now on. All shards held exclusively, no Run going on.
+  // The keyspace belongs to another writer from now on. All stripes held exclusively, no Run going on.
   void Detach();
 
   // Much of what was saved waits to be written.
@@ -56,8 +56,8 @@ class CheckpointWriter final : public LeafSaver {
   void Save(PageHead place, Leaf& leaf) KIWI_EXCLUDES(waiting_mu_);
   Status Write();
   std::string EncodeCells() const;
-  Status WriteShard(uint32_t database, int shard);
-  // Writes what waits. Large values are left to the writer's thread, which holds no shard.
+  Status WriteShard(uint32_t database, int stripe);
+  // Writes what waits. Large values are left to the writer's thread, which holds no stripe.
   Status WriteWaiting() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   Status WriteLargeValues() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   Status Append(BlockKind kind, std::string_view contents, bool continues = false)
@@ -77,20 +77,20 @@ class CheckpointWriter final : public LeafSaver {
   std::atomic<uint64_t> pages_written_{0};
   std::atomic<uint64_t> bytes_written_{0};
 
-  // Set by Begin with all shards held; constant while active.
+  // Set by Begin with all stripes held; constant while active.
   std::vector<std::shared_ptr<Database>> databases_;
   std::unordered_map<uint32_t, uint32_t> places_;  // in databases_, by id
   StoredMeta meta_;
   Records::Frozen records_;
   ScriptStore::State scripts_;
-  std::vector<std::vector<uint64_t>> cells_;  // of each shard; empty: all zero
+  std::vector<std::vector<uint64_t>> cells_;  // of each stripe; empty: all zero
   int64_t begun_ns_ = 0;                      // of the run, for its pace
 
   Mutex write_mu_;  // before waiting_mu_
   std::unique_ptr<BlockWriter> out_ KIWI_GUARDED_BY(write_mu_);
   Status status_ KIWI_GUARDED_BY(write_mu_);  // the first error
 
-  Mutex waiting_mu_;  // taken with shards held
+  Mutex waiting_mu_;  // taken with stripes held
   std::string pages_ KIWI_GUARDED_BY(waiting_mu_);
   std::string values_ KIWI_GUARDED_BY(waiting_mu_);
   std::deque<LargeValue> large_ KIWI_GUARDED_BY(waiting_mu_);

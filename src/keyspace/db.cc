@@ -11,13 +11,13 @@
 #include "keyspace/keyspace.h"
 
 namespace kiwi::keyspace {
-Db::Db(Keyspace& keyspace, int index, const Moment& moment)
-    : keyspace_(keyspace), index_(index), moment_(moment) {
+Db::Db(Keyspace& keyspace, int index, const AccessContext& access)
+    : keyspace_(keyspace), index_(index), access_(access) {
   KIWI_CHECK(index >= 0 && index < keyspace.impl().database_count.load(std::memory_order_relaxed),
              "no such database");
 }
 
-int64_t Moment::FromUnixMs(int64_t unix_ms) const {
+int64_t AccessContext::FromUnixMs(int64_t unix_ms) const {
   int64_t at_ms = 0;
   if (__builtin_sub_overflow(unix_ms, unix_offset_ms, &at_ms)) {
     at_ms = unix_ms < 0 ? 0 : std::numeric_limits<int64_t>::max();
@@ -25,25 +25,25 @@ int64_t Moment::FromUnixMs(int64_t unix_ms) const {
   return std::max<int64_t>(at_ms, 0);
 }
 
-int64_t Moment::ToUnixMs(int64_t at_ms) const {
+int64_t AccessContext::ToUnixMs(int64_t at_ms) const {
   int64_t unix_ms = 0;
   const bool overflow = __builtin_add_overflow(at_ms, unix_offset_ms, &unix_ms);
   return overflow ? std::numeric_limits<int64_t>::max() : unix_ms;
 }
 
 int Db::index() const { return index_; }
-const Moment& Db::moment() const { return moment_; }
+const AccessContext& Db::access() const { return access_; }
 
 int64_t Db::display_ms() const {
-  return moment_.due == nullptr ? moment_.now_ms : std::max(moment_.now_ms, moment_.due->now_ms());
+  return access_.due == nullptr ? access_.now_ms : std::max(access_.now_ms, access_.due->now_ms());
 }
 
 const Object* Db::FindStored(std::string_view key) const {
   Keyspace::Impl& impl = keyspace_.impl();
   const uint16_t slot = KeySlot(key);
-  const DbShard* shard = impl.FindShard(index_, ShardOf(slot));
-  if (shard == nullptr) return nullptr;
-  return shard->table(slot).Find(shard->Hash(key), key);
+  const DbStripe* stripe = impl.FindStripe(index_, StripeOf(slot));
+  if (stripe == nullptr) return nullptr;
+  return stripe->table(slot).Find(stripe->Hash(key), key);
 }
 
 const Object* Db::Live(std::string_view key) const {
@@ -52,29 +52,29 @@ const Object* Db::Live(std::string_view key) const {
 }
 
 bool Db::IsLiveExpiring(const Object& object) const {
-  if (moment_.due != nullptr) moment_.due->Met(index_, object, moment_.now_ms);
-  return !object.ExpiredAt(moment_.now_ms);
+  if (access_.due != nullptr) access_.due->Met(index_, object, access_.now_ms);
+  return !object.ExpiredAt(access_.now_ms);
 }
 
 const Object* Db::Find(std::string_view key) const {
   const Object* const object = Look(key);
-  if (object != nullptr && moment_.notes_access) NoteAccess(*object);
+  if (object != nullptr && access_.notes_access) NoteAccess(*object);
   return object;
 }
 
 const Object* Db::Look(std::string_view key) const {
   const Object* const object = Live(key);
   if (object == nullptr) {
-    if (moment_.lookups != nullptr) ++moment_.lookups->misses;
-    if (moment_.missed != nullptr) moment_.missed->push_back({index_, std::string(key)});
+    if (access_.lookups != nullptr) ++access_.lookups->misses;
+    if (access_.missed != nullptr) access_.missed->push_back({index_, std::string(key)});
     return nullptr;
   }
-  if (moment_.lookups != nullptr) ++moment_.lookups->hits;
+  if (access_.lookups != nullptr) ++access_.lookups->hits;
   return object;
 }
 
 void Db::NoteAccess(const Object& object) const {
-  const uint32_t now_s = std::max(static_cast<uint32_t>(moment_.now_ms / 1000), moment_.access_s);
+  const uint32_t now_s = std::max(static_cast<uint32_t>(access_.now_ms / 1000), access_.access_s);
   const KeyspaceOptions& options = keyspace_.options();
   if (!CountsAccesses(options.eviction_policy()))
     return object.NoteAccess(object.access().At(now_s));
@@ -91,7 +91,7 @@ bool Db::ChangedSince(std::string_view key, uint64_t since, bool existed) const 
   // Its time alone may have ended it: no entry need have told that.
   if (existed && FindNoTouch(key) == nullptr) return true;
   const uint64_t hash = Hash64(key, impl.options.hash_seed);
-  return impl.shard(ShardOf(KeySlot(key))).cells.at(ModifiedCells::CellOf(hash, index_)) > since;
+  return impl.stripe(StripeOf(KeySlot(key))).cells.at(ModifiedCells::CellOf(hash, index_)) > since;
 }
 
 bool Db::Delete(std::string_view key) {
@@ -103,7 +103,7 @@ bool Db::Delete(std::string_view key) {
 
 bool Db::DeleteExpired(std::string_view key) {
   const Object* object = FindStored(key);
-  if (object == nullptr || !object->ExpiredAt(moment_.now_ms)) return false;
+  if (object == nullptr || !object->ExpiredAt(access_.now_ms)) return false;
   const Edit removes(*this, key);
   return true;
 }
@@ -111,7 +111,7 @@ bool Db::DeleteExpired(std::string_view key) {
 bool Db::SetExpiry(std::string_view key, int64_t at_ms) {
   Edit edit(*this, key);
   if (edit.object() == nullptr) return false;
-  if (at_ms <= moment_.now_ms) {
+  if (at_ms <= access_.now_ms) {
     edit.Remove();
     return true;
   }

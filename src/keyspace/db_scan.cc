@@ -19,10 +19,10 @@ constexpr size_t kScanPassMax = 4096;
 constexpr int kRandomTries = 100;
 
 template <typename Field>
-auto SumOverShards(const Database& database, Field field) {
-  decltype(field(std::declval<const DbShard&>())) sum = 0;
-  for (const auto& shard : database.shards) {
-    if (shard != nullptr) sum += field(*shard);
+auto SumOverStripes(const Database& database, Field field) {
+  decltype(field(std::declval<const DbStripe&>())) sum = 0;
+  for (const auto& stripe : database.stripes) {
+    if (stripe != nullptr) sum += field(*stripe);
   }
   return sum;
 }
@@ -30,31 +30,31 @@ auto SumOverShards(const Database& database, Field field) {
 }  // namespace
 
 uint64_t Db::size() const {
-  return SumOverShards(keyspace_.impl().database(index_),
-                       [](const DbShard& s) { return s.count(); });
+  return SumOverStripes(keyspace_.impl().database(index_),
+                        [](const DbStripe& s) { return s.count(); });
 }
 
 uint64_t Db::expiring_size() const {
-  return SumOverShards(keyspace_.impl().database(index_),
-                       [](const DbShard& s) { return s.expiring(); });
+  return SumOverStripes(keyspace_.impl().database(index_),
+                        [](const DbStripe& s) { return s.expiring(); });
 }
 
 int64_t Db::average_ttl_ms() const {
   const uint64_t n = expiring_size();
   if (n == 0) return 0;
-  const auto sum = SumOverShards(keyspace_.impl().database(index_),
-                                 [](const DbShard& s) { return s.expiry_sum(); });
+  const auto sum = SumOverStripes(keyspace_.impl().database(index_),
+                                  [](const DbStripe& s) { return s.expiry_sum(); });
   return std::max<int64_t>(static_cast<int64_t>(sum / static_cast<__int128>(n)) - display_ms(), 0);
 }
 
 void Db::NoteAllExpired() const {
-  if (moment_.due == nullptr || expiring_size() == 0) return;
+  if (access_.due == nullptr || expiring_size() == 0) return;
   std::vector<const Object*> found;
-  for (const auto& shard : keyspace_.impl().database(index_).shards) {
-    if (shard == nullptr || shard->expiring() == 0) continue;
+  for (const auto& stripe : keyspace_.impl().database(index_).stripes) {
+    if (stripe == nullptr || stripe->expiring() == 0) continue;
     found.clear();
-    shard->CollectDue(display_ms(), DueKeys::kMaxKeys, &found);
-    for (const Object* object : found) moment_.due->Met(index_, *object, moment_.now_ms);
+    stripe->CollectDue(display_ms(), DueKeys::kMaxKeys, &found);
+    for (const Object* object : found) access_.due->Met(index_, *object, access_.now_ms);
   }
 }
 
@@ -62,47 +62,47 @@ void Db::NoteAllExpired() const {
 void Db::NoteContents(const Db& contents, uint64_t* floor) {
   Keyspace::Impl& impl = keyspace_.impl();
   if (contents.size() > kNoteEachMax) {
-    *floor = moment_.log_index;
+    *floor = access_.log_index;
     return;
   }
   contents.ForEach([&](const Object& object) {
     const uint64_t hash = Hash64(object.key(), impl.options.hash_seed);
-    impl.shard(ShardOf(KeySlot(object.key())))
-        .cells.Note(ModifiedCells::CellOf(hash, index_), moment_.log_index);
+    impl.stripe(StripeOf(KeySlot(object.key())))
+        .cells.Note(ModifiedCells::CellOf(hash, index_), access_.log_index);
   });
 }
 
 void Db::Clear() {
   Keyspace::Impl& impl = keyspace_.impl();
-  impl.shard(0).CountChanges(size());
+  impl.stripe(0).CountChanges(size());
   NoteContents(*this, &impl.floors[static_cast<size_t>(index_)].flushed);
   std::shared_ptr<Database>& place = impl.databases[static_cast<size_t>(index_)];
-  for (size_t i = 0; i < place->shards.size(); ++i) {
-    if (place->shards[i] != nullptr) impl.shards[i].bytes -= place->shards[i]->bytes();
+  for (size_t i = 0; i < place->stripes.size(); ++i) {
+    if (place->stripes[i] != nullptr) impl.stripes[i].bytes -= place->stripes[i]->bytes();
   }
   auto dropped = std::exchange(place, std::make_shared<Database>(impl.next_database_id++));
   impl.reaper.Discard(std::move(dropped));
   impl.RaiseDatabaseChange(index_);
 }
 
-void Keyspace::SwapDatabases(int a, int b, const Moment& moment) {
+void Keyspace::SwapDatabases(int a, int b, const AccessContext& access) {
   if (a == b) return;
-  Db first(*this, a, moment);
-  Db second(*this, b, moment);
+  Db first(*this, a, access);
+  Db second(*this, b, access);
   for (Db* in : {&first, &second}) {
     uint64_t* const floor = &impl_->floors[static_cast<size_t>(in->index())].swapped;
     in->NoteContents(first, floor);
     in->NoteContents(second, floor);
   }
-  impl_->shard(0).CountChanges(1);
+  impl_->stripe(0).CountChanges(1);
   std::swap(impl_->databases[static_cast<size_t>(a)], impl_->databases[static_cast<size_t>(b)]);
   for (const int db : {a, b}) impl_->RaiseDatabaseChange(db);
 }
 
 void Db::ForEach(FunctionRef<void(const Object&)> visit) const {
-  for (const auto& shard : keyspace_.impl().database(index_).shards) {
-    if (shard == nullptr || shard->count() == 0) continue;
-    shard->ForEachInOrder([&](const Object& object) {
+  for (const auto& stripe : keyspace_.impl().database(index_).stripes) {
+    if (stripe == nullptr || stripe->count() == 0) continue;
+    stripe->ForEachInOrder([&](const Object& object) {
       if (IsLive(object)) visit(object);
       return true;
     });
@@ -114,15 +114,15 @@ const Object* Db::DrawKey(Random& random) const {
   if (n == 0) return nullptr;
   for (int i = 0; i < kRandomTries; ++i) {
     uint64_t rank = random.Below(n);
-    for (const auto& shard : keyspace_.impl().database(index_).shards) {
-      const uint64_t count = shard == nullptr ? 0 : shard->count();
+    for (const auto& stripe : keyspace_.impl().database(index_).stripes) {
+      const uint64_t count = stripe == nullptr ? 0 : stripe->count();
       if (rank >= count) {
         rank -= count;
         continue;
       }
-      const Object* object = shard->Nth(rank);
+      const Object* object = stripe->Nth(rank);
       // One whose time has come since the last entry is about to be deleted: others may be, too.
-      const bool due = moment_.due != nullptr && object->ExpiredAt(moment_.due->now_ms());
+      const bool due = access_.due != nullptr && object->ExpiredAt(access_.due->now_ms());
       if (IsLive(*object) && !due) return object;
       break;
     }
@@ -132,9 +132,9 @@ const Object* Db::DrawKey(Random& random) const {
 
 const Object* Db::FirstKey() const {
   const Object* first = nullptr;
-  for (const auto& shard : keyspace_.impl().database(index_).shards) {
-    if (shard == nullptr || first != nullptr) continue;
-    shard->ForEachInOrder([&](const Object& object) {
+  for (const auto& stripe : keyspace_.impl().database(index_).stripes) {
+    if (stripe == nullptr || first != nullptr) continue;
+    stripe->ForEachInOrder([&](const Object& object) {
       if (IsLive(object)) first = &object;
       return first == nullptr;
     });
@@ -151,17 +151,17 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
   size_t passed = 0;
   const auto enough = [&] { return visited >= count || passed >= kScanPassMax; };
   for (; slot < kSlotCount; ++slot, from = 0) {
-    const DbShard* shard = database.shards[slot / kSlotsPerShard].get();
-    if (shard == nullptr || shard->count() == 0) {
-      slot |= kSlotsPerShard - 1;  // the shard's last
+    const DbStripe* stripe = database.stripes[slot / kSlotsPerStripe].get();
+    if (stripe == nullptr || stripe->count() == 0) {
+      slot |= kSlotsPerStripe - 1;  // the stripe's last
       continue;
     }
-    const SlotTable& table = shard->table(static_cast<uint16_t>(slot));
+    const SlotTable& table = stripe->table(static_cast<uint16_t>(slot));
     if (table.count() == 0) continue;
     uint64_t next = 0;
     table.ForEachLeaf(from, [&](uint64_t first, Leaf& leaf) {
       passed += leaf.count() == 0;
-      shard->VisitInOrder(leaf, from, [&](const Object& object) {
+      stripe->VisitInOrder(leaf, from, [&](const Object& object) {
         if (IsLive(object)) {
           ++visited;
           visit(object);
@@ -182,15 +182,15 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
 }
 
 uint64_t Db::CountInSlot(uint16_t slot) const {
-  const DbShard* shard = keyspace_.impl().FindShard(index_, ShardOf(slot));
-  return shard == nullptr ? 0 : shard->table(slot).count();
+  const DbStripe* stripe = keyspace_.impl().FindStripe(index_, StripeOf(slot));
+  return stripe == nullptr ? 0 : stripe->table(slot).count();
 }
 
 void Db::ForEachInSlot(uint16_t slot, FunctionRef<bool(const Object&)> visit) const {
-  const DbShard* shard = keyspace_.impl().FindShard(index_, ShardOf(slot));
-  if (shard == nullptr) return;
-  shard->ForEachInSlot(slot,
-                       [&](const Object& object) { return !IsLive(object) || visit(object); });
+  const DbStripe* stripe = keyspace_.impl().FindStripe(index_, StripeOf(slot));
+  if (stripe == nullptr) return;
+  stripe->ForEachInSlot(slot,
+                        [&](const Object& object) { return !IsLive(object) || visit(object); });
 }
 
 }  // namespace kiwi::keyspace

@@ -8,18 +8,18 @@
 
 namespace kiwi::keyspace {
 
-DbShard::DbShard(const Shared& shared, uint32_t db) : shared_(shared), db_(db) {
-  AddBytes(static_cast<int64_t>(AllocationSize(sizeof(DbShard))));
+DbStripe::DbStripe(const Shared& shared, uint32_t db) : shared_(shared), db_(db) {
+  AddBytes(static_cast<int64_t>(AllocationSize(sizeof(DbStripe))));
 }
 
-void DbShard::AddBytes(int64_t delta) {
+void DbStripe::AddBytes(int64_t delta) {
   bytes_ += delta;
-  // One writer at a time, by the shard's lock; read by anyone.
+  // One writer at a time, by the stripe's lock; read by anyone.
   shared_.bytes->store(shared_.bytes->load(std::memory_order_relaxed) + delta,
                        std::memory_order_relaxed);
 }
 
-void DbShard::LeafChanging(uint16_t slot, uint64_t hash, Leaf& leaf) {
+void DbStripe::LeafChanging(uint16_t slot, uint64_t hash, Leaf& leaf) {
   const CheckpointHook& checkpoint = *shared_.checkpoint;
   if (leaf.saved() == checkpoint.number) return;
   if (checkpoint.saver != nullptr) {
@@ -29,7 +29,7 @@ void DbShard::LeafChanging(uint16_t slot, uint64_t hash, Leaf& leaf) {
   leaf.set_saved(checkpoint.number);
 }
 
-void DbShard::Insert(uint16_t slot, uint64_t hash, Object* object) {
+void DbStripe::Insert(uint16_t slot, uint64_t hash, Object* object) {
   SlotTable& slot_table = table(slot);
   const auto bytes_of = [](const Leaf* leaf) {
     return leaf == nullptr ? 0 : static_cast<int64_t>(leaf->memory_bytes());
@@ -50,7 +50,7 @@ void DbShard::Insert(uint16_t slot, uint64_t hash, Object* object) {
   if (object->has_expiry()) ExpiryChanged(*leaf, slot, kNoExpiry, object->expire_at_ms());
 }
 
-Object* DbShard::RemoveAt(uint16_t slot, uint64_t hash, size_t i) {
+Object* DbStripe::RemoveAt(uint16_t slot, uint64_t hash, size_t i) {
   Leaf* leaf = table(slot).LeafFor(hash);
   LeafChanging(slot, hash, *leaf);
   Object* object = leaf->at(i);
@@ -63,7 +63,7 @@ Object* DbShard::RemoveAt(uint16_t slot, uint64_t hash, size_t i) {
   return object;
 }
 
-void DbShard::ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh) {
+void DbStripe::ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh) {
   const Object* old = leaf.at(i);
   if (old->has_expiry() || fresh->has_expiry()) {
     ExpiryChanged(leaf, slot, old->expire_at_ms(), fresh->expire_at_ms());
@@ -71,18 +71,18 @@ void DbShard::ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh) {
   leaf.set(i, fresh);
 }
 
-void DbShard::LowerSlotDue(uint16_t slot, uint32_t due) {
+void DbStripe::LowerSlotDue(uint16_t slot, uint32_t due) {
   if (slot_due_ == nullptr) {
-    slot_due_ = std::make_unique<std::atomic<uint32_t>[]>(kSlotsPerShard);
-    for (int i = 0; i < kSlotsPerShard; ++i) slot_due_[static_cast<size_t>(i)] = kNeverDue;
+    slot_due_ = std::make_unique<std::atomic<uint32_t>[]>(kSlotsPerStripe);
+    for (int i = 0; i < kSlotsPerStripe; ++i) slot_due_[static_cast<size_t>(i)] = kNeverDue;
   }
-  auto& slot_due = slot_due_[slot % kSlotsPerShard];
+  auto& slot_due = slot_due_[slot % kSlotsPerStripe];
   if (due < slot_due.load(std::memory_order_relaxed)) {
     slot_due.store(due, std::memory_order_relaxed);
   }
 }
 
-void DbShard::ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms) {
+void DbStripe::ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms) {
   if (from_ms != kNoExpiry) {
     --expiring_;
     expiry_sum_ -= from_ms;
@@ -95,7 +95,7 @@ void DbShard::ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t 
   LowerSlotDue(slot, due);
 }
 
-bool DbShard::Install(uint16_t slot, uint64_t first_hash, Leaf* leaf) {
+bool DbStripe::Install(uint16_t slot, uint64_t first_hash, Leaf* leaf) {
   if (!table(slot).Install(first_hash, leaf)) return false;
   int64_t bytes = static_cast<int64_t>(leaf->memory_bytes());
   for (size_t i = 0; i < leaf->count(); ++i) {
@@ -108,13 +108,13 @@ bool DbShard::Install(uint16_t slot, uint64_t first_hash, Leaf* leaf) {
   return true;
 }
 
-void DbShard::MoveTo(const Shared& shared) {
+void DbStripe::MoveTo(const Shared& shared) {
   KIWI_CHECK(shared.hash_seed == shared_.hash_seed, "its order depends on the seed");
   shared_ = shared;
 }
 
-bool DbShard::VisitInOrder(const Leaf& leaf, uint64_t from,
-                           FunctionRef<bool(const Object&)> visit) const {
+bool DbStripe::VisitInOrder(const Leaf& leaf, uint64_t from,
+                            FunctionRef<bool(const Object&)> visit) const {
   using Entry = std::pair<uint64_t, const Object*>;
   std::array<Entry, Leaf::kSplitCount> usual;
   std::vector<Entry> large(leaf.count() > usual.size() ? leaf.count() : 0);
@@ -133,20 +133,20 @@ bool DbShard::VisitInOrder(const Leaf& leaf, uint64_t from,
   return true;
 }
 
-bool DbShard::ForEachInSlot(uint16_t slot, FunctionRef<bool(const Object&)> visit) const {
+bool DbStripe::ForEachInSlot(uint16_t slot, FunctionRef<bool(const Object&)> visit) const {
   bool go_on = true;
   table(slot).ForEachLeaf(
       0, [&](uint64_t, const Leaf& leaf) { return go_on = VisitInOrder(leaf, 0, visit); });
   return go_on;
 }
 
-void DbShard::ForEachInOrder(FunctionRef<bool(const Object&)> visit) const {
-  for (uint16_t slot = 0; slot < kSlotsPerShard; ++slot) {
+void DbStripe::ForEachInOrder(FunctionRef<bool(const Object&)> visit) const {
+  for (uint16_t slot = 0; slot < kSlotsPerStripe; ++slot) {
     if (!ForEachInSlot(slot, visit)) return;
   }
 }
 
-const Object* DbShard::Nth(uint64_t n) const {
+const Object* DbStripe::Nth(uint64_t n) const {
   const Object* found = nullptr;
   for (const SlotTable& slot_table : tables_) {
     if (n >= slot_table.count()) {
@@ -169,7 +169,7 @@ const Object* DbShard::Nth(uint64_t n) const {
   return found;
 }
 
-void DbShard::CollectDue(int64_t now_ms, size_t limit, std::vector<const Object*>* out) const {
+void DbStripe::CollectDue(int64_t now_ms, size_t limit, std::vector<const Object*>* out) const {
   if (slot_due_ == nullptr) return;
   const uint32_t now_units = DueUnits(now_ms);
   for (size_t slot = 0; slot < tables_.size(); ++slot) {
@@ -194,11 +194,11 @@ void DbShard::CollectDue(int64_t now_ms, size_t limit, std::vector<const Object*
   }
 }
 
-void DbShard::Sample(size_t count, bool expiring, Random& random,
-                     FunctionRef<void(const Object&)> visit) const {
-  const size_t begin = random.Below(kSlotsPerShard);
-  for (size_t passed = 0; passed < kSlotsPerShard && count > 0; ++passed) {
-    const size_t slot = (begin + passed) % kSlotsPerShard;
+void DbStripe::Sample(size_t count, bool expiring, Random& random,
+                      FunctionRef<void(const Object&)> visit) const {
+  const size_t begin = random.Below(kSlotsPerStripe);
+  for (size_t passed = 0; passed < kSlotsPerStripe && count > 0; ++passed) {
+    const size_t slot = (begin + passed) % kSlotsPerStripe;
     if (expiring && slot_due_[slot].load(std::memory_order_relaxed) == kNeverDue) continue;
     tables_[slot].ForEachLeaf(random.Next(), [&](uint64_t, const Leaf& leaf) {
       if (leaf.count() == 0 || (expiring && leaf.min_due() == kNeverDue)) return true;

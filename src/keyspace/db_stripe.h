@@ -1,5 +1,5 @@
-// The keys of one shard of one database: a table a slot, with what is counted over them. Guarded by
-// the shard's lock.
+// The keys of one stripe of one database: a table a slot, with what is counted over them. Guarded by
+// the stripe's lock.
 #pragma once
 
 #include <array>
@@ -17,22 +17,22 @@
 
 namespace kiwi::keyspace {
 
-class DbShard {
+class DbStripe {
  public:
-  // State that this shard of all databases shares. Outlives them.
+  // State that this stripe of all databases shares. Outlives them.
   struct Shared {
     const CheckpointHook* checkpoint;
     uint64_t hash_seed;
-    std::atomic<int64_t>* bytes;  // of the shard over all databases
+    std::atomic<int64_t>* bytes;  // of the stripe over all databases
   };
 
-  DbShard(const Shared& shared, uint32_t db);
-  DbShard(const DbShard&) = delete;
-  DbShard& operator=(const DbShard&) = delete;
+  DbStripe(const Shared& shared, uint32_t db);
+  DbStripe(const DbStripe&) = delete;
+  DbStripe& operator=(const DbStripe&) = delete;
 
   uint64_t Hash(std::string_view key) const { return Hash64(key, shared_.hash_seed); }
-  SlotTable& table(uint16_t slot) { return tables_[slot % kSlotsPerShard]; }
-  const SlotTable& table(uint16_t slot) const { return tables_[slot % kSlotsPerShard]; }
+  SlotTable& table(uint16_t slot) { return tables_[slot % kSlotsPerStripe]; }
+  const SlotTable& table(uint16_t slot) const { return tables_[slot % kSlotsPerStripe]; }
 
   // --- changes ---
   // The leaf is about to change.
@@ -80,7 +80,7 @@ class DbShard {
   __int128 expiry_sum_ = 0;
   int64_t bytes_ = 0;
   std::unique_ptr<std::atomic<uint32_t>[]> slot_due_;  // as Leaf::min_due; null: none expires
-  std::array<SlotTable, kSlotsPerShard> tables_;
+  std::array<SlotTable, kSlotsPerStripe> tables_;
 };
 
 }  // namespace kiwi::keyspace

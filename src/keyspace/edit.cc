@@ -22,21 +22,21 @@ Edit::Edit(Db& db, std::string_view key)
       key_(key),
       slot_(KeySlot(key)),
       hash_(Hash64(key, impl_.options.hash_seed)),
-      log_index_(db.moment().log_index),
-      cause_(db.moment().cause),
-      now_s_(static_cast<uint32_t>(db.moment().now_ms / 1000)),
+      log_index_(db.access().log_index),
+      cause_(db.access().cause),
+      now_s_(static_cast<uint32_t>(db.access().now_ms / 1000)),
       database_(impl_.database(db_index_)),
-      shard_(database_.shards[static_cast<size_t>(ShardOf(slot_))].get()) {
-  if (shard_ == nullptr) return;
-  impl_.shard(home()).cells.Prefetch(ModifiedCells::CellOf(hash_, db_index_));
-  object_ = shard_->table(slot_).Find(hash_, key_);
-  if (object_ == nullptr || !object_->ExpiredAt(db.moment().now_ms)) return;
+      stripe_(database_.stripes[static_cast<size_t>(StripeOf(slot_))].get()) {
+  if (stripe_ == nullptr) return;
+  impl_.stripe(home()).cells.Prefetch(ModifiedCells::CellOf(hash_, db_index_));
+  object_ = stripe_->table(slot_).Find(hash_, key_);
+  if (object_ == nullptr || !object_->ExpiredAt(db.access().now_ms)) return;
   impl_.FreeObject(TakeOut());
   if (impl_.listener != nullptr) impl_.listener->OnKeyExpired(db_index_, key_);
 }
 
 void Edit::RaiseChange() {
-  ShardState& state = impl_.shard(home());
+  StripeState& state = impl_.stripe(home());
   if (watched_ || created_) state.cells.Note(ModifiedCells::CellOf(hash_, db_index_), log_index_);
   const bool again = cause_ != nullptr && std::exchange(cause_->last_key, hash_) == hash_;
   if (!again) state.CountChanges(1);
@@ -49,24 +49,24 @@ void Edit::RaiseChange() {
 }
 
 void Edit::Touch() {
-  shard_->LeafChanging(slot_, hash_, *shard_->table(slot_).LeafFor(hash_));
+  stripe_->LeafChanging(slot_, hash_, *stripe_->table(slot_).LeafFor(hash_));
   changed_ = true;
 }
 
 void Edit::Add(Object* fresh) {
-  if (shard_ == nullptr) shard_ = &impl_.MakeShard(database_, ShardOf(slot_));
-  for (KeyWalk* walk : database_.key_walks) walk->KeyCreated(slot_, hash_, key_);
-  shard_->Insert(slot_, hash_, fresh);
+  if (stripe_ == nullptr) stripe_ = &impl_.MakeStripe(database_, StripeOf(slot_));
+  for (KeyCursor* cursor : database_.key_cursors) cursor->KeyCreated(slot_, hash_, key_);
+  stripe_->Insert(slot_, hash_, fresh);
   changed_ = created_ = true;
   object_ = fresh;
 }
 
 void Edit::Swap(Object* fresh) {
-  Leaf& leaf = *shard_->table(slot_).LeafFor(hash_);
+  Leaf& leaf = *stripe_->table(slot_).LeafFor(hash_);
   const size_t i = leaf.Find(hash_, key_);
   KIWI_CHECK(i != Leaf::kNotFound && leaf.at(i) == object_, "the key was changed behind the edit");
-  shard_->ReplaceAt(leaf, slot_, i, fresh);
-  shard_->AddBytes(Signed(fresh->memory_bytes()) - Signed(object_->memory_bytes()));
+  stripe_->ReplaceAt(leaf, slot_, i, fresh);
+  stripe_->AddBytes(Signed(fresh->memory_bytes()) - Signed(object_->memory_bytes()));
   object_ = fresh;
 }
 
@@ -78,8 +78,8 @@ void Edit::Put(Object::Shape shape, std::string_view value) {
     if (object_->body() == nullptr && object_->ReuseAs(shape, value.size())) {
       if (!value.empty()) std::memmove(object_->mutable_value(), value.data(), value.size());
       if (old_expiry != shape.expire_at_ms) {
-        Leaf& leaf = *shard_->table(slot_).LeafFor(hash_);
-        shard_->ExpiryChanged(leaf, slot_, old_expiry, shape.expire_at_ms);
+        Leaf& leaf = *stripe_->table(slot_).LeafFor(hash_);
+        stripe_->ExpiryChanged(leaf, slot_, old_expiry, shape.expire_at_ms);
       }
       return;
     }
@@ -133,9 +133,9 @@ void Edit::Reshape(const Object::Shape& shape, size_t value_size) {
 }
 
 Object* Edit::TakeOut() {
-  for (KeyWalk* walk : database_.key_walks) walk->KeyRemoved(slot_, hash_, *object_);
-  Leaf& leaf = *shard_->table(slot_).LeafFor(hash_);
-  Object* taken = shard_->RemoveAt(slot_, hash_, leaf.Find(hash_, key_));
+  for (KeyCursor* cursor : database_.key_cursors) cursor->KeyRemoved(slot_, hash_, *object_);
+  Leaf& leaf = *stripe_->table(slot_).LeafFor(hash_);
+  Object* taken = stripe_->RemoveAt(slot_, hash_, leaf.Find(hash_, key_));
   object_ = nullptr;
   return taken;
 }

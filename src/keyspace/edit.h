@@ -12,8 +12,8 @@
 
 namespace kiwi::keyspace {
 
-// Valid as long as the key's shard is held exclusively and the bytes of the key live. Other keys of
-// the shard may change meanwhile, this one only through the Edit.
+// Valid as long as the key's stripe is held exclusively and the bytes of the key live. Other keys of
+// the stripe may change meanwhile, this one only through the Edit.
 class Edit {
  public:
   Edit(Db& db, std::string_view key);
@@ -32,8 +32,8 @@ class Edit {
   // WATCH does not see the change, unless the key is created.
   void KeepUnwatched() { watched_ = false; }
   // After one: the value's memory has changed by so much.
-  void AddBytes(int64_t delta) { shard_->AddBytes(delta); }
-  int home() const { return ShardOf(slot_); }  // of the bodies of its values
+  void AddBytes(int64_t delta) { stripe_->AddBytes(delta); }
+  int home() const { return StripeOf(slot_); }  // of the bodies of its values
   uint64_t hash_seed() const { return impl_.options.hash_seed; }
   const KeyspaceOptions& options() const { return impl_.options; }
   // For the value that is put: used now, and as often as the old one.
@@ -78,7 +78,7 @@ class Edit {
   bool watched_ = true;
   bool created_ = false;
   Database& database_;
-  DbShard* shard_;
+  DbStripe* stripe_;
   Object* object_ = nullptr;
 };
 

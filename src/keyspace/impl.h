@@ -20,7 +20,7 @@
 
 namespace kiwi::keyspace {
 
-class KeyWalk;
+class KeyCursor;
 
 // For changes that affect too many keys to note each in its cell: log indexes up to which all keys of a database
 // count as modified.
@@ -34,13 +34,13 @@ struct ModifiedFloors {
 struct Database {
   explicit Database(uint32_t database_id) : id(database_id) {}
   const uint32_t id;  // never used again by this process
-  // Told of keys that are created and removed. Changed with all shards held, shared, and walks_mu.
-  std::vector<KeyWalk*> key_walks;
-  std::array<std::unique_ptr<DbShard>, kShardCount> shards;  // [i] guarded by shard i's lock
+  // Told of keys that are created and removed. Changed with all stripes held, shared, and walks_mu.
+  std::vector<KeyCursor*> key_cursors;
+  std::array<std::unique_ptr<DbStripe>, kStripeCount> stripes;  // [i] guarded by stripe i's lock
 };
 
-struct alignas(64) ShardState {
-  // The shard is held exclusively.
+struct alignas(64) StripeState {
+  // The stripe is held exclusively.
   void CountChanges(uint64_t count) {
     changes.store(changes.load(std::memory_order_relaxed) + count, std::memory_order_relaxed);
   }
@@ -56,21 +56,21 @@ struct Keyspace::Impl {
   ~Impl();
 
   Database& database(int index) { return *databases[static_cast<size_t>(index)]; }
-  ShardState& shard(int index) { return shards[static_cast<size_t>(index)]; }
+  StripeState& stripe(int index) { return stripes[static_cast<size_t>(index)]; }
   // Null when nothing was ever put there.
-  DbShard* FindShard(int db, int shard_index) {
-    return database(db).shards[static_cast<size_t>(shard_index)].get();
+  DbStripe* FindStripe(int db, int stripe_index) {
+    return database(db).stripes[static_cast<size_t>(stripe_index)].get();
   }
-  // For writing: made when missing. The shard is held exclusively.
-  DbShard& MakeShard(Database& database, int shard_index);
-  // Creates databases until there are `count`. Never removes any. All shards held exclusively.
+  // For writing: made when missing. The stripe is held exclusively.
+  DbStripe& MakeStripe(Database& database, int stripe_index);
+  // Creates databases until there are `count`. Never removes any. All stripes held exclusively.
   void MakeDatabases(size_t count);
   void StoreSettings(const KeyspaceOptions& from);  // likewise
   void StoreHashSeed(uint64_t seed) {               // likewise
     std::atomic_ref(options.hash_seed).store(seed, std::memory_order_relaxed);
   }
-  // Returns the state that the shards with this index share in all databases.
-  DbShard::Shared SharedWith(int shard_index);
+  // Returns the state that the stripes with this index share in all databases.
+  DbStripe::Shared SharedWith(int stripe_index);
   void RaiseDatabaseChange(int db) {
     if (listener != nullptr) listener->OnDatabaseChanged(db);
   }
@@ -79,27 +79,27 @@ struct Keyspace::Impl {
   void FreeBody(Body* body);
 
   ScriptStore scripts;
-  KeyspaceOptions options;  // settings are stored atomically, and read so without a shard's lock
-  Records records;          // changed with all shards held exclusively
+  KeyspaceOptions options;  // settings are stored atomically, and read so without a stripe's lock
+  Records records;          // changed with all stripes held exclusively
   Uploads uploads{*this};
   CheckpointHook checkpoint;
   ChangeListener* listener = nullptr;  // set before the first command
   std::atomic<bool> commands_followed{false};
   Reaper reaper;
-  std::array<ShardState, kShardCount> shards;
-  // ShardLock takes this instead of all shards, exclusively.
-  alignas(64) SharedMutex all_shards;
+  std::array<StripeState, kStripeCount> stripes;
+  // StripeLock takes this instead of all stripes, exclusively.
+  alignas(64) SharedMutex all_stripes;
 
-  // Changed with all shards held exclusively.
+  // Changed with all stripes held exclusively.
   std::vector<std::shared_ptr<Database>> databases;  // by logical index
   std::vector<ModifiedFloors> floors;                // likewise
-  std::atomic<int> database_count{0};                // databases.size(), for who holds no shard
+  std::atomic<int> database_count{0};                // databases.size(), for who holds no stripe
   uint32_t next_database_id = 1;
   std::function<void()> between_holds;
-  Mutex walks_mu;  // taken with shards held; walks that begin and end at one time
+  Mutex cursors_mu;  // taken with stripes held; walks that begin and end at one time
 };
 
-constexpr int ShardOf(uint16_t slot) { return slot / kSlotsPerShard; }
+constexpr int StripeOf(uint16_t slot) { return slot / kSlotsPerStripe; }
 
 // A cursor is a position in the order of keys: the slot above the hash's top bits. Leaves begin at
 // multiples of 2^32 of the hash, so the bits that are cut off do not matter. Clients keep cursors in

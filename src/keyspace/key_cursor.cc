@@ -32,44 +32,44 @@ void KeyList::ForEach(FunctionRef<void(std::string_view key)> visit) const {
   }
 }
 
-KeyWalk::KeyWalk(const Db& db, const KeyWalkLimits& limits)
+KeyCursor::KeyCursor(const Db& db, const KeyCursorLimits& limits)
     : keyspace_(db.keyspace()),
       db_index_(db.index()),
-      moment_(db.moment()),
+      access_(db.access()),
       limits_(limits),
       database_(keyspace_.impl().databases[static_cast<size_t>(db_index_)]) {
   // Read the time now, not when the walk meets the first key that expires.
-  if (moment_.due != nullptr && db.expiring_size() > 0) moment_.due->now_ms();
-  MutexLock lock(keyspace_.impl().walks_mu);
-  database_->key_walks.push_back(this);
+  if (access_.due != nullptr && db.expiring_size() > 0) access_.due->now_ms();
+  MutexLock lock(keyspace_.impl().cursors_mu);
+  database_->key_cursors.push_back(this);
 }
 
-KeyWalk::~KeyWalk() {
+KeyCursor::~KeyCursor() {
   Keyspace::Impl& impl = keyspace_.impl();
-  ShardSet all;
+  StripeSet all;
   all.AddAll();
-  const ShardLock shards(keyspace_, all, LockMode::kShared);
-  MutexLock lock(impl.walks_mu);
-  std::erase(database_->key_walks, this);
+  const StripeLock stripes(keyspace_, all, LockMode::kShared);
+  MutexLock lock(impl.cursors_mu);
+  std::erase(database_->key_cursors, this);
   if (std::find(impl.databases.begin(), impl.databases.end(), database_) == impl.databases.end()) {
     impl.reaper.Discard(std::move(database_));
   }
 }
 
-bool KeyWalk::IsLive(std::string_view key, int64_t expire_at_ms) {
+bool KeyCursor::IsLive(std::string_view key, int64_t expire_at_ms) {
   if (expire_at_ms == kNoExpiry) return true;
-  if (moment_.due != nullptr) moment_.due->Met(db_index_, key, expire_at_ms, moment_.now_ms);
-  return expire_at_ms > moment_.now_ms;
+  if (access_.due != nullptr) access_.due->Met(db_index_, key, expire_at_ms, access_.now_ms);
+  return expire_at_ms > access_.now_ms;
 }
 
-KeyWalk::Step KeyWalk::Next(KeyList* keys) {
-  for (keys->Clear(); shard_ < kShardCount && keys->size() == 0;) {
-    Part& part = parts_[static_cast<size_t>(shard_)];
+KeyCursor::Step KeyCursor::Next(KeyList* keys) {
+  for (keys->Clear(); stripe_ < kStripeCount && keys->size() == 0;) {
+    Part& part = parts_[static_cast<size_t>(stripe_)];
     keyspace_.BetweenHolds();
     {
-      ShardSet one;
-      one.AddSlot(static_cast<uint16_t>(shard_ * kSlotsPerShard));
-      const ShardLock lock(keyspace_, one, LockMode::kShared);
+      StripeSet one;
+      one.AddSlot(static_cast<uint16_t>(stripe_ * kSlotsPerStripe));
+      const StripeLock lock(keyspace_, one, LockMode::kShared);
       if (overflowed_.load(std::memory_order_relaxed)) return Step::kOverflow;
       if (!Visit(part, keys)) continue;
       part.frontier = kPassed;
@@ -79,15 +79,15 @@ KeyWalk::Step KeyWalk::Next(KeyList* keys) {
       if (note.existed && IsLive(key, note.expire_at_ms)) keys->Add(key);
     }
     part.notes = {};
-    ++shard_;
+    ++stripe_;
   }
   return keys->size() == 0 ? Step::kEnd : Step::kMore;
 }
 
-// False: the shard has more, behind the frontier.
-bool KeyWalk::Visit(Part& part, KeyList* keys) {
-  const DbShard* shard = database_->shards[static_cast<size_t>(shard_)].get();
-  if (shard == nullptr || shard->count() == 0) return true;
+// False: the stripe has more, behind the frontier.
+bool KeyCursor::Visit(Part& part, KeyList* keys) {
+  const DbStripe* stripe = database_->stripes[static_cast<size_t>(stripe_)].get();
+  if (stripe == nullptr || stripe->count() == 0) return true;
   size_t cost = 0;
   const auto spent = [&] {
     return cost >= limits_.keys_per_hold || keys->bytes() >= limits_.bytes_per_hold;
@@ -96,9 +96,9 @@ bool KeyWalk::Visit(Part& part, KeyList* keys) {
     if (!part.notes.empty() && part.notes.contains(object.key())) return;
     if (IsLive(object.key(), object.expire_at_ms())) keys->Add(object.key());
   };
-  const uint64_t begin = std::max(part.frontier, MakeCursor(shard_ * kSlotsPerShard, 0));
+  const uint64_t begin = std::max(part.frontier, MakeCursor(stripe_ * kSlotsPerStripe, 0));
   uint64_t from = CursorHash(begin);
-  const uint32_t end = static_cast<uint32_t>(shard_ + 1) * kSlotsPerShard;
+  const uint32_t end = static_cast<uint32_t>(stripe_ + 1) * kSlotsPerStripe;
   for (uint32_t slot = CursorSlot(begin); slot < end; ++slot, from = 0) {
     if (spent()) {
       part.frontier = MakeCursor(slot, from);
@@ -106,7 +106,7 @@ bool KeyWalk::Visit(Part& part, KeyList* keys) {
     }
     uint64_t next = 0;
     bool left = false;
-    shard->table(static_cast<uint16_t>(slot)).ForEachLeaf(from, [&](uint64_t first, Leaf& leaf) {
+    stripe->table(static_cast<uint16_t>(slot)).ForEachLeaf(from, [&](uint64_t first, Leaf& leaf) {
       if ((left = spent())) {
         next = first;
         return false;
@@ -124,9 +124,9 @@ bool KeyWalk::Visit(Part& part, KeyList* keys) {
   return true;
 }
 
-void KeyWalk::Remember(uint16_t slot, uint64_t hash, std::string_view key, const Note& note) {
+void KeyCursor::Remember(uint16_t slot, uint64_t hash, std::string_view key, const Note& note) {
   if (overflowed_.load(std::memory_order_relaxed)) return;
-  Part& part = parts_[static_cast<size_t>(ShardOf(slot))];
+  Part& part = parts_[static_cast<size_t>(StripeOf(slot))];
   if (MakeCursor(slot, hash) < part.frontier) return;
   if (part.notes.contains(key)) return;
   noted_bytes_ += key.size();
@@ -137,11 +137,11 @@ void KeyWalk::Remember(uint16_t slot, uint64_t hash, std::string_view key, const
   part.notes.emplace(key, note);
 }
 
-void KeyWalk::KeyCreated(uint16_t slot, uint64_t hash, std::string_view key) {
+void KeyCursor::KeyCreated(uint16_t slot, uint64_t hash, std::string_view key) {
   Remember(slot, hash, key, {.existed = false, .expire_at_ms = kNoExpiry});
 }
 
-void KeyWalk::KeyRemoved(uint16_t slot, uint64_t hash, const Object& object) {
+void KeyCursor::KeyRemoved(uint16_t slot, uint64_t hash, const Object& object) {
   Remember(slot, hash, object.key(), {.existed = true, .expire_at_ms = object.expire_at_ms()});
 }
 

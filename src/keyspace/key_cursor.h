@@ -1,7 +1,7 @@
-// A walk over all keys of a database as they are at one moment, which holds the lock of one shard
+// A walk over all keys of a database as they are at one moment, which holds the lock of one stripe
 // at a time, for a bounded number of keys: no write waits for it longer than that.
 //
-// It begins with all shards held for an instant. From then on the applier tells it of each key that
+// It begins with all stripes held for an instant. From then on the applier tells it of each key that
 // is created in the database or removed from it, and the walk notes the first such event of each
 // key that it has not come to yet. A key that it meets is left out if it is noted; a noted key that
 // was there at the beginning is visited from the note. What a key holds, and when it expires, may
@@ -41,8 +41,8 @@ class KeyList {
   std::vector<size_t> ends_;
 };
 
-struct KeyWalkLimits {
-  // Limits for one hold of a shard. Leaves of up to 32 keys are always visited whole.
+struct KeyCursorLimits {
+  // Limits for one hold of a stripe. Leaves of up to 32 keys are always visited whole.
   size_t keys_per_hold = 4096;
   size_t bytes_per_hold = 1 << 20;
   // Limits for all notes together. Beyond them the walk ends without a result.
@@ -50,26 +50,26 @@ struct KeyWalkLimits {
   size_t noted_bytes = 32 << 20;
 };
 
-// Used by one thread, which holds no shard save where it is made; the applier's calls come from
+// Used by one thread, which holds no stripe save where it is made; the applier's calls come from
 // another. The keyspace outlives it. FLUSHDB, SWAPDB and an installed snapshot leave it the database
 // that it has begun on, which nobody changes any more once it is out of use.
-class KeyWalk {
+class KeyCursor {
  public:
   enum class Step : uint8_t { kMore, kEnd, kOverflow };
 
-  // All shards are held, and stay so until it is made. db's moment is the walk's; its `due`, if
+  // All stripes are held, and stay so until it is made. db's moment is the walk's; its `due`, if
   // any, is told of the keys that the walk meets, and outlives it.
-  explicit KeyWalk(const Db& db, const KeyWalkLimits& limits = {});
-  ~KeyWalk();  // takes all shards, shared, for an instant
-  KeyWalk(const KeyWalk&) = delete;
-  KeyWalk& operator=(const KeyWalk&) = delete;
+  explicit KeyCursor(const Db& db, const KeyCursorLimits& limits = {});
+  ~KeyCursor();  // takes all stripes, shared, for an instant
+  KeyCursor(const KeyCursor&) = delete;
+  KeyCursor& operator=(const KeyCursor&) = delete;
 
   // Puts the next keys into *keys; each live key of the moment comes once, in no certain order.
   // kEnd: there are no more, and none was put. kOverflow: more has changed meanwhile than the limits
   // allow to note; the walk is of no use any more.
   Step Next(KeyList* keys);
 
-  // --- the applier, before the change, with the key's shard held exclusively ---
+  // --- the applier, before the change, with the key's stripe held exclusively ---
   void KeyCreated(uint16_t slot, uint64_t hash, std::string_view key);
   void KeyRemoved(uint16_t slot, uint64_t hash, const Object& object);
 
@@ -79,8 +79,8 @@ class KeyWalk {
     bool existed;
     int64_t expire_at_ms;
   };
-  struct Part {             // guarded by the lock of its shard
-    uint64_t frontier = 0;  // a cursor: keys before it were visited; kPassed: all of the shard
+  struct Part {             // guarded by the lock of its stripe
+    uint64_t frontier = 0;  // a cursor: keys before it were visited; kPassed: all of the stripe
     std::unordered_map<std::string, Note, StringHash, std::equal_to<>> notes;  // at or behind it
   };
   static constexpr uint64_t kPassed = ~uint64_t{0};
@@ -91,11 +91,11 @@ class KeyWalk {
 
   Keyspace& keyspace_;
   const int db_index_;
-  const Moment moment_;
-  const KeyWalkLimits limits_;
+  const AccessContext access_;
+  const KeyCursorLimits limits_;
   std::shared_ptr<Database> database_;
-  int shard_ = 0;  // the next to be visited
-  std::array<Part, kShardCount> parts_;
+  int stripe_ = 0;  // the next to be visited
+  std::array<Part, kStripeCount> parts_;
   // The applier's: of all parts.
   size_t noted_keys_ = 0;
   size_t noted_bytes_ = 0;

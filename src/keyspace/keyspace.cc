@@ -20,7 +20,7 @@ constexpr size_t kFreeInlineMax = 64;
 constexpr size_t kFreeInlineMaxBytes = 1 << 20;
 
 // Gives up the core if this thread has not done so for a while. The kernel takes the core away from a busy thread
-// every few milliseconds. If the thread holds a shard then, writes wait until it gets a core again.
+// every few milliseconds. If the thread holds a stripe then, writes wait until it gets a core again.
 void YieldInTime() {
   constexpr uint64_t kTurnNs = 300'000;
   static thread_local uint64_t since = 0;
@@ -31,59 +31,59 @@ void YieldInTime() {
 
 }  // namespace
 
-// A script that writes takes all shards for each call, so this must be cheap. A lock of all shards takes one mutex,
-// then checks that each shard is free. A lock of some shards takes these, then checks that mutex. So at least one
-// of the two sees the other, and the lock of some shards gives way.
-ShardLock::ShardLock(Keyspace& keyspace, ShardSet shards, LockMode mode,
-                     MayBlock may_block) KIWI_NO_THREAD_SAFETY_ANALYSIS : keyspace_(keyspace),
-                                                                          bits_(shards.bits()),
-                                                                          mode_(mode) {
+// A script that writes takes all stripes for each call, so this must be cheap. A lock of all stripes takes one mutex,
+// then checks that each stripe is free. A lock of some stripes takes these, then checks that mutex. So at least one
+// of the two sees the other, and the lock of some stripes gives way.
+StripeLock::StripeLock(Keyspace& keyspace, StripeSet stripes, LockMode mode,
+                       MayBlock may_block) KIWI_NO_THREAD_SAFETY_ANALYSIS : keyspace_(keyspace),
+                                                                            bits_(stripes.bits()),
+                                                                            mode_(mode) {
   const bool all = mode_ == LockMode::kExclusive && bits_ == ~uint64_t{0};
   by_one_mutex_ = all && TakeAllAtOnce();
   if (by_one_mutex_) return;
-  // If a long read holds a shard, the others are taken one by one, so that short reads go on beside it.
+  // If a long read holds a stripe, the others are taken one by one, so that short reads go on beside it.
   held_ = TakeEach(may_block);
-  SharedMutex& all_shards = keyspace_.all_shards_mutex();
-  // A thread that holds all shards takes an empty set.
-  if (bits_ == 0 || !held_ || !all_shards.held_exclusively()) [[likely]]
+  SharedMutex& all_stripes = keyspace_.all_stripes_mutex();
+  // A thread that holds all stripes takes an empty set.
+  if (bits_ == 0 || !held_ || !all_stripes.held_exclusively()) [[likely]]
     return;
   Release(bits_);
   if (may_block == MayBlock::kNo) {
-    held_ = all_shards.TryLockShared();
+    held_ = all_stripes.TryLockShared();
     if (!held_) return;
   } else {
-    all_shards.LockShared();
+    all_stripes.LockShared();
   }
   held_ = TakeEach(may_block);
-  all_shards.UnlockShared();
+  all_stripes.UnlockShared();
 }
 
-ShardLock::~ShardLock() KIWI_NO_THREAD_SAFETY_ANALYSIS {
+StripeLock::~StripeLock() KIWI_NO_THREAD_SAFETY_ANALYSIS {
   if (!held_) return;
-  by_one_mutex_ ? keyspace_.all_shards_mutex().Unlock() : Release(bits_);
+  by_one_mutex_ ? keyspace_.all_stripes_mutex().Unlock() : Release(bits_);
 }
 
-bool ShardLock::TakeAllAtOnce() KIWI_NO_THREAD_SAFETY_ANALYSIS {
-  SharedMutex& all_shards = keyspace_.all_shards_mutex();
-  if (!all_shards.TryLock()) return false;
-  for (int i = 0; i < kShardCount; ++i) {
-    if (keyspace_.shard_mutex(i).AwaitFree()) continue;
-    all_shards.Unlock();
+bool StripeLock::TakeAllAtOnce() KIWI_NO_THREAD_SAFETY_ANALYSIS {
+  SharedMutex& all_stripes = keyspace_.all_stripes_mutex();
+  if (!all_stripes.TryLock()) return false;
+  for (int i = 0; i < kStripeCount; ++i) {
+    if (keyspace_.stripe_mutex(i).AwaitFree()) continue;
+    all_stripes.Unlock();
     return false;
   }
   return true;
 }
 
-bool ShardLock::TakeEach(MayBlock may_block) {
+bool StripeLock::TakeEach(MayBlock may_block) {
   for (uint64_t bits = bits_; bits != 0; bits &= bits - 1) {
-    if (Take(keyspace_.shard_mutex(std::countr_zero(bits)), may_block)) continue;
+    if (Take(keyspace_.stripe_mutex(std::countr_zero(bits)), may_block)) continue;
     Release(bits_ ^ bits);
     return false;
   }
   return true;
 }
 
-bool ShardLock::Take(SharedMutex& mu, MayBlock may_block) KIWI_NO_THREAD_SAFETY_ANALYSIS {
+bool StripeLock::Take(SharedMutex& mu, MayBlock may_block) KIWI_NO_THREAD_SAFETY_ANALYSIS {
   const bool exclusive = mode_ == LockMode::kExclusive;
   if (may_block == MayBlock::kNo) return exclusive ? mu.TryLock() : mu.TryLockShared();
   if (exclusive) {
@@ -94,9 +94,9 @@ bool ShardLock::Take(SharedMutex& mu, MayBlock may_block) KIWI_NO_THREAD_SAFETY_
   return true;
 }
 
-void ShardLock::Release(uint64_t held) KIWI_NO_THREAD_SAFETY_ANALYSIS {
+void StripeLock::Release(uint64_t held) KIWI_NO_THREAD_SAFETY_ANALYSIS {
   for (uint64_t bits = held; bits != 0; bits &= bits - 1) {
-    SharedMutex& mu = keyspace_.shard_mutex(std::countr_zero(bits));
+    SharedMutex& mu = keyspace_.stripe_mutex(std::countr_zero(bits));
     mode_ == LockMode::kExclusive ? mu.Unlock() : mu.UnlockShared();
   }
 }
@@ -123,16 +123,16 @@ void Keyspace::Impl::StoreSettings(const KeyspaceOptions& from) {
   std::atomic_ref(options.settled).store(from.settled, std::memory_order_relaxed);
 }
 
-DbShard::Shared Keyspace::Impl::SharedWith(int shard_index) {
+DbStripe::Shared Keyspace::Impl::SharedWith(int stripe_index) {
   return {.checkpoint = &checkpoint,
           .hash_seed = options.hash_seed,
-          .bytes = &shard(shard_index).bytes};
+          .bytes = &stripe(stripe_index).bytes};
 }
 
-DbShard& Keyspace::Impl::MakeShard(Database& database, int shard_index) {
-  auto& place = database.shards[static_cast<size_t>(shard_index)];
+DbStripe& Keyspace::Impl::MakeStripe(Database& database, int stripe_index) {
+  auto& place = database.stripes[static_cast<size_t>(stripe_index)];
   if (place == nullptr) {
-    place = std::make_unique<DbShard>(SharedWith(shard_index), database.id);
+    place = std::make_unique<DbStripe>(SharedWith(stripe_index), database.id);
   }
   return *place;
 }
@@ -155,11 +155,11 @@ Keyspace::Keyspace(const KeyspaceOptions& options) : impl_(std::make_unique<Impl
 Keyspace::~Keyspace() = default;
 
 const KeyspaceOptions& Keyspace::options() const { return impl_->options; }
-int64_t Keyspace::Get(int64_t KeyspaceOptions::*setting) const {
+int64_t Keyspace::Get(int64_t KeyspaceOptions::* setting) const {
   return std::atomic_ref(impl_->options.*setting).load(std::memory_order_relaxed);
 }
-SharedMutex& Keyspace::shard_mutex(int shard) { return impl_->shard(shard).mu; }
-SharedMutex& Keyspace::all_shards_mutex() { return impl_->all_shards; }
+SharedMutex& Keyspace::stripe_mutex(int stripe) { return impl_->stripe(stripe).mu; }
+SharedMutex& Keyspace::all_stripes_mutex() { return impl_->all_stripes; }
 
 void Keyspace::SetBetweenHolds(std::function<void()> run) { impl_->between_holds = std::move(run); }
 
@@ -226,17 +226,17 @@ void Keyspace::TakeContents(Keyspace& loaded) {
   impl_->StoreSettings(from.options);
   impl_->next_database_id = std::max(impl_->next_database_id, from.next_database_id);
   for (size_t i = 0; i < from.databases.size(); ++i) {
-    for (int shard = 0; shard < kShardCount; ++shard) {
-      if (const auto& moved = from.databases[i]->shards[static_cast<size_t>(shard)]; moved) {
-        moved->MoveTo(impl_->SharedWith(shard));
+    for (int stripe = 0; stripe < kStripeCount; ++stripe) {
+      if (const auto& moved = from.databases[i]->stripes[static_cast<size_t>(stripe)]; moved) {
+        moved->MoveTo(impl_->SharedWith(stripe));
       }
     }
     impl_->reaper.Discard(std::exchange(impl_->databases[i], std::move(from.databases[i])));
     impl_->floors[i] = from.floors[i];
   }
-  for (size_t shard = 0; shard < impl_->shards.size(); ++shard) {
-    impl_->shards[shard].bytes.store(from.shards[shard].bytes.load());
-    impl_->shards[shard].cells = std::move(from.shards[shard].cells);
+  for (size_t stripe = 0; stripe < impl_->stripes.size(); ++stripe) {
+    impl_->stripes[stripe].bytes.store(from.stripes[stripe].bytes.load());
+    impl_->stripes[stripe].cells = std::move(from.stripes[stripe].cells);
   }
   impl_->records.TakeFrom(from.records);
   impl_->uploads.TakeFrom(from.uploads);
@@ -244,14 +244,15 @@ void Keyspace::TakeContents(Keyspace& loaded) {
   for (int db = 0; db < databases(); ++db) impl_->RaiseDatabaseChange(db);
 }
 
-CommandCall::CommandCall(Keyspace& keyspace, int db, const Moment& moment, const Cause& cause)
+CommandCall::CommandCall(Keyspace& keyspace, int db, const AccessContext& access,
+                         const Cause& cause)
     : cause_(cause), db_(keyspace, db, [&] {
-        Moment own = moment;
+        AccessContext own = access;
         own.cause = &cause_;
         return own;
       }()) {
   const Keyspace::Impl& impl = keyspace.impl();
-  const bool applied = moment.log_index != 0;
+  const bool applied = access.log_index != 0;
   if (!applied || !impl.commands_followed.load(std::memory_order_relaxed)) [[likely]]
     return;
   cause_.effects = &effects_;
@@ -263,7 +264,7 @@ CommandCall::~CommandCall() {
     cause_.at_end->OnCommandDone(db_);
 }
 
-void Keyspace::CollectExpired(int shard, int64_t now_ms, size_t limit,
+void Keyspace::CollectExpired(int stripe, int64_t now_ms, size_t limit,
                               std::vector<ExpiredKey>* out) const {
   struct Due {
     int64_t at_ms;
@@ -273,44 +274,45 @@ void Keyspace::CollectExpired(int shard, int64_t now_ms, size_t limit,
   std::vector<Due> due;
   std::vector<const Object*> found;
   for (int db = 0; db < databases() && due.size() < limit; ++db) {
-    const DbShard* db_shard = impl_->FindShard(db, shard);
-    if (db_shard == nullptr || db_shard->expiring() == 0) continue;
+    const DbStripe* db_stripe = impl_->FindStripe(db, stripe);
+    if (db_stripe == nullptr || db_stripe->expiring() == 0) continue;
     found.clear();
-    db_shard->CollectDue(now_ms, limit - due.size(), &found);
+    db_stripe->CollectDue(now_ms, limit - due.size(), &found);
     for (const Object* object : found) due.push_back({object->expire_at_ms(), db, object});
   }
   std::sort(due.begin(), due.end(), [](const Due& a, const Due& b) { return a.at_ms < b.at_ms; });
   for (const Due& d : due) out->push_back({d.db, std::string(d.object->key())});
 }
 
-void Keyspace::SampleKeys(int shard, size_t count, bool expiring, Random& random,
+void Keyspace::SampleKeys(int stripe, size_t count, bool expiring, Random& random,
                           FunctionRef<void(int db, const Object&)> visit) const {
   const auto keys = [&](int db) {
-    const DbShard* const db_shard = impl_->FindShard(db, shard);
-    if (db_shard == nullptr) return uint64_t{0};
-    return expiring ? db_shard->expiring() : db_shard->count();
+    const DbStripe* const db_stripe = impl_->FindStripe(db, stripe);
+    if (db_stripe == nullptr) return uint64_t{0};
+    return expiring ? db_stripe->expiring() : db_stripe->count();
   };
   uint64_t total = 0;
   for (int db = 0; db < databases(); ++db) total += keys(db);
   if (total == 0) return;
   int db = 0;
   for (uint64_t rank = random.Below(total); rank >= keys(db); ++db) rank -= keys(db);
-  impl_->FindShard(db, shard)->Sample(count, expiring, random,
-                                      [&](const Object& object) { visit(db, object); });
+  impl_->FindStripe(db, stripe)->Sample(count, expiring, random, [&](const Object& object) {
+    visit(db, object);
+  });
 }
 
 uint64_t Keyspace::memory_bytes() const {
   auto bytes = static_cast<int64_t>(sizeof(Impl) + impl_->scripts.memory_bytes());
-  for (const ShardState& shard : impl_->shards)
-    bytes += shard.bytes.load(std::memory_order_relaxed);
+  for (const StripeState& stripe : impl_->stripes)
+    bytes += stripe.bytes.load(std::memory_order_relaxed);
   return static_cast<uint64_t>(std::max<int64_t>(bytes, 0));
 }
 
 size_t Keyspace::pending_frees() const { return impl_->reaper.pending(); }
 uint64_t Keyspace::changes() const {
   uint64_t changes = 0;
-  for (const ShardState& shard : impl_->shards) {
-    changes += shard.changes.load(std::memory_order_relaxed);
+  for (const StripeState& stripe : impl_->stripes) {
+    changes += stripe.changes.load(std::memory_order_relaxed);
   }
   return changes;
 }

@@ -1,8 +1,8 @@
-// The data: databases of keys in memory, split into lock shards by hash slot.
+// The data: databases of keys in memory, split into lock stripes by hash slot.
 //
-// Locking. A shard is 256 consecutive slots, over all databases. Who executes a command first takes
-// the shards of all its keys, in ascending order (ShardLock): shared for reads, exclusive for
-// writes. Only the applier writes. Nothing in keyspace/ takes a shard lock by itself.
+// Locking. A stripe is 256 consecutive slots, over all databases. Who executes a command first takes
+// the stripes of all its keys, in ascending order (StripeLock): shared for reads, exclusive for
+// writes. Only the applier writes. Nothing in keyspace/ takes a stripe lock by itself.
 //
 // Determinism. Every mutation is a function of the state, the arguments and the Moment; after the
 // same log each node holds the same state, in the same order of iteration.
@@ -29,16 +29,16 @@
 
 namespace kiwi::keyspace {
 
-inline constexpr int kShardCount = 64;
-inline constexpr int kSlotsPerShard = kSlotCount / kShardCount;
+inline constexpr int kStripeCount = 64;
+inline constexpr int kSlotsPerStripe = kSlotCount / kStripeCount;
 
-// A set of shards, a bit each.
-class ShardSet {
+// A set of stripes, a bit each.
+class StripeSet {
  public:
   void AddKey(std::string_view key) { AddSlot(KeySlot(key)); }
-  void AddSlot(uint16_t slot) { bits_ |= uint64_t{1} << (slot / kSlotsPerShard); }
+  void AddSlot(uint16_t slot) { bits_ |= uint64_t{1} << (slot / kSlotsPerStripe); }
   void AddAll() { bits_ = ~uint64_t{0}; }
-  void Merge(ShardSet other) { bits_ |= other.bits_; }
+  void Merge(StripeSet other) { bits_ |= other.bits_; }
   bool empty() const { return bits_ == 0; }
   uint64_t bits() const { return bits_; }
 
@@ -64,7 +64,7 @@ struct LookupCounts {
 
 // The moment at which a command acts: that of the log entry which is applied, or for a read that of
 // the last entry whose effects it may see.
-struct Moment {
+struct AccessContext {
   int64_t now_ms = 0;          // the replicated clock: keys whose time is at or before it are gone
   int64_t unix_offset_ms = 0;  // of Unix time to the replicated clock
   uint64_t log_index = 0;      // of the entry that is applied; 0 for reads
@@ -89,18 +89,18 @@ enum class LockMode : uint8_t {
   kExclusive,
 };
 
-// Holds the locks of a set of shards. Taken in ascending order, so that holders cannot deadlock;
+// Holds the locks of a set of stripes. Taken in ascending order, so that holders cannot deadlock;
 // never take a second one while holding one.
-class ShardLock {
+class StripeLock {
  public:
-  // may_block: kNo takes the shards only if nobody has to be waited for; shared ones as kSharedBriefly.
-  ShardLock(Keyspace& keyspace, ShardSet shards, LockMode mode,
-            MayBlock may_block = MayBlock::kYes);
-  ~ShardLock();
-  ShardLock(const ShardLock&) = delete;
-  ShardLock& operator=(const ShardLock&) = delete;
+  // may_block: kNo takes the stripes only if nobody has to be waited for; shared ones as kSharedBriefly.
+  StripeLock(Keyspace& keyspace, StripeSet stripes, LockMode mode,
+             MayBlock may_block = MayBlock::kYes);
+  ~StripeLock();
+  StripeLock(const StripeLock&) = delete;
+  StripeLock& operator=(const StripeLock&) = delete;
 
-  // False, only with MayBlock::kNo: somebody else has one of the shards, and nothing is held.
+  // False, only with MayBlock::kNo: somebody else has one of the stripes, and nothing is held.
   bool held() const { return held_; }
 
  private:
@@ -123,17 +123,17 @@ class Keyspace {
   Keyspace(const Keyspace&) = delete;
   Keyspace& operator=(const Keyspace&) = delete;
 
-  // A shard is held, or nobody changes settings meanwhile.
+  // A stripe is held, or nobody changes settings meanwhile.
   const KeyspaceOptions& options() const;
   // One of the settings, for any thread: Get(&KeyspaceOptions::maxmemory).
-  int64_t Get(int64_t KeyspaceOptions::*setting) const;
+  int64_t Get(int64_t KeyspaceOptions::* setting) const;
   int databases() const { return static_cast<int>(Get(&KeyspaceOptions::databases)); }
   bool settled() const;        // likewise
   uint64_t hash_seed() const;  // likewise; a snapshot may bring another one
-  SharedMutex& shard_mutex(int shard);
-  SharedMutex& all_shards_mutex();
+  SharedMutex& stripe_mutex(int stripe);
+  SharedMutex& all_stripes_mutex();
 
-  // Changes the settings. All shards held exclusively. kInvalidArgument, and nothing has changed: a
+  // Changes the settings. All stripes held exclusively. kInvalidArgument, and nothing has changed: a
   // value is out of its range, or a database that would go holds keys.
   Status ChangeSettings(const KeyspaceOptions& wanted);
 
@@ -158,31 +158,31 @@ class Keyspace {
   void TellPublished(bool sharded, std::string_view channel, std::string_view message);
 
   // Sets a function that long reads call between two holds of their locks. Call this before the first read. The
-  // function is never called by a thread that holds a shard.
+  // function is never called by a thread that holds a stripe.
   void SetBetweenHolds(std::function<void()> run);
   void BetweenHolds();
 
-  // Exchanges two databases (SWAPDB). All shards held exclusively.
-  void SwapDatabases(int a, int b, const Moment& moment);
+  // Exchanges two databases (SWAPDB). All stripes held exclusively.
+  void SwapDatabases(int a, int b, const AccessContext& access);
 
   // Puts all that another keyspace holds in the place of what this one holds: data, seed, settings,
   // modification cells. Watches stay exact, since the cells are part of the state. `loaded`, which
-  // nobody else uses and no checkpoint runs on, is spent: it may only be destroyed. All shards of
+  // nobody else uses and no checkpoint runs on, is spent: it may only be destroyed. All stripes of
   // this one held exclusively, no checkpoint running; what was here is freed in the background.
   void TakeContents(Keyspace& loaded);
 
   // Keys whose time has come, for the leader's active expiry: up to `limit` of (db, key), those
   // collected ordered by their time. Costs nothing to speak of while none is due. Takes no lock
-  // itself: the caller holds the shard (shared is enough).
+  // itself: the caller holds the stripe (shared is enough).
   struct ExpiredKey {
     int db;
     std::string key;
   };
-  void CollectExpired(int shard, int64_t now_ms, size_t limit, std::vector<ExpiredKey>* out) const;
+  void CollectExpired(int stripe, int64_t now_ms, size_t limit, std::vector<ExpiredKey>* out) const;
 
-  // Visits about `count` keys of the shard, picked at random, for eviction; expiring: only keys with a
-  // time to live. The caller holds the shard.
-  void SampleKeys(int shard, size_t count, bool expiring, Random& random,
+  // Visits about `count` keys of the stripe, picked at random, for eviction; expiring: only keys with a
+  // time to live. The caller holds the stripe.
+  void SampleKeys(int stripe, size_t count, bool expiring, Random& random,
                   FunctionRef<void(int db, const Object&)> visit) const;
 
   // Bytes of all objects and tables, as accounted (for maxmemory and INFO). Any thread.
@@ -194,7 +194,7 @@ class Keyspace {
   uint64_t background_frees() const;  // since the start
 
   // Equal data gives an equal digest, whatever the order in which it came (DEBUG DIGEST): 20 bytes,
-  // all zero when empty. All shards held. Live keys only at now_ms.
+  // all zero when empty. All stripes held. Live keys only at now_ms.
   std::array<uint8_t, 20> Digest(int64_t now_ms) const;
   static std::array<uint8_t, 20> ValueDigest(const Object& object);
 
@@ -205,29 +205,29 @@ class Keyspace {
   std::unique_ptr<Impl> impl_;
 };
 
-// One database as seen and changed at one moment, under the shard locks that the caller holds. A
+// One database as seen and changed at one moment, under the stripe locks that the caller holds. A
 // cheap value: make one a command.
 //
 // Reads treat a key that is expired at the moment as missing and leave it in place. Mutations
 // remove such a key first.
 class Db {
  public:
-  Db(Keyspace& keyspace, int index, const Moment& moment);
+  Db(Keyspace& keyspace, int index, const AccessContext& access);
 
   Keyspace& keyspace() const { return keyspace_; }
   int index() const;
-  const Moment& moment() const;
+  const AccessContext& access() const;
   // For what is shown and decides nothing (TTL, OBJECT IDLETIME): for a read, the replicated clock as
   // it runs on. The moment's stands still while nobody writes.
   int64_t display_ms() const;
 
-  // --- reads: the key's shard is held, shared or exclusive ---
+  // --- reads: the key's stripe is held, shared or exclusive ---
   const Object* Find(std::string_view key) const;  // null: missing; notes the access (LRU/LFU)
   const Object* Look(std::string_view key) const;  // the same, but it is no access (EXISTS, TTL)
   // For the server's own needs: a missing key is no miss, either.
   const Object* FindNoTouch(std::string_view key) const;
   // Tells the moment's `due` of the key, as finding it would, or of all that the database holds (all
-  // shards held).
+  // stripes held).
   void NoteExpired(std::string_view key) const { FindNoTouch(key); }
   void NoteAllExpired() const;
   // Returns true if the key was modified after the log index `since`, even if it has the same value again.
@@ -236,19 +236,19 @@ class Db {
   // as a whole, but never false for a modified one.
   bool ChangedSince(std::string_view key, uint64_t since, bool existed) const;
 
-  // --- writes: the key's shard is held exclusively ---
+  // --- writes: the key's stripe is held exclusively ---
   bool Delete(std::string_view key);
   bool DeleteExpired(std::string_view key);  // true if it was there, and past its time
   // The key must exist. at_ms at or before the moment deletes the key (as Redis does).
   bool SetExpiry(std::string_view key, int64_t at_ms);
   bool ClearExpiry(std::string_view key);  // true if there was one
   // Moves the value with its expiry over whatever `to` held, in this or another database. False if
-  // `from` is missing. The two shards are held.
+  // `from` is missing. The two stripes are held.
   bool Rename(std::string_view from, Db& to_db, std::string_view to);
   // Copies the key. The caller has made sure that `to` does not exist or may be replaced.
   bool Copy(std::string_view from, Db& to_db, std::string_view to);
 
-  // --- whole database: all shards are held ---
+  // --- whole database: all stripes are held ---
   uint64_t size() const;           // keys, those expired but not yet removed included, as in Redis
   uint64_t expiring_size() const;  // keys with a time to live
   int64_t average_ttl_ms() const;
@@ -279,7 +279,7 @@ class Db {
 
   Keyspace& keyspace_;
   const int index_;
-  const Moment moment_;
+  const AccessContext access_;
 };
 
 }  // namespace kiwi::keyspace

@@ -50,7 +50,7 @@ class alignas(8) Leaf {
   void RemoveAt(size_t i);                  // the last takes its place
 
   // The newest checkpoint that has it, or that began before it was last changed (checkpoint_hook.h).
-  // Written under the shard's exclusive lock, and by the one checkpoint writer under the shared one.
+  // Written under the stripe's exclusive lock, and by the one checkpoint writer under the shared one.
   uint32_t saved() const { return saved_; }
   void set_saved(uint32_t checkpoint) { saved_ = checkpoint; }
 

@@ -11,7 +11,7 @@
 
 namespace kiwi::keyspace {
 
-// The cells of one shard, guarded by its lock.
+// The cells of one stripe, guarded by its lock.
 class ModifiedCells {
  public:
   static constexpr size_t kCells = 1024;

@@ -29,7 +29,7 @@ inline constexpr int64_t kNoExpiry = -1;
 // whole.
 inline constexpr size_t kInlineValueMax = 1536;
 
-// Read-only outside keyspace/. Valid while the lock of its shard is held, and until the next
+// Read-only outside keyspace/. Valid while the lock of its stripe is held, and until the next
 // mutation of the same key (which may move it).
 class Object {
  public:

@@ -1,5 +1,5 @@
 // Values in pieces of which each can be kept as it is before it changes. So a walk (body_cursor.h) sees
-// the value of one moment and holds the shard for a few pieces at a time.
+// the value of one moment and holds the stripe for a few pieces at a time.
 #pragma once
 
 #include <cstddef>
@@ -11,7 +11,7 @@
 
 namespace kiwi::keyspace {
 
-class BodyWalk;
+class BodyCursor;
 
 // A piece as it was at one moment, safe to read without any lock.
 class PieceImage {
@@ -29,16 +29,16 @@ class PiecedBody : public Body {
   virtual std::unique_ptr<PieceImage> Freeze(size_t piece) const = 0;
 
  protected:
-  // Before a piece changes or goes. The shard is held exclusively.
+  // Before a piece changes or goes. The stripe is held exclusively.
   void PieceChanging(size_t piece) {
-    if (walks_ != nullptr) [[unlikely]]
-      TellWalks(piece);
+    if (cursors_ != nullptr) [[unlikely]]
+      NotifyCursors(piece);
   }
 
  private:
-  friend class BodyWalk;
-  void TellWalks(size_t piece);
-  BodyWalk* walks_ = nullptr;  // changed with the shard held, shared, and Impl::walks_mu
+  friend class BodyCursor;
+  void NotifyCursors(size_t piece);
+  BodyCursor* cursors_ = nullptr;  // changed with the stripe held, shared, and Impl::walks_mu
 };
 
 }  // namespace kiwi::keyspace

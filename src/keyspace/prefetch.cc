@@ -17,9 +17,9 @@ uint64_t Prefetch::HashOfElement(const Keyspace& keyspace, std::string_view elem
 
 void Prefetch::Add(int db, uint16_t slot, const Hashes& hashes) {
   ++added_;
-  const DbShard* shard = keyspace_.impl().FindShard(db, ShardOf(slot));
-  if (shard == nullptr) return;
-  const SlotTable* table = &shard->table(slot);
+  const DbStripe* stripe = keyspace_.impl().FindStripe(db, StripeOf(slot));
+  if (stripe == nullptr) return;
+  const SlotTable* table = &stripe->table(slot);
   __builtin_prefetch(table);
   keys_[count_++] = {.table = table, .leaf = nullptr, .hashes = hashes};
 }

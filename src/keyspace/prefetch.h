@@ -16,7 +16,7 @@ class Leaf;
 class Object;
 class SlotTable;
 
-// Only the applier, which is the one writer, and threads that hold the keys' shards may add keys and run it.
+// Only the applier, which is the one writer, and threads that hold the keys' stripes may add keys and run it.
 class Prefetch {
  public:
   // Slightly more than the processor can load at once.

@@ -2,7 +2,7 @@
 // Like keys, records change through the log only, and checkpoints and snapshots contain them, so that all
 // nodes hold the same at one log index.
 //
-// Changing records takes all shards exclusively (kAllShards), reading them any one shard.
+// Changing records takes all stripes exclusively (kAllStripes), reading them any one stripe.
 #pragma once
 
 #include <map>
@@ -17,8 +17,8 @@
 
 namespace kiwi::keyspace {
 
-// Told of changes by the thread that makes them, which holds all shards. Must be quick, and must take no
-// shard lock.
+// Told of changes by the thread that makes them, which holds all stripes. Must be quick, and must take no
+// stripe lock.
 class RecordListener {
  public:
   virtual ~RecordListener() = default;

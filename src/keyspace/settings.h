@@ -69,7 +69,7 @@ struct KeyspaceOptions {
 
 struct Setting {
   std::string_view name;  // as the option's
-  int64_t KeyspaceOptions::*value;
+  int64_t KeyspaceOptions::* value;
   int64_t min;
   int64_t max;
 };

@@ -27,28 +27,28 @@ void AppendTo(Blob* blob, std::string_view bytes) {
 }  // namespace
 
 Uploads::~Uploads() {
-  for (Shard& shard : shards_) {
-    for (auto& [id, upload] : shard) const BodyRef dropped(upload.blob);
+  for (Stripe& stripe : stripes_) {
+    for (auto& [id, upload] : stripe) const BodyRef dropped(upload.blob);
   }
 }
 
 void Uploads::CountBytes(int home, int64_t delta) {
-  std::atomic<int64_t>& bytes = impl_.shard(home).bytes;
+  std::atomic<int64_t>& bytes = impl_.stripe(home).bytes;
   bytes.store(bytes.load(std::memory_order_relaxed) + delta, std::memory_order_relaxed);
 }
 
 uint64_t Uploads::Append(const Piece& piece, int64_t now_ms) {
   const int home = HomeOf(piece.id);
-  Shard& shard = shards_[static_cast<size_t>(home)];
-  auto found = shard.find(piece.id);
-  const uint64_t held = found == shard.end() ? 0 : found->second.blob->size();
-  const uint64_t size = found == shard.end() ? piece.size : found->second.size;
+  Stripe& stripe = stripes_[static_cast<size_t>(home)];
+  auto found = stripe.find(piece.id);
+  const uint64_t held = found == stripe.end() ? 0 : found->second.blob->size();
+  const uint64_t size = found == stripe.end() ? piece.size : found->second.size;
   if (piece.offset != held || piece.size != size || piece.bytes.empty() || size > UINT32_MAX ||
       piece.bytes.size() > size - held) {
     return held;
   }
-  if (found == shard.end()) {
-    found = shard.emplace(piece.id, Upload{.blob = NewBlob(home, size), .size = size}).first;
+  if (found == stripe.end()) {
+    found = stripe.emplace(piece.id, Upload{.blob = NewBlob(home, size), .size = size}).first;
     ++count_;
   }
   AppendTo(found->second.blob, piece.bytes);
@@ -57,24 +57,24 @@ uint64_t Uploads::Append(const Piece& piece, int64_t now_ms) {
   return held + piece.bytes.size();
 }
 
-Blob* Uploads::TakeOut(Shard& shard, Shard::iterator upload) {
+Blob* Uploads::TakeOut(Stripe& stripe, Stripe::iterator upload) {
   Blob* const blob = upload->second.blob;
   CountBytes(HomeOf(upload->first), -static_cast<int64_t>(blob->size()));
-  shard.erase(upload);
+  stripe.erase(upload);
   --count_;
   return blob;
 }
 
 bool Uploads::Drop(std::string_view id) {
-  Shard& shard = shards_[static_cast<size_t>(HomeOf(id))];
-  const auto found = shard.find(id);
-  if (found == shard.end()) return false;
-  impl_.FreeBody(TakeOut(shard, found));
+  Stripe& stripe = stripes_[static_cast<size_t>(HomeOf(id))];
+  const auto found = stripe.find(id);
+  if (found == stripe.end()) return false;
+  impl_.FreeBody(TakeOut(stripe, found));
   return true;
 }
 
-void Uploads::FindAbandoned(int shard, int64_t now_ms, std::vector<std::string>* ids) const {
-  for (const auto& [id, upload] : shards_[static_cast<size_t>(shard)]) {
+void Uploads::FindAbandoned(int stripe, int64_t now_ms, std::vector<std::string>* ids) const {
+  for (const auto& [id, upload] : stripes_[static_cast<size_t>(stripe)]) {
     if (now_ms - upload.touched_ms > kPatienceMs) ids->push_back(id);
   }
 }
@@ -88,10 +88,10 @@ Uploads::Loan::~Loan() {
 }
 
 const char* Uploads::Loan::Take(std::string_view id, size_t* size) {
-  Shard& shard = uploads_.shards_[static_cast<size_t>(HomeOf(id))];
-  const auto found = shard.find(id);
-  if (found == shard.end() || found->second.blob->size() != found->second.size) return nullptr;
-  Blob* const blob = uploads_.TakeOut(shard, found);
+  Stripe& stripe = uploads_.stripes_[static_cast<size_t>(HomeOf(id))];
+  const auto found = stripe.find(id);
+  if (found == stripe.end() || found->second.blob->size() != found->second.size) return nullptr;
+  Blob* const blob = uploads_.TakeOut(stripe, found);
   uploads_.on_loan_.push_back(blob);
   *size = blob->size();
   return blob->bytes().data();
@@ -110,8 +110,8 @@ Blob* Uploads::Adopt(std::string_view bytes) const {
 
 std::vector<Uploads::Image> Uploads::Capture(Keyspace& keyspace) const {
   std::vector<Image> images;
-  for (const Shard& shard : shards_) {
-    for (const auto& [id, upload] : shard) {
+  for (const Stripe& stripe : stripes_) {
+    for (const auto& [id, upload] : stripe) {
       Image image;
       PutLengthPrefixed(&image.head, id);
       PutVarint(&image.head, upload.size);
@@ -144,7 +144,7 @@ bool Uploads::Load(ValueSource& in) {
   if (!in.CopyTo(loaded.mutable_data(), held)) return false;
   const Upload upload{
       .blob = &loaded, .size = size, .touched_ms = static_cast<int64_t>(touched_ms)};
-  if (!shards_[static_cast<size_t>(home)].emplace(id, upload).second) return false;
+  if (!stripes_[static_cast<size_t>(home)].emplace(id, upload).second) return false;
   (void)blob.release();
   CountBytes(home, static_cast<int64_t>(held));
   ++count_;
@@ -152,11 +152,11 @@ bool Uploads::Load(ValueSource& in) {
 }
 
 void Uploads::TakeFrom(Uploads& loaded) {
-  shards_.swap(loaded.shards_);
+  stripes_.swap(loaded.stripes_);
   count_ = loaded.count_.load();
-  for (Shard& shard : loaded.shards_) {
-    for (auto& [id, upload] : shard) impl_.FreeBody(upload.blob);
-    shard.clear();
+  for (Stripe& stripe : loaded.stripes_) {
+    for (auto& [id, upload] : stripe) impl_.FreeBody(upload.blob);
+    stripe.clear();
   }
 }
 

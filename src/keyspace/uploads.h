@@ -1,7 +1,7 @@
 // Large arguments on their way through the log. Each comes in pieces, ahead of the command that names it, so
 // that no log entry is large. They are a part of the replicated state: checkpoints and snapshots contain them.
 //
-// An upload lies in the shard of its id, as if that were a key. All functions: that shard is held, exclusively
+// An upload lies in the stripe of its id, as if that were a key. All functions: that stripe is held, exclusively
 // if they change anything. Only the applier changes anything.
 #pragma once
 
@@ -40,8 +40,8 @@ class Uploads {
   uint64_t Append(const Piece& piece, int64_t now_ms);
   bool Drop(std::string_view id);                                           // false: there is none
   bool any() const { return count_.load(std::memory_order_relaxed) != 0; }  // any thread
-  // Appends the ids of uploads in the shard that have waited for longer than kPatienceMs.
-  void FindAbandoned(int shard, int64_t now_ms, std::vector<std::string>* ids) const;
+  // Appends the ids of uploads in the stripe that have waited for longer than kPatienceMs.
+  void FindAbandoned(int stripe, int64_t now_ms, std::vector<std::string>* ids) const;
 
   // The uploads that a command uses, during its life. They are gone afterwards.
   class Loan {
@@ -60,7 +60,7 @@ class Uploads {
   // that a value of 512 MB need not be copied.
   Blob* Adopt(std::string_view bytes) const;
 
-  // --- checkpoints; all shards held ---
+  // --- checkpoints; all stripes held ---
   struct Image {
     std::string head;
     std::unique_ptr<ValueImage> bytes;
@@ -75,14 +75,14 @@ class Uploads {
     uint64_t size = 0;     // of the whole
     int64_t touched_ms = 0;
   };
-  using Shard = std::map<std::string, Upload, std::less<>>;
+  using Stripe = std::map<std::string, Upload, std::less<>>;
 
-  static int HomeOf(std::string_view id) { return KeySlot(id) / kSlotsPerShard; }
-  Blob* TakeOut(Shard& shard, Shard::iterator upload);
+  static int HomeOf(std::string_view id) { return KeySlot(id) / kSlotsPerStripe; }
+  Blob* TakeOut(Stripe& stripe, Stripe::iterator upload);
   void CountBytes(int home, int64_t delta);
 
   Keyspace::Impl& impl_;
-  std::array<Shard, kShardCount> shards_;
+  std::array<Stripe, kStripeCount> stripes_;
   std::atomic<size_t> count_{0};
   std::vector<Blob*> on_loan_;  // the applier's alone
 };

@@ -9,7 +9,7 @@
 #include "base/mutex.h"
 #include "base/thread.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 class AdminThread {
  public:
@@ -65,4 +65,4 @@ class AdminThread {
   std::thread thread_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

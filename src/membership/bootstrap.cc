@@ -2,17 +2,17 @@
 
 #include "base/random.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
-Formation::Formation(raft::NodeId self, uint64_t incarnation, const raft::Membership& first)
+Bootstrap::Bootstrap(raft::NodeId self, uint64_t incarnation, const raft::Membership& first)
     : self_(self), incarnation_(incarnation), first_(first) {}
 
-void Formation::Heard(const raft::PeerIdentity& peer) {
+void Bootstrap::Heard(const raft::PeerIdentity& peer) {
   if (peer.begun && peer.knows != incarnation_) formed_without_ = true;
   heard_[peer.id] = peer.incarnation;
 }
 
-std::vector<raft::NodeId> Formation::Missing() const {
+std::vector<raft::NodeId> Bootstrap::Missing() const {
   std::vector<raft::NodeId> missing;
   for (const raft::NodeId id : first_.voters) {
     if (id != self_ && !heard_.contains(id)) missing.push_back(id);
@@ -20,7 +20,7 @@ std::vector<raft::NodeId> Formation::Missing() const {
   return missing;
 }
 
-raft::Membership Formation::Begun() const {
+raft::Membership Bootstrap::Begun() const {
   raft::Membership begun = first_;
   for (raft::Member& member : begun.members) {
     const auto heard = heard_.find(member.id);
@@ -31,4 +31,4 @@ raft::Membership Formation::Begun() const {
   return begun;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

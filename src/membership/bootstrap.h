@@ -11,14 +11,14 @@
 #include "raft/core/types.h"
 #include "raft/transport/transport.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 // Collects, for a node with a new log, what the other nodes have reported since it started. Not
 // thread-safe.
-class Formation {
+class Bootstrap {
  public:
   // `first` contains the initial members.
-  Formation(raft::NodeId self, uint64_t incarnation, const raft::Membership& first);
+  Bootstrap(raft::NodeId self, uint64_t incarnation, const raft::Membership& first);
 
   // Adds the report of a member of the same cluster, including members that joined later.
   void Heard(const raft::PeerIdentity& peer);
@@ -44,4 +44,4 @@ class Formation {
   bool formed_without_ = false;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -8,7 +8,7 @@
 #include "membership/health_check.h"
 #include "pubsub/pubsub.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 // A removed node stays reachable so long, to be told.
@@ -35,25 +35,25 @@ Cluster::Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage*
       log_(log),
       clock_(clock),
       transport_(options_.transport, this),
-      mover_(options.mover, machine, this, this, clock),
+      snapshot_transfer_(options.transfer, machine, this, this, clock),
       accept_invitations_(options.accept_invitations) {
   node_->SetPeers(this);
 }
 
 Cluster::~Cluster() { Stop(); }
 
-void Cluster::SetPubsub(Pubsub* pubsub) {
+void Cluster::SetPubsub(pubsub::Pubsub* pubsub) {
   pubsub_ = pubsub;
   pubsub_->SetWire(this);
 }
 
 Status Cluster::Start() {
-  if (!node_->takes_part()) {
+  if (!node_->log_identity_verified()) {
     const raft::Membership first = node_->membership();
     MutexLock lock(members_mu_);
-    formation_.emplace(options_.self.id, options_.self.incarnation, first);
+    bootstrap_.emplace(options_.self.id, options_.self.incarnation, first);
   }
-  KIWI_RETURN_IF_ERROR(mover_.Start());
+  KIWI_RETURN_IF_ERROR(snapshot_transfer_.Start());
   KIWI_RETURN_IF_ERROR(admin_.Start());
   return transport_.Start();
 }
@@ -66,7 +66,7 @@ void Cluster::Interrupt() {
 void Cluster::Stop() {
   Interrupt();
   admin_.Stop();
-  mover_.Stop();
+  snapshot_transfer_.Stop();
   transport_.Stop();
 }
 
@@ -217,7 +217,7 @@ void Cluster::AskSynced(raft::NodeId peer, raft::LogIndex wanted) {
 
 void Cluster::LeaderChanged(bool leading) {
   if (leading) return;
-  mover_.CancelSending();
+  snapshot_transfer_.CancelSending();
   lag_times_.Clear();
 }
 
@@ -250,8 +250,8 @@ void Cluster::OnService(raft::NodeId from, raft::ServiceKind kind, std::string&&
       return;
     case kHealthKind | raft::kServiceReply:
       return health_->OnAnswer(from, payload);
-    case kPublishKind:
-    case kSubscribersKind:
+    case pubsub::kPublishKind:
+    case pubsub::kSubscribersKind:
       return pubsub_->OnMessage(from, kind, payload);
     case kSyncedKind: {
       std::string_view in = payload;
@@ -270,7 +270,7 @@ void Cluster::OnService(raft::NodeId from, raft::ServiceKind kind, std::string&&
     }
     case raft::kSnapshotRequestKind:
     case raft::kSnapshotReplyKind:
-      return mover_.OnService(from, kind, std::move(payload));
+      return snapshot_transfer_.OnService(from, kind, std::move(payload));
     default:
       KIWI_LOG(kWarn,
                "ignored a message of an unknown kind, perhaps from a newer version from={} kind={}",
@@ -278,4 +278,4 @@ void Cluster::OnService(raft::NodeId from, raft::ServiceKind kind, std::string&&
   }
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

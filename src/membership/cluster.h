@@ -1,4 +1,4 @@
-// Connects a node with its cluster: runs the transport and the snapshot mover for the Raft node,
+// Connects a node with its cluster: runs the transport and the snapshot transfer for the Raft node,
 // and makes the membership changes that operators request. Exists only if raft.port is set;
 // otherwise the node stays alone.
 #pragma once
@@ -29,12 +29,16 @@
 #include "raft/snapshot/transfer.h"
 #include "raft/transport/transport.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
+class Pubsub;
+}
+
+namespace kiwi::membership {
 
 struct ClusterOptions {
   raft::Member self;  // as the other nodes know it
   raft::TransportOptions transport;
-  raft::SnapshotMoverOptions mover;
+  raft::SnapshotTransferOptions transfer;
   // Addresses at which this node reaches members, if they differ from the recorded ones
   // (raft.initial-members in its own file).
   std::vector<raft::PeerAddress> addresses;
@@ -44,7 +48,7 @@ struct ClusterOptions {
   bool accept_invitations = true;
 };
 
-// Requests on the service streams, in addition to those of the snapshot mover.
+// Requests on the service streams, in addition to those of the snapshot transfer.
 inline constexpr raft::ServiceKind kForwardKind = 2;
 inline constexpr raft::ServiceKind kForwardAnswerKind = kForwardKind | raft::kServiceReply;
 inline constexpr raft::ServiceKind kTimeKind = 3;  // the replicated clock, fixed64 us
@@ -59,7 +63,6 @@ inline constexpr raft::ServiceKind kHealthKind = 8;
 inline constexpr raft::ServiceKind kSyncedKind = 11;  // up to where is the log on your disk?
 
 class HealthCheck;
-class Pubsub;
 
 class Cluster final : public raft::Peers,
                       public raft::TransportHandler,
@@ -114,11 +117,11 @@ class Cluster final : public raft::Peers,
   void SetHealthCheck(HealthCheck* health) { health_ = health; }
   // Sets the object that exchanges published messages with the other nodes. It must outlive the cluster's
   // threads. Call this before Start.
-  void SetPubsub(Pubsub* pubsub);
+  void SetPubsub(pubsub::Pubsub* pubsub);
   // Sets the function that lets this node rejoin under its id after it lost its log. It must not
   // wait. Call this before Start.
-  void SetComeBack(std::function<void(std::vector<commands::HostPort>)> come_back) {
-    come_back_ = std::move(come_back);
+  void SetRejoin(std::function<void(std::vector<commands::HostPort>)> rejoin) {
+    rejoin_ = std::move(rejoin);
   }
   // The operator gives up the missing initial members. kInvalidArgument: the cluster exists
   // already.
@@ -128,7 +131,7 @@ class Cluster final : public raft::Peers,
   bool accept_invitations() const { return accept_invitations_; }
 
   raft::Transport& transport() { return transport_; }
-  raft::SnapshotMover& mover() { return mover_; }
+  raft::SnapshotTransfer& transfer() { return snapshot_transfer_; }
   const LagTimes& lag_times() const { return lag_times_; }
   const raft::Member& self() const { return options_.self; }
   size_t voters_max() const { return options_.voters_max; }
@@ -137,13 +140,13 @@ class Cluster final : public raft::Peers,
 
   // --- raft::Peers ---
   void Send(raft::Message message) override;
-  void SendSnapshot(raft::Message message) override { mover_.Send(std::move(message)); }
+  void SendSnapshot(raft::Message message) override { snapshot_transfer_.Send(std::move(message)); }
   Status Forward(raft::NodeId leader, std::string proposals) override;
   void AnswerForward(raft::NodeId origin, std::string answer) override;
   void MembersChanged(const raft::Membership& changed) override;
   void TellTime(int64_t leader_us) override;
   void AskSynced(raft::NodeId peer, raft::LogIndex wanted) override;
-  raft::LogIndex WantedLogEnd() const override { return mover_.LowestServedIndex(); }
+  raft::LogIndex WantedLogEnd() const override { return snapshot_transfer_.LowestServedIndex(); }
   void LeaderChanged(bool leading) override;
 
   // --- raft::TransportHandler ---
@@ -209,8 +212,8 @@ class Cluster final : public raft::Peers,
   void MaintainOutside() KIWI_EXCLUDES(members_mu_);
   bool IsNewer(raft::NodeId id) KIWI_EXCLUDES(members_mu_);
   void AnswerJoin(raft::NodeId from, const std::string& request);
-  JoinAnswer TakeIn(const std::string& request);
-  Result<raft::NodeId> TakeInAs(JoinRequest request);
+  JoinAnswer AdmitMember(const std::string& request);
+  Result<raft::NodeId> AdmitMemberAs(JoinRequest request);
   Result<raft::NodeId> TakeBack(const raft::NodeStatus& status, const raft::Member& known,
                                 raft::Member member);
 
@@ -219,13 +222,13 @@ class Cluster final : public raft::Peers,
   raft::Storage* const log_;
   Clock* const clock_;
   raft::Transport transport_;
-  raft::SnapshotMover mover_;
+  raft::SnapshotTransfer snapshot_transfer_;
   AdminThread admin_;
   LagTimes lag_times_;
   std::function<Status(const Invitation&)> invited_;
   HealthCheck* health_ = nullptr;
-  Pubsub* pubsub_ = nullptr;
-  std::function<void(std::vector<commands::HostPort>)> come_back_;
+  pubsub::Pubsub* pubsub_ = nullptr;
+  std::function<void(std::vector<commands::HostPort>)> rejoin_;
   int64_t next_invitation_ns_ = 0;  // Maintain's thread
   int64_t say_missing_ns_ = 0;      // Maintain's thread
   bool coming_back_ = false;        // Maintain's thread
@@ -256,9 +259,9 @@ class Cluster final : public raft::Peers,
   // Members according to a newer membership than this node's.
   std::vector<raft::PeerIdentity> newer_ KIWI_GUARDED_BY(members_mu_);
   // only for a node that took no part yet
-  std::optional<Formation> formation_ KIWI_GUARDED_BY(members_mu_);
+  std::optional<Bootstrap> bootstrap_ KIWI_GUARDED_BY(members_mu_);
   // A member that knows another log for this node's id; port 0: none.
-  commands::HostPort comes_back_by_ KIWI_GUARDED_BY(members_mu_);
+  commands::HostPort rejoins_by_ KIWI_GUARDED_BY(members_mu_);
   std::string invitation_refusal_ KIWI_GUARDED_BY(members_mu_);  // last logged refusal
   // True once the cluster exists. Before, any new log may take a member's place.
   bool Begun() const { return options_.joined.index > 0 || node_->log_used(); }
@@ -267,4 +270,4 @@ class Cluster final : public raft::Peers,
   void NoteNewer(const raft::PeerIdentity& peer) KIWI_REQUIRES(members_mu_);
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

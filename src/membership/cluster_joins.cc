@@ -6,7 +6,7 @@
 #include "membership/cluster.h"
 #include "membership/impl.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 constexpr int64_t kInviteEveryNs = 1'000'000'000;
@@ -23,10 +23,10 @@ bool IsNew(const raft::Core::PeerProgress& peer) { return peer.learner && peer.m
 void Cluster::AnswerJoin(raft::NodeId from, const std::string& request) {
   // If it has hung up, it asks again.
   (void)transport_.SendService(from, kJoinKind | raft::kServiceReply,
-                               EncodeJoinAnswer(TakeIn(request)));
+                               EncodeJoinAnswer(AdmitMember(request)));
 }
 
-JoinAnswer Cluster::TakeIn(const std::string& request) {
+JoinAnswer Cluster::AdmitMember(const std::string& request) {
   Result<JoinRequest> decoded = DecodeJoinRequest(request);
   JoinAnswer answer;
   if (!decoded.ok()) {
@@ -47,7 +47,7 @@ JoinAnswer Cluster::TakeIn(const std::string& request) {
     }
     return answer;
   }
-  const Result<raft::NodeId> id = TakeInAs(*std::move(decoded));
+  const Result<raft::NodeId> id = AdmitMemberAs(*std::move(decoded));
   if (id.ok()) {
     answer.verdict = JoinVerdict::kAccepted;
     answer.id = *id;
@@ -60,7 +60,7 @@ JoinAnswer Cluster::TakeIn(const std::string& request) {
   return answer;
 }
 
-Result<raft::NodeId> Cluster::TakeInAs(JoinRequest request) {
+Result<raft::NodeId> Cluster::AdmitMemberAs(JoinRequest request) {
   const raft::NodeStatus status = node_->GetStatus();
   raft::Member& member = request.member;
   for (const raft::Member& known : status.membership.members) {
@@ -72,7 +72,7 @@ Result<raft::NodeId> Cluster::TakeInAs(JoinRequest request) {
   if (member.id < next || member.id - next > kIdStrideMax) member.id = next;
   KIWI_LOG(kInfo, "adding a node to the cluster id={} address={}:{}", member.id, member.raft_host,
            member.raft_port);
-  KIWI_RETURN_IF_ERROR(AddNode(member, kTakeInMs));
+  KIWI_RETURN_IF_ERROR(AddNode(member, kAdmitMemberMs));
   return member.id;
 }
 
@@ -93,7 +93,7 @@ Result<raft::NodeId> Cluster::TakeBack(const raft::NodeStatus& status, const raf
   const JoinGate::TakingIn taking_in(gate_);
   KIWI_RETURN_IF_ERROR(taking_in.status());
   if (status.first_index <= 1) {
-    KIWI_RETURN_IF_ERROR(node_->CheckpointAndCompact(kTakeInMs, stopping_));
+    KIWI_RETURN_IF_ERROR(node_->CheckpointAndCompact(kAdmitMemberMs, stopping_));
   }
   KIWI_LOG(kWarn, "a member has lost its log and rejoins as a learner node={} address={}:{}",
            known.id, member.raft_host, member.raft_port);
@@ -101,7 +101,7 @@ Result<raft::NodeId> Cluster::TakeBack(const raft::NodeStatus& status, const raf
   raft::ConfChange change;
   change.steps.push_back({.type = raft::ConfChangeType::kAddLearner, .node = member.id});
   change.members.push_back(member);
-  KIWI_RETURN_IF_ERROR(Change(change, kTakeInMs));
+  KIWI_RETURN_IF_ERROR(Change(change, kAdmitMemberMs));
   return member.id;
 }
 
@@ -181,4 +181,4 @@ void Cluster::OnInvited(raft::NodeId from, const std::string& payload) {
   KIWI_LOG(kWarn, "dropped an invitation to a cluster: too many tasks are waiting");
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -6,7 +6,7 @@
 #include "base/log.h"
 #include "membership/cluster.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 // The others may have been started a moment later.
@@ -28,9 +28,9 @@ void Cluster::OnPeerIdentity(const raft::PeerIdentity& peer) {
   {
     MutexLock lock(members_mu_);
     if (peer.knows == options_.self.incarnation) refused_by_.erase(peer.id);  // it was behind
-    if (formation_) formation_->Heard(peer);
-    if (formation_ && formation_->formed_without()) comes_back_by_ = {peer.host, peer.port};
-    if (formation_ && new_log && formation_->MayBegin()) begun = formation_->Begun();
+    if (bootstrap_) bootstrap_->Heard(peer);
+    if (bootstrap_ && bootstrap_->formed_without()) rejoins_by_ = {peer.host, peer.port};
+    if (bootstrap_ && new_log && bootstrap_->MayBegin()) begun = bootstrap_->Begun();
     NoteNewer(peer);
   }
   if (begun && *begun != node_->membership()) {
@@ -39,13 +39,13 @@ void Cluster::OnPeerIdentity(const raft::PeerIdentity& peer) {
     node_->BeginCluster(*begun);
   }
   // Recorded while this node was down.
-  if (!new_log && !node_->takes_part() && peer.knows == options_.self.incarnation) {
-    node_->TakePart();
+  if (!new_log && !node_->log_identity_verified() && peer.knows == options_.self.incarnation) {
+    node_->MarkLogIdentityVerified();
   }
 }
 
 void Cluster::OnToldOtherLog(raft::NodeId by) {
-  if (node_->takes_part() && node_->log_used()) {
+  if (node_->log_identity_verified() && node_->log_used()) {
     // A leader that this node follows knows its log: whoever refuses it has not heard of that yet.
     if (node_->leader() == raft::kNoNode) OnRefused(by, Retired::kReplaced);
     return;
@@ -55,7 +55,7 @@ void Cluster::OnToldOtherLog(raft::NodeId by) {
                                  [by](const raft::Member& member) { return member.id == by; });
   if (peer == members_.end()) return;
   const raft::PeerAddress address = AddressOf(*peer);
-  comes_back_by_ = {address.host, address.port};
+  rejoins_by_ = {address.host, address.port};
 }
 
 void Cluster::MaintainOutside() {
@@ -63,22 +63,22 @@ void Cluster::MaintainOutside() {
   std::string missing;
   {
     MutexLock lock(members_mu_);
-    if (comes_back_by_.port != 0) contacts.push_back(comes_back_by_);
+    if (rejoins_by_.port != 0) contacts.push_back(rejoins_by_);
     for (const raft::Member& member : members_) {
       const raft::PeerAddress address = AddressOf(member);
       if (!contacts.empty()) contacts.push_back({address.host, address.port});
     }
-    for (const raft::NodeId id : formation_ ? formation_->Missing() : std::vector<raft::NodeId>()) {
+    for (const raft::NodeId id : bootstrap_ ? bootstrap_->Missing() : std::vector<raft::NodeId>()) {
       missing += (missing.empty() ? "" : ",") + std::to_string(id);
     }
   }
   if (!contacts.empty()) {
-    if (std::exchange(coming_back_, true) || !come_back_) return;
+    if (std::exchange(coming_back_, true) || !rejoin_) return;
     KIWI_LOG(
         kWarn,
         "this node's log was lost or replaced, refusing clients and rejoining the cluster node={}",
         options_.self.id);
-    return come_back_(std::move(contacts));
+    return rejoin_(std::move(contacts));
   }
   const int64_t now_ns = clock_->MonotonicNs();
   if (say_missing_ns_ == 0) say_missing_ns_ = now_ns + kSayMissingFirstNs;
@@ -96,11 +96,11 @@ Status Cluster::BeginWithoutMissing() {
   raft::Membership begun;
   {
     MutexLock lock(members_mu_);
-    if (!formation_ || node_->log_used() || formation_->formed_without()) {
+    if (!bootstrap_ || node_->log_used() || bootstrap_->formed_without()) {
       return {StatusCode::kInvalidArgument,
               "the cluster exists already, and this node is rejoining it"};
     }
-    begun = formation_->Begun();
+    begun = bootstrap_->Begun();
   }
   KIWI_LOG(kWarn,
            "forming the cluster without all initial members, as an operator has asked node={}",
@@ -146,4 +146,4 @@ Status Cluster::Send(raft::NodeId to, raft::ServiceKind kind, std::string payloa
   return transport_.SendService(to, kind, std::move(payload));
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

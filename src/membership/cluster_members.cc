@@ -8,7 +8,7 @@
 #include "membership/cluster.h"
 #include "membership/impl.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 // A learner so close behind the leader's log votes without holding up anybody.
@@ -29,7 +29,7 @@ raft::ConfChange OneStep(raft::ConfChangeType type, raft::NodeId id) {
 
 void Cluster::Maintain() {
   ForgetLeaving();
-  if (!node_->takes_part()) return MaintainOutside();
+  if (!node_->log_identity_verified()) return MaintainOutside();
   if (!node_->is_leader()) return;
   const raft::NodeStatus status = node_->GetStatus();
   lag_times_.Note(clock_->MonotonicNs() / 1'000'000, status.last_index);
@@ -63,7 +63,7 @@ void Cluster::CompactForJoiners(const raft::NodeStatus& status) {
                                  [](const auto& peer) { return peer.learner && peer.match == 0; });
   if (!waits || compacting_.exchange(true)) return;
   const bool posted = admin_.Post([this] {
-    if (const Status s = node_->CheckpointAndCompact(kTakeInMs, stopping_); !s.ok()) {
+    if (const Status s = node_->CheckpointAndCompact(kAdmitMemberMs, stopping_); !s.ok()) {
       KIWI_LOG(kWarn,
                "cannot write the checkpoint that a new learner needs, trying again error=\"{}\"",
                s.ToString());
@@ -243,4 +243,4 @@ Status Cluster::Change(const raft::ConfChange& change, int64_t timeout_ms) {
   return {};
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -7,7 +7,7 @@
 #include "membership/cluster.h"
 #include "pubsub/pubsub.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 // Merges a reported record with the known one. If clients cannot connect by TCP, keeps the client
@@ -79,7 +79,7 @@ void Cluster::OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) {
     std::erase(connected_, peer);
   }
   end == raft::ServiceEnd::kOurs ? pubsub_->OnPeerDown(peer) : pubsub_->OnPeerSilent(peer);
-  mover_.OnServiceDown(peer, end);
+  snapshot_transfer_.OnServiceDown(peer, end);
 }
 
 void Cluster::OnMemberTold(raft::NodeId from, std::string_view payload) {
@@ -203,4 +203,4 @@ raft::PeerAddress Cluster::AddressOf(const raft::Member& member) const {
   return address;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -6,7 +6,7 @@
 #include "base/coding.h"
 #include "membership/impl.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 constexpr int64_t kFreshNs = 1000 * kNsPerMs;    // a proof counts for so long
@@ -130,4 +130,4 @@ void HealthCheck::OnAnswer(raft::NodeId from, std::string_view answer) {
   proofs_->changed.NotifyAll();
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

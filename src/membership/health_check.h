@@ -19,7 +19,7 @@
 #include "membership/own_node.h"
 #include "raft/core/types.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 // Thread-safe.
 class HealthCheck {
@@ -63,4 +63,4 @@ class HealthCheck {
   mutable int64_t behind_since_ns_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

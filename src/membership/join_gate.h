@@ -5,7 +5,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 // Thread-safe; never waits.
 class JoinGate {
@@ -71,4 +71,4 @@ class JoinGate {
   int taking_in_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

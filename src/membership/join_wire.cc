@@ -6,7 +6,7 @@
 #include "config/members.h"
 #include "membership/impl.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 constexpr uint8_t kFormat = 1;
@@ -164,4 +164,4 @@ Result<Invitation> DecodeInvitation(std::string_view in) {
   return invitation;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -8,7 +8,7 @@
 #include "base/status.h"
 #include "raft/core/message.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 enum class JoinVerdict : uint8_t {
   kAccepted,  // the node is a learner: see id and membership
@@ -56,4 +56,4 @@ Result<JoinAnswer> DecodeJoinAnswer(std::string_view in);
 std::string EncodeInvitation(const Invitation& invitation);
 Result<Invitation> DecodeInvitation(std::string_view in);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

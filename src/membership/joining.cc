@@ -11,7 +11,7 @@
 #include "membership/impl.h"
 #include "membership/own_start.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 using commands::HostPort;
@@ -62,7 +62,7 @@ Joining::Joining(const OwnNode& own, std::function<void()> request_restart)
   Cluster* const cluster = own_.cluster;
   if (cluster == nullptr) return;
   cluster->SetInvited([this](const Invitation& invitation) { return Follow(invitation); });
-  cluster->SetComeBack([this, cluster](std::vector<HostPort> contacts) {
+  cluster->SetRejoin([this, cluster](std::vector<HostPort> contacts) {
     JoinInBackground(cluster->self(), std::move(contacts), Demand::kNothing);
   });
 }
@@ -118,10 +118,10 @@ Status Joining::Join(const std::vector<HostPort>& contacts) {
     while (giving_way_ > 0) changed_.Wait(mu_);
   }
   // Before it looks for keys: nobody writes any from here on.
-  own_.gate->Close(ClientGate::kJoining);
+  own_.gate->Close(request::ClientGate::kJoining);
   Status joined =
       AskUntil(own_.clock->MonotonicNs() + kJoinMs * kNsPerMs, cluster->self(), contacts);
-  if (!joined.ok()) own_.gate->Open(ClientGate::kJoining);
+  if (!joined.ok()) own_.gate->Open(request::ClientGate::kJoining);
   operator_joins_ = false;
   return joined;
 }
@@ -206,7 +206,7 @@ Result<JoinAnswer> Joining::AskInviter(const Invitation& invitation) {
 
 void Joining::JoinInBackground(const raft::Member& self, std::vector<HostPort> contacts,
                                Demand demand) {
-  own_.gate->Close(ClientGate::kMustJoin);
+  own_.gate->Close(request::ClientGate::kMustJoin);
   if (Cluster* const cluster = own_.cluster; cluster != nullptr) {
     cluster->gate().AcceptNobody();
   }
@@ -267,7 +267,7 @@ Status Joining::JoinBy(Demand demand, FunctionRef<Result<JoinAnswer>()> find) {
     cluster->gate().EndJoining();
     return answer.status();
   }
-  own_.gate->Close(ClientGate::kJoining);
+  own_.gate->Close(request::ClientGate::kJoining);
   KIWI_LOG(kInfo, "accepted by a cluster, restarting as its member node={} cluster={} members={}",
            answer->id, answer->membership.cluster_id, answer->membership.members.size());
   {
@@ -284,7 +284,7 @@ Result<JoinAnswer> Joining::AskLeader(const raft::Member& self, HostPort contact
                                       int64_t deadline_ns, const GivenUp& given_up) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
   const raft::Member& own = cluster->self();
-  JoinRequest request{.member = self, .returns = !own_.node().takes_part()};
+  JoinRequest request{.member = self, .returns = !own_.node().log_identity_verified()};
   request.member.incarnation = next_log_;
   for (int i = 0; i < kRedirectsMax; ++i) {
     if (contact.host == own.raft_host && contact.port == own.raft_port) {
@@ -323,7 +323,7 @@ Status Joining::Commit() {
                 std::string(empty.message()) + ". The cluster still expects it as node " + id +
                 ": run RAFT.NODE REMOVE " + id + " there, or RAFT.CLUSTER JOIN here again"};
   }
-  return WriteIdentity(own_.engine->dir(), accepted_->identity);
+  return datadir::WriteIdentity(own_.engine->dir(), accepted_->identity);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -20,7 +20,7 @@
 #include "datadir/identity.h"
 #include "membership/own_node.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 // Thread-safe. The cluster that it joins is always another one than own.cluster's.
 class Joining {
@@ -53,7 +53,7 @@ class Joining {
  private:
   using GivenUp = std::function<bool()>;
   struct Accepted {
-    Identity identity;
+    datadir::Identity identity;
     Demand demand;
   };
 
@@ -92,4 +92,4 @@ class Joining {
   std::thread background_ KIWI_GUARDED_BY(mu_);
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -8,7 +8,7 @@
 #include "base/mutex.h"
 #include "raft/core/types.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 // Thread-safe.
 class LagTimes {
@@ -45,4 +45,4 @@ class LagTimes {
   std::deque<Sample> samples_ KIWI_GUARDED_BY(mu_);
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -7,7 +7,7 @@
 
 #include "base/log.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 constexpr int64_t kChangeMs = 10'000;
@@ -20,8 +20,8 @@ bool Contains(const std::vector<raft::NodeId>& ids, raft::NodeId id) {
 std::string PartOf(const raft::NodeStatus& status, bool removed) {
   const raft::Membership& conf = status.membership;
   if (removed) return "removed";
-  if (!status.takes_part) return "waiting";
-  if (status.distrusted) return "distrusted";
+  if (!status.log_identity_verified) return "waiting";
+  if (status.log_maybe_truncated) return "log_maybe_truncated";
   if (Contains(conf.voters, status.id) || Contains(conf.voters_outgoing, status.id)) return "voter";
   if (Contains(conf.learners, status.id)) return "learner";
   return conf.voters.empty() ? "joining" : "removed";
@@ -29,22 +29,22 @@ std::string PartOf(const raft::NodeStatus& status, bool removed) {
 
 }  // namespace
 
-GroupAdmin::GroupAdmin(const OwnNode& own, std::function<void()> request_restart)
+MembershipAdmin::MembershipAdmin(const OwnNode& own, std::function<void()> request_restart)
     : own_(own), joining_(own, std::move(request_restart)) {}
 
 // --- what there is ---
 
-commands::GroupReport GroupAdmin::Report() {
+commands::ClusterReport MembershipAdmin::Report() {
   const raft::NodeStatus status = own_.node().GetStatus();
   Cluster* const cluster = own_.cluster;
-  commands::GroupReport report;
+  commands::ClusterReport report;
   report.cluster_id = status.membership.cluster_id;
   report.node_id = status.id;
   report.leader_id = status.leader;
   report.part = PartOf(status, cluster != nullptr && cluster->removed());
   DescribeMembers(status, &report);
   if (cluster == nullptr) return report;
-  for (const raft::SnapshotProgress& snapshot : cluster->mover().progress()) {
+  for (const raft::SnapshotProgress& snapshot : cluster->transfer().progress()) {
     report.snapshots.push_back(
         {.peer = snapshot.peer,
          .sending = snapshot.direction == raft::SnapshotProgress::Direction::kSending,
@@ -55,7 +55,8 @@ commands::GroupReport GroupAdmin::Report() {
   return report;
 }
 
-void GroupAdmin::DescribeMembers(const raft::NodeStatus& status, commands::GroupReport* report) {
+void MembershipAdmin::DescribeMembers(const raft::NodeStatus& status,
+                                      commands::ClusterReport* report) {
   Cluster* const cluster = own_.cluster;
   const int64_t lag_now_ms = own_.clock->MonotonicNs() / 1'000'000;
   const int64_t link_now_ms = SystemClock().MonotonicNs() / 1'000'000;  // as the transport's
@@ -96,7 +97,7 @@ void GroupAdmin::DescribeMembers(const raft::NodeStatus& status, commands::Group
 
 // --- changes ---
 
-Status GroupAdmin::TransferLeader(uint64_t id) {
+Status MembershipAdmin::TransferLeader(uint64_t id) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
   raft::Node& node = own_.node();
   if (!node.is_leader()) return cluster->NotLeader();
@@ -114,8 +115,8 @@ Status GroupAdmin::TransferLeader(uint64_t id) {
   return {};
 }
 
-Status GroupAdmin::AddNode(uint64_t id, const commands::HostPort& raft,
-                           const commands::HostPort& client) {
+Status MembershipAdmin::AddNode(uint64_t id, const commands::HostPort& raft,
+                                const commands::HostPort& client) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
   return cluster->AddNode({.id = id,
                            .raft_host = raft.host,
@@ -125,26 +126,26 @@ Status GroupAdmin::AddNode(uint64_t id, const commands::HostPort& raft,
                           kChangeMs);
 }
 
-Status GroupAdmin::PromoteNode(uint64_t id, bool force) {
+Status MembershipAdmin::PromoteNode(uint64_t id, bool force) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
   return cluster->PromoteNode(id, force, kChangeMs);
 }
 
-Status GroupAdmin::RemoveNode(uint64_t id, bool force) {
+Status MembershipAdmin::RemoveNode(uint64_t id, bool force) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
   KIWI_LOG(kInfo, "removing a node id={} force={}", id, force);
   return cluster->RemoveNode(id, force, kChangeMs);
 }
 
-Status GroupAdmin::SetAddress(uint64_t id, const commands::HostPort& raft) {
+Status MembershipAdmin::SetAddress(uint64_t id, const commands::HostPort& raft) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, own_.WithPeers());
   return cluster->SetAddress(id, raft.host, raft.port, kChangeMs);
 }
 
-Status GroupAdmin::AcceptLoss() {
+Status MembershipAdmin::AcceptLoss() {
   Cluster* const cluster = own_.cluster;
-  const bool begins = cluster != nullptr && !own_.node().takes_part();
+  const bool begins = cluster != nullptr && !own_.node().log_identity_verified();
   return begins ? cluster->BeginWithoutMissing() : own_.engine->AcceptLoss();
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

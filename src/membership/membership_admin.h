@@ -8,15 +8,15 @@
 #include "membership/joining.h"
 #include "membership/own_node.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 // Thread-safe.
-class GroupAdmin final : public commands::GroupView {
+class MembershipAdmin final : public commands::MembershipView {
  public:
   // All outlive it. request_restart: as Joining's.
-  GroupAdmin(const OwnNode& own, std::function<void()> request_restart);
+  MembershipAdmin(const OwnNode& own, std::function<void()> request_restart);
 
-  commands::GroupReport Report() override;
+  commands::ClusterReport Report() override;
   Status TransferLeader(uint64_t id) override;
   Status AddNode(uint64_t id, const commands::HostPort& raft,
                  const commands::HostPort& client) override;
@@ -31,10 +31,10 @@ class GroupAdmin final : public commands::GroupView {
   Joining& joining() { return joining_; }
 
  private:
-  void DescribeMembers(const raft::NodeStatus& status, commands::GroupReport* report);
+  void DescribeMembers(const raft::NodeStatus& status, commands::ClusterReport* report);
 
   const OwnNode own_;
   Joining joining_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -8,14 +8,14 @@
 #include "request/admission/dispatcher.h"
 #include "request/apply/engine.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 // All of it outlives who gets it.
 struct OwnNode {
-  Engine* engine = nullptr;
+  request::Engine* engine = nullptr;
   Cluster* cluster = nullptr;  // null: there is no raft.port
-  ClientGate* gate = nullptr;
-  const Dispatcher* dispatcher = nullptr;
+  request::ClientGate* gate = nullptr;
+  const request::Dispatcher* dispatcher = nullptr;
   Clock* clock = nullptr;
 
   raft::Node& node() const { return engine->node(); }
@@ -28,4 +28,4 @@ struct OwnNode {
   }
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -11,13 +11,13 @@
 #include "raft/node/entry_codec.h"
 #include "request/admission/removal.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 constexpr uint64_t kPieceBytes = 64 << 10;
 // Settings and users of its configuration, and the wall clock's new time.
-constexpr std::string_view kOwnCommands[] = {commands::kConfigCommand, commands::kFileUsersCommand,
-                                             kExpireCommand};
+constexpr std::string_view kOwnCommands[] = {commands::kConfigCommand, acl::kFileUsersCommand,
+                                             request::kExpireCommand};
 
 // True for an update of the node's own record.
 bool IsOwnUpdate(const raft::Entry& entry) {
@@ -63,4 +63,4 @@ Status CheckOnlyOwnStart(const raft::LogReader& log) {
   return {};
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

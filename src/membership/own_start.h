@@ -4,10 +4,10 @@
 #include "base/status.h"
 #include "raft/core/storage.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 // Returns ok if the log contains only such entries. kInvalidArgument: there are other entries, or
 // there were some before the last checkpoint. Stops reading at the first entry of a client.
 Status CheckOnlyOwnStart(const raft::LogReader& log);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

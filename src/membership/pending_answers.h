@@ -11,7 +11,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 // Thread-safe. Answers may arrive after their waiting thread has left, or during shutdown, so
 // everyone who may answer holds a shared_ptr.
@@ -59,4 +59,4 @@ class PendingAnswers : public std::enable_shared_from_this<PendingAnswers> {
   std::map<uint64_t, std::optional<Result<std::string>>> open_ KIWI_GUARDED_BY(mu_);
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

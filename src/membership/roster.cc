@@ -5,7 +5,7 @@
 
 #include "base/hash.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 // Links carry a sign of life at least each half second.
@@ -115,4 +115,4 @@ commands::ClusterState Roster::Describe(const raft::Transport* transport) const 
   return cluster;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

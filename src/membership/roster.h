@@ -11,7 +11,7 @@
 #include "raft/node/node.h"
 #include "raft/transport/transport.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 
 struct ClientAddress {
   std::string host;
@@ -46,4 +46,4 @@ class Roster {
   ClientAddress last_address_;  // of the last leader; Maintain's thread
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

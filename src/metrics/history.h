@@ -12,12 +12,12 @@
 namespace kiwi::metrics {
 
 // Thread-safe.
-template <size_t kFigures>
+template <size_t kStats>
 class History {
  public:
   struct Sample {
     int64_t unix_ms = 0;
-    std::array<double, kFigures> figures{};
+    std::array<double, kStats> stats{};
   };
   // What is kept at most, whatever the options say: with the figures of a server less than 1 MiB.
   static constexpr size_t kSamplesMax = 10'000;

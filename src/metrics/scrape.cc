@@ -23,9 +23,9 @@ prometheus::MetricType TypeOf(Kind kind) {
 
 }  // namespace
 
-Scrape::Scrape(std::span<const FamilyRow> rows) : rows_(rows) {
+Scrape::Scrape(std::span<const FamilySpec> rows) : rows_(rows) {
   families_.reserve(rows.size());
-  for (const FamilyRow& row : rows) {
+  for (const FamilySpec& row : rows) {
     prometheus::MetricFamily& family = families_.emplace_back();
     family.name = row.name;
     family.help = row.help;

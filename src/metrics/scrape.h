@@ -20,7 +20,7 @@ namespace kiwi::metrics {
 enum class Kind : uint8_t { kCounter, kGauge, kHistogram };
 
 // One row of a table: all that is the same for every sample of a family.
-struct FamilyRow {
+struct FamilySpec {
   std::string_view name;  // kiwi_<what>_<base unit>; a counter's ends with _total
   Kind kind = Kind::kGauge;
   std::string_view labels;  // names, separated by commas; for people
@@ -33,7 +33,7 @@ using Label = std::pair<std::string_view, std::string_view>;
 class Scrape {
  public:
   // The table outlives it.
-  explicit Scrape(std::span<const FamilyRow> rows);
+  explicit Scrape(std::span<const FamilySpec> rows);
 
   void Add(size_t row, std::initializer_list<Label> labels, double value) {
     Add(row, std::span<const Label>(labels.begin(), labels.size()), value);
@@ -56,7 +56,7 @@ class Scrape {
  private:
   prometheus::ClientMetric& NewSample(size_t row, std::span<const Label> labels);
 
-  std::span<const FamilyRow> rows_;
+  std::span<const FamilySpec> rows_;
   std::vector<prometheus::MetricFamily> families_;
 };
 

@@ -33,7 +33,7 @@ Status NetworkError(const char* what, int error) {
 void EndOutput(int fd) {
   ::shutdown(fd, SHUT_WR);
   char sink[4096];
-  for (int i = 0; i<kMaxDiscards&& ::recv(fd, sink, sizeof sink, MSG_DONTWAIT)> 0; ++i) {
+  for (int i = 0; i < kMaxDiscards && ::recv(fd, sink, sizeof sink, MSG_DONTWAIT) > 0; ++i) {
   }
 }
 

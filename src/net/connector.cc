@@ -65,8 +65,7 @@ class Attempt {
     }
     timeout_ms_ = static_cast<uint64_t>(std::max<int64_t>(1, timeout_ms));
     // From the loop itself, so that the caller is never called back from inside its call.
-    uv_timer_start(
-        &timer_, [](uv_timer_t* t) { static_cast<Attempt*>(t->data)->OnBegun(); }, 0, 0);
+    uv_timer_start(&timer_, [](uv_timer_t* t) { static_cast<Attempt*>(t->data)->OnBegun(); }, 0, 0);
   }
 
  private:

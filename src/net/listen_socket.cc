@@ -58,7 +58,7 @@ bool ParseAddress(std::string_view text, int port, sockaddr_storage* storage, so
 
 // A file that nobody answers on was left behind by a server that is gone.
 Status RemoveStaleSocketFile(const std::string& path, const sockaddr_un& address) {
-  struct stat info {};
+  struct stat info{};
   if (::lstat(path.c_str(), &info) != 0) return Status::Ok();
   if (!S_ISSOCK(info.st_mode)) {
     return Status(StatusCode::kNetwork, "exists and is not a socket; remove it or name another");

@@ -5,13 +5,13 @@
 #include "base/glob.h"
 #include "protocol/reply_writer.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 namespace {
 
 using protocol::ReplyWriter;
 
-PushMessage Encode(std::string_view type, std::string_view pattern, std::string_view channel,
-                   std::string_view message) {
+connection::PushMessage Encode(std::string_view type, std::string_view pattern,
+                               std::string_view channel, std::string_view message) {
   constexpr size_t kFraming = 64;
   auto bytes = std::make_shared<std::string>();
   bytes->reserve(kFraming + pattern.size() + channel.size() + message.size());
@@ -25,7 +25,7 @@ PushMessage Encode(std::string_view type, std::string_view pattern, std::string_
   return bytes;
 }
 
-void SendToAll(const Channel& channel, const PushMessage& message) {
+void SendToAll(const Channel& channel, const connection::PushMessage& message) {
   for (const Subscription* subscription : channel.subscribers) subscription->queue->Add(message);
 }
 
@@ -124,4 +124,4 @@ std::vector<SubscriberCount> Channels::TakeChanges() {
   return list;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

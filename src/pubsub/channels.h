@@ -17,7 +17,7 @@
 #include "commands/views/pubsub_view.h"
 #include "connection/push_queue.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 
 using commands::SubscriptionKind;
 
@@ -25,9 +25,9 @@ struct Channel;
 
 // One client's subscription to one name. The client owns it; the rest is guarded by Channels.
 struct Subscription {
-  explicit Subscription(std::shared_ptr<PushQueue> client) : queue(std::move(client)) {}
+  explicit Subscription(std::shared_ptr<connection::PushQueue> client) : queue(std::move(client)) {}
 
-  const std::shared_ptr<PushQueue> queue;
+  const std::shared_ptr<connection::PushQueue> queue;
   Channel* channel = nullptr;
   size_t place = 0;  // among the channel's subscribers
 };
@@ -87,4 +87,4 @@ class Channels {
   std::array<Names, commands::kSubscriptionKinds> changes_ KIWI_GUARDED_BY(mu_);
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

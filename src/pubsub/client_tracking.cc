@@ -5,12 +5,12 @@
 
 #include "pubsub/subscriptions.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 
 bool ClientTracking::Decide(const commands::Command& command) {
   const commands::TrackingOptions& options = client_->options;
   const bool given = caching_given_;
-  const bool is_client = command.parent != nullptr && command.parent->row->name == "client";
+  const bool is_client = command.parent != nullptr && command.parent->spec->name == "client";
   if (!is_client) caching_given_ = false;
   if (options.broadcast) return false;
   return options.opt_in ? given : !(options.opt_out && given);
@@ -50,10 +50,10 @@ void ClientTracking::Disable() {
 }
 
 void ClientTracking::Show() {
-  record_->SetFlag(ClientRecord::kTracking, on());
-  record_->SetFlag(ClientRecord::kTracksPrefixes, on() && client_->options.broadcast);
-  record_->SetFlag(ClientRecord::kRedirectBroken, false);
+  record_->SetFlag(connection::ClientRecord::kTracking, on());
+  record_->SetFlag(connection::ClientRecord::kTracksPrefixes, on() && client_->options.broadcast);
+  record_->SetFlag(connection::ClientRecord::kRedirectBroken, false);
   record_->tracking_redirect = on() ? static_cast<int64_t>(client_->options.redirect) : -1;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

@@ -7,7 +7,7 @@
 #include "commands/views/tracking_view.h"
 #include "pubsub/tracking.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 
 class Subscriptions;
 
@@ -16,7 +16,7 @@ class ClientTracking final : public commands::TrackingView {
  public:
   // All outlive it.
   ClientTracking(Tracking* tracking, Subscriptions* subscriptions,
-                 const std::shared_ptr<ClientRecord>* record)
+                 const std::shared_ptr<connection::ClientRecord>* record)
       : tracking_(tracking), subscriptions_(subscriptions), record_(*record) {}
   ~ClientTracking() override { Disable(); }
 
@@ -24,7 +24,7 @@ class ClientTracking final : public commands::TrackingView {
   // Returns true if the keys that the command reads, or the transaction that it executes, are tracked. Call
   // this once for a command: it uses up what CLIENT CACHING has said.
   bool Decide(const commands::Command& command);
-  // The command has read its keys, whose shards are held.
+  // The command has read its keys, whose stripes are held.
   void NoteRead(const commands::Command& command, commands::Args args);
 
   // --- commands::TrackingView ---
@@ -32,7 +32,9 @@ class ClientTracking final : public commands::TrackingView {
     return client_ == nullptr ? nullptr : &client_->options;
   }
   bool caching_given() const override { return caching_given_; }
-  bool redirect_broken() const override { return record_->Has(ClientRecord::kRedirectBroken); }
+  bool redirect_broken() const override {
+    return record_->Has(connection::ClientRecord::kRedirectBroken);
+  }
   void Enable(commands::TrackingOptions options) override;
   void Disable() override;
   void GiveCaching() override { caching_given_ = true; }
@@ -42,9 +44,9 @@ class ClientTracking final : public commands::TrackingView {
 
   Tracking* const tracking_;
   Subscriptions* const subscriptions_;
-  const std::shared_ptr<ClientRecord>& record_;
+  const std::shared_ptr<connection::ClientRecord>& record_;
   std::shared_ptr<const TrackedClient> client_;  // null: off
   bool caching_given_ = false;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

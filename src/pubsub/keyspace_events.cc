@@ -3,7 +3,7 @@
 #include <string>
 #include <utility>
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 
 using keyspace::EventClass;
 
@@ -28,7 +28,7 @@ void KeyspaceEvents::OnCommandDone(const keyspace::Db& db) {
   if (feed_.any()) feed_.NoteCommand(db, changed);
   if (!Wanted(~int64_t{0})) return;
   for (const commands::ChangedKey& change : changed) {
-    commands::ForEachKeyEvent(change, *db.moment().cause,
+    commands::ForEachKeyEvent(change, *db.access().cause,
                               [&](char event_class, std::string_view event) {
                                 Publish(event_class, event, change.db, change.key);
                               });
@@ -58,4 +58,4 @@ void KeyspaceEvents::Publish(char event_class, std::string_view event, int db,
   }
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

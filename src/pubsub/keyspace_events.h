@@ -11,14 +11,14 @@
 #include "pubsub/channels.h"
 #include "replication/feed.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 
 // Told of changes by the applier, and of missed keys by whoever runs reads.
 class KeyspaceEvents final : public keyspace::ChangeListener {
  public:
   // next: is told of all changes first. All outlive it.
   KeyspaceEvents(const keyspace::Keyspace* keyspace, const Channels* channels,
-                 ReplicationFeed* feed, keyspace::ChangeListener* next)
+                 replication::ReplicationFeed* feed, keyspace::ChangeListener* next)
       : keyspace_(*keyspace), channels_(*channels), feed_(*feed), next_(*next) {}
 
   // --- keyspace::ChangeListener ---
@@ -51,9 +51,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
 
   const keyspace::Keyspace& keyspace_;
   const Channels& channels_;
-  ReplicationFeed& feed_;
+  replication::ReplicationFeed& feed_;
   keyspace::ChangeListener& next_;
   std::vector<commands::ChangedKey> changed_;  // by the present command; the applier's
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

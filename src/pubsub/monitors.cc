@@ -6,7 +6,7 @@
 
 #include "commands/core/redact.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 namespace {
 
 // As Redis quotes arguments here.
@@ -33,13 +33,13 @@ void AppendQuoted(std::string_view text, std::string* out) {
 
 }  // namespace
 
-void Monitors::Add(std::shared_ptr<PushQueue> client) {
+void Monitors::Add(std::shared_ptr<connection::PushQueue> client) {
   MutexLock lock(mu_);
   clients_.push_back(std::move(client));
   any_ = true;
 }
 
-void Monitors::Remove(const PushQueue& client) {
+void Monitors::Remove(const connection::PushQueue& client) {
   MutexLock lock(mu_);
   std::erase_if(clients_, [&client](const auto& each) { return each.get() == &client; });
   any_ = !clients_.empty();
@@ -47,11 +47,11 @@ void Monitors::Remove(const PushQueue& client) {
 
 void Monitors::Tell(const commands::Command& command, commands::Args args, int db,
                     std::string_view client_address) {
-  if (const PushMessage line = Describe(command, args, db, client_address)) Send(line);
+  if (const connection::PushMessage line = Describe(command, args, db, client_address)) Send(line);
 }
 
-PushMessage Monitors::Describe(const commands::Command& command, commands::Args args, int db,
-                               std::string_view client_address) const {
+connection::PushMessage Monitors::Describe(const commands::Command& command, commands::Args args,
+                                           int db, std::string_view client_address) const {
   const bool skipped = command.Is(commands::kSkipMonitor) && !command.Is(commands::kScript);
   if (skipped || command.Is(commands::kAdmin)) return nullptr;
   const int64_t now_us = clock_->WallUs();
@@ -73,9 +73,9 @@ PushMessage Monitors::Describe(const commands::Command& command, commands::Args 
   return line;
 }
 
-void Monitors::Send(const PushMessage& line) {
+void Monitors::Send(const connection::PushMessage& line) {
   MutexLock lock(mu_);
-  for (const std::shared_ptr<PushQueue>& client : clients_) client->Add(line);
+  for (const std::shared_ptr<connection::PushQueue>& client : clients_) client->Add(line);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

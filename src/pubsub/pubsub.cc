@@ -8,7 +8,7 @@
 #include "base/log.h"
 #include "base/log_limiter.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 namespace {
 
 // Messages for a node that has not taken so many bytes are dropped: they share its lane with writes.
@@ -203,7 +203,7 @@ void Pubsub::OnPublished(raft::NodeId from, std::string_view payload) {
     return WarnMalformed(from);
   }
   Deliver(kind, channel, payload);
-  PushQueue::Wake();
+  connection::PushQueue::Wake();
 }
 
 void Pubsub::OnCounts(raft::NodeId from, std::string_view payload) {
@@ -234,4 +234,4 @@ void Pubsub::OnPeerSilent(raft::NodeId peer) {
   counts_.erase(peer);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

@@ -19,11 +19,11 @@
 #include "base/mutex.h"
 #include "base/string_hash.h"
 #include "commands/views/pubsub_view.h"
-#include "raft/snapshot/host.h"
 #include "pubsub/channels.h"
+#include "raft/snapshot/host.h"
 #include "replication/feed.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 
 // Requests on the service streams between nodes (docs/formats.md).
 inline constexpr raft::ServiceKind kPublishKind = 9;
@@ -37,7 +37,7 @@ class Pubsub final : public commands::PubsubView {
 
   Channels& channels() { return channels_; }
   // Before clients; it outlives their use. It gets all messages.
-  void SetFeed(ReplicationFeed* feed) { feed_ = feed; }
+  void SetFeed(replication::ReplicationFeed* feed) { feed_ = feed; }
 
   // --- commands::PubsubView ---
   uint64_t Publish(SubscriptionKind kind, std::string_view channel,
@@ -80,7 +80,7 @@ class Pubsub final : public commands::PubsubView {
 
   const bool counts_all_nodes_;
   raft::SnapshotWire* wire_ = nullptr;
-  ReplicationFeed* feed_ = nullptr;
+  replication::ReplicationFeed* feed_ = nullptr;
   Channels channels_;
   std::atomic<bool> any_peer_{false};    // in up_
   std::atomic<bool> any_behind_{false};  // a peer may be missing in informed_
@@ -97,4 +97,4 @@ class Pubsub final : public commands::PubsubView {
   std::set<raft::NodeId> informed_ KIWI_GUARDED_BY(telling_mu_);
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

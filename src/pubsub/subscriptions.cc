@@ -4,7 +4,7 @@
 
 #include "protocol/reply_writer.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 namespace {
 
 constexpr size_t kOverhead = 256;  // of a subscription beside its name, here and in Channels
@@ -18,7 +18,7 @@ Subscriptions::~Subscriptions() {
 
 void Subscriptions::MakeQueue() {
   if (queue_ != nullptr) return;
-  queue_ = std::make_shared<PushQueue>(client_, settings_);
+  queue_ = std::make_shared<connection::PushQueue>(client_, settings_);
   queue_->SetLoop(&client_->loop());
   record_->SetPushQueue(queue_);
 }
@@ -73,9 +73,9 @@ void Subscriptions::Clear() {
 
 void Subscriptions::WriteArrived(protocol::ReplyWriter& reply) {
   if (queue_ == nullptr) return;
-  std::vector<PushMessage> messages;
+  std::vector<connection::PushMessage> messages;
   (void)queue_->Take(&messages);  // if there were too many, the client will be closed
-  for (const PushMessage& message : messages) {
+  for (const connection::PushMessage& message : messages) {
     const size_t begin = reply.buffer().size();
     reply.buffer() += *message;
     if (reply.resp3() && message->front() == '*') reply.buffer()[begin] = '>';
@@ -97,9 +97,9 @@ void Subscriptions::Show() {
     record_->subscriptions[kind].store(Count(static_cast<SubscriptionKind>(kind)), kRelaxed);
   }
   record_->subscription_bytes.store(bytes_, kRelaxed);
-  if (record_->Has(ClientRecord::kMonitor) != is_monitor_) {
-    record_->SetFlag(ClientRecord::kMonitor, is_monitor_);
+  if (record_->Has(connection::ClientRecord::kMonitor) != is_monitor_) {
+    record_->SetFlag(connection::ClientRecord::kMonitor, is_monitor_);
   }
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

@@ -10,19 +10,19 @@
 #include <vector>
 
 #include "commands/views/pubsub_view.h"
-#include "pubsub/channels.h"
 #include "connection/client_registry.h"
-#include "pubsub/monitors.h"
 #include "connection/push_queue.h"
+#include "pubsub/channels.h"
+#include "pubsub/monitors.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 
 // Belongs to the thread that executes the client's batch, else to its loop.
 class Subscriptions final : public commands::SubscriptionsView {
  public:
   // All outlive it. record: shows the figures in CLIENT LIST.
-  Subscriptions(Channels* channels, Monitors* monitors, const ClientSettings* settings,
-                PushQueue::Receiver* client, ClientRecord* record)
+  Subscriptions(Channels* channels, Monitors* monitors, const connection::ClientSettings* settings,
+                connection::PushQueue::Receiver* client, connection::ClientRecord* record)
       : channels_(channels),
         monitors_(monitors),
         settings_(settings),
@@ -34,9 +34,9 @@ class Subscriptions final : public commands::SubscriptionsView {
   bool any() const { return subscribed() || monitors(); }
   bool subscribed() const { return names_ != nullptr && total() != 0; }
   bool monitors() const { return is_monitor_; }
-  void MakeQueue();                                  // unless there is one
-  PushQueue* queue() const { return queue_.get(); }  // null: it has never listened
-  const std::shared_ptr<PushQueue>& shared_queue() const { return queue_; }
+  void MakeQueue();                                              // unless there is one
+  connection::PushQueue* queue() const { return queue_.get(); }  // null: it has never listened
+  const std::shared_ptr<connection::PushQueue>& shared_queue() const { return queue_; }
   size_t bytes() const { return bytes_; }
   // Ends all of them. Messages that have arrived stay in the queue.
   void Clear();
@@ -60,13 +60,13 @@ class Subscriptions final : public commands::SubscriptionsView {
 
   Channels* const channels_;
   Monitors* const monitors_;
-  const ClientSettings* const settings_;
-  PushQueue::Receiver* const client_;
-  ClientRecord* const record_;
-  std::shared_ptr<PushQueue> queue_;
+  const connection::ClientSettings* const settings_;
+  connection::PushQueue::Receiver* const client_;
+  connection::ClientRecord* const record_;
+  std::shared_ptr<connection::PushQueue> queue_;
   std::unique_ptr<ByKind> names_;  // null: it has never subscribed
   size_t bytes_ = 0;
   bool is_monitor_ = false;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

@@ -3,10 +3,10 @@
 #include <algorithm>
 #include <utility>
 
-#include "protocol/reply_writer.h"
 #include "connection/push_queue.h"
+#include "protocol/reply_writer.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 namespace {
 
 using protocol::ReplyWriter;
@@ -21,7 +21,8 @@ void WriteKeys(ReplyWriter& writer, std::span<const std::string_view> keys, bool
 }
 
 // For a RESP3 client, or for a RESP2 client in the form of a message of the channel.
-PushMessage Encode(bool resp3, std::span<const std::string_view> keys, bool all) {
+connection::PushMessage EncodeInvalidation(bool resp3, std::span<const std::string_view> keys,
+                                           bool all) {
   auto bytes = std::make_shared<std::string>();
   ReplyWriter writer(bytes.get(), resp3 ? 3 : 2);
   if (resp3) {
@@ -36,7 +37,7 @@ PushMessage Encode(bool resp3, std::span<const std::string_view> keys, bool all)
   return bytes;
 }
 
-PushMessage EncodeBroken(uint64_t redirect) {
+connection::PushMessage EncodeBroken(uint64_t redirect) {
   auto bytes = std::make_shared<std::string>();
   ReplyWriter writer(bytes.get(), 3);
   writer.Array(2);
@@ -45,7 +46,7 @@ PushMessage EncodeBroken(uint64_t redirect) {
   return bytes;
 }
 
-bool IsResp3(const ClientRecord& client) {
+bool IsResp3(const connection::ClientRecord& client) {
   return client.resp_version.load(std::memory_order_relaxed) == 3;
 }
 
@@ -123,7 +124,7 @@ void Tracking::Maintain() {
   }
 }
 
-TrackingFigures Tracking::figures() const {
+TrackingStats Tracking::stats() const {
   return {.keys = key_count_, .items = item_count_, .prefixes = prefix_count_};
 }
 
@@ -213,18 +214,18 @@ void Tracking::OnEntryApplied() {
 void Tracking::Send(const TrackedClient& client, std::span<const std::string_view> keys,
                     bool all) const {
   const uint64_t redirect = client.options.redirect;
-  const std::shared_ptr<ClientRecord> target =
+  const std::shared_ptr<connection::ClientRecord> target =
       redirect == 0 ? client.record : registry_.Find(redirect);
   if (target == nullptr) {
-    client.record->SetFlag(ClientRecord::kRedirectBroken, true);
-    const std::shared_ptr<PushQueue> queue = client.record->push_queue();
+    client.record->SetFlag(connection::ClientRecord::kRedirectBroken, true);
+    const std::shared_ptr<connection::PushQueue> queue = client.record->push_queue();
     if (queue != nullptr && IsResp3(*client.record)) queue->Add(EncodeBroken(redirect));
     return;
   }
   const bool resp3 = IsResp3(*target);
   if (!resp3 && (redirect == 0 || !target->subscribed())) return;  // it could not tell what it is
-  const std::shared_ptr<PushQueue> queue = target->push_queue();
-  if (queue != nullptr) queue->Add(Encode(resp3, keys, all));
+  const std::shared_ptr<connection::PushQueue> queue = target->push_queue();
+  if (queue != nullptr) queue->Add(EncodeInvalidation(resp3, keys, all));
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

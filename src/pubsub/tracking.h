@@ -1,6 +1,6 @@
 // CLIENT TRACKING: which client has read which key, and the messages that tell it of changes.
 //
-// A read notes its keys while it holds their shards, so no change is missed. The applier raises the
+// A read notes its keys while it holds their stripes, so no change is missed. The applier raises the
 // changes on every node, and each node tells its own clients; nothing is logged or sent between nodes.
 // As in Redis, a key is told of once, until the client reads it again; databases are not told apart; and
 // what a client has read stays noted after it has left, until the key changes.
@@ -21,12 +21,12 @@
 #include "base/mutex.h"
 #include "base/string_hash.h"
 #include "commands/views/tracking_view.h"
-#include "keyspace/change.h"
 #include "connection/client_registry.h"
+#include "keyspace/change.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 
-struct TrackingFigures {
+struct TrackingStats {
   size_t keys = 0;
   size_t items = 0;  // keys, once for each client that has read them
   size_t prefixes = 0;
@@ -34,7 +34,7 @@ struct TrackingFigures {
 
 // A client that is told of changes. Immutable.
 struct TrackedClient {
-  std::shared_ptr<ClientRecord> record;
+  std::shared_ptr<connection::ClientRecord> record;
   commands::TrackingOptions options;
 };
 
@@ -42,14 +42,14 @@ struct TrackedClient {
 class Tracking final : public keyspace::ChangeListener {
  public:
   // next: is told of all changes first. Both outlive it.
-  Tracking(const ClientRegistry* registry, keyspace::ChangeListener* next)
+  Tracking(const connection::ClientRegistry* registry, keyspace::ChangeListener* next)
       : registry_(*registry), next_(*next) {}
 
   // A second call for the same client replaces the first; prefixes are those to add.
   void Add(const std::shared_ptr<const TrackedClient>& client,
            std::span<const std::string> prefixes) KIWI_EXCLUDES(mu_);
   void Remove(const TrackedClient& client) KIWI_EXCLUDES(mu_);
-  // The client has read the key, whose shard is held.
+  // The client has read the key, whose stripe is held.
   void NoteRead(uint64_t client_id, std::string_view key) KIWI_EXCLUDES(mu_);
 
   // Forgets keys beyond the limit, and tells their readers. PushQueue::Wake is to follow. 0: no limit.
@@ -59,7 +59,7 @@ class Tracking final : public keyspace::ChangeListener {
   }
   // Likewise, for keys that were noted meanwhile. Call this several times a second.
   void Maintain() KIWI_EXCLUDES(mu_);
-  TrackingFigures figures() const KIWI_EXCLUDES(mu_);
+  TrackingStats stats() const KIWI_EXCLUDES(mu_);
 
   // --- keyspace::ChangeListener ---
   void OnKeyChanged(const keyspace::KeyChange& change) override;
@@ -88,7 +88,7 @@ class Tracking final : public keyspace::ChangeListener {
   bool ForgetOne(Part& part, std::string_view except) KIWI_EXCLUDES(mu_);
   void Send(const TrackedClient& client, std::span<const std::string_view> keys, bool all) const;
 
-  const ClientRegistry& registry_;
+  const connection::ClientRegistry& registry_;
   keyspace::ChangeListener& next_;
   std::atomic<size_t> max_keys_{1'000'000};
   std::atomic<size_t> client_count_{0};
@@ -106,4 +106,4 @@ class Tracking final : public keyspace::ChangeListener {
   std::map<size_t, size_t> prefix_lengths_ KIWI_GUARDED_BY(mu_);  // length: number of prefixes
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

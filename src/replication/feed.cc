@@ -5,9 +5,10 @@
 
 #include "base/log.h"
 
-namespace kiwi::server {
+namespace kiwi::replication {
 
-ReplicationFeed::ReplicationFeed(keyspace::Keyspace* keyspace, const ClientSettings* settings)
+ReplicationFeed::ReplicationFeed(keyspace::Keyspace* keyspace,
+                                 const connection::ClientSettings* settings)
     : keyspace_(*keyspace), settings_(*settings) {}
 
 void ReplicationFeed::BeginStream() {
@@ -31,14 +32,14 @@ void ReplicationFeed::Join(Replica replica) {
   sent_ = true;  // it has heard from us just now
 }
 
-void ReplicationFeed::Add(std::shared_ptr<PushQueue> replica) {
+void ReplicationFeed::Add(std::shared_ptr<connection::PushQueue> replica) {
   MutexLock lock(mu_);
   BeginStream();
   ++counts_.full_syncs;
   Join({.queue = std::move(replica)});
 }
 
-std::optional<commands::StreamPosition> ReplicationFeed::Start(const PushQueue& replica,
+std::optional<commands::StreamPosition> ReplicationFeed::Start(const connection::PushQueue& replica,
                                                                uint64_t index) {
   MutexLock lock(mu_);
   const auto found = std::find_if(replicas_.begin(), replicas_.end(),
@@ -58,7 +59,7 @@ std::optional<commands::StreamPosition> ReplicationFeed::Start(const PushQueue& 
                                   first != held.end() ? first->offset : stream_->end()};
 }
 
-bool ReplicationFeed::Resume(std::shared_ptr<PushQueue> replica,
+bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
                              const commands::StreamPosition& position) {
   MutexLock lock(mu_);
   std::optional<std::string> missed;
@@ -83,7 +84,7 @@ size_t ReplicationFeed::started() {
                                            [](const Replica& replica) { return replica.started; }));
 }
 
-void ReplicationFeed::Remove(const PushQueue& replica) {
+void ReplicationFeed::Remove(const connection::PushQueue& replica) {
   MutexLock lock(mu_);
   std::erase_if(replicas_, [&](const Replica& r) { return r.queue.get() == &replica; });
 }
@@ -103,7 +104,7 @@ void ReplicationFeed::Send(const ReplicatedUnit& unit) {
                                        [](const Replica& replica) { return replica.started; });
   if (!all_started) stream_->SelectAnew();
   const uint64_t offset = stream_->end();
-  const PushMessage message = stream_->Add(unit);
+  const connection::PushMessage message = stream_->Add(unit);
   if (!replicas_.empty()) {
     followed_to_ = stream_->end();
   } else if (stream_->backlog_begin() > followed_to_) {
@@ -155,15 +156,15 @@ void ReplicationFeed::SetBacklog(size_t bytes, int64_t ttl_s) {
   if (stream_) stream_->SetBacklogBytes(bytes);
 }
 
-commands::ReplicationFigures ReplicationFeed::GetFigures() {
+commands::ReplicationStats ReplicationFeed::GetStats() {
   MutexLock lock(mu_);
-  commands::ReplicationFigures figures = counts_;
-  figures.backlog_size = std::max(backlog_bytes_, ReplicationStream::kBacklogBytesMin);
+  commands::ReplicationStats stats = counts_;
+  stats.backlog_size = std::max(backlog_bytes_, ReplicationStream::kBacklogBytesMin);
   if (stream_) {
-    figures.stream = {stream_->id(), stream_->end()};
-    figures.backlog_begin = stream_->backlog_begin();
+    stats.stream = {stream_->id(), stream_->end()};
+    stats.backlog_begin = stream_->backlog_begin();
   }
-  return figures;
+  return stats;
 }
 
 void ReplicationFeed::ResetCounts() {
@@ -178,8 +179,8 @@ void ReplicationFeed::NoteExpired(int db, std::string_view key) { expired_.empla
 void ReplicationFeed::NoteCommand(const keyspace::Db& db,
                                   std::span<const commands::ChangedKey> changes) {
   // The stream began while the command ran, which has noted no effects then.
-  if (db.moment().cause->effects == nullptr) return;
-  const uint64_t index = db.moment().log_index;
+  if (db.access().cause->effects == nullptr) return;
+  const uint64_t index = db.access().log_index;
   if (!expired_.empty()) {
     MutexLock lock(mu_);
     for (const auto& [place, key] : std::exchange(expired_, {})) {
@@ -208,4 +209,4 @@ void ReplicationFeed::EndEntry() {
   expired_.clear();
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::replication

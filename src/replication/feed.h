@@ -22,30 +22,30 @@
 #include "commands/types/effects.h"
 #include "commands/views/info_stats.h"
 #include "commands/views/replica_view.h"
-#include "keyspace/keyspace.h"
 #include "connection/client_settings.h"
 #include "connection/push_queue.h"
+#include "keyspace/keyspace.h"
 #include "replication/stream.h"
 
-namespace kiwi::server {
+namespace kiwi::replication {
 
 class ReplicationFeed {
  public:
   // Both outlive it.
-  ReplicationFeed(keyspace::Keyspace* keyspace, const ClientSettings* settings);
+  ReplicationFeed(keyspace::Keyspace* keyspace, const connection::ClientSettings* settings);
 
   // --- any thread ---
-  void Add(std::shared_ptr<PushQueue> replica) KIWI_EXCLUDES(mu_);
+  void Add(std::shared_ptr<connection::PushQueue> replica) KIWI_EXCLUDES(mu_);
   // The replica has the data as of this log index: what comes behind it follows. Returns where in
   // the stream that is. Nothing: it is no replica any more, because it has exceeded its limit, or
   // the data were replaced meanwhile.
-  std::optional<commands::StreamPosition> Start(const PushQueue& replica, uint64_t index)
-      KIWI_EXCLUDES(mu_);
+  std::optional<commands::StreamPosition> Start(const connection::PushQueue& replica,
+                                                uint64_t index) KIWI_EXCLUDES(mu_);
   // Adds a replica that has received the stream up to here before: the rest follows. False: it must
   // begin anew.
-  bool Resume(std::shared_ptr<PushQueue> replica, const commands::StreamPosition& position)
-      KIWI_EXCLUDES(mu_);
-  void Remove(const PushQueue& replica) KIWI_EXCLUDES(mu_);
+  bool Resume(std::shared_ptr<connection::PushQueue> replica,
+              const commands::StreamPosition& position) KIWI_EXCLUDES(mu_);
+  void Remove(const connection::PushQueue& replica) KIWI_EXCLUDES(mu_);
   // PushQueue::Wake is to follow, here and below.
   void Publish(bool sharded, std::string_view channel, std::string_view message) KIWI_EXCLUDES(mu_);
   // Call this once a second. Replicas take a silent connection for a dead one; and without any, the
@@ -55,13 +55,13 @@ class ReplicationFeed {
   // How much of the stream is kept, and for how long without a replica (0: for ever).
   void SetBacklog(size_t bytes, int64_t ttl_s) KIWI_EXCLUDES(mu_);
   size_t started() KIWI_EXCLUDES(mu_);  // replicas that get each change
-  commands::ReplicationFigures GetFigures() KIWI_EXCLUDES(mu_);
+  commands::ReplicationStats GetStats() KIWI_EXCLUDES(mu_);
   void ResetCounts() KIWI_EXCLUDES(mu_);
 
   // --- the applier ---
   // There is a stream: what is applied belongs into it.
   bool any() const { return any_.load(std::memory_order_relaxed); }
-  // A command that db's moment names was applied. Its shards are still held.
+  // A command that db's moment names was applied. Its stripes are still held.
   void NoteCommand(const keyspace::Db& db, std::span<const commands::ChangedKey> changes)
       KIWI_EXCLUDES(mu_);
   void NoteExpired(int db, std::string_view key);
@@ -78,10 +78,10 @@ class ReplicationFeed {
   struct Held {
     uint64_t index = 0;   // as ReplicatedUnit's
     uint64_t offset = 0;  // in the stream
-    PushMessage message;
+    connection::PushMessage message;
   };
   struct Replica {
-    std::shared_ptr<PushQueue> queue;
+    std::shared_ptr<connection::PushQueue> queue;
     bool started = false;
     std::vector<Held> held;  // until it has started
     size_t held_bytes = 0;
@@ -93,7 +93,7 @@ class ReplicationFeed {
   void EndStream(std::string_view why) KIWI_REQUIRES(mu_);
 
   keyspace::Keyspace& keyspace_;
-  const ClientSettings& settings_;
+  const connection::ClientSettings& settings_;
   std::atomic<bool> any_{false};
   std::atomic<int64_t> ping_period_ms_{10'000};
 
@@ -110,8 +110,8 @@ class ReplicationFeed {
   uint64_t followed_to_ KIWI_GUARDED_BY(mu_) = 0;  // how far replicas may have come in the stream
   int64_t left_ms_ KIWI_GUARDED_BY(mu_) = 0;  // when the last replica was missed; 0: there are some
   int64_t sent_ms_ KIWI_GUARDED_BY(mu_) = 0;
-  bool sent_ KIWI_GUARDED_BY(mu_) = false;                    // since the last Maintain
-  commands::ReplicationFigures counts_ KIWI_GUARDED_BY(mu_);  // only its counts of synchronizations
+  bool sent_ KIWI_GUARDED_BY(mu_) = false;                  // since the last Maintain
+  commands::ReplicationStats counts_ KIWI_GUARDED_BY(mu_);  // only its counts of synchronizations
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::replication

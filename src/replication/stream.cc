@@ -7,7 +7,7 @@
 #include "base/random_id.h"
 #include "commands/types/effects.h"
 
-namespace kiwi::server {
+namespace kiwi::replication {
 namespace {
 
 constexpr size_t kBlockBytes = ReplicationStream::kBacklogBytesMin;
@@ -22,7 +22,7 @@ void ReplicationStream::SetBacklogBytes(size_t bytes) {
   backlog_bytes_ = std::max(bytes, kBacklogBytesMin);
 }
 
-PushMessage ReplicationStream::Add(const ReplicatedUnit& unit) {
+connection::PushMessage ReplicationStream::Add(const ReplicatedUnit& unit) {
   constexpr int kAnyDb = ReplicatedUnit::kAnyDb;
   const int first = unit.first_db != kAnyDb ? unit.first_db : std::max(selected_, 0);
   std::string bytes;
@@ -67,4 +67,4 @@ std::optional<std::string> ReplicationStream::ReadFrom(uint64_t offset) const {
   return bytes;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::replication

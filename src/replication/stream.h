@@ -16,7 +16,7 @@
 
 #include "connection/push_queue.h"
 
-namespace kiwi::server {
+namespace kiwi::replication {
 
 // Commands that stay together.
 struct ReplicatedUnit {
@@ -44,7 +44,7 @@ class ReplicationStream {
   void SetBacklogBytes(size_t bytes);
 
   // Returns what was added: the commands, with a SELECT before them if need be.
-  PushMessage Add(const ReplicatedUnit& unit);
+  connection::PushMessage Add(const ReplicatedUnit& unit);
   // The next unit names its database, whatever is selected: some client may begin there.
   void SelectAnew() { selected_ = ReplicatedUnit::kAnyDb; }
   // Returns all from `offset` to the end. Nothing if that is not kept, or the stream has not come
@@ -63,4 +63,4 @@ class ReplicationStream {
       blocks_;  // each but the last has kBlockBytes; together at least backlog_bytes_
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::replication

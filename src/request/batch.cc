@@ -1,6 +1,6 @@
 #include "request/batch.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 void Pass::Begin() {
   begin = applied = next;
@@ -32,8 +32,8 @@ void Batch::Reset() {
 
 uint64_t Batch::BeginPass() {
   pass.Begin();
-  outcome.rest.copies_left() = commands::kMaxBytesAtOnce;
+  outcome.deferred.copies_left() = commands::kMaxBytesAtOnce;
   return pass.timer.Restart();
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -17,7 +17,7 @@
 // log position and run there by the applier; anything that must see the writes and is not fast ends
 // the pass, as do too many bytes of replies, and a read that meets a key whose time has
 // come since the last entry (keyspace/due_keys.h): it runs in the next pass, behind the key's deletion. A
-// read on a loop that finds its shards held moves the batch to a worker, where the pass goes on with
+// read on a loop that finds its stripes held moves the batch to a worker, where the pass goes on with
 // it. After the pass, its replies leave; then the next one.
 #pragma once
 
@@ -34,16 +34,16 @@
 #include "keyspace/due_keys.h"
 #include "net/loop.h"
 #include "raft/node/read_queue.h"
-#include "request/blocking/blocked_wait.h"
 #include "request/admission/breaker_watch.h"
-#include "request/apply/local_proposal.h"
 #include "request/admission/removal.h"
+#include "request/apply/local_proposal.h"
+#include "request/blocking/blocked_wait.h"
 #include "request/session/requests.h"
 #include "request/session/session_state.h"
 #include "request/stage_stats.h"
 #include "runtime/priority_channel.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 class HeldReply;   // request/execute/executor.h
 struct LargeArgs;  // request/execute/large_args.h
@@ -79,18 +79,18 @@ struct Pass {
   bool retry_keys = false;
   std::string encoded;  // records for the log
   std::string side;     // replies of requests executed before an earlier write was applied
-  // Keys that the pass's last records remove before the next item runs: those that it found expired, or
+  // Keys that the pass's last records remove before the next request runs: those that it found expired, or
   // that make room for it.
   std::vector<Removal> removals;
   // The pass's share of the memory budget: bytes taken, bytes left of them, and bytes that its writes may add.
-  struct Room {
+  struct Reservation {
     uint64_t taken = 0;
     uint64_t left = 0;
     uint64_t growth = 0;
     uint64_t freeing = 0;  // by `removals`
     bool empty() const { return taken == 0 && freeing == 0; }
   };
-  Room room;
+  Reservation reservation;
   // Calls that are not in the statistics yet: those of one fast command in a row are timed together.
   struct Lap {
     const commands::Command* command = nullptr;
@@ -121,7 +121,7 @@ struct Pass {
 struct PassOutcome {
   std::string replies;  // in order; what the loop will write
   // Parts of replies that a worker writes after the pass, without locks.
-  commands::Rest rest{MayBlock::kYes};
+  commands::DeferredReply deferred{MayBlock::kYes};
   BatchEnd end = BatchEnd::kDone;
   PassTimes times;  // `dequeued` if timed, the rest if sampled
 };
@@ -141,9 +141,9 @@ class Batch : public runtime::Task,
   Submission submission;
   Pass pass;
   BlockedWait wait;  // of the next request, if it blocks
-  // The large arguments of the request `large_item`. Null: no request has any.
+  // The large arguments of the request `large_request`. Null: no request has any.
   std::shared_ptr<LargeArgs> large_args;
-  size_t large_item = 0;
+  size_t large_request = 0;
   PassOutcome outcome;
 
   // The session, before it parses the next requests.
@@ -154,21 +154,23 @@ class Batch : public runtime::Task,
   bool finished() const { return pass.next >= requests.size(); }
   bool needs_worker() const { return requests.slow() || pass.needs_worker; }
   // Returns true if the next request has waited in BlockedClients, and asks for nothing new.
-  bool waits_on() const { return wait.item == pass.next && wait.waited(); }
+  bool waits_on() const { return wait.request == pass.next && wait.waited(); }
   // Returns true if a request may write or publish. On the session's loop, before the batch is submitted.
   virtual bool MayReplicate() const = 0;
   SessionState& session() { return session_; }
   const SessionState& session() const { return session_; }
   // Returns true if the request's large arguments were uploaded.
-  bool IsUploaded(size_t item) const { return large_args != nullptr && item == large_item; }
-  commands::Args ArgsOf(const Item& item) const { return requests.ArgsOf(item); }
+  bool IsUploaded(size_t request) const {
+    return large_args != nullptr && request == large_request;
+  }
+  commands::Args ArgsOf(const Request& request) const { return requests.ArgsOf(request); }
 
   // --- raft::Proposal ---
   std::string_view records() const final { return pass.encoded; }
   void Logged() final { pass.encoded = std::string(); }
   runtime::Priority priority() const final { return requests.priority(); }
   bool slow() const final { return pass.slow; }
-  uint64_t growth() const final { return pass.room.growth; }
+  uint64_t growth() const final { return pass.reservation.growth; }
   raft::LogTimes* log_times() final { return outcome.times.sampled ? &outcome.times.log : nullptr; }
   raft::EntryTrace trace() const final {
     return {.id = trace_id == nullptr ? std::string_view() : std::string_view(*trace_id)};
@@ -178,4 +180,4 @@ class Batch : public runtime::Task,
   SessionState& session_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

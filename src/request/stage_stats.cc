@@ -4,7 +4,7 @@
 
 #include "base/ticks.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 StageDurations MeasureStages(const PassTimes& times, uint64_t now) {
   StageDurations stages;
@@ -78,4 +78,4 @@ StageStats::Reads StageStats::SumReads() const {
   return reads;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

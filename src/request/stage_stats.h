@@ -27,7 +27,7 @@
 #include "raft/node/proposal.h"
 #include "runtime/priority.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 enum class Stage : uint8_t { kParse, kQueue, kPropose, kFsync, kCommit, kApply, kReply };
 inline constexpr size_t kStageCount = 7;
@@ -113,4 +113,4 @@ class StageStats {
   metrics::ThreadBlocks<StageBlock> blocks_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // --- StatsBlock ---
 
@@ -115,30 +115,34 @@ Stats::Sums Stats::SumSinceReset() const {
   return sums;
 }
 
-std::vector<commands::CommandFigures> Stats::Commands() const { return Figures(SumSinceReset()); }
+std::vector<commands::CommandStats> Stats::Commands() const {
+  return CommandTotals(SumSinceReset());
+}
 
-std::vector<commands::CommandFigures> Stats::CommandsSinceStart() const { return Figures(Sum()); }
+std::vector<commands::CommandStats> Stats::CommandsSinceStart() const {
+  return CommandTotals(Sum());
+}
 
-std::vector<commands::CommandFigures> Stats::Figures(const Sums& sums) {
-  std::vector<commands::CommandFigures> figures;
+std::vector<commands::CommandStats> Stats::CommandTotals(const Sums& sums) {
+  std::vector<commands::CommandStats> stats;
   for (size_t i = 0; i < sums.commands.size(); ++i) {
     const Sums::Command& sum = sums.commands[i];
     if (sum.calls == 0 && sum.rejected == 0 && sum.failed == 0) continue;
-    figures.push_back({static_cast<int>(i), sum.calls, sum.nanoseconds, sum.rejected, sum.failed});
+    stats.push_back({static_cast<int>(i), sum.calls, sum.nanoseconds, sum.rejected, sum.failed});
   }
-  return figures;
+  return stats;
 }
 
-std::vector<commands::ErrorFigures> Stats::Errors() const { return Told(SumSinceReset()); }
+std::vector<commands::ErrorStats> Stats::Errors() const { return Told(SumSinceReset()); }
 
-std::vector<commands::ErrorFigures> Stats::ErrorsSinceStart() const { return Told(Sum()); }
+std::vector<commands::ErrorStats> Stats::ErrorsSinceStart() const { return Told(Sum()); }
 
-std::vector<commands::ErrorFigures> Stats::Told(const Sums& sums) {
-  std::vector<commands::ErrorFigures> figures;
+std::vector<commands::ErrorStats> Stats::Told(const Sums& sums) {
+  std::vector<commands::ErrorStats> stats;
   for (const auto& [code, count] : sums.errors) {
-    if (count > 0) figures.push_back({code, count});
+    if (count > 0) stats.push_back({code, count});
   }
-  return figures;
+  return stats;
 }
 
 std::vector<commands::CommandHistogram> Stats::Histograms() const {
@@ -234,4 +238,4 @@ double Stats::Rate(size_t which) const {
   return sum / kSamples;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -21,7 +21,7 @@
 #include "metrics/thread_blocks.h"
 #include "runtime/priority.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 enum class Counter : uint8_t {
   kConnectionsReceived,
@@ -112,11 +112,11 @@ class Stats {
 
   // Since the last Reset, unless it says otherwise.
   uint64_t Total(Counter counter) const;
-  uint64_t SinceStart(Counter counter) const;              // for whoever must not see it fall
-  std::vector<commands::CommandFigures> Commands() const;  // those ever called or rejected, by id
-  std::vector<commands::CommandFigures> CommandsSinceStart() const;
-  std::vector<commands::ErrorFigures> ErrorsSinceStart() const;
-  std::vector<commands::ErrorFigures> Errors() const;  // by code
+  uint64_t SinceStart(Counter counter) const;            // for whoever must not see it fall
+  std::vector<commands::CommandStats> Commands() const;  // those ever called or rejected, by id
+  std::vector<commands::CommandStats> CommandsSinceStart() const;
+  std::vector<commands::ErrorStats> ErrorsSinceStart() const;
+  std::vector<commands::ErrorStats> Errors() const;  // by code
   std::vector<commands::CommandHistogram> Histograms() const;
   // Returns latencies of all commands that were called, at the percentages of SetLatencyPercentiles.
   std::vector<commands::CommandPercentiles> LatencyPercentiles() const;
@@ -136,8 +136,8 @@ class Stats {
   struct Sums;
   Sums Sum() const;
   Sums SumSinceReset() const;
-  static std::vector<commands::ErrorFigures> Told(const Sums& sums);
-  static std::vector<commands::CommandFigures> Figures(const Sums& sums);
+  static std::vector<commands::ErrorStats> Told(const Sums& sums);
+  static std::vector<commands::CommandStats> CommandTotals(const Sums& sums);
   double Rate(size_t which) const;
 
   const int command_count_;
@@ -155,4 +155,4 @@ class Stats {
   size_t next_sample_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

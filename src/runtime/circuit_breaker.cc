@@ -96,11 +96,11 @@ void CircuitBreaker::Tick(int64_t now_ms) {
     level.probes_out = level.probes_passed = 0;
     Change(l, BreakerState::kHalfOpen, BreakerCause::kOpenTimeOver, {});
   }
-  Judge();
+  Evaluate();
 }
 
 // From Low upward: of two levels that have become too bad, the lower one opened first.
-void CircuitBreaker::Judge() {
+void CircuitBreaker::Evaluate() {
   for (size_t l = kPriorityCount; --l >= kHighest;) {
     const Level& level = levels_[l];
     if (level.state != BreakerState::kClosed) continue;

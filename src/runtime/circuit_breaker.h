@@ -133,7 +133,7 @@ class CircuitBreaker {
   int64_t BucketNumber() const;
   BreakerCounts Sum(size_t level, int64_t first_bucket) const;
   bool IsTooBad(const BreakerCounts& counts) const;
-  void Judge();
+  void Evaluate();
   void Open(size_t level, BreakerCause cause, const BreakerCounts& window);
   void Change(size_t level, BreakerState to, BreakerCause cause, const BreakerCounts& window);
 

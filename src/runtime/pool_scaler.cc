@@ -19,26 +19,26 @@ std::string_view ResizeCauseName(ResizeCause cause) {
 }
 
 bool PoolScaler::WantsToGrow(const PoolInput& in) const {
-  if (in.pressure != Pressure::kHigh || judging_ || in.threads >= options_.max) return false;
+  if (in.pressure != Pressure::kHigh || evaluating_ || in.threads >= options_.max) return false;
   const int64_t since = high_since_ms_ < 0 ? in.now_ms : high_since_ms_;
-  return in.now_ms >= barred_until_ms_ && in.now_ms - since >= options_.grow_sustain_ms;
+  return in.now_ms >= cooldown_until_ms_ && in.now_ms - since >= options_.grow_sustain_ms;
 }
 
 int PoolScaler::Evaluate(const PoolInput& in) {
   Track(in);
   const int bounded = std::clamp(in.threads, options_.min, options_.max);
   if (bounded != in.threads) {
-    judging_ = false;
+    evaluating_ = false;
     return Change(in, bounded, ResizeCause::kBounds);
   }
-  if (judging_) return Judge(in);
+  if (evaluating_) return EvaluateGrowth(in);
   if (in.may_grow && WantsToGrow(in)) return Grow(in);
   return MaybeShrink(in);
 }
 
 void PoolScaler::Track(const PoolInput& in) {
-  const bool may_grow = in.may_grow && !judging_ && in.threads < options_.max;
-  if (in.pressure != Pressure::kHigh || !may_grow || in.now_ms < barred_until_ms_ ||
+  const bool may_grow = in.may_grow && !evaluating_ && in.threads < options_.max;
+  if (in.pressure != Pressure::kHigh || !may_grow || in.now_ms < cooldown_until_ms_ ||
       calm_at_ms_ < 0) {
     calm_at_ms_ = in.now_ms;
   }
@@ -46,7 +46,7 @@ void PoolScaler::Track(const PoolInput& in) {
   if (!in.may_shrink) low_since_ms_ = -1;
   if (in.pressure == Pressure::kHigh && high_since_ms_ < 0) {
     high_since_ms_ = in.now_ms;
-    if (!judging_) mark_ = {in.now_ms, in.commands_done};
+    if (!evaluating_) mark_ = {in.now_ms, in.commands_done};
   }
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
   // A shrinking that has stood the test: the next one needs no more patience than usual.
@@ -69,16 +69,16 @@ int PoolScaler::Grow(const PoolInput& in) {
     shrink_patience_ = std::min(2 * shrink_patience_, kMaxPatience);
     last_shrink_ms_ = -1;
   }
-  judging_ = true;
+  evaluating_ = true;
   strain_before_ = in.strain;
   return Change(in, std::min(options_.max, in.threads + options_.grow_by),
                 ResizeCause::kHighPressure);
 }
 
-int PoolScaler::Judge(const PoolInput& in) {
+int PoolScaler::EvaluateGrowth(const PoolInput& in) {
   ResizeRecord& growth = history_.back();
-  if (in.now_ms - growth.at_ms < options_.judge_after_ms) return in.threads;
-  judging_ = false;
+  if (in.now_ms - growth.at_ms < options_.evaluate_after_ms) return in.threads;
+  evaluating_ = false;
   growth.throughput_after = ThroughputSinceMark(in);
   const double gain = options_.min_gain;
   const bool faster = growth.throughput_after > 0 &&
@@ -89,12 +89,13 @@ int PoolScaler::Judge(const PoolInput& in) {
       in.pressure == Pressure::kLow ||
       (!slower && (in.strain < 1 || in.strain <= strain_before_ * (1 - kStrainRelief)));
   if (faster || relieved) {
-    next_bar_ms_ = 0;
+    next_cooldown_ms_ = 0;
     return in.threads;
   }
-  next_bar_ms_ =
-      next_bar_ms_ == 0 ? options_.bar_ms : std::min(2 * next_bar_ms_, options_.bar_max_ms);
-  barred_until_ms_ = in.now_ms + next_bar_ms_;
+  next_cooldown_ms_ = next_cooldown_ms_ == 0
+                          ? options_.cooldown_ms
+                          : std::min(2 * next_cooldown_ms_, options_.cooldown_max_ms);
+  cooldown_until_ms_ = in.now_ms + next_cooldown_ms_;
   const int back = std::clamp(growth.from, options_.min, options_.max);
   return back < in.threads ? Change(in, back, ResizeCause::kFailedGrowth) : in.threads;
 }

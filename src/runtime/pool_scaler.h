@@ -26,10 +26,11 @@ struct PoolScalerOptions {
   // time.
   int64_t grow_sustain_ms = 50;
   int64_t shrink_sustain_ms = 2000;  // time of low load before it shrinks, and between two shrinks
-  int64_t judge_after_ms = 300;  // time until a growth is evaluated; no other growth happens before
+  int64_t evaluate_after_ms =
+      300;                       // time until a growth is evaluated; no other growth happens before
   double min_gain = 0.03;        // relative gain in throughput that a growth must bring
-  int64_t bar_ms = 10'000;       // after a failed growth; doubles up to bar_max_ms
-  int64_t bar_max_ms = 160'000;
+  int64_t cooldown_ms = 10'000;  // after a failed growth; doubles up to cooldown_max_ms
+  int64_t cooldown_max_ms = 160'000;
 };
 
 enum class Pressure : uint8_t { kLow, kBetween, kHigh };
@@ -74,9 +75,9 @@ class PoolScaler {
   // Returns the size that the pool should have.
   int Evaluate(const PoolInput& in);
   // True between a growth and its evaluation.
-  bool judging() const { return judging_; }
+  bool evaluating() const { return evaluating_; }
   bool WantsToGrow(const PoolInput& in) const;
-  int64_t barred_until_ms() const { return barred_until_ms_; }
+  int64_t cooldown_until_ms() const { return cooldown_until_ms_; }
   // At most kHistory changes, the latest one last.
   const std::deque<ResizeRecord>& history() const { return history_; }
   const ResizeTotals& totals() const { return totals_; }
@@ -92,7 +93,7 @@ class PoolScaler {
   };
   int Change(const PoolInput& in, int to, ResizeCause cause);
   int Grow(const PoolInput& in);
-  int Judge(const PoolInput& in);
+  int EvaluateGrowth(const PoolInput& in);
   int MaybeShrink(const PoolInput& in);
   void Track(const PoolInput& in);
   double ThroughputSinceMark(const PoolInput& in) const;
@@ -103,12 +104,12 @@ class PoolScaler {
   int64_t calm_at_ms_ = -1;     // last observation without a growth to wait for
   int64_t low_since_ms_ = -1;
   Mark mark_;  // the last resize, or the start of high load
-  bool judging_ = false;
+  bool evaluating_ = false;
   double strain_before_ = 0;
   int64_t last_shrink_ms_ = -1;
   int shrink_patience_ = 1;  // factor for shrink_sustain_ms
-  int64_t barred_until_ms_ = 0;
-  int64_t next_bar_ms_ = 0;
+  int64_t cooldown_until_ms_ = 0;
+  int64_t next_cooldown_ms_ = 0;
   std::deque<ResizeRecord> history_;
   ResizeTotals totals_;
 };

@@ -28,9 +28,7 @@
 #endif
 #ifdef KIWI_THREAD_SANITIZER
 extern "C" const char* __tsan_default_suppressions();  // NOLINT(bugprone-reserved-identifier)
-extern "C" const char* __tsan_default_suppressions() {
-  return "race:concurrentqueue.h\n";
-}
+extern "C" const char* __tsan_default_suppressions() { return "race:concurrentqueue.h\n"; }
 #endif
 
 namespace kiwi::runtime {
@@ -209,7 +207,7 @@ Task* PriorityChannel::TryPopForWorker() {
 }
 
 Task* PriorityChannel::TryPopUrgent() { return impl_->PopUrgent(); }
-Task* PriorityChannel::TryPopForHelper() { return impl_->Pop(/*helper=*/true); }
+Task* PriorityChannel::TryPopInline() { return impl_->Pop(/*helper=*/true); }
 
 Task* PriorityChannel::TryPopAbove(Priority level) {
   // By weight, only Critical overtakes: each level has its share already.

@@ -64,7 +64,7 @@ class PriorityChannel {
   // that a push is not finished yet: afterwards, the pushing thread wakes a worker (kWorkerOnly) or
   // takes the task itself (a net loop).
   Task* TryPopForWorker();
-  Task* TryPopForHelper();
+  Task* TryPopInline();
   // For a worker that is running a task of this level: returns the next task of a higher level
   // (with weights: only of Critical), or null.
   Task* TryPopAbove(Priority level);

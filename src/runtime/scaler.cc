@@ -82,7 +82,7 @@ ScalerDecision Scaler::Evaluate(const Observation& o) {
   ScalerDecision decision;
   decision.backpressure_pause = BackpressurePauses(o);
   decision.storage_first = o.response_us >= options_.response_high_us ||
-                           storage_.WantsToGrow(storage) || storage_.judging();
+                           storage_.WantsToGrow(storage) || storage_.evaluating();
   network.may_grow = !decision.backpressure_pause && !decision.storage_first;
   decision.storage_threads = storage_.Evaluate(storage);
   decision.network_threads = network_.Evaluate(network);

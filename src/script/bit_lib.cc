@@ -76,19 +76,19 @@ int ToHex(lua_State* L) {
   return 1;
 }
 
-constexpr luaL_Reg kFunctions[] = {{"tobit", ToBit},       {"bnot", Not},
-                                   {"band", And},          {"bor", Or},
-                                   {"bxor", Xor},          {"lshift", ShiftLeft},
-                                   {"rshift", ShiftRight}, {"arshift", ShiftRightSigned},
-                                   {"rol", RotateLeft},    {"ror", RotateRight},
-                                   {"bswap", SwapBytes},   {"tohex", ToHex},
-                                   {nullptr, nullptr}};
+constexpr luaL_Reg kBitFunctions[] = {{"tobit", ToBit},       {"bnot", Not},
+                                      {"band", And},          {"bor", Or},
+                                      {"bxor", Xor},          {"lshift", ShiftLeft},
+                                      {"rshift", ShiftRight}, {"arshift", ShiftRightSigned},
+                                      {"rol", RotateLeft},    {"ror", RotateRight},
+                                      {"bswap", SwapBytes},   {"tohex", ToHex},
+                                      {nullptr, nullptr}};
 
 }  // namespace
 
 void OpenBit(lua_State* L) {
   lua_newtable(L);
-  SetFunctions(L, kFunctions);
+  SetFunctions(L, kBitFunctions);
 }
 
 }  // namespace kiwi::script

@@ -85,11 +85,11 @@ void* HeapState::Allocate(void* state, void* block, size_t old_size, size_t new_
 }
 
 Heap::Heap(bool fixed) {
-  constexpr int kFlags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE;
+  constexpr int kMapFlags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE;
   // Elsewhere, the order of `pairs` would differ from that on other nodes: better no heap at all.
   void* const range =
       mmap(fixed ? reinterpret_cast<void*>(kFixedAddress) : nullptr, kBytes, PROT_READ | PROT_WRITE,
-           kFlags | (fixed ? MAP_FIXED_NOREPLACE : 0), -1, 0);
+           kMapFlags | (fixed ? MAP_FIXED_NOREPLACE : 0), -1, 0);
   if (range == MAP_FAILED) return;
   base_ = static_cast<char*>(range);
   state_ = new (base_) HeapState;

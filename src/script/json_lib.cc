@@ -557,22 +557,22 @@ int SetDecodeInvalid(lua_State* L) { return InvalidOption(L, &OptionsOf(L).decod
 
 int New(lua_State* L);
 
-constexpr luaL_Reg kFunctions[] = {{"encode", Encode},
-                                   {"decode", Decode},
-                                   {"encode_sparse_array", SetSparse},
-                                   {"encode_max_depth", SetEncodeDepth},
-                                   {"decode_max_depth", SetDecodeDepth},
-                                   {"encode_number_precision", SetPrecision},
-                                   {"encode_keep_buffer", SetKeepBuffer},
-                                   {"encode_invalid_numbers", SetEncodeInvalid},
-                                   {"decode_invalid_numbers", SetDecodeInvalid},
-                                   {"new", New},
-                                   {nullptr, nullptr}};
+constexpr luaL_Reg kJsonFunctions[] = {{"encode", Encode},
+                                       {"decode", Decode},
+                                       {"encode_sparse_array", SetSparse},
+                                       {"encode_max_depth", SetEncodeDepth},
+                                       {"decode_max_depth", SetDecodeDepth},
+                                       {"encode_number_precision", SetPrecision},
+                                       {"encode_keep_buffer", SetKeepBuffer},
+                                       {"encode_invalid_numbers", SetEncodeInvalid},
+                                       {"decode_invalid_numbers", SetDecodeInvalid},
+                                       {"new", New},
+                                       {nullptr, nullptr}};
 
 int New(lua_State* L) {
   lua_newtable(L);
   new (lua_newuserdata(L, sizeof(Options))) Options;
-  for (const luaL_Reg* f = kFunctions; f->name != nullptr; ++f) {
+  for (const luaL_Reg* f = kJsonFunctions; f->name != nullptr; ++f) {
     lua_pushvalue(L, -1);
     lua_pushcclosure(L, f->func, 1);
     lua_setfield(L, -3, f->name);

@@ -102,7 +102,7 @@ size_t CountEntries(lua_State* L, bool* array) {
 }
 
 // Packs the value on the top of the stack, and removes it.
-void Pack(lua_State* L, std::string* out, int depth) {
+void MsgpackPack(lua_State* L, std::string* out, int depth) {
   Charge(L, 4);
   if (out->size() > Heap::kBytes) luaL_error(L, "not enough memory");
   luaL_checkstack(L, 4, "in function pack");
@@ -128,14 +128,14 @@ void Pack(lua_State* L, std::string* out, int depth) {
       if (array) {
         for (size_t i = 1; i <= count; ++i) {
           lua_rawgeti(L, -1, static_cast<int>(i));
-          Pack(L, out, depth + 1);
+          MsgpackPack(L, out, depth + 1);
         }
         break;
       }
       for (lua_pushnil(L); lua_next(L, -2) != 0;) {
         lua_pushvalue(L, -2);
-        Pack(L, out, depth + 1);
-        Pack(L, out, depth + 1);
+        MsgpackPack(L, out, depth + 1);
+        MsgpackPack(L, out, depth + 1);
       }
       break;
     }
@@ -152,7 +152,7 @@ int PackAll(lua_State* L) {
   for (int i = 1; i <= count; ++i) {
     luaL_checkstack(L, 1, "in function pack");
     lua_pushvalue(L, i);
-    Pack(L, &out, 0);
+    MsgpackPack(L, &out, 0);
   }
   PushString(L, out);
   return 1;
@@ -266,7 +266,7 @@ void Reader::Value() {
 }
 
 // limit: 0 for all that is there. Then no offset comes first.
-int Unpack(lua_State* L, lua_Integer limit, lua_Integer offset) {
+int MsgpackUnpack(lua_State* L, lua_Integer limit, lua_Integer offset) {
   const std::string_view in = CheckString(L, 1);
   const auto size = static_cast<lua_Integer>(in.size());
   if (offset < 0 || limit < 0) {
@@ -289,28 +289,28 @@ int Unpack(lua_State* L, lua_Integer limit, lua_Integer offset) {
   return lua_gettop(L) - before + (all ? 0 : 1);
 }
 
-int UnpackAll(lua_State* L) { return Unpack(L, 0, 0); }
+int UnpackAll(lua_State* L) { return MsgpackUnpack(L, 0, 0); }
 int UnpackOne(lua_State* L) {
   const lua_Integer offset = luaL_optinteger(L, 2, 0);
-  return Unpack(L, 1, offset);
+  return MsgpackUnpack(L, 1, offset);
 }
 int UnpackSome(lua_State* L) {
   const lua_Integer limit = luaL_checkinteger(L, 2);
   const lua_Integer offset = luaL_optinteger(L, 3, 0);
-  return Unpack(L, limit, offset);
+  return MsgpackUnpack(L, limit, offset);
 }
 
-constexpr luaL_Reg kFunctions[] = {{"pack", PackAll},
-                                   {"unpack", UnpackAll},
-                                   {"unpack_one", UnpackOne},
-                                   {"unpack_limit", UnpackSome},
-                                   {nullptr, nullptr}};
+constexpr luaL_Reg kMsgpackFunctions[] = {{"pack", PackAll},
+                                          {"unpack", UnpackAll},
+                                          {"unpack_one", UnpackOne},
+                                          {"unpack_limit", UnpackSome},
+                                          {nullptr, nullptr}};
 
 }  // namespace
 
 void OpenMsgpack(lua_State* L) {
   lua_newtable(L);
-  SetFunctions(L, kFunctions);
+  SetFunctions(L, kMsgpackFunctions);
   lua_pushliteral(L, "cmsgpack");
   lua_setfield(L, -2, "_NAME");
   lua_pushliteral(L, "lua-cmsgpack 0.4.0");

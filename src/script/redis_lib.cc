@@ -87,18 +87,18 @@ int CallCommand(lua_State* L, bool raise) {
     RaiseStop(L);
   }
   Charge(L, 200 + static_cast<int64_t>(t_call.reply.size() / 16));
-  constexpr size_t kKeptBytes = 1 << 20;
+  constexpr size_t kKeptReplyBytes = 1 << 20;
   if (const std::string_view error = ErrorOf(t_call.reply); !error.empty()) {
     return Fail(L, raise, error);
   }
   lua_settop(L, 0);
   PushReply(L, t_call.reply);
-  if (t_call.reply.capacity() > kKeptBytes) std::string().swap(t_call.reply);
+  if (t_call.reply.capacity() > kKeptReplyBytes) std::string().swap(t_call.reply);
   return 1;
 }
 
 int Call(lua_State* L) { return CallCommand(L, /*raise=*/true); }
-int ProtectedCall(lua_State* L) { return CallCommand(L, /*raise=*/false); }
+int RedisPcall(lua_State* L) { return CallCommand(L, /*raise=*/false); }
 
 int CheckAcl(lua_State* L) {
   CallArguments call;
@@ -204,29 +204,29 @@ void PushNumber(lua_State* L) {
 }
 void PushVersion(lua_State* L) { PushString(L, kVersion); }
 
-constexpr Member kMembers[] = {{"call", PushFunction<Call>},
-                               {"pcall", PushFunction<ProtectedCall>},
-                               {"acl_check_cmd", PushFunction<CheckAcl>},
-                               {"error_reply", PushFunction<ErrorReply>},
-                               {"status_reply", PushFunction<StatusReply>},
-                               {"log", PushFunction<Log>},
-                               {"sha1hex", PushFunction<Sha1>},
-                               {"setresp", PushFunction<SetResp>},
-                               {"set_repl", PushFunction<SetReplication>},
-                               {"replicate_commands", PushFunction<ReplicateCommands>},
-                               {"breakpoint", PushFunction<Breakpoint>},
-                               {"debug", PushFunction<Debug>},
-                               {"LOG_DEBUG", PushNumber<0>},
-                               {"LOG_VERBOSE", PushNumber<1>},
-                               {"LOG_NOTICE", PushNumber<2>},
-                               {"LOG_WARNING", PushNumber<3>},
-                               {"REPL_NONE", PushNumber<kNone>},
-                               {"REPL_AOF", PushNumber<kAof>},
-                               {"REPL_SLAVE", PushNumber<kReplica>},
-                               {"REPL_REPLICA", PushNumber<kReplica>},
-                               {"REPL_ALL", PushNumber<kAll>},
-                               {"REDIS_VERSION", PushVersion},
-                               {"REDIS_VERSION_NUM", PushNumber<kVersionNumber>}};
+constexpr Member kRedisMembers[] = {{"call", PushFunction<Call>},
+                                    {"pcall", PushFunction<RedisPcall>},
+                                    {"acl_check_cmd", PushFunction<CheckAcl>},
+                                    {"error_reply", PushFunction<ErrorReply>},
+                                    {"status_reply", PushFunction<StatusReply>},
+                                    {"log", PushFunction<Log>},
+                                    {"sha1hex", PushFunction<Sha1>},
+                                    {"setresp", PushFunction<SetResp>},
+                                    {"set_repl", PushFunction<SetReplication>},
+                                    {"replicate_commands", PushFunction<ReplicateCommands>},
+                                    {"breakpoint", PushFunction<Breakpoint>},
+                                    {"debug", PushFunction<Debug>},
+                                    {"LOG_DEBUG", PushNumber<0>},
+                                    {"LOG_VERBOSE", PushNumber<1>},
+                                    {"LOG_NOTICE", PushNumber<2>},
+                                    {"LOG_WARNING", PushNumber<3>},
+                                    {"REPL_NONE", PushNumber<kNone>},
+                                    {"REPL_AOF", PushNumber<kAof>},
+                                    {"REPL_SLAVE", PushNumber<kReplica>},
+                                    {"REPL_REPLICA", PushNumber<kReplica>},
+                                    {"REPL_ALL", PushNumber<kAll>},
+                                    {"REDIS_VERSION", PushVersion},
+                                    {"REDIS_VERSION_NUM", PushNumber<kVersionNumber>}};
 constexpr std::string_view kFoundWhileLoading =
     "log LOG_DEBUG LOG_VERBOSE LOG_NOTICE LOG_WARNING REDIS_VERSION REDIS_VERSION_NUM";
 
@@ -344,11 +344,11 @@ int RegisterFunction(lua_State* L) {
 
 }  // namespace
 
-std::span<const Member> RedisMembers() { return kMembers; }
+std::span<const Member> RedisMembers() { return kRedisMembers; }
 
 void OpenRedisForLoad(lua_State* L) {
   lua_newtable(L);
-  MakeNamedMembers(L, kMembers, kFoundWhileLoading);
+  MakeNamedMembers(L, kRedisMembers, kFoundWhileLoading);
   lua_pushcfunction(L, RegisterFunction);
   lua_setfield(L, -2, "register_function");
 }

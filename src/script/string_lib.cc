@@ -219,15 +219,15 @@ int Dump(lua_State* L) {
   return 1;
 }
 
-constexpr luaL_Reg kFunctions[] = {{"find", Find},      {"match", Match},  {"gmatch", MatchAll},
-                                   {"gfind", MatchAll}, {"gsub", Replace}, {"rep", Repeat},
-                                   {"dump", Dump},      {nullptr, nullptr}};
+constexpr luaL_Reg kStringFunctions[] = {
+    {"find", Find},    {"match", Match}, {"gmatch", MatchAll}, {"gfind", MatchAll},
+    {"gsub", Replace}, {"rep", Repeat},  {"dump", Dump},       {nullptr, nullptr}};
 
 }  // namespace
 
 void OpenString(lua_State* L) {
   OpenStandard(L, "string");
-  SetFunctions(L, kFunctions);
+  SetFunctions(L, kStringFunctions);
   // s:len() finds the same table.
   lua_pushliteral(L, "");
   lua_getmetatable(L, -1);

@@ -132,7 +132,7 @@ void AppendInteger(std::string* out, uint64_t value, bool negative, size_t size,
   if (!little) std::reverse(out->begin() + static_cast<ptrdiff_t>(begin), out->end());
 }
 
-int Pack(lua_State* L) {
+int StructPack(lua_State* L) {
   Format format(L, CheckString(L, 1));
   std::string out;
   int argument = 1;
@@ -193,7 +193,7 @@ double ReadInteger(std::string_view bytes, bool is_signed, bool little) {
   return static_cast<double>(static_cast<int64_t>(value));
 }
 
-int Unpack(lua_State* L) {
+int StructUnpack(lua_State* L) {
   Format format(L, CheckString(L, 1));
   const std::string_view data = CheckString(L, 2);
   const lua_Integer offset = luaL_optinteger(L, 3, 1);
@@ -281,14 +281,14 @@ int Size(lua_State* L) {
   return 1;
 }
 
-constexpr luaL_Reg kFunctions[] = {
-    {"pack", Pack}, {"unpack", Unpack}, {"size", Size}, {nullptr, nullptr}};
+constexpr luaL_Reg kStructFunctions[] = {
+    {"pack", StructPack}, {"unpack", StructUnpack}, {"size", Size}, {nullptr, nullptr}};
 
 }  // namespace
 
 void OpenStruct(lua_State* L) {
   lua_newtable(L);
-  SetFunctions(L, kFunctions);
+  SetFunctions(L, kStructFunctions);
 }
 
 }  // namespace kiwi::script

@@ -14,12 +14,13 @@ namespace {
 constexpr char kName[] = "replica.rdb";
 constexpr size_t kRdbPieceBytes = size_t{1} << 20;
 
-Status WriteFile(const SnapshotKeeper::Checkpoint& checkpoint,
+Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
                  const commands::ReplicaOptions& options, storage::FileWriter& file) {
   const raft::EntryTime& clock = checkpoint.host.clock;
-  const keyspace::Moment moment{.now_ms = clock.now_ms, .unix_offset_ms = clock.unix_offset_ms};
+  const keyspace::AccessContext access{.now_ms = clock.now_ms,
+                                       .unix_offset_ms = clock.unix_offset_ms};
   commands::RdbWriter rdb([&](std::string_view bytes) { return file.Append(bytes); });
-  KIWI_RETURN_IF_ERROR(rdb.Begin(moment.ToUnixMs(moment.now_ms) / 1000));
+  KIWI_RETURN_IF_ERROR(rdb.Begin(access.ToUnixMs(access.now_ms) / 1000));
   keyspace::Keyspace part(checkpoint.file->meta().options);
   keyspace::CheckpointLoader loader(&part, checkpoint.file.get());
   bool first = true;
@@ -28,7 +29,7 @@ Status WriteFile(const SnapshotKeeper::Checkpoint& checkpoint,
       return options.functions ? rdb.AddFunctions(part) : Status();
     }
     for (int db = 0; options.keys && db < part.databases(); ++db) {
-      KIWI_RETURN_IF_ERROR(rdb.AddKeys(keyspace::Db(part, db, moment)));
+      KIWI_RETURN_IF_ERROR(rdb.AddKeys(keyspace::Db(part, db, access)));
     }
     return {};
   };
@@ -38,14 +39,14 @@ Status WriteFile(const SnapshotKeeper::Checkpoint& checkpoint,
 
 }  // namespace
 
-DataFileMaker::DataFileMaker(Engine* engine) : engine_(*engine) {
-  const Result<SnapshotKeeper::Checkpoint> last = engine_.snapshots().OpenCheckpoint();
+DataFileMaker::DataFileMaker(request::Engine* engine) : engine_(*engine) {
+  const Result<datadir::SnapshotKeeper::Checkpoint> last = engine_.snapshots().OpenCheckpoint();
   if (last.ok()) (void)last->store->files().Remove(kName);
 }
 
 Result<commands::DataFile> DataFileMaker::Make(const commands::ReplicaOptions& options) {
   KIWI_RETURN_IF_ERROR(engine_.node().WaitCheckpoint());
-  KIWI_ASSIGN_OR_RETURN(const SnapshotKeeper::Checkpoint checkpoint,
+  KIWI_ASSIGN_OR_RETURN(const datadir::SnapshotKeeper::Checkpoint checkpoint,
                         engine_.snapshots().OpenCheckpoint());
   storage::Files& files = checkpoint.store->files();
   std::shared_ptr<const storage::FileReader> reader;

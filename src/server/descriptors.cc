@@ -51,7 +51,7 @@ int64_t ClientsThatFit(int64_t wanted, int64_t reserved) {
 
 Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
   const int64_t limit = HardLimit();
-  int64_t reserved = kOwnFiles + kFilesPerLoop * options->elastic.scaler.network.max;
+  int64_t reserved = kOwnFiles + kFilesPerLoop * options->autoscaler.scaler.network.max;
   if (options->metrics.http.port != 0) reserved += 2 * options->metrics.http.connections_max;
   if (options->cluster) {
     reserved += kToPeers + static_cast<int64_t>(options->cluster->transport.incoming_max);

@@ -17,10 +17,10 @@
 #include "config/command_line.h"
 #include "config/config.h"
 #include "server/admin/backup.h"
-#include "server/descriptors.h"
 #include "server/admin/fault_admin.h"
-#include "server/server.h"
 #include "server/admin/server_commands.h"
+#include "server/descriptors.h"
+#include "server/server.h"
 #include "server/settings/settings.h"
 #include "server/settings/settings_cluster.h"
 #include "server/settings/settings_runtime.h"
@@ -137,7 +137,7 @@ int Run(const config::CommandLine& line) {
   if (const Status s = CheckPriorities(config); !s.ok()) return Fail(s);
   if (const Status s = CheckFolders(config); !s.ok()) return Fail(s);
   if (const Status s = SetUpCluster(config, &options); !s.ok()) return Fail(s);
-  Result<commands::AclUserTable> users = ConfiguredUsers(config);
+  Result<acl::AclUserTable> users = ConfiguredUsers(config);
   if (!users.ok()) return Fail(users.status());
   options.users = *std::move(users);
   if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
@@ -145,7 +145,7 @@ int Run(const config::CommandLine& line) {
   if (config.Get<"fault.enabled">()) {
     faults = std::make_unique<FaultAdmin>(&SystemClock(),
                                           MakeFaultOptions(config, options.engine.node.core.id));
-    options.engine.file_layer = faults->file_layer();
+    options.engine.fault_fs = faults->fault_fs();
     if (options.cluster) options.cluster->transport.faults = &faults->links();
   }
   Clock& clock = faults ? faults->clock() : SystemClock();
@@ -159,7 +159,7 @@ int Run(const config::CommandLine& line) {
     }
     if (const Status s = RestoreBackup(options.engine, line.restore_from); !s.ok()) return Fail(s);
   }
-  Result<std::unique_ptr<Engine>> engine = Engine::Open(options.engine, &clock);
+  Result<std::unique_ptr<request::Engine>> engine = request::Engine::Open(options.engine, &clock);
   if (!engine.ok()) return Fail(engine.status());
   Result<std::vector<commands::HostPort>> contacts = FindContacts(config, **engine);
   if (!contacts.ok()) return Fail(contacts.status());
@@ -170,15 +170,16 @@ int Run(const config::CommandLine& line) {
       &server, &config, &clock, [](const commands::ShutdownRequest&) { kill(getpid(), SIGTERM); },
       [] { kill(getpid(), SIGUSR1); }, faults.get());
   server.SetView(&view);
-  server.SetOnUnfit([] { kill(getpid(), SIGTERM); });
+  server.SetOnFatalError([] { kill(getpid(), SIGTERM); });
   BindSettings(&config, &server);
   const bool joins = !contacts->empty();
-  if (joins) server.client_gate().Close(ClientGate::kMustJoin);  // before anybody can connect
+  if (joins)
+    server.client_gate().Close(request::ClientGate::kMustJoin);  // before anybody can connect
   if (const Status s = server.Start(); !s.ok()) return Fail(s);
-  Joining& joining = view.group_admin().joining();
+  membership::Joining& joining = view.group_admin().joining();
   if (joins) {
     joining.JoinInBackground(server.cluster()->self(), *std::move(contacts),
-                             Joining::Demand::kNeverUsed);
+                             membership::Joining::Demand::kNeverUsed);
   }
   for (const std::string& address : server.ports().addresses()) {
     KIWI_LOG(kInfo, "ready to accept connections address={}", address);
@@ -200,7 +201,7 @@ int Run(const config::CommandLine& line) {
   server.engine().LeaveMemory();
   KIWI_LOG(kInfo, "stopped");
   FlushLog();
-  return server.unfit().ok() ? 0 : Fail(server.unfit());
+  return server.fatal_error().ok() ? 0 : Fail(server.fatal_error());
 }
 
 // The same process with the same arguments. Nothing of the old life is left, save the signals that

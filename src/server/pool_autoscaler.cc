@@ -8,16 +8,17 @@
 
 namespace kiwi::server {
 
-Elastic::Elastic(const ElasticOptions& options) : options_(options), scaler_(options.scaler) {}
+PoolAutoscaler::PoolAutoscaler(const AutoscalerOptions& options)
+    : options_(options), scaler_(options.scaler) {}
 
-Elastic::~Elastic() { Stop(); }
+PoolAutoscaler::~PoolAutoscaler() { Stop(); }
 
-Status Elastic::Start(const Sources& sources) {
+Status PoolAutoscaler::Start(const Sources& sources) {
   sources_ = sources;
   return StartThread("kiwi-scaler", &thread_, [this] { Run(); });
 }
 
-void Elastic::Stop() {
+void PoolAutoscaler::Stop() {
   {
     MutexLock lock(mu_);
     stopping_ = true;
@@ -26,7 +27,7 @@ void Elastic::Stop() {
   if (thread_.joinable()) thread_.join();
 }
 
-void Elastic::SetOptions(const ElasticOptions& options) {
+void PoolAutoscaler::SetOptions(const AutoscalerOptions& options) {
   MutexLock lock(mu_);
   options_ = options;
   scaler_.SetOptions(options.scaler);
@@ -34,14 +35,14 @@ void Elastic::SetOptions(const ElasticOptions& options) {
   woken_.NotifyAll();
 }
 
-ElasticOptions Elastic::options() const {
+AutoscalerOptions PoolAutoscaler::options() const {
   MutexLock lock(mu_);
   return options_;
 }
 
-ElasticStatus Elastic::status() const {
+AutoscalerStatus PoolAutoscaler::status() const {
   MutexLock lock(mu_);
-  ElasticStatus s;
+  AutoscalerStatus s;
   s.options = options_;
   s.seen = seen_;
   s.decided = decided_;
@@ -49,12 +50,14 @@ ElasticStatus Elastic::status() const {
   s.storage_resizes = scaler_.storage().history();
   s.network_totals = scaler_.network().totals();
   s.storage_totals = scaler_.storage().totals();
-  s.network_barred_ms = std::max<int64_t>(0, scaler_.network().barred_until_ms() - seen_.now_ms);
-  s.storage_barred_ms = std::max<int64_t>(0, scaler_.storage().barred_until_ms() - seen_.now_ms);
+  s.network_cooldown_ms =
+      std::max<int64_t>(0, scaler_.network().cooldown_until_ms() - seen_.now_ms);
+  s.storage_cooldown_ms =
+      std::max<int64_t>(0, scaler_.storage().cooldown_until_ms() - seen_.now_ms);
   return s;
 }
 
-void Elastic::Run() {
+void PoolAutoscaler::Run() {
   for (;;) {
     runtime::ScalerDecision decision;
     {
@@ -71,14 +74,14 @@ void Elastic::Run() {
   }
 }
 
-runtime::Observation Elastic::Observe() {
+runtime::Observation PoolAutoscaler::Observe() {
   runtime::Observation o;
   o.now_ms = sources_.clock->MonotonicNs() / 1'000'000;
   o.network_threads = sources_.loops->size();
   o.network_queued = sources_.backpressure->waiting_requests.load(std::memory_order_relaxed);
   int64_t response_us = -1;
   sources_.loops->ForEachLoop([&](net::Loop& loop) {
-    LoopState& state = LoopState::Of(loop);
+    request::LoopState& state = request::LoopState::Of(loop);
     const int64_t delay_us = state.TakeDelayUs();
     o.loop_delay_us = std::max(o.loop_delay_us, delay_us);
     o.loop_delay_sum_us += delay_us;
@@ -89,8 +92,8 @@ runtime::Observation Elastic::Observe() {
   responded_us_ = response_us;
   o.storage_threads = sources_.workers->size();
   // What a loop drains itself at the end of its iteration waits for no worker.
-  o.storage_queued = sources_.dispatcher->helping() ? sources_.channel->worker_only_depth()
-                                                    : sources_.channel->total_depth();
+  o.storage_queued = sources_.dispatcher->inline_execution() ? sources_.channel->worker_only_depth()
+                                                             : sources_.channel->total_depth();
   // While a disk stalls, or each worker runs something long, nothing comes back: how long that has been
   // so is the response time so far.
   const uint64_t tasks_run = sources_.workers->tasks_run();
@@ -99,11 +102,11 @@ runtime::Observation Elastic::Observe() {
   o.response_us = std::max(
       {response_us, sources_.node->sync_age_ns() / 1000, (o.now_ms - stuck_since_ms_) * 1000});
   o.backpressure_events = sources_.backpressure->full.events();
-  o.commands_done = sources_.stats->SinceStart(Counter::kCommandsProcessed);
+  o.commands_done = sources_.stats->SinceStart(request::Counter::kCommandsProcessed);
   return o;
 }
 
-runtime::ScalerDecision Elastic::Decide() {
+runtime::ScalerDecision PoolAutoscaler::Decide() {
   if (options_.enabled) return scaler_.Evaluate(seen_);
   const auto bounded = [](int threads, const runtime::PoolScalerOptions& pool) {
     return std::clamp(threads, pool.min, pool.max);
@@ -112,7 +115,7 @@ runtime::ScalerDecision Elastic::Decide() {
           .storage_threads = bounded(seen_.storage_threads, options_.scaler.storage)};
 }
 
-void Elastic::Resize(const runtime::ScalerDecision& decision) {
+void PoolAutoscaler::Resize(const runtime::ScalerDecision& decision) {
   if (decision.storage_threads != sources_.workers->size()) {
     KIWI_LOG(kDebug, "changing the number of storage threads from={} to={}",
              sources_.workers->size(), decision.storage_threads);

@@ -20,49 +20,49 @@
 
 namespace kiwi::server {
 
-struct ElasticOptions {
+struct AutoscalerOptions {
   bool enabled = true;  // no: the pools keep their sizes, within minimum and maximum
   runtime::ScalerOptions scaler;
 };
 
 // What it saw and decided last, and what came of it.
-struct ElasticStatus {
-  ElasticOptions options;
+struct AutoscalerStatus {
+  AutoscalerOptions options;
   runtime::Observation seen;
   runtime::ScalerDecision decided;
   std::deque<runtime::ResizeRecord> network_resizes;  // the latest last
   std::deque<runtime::ResizeRecord> storage_resizes;
   runtime::ResizeTotals network_totals;
   runtime::ResizeTotals storage_totals;
-  int64_t network_barred_ms = 0;  // so much longer it does not grow, after a failed growth
-  int64_t storage_barred_ms = 0;
+  int64_t network_cooldown_ms = 0;  // so much longer it does not grow, after a failed growth
+  int64_t storage_cooldown_ms = 0;
 };
 
 // Thread-safe.
-class Elastic {
+class PoolAutoscaler {
  public:
   // All outlive it, between Start and Stop.
   struct Sources {
     net::LoopPool* loops = nullptr;
     runtime::WorkerPool* workers = nullptr;
     const runtime::PriorityChannel* channel = nullptr;
-    const Stats* stats = nullptr;
-    const Backpressure* backpressure = nullptr;
-    const Dispatcher* dispatcher = nullptr;
+    const request::Stats* stats = nullptr;
+    const request::Backpressure* backpressure = nullptr;
+    const request::Dispatcher* dispatcher = nullptr;
     const raft::Node* node = nullptr;
     Clock* clock = nullptr;
   };
 
-  explicit Elastic(const ElasticOptions& options);
-  ~Elastic();  // Stop()
+  explicit PoolAutoscaler(const AutoscalerOptions& options);
+  ~PoolAutoscaler();  // Stop()
 
   // The pools run, at their minimum or above.
   Status Start(const Sources& sources);
   void Stop();
   // Bounds take effect at once.
-  void SetOptions(const ElasticOptions& options);
-  ElasticOptions options() const;
-  ElasticStatus status() const;
+  void SetOptions(const AutoscalerOptions& options);
+  AutoscalerOptions options() const;
+  AutoscalerStatus status() const;
 
  private:
   void Run();
@@ -75,7 +75,7 @@ class Elastic {
 
   mutable Mutex mu_;
   CondVar woken_;
-  ElasticOptions options_ KIWI_GUARDED_BY(mu_);
+  AutoscalerOptions options_ KIWI_GUARDED_BY(mu_);
   runtime::Scaler scaler_ KIWI_GUARDED_BY(mu_);
   bool stopping_ KIWI_GUARDED_BY(mu_) = false;
   bool changed_ KIWI_GUARDED_BY(mu_) = false;

@@ -33,7 +33,7 @@ constexpr int64_t kCronMs = 100;
 constexpr int64_t kBreakerMs = 50;
 constexpr int64_t kMemoryMs = 500;
 // Bounds of one expiry cycle, ten times a second.
-constexpr size_t kExpirePerShard = 200;
+constexpr size_t kExpirePerStripe = 200;
 constexpr size_t kExpireBytes = 1 << 20;  // of names in one write, and one more name
 constexpr int kMaxExpirationsUnderWay = 256;
 
@@ -50,10 +50,11 @@ constexpr std::string_view kProtectedMode =
     "protected-mode no' from the loopback interface, knowing what that means for who can reach the "
     "server.\r\n";
 
-std::unique_ptr<Cluster> MakeCluster(const ServerOptions& options, Engine& engine, Clock* clock) {
+std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
+                                                 request::Engine& engine, Clock* clock) {
   if (!options.cluster) return nullptr;
-  return std::make_unique<Cluster>(*options.cluster, &engine.node(), &engine.log(),
-                                   &engine.applier(), clock);
+  return std::make_unique<membership::Cluster>(*options.cluster, &engine.node(), &engine.log(),
+                                               &engine.applier(), clock);
 }
 
 std::string ClientAddresses(const raft::Membership& membership, raft::NodeId without) {
@@ -68,7 +69,7 @@ std::string ClientAddresses(const raft::Membership& membership, raft::NodeId wit
 
 }  // namespace
 
-Server::Server(const ServerOptions& options, std::unique_ptr<Engine> engine, Clock* clock)
+Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine, Clock* clock)
     : options_(options),
       clock_(clock),
       engine_(std::move(engine)),
@@ -80,12 +81,12 @@ Server::Server(const ServerOptions& options, std::unique_ptr<Engine> engine, Clo
       redirect_(&engine_->node()),
       stats_(commands::CommandTable::Get().id_count()),
       stages_(commands::CommandTable::Get().id_count()),
-      stall_watch_(&engine_->node(), &latency_, PlaceOf(options.engine).log_path,
+      stall_watch_(&engine_->node(), &latency_, request::PlaceOf(options.engine).log_path,
                    options.cluster.has_value()),
       channel_(options.channel),
       workers_(&channel_, "kiwi-worker"),
-      replica_waits_(&engine_->node(), clock, [this](Batch& b) { dispatcher_.Resume(b); }),
-      blocked_clients_(clock, [this](Batch& b) { dispatcher_.Resume(b); }),
+      replica_waits_(&engine_->node(), clock, [this](request::Batch& b) { dispatcher_.Resume(b); }),
+      blocked_clients_(clock, [this](request::Batch& b) { dispatcher_.Resume(b); }),
       pubsub_(/*counts_all_nodes=*/!options.cluster_enabled),
       tracking_(&registry_, &blocked_clients_),
       feed_(&engine_->keyspace(), &client_settings_),
@@ -95,7 +96,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<Engine> engine, Clo
       dispatcher_(&channel_, &breaker_, &loops_),
       client_settings_(options.debug_access),
       loops_(Named(options.loop, "kiwi-net"), [this](net::Loop& loop) { SetUpLoop(loop); }),
-      elastic_(options.elastic),
+      autoscaler_(options.autoscaler),
       data_files_(engine_.get()),
       health_(own_node()),
       metrics_(options.metrics, this, clock) {
@@ -104,8 +105,9 @@ Server::Server(const ServerOptions& options, std::unique_ptr<Engine> engine, Clo
     cluster_->SetPubsub(&pubsub_);
   }
   pubsub_.SetFeed(&feed_);
-  cluster_users_.Configure(options_.users, [this](Status why) { EndAsUnfit(std::move(why)); });
-  users_.SetOnChanged([this](const commands::AclUser& user, const commands::AclUser* now) {
+  cluster_users_.Configure(options_.users,
+                           [this](Status why) { StopWithFatalError(std::move(why)); });
+  users_.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
     if (now != nullptr) return;
     registry_.CloseUser(
         user.name, [this](uint64_t id) { return users_.IsSpared(id); },
@@ -117,10 +119,13 @@ Server::Server(const ServerOptions& options, std::unique_ptr<Engine> engine, Clo
 Server::~Server() { Stop(); }
 
 void Server::SetView(commands::ServerView* view) {
-  executor_ = std::make_unique<Executor>(&engine_->keyspace(), &engine_->node(), view, &stats_);
-  executor_->SetResume([this](Batch& batch) { dispatcher_.Resume(batch); });
-  executor_->SetUpload([this](Batch& batch) { Upload::Begin(engine_->node(), *executor_, batch); });
-  engine_->keyspace().SetBetweenHolds([this] { RunMoreUrgent(channel_); });
+  executor_ =
+      std::make_unique<request::Executor>(&engine_->keyspace(), &engine_->node(), view, &stats_);
+  executor_->SetResume([this](request::Batch& batch) { dispatcher_.Resume(batch); });
+  executor_->SetUpload([this](request::Batch& batch) {
+    request::Upload::Begin(engine_->node(), *executor_, batch);
+  });
+  engine_->keyspace().SetBetweenHolds([this] { request::RunMoreUrgent(channel_); });
   executor_->SetClientGate(&client_gate_);
   executor_->SetDispatcher(&dispatcher_);
   if (options_.cluster_enabled) executor_->SetRedirect(&redirect_);
@@ -130,27 +135,29 @@ void Server::SetView(commands::ServerView* view) {
   executor_->SetMonitors(&monitors_);
   executor_->SetKeyspaceEvents(&keyspace_events_);
   executor_->SetOnSlow(
-      [this](const commands::Command& command, const SessionState& session, commands::Args args,
+      [this](const commands::Command& command, const request::SessionState& session,
+             commands::Args args,
              int64_t elapsed_ns) { OnSlowCall(command, session, args, elapsed_ns); });
-  session_services_ = {.executor = executor_.get(),
-                       .dispatcher = &dispatcher_,
-                       .settings = &client_settings_,
-                       .users = &users_,
-                       .keyspace = &engine_->keyspace(),
-                       .blocked = &blocked_clients_,
-                       .pubsub = &pubsub_,
-                       .monitors = &monitors_,
-                       .tracking = &tracking_,
-                       .feed = &feed_,
-                       .gate = &client_gate_,
-                       .breaker = &breaker_,
-                       .backpressure = &backpressure_,
-                       .loops = &loops_,
-                       .stats = &stats_,
-                       .stages = &stages_,
-                       .on_closed = [this](const SessionState& session, const Status& reason) {
-                         OnSessionClosed(session, reason);
-                       }};
+  session_services_ = {
+      .executor = executor_.get(),
+      .dispatcher = &dispatcher_,
+      .settings = &client_settings_,
+      .users = &users_,
+      .keyspace = &engine_->keyspace(),
+      .blocked = &blocked_clients_,
+      .pubsub = &pubsub_,
+      .monitors = &monitors_,
+      .tracking = &tracking_,
+      .feed = &feed_,
+      .gate = &client_gate_,
+      .breaker = &breaker_,
+      .backpressure = &backpressure_,
+      .loops = &loops_,
+      .stats = &stats_,
+      .stages = &stages_,
+      .on_closed = [this](const request::SessionState& session, const Status& reason) {
+        OnSessionClosed(session, reason);
+      }};
 }
 
 Status Server::Start() {
@@ -173,14 +180,14 @@ Status Server::Begin() {
                                          [this](int fd) { Accept(fd); });
   // Bound first, so that a port in use costs no replay; accepted from only once all is served.
   KIWI_RETURN_IF_ERROR(ports_->Start());
-  const runtime::ScalerOptions pools = elastic_.options().scaler;
+  const runtime::ScalerOptions pools = autoscaler_.options().scaler;
   workers_.Resize(pools.storage.min);
   if (workers_.alive() == 0) {
     return {StatusCode::kUnavailable, "cannot start any worker thread (see ulimit -u)"};
   }
   KIWI_RETURN_IF_ERROR(engine_->node().Start());
   if (engine_->node().GetStatus().membership.voters.empty()) {
-    client_gate_.Close(ClientGate::kNoData);
+    client_gate_.Close(request::ClientGate::kNoData);
   }
   if (cluster_) KIWI_RETURN_IF_ERROR(cluster_->Start());
   WatchMembership();
@@ -188,14 +195,14 @@ Status Server::Begin() {
   KIWI_RETURN_IF_ERROR(cluster_users_.ApplyFileIfAlone());
   KIWI_RETURN_IF_ERROR(metrics_.Start());  // before clients: who is answered can be scraped
   KIWI_RETURN_IF_ERROR(loops_.Start(pools.network.min));
-  return elastic_.Start({.loops = &loops_,
-                         .workers = &workers_,
-                         .channel = &channel_,
-                         .stats = &stats_,
-                         .backpressure = &backpressure_,
-                         .dispatcher = &dispatcher_,
-                         .node = &engine_->node(),
-                         .clock = clock_});
+  return autoscaler_.Start({.loops = &loops_,
+                            .workers = &workers_,
+                            .channel = &channel_,
+                            .stats = &stats_,
+                            .backpressure = &backpressure_,
+                            .dispatcher = &dispatcher_,
+                            .node = &engine_->node(),
+                            .clock = clock_});
 }
 
 void Server::Stop() {
@@ -206,7 +213,7 @@ void Server::Stop() {
   dispatcher_.Drain();
   if (cluster_) cluster_->Interrupt();
   metrics_.Stop();
-  elastic_.Stop();
+  autoscaler_.Stop();
   if (ports_) ports_->Close();
   replica_waits_.Stop();
   blocked_clients_.Stop();
@@ -227,7 +234,7 @@ Status Server::SetPort(int port, bool announced) {
 }
 
 void Server::SetUpLoop(net::Loop& loop) {
-  const auto state = std::make_shared<LoopState>(&loop, &backpressure_, &breaker_);
+  const auto state = std::make_shared<request::LoopState>(&loop, &backpressure_, &breaker_);
   loop.SetContext(state);
   loop.SetEndOfIteration([this, &loop] { return DrainOnLoop(loop); });
   loop.AddTimer(1000, [this, raw = state.get()] { raw->Tick(clock_->MonotonicNs() / 1'000'000); });
@@ -241,16 +248,16 @@ void Server::SetUpLoop(net::Loop& loop) {
 bool Server::DrainOnLoop(net::Loop& loop) {
   runtime::Task* task = nullptr;
   const uint64_t start = Ticks::Now();
-  Executor::SetCurrentLoop(&loop, start);
-  LoopState::Of(loop).upcoming_keys().Prefetch(engine_->keyspace());
+  request::Executor::SetCurrentLoop(&loop, start);
+  request::LoopState::Of(loop).upcoming_keys().Prefetch(engine_->keyspace());
   for (int i = 0; i < kMaxTasksPerIteration; ++i) {
-    task = channel_.TryPopForHelper();
+    task = channel_.TryPopInline();
     if (task == nullptr) break;
     task->Run();
     if (Ticks::ToNs(start, Ticks::Now()) > kDrainNs) break;
   }
   engine_->node().Kick(MayBlock::kNo);
-  PushQueue::Wake();
+  connection::PushQueue::Wake();
   pubsub_.TellChanges();
   const bool work_left = channel_.total_depth() > channel_.worker_only_depth();
   if (task != nullptr && work_left) channel_.WakeWorkers(1);  // behind: workers take over a part
@@ -258,7 +265,7 @@ bool Server::DrainOnLoop(net::Loop& loop) {
 }
 
 void Server::ScheduleApply(bool fast) {
-  if (fast && dispatcher_.helping()) {
+  if (fast && dispatcher_.inline_execution()) {
     if (fast_apply_.scheduled.exchange(true)) return;
     KIWI_CHECK(channel_.TryPush(&fast_apply_, Priority::kCritical, Affinity::kAny),
                "Critical is never refused");
@@ -272,22 +279,22 @@ void Server::ScheduleApply(bool fast) {
 
 void Server::ApplyTask::Run() {
   scheduled.store(false);
-  server_->engine_->node().ApplyCommitted(Executor::ThreadMayBlock());
+  server_->engine_->node().ApplyCommitted(request::Executor::ThreadMayBlock());
 }
 
-void Server::TrustTask::Run() {
-  server_->engine_->WriteTrust();
+void Server::LogCompleteTask::Run() {
+  server_->engine_->PersistLogComplete();
   scheduled.store(false);
 }
 
-BatchLatencies Server::Latencies() const {
-  LatencySum held_up;
-  LatencySum others;
+request::BatchLatencies Server::Latencies() const {
+  request::LatencySum held_up;
+  request::LatencySum others;
   held_up.Add(backpressure_.held_up);
   others.Add(backpressure_.others);
   loops_.ForEachLoop([&](net::Loop& loop) {
-    held_up.Add(LoopState::Of(loop).latency_held_up());
-    others.Add(LoopState::Of(loop).latency_of_others());
+    held_up.Add(request::LoopState::Of(loop).latency_held_up());
+    others.Add(request::LoopState::Of(loop).latency_of_others());
   });
   return {.held_up_count = held_up.count(),
           .held_up_mean_us = held_up.mean_us(),
@@ -298,7 +305,7 @@ BatchLatencies Server::Latencies() const {
 // Surplus clients go at once, so that they hold no descriptor while they wait for a loop.
 void Server::Accept(int fd) {
   if (open_clients_.load() >= max_clients_.load()) {
-    stats_.Local().Add(Counter::kConnectionsRejected);
+    stats_.Local().Add(request::Counter::kConnectionsRejected);
     net::CloseDescriptor(fd, kTooManyClients);
     return;
   }
@@ -316,12 +323,12 @@ void Server::Adopt(net::Loop& loop, int fd) {
   if (protected_mode_.load() && users_.Default()->rules.nopass && !connection->peer_is_loopback() &&
       !connection->is_unix()) {
     open_clients_.fetch_sub(1);
-    stats_.Local().Add(Counter::kConnectionsRejected);
+    stats_.Local().Add(request::Counter::kConnectionsRejected);
     connection->Write(kProtectedMode);
     connection->CloseAfterFlush();
     return;
   }
-  stats_.Local().Add(Counter::kConnectionsReceived);
+  stats_.Local().Add(request::Counter::kConnectionsReceived);
   connection->SetKeepAlive(tcp_keepalive_s_.load());
   auto record = registry_.Add({.address = connection->peer_address(),
                                .local_address = connection->local_address(),
@@ -330,27 +337,29 @@ void Server::Adopt(net::Loop& loop, int fd) {
                                .created_ms = clock_->MonotonicNs() / 1'000'000},
                               [this](uint64_t id) { KillSession(id); });
   // Owns itself; its loop knows it.
-  (void)std::make_unique<Session>(&session_services_, connection, std::move(record)).release();
+  (void)std::make_unique<request::Session>(&session_services_, connection, std::move(record))
+      .release();
 }
 
 // Sessions move: every loop is asked. One that is between two loops sees the mark in its record.
 void Server::KillSession(uint64_t id) {
   loops_.ForEachLoop([id](net::Loop& loop) {
-    loop.PostFunction([id, &loop] { LoopState::Of(loop).CloseSession(id, kKilled); });
+    loop.PostFunction(
+        [id, &loop] { request::LoopState::Of(loop).CloseSession(id, request::kKilled); });
   });
 }
 
-void Server::EndAsUnfit(Status why) {
+void Server::StopWithFatalError(Status why) {
   KIWI_LOG(kError, "stopping, because this node must not serve clients reason=\"{}\"",
            why.message());
   {
-    MutexLock lock(unfit_mu_);
-    unfit_ = std::move(why);
+    MutexLock lock(fatal_error_mu_);
+    fatal_error_ = std::move(why);
   }
   if (end_) end_();
 }
 
-void Server::OnSessionClosed(const SessionState& session, const Status& reason) {
+void Server::OnSessionClosed(const request::SessionState& session, const Status& reason) {
   KIWI_LOG(kDebug, "client closed id={} reason=\"{}\"", session.id(), reason.ToString());
   registry_.Remove(session.id());
   backup_fetches_.Drop(session.id());
@@ -370,9 +379,9 @@ void Server::Cron() {
     executor_->memory().Measure(limit);
   const int64_t now_ms = clock_->MonotonicNs() / 1'000'000;
   dispatcher_.EndPauseInTime(now_ms);
-  if (engine_->MaintainTrust() && !trust_task_.scheduled.exchange(true) &&
-      !channel_.TryPush(&trust_task_, Priority::kLow, Affinity::kWorkerOnly)) {
-    trust_task_.scheduled = false;  // the next look tries again
+  if (engine_->CheckLogComplete() && !log_complete_task_.scheduled.exchange(true) &&
+      !channel_.TryPush(&log_complete_task_, Priority::kLow, Affinity::kWorkerOnly)) {
+    log_complete_task_.scheduled = false;  // the next look tries again
   }
   WatchMembership();
   if (cluster_) cluster_->Maintain();
@@ -411,17 +420,17 @@ void Server::CountReplicas() {
     }
     there += static_cast<int64_t>(feed_.started());
   }
-  executor_->RefuseWrites(Executor::kFewReplicas, there < wanted);
+  executor_->RefuseWrites(request::Executor::kFewReplicas, there < wanted);
 }
 
 // Clients in Sentinel mode subscribe on any node, so each one tells its own clients.
-void Server::AnnounceLeader(const LeaderChange& change) {
-  const auto words = [](const ClientAddress& a) {
+void Server::AnnounceLeader(const membership::LeaderChange& change) {
+  const auto words = [](const membership::ClientAddress& a) {
     return " " + a.host + " " + std::to_string(a.port);
   };
   pubsub_.channels().Deliver(commands::SubscriptionKind::kChannel, "+switch-master",
                              options_.sentinel_master_name + words(change.from) + words(change.to));
-  PushQueue::Wake();
+  connection::PushQueue::Wake();
 }
 
 // The leader alone: others would choose other keys for the same bytes.
@@ -436,19 +445,20 @@ void Server::EvictCycle() {
 }
 
 void Server::EvictTask::Run() {
-  Executor& executor = *server_->executor_;
+  request::Executor& executor = *server_->executor_;
   raft::Node& node = server_->engine_->node();
-  const Evictor::Victims victims = executor.evictor().Choose(0);
+  const request::Evictor::Victims victims = executor.evictor().Choose(0);
   // The last one that is applied or has failed gives the bytes back.
   const std::shared_ptr<void> freeing(
       nullptr, [&executor, bytes = victims.bytes](void*) { executor.memory().Freed(bytes); });
   std::array<std::string_view, 3> storage;
-  for (const Removal& removal : victims.keys) {
+  for (const request::Removal& removal : victims.keys) {
     const commands::Args args = removal.Args(&storage);
-    InternalWrite::Propose(node, Priority::kHigh, removal.db, {args.begin(), args.end()},
-                           [&executor, freeing](const std::string& reply) {
-                             if (reply == ":1\r\n") executor.CountRemoved(/*evicted=*/true);
-                           });
+    request::InternalWrite::Propose(node, Priority::kHigh, removal.db, {args.begin(), args.end()},
+                                    [&executor, freeing](const std::string& reply) {
+                                      if (reply == ":1\r\n")
+                                        executor.CountRemoved(/*evicted=*/true);
+                                    });
   }
   scheduled.store(false);
   node.Kick(MayBlock::kYes);
@@ -461,9 +471,9 @@ void Server::LogWallClock() {
   if (!node.ReadAllowed() || node.storage_failed() || !node.running_clock().WallClockWasSet())
     return;
   if (wall_clock_under_way_.exchange(true)) return;
-  InternalWrite::Propose(node, Priority::kHigh, 0, {std::string(kExpireCommand)},
-                         [this](const std::string&) { wall_clock_under_way_ = false; });
-  node.Kick(Executor::ThreadMayBlock());
+  request::InternalWrite::Propose(node, Priority::kHigh, 0, {std::string(request::kExpireCommand)},
+                                  [this](const std::string&) { wall_clock_under_way_ = false; });
+  node.Kick(request::Executor::ThreadMayBlock());
 }
 
 // Opens the gate for clients once this node has its cluster's data, and closes it for good once the node
@@ -479,8 +489,9 @@ void Server::WatchMembership() {
     }
     return node.RefuseClients();
   }
-  if (!client_gate_.Has(ClientGate::kNoData) || node.GetStatus().membership.voters.empty()) return;
-  client_gate_.Open(ClientGate::kNoData);
+  if (!client_gate_.Has(request::ClientGate::kNoData) || node.GetStatus().membership.voters.empty())
+    return;
+  client_gate_.Open(request::ClientGate::kNoData);
   KIWI_LOG(kInfo, "received the cluster's data, accepting clients node={}", node.id());
 }
 
@@ -495,29 +506,29 @@ void Server::ExpireCycle() {
   if (node.holds_bulk()) bulk_held_ms_ = now_ms;
   const bool pieces_may_come = now_ms - bulk_held_ms_ > keyspace::Uploads::kPatienceMs;
   bool none = true;
-  for (int shard = 0; shard < keyspace::kShardCount; ++shard) {
+  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     if (expirations_under_way_.load() >= kMaxExpirationsUnderWay) {
       none = false;
       break;
     }
     expired.clear();
     {
-      keyspace::ShardSet one;
-      one.AddSlot(static_cast<uint16_t>(shard * keyspace::kSlotsPerShard));
-      const keyspace::ShardLock lock(keyspace, one, keyspace::LockMode::kShared, MayBlock::kNo);
+      keyspace::StripeSet one;
+      one.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
+      const keyspace::StripeLock lock(keyspace, one, keyspace::LockMode::kShared, MayBlock::kNo);
       if (!lock.held()) {  // the next round finds them
         none = false;
         continue;
       }
-      keyspace.CollectExpired(shard, now_ms, kExpirePerShard, &expired);
-      if (pieces_may_come) keyspace.uploads().FindAbandoned(shard, now_ms, &abandoned);
+      keyspace.CollectExpired(stripe, now_ms, kExpirePerStripe, &expired);
+      if (pieces_may_come) keyspace.uploads().FindAbandoned(stripe, now_ms, &abandoned);
       none = none && expired.empty();
     }
     std::unordered_map<int, std::vector<std::string>> by_db;
     size_t bytes = 0;
     for (auto& key : expired) {
       auto& args = by_db[key.db];
-      if (args.empty()) args.emplace_back(kExpireCommand);
+      if (args.empty()) args.emplace_back(request::kExpireCommand);
       bytes += key.key.size();
       args.push_back(std::move(key.key));
       if (bytes < kExpireBytes) continue;  // names may be long, and an entry holds only so much
@@ -528,13 +539,13 @@ void Server::ExpireCycle() {
     for (const auto& [db, args] : by_db) ProposeExpiry(db, args);
   }
   if (none) executor_->NoneExpiredLeft();
-  for (const std::string& id : abandoned) Upload::Drop(node, id);
-  node.Kick(Executor::ThreadMayBlock());  // one sync for all
+  for (const std::string& id : abandoned) request::Upload::Drop(node, id);
+  node.Kick(request::Executor::ThreadMayBlock());  // one sync for all
 }
 
 void Server::ProposeExpiry(int db, const std::vector<std::string>& args) {
   expirations_under_way_.fetch_add(1);
-  InternalWrite::Propose(
+  request::InternalWrite::Propose(
       engine_->node(), Priority::kLow, db, args, [this](const std::string& reply) {
         int64_t gone = 0;  // ":<n>", or an error
         if (reply.starts_with(':') &&
@@ -544,7 +555,7 @@ void Server::ProposeExpiry(int db, const std::vector<std::string>& args) {
       });
 }
 
-void Server::OnSlowCall(const commands::Command& command, const SessionState& session,
+void Server::OnSlowCall(const commands::Command& command, const request::SessionState& session,
                         commands::Args args, int64_t elapsed_ns) {
   const int64_t unix_s = clock_->WallMs() / 1000;
   if (latency_.Wants(elapsed_ns)) {

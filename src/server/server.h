@@ -15,25 +15,25 @@
 #include "base/build.h"
 #include "commands/views/client_info.h"
 #include "commands/views/server_view.h"
+#include "connection/client_registry.h"
+#include "connection/client_settings.h"
 #include "membership/cluster.h"
 #include "membership/health_check.h"
 #include "membership/own_node.h"
 #include "membership/roster.h"
 #include "net/loop_pool.h"
-#include "request/blocking/blocked_clients.h"
-#include "request/admission/breaker.h"
-#include "request/admission/client_gate.h"
-#include "connection/client_registry.h"
-#include "connection/client_settings.h"
-#include "request/admission/dispatcher.h"
-#include "request/apply/engine.h"
-#include "request/execute/executor.h"
 #include "pubsub/keyspace_events.h"
-#include "request/session/loop_state.h"
 #include "pubsub/monitors.h"
 #include "pubsub/pubsub.h"
+#include "request/admission/breaker.h"
+#include "request/admission/client_gate.h"
+#include "request/admission/dispatcher.h"
 #include "request/admission/redirect.h"
+#include "request/apply/engine.h"
+#include "request/blocking/blocked_clients.h"
 #include "request/blocking/replica_waits.h"
+#include "request/execute/executor.h"
+#include "request/session/loop_state.h"
 #include "request/session/session.h"
 #include "request/stage_stats.h"
 #include "request/stats.h"
@@ -41,10 +41,10 @@
 #include "runtime/worker_pool.h"
 #include "server/admin/backup_fetches.h"
 #include "server/client_ports.h"
-#include "server/settings/cluster_settings.h"
-#include "server/settings/cluster_users.h"
 #include "server/data_file.h"
 #include "server/pool_autoscaler.h"
+#include "server/settings/cluster_settings.h"
+#include "server/settings/cluster_users.h"
 #include "server/stats/latency.h"
 #include "server/stats/metrics_service.h"
 #include "server/stats/slowlog.h"
@@ -56,22 +56,22 @@ namespace kiwi::server {
 inline constexpr int64_t kClosingMs = 3000;
 
 struct ServerOptions {
-  EngineOptions engine;
-  std::optional<ClusterOptions> cluster;  // none: a group of its own for good
-  ClientAddress client_address;           // as clients are told
-  std::string backup_dir;                 // where RAFT.BACKUP writes
-  bool cluster_enabled = false;           // clients are sent to the leader
-  keyspace::KeyspaceOptions settings;     // as this node's configuration has them
-  commands::AclUserTable users;           // likewise
+  request::EngineOptions engine;
+  std::optional<membership::ClusterOptions> cluster;  // none: a group of its own for good
+  membership::ClientAddress client_address;           // as clients are told
+  std::string backup_dir;                             // where RAFT.BACKUP writes
+  bool cluster_enabled = false;                       // clients are sent to the leader
+  keyspace::KeyspaceOptions settings;                 // as this node's configuration has them
+  acl::AclUserTable users;                            // likewise
   net::ListenerOptions listener;
   int sentinel_port = 0;  // a second port for clients in Sentinel mode; 0: none
   std::string sentinel_master_name;
   net::LoopOptions loop = {.spin_us = 10};
   runtime::ChannelOptions channel;
-  ElasticOptions elastic;
+  AutoscalerOptions autoscaler;
   MetricsOptions metrics;
-  BreakerSettings breaker;
-  DebugAccess debug_access = DebugAccess::kNo;
+  request::BreakerSettings breaker;
+  connection::DebugAccess debug_access = connection::DebugAccess::kNo;
   int64_t descriptors_reserved = 0;      // that clients may not use
   int64_t step_down_timeout_ms = 2'000;  // for another node to take over the leadership
 };
@@ -79,17 +79,17 @@ struct ServerOptions {
 class Server {
  public:
   // `view` is what commands see. The clock outlives the server, the view all that Start has begun.
-  Server(const ServerOptions& options, std::unique_ptr<Engine> engine, Clock* clock);
+  Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine, Clock* clock);
   ~Server();
 
   // Once, before settings are brought in and before Start.
   void SetView(commands::ServerView* view);
   // `end` is to end the process, because this node must not serve its cluster; unfit() then says why. Once,
   // before Start.
-  void SetOnUnfit(std::function<void()> end) { end_ = std::move(end); }
-  Status unfit() const KIWI_EXCLUDES(unfit_mu_) {
-    MutexLock lock(unfit_mu_);
-    return unfit_;
+  void SetOnFatalError(std::function<void()> end) { end_ = std::move(end); }
+  Status fatal_error() const KIWI_EXCLUDES(fatal_error_mu_) {
+    MutexLock lock(fatal_error_mu_);
+    return fatal_error_;
   }
   // Binds, elects, replays, then accepts. When it fails, all that it had begun has ended, as by Stop.
   Status Start();
@@ -117,43 +117,43 @@ class Server {
   void UpdateSlowThreshold(int64_t slowlog_us);
 
   // --- its parts ---
-  Executor& executor() { return *executor_; }
-  Dispatcher& dispatcher() { return dispatcher_; }
+  request::Executor& executor() { return *executor_; }
+  request::Dispatcher& dispatcher() { return dispatcher_; }
   bool draining() const { return dispatcher_.draining(); }
-  ClientSettings& client_settings() { return client_settings_; }
-  commands::AclUsers& users() { return users_; }
-  const commands::AclUsers& users() const { return users_; }
-  ClientGate& client_gate() { return client_gate_; }
-  Engine& engine() { return *engine_; }
-  Cluster* cluster() { return cluster_.get(); }  // null: there is no raft.port
-  OwnNode own_node() {
+  connection::ClientSettings& client_settings() { return client_settings_; }
+  acl::AclUsers& users() { return users_; }
+  const acl::AclUsers& users() const { return users_; }
+  request::ClientGate& client_gate() { return client_gate_; }
+  request::Engine& engine() { return *engine_; }
+  membership::Cluster* cluster() { return cluster_.get(); }  // null: there is no raft.port
+  membership::OwnNode own_node() {
     return {.engine = engine_.get(),
             .cluster = cluster_.get(),
             .gate = &client_gate_,
             .dispatcher = &dispatcher_,
             .clock = clock_};
   }
-  const Roster& roster() const { return roster_; }
-  Stats& stats() { return stats_; }
-  StageStats& stages() { return stages_; }
+  const membership::Roster& roster() const { return roster_; }
+  request::Stats& stats() { return stats_; }
+  request::StageStats& stages() { return stages_; }
   MetricsService& metrics() { return metrics_; }
-  HealthCheck& health() { return health_; }
+  membership::HealthCheck& health() { return health_; }
   Clock& clock() { return *clock_; }
   Slowlog& slowlog() { return slowlog_; }
   LatencyMonitor& latency() { return latency_; }
-  ClientRegistry& registry() { return registry_; }
-  BlockedClients& blocked_clients() { return blocked_clients_; }
-  Pubsub& pubsub() { return pubsub_; }
-  ReplicationFeed& feed() { return feed_; }
+  connection::ClientRegistry& registry() { return registry_; }
+  request::BlockedClients& blocked_clients() { return blocked_clients_; }
+  pubsub::Pubsub& pubsub() { return pubsub_; }
+  replication::ReplicationFeed& feed() { return feed_; }
   DataFileMaker& data_files() { return data_files_; }
-  Tracking& tracking() { return tracking_; }
+  pubsub::Tracking& tracking() { return tracking_; }
   runtime::PriorityChannel& channel() { return channel_; }
   runtime::WorkerPool& workers() { return workers_; }
   const net::LoopPool& loops() const { return loops_; }
-  Elastic& elastic() { return elastic_; }
-  Breaker& breaker() { return breaker_; }
-  Backpressure& backpressure() { return backpressure_; }
-  BatchLatencies Latencies() const;  // since the start
+  PoolAutoscaler& autoscaler() { return autoscaler_; }
+  request::Breaker& breaker() { return breaker_; }
+  request::Backpressure& backpressure() { return backpressure_; }
+  request::BatchLatencies Latencies() const;  // since the start
   BackupFetches& backup_fetches() { return backup_fetches_; }
   // The most that was ever seen allocated, as often as it is looked at.
   uint64_t memory_peak() const { return memory_peak_.load(std::memory_order_relaxed); }
@@ -178,9 +178,9 @@ class Server {
   };
 
   // Writes down that the log can be trusted again, which waits for the disk.
-  class TrustTask final : public runtime::Task {
+  class LogCompleteTask final : public runtime::Task {
    public:
-    explicit TrustTask(Server* server) : server_(server) {}
+    explicit LogCompleteTask(Server* server) : server_(server) {}
     void Run() override;
     std::atomic<bool> scheduled{false};
 
@@ -206,65 +206,65 @@ class Server {
   void Accept(int fd);
   void Adopt(net::Loop& loop, int fd);
   void KillSession(uint64_t id);
-  void EndAsUnfit(Status why) KIWI_EXCLUDES(unfit_mu_);
-  void OnSessionClosed(const SessionState& session, const Status& reason);
+  void StopWithFatalError(Status why) KIWI_EXCLUDES(fatal_error_mu_);
+  void OnSessionClosed(const request::SessionState& session, const Status& reason);
   void Cron();
   void Housekeeping(int64_t now_ms);
-  void AnnounceLeader(const LeaderChange& change);
+  void AnnounceLeader(const membership::LeaderChange& change);
   void CountReplicas();
   void EvictCycle();
   void WatchMembership();
   void ExpireCycle();
   void LogWallClock();
   void ProposeExpiry(int db, const std::vector<std::string>& args);
-  void OnSlowCall(const commands::Command& command, const SessionState& session,
+  void OnSlowCall(const commands::Command& command, const request::SessionState& session,
                   commands::Args args, int64_t elapsed_ns);
 
   const ServerOptions options_;
   Clock* const clock_;
-  const std::unique_ptr<Engine> engine_;
-  std::unique_ptr<Cluster> cluster_;
-  ClientGate client_gate_;
+  const std::unique_ptr<request::Engine> engine_;
+  std::unique_ptr<membership::Cluster> cluster_;
+  request::ClientGate client_gate_;
   BackupFetches backup_fetches_;
-  Roster roster_;
+  membership::Roster roster_;
   ClusterSettings settings_;
-  commands::AclUsers users_;
+  acl::AclUsers users_;
   ClusterUsers cluster_users_;
-  const Redirect redirect_;
+  const request::Redirect redirect_;
   int64_t started_unix_ms_ = 0;
   int64_t started_ns_ = 0;  // monotonic
 
-  Stats stats_;
-  StageStats stages_;
+  request::Stats stats_;
+  request::StageStats stages_;
   Slowlog slowlog_;
   LatencyMonitor latency_;
   StallWatch stall_watch_;  // Cron's
-  ClientRegistry registry_;
+  connection::ClientRegistry registry_;
   runtime::PriorityChannel channel_;
   runtime::WorkerPool workers_;
-  std::unique_ptr<Executor> executor_;
-  ReplicaWaits replica_waits_;
-  BlockedClients blocked_clients_;
-  Pubsub pubsub_;
-  Tracking tracking_;
-  ReplicationFeed feed_;
-  KeyspaceEvents keyspace_events_;
-  Monitors monitors_;
-  Backpressure backpressure_;
-  Breaker breaker_;
-  Dispatcher dispatcher_;
-  ClientSettings client_settings_;
-  SessionServices session_services_;
+  std::unique_ptr<request::Executor> executor_;
+  request::ReplicaWaits replica_waits_;
+  request::BlockedClients blocked_clients_;
+  pubsub::Pubsub pubsub_;
+  pubsub::Tracking tracking_;
+  replication::ReplicationFeed feed_;
+  pubsub::KeyspaceEvents keyspace_events_;
+  pubsub::Monitors monitors_;
+  request::Backpressure backpressure_;
+  request::Breaker breaker_;
+  request::Dispatcher dispatcher_;
+  connection::ClientSettings client_settings_;
+  request::SessionServices session_services_;
   net::LoopPool loops_;
   bool first_loop_made_ = false;  // of the thread that sets loops up
   std::unique_ptr<ClientPorts> ports_;
-  Elastic elastic_;
+  PoolAutoscaler autoscaler_;
   DataFileMaker data_files_;
-  HealthCheck health_;
+  membership::HealthCheck health_;
   MetricsService metrics_;
   ApplyTask fast_apply_{this};
   ApplyTask slow_apply_{this};
-  TrustTask trust_task_{this};
+  LogCompleteTask log_complete_task_{this};
   EvictTask evict_task_{this};
   std::atomic<size_t> open_clients_{0};  // those that are on their way in or out included
   std::atomic<bool> active_expire_{true};
@@ -278,8 +278,8 @@ class Server {
   int64_t memory_noted_ms_ = 0;  // of Cron
   bool stopped_ = false;
   std::function<void()> end_;
-  mutable Mutex unfit_mu_;
-  Status unfit_ KIWI_GUARDED_BY(unfit_mu_);
+  mutable Mutex fatal_error_mu_;
+  Status fatal_error_ KIWI_GUARDED_BY(fatal_error_mu_);
 
   std::atomic<bool> protected_mode_{true};
   std::atomic<int> tcp_keepalive_s_{300};

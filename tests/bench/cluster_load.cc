@@ -21,7 +21,7 @@ namespace {
 constexpr auto kWarmUp = std::chrono::seconds(1);
 
 // What has ended so far, since the warm-up.
-class Figures {
+class LoadStats {
  public:
   void Begin(Clock::time_point at) { begin_ = at; }
   void Add(Clock::time_point sent, Clock::time_point ended) {
@@ -48,7 +48,7 @@ class Dialogue {
   virtual ~Dialogue() = default;
   virtual void Start(std::string* out) = 0;
   // Consumes what is complete of `in`; may go on with new requests.
-  virtual void Read(std::string* in, std::string* out, Figures* figures) = 0;
+  virtual void Read(std::string* in, std::string* out, LoadStats* stats) = 0;
 };
 
 class Resp : public Dialogue {
@@ -67,7 +67,7 @@ class Resp : public Dialogue {
     answered_ = 0;
   }
 
-  void Read(std::string* in, std::string* out, Figures* figures) override {
+  void Read(std::string* in, std::string* out, LoadStats* stats) override {
     const Clock::time_point now = Clock::now();
     size_t at = 0;
     for (size_t end; (end = in->find("\r\n", at)) != std::string::npos; at = end + 2) {
@@ -77,9 +77,9 @@ class Resp : public Dialogue {
         Fail("answered " + std::string(line));
       ++answered_;
       if (last) {
-        for (int i = 0; i < depth_; ++i) figures->Add(sent_, now);
+        for (int i = 0; i < depth_; ++i) stats->Add(sent_, now);
       } else if (!wait_) {
-        figures->Add(sent_, now);
+        stats->Add(sent_, now);
       }
       if (answered_ == depth_ + (wait_ ? 1 : 0)) Start(out);
     }
@@ -104,7 +104,7 @@ class Etcd : public Dialogue {
     for (int i = 0; i < depth_; ++i) Put(out);
   }
 
-  void Read(std::string* in, std::string* out, Figures* figures) override {
+  void Read(std::string* in, std::string* out, LoadStats* stats) override {
     size_t at = 0;
     while (in->size() - at >= kFrameHeader) {
       const auto* header = reinterpret_cast<const uint8_t*>(in->data() + at);
@@ -112,7 +112,7 @@ class Etcd : public Dialogue {
       if (in->size() - at < kFrameHeader + size) break;
       const uint32_t stream = Read32(header + 5) & 0x7fffffff;
       OnFrame(header[3], header[4], stream, std::string_view(*in).substr(at + kFrameHeader, size),
-              out, figures);
+              out, stats);
       at += kFrameHeader + size;
     }
     in->erase(0, at);
@@ -181,7 +181,7 @@ class Etcd : public Dialogue {
   }
 
   void OnFrame(uint8_t type, uint8_t flags, uint32_t stream, std::string_view body,
-               std::string* out, Figures* figures) {
+               std::string* out, LoadStats* stats) {
     if (type == kSettings && (flags & kAck) == 0) Frame(kSettings, kAck, 0, "", out);
     if (type == kPing && (flags & kAck) == 0) Frame(kPing, kAck, 0, body, out);
     if (type == kWindowUpdate && stream == 0) {
@@ -200,7 +200,7 @@ class Etcd : public Dialogue {
       const auto call = calls_.find(stream);
       // An error has trailers and no message.
       if (call == calls_.end() || !call->second.answered) Fail("etcd refused a put");
-      figures->Add(call->second.sent, Clock::now());
+      stats->Add(call->second.sent, Clock::now());
       calls_.erase(call);
       Put(out);
     }
@@ -231,12 +231,12 @@ void Send(Connection* connection) {
   out.clear();
 }
 
-void Receive(Connection* connection, Figures* figures) {
+void Receive(Connection* connection, LoadStats* stats) {
   std::array<char, 65536> bytes;
   const ssize_t got = recv(connection->fd, bytes.data(), bytes.size(), 0);
   if (got <= 0) Fail("the connection broke");
   connection->in.append(bytes.data(), static_cast<size_t>(got));
-  connection->dialogue->Read(&connection->in, &connection->out, figures);
+  connection->dialogue->Read(&connection->in, &connection->out, stats);
   Send(connection);
 }
 
@@ -255,7 +255,7 @@ int Main(int argc, char** argv) {
   }
   const int depth = std::max(1, std::atoi(argv[4]));
   std::vector<Connection> connections(static_cast<size_t>(std::max(1, std::atoi(argv[3]))));
-  Figures figures;
+  LoadStats stats;
   const int poll = epoll_create1(0);
   for (Connection& connection : connections) {
     connection.fd = Connect(std::atoi(argv[2]));
@@ -268,7 +268,7 @@ int Main(int argc, char** argv) {
   const Clock::time_point begin = Clock::now() + kWarmUp;
   const Clock::time_point end =
       begin + std::chrono::milliseconds(static_cast<int64_t>(std::atof(argv[5]) * 1000));
-  figures.Begin(begin);
+  stats.Begin(begin);
   for (Connection& connection : connections) {
     connection.dialogue->Start(&connection.out);
     Send(&connection);
@@ -277,9 +277,9 @@ int Main(int argc, char** argv) {
   while (Clock::now() < end) {
     const int ready = epoll_wait(poll, events.data(), events.size(), 5000);
     if (ready == 0) Fail("nothing was answered for five seconds");
-    for (int i = 0; i < ready; ++i) Receive(static_cast<Connection*>(events[i].data.ptr), &figures);
+    for (int i = 0; i < ready; ++i) Receive(static_cast<Connection*>(events[i].data.ptr), &stats);
   }
-  figures.Print(Clock::now());
+  stats.Print(Clock::now());
   std::fflush(stdout);
   std::_Exit(0);
 }

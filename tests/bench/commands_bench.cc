@@ -1,4 +1,4 @@
-// What a command costs before and in its handler: the lookup by name, the shards of its keys, and the
+// What a command costs before and in its handler: the lookup by name, the stripes of its keys, and the
 // whole of a GET and a SET against the keyspace, without server and network.
 #include <benchmark/benchmark.h>
 
@@ -31,12 +31,12 @@ void BM_FindSubcommand(benchmark::State& state) {
 }
 BENCHMARK(BM_FindSubcommand);
 
-void BM_Shards(benchmark::State& state) {
+void BM_Stripes(benchmark::State& state) {
   const std::string_view args[] = {"get", "key:000000001234"};
   const Command& command = *CommandTable::Get().Find(args);
-  for (auto _ : state) benchmark::DoNotOptimize(CommandTable::Shards(command, args).bits());
+  for (auto _ : state) benchmark::DoNotOptimize(CommandTable::Stripes(command, args).bits());
 }
-BENCHMARK(BM_Shards);
+BENCHMARK(BM_Stripes);
 
 void Run(benchmark::State& state, std::vector<std::string_view> args) {
   keyspace::Keyspace keyspace(keyspace::KeyspaceOptions{.hash_seed = 7});
@@ -49,12 +49,12 @@ void Run(benchmark::State& state, std::vector<std::string_view> args) {
     args[1] = keys[index++ % keys.size()];
     const Command& command = *CommandTable::Get().Find(args);
     const bool writes = command.Is(kWrite);
-    const keyspace::ShardLock lock(
-        keyspace, CommandTable::Shards(command, args),
+    const keyspace::StripeLock lock(
+        keyspace, CommandTable::Stripes(command, args),
         writes ? keyspace::LockMode::kExclusive : keyspace::LockMode::kShared);
     keyspace::Db db(keyspace, 0, {.now_ms = 1'700'000'000'000, .log_index = writes ? index : 0});
     Context ctx{.args = args, .db = db, .keyspace = keyspace, .reply = reply};
-    command.row->handler(ctx);
+    command.spec->handler(ctx);
     if (out.size() > (64 << 10)) out.clear();
   }
 }

@@ -1,4 +1,4 @@
-// What one operation on a million keys of 16 bytes with values of 64 bytes costs, the shard's lock
+// What one operation on a million keys of 16 bytes with values of 64 bytes costs, the stripe's lock
 // included.
 #include <benchmark/benchmark.h>
 
@@ -26,9 +26,9 @@ std::string_view MakeKey(char (&buffer)[32], uint64_t n) {
 
 void Set(Keyspace& keyspace, std::string_view key, uint64_t log_index) {
   static const std::string value(64, 'v');
-  ShardSet shards;
-  shards.AddKey(key);
-  const ShardLock lock(keyspace, shards, LockMode::kExclusive);
+  StripeSet stripes;
+  stripes.AddKey(key);
+  const StripeLock lock(keyspace, stripes, LockMode::kExclusive);
   Db db(keyspace, 0, {.now_ms = kNowMs, .log_index = log_index});
   StringSet(db, key, value, kNoExpiry);
 }
@@ -60,9 +60,9 @@ void BM_Find(benchmark::State& state) {
   char buffer[32];
   for (auto _ : state) {
     const std::string_view key = MakeKey(buffer, random.Below(kKeys));
-    ShardSet shards;
-    shards.AddKey(key);
-    const ShardLock lock(keyspace, shards, LockMode::kShared);
+    StripeSet stripes;
+    stripes.AddKey(key);
+    const StripeLock lock(keyspace, stripes, LockMode::kShared);
     const Db db(keyspace, 0, {.now_ms = kNowMs});
     benchmark::DoNotOptimize(db.Find(key));
   }
@@ -75,9 +75,9 @@ void BM_FindMissing(benchmark::State& state) {
   char buffer[32];
   for (auto _ : state) {
     const std::string_view key = MakeKey(buffer, kKeys + random.Below(kKeys));
-    ShardSet shards;
-    shards.AddKey(key);
-    const ShardLock lock(keyspace, shards, LockMode::kShared);
+    StripeSet stripes;
+    stripes.AddKey(key);
+    const StripeLock lock(keyspace, stripes, LockMode::kShared);
     const Db db(keyspace, 0, {.now_ms = kNowMs});
     benchmark::DoNotOptimize(db.Find(key));
   }

@@ -8,7 +8,7 @@
 
 namespace kiwi::bench {
 
-class Figures {
+class LoadStats {
  public:
   // What was to be sent before `begin` belongs to the warm-up.
   void Begin(Clock::time_point begin, Clock::time_point end) {
@@ -31,7 +31,7 @@ class Figures {
   }
 
   // Adds what another class has measured in the same time.
-  void Merge(const Figures& other) {
+  void Merge(const LoadStats& other) {
     samples_.insert(samples_.end(), other.samples_.begin(), other.samples_.end());
     commands_ += other.commands_;
     errors_ += other.errors_;

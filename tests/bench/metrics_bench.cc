@@ -57,7 +57,7 @@ BENCHMARK(BM_Stamp);
 
 // What every command records, sampled or not.
 void BM_Command(benchmark::State& state) {
-  static Stats stats(kCommands);
+  static request::Stats stats(kCommands);
   uint64_t ns = 1000;
   for (auto _ : state) {
     stats.Local().Record(kGet, ns);
@@ -68,20 +68,20 @@ BENCHMARK(BM_Command)->Threads(1)->Threads(2);
 
 // A write: all stamps of its way, and seven stages for the batch and for each different command.
 void BM_SampledBatch(benchmark::State& state) {
-  static StageStats stats(kCommands);
-  std::array<StageBlock::CommandCount, 16> commands;
+  static request::StageStats stats(kCommands);
+  std::array<request::StageBlock::CommandCount, 16> commands;
   for (size_t i = 0; i < commands.size(); ++i) {
     commands[i] = {.command_id = kGet + static_cast<int>(i), .count = 1};
   }
   const auto different = static_cast<size_t>(state.range(0));
   for (auto _ : state) {
-    PassTimes times{.sampled = true};
+    request::PassTimes times{.sampled = true};
     times.begun = Ticks::Now();
     times.submitted = Ticks::Now();
     times.dequeued = Ticks::Now();
     times.log = {.proposed = Ticks::Now(), .synced = Ticks::Now(), .committed = Ticks::Now()};
     times.completed = Ticks::Now();
-    stats.Local().Record(runtime::Priority::kNormal, MeasureStages(times, Ticks::Now()),
+    stats.Local().Record(runtime::Priority::kNormal, request::MeasureStages(times, Ticks::Now()),
                          std::span(commands).first(different));
   }
 }

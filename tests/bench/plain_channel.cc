@@ -104,7 +104,7 @@ Task* PriorityChannel::TryPopForWorker() {
   return task;
 }
 
-Task* PriorityChannel::TryPopForHelper() { return impl_->PopLane(impl_->BindDrainer(), kAnyLane); }
+Task* PriorityChannel::TryPopInline() { return impl_->PopLane(impl_->BindDrainer(), kAnyLane); }
 
 Task* PriorityChannel::TryPopAbove(Priority) { return nullptr; }
 Task* PriorityChannel::TryPopUrgent() { return nullptr; }

@@ -38,7 +38,7 @@ void Helped(benchmark::State& state, const ChannelOptions& options, int levels) 
       const auto level = static_cast<Priority>(levels == 1 ? 2 : 1 + i % levels);
       benchmark::DoNotOptimize(channel.TryPush(&task, level, Affinity::kAny));
     }
-    while (Task* popped = channel.TryPopForHelper()) popped->Run();
+    while (Task* popped = channel.TryPopInline()) popped->Run();
   }
   state.SetItemsProcessed(state.iterations() * kBatch);
 }
@@ -94,7 +94,7 @@ void BM_ChannelHandOver(benchmark::State& state) {
 
 void BM_PopOfAnEmptyChannel(benchmark::State& state) {
   PriorityChannel channel{{}};
-  for (auto _ : state) benchmark::DoNotOptimize(channel.TryPopForHelper());
+  for (auto _ : state) benchmark::DoNotOptimize(channel.TryPopInline());
 }
 
 BENCHMARK(BM_PlainQueue);

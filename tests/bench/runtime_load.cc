@@ -173,7 +173,7 @@ class LoadClass {
 
   // What was to be sent before `counts` is the warm-up.
   void Begin(Clock::time_point start, Clock::time_point counts, Clock::time_point end) {
-    figures_.Begin(counts, end);
+    stats_.Begin(counts, end);
     start_ = due_ = start;
     end_ = end;
     if (spec_.open_loop()) return;
@@ -205,10 +205,10 @@ class LoadClass {
     const uint64_t errors_before = c->scanner.errors();
     size_t replies = c->scanner.Feed(brought);
     if (c->scanner.errors() != errors_before) {
-      figures_.AddErrors(c->scanner.errors() - errors_before, c->scanner.last_error());
+      stats_.AddErrors(c->scanner.errors() - errors_before, c->scanner.last_error());
     }
     const Clock::time_point now = Clock::now();
-    figures_.AddCommands(replies, now);
+    stats_.AddCommands(replies, now);
     while (replies > 0) {
       if (c->under_way.empty()) Fail("a reply that nobody asked for");
       Connection::Pipeline& first = c->under_way.front();
@@ -216,7 +216,7 @@ class LoadClass {
       first.unanswered -= n;
       replies -= static_cast<size_t>(n);
       if (first.unanswered > 0) break;
-      figures_.Add(first.intended, now);
+      stats_.Add(first.intended, now);
       c->under_way.pop_front();
     }
     if (!spec_.open_loop() && c->under_way.empty() && now < end_) SendPipeline(c, now);
@@ -226,10 +226,10 @@ class LoadClass {
   void CountUnanswered(Clock::time_point now) {
     if (!spec_.open_loop()) return;
     for (const Connection& c : connections_) {
-      for (const Connection::Pipeline& p : c.under_way) figures_.Add(p.intended, now);
+      for (const Connection::Pipeline& p : c.under_way) stats_.Add(p.intended, now);
     }
     while (due_ < end_) {
-      figures_.Add(due_, now);
+      stats_.Add(due_, now);
       due_ += std::chrono::nanoseconds(static_cast<int64_t>(1e9 / RateAt(due_)));
     }
   }
@@ -246,14 +246,14 @@ class LoadClass {
     return spec_.rates[std::min(step, spec_.rates.size() - 1)];
   }
   const ClassSpec& spec() const { return spec_; }
-  const Figures& figures() const { return figures_; }
+  const LoadStats& stats() const { return stats_; }
 
   // The inside of an object; with a series if there is an interval.
   std::string Json(double series_ms) {
-    std::string out = figures_.Json();
+    std::string out = stats_.Json();
     if (series_ms <= 0) return out;
     const auto offered = [this](Clock::time_point at) { return RateAt(at) * spec_.depth; };
-    return out + ", \"series\": [" + figures_.Series(series_ms, offered) + "]";
+    return out + ", \"series\": [" + stats_.Series(series_ms, offered) + "]";
   }
 
  private:
@@ -339,7 +339,7 @@ class LoadClass {
 
   const ClassSpec spec_;
   std::deque<Connection> connections_;  // addresses stay
-  Figures figures_;
+  LoadStats stats_;
   size_t next_connection_ = 0;
   size_t next_word_ = 0;
   Clock::time_point start_;
@@ -375,8 +375,8 @@ class Load {
 
   void Print() {
     std::string out;
-    Figures all = classes_.front().figures();
-    for (size_t i = 1; i < classes_.size(); ++i) all.Merge(classes_[i].figures());
+    LoadStats all = classes_.front().stats();
+    for (size_t i = 1; i < classes_.size(); ++i) all.Merge(classes_[i].stats());
     for (LoadClass& c : classes_) {
       out += (out.empty() ? "{\"" : ", \"") + c.spec().name + "\": {" + c.Json(series_ms_) + "}";
     }

@@ -148,12 +148,12 @@ Verdict Explain(const std::vector<Op>& ops, size_t max_states) {
 }
 
 // What was known at a moment: later operations are not there, and what was under way has no answer.
-std::vector<Op> KnownAt(uint64_t moment, const std::vector<Op>& ops) {
+std::vector<Op> KnownAt(uint64_t access, const std::vector<Op>& ops) {
   std::vector<Op> known;
   for (const Op& op : ops) {
-    if (op.start > moment) continue;
+    if (op.start > access) continue;
     known.push_back(op);
-    if (op.outcome != Outcome::kAnswered || op.end <= moment) continue;
+    if (op.outcome != Outcome::kAnswered || op.end <= access) continue;
     known.back().outcome = Outcome::kUnknown;
     known.back().end = Span::kNever;
   }
@@ -161,7 +161,7 @@ std::vector<Op> KnownAt(uint64_t moment, const std::vector<Op>& ops) {
 }
 
 // The earliest answer with which no order explains the history any more, and what led to it.
-std::string Story(const std::vector<Op>& ops, size_t max_states) {
+std::string Scenario(const std::vector<Op>& ops, size_t max_states) {
   constexpr size_t kShown = 16;
   std::vector<uint64_t> ends;
   for (const Op& op : ops) {
@@ -174,14 +174,14 @@ std::string Story(const std::vector<Op>& ops, size_t max_states) {
   if (culprit == ends.end()) return "an expiry that did not come in time\n";
   std::vector<Op> known = KnownAt(*culprit, ops);
   std::sort(known.begin(), known.end(), [](const Op& a, const Op& b) { return a.end < b.end; });
-  std::string story;
+  std::string scenario;
   size_t answered = 0;
   for (const Op& op : known) answered += op.outcome == Outcome::kAnswered;
   for (size_t i = answered - std::min(answered, kShown); i < known.size(); ++i) {
     if (known[i].outcome == Outcome::kFailed) continue;
-    story += (known[i].end == *culprit ? "  ! " : "    ") + ToText(known[i]) + "\n";
+    scenario += (known[i].end == *culprit ? "  ! " : "    ") + ToText(known[i]) + "\n";
   }
-  return story;
+  return scenario;
 }
 
 }  // namespace
@@ -201,8 +201,8 @@ CheckReport Check(const std::vector<Op>& ops, const CheckOptions& options) {
         break;
       case Verdict::kNoOrder:
         report.violations.push_back({key, {}});
-        if (report.violations.size() > options.max_stories) break;
-        report.violations.back().story = Story(history, options.max_states);
+        if (report.violations.size() > options.max_scenarios) break;
+        report.violations.back().scenario = Scenario(history, options.max_states);
         break;
       case Verdict::kGaveUp:
         report.undecided.push_back(key);

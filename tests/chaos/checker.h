@@ -17,7 +17,7 @@ namespace kiwi::chaos {
 
 struct Violation {
   std::string key;
-  std::string story;  // the operations around the first result that no order explains
+  std::string scenario;  // the operations around the first result that no order explains
 };
 
 struct CheckReport {
@@ -30,7 +30,7 @@ struct CheckReport {
 
 struct CheckOptions {
   size_t max_states = 2'000'000;  // remembered a key
-  size_t max_stories = 5;         // told of the first violations; each takes some searches more
+  size_t max_scenarios = 5;       // told of the first violations; each takes some searches more
 };
 
 CheckReport Check(const std::vector<Op>& ops, const CheckOptions& options = {});

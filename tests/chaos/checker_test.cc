@@ -29,7 +29,7 @@ void ExpectGood(const std::string& text) {
   const CheckReport report = CheckText(text);
   EXPECT_THAT(report.undecided, IsEmpty());
   for (const Violation& violation : report.violations) {
-    ADD_FAILURE() << violation.key << "\n" << violation.story;
+    ADD_FAILURE() << violation.key << "\n" << violation.scenario;
   }
 }
 
@@ -261,7 +261,7 @@ TEST(CheckerTest, KeysAreJudgedApartAndTheCulpritIsShown) {
   EXPECT_EQ(report.operations, 5U);
   ASSERT_THAT(report.violations, SizeIs(1));
   EXPECT_EQ(report.violations[0].key, "bad");
-  EXPECT_THAT(report.violations[0].story, HasSubstr("  ! line 4: [50, 60] GET -> =c\n"));
+  EXPECT_THAT(report.violations[0].scenario, HasSubstr("  ! line 4: [50, 60] GET -> =c\n"));
 }
 
 TEST(CheckerTest, RefusesWhatIsNoHistory) {
@@ -282,7 +282,7 @@ std::vector<Op> Generate(size_t count, size_t live_keys, size_t clients, uint32_
   std::vector<uint64_t> free_at(clients);
   std::vector<Value> values(live_keys);
   uint64_t now = 0;
-  std::vector<uint64_t> moment;
+  std::vector<uint64_t> access;
   while (ops.size() < count) {
     const size_t client = random() % clients;
     now += 1 + random() % 20;
@@ -307,7 +307,7 @@ std::vector<Op> Generate(size_t count, size_t live_keys, size_t clients, uint32_
       if (op.kind == OpKind::kDel) value.reset();
     }
     // The effect was at `start`; the span is wider than that on both sides.
-    moment.push_back(op.start);
+    access.push_back(op.start);
     const uint64_t before = random() % 200;
     op.start -= std::min(op.start - std::min(op.start, free_at[client]), before);
     op.end = lost ? testing::Span::kNever : op.end + random() % 200;
@@ -332,7 +332,8 @@ TEST(CheckerTest, AHistoryOfManyOperationsIsJudgedQuickly) {
   const CheckReport bad = Check(ops);
   ASSERT_THAT(bad.violations, SizeIs(1));
   EXPECT_EQ(bad.violations[0].key, ops[at].key);
-  EXPECT_THAT(bad.violations[0].story, HasSubstr("! line " + std::to_string(ops[at].line) + ":"));
+  EXPECT_THAT(bad.violations[0].scenario,
+              HasSubstr("! line " + std::to_string(ops[at].line) + ":"));
 }
 
 }  // namespace

@@ -13,9 +13,9 @@ int Print(const kiwi::chaos::CheckReport& report) {
   std::printf("linearize: %zu operations on %zu keys, %zu of unknown outcome: %zu violations\n",
               report.operations, report.keys, report.unknown, report.violations.size());
   for (const kiwi::chaos::Violation& violation : report.violations) {
-    if (violation.story.empty()) continue;
+    if (violation.scenario.empty()) continue;
     std::printf("no order explains key %s, from the line marked with ! on:\n%s",
-                violation.key.c_str(), violation.story.c_str());
+                violation.key.c_str(), violation.scenario.c_str());
   }
   for (const std::string& key : report.undecided) {
     std::printf("given up: the search on key %s has too many states\n", key.c_str());

@@ -47,7 +47,7 @@ void FuzzMeta(std::string_view bytes) {
 // In two blocks, of every type and encoding.
 void FuzzValue(std::string_view bytes) {
   if (bytes.size() < 3) return;
-  const TypeRow* const row = FindType(static_cast<uint8_t>(bytes[0]) & 0x0f);
+  const TypeSpec* const row = FindType(static_cast<uint8_t>(bytes[0]) & 0x0f);
   if (row == nullptr) return;
   const uint8_t encoding = static_cast<uint8_t>(bytes[0]) >> 4;
   bytes.remove_prefix(1);

@@ -14,26 +14,26 @@
 
 namespace {
 
-using kiwi::server::DecodeIdentity;
-using kiwi::server::DecodeInvitation;
-using kiwi::server::DecodeJoinAnswer;
-using kiwi::server::DecodeJoinRequest;
-using kiwi::server::DecodeRunMark;
+using kiwi::datadir::DecodeIdentity;
+using kiwi::datadir::DecodeShutdownMarker;
+using kiwi::membership::DecodeInvitation;
+using kiwi::membership::DecodeJoinAnswer;
+using kiwi::membership::DecodeJoinRequest;
 
 void FuzzFiles(const std::string& bytes) {
   if (const auto identity = DecodeIdentity(bytes); identity.ok()) {
     const auto again = DecodeIdentity(EncodeIdentity(*identity));
     if (!again.ok() || !(*again == *identity)) std::abort();
   }
-  if (const auto mark = DecodeRunMark(bytes); mark.ok()) {
-    const auto again = DecodeRunMark(EncodeRunMark(*mark));
+  if (const auto mark = DecodeShutdownMarker(bytes); mark.ok()) {
+    const auto again = DecodeShutdownMarker(EncodeShutdownMarker(*mark));
     if (!again.ok() || !(*again == *mark)) std::abort();
   }
 }
 
 void FuzzMessages(std::string_view bytes) {
   if (const auto request = DecodeJoinRequest(bytes); request.ok()) {
-    const auto again = DecodeJoinRequest(kiwi::server::EncodeJoinRequest(*request));
+    const auto again = DecodeJoinRequest(kiwi::membership::EncodeJoinRequest(*request));
     if (!again.ok() || !(*again == *request)) std::abort();
   }
   if (const auto invitation = DecodeInvitation(bytes); invitation.ok()) {

@@ -83,7 +83,7 @@ extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   CoreOptions options;
   options.id = 1;
   const uint8_t setup = in.Byte();
-  options.distrusted = (setup & 1) != 0;
+  options.log_maybe_truncated = (setup & 1) != 0;
   options.pre_vote = (setup & 2) != 0;
   auto node = std::move(*Core::Create(options, &log));
   Settle(node.get(), &log);

@@ -12,7 +12,7 @@ void NextSet(Context& ctx) {
   ctx.reply.Ok();
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kNextBuildCommands[] = {
     {.name = "nextset",
      .handler = NextSet,
      .arity = 3,
@@ -30,6 +30,6 @@ constexpr CommandRow kRows[] = {
 }  // namespace
 
 uint64_t SupportedFeatureLevel() { return 2; }
-std::span<const CommandRow> NextBuildCommands() { return kRows; }
+std::span<const CommandSpec> NextBuildCommands() { return kNextBuildCommands; }
 
 }  // namespace kiwi::commands

@@ -43,7 +43,7 @@ void Simulation::StartNode(Node& node) {
   raft::CoreOptions options = profile_.core;
   options.id = node.id;
   options.applied = node.machine.applied;
-  options.distrusted = node.distrusted;
+  options.log_maybe_truncated = node.log_maybe_truncated;
   options.random_seed = random_.Next();
   auto raw = raft::Core::Create(options, node.log.get());
   if (!raw.ok()) throw Violation("restart: " + raw.status().ToString());
@@ -77,7 +77,7 @@ void Simulation::CrashNode(Node& node, bool restart, bool loses_end) {
       break;
   }
   if (loses_end && node.disk.LoseEnd(&random_)) ++report_.acknowledged_lost;
-  node.distrusted |= loses_end;
+  node.log_maybe_truncated |= loses_end;
   node.up = false;
   ++node.incarnation;
   node.raw.reset();
@@ -129,9 +129,9 @@ void Simulation::AfterStep(Node& node) {
   raft::NodeInvariants::Check(*node.raw);
   if (!node.raw->error().ok()) throw Violation("log: " + node.raw->error().ToString());
   if (node.raw->diverged()) throw Violation("a leader lacks a committed entry");
-  if (node.distrusted && !node.raw->distrusted()) {
-    ++report_.trust_regained;
-    node.distrusted = false;
+  if (node.log_maybe_truncated && !node.raw->log_maybe_truncated()) {
+    ++report_.log_became_complete;
+    node.log_maybe_truncated = false;
   }
   const Role role = node.raw->role();
   if (role == Role::kLeader) {

@@ -69,8 +69,8 @@ void Simulation::CheckLiveness() {
   LeaveOutEmptied();
   const std::set<NodeId> core = DrawCore();
   const bool lost =
-      std::any_of(nodes_.begin(), nodes_.end(), [](auto& n) { return n->distrusted; });
-  if (lost && (core.size() < nodes_.size() || MembershipMayChange() || !TrustedQuorum())) {
+      std::any_of(nodes_.begin(), nodes_.end(), [](auto& n) { return n->log_maybe_truncated; });
+  if (lost && (core.size() < nodes_.size() || MembershipMayChange() || !CompleteLogQuorum())) {
     return;  // an operator's to decide
   }
   healing_ = true;

@@ -1,5 +1,5 @@
 // kiwi-sim-mutants: switches on one deliberate bug of raft/core/mutants.h after the other and looks
-// for it with the stories and with the simulator. A bug that nothing finds means that a fault or a
+// for it with the scenarios and with the simulator. A bug that nothing finds means that a fault or a
 // checker is missing: the program then fails.
 //   kiwi-sim-mutants [--seeds N] [--only name]
 #include <sys/wait.h>
@@ -32,9 +32,9 @@ constexpr Row kRows[] = {
 
 // What a child writes to its pipe: who noticed.
 struct Verdict {
-  char story[48] = "";
+  char scenario[48] = "";
   uint64_t seed = 0;
-  char told[160] = "";      // by the story
+  char told[160] = "";      // by the scenario
   char violated[160] = "";  // in the simulator
 };
 
@@ -50,10 +50,10 @@ void Hunt(Mutant mutant, uint64_t seeds, int pipe) {
     if (write(pipe, &verdict, sizeof(verdict)) < 0) std::_Exit(2);
   };
   kiwi::raft::active_mutant = mutant;
-  for (const std::string& story : kiwi::raft::Stories()) {
-    const std::string failure = kiwi::raft::RunStory(story);
+  for (const std::string& scenario : kiwi::raft::Scenarios()) {
+    const std::string failure = kiwi::raft::RunScenario(scenario);
     if (failure.empty()) continue;
-    Copy(kiwi::raft::StoryName(story), &verdict.story);
+    Copy(kiwi::raft::ScenarioName(scenario), &verdict.scenario);
     Copy(failure, &verdict.told);
     tell();
     break;
@@ -105,13 +105,14 @@ int main(int argc, char** argv) {
     if (std::strcmp(argv[i], "--only") == 0) only = argv[i + 1];
   }
   int survivors = 0;
-  std::printf("%-26s %-34s %5s  %s\n", "mutant", "story", "seed", "what was violated");
+  std::printf("%-26s %-34s %5s  %s\n", "mutant", "scenario", "seed", "what was violated");
   for (const Row& row : kRows) {
     if (!only.empty() && only != row.name) continue;
     const Verdict verdict = HuntInChild(row.mutant, seeds);
-    const bool found = verdict.story[0] != 0 || verdict.seed != 0;
+    const bool found = verdict.scenario[0] != 0 || verdict.seed != 0;
     survivors += !found;
-    std::printf("%-26s %-34s %5llu  %s\n", row.name, verdict.story[0] != 0 ? verdict.story : "-",
+    std::printf("%-26s %-34s %5llu  %s\n", row.name,
+                verdict.scenario[0] != 0 ? verdict.scenario : "-",
                 static_cast<unsigned long long>(verdict.seed),
                 !found              ? "SURVIVES"
                 : verdict.seed != 0 ? verdict.violated

@@ -331,10 +331,10 @@ void Simulation::OnMachineCrash(Node& node, NodeId leader) {
 }
 
 // Whether those that may vote suffice in every configuration that a node knows of.
-bool Simulation::TrustedQuorum() const {
+bool Simulation::CompleteLogQuorum() const {
   const auto suffices = [this](const Membership& conf) {
     return raft::QuorumVote(conf, [this](NodeId id) {
-             const bool votes = id <= nodes_.size() && !nodes_[id - 1]->distrusted;
+             const bool votes = id <= nodes_.size() && !nodes_[id - 1]->log_maybe_truncated;
              return votes ? raft::Vote::kGranted : raft::Vote::kRejected;
            }) == raft::VoteResult::kWon;
   };

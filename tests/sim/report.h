@@ -28,7 +28,7 @@ namespace kiwi::sim {
   X(crash_all, 10)                  \
   X(unsynced_lost, 50)              \
   X(acknowledged_lost, 10)          \
-  X(trust_regained, 10)             \
+  X(log_became_complete, 10)        \
   X(torn_writes, 30)                \
   X(bit_flips_found, 2)             \
   X(disks_emptied, 20)              \

@@ -54,8 +54,7 @@ Profile DrawProfile(Random* random) {
 }
 
 Simulation::Simulation(uint64_t seed, uint64_t max_events, bool trace)
-    : seed_(seed),
-      max_events_(max_events),
+    : max_events_(max_events),
       trace_(trace),
       random_(seed),
       lax_(Random(~seed).OneIn(4)),

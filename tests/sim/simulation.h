@@ -103,7 +103,7 @@ class Simulation {
     bool up = false;
     bool corrupt = false;  // its disk has decayed; it never comes back
     bool removed = false;
-    bool distrusted = false;  // its disk has lost entries that it had acknowledged
+    bool log_maybe_truncated = false;  // its disk has lost entries that it had acknowledged
     uint32_t incarnation = 0;
     uint64_t log_id = 1;  // another one after its disk was emptied
     Time tick_us = 0;
@@ -249,7 +249,7 @@ class Simulation {
   void CrashMachine(Node& node);
   void LoseWithLeader(Node& node);
   void OnMachineCrash(Node& node, NodeId leader);
-  bool TrustedQuorum() const;
+  bool CompleteLogQuorum() const;
   const raft::Membership& LatestConf() const;
 
   // emptied.cc
@@ -265,7 +265,6 @@ class Simulation {
   bool Disturbs(const Node& suspect) const;
   bool Converged(const std::set<NodeId>& core, LogIndex* proposed, Term* proposed_term);
 
-  const uint64_t seed_;
   const uint64_t max_events_;
   const bool trace_;
   Random random_;

@@ -3,6 +3,7 @@
 
 #include <cstdlib>
 #include <filesystem>
+#include <fstream>
 #include <string>
 
 #include "base/check.h"
@@ -29,5 +30,11 @@ class TempDir {
  private:
   std::string path_;
 };
+
+// Creates a small file, and the folders above it.
+inline void Touch(const std::string& path) {
+  std::filesystem::create_directories(std::filesystem::path(path).parent_path());
+  std::ofstream(path) << "x";
+}
 
 }  // namespace kiwi::testing

@@ -5,13 +5,13 @@
 #include <algorithm>
 #include <string>
 
-#include "base/check.h"
-#include "base/numbers.h"
 #include "acl/users.h"
 #include "acl/writes.h"
+#include "base/check.h"
+#include "base/numbers.h"
+#include "commands/admin/command_docs.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
-#include "commands/admin/command_docs.h"
 #include "commands/core/command_names.h"
 #include "commands/core/help.h"
 #include "commands/core/redact.h"
@@ -26,37 +26,37 @@ namespace {
 void WhoAmI(Context& ctx) { ctx.reply.Bulk(ctx.session->user().name); }
 
 void Users(Context& ctx) {
-  const std::vector<AclUserRef> users = ctx.server->users().All();
+  const std::vector<acl::AclUserRef> users = ctx.server->users().All();
   ctx.reply.Array(users.size());
-  for (const AclUserRef& user : users) ctx.reply.Bulk(user->name);
+  for (const acl::AclUserRef& user : users) ctx.reply.Bulk(user->name);
 }
 
-void List(Context& ctx) {
-  const std::vector<AclUserRef> users = ctx.server->users().All();
+void AclList(Context& ctx) {
+  const std::vector<acl::AclUserRef> users = ctx.server->users().All();
   ctx.reply.Array(users.size());
-  for (const AclUserRef& user : users) {
+  for (const acl::AclUserRef& user : users) {
     ctx.reply.Bulk("user " + user->name + " " + user->Describe());
   }
 }
 
-void ReplySelector(Context& ctx, const AclUser& user, size_t index) {
-  const AclSelectorRules& selector = user.rules.selectors[index];
+void ReplySelector(Context& ctx, const acl::AclUser& user, size_t index) {
+  const acl::AclSelectorRules& selector = user.rules.selectors[index];
   ctx.reply.Bulk("commands");
   ctx.reply.Bulk(user.permissions.DescribeCommands(index));
   ctx.reply.Bulk("keys");
-  ctx.reply.Bulk(KeyPatternsText(selector));
+  ctx.reply.Bulk(acl::KeyPatternsText(selector));
   ctx.reply.Bulk("channels");
-  ctx.reply.Bulk(ChannelPatternsText(selector));
+  ctx.reply.Bulk(acl::ChannelPatternsText(selector));
 }
 
 void GetUser(Context& ctx) {
-  const AclUserRef user = ctx.server->users().Find(ctx.args[2]);
+  const acl::AclUserRef user = ctx.server->users().Find(ctx.args[2]);
   if (user == nullptr) return ctx.reply.Null();
-  const AclUserRules& rules = user->rules;
+  const acl::AclUserRules& rules = user->rules;
   std::vector<std::string_view> flags = {rules.on ? "on" : "off"};
   if (rules.nopass) flags.emplace_back("nopass");
-  if (rules.sanitize == SanitizePayload::kNo) flags.emplace_back("skip-sanitize-payload");
-  if (rules.sanitize == SanitizePayload::kYes) flags.emplace_back("sanitize-payload");
+  if (rules.sanitize == acl::SanitizePayload::kNo) flags.emplace_back("skip-sanitize-payload");
+  if (rules.sanitize == acl::SanitizePayload::kYes) flags.emplace_back("sanitize-payload");
   ctx.reply.Map(6);
   ctx.reply.Bulk("flags");
   ctx.reply.Set(flags.size());
@@ -76,8 +76,8 @@ void GetUser(Context& ctx) {
 // Answers what the write answers, once all is applied here. A connection whose own user is gone by then
 // is closed behind the reply.
 void ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
-  AclUsers& users = ctx.server->users();
-  const AclUsers::Spared spared(&users, ctx.session->id());
+  acl::AclUsers& users = ctx.server->users();
+  const acl::AclUsers::Spared spared(&users, ctx.session->id());
   const std::vector<std::string_view> args(write.begin(), write.end());
   const std::string reply = ctx.server->ExecuteWrite(0, args);
   if (reply.empty()) {
@@ -90,33 +90,33 @@ void ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
 // Tries the rules here first: the log gets none that is wrong, and no password.
 void SetUser(Context& ctx) {
   const std::string_view name = ctx.args[2];
-  if (HasBlanks(name)) {
+  if (acl::HasBlanks(name)) {
     return ctx.reply.Error("ERR Usernames can't contain spaces or null characters");
   }
   const Args given = ctx.args.subspan(3);
   const std::vector<std::string_view> words(given.begin(), given.end());
   std::vector<std::string> rules;
-  if (const std::string_view* open = JoinSelectors(words, &rules); open != nullptr) {
+  if (const std::string_view* open = acl::JoinSelectors(words, &rules); open != nullptr) {
     return ctx.reply.Error("ERR Unmatched parenthesis in acl selector starting at '" +
                            std::string(UpToNul(*open)) + "'.");
   }
-  AclUsers& users = ctx.server->users();
-  const AclRuleContext context = users.rule_context();
-  const AclUserRef present = users.Find(name);
-  AclUserRules user = present != nullptr ? present->rules : NewUser(context);
+  acl::AclUsers& users = ctx.server->users();
+  const acl::AclRuleContext context = users.rule_context();
+  const acl::AclUserRef present = users.Find(name);
+  acl::AclUserRules user = present != nullptr ? present->rules : acl::NewUser(context);
   for (const std::string& rule : rules) {
-    const AclError error = ApplyAclRule(rule, context, &user);
-    if (error == AclError::kNone) continue;
+    const acl::AclError error = acl::ApplyAclRule(rule, context, &user);
+    if (error == acl::AclError::kNone) continue;
     return ctx.reply.Error("ERR Error in ACL SETUSER modifier '" + std::string(UpToNul(rule)) +
-                           "': " + std::string(AclErrorText(error)));
+                           "': " + std::string(acl::AclErrorText(error)));
   }
-  ChangeUsers(ctx, MakeSetUserCommand(name, context, rules));
+  ChangeUsers(ctx, acl::MakeSetUserCommand(name, context, rules));
 }
 
 void DelUser(Context& ctx) {
-  std::vector<std::string> write = {std::string(kDeleteUsersCommand)};
+  std::vector<std::string> write = {std::string(acl::kDeleteUsersCommand)};
   for (const std::string_view name : ctx.args.subspan(2)) {
-    if (name == kDefaultUser) {
+    if (name == acl::kDefaultUser) {
       return ctx.reply.Error("ERR The 'default' user cannot be removed");
     }
     write.emplace_back(name);
@@ -129,17 +129,17 @@ void ReplyFileStatus(Context& ctx, const Status& status) {
 }
 
 void Load(Context& ctx) {
-  AclUsers& users = ctx.server->users();
-  const AclUsers::Spared spared(&users, ctx.session->id());
+  acl::AclUsers& users = ctx.server->users();
+  const acl::AclUsers::Spared spared(&users, ctx.session->id());
   ReplyFileStatus(ctx, ctx.server->LoadUsers());
   if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
 }
 
-void Save(Context& ctx) { ReplyFileStatus(ctx, ctx.server->SaveUsers()); }
+void AclSave(Context& ctx) { ReplyFileStatus(ctx, ctx.server->SaveUsers()); }
 
 // --- permissions ---
 
-void ReplyNames(Context& ctx, const std::vector<std::string_view>& names) {
+void ReplyCommandNames(Context& ctx, const std::vector<std::string_view>& names) {
   ctx.reply.Array(names.size());
   for (const std::string_view name : names) ctx.reply.Bulk(name);
 }
@@ -148,7 +148,7 @@ void Cat(Context& ctx) {
   if (ctx.args.size() > 3) {
     return ReplySubcommandError(ctx, "ACL");
   }
-  if (ctx.args.size() == 2) return ReplyNames(ctx, CategoryNames(~uint32_t{0}));
+  if (ctx.args.size() == 2) return ReplyCommandNames(ctx, CategoryNames(~uint32_t{0}));
   const std::optional<Category> category = CategoryByName(ctx.args[2]);
   if (!category) {
     return ctx.reply.Error("ERR Unknown category '" + std::string(UpToNul(ctx.args[2])) + "'");
@@ -156,16 +156,16 @@ void Cat(Context& ctx) {
   std::vector<std::string_view> names;
   for (const Command& command : CommandTable::Get().commands()) {
     if (!IsPublic(command)) continue;
-    if (AclCategories(*command.row) & *category) names.push_back(command.full_name);
+    if (AclCategories(*command.spec) & *category) names.push_back(command.full_name);
     for (const Command& subcommand : command.subcommands) {
-      if (AclCategories(*subcommand.row) & *category) names.push_back(subcommand.full_name);
+      if (AclCategories(*subcommand.spec) & *category) names.push_back(subcommand.full_name);
     }
   }
-  ReplyNames(ctx, names);
+  ReplyCommandNames(ctx, names);
 }
 
 void DryRun(Context& ctx) {
-  const AclUserRef user = ctx.server->users().Find(ctx.args[2]);
+  const acl::AclUserRef user = ctx.server->users().Find(ctx.args[2]);
   if (user == nullptr) {
     return ctx.reply.Error("ERR User '" + std::string(UpToNul(ctx.args[2])) + "' not found");
   }
@@ -177,14 +177,14 @@ void DryRun(Context& ctx) {
   if (!CommandTable::ArityOk(*command, args.size())) {
     return ctx.reply.Error(CommandTable::ArityError(*command));
   }
-  const Denied denied = user->permissions.Check(*command, args);
+  const acl::Denied denied = user->permissions.Check(*command, args);
   const std::string begin = "This user has no permissions to ";
   switch (denied.kind) {
-    case DeniedKind::kKey:
+    case acl::DeniedKind::kKey:
       return ctx.reply.Bulk(begin + "access the '" + denied.object + "' key");
-    case DeniedKind::kChannel:
+    case acl::DeniedKind::kChannel:
       return ctx.reply.Bulk(begin + "access the '" + denied.object + "' channel");
-    case DeniedKind::kCommand:
+    case acl::DeniedKind::kCommand:
       return ctx.reply.Bulk(begin + "run the '" + denied.object + "' command");
     default:
       return ctx.reply.Ok();
@@ -212,33 +212,33 @@ void GenPass(Context& ctx) {
 
 // --- the log of refusals ---
 
-std::string_view ReasonName(DeniedKind kind) {
+std::string_view ReasonName(acl::DeniedKind kind) {
   switch (kind) {
-    case DeniedKind::kKey:
+    case acl::DeniedKind::kKey:
       return "key";
-    case DeniedKind::kChannel:
+    case acl::DeniedKind::kChannel:
       return "channel";
-    case DeniedKind::kAuth:
+    case acl::DeniedKind::kAuth:
       return "auth";
     default:
       return "command";
   }
 }
 
-std::string_view ContextName(AclContext context) {
+std::string_view ContextName(acl::AclContext context) {
   switch (context) {
-    case AclContext::kTopLevel:
+    case acl::AclContext::kTopLevel:
       return "toplevel";
-    case AclContext::kMulti:
+    case acl::AclContext::kMulti:
       return "multi";
-    case AclContext::kScript:
+    case acl::AclContext::kScript:
       return "lua";
   }
   return "unknown";
 }
 
-void Log(Context& ctx) {
-  AclLog& log = ctx.server->users().log();
+void AclShowLog(Context& ctx) {
+  acl::AclLog& log = ctx.server->users().log();
   int64_t count = 10;
   if (ctx.args.size() > 3) return ReplySubcommandError(ctx, "ACL");
   if (ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "reset")) {
@@ -249,7 +249,7 @@ void Log(Context& ctx) {
   const int64_t now_ms = ctx.server->clock().WallMs();
   const auto entries = log.Newest(static_cast<size_t>(std::max<int64_t>(count, 0)));
   ctx.reply.Array(entries.size());
-  for (const AclLogEntry& entry : entries) {
+  for (const acl::AclLogEntry& entry : entries) {
     ctx.reply.Map(7);
     ctx.reply.Bulk("count");
     ctx.reply.Integer(static_cast<int64_t>(entry.count));
@@ -268,7 +268,7 @@ void Log(Context& ctx) {
   }
 }
 
-void Help(Context& ctx) {
+void AclHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "CAT [<category>]",
       "    Return the categories of commands, or the commands of one category.",
@@ -301,9 +301,9 @@ void Help(Context& ctx) {
 constexpr uint32_t kOpen = kNoScript | kLoading | kStale;
 constexpr uint32_t kAdminOnly = kOpen | kAdmin;
 
-constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint32_t flags,
-                         std::string_view complexity, std::string_view summary,
-                         std::string_view since = "6.0.0") {
+constexpr CommandSpec AclSpec(std::string_view name, Handler handler, int arity, uint32_t flags,
+                              std::string_view complexity, std::string_view summary,
+                              std::string_view since = "6.0.0") {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -316,45 +316,45 @@ constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint
 
 constexpr std::string_view kPerUser = "O(N). Where N is the number of configured users.";
 
-constexpr CommandRow kSubcommands[] = {
-    Row("cat", Cat, -2, kOpen, "O(1) since the categories and commands are a fixed set.",
-        "Answers the categories of commands, or the commands of one."),
-    Row("deluser", DelUser, -3, kAdminOnly, "O(1) amortized time considering the typical user.",
-        "Deletes users and closes their connections."),
-    Row("dryrun", DryRun, -4, kAdminOnly | kReadsKeyspace, "O(1).",
-        "Answers whether a user may run a command, without running it.", "7.0.0"),
-    Row("genpass", GenPass, -2, kOpen, "O(1)", "Answers a random password."),
-    Row("getuser", GetUser, 3, kAdminOnly | kReadsKeyspace,
-        "O(N). Where N is the number of password, command and pattern rules that the user has.",
-        "Answers what a user may do."),
-    Row("help", Help, 2, kLoading | kStale, "O(1)", kHelpSummary),
-    Row("list", List, 2, kAdminOnly | kReadsKeyspace, kPerUser,
-        "Answers all users with their rules."),
-    Row("load", Load, 2, kAdminOnly, kPerUser, "Replaces all users by those of the ACL file."),
-    Row("log", Log, -2, kAdminOnly, "O(N) with N being the number of entries shown.",
-        "Answers what this node has refused lately."),
-    Row("save", Save, 2, kAdminOnly | kReadsKeyspace, kPerUser,
-        "Writes all users to the ACL file."),
-    Row("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace,
-        "O(N). Where N is the number of rules provided.", "Creates or changes a user.")
+constexpr CommandSpec kAclSubcommands[] = {
+    AclSpec("cat", Cat, -2, kOpen, "O(1) since the categories and commands are a fixed set.",
+            "Answers the categories of commands, or the commands of one."),
+    AclSpec("deluser", DelUser, -3, kAdminOnly, "O(1) amortized time considering the typical user.",
+            "Deletes users and closes their connections."),
+    AclSpec("dryrun", DryRun, -4, kAdminOnly | kReadsKeyspace, "O(1).",
+            "Answers whether a user may run a command, without running it.", "7.0.0"),
+    AclSpec("genpass", GenPass, -2, kOpen, "O(1)", "Answers a random password."),
+    AclSpec("getuser", GetUser, 3, kAdminOnly | kReadsKeyspace,
+            "O(N). Where N is the number of password, command and pattern rules that the user has.",
+            "Answers what a user may do."),
+    AclSpec("help", AclHelp, 2, kLoading | kStale, "O(1)", kHelpSummary),
+    AclSpec("list", AclList, 2, kAdminOnly | kReadsKeyspace, kPerUser,
+            "Answers all users with their rules."),
+    AclSpec("load", Load, 2, kAdminOnly, kPerUser, "Replaces all users by those of the ACL file."),
+    AclSpec("log", AclShowLog, -2, kAdminOnly, "O(N) with N being the number of entries shown.",
+            "Answers what this node has refused lately."),
+    AclSpec("save", AclSave, 2, kAdminOnly | kReadsKeyspace, kPerUser,
+            "Writes all users to the ACL file."),
+    AclSpec("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace,
+            "O(N). Where N is the number of rules provided.", "Creates or changes a user.")
         .WithRedact(redact::AclSetuser),
-    Row("users", Users, 2, kAdminOnly | kReadsKeyspace, kPerUser,
-        "Answers the names of the users."),
-    Row("whoami", WhoAmI, 2, kOpen, "O(1)", "Answers the user of the connection."),
+    AclSpec("users", Users, 2, kAdminOnly | kReadsKeyspace, kPerUser,
+            "Answers the names of the users."),
+    AclSpec("whoami", WhoAmI, 2, kOpen, "O(1)", "Answers the user of the connection."),
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kAclCommands[] = {
     {.name = "acl",
      .arity = -2,
      .group = Group::kServer,
      .since = "6.0.0",
      .complexity = "Depends on subcommand.",
      .summary = "Shows and changes users and what they may do.",
-     .subcommands = kSubcommands},
+     .subcommands = kAclSubcommands},
 };
 
 }  // namespace
 
-std::span<const CommandRow> AclCommands() { return kRows; }
+std::span<const CommandSpec> AclCommands() { return kAclCommands; }
 
 }  // namespace kiwi::commands

@@ -6,8 +6,8 @@
 #include <string>
 
 #include "base/glob.h"
-#include "commands/core/args.h"
 #include "commands/admin/command_docs.h"
+#include "commands/core/args.h"
 #include "commands/core/command_names.h"
 #include "commands/core/help.h"
 #include "commands/core/key_access.h"
@@ -34,7 +34,7 @@ void InfoOfAll(Context& ctx) {
   for (const Command* command : commands) ReplyCommandInfo(ctx.reply, *command);
 }
 
-void Info(Context& ctx) {
+void CommandInfo(Context& ctx) {
   if (ctx.args.size() == 2) return InfoOfAll(ctx);
   const Args names = ctx.args.subspan(2);
   ReplyBound bound(ctx);
@@ -85,7 +85,7 @@ bool ParseFilter(Args args, Filter* filter) {
   } else if (EqualsIgnoreCase(args[1], "aclcat")) {
     const std::optional<Category> category = CategoryByName(what);
     *filter = [category](const Command& command) {
-      return category && (AclCategories(*command.row) & *category) != 0;
+      return category && (AclCategories(*command.spec) & *category) != 0;
     };
   } else if (EqualsIgnoreCase(args[1], "pattern")) {
     *filter = [what](const Command& command) { return GlobMatch(what, command.full_name, true); };
@@ -95,7 +95,7 @@ bool ParseFilter(Args args, Filter* filter) {
   return true;
 }
 
-void List(Context& ctx) {
+void CommandList(Context& ctx) {
   Filter filter;
   if (!ParseFilter(ctx.args.subspan(2), &filter)) return ctx.reply.Error(kSyntaxError);
   std::vector<std::string_view> names;
@@ -119,8 +119,8 @@ bool FindKeys(Context& ctx, const Command** command, std::vector<int>* positions
     ctx.reply.Error("ERR Invalid command specified");
     return false;
   }
-  const CommandRow& row = *(*command)->row;
-  if (row.keys.first == 0 && row.find_keys == nullptr) {
+  const CommandSpec& spec = *(*command)->spec;
+  if (spec.keys.first == 0 && spec.find_keys == nullptr) {
     ctx.reply.Error("ERR The command has no key arguments");
     return false;
   }
@@ -129,7 +129,7 @@ bool FindKeys(Context& ctx, const Command** command, std::vector<int>* positions
     return false;
   }
   if (!CommandTable::KeyPositions(**command, args, positions)) {
-    if (row.flags & kNoMandatoryKeys) {
+    if (spec.flags & kNoMandatoryKeys) {
       ctx.reply.Array(0);
     } else {
       ctx.reply.Error("ERR Invalid arguments specified for command");
@@ -163,7 +163,7 @@ void GetKeysAndFlags(Context& ctx) {
   }
 }
 
-void Help(Context& ctx) {
+void CommandHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "(no subcommand)",
       "    Return the output of COMMAND INFO for all commands.",
@@ -183,9 +183,9 @@ void Help(Context& ctx) {
   ReplyHelp(ctx, "COMMAND", kLines);
 }
 
-constexpr CommandRow Row(std::string_view name, Handler handler, int arity, std::string_view since,
-                         std::string_view complexity, std::string_view summary,
-                         std::string_view tips = {}) {
+constexpr CommandSpec IntrospectionSpec(std::string_view name, Handler handler, int arity,
+                                        std::string_view since, std::string_view complexity,
+                                        std::string_view summary, std::string_view tips = {}) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -203,20 +203,23 @@ constexpr std::string_view kPerCommand = "O(N) where N is the number of commands
 constexpr std::string_view kPerArgumentCost =
     "O(N) where N is the number of arguments to the command";
 
-constexpr CommandRow kSubcommands[] = {
-    Row("count", Count, 2, "2.8.13", "O(1)", "Answers how many commands there are."),
-    Row("docs", Docs, -2, "7.0.0", kPerCommand, "Answers what commands are for.", kAnyOrder),
-    Row("getkeys", GetKeys, -4, "2.8.13", kPerArgumentCost, "Answers the keys of a command."),
-    Row("getkeysandflags", GetKeysAndFlags, -4, "7.0.0", kPerArgumentCost,
-        "Answers the keys of a command, and what is done to them."),
-    Row("help", Help, 2, "5.0.0", "O(1)", kHelpSummary),
-    Row("info", Info, -2, "2.8.13", kPerCommand,
-        "Answers arity, flags, keys and categories of commands.", kAnyOrder),
-    Row("list", List, -2, "7.0.0", "O(N) where N is the total number of commands",
-        "Answers the names of the commands.", kAnyOrder),
+constexpr CommandSpec kCommandSubcommands[] = {
+    IntrospectionSpec("count", Count, 2, "2.8.13", "O(1)", "Answers how many commands there are."),
+    IntrospectionSpec("docs", Docs, -2, "7.0.0", kPerCommand, "Answers what commands are for.",
+                      kAnyOrder),
+    IntrospectionSpec("getkeys", GetKeys, -4, "2.8.13", kPerArgumentCost,
+                      "Answers the keys of a command."),
+    IntrospectionSpec("getkeysandflags", GetKeysAndFlags, -4, "7.0.0", kPerArgumentCost,
+                      "Answers the keys of a command, and what is done to them."),
+    IntrospectionSpec("help", CommandHelp, 2, "5.0.0", "O(1)", kHelpSummary),
+    IntrospectionSpec("info", CommandInfo, -2, "2.8.13", kPerCommand,
+                      "Answers arity, flags, keys and categories of commands.", kAnyOrder),
+    IntrospectionSpec("list", CommandList, -2, "7.0.0",
+                      "O(N) where N is the total number of commands",
+                      "Answers the names of the commands.", kAnyOrder),
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kCommandCommands[] = {
     {.name = "command",
      .handler = InfoOfAll,
      .arity = -1,
@@ -226,12 +229,12 @@ constexpr CommandRow kRows[] = {
      .since = "2.8.13",
      .complexity = "O(N) where N is the total number of commands",
      .summary = "Tells clients about the commands.",
-     .subcommands = kSubcommands,
+     .subcommands = kCommandSubcommands,
      .tips = kAnyOrder},
 };
 
 }  // namespace
 
-std::span<const CommandRow> CommandCommands() { return kRows; }
+std::span<const CommandSpec> CommandCommands() { return kCommandCommands; }
 
 }  // namespace kiwi::commands

@@ -32,38 +32,38 @@ void ReplyUnknownSpec(ReplyWriter& reply) {
   reply.Map(0);
 }
 
-void ReplyKeySpec(ReplyWriter& reply, const KeySpec& spec) {
-  reply.Map(spec.notes.empty() ? 3 : 4);
-  if (!spec.notes.empty()) {
+void ReplyKeySpec(ReplyWriter& reply, const KeySpec& key_spec) {
+  reply.Map(key_spec.notes.empty() ? 3 : 4);
+  if (!key_spec.notes.empty()) {
     reply.Bulk("notes");
-    reply.Bulk(spec.notes);
+    reply.Bulk(key_spec.notes);
   }
   reply.Bulk("flags");
-  ReplyNames(reply, KeyFlagNames(spec.flags));
+  ReplyNames(reply, KeyFlagNames(key_spec.flags));
   reply.Bulk("begin_search");
   reply.Map(2);
   reply.Bulk("type");
-  if (spec.unknown) {
+  if (key_spec.unknown) {
     ReplyUnknownSpec(reply);
     reply.Bulk("find_keys");
     reply.Map(2);
     reply.Bulk("type");
     return ReplyUnknownSpec(reply);
   }
-  const bool by_keyword = !spec.keyword.empty();
+  const bool by_keyword = !key_spec.keyword.empty();
   reply.Bulk(by_keyword ? "keyword" : "index");
   reply.Bulk("spec");
   reply.Map(by_keyword ? 2 : 1);
   if (by_keyword) {
     reply.Bulk("keyword");
-    reply.Bulk(spec.keyword);
+    reply.Bulk(key_spec.keyword);
   }
   reply.Bulk(by_keyword ? "startfrom" : "index");
-  reply.Integer(spec.begin);
+  reply.Integer(key_spec.begin);
   reply.Bulk("find_keys");
   reply.Map(2);
   reply.Bulk("type");
-  if (spec.numbered) {
+  if (key_spec.numbered) {
     reply.Bulk("keynum");
     reply.Bulk("spec");
     reply.Map(3);
@@ -72,18 +72,18 @@ void ReplyKeySpec(ReplyWriter& reply, const KeySpec& spec) {
     reply.Bulk("firstkey");
     reply.Integer(1);
     reply.Bulk("keystep");
-    reply.Integer(spec.step);
+    reply.Integer(key_spec.step);
     return;
   }
   reply.Bulk("range");
   reply.Bulk("spec");
   reply.Map(3);
   reply.Bulk("lastkey");
-  reply.Integer(spec.last);
+  reply.Integer(key_spec.last);
   reply.Bulk("keystep");
-  reply.Integer(spec.step);
+  reply.Integer(key_spec.step);
   reply.Bulk("limit");
-  reply.Integer(spec.limit);
+  reply.Integer(key_spec.limit);
 }
 
 void ReplyPair(ReplyWriter& reply, std::string_view name, std::string_view value) {
@@ -96,19 +96,19 @@ void ReplyPair(ReplyWriter& reply, std::string_view name, std::string_view value
 bool IsPublic(const Command& command) { return !command.Is(kInternal); }
 
 void ReplyCommandInfo(ReplyWriter& reply, const Command& command) {
-  const CommandRow& row = *command.row;
+  const CommandSpec& spec = *command.spec;
   reply.Array(10);
   reply.Bulk(command.full_name);
-  reply.Integer(row.arity);
-  ReplyNames(reply, FlagNames(row));
-  reply.Integer(row.keys.first);
-  reply.Integer(row.keys.last);
-  reply.Integer(row.keys.step);
-  ReplyNames(reply, CategoryNames(AclCategories(row)), "@");
-  ReplyTips(reply, row.tips);
-  const std::vector<KeySpec> specs = KeySpecs(row);
+  reply.Integer(spec.arity);
+  ReplyNames(reply, FlagNames(spec));
+  reply.Integer(spec.keys.first);
+  reply.Integer(spec.keys.last);
+  reply.Integer(spec.keys.step);
+  ReplyNames(reply, CategoryNames(AclCategories(spec)), "@");
+  ReplyTips(reply, spec.tips);
+  const std::vector<KeySpec> specs = KeySpecs(spec);
   reply.Set(specs.size());
-  for (const KeySpec& spec : specs) ReplyKeySpec(reply, spec);
+  for (const KeySpec& key_spec : specs) ReplyKeySpec(reply, key_spec);
   if (command.subcommands.empty()) {
     reply.Set(0);
   } else {
@@ -118,13 +118,13 @@ void ReplyCommandInfo(ReplyWriter& reply, const Command& command) {
 }
 
 void ReplyCommandDocs(ReplyWriter& reply, const Command& command) {
-  const CommandRow& row = *command.row;
+  const CommandSpec& spec = *command.spec;
   reply.Bulk(command.full_name);
   reply.Map(command.subcommands.empty() ? 4 : 5);
-  ReplyPair(reply, "summary", row.summary);
-  ReplyPair(reply, "since", row.since);
-  ReplyPair(reply, "group", GroupName(row.group));
-  ReplyPair(reply, "complexity", row.complexity);
+  ReplyPair(reply, "summary", spec.summary);
+  ReplyPair(reply, "since", spec.since);
+  ReplyPair(reply, "group", GroupName(spec.group));
+  ReplyPair(reply, "complexity", spec.complexity);
   if (command.subcommands.empty()) return;
   reply.Bulk("subcommands");
   reply.Map(command.subcommands.size());

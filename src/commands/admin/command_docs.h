@@ -1,4 +1,4 @@
-// COMMAND's replies about single commands, made from their rows.
+// COMMAND's replies about single commands, made from their specs.
 #pragma once
 
 #include "commands/core/command.h"

@@ -21,7 +21,7 @@ namespace {
 // Only for those who know its name, as in Redis.
 constexpr std::string_view kHidden = "key-load-delay";
 
-void Get(Context& ctx) {
+void ConfigGet(Context& ctx) {
   std::unordered_set<std::string, StringHash> names;
   std::unordered_set<std::string_view, StringHash> patterns;
   for (const std::string_view arg : ctx.args.subspan(2)) {
@@ -80,7 +80,7 @@ void Rewrite(Context& ctx) {
   ctx.reply.Error("ERR Rewriting config file: " + std::string(status.message()));
 }
 
-void Help(Context& ctx) {
+void ConfigHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "GET <pattern> [<pattern> ...]",
       "    Return the options whose names match a pattern, with their values.",
@@ -94,21 +94,21 @@ void Help(Context& ctx) {
   ReplyHelp(ctx, "CONFIG", kLines);
 }
 
-constexpr uint32_t kOperator = kAdmin | kNoScript | kLoading | kStale;
+constexpr uint32_t kConfigFlags = kAdmin | kNoScript | kLoading | kStale;
 constexpr std::string_view kPerOption =
     "O(N) when N is the number of configuration parameters provided";
 
-constexpr CommandRow kSubcommands[] = {
+constexpr CommandSpec kConfigSubcommands[] = {
     {.name = "get",
-     .handler = Get,
+     .handler = ConfigGet,
      .arity = -3,
-     .flags = kOperator,
+     .flags = kConfigFlags,
      .group = Group::kServer,
      .since = "2.0.0",
      .complexity = kPerOption,
      .summary = "Answers options with their values."},
     {.name = "help",
-     .handler = Help,
+     .handler = ConfigHelp,
      .arity = 2,
      .flags = kLoading | kStale,
      .group = Group::kServer,
@@ -118,7 +118,7 @@ constexpr CommandRow kSubcommands[] = {
     {.name = "resetstat",
      .handler = ResetStat,
      .arity = 2,
-     .flags = kOperator,
+     .flags = kConfigFlags,
      .group = Group::kServer,
      .since = "2.0.0",
      .complexity = "O(1)",
@@ -126,7 +126,7 @@ constexpr CommandRow kSubcommands[] = {
     {.name = "rewrite",
      .handler = Rewrite,
      .arity = 2,
-     .flags = kOperator,
+     .flags = kConfigFlags,
      .group = Group::kServer,
      .since = "2.8.0",
      .complexity = "O(1)",
@@ -134,7 +134,7 @@ constexpr CommandRow kSubcommands[] = {
     {.name = "set",
      .handler = Set,
      .arity = -4,
-     .flags = kOperator,
+     .flags = kConfigFlags,
      .group = Group::kServer,
      .since = "2.0.0",
      .complexity = kPerOption,
@@ -143,18 +143,18 @@ constexpr CommandRow kSubcommands[] = {
      .redact = redact::ConfigSet},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kConfigCommands[] = {
     {.name = "config",
      .arity = -2,
      .group = Group::kServer,
      .since = "2.0.0",
      .complexity = "Depends on subcommand.",
      .summary = "Shows and changes the configuration of the server.",
-     .subcommands = kSubcommands},
+     .subcommands = kConfigSubcommands},
 };
 
 }  // namespace
 
-std::span<const CommandRow> ConfigCommands() { return kRows; }
+std::span<const CommandSpec> ConfigCommands() { return kConfigCommands; }
 
 }  // namespace kiwi::commands

@@ -1,7 +1,7 @@
 // DEBUG: for tests of the server and of client libraries. Protected: refused unless the
 // configuration allows it.
 //
-// One row, as in Redis: its subcommands are not commands of their own. So the row names no key, and
+// One spec, as in Redis: its subcommands are not commands of their own. So the spec names no key, and
 // what reads the keyspace takes its locks through ServerView::ReadKeyspace.
 #include "commands/admin/debug.h"
 
@@ -24,12 +24,12 @@ namespace {
 using keyspace::Db;
 using keyspace::Keyspace;
 using keyspace::Object;
-using keyspace::ShardSet;
+using keyspace::StripeSet;
 
-ShardSet ShardsOf(Args keys) {
-  ShardSet shards;
-  for (const std::string_view key : keys) shards.AddKey(key);
-  return shards;
+StripeSet StripesOf(Args keys) {
+  StripeSet stripes;
+  for (const std::string_view key : keys) stripes.AddKey(key);
+  return stripes;
 }
 
 std::string Hex(const std::array<uint8_t, 20>& digest) {
@@ -59,19 +59,19 @@ void Sleep(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void HoldShards(Context& ctx) {
+void HoldStripes(Context& ctx) {
   int64_t us = 0;
   if (!DurationArg(ctx, &us)) return;
-  ShardSet shards = ShardsOf(ctx.args.subspan(3));
-  if (shards.empty()) shards.AddAll();
-  ctx.server->debug().HoldShards(shards, us);
+  StripeSet stripes = StripesOf(ctx.args.subspan(3));
+  if (stripes.empty()) stripes.AddAll();
+  ctx.server->debug().HoldStripes(stripes, us);
   ctx.reply.Ok();
 }
 
-void ShardHolders(Context& ctx) { ctx.reply.Integer(ctx.server->debug().ShardHolders()); }
+void StripeHolders(Context& ctx) { ctx.reply.Integer(ctx.server->debug().StripeHolders()); }
 
-void ReleaseShards(Context& ctx) {
-  ctx.server->debug().ReleaseShards();
+void ReleaseStripes(Context& ctx) {
+  ctx.server->debug().ReleaseStripes();
   ctx.reply.Ok();
 }
 
@@ -105,7 +105,7 @@ void AllowInScripts(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void Log(Context& ctx) {
+void DebugLog(Context& ctx) {
   KIWI_LOG(kWarn, "DEBUG LOG: {}", ctx.args[2]);
   ctx.reply.Ok();
 }
@@ -115,7 +115,7 @@ void Error(Context& ctx) { ctx.reply.Error(ctx.args[2]); }
 // The fields of Redis's answer that exist here: no two keys share a value.
 void DescribeObject(Context& ctx) {
   std::string text;
-  ctx.server->ReadKeyspace(ctx.db.index(), ShardsOf(ctx.args.subspan(2)), [&](Db& db) {
+  ctx.server->ReadKeyspace(ctx.db.index(), StripesOf(ctx.args.subspan(2)), [&](Db& db) {
     const Object* object = db.FindNoTouch(ctx.args[2]);
     if (object == nullptr) return;
     const uint32_t idle_s =
@@ -129,18 +129,18 @@ void DescribeObject(Context& ctx) {
 }
 
 void Digest(Context& ctx) {
-  ShardSet all;
+  StripeSet all;
   all.AddAll();
   std::string hex;
   ctx.server->ReadKeyspace(ctx.db.index(), all,
-                           [&](Db& db) { hex = Hex(ctx.keyspace.Digest(db.moment().now_ms)); });
+                           [&](Db& db) { hex = Hex(ctx.keyspace.Digest(db.access().now_ms)); });
   ctx.reply.Simple(hex);
 }
 
 void DigestValue(Context& ctx) {
   const Args keys = ctx.args.subspan(2);
   ctx.reply.Array(keys.size());
-  ctx.server->ReadKeyspace(ctx.db.index(), ShardsOf(keys), [&](Db& db) {
+  ctx.server->ReadKeyspace(ctx.db.index(), StripesOf(keys), [&](Db& db) {
     for (const std::string_view key : keys) {
       const Object* object = db.FindNoTouch(key);
       ctx.reply.Simple(
@@ -169,7 +169,7 @@ bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, in
     }
     strings.push_back(std::move(value));
   }
-  ShardSet all;
+  StripeSet all;
   all.AddAll();
   std::vector<std::string_view> mset = {"MSET"};
   ctx.server->ReadKeyspace(ctx.db.index(), all, [&](Db& db) {
@@ -226,7 +226,7 @@ void Reload(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void Help(Context& ctx) {
+void DebugHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "DIGEST",
       "    A digest of all data: equal data has an equal digest.",
@@ -234,8 +234,8 @@ void Help(Context& ctx) {
       "    A digest of each of these values.",
       "ERROR <text>",
       "    Answer with this error.",
-      "HOLD-SHARDS <seconds> [<key> ...]",
-      "    Lock the shards of these keys for this time, as a slow read would. Default: all.",
+      "HOLD-STRIPES <seconds> [<key> ...]",
+      "    Lock the stripes of these keys for this time, as a slow read would. Default: all.",
       "LOADAOF",
       "    The same as RELOAD.",
       "LOG <message>",
@@ -255,16 +255,16 @@ void Help(Context& ctx) {
       "    set, map, attrib, push, verbatim, true or false.",
       "QUICKLIST-PACKED-THRESHOLD <size>",
       "    Has no effect; accepted for Redis's tests.",
-      "RELEASE-SHARDS",
-      "    End every running HOLD-SHARDS.",
+      "RELEASE-STRIPES",
+      "    End every running HOLD-STRIPES.",
       "RELOAD",
       "    Write a checkpoint and load it, as a restart would.",
       "SET-ACTIVE-EXPIRE <0|1>",
       "    Turn the removal of expired keys in the background on or off.",
       "SET-DISABLE-DENY-SCRIPTS <0|1>",
       "    Allow or refuse commands in scripts that are not allowed there.",
-      "SHARD-HOLDERS",
-      "    Return the number of running HOLD-SHARDS.",
+      "STRIPE-HOLDERS",
+      "    Return the number of running HOLD-STRIPES.",
       "SLEEP <seconds>",
       "    Occupy a worker for this time. Decimals are allowed.",
   };
@@ -278,14 +278,14 @@ struct DebugCommand {
   Handler handler;
 };
 
-constexpr DebugCommand kDebugCommands[] = {
+constexpr DebugCommand kDebugSubcommands[] = {
     {"digest", 2, 2, Digest},
     {"digest-value", 2, -1, DigestValue},
     {"error", 3, 3, Error},
-    {"help", 2, 2, Help},
-    {"hold-shards", 3, -1, HoldShards},
+    {"help", 2, 2, DebugHelp},
+    {"hold-stripes", 3, -1, HoldStripes},
     {"loadaof", 2, 2, Reload},
-    {"log", 3, 3, Log},
+    {"log", 3, 3, DebugLog},
     {"object", 3, 3, DescribeObject},
     {"pause-cron", 3, 3, PauseCron},
     {"pause-reads", 3, 3, PauseReads},
@@ -293,17 +293,17 @@ constexpr DebugCommand kDebugCommands[] = {
     {"populate", 3, 5, Populate},
     {"protocol", 3, 3, DebugProtocol},
     {"quicklist-packed-threshold", 3, 3, QuicklistPackedThreshold},
-    {"release-shards", 2, 2, ReleaseShards},
+    {"release-stripes", 2, 2, ReleaseStripes},
     {"reload", 2, 2, Reload},
     {"set-active-expire", 3, 3, SetActiveExpire},
     {"set-disable-deny-scripts", 3, 3, AllowInScripts},
-    {"shard-holders", 2, 2, ShardHolders},
+    {"stripe-holders", 2, 2, StripeHolders},
     {"sleep", 3, 3, Sleep},
 };
 
 void Debug(Context& ctx) {
   const auto argc = static_cast<int>(ctx.args.size());
-  for (const DebugCommand& command : kDebugCommands) {
+  for (const DebugCommand& command : kDebugSubcommands) {
     if (EqualsIgnoreCase(ctx.args[1], command.name) && argc >= command.args_min &&
         (command.args_max < 0 || argc <= command.args_max)) {
       return command.handler(ctx);
@@ -312,7 +312,7 @@ void Debug(Context& ctx) {
   ReplySubcommandError(ctx, "DEBUG");
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kDebugCommands[] = {
     {.name = "debug",
      .handler = Debug,
      .arity = -2,
@@ -325,6 +325,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> DebugCommands() { return kRows; }
+std::span<const CommandSpec> DebugCommands() { return kDebugCommands; }
 
 }  // namespace kiwi::commands

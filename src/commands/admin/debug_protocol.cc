@@ -1,8 +1,8 @@
 // DEBUG PROTOCOL: one reply of each type, for the tests of client libraries.
 #include <string_view>
 
-#include "commands/core/args.h"
 #include "commands/admin/debug.h"
+#include "commands/core/args.h"
 
 namespace kiwi::commands {
 namespace {

@@ -118,7 +118,7 @@ void ReplyNode(Context& ctx, std::string_view name, uint64_t id) {
   ctx.reply.Bulk(id == 0 ? "*" : std::to_string(id));
 }
 
-void List(Context& ctx) {
+void FaultList(Context& ctx) {
   FaultView* const faults = Faults(ctx);
   if (faults == nullptr) return;
   const std::vector<ActiveFault> active = faults->List();
@@ -152,7 +152,7 @@ void Clear(Context& ctx) {
   ctx.reply.Integer(id > 0 && faults->Clear(static_cast<uint64_t>(id)) ? 1 : 0);
 }
 
-void Log(Context& ctx) {
+void FaultLog(Context& ctx) {
   FaultView* const faults = Faults(ctx);
   if (faults == nullptr) return;
   if (ctx.args.size() > 2) return ReplyArityError(ctx, "fault.log");
@@ -177,13 +177,13 @@ void Disk(Context& ctx) {
   if (faults != nullptr) ReplyStatus(ctx, faults->SetDisk(ctx.args[1], ctx.args[2]));
 }
 
-constexpr uint32_t kFlags = kAdmin | kNoScript | kLoading | kStale | kNoMulti;
+constexpr uint32_t kFaultFlags = kAdmin | kNoScript | kLoading | kStale | kNoMulti;
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kFaultCommands[] = {
     {.name = "fault.clear",
      .handler = Clear,
      .arity = -1,
-     .flags = kFlags,
+     .flags = kFaultFlags,
      .group = Group::kServer,
      .since = "7.0.0",
      .complexity = "O(N) where N is the number of faults",
@@ -199,24 +199,24 @@ constexpr CommandRow kRows[] = {
     {.name = "fault.inject",
      .handler = Inject,
      .arity = -2,
-     .flags = kFlags,
+     .flags = kFaultFlags,
      .group = Group::kServer,
      .since = "7.0.0",
      .complexity = "O(1)",
      .summary = "Breaks links, disk, clocks or the server itself, for tests; answers the fault's "
                 "id."},
     {.name = "fault.list",
-     .handler = List,
+     .handler = FaultList,
      .arity = 1,
-     .flags = kFlags,
+     .flags = kFaultFlags,
      .group = Group::kServer,
      .since = "7.0.0",
      .complexity = "O(N) where N is the number of faults",
      .summary = "Lists the injected faults that hold."},
     {.name = "fault.log",
-     .handler = Log,
+     .handler = FaultLog,
      .arity = -1,
-     .flags = kFlags,
+     .flags = kFaultFlags,
      .group = Group::kServer,
      .since = "7.0.0",
      .complexity = "O(N) where N is the number of events",
@@ -225,6 +225,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> FaultCommands() { return kRows; }
+std::span<const CommandSpec> FaultCommands() { return kFaultCommands; }
 
 }  // namespace kiwi::commands

@@ -2,9 +2,9 @@
 
 #include <array>
 
-#include "commands/core/args.h"
 #include "commands/admin/info_sections.h"
 #include "commands/admin/info_writer.h"
+#include "commands/core/args.h"
 #include "commands/views/server_view.h"
 
 namespace kiwi::commands {
@@ -14,7 +14,7 @@ struct InfoSection {
   std::string_view name;
   uint32_t needs;
   enum class Shown : uint8_t { kByDefault, kWithAll, kByName } shown;
-  void (*write)(const InfoFigures&, InfoWriter&);
+  void (*write)(const InfoStats&, InfoWriter&);
 };
 
 constexpr auto kByDefault = InfoSection::Shown::kByDefault;
@@ -53,12 +53,12 @@ constexpr uint32_t DefaultSections() { return SectionsShown(kByDefault); }
 
 void Info(Context& ctx) {
   const uint32_t sections = SelectInfoSections(ctx.args.subspan(1));
-  InfoFigures figures;
-  ctx.server->CollectInfo(InfoNeeds(sections), &figures);
-  ctx.reply.Verbatim(FormatInfo(sections, figures));
+  InfoStats stats;
+  ctx.server->CollectInfo(InfoNeeds(sections), &stats);
+  ctx.reply.Verbatim(FormatInfo(sections, stats));
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kInfoCommands[] = {
     {.name = "info",
      .handler = Info,
      .arity = -1,
@@ -97,14 +97,14 @@ uint32_t InfoNeeds(uint32_t sections) {
   return needs;
 }
 
-std::string FormatInfo(uint32_t sections, const InfoFigures& figures) {
+std::string FormatInfo(uint32_t sections, const InfoStats& stats) {
   InfoWriter out;
   for (size_t i = 0; i < kSections.size(); ++i) {
-    if (sections & (1u << i)) kSections[i].write(figures, out);
+    if (sections & (1u << i)) kSections[i].write(stats, out);
   }
   return out.Take();
 }
 
-std::span<const CommandRow> InfoCommands() { return kRows; }
+std::span<const CommandSpec> InfoCommands() { return kInfoCommands; }
 
 }  // namespace kiwi::commands

@@ -13,6 +13,6 @@ namespace kiwi::commands {
 uint32_t SelectInfoSections(Args names);
 // The InfoNeeds of the sections, and their text in a fixed order.
 uint32_t InfoNeeds(uint32_t sections);
-std::string FormatInfo(uint32_t sections, const InfoFigures& figures);
+std::string FormatInfo(uint32_t sections, const InfoStats& stats);
 
 }  // namespace kiwi::commands

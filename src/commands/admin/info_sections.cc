@@ -13,7 +13,7 @@ int64_t Difference(uint64_t a, uint64_t b) {
   return static_cast<int64_t>(a) - static_cast<int64_t>(b);
 }
 
-struct WriteFigure {
+struct WriteStat {
   InfoWriter& out;
   const std::string& name;
   void operator()(int64_t value) const { out.Field(name, value); }
@@ -22,10 +22,10 @@ struct WriteFigure {
 };
 
 // The prefix keeps Kiwi's names apart from Redis's: tools read INFO into one map of all sections.
-void WriteNamed(std::string_view prefix, const std::vector<NamedFigure>& figures, InfoWriter& out) {
-  for (const NamedFigure& figure : figures) {
-    const std::string name = std::string(prefix) + figure.name;
-    std::visit(WriteFigure{out, name}, figure.value);
+void WriteNamed(std::string_view prefix, const std::vector<NamedStat>& stats, InfoWriter& out) {
+  for (const NamedStat& stat : stats) {
+    const std::string name = std::string(prefix) + stat.name;
+    std::visit(WriteStat{out, name}, stat.value);
   }
 }
 
@@ -49,16 +49,16 @@ double Ratio(uint64_t a, uint64_t b) {
   return b == 0 ? 0 : static_cast<double>(a) / static_cast<double>(b);
 }
 
-void WriteServerSection(const InfoFigures& figures, InfoWriter& out) {
+void WriteServerSection(const InfoStats& stats, InfoWriter& out) {
   constexpr int64_t kSecondsPerDay = 86400;
   constexpr int64_t kLruClockMax = 1 << 24;
-  const ServerFigures& server = figures.server;
+  const ServerStats& server = stats.server;
   out.Section("Server");
   out.Field("redis_version", kRedisVersion);
   out.Field("redis_git_sha1", "00000000");
   out.Field("redis_git_dirty", 0);
   out.Field("redis_build_id", server.build_id);
-  out.Field("redis_mode", figures.cluster.enabled ? "cluster" : "standalone");
+  out.Field("redis_mode", stats.cluster.enabled ? "cluster" : "standalone");
   out.Field("kiwi_version", server.version);
   out.Field("os", server.os);
   out.Field("arch_bits", 8 * sizeof(void*));
@@ -82,8 +82,8 @@ void WriteServerSection(const InfoFigures& figures, InfoWriter& out) {
   if (server.shutting_down) out.Field("shutdown_in_milliseconds", 0);
 }
 
-void WriteClientsSection(const InfoFigures& figures, InfoWriter& out) {
-  const ClientFigures& clients = figures.clients;
+void WriteClientsSection(const InfoStats& stats, InfoWriter& out) {
+  const ClientStats& clients = stats.clients;
   out.Section("Clients");
   out.Field("connected_clients", clients.connected);
   out.Field("cluster_connections", 0);
@@ -95,8 +95,8 @@ void WriteClientsSection(const InfoFigures& figures, InfoWriter& out) {
   out.Field("clients_in_timeout_table", 0);
 }
 
-void WriteMemorySection(const InfoFigures& figures, InfoWriter& out) {
-  const MemoryFigures& memory = figures.memory;
+void WriteMemorySection(const InfoStats& stats, InfoWriter& out) {
+  const MemoryStats& memory = stats.memory;
   const uint64_t overhead = memory.used > memory.dataset ? memory.used - memory.dataset : 0;
   const uint64_t above_startup =
       memory.used > memory.at_startup ? memory.used - memory.at_startup : memory.used;
@@ -138,7 +138,7 @@ void WriteMemorySection(const InfoFigures& figures, InfoWriter& out) {
   out.Decimal("mem_fragmentation_ratio", Ratio(memory.resident, memory.used), 2);
   out.Field("mem_fragmentation_bytes", Difference(memory.resident, memory.used));
   out.Field("mem_not_counted_for_evict", 0);
-  out.Field("mem_replication_backlog", figures.replication.backlog_bytes());
+  out.Field("mem_replication_backlog", stats.replication.backlog_bytes());
   WriteZeros({"mem_total_replication_buffers", "mem_cluster_links", "mem_clients_slaves"}, out);
   out.Field("mem_clients_normal", memory.clients);
   out.Field("mem_aof_buffer", 0);
@@ -148,8 +148,8 @@ void WriteMemorySection(const InfoFigures& figures, InfoWriter& out) {
   out.Field("lazyfreed_objects", memory.background_frees);
 }
 
-void WritePersistenceSection(const InfoFigures& figures, InfoWriter& out) {
-  const PersistenceFigures& state = figures.persistence;
+void WritePersistenceSection(const InfoStats& stats, InfoWriter& out) {
+  const PersistenceStats& state = stats.persistence;
   const int64_t last_s = state.last_checkpoint_ms < 0 ? -1 : state.last_checkpoint_ms / 1000;
   out.Section("Persistence");
   out.Field("loading", int{state.loading});
@@ -180,39 +180,39 @@ void WritePersistenceSection(const InfoFigures& figures, InfoWriter& out) {
              out);
 }
 
-void WriteStatsSection(const InfoFigures& figures, InfoWriter& out) {
-  const StatFigures& stats = figures.stats;
+void WriteStatsSection(const InfoStats& stats, InfoWriter& out) {
+  const GeneralStats& general = stats.general;
   out.Section("Stats");
-  out.Field("total_connections_received", stats.connections_received);
-  out.Field("total_commands_processed", stats.commands_processed);
-  out.Field("instantaneous_ops_per_sec", stats.operations_per_s);
-  out.Field("total_net_input_bytes", stats.input_bytes);
-  out.Field("total_net_output_bytes", stats.output_bytes);
-  out.Decimal("instantaneous_input_kbps", stats.input_kib_per_s, 2);
-  out.Decimal("instantaneous_output_kbps", stats.output_kib_per_s, 2);
-  out.Field("rejected_connections", stats.connections_rejected);
-  out.Field("sync_full", figures.replication.full_syncs);
-  out.Field("sync_partial_ok", figures.replication.partial_syncs);
-  out.Field("sync_partial_err", figures.replication.partial_syncs_refused);
-  out.Field("expired_keys", stats.expired_keys);
-  out.Decimal("expired_stale_perc", stats.expired_stale_percent, 2);
-  out.Field("expired_time_cap_reached_count", stats.expired_time_cap_reached);
-  out.Field("evicted_keys", stats.evicted_keys);
-  out.Field("evicted_clients", stats.evicted_clients);
-  out.Field("keyspace_hits", stats.keyspace_hits);
-  out.Field("keyspace_misses", stats.keyspace_misses);
-  out.Field("pubsub_channels", stats.pubsub_channels);
-  out.Field("pubsub_patterns", stats.pubsub_patterns);
-  out.Field("pubsubshard_channels", stats.pubsubshard_channels);
+  out.Field("total_connections_received", general.connections_received);
+  out.Field("total_commands_processed", general.commands_processed);
+  out.Field("instantaneous_ops_per_sec", general.operations_per_s);
+  out.Field("total_net_input_bytes", general.input_bytes);
+  out.Field("total_net_output_bytes", general.output_bytes);
+  out.Decimal("instantaneous_input_kbps", general.input_kib_per_s, 2);
+  out.Decimal("instantaneous_output_kbps", general.output_kib_per_s, 2);
+  out.Field("rejected_connections", general.connections_rejected);
+  out.Field("sync_full", stats.replication.full_syncs);
+  out.Field("sync_partial_ok", stats.replication.partial_syncs);
+  out.Field("sync_partial_err", stats.replication.partial_syncs_refused);
+  out.Field("expired_keys", general.expired_keys);
+  out.Decimal("expired_stale_perc", general.expired_stale_percent, 2);
+  out.Field("expired_time_cap_reached_count", general.expired_time_cap_reached);
+  out.Field("evicted_keys", general.evicted_keys);
+  out.Field("evicted_clients", general.evicted_clients);
+  out.Field("keyspace_hits", general.keyspace_hits);
+  out.Field("keyspace_misses", general.keyspace_misses);
+  out.Field("pubsub_channels", general.pubsub_channels);
+  out.Field("pubsub_patterns", general.pubsub_patterns);
+  out.Field("pubsubshard_channels", general.pubsubshard_channels);
   out.Field("latest_fork_usec", 0);
   out.Field("total_forks", 0);
-  out.Field("tracking_total_keys", stats.tracking_keys);
-  out.Field("tracking_total_items", stats.tracking_items);
-  out.Field("tracking_total_prefixes", stats.tracking_prefixes);
+  out.Field("tracking_total_keys", general.tracking_keys);
+  out.Field("tracking_total_items", general.tracking_items);
+  out.Field("tracking_total_prefixes", general.tracking_prefixes);
   out.Field("unexpected_error_replies", 0);
-  out.Field("total_error_replies", stats.error_replies);
-  out.Field("total_reads_processed", stats.reads_processed);
-  out.Field("total_writes_processed", stats.writes_processed);
+  out.Field("total_error_replies", general.error_replies);
+  out.Field("total_reads_processed", general.reads_processed);
+  out.Field("total_writes_processed", general.writes_processed);
   out.Decimal("instantaneous_input_repl_kbps", 0, 2);
   out.Decimal("instantaneous_output_repl_kbps", 0, 2);
   WriteZeros(
@@ -255,17 +255,17 @@ std::string DescribeReplica(std::string_view host, std::string_view port, bool o
 // The other nodes of a leader, and the clients that replicate. Whoever subtracts an offset from the
 // master's wants to know how far a replica is behind. So nodes are as far behind `offset` as they
 // are in the Raft log.
-void WriteReplicas(const InfoFigures& figures, uint64_t offset, InfoWriter& out) {
-  const ClusterNode* const self = figures.cluster.self();
+void WriteReplicas(const InfoStats& stats, uint64_t offset, InfoWriter& out) {
+  const ClusterNode* const self = stats.cluster.self();
   std::vector<std::string> replicas;
-  for (const ClusterNode& node : figures.cluster.nodes) {
-    if (!figures.cluster.leads() || node.node == figures.cluster.own || node.failed) continue;
+  for (const ClusterNode& node : stats.cluster.nodes) {
+    if (!stats.cluster.leads() || node.node == stats.cluster.own || node.failed) continue;
     const uint64_t behind =
         self != nullptr && self->offset > node.offset ? self->offset - node.offset : 0;
     replicas.push_back(DescribeReplica(node.host, std::to_string(node.port), !node.loading,
                                        offset - std::min(behind, offset), node.lag_s));
   }
-  for (const ClientInfo& client : figures.replicas) {
+  for (const ClientInfo& client : stats.replicas) {
     const std::string_view address = client.address;
     const size_t colon = std::min(address.rfind(':'), address.size());
     const std::string_view port = address.substr(std::min(colon + 1, address.size()));
@@ -283,11 +283,11 @@ void WriteReplicas(const InfoFigures& figures, uint64_t offset, InfoWriter& out)
 // The leader is the master, the others are its replicas. Offsets are positions of the Raft log,
 // unless Redis servers replicate from this node: then id and offset are those of the stream that
 // they get.
-void WriteReplicationSection(const InfoFigures& figures, InfoWriter& out) {
-  const ClusterState& cluster = figures.cluster;
+void WriteReplicationSection(const InfoStats& stats, InfoWriter& out) {
+  const ClusterState& cluster = stats.cluster;
   const ClusterNode* const self = cluster.self();
   const uint64_t log_offset = self != nullptr ? self->offset : 0;
-  const ReplicationFigures& stream = figures.replication;
+  const ReplicationStats& stream = stats.replication;
   const uint64_t offset = stream.active() ? stream.stream.offset : log_offset;
   out.Section("Replication");
   if (cluster.leads()) {
@@ -296,7 +296,7 @@ void WriteReplicationSection(const InfoFigures& figures, InfoWriter& out) {
     out.Field("role", "slave");
     WriteMasterFields(cluster, log_offset, out);
   }
-  WriteReplicas(figures, offset, out);
+  WriteReplicas(stats, offset, out);
   out.Field("master_failover_state", "no-failover");
   out.Field("master_replid", stream.active() ? stream.stream.id : cluster.replication_id);
   out.Field("master_replid2", std::string(40, '0'));
@@ -308,8 +308,8 @@ void WriteReplicationSection(const InfoFigures& figures, InfoWriter& out) {
   out.Field("repl_backlog_histlen", stream.backlog_bytes());
 }
 
-void WriteCpuSection(const InfoFigures& figures, InfoWriter& out) {
-  const CpuFigures& cpu = figures.cpu;
+void WriteCpuSection(const InfoStats& stats, InfoWriter& out) {
+  const CpuStats& cpu = stats.cpu;
   out.Section("CPU");
   out.Decimal("used_cpu_sys", cpu.system_s, 6);
   out.Decimal("used_cpu_user", cpu.user_s, 6);
@@ -317,11 +317,11 @@ void WriteCpuSection(const InfoFigures& figures, InfoWriter& out) {
   out.Decimal("used_cpu_user_children", cpu.children_user_s, 6);
 }
 
-void WriteModulesSection(const InfoFigures&, InfoWriter& out) { out.Section("Modules"); }
+void WriteModulesSection(const InfoStats&, InfoWriter& out) { out.Section("Modules"); }
 
-void WriteCommandstatsSection(const InfoFigures& figures, InfoWriter& out) {
+void WriteCommandstatsSection(const InfoStats& stats, InfoWriter& out) {
   out.Section("Commandstats");
-  for (const CommandFigures& command : figures.commands) {
+  for (const CommandStats& command : stats.commands) {
     const uint64_t us = command.nanoseconds / 1000;
     out.Field(
         "cmdstat_" + CommandName(command.command_id),
@@ -332,16 +332,16 @@ void WriteCommandstatsSection(const InfoFigures& figures, InfoWriter& out) {
   }
 }
 
-void WriteErrorstatsSection(const InfoFigures& figures, InfoWriter& out) {
+void WriteErrorstatsSection(const InfoStats& stats, InfoWriter& out) {
   out.Section("Errorstats");
-  for (const ErrorFigures& error : figures.errors) {
+  for (const ErrorStats& error : stats.errors) {
     out.Field("errorstat_" + error.code, "count=" + std::to_string(error.count));
   }
 }
 
-void WriteLatencystatsSection(const InfoFigures& figures, InfoWriter& out) {
+void WriteLatencystatsSection(const InfoStats& stats, InfoWriter& out) {
   out.Section("Latencystats");
-  for (const CommandPercentiles& command : figures.latencies) {
+  for (const CommandPercentiles& command : stats.latencies) {
     std::string line;
     for (const auto& [percent, us] : command.us) {
       if (!line.empty()) line += ',';
@@ -354,38 +354,38 @@ void WriteLatencystatsSection(const InfoFigures& figures, InfoWriter& out) {
   }
 }
 
-void WriteClusterSection(const InfoFigures& figures, InfoWriter& out) {
+void WriteClusterSection(const InfoStats& stats, InfoWriter& out) {
   out.Section("Cluster");
-  out.Field("cluster_enabled", int{figures.cluster.enabled});
+  out.Field("cluster_enabled", int{stats.cluster.enabled});
 }
 
-void WriteKeyspaceSection(const InfoFigures& figures, InfoWriter& out) {
+void WriteKeyspaceSection(const InfoStats& stats, InfoWriter& out) {
   out.Section("Keyspace");
-  for (const DbFigures& db : figures.databases) {
+  for (const DbStats& db : stats.databases) {
     out.Field("db" + std::to_string(db.index), "keys=" + std::to_string(db.keys) +
                                                    ",expires=" + std::to_string(db.expiring) +
                                                    ",avg_ttl=" + std::to_string(db.average_ttl_ms));
   }
 }
 
-void WriteRuntimeSection(const InfoFigures& figures, InfoWriter& out) {
+void WriteRuntimeSection(const InfoStats& stats, InfoWriter& out) {
   out.Section("Runtime");
-  WriteNamed("", figures.runtime, out);
+  WriteNamed("", stats.runtime, out);
 }
 
-void WriteRaftSection(const InfoFigures& figures, InfoWriter& out) {
+void WriteRaftSection(const InfoStats& stats, InfoWriter& out) {
   out.Section("Raft");
-  WriteNamed("raft_", figures.raft, out);
+  WriteNamed("raft_", stats.raft, out);
 }
 
-void WriteHistorySection(const InfoFigures& figures, InfoWriter& out) {
+void WriteHistorySection(const InfoStats& stats, InfoWriter& out) {
   out.Section("History");
-  for (size_t i = 0; i < figures.history.size(); ++i) {
-    const HistorySample& sample = figures.history[i];
+  for (size_t i = 0; i < stats.history.size(); ++i) {
+    const HistorySample& sample = stats.history[i];
     std::string line = "unix_ms=" + std::to_string(sample.unix_ms);
-    for (size_t f = 0; f < kHistoryFigures.size(); ++f) {
-      line += "," + std::string(kHistoryFigures[f]) + "=" +
-              std::to_string(static_cast<int64_t>(sample.figures[f]));
+    for (size_t f = 0; f < kHistoryStats.size(); ++f) {
+      line += "," + std::string(kHistoryStats[f]) + "=" +
+              std::to_string(static_cast<int64_t>(sample.stats[f]));
     }
     out.Field("history_" + std::to_string(i), line);
   }

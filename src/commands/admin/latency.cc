@@ -41,14 +41,14 @@ void History(Context& ctx) {
   }
 }
 
-void Reset(Context& ctx) {
+void LatencyReset(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(ctx.server->LatencyReset(ctx.args.subspan(2))));
 }
 
 // Bars of the newest samples, one column each, the age below.
 void Graph(Context& ctx) {
   constexpr size_t kColumns = 72;
-  constexpr int64_t kRows = 5;
+  constexpr int64_t kLatencyCommands = 5;
   const std::vector<LatencyEvent> events = ctx.server->LatencyEvents();
   const LatencyEvent* event = FindEvent(events, ctx.args[2]);
   if (event == nullptr) {
@@ -68,10 +68,11 @@ void Graph(Context& ctx) {
                      std::to_string(low) + " ms (all time high " +
                      std::to_string(event->all_time_max_ms) + " ms)\n" + std::string(shown, '-') +
                      "\n";
-  for (int64_t row = kRows; row > 0; --row) {
+  for (int64_t spec = kLatencyCommands; spec > 0; --spec) {
     for (const LatencySample& sample : samples) {
-      const int64_t bar = high == 0 ? 1 : std::max<int64_t>(1, sample.latency_ms * kRows / high);
-      text += bar >= row ? '#' : ' ';
+      const int64_t bar =
+          high == 0 ? 1 : std::max<int64_t>(1, sample.latency_ms * kLatencyCommands / high);
+      text += bar >= spec ? '#' : ' ';
     }
     text += '\n';
   }
@@ -100,7 +101,7 @@ std::string_view Advice(std::string_view event) {
   return "";
 }
 
-void Doctor(Context& ctx) {
+void LatencyDoctor(Context& ctx) {
   if (ctx.server->LatencyThresholdMs() == 0) {
     return ctx.reply.Verbatim(
         "Nothing was measured: the latency monitor is off. Switch it on with CONFIG SET "
@@ -153,7 +154,7 @@ void Histogram(Context& ctx) {
   }
 }
 
-void Help(Context& ctx) {
+void LatencyHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "DOCTOR",
       "    Explain what was slow, and what helps.",
@@ -171,9 +172,9 @@ void Help(Context& ctx) {
   ReplyHelp(ctx, "LATENCY", kLines);
 }
 
-constexpr CommandRow Row(std::string_view name, Handler handler, int arity, std::string_view since,
-                         std::string_view complexity, std::string_view summary,
-                         std::string_view tips) {
+constexpr CommandSpec LatencySpec(std::string_view name, Handler handler, int arity,
+                                  std::string_view since, std::string_view complexity,
+                                  std::string_view summary, std::string_view tips) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -185,41 +186,45 @@ constexpr CommandRow Row(std::string_view name, Handler handler, int arity, std:
           .tips = tips};
 }
 
-constexpr std::string_view kSpecial =
+constexpr std::string_view kLatencyTips =
     "nondeterministic_output request_policy:all_nodes response_policy:special";
 
-constexpr CommandRow kSubcommands[] = {
-    Row("doctor", Doctor, 2, "2.8.13", "O(1)", "Says in words what was slow.", kSpecial),
-    Row("graph", Graph, 3, "2.8.13", "O(1)", "Draws the samples of an event.", kSpecial),
+constexpr CommandSpec kLatencySubcommands[] = {
+    LatencySpec("doctor", LatencyDoctor, 2, "2.8.13", "O(1)", "Says in words what was slow.",
+                kLatencyTips),
+    LatencySpec("graph", Graph, 3, "2.8.13", "O(1)", "Draws the samples of an event.",
+                kLatencyTips),
     {.name = "help",
-     .handler = Help,
+     .handler = LatencyHelp,
      .arity = 2,
      .flags = kLoading | kStale,
      .group = Group::kServer,
      .since = "2.8.13",
      .complexity = "O(1)",
      .summary = kHelpSummary},
-    Row("histogram", Histogram, -2, "7.0.0",
-        "O(N) where N is the number of commands with latency information being retrieved.",
-        "Answers how long the calls of commands take.", kSpecial),
-    Row("history", History, 3, "2.8.13", "O(1)", "Answers the samples of an event.", kSpecial),
-    Row("latest", Latest, 2, "2.8.13", "O(1)", "Answers the last sample of each event.", kSpecial),
-    Row("reset", Reset, -2, "2.8.13", "O(1)", "Forgets the samples of events.",
-        "request_policy:all_nodes response_policy:all_succeeded"),
+    LatencySpec("histogram", Histogram, -2, "7.0.0",
+                "O(N) where N is the number of commands with latency information being retrieved.",
+                "Answers how long the calls of commands take.", kLatencyTips),
+    LatencySpec("history", History, 3, "2.8.13", "O(1)", "Answers the samples of an event.",
+                kLatencyTips),
+    LatencySpec("latest", Latest, 2, "2.8.13", "O(1)", "Answers the last sample of each event.",
+                kLatencyTips),
+    LatencySpec("reset", LatencyReset, -2, "2.8.13", "O(1)", "Forgets the samples of events.",
+                "request_policy:all_nodes response_policy:all_succeeded"),
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kLatencyCommands[] = {
     {.name = "latency",
      .arity = -2,
      .group = Group::kServer,
      .since = "2.8.13",
      .complexity = "Depends on subcommand.",
      .summary = "Shows what took long.",
-     .subcommands = kSubcommands},
+     .subcommands = kLatencySubcommands},
 };
 
 }  // namespace
 
-std::span<const CommandRow> LatencyCommands() { return kRows; }
+std::span<const CommandSpec> LatencyCommands() { return kLatencyCommands; }
 
 }  // namespace kiwi::commands

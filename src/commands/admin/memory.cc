@@ -3,11 +3,11 @@
 #include <string>
 
 #include "base/numbers.h"
+#include "commands/admin/info_sections.h"
+#include "commands/admin/info_writer.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
 #include "commands/core/help.h"
-#include "commands/admin/info_sections.h"
-#include "commands/admin/info_writer.h"
 #include "commands/views/server_view.h"
 
 namespace kiwi::commands {
@@ -29,20 +29,20 @@ void Usage(Context& ctx) {
 }
 
 // A map of figures whose size is known only at its end.
-class FigureMap {
+class StatMap {
  public:
   void Integer(std::string_view name, uint64_t value) { Add(name, static_cast<int64_t>(value)); }
   void Signed(std::string_view name, int64_t value) { Add(name, value); }
   void Double(std::string_view name, double value) { Add(name, value); }
 
   void Write(protocol::ReplyWriter& reply) const {
-    reply.Map(figures_.size());
-    for (const NamedFigure& figure : figures_) {
-      reply.Bulk(figure.name);
-      if (const auto* integer = std::get_if<int64_t>(&figure.value)) {
+    reply.Map(stats_.size());
+    for (const NamedStat& stat : stats_) {
+      reply.Bulk(stat.name);
+      if (const auto* integer = std::get_if<int64_t>(&stat.value)) {
         reply.Integer(*integer);
       } else {
-        reply.Double(std::get<double>(figure.value));
+        reply.Double(std::get<double>(stat.value));
       }
     }
   }
@@ -50,27 +50,27 @@ class FigureMap {
  private:
   template <typename T>
   void Add(std::string_view name, T value) {
-    figures_.push_back({std::string(name), value});
+    stats_.push_back({std::string(name), value});
   }
 
-  std::vector<NamedFigure> figures_;
+  std::vector<NamedStat> stats_;
 };
 
-int64_t Difference(uint64_t a, uint64_t b) {
+int64_t SignedDifference(uint64_t a, uint64_t b) {
   return static_cast<int64_t>(a) - static_cast<int64_t>(b);
 }
 
 void Stats(Context& ctx) {
-  InfoFigures figures;
-  ctx.server->CollectInfo(kNeedBasics | kNeedDatabases, &figures);
-  const MemoryFigures& memory = figures.memory;
+  InfoStats stats;
+  ctx.server->CollectInfo(kNeedBasics | kNeedDatabases, &stats);
+  const MemoryStats& memory = stats.memory;
   uint64_t keys = 0;
-  for (const DbFigures& db : figures.databases) keys += db.keys;
+  for (const DbStats& db : stats.databases) keys += db.keys;
   const uint64_t overhead = memory.used > memory.dataset ? memory.used - memory.dataset : 0;
   const uint64_t above_startup =
       memory.used > memory.at_startup ? memory.used - memory.at_startup : 0;
 
-  FigureMap map;
+  StatMap map;
   map.Integer("peak.allocated", memory.peak);
   map.Integer("total.allocated", memory.used);
   map.Integer("startup.allocated", memory.at_startup);
@@ -95,23 +95,24 @@ void Stats(Context& ctx) {
   map.Double("allocator-fragmentation.ratio",
              Ratio(memory.allocator_active, memory.allocator_allocated));
   map.Signed("allocator-fragmentation.bytes",
-             Difference(memory.allocator_active, memory.allocator_allocated));
+             SignedDifference(memory.allocator_active, memory.allocator_allocated));
   map.Double("allocator-rss.ratio", Ratio(memory.allocator_resident, memory.allocator_active));
-  map.Signed("allocator-rss.bytes", Difference(memory.allocator_resident, memory.allocator_active));
+  map.Signed("allocator-rss.bytes",
+             SignedDifference(memory.allocator_resident, memory.allocator_active));
   map.Double("rss-overhead.ratio", Ratio(memory.resident, memory.allocator_resident));
-  map.Signed("rss-overhead.bytes", Difference(memory.resident, memory.allocator_resident));
+  map.Signed("rss-overhead.bytes", SignedDifference(memory.resident, memory.allocator_resident));
   map.Double("fragmentation", Ratio(memory.resident, memory.used));
-  map.Signed("fragmentation.bytes", Difference(memory.resident, memory.used));
+  map.Signed("fragmentation.bytes", SignedDifference(memory.resident, memory.used));
   map.Write(ctx.reply);
 }
 
-void Doctor(Context& ctx) {
+void MemoryDoctor(Context& ctx) {
   constexpr uint64_t kTooLittle = 5 << 20;
   constexpr double kMuch = 1.4;
   constexpr uint64_t kManyBytes = 10 << 20;
-  InfoFigures figures;
-  ctx.server->CollectInfo(kNeedBasics, &figures);
-  const MemoryFigures& memory = figures.memory;
+  InfoStats stats;
+  ctx.server->CollectInfo(kNeedBasics, &stats);
+  const MemoryStats& memory = stats.memory;
   if (memory.used < kTooLittle) {
     return ctx.reply.Verbatim(
         "The server holds too little data for a diagnosis: " + HumanBytes(memory.used) + ".\n");
@@ -122,7 +123,7 @@ void Doctor(Context& ctx) {
             ": the allocator may keep what was freed. MEMORY PURGE asks it to give it back.\n";
   }
   if (Ratio(memory.allocator_active, memory.allocator_allocated) > kMuch &&
-      Difference(memory.allocator_active, memory.allocator_allocated) >
+      SignedDifference(memory.allocator_active, memory.allocator_allocated) >
           static_cast<int64_t>(kManyBytes)) {
     text += "* Fragmentation inside the allocator is high: " + HumanBytes(memory.allocator_active) +
             " in pages for " + HumanBytes(memory.allocator_allocated) + " of data.\n";
@@ -147,7 +148,7 @@ void Purge(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void Help(Context& ctx) {
+void MemoryHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "DOCTOR",
       "    Explain memory problems of the server, and what helps.",
@@ -163,20 +164,20 @@ void Help(Context& ctx) {
   ReplyHelp(ctx, "MEMORY", kLines);
 }
 
-constexpr std::string_view kSpecial =
+constexpr std::string_view kMemoryTips =
     "nondeterministic_output request_policy:all_shards response_policy:special";
 
-constexpr CommandRow kSubcommands[] = {
+constexpr CommandSpec kMemorySubcommands[] = {
     {.name = "doctor",
-     .handler = Doctor,
+     .handler = MemoryDoctor,
      .arity = 2,
      .group = Group::kServer,
      .since = "4.0.0",
      .complexity = "O(1)",
      .summary = "Says in words what is wrong with the server's memory.",
-     .tips = kSpecial},
+     .tips = kMemoryTips},
     {.name = "help",
-     .handler = Help,
+     .handler = MemoryHelp,
      .arity = 2,
      .flags = kLoading | kStale,
      .group = Group::kServer,
@@ -190,7 +191,7 @@ constexpr CommandRow kSubcommands[] = {
      .since = "4.0.0",
      .complexity = "Depends on how much memory is allocated, could be slow",
      .summary = "Answers the allocator's own report.",
-     .tips = kSpecial},
+     .tips = kMemoryTips},
     {.name = "purge",
      .handler = Purge,
      .arity = 2,
@@ -206,7 +207,7 @@ constexpr CommandRow kSubcommands[] = {
      .since = "4.0.0",
      .complexity = "O(1)",
      .summary = "Answers the memory figures of the server.",
-     .tips = kSpecial},
+     .tips = kMemoryTips},
     {.name = "usage",
      .handler = Usage,
      .arity = -3,
@@ -219,18 +220,18 @@ constexpr CommandRow kSubcommands[] = {
      .key_flags = kKeyRO},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kMemoryCommands[] = {
     {.name = "memory",
      .arity = -2,
      .group = Group::kServer,
      .since = "4.0.0",
      .complexity = "Depends on subcommand.",
      .summary = "Shows what takes memory.",
-     .subcommands = kSubcommands},
+     .subcommands = kMemorySubcommands},
 };
 
 }  // namespace
 
-std::span<const CommandRow> MemoryCommands() { return kRows; }
+std::span<const CommandSpec> MemoryCommands() { return kMemoryCommands; }
 
 }  // namespace kiwi::commands

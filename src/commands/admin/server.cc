@@ -2,12 +2,12 @@
 #include <string>
 
 #include "base/numbers.h"
-#include "commands/core/args.h"
 #include "commands/cluster/cluster_topology.h"
+#include "commands/core/args.h"
 #include "commands/core/command.h"
+#include "commands/core/version.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
-#include "commands/core/version.h"
 
 namespace kiwi::commands {
 namespace {
@@ -69,9 +69,9 @@ void Lolwut(Context& ctx) {
 // --- durability ---
 
 void LastSave(Context& ctx) {
-  InfoFigures figures;
-  ctx.server->CollectInfo(kNeedBasics, &figures);
-  ctx.reply.Integer(figures.persistence.last_checkpoint_unix_s);
+  InfoStats stats;
+  ctx.server->CollectInfo(kNeedBasics, &stats);
+  ctx.reply.Integer(stats.persistence.last_checkpoint_unix_s);
 }
 
 void ReplyCheckpointError(Context& ctx, const Status& status) {
@@ -143,7 +143,7 @@ constexpr uint32_t kOperator = kAdmin | kNoScript;
 constexpr std::string_view kCheckpointCost =
     "O(N) where N is the number of keys changed since the last one";
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kServerCommands[] = {
     {.name = "bgrewriteaof",
      .handler = BgRewriteAof,
      .arity = 1,
@@ -240,6 +240,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ServerCommands() { return kRows; }
+std::span<const CommandSpec> ServerCommands() { return kServerCommands; }
 
 }  // namespace kiwi::commands

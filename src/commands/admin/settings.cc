@@ -35,9 +35,9 @@ void FirstConfig(Context& ctx) {
   Config(ctx);
 }
 
-constexpr uint32_t kFlags = kWrite | kInternal | kAllShards;
+constexpr uint32_t kFlags = kWrite | kInternal | kAllStripes;
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kSettingCommands[] = {
     {.name = kConfigCommand,
      .handler = Config,
      .arity = -1,
@@ -69,6 +69,6 @@ std::vector<std::string> MakeConfigCommand(std::string_view name, const Keyspace
   return args;
 }
 
-std::span<const CommandRow> SettingCommands() { return kRows; }
+std::span<const CommandSpec> SettingCommands() { return kSettingCommands; }
 
 }  // namespace kiwi::commands

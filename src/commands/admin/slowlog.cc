@@ -12,7 +12,7 @@ namespace {
 
 constexpr size_t kDefaultCount = 10;
 
-void Get(Context& ctx) {
+void SlowlogGet(Context& ctx) {
   if (ctx.args.size() > 3) return ReplyArityError(ctx, "slowlog|get");
   size_t count = kDefaultCount;
   if (ctx.args.size() == 3) {
@@ -38,12 +38,12 @@ void Get(Context& ctx) {
 
 void Len(Context& ctx) { ctx.reply.Integer(static_cast<int64_t>(ctx.server->SlowlogLength())); }
 
-void Reset(Context& ctx) {
+void SlowlogReset(Context& ctx) {
   ctx.server->SlowlogReset();
   ctx.reply.Ok();
 }
 
-void Help(Context& ctx) {
+void SlowlogHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "GET [<count>]",
       "    Return the newest <count> entries (default: 10, -1 means all). An entry has its id, the",
@@ -56,20 +56,20 @@ void Help(Context& ctx) {
   ReplyHelp(ctx, "SLOWLOG", kLines);
 }
 
-constexpr uint32_t kOperator = kAdmin | kLoading | kStale;
+constexpr uint32_t kSlowlogFlags = kAdmin | kLoading | kStale;
 
-constexpr CommandRow kSubcommands[] = {
+constexpr CommandSpec kSlowlogSubcommands[] = {
     {.name = "get",
-     .handler = Get,
+     .handler = SlowlogGet,
      .arity = -2,
-     .flags = kOperator,
+     .flags = kSlowlogFlags,
      .group = Group::kServer,
      .since = "2.2.12",
      .complexity = "O(N) where N is the number of entries returned",
      .summary = "Answers the newest entries of the slow log.",
      .tips = "request_policy:all_nodes nondeterministic_output"},
     {.name = "help",
-     .handler = Help,
+     .handler = SlowlogHelp,
      .arity = 2,
      .flags = kLoading | kStale,
      .group = Group::kServer,
@@ -79,16 +79,16 @@ constexpr CommandRow kSubcommands[] = {
     {.name = "len",
      .handler = Len,
      .arity = 2,
-     .flags = kOperator,
+     .flags = kSlowlogFlags,
      .group = Group::kServer,
      .since = "2.2.12",
      .complexity = "O(1)",
      .summary = "Answers how many entries the slow log has.",
      .tips = "request_policy:all_nodes response_policy:agg_sum nondeterministic_output"},
     {.name = "reset",
-     .handler = Reset,
+     .handler = SlowlogReset,
      .arity = 2,
-     .flags = kOperator,
+     .flags = kSlowlogFlags,
      .group = Group::kServer,
      .since = "2.2.12",
      .complexity = "O(N) where N is the number of entries in the slowlog",
@@ -96,18 +96,18 @@ constexpr CommandRow kSubcommands[] = {
      .tips = "request_policy:all_nodes response_policy:all_succeeded"},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kSlowlogCommands[] = {
     {.name = "slowlog",
      .arity = -2,
      .group = Group::kServer,
      .since = "2.2.12",
      .complexity = "Depends on subcommand.",
      .summary = "Shows the commands that took long.",
-     .subcommands = kSubcommands},
+     .subcommands = kSlowlogSubcommands},
 };
 
 }  // namespace
 
-std::span<const CommandRow> SlowlogCommands() { return kRows; }
+std::span<const CommandSpec> SlowlogCommands() { return kSlowlogCommands; }
 
 }  // namespace kiwi::commands

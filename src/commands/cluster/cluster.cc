@@ -6,8 +6,8 @@
 
 #include "base/hash.h"
 #include "base/numbers.h"
-#include "commands/core/args.h"
 #include "commands/cluster/cluster_topology.h"
+#include "commands/core/args.h"
 #include "commands/core/help.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
@@ -28,7 +28,7 @@ void Slots(Context& ctx) {
   if (Enabled(ctx)) WriteClusterSlots(ctx.server->DescribeCluster(), ctx.reply);
 }
 
-void Shards(Context& ctx) {
+void ClusterShards(Context& ctx) {
   if (Enabled(ctx)) WriteClusterShards(ctx.server->DescribeCluster(), ctx.reply);
 }
 
@@ -85,10 +85,10 @@ void KeySlotOf(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Integer(KeySlot(ctx.args[2]));
 }
 
-keyspace::ShardSet ShardOf(uint16_t slot) {
-  keyspace::ShardSet shards;
-  shards.AddSlot(slot);
-  return shards;
+keyspace::StripeSet StripeOf(uint16_t slot) {
+  keyspace::StripeSet stripes;
+  stripes.AddSlot(slot);
+  return stripes;
 }
 
 void CountKeysInSlot(Context& ctx) {
@@ -97,7 +97,7 @@ void CountKeysInSlot(Context& ctx) {
   if (slot < 0 || slot >= kSlotCount) return ctx.reply.Error("ERR Invalid slot");
   const auto number = static_cast<uint16_t>(slot);
   uint64_t count = 0;
-  ctx.server->ReadKeyspace(0, ShardOf(number),
+  ctx.server->ReadKeyspace(0, StripeOf(number),
                            [&](keyspace::Db& db) { count = db.CountInSlot(number); });
   ctx.reply.Integer(static_cast<int64_t>(count));
 }
@@ -113,7 +113,7 @@ void GetKeysInSlot(Context& ctx) {
   }
   std::vector<std::string> keys;
   const auto number = static_cast<uint16_t>(slot);
-  ctx.server->ReadKeyspace(0, ShardOf(number), [&](keyspace::Db& db) {
+  ctx.server->ReadKeyspace(0, StripeOf(number), [&](keyspace::Db& db) {
     db.ForEachInSlot(number, [&](const keyspace::Object& object) {
       if (keys.size() >= static_cast<size_t>(count)) return false;
       keys.emplace_back(object.key());
@@ -167,7 +167,7 @@ constexpr std::string_view kHelp[] = {
     "    Answers the ranges of slots with addresses and ids of master and replicas.",
 };
 
-void Help(Context& ctx) {
+void ClusterHelp(Context& ctx) {
   if (Enabled(ctx)) ReplyHelp(ctx, "CLUSTER", kHelp);
 }
 
@@ -195,7 +195,7 @@ constexpr std::string_view kVaries = "nondeterministic_output";
 constexpr std::string_view kPerNode = "O(N) where N is the number of nodes";
 constexpr std::string_view kConstant = "O(1)";
 
-constexpr CommandRow kSubcommands[] = {
+constexpr CommandSpec kClusterSubcommands[] = {
     {.name = "addslots",
      .handler = RefuseSlots,
      .arity = -3,
@@ -288,7 +288,7 @@ constexpr CommandRow kSubcommands[] = {
      .summary = "Answers keys of a slot.",
      .tips = kVaries},
     {.name = "help",
-     .handler = Help,
+     .handler = ClusterHelp,
      .arity = 2,
      .flags = kLoading | kStale,
      .group = Group::kCluster,
@@ -396,7 +396,7 @@ constexpr CommandRow kSubcommands[] = {
      .complexity = kConstant,
      .summary = "Refused: the leader has all slots."},
     {.name = "shards",
-     .handler = Shards,
+     .handler = ClusterShards,
      .arity = 2,
      .flags = kStale,
      .group = Group::kCluster,
@@ -424,14 +424,14 @@ constexpr CommandRow kSubcommands[] = {
      .tips = kVaries},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kClusterCommands[] = {
     {.name = "cluster",
      .arity = -2,
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = "Depends on the subcommand.",
      .summary = "The cluster as its clients see it.",
-     .subcommands = kSubcommands},
+     .subcommands = kClusterSubcommands},
     {.name = "asking",
      .handler = Asking,
      .arity = 1,
@@ -463,6 +463,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ClusterCommands() { return kRows; }
+std::span<const CommandSpec> ClusterCommands() { return kClusterCommands; }
 
 }  // namespace kiwi::commands

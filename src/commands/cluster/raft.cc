@@ -3,26 +3,26 @@
 
 #include "base/numbers.h"
 #include "base/trace.h"
-#include "commands/core/args.h"
-#include "commands/cluster/change_reply.h"
-#include "commands/core/command.h"
-#include "commands/views/membership_view.h"
-#include "commands/core/help.h"
 #include "commands/admin/info_writer.h"
+#include "commands/cluster/change_reply.h"
+#include "commands/core/args.h"
+#include "commands/core/command.h"
+#include "commands/core/help.h"
+#include "commands/views/membership_view.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
 
 namespace kiwi::commands {
 namespace {
 
-struct ReplyFigure {
+struct ReplyStat {
   protocol::ReplyWriter& reply;
   void operator()(int64_t value) const { reply.Integer(value); }
   void operator()(double value) const { reply.Double(value); }
   void operator()(const std::string& value) const { reply.Bulk(value); }
 };
 
-struct FigureText {
+struct StatText {
   std::string operator()(int64_t value) const { return std::to_string(value); }
   std::string operator()(double value) const { return FormatDecimal(value, 3); }
   std::string operator()(const std::string& value) const { return value; }
@@ -74,30 +74,30 @@ void ReplySnapshot(Context& ctx, const SnapshotReport& snapshot) {
 
 // The latest last.
 void ReplyHistory(Context& ctx) {
-  InfoFigures figures;
-  ctx.server->CollectInfo(kNeedHistory, &figures);
-  ctx.reply.Array(figures.history.size());
+  InfoStats stats;
+  ctx.server->CollectInfo(kNeedHistory, &stats);
+  ctx.reply.Array(stats.history.size());
   const Pairs pairs{ctx.reply};
-  for (const HistorySample& sample : figures.history) {
-    ctx.reply.Map(kHistoryFigures.size() + 1);
+  for (const HistorySample& sample : stats.history) {
+    ctx.reply.Map(kHistoryStats.size() + 1);
     pairs.Number("unix_ms", sample.unix_ms);
-    for (size_t i = 0; i < kHistoryFigures.size(); ++i) {
-      pairs.Number(kHistoryFigures[i], static_cast<int64_t>(sample.figures[i]));
+    for (size_t i = 0; i < kHistoryStats.size(); ++i) {
+      pairs.Number(kHistoryStats[i], static_cast<int64_t>(sample.stats[i]));
     }
   }
 }
 
 // For people: a figure a line, then a line a member and a snapshot, in the manner of INFO.
 void ReplyText(Context& ctx) {
-  InfoFigures figures;
-  ctx.server->CollectInfo(kNeedRaft, &figures);
-  const GroupReport group = ctx.server->group()->Report();
+  InfoStats stats;
+  ctx.server->CollectInfo(kNeedRaft, &stats);
+  const ClusterReport group = ctx.server->group()->Report();
   std::string text;
   const auto line = [&text](std::string_view name, std::string_view value) {
     text.append(name).append(":").append(value).append("\r\n");
   };
-  for (const NamedFigure& figure : figures.raft) {
-    line(figure.name, std::visit(FigureText{}, figure.value));
+  for (const NamedStat& stat : stats.raft) {
+    line(stat.name, std::visit(StatText{}, stat.value));
   }
   line("cluster_id", std::to_string(group.cluster_id));
   line("part", group.part);
@@ -123,13 +123,13 @@ void Status(Context& ctx) {
   if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "history")) return ReplyHistory(ctx);
   if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "text")) return ReplyText(ctx);
   if (ctx.args.size() > 1) return ctx.reply.Error(kSyntaxError);
-  InfoFigures figures;
-  ctx.server->CollectInfo(kNeedRaft, &figures);
-  const GroupReport group = ctx.server->group()->Report();
-  ctx.reply.Map(figures.raft.size() + 5);
-  for (const NamedFigure& figure : figures.raft) {
-    ctx.reply.Bulk(figure.name);
-    std::visit(ReplyFigure{ctx.reply}, figure.value);
+  InfoStats stats;
+  ctx.server->CollectInfo(kNeedRaft, &stats);
+  const ClusterReport group = ctx.server->group()->Report();
+  ctx.reply.Map(stats.raft.size() + 5);
+  for (const NamedStat& stat : stats.raft) {
+    ctx.reply.Bulk(stat.name);
+    std::visit(ReplyStat{ctx.reply}, stat.value);
   }
   const Pairs pairs{ctx.reply};
   pairs.Text("cluster_id", std::to_string(group.cluster_id));
@@ -235,7 +235,7 @@ void NodeHelp(Context& ctx) {
 }
 
 void ClusterInit(Context& ctx) {
-  const GroupReport group = ctx.server->group()->Report();
+  const ClusterReport group = ctx.server->group()->Report();
   const Pairs pairs{ctx.reply};
   ctx.reply.Map(3);
   pairs.Text("cluster_id", std::to_string(group.cluster_id));
@@ -257,7 +257,7 @@ void ClusterJoin(Context& ctx) {
   ReplyChange(ctx, ctx.server->group()->Join(contacts));
 }
 
-void ClusterHelp(Context& ctx) {
+void RaftClusterHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "INIT",
       "    Show the cluster of this node. A new node is a cluster of one.",
@@ -323,8 +323,8 @@ constexpr uint32_t kOperator = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti |
 constexpr uint32_t kWithData = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale;
 constexpr uint32_t kCategories = kCatAdmin | kCatDangerous;
 
-constexpr CommandRow Operator(std::string_view name, Handler handler, int arity,
-                              std::string_view summary) {
+constexpr CommandSpec Operator(std::string_view name, Handler handler, int arity,
+                               std::string_view summary) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -336,7 +336,7 @@ constexpr CommandRow Operator(std::string_view name, Handler handler, int arity,
           .summary = summary};
 }
 
-constexpr CommandRow Help(Handler handler) {
+constexpr CommandSpec RaftHelp(Handler handler) {
   return {.name = "help",
           .handler = handler,
           .arity = 2,
@@ -348,22 +348,22 @@ constexpr CommandRow Help(Handler handler) {
           .summary = kHelpSummary};
 }
 
-constexpr CommandRow kClusterSubcommands[] = {
-    Help(ClusterHelp),
+constexpr CommandSpec kRaftClusterSubcommands[] = {
+    RaftHelp(RaftClusterHelp),
     Operator("init", ClusterInit, 2, "Shows the cluster of this node."),
     Operator("join", ClusterJoin, -3, "Makes this node, alone and empty, a member of a cluster."),
 };
 
-constexpr CommandRow kNodeSubcommands[] = {
+constexpr CommandSpec kNodeSubcommands[] = {
     Operator("add", NodeAdd, -4, "Adds a node to the cluster."),
     Operator("address", NodeAddress, 4, "Sets the raft address of a member that has moved."),
-    Help(NodeHelp),
+    RaftHelp(NodeHelp),
     Operator("promote", NodePromote, -3, "Lets a learner vote."),
     Operator("remove", NodeRemove, -3, "Removes a node from the cluster permanently."),
 };
 
-constexpr CommandRow Container(std::string_view name, std::span<const CommandRow> subcommands,
-                               std::string_view summary) {
+constexpr CommandSpec Container(std::string_view name, std::span<const CommandSpec> subcommands,
+                                std::string_view summary) {
   return {.name = name,
           .arity = -2,
           .group = Group::kRaft,
@@ -374,7 +374,7 @@ constexpr CommandRow Container(std::string_view name, std::span<const CommandRow
           .subcommands = subcommands};
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kRaftCommands[] = {
     Operator("raft.accept_loss", AcceptLoss, 1,
              "Lets this node vote again although it may have lost acknowledged writes."),
     {.name = "raft.backup",
@@ -388,7 +388,7 @@ constexpr CommandRow kRows[] = {
      .summary =
          "Writes a backup of this node's state into a new file of its folder for backups, while "
          "writes go on."},
-    Container("raft.cluster", kClusterSubcommands, "Shows or joins a cluster."),
+    Container("raft.cluster", kRaftClusterSubcommands, "Shows or joins a cluster."),
     {.name = "raft.fetch_backup",
      .handler = FetchBackup,
      .arity = 2,
@@ -439,6 +439,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> RaftCommands() { return kRows; }
+std::span<const CommandSpec> RaftCommands() { return kRaftCommands; }
 
 }  // namespace kiwi::commands

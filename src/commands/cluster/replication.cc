@@ -3,10 +3,10 @@
 #include <string>
 
 #include "base/numbers.h"
-#include "commands/core/args.h"
 #include "commands/cluster/change_reply.h"
-#include "commands/views/membership_view.h"
+#include "commands/core/args.h"
 #include "commands/core/help.h"
+#include "commands/views/membership_view.h"
 #include "commands/views/server_view.h"
 
 namespace kiwi::commands {
@@ -91,9 +91,9 @@ void ModuleHelp(Context& ctx) {
   ReplyHelp(ctx, "MODULE", kLines);
 }
 
-constexpr uint32_t kChange = kAdmin | kNoScript | kNoAsyncLoading;
+constexpr uint32_t kRoleChange = kAdmin | kNoScript | kNoAsyncLoading;
 
-constexpr CommandRow kModuleSubcommands[] = {
+constexpr CommandSpec kModuleSubcommands[] = {
     {.name = "help",
      .handler = ModuleHelp,
      .arity = 2,
@@ -114,7 +114,7 @@ constexpr CommandRow kModuleSubcommands[] = {
     {.name = "load",
      .handler = RefuseModule,
      .arity = -3,
-     .flags = kChange,
+     .flags = kRoleChange,
      .group = Group::kServer,
      .since = "4.0.0",
      .complexity = "O(1)",
@@ -122,7 +122,7 @@ constexpr CommandRow kModuleSubcommands[] = {
     {.name = "loadex",
      .handler = RefuseModule,
      .arity = -3,
-     .flags = kChange,
+     .flags = kRoleChange,
      .group = Group::kServer,
      .since = "7.0.0",
      .complexity = "O(1)",
@@ -130,14 +130,14 @@ constexpr CommandRow kModuleSubcommands[] = {
     {.name = "unload",
      .handler = RefuseModule,
      .arity = 3,
-     .flags = kChange,
+     .flags = kRoleChange,
      .group = Group::kServer,
      .since = "4.0.0",
      .complexity = "O(1)",
      .summary = "Refused: there are no modules."},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kReplicationCommands[] = {
     {.name = "failover",
      .handler = Failover,
      .arity = -1,
@@ -173,6 +173,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ReplicationCommands() { return kRows; }
+std::span<const CommandSpec> ReplicationCommands() { return kReplicationCommands; }
 
 }  // namespace kiwi::commands

@@ -158,7 +158,7 @@ void WriteNodes(Context& ctx, Shown shown, Write write) {
   for (const ClusterNode* node : nodes) write(cluster, *node, ctx.reply);
 }
 
-void Replicas(Context& ctx) {
+void SentinelReplicas(Context& ctx) {
   WriteNodes(
       ctx, [](const ClusterState&, const ClusterNode& node) { return !node.leader; }, WriteReplica);
 }
@@ -184,13 +184,13 @@ void CheckQuorum(Context& ctx) {
                   "Not enough available Sentinels to reach the majority and authorize a failover");
 }
 
-void MyId(Context& ctx) {
+void SentinelMyId(Context& ctx) {
   const ClusterState cluster = ctx.server->DescribeCluster();
   const ClusterNode* const self = cluster.self();
   ctx.reply.Bulk(self != nullptr ? self->id : "");
 }
 
-constexpr std::string_view kHelp[] = {
+constexpr std::string_view kSentinelHelp[] = {
     "CKQUORUM <master-name>",
     "    Checks if enough nodes are reachable to elect a leader.",
     "GET-MASTER-ADDR-BY-NAME <master-name>",
@@ -207,19 +207,19 @@ constexpr std::string_view kHelp[] = {
     "    Returns the nodes that answer SENTINEL, besides this one.",
 };
 
-void Help(Context& ctx) { ReplyHelp(ctx, "SENTINEL", kHelp); }
+void SentinelHelp(Context& ctx) { ReplyHelp(ctx, "SENTINEL", kSentinelHelp); }
 
 constexpr uint32_t kFlags = kLoading | kStale | kSentinel;
-constexpr std::string_view kPerNode = "O(N) where N is the number of nodes";
+constexpr std::string_view kSentinelCost = "O(N) where N is the number of nodes";
 
-constexpr CommandRow kSubcommands[] = {
+constexpr CommandSpec kSentinelSubcommands[] = {
     {.name = "ckquorum",
      .handler = CheckQuorum,
      .arity = 3,
      .flags = kFlags,
      .group = Group::kServer,
      .since = "2.8.4",
-     .complexity = kPerNode,
+     .complexity = kSentinelCost,
      .summary = "Checks if enough nodes are reachable to elect a leader."},
     {.name = "get-master-addr-by-name",
      .handler = GetMasterAddrByName,
@@ -227,10 +227,10 @@ constexpr CommandRow kSubcommands[] = {
      .flags = kFlags,
      .group = Group::kServer,
      .since = "2.8.4",
-     .complexity = kPerNode,
+     .complexity = kSentinelCost,
      .summary = "Returns the leader's address for clients."},
     {.name = "help",
-     .handler = Help,
+     .handler = SentinelHelp,
      .arity = 2,
      .flags = kFlags,
      .group = Group::kServer,
@@ -243,7 +243,7 @@ constexpr CommandRow kSubcommands[] = {
      .flags = kFlags,
      .group = Group::kServer,
      .since = "2.8.4",
-     .complexity = kPerNode,
+     .complexity = kSentinelCost,
      .summary = "Returns the state of the leader."},
     {.name = "masters",
      .handler = Masters,
@@ -251,23 +251,23 @@ constexpr CommandRow kSubcommands[] = {
      .flags = kFlags,
      .group = Group::kServer,
      .since = "2.8.4",
-     .complexity = kPerNode,
+     .complexity = kSentinelCost,
      .summary = "Returns the state of the leader as a list of one."},
     {.name = "myid",
-     .handler = MyId,
+     .handler = SentinelMyId,
      .arity = 2,
      .flags = kFlags,
      .group = Group::kServer,
      .since = "6.2.0",
-     .complexity = kPerNode,
+     .complexity = kSentinelCost,
      .summary = "Returns the id of this node."},
     {.name = "replicas",
-     .handler = Replicas,
+     .handler = SentinelReplicas,
      .arity = 3,
      .flags = kFlags,
      .group = Group::kServer,
      .since = "5.0.0",
-     .complexity = kPerNode,
+     .complexity = kSentinelCost,
      .summary = "Returns the state of the other nodes."},
     {.name = "sentinels",
      .handler = Sentinels,
@@ -275,19 +275,19 @@ constexpr CommandRow kSubcommands[] = {
      .flags = kFlags,
      .group = Group::kServer,
      .since = "2.8.4",
-     .complexity = kPerNode,
+     .complexity = kSentinelCost,
      .summary = "Returns the nodes that answer SENTINEL, besides this one."},
     {.name = "slaves",
-     .handler = Replicas,
+     .handler = SentinelReplicas,
      .arity = 3,
      .flags = kFlags,
      .group = Group::kServer,
      .since = "2.8.0",
-     .complexity = kPerNode,
+     .complexity = kSentinelCost,
      .summary = "Returns the state of the other nodes."},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kSentinelCommands[] = {
     {.name = "sentinel",
      .arity = -2,
      .flags = kFlags,
@@ -295,11 +295,11 @@ constexpr CommandRow kRows[] = {
      .since = "2.8.4",
      .complexity = "Depends on subcommand.",
      .summary = "Shows the cluster to clients in Sentinel mode.",
-     .subcommands = kSubcommands},
+     .subcommands = kSentinelSubcommands},
 };
 
 }  // namespace
 
-std::span<const CommandRow> SentinelCommands() { return kRows; }
+std::span<const CommandSpec> SentinelCommands() { return kSentinelCommands; }
 
 }  // namespace kiwi::commands

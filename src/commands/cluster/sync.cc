@@ -7,9 +7,9 @@
 
 #include "base/numbers.h"
 #include "commands/core/args.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/views/cluster_state.h"
 #include "commands/views/replica_view.h"
-#include "commands/core/deferred_reply.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
 
@@ -26,7 +26,7 @@ void SendFile(Context& ctx, const DataFile& file) {
   constexpr uint64_t kPieceBytes = 1 << 20;
   for (uint64_t at = 0; at < file.bytes; at += kPieceBytes) {
     // Counts nothing: what the client is sent here is not held in memory.
-    ctx.rest->Add(ctx.reply, 0, [at, read = file.read, session = ctx.session](auto& reply) {
+    ctx.deferred->Add(ctx.reply, 0, [at, read = file.read, session = ctx.session](auto& reply) {
       const Result<std::string> piece = read(at);
       if (piece.ok()) {
         reply.buffer() += *piece;
@@ -119,7 +119,7 @@ void ReplConf(Context& ctx) {
 
 constexpr uint32_t kReplicates = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti;
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kSyncCommands[] = {
     {.name = "psync",
      .handler = Psync,
      .arity = -3,
@@ -150,6 +150,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> SyncCommands() { return kRows; }
+std::span<const CommandSpec> SyncCommands() { return kSyncCommands; }
 
 }  // namespace kiwi::commands

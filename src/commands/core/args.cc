@@ -97,19 +97,19 @@ bool ExpireArg(Context& ctx, std::string_view text, ExpireUnit unit, bool positi
     ctx.reply.Error("ERR invalid expire time in '" + std::string(name) + "' command");
     return false;
   }
-  *at_ms = unit.relative ? when : ctx.db.moment().FromUnixMs(when);
+  *at_ms = unit.relative ? when : ctx.db.access().FromUnixMs(when);
   return true;
 }
 
-ReplyBound::ReplyBound(protocol::ReplyWriter& reply, Rest* rest)
+ReplyBound::ReplyBound(protocol::ReplyWriter& reply, DeferredReply* deferred)
     : reply_(reply),
-      rest_(rest),
+      deferred_(deferred),
       begin_(reply.buffer().size()),
-      parts_(rest == nullptr ? 0 : rest->parts()),
+      parts_(deferred == nullptr ? 0 : deferred->parts()),
       before_(Bytes()) {}
 
 size_t ReplyBound::Bytes() const {
-  return reply_.buffer().size() + (rest_ == nullptr ? 0 : rest_->bytes());
+  return reply_.buffer().size() + (deferred_ == nullptr ? 0 : deferred_->bytes());
 }
 
 bool ReplyBound::Admits(uint64_t bulks) {
@@ -120,7 +120,7 @@ bool ReplyBound::Admits(uint64_t bulks) {
 
 bool ReplyBound::Exceeded() {
   if (Bytes() - before_ <= kMaxReplyBytes) return false;
-  if (rest_ != nullptr) rest_->TakeBack(parts_);
+  if (deferred_ != nullptr) deferred_->TakeBack(parts_);
   reply_.buffer().resize(begin_);
   reply_.Error(kReplyTooLarge);
   return true;

@@ -24,7 +24,7 @@ struct Blocking {
   size_t (*servable)(const keyspace::Object& object, std::string_view queue);
   // Changes when something comes to the key; else its changes serve nobody. Null: every change may.
   uint64_t (*version)(const keyspace::Object& object) = nullptr;
-  // Returns true if the command would answer at once, by what it waits for or by an error. The shards of its
+  // Returns true if the command would answer at once, by what it waits for or by an error. The stripes of its
   // keys are held.
   bool (*ready)(Args args, const keyspace::Db& db);
   // Returns how long to wait in milliseconds, 0 for ever. Empty: not at all, or the arguments are wrong;

@@ -1,12 +1,12 @@
-// A command is one row (name, arity, flags, keys, documentation) and one function. COMMAND, key
-// extraction, locking, ACL, metrics and the fuzz dictionary all follow from the row.
+// A command is one spec (name, arity, flags, keys, documentation) and one function. COMMAND, key
+// extraction, locking, ACL, metrics and the fuzz dictionary all follow from the spec.
 //
-// How a row's flags decide its path:
+// How a spec's flags decide its path:
 //   kWrite      encoded into a Raft entry; the handler runs in the applier, on every node, under
-//               exclusive locks of its keys' shards. Deterministic: no clock, randomness, address.
-//   kReadOnly   the handler runs at a linearizable point under shared locks of its keys' shards.
+//               exclusive locks of its keys' stripes. Deterministic: no clock, randomness, address.
+//   kReadOnly   the handler runs at a linearizable point under shared locks of its keys' stripes.
 //   neither     touches no key: the handler runs at once (connection and server commands).
-//   kAllShards  locks the whole keyspace (KEYS, FLUSHALL, DBSIZE …) instead of its keys.
+//   kAllStripes  locks the whole keyspace (KEYS, FLUSHALL, DBSIZE …) instead of its keys.
 //   kFast       O(1) or O(log n) for each argument: a net loop may run it while they are few;
 //               anything else goes to a worker.
 #pragma once
@@ -49,7 +49,7 @@ enum Flag : uint32_t {
   kLogged = 1u << 22,  // a write that Redis does not flag so: CommandTable::Find adds kWrite
   // Runs a script: as a read first, and again as a write if it turns out to be one (script_call.h).
   kScript = 1u << 23,
-  kAllShards = 1u << 24,
+  kAllStripes = 1u << 24,
   kTransaction = 1u << 25,  // MULTI, EXEC, DISCARD, WATCH, UNWATCH: the session runs it
   kInternal = 1u << 26,     // proposed by the server itself: unknown to clients and to COMMAND
   // Writes only where an option names a second key (SORT … STORE), and runs as a read without it.
@@ -150,14 +150,15 @@ struct KeySpec {
   bool numbered = false;  // find_keys by keynum: the argument at `begin` tells how many keys follow
   std::string_view keyword = {};  // begin_search by keyword: the first key stands behind it
   int8_t limit = 0;      // the keys are the first of so many parts of what follows; 0: all of it
-  bool unknown = false;  // no specification can tell; CommandRow::find_keys may
+  bool unknown = false;  // no specification can tell; CommandSpec::find_keys may
 };
 
 using Args = std::span<const std::string_view>;  // args[0] is the command's name as it was sent
 
 class SessionView;  // commands/views/session_view.h: the connection, as far as commands may see it
 class ServerView;   // commands/views/server_view.h: the server, likewise
-class Rest;         // commands/core/deferred_reply.h: what a read leaves to be done behind its locks
+class
+    DeferredReply;  // commands/core/deferred_reply.h: what a read leaves to be done behind its locks
 struct ScriptRun;   // commands/scripting/script_call.h: how a script runs as a read
 
 // All that a handler sees. Lives for one call.
@@ -165,26 +166,26 @@ struct Context {
   Args args;
   keyspace::Db& db;  // at the command's moment
   keyspace::Keyspace& keyspace;
-  protocol::ReplyWriter& reply;    // exactly one reply per call
-  uint64_t seed = 0;               // for random picks: of the entry for writes, any for reads
-  SessionView* session = nullptr;  // null for writes: they run where there is no connection
-  ServerView* server = nullptr;    // null for writes
-  Rest* rest = nullptr;            // null: all is done at once
-  ScriptRun* script = nullptr;     // for kScript, and not null for what a script calls
+  protocol::ReplyWriter& reply;       // exactly one reply per call
+  uint64_t seed = 0;                  // for random picks: of the entry for writes, any for reads
+  SessionView* session = nullptr;     // null for writes: they run where there is no connection
+  ServerView* server = nullptr;       // null for writes
+  DeferredReply* deferred = nullptr;  // null: all is done at once
+  ScriptRun* script = nullptr;        // for kScript, and not null for what a script calls
 
-  int64_t now_ms() const { return db.moment().now_ms; }   // what decides
+  int64_t now_ms() const { return db.access().now_ms; }   // what decides
   int64_t display_ms() const { return db.display_ms(); }  // what is shown
 };
 
 using Handler = void (*)(Context&);
 // How a write that changes nothing is answered like a read, without the log.
-struct Idle {
+struct NoOp {
   // Gives the handler's reply. Returns false if the write may change something; there is no reply then.
   bool (*answer)(Context&) = nullptr;
   // Returns false if the arguments alone tell that the write changes something. Null: they never do.
   bool (*possible)(Args) = nullptr;
 };
-// An Idle::answer for a handler that changes nothing if there is no key args[1]: LPOP of an empty queue.
+// An NoOp::answer for a handler that changes nothing if there is no key args[1]: LPOP of an empty queue.
 template <Handler kHandler>
 bool WithoutKey(Context& ctx) {
   if (ctx.db.Find(ctx.args[1]) != nullptr) return false;
@@ -192,7 +193,7 @@ bool WithoutKey(Context& ctx) {
   return true;
 }
 // Appends the positions of the keys, and kUnnamedKeys where the command reads keys that no argument names:
-// it locks all shards then. False: the arguments make no sense (COMMAND GETKEYS says so).
+// it locks all stripes then. False: the arguments make no sense (COMMAND GETKEYS says so).
 using KeyFinder = bool (*)(Args args, std::vector<int>* positions);
 inline constexpr int kUnnamedKeys = -1;
 
@@ -202,7 +203,7 @@ bool FindNumberedKeys(Args args, std::vector<int>* positions);
 bool FindNumberedKeysBehindFirst(Args args, std::vector<int>* positions);
 
 // The most bytes that a write adds to the keyspace, for maxmemory: by its arguments alone if db is
-// null, else by its keys as well, whose shards are held.
+// null, else by its keys as well, whose stripes are held.
 using Growth = uint64_t (*)(Args args, const keyspace::Db* db);
 inline constexpr uint64_t kUnknownGrowth = UINT64_MAX;  // the arguments do not tell
 
@@ -257,7 +258,7 @@ struct AppliedCommand;
 class EffectWriter;
 using Effect = void (*)(const AppliedCommand& done, EffectWriter& out);
 
-struct CommandRow {
+struct CommandSpec {
   std::string_view name;      // lower case; a subcommand's is its own part only ("getname")
   Handler handler = nullptr;  // null: a container without a call of its own, or run by the session
   int arity = 1;              // with the name; negative: at least that many
@@ -268,7 +269,7 @@ struct CommandRow {
   std::string_view since = {};
   std::string_view complexity = {};
   std::string_view summary = {};
-  std::span<const CommandRow> subcommands = {};
+  std::span<const CommandSpec> subcommands = {};
   KeyFinder find_keys = nullptr;
   ChannelRange channels = {};
   uint16_t key_flags = 0;                   // of the one key specification that `keys` makes …
@@ -277,7 +278,7 @@ struct CommandRow {
   uint64_t feature_level = 1;               // of the cluster, that it needs (feature_level.h)
   Growth growth = nullptr;                  // null: GrowthOfArgs
   const Blocking* blocking = nullptr;       // for kBlocking
-  Idle idle = {};                           // for kWrite; without an answer all calls are logged
+  NoOp no_op = {};                          // for kWrite; without an answer all calls are logged
   Special special = Special::kNone;
   uint8_t fast_args_max =
       64;  // with more arguments, a count for example, it is not fast, whatever its flags
@@ -288,48 +289,48 @@ struct CommandRow {
   Effect effect = nullptr;  // null: redis-server is sent the command itself
   Redact redact = nullptr;  // null: no argument is a secret
 
-  // For rows that a function makes.
-  constexpr CommandRow Raising(const KeyEvents& raised) const {
-    CommandRow row = *this;
-    row.events = raised;
-    return row;
+  // For specs that a function makes.
+  constexpr CommandSpec Raising(const KeyEvents& raised) const {
+    CommandSpec spec = *this;
+    spec.events = raised;
+    return spec;
   }
-  constexpr CommandRow WithRedact(Redact own) const {
-    CommandRow row = *this;
-    row.redact = own;
-    return row;
+  constexpr CommandSpec WithRedact(Redact own) const {
+    CommandSpec spec = *this;
+    spec.redact = own;
+    return spec;
   }
-  constexpr CommandRow WithIdle(Idle own) const {
-    CommandRow row = *this;
-    row.idle = own;
-    return row;
+  constexpr CommandSpec WithNoOp(NoOp own) const {
+    CommandSpec spec = *this;
+    spec.no_op = own;
+    return spec;
   }
-  constexpr CommandRow WithEffect(Effect own) const {
-    CommandRow row = *this;
-    row.effect = own;
-    return row;
+  constexpr CommandSpec WithEffect(Effect own) const {
+    CommandSpec spec = *this;
+    spec.effect = own;
+    return spec;
   }
 };
 
-// All categories of a row: the listed ones and those that its flags imply, as Redis derives them
+// All categories of a spec: the listed ones and those that its flags imply, as Redis derives them
 // (write, read, admin with dangerous, pubsub, blocking, fast or slow).
-uint32_t AclCategories(const CommandRow& row);
-// The key specifications of a row, whether listed or made of `keys`. None: empty.
-std::vector<KeySpec> KeySpecs(const CommandRow& row);
+uint32_t AclCategories(const CommandSpec& spec);
+// The key specifications of a spec, whether listed or made of `keys`. None: empty.
+std::vector<KeySpec> KeySpecs(const CommandSpec& spec);
 
 // Returns the memory that a write adds which stores its arguments, overhead included.
 uint64_t GrowthOfArgs(Args args);
 
-// What the table knows beyond a row: its full name and, for a subcommand, its container.
+// What the table knows beyond a spec: its full name and, for a subcommand, its container.
 struct Command {
-  const CommandRow* row = nullptr;
+  const CommandSpec* spec = nullptr;
   const Command* parent = nullptr;
   std::string full_name;  // "client|getname"
   int id = 0;             // dense, for counters; stable within a process
   std::vector<Command> subcommands;
 
-  bool Is(uint32_t flag) const { return (row->flags & flag) != 0; }
-  bool Is(Special special) const { return row->special == special; }
+  bool Is(uint32_t flag) const { return (spec->flags & flag) != 0; }
+  bool Is(Special special) const { return spec->special == special; }
 };
 
 // As Growth.
@@ -355,8 +356,8 @@ class CommandTable {
   static std::string ArityError(const Command& command);
   // Appends the positions of all keys. False if the arguments make no sense.
   static bool KeyPositions(const Command& command, Args args, std::vector<int>* positions);
-  // The shards that must be locked.
-  static keyspace::ShardSet Shards(const Command& command, Args args);
+  // The stripes that must be locked.
+  static keyspace::StripeSet Stripes(const Command& command, Args args);
 
  private:
   CommandTable();

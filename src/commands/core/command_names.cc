@@ -80,8 +80,8 @@ std::vector<std::string_view> NamesOf(uint32_t bits, std::span<const Named> name
 
 }  // namespace
 
-std::vector<std::string_view> FlagNames(const CommandRow& row) {
-  return NamesOf(row.flags, kFlagNames);
+std::vector<std::string_view> FlagNames(const CommandSpec& spec) {
+  return NamesOf(spec.flags, kFlagNames);
 }
 
 std::vector<std::string_view> KeyFlagNames(uint16_t key_flags) {

@@ -1,4 +1,4 @@
-// The names under which COMMAND and ACL show a row's flags and categories.
+// The names under which COMMAND and ACL show a spec's flags and categories.
 #pragma once
 
 #include <cstdint>
@@ -10,7 +10,7 @@
 
 namespace kiwi::commands {
 
-std::vector<std::string_view> FlagNames(const CommandRow& row);
+std::vector<std::string_view> FlagNames(const CommandSpec& spec);
 std::vector<std::string_view> KeyFlagNames(uint16_t key_flags);
 std::vector<std::string_view> CategoryNames(uint32_t categories);  // without the "@"
 std::optional<Category> CategoryByName(std::string_view name);     // any case

@@ -7,7 +7,7 @@ namespace kiwi::commands {
 
 using protocol::ReplyWriter;
 
-void Rest::Add(ReplyWriter& reply, size_t bytes, Write write) {
+void DeferredReply::Add(ReplyWriter& reply, size_t bytes, Write write) {
   bytes_ += bytes;
   parts_.push_back({.at = reply.buffer().size(),
                     .bytes = bytes,
@@ -15,14 +15,14 @@ void Rest::Add(ReplyWriter& reply, size_t bytes, Write write) {
                     .write = std::move(write)});
 }
 
-void Rest::TakeBack(size_t parts) {
+void DeferredReply::TakeBack(size_t parts) {
   for (; parts_.size() > parts; parts_.pop_back()) {
     bytes_ -= parts_.back().bytes;
     dropped_.push_back(std::move(parts_.back()));
   }
 }
 
-bool Rest::Run(std::string* buffer, size_t enough) {
+bool DeferredReply::Run(std::string* buffer, size_t enough) {
   dropped_.clear();
   if (parts_.empty()) return true;
   const size_t begin = parts_.front().at;
@@ -41,7 +41,7 @@ bool Rest::Run(std::string* buffer, size_t enough) {
     buffer->append(behind_, behind_used_, end - behind_used_);
     behind_used_ = end;
   }
-  if (next_ == parts_.size()) *this = Rest(may_block_);
+  if (next_ == parts_.size()) *this = DeferredReply(may_block_);
   return complete;
 }
 

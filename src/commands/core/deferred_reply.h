@@ -1,4 +1,4 @@
-// What a read leaves to be done behind its shards: a handler that has found much to answer makes a
+// What a read leaves to be done behind its stripes: a handler that has found much to answer makes a
 // walk (keyspace/key_cursor.h, body_cursor.h) of the moment at which it runs, and returns; the rest of
 // the reply is written when the locks are released, the walk taking them for a short time each. It
 // can be written in portions, so that no more of it is in memory than the client is about to read.
@@ -18,24 +18,25 @@ namespace kiwi::commands {
 inline constexpr size_t kMaxBytesAtOnce = 1 << 20;
 inline constexpr size_t kMaxStepsAtOnce = 4096;  // keys, fields
 
-// Used by one thread at a time; destroyed where no shard is held.
-class Rest {
+// Used by one thread at a time; destroyed where no stripe is held.
+class DeferredReply {
  public:
   // Appends its part of a reply. False: that has become impossible, and the read must run anew.
   using Write = std::function<bool(protocol::ReplyWriter& reply)>;
 
   // may_block: of the thread that runs the handler. kNo: nothing can be left, because writing it takes locks
   // again, and long.
-  explicit Rest(MayBlock may_block) : may_block_(may_block), copies_left_(kMaxBytesAtOnce) {}
+  explicit DeferredReply(MayBlock may_block)
+      : may_block_(may_block), copies_left_(kMaxBytesAtOnce) {}
   // Nobody reads the reply: what is large is left out of it.
-  static Rest Unread() {
-    Rest rest(MayBlock::kYes);
-    rest.unread_ = true;
-    rest.copies_left_ = 0;
-    return rest;
+  static DeferredReply Unread() {
+    DeferredReply deferred(MayBlock::kYes);
+    deferred.unread_ = true;
+    deferred.copies_left_ = 0;
+    return deferred;
   }
-  Rest(Rest&&) = default;
-  Rest& operator=(Rest&&) = default;
+  DeferredReply(DeferredReply&&) = default;
+  DeferredReply& operator=(DeferredReply&&) = default;
 
   // Before anything is left. False: the handler returns; the read will run again, elsewhere.
   bool Accepts() {
@@ -76,7 +77,7 @@ class Rest {
   size_t copies_left_;
   std::vector<Part> parts_;    // by their place
   size_t next_ = 0;            // of them, to be written
-  std::vector<Part> dropped_;  // until no shard is held
+  std::vector<Part> dropped_;  // until no stripe is held
   // Since the first Run: what the buffer held behind the first part, and how much of it is written.
   bool begun_ = false;
   std::string behind_;

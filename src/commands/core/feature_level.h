@@ -1,5 +1,5 @@
 // Which commands this build may put into a log that older builds read as well. A command that is new, or
-// whose result changes, gets the next level in its row, and SupportedFeatureLevel rises with it. The
+// whose result changes, gets the next level in its spec, and SupportedFeatureLevel rises with it. The
 // cluster's level (raft::Membership::FeatureLevel) follows once all members run such a build.
 #pragma once
 

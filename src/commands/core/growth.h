@@ -1,4 +1,4 @@
-// Helpers for rows that tell how much memory a write may add (CommandRow::growth).
+// Helpers for specs that tell how much memory a write may add (CommandSpec::growth).
 #pragma once
 
 #include <cstdint>

@@ -16,7 +16,7 @@ Context ContextOf(keyspace::Keyspace& keyspace, keyspace::Db& db, const HandlerC
           .seed = call.seed,
           .session = call.session,
           .server = call.server,
-          .rest = call.rest,
+          .deferred = call.deferred,
           .script = call.script};
 }
 
@@ -33,24 +33,24 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   const int index = static_cast<int>(call.db);
   const auto run = [&](keyspace::Db& db) {
     Context context = ContextOf(keyspace, db, call, reply);
-    command.row->handler(context);
+    command.spec->handler(context);
   };
   if (call.session != nullptr) {
-    keyspace::Db db(keyspace, index, call.moment);
+    keyspace::Db db(keyspace, index, call.access);
     return run(db);
   }
   keyspace::CommandCall scope(
-      keyspace, index, call.moment,
+      keyspace, index, call.access,
       {.command = command.full_name, .client_id = call.client_id, .args = call.args});
   run(scope.db());
 }
 
-bool AnswerIdle(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
+bool AnswerNoOp(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                 protocol::ReplyWriter& reply) {
   if (!HasDatabase(keyspace, static_cast<uint64_t>(call.db))) return false;
-  keyspace::Db db(keyspace, static_cast<int>(call.db), call.moment);
+  keyspace::Db db(keyspace, static_cast<int>(call.db), call.access);
   Context context = ContextOf(keyspace, db, call, reply);
-  return command.row->idle.answer(context);
+  return command.spec->no_op.answer(context);
 }
 
 }  // namespace kiwi::commands

@@ -16,21 +16,21 @@ bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index);
 struct HandlerCall {
   Args args;
   int64_t db = 0;
-  const keyspace::Moment& moment;  // of the entry, if the command is applied
+  const keyspace::AccessContext& access;  // of the entry, if the command is applied
   uint64_t seed = 0;
   uint64_t client_id = 0;          // who is the cause of the changes: a client of this node; else 0
   SessionView* session = nullptr;  // null: the command is applied, and may change keys
   ServerView* server = nullptr;
-  Rest* rest = nullptr;
+  DeferredReply* deferred = nullptr;
   ScriptRun* script = nullptr;
 };
 
-// The caller holds the shards of the command, exclusively if it writes.
+// The caller holds the stripes of the command, exclusively if it writes.
 void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                  protocol::ReplyWriter& reply);
 
-// Calls Idle::answer of a command that has one. The caller holds the command's shards, at least shared.
-bool AnswerIdle(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
+// Calls NoOp::answer of a command that has one. The caller holds the command's stripes, at least shared.
+bool AnswerNoOp(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                 protocol::ReplyWriter& reply);
 
 }  // namespace kiwi::commands

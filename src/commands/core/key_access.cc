@@ -29,11 +29,12 @@ uint16_t KeyFlagsOfBitfield(Args args) {
 
 // The flags of the specification whose range holds this position; of the last one otherwise.
 uint16_t KeyFlagsAt(std::span<const KeySpec> specs, int position, int argc) {
-  for (const KeySpec& spec : specs) {
-    if (spec.unknown || !spec.keyword.empty()) continue;
-    const int last = spec.last < 0 ? argc + spec.last : spec.begin + spec.last;
-    if (position >= spec.begin && position <= last && (position - spec.begin) % spec.step == 0) {
-      return spec.flags;
+  for (const KeySpec& key_spec : specs) {
+    if (key_spec.unknown || !key_spec.keyword.empty()) continue;
+    const int last = key_spec.last < 0 ? argc + key_spec.last : key_spec.begin + key_spec.last;
+    if (position >= key_spec.begin && position <= last &&
+        (position - key_spec.begin) % key_spec.step == 0) {
+      return key_spec.flags;
     }
   }
   return specs.back().flags;
@@ -45,10 +46,10 @@ bool FindKeyUses(const Command& command, Args args, std::vector<KeyUse>* uses) {
   thread_local std::vector<int> positions;  // this runs for each command of a restricted user
   positions.clear();
   const bool found = CommandTable::KeyPositions(command, args, &positions);
-  const std::span<const KeySpec> specs = command.row->key_specs;
+  const std::span<const KeySpec> specs = command.spec->key_specs;
   const bool varies = !specs.empty() && (specs.front().flags & kKeyVariableFlags) != 0;
   for (const int position : positions) {
-    uint16_t flags = command.row->key_flags;
+    uint16_t flags = command.spec->key_flags;
     if (varies && command.full_name == "set") {
       flags = KeyFlagsOfSet(args);
     } else if (varies && command.full_name == "bitfield") {

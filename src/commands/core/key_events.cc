@@ -45,8 +45,8 @@ void RaisePushed(const ChangedKey& change, Args args, Raise raise) {
 void ForEachKeyEvent(const ChangedKey& change, const keyspace::Cause& cause, Raise raise) {
   if (change.created && change.exists) raise('n', "new");
   const Command* const command = CommandTable::Get().FindByName(cause.command);
-  if (command == nullptr || command->row->events.event_class == 0) return;
-  const KeyEvents& events = command->row->events;
+  if (command == nullptr || command->spec->events.event_class == 0) return;
+  const KeyEvents& events = command->spec->events;
   const Args args = cause.args;
   const bool exists = change.exists;
   const auto raise_own = [&](std::string_view event) {

@@ -26,7 +26,7 @@ void ForEachKeyEvent(const ChangedKey& change, const keyspace::Cause& cause,
 
 // The change of the next key that the handler changes has this event as well.
 inline void AddKeyEvent(const Context& ctx, std::string_view event) {
-  if (const keyspace::Cause* cause = ctx.db.moment().cause; cause != nullptr) cause->also = event;
+  if (const keyspace::Cause* cause = ctx.db.access().cause; cause != nullptr) cause->also = event;
 }
 
 }  // namespace kiwi::commands

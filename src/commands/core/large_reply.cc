@@ -12,7 +12,7 @@ namespace kiwi::commands {
 
 using keyspace::HashReader;
 using keyspace::Object;
-using keyspace::StringWalk;
+using keyspace::StringCursor;
 using protocol::ReplyWriter;
 
 namespace {
@@ -20,16 +20,17 @@ namespace {
 // `bytes` lie at `offset` of the string.
 bool Reply(Context& ctx, const Object& object, std::string_view bytes, size_t offset,
            CopyBudget& budget) {
-  if (budget.Take(bytes.size()) || ctx.rest == nullptr || !StringWalk::Can(object)) [[likely]] {
+  if (budget.Take(bytes.size()) || ctx.deferred == nullptr || !StringCursor::Can(object))
+      [[likely]] {
     ctx.reply.Bulk(bytes);
     return true;
   }
-  if (ctx.rest->dropped()) return true;
-  if (!ctx.rest->Accepts()) return false;
-  const auto walk = std::make_shared<StringWalk>(ctx.keyspace, object, offset, bytes.size());
-  ctx.rest->Add(ctx.reply, bytes.size(), [walk](ReplyWriter& reply) {
-    reply.BulkHeader(walk->size());
-    walk->AppendTo(&reply.buffer());
+  if (ctx.deferred->dropped()) return true;
+  if (!ctx.deferred->Accepts()) return false;
+  const auto cursor = std::make_shared<StringCursor>(ctx.keyspace, object, offset, bytes.size());
+  ctx.deferred->Add(ctx.reply, bytes.size(), [cursor](ReplyWriter& reply) {
+    reply.BulkHeader(cursor->size());
+    cursor->AppendTo(&reply.buffer());
     reply.BulkEnd();
     return true;
   });
@@ -39,16 +40,16 @@ bool Reply(Context& ctx, const Object& object, std::string_view bytes, size_t of
 }  // namespace
 
 HeldString::HeldString(keyspace::Keyspace& keyspace, const Object* object, std::string_view bytes) {
-  if (bytes.size() > kNotWorthWalk && StringWalk::Can(*object)) {
-    walk_ = std::make_unique<StringWalk>(keyspace, *object, 0, bytes.size());
+  if (bytes.size() > kNotWorthCursor && StringCursor::Can(*object)) {
+    cursor_ = std::make_unique<StringCursor>(keyspace, *object, 0, bytes.size());
   } else {
     copy_ = bytes;
   }
 }
 
 std::string_view HeldString::Bytes() {
-  if (walk_ != nullptr) walk_->AppendTo(&copy_);
-  walk_.reset();
+  if (cursor_ != nullptr) cursor_->AppendTo(&copy_);
+  cursor_.reset();
   return copy_;
 }
 
@@ -69,11 +70,11 @@ bool ReplyField(Context& ctx, const Object& hash, std::string_view field, CopyBu
     ctx.reply.Null();
     return true;
   }
-  if (!budget.Take(value->size()) && ctx.rest != nullptr) [[unlikely]] {
-    if (ctx.rest->dropped()) return true;
+  if (!budget.Take(value->size()) && ctx.deferred != nullptr) [[unlikely]] {
+    if (ctx.deferred->dropped()) return true;
     if (std::shared_ptr<keyspace::FieldNode> node = keyspace::HoldField(hash, field)) {
-      if (!ctx.rest->Accepts()) return false;
-      ctx.rest->Add(ctx.reply, value->size(), [node = std::move(node)](ReplyWriter& reply) {
+      if (!ctx.deferred->Accepts()) return false;
+      ctx.deferred->Add(ctx.reply, value->size(), [node = std::move(node)](ReplyWriter& reply) {
         reply.Bulk(node->value());
         return true;
       });
@@ -85,7 +86,7 @@ bool ReplyField(Context& ctx, const Object& hash, std::string_view field, CopyBu
 }
 
 bool IsLargeHash(const Context& ctx, const Object& hash) {
-  return ctx.rest != nullptr &&
+  return ctx.deferred != nullptr &&
          (hash.memory_bytes() > kMaxBytesAtOnce || HashReader(hash).size() > kMaxStepsAtOnce);
 }
 

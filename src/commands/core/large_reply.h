@@ -13,18 +13,19 @@
 
 namespace kiwi::commands {
 
-inline constexpr size_t kNotWorthWalk = 4 << 10;  // bytes
+inline constexpr size_t kNotWorthCursor = 4 << 10;  // bytes
 
 // Limits how much is copied under locks: by one command, or by all whose replies share a rest.
 class CopyBudget {
  public:
-  explicit CopyBudget(Context& ctx) : left_(ctx.rest != nullptr ? ctx.rest->copies_left() : own_) {}
+  explicit CopyBudget(Context& ctx)
+      : left_(ctx.deferred != nullptr ? ctx.deferred->copies_left() : own_) {}
   CopyBudget(const CopyBudget&) = delete;
   CopyBudget& operator=(const CopyBudget&) = delete;
 
   // False: too much.
   bool Take(size_t bytes) {
-    if (bytes > left_) return bytes <= kNotWorthWalk;
+    if (bytes > left_) return bytes <= kNotWorthCursor;
     left_ -= bytes;
     return true;
   }
@@ -39,12 +40,12 @@ class HeldString {
  public:
   // object may be null where there are no bytes.
   HeldString(keyspace::Keyspace& keyspace, const keyspace::Object* object, std::string_view bytes);
-  // No shard is held. Valid as long as this.
+  // No stripe is held. Valid as long as this.
   std::string_view Bytes();
 
  private:
   std::string copy_;
-  std::unique_ptr<keyspace::StringWalk> walk_;
+  std::unique_ptr<keyspace::StringCursor> cursor_;
 };
 
 // Each answers one bulk string. False: the handler returns, for the read will run again elsewhere.
@@ -55,7 +56,7 @@ class HeldString {
 [[nodiscard]] bool ReplyField(Context& ctx, const keyspace::Object& hash, std::string_view field,
                               CopyBudget& budget);
 
-// True: a read of the whole hash goes in steps (keyspace::HashWalk).
+// True: a read of the whole hash goes in steps (keyspace::HashCursor).
 bool IsLargeHash(const Context& ctx, const keyspace::Object& hash);
 
 }  // namespace kiwi::commands

@@ -58,7 +58,7 @@ void ConfigSet(std::span<std::string_view> args) {
 
 std::vector<std::string_view> RedactedArgs(const Command& command, Args args) {
   std::vector<std::string_view> shown(args.begin(), args.end());
-  if (command.row->redact != nullptr) command.row->redact(shown);
+  if (command.spec->redact != nullptr) command.spec->redact(shown);
   return shown;
 }
 

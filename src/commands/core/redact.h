@@ -12,7 +12,7 @@ namespace kiwi::commands {
 // The arguments with passwords (of AUTH, HELLO AUTH, ACL SETUSER, CONFIG SET …) replaced by "(redacted)".
 std::vector<std::string_view> RedactedArgs(const Command& command, Args args);
 
-// For the rows of these commands.
+// For the specs of these commands.
 namespace redact {
 void Auth(std::span<std::string_view> args);
 void AclSetuser(std::span<std::string_view> args);

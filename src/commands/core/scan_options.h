@@ -17,7 +17,7 @@ class KeyPattern {
   explicit KeyPattern(std::string_view glob);
 
   bool Matches(std::string_view text) const;
-  // Has taken so long that no shard may be held meanwhile; or that whoever asks must be content with
+  // Has taken so long that no stripe may be held meanwhile; or that whoever asks must be content with
   // what was found. It is the sum over all texts since Forget().
   bool slow() const { return excess_ > kSlowExcess; }
   bool hopeless() const { return excess_ > kHopelessExcess; }

@@ -1,4 +1,4 @@
-// Tell from the arguments of a call whether it is short enough for a net loop (CommandRow::is_short): the command
+// Tell from the arguments of a call whether it is short enough for a net loop (CommandSpec::is_short): the command
 // alone does not tell, because a number that the client chooses decides.
 #pragma once
 

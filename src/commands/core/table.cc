@@ -10,7 +10,7 @@
 
 namespace kiwi::commands {
 
-// The families, one row each: ROW(Name) stands for NameCommands(), which a file of its own defines. COMMAND LIST
+// The families, one spec each: ROW(Name) stands for NameCommands(), which a file of its own defines. COMMAND LIST
 // answers in this order.
 #define KIWI_FAMILIES(ROW) \
   ROW(String)              \
@@ -74,17 +74,17 @@ namespace kiwi::commands {
   ROW(Migrate)             \
   ROW(Pubsub)
 
-#define KIWI_ROW(name) std::span<const CommandRow> name##Commands();
+#define KIWI_ROW(name) std::span<const CommandSpec> name##Commands();
 KIWI_FAMILIES(KIWI_ROW)
 #undef KIWI_ROW
 
 #ifdef KIWI_NEXT_BUILD  // kiwi-server-next, for the test of rolling upgrades
-std::span<const CommandRow> NextBuildCommands();
+std::span<const CommandSpec> NextBuildCommands();
 #endif
 
 namespace {
 
-constexpr std::span<const CommandRow> (*kFamilies[])() = {
+constexpr std::span<const CommandSpec> (*kFamilies[])() = {
 #define KIWI_ROW(name) name##Commands,
     KIWI_FAMILIES(KIWI_ROW)
 #undef KIWI_ROW
@@ -159,9 +159,9 @@ bool KeyBounds(const KeyRange& keys, size_t argc, int* last) {
 }
 
 // For kWritesIfStored: the first key is the source.
-bool NamesTarget(const CommandRow& row, Args args) {
+bool NamesTarget(const CommandSpec& spec, Args args) {
   std::vector<int> positions;
-  row.find_keys(args, &positions);
+  spec.find_keys(args, &positions);
   std::erase(positions, kUnnamedKeys);
   return positions.size() > 1;
 }
@@ -173,7 +173,7 @@ struct CommandTable::Impl {
   std::vector<Command> commands;
   // Rows that clients see with other flags than those by which they run, and the commands to these: reads of
   // what writes with some options only, and writes of what Redis does not flag so.
-  std::deque<CommandRow> variant_rows;
+  std::deque<CommandSpec> variant_specs;
   std::deque<Command> variants;
   std::vector<const Command*> variants_by_id;
   std::vector<const Command*> by_id;
@@ -199,14 +199,14 @@ struct CommandTable::Impl {
 
 CommandTable::Impl::Impl() {
   for (const auto family : kFamilies) {
-    for (const CommandRow& row : family()) {
+    for (const CommandSpec& spec : family()) {
       Command& command = commands.emplace_back();
-      command.row = &row;
-      command.full_name = row.name;
-      for (const CommandRow& sub_row : row.subcommands) {
+      command.spec = &spec;
+      command.full_name = spec.name;
+      for (const CommandSpec& sub_spec : spec.subcommands) {
         Command& sub = command.subcommands.emplace_back();
-        sub.row = &sub_row;
-        sub.full_name = std::string(row.name) + "|" + std::string(sub_row.name);
+        sub.spec = &sub_spec;
+        sub.full_name = std::string(spec.name) + "|" + std::string(sub_spec.name);
       }
     }
   }
@@ -231,23 +231,23 @@ void CommandTable::Impl::Number(Command& command) {
   command.id = static_cast<int>(by_id.size());
   by_id.push_back(&command);
   PackedName packed;
-  KIWI_CHECK(Pack(command.row->name, &packed), "a command's name is empty or too long");
+  KIWI_CHECK(Pack(command.spec->name, &packed), "a command's name is empty or too long");
   names.push_back(packed);
   parents.push_back(command.parent ? static_cast<uint16_t>(command.parent->id) : kTopLevel);
   KIWI_CHECK(by_id.size() < kEmpty, "too many commands");
 }
 
 void CommandTable::Impl::AddVariant(const Command& command, uint32_t removed, uint32_t added) {
-  CommandRow& row = variant_rows.emplace_back(*command.row);
-  row.flags = (row.flags & ~removed) | added;
+  CommandSpec& spec = variant_specs.emplace_back(*command.spec);
+  spec.flags = (spec.flags & ~removed) | added;
   Command& variant = variants.emplace_back(command);
-  variant.row = &row;
+  variant.spec = &spec;
   variants_by_id.resize(std::max(variants_by_id.size(), static_cast<size_t>(command.id) + 1));
   variants_by_id[static_cast<size_t>(command.id)] = &variant;
 }
 
 void CommandTable::Impl::Insert(uint16_t id) {
-  KIWI_CHECK(Lookup(by_id[id]->row->name, parents[id]) == nullptr, "two commands of one name");
+  KIWI_CHECK(Lookup(by_id[id]->spec->name, parents[id]) == nullptr, "two commands of one name");
   uint64_t slot = Slot(names[id], parents[id]);
   while (slots[slot] != kEmpty) slot = (slot + 1) & mask;
   slots[slot] = id;
@@ -279,7 +279,7 @@ const Command* CommandTable::Find(Args args) const {
     command = impl_->Lookup(args[1], static_cast<uint16_t>(command->id));
     if (command == nullptr) return nullptr;
   }
-  if (command->Is(kLogged) || (command->Is(kWritesIfStored) && !NamesTarget(*command->row, args)))
+  if (command->Is(kLogged) || (command->Is(kWritesIfStored) && !NamesTarget(*command->spec, args)))
       [[unlikely]] {
     return impl_->variants_by_id[static_cast<size_t>(command->id)];
   }
@@ -325,7 +325,7 @@ std::string CommandTable::UnknownCommandError(Args args) {
 }
 
 bool CommandTable::ArityOk(const Command& command, size_t argc) {
-  const int arity = command.row->arity;
+  const int arity = command.spec->arity;
   return arity >= 0 ? argc == static_cast<size_t>(arity) : argc >= static_cast<size_t>(-arity);
 }
 
@@ -334,37 +334,37 @@ std::string CommandTable::ArityError(const Command& command) {
 }
 
 bool CommandTable::KeyPositions(const Command& command, Args args, std::vector<int>* positions) {
-  const CommandRow& row = *command.row;
-  if (row.find_keys != nullptr) {
-    const bool found = row.find_keys(args, positions);
+  const CommandSpec& spec = *command.spec;
+  if (spec.find_keys != nullptr) {
+    const bool found = spec.find_keys(args, positions);
     std::erase(*positions, kUnnamedKeys);
     return found;
   }
-  if (row.keys.first == 0) return true;
+  if (spec.keys.first == 0) return true;
   int last = 0;
-  if (!KeyBounds(row.keys, args.size(), &last)) return false;
-  for (int i = row.keys.first; i <= last; i += row.keys.step) positions->push_back(i);
+  if (!KeyBounds(spec.keys, args.size(), &last)) return false;
+  for (int i = spec.keys.first; i <= last; i += spec.keys.step) positions->push_back(i);
   return true;
 }
 
-keyspace::ShardSet CommandTable::Shards(const Command& command, Args args) {
-  const CommandRow& row = *command.row;
-  keyspace::ShardSet shards;
-  if (command.Is(kAllShards)) {
-    shards.AddAll();
-  } else if (row.find_keys != nullptr) {
+keyspace::StripeSet CommandTable::Stripes(const Command& command, Args args) {
+  const CommandSpec& spec = *command.spec;
+  keyspace::StripeSet stripes;
+  if (command.Is(kAllStripes)) {
+    stripes.AddAll();
+  } else if (spec.find_keys != nullptr) {
     std::vector<int> positions;
-    if (row.find_keys(args, &positions)) {
+    if (spec.find_keys(args, &positions)) {
       for (const int i : positions) {
-        i == kUnnamedKeys ? shards.AddAll() : shards.AddKey(args[static_cast<size_t>(i)]);
+        i == kUnnamedKeys ? stripes.AddAll() : stripes.AddKey(args[static_cast<size_t>(i)]);
       }
     }
-  } else if (int last = 0; row.keys.first > 0 && KeyBounds(row.keys, args.size(), &last)) {
-    for (int i = row.keys.first; i <= last; i += row.keys.step) {
-      shards.AddKey(args[static_cast<size_t>(i)]);
+  } else if (int last = 0; spec.keys.first > 0 && KeyBounds(spec.keys, args.size(), &last)) {
+    for (int i = spec.keys.first; i <= last; i += spec.keys.step) {
+      stripes.AddKey(args[static_cast<size_t>(i)]);
     }
   }
-  return shards;
+  return stripes;
 }
 
 bool FindNumberedKeys(Args args, std::vector<int>* positions) {
@@ -392,26 +392,27 @@ uint64_t GrowthOfArgs(Args args) {
 }
 
 uint64_t GrowthOf(const Command& command, Args args, const keyspace::Db* db) {
-  return command.row->growth != nullptr ? command.row->growth(args, db) : GrowthOfArgs(args);
+  return command.spec->growth != nullptr ? command.spec->growth(args, db) : GrowthOfArgs(args);
 }
 
-uint32_t AclCategories(const CommandRow& row) {
-  uint32_t categories = row.categories;
-  if (row.flags & kWrite) categories |= kCatWrite;
-  if ((row.flags & kReadOnly) && !(row.flags & kScript)) categories |= kCatRead;
-  if (row.flags & kAdmin) categories |= kCatAdmin | kCatDangerous;
-  if (row.flags & kPubsub) categories |= kCatPubsub;
-  if (row.flags & kBlocking) categories |= kCatBlocking;
-  categories |= row.flags & kFast ? kCatFast : kCatSlow;
+uint32_t AclCategories(const CommandSpec& spec) {
+  uint32_t categories = spec.categories;
+  if (spec.flags & kWrite) categories |= kCatWrite;
+  if ((spec.flags & kReadOnly) && !(spec.flags & kScript)) categories |= kCatRead;
+  if (spec.flags & kAdmin) categories |= kCatAdmin | kCatDangerous;
+  if (spec.flags & kPubsub) categories |= kCatPubsub;
+  if (spec.flags & kBlocking) categories |= kCatBlocking;
+  categories |= spec.flags & kFast ? kCatFast : kCatSlow;
   return categories;
 }
 
-std::vector<KeySpec> KeySpecs(const CommandRow& row) {
-  if (!row.key_specs.empty()) return {row.key_specs.begin(), row.key_specs.end()};
-  if (row.keys.first == 0) return {};
+std::vector<KeySpec> KeySpecs(const CommandSpec& spec) {
+  if (!spec.key_specs.empty()) return {spec.key_specs.begin(), spec.key_specs.end()};
+  if (spec.keys.first == 0) return {};
   const auto last =
-      row.keys.last < 0 ? row.keys.last : static_cast<int8_t>(row.keys.last - row.keys.first);
-  return {{.flags = row.key_flags, .begin = row.keys.first, .last = last, .step = row.keys.step}};
+      spec.keys.last < 0 ? spec.keys.last : static_cast<int8_t>(spec.keys.last - spec.keys.first);
+  return {
+      {.flags = spec.key_flags, .begin = spec.keys.first, .last = last, .step = spec.keys.step}};
 }
 
 }  // namespace kiwi::commands

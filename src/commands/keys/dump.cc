@@ -7,11 +7,11 @@
 #include <utility>
 
 #include "commands/core/args.h"
+#include "commands/core/growth.h"
+#include "commands/core/large_reply.h"
 #include "commands/keys/dump_format.h"
 #include "commands/keys/dump_stream.h"
 #include "commands/types/effects.h"
-#include "commands/core/growth.h"
-#include "commands/core/large_reply.h"
 #include "keyspace/types/element_cursor.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/list_value.h"
@@ -24,7 +24,7 @@ namespace kiwi::commands {
 namespace {
 
 using keyspace::Db;
-using keyspace::ElementWalk;
+using keyspace::ElementCursor;
 using keyspace::kNoExpiry;
 using keyspace::Object;
 using protocol::ReplyWriter;
@@ -36,12 +36,12 @@ struct Payload {
 };
 
 // hold: the value can be encoded after its lock is released.
-template <std::string (*kEncode)(const ElementWalk&), bool kReverse = false>
+template <std::string (*kEncode)(const ElementCursor&), bool kReverse = false>
 Payload DumpElements(const Db& db, const Object& object, bool hold) {
   constexpr keyspace::ElementRange kRange{.reverse = kReverse};
-  ElementWalk walk =
+  ElementCursor cursor =
       hold ? HoldElements(db.keyspace(), object, kRange) : WalkElements(object, kRange);
-  return {walk.size, [walk = std::move(walk)] { return kEncode(walk); }};
+  return {cursor.size, [cursor = std::move(cursor)] { return kEncode(cursor); }};
 }
 
 constexpr auto DumpList = DumpElements<EncodeListDump>;
@@ -51,8 +51,8 @@ constexpr auto DumpHash = DumpElements<EncodeHashDump>;
 
 Payload DumpStream(const Db& db, const Object& object, bool /*hold*/) {
   // A copy shares what it holds.
-  return {.encode = [stream = StreamOf(object), moment = db.moment()] {
-    return EncodeStreamDump(stream, [&](int64_t at_ms) { return moment.ToUnixMs(at_ms); });
+  return {.encode = [stream = StreamOf(object), access = db.access()] {
+    return EncodeStreamDump(stream, [&](int64_t at_ms) { return access.ToUnixMs(at_ms); });
   }};
 }
 
@@ -85,13 +85,13 @@ void Dump(Context& ctx) {
   const Payload payload = PayloadOf(ctx.db, *object, /*hold=*/false);
   const size_t bytes = object->memory_bytes();
   const bool much = bytes > kMaxBytesAtOnce || payload.elements > kMaxStepsAtOnce;
-  if (!much || ctx.rest == nullptr) return ctx.reply.Bulk(payload.encode());
-  if (!ctx.rest->Accepts()) return;
-  ctx.rest->Add(ctx.reply, bytes,
-                [held = PayloadOf(ctx.db, *object, /*hold=*/true)](ReplyWriter& reply) {
-                  reply.Bulk(held.encode());
-                  return true;
-                });
+  if (!much || ctx.deferred == nullptr) return ctx.reply.Bulk(payload.encode());
+  if (!ctx.deferred->Accepts()) return;
+  ctx.deferred->Add(ctx.reply, bytes,
+                    [held = PayloadOf(ctx.db, *object, /*hold=*/true)](ReplyWriter& reply) {
+                      reply.Bulk(held.encode());
+                      return true;
+                    });
 }
 
 }  // namespace
@@ -141,7 +141,7 @@ bool ParseRestoreOptions(Context& ctx, RestoreOptions* options) {
 // When the key expires by TTL and ABSTTL; 0 is never.
 int64_t ExpireTime(Context& ctx, int64_t ttl, bool absolute) {
   if (ttl == 0) return kNoExpiry;
-  if (absolute) return ctx.db.moment().FromUnixMs(ttl);
+  if (absolute) return ctx.db.access().FromUnixMs(ttl);
   int64_t at_ms = 0;
   const bool overflow = __builtin_add_overflow(ttl, ctx.now_ms(), &at_ms);
   return overflow ? std::numeric_limits<int64_t>::max() : at_ms;
@@ -173,7 +173,7 @@ void StoreHash(Context& ctx, DumpedValue& value, int64_t) {
 }
 
 void StoreStream(Context& ctx, DumpedValue& value, int64_t) {
-  value.stream.ConvertTimes([&](int64_t unix_ms) { return ctx.db.moment().FromUnixMs(unix_ms); });
+  value.stream.ConvertTimes([&](int64_t unix_ms) { return ctx.db.access().FromUnixMs(unix_ms); });
   const keyspace::StreamWriter stored(ctx.db, ctx.args[1], std::move(value.stream));
 }
 
@@ -231,7 +231,7 @@ uint64_t GrowthOfRestore(Args args, const keyspace::Db*) {
   return GrowthOfArgs(args.first(2)) + Allocated(DumpedBytesMax(args[3]));
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kDumpCommands[] = {
     {.name = "dump",
      .handler = Dump,
      .arity = 2,
@@ -272,6 +272,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> DumpCommands() { return kRows; }
+std::span<const CommandSpec> DumpCommands() { return kDumpCommands; }
 
 }  // namespace kiwi::commands

@@ -19,7 +19,7 @@ namespace kiwi::commands {
 namespace {
 
 using keyspace::Element;
-using keyspace::ElementWalk;
+using keyspace::ElementCursor;
 using keyspace::Type;
 
 constexpr uint16_t kVersion = 10;       // written
@@ -397,10 +397,10 @@ namespace {
 
 // Returns the number of elements, then each of them: its text, and what `put_rest` adds.
 template <typename PutRest>
-std::string EncodeElements(uint8_t type, const ElementWalk& walk, PutRest put_rest) {
+std::string EncodeElements(uint8_t type, const ElementCursor& cursor, PutRest put_rest) {
   std::string out(1, static_cast<char>(type));
-  PutLength(&out, walk.size);
-  walk.for_each([&](const Element& element) {
+  PutLength(&out, cursor.size);
+  cursor.for_each([&](const Element& element) {
     PutString(&out, element.text);
     put_rest(element, &out);
   });
@@ -410,22 +410,23 @@ std::string EncodeElements(uint8_t type, const ElementWalk& walk, PutRest put_re
 
 }  // namespace
 
-std::string EncodeSetDump(const ElementWalk& walk) {
-  return EncodeElements(kTypeSet, walk, [](const Element&, std::string*) {});
+std::string EncodeSetDump(const ElementCursor& cursor) {
+  return EncodeElements(kTypeSet, cursor, [](const Element&, std::string*) {});
 }
 
-std::string EncodeZsetDump(const ElementWalk& walk) {
-  return EncodeElements(kTypeZset, walk, [](const Element& member, std::string* out) {
+std::string EncodeZsetDump(const ElementCursor& cursor) {
+  return EncodeElements(kTypeZset, cursor, [](const Element& member, std::string* out) {
     PutFixed(out, member.score);
   });
 }
 
-std::string EncodeHashDump(const ElementWalk& walk) {
-  return EncodeElements(
-      kTypeHash, walk, [](const Element& field, std::string* out) { PutString(out, field.value); });
+std::string EncodeHashDump(const ElementCursor& cursor) {
+  return EncodeElements(kTypeHash, cursor, [](const Element& field, std::string* out) {
+    PutString(out, field.value);
+  });
 }
 
-std::string EncodeListDump(const ElementWalk& walk) {
+std::string EncodeListDump(const ElementCursor& cursor) {
   std::string parts;
   uint64_t count = 0;
   ListpackWriter listpack;
@@ -434,7 +435,7 @@ std::string EncodeListDump(const ElementWalk& walk) {
     PutString(&parts, listpack.Take());
     ++count;
   };
-  walk.for_each([&](const Element& element) {
+  cursor.for_each([&](const Element& element) {
     if (listpack.count() > 0 && listpack.bytes() + element.text.size() > kPartBytes) add_part();
     listpack.Add(element.text);
   });

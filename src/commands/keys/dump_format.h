@@ -30,17 +30,17 @@ struct DumpedValue {
   keyspace::Stream stream;            // with Unix times
 };
 
-// The payload of a key, whose shard the caller holds. Empty: there is no such key.
+// The payload of a key, whose stripe the caller holds. Empty: there is no such key.
 std::string DumpKey(const keyspace::Db& db, std::string_view key);
 // The payload of all functions.
 std::string DumpFunctions(keyspace::Keyspace& keyspace);
 
 std::string EncodeStringDump(std::string_view bytes);
 // The walks visit all elements.
-std::string EncodeListDump(const keyspace::ElementWalk& walk);
-std::string EncodeSetDump(const keyspace::ElementWalk& walk);
-std::string EncodeZsetDump(const keyspace::ElementWalk& walk);
-std::string EncodeHashDump(const keyspace::ElementWalk& walk);
+std::string EncodeListDump(const keyspace::ElementCursor& cursor);
+std::string EncodeSetDump(const keyspace::ElementCursor& cursor);
+std::string EncodeZsetDump(const keyspace::ElementCursor& cursor);
+std::string EncodeHashDump(const keyspace::ElementCursor& cursor);
 
 // Whether the payload ends in a version that we read and in its checksum.
 bool VerifyDump(std::string_view payload);

@@ -77,7 +77,7 @@ void ReplyTime(Context& ctx, ExpireUnit unit) {
   // A key whose time has come since the last entry is shown, while it lives, at the last of its time.
   const int64_t at_ms = object->expire_at_ms();
   const int64_t ms = unit.relative ? std::max<int64_t>(at_ms - ctx.display_ms(), 0)
-                                   : ctx.db.moment().ToUnixMs(at_ms);
+                                   : ctx.db.access().ToUnixMs(at_ms);
   ctx.reply.Integer(unit.seconds ? ms / 1000 + (ms % 1000 >= 500) : ms);
 }
 
@@ -106,7 +106,7 @@ void Evict(Context& ctx) {
   ctx.reply.Integer(evicts);
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kExpireCommands[] = {
     {.name = "expire",
      .handler = Expire,
      .arity = -3,
@@ -117,7 +117,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(1)",
      .summary = "Sets a key's time to live in seconds.",
      .key_flags = kKeyRW | kKeyUpdate,
-     .idle = {WithoutKey<Expire>},
+     .no_op = {WithoutKey<Expire>},
      .events = {'g', "expire", EventRule::kExpires},
      .effect = effects::Expiry},
     {.name = "pexpire",
@@ -130,7 +130,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(1)",
      .summary = "Sets a key's time to live in milliseconds.",
      .key_flags = kKeyRW | kKeyUpdate,
-     .idle = {WithoutKey<Pexpire>},
+     .no_op = {WithoutKey<Pexpire>},
      .events = {'g', "expire", EventRule::kExpires},
      .effect = effects::Expiry},
     {.name = "expireat",
@@ -143,7 +143,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(1)",
      .summary = "Sets when a key expires, in seconds of Unix time.",
      .key_flags = kKeyRW | kKeyUpdate,
-     .idle = {WithoutKey<Expireat>},
+     .no_op = {WithoutKey<Expireat>},
      .events = {'g', "expire", EventRule::kExpires},
      .effect = effects::Expiry},
     {.name = "pexpireat",
@@ -156,7 +156,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(1)",
      .summary = "Sets when a key expires, in milliseconds of Unix time.",
      .key_flags = kKeyRW | kKeyUpdate,
-     .idle = {WithoutKey<Pexpireat>},
+     .no_op = {WithoutKey<Pexpireat>},
      .events = {'g', "expire", EventRule::kExpires},
      .effect = effects::Expiry},
     {.name = "ttl",
@@ -245,6 +245,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ExpireCommands() { return kRows; }
+std::span<const CommandSpec> ExpireCommands() { return kExpireCommands; }
 
 }  // namespace kiwi::commands

@@ -71,7 +71,7 @@ void Copy(Context& ctx) {
   const std::string_view from = ctx.args[1];
   const std::string_view to = ctx.args[2];
   if (to_index == ctx.db.index() && from == to) return ctx.reply.Error(kSameObject);
-  Db to_db(ctx.keyspace, to_index, ctx.db.moment());
+  Db to_db(ctx.keyspace, to_index, ctx.db.access());
   const bool possible =
       ctx.db.Find(from) != nullptr && (replace || to_db.FindNoTouch(to) == nullptr);
   ctx.reply.Integer(possible && ctx.db.Copy(from, to_db, to));
@@ -82,7 +82,7 @@ void Move(Context& ctx) {
   if (!DbArg(ctx, ctx.args[2], &to_index)) return;
   if (to_index == ctx.db.index()) return ctx.reply.Error(kSameObject);
   const std::string_view key = ctx.args[1];
-  Db to_db(ctx.keyspace, to_index, ctx.db.moment());
+  Db to_db(ctx.keyspace, to_index, ctx.db.access());
   const bool possible = ctx.db.Find(key) != nullptr && to_db.FindNoTouch(key) == nullptr;
   ctx.reply.Integer(possible && ctx.db.Rename(key, to_db, key));
 }
@@ -106,7 +106,7 @@ constexpr KeySpec kCopyKeys[] = {
     {.flags = kKeyOW | kKeyUpdate, .begin = 2},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kGenericCommands[] = {
     {.name = "del",
      .handler = Del,
      .arity = -2,
@@ -118,7 +118,7 @@ constexpr CommandRow kRows[] = {
      .summary = "Deletes keys.",
      .key_flags = kKeyRM | kKeyDelete,
      .tips = "request_policy:multi_shard response_policy:agg_sum",
-     .idle = {DeletesNothing},
+     .no_op = {DeletesNothing},
      .events = {'g', "", EventRule::kStores}},
     {.name = "unlink",
      .handler = Del,
@@ -131,7 +131,7 @@ constexpr CommandRow kRows[] = {
      .summary = "Deletes keys; what they held is freed later.",
      .key_flags = kKeyRM | kKeyDelete,
      .tips = "request_policy:multi_shard response_policy:agg_sum",
-     .idle = {DeletesNothing},
+     .no_op = {DeletesNothing},
      .events = {'g', "", EventRule::kStores}},
     {.name = "exists",
      .handler = Exists,
@@ -215,6 +215,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> GenericCommands() { return kRows; }
+std::span<const CommandSpec> GenericCommands() { return kGenericCommands; }
 
 }  // namespace kiwi::commands

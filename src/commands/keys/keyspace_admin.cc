@@ -29,7 +29,7 @@ void FlushDb(Context& ctx) {
 void FlushAll(Context& ctx) {
   if (!FlushMode(ctx)) return;
   for (int i = 0; i < ctx.keyspace.databases(); ++i) {
-    keyspace::Db(ctx.keyspace, i, ctx.db.moment()).Clear();
+    keyspace::Db(ctx.keyspace, i, ctx.db.access()).Clear();
   }
   ctx.reply.Ok();
 }
@@ -44,7 +44,7 @@ void SwapDb(Context& ctx) {
     return ctx.reply.Error(kDbOutOfRange);
   }
   if (first != second) {
-    ctx.keyspace.SwapDatabases(static_cast<int>(first), static_cast<int>(second), ctx.db.moment());
+    ctx.keyspace.SwapDatabases(static_cast<int>(first), static_cast<int>(second), ctx.db.access());
   }
   ctx.reply.Ok();
 }
@@ -52,11 +52,11 @@ void SwapDb(Context& ctx) {
 constexpr std::string_view kAllSucceeded =
     "request_policy:all_shards response_policy:all_succeeded";
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kKeyspaceAdminCommands[] = {
     {.name = "dbsize",
      .handler = DbSize,
      .arity = 1,
-     .flags = kReadOnly | kFast | kAllShards,
+     .flags = kReadOnly | kFast | kAllStripes,
      .group = Group::kServer,
      .categories = kCatKeyspace,
      .since = "1.0.0",
@@ -66,7 +66,7 @@ constexpr CommandRow kRows[] = {
     {.name = "flushall",
      .handler = FlushAll,
      .arity = -1,
-     .flags = kWrite | kAllShards,
+     .flags = kWrite | kAllStripes,
      .group = Group::kServer,
      .categories = kCatKeyspace | kCatDangerous,
      .since = "1.0.0",
@@ -77,7 +77,7 @@ constexpr CommandRow kRows[] = {
     {.name = "flushdb",
      .handler = FlushDb,
      .arity = -1,
-     .flags = kWrite | kAllShards,
+     .flags = kWrite | kAllStripes,
      .group = Group::kServer,
      .categories = kCatKeyspace | kCatDangerous,
      .since = "1.0.0",
@@ -88,7 +88,7 @@ constexpr CommandRow kRows[] = {
     {.name = "swapdb",
      .handler = SwapDb,
      .arity = 3,
-     .flags = kWrite | kFast | kAllShards,
+     .flags = kWrite | kFast | kAllStripes,
      .group = Group::kServer,
      .categories = kCatKeyspace | kCatDangerous,
      .since = "4.0.0",
@@ -99,6 +99,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> KeyspaceAdminCommands() { return kRows; }
+std::span<const CommandSpec> KeyspaceAdminCommands() { return kKeyspaceAdminCommands; }
 
 }  // namespace kiwi::commands

@@ -6,8 +6,8 @@
 #include "base/numbers.h"
 #include "client/client.h"
 #include "commands/core/args.h"
-#include "commands/keys/dump_format.h"
 #include "commands/core/redact.h"
+#include "commands/keys/dump_format.h"
 #include "commands/views/server_view.h"
 
 namespace kiwi::commands {
@@ -77,9 +77,9 @@ struct DumpedKey {
 
 std::vector<DumpedKey> DumpKeys(Context& ctx, const std::vector<std::string>& keys) {
   std::vector<DumpedKey> dumped;
-  keyspace::ShardSet shards;
-  for (const std::string& key : keys) shards.AddKey(key);
-  ctx.server->ReadKeyspace(ctx.db.index(), shards, [&](keyspace::Db& db) {
+  keyspace::StripeSet stripes;
+  for (const std::string& key : keys) stripes.AddKey(key);
+  ctx.server->ReadKeyspace(ctx.db.index(), stripes, [&](keyspace::Db& db) {
     for (const std::string& key : keys) {
       const keyspace::Object* const object = db.Find(key);
       if (object == nullptr) {
@@ -186,7 +186,7 @@ constexpr KeySpec kKeys[] = {
     {.flags = kMoved | kKeyIncomplete, .begin = -2, .last = -1, .keyword = "KEYS"},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kMigrateCommands[] = {
     {.name = "migrate",
      .handler = Migrate,
      .arity = -6,
@@ -205,6 +205,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> MigrateCommands() { return kRows; }
+std::span<const CommandSpec> MigrateCommands() { return kMigrateCommands; }
 
 }  // namespace kiwi::commands

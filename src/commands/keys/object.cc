@@ -78,7 +78,7 @@ void Help(Context& ctx) {
   for (const std::string_view line : kLines) ctx.reply.Simple(line);
 }
 
-constexpr CommandRow kSubcommands[] = {
+constexpr CommandSpec kObjectSubcommands[] = {
     {.name = "encoding",
      .handler = Encoding,
      .arity = 3,
@@ -133,17 +133,17 @@ constexpr CommandRow kSubcommands[] = {
      .tips = "nondeterministic_output"},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kObjectCommands[] = {
     {.name = "object",
      .arity = -2,
      .since = "2.2.3",
      .complexity = "Depends on the subcommand",
      .summary = "Answers what is known of a value besides the value.",
-     .subcommands = kSubcommands},
+     .subcommands = kObjectSubcommands},
 };
 
 }  // namespace
 
-std::span<const CommandRow> ObjectCommands() { return kRows; }
+std::span<const CommandSpec> ObjectCommands() { return kObjectCommands; }
 
 }  // namespace kiwi::commands

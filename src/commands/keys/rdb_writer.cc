@@ -2,21 +2,21 @@
 
 #include "base/coding.h"
 #include "base/crc64.h"
+#include "commands/core/version.h"
 #include "commands/keys/dump_coding.h"
 #include "commands/keys/dump_format.h"
-#include "commands/core/version.h"
 
 namespace kiwi::commands {
 namespace {
 
-constexpr size_t kFooterBytes = 10;  // of DUMP's payload; a file has one for all
+constexpr size_t kDumpFooterBytes = 10;  // of DUMP's payload; a file has one for all
 constexpr size_t kWrittenTogether = size_t{1} << 20;
 
 // What a record begins with, if it is no key.
 constexpr char kAux = '\xfa';
 constexpr char kExpiresAtMs = '\xfc';
 constexpr char kSelectDb = '\xfe';
-constexpr char kEnd = '\xff';
+constexpr char kEndOfFile = '\xff';
 
 }  // namespace
 
@@ -46,7 +46,7 @@ Status RdbWriter::Begin(int64_t unix_s) {
 // DUMP's payload of functions consists of what a file has for them.
 Status RdbWriter::AddFunctions(keyspace::Keyspace& keyspace) {
   const std::string payload = DumpFunctions(keyspace);
-  buffer_.append(payload, 0, payload.size() - kFooterBytes);
+  buffer_.append(payload, 0, payload.size() - kDumpFooterBytes);
   return Flush();
 }
 
@@ -62,12 +62,12 @@ Status RdbWriter::AddKeys(const keyspace::Db& db) {
     }
     if (object.has_expiry()) {
       buffer_ += kExpiresAtMs;
-      PutFixed(&buffer_, static_cast<uint64_t>(db.moment().ToUnixMs(object.expire_at_ms())));
+      PutFixed(&buffer_, static_cast<uint64_t>(db.access().ToUnixMs(object.expire_at_ms())));
     }
     const std::string payload = DumpKey(db, object.key());  // begins with the type
     buffer_ += payload[0];
     PutString(&buffer_, object.key());
-    buffer_.append(payload, 1, payload.size() - 1 - kFooterBytes);
+    buffer_.append(payload, 1, payload.size() - 1 - kDumpFooterBytes);
     if (buffer_.size() >= kWrittenTogether) status = Flush();
   });
   KIWI_RETURN_IF_ERROR(status);
@@ -75,7 +75,7 @@ Status RdbWriter::AddKeys(const keyspace::Db& db) {
 }
 
 Status RdbWriter::End() {
-  buffer_ += kEnd;
+  buffer_ += kEndOfFile;
   const uint64_t checksum = Crc64Jones(buffer_, checksum_);
   PutFixed(&buffer_, checksum);
   return Flush();

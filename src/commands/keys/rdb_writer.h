@@ -19,7 +19,7 @@ class RdbWriter {
 
   Status Begin(int64_t unix_s);
   Status AddFunctions(keyspace::Keyspace& keyspace);
-  // All live keys of the database. The caller holds all shards, or nobody else uses the keyspace.
+  // All live keys of the database. The caller holds all stripes, or nobody else uses the keyspace.
   Status AddKeys(const keyspace::Db& db);
   Status End();
 

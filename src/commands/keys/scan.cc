@@ -116,10 +116,10 @@ void ReplyScan(Context& ctx, uint64_t cursor, const std::vector<std::string_view
 
 namespace {
 
+using keyspace::AccessContext;
+using keyspace::KeyCursor;
 using keyspace::KeyList;
 using keyspace::Keyspace;
-using keyspace::KeyWalk;
-using keyspace::Moment;
 using keyspace::Object;
 using protocol::ReplyWriter;
 
@@ -128,11 +128,11 @@ bool IsOfType(const ScanOptions& options, const Object& object) {
 }
 
 // What many calls would answer, all at the first one's time.
-void ScanInSteps(Keyspace& keyspace, int db_index, const Moment& moment, ScanOptions options,
+void ScanInSteps(Keyspace& keyspace, int db_index, const AccessContext& access, ScanOptions options,
                  ReplyWriter& reply) {
   options.match.Forget();
   ScanReply scan(reply);
-  keyspace::ShardSet all;
+  keyspace::StripeSet all;
   all.AddAll();
   KeyList keys;
   uint64_t cursor = options.cursor;
@@ -142,8 +142,8 @@ void ScanInSteps(Keyspace& keyspace, int db_index, const Moment& moment, ScanOpt
     keys.Clear();
     keyspace.BetweenHolds();
     {
-      const keyspace::ShardLock lock(keyspace, all, keyspace::LockMode::kShared);
-      const keyspace::Db db(keyspace, db_index, moment);
+      const keyspace::StripeLock lock(keyspace, all, keyspace::LockMode::kShared);
+      const keyspace::Db db(keyspace, db_index, access);
       cursor = db.Scan(cursor, std::min(left, kMaxStepsAtOnce), [&](const Object& object) {
         ++visited;
         if (IsOfType(options, object)) keys.Add(object.key());
@@ -163,30 +163,30 @@ void Scan(Context& ctx) {
   if (!ParseScanOptions(ctx, 2, true, &options)) return;
   std::vector<std::string_view> keys;
   uint64_t next = 0;
-  if (options.count <= kMaxStepsAtOnce || ctx.rest == nullptr) {
+  if (options.count <= kMaxStepsAtOnce || ctx.deferred == nullptr) {
     next = ctx.db.Scan(options.cursor, options.count, [&](const Object& object) {
-      if ((options.match.slow() && ctx.rest != nullptr) || !IsOfType(options, object)) return;
+      if ((options.match.slow() && ctx.deferred != nullptr) || !IsOfType(options, object)) return;
       if (options.match.Matches(object.key())) keys.push_back(object.key());
     });
-    if (!options.match.slow() || ctx.rest == nullptr) return ReplyScan(ctx, next, keys);
+    if (!options.match.slow() || ctx.deferred == nullptr) return ReplyScan(ctx, next, keys);
   }
-  if (!ctx.rest->Accepts()) return;
-  ctx.rest->Add(ctx.reply, 0,
-                [&keyspace = ctx.keyspace, db = ctx.db.index(), moment = ctx.db.moment(),
-                 options](ReplyWriter& reply) {
-                  ScanInSteps(keyspace, db, moment, options, reply);
-                  return true;
-                });
+  if (!ctx.deferred->Accepts()) return;
+  ctx.deferred->Add(ctx.reply, 0,
+                    [&keyspace = ctx.keyspace, db = ctx.db.index(), access = ctx.db.access(),
+                     options](ReplyWriter& reply) {
+                      ScanInSteps(keyspace, db, access, options, reply);
+                      return true;
+                    });
 }
 
-// The keys of one moment, a few under each hold of a shard.
-bool WriteKeys(KeyWalk& walk, const KeyPattern& pattern, ReplyWriter& reply) {
+// The keys of one moment, a few under each hold of a stripe.
+bool WriteKeys(KeyCursor& cursor, const KeyPattern& pattern, ReplyWriter& reply) {
   std::string& buffer = reply.buffer();
   const size_t begin = buffer.size();
   size_t count = 0;
   KeyList keys;
-  KeyWalk::Step step = KeyWalk::Step::kMore;
-  while ((step = walk.Next(&keys)) == KeyWalk::Step::kMore) {
+  KeyCursor::Step step = KeyCursor::Step::kMore;
+  while ((step = cursor.Next(&keys)) == KeyCursor::Step::kMore) {
     if (pattern.hopeless()) {
       buffer.resize(begin);
       reply.Error("ERR the pattern is too complex for this many keys; use SCAN");
@@ -201,7 +201,7 @@ bool WriteKeys(KeyWalk& walk, const KeyPattern& pattern, ReplyWriter& reply) {
   std::string header;
   ReplyWriter(&header, 2).Array(count);
   buffer.insert(begin, header);
-  return step == KeyWalk::Step::kEnd;
+  return step == KeyCursor::Step::kEnd;
 }
 
 void Keys(Context& ctx) {
@@ -210,54 +210,55 @@ void Keys(Context& ctx) {
   const bool few = ctx.db.size() <= kMaxStepsAtOnce;
   if (pattern.literal()) {
     if (const Object* object = ctx.db.FindNoTouch(ctx.args[1])) keys.push_back(object->key());
-  } else if (few || ctx.rest == nullptr) {
+  } else if (few || ctx.deferred == nullptr) {
     ctx.db.ForEach([&](const Object& object) {
-      if (pattern.slow() && ctx.rest != nullptr) return;
+      if (pattern.slow() && ctx.deferred != nullptr) return;
       if (pattern.Matches(object.key())) keys.push_back(object.key());
     });
   }
-  if (ctx.rest == nullptr || pattern.literal() || (few && !pattern.slow())) {
+  if (ctx.deferred == nullptr || pattern.literal() || (few && !pattern.slow())) {
     ctx.reply.Array(keys.size());
     for (const std::string_view key : keys) ctx.reply.Bulk(key);
     return;
   }
-  if (!ctx.rest->Accepts()) return;
-  const auto walk = std::make_shared<KeyWalk>(ctx.db);
-  ctx.rest->Add(ctx.reply, 0,
-                [walk, pattern](ReplyWriter& reply) { return WriteKeys(*walk, pattern, reply); });
+  if (!ctx.deferred->Accepts()) return;
+  const auto cursor = std::make_shared<KeyCursor>(ctx.db);
+  ctx.deferred->Add(ctx.reply, 0, [cursor, pattern](ReplyWriter& reply) {
+    return WriteKeys(*cursor, pattern, reply);
+  });
 }
 
-bool WriteFirstKey(KeyWalk& walk, ReplyWriter& reply) {
+bool WriteFirstKey(KeyCursor& cursor, ReplyWriter& reply) {
   KeyList keys;
-  const KeyWalk::Step step = walk.Next(&keys);
-  if (step == KeyWalk::Step::kMore) {
+  const KeyCursor::Step step = cursor.Next(&keys);
+  if (step == KeyCursor::Step::kMore) {
     reply.Bulk(keys.front());
   } else {
     reply.Null();
   }
-  return step != KeyWalk::Step::kOverflow;
+  return step != KeyCursor::Step::kOverflow;
 }
 
 // Draws; where nearly all keys are expired and wait to be removed, the first live one there is.
 void Randomkey(Context& ctx) {
   Random random(ctx.seed);
   const Object* object = ctx.db.DrawKey(random);
-  if (object == nullptr && ctx.rest != nullptr && ctx.db.size() > kMaxStepsAtOnce) {
-    if (!ctx.rest->Accepts()) return;
-    const auto walk = std::make_shared<KeyWalk>(ctx.db);
-    return ctx.rest->Add(ctx.reply, 0,
-                         [walk](ReplyWriter& reply) { return WriteFirstKey(*walk, reply); });
+  if (object == nullptr && ctx.deferred != nullptr && ctx.db.size() > kMaxStepsAtOnce) {
+    if (!ctx.deferred->Accepts()) return;
+    const auto cursor = std::make_shared<KeyCursor>(ctx.db);
+    return ctx.deferred->Add(
+        ctx.reply, 0, [cursor](ReplyWriter& reply) { return WriteFirstKey(*cursor, reply); });
   }
   if (object == nullptr) object = ctx.db.FirstKey();
   if (object == nullptr) return ctx.reply.Null();
   ctx.reply.Bulk(object->key());
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kScanCommands[] = {
     {.name = "scan",
      .handler = Scan,
      .arity = -2,
-     .flags = kReadOnly | kAllShards | kCheap,
+     .flags = kReadOnly | kAllStripes | kCheap,
      .categories = kCatKeyspace,
      .since = "2.8.0",
      .complexity = "O(1) for every call, O(N) for a walk over N keys",
@@ -267,7 +268,7 @@ constexpr CommandRow kRows[] = {
     {.name = "keys",
      .handler = Keys,
      .arity = 2,
-     .flags = kReadOnly | kAllShards,
+     .flags = kReadOnly | kAllStripes,
      .categories = kCatKeyspace | kCatDangerous,
      .since = "1.0.0",
      .complexity = "O(N) where N is the number of keys in the database",
@@ -276,7 +277,7 @@ constexpr CommandRow kRows[] = {
     {.name = "randomkey",
      .handler = Randomkey,
      .arity = 1,
-     .flags = kReadOnly | kAllShards,
+     .flags = kReadOnly | kAllStripes,
      .categories = kCatKeyspace,
      .since = "1.0.0",
      .complexity = "O(1)",
@@ -286,6 +287,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ScanCommands() { return kRows; }
+std::span<const CommandSpec> ScanCommands() { return kScanCommands; }
 
 }  // namespace kiwi::commands

@@ -12,8 +12,8 @@
 
 #include "base/numbers.h"
 #include "commands/core/args.h"
-#include "commands/types/effects.h"
 #include "commands/core/large_reply.h"
+#include "commands/types/effects.h"
 #include "commands/types/member_table.h"
 #include "keyspace/types/element_cursor.h"
 #include "keyspace/types/hash_value.h"
@@ -25,8 +25,8 @@ namespace {
 
 using keyspace::Db;
 using keyspace::Element;
+using keyspace::ElementCursor;
 using keyspace::ElementRange;
-using keyspace::ElementWalk;
 using keyspace::HashReader;
 using keyspace::kStringBytesMax;
 using keyspace::ListWriter;
@@ -261,8 +261,8 @@ void ReplyValues(Context& ctx, std::span<const Item> items, std::vector<Pattern>
 }
 
 // Puts the result as a list in the place of whatever is under the key.
-void Store(Context& ctx, std::string_view key, std::span<const Item> items,
-           std::vector<Pattern> gets) {
+void StoreSorted(Context& ctx, std::string_view key, std::span<const Item> items,
+                 std::vector<Pattern> gets) {
   std::vector<std::string> values;
   int64_t bytes = 0;
   const auto add = [&](std::string_view value) {
@@ -287,15 +287,16 @@ void Store(Context& ctx, std::string_view key, std::span<const Item> items,
 
 // Sorts behind the locks what needs no other key.
 void LeaveSort(Context& ctx, const Object& object, Sorter sorter) {
-  if (!ctx.rest->Accepts()) return;
-  ElementWalk held = HoldElements(ctx.keyspace, object, sorter.source());
-  ctx.rest->Add(ctx.reply, object.memory_bytes(),
-                [held = std::move(held), sorter = std::move(sorter)](ReplyWriter& reply) mutable {
-                  held.for_each([&](const Element& each) { sorter.Add(each.text, nullptr); });
-                  std::span<const Item> items;
-                  if (sorter.Finish(reply, &items)) ReplyElements(reply, items);
-                  return true;
-                });
+  if (!ctx.deferred->Accepts()) return;
+  ElementCursor held = HoldElements(ctx.keyspace, object, sorter.source());
+  ctx.deferred->Add(
+      ctx.reply, object.memory_bytes(),
+      [held = std::move(held), sorter = std::move(sorter)](ReplyWriter& reply) mutable {
+        held.for_each([&](const Element& each) { sorter.Add(each.text, nullptr); });
+        std::span<const Item> items;
+        if (sorter.Finish(reply, &items)) ReplyElements(reply, items);
+        return true;
+      });
 }
 
 template <bool kMayStore>
@@ -306,12 +307,12 @@ void Sort(Context& ctx) {
   const std::string_view target =
       args.target == 0 ? "" : ctx.args[static_cast<size_t>(args.target)];
   if (object == nullptr) {
-    return args.target == 0 ? ctx.reply.Array(0) : Store(ctx, target, {}, {});
+    return args.target == 0 ? ctx.reply.Array(0) : StoreSorted(ctx, target, {}, {});
   }
   if (!HasElements(*object)) return ctx.reply.Error(kWrongType);
   Sorter sorter(std::move(args), *object, ctx.script != nullptr);
   const ElementRange source = sorter.source();
-  if (ctx.rest != nullptr && source.end - source.begin > kMaxStepsAtOnce &&
+  if (ctx.deferred != nullptr && source.end - source.begin > kMaxStepsAtOnce &&
       !sorter.args().reads_unnamed() && sorter.args().gets.empty()) {
     return LeaveSort(ctx, *object, std::move(sorter));
   }
@@ -320,12 +321,12 @@ void Sort(Context& ctx) {
   });
   std::span<const Item> items;
   if (!sorter.Finish(ctx.reply, &items)) return;
-  if (sorter.args().target != 0) return Store(ctx, target, items, sorter.args().gets);
+  if (sorter.args().target != 0) return StoreSorted(ctx, target, items, sorter.args().gets);
   if (sorter.args().gets.empty()) return ReplyElements(ctx.reply, items);
   ReplyValues(ctx, items, sorter.args().gets);
 }
 
-// --- the rows ---
+// --- the specs ---
 
 bool FindSortKeys(Args args, std::vector<int>* positions) {
   const SortArgs sort = ParseSortArgs(args, /*may_store=*/true);
@@ -369,7 +370,7 @@ constexpr uint32_t kCategories = kCatSet | kCatSortedSet | kCatList | kCatDanger
 constexpr std::string_view kCost =
     "O(N+M*log(M)) where N is the number of elements and M that of the returned ones";
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kSortCommands[] = {
     {.name = "sort",
      .handler = Sort<true>,
      .arity = -2,
@@ -399,6 +400,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> SortCommands() { return kRows; }
+std::span<const CommandSpec> SortCommands() { return kSortCommands; }
 
 }  // namespace kiwi::commands

@@ -77,16 +77,16 @@ void RunWithUploads(Context& ctx) {
   CallHandler(ctx.keyspace, *call.command,
               {.args = args,
                .db = ctx.db.index(),
-               .moment = ctx.db.moment(),
+               .access = ctx.db.access(),
                .seed = ctx.seed,
-               .client_id = ctx.db.moment().cause->client_id,
-               .rest = ctx.rest},
+               .client_id = ctx.db.access().cause->client_id,
+               .deferred = ctx.deferred},
               ctx.reply);
 }
 
 constexpr uint32_t kFlags = kWrite | kInternal;
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kUploadCommands[] = {
     {.name = kUploadCommand,
      .handler = AddPiece,
      .arity = 5,
@@ -119,12 +119,12 @@ constexpr CommandRow kRows[] = {
 }  // namespace
 
 bool TakesUploads(const Command& command) {
-  return command.Is(kWrite) && command.row->handler != nullptr &&
-         command.row->find_keys == nullptr && command.row->keys.first > 0 &&
-         !command.Is(kInternal | kAllShards | kScript | kBlocking | kWritesIfStored) &&
+  return command.Is(kWrite) && command.spec->handler != nullptr &&
+         command.spec->find_keys == nullptr && command.spec->keys.first > 0 &&
+         !command.Is(kInternal | kAllStripes | kScript | kBlocking | kWritesIfStored) &&
          !command.Is(Special::kMigrate);
 }
 
-std::span<const CommandRow> UploadCommands() { return kRows; }
+std::span<const CommandSpec> UploadCommands() { return kUploadCommands; }
 
 }  // namespace kiwi::commands

@@ -7,10 +7,10 @@
 #include "base/glob.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
+#include "commands/core/help.h"
 #include "commands/keys/dump_coding.h"
 #include "commands/keys/dump_format.h"
 #include "commands/types/effects.h"
-#include "commands/core/help.h"
 #include "keyspace/scripts.h"
 #include "script/pool.h"
 #include "script/watch.h"
@@ -66,7 +66,7 @@ bool HasLibrary(const std::vector<LibraryRef>& libraries, std::string_view name)
                      [&](const LibraryRef& library) { return library->name == name; });
 }
 
-void Load(Context& ctx) {
+void FunctionLoad(Context& ctx) {
   bool replace = false;
   for (const std::string_view option : ctx.args.subspan(2, ctx.args.size() - 3)) {
     if (!EqualsIgnoreCase(option, "replace")) {
@@ -100,7 +100,7 @@ void Delete(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void Flush(Context& ctx) {
+void FunctionFlush(Context& ctx) {
   if (ctx.args.size() > 3) return ReplySubcommandError(ctx, "FUNCTION");
   if (ctx.args.size() == 3 && !EqualsIgnoreCase(ctx.args[2], "async") &&
       !EqualsIgnoreCase(ctx.args[2], "sync")) {
@@ -247,12 +247,12 @@ void Stats(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(functions));
 }
 
-void Kill(Context& ctx) {
+void FunctionKill(Context& ctx) {
   const std::string error = script::ScriptWatch::Kill(/*functions=*/true);
   error.empty() ? ctx.reply.Ok() : ctx.reply.Error(error);
 }
 
-void Help(Context& ctx) {
+void FunctionHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "LOAD [REPLACE] <FUNCTION CODE>",
       "    Store a library of functions.",
@@ -277,9 +277,9 @@ void Help(Context& ctx) {
 
 constexpr std::string_view kToAllShards = "request_policy:all_shards response_policy:all_succeeded";
 
-constexpr CommandRow MakeRow(std::string_view name, Handler handler, int arity, uint32_t flags,
-                             std::string_view complexity, std::string_view summary,
-                             std::string_view tips) {
+constexpr CommandSpec FunctionSpec(std::string_view name, Handler handler, int arity,
+                                   uint32_t flags, std::string_view complexity,
+                                   std::string_view summary, std::string_view tips) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -294,41 +294,41 @@ constexpr CommandRow MakeRow(std::string_view name, Handler handler, int arity, 
 
 constexpr std::string_view kPerFunction = "O(N) where N is the number of functions";
 
-constexpr CommandRow kSubcommands[] = {
-    MakeRow("delete", Delete, 3, kWrite | kNoScript, "O(1)", "Removes a library of functions.",
-            kToAllShards)
+constexpr CommandSpec kFunctionSubcommands[] = {
+    FunctionSpec("delete", Delete, 3, kWrite | kNoScript, "O(1)", "Removes a library of functions.",
+                 kToAllShards)
         .WithEffect(effects::Functions),
-    MakeRow("dump", Dump, 2, kNoScript | kReadsKeyspace, kPerFunction,
-            "Answers all libraries as one payload.", {}),
-    MakeRow("flush", Flush, -2, kWrite | kNoScript, kPerFunction,
-            "Removes all libraries of functions.", kToAllShards)
+    FunctionSpec("dump", Dump, 2, kNoScript | kReadsKeyspace, kPerFunction,
+                 "Answers all libraries as one payload.", {}),
+    FunctionSpec("flush", FunctionFlush, -2, kWrite | kNoScript, kPerFunction,
+                 "Removes all libraries of functions.", kToAllShards)
         .WithEffect(effects::Functions),
-    MakeRow("help", Help, 2, kLoading | kStale, "O(1)", kHelpSummary, {}),
+    FunctionSpec("help", FunctionHelp, 2, kLoading | kStale, "O(1)", kHelpSummary, {}),
     // All workers may be busy with functions.
-    MakeRow("kill", Kill, 2, kNoScript | kAllowBusy | kCheap, "O(1)",
-            "Ends the function that runs.",
-            "request_policy:all_shards response_policy:one_succeeded"),
-    MakeRow("list", List, -2, kNoScript | kReadsKeyspace, kPerFunction,
-            "Lists the libraries of functions.", "nondeterministic_output_order"),
-    MakeRow("load", Load, -3, kWrite | kDenyOom | kNoScript, "O(1)",
-            "Stores a library of functions.", kToAllShards)
+    FunctionSpec("kill", FunctionKill, 2, kNoScript | kAllowBusy | kCheap, "O(1)",
+                 "Ends the function that runs.",
+                 "request_policy:all_shards response_policy:one_succeeded"),
+    FunctionSpec("list", List, -2, kNoScript | kReadsKeyspace, kPerFunction,
+                 "Lists the libraries of functions.", "nondeterministic_output_order"),
+    FunctionSpec("load", FunctionLoad, -3, kWrite | kDenyOom | kNoScript, "O(1)",
+                 "Stores a library of functions.", kToAllShards)
         .WithEffect(effects::Functions),
-    MakeRow("restore", Restore, -3, kWrite | kDenyOom | kNoScript, kPerFunction,
-            "Stores the libraries of a payload.", kToAllShards)
+    FunctionSpec("restore", Restore, -3, kWrite | kDenyOom | kNoScript, kPerFunction,
+                 "Stores the libraries of a payload.", kToAllShards)
         .WithEffect(effects::Functions),
-    MakeRow("stats", Stats, 2, kNoScript | kAllowBusy | kCheap, "O(1)",
-            "Answers which function runs and which engines there are.",
-            "nondeterministic_output request_policy:all_shards response_policy:special"),
+    FunctionSpec("stats", Stats, 2, kNoScript | kAllowBusy | kCheap, "O(1)",
+                 "Answers which function runs and which engines there are.",
+                 "nondeterministic_output request_policy:all_shards response_policy:special"),
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kFunctionCommands[] = {
     {.name = "function",
      .arity = -2,
      .group = Group::kScripting,
      .since = "7.0.0",
      .complexity = "Depends on subcommand.",
      .summary = "Manages libraries of functions.",
-     .subcommands = kSubcommands},
+     .subcommands = kFunctionSubcommands},
 };
 
 }  // namespace
@@ -343,6 +343,6 @@ std::string DumpFunctions(keyspace::Keyspace& keyspace) {
   return payload;
 }
 
-std::span<const CommandRow> FunctionCommands() { return kRows; }
+std::span<const CommandSpec> FunctionCommands() { return kFunctionCommands; }
 
 }  // namespace kiwi::commands

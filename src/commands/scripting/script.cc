@@ -12,7 +12,7 @@
 namespace kiwi::commands {
 namespace {
 
-void Load(Context& ctx) {
+void ScriptLoad(Context& ctx) {
   const std::string_view text = ctx.args[2];
   uint32_t flags = 0;
   if (const std::string error = script::ParseScriptHead(text, &flags); !error.empty()) {
@@ -37,7 +37,7 @@ void Exists(Context& ctx) {
   }
 }
 
-void Flush(Context& ctx) {
+void ScriptFlush(Context& ctx) {
   const bool ok =
       ctx.args.size() == 2 || (ctx.args.size() == 3 && (EqualsIgnoreCase(ctx.args[2], "async") ||
                                                         EqualsIgnoreCase(ctx.args[2], "sync")));
@@ -46,7 +46,7 @@ void Flush(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void Kill(Context& ctx) {
+void ScriptKill(Context& ctx) {
   const std::string error = script::ScriptWatch::Kill(/*functions=*/false);
   error.empty() ? ctx.reply.Ok() : ctx.reply.Error(error);
 }
@@ -61,7 +61,7 @@ void Debug(Context& ctx) {
   ctx.reply.Error("ERR Use SCRIPT DEBUG YES/SYNC/NO");
 }
 
-void Help(Context& ctx) {
+void ScriptHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "DEBUG (YES|SYNC|NO)",
       "    Kiwi has no debugger for scripts.",
@@ -77,7 +77,7 @@ void Help(Context& ctx) {
   ReplyHelp(ctx, "SCRIPT", kLines);
 }
 
-constexpr CommandRow kSubcommands[] = {
+constexpr CommandSpec kScriptSubcommands[] = {
     {.name = "debug",
      .handler = Debug,
      .arity = 3,
@@ -98,7 +98,7 @@ constexpr CommandRow kSubcommands[] = {
      .summary = "Answers whether scripts are stored.",
      .tips = "request_policy:all_shards response_policy:agg_logical_and"},
     {.name = "flush",
-     .handler = Flush,
+     .handler = ScriptFlush,
      .arity = -2,
      .flags = kNoScript | kLogged,
      .group = Group::kScripting,
@@ -108,7 +108,7 @@ constexpr CommandRow kSubcommands[] = {
      .summary = "Removes all stored scripts.",
      .tips = "request_policy:all_nodes response_policy:all_succeeded"},
     {.name = "help",
-     .handler = Help,
+     .handler = ScriptHelp,
      .arity = 2,
      .flags = kLoading | kStale,
      .group = Group::kScripting,
@@ -117,7 +117,7 @@ constexpr CommandRow kSubcommands[] = {
      .complexity = "O(1)",
      .summary = kHelpSummary},
     {.name = "kill",
-     .handler = Kill,
+     .handler = ScriptKill,
      .arity = 2,
      .flags = kNoScript | kAllowBusy | kCheap,  // all workers may be busy with scripts
      .group = Group::kScripting,
@@ -127,7 +127,7 @@ constexpr CommandRow kSubcommands[] = {
      .summary = "Ends the script that runs.",
      .tips = "request_policy:all_shards response_policy:one_succeeded"},
     {.name = "load",
-     .handler = Load,
+     .handler = ScriptLoad,
      .arity = 3,
      .flags = kNoScript | kStale | kLogged,
      .group = Group::kScripting,
@@ -138,18 +138,18 @@ constexpr CommandRow kSubcommands[] = {
      .tips = "request_policy:all_nodes response_policy:all_succeeded"},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kScriptCommands[] = {
     {.name = "script",
      .arity = -2,
      .group = Group::kScripting,
      .since = "2.6.0",
      .complexity = "Depends on subcommand.",
      .summary = "Manages stored scripts.",
-     .subcommands = kSubcommands},
+     .subcommands = kScriptSubcommands},
 };
 
 }  // namespace
 
-std::span<const CommandRow> ScriptCommands() { return kRows; }
+std::span<const CommandSpec> ScriptCommands() { return kScriptCommands; }
 
 }  // namespace kiwi::commands

@@ -185,12 +185,13 @@ void RunScript(Context& ctx) {
   const bool out_of_memory =
       logged ? name.out_of_memory : ctx.script != nullptr && ctx.script->out_of_memory;
   script::WatchedCall watched(target.name, ctx.args, function, /*killable=*/!applied);
-  const AclUserRef logged_user =
-      name.user.empty() ? nullptr : UserInRecords(ctx.keyspace.records(), name.user);
+  const acl::AclUserRef logged_user =
+      name.user.empty() ? nullptr : acl::UserInRecords(ctx.keyspace.records(), name.user);
   if (!name.user.empty() && logged_user == nullptr) {
     return ctx.reply.Error("NOPERM The user who called the script was deleted");
   }
-  const AclUser* const user = ctx.session != nullptr ? &ctx.session->user() : logged_user.get();
+  const acl::AclUser* const user =
+      ctx.session != nullptr ? &ctx.session->user() : logged_user.get();
   ScriptHost host(ctx, target,
                   {.may_write = applied,
                    .read_only = read_only_command || no_writes,
@@ -240,11 +241,11 @@ constexpr KeySpec kShaReadKeys[] = {{.flags = kReadUse, .begin = 2, .last = -1, 
 
 // kCheap: a net loop may begin it, with a small budget.
 constexpr uint32_t kFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys | kMovableKeys |
-                            kScript | kAllShards | kCheap;
+                            kScript | kAllStripes | kCheap;
 
-constexpr CommandRow MakeRow(std::string_view name, uint32_t flags, std::string_view since,
-                             std::string_view complexity, std::string_view summary,
-                             std::span<const KeySpec> keys) {
+constexpr CommandSpec ScriptCallSpec(std::string_view name, uint32_t flags, std::string_view since,
+                                     std::string_view complexity, std::string_view summary,
+                                     std::span<const KeySpec> keys) {
   return {.name = name,
           .handler = RunScript,
           .arity = -3,
@@ -261,21 +262,21 @@ constexpr CommandRow MakeRow(std::string_view name, uint32_t flags, std::string_
 constexpr std::string_view kScriptCost = "Depends on the script that is executed.";
 constexpr std::string_view kFunctionCost = "Depends on the function that is executed.";
 
-constexpr CommandRow kRows[] = {
-    MakeRow("eval", kLogged, "2.6.0", kScriptCost, "Runs a Lua script.", kKeys),
-    MakeRow("evalsha", kLogged, "2.6.0", kScriptCost, "Runs a stored Lua script by its SHA-1.",
-            kShaKeys),
-    MakeRow("eval_ro", kReadOnly, "7.0.0", kScriptCost, "Runs a Lua script that only reads.",
-            kReadKeys),
-    MakeRow("evalsha_ro", kReadOnly, "7.0.0", kScriptCost,
-            "Runs a stored Lua script that only reads, by its SHA-1.", kShaReadKeys),
-    MakeRow("fcall", kLogged, "7.0.0", kFunctionCost, "Calls a function.", kKeys),
-    MakeRow("fcall_ro", kReadOnly, "7.0.0", kFunctionCost, "Calls a function that only reads.",
-            kReadKeys),
+constexpr CommandSpec kEvalCommands[] = {
+    ScriptCallSpec("eval", kLogged, "2.6.0", kScriptCost, "Runs a Lua script.", kKeys),
+    ScriptCallSpec("evalsha", kLogged, "2.6.0", kScriptCost,
+                   "Runs a stored Lua script by its SHA-1.", kShaKeys),
+    ScriptCallSpec("eval_ro", kReadOnly, "7.0.0", kScriptCost, "Runs a Lua script that only reads.",
+                   kReadKeys),
+    ScriptCallSpec("evalsha_ro", kReadOnly, "7.0.0", kScriptCost,
+                   "Runs a stored Lua script that only reads, by its SHA-1.", kShaReadKeys),
+    ScriptCallSpec("fcall", kLogged, "7.0.0", kFunctionCost, "Calls a function.", kKeys),
+    ScriptCallSpec("fcall_ro", kReadOnly, "7.0.0", kFunctionCost,
+                   "Calls a function that only reads.", kReadKeys),
     {.name = kLoggedScript,
      .handler = RunScript,
      .arity = -3,
-     .flags = kWrite | kInternal | kScript | kAllShards,
+     .flags = kWrite | kInternal | kScript | kAllStripes,
      .group = Group::kScripting,
      .since = "7.0.0",
      .complexity = kScriptCost,
@@ -297,15 +298,15 @@ ScriptTarget FindScript(Args args, ScriptStore& scripts) {
   return {};
 }
 
-keyspace::ShardSet NamedShards(Args args) {
-  keyspace::ShardSet shards;
+keyspace::StripeSet NamedStripes(Args args) {
+  keyspace::StripeSet stripes;
   std::vector<int> positions;
   (void)FindScriptKeys(args, &positions);
-  for (const int i : positions) shards.AddKey(args[static_cast<size_t>(i)]);
-  return shards;
+  for (const int i : positions) stripes.AddKey(args[static_cast<size_t>(i)]);
+  return stripes;
 }
 
-std::string LoggedScriptName(Args args, const ScriptTarget& target, const AclUser& user,
+std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::AclUser& user,
                              bool out_of_memory) {
   const Kind kind = KindOf(args[0]);
   const auto name = [&](LoggedKind logged, std::string_view body) {
@@ -329,6 +330,6 @@ std::string_view MemoryRefusal(const ScriptTarget& target, bool out_of_memory) {
   return "OOM command not allowed when used memory > 'maxmemory'.";
 }
 
-std::span<const CommandRow> EvalCommands() { return kRows; }
+std::span<const CommandSpec> EvalCommands() { return kEvalCommands; }
 
 }  // namespace kiwi::commands

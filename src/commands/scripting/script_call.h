@@ -39,24 +39,24 @@ struct ScriptRun {
   enum class End : uint8_t {
     kAnswered,
     kWrites,     // it must go to the log
-    kOtherKeys,  // it uses keys whose shards are not held
+    kOtherKeys,  // it uses keys whose stripes are not held
     kSlow,       // it needs more than the budget
   };
 
   const ScriptTarget& target;
-  keyspace::ShardSet held;
+  keyspace::StripeSet held;
   int64_t budget = 0;
   bool out_of_memory = false;  // what may add memory is refused
   End end = End::kAnswered;
   bool reads_keys = false;  // it has called a command that does
 };
 
-// The shards of the keys that the call names.
-keyspace::ShardSet NamedShards(Args args);
+// The stripes of the keys that the call names.
+keyspace::StripeSet NamedStripes(Args args);
 
 // The second argument of the form in the log; the first is kLoggedScript, and the others stay.
 // It names the user, if that one may not do everything.
-std::string LoggedScriptName(Args args, const ScriptTarget& target, const AclUser& user,
+std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::AclUser& user,
                              bool out_of_memory);
 
 // The error for calls that may not begin without free memory, or empty.

@@ -34,14 +34,14 @@ bool MustBeLogged(const Command& command) {
   return command.Is(kWrite) || command.Is(Special::kPublish);
 }
 
-std::string_view DeniedInScript(DeniedKind kind) {
+std::string_view DeniedInScript(acl::DeniedKind kind) {
   switch (kind) {
-    case DeniedKind::kNothing:
+    case acl::DeniedKind::kNothing:
       return {};
-    case DeniedKind::kKey:
+    case acl::DeniedKind::kKey:
       return "ERR The user executing the script can't access at least one of the keys mentioned in "
              "the command arguments";
-    case DeniedKind::kChannel:
+    case acl::DeniedKind::kChannel:
       return "ERR The user executing the script can't publish to the channel mentioned in the "
              "command";
     default:
@@ -70,10 +70,10 @@ void SleepForTest(Args args, protocol::ReplyWriter& reply) {
 }
 
 // As QueuedCommands::Shards: server commands may look at the whole keyspace.
-keyspace::ShardSet ShardsOf(const Command& command, Args args) {
-  keyspace::ShardSet shards = CommandTable::Shards(command, args);
-  if (!command.Is(kWrite | kReadOnly | kFast)) shards.AddAll();
-  return shards;
+keyspace::StripeSet StripesOf(const Command& command, Args args) {
+  keyspace::StripeSet stripes = CommandTable::Stripes(command, args);
+  if (!command.Is(kWrite | kReadOnly | kFast)) stripes.AddAll();
+  return stripes;
 }
 
 }  // namespace
@@ -87,11 +87,11 @@ std::string ScriptHost::Refusal(const Command& command, Args args) const {
     return "ERR Wrong number of args calling Redis command from script";
   }
   const bool allow_all = g_allow_all.load(std::memory_order_relaxed) && !command.Is(kScript);
-  if ((command.Is(kNoScript) && !allow_all) || command.row->handler == nullptr) {
+  if ((command.Is(kNoScript) && !allow_all) || command.spec->handler == nullptr) {
     return "ERR This Redis command is not allowed from script";
   }
   if (options_.user != nullptr) {
-    const Denied denied = options_.user->permissions.Check(command, args);
+    const acl::Denied denied = options_.user->permissions.Check(command, args);
     if (denied) return std::string(DeniedInScript(denied.kind));
   }
   if (command.Is(kBlocking) && AsksToBlock(args)) {
@@ -134,7 +134,7 @@ bool ScriptHost::Call(Args args, int resp_version, std::string* reply_bytes) noe
   if (options_.run != nullptr) {
     options_.run->reads_keys = options_.run->reads_keys || command->Is(kReadOnly);
     const uint64_t held = options_.run->held.bits();
-    if (held != ~uint64_t{0} && (ShardsOf(*command, args).bits() & ~held) != 0) {
+    if (held != ~uint64_t{0} && (StripesOf(*command, args).bits() & ~held) != 0) {
       return GiveUp(ScriptRun::End::kOtherKeys);
     }
   }
@@ -155,13 +155,13 @@ void ScriptHost::Run(const Command& command, Args args, protocol::ReplyWriter& r
   if (command.Is(Special::kTime)) return Time(reply);
   if (command.Is(Special::kPublish)) return Publish(command, args, reply);
   if (ctx_.server == nullptr && SleepsForTest(command, args)) return SleepForTest(args, reply);
-  const keyspace::Moment& moment = ctx_.db.moment();
+  const keyspace::AccessContext& access = ctx_.db.access();
   CallHandler(ctx_.keyspace, command,
               {.args = args,
                .db = db_,
-               .moment = moment,
+               .access = access,
                .seed = Random(ctx_.seed + ++calls_).Next(),
-               .client_id = moment.cause == nullptr ? 0 : moment.cause->client_id,
+               .client_id = access.cause == nullptr ? 0 : access.cause->client_id,
                .session = ctx_.session,
                .server = ctx_.server,
                .script = &inner_},
@@ -175,7 +175,7 @@ void ScriptHost::Publish(const Command& command, Args args, protocol::ReplyWrite
 }
 
 void ScriptHost::Select(Args args, protocol::ReplyWriter& reply) {
-  keyspace::Db db(ctx_.keyspace, db_, ctx_.db.moment());
+  keyspace::Db db(ctx_.keyspace, db_, ctx_.db.access());
   Context context{.args = args, .db = db, .keyspace = ctx_.keyspace, .reply = reply};
   int index = 0;
   if (!DbArg(context, args[1], &index)) return;
@@ -184,7 +184,7 @@ void ScriptHost::Select(Args args, protocol::ReplyWriter& reply) {
 }
 
 void ScriptHost::Time(protocol::ReplyWriter& reply) {
-  if (unix_ms_ == 0) unix_ms_ = ctx_.db.moment().ToUnixMs(ctx_.db.display_ms());
+  if (unix_ms_ == 0) unix_ms_ = ctx_.db.access().ToUnixMs(ctx_.db.display_ms());
   reply.Array(2);
   reply.BulkInteger(unix_ms_ / 1000);
   reply.BulkInteger(unix_ms_ % 1000 * 1000);

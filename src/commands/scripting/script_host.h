@@ -28,11 +28,11 @@ struct ScriptCommand {
 class ScriptHost final : public script::Host {
  public:
   struct Options {
-    bool may_write = false;         // it is applied; else its first write ends the run
-    bool read_only = false;         // writes are errors
-    bool out_of_memory = false;     // so are commands that may add memory
-    const AclUser* user = nullptr;  // who calls the script; null: may do everything
-    ScriptRun* run = nullptr;       // of a read, whose shards may not be enough; null: all are held
+    bool may_write = false;              // it is applied; else its first write ends the run
+    bool read_only = false;              // writes are errors
+    bool out_of_memory = false;          // so are commands that may add memory
+    const acl::AclUser* user = nullptr;  // who calls the script; null: may do everything
+    ScriptRun* run = nullptr;  // of a read, whose stripes may not be enough; null: all are held
   };
   ScriptHost(Context& ctx, const ScriptTarget& target, const Options& options,
              script::WatchedCall& watched)

@@ -6,9 +6,9 @@
 #include "base/numbers.h"
 #include "base/trace.h"
 #include "commands/core/args.h"
+#include "commands/core/help.h"
 #include "commands/session/client_commands.h"
 #include "commands/views/client_info.h"
-#include "commands/core/help.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
 
@@ -176,7 +176,7 @@ void Unblock(Context& ctx) {
   ctx.reply.Integer(unblocked ? 1 : 0);
 }
 
-void Help(Context& ctx) {
+void ClientHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "CONSISTENCY [LINEARIZABLE | BOUNDED <max-staleness-ms> | ANY]",
       "    Set the consistency of reads on this connection; without a level, return it.",
@@ -231,10 +231,10 @@ void Help(Context& ctx) {
 constexpr uint32_t kOwn = kNoScript | kLoading | kStale;
 constexpr uint32_t kOperator = kOwn | kAdmin;
 
-constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint32_t flags,
-                         std::string_view since, std::string_view complexity,
-                         std::string_view summary, std::string_view tips = {},
-                         Special special = Special::kNone) {
+constexpr CommandSpec ClientSpec(std::string_view name, Handler handler, int arity, uint32_t flags,
+                                 std::string_view since, std::string_view complexity,
+                                 std::string_view summary, std::string_view tips = {},
+                                 Special special = Special::kNone) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -250,58 +250,61 @@ constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint
 
 constexpr std::string_view kOneForEach = "O(N) where N is the number of connections";
 
-constexpr CommandRow kSubcommands[] = {
-    Row("caching", ClientCaching, 3, kOwn | kCheap, "6.0.0", "O(1)",
-        "Chooses whether the keys of the next command are tracked."),
-    Row("consistency", Consistency, -2, kOwn | kCheap, "7.0.0", "O(1)",
+constexpr CommandSpec kClientSubcommands[] = {
+    ClientSpec("caching", ClientCaching, 3, kOwn | kCheap, "6.0.0", "O(1)",
+               "Chooses whether the keys of the next command are tracked."),
+    ClientSpec(
+        "consistency", Consistency, -2, kOwn | kCheap, "7.0.0", "O(1)",
         "Shows or sets what the connection's reads must see of what was acknowledged before them."),
-    Row("getname", GetName, 2, kOwn | kCheap, "2.6.9", "O(1)",
-        "Answers the name of the connection."),
-    Row("getredir", ClientGetRedir, 2, kOwn | kCheap, "6.0.0", "O(1)",
-        "Answers where the connection's tracking messages go."),
-    Row("help", Help, 2, kLoading | kStale, "5.0.0", "O(1)", kHelpSummary),
-    Row("id", Id, 2, kOwn | kCheap, "5.0.0", "O(1)", "Answers the id of the connection."),
-    Row("info", Info, 2, kOwn, "6.2.0", "O(1)", "Answers the connection's line of CLIENT LIST.",
-        "nondeterministic_output"),
-    Row("kill", ClientKill, -3, kOperator, "2.4.0", kOneForEach, "Closes connections."),
-    Row("list", ClientList, -2, kOperator, "2.4.0", kOneForEach, "Lists the connections.",
-        "nondeterministic_output"),
-    Row("no-evict", Switch<&SessionView::SetNoEvict>, 3, kOperator | kCheap, "7.0.0", "O(1)",
-        "Spares the connection when clients are evicted."),
-    Row("no-touch", Switch<&SessionView::SetNoTouch>, 3, kOwn | kCheap, "7.2.0", "O(1)",
-        "Keeps the connection's reads from counting as accesses to keys."),
-    Row("pause", Pause, -3, kOperator, "2.9.50", "O(1)", "Holds back clients for a time."),
-    Row("priority", Priority, -2, kOwn | kCheap, "7.0.0", "O(1)",
-        "Shows or sets the priority of what follows on the connection.", {}, Special::kEndsBatch),
-    Row("reply", Reply, 3, kOwn | kCheap, "3.2.0", "O(1)",
-        "Chooses whether the connection's commands are answered."),
-    Row("setinfo", SetInfo, 4, kOwn | kCheap, "7.2.0", "O(1)",
-        "Notes the name or version of the client library."),
-    Row("setname", SetName, 3, kOwn | kCheap, "2.6.9", "O(1)", "Gives the connection a name."),
-    Row("trace", Trace, -2, kOwn | kCheap, "7.0.0", "O(1)",
-        "Shows or sets the id that marks log lines about the connection's next requests.", {},
-        Special::kEndsBatch),
-    Row("tracking", ClientTracking, -3, kOwn, "6.0.0", "O(1)",
-        "Tells the connection, or another one, of changes to keys that it has read."),
-    Row("trackinginfo", ClientTrackingInfo, 2, kOwn | kCheap, "6.2.0", "O(1)",
-        "Answers the state of tracking on the connection."),
-    Row("unblock", Unblock, -3, kOperator, "5.0.0", "O(1)",
-        "Wakes a connection out of a blocking command."),
-    Row("unpause", Unpause, 2, kOperator, "6.2.0", "O(1)", "Ends a CLIENT PAUSE."),
+    ClientSpec("getname", GetName, 2, kOwn | kCheap, "2.6.9", "O(1)",
+               "Answers the name of the connection."),
+    ClientSpec("getredir", ClientGetRedir, 2, kOwn | kCheap, "6.0.0", "O(1)",
+               "Answers where the connection's tracking messages go."),
+    ClientSpec("help", ClientHelp, 2, kLoading | kStale, "5.0.0", "O(1)", kHelpSummary),
+    ClientSpec("id", Id, 2, kOwn | kCheap, "5.0.0", "O(1)", "Answers the id of the connection."),
+    ClientSpec("info", Info, 2, kOwn, "6.2.0", "O(1)",
+               "Answers the connection's line of CLIENT LIST.", "nondeterministic_output"),
+    ClientSpec("kill", ClientKill, -3, kOperator, "2.4.0", kOneForEach, "Closes connections."),
+    ClientSpec("list", ClientList, -2, kOperator, "2.4.0", kOneForEach, "Lists the connections.",
+               "nondeterministic_output"),
+    ClientSpec("no-evict", Switch<&SessionView::SetNoEvict>, 3, kOperator | kCheap, "7.0.0", "O(1)",
+               "Spares the connection when clients are evicted."),
+    ClientSpec("no-touch", Switch<&SessionView::SetNoTouch>, 3, kOwn | kCheap, "7.2.0", "O(1)",
+               "Keeps the connection's reads from counting as accesses to keys."),
+    ClientSpec("pause", Pause, -3, kOperator, "2.9.50", "O(1)", "Holds back clients for a time."),
+    ClientSpec("priority", Priority, -2, kOwn | kCheap, "7.0.0", "O(1)",
+               "Shows or sets the priority of what follows on the connection.", {},
+               Special::kEndsBatch),
+    ClientSpec("reply", Reply, 3, kOwn | kCheap, "3.2.0", "O(1)",
+               "Chooses whether the connection's commands are answered."),
+    ClientSpec("setinfo", SetInfo, 4, kOwn | kCheap, "7.2.0", "O(1)",
+               "Notes the name or version of the client library."),
+    ClientSpec("setname", SetName, 3, kOwn | kCheap, "2.6.9", "O(1)",
+               "Gives the connection a name."),
+    ClientSpec("trace", Trace, -2, kOwn | kCheap, "7.0.0", "O(1)",
+               "Shows or sets the id that marks log lines about the connection's next requests.",
+               {}, Special::kEndsBatch),
+    ClientSpec("tracking", ClientTracking, -3, kOwn, "6.0.0", "O(1)",
+               "Tells the connection, or another one, of changes to keys that it has read."),
+    ClientSpec("trackinginfo", ClientTrackingInfo, 2, kOwn | kCheap, "6.2.0", "O(1)",
+               "Answers the state of tracking on the connection."),
+    ClientSpec("unblock", Unblock, -3, kOperator, "5.0.0", "O(1)",
+               "Wakes a connection out of a blocking command."),
+    ClientSpec("unpause", Unpause, 2, kOperator, "6.2.0", "O(1)", "Ends a CLIENT PAUSE."),
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kClientCommands[] = {
     {.name = "client",
      .arity = -2,
      .group = Group::kConnection,
      .since = "2.4.0",
      .complexity = "Depends on subcommand.",
      .summary = "Shows and changes what the server knows of connections.",
-     .subcommands = kSubcommands},
+     .subcommands = kClientSubcommands},
 };
 
 }  // namespace
 
-std::span<const CommandRow> ClientCommands() { return kRows; }
+std::span<const CommandSpec> ClientCommands() { return kClientCommands; }
 
 }  // namespace kiwi::commands

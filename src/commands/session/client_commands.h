@@ -1,8 +1,8 @@
-// Handlers that the CLIENT rows (client.cc) share with a file of their own.
+// Handlers that the CLIENT specs (client.cc) share with a file of their own.
 #pragma once
 
-#include "commands/views/client_info.h"
 #include "commands/core/command.h"
+#include "commands/views/client_info.h"
 
 namespace kiwi::commands {
 

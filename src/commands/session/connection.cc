@@ -4,14 +4,14 @@
 
 #include "base/numbers.h"
 #include "commands/core/args.h"
+#include "commands/core/command.h"
+#include "commands/core/redact.h"
+#include "commands/core/version.h"
 #include "commands/session/client_commands.h"
 #include "commands/views/client_info.h"
-#include "commands/core/command.h"
 #include "commands/views/pubsub_view.h"
-#include "commands/core/redact.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
-#include "commands/core/version.h"
 
 namespace kiwi::commands {
 namespace {
@@ -60,17 +60,17 @@ void Reset(Context& ctx) {
 
 // Logs the connection in, or writes the error and notes it in ACL LOG.
 bool LogIn(Context& ctx, std::string_view name, std::string_view password) {
-  AclUsers& users = ctx.server->users();
-  if (AclUserRef user = users.Authenticate(name, password); user != nullptr) {
+  acl::AclUsers& users = ctx.server->users();
+  if (acl::AclUserRef user = users.Authenticate(name, password); user != nullptr) {
     ctx.session->LogIn(std::move(user));
     return true;
   }
-  users.log().Add(
-      {.denied = {.kind = DeniedKind::kAuth, .object = std::string(ctx.args[0])},
-       .context = ctx.session->in_transaction() ? AclContext::kMulti : AclContext::kTopLevel,
-       .user = std::string(name),
-       .unix_ms = ctx.server->clock().WallMs(),
-       .client_info = FormatClientInfo(DescribeSelf(*ctx.session))});
+  users.log().Add({.denied = {.kind = acl::DeniedKind::kAuth, .object = std::string(ctx.args[0])},
+                   .context = ctx.session->in_transaction() ? acl::AclContext::kMulti
+                                                            : acl::AclContext::kTopLevel,
+                   .user = std::string(name),
+                   .unix_ms = ctx.server->clock().WallMs(),
+                   .client_info = FormatClientInfo(DescribeSelf(*ctx.session))});
   ctx.reply.Error(kWrongPassword);
   return false;
 }
@@ -83,7 +83,7 @@ void Auth(Context& ctx) {
         "ERR AUTH <password> called without any password configured for the default user. Are you "
         "sure your configuration is correct?");
   }
-  if (LogIn(ctx, named ? ctx.args[1] : kDefaultUser, ctx.args.back())) ctx.reply.Ok();
+  if (LogIn(ctx, named ? ctx.args[1] : acl::kDefaultUser, ctx.args.back())) ctx.reply.Ok();
 }
 
 void ReplyHello(Context& ctx) {
@@ -153,7 +153,7 @@ void Hello(Context& ctx) {
 constexpr uint32_t kAnyState = kNoScript | kLoading | kStale | kFast | kNoAuth | kAllowBusy;
 constexpr uint32_t kEnds = kAnyState | kWhileSubscribed;
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kConnectionCommands[] = {
     {.name = "auth",
      .handler = Auth,
      .arity = -2,
@@ -228,6 +228,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ConnectionCommands() { return kRows; }
+std::span<const CommandSpec> ConnectionCommands() { return kConnectionCommands; }
 
 }  // namespace kiwi::commands

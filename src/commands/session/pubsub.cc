@@ -95,7 +95,7 @@ void NumPat(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(patterns));
 }
 
-void Help(Context& ctx) {
+void PubsubHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "CHANNELS [<pattern>]",
       "    Return the currently active channels matching a <pattern> (default: '*').",
@@ -123,7 +123,7 @@ constexpr uint32_t kListens = kPubsub | kNoScript | kLoading | kStale | kCheap |
 constexpr uint32_t kPublishes = kPubsub | kLoading | kStale | kFast | kMayReplicate;
 constexpr uint32_t kLooks = kPubsub | kLoading | kStale;
 
-constexpr CommandRow kPubsubRows[] = {
+constexpr CommandSpec kPubsubSubcommands[] = {
     {.name = "channels",
      .handler = Channels<Kind::kChannel>,
      .arity = -2,
@@ -134,7 +134,7 @@ constexpr CommandRow kPubsubRows[] = {
                    "pattern matching (relatively short channels and patterns)",
      .summary = "Lists the channels that have subscribers."},
     {.name = "help",
-     .handler = Help,
+     .handler = PubsubHelp,
      .arity = 2,
      .flags = kLoading | kStale,
      .group = Group::kPubsub,
@@ -177,7 +177,7 @@ constexpr CommandRow kPubsubRows[] = {
      .summary = "Counts the subscribers of shard channels."},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kPubsubCommands[] = {
     {.name = "subscribe",
      .handler = Subscribe<Kind::kChannel>,
      .arity = -2,
@@ -270,7 +270,7 @@ constexpr CommandRow kRows[] = {
      .since = "2.8.0",
      .complexity = "Depends on subcommand.",
      .summary = "A container for commands about channels.",
-     .subcommands = kPubsubRows},
+     .subcommands = kPubsubSubcommands},
     {.name = "monitor",
      .handler = Monitor,
      .arity = 1,
@@ -282,6 +282,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> PubsubCommands() { return kRows; }
+std::span<const CommandSpec> PubsubCommands() { return kPubsubCommands; }
 
 }  // namespace kiwi::commands

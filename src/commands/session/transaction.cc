@@ -1,15 +1,15 @@
-// The rows of the transaction commands. The session runs them: they are about what it queues.
+// The specs of the transaction commands. The session runs them: they are about what it queues.
 #include "commands/core/command.h"
 
 namespace kiwi::commands {
 namespace {
 
-constexpr uint32_t kAnyState = kNoScript | kLoading | kStale | kTransaction;
+constexpr uint32_t kTransactionFlags = kNoScript | kLoading | kStale | kTransaction;
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kTransactionCommands[] = {
     {.name = "multi",
      .arity = 1,
-     .flags = kAnyState | kFast | kAllowBusy,
+     .flags = kTransactionFlags | kFast | kAllowBusy,
      .group = Group::kTransactions,
      .categories = kCatTransaction,
      .since = "1.2.0",
@@ -18,7 +18,7 @@ constexpr CommandRow kRows[] = {
      .special = Special::kMulti},
     {.name = "exec",
      .arity = 1,
-     .flags = kAnyState | kSkipSlowlog,
+     .flags = kTransactionFlags | kSkipSlowlog,
      .group = Group::kTransactions,
      .categories = kCatTransaction,
      .since = "1.2.0",
@@ -27,7 +27,7 @@ constexpr CommandRow kRows[] = {
      .special = Special::kExec},
     {.name = "discard",
      .arity = 1,
-     .flags = kAnyState | kFast | kAllowBusy,
+     .flags = kTransactionFlags | kFast | kAllowBusy,
      .group = Group::kTransactions,
      .categories = kCatTransaction,
      .since = "2.0.0",
@@ -36,7 +36,7 @@ constexpr CommandRow kRows[] = {
      .special = Special::kDiscard},
     {.name = "watch",
      .arity = -2,
-     .flags = kAnyState | kFast | kAllowBusy,
+     .flags = kTransactionFlags | kFast | kAllowBusy,
      .keys = {1, -1, 1},
      .group = Group::kTransactions,
      .categories = kCatTransaction,
@@ -47,7 +47,7 @@ constexpr CommandRow kRows[] = {
      .special = Special::kWatch},
     {.name = "unwatch",
      .arity = 1,
-     .flags = kAnyState | kFast | kAllowBusy,
+     .flags = kTransactionFlags | kFast | kAllowBusy,
      .group = Group::kTransactions,
      .categories = kCatTransaction,
      .since = "2.2.0",
@@ -58,6 +58,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> TransactionCommands() { return kRows; }
+std::span<const CommandSpec> TransactionCommands() { return kTransactionCommands; }
 
 }  // namespace kiwi::commands

@@ -3,8 +3,8 @@
 #include <optional>
 #include <vector>
 
-#include "commands/types/bit_args.h"
 #include "commands/core/short_calls.h"
+#include "commands/types/bit_args.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
@@ -29,7 +29,7 @@ struct Field {
   Wide max() const { return (Wide{1} << (has_sign ? bits - 1 : bits)) - 1; }
 };
 
-struct Operation {
+struct BitfieldOperation {
   Action action;
   Field field;
   int64_t value = 0;  // to set or to add
@@ -66,7 +66,7 @@ std::optional<Action> ParseAction(std::string_view text, size_t args_behind) {
   return std::nullopt;
 }
 
-bool OperationArgs(Context& ctx, std::vector<Operation>* operations) {
+bool OperationArgs(Context& ctx, std::vector<BitfieldOperation>* operations) {
   const Args args = ctx.args;
   Overflow overflow = Overflow::kWrap;
   for (size_t i = 2; i < args.size();) {
@@ -85,7 +85,7 @@ bool OperationArgs(Context& ctx, std::vector<Operation>* operations) {
       ctx.reply.Error(kSyntaxError);
       return false;
     }
-    Operation operation{.action = *action, .overflow = overflow};
+    BitfieldOperation operation{.action = *action, .overflow = overflow};
     if (!FieldArg(ctx, args[i + 1], args[i + 2], &operation.field)) return false;
     if (*action != Action::kGet && !IntArg(ctx, args[i + 3], &operation.value)) return false;
     operations->push_back(operation);
@@ -104,7 +104,7 @@ int BitsBehind(const Field& field) {
 }
 
 // What lies behind the string is 0.
-int64_t Read(std::string_view bytes, const Field& field) {
+int64_t ReadBits(std::string_view bytes, const Field& field) {
   unsigned __int128 window = 0;
   for (size_t i = 0; i < field.byte_count(); ++i) {
     const size_t at = field.first_byte() + i;
@@ -129,7 +129,7 @@ void Write(char* bytes, const Field& field, int64_t value) {
 }
 
 // Returns what the field holds when it is to hold `value`; nothing: it stays as it is.
-std::optional<int64_t> Fit(const Operation& operation, Wide value) {
+std::optional<int64_t> Fit(const BitfieldOperation& operation, Wide value) {
   const Field& field = operation.field;
   if (value >= field.min() && value <= field.max()) return static_cast<int64_t>(value);
   if (operation.overflow == Overflow::kFail) return std::nullopt;
@@ -139,7 +139,7 @@ std::optional<int64_t> Fit(const Operation& operation, Wide value) {
   char bytes[kFieldBytesMax] = {};
   const Field alone{.has_sign = field.has_sign, .bits = field.bits};
   Write(bytes, alone, static_cast<int64_t>(value));
-  return Read({bytes, sizeof(bytes)}, alone);
+  return ReadBits({bytes, sizeof(bytes)}, alone);
 }
 
 // --- commands ---
@@ -149,10 +149,10 @@ std::string_view BytesAt(const Context& ctx, StringScratch& scratch) {
   return object == nullptr ? "" : StringBytes(*object, scratch);
 }
 
-void Execute(Context& ctx, const Operation& operation) {
+void Execute(Context& ctx, const BitfieldOperation& operation) {
   StringScratch scratch;
   const Field& field = operation.field;
-  const int64_t before = Read(BytesAt(ctx, scratch), field);
+  const int64_t before = ReadBits(BytesAt(ctx, scratch), field);
   if (operation.action == Action::kGet) return ctx.reply.Integer(before);
   Wide wanted = operation.value;
   if (operation.action == Action::kIncrement) {
@@ -170,10 +170,10 @@ void Execute(Context& ctx, const Operation& operation) {
 
 template <bool kMayWrite>
 void Bitfield(Context& ctx) {
-  std::vector<Operation> operations;
+  std::vector<BitfieldOperation> operations;
   if (!OperationArgs(ctx, &operations)) return;
   size_t written_bytes = 0;  // the string gets at least as long, whatever comes of the operations
-  for (const Operation& operation : operations) {
+  for (const BitfieldOperation& operation : operations) {
     if (operation.action == Action::kGet) continue;
     const Field& field = operation.field;
     written_bytes = std::max(written_bytes, field.first_byte() + field.byte_count());
@@ -187,7 +187,7 @@ void Bitfield(Context& ctx) {
     StringOpen(ctx.db, ctx.args[1], written_bytes - 1, 1);
   }
   ctx.reply.Array(operations.size());
-  for (const Operation& operation : operations) Execute(ctx, operation);
+  for (const BitfieldOperation& operation : operations) Execute(ctx, operation);
 }
 
 uint64_t GrowthOfBitfield(Args args, const keyspace::Db* db) {
@@ -205,13 +205,13 @@ uint64_t GrowthOfBitfield(Args args, const keyspace::Db* db) {
   return GrowthOfStringTo(static_cast<uint64_t>(last) / 8 + 1, args, db);
 }
 
-constexpr KeySpec kKeys[] = {{
+constexpr KeySpec kBitfieldKeys[] = {{
     .flags = kKeyRW | kKeyAccess | kKeyUpdate | kKeyVariableFlags,
     .begin = 1,
     .notes = "Written only by SET and INCRBY",
 }};
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kBitfieldCommands[] = {
     {.name = "bitfield",
      .handler = Bitfield<true>,
      .arity = -2,
@@ -222,7 +222,7 @@ constexpr CommandRow kRows[] = {
      .since = "3.2.0",
      .complexity = "O(1) for each operation",
      .summary = "Reads, sets and increments integers of any width inside a string.",
-     .key_specs = kKeys,
+     .key_specs = kBitfieldKeys,
      .growth = GrowthOfBitfield,
      .is_short = GrowsLittle<GrowthOfBitfield>,
      .events = {'$', "setbit"}},
@@ -241,6 +241,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> BitfieldCommands() { return kRows; }
+std::span<const CommandSpec> BitfieldCommands() { return kBitfieldCommands; }
 
 }  // namespace kiwi::commands

@@ -6,9 +6,9 @@
 
 #include "base/bits.h"
 #include "base/function_ref.h"
-#include "commands/types/bit_args.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/short_calls.h"
+#include "commands/types/bit_args.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
 
@@ -16,8 +16,8 @@ namespace kiwi::commands {
 namespace {
 
 using keyspace::Object;
+using keyspace::StringCursor;
 using keyspace::StringScratch;
-using keyspace::StringWalk;
 using keyspace::Type;
 using protocol::ReplyWriter;
 
@@ -118,16 +118,16 @@ void ReplyFrom(Context& ctx, const Object& object, const BitRange& range, Read r
   StringScratch scratch;
   std::string_view bytes =
       StringBytes(object, scratch).substr(range.first_byte(), range.byte_count());
-  if (ctx.rest != nullptr && bytes.size() > kMaxBytesOnLoop) {
-    if (ctx.rest->dropped() || !ctx.rest->Accepts()) return;
+  if (ctx.deferred != nullptr && bytes.size() > kMaxBytesOnLoop) {
+    if (ctx.deferred->dropped() || !ctx.deferred->Accepts()) return;
     if (bytes.size() > kMaxBytesAtOnce) {
-      const auto walk =
-          std::make_shared<StringWalk>(ctx.keyspace, object, range.first_byte(), bytes.size());
-      return ctx.rest->Add(ctx.reply, 0, [walk, read](ReplyWriter& reply) {
+      const auto cursor =
+          std::make_shared<StringCursor>(ctx.keyspace, object, range.first_byte(), bytes.size());
+      return ctx.deferred->Add(ctx.reply, 0, [cursor, read](ReplyWriter& reply) {
         std::string part;
         reply.Integer(read([&]() -> std::string_view {
           part.clear();
-          walk->Next(&part);
+          cursor->Next(&part);
           return part;
         }));
         return true;
@@ -212,7 +212,7 @@ uint64_t GrowthOfSetbit(Args args, const keyspace::Db* db) {
   return GrowthOfStringTo(static_cast<uint64_t>(offset / 8) + 1, args, db);
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kBitmapCommands[] = {
     {.name = "setbit",
      .handler = Setbit,
      .arity = 4,
@@ -225,7 +225,7 @@ constexpr CommandRow kRows[] = {
      .summary = "Sets or clears a bit of a string and answers what it was.",
      .key_flags = kKeyRW | kKeyAccess | kKeyUpdate,
      .growth = GrowthOfSetbit,
-     .idle = {FlipsNothing},
+     .no_op = {FlipsNothing},
      .is_short = GrowsLittle<GrowthOfSetbit>,
      .events = {'$', "setbit"}},
     {.name = "getbit",
@@ -265,6 +265,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> BitmapCommands() { return kRows; }
+std::span<const CommandSpec> BitmapCommands() { return kBitmapCommands; }
 
 }  // namespace kiwi::commands

@@ -17,19 +17,19 @@ using keyspace::Object;
 using keyspace::StringScratch;
 using keyspace::Type;
 
-enum class Operation : uint8_t { kAnd, kOr, kXor, kNot };
+enum class BitOperation : uint8_t { kAnd, kOr, kXor, kNot };
 
-std::optional<Operation> ParseOperation(std::string_view text) {
-  if (EqualsIgnoreCase(text, "and")) return Operation::kAnd;
-  if (EqualsIgnoreCase(text, "or")) return Operation::kOr;
-  if (EqualsIgnoreCase(text, "xor")) return Operation::kXor;
-  if (EqualsIgnoreCase(text, "not")) return Operation::kNot;
+std::optional<BitOperation> ParseOperation(std::string_view text) {
+  if (EqualsIgnoreCase(text, "and")) return BitOperation::kAnd;
+  if (EqualsIgnoreCase(text, "or")) return BitOperation::kOr;
+  if (EqualsIgnoreCase(text, "xor")) return BitOperation::kXor;
+  if (EqualsIgnoreCase(text, "not")) return BitOperation::kNot;
   return std::nullopt;
 }
 
 // Replaces each word of `to` by what `combine` makes of it and its counterpart.
-template <typename Combine>
-void CombineWords(char* to, std::string_view from, Combine combine) {
+template <typename CombineBits>
+void CombineWords(char* to, std::string_view from, CombineBits combine) {
   size_t i = 0;
   for (; i + sizeof(uint64_t) <= from.size(); i += sizeof(uint64_t)) {
     uint64_t a;
@@ -45,27 +45,27 @@ void CombineWords(char* to, std::string_view from, Combine combine) {
 }
 
 // `to` has `size` bytes; `from` has no more.
-void CombineInto(char* to, size_t size, std::string_view from, Operation operation) {
+void CombineInto(char* to, size_t size, std::string_view from, BitOperation operation) {
   switch (operation) {
-    case Operation::kAnd:
+    case BitOperation::kAnd:
       CombineWords(to, from, [](uint64_t a, uint64_t b) { return a & b; });
       std::memset(to + from.size(), 0, size - from.size());
       break;
-    case Operation::kOr:
+    case BitOperation::kOr:
       CombineWords(to, from, [](uint64_t a, uint64_t b) { return a | b; });
       break;
-    case Operation::kXor:
+    case BitOperation::kXor:
       CombineWords(to, from, [](uint64_t a, uint64_t b) { return a ^ b; });
       break;
-    case Operation::kNot:  // of one string alone, which `to` is a copy of
+    case BitOperation::kNot:  // of one string alone, which `to` is a copy of
       CombineWords(to, from, [](uint64_t, uint64_t b) { return ~b; });
       break;
   }
 }
 
 // Goes through all strings block by block, so that the result is written to memory once.
-void Combine(char* to, size_t size, std::span<const std::string_view> sources,
-             Operation operation) {
+void CombineBits(char* to, size_t size, std::span<const std::string_view> sources,
+                 BitOperation operation) {
   constexpr size_t kBlockBytes = 16 << 10;
   for (size_t at = 0; at < size; at += kBlockBytes) {
     const size_t block = std::min(kBlockBytes, size - at);
@@ -74,7 +74,7 @@ void Combine(char* to, size_t size, std::span<const std::string_view> sources,
     };
     const std::string_view first = part(sources[0]);
     std::memset(std::copy(first.begin(), first.end(), to + at), 0, block - first.size());
-    if (operation == Operation::kNot) CombineInto(to + at, block, first, operation);
+    if (operation == BitOperation::kNot) CombineInto(to + at, block, first, operation);
     for (const std::string_view source : sources.subspan(1)) {
       CombineInto(to + at, block, part(source), operation);
     }
@@ -82,10 +82,10 @@ void Combine(char* to, size_t size, std::span<const std::string_view> sources,
 }
 
 void Bitop(Context& ctx) {
-  const std::optional<Operation> operation = ParseOperation(ctx.args[1]);
+  const std::optional<BitOperation> operation = ParseOperation(ctx.args[1]);
   if (!operation) return ctx.reply.Error(kSyntaxError);
   const Args keys = ctx.args.subspan(3);
-  if (operation == Operation::kNot && keys.size() != 1) {
+  if (operation == BitOperation::kNot && keys.size() != 1) {
     return ctx.reply.Error("ERR BITOP NOT must be called with a single source key.");
   }
   std::vector<StringScratch> scratch(keys.size());
@@ -101,7 +101,7 @@ void Bitop(Context& ctx) {
     ctx.db.Delete(ctx.args[2]);
   } else {
     StringBuild(ctx.db, ctx.args[2], size, kNoExpiry,
-                [&](char* to) { Combine(to, size, sources, *operation); });
+                [&](char* to) { CombineBits(to, size, sources, *operation); });
   }
   ctx.reply.Integer(static_cast<int64_t>(size));
 }
@@ -119,12 +119,12 @@ uint64_t GrowthOfBitop(Args args, const keyspace::Db* db) {
   return GrowthOfArgs(args.first(3)) + Allocated(size);
 }
 
-constexpr KeySpec kKeys[] = {
+constexpr KeySpec kBitopKeys[] = {
     {.flags = kKeyOW | kKeyUpdate, .begin = 2},
     {.flags = kKeyRO | kKeyAccess, .begin = 3, .last = -1},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kBitopCommands[] = {
     {.name = "bitop",
      .handler = Bitop,
      .arity = -4,
@@ -135,13 +135,13 @@ constexpr CommandRow kRows[] = {
      .since = "2.6.0",
      .complexity = "O(N) where N is the total length of the strings",
      .summary = "Stores what AND, OR, XOR or NOT makes of strings, bit by bit.",
-     .key_specs = kKeys,
+     .key_specs = kBitopKeys,
      .growth = GrowthOfBitop,
      .events = {'$', "set", EventRule::kStores}},
 };
 
 }  // namespace
 
-std::span<const CommandRow> BitopCommands() { return kRows; }
+std::span<const CommandSpec> BitopCommands() { return kBitopCommands; }
 
 }  // namespace kiwi::commands

@@ -24,7 +24,7 @@ bool HasTime(Args options) {
   });
 }
 
-void SetUntil(const AppliedCommand& done, std::string_view value, EffectWriter& out) {
+void WriteSetPxat(const AppliedCommand& done, std::string_view value, EffectWriter& out) {
   const Object* const object = done.object();
   if (object == nullptr) return effects::Delete(done, out);
   out.Add({"set", done.key(), value, "PXAT", done.ExpiryOf(*object)});
@@ -53,10 +53,12 @@ void Expiry(const AppliedCommand& done, EffectWriter& out) {
 
 void Set(const AppliedCommand& done, EffectWriter& out) {
   if (!HasTime(done.args().subspan(3))) return AsSent(done, out);
-  SetUntil(done, done.args()[2], out);
+  WriteSetPxat(done, done.args()[2], out);
 }
 
-void Setex(const AppliedCommand& done, EffectWriter& out) { SetUntil(done, done.args()[3], out); }
+void Setex(const AppliedCommand& done, EffectWriter& out) {
+  WriteSetPxat(done, done.args()[3], out);
+}
 
 // Not every machine adds floating-point numbers alike.
 void IncrByFloat(const AppliedCommand& done, EffectWriter& out) {
@@ -173,15 +175,15 @@ std::string EffectList::Encode() const {
 }
 
 void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, EffectList* list) {
-  const keyspace::Cause& cause = *db.moment().cause;
+  const keyspace::Cause& cause = *db.access().cause;
   const Command* const command = CommandTable::Get().FindByName(cause.command);
-  const CommandRow& row = *command->row;
+  const CommandSpec& spec = *command->spec;
   // A command without keys may have an effect though no key has changed.
-  const bool has_keys = row.keys.first != 0 || row.find_keys != nullptr;
-  if (changes.empty() && (has_keys || row.effect == nullptr)) return;
+  const bool has_keys = spec.keys.first != 0 || spec.find_keys != nullptr;
+  if (changes.empty() && (has_keys || spec.effect == nullptr)) return;
   EffectWriter out(db.index(), list);
   const AppliedCommand done{.db = db, .cause = cause, .changes = changes};
-  if (row.effect != nullptr) return row.effect(done, out);
+  if (spec.effect != nullptr) return spec.effect(done, out);
   command->Is(kInternal) ? effects::State(done, out) : effects::AsSent(done, out);
 }
 

@@ -40,7 +40,7 @@ class EffectList {
   int last_db_ = 0;
 };
 
-// Adds the effects of a command that was just applied; its shards are still held. The cause of db's moment
+// Adds the effects of a command that was just applied; its stripes are still held. The cause of db's moment
 // names it.
 void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, EffectList* list);
 
@@ -54,7 +54,7 @@ struct AppliedCommand {
   std::string_view key() const { return cause.args[1]; }
   const keyspace::Object* object() const { return db.FindNoTouch(key()); }  // null: nothing
   std::string ExpiryOf(const keyspace::Object& of) const {
-    return std::to_string(db.moment().ToUnixMs(of.expire_at_ms()));
+    return std::to_string(db.access().ToUnixMs(of.expire_at_ms()));
   }
 };
 
@@ -72,7 +72,7 @@ class EffectWriter {
   EffectList& list_;
 };
 
-// For CommandRow::effect.
+// For CommandSpec::effect.
 namespace effects {
 
 void AsSent(const AppliedCommand& done, EffectWriter& out);
@@ -101,13 +101,13 @@ void Xtrim(const AppliedCommand& done, EffectWriter& out);
 // done. Costs nothing to speak of while no feed is attached.
 template <typename... Words>
 void NoteEffect(const Context& ctx, const Words&... words) {
-  const keyspace::Cause* const cause = ctx.db.moment().cause;
+  const keyspace::Cause* const cause = ctx.db.access().cause;
   if (cause == nullptr || cause->effects == nullptr) [[likely]]
     return;
   cause->effects->push_back({std::string(words)...});
 }
 inline bool WantsEffects(const Context& ctx) {
-  const keyspace::Cause* const cause = ctx.db.moment().cause;
+  const keyspace::Cause* const cause = ctx.db.access().cause;
   return cause != nullptr && cause->effects != nullptr;
 }
 

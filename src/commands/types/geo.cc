@@ -147,8 +147,8 @@ void Geodist(Context& ctx) {
   ReplyDistance(ctx.reply, DistanceFrom(PlaceOf(*from)).To(PlaceOf(*to)) / unit_m);
 }
 
-constexpr CommandRow ReadRow(std::string_view name, Handler handler, int arity,
-                             std::string_view complexity, std::string_view summary) {
+constexpr CommandSpec GeoReadSpec(std::string_view name, Handler handler, int arity,
+                                  std::string_view complexity, std::string_view summary) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -164,7 +164,7 @@ constexpr CommandRow ReadRow(std::string_view name, Handler handler, int arity,
 
 constexpr std::string_view kPerMember = "O(1) for each member";
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kGeoCommands[] = {
     {.name = "geoadd",
      .handler = Geoadd,
      .arity = -5,
@@ -176,16 +176,17 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(log(N)) for each member",
      .summary = "Adds members with their places to a sorted set, or moves them.",
      .key_flags = kKeyRW | kKeyUpdate,
-     .idle = {GeoaddChangesNothing},
+     .no_op = {GeoaddChangesNothing},
      .events = {'z', "zadd"}},
-    ReadRow("geopos", Geopos, -2, kPerMember, "Returns the longitudes and latitudes of members."),
-    ReadRow("geohash", Geohash, -2, kPerMember,
-            "Returns the places of members as geohash strings."),
-    ReadRow("geodist", Geodist, -4, "O(1)", "Returns the distance between two members."),
+    GeoReadSpec("geopos", Geopos, -2, kPerMember,
+                "Returns the longitudes and latitudes of members."),
+    GeoReadSpec("geohash", Geohash, -2, kPerMember,
+                "Returns the places of members as geohash strings."),
+    GeoReadSpec("geodist", Geodist, -4, "O(1)", "Returns the distance between two members."),
 };
 
 }  // namespace
 
-std::span<const CommandRow> GeoCommands() { return kRows; }
+std::span<const CommandSpec> GeoCommands() { return kGeoCommands; }
 
 }  // namespace kiwi::commands

@@ -9,7 +9,7 @@ namespace {
 constexpr int kDepthMax = 26;
 
 // Puts a zero before each of the 32 bits.
-uint64_t Spread(uint64_t bits) {
+uint64_t SpreadBits(uint64_t bits) {
   bits &= 0xffffffff;
   bits = (bits | (bits << 16)) & 0x0000ffff0000ffff;
   bits = (bits | (bits << 8)) & 0x00ff00ff00ff00ff;
@@ -95,7 +95,7 @@ Cell::Edges Cell::edges() const {
           .north = Edge(row_ + 1, depth_, kLatitudeMax)};
 }
 
-uint64_t Cell::bits() const { return Spread(column_) << 1 | Spread(row_); }
+uint64_t Cell::bits() const { return SpreadBits(column_) << 1 | SpreadBits(row_); }
 
 Cell::Scores Cell::scores() const {
   const int shift = 2 * (kDepthMax - depth_);

@@ -7,12 +7,12 @@
 #include <vector>
 
 #include "base/numbers.h"
+#include "commands/core/deferred_reply.h"
+#include "commands/core/growth.h"
 #include "commands/types/effects.h"
 #include "commands/types/geo_area.h"
 #include "commands/types/geo_args.h"
-#include "commands/core/growth.h"
 #include "commands/types/member_table.h"
-#include "commands/core/deferred_reply.h"
 #include "commands/types/zset_args.h"
 
 namespace kiwi::commands {
@@ -38,7 +38,7 @@ struct Wanted {
   bool place = false;
 };
 
-struct Found {
+struct GeoMatch {
   std::string_view member;
   double score;
   double distance_m;
@@ -59,11 +59,11 @@ class Finder {
   }
 
   // In order, and no more than wanted.
-  std::vector<Found> Take(const Wanted& wanted) {
+  std::vector<GeoMatch> Take(const Wanted& wanted) {
     const size_t count = wanted.count == 0 ? found_.size() : std::min(wanted.count, found_.size());
     const auto end = found_.begin() + static_cast<std::ptrdiff_t>(count);
     const bool reverse = wanted.order == Order::kFarthestFirst;
-    const auto before = [&](const Found& a, const Found& b) {
+    const auto before = [&](const GeoMatch& a, const GeoMatch& b) {
       if (a.distance_m == b.distance_m) return a.number < b.number;
       return (a.distance_m < b.distance_m) != reverse;
     };
@@ -78,7 +78,7 @@ class Finder {
  private:
   const GeoArea& area_;
   const size_t most_;
-  std::vector<Found> found_;
+  std::vector<GeoMatch> found_;
 };
 
 // Tries the members of the cells that cover the area. False: there are more than `steps_max`.
@@ -95,10 +95,10 @@ bool SearchCells(const ZsetReader& set, const GeoArea& area, size_t steps_max, F
   return true;
 }
 
-void ReplyFound(ReplyWriter& reply, const std::vector<Found>& found, const Wanted& wanted) {
+void ReplyFound(ReplyWriter& reply, const std::vector<GeoMatch>& found, const Wanted& wanted) {
   reply.Array(found.size());
   const int extras = wanted.distance + wanted.score + wanted.place;
-  for (const Found& one : found) {
+  for (const GeoMatch& one : found) {
     if (extras > 0) reply.Array(static_cast<size_t>(extras) + 1);
     reply.Bulk(one.member);
     if (wanted.distance) ReplyDistance(reply, one.distance_m / wanted.unit_m);
@@ -109,12 +109,12 @@ void ReplyFound(ReplyWriter& reply, const std::vector<Found>& found, const Wante
 
 // The same, behind the locks: holds the members of the cells as they are now.
 void LeaveSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const Wanted& wanted) {
-  if (!ctx.rest->Accepts()) return;
+  if (!ctx.deferred->Accepts()) return;
   const auto held = std::make_shared<std::vector<ScoredRange>>();
   for (const auto& [begin, end] : area.Scores()) {
     held->push_back(set.tree()->Range(set.CountBelow(begin, false), set.CountBelow(end, false)));
   }
-  ctx.rest->Add(ctx.reply, 0, [held, area, wanted](ReplyWriter& reply) {
+  ctx.deferred->Add(ctx.reply, 0, [held, area, wanted](ReplyWriter& reply) {
     Finder finder(area, wanted);
     for (const ScoredRange& range : *held) {
       range.ForEach(/*reverse=*/false, [&](const ScoredMember& item) { finder.Try(item); });
@@ -308,13 +308,13 @@ bool Query::Parse(Context& ctx, Form form, bool may_store, size_t source_at) {
 
 // --- commands ---
 
-void Store(Context& ctx, const Query& query) {
+void StoreMatches(Context& ctx, const Query& query) {
   std::vector<std::pair<std::string, double>> items;  // copies: they may lie in the target
   if (query.source != nullptr) {
     const GeoArea area = query.Area();
     Finder finder(area, query.wanted);
     SearchCells(ZsetReader(*query.source), area, std::numeric_limits<size_t>::max(), finder);
-    for (const Found& one : finder.Take(query.wanted)) {
+    for (const GeoMatch& one : finder.Take(query.wanted)) {
       items.emplace_back(one.member,
                          query.stores_distance ? one.distance_m / query.wanted.unit_m : one.score);
     }
@@ -327,12 +327,12 @@ void Search(Context& ctx) {
   Query query;
   const bool has_target = kForm == Form::kSearch && kMayStore;  // the first key
   if (!query.Parse(ctx, kForm, kMayStore, has_target ? 2 : 1)) return;
-  if (query.stores) return Store(ctx, query);
+  if (query.stores) return StoreMatches(ctx, query);
   if (query.source == nullptr) return ctx.reply.Array(0);
   const ZsetReader set(*query.source);
   const GeoArea area = query.Area();
   Finder finder(area, query.wanted);
-  const bool may_leave = ctx.rest != nullptr && set.tree() != nullptr;
+  const bool may_leave = ctx.deferred != nullptr && set.tree() != nullptr;
   if (!SearchCells(set, area, may_leave ? kMaxStepsAtOnce : set.size(), finder)) {
     return LeaveSearch(ctx, set, area, query.wanted);
   }
@@ -355,15 +355,15 @@ bool FindRadiusKeys(Args args, std::vector<int>* positions) {
   return true;
 }
 
-uint64_t GrowthOfStore(std::string_view source, const keyspace::Db* db) {
+uint64_t GrowthOfGeoStore(std::string_view source, const keyspace::Db* db) {
   if (db == nullptr) return kUnknownGrowth;
   const Object* const object = db->FindNoTouch(source);
   if (object == nullptr || object->type() != Type::kZset) return 0;
   return 2 * object->memory_bytes() + ZsetReader(*object).size() * kMemberBytesMax;
 }
-uint64_t GrowthOfRadius(Args args, const keyspace::Db* db) { return GrowthOfStore(args[1], db); }
+uint64_t GrowthOfRadius(Args args, const keyspace::Db* db) { return GrowthOfGeoStore(args[1], db); }
 uint64_t GrowthOfSearchstore(Args args, const keyspace::Db* db) {
-  return GrowthOfStore(args[2], db);
+  return GrowthOfGeoStore(args[2], db);
 }
 
 constexpr uint16_t kTargetFlags = kKeyOW | kKeyUpdate;
@@ -382,12 +382,12 @@ constexpr KeySpec kRadiusByMemberKeys[] = {
     {.flags = kTargetFlags, .begin = 5, .keyword = "STOREDIST"},
 };
 
-constexpr std::string_view kCost =
+constexpr std::string_view kGeoSearchCost =
     "O(N+log(M)) where N is the number of members in the cells that cover the area and M that of "
     "all";
 
-constexpr CommandRow ReadRow(std::string_view name, Handler handler, int arity,
-                             std::string_view since, std::string_view summary) {
+constexpr CommandSpec GeoSearchSpec(std::string_view name, Handler handler, int arity,
+                                    std::string_view since, std::string_view summary) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -396,13 +396,13 @@ constexpr CommandRow ReadRow(std::string_view name, Handler handler, int arity,
           .group = Group::kGeo,
           .categories = kCatGeo,
           .since = since,
-          .complexity = kCost,
+          .complexity = kGeoSearchCost,
           .summary = summary,
           .key_flags = kKeyRO | kKeyAccess};
 }
 
-constexpr CommandRow RadiusRow(std::string_view name, Handler handler, int arity,
-                               std::span<const KeySpec> keys, std::string_view summary) {
+constexpr CommandSpec RadiusSpec(std::string_view name, Handler handler, int arity,
+                                 std::span<const KeySpec> keys, std::string_view summary) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -411,7 +411,7 @@ constexpr CommandRow RadiusRow(std::string_view name, Handler handler, int arity
           .group = Group::kGeo,
           .categories = kCatGeo,
           .since = "3.2.0",
-          .complexity = kCost,
+          .complexity = kGeoSearchCost,
           .summary = summary,
           .find_keys = FindRadiusKeys,
           .key_specs = keys,
@@ -421,9 +421,9 @@ constexpr CommandRow RadiusRow(std::string_view name, Handler handler, int arity
 constexpr std::string_view kAroundPlace = "Returns the members within a distance of a place.";
 constexpr std::string_view kAroundMember = "Returns the members within a distance of a member.";
 
-constexpr CommandRow kRows[] = {
-    ReadRow("geosearch", Search<Form::kSearch, false>, -7, "6.2.0",
-            "Returns the members inside a circle or a box."),
+constexpr CommandSpec kGeoSearchCommands[] = {
+    GeoSearchSpec("geosearch", Search<Form::kSearch, false>, -7, "6.2.0",
+                  "Returns the members inside a circle or a box."),
     {.name = "geosearchstore",
      .handler = Search<Form::kSearch, true>,
      .arity = -8,
@@ -432,26 +432,26 @@ constexpr CommandRow kRows[] = {
      .group = Group::kGeo,
      .categories = kCatGeo,
      .since = "6.2.0",
-     .complexity = kCost,
+     .complexity = kGeoSearchCost,
      .summary = "Stores the members inside a circle or a box in another sorted set.",
      .key_specs = kSearchstoreKeys,
      .growth = GrowthOfSearchstore,
      .events = {'z', "geosearchstore", EventRule::kStores},
      .effect = effects::State},
-    RadiusRow("georadius", Search<Form::kRadius, true>, -6, kRadiusKeys, kAroundPlace)
+    RadiusSpec("georadius", Search<Form::kRadius, true>, -6, kRadiusKeys, kAroundPlace)
         .Raising({'z', "georadiusstore", EventRule::kStores})
         .WithEffect(effects::State),
-    RadiusRow("georadiusbymember", Search<Form::kRadiusByMember, true>, -5, kRadiusByMemberKeys,
-              kAroundMember)
+    RadiusSpec("georadiusbymember", Search<Form::kRadiusByMember, true>, -5, kRadiusByMemberKeys,
+               kAroundMember)
         .Raising({'z', "georadiusstore", EventRule::kStores})
         .WithEffect(effects::State),
-    ReadRow("georadius_ro", Search<Form::kRadius, false>, -6, "3.2.10", kAroundPlace),
-    ReadRow("georadiusbymember_ro", Search<Form::kRadiusByMember, false>, -5, "3.2.10",
-            kAroundMember),
+    GeoSearchSpec("georadius_ro", Search<Form::kRadius, false>, -6, "3.2.10", kAroundPlace),
+    GeoSearchSpec("georadiusbymember_ro", Search<Form::kRadiusByMember, false>, -5, "3.2.10",
+                  kAroundMember),
 };
 
 }  // namespace
 
-std::span<const CommandRow> GeoSearchCommands() { return kRows; }
+std::span<const CommandSpec> GeoSearchCommands() { return kGeoSearchCommands; }
 
 }  // namespace kiwi::commands

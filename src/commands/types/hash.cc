@@ -97,7 +97,7 @@ void Hincrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kHashCommands[] = {
     {.name = "hset",
      .handler = Hset,
      .arity = -4,
@@ -145,7 +145,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(N) where N is the number of fields",
      .summary = "Deletes fields of a hash, and the hash with its last field.",
      .key_flags = kKeyRW | kKeyDelete,
-     .idle = {WithoutKey<Hdel>},
+     .no_op = {WithoutKey<Hdel>},
      .events = {'h', "hdel"}},
     {.name = "hincrby",
      .handler = Hincrby,
@@ -176,6 +176,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> HashCommands() { return kRows; }
+std::span<const CommandSpec> HashCommands() { return kHashCommands; }
 
 }  // namespace kiwi::commands

@@ -7,18 +7,18 @@
 #include "base/random.h"
 #include "commands/core/args.h"
 #include "commands/core/large_reply.h"
-#include "commands/types/random_fields.h"
 #include "commands/core/scan_options.h"
+#include "commands/types/random_fields.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/value_cursor.h"
 
 namespace kiwi::commands {
 namespace {
 
+using keyspace::HashCursor;
 using keyspace::HashField;
 using keyspace::HashImage;
 using keyspace::HashReader;
-using keyspace::HashWalk;
 using keyspace::Object;
 using keyspace::Type;
 using protocol::ReplyWriter;
@@ -83,10 +83,10 @@ void ReplyAll(Context& ctx, bool fields, bool values) {
     return true;
   };
   if (IsLargeHash(ctx, *object)) {
-    if (!ctx.rest->Accepts()) return;
-    const auto walk = std::make_shared<HashWalk>(ctx.keyspace, *object);
-    return ctx.rest->Add(ctx.reply, object->memory_bytes(),
-                         [walk, write](ReplyWriter& reply) { return write(reply, *walk); });
+    if (!ctx.deferred->Accepts()) return;
+    const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, *object);
+    return ctx.deferred->Add(ctx.reply, object->memory_bytes(),
+                             [cursor, write](ReplyWriter& reply) { return write(reply, *cursor); });
   }
   HashReader hash(*object);
   write(ctx.reply, hash);
@@ -121,11 +121,11 @@ void Hrandfield(Context& ctx) {
   if (!FindHash(ctx, &object)) return;
   if (object == nullptr || count == 0) return ctx.reply.Array(0);
   const HashReader hash(*object);
-  if (ctx.rest != nullptr && AreManyPicks(*object, hash.size(), count)) {
-    if (!ctx.rest->Accepts()) return;
-    const auto walk = std::make_shared<HashWalk>(ctx.keyspace, *object);
-    return ctx.rest->Add(ctx.reply, 0, [=, seed = ctx.seed](ReplyWriter& reply) {
-      const HashImage image(*walk);
+  if (ctx.deferred != nullptr && AreManyPicks(*object, hash.size(), count)) {
+    if (!ctx.deferred->Accepts()) return;
+    const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, *object);
+    return ctx.deferred->Add(ctx.reply, 0, [=, seed = ctx.seed](ReplyWriter& reply) {
+      const HashImage image(*cursor);
       FieldPicker(reply, image, seed, with_values).Pick(count);
       return true;
     });
@@ -134,20 +134,20 @@ void Hrandfield(Context& ctx) {
 }
 
 // The positions that HashReader::Scan visits, in steps.
-void LeaveScan(Context& ctx, const Object& object, const ScanOptions& options) {
+void DeferHscan(Context& ctx, const Object& object, const ScanOptions& options) {
   const size_t size = HashReader(object).size();
   const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
   const size_t begin = end - std::min(options.count, end);
-  const auto walk = std::make_shared<HashWalk>(ctx.keyspace, object, begin, end);
-  ctx.rest->Add(ctx.reply, 0, [=, match = options.match](ReplyWriter& reply) {
+  const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, object, begin, end);
+  ctx.deferred->Add(ctx.reply, 0, [=, match = options.match](ReplyWriter& reply) {
     ScanReply scan(reply);
-    walk->ForEach([&](HashField pair) {
+    cursor->ForEach([&](HashField pair) {
       if (match.hopeless() || !match.Matches(pair.field)) return;
       scan.Add(pair.field);
       scan.Add(pair.value);
     });
     match.hopeless() ? scan.Fail("ERR the pattern is too complex for this many fields")
-                     : scan.End(walk->begin());
+                     : scan.End(cursor->begin());
     return true;
   });
 }
@@ -163,18 +163,18 @@ void Hscan(Context& ctx) {
     std::vector<std::string_view> elements;
     const HashReader hash(*object);
     const uint64_t next = hash.Scan(options.cursor, options.count, [&](HashField pair) {
-      if (options.match.slow() && ctx.rest != nullptr) return;
+      if (options.match.slow() && ctx.deferred != nullptr) return;
       if (!options.match.Matches(pair.field)) return;
       elements.push_back(pair.field);
       elements.push_back(pair.value);
     });
-    if (!options.match.slow() || ctx.rest == nullptr) return ReplyScan(ctx, next, elements);
+    if (!options.match.slow() || ctx.deferred == nullptr) return ReplyScan(ctx, next, elements);
   }
-  if (!ctx.rest->Accepts()) return;
-  LeaveScan(ctx, *object, options);
+  if (!ctx.deferred->Accepts()) return;
+  DeferHscan(ctx, *object, options);
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kHashReadCommands[] = {
     {.name = "hget",
      .handler = Hget,
      .arity = 3,
@@ -294,6 +294,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> HashReadCommands() { return kRows; }
+std::span<const CommandSpec> HashReadCommands() { return kHashReadCommands; }
 
 }  // namespace kiwi::commands

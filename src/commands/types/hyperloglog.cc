@@ -12,8 +12,8 @@
 #include "base/random.h"
 #include "commands/core/args.h"
 #include "commands/core/growth.h"
-#include "commands/types/hll.h"
 #include "commands/core/large_reply.h"
+#include "commands/types/hll.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
@@ -126,7 +126,7 @@ void CountLater(Context& ctx) {
     StringScratch scratch;
     values->emplace_back(ctx.keyspace, object, StringBytes(*object, scratch));
   }
-  ctx.rest->Add(ctx.reply, 0, [values](ReplyWriter& reply) {
+  ctx.deferred->Add(ctx.reply, 0, [values](ReplyWriter& reply) {
     HllRegisters registers{};
     for (HeldString& held : *values) {
       HeldString value = std::move(held);  // its memory is given back before the next one
@@ -142,8 +142,8 @@ void CountLater(Context& ctx) {
 
 void Pfcount(Context& ctx) {
   if (ctx.args.size() == 2) return CountOne(ctx);
-  if (ctx.rest != nullptr && ctx.args.size() > kMaxKeysAtOnce) {
-    if (!ctx.rest->dropped() && ctx.rest->Accepts()) CountLater(ctx);
+  if (ctx.deferred != nullptr && ctx.args.size() > kMaxKeysAtOnce) {
+    if (!ctx.deferred->dropped() && ctx.deferred->Accepts()) CountLater(ctx);
     return;
   }
   HllRegisters registers{};
@@ -269,7 +269,7 @@ constexpr KeySpec kPfmergeKeys[] = {
     {.flags = kKeyRO | kKeyAccess, .begin = 2, .last = -1},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kHyperloglogCommands[] = {
     {.name = "pfadd",
      .handler = Pfadd,
      .arity = -2,
@@ -282,7 +282,7 @@ constexpr CommandRow kRows[] = {
      .summary = "Adds elements to a HyperLogLog.",
      .key_flags = kKeyRW | kKeyInsert,
      .growth = GrowthOfPfadd,
-     .idle = {RaisesNothing},
+     .no_op = {RaisesNothing},
      .events = {'$', "pfadd"}},
     {.name = "pfcount",
      .handler = Pfcount,
@@ -332,6 +332,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> HyperloglogCommands() { return kRows; }
+std::span<const CommandSpec> HyperloglogCommands() { return kHyperloglogCommands; }
 
 }  // namespace kiwi::commands

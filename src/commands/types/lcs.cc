@@ -1,6 +1,6 @@
 // LCS: the longest common subsequence of two strings.
 //
-// The classic table of (|a| + 1) * (|b| + 1) lengths, of which only two rows are kept; to walk back
+// The classic table of (|a| + 1) * (|b| + 1) lengths, of which only two specs are kept; to walk back
 // from its end one needs of each cell only whether the way led up or left, which is one bit.
 #include <algorithm>
 #include <memory>
@@ -38,20 +38,20 @@ class Subsequence {
   Subsequence(std::string_view a, std::string_view b, bool trace, FunctionRef<void()> pause)
       : a_(a), b_(b) {
     std::vector<uint32_t> above(b.size() + 1, 0);
-    std::vector<uint32_t> row(b.size() + 1, 0);
+    std::vector<uint32_t> spec(b.size() + 1, 0);
     if (trace) went_up_.resize(a.size() * b.size());
     size_t cells = 0;
     for (size_t i = 0; i < a.size(); ++i) {
       for (size_t j = 0; j < b.size(); ++j) {
         if (a[i] == b[j]) {
-          row[j + 1] = above[j] + 1;
+          spec[j + 1] = above[j] + 1;
           continue;
         }
-        const bool up = above[j + 1] > row[j];
-        row[j + 1] = up ? above[j + 1] : row[j];
+        const bool up = above[j + 1] > spec[j];
+        spec[j + 1] = up ? above[j + 1] : spec[j];
         if (trace && up) went_up_[i * b.size() + j] = true;
       }
-      above.swap(row);
+      above.swap(spec);
       if ((cells += b.size()) < kCellsAtOnce) continue;
       pause();
       cells = 0;
@@ -130,7 +130,7 @@ bool CheckCost(Context& ctx, size_t a_size, size_t b_size) {
   return false;
 }
 
-void ReplyRange(ReplyWriter& reply, size_t start, size_t end) {
+void ReplyMatchRange(ReplyWriter& reply, size_t start, size_t end) {
   reply.Array(2);
   reply.Integer(static_cast<int64_t>(start));
   reply.Integer(static_cast<int64_t>(end));
@@ -146,8 +146,8 @@ void ReplyMatches(ReplyWriter& reply, const LcsOptions& options, std::vector<Mat
   reply.Array(matches.size());
   for (const Match& match : matches) {
     reply.Array(options.with_lengths ? 3 : 2);
-    ReplyRange(reply, match.a_start, match.a_end);
-    ReplyRange(reply, match.b_start, match.b_end);
+    ReplyMatchRange(reply, match.a_start, match.a_end);
+    ReplyMatchRange(reply, match.b_start, match.b_end);
     if (options.with_lengths) reply.Integer(static_cast<int64_t>(match.length()));
   }
   reply.Bulk("len");
@@ -180,17 +180,17 @@ void Lcs(Context& ctx) {
   if (!ParseLcsOptions(ctx, &options) || !CheckCost(ctx, bytes[0].size(), bytes[1].size())) return;
 
   const bool few = (bytes[0].size() + 1) * (bytes[1].size() + 1) <= kCellsAtOnce;
-  if (few || ctx.rest == nullptr) return Compare(ctx.reply, options, bytes[0], bytes[1], [] {});
-  if (!ctx.rest->Accepts()) return;
+  if (few || ctx.deferred == nullptr) return Compare(ctx.reply, options, bytes[0], bytes[1], [] {});
+  if (!ctx.deferred->Accepts()) return;
   const auto a = std::make_shared<HeldString>(ctx.keyspace, objects[0], bytes[0]);
   const auto b = std::make_shared<HeldString>(ctx.keyspace, objects[1], bytes[1]);
-  ctx.rest->Add(ctx.reply, 0, [a, b, options, &keyspace = ctx.keyspace](ReplyWriter& reply) {
+  ctx.deferred->Add(ctx.reply, 0, [a, b, options, &keyspace = ctx.keyspace](ReplyWriter& reply) {
     Compare(reply, options, a->Bytes(), b->Bytes(), [&] { keyspace.BetweenHolds(); });
     return true;
   });
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kLcsCommands[] = {
     {.name = "lcs",
      .handler = Lcs,
      .arity = -3,
@@ -206,6 +206,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> LcsCommands() { return kRows; }
+std::span<const CommandSpec> LcsCommands() { return kLcsCommands; }
 
 }  // namespace kiwi::commands

@@ -3,8 +3,8 @@
 #include <limits>
 #include <string>
 
-#include "commands/types/effects.h"
 #include "commands/core/growth.h"
+#include "commands/types/effects.h"
 #include "commands/types/list_args.h"
 #include "commands/types/rank_range.h"
 
@@ -205,7 +205,7 @@ constexpr KeySpec kLmpopKeys[] = {
     {.flags = kKeyRW | kKeyAccess | kKeyDelete, .begin = 1, .last = -1, .numbered = true},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kListCommands[] = {
     {.name = "lpush",
      .handler = Push<false, false>,
      .arity = -3,
@@ -241,7 +241,7 @@ constexpr CommandRow kRows[] = {
      .complexity = kPushCost,
      .summary = "Adds elements before the first one of a list that exists.",
      .key_flags = kKeyRW | kKeyInsert,
-     .idle = {WithoutKey<Push<false, true>>},
+     .no_op = {WithoutKey<Push<false, true>>},
      .events = {'l', "lpush"}},
     {.name = "rpushx",
      .handler = Push<true, true>,
@@ -254,7 +254,7 @@ constexpr CommandRow kRows[] = {
      .complexity = kPushCost,
      .summary = "Adds elements behind the last one of a list that exists.",
      .key_flags = kKeyRW | kKeyInsert,
-     .idle = {WithoutKey<Push<true, true>>},
+     .no_op = {WithoutKey<Push<true, true>>},
      .events = {'l', "rpush"}},
     {.name = "lpop",
      .handler = Pop<false>,
@@ -267,7 +267,7 @@ constexpr CommandRow kRows[] = {
      .complexity = kPopCost,
      .summary = "Removes the first elements of a list and returns them.",
      .key_flags = kKeyRW | kKeyAccess | kKeyDelete,
-     .idle = {WithoutKey<Pop<false>>},
+     .no_op = {WithoutKey<Pop<false>>},
      .fast_args_max = 2,
      .events = {'l', "lpop"}},
     {.name = "rpop",
@@ -281,7 +281,7 @@ constexpr CommandRow kRows[] = {
      .complexity = kPopCost,
      .summary = "Removes the last elements of a list and returns them.",
      .key_flags = kKeyRW | kKeyAccess | kKeyDelete,
-     .idle = {WithoutKey<Pop<true>>},
+     .no_op = {WithoutKey<Pop<true>>},
      .fast_args_max = 2,
      .events = {'l', "rpop"}},
     {.name = "lset",
@@ -319,7 +319,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(1): what is removed is freed in the background",
      .summary = "Removes all elements outside of a range.",
      .key_flags = kKeyRW | kKeyDelete,
-     .idle = {WithoutKey<Ltrim>},
+     .no_op = {WithoutKey<Ltrim>},
      .events = {'l', "ltrim"}},
     {.name = "lrem",
      .handler = Lrem,
@@ -332,7 +332,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(N) where N is the length of the list",
      .summary = "Removes elements that are equal to a value.",
      .key_flags = kKeyRW | kKeyDelete,
-     .idle = {WithoutKey<Lrem>},
+     .no_op = {WithoutKey<Lrem>},
      .events = {'l', "lrem"}},
     {.name = "lmove",
      .handler = Lmove,
@@ -346,7 +346,7 @@ constexpr CommandRow kRows[] = {
      .summary = "Moves an element from one end of a list to an end of another, and returns it.",
      .key_specs = kMoveKeys,
      .growth = GrowthOfMove,
-     .idle = {WithoutKey<Lmove>},
+     .no_op = {WithoutKey<Lmove>},
      .events = {'l', "", EventRule::kPushes}},
     {.name = "rpoplpush",
      .handler = Rpoplpush,
@@ -360,7 +360,7 @@ constexpr CommandRow kRows[] = {
      .summary = "Moves the last element of a list to the front of another, and returns it.",
      .key_specs = kMoveKeys,
      .growth = GrowthOfMove,
-     .idle = {WithoutKey<Rpoplpush>},
+     .no_op = {WithoutKey<Rpoplpush>},
      .events = {'l', "", EventRule::kPushes}},
     {.name = "lmpop",
      .handler = Lmpop,
@@ -379,6 +379,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ListCommands() { return kRows; }
+std::span<const CommandSpec> ListCommands() { return kListCommands; }
 
 }  // namespace kiwi::commands

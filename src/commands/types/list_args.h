@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "commands/core/args.h"
-#include "commands/types/pop_args.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/types/pop_args.h"
 #include "keyspace/types/list_value.h"
 
 namespace kiwi::commands {
@@ -33,13 +33,14 @@ void PopElement(Context& ctx, std::string_view key, bool last);
 template <typename Write>
 void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, size_t bytes,
                    Write write) {
-  if (!much || list.chunks() == nullptr || ctx.rest == nullptr) return write(list, ctx.reply);
-  if (!ctx.rest->Accepts()) return;
+  if (!much || list.chunks() == nullptr || ctx.deferred == nullptr) return write(list, ctx.reply);
+  if (!ctx.deferred->Accepts()) return;
   const auto held = std::make_shared<const keyspace::ListChunks>(*list.chunks());
-  ctx.rest->Add(ctx.reply, bytes, [held, write = std::move(write)](protocol::ReplyWriter& reply) {
-    write(keyspace::ListReader(*held), reply);
-    return true;
-  });
+  ctx.deferred->Add(ctx.reply, bytes,
+                    [held, write = std::move(write)](protocol::ReplyWriter& reply) {
+                      write(keyspace::ListReader(*held), reply);
+                      return true;
+                    });
 }
 
 // As Growth, for a command that moves an element from the list args[1].

@@ -76,7 +76,7 @@ constexpr KeySpec kBlmpopKeys[] = {
     {.flags = kPopFlags, .begin = 2, .last = -1, .numbered = true},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kListBlockingCommands[] = {
     {.name = "blpop",
      .handler = Bpop<false>,
      .arity = -3,
@@ -153,6 +153,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ListBlockingCommands() { return kRows; }
+std::span<const CommandSpec> ListBlockingCommands() { return kListBlockingCommands; }
 
 }  // namespace kiwi::commands

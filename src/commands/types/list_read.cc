@@ -6,9 +6,9 @@
 #include <vector>
 
 #include "base/numbers.h"
+#include "commands/core/short_calls.h"
 #include "commands/types/list_args.h"
 #include "commands/types/rank_range.h"
-#include "commands/core/short_calls.h"
 
 namespace kiwi::commands {
 namespace {
@@ -150,7 +150,7 @@ void Lpos(Context& ctx) {
                 });
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kListReadCommands[] = {
     {.name = "llen",
      .handler = Llen,
      .arity = 2,
@@ -200,6 +200,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ListReadCommands() { return kRows; }
+std::span<const CommandSpec> ListReadCommands() { return kListReadCommands; }
 
 }  // namespace kiwi::commands

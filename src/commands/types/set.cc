@@ -60,7 +60,7 @@ std::string PopRandom(Context& ctx, Random& random) {
   return member;
 }
 
-void PopMany(Context& ctx) {
+void SpopMany(Context& ctx) {
   int64_t count = 0;
   const Object* object = nullptr;
   if (!CountArg(ctx, ctx.args[2], &count)) return;
@@ -81,7 +81,7 @@ void PopMany(Context& ctx) {
 
 void Spop(Context& ctx) {
   if (ctx.args.size() > 3) return ctx.reply.Error(kSyntaxError);
-  if (ctx.args.size() == 3) return PopMany(ctx);
+  if (ctx.args.size() == 3) return SpopMany(ctx);
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kSet, &object)) return;
   if (object == nullptr) return ctx.reply.Null();
@@ -109,7 +109,7 @@ constexpr KeySpec kSmoveKeys[] = {
     {.flags = kKeyRW | kKeyInsert, .begin = 2},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kSetCommands[] = {
     {.name = "sadd",
      .handler = Sadd,
      .arity = -3,
@@ -121,7 +121,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(1) for each member",
      .summary = "Adds members to a set.",
      .key_flags = kKeyRW | kKeyInsert,
-     .idle = {ChangesNothing<true>},
+     .no_op = {ChangesNothing<true>},
      .events = {'s', "sadd"}},
     {.name = "srem",
      .handler = Srem,
@@ -134,7 +134,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(N) where N is the number of members to remove",
      .summary = "Removes members from a set.",
      .key_flags = kKeyRW | kKeyDelete,
-     .idle = {ChangesNothing<false>},
+     .no_op = {ChangesNothing<false>},
      .events = {'s', "srem"}},
     {.name = "spop",
      .handler = Spop,
@@ -148,7 +148,7 @@ constexpr CommandRow kRows[] = {
      .summary = "Removes random members from a set and returns them.",
      .key_flags = kKeyRW | kKeyAccess | kKeyDelete,
      .tips = "nondeterministic_output",
-     .idle = {WithoutKey<Spop>},
+     .no_op = {WithoutKey<Spop>},
      .fast_args_max = 2,
      .events = {'s', "spop"},
      .effect = effects::AsNoted},
@@ -168,6 +168,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> SetCommands() { return kRows; }
+std::span<const CommandSpec> SetCommands() { return kSetCommands; }
 
 }  // namespace kiwi::commands

@@ -6,8 +6,8 @@
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/growth.h"
-#include "commands/types/member_table.h"
 #include "commands/core/scan_options.h"
+#include "commands/types/member_table.h"
 #include "keyspace/types/set_value.h"
 
 namespace kiwi::commands {
@@ -20,7 +20,7 @@ using keyspace::Type;
 
 using Visit = FunctionRef<bool(std::string_view member)>;  // false: no more are wanted
 
-enum class Operation : uint8_t { kIntersection, kUnion, kDifference };
+enum class SetOperation : uint8_t { kIntersection, kUnion, kDifference };
 
 // Null: the key is missing. False: one is no set, and the error is written.
 bool FindSets(Context& ctx, Args keys, std::vector<const Object*>* sets) {
@@ -62,7 +62,7 @@ int64_t CountIntersection(std::vector<const Object*> sets, int64_t limit) {
 }
 
 // Visits each member of the result once.
-void VisitResult(Operation operation, std::vector<const Object*> sets, Visit visit) {
+void VisitResult(SetOperation operation, std::vector<const Object*> sets, Visit visit) {
   bool more = true;
   const auto visit_those = [&](const Object* set, FunctionRef<bool(std::string_view)> belongs) {
     if (set == nullptr) return;
@@ -72,7 +72,7 @@ void VisitResult(Operation operation, std::vector<const Object*> sets, Visit vis
   };
   const std::span<const Object* const> all = sets;
   switch (operation) {
-    case Operation::kIntersection: {
+    case SetOperation::kIntersection: {
       if (std::find(sets.begin(), sets.end(), nullptr) != sets.end()) return;
       // Stable: the first set decides the order of what is stored.
       std::stable_sort(sets.begin(), sets.end(), [](const Object* a, const Object* b) {
@@ -84,14 +84,14 @@ void VisitResult(Operation operation, std::vector<const Object*> sets, Visit vis
       });
       break;
     }
-    case Operation::kUnion: {
+    case SetOperation::kUnion: {
       MemberSet seen;
       for (const Object* const set : all) {
         visit_those(set, [&](std::string_view member) { return seen.emplace(member).second; });
       }
       break;
     }
-    case Operation::kDifference: {
+    case SetOperation::kDifference: {
       if (all[0] == nullptr) return;
       const auto others = all.subspan(1);
       size_t size = 0;
@@ -110,8 +110,8 @@ void VisitResult(Operation operation, std::vector<const Object*> sets, Visit vis
   }
 }
 
-template <Operation kOperation>
-void Reply(Context& ctx) {
+template <SetOperation kOperation>
+void ReplySetResult(Context& ctx) {
   std::vector<const Object*> sets;
   if (!FindSets(ctx, ctx.args.subspan(1), &sets)) return;
   ReplyBound bound(ctx);
@@ -129,11 +129,11 @@ void Reply(Context& ctx) {
 }
 
 // Adds the members to the target without a temporary copy. The target must not be one of the sources.
-template <Operation kOperation>
+template <SetOperation kOperation>
 void StoreDirectly(Context& ctx, std::vector<const Object*> sets) {
   ctx.db.Delete(ctx.args[1]);
   SetWriter target(ctx.db, ctx.args[1]);
-  if (kOperation != Operation::kUnion) {
+  if (kOperation != SetOperation::kUnion) {
     VisitResult(kOperation, std::move(sets), [&](std::string_view member) {
       target.Add(member);
       return true;
@@ -147,8 +147,8 @@ void StoreDirectly(Context& ctx, std::vector<const Object*> sets) {
   ctx.reply.Integer(static_cast<int64_t>(target.size()));
 }
 
-template <Operation kOperation>
-void Store(Context& ctx) {
+template <SetOperation kOperation>
+void StoreSetResult(Context& ctx) {
   std::vector<const Object*> sets;
   const Args sources = ctx.args.subspan(2);
   if (!FindSets(ctx, sources, &sets)) return;
@@ -183,7 +183,7 @@ void Sintercard(Context& ctx) {
   ctx.reply.Integer(CountIntersection(std::move(sets), limit));
 }
 
-uint64_t GrowthOfStore(Args args, const keyspace::Db* db) {
+uint64_t GrowthOfSetStore(Args args, const keyspace::Db* db) {
   if (db == nullptr) return kUnknownGrowth;
   uint64_t bytes = GrowthOfArgs(args.first(2));
   for (const std::string_view key : args.subspan(2)) {
@@ -200,7 +200,7 @@ constexpr KeySpec kSinterstoreKeys[] = {
     {.flags = kKeyRW | kKeyUpdate, .begin = 1},
     {.flags = kKeyRO | kKeyAccess, .begin = 2, .last = -1},
 };
-constexpr KeySpec kStoreKeys[] = {
+constexpr KeySpec kSetStoreKeys[] = {
     {.flags = kKeyOW | kKeyUpdate, .begin = 1},
     {.flags = kKeyRO | kKeyAccess, .begin = 2, .last = -1},
 };
@@ -208,9 +208,9 @@ constexpr KeySpec kSintercardKeys[] = {
     {.flags = kKeyRO | kKeyAccess, .begin = 1, .last = -1, .numbered = true},
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kSetAlgebraCommands[] = {
     {.name = "sinter",
-     .handler = Reply<Operation::kIntersection>,
+     .handler = ReplySetResult<SetOperation::kIntersection>,
      .arity = -2,
      .flags = kReadOnly,
      .keys = {1, -1, 1},
@@ -233,7 +233,7 @@ constexpr CommandRow kRows[] = {
      .find_keys = FindNumberedKeys,
      .key_specs = kSintercardKeys},
     {.name = "sinterstore",
-     .handler = Store<Operation::kIntersection>,
+     .handler = StoreSetResult<SetOperation::kIntersection>,
      .arity = -3,
      .flags = kWrite | kDenyOom,
      .keys = {1, -1, 1},
@@ -243,10 +243,10 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(N*M) where N is the size of the smallest set and M the number of sets",
      .summary = "Stores the members that all of the sets have.",
      .key_specs = kSinterstoreKeys,
-     .growth = GrowthOfStore,
+     .growth = GrowthOfSetStore,
      .events = {'s', "sinterstore", EventRule::kStores}},
     {.name = "sunion",
-     .handler = Reply<Operation::kUnion>,
+     .handler = ReplySetResult<SetOperation::kUnion>,
      .arity = -2,
      .flags = kReadOnly,
      .keys = {1, -1, 1},
@@ -258,7 +258,7 @@ constexpr CommandRow kRows[] = {
      .key_flags = kKeyRO | kKeyAccess,
      .tips = "nondeterministic_output_order"},
     {.name = "sunionstore",
-     .handler = Store<Operation::kUnion>,
+     .handler = StoreSetResult<SetOperation::kUnion>,
      .arity = -3,
      .flags = kWrite | kDenyOom,
      .keys = {1, -1, 1},
@@ -267,11 +267,11 @@ constexpr CommandRow kRows[] = {
      .since = "1.0.0",
      .complexity = "O(N*M) where N is the number of members of all sets and M the number of sets",
      .summary = "Stores the members that at least one of the sets has.",
-     .key_specs = kStoreKeys,
-     .growth = GrowthOfStore,
+     .key_specs = kSetStoreKeys,
+     .growth = GrowthOfSetStore,
      .events = {'s', "sunionstore", EventRule::kStores}},
     {.name = "sdiff",
-     .handler = Reply<Operation::kDifference>,
+     .handler = ReplySetResult<SetOperation::kDifference>,
      .arity = -2,
      .flags = kReadOnly,
      .keys = {1, -1, 1},
@@ -283,7 +283,7 @@ constexpr CommandRow kRows[] = {
      .key_flags = kKeyRO | kKeyAccess,
      .tips = "nondeterministic_output_order"},
     {.name = "sdiffstore",
-     .handler = Store<Operation::kDifference>,
+     .handler = StoreSetResult<SetOperation::kDifference>,
      .arity = -3,
      .flags = kWrite | kDenyOom,
      .keys = {1, -1, 1},
@@ -292,13 +292,13 @@ constexpr CommandRow kRows[] = {
      .since = "1.0.0",
      .complexity = "O(N*M) where N is the size of the first set and M the number of sets",
      .summary = "Stores the members of the first set that no other set has.",
-     .key_specs = kStoreKeys,
-     .growth = GrowthOfStore,
+     .key_specs = kSetStoreKeys,
+     .growth = GrowthOfSetStore,
      .events = {'s', "sdiffstore", EventRule::kStores}},
 };
 
 }  // namespace
 
-std::span<const CommandRow> SetAlgebraCommands() { return kRows; }
+std::span<const CommandSpec> SetAlgebraCommands() { return kSetAlgebraCommands; }
 
 }  // namespace kiwi::commands

@@ -7,18 +7,18 @@
 
 #include "commands/core/args.h"
 #include "commands/core/large_reply.h"
-#include "commands/types/random_fields.h"
 #include "commands/core/scan_options.h"
+#include "commands/types/random_fields.h"
 #include "keyspace/types/set_value.h"
 #include "keyspace/types/value_cursor.h"
 
 namespace kiwi::commands {
 namespace {
 
+using keyspace::HashCursor;
 using keyspace::HashField;
 using keyspace::HashImage;
 using keyspace::HashReader;
-using keyspace::HashWalk;
 using keyspace::MembersAsFields;
 using keyspace::Object;
 using keyspace::SetReader;
@@ -60,11 +60,11 @@ void Smembers(Context& ctx) {
   if (!FindSet(ctx, &object)) return;
   if (object == nullptr) return ctx.reply.Set(0);
   if (IsLargeSet(ctx, *object)) {
-    if (!ctx.rest->Accepts()) return;
-    const auto walk = std::make_shared<HashWalk>(ctx.keyspace, *object);
-    return ctx.rest->Add(ctx.reply, object->memory_bytes(), [walk](ReplyWriter& reply) {
-      reply.Set(walk->size());
-      walk->ForEach([&](HashField pair) { reply.Bulk(pair.field); });
+    if (!ctx.deferred->Accepts()) return;
+    const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, *object);
+    return ctx.deferred->Add(ctx.reply, object->memory_bytes(), [cursor](ReplyWriter& reply) {
+      reply.Set(cursor->size());
+      cursor->ForEach([&](HashField pair) { reply.Bulk(pair.field); });
       return true;
     });
   }
@@ -99,20 +99,20 @@ void Srandmember(Context& ctx) {
   }
   if (object == nullptr || count == 0) return ctx.reply.Array(0);
   const SetReader set(*object);
-  if (ctx.rest != nullptr && AreManyPicks(*object, set.size(), count)) {
-    if (!ctx.rest->Accepts()) return;
+  if (ctx.deferred != nullptr && AreManyPicks(*object, set.size(), count)) {
+    if (!ctx.deferred->Accepts()) return;
     if (!set.has_fields()) {
       CopiedMembers copied;
       set.ForEach([&](std::string_view member) { copied.members.emplace_back(member); });
-      return ctx.rest->Add(
+      return ctx.deferred->Add(
           ctx.reply, 0, [copied = std::move(copied), count, seed = ctx.seed](ReplyWriter& reply) {
             FieldPicker(reply, copied, seed, /*with_values=*/false).Pick(count);
             return true;
           });
     }
-    const auto walk = std::make_shared<HashWalk>(ctx.keyspace, *object);
-    return ctx.rest->Add(ctx.reply, 0, [walk, count, seed = ctx.seed](ReplyWriter& reply) {
-      const HashImage image(*walk);
+    const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, *object);
+    return ctx.deferred->Add(ctx.reply, 0, [cursor, count, seed = ctx.seed](ReplyWriter& reply) {
+      const HashImage image(*cursor);
       FieldPicker(reply, image, seed, /*with_values=*/false).Pick(count);
       return true;
     });
@@ -122,18 +122,18 @@ void Srandmember(Context& ctx) {
 }
 
 // The positions that SetReader::Scan visits, in steps.
-void LeaveScan(Context& ctx, const Object& object, const ScanOptions& options) {
+void DeferSscan(Context& ctx, const Object& object, const ScanOptions& options) {
   const size_t size = HashReader(object).size();
   const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
   const size_t begin = end - std::min(options.count, end);
-  const auto walk = std::make_shared<HashWalk>(ctx.keyspace, object, begin, end);
-  ctx.rest->Add(ctx.reply, 0, [walk, match = options.match](ReplyWriter& reply) {
+  const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, object, begin, end);
+  ctx.deferred->Add(ctx.reply, 0, [cursor, match = options.match](ReplyWriter& reply) {
     ScanReply scan(reply);
-    walk->ForEach([&](HashField pair) {
+    cursor->ForEach([&](HashField pair) {
       if (!match.hopeless() && match.Matches(pair.field)) scan.Add(pair.field);
     });
     match.hopeless() ? scan.Fail("ERR the pattern is too complex for this many members")
-                     : scan.End(walk->begin());
+                     : scan.End(cursor->begin());
     return true;
   });
 }
@@ -146,7 +146,7 @@ void Sscan(Context& ctx) {
   if (object == nullptr) return ReplyScan(ctx, 0, {});
   if (!ParseScanOptions(ctx, 3, false, &options)) return;
   const SetReader set(*object);
-  const bool in_steps = ctx.rest != nullptr && set.has_fields();
+  const bool in_steps = ctx.deferred != nullptr && set.has_fields();
   if (options.count <= kMaxStepsAtOnce || !IsLargeSet(ctx, *object)) {
     ScanReply scan(ctx.reply);
     const uint64_t next = set.Scan(options.cursor, options.count, [&](std::string_view member) {
@@ -156,11 +156,11 @@ void Sscan(Context& ctx) {
     if (!options.match.slow() || !in_steps) return scan.End(next);
     scan.TakeBack();
   }
-  if (!ctx.rest->Accepts()) return;
-  LeaveScan(ctx, *object, options);
+  if (!ctx.deferred->Accepts()) return;
+  DeferSscan(ctx, *object, options);
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kSetReadCommands[] = {
     {.name = "scard",
      .handler = Scard,
      .arity = 2,
@@ -234,6 +234,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> SetReadCommands() { return kRows; }
+std::span<const CommandSpec> SetReadCommands() { return kSetReadCommands; }
 
 }  // namespace kiwi::commands

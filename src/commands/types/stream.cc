@@ -6,8 +6,8 @@
 #include <string>
 
 #include "base/numbers.h"
-#include "commands/types/effects.h"
 #include "commands/core/key_events.h"
+#include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
 
 namespace kiwi::commands {
@@ -79,7 +79,7 @@ bool SetLimit(Context& ctx, int64_t given, StreamTrim* trim) {
 
 // Reads the options of XADD up to its id, and all of XTRIM's. *at is where they end. False: the error is
 // written.
-bool ParseOptions(Context& ctx, bool adds, size_t* at, AddArgs* options) {
+bool ParseStreamOptions(Context& ctx, bool adds, size_t* at, AddArgs* options) {
   int64_t limit = -1;
   for (; *at < ctx.args.size(); ++*at) {
     const std::string_view option = ctx.args[*at];
@@ -119,7 +119,7 @@ bool NextId(const Context& ctx, const AddArgs& options, StreamId last, StreamId*
   *id = options.id;
   if (options.any_id) {
     // The time of the log entry is the same on all nodes. Where it was set back, ids go on from the last.
-    id->ms = static_cast<uint64_t>(std::max<int64_t>(ctx.db.moment().ToUnixMs(ctx.now_ms()), 0));
+    id->ms = static_cast<uint64_t>(std::max<int64_t>(ctx.db.access().ToUnixMs(ctx.now_ms()), 0));
     if (id->ms > last.ms) return true;
     *id = last;
     return id->Increment();
@@ -134,7 +134,7 @@ bool NextId(const Context& ctx, const AddArgs& options, StreamId last, StreamId*
 void Xadd(Context& ctx) {
   AddArgs options;
   size_t at = 2;
-  if (!ParseOptions(ctx, /*adds=*/true, &at, &options)) return;
+  if (!ParseStreamOptions(ctx, /*adds=*/true, &at, &options)) return;
   const Args fields = ctx.args.subspan(std::min(at + 1, ctx.args.size()));
   if (fields.empty() || fields.size() % 2 != 0) return ReplyArityError(ctx, "xadd");
   if (!options.any_id && !options.any_seq && options.id == StreamId()) {
@@ -173,7 +173,7 @@ bool Trims(const StreamTrim& trim, const Stream& stream) {
 void Xtrim(Context& ctx) {
   AddArgs options;
   size_t at = 2;
-  if (!ParseOptions(ctx, /*adds=*/false, &at, &options)) return;
+  if (!ParseStreamOptions(ctx, /*adds=*/false, &at, &options)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kStream, &object)) return;
   if (object == nullptr || !Trims(options.trim, StreamOf(*object))) return ctx.reply.Integer(0);
@@ -293,9 +293,9 @@ constexpr KeySpec kXaddKeys[] = {
      .notes = "UPDATE instead of INSERT because of the optional trimming feature"},
 };
 
-constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint32_t flags,
-                         uint16_t key_flags, std::string_view complexity, std::string_view summary,
-                         std::string_view tips = {}) {
+constexpr CommandSpec StreamSpec(std::string_view name, Handler handler, int arity, uint32_t flags,
+                                 uint16_t key_flags, std::string_view complexity,
+                                 std::string_view summary, std::string_view tips = {}) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -310,9 +310,9 @@ constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint
           .tips = tips};
 }
 
-constexpr std::string_view kRangeCost = "O(log(N)+M) where M is the number of entries returned";
+constexpr std::string_view kXrangeCost = "O(log(N)+M) where M is the number of entries returned";
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kStreamCommands[] = {
     {.name = "xadd",
      .handler = Xadd,
      .arity = -5,
@@ -327,26 +327,27 @@ constexpr CommandRow kRows[] = {
      .tips = kAnyReply,
      .events = {'t', "xadd"},
      .effect = effects::Xadd},
-    Row("xlen", Xlen, 2, kReadOnly | kFast, kKeyRO, "O(1)",
-        "Returns the number of entries of a stream."),
-    Row("xrange", Range<false>, -4, kReadOnly, kKeyRO | kKeyAccess, kRangeCost,
-        "Returns the entries between two ids."),
-    Row("xrevrange", Range<true>, -4, kReadOnly, kKeyRO | kKeyAccess, kRangeCost,
-        "Returns the entries between two ids, the last first."),
-    Row("xdel", Xdel, -3, kWrite | kFast, kKeyRW | kKeyDelete, "O(log(N)) for each id",
-        "Removes entries from a stream.")
+    StreamSpec("xlen", Xlen, 2, kReadOnly | kFast, kKeyRO, "O(1)",
+               "Returns the number of entries of a stream."),
+    StreamSpec("xrange", Range<false>, -4, kReadOnly, kKeyRO | kKeyAccess, kXrangeCost,
+               "Returns the entries between two ids."),
+    StreamSpec("xrevrange", Range<true>, -4, kReadOnly, kKeyRO | kKeyAccess, kXrangeCost,
+               "Returns the entries between two ids, the last first."),
+    StreamSpec("xdel", Xdel, -3, kWrite | kFast, kKeyRW | kKeyDelete, "O(log(N)) for each id",
+               "Removes entries from a stream.")
         .Raising({'t', "xdel"}),
-    Row("xtrim", Xtrim, -4, kWrite, kKeyRW | kKeyDelete, "O(N) where N is the number removed",
-        "Removes the first entries of a stream.", kAnyReply)
+    StreamSpec("xtrim", Xtrim, -4, kWrite, kKeyRW | kKeyDelete,
+               "O(N) where N is the number removed", "Removes the first entries of a stream.",
+               kAnyReply)
         .Raising({'t', "xtrim"})
         .WithEffect(effects::Xtrim),
-    Row("xsetid", Xsetid, -3, kWrite | kDenyOom | kFast, kKeyRW | kKeyUpdate, "O(1)",
-        "Sets the last id of a stream.")
+    StreamSpec("xsetid", Xsetid, -3, kWrite | kDenyOom | kFast, kKeyRW | kKeyUpdate, "O(1)",
+               "Sets the last id of a stream.")
         .Raising({'t', "xsetid"}),
 };
 
 }  // namespace
 
-std::span<const CommandRow> StreamCommands() { return kRows; }
+std::span<const CommandSpec> StreamCommands() { return kStreamCommands; }
 
 }  // namespace kiwi::commands

@@ -6,9 +6,9 @@
 #include <memory>
 
 #include "base/numbers.h"
-#include "commands/types/effects.h"
-#include "commands/core/key_events.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/key_events.h"
+#include "commands/types/effects.h"
 
 namespace kiwi::commands {
 
@@ -127,15 +127,15 @@ void ReplyStreamEntry(ReplyWriter& reply, const StreamEntry& entry) {
 bool ReplyStreamRange(Context& ctx, const StreamEntries& entries, const StreamRange& range) {
   const uint64_t count = entries.Count(range);
   const size_t bytes = count == 0 ? 0 : entries.memory_bytes() / entries.size() * count;
-  if (ctx.rest == nullptr || (count <= kMaxStepsAtOnce && bytes <= kMaxBytesAtOnce)) {
+  if (ctx.deferred == nullptr || (count <= kMaxStepsAtOnce && bytes <= kMaxBytesAtOnce)) {
     WriteRange(ctx.reply, entries, range, count);
     return true;
   }
-  if (ctx.rest->dropped()) return true;
-  if (!ctx.rest->Accepts()) return false;
+  if (ctx.deferred->dropped()) return true;
+  if (!ctx.deferred->Accepts()) return false;
   // A copy shares the leaves.
   const auto held = std::make_shared<StreamEntries>(entries);
-  ctx.rest->Add(ctx.reply, bytes, [held, range, count](ReplyWriter& reply) {
+  ctx.deferred->Add(ctx.reply, bytes, [held, range, count](ReplyWriter& reply) {
     WriteRange(reply, *held, range, count);
     return true;
   });
@@ -174,7 +174,7 @@ keyspace::StreamConsumer& SeeConsumer(Context& ctx, keyspace::StreamGroup& group
 void NotePending(const Context& ctx, std::string_view key, const keyspace::StreamGroup& group,
                  std::string_view consumer, std::span<const StreamId> ids) {
   if (!WantsEffects(ctx)) return;
-  const bool is_new = !ctx.db.moment().cause->also.empty();
+  const bool is_new = !ctx.db.access().cause->also.empty();
   if (ids.empty() && is_new) {
     NoteEffect(ctx, "xgroup", "createconsumer", key, group.name, consumer);
   }

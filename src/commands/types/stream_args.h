@@ -12,7 +12,7 @@
 
 namespace kiwi::commands {
 
-// A command tip (CommandRow::tips).
+// A command tip (CommandSpec::tips).
 inline constexpr std::string_view kAnyReply = "nondeterministic_output";
 
 inline constexpr std::string_view kInvalidStreamId =
@@ -61,7 +61,7 @@ void NotePending(const Context& ctx, std::string_view key, const keyspace::Strea
 
 // A time of the replicated clock, as clients see it.
 inline int64_t ShownUnixMs(const Context& ctx, int64_t at_ms) {
-  return ctx.db.moment().ToUnixMs(at_ms);
+  return ctx.db.access().ToUnixMs(at_ms);
 }
 // Returns how long ago that was, in milliseconds.
 inline int64_t ShownIdleMs(const Context& ctx, int64_t since_ms) {

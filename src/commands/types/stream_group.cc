@@ -5,8 +5,8 @@
 #include <vector>
 
 #include "base/numbers.h"
-#include "commands/types/effects.h"
 #include "commands/core/help.h"
+#include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
 
 namespace kiwi::commands {
@@ -241,7 +241,7 @@ bool ParseClaim(Context& ctx, ClaimArgs* claim) {
       if (overflow) claim->delivered_ms = now_ms;
     } else if (EqualsIgnoreCase(option, "time") && has_value) {
       if (!ClaimNumberArg(ctx, "TIME", ctx.args[++at], &number)) return false;
-      claim->delivered_ms = number < 0 ? now_ms : ctx.db.moment().FromUnixMs(number);
+      claim->delivered_ms = number < 0 ? now_ms : ctx.db.access().FromUnixMs(number);
     } else if (EqualsIgnoreCase(option, "retrycount") && has_value) {
       if (!ClaimNumberArg(ctx, "RETRYCOUNT", ctx.args[++at], &claim->deliveries)) return false;
     } else if (EqualsIgnoreCase(option, "lastid") && has_value) {
@@ -383,12 +383,12 @@ void Xautoclaim(Context& ctx) {
   for (const StreamId id : gone) ReplyStreamId(ctx.reply, id);
 }
 
-// --- rows ---
+// --- specs ---
 
-constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint32_t flags,
-                         KeyRange keys, uint16_t key_flags, std::string_view since,
-                         std::string_view complexity, std::string_view summary,
-                         std::string_view tips = {}, uint8_t fast_args_max = 64) {
+constexpr CommandSpec GroupSpec(std::string_view name, Handler handler, int arity, uint32_t flags,
+                                KeyRange keys, uint16_t key_flags, std::string_view since,
+                                std::string_view complexity, std::string_view summary,
+                                std::string_view tips = {}, uint8_t fast_args_max = 64) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -407,51 +407,51 @@ constexpr CommandRow Row(std::string_view name, Handler handler, int arity, uint
 constexpr KeyRange kFirst = {1, 1, 1};
 constexpr KeyRange kSecond = {2, 2, 1};
 
-constexpr CommandRow kGroupRows[] = {
-    Row("create", GroupCreate, -5, kWrite | kDenyOom, kSecond, kKeyRW | kKeyInsert, "5.0.0", "O(1)",
-        "Creates a consumer group.")
+constexpr CommandSpec kXgroupSubcommands[] = {
+    GroupSpec("create", GroupCreate, -5, kWrite | kDenyOom, kSecond, kKeyRW | kKeyInsert, "5.0.0",
+              "O(1)", "Creates a consumer group.")
         .Raising({'t', "xgroup-create"}),
-    Row("createconsumer", CreateConsumer, 5, kWrite | kDenyOom, kSecond, kKeyRW | kKeyInsert,
-        "6.2.0", "O(1)", "Creates a consumer.")
+    GroupSpec("createconsumer", CreateConsumer, 5, kWrite | kDenyOom, kSecond, kKeyRW | kKeyInsert,
+              "6.2.0", "O(1)", "Creates a consumer.")
         .Raising({'t', "xgroup-createconsumer"}),
-    Row("delconsumer", DeleteConsumer, 5, kWrite, kSecond, kKeyRW | kKeyDelete, "5.0.0",
-        "O(N) where N is the number of its pending entries",
-        "Removes a consumer and what is pending for it.")
+    GroupSpec("delconsumer", DeleteConsumer, 5, kWrite, kSecond, kKeyRW | kKeyDelete, "5.0.0",
+              "O(N) where N is the number of its pending entries",
+              "Removes a consumer and what is pending for it.")
         .Raising({'t', "xgroup-delconsumer"}),
-    Row("destroy", GroupDestroy, 4, kWrite, kSecond, kKeyRW | kKeyDelete, "5.0.0",
-        "O(N) where N is the number of pending entries", "Removes a consumer group.")
+    GroupSpec("destroy", GroupDestroy, 4, kWrite, kSecond, kKeyRW | kKeyDelete, "5.0.0",
+              "O(N) where N is the number of pending entries", "Removes a consumer group.")
         .Raising({'t', "xgroup-destroy"}),
-    Row("help", GroupHelp, 2, kLoading | kStale, {}, 0, "5.0.0", "O(1)", kHelpSummary),
-    Row("setid", GroupSetId, -5, kWrite, kSecond, kKeyRW | kKeyUpdate, "5.0.0", "O(1)",
-        "Sets the id behind which a group goes on.")
+    GroupSpec("help", GroupHelp, 2, kLoading | kStale, {}, 0, "5.0.0", "O(1)", kHelpSummary),
+    GroupSpec("setid", GroupSetId, -5, kWrite, kSecond, kKeyRW | kKeyUpdate, "5.0.0", "O(1)",
+              "Sets the id behind which a group goes on.")
         .Raising({'t', "xgroup-setid"}),
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kStreamGroupCommands[] = {
     {.name = "xgroup",
      .arity = -2,
      .group = Group::kStream,
      .since = "5.0.0",
      .complexity = "Depends on the subcommand",
      .summary = "Creates and changes consumer groups.",
-     .subcommands = kGroupRows},
-    Row("xack", Xack, -4, kWrite | kFast, kFirst, kKeyRW | kKeyUpdate, "5.0.0",
-        "O(log(N)) for each id", "Notes that entries were processed.")
-        .WithIdle({AcknowledgesNothing}),
-    Row("xclaim", Xclaim, -6, kWrite | kFast, kFirst, kKeyRW | kKeyUpdate, "5.0.0",
-        "O(log(N)) for each id", "Gives pending entries to another consumer.", kAnyReply)
+     .subcommands = kXgroupSubcommands},
+    GroupSpec("xack", Xack, -4, kWrite | kFast, kFirst, kKeyRW | kKeyUpdate, "5.0.0",
+              "O(log(N)) for each id", "Notes that entries were processed.")
+        .WithNoOp({AcknowledgesNothing}),
+    GroupSpec("xclaim", Xclaim, -6, kWrite | kFast, kFirst, kKeyRW | kKeyUpdate, "5.0.0",
+              "O(log(N)) for each id", "Gives pending entries to another consumer.", kAnyReply)
         .Raising({'t'})
         .WithEffect(effects::AsNoted),
-    Row("xautoclaim", Xautoclaim, -6, kWrite | kFast, kFirst, kKeyRW | kKeyDelete, "6.2.0",
-        "O(M*log(N)) where M is the number of entries looked at",
-        "Gives entries that are pending for long to another consumer.", kAnyReply,
-        /*fast_args_max=*/0)
+    GroupSpec("xautoclaim", Xautoclaim, -6, kWrite | kFast, kFirst, kKeyRW | kKeyDelete, "6.2.0",
+              "O(M*log(N)) where M is the number of entries looked at",
+              "Gives entries that are pending for long to another consumer.", kAnyReply,
+              /*fast_args_max=*/0)
         .Raising({'t'})
         .WithEffect(effects::AsNoted),
 };
 
 }  // namespace
 
-std::span<const CommandRow> StreamGroupCommands() { return kRows; }
+std::span<const CommandSpec> StreamGroupCommands() { return kStreamGroupCommands; }
 
 }  // namespace kiwi::commands

@@ -112,7 +112,7 @@ void Xpending(Context& ctx) {
 
 // --- XINFO ---
 
-bool FindStream(Context& ctx, const Stream** stream) {
+bool FindStreamToDescribe(Context& ctx, const Stream** stream) {
   const Object* object = ctx.db.Find(ctx.args[2]);
   if (object == nullptr) {
     ctx.reply.Error(kNoSuchKey);
@@ -151,7 +151,7 @@ void ReplyName(ReplyWriter& reply, std::string_view name) {
 
 void InfoConsumers(Context& ctx) {
   const Stream* stream = nullptr;
-  if (!FindStream(ctx, &stream)) return;
+  if (!FindStreamToDescribe(ctx, &stream)) return;
   const StreamGroup* const group = stream->FindGroup(ctx.args[3]);
   if (group == nullptr) return ctx.reply.Error(NoSuchGroupError(ctx.args[2], ctx.args[3]));
   ctx.reply.Array(group->consumers().size());
@@ -165,7 +165,7 @@ void InfoConsumers(Context& ctx) {
 
 void InfoGroups(Context& ctx) {
   const Stream* stream = nullptr;
-  if (!FindStream(ctx, &stream)) return;
+  if (!FindStreamToDescribe(ctx, &stream)) return;
   ctx.reply.Array(stream->groups().size());
   stream->groups().ForEach([&](const Cow<StreamGroup>& group) {
     ctx.reply.Map(6);
@@ -249,7 +249,7 @@ bool ParseFull(Context& ctx, bool* full, uint64_t* limit) {
 
 void InfoStream(Context& ctx) {
   const Stream* found = nullptr;
-  if (!FindStream(ctx, &found)) return;
+  if (!FindStreamToDescribe(ctx, &found)) return;
   bool full = false;
   uint64_t limit = 0;
   if (!ParseFull(ctx, &full, &limit)) return;
@@ -290,11 +290,11 @@ void InfoHelp(Context& ctx) {
   ReplyHelp(ctx, "XINFO", kLines);
 }
 
-// --- rows ---
+// --- specs ---
 
-constexpr CommandRow Row(std::string_view name, Handler handler, int arity,
-                         std::string_view complexity, std::string_view summary,
-                         std::string_view tips = {}) {
+constexpr CommandSpec XinfoSpec(std::string_view name, Handler handler, int arity,
+                                std::string_view complexity, std::string_view summary,
+                                std::string_view tips = {}) {
   return {.name = name,
           .handler = handler,
           .arity = arity,
@@ -309,11 +309,11 @@ constexpr CommandRow Row(std::string_view name, Handler handler, int arity,
           .tips = tips};
 }
 
-constexpr CommandRow kInfoRows[] = {
-    Row("consumers", InfoConsumers, 4, "O(N) where N is the number of consumers",
-        "Lists the consumers of a group.", kAnyReply),
-    Row("groups", InfoGroups, 3, "O(N) where N is the number of groups",
-        "Lists the consumer groups of a stream."),
+constexpr CommandSpec kXinfoSubcommands[] = {
+    XinfoSpec("consumers", InfoConsumers, 4, "O(N) where N is the number of consumers",
+              "Lists the consumers of a group.", kAnyReply),
+    XinfoSpec("groups", InfoGroups, 3, "O(N) where N is the number of groups",
+              "Lists the consumer groups of a stream."),
     {.name = "help",
      .handler = InfoHelp,
      .arity = 2,
@@ -323,18 +323,18 @@ constexpr CommandRow kInfoRows[] = {
      .since = "5.0.0",
      .complexity = "O(1)",
      .summary = kHelpSummary},
-    Row("stream", InfoStream, -3, "O(1), and O(N) for N entries that FULL answers",
-        "Returns what is known of a stream."),
+    XinfoSpec("stream", InfoStream, -3, "O(1), and O(N) for N entries that FULL answers",
+              "Returns what is known of a stream."),
 };
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kStreamInfoCommands[] = {
     {.name = "xinfo",
      .arity = -2,
      .group = Group::kStream,
      .since = "5.0.0",
      .complexity = "Depends on the subcommand",
      .summary = "Tells about streams and their consumer groups.",
-     .subcommands = kInfoRows},
+     .subcommands = kXinfoSubcommands},
     {.name = "xpending",
      .handler = Xpending,
      .arity = -3,
@@ -351,6 +351,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> StreamInfoCommands() { return kRows; }
+std::span<const CommandSpec> StreamInfoCommands() { return kStreamInfoCommands; }
 
 }  // namespace kiwi::commands

@@ -5,8 +5,8 @@
 
 #include "base/numbers.h"
 #include "commands/core/blocking.h"
-#include "commands/types/effects.h"
 #include "commands/core/short_calls.h"
+#include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
 
 namespace kiwi::commands {
@@ -180,7 +180,7 @@ bool IsReady(Args args, const Db& db) {
 }
 
 // The reply for one stream.
-struct Found {
+struct StreamResult {
   bool any = false;
   StreamRange range;
   std::optional<std::vector<StreamId>> history;  // instead of the range: pending entries
@@ -235,9 +235,9 @@ std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
   return ids;
 }
 
-Found ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId behind) {
+StreamResult ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId behind) {
   if (!HasEntries(read, StreamOf(*ctx.db.FindNoTouch(read.keys[i])), behind)) return {};
-  Found found{.any = true, .range = {}, .history = {}};
+  StreamResult found{.any = true, .range = {}, .history = {}};
   StreamWriter stream(ctx.db, read.keys[i], StreamWriter::Of::kGroups);
   stream->ChangeGroup(read.group, [&](StreamGroup& group) {
     if (behind == kUndelivered) {
@@ -265,7 +265,7 @@ void ReplyHistory(Context& ctx, const Stream& stream, const std::vector<StreamId
 
 // --- both ---
 
-Found ReadStream(Context& ctx, const ReadArgs& read, size_t i, StreamId behind) {
+StreamResult ReadStream(Context& ctx, const ReadArgs& read, size_t i, StreamId behind) {
   const Object* const object = ctx.db.FindNoTouch(read.keys[i]);
   if (object == nullptr || !HasEntries(read, StreamOf(*object), behind)) return {};
   StreamRange range{.from = behind, .limit = read.limit};
@@ -302,7 +302,7 @@ void Read(Context& ctx) {
   if (!FindIds(ctx, &read, &ids)) return;
 
   // If a key is given twice, the second read gets what the first one left.
-  std::vector<Found> found(ids.size());
+  std::vector<StreamResult> found(ids.size());
   size_t count = 0;
   for (size_t i = 0; i < ids.size(); ++i) {
     found[i] = (read.grouped ? ReadGroup : ReadStream)(ctx, read, i, ids[i]);
@@ -368,7 +368,7 @@ constexpr KeySpec kXreadgroupKeys[] = {
 
 constexpr std::string_view kReadCost = "O(M) where M is the number of entries returned";
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kStreamReadCommands[] = {
     {.name = "xread",
      .handler = Read,
      .arity = -4,
@@ -394,7 +394,7 @@ constexpr CommandRow kRows[] = {
      .find_keys = FindStreamKeys,
      .key_specs = kXreadgroupKeys,
      .blocking = &kGroupReads,
-     .idle = {ReadsNothing},
+     .no_op = {ReadsNothing},
      .is_short = AsksForFewEntries,
      .events = {'t'},
      .effect = effects::AsNoted},
@@ -422,6 +422,6 @@ std::vector<std::string> WithConcreteStreamIds(Args args, const Db& db) {
   return concrete;
 }
 
-std::span<const CommandRow> StreamReadCommands() { return kRows; }
+std::span<const CommandSpec> StreamReadCommands() { return kStreamReadCommands; }
 
 }  // namespace kiwi::commands

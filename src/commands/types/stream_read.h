@@ -15,7 +15,7 @@ namespace kiwi::commands {
 std::optional<int64_t> StreamBlockMs(Args args);
 
 // Replaces the ids of XREAD that mean a moment, "$" and "+", by what they mean now, so that the command can
-// run again later. Other arguments stay as they are. The shards of the keys are held.
+// run again later. Other arguments stay as they are. The stripes of the keys are held.
 std::vector<std::string> WithConcreteStreamIds(Args args, const keyspace::Db& db);
 
 }  // namespace kiwi::commands

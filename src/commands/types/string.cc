@@ -2,8 +2,8 @@
 #include <algorithm>
 
 #include "commands/core/args.h"
-#include "commands/types/effects.h"
 #include "commands/core/large_reply.h"
+#include "commands/types/effects.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
@@ -82,7 +82,7 @@ bool TakePersist(std::string_view option, ValueOptions* options) {
   return options->persist = true;
 }
 
-bool ParseOptions(Context& ctx, size_t first, bool is_set, ValueOptions* options) {
+bool ParseStringOptions(Context& ctx, size_t first, bool is_set, ValueOptions* options) {
   for (size_t i = first; i < ctx.args.size(); ++i) {
     const std::string_view option = ctx.args[i];
     if (is_set ? TakeSetFlag(option, options) : TakePersist(option, options)) continue;
@@ -98,7 +98,7 @@ bool ParseOptions(Context& ctx, size_t first, bool is_set, ValueOptions* options
 
 // Reads the options of SET. False: the error is written.
 bool ParseSet(Context& ctx, ValueOptions* options, int64_t* expire_at_ms) {
-  return ParseOptions(ctx, 3, true, options) &&
+  return ParseStringOptions(ctx, 3, true, options) &&
          (options->expire_option.empty() ||
           ExpireArg(ctx, options->expire, options->unit, true, "set", expire_at_ms));
 }
@@ -190,7 +190,7 @@ void Getdel(Context& ctx) {
 void Getex(Context& ctx) {
   const std::string_view key = ctx.args[1];
   ValueOptions options;
-  if (!ParseOptions(ctx, 2, false, &options)) return;
+  if (!ParseStringOptions(ctx, 2, false, &options)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, key, Type::kString, &object)) return;
   if (object == nullptr) {
@@ -263,7 +263,7 @@ constexpr KeySpec kGetexKeys[] = {{
     .notes = "Written as well as read because the time to live changes",
 }};
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kStringCommands[] = {
     {.name = "set",
      .handler = Set,
      .arity = -3,
@@ -276,7 +276,7 @@ constexpr CommandRow kRows[] = {
      .summary = "Stores a string under a key, whatever the key held, with conditions and expiry.",
      .key_specs = kSetKeys,
      .growth = GrowthOfSet,
-     .idle = {StoresNothing, HasCondition},
+     .no_op = {StoresNothing, HasCondition},
      .events = {'$', "set", EventRule::kSets},
      .effect = effects::Set},
     {.name = "setex",
@@ -318,7 +318,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(1)",
      .summary = "Stores a string only if the key is free.",
      .key_flags = kKeyOW | kKeyInsert,
-     .idle = {IsThere},
+     .no_op = {IsThere},
      .events = {'$', "set"}},
     {.name = "get",
      .handler = Get,
@@ -412,6 +412,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> StringCommands() { return kRows; }
+std::span<const CommandSpec> StringCommands() { return kStringCommands; }
 
 }  // namespace kiwi::commands

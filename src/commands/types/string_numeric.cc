@@ -73,7 +73,7 @@ void Incrbyfloat(Context& ctx) {
 constexpr uint32_t kFlags = kWrite | kDenyOom | kFast;
 constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kNumericCommands[] = {
     {.name = "incr",
      .handler = Incr,
      .arity = 2,
@@ -139,6 +139,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> NumericCommands() { return kRows; }
+std::span<const CommandSpec> NumericCommands() { return kNumericCommands; }
 
 }  // namespace kiwi::commands

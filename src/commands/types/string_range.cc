@@ -80,7 +80,7 @@ uint64_t GrowthOfSetrange(Args args, const keyspace::Db* db) {
   return GrowthOfStringTo(end, args, db);
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kStringRangeCommands[] = {
     {.name = "getrange",
      .handler = Getrange,
      .arity = 4,
@@ -144,6 +144,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> StringRangeCommands() { return kRows; }
+std::span<const CommandSpec> StringRangeCommands() { return kStringRangeCommands; }
 
 }  // namespace kiwi::commands

@@ -181,7 +181,7 @@ void RemoveRange(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(range.size()));
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kZsetCommands[] = {
     {.name = "zadd",
      .handler = Zadd,
      .arity = -4,
@@ -193,7 +193,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(log(N)) for each member",
      .summary = "Adds members to a sorted set, or changes their scores.",
      .key_flags = kKeyRW | kKeyUpdate,
-     .idle = {ZaddChangesNothing, HasOption},
+     .no_op = {ZaddChangesNothing, HasOption},
      .events = {'z', "zadd", EventRule::kZadd}},
     {.name = "zincrby",
      .handler = Zincrby,
@@ -218,7 +218,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(M*log(N)) where M is the number of members to remove",
      .summary = "Removes members from a sorted set.",
      .key_flags = kKeyRW | kKeyDelete,
-     .idle = {WithoutKey<Zrem>},
+     .no_op = {WithoutKey<Zrem>},
      .events = {'z', "zrem"}},
     {.name = "zremrangebyrank",
      .handler = RemoveRange<RangeKind::kRank>,
@@ -231,7 +231,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(log(N)+M) where M is the number of members removed",
      .summary = "Removes the members of a range of ranks.",
      .key_flags = kKeyRW | kKeyDelete,
-     .idle = {RemovesNothing<RangeKind::kRank>},
+     .no_op = {RemovesNothing<RangeKind::kRank>},
      .events = {'z', "zremrangebyrank"}},
     {.name = "zremrangebyscore",
      .handler = RemoveRange<RangeKind::kScore>,
@@ -244,7 +244,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(log(N)+M) where M is the number of members removed",
      .summary = "Removes the members of a range of scores.",
      .key_flags = kKeyRW | kKeyDelete,
-     .idle = {RemovesNothing<RangeKind::kScore>},
+     .no_op = {RemovesNothing<RangeKind::kScore>},
      .events = {'z', "zremrangebyscore"}},
     {.name = "zremrangebylex",
      .handler = RemoveRange<RangeKind::kLex>,
@@ -257,12 +257,12 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(log(N)+M) where M is the number of members removed",
      .summary = "Removes the members between two strings, where all scores are equal.",
      .key_flags = kKeyRW | kKeyDelete,
-     .idle = {RemovesNothing<RangeKind::kLex>},
+     .no_op = {RemovesNothing<RangeKind::kLex>},
      .events = {'z', "zremrangebylex"}},
 };
 
 }  // namespace
 
-std::span<const CommandRow> ZsetCommands() { return kRows; }
+std::span<const CommandSpec> ZsetCommands() { return kZsetCommands; }
 
 }  // namespace kiwi::commands

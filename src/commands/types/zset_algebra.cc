@@ -38,7 +38,7 @@ bool NumberedKeysArg(Context& ctx, size_t at, Args* keys) {
 
 namespace {
 
-enum class Operation : uint8_t { kIntersection, kUnion, kDifference };
+enum class ZsetOperation : uint8_t { kIntersection, kUnion, kDifference };
 enum class Aggregate : uint8_t { kSum, kMin, kMax };
 
 // A set or sorted set that takes part.
@@ -101,9 +101,10 @@ double Put(Aggregate how, double a, double b) {
 }
 
 // Sources are sorted by size before, except for a difference: Redis adds scores in that order.
-MemberScores Combine(Operation operation, Aggregate how, const std::vector<Source>& sources) {
+MemberScores CombineZsets(ZsetOperation operation, Aggregate how,
+                          const std::vector<Source>& sources) {
   MemberScores result;
-  if (operation == Operation::kUnion) {
+  if (operation == ZsetOperation::kUnion) {
     for (const Source& source : sources) {
       source.ForEach([&](std::string_view member, double score) {
         const auto [at, is_new] = result.try_emplace(std::string(member), score);
@@ -114,7 +115,7 @@ MemberScores Combine(Operation operation, Aggregate how, const std::vector<Sourc
   }
   size_t others_size = 0;
   for (size_t i = 1; i < sources.size(); ++i) others_size += sources[i].size();
-  if (operation == Operation::kDifference &&
+  if (operation == ZsetOperation::kDifference &&
       TableIsFaster(sources[0].size(), others_size, sources.size() - 1)) {
     MemberSet removed;
     for (size_t i = 1; i < sources.size(); ++i) {
@@ -128,7 +129,7 @@ MemberScores Combine(Operation operation, Aggregate how, const std::vector<Sourc
   sources[0].ForEach([&](std::string_view member, double score) {
     for (size_t i = 1; i < sources.size(); ++i) {
       const std::optional<double> other = sources[i].Score(member);
-      if (other.has_value() != (operation == Operation::kIntersection)) return;
+      if (other.has_value() != (operation == ZsetOperation::kIntersection)) return;
       if (other) score = Put(how, score, *other);
     }
     result.emplace(member, score);
@@ -142,9 +143,9 @@ struct CombineOptions {
   bool with_scores = false;
 };
 
-bool ParseCombineOptions(Context& ctx, size_t at, Operation operation, bool may_have_scores,
+bool ParseCombineOptions(Context& ctx, size_t at, ZsetOperation operation, bool may_have_scores,
                          CombineOptions* options) {
-  const bool weighs = operation != Operation::kDifference;
+  const bool weighs = operation != ZsetOperation::kDifference;
   const auto fail = [&](std::string_view error) {
     ctx.reply.Error(error);
     return false;
@@ -177,8 +178,8 @@ bool ParseCombineOptions(Context& ctx, size_t at, Operation operation, bool may_
 }
 
 // Finds the sources; keys of other types than sets and sorted sets are an error, which is written.
-bool FindSources(Context& ctx, Operation operation, Args keys, const std::vector<double>& weights,
-                 std::vector<Source>* sources) {
+bool FindSources(Context& ctx, ZsetOperation operation, Args keys,
+                 const std::vector<double>& weights, std::vector<Source>* sources) {
   struct Found {
     const Object* object;
     double weight;
@@ -193,7 +194,7 @@ bool FindSources(Context& ctx, Operation operation, Args keys, const std::vector
     }
     found.push_back({object, weights[i], Source(object, 1).size()});
   }
-  if (operation != Operation::kDifference) {
+  if (operation != ZsetOperation::kDifference) {
     std::stable_sort(found.begin(), found.end(),
                      [](const Found& a, const Found& b) { return a.size < b.size; });
   }
@@ -203,7 +204,7 @@ bool FindSources(Context& ctx, Operation operation, Args keys, const std::vector
 }
 
 // Reads the arguments from "numkeys" at `at` on, and combines. False: the reply is written.
-bool CombineArgs(Context& ctx, size_t at, Operation operation, bool may_have_scores,
+bool CombineArgs(Context& ctx, size_t at, ZsetOperation operation, bool may_have_scores,
                  CombineOptions* options, MemberScores* result) {
   Args keys;
   if (!NumberedKeysArg(ctx, at, &keys)) return false;
@@ -220,12 +221,12 @@ bool CombineArgs(Context& ctx, size_t at, Operation operation, bool may_have_sco
   }
   std::vector<Source> sources;
   if (!FindSources(ctx, operation, keys, options->weights, &sources)) return false;
-  *result = Combine(operation, options->aggregate, sources);
+  *result = CombineZsets(operation, options->aggregate, sources);
   return true;
 }
 
-template <Operation kOperation>
-void Reply(Context& ctx) {
+template <ZsetOperation kOperation>
+void ReplyZsetResult(Context& ctx) {
   CombineOptions options;
   MemberScores result;
   if (!CombineArgs(ctx, 1, kOperation, /*may_have_scores=*/true, &options, &result)) return;
@@ -237,8 +238,8 @@ void Reply(Context& ctx) {
   for (const ScoredMember& item : items) ReplyMember(ctx.reply, item, options.with_scores);
 }
 
-template <Operation kOperation>
-void Store(Context& ctx) {
+template <ZsetOperation kOperation>
+void StoreZsetResult(Context& ctx) {
   CombineOptions options;
   MemberScores result;
   if (!CombineArgs(ctx, 2, kOperation, /*may_have_scores=*/false, &options, &result)) return;
@@ -256,7 +257,7 @@ void Zintercard(Context& ctx) {
   int64_t limit = 0;
   std::vector<Source> sources;
   const std::vector<double> weights(keys.size(), 1);
-  if (!FindSources(ctx, Operation::kIntersection, keys, weights, &sources)) return;
+  if (!FindSources(ctx, ZsetOperation::kIntersection, keys, weights, &sources)) return;
   if (!CardLimitArg(ctx, keys.size() + 2, &limit)) return;
   const auto others = std::span(sources).subspan(1);
   int64_t count = 0;
@@ -275,7 +276,7 @@ bool FindStoreKeys(Args args, std::vector<int>* positions) {
   return FindNumberedKeysBehindFirst(args, positions);
 }
 
-uint64_t GrowthOfStore(Args args, const keyspace::Db* db) {
+uint64_t GrowthOfZsetStore(Args args, const keyspace::Db* db) {
   std::vector<int> positions;
   if (db == nullptr) return kUnknownGrowth;
   uint64_t bytes = GrowthOfArgs(args.first(2));
@@ -292,15 +293,16 @@ uint64_t GrowthOfStore(Args args, const keyspace::Db* db) {
 constexpr KeySpec kReadKeys[] = {
     {.flags = kKeyRO | kKeyAccess, .begin = 1, .last = -1, .numbered = true},
 };
-constexpr KeySpec kStoreKeys[] = {
+constexpr KeySpec kZsetStoreKeys[] = {
     {.flags = kKeyOW | kKeyUpdate, .begin = 1},
     {.flags = kKeyRO | kKeyAccess, .begin = 2, .last = -1, .numbered = true},
 };
 
-constexpr std::string_view kCost =
+constexpr std::string_view kZsetAlgebraCost =
     "O(N)+O(M*log(M)) where N is the size of all sets and M that of the result";
 
-constexpr CommandRow ReadRow(std::string_view name, Handler handler, std::string_view summary) {
+constexpr CommandSpec ZsetReadSpec(std::string_view name, Handler handler,
+                                   std::string_view summary) {
   return {.name = name,
           .handler = handler,
           .arity = -3,
@@ -308,14 +310,14 @@ constexpr CommandRow ReadRow(std::string_view name, Handler handler, std::string
           .group = Group::kSortedSet,
           .categories = kCatSortedSet,
           .since = "6.2.0",
-          .complexity = kCost,
+          .complexity = kZsetAlgebraCost,
           .summary = summary,
           .find_keys = FindNumberedKeys,
           .key_specs = kReadKeys};
 }
 
-constexpr CommandRow StoreRow(std::string_view name, Handler handler, std::string_view since,
-                              std::string_view summary) {
+constexpr CommandSpec StoreSpec(std::string_view name, Handler handler, std::string_view since,
+                                std::string_view summary) {
   return {.name = name,
           .handler = handler,
           .arity = -4,
@@ -324,37 +326,39 @@ constexpr CommandRow StoreRow(std::string_view name, Handler handler, std::strin
           .group = Group::kSortedSet,
           .categories = kCatSortedSet,
           .since = since,
-          .complexity = kCost,
+          .complexity = kZsetAlgebraCost,
           .summary = summary,
           .find_keys = FindStoreKeys,
-          .key_specs = kStoreKeys,
-          .growth = GrowthOfStore};
+          .key_specs = kZsetStoreKeys,
+          .growth = GrowthOfZsetStore};
 }
 
-constexpr CommandRow Since7(CommandRow row) {
-  row.since = "7.0.0";
-  return row;
+constexpr CommandSpec Since7(CommandSpec spec) {
+  spec.since = "7.0.0";
+  return spec;
 }
 
-constexpr CommandRow kRows[] = {
-    ReadRow("zunion", Reply<Operation::kUnion>, "Returns the members that at least one set has."),
-    ReadRow("zinter", Reply<Operation::kIntersection>, "Returns the members that all sets have."),
-    ReadRow("zdiff", Reply<Operation::kDifference>,
-            "Returns the members of the first set that no other has."),
-    Since7(ReadRow("zintercard", Zintercard, "Returns how many members all sets have.")),
-    StoreRow("zunionstore", Store<Operation::kUnion>, "2.0.0",
-             "Stores the members that at least one set has.")
+constexpr CommandSpec kZsetAlgebraCommands[] = {
+    ZsetReadSpec("zunion", ReplyZsetResult<ZsetOperation::kUnion>,
+                 "Returns the members that at least one set has."),
+    ZsetReadSpec("zinter", ReplyZsetResult<ZsetOperation::kIntersection>,
+                 "Returns the members that all sets have."),
+    ZsetReadSpec("zdiff", ReplyZsetResult<ZsetOperation::kDifference>,
+                 "Returns the members of the first set that no other has."),
+    Since7(ZsetReadSpec("zintercard", Zintercard, "Returns how many members all sets have.")),
+    StoreSpec("zunionstore", StoreZsetResult<ZsetOperation::kUnion>, "2.0.0",
+              "Stores the members that at least one set has.")
         .Raising({'z', "zunionstore", EventRule::kStores}),
-    StoreRow("zinterstore", Store<Operation::kIntersection>, "2.0.0",
-             "Stores the members that all sets have.")
+    StoreSpec("zinterstore", StoreZsetResult<ZsetOperation::kIntersection>, "2.0.0",
+              "Stores the members that all sets have.")
         .Raising({'z', "zinterstore", EventRule::kStores}),
-    StoreRow("zdiffstore", Store<Operation::kDifference>, "6.2.0",
-             "Stores the members of the first set that no other has.")
+    StoreSpec("zdiffstore", StoreZsetResult<ZsetOperation::kDifference>, "6.2.0",
+              "Stores the members of the first set that no other has.")
         .Raising({'z', "zdiffstore", EventRule::kStores}),
 };
 
 }  // namespace
 
-std::span<const CommandRow> ZsetAlgebraCommands() { return kRows; }
+std::span<const CommandSpec> ZsetAlgebraCommands() { return kZsetAlgebraCommands; }
 
 }  // namespace kiwi::commands

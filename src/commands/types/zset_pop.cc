@@ -17,7 +17,7 @@ using keyspace::ZsetReader;
 using keyspace::ZsetWriter;
 
 // Removes up to `count` members from one end and replies with each, in pairs or flat.
-void Pop(Context& ctx, std::string_view key, bool greatest, size_t count, bool pairs) {
+void PopMembers(Context& ctx, std::string_view key, bool greatest, size_t count, bool pairs) {
   const ZsetReader set(*ctx.db.FindNoTouch(key));
   const size_t popped = std::min(count, set.size());
   const size_t begin = greatest ? set.size() - popped : 0;
@@ -41,7 +41,7 @@ void Zpop(Context& ctx) {
   const size_t count = std::min(static_cast<size_t>(wanted), ZsetReader(*object).size());
   const bool pairs = many && ctx.reply.resp3();
   ctx.reply.Array(pairs ? count : 2 * count);
-  Pop(ctx, ctx.args[1], kGreatest, count, pairs);
+  PopMembers(ctx, ctx.args[1], kGreatest, count, pairs);
 }
 
 // BZPOPMIN, BZPOPMAX key [key ...] timeout
@@ -54,7 +54,7 @@ void Bzpop(Context& ctx) {
     if (IsMissing(ctx, key, object)) continue;
     ctx.reply.Array(3);
     ctx.reply.Bulk(key);
-    return Pop(ctx, key, kGreatest, 1, /*pairs=*/false);
+    return PopMembers(ctx, key, kGreatest, 1, /*pairs=*/false);
   }
   ctx.reply.NullArray();
 }
@@ -73,7 +73,7 @@ void PopFromFirst(Context& ctx, Args args) {
     ctx.reply.Bulk(key);
     ctx.reply.Array(count);
     NoteEffect(ctx, request.last ? "zpopmax" : "zpopmin", key, std::to_string(count));
-    return Pop(ctx, key, request.last, count, /*pairs=*/true);
+    return PopMembers(ctx, key, request.last, count, /*pairs=*/true);
   }
   ctx.reply.NullArray();
 }
@@ -93,18 +93,18 @@ constexpr uint16_t kPopped = kKeyRW | kKeyAccess | kKeyDelete;
 constexpr KeySpec kZmpopKeys[] = {{.flags = kPopped, .begin = 1, .last = -1, .numbered = true}};
 constexpr KeySpec kBzmpopKeys[] = {{.flags = kPopped, .begin = 2, .last = -1, .numbered = true}};
 
-constexpr std::string_view kCost = "O(log(N)+M) where M is the number of members removed";
+constexpr std::string_view kZpopCost = "O(log(N)+M) where M is the number of members removed";
 constexpr std::string_view kCostOfMany =
     "O(K)+O(M*log(N)) where K is the number of keys and M that of members removed";
 
 size_t Members(const Object& set, std::string_view /*queue*/) { return ZsetReader(set).size(); }
 
-constexpr Blocking kPops{
+constexpr Blocking kZpops{
     .type = Type::kZset, .servable = Members, .ready = ReadyOfKeys, .timeout_ms = TimeoutOfKeys};
-constexpr Blocking kPopsMany{
+constexpr Blocking kZpopsMany{
     .type = Type::kZset, .servable = Members, .ready = BzmpopReady, .timeout_ms = TimeoutOfRequest};
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kZsetPopCommands[] = {
     {.name = "zpopmin",
      .handler = Zpop<false>,
      .arity = -2,
@@ -113,10 +113,10 @@ constexpr CommandRow kRows[] = {
      .group = Group::kSortedSet,
      .categories = kCatSortedSet,
      .since = "5.0.0",
-     .complexity = kCost,
+     .complexity = kZpopCost,
      .summary = "Removes the members with the lowest scores and returns them.",
      .key_flags = kPopped,
-     .idle = {WithoutKey<Zpop<false>>},
+     .no_op = {WithoutKey<Zpop<false>>},
      .fast_args_max = 2,
      .events = {'z', "zpopmin"}},
     {.name = "zpopmax",
@@ -127,10 +127,10 @@ constexpr CommandRow kRows[] = {
      .group = Group::kSortedSet,
      .categories = kCatSortedSet,
      .since = "5.0.0",
-     .complexity = kCost,
+     .complexity = kZpopCost,
      .summary = "Removes the members with the highest scores and returns them.",
      .key_flags = kPopped,
-     .idle = {WithoutKey<Zpop<true>>},
+     .no_op = {WithoutKey<Zpop<true>>},
      .fast_args_max = 2,
      .events = {'z', "zpopmax"}},
     {.name = "zmpop",
@@ -157,7 +157,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(log(N))",
      .summary = "Waits for a sorted set with members and removes the one with the lowest score.",
      .key_flags = kPopped,
-     .blocking = &kPops,
+     .blocking = &kZpops,
      .events = {'z', "zpopmin"},
      .effect = effects::PopUnblocked},
     {.name = "bzpopmax",
@@ -171,7 +171,7 @@ constexpr CommandRow kRows[] = {
      .complexity = "O(log(N))",
      .summary = "Waits for a sorted set with members and removes the one with the highest score.",
      .key_flags = kPopped,
-     .blocking = &kPops,
+     .blocking = &kZpops,
      .events = {'z', "zpopmax"},
      .effect = effects::PopUnblocked},
     {.name = "bzmpop",
@@ -185,13 +185,13 @@ constexpr CommandRow kRows[] = {
      .summary = "Waits for a sorted set with members and removes some of them.",
      .find_keys = FindNumberedKeysBehindFirst,
      .key_specs = kBzmpopKeys,
-     .blocking = &kPopsMany,
+     .blocking = &kZpopsMany,
      .events = {'z', "", EventRule::kPopsSide},
      .effect = effects::AsNoted},
 };
 
 }  // namespace
 
-std::span<const CommandRow> ZsetPopCommands() { return kRows; }
+std::span<const CommandSpec> ZsetPopCommands() { return kZsetPopCommands; }
 
 }  // namespace kiwi::commands

@@ -5,8 +5,8 @@
 #include <vector>
 
 #include "base/numbers.h"
-#include "commands/core/growth.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/growth.h"
 #include "commands/core/short_calls.h"
 #include "commands/types/zset_args.h"
 
@@ -104,8 +104,8 @@ struct RangeOptions {
 // Tells whether arguments choose the order and the kind of range (ZRANGE), or the command implies both.
 enum class Choice : uint8_t { kArguments, kImplied };
 
-bool ParseOptions(Context& ctx, size_t at, Choice choice, bool may_have_scores,
-                  RangeOptions* options) {
+bool ParseRangeOptions(Context& ctx, size_t at, Choice choice, bool may_have_scores,
+                       RangeOptions* options) {
   // Each choice is made once.
   bool ordered = choice == Choice::kImplied;
   bool selected = choice == Choice::kImplied;
@@ -171,18 +171,18 @@ bool FindRange(Context& ctx, std::string_view key, size_t at, const RangeOptions
 }
 
 void ReplyRange(Context& ctx, Choice choice, RangeOptions options) {
-  if (!ParseOptions(ctx, 4, choice, /*may_have_scores=*/true, &options)) return;
+  if (!ParseRangeOptions(ctx, 4, choice, /*may_have_scores=*/true, &options)) return;
   const Object* object = nullptr;
   RankRange range;
   if (!FindRange(ctx, ctx.args[1], 2, options, &object, &range)) return;
   if (object == nullptr) return ctx.reply.Array(0);
   const ZsetReader set(*object);
   const size_t bytes = object->memory_bytes() / set.size() * range.size();
-  if (set.tree() != nullptr && ctx.rest != nullptr &&
+  if (set.tree() != nullptr && ctx.deferred != nullptr &&
       (range.size() > kMaxStepsAtOnce || bytes > kMaxBytesAtOnce)) {
-    if (!ctx.rest->Accepts()) return;
+    if (!ctx.deferred->Accepts()) return;
     const auto held = std::make_shared<ScoredRange>(set.tree()->Range(range.begin, range.end));
-    return ctx.rest->Add(ctx.reply, bytes, [held, options](ReplyWriter& reply) {
+    return ctx.deferred->Add(ctx.reply, bytes, [held, options](ReplyWriter& reply) {
       ReplyMemberCount(reply, held->size(), options.with_scores);
       held->ForEach(options.reverse, [&](const ScoredMember& item) {
         ReplyMember(reply, item, options.with_scores);
@@ -205,7 +205,7 @@ void RangeBy(Context& ctx) {
 
 void Zrangestore(Context& ctx) {
   RangeOptions options;
-  if (!ParseOptions(ctx, 5, Choice::kArguments, /*may_have_scores=*/false, &options)) return;
+  if (!ParseRangeOptions(ctx, 5, Choice::kArguments, /*may_have_scores=*/false, &options)) return;
   const Object* object = nullptr;
   RankRange range;
   if (!FindRange(ctx, ctx.args[2], 3, options, &object, &range)) return;
@@ -242,7 +242,7 @@ constexpr KeySpec kRangestoreKeys[] = {
 
 constexpr std::string_view kRangeCost = "O(log(N)+M) where M is the number of members returned";
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kZsetRangeCommands[] = {
     {.name = "zrange",
      .handler = Zrange,
      .arity = -4,
@@ -353,6 +353,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ZsetRangeCommands() { return kRows; }
+std::span<const CommandSpec> ZsetRangeCommands() { return kZsetRangeCommands; }
 
 }  // namespace kiwi::commands

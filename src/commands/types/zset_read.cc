@@ -8,9 +8,9 @@
 
 #include "base/numbers.h"
 #include "base/random.h"
-#include "commands/types/random_fields.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/scan_options.h"
+#include "commands/types/random_fields.h"
 #include "commands/types/zset_args.h"
 #include "keyspace/types/element_cursor.h"
 
@@ -112,10 +112,10 @@ void Zrandmember(Context& ctx) {
   }
   if (object == nullptr || count == 0) return ctx.reply.Array(0);
   const ZsetReader set(*object);
-  if (ctx.rest != nullptr && AreManyPicks(*object, set.size(), count)) {
-    if (!ctx.rest->Accepts()) return;
-    keyspace::ElementWalk held = HoldElements(ctx.keyspace, *object);
-    return ctx.rest->Add(
+  if (ctx.deferred != nullptr && AreManyPicks(*object, set.size(), count)) {
+    if (!ctx.deferred->Accepts()) return;
+    keyspace::ElementCursor held = HoldElements(ctx.keyspace, *object);
+    return ctx.deferred->Add(
         ctx.reply, 0,
         [held = std::move(held), count, with_scores, seed = ctx.seed](ReplyWriter& reply) {
           std::vector<ScoredMember> items;
@@ -151,30 +151,30 @@ void Zscan(Context& ctx) {
   const size_t count = std::min(options.count, kMaxStepsAtOnce);
   const ZsetReader set(*object);
   ScanReply scan(ctx.reply);
-  const bool may_leave = ctx.rest != nullptr;
+  const bool may_leave = ctx.deferred != nullptr;
   const uint64_t next = set.Scan(options.cursor, count, [&](const ScoredMember& item) {
     if (may_leave && options.match.slow()) return;
     if (options.match.Matches(item.member)) AddScored(scan, item);
   });
   if (!may_leave || !options.match.slow()) return scan.End(next);
   scan.TakeBack();
-  if (!ctx.rest->Accepts()) return;
+  if (!ctx.deferred->Accepts()) return;
   // The pattern is tried behind the locks.
   std::vector<std::pair<std::string, double>> items;
   set.Scan(options.cursor, count,
            [&](const ScoredMember& item) { items.emplace_back(item.member, item.score); });
-  ctx.rest->Add(ctx.reply, 0,
-                [items = std::move(items), match = options.match, next](ReplyWriter& reply) {
-                  ScanReply matching(reply);
-                  for (const auto& [member, score] : items) {
-                    if (match.Matches(member)) AddScored(matching, {member, score});
-                  }
-                  matching.End(next);
-                  return true;
-                });
+  ctx.deferred->Add(ctx.reply, 0,
+                    [items = std::move(items), match = options.match, next](ReplyWriter& reply) {
+                      ScanReply matching(reply);
+                      for (const auto& [member, score] : items) {
+                        if (match.Matches(member)) AddScored(matching, {member, score});
+                      }
+                      matching.End(next);
+                      return true;
+                    });
 }
 
-constexpr CommandRow kRows[] = {
+constexpr CommandSpec kZsetReadCommands[] = {
     {.name = "zcard",
      .handler = Zcard,
      .arity = 2,
@@ -258,6 +258,6 @@ constexpr CommandRow kRows[] = {
 
 }  // namespace
 
-std::span<const CommandRow> ZsetReadCommands() { return kRows; }
+std::span<const CommandSpec> ZsetReadCommands() { return kZsetReadCommands; }
 
 }  // namespace kiwi::commands

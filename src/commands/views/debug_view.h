@@ -20,12 +20,12 @@ class DebugView {
   virtual Status Reload() = 0;
   // Occupies the executing thread, in pieces: returns early when the server shuts down.
   virtual void SleepUs(int64_t us) = 0;
-  // Occupies it as a slow reader of these shards: holds them shared.
-  virtual void HoldShards(keyspace::ShardSet shards, int64_t us) = 0;
-  virtual int ShardHolders() const = 0;  // calls of HoldShards that hold them now
-  virtual void ReleaseShards() = 0;      // ends those before their time
+  // Occupies it as a slow reader of these stripes: holds them shared.
+  virtual void HoldStripes(keyspace::StripeSet stripes, int64_t us) = 0;
+  virtual int StripeHolders() const = 0;  // calls of HoldStripes that hold them now
+  virtual void ReleaseStripes() = 0;      // ends those before their time
   // Before what a read has left (commands/core/deferred_reply.h) is run: waits while PauseReads says so.
-  virtual void BeforeRest() = 0;
+  virtual void BeforeDeferredReply() = 0;
   virtual void PauseReads(bool on) = 0;
   virtual int PausedReads() const = 0;
 };

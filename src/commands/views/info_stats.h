@@ -16,19 +16,19 @@
 
 namespace kiwi::commands {
 
-struct NamedFigure {
+struct NamedStat {
   std::string name;
   std::variant<int64_t, double, std::string> value;
 };
 
-struct DbFigures {
+struct DbStats {
   int index = 0;
   uint64_t keys = 0;
   uint64_t expiring = 0;
   int64_t average_ttl_ms = 0;
 };
 
-struct CommandFigures {
+struct CommandStats {
   int command_id = 0;  // CommandTable::ById
   uint64_t calls = 0;
   uint64_t nanoseconds = 0;
@@ -42,13 +42,13 @@ struct CommandPercentiles {
   std::vector<std::pair<double, double>> us;  // (percent, microseconds)
 };
 
-struct ErrorFigures {
+struct ErrorStats {
   std::string code;  // "ERR", "WRONGTYPE"
   uint64_t count = 0;
 };
 
 // Bytes.
-struct MemoryFigures {
+struct MemoryStats {
   uint64_t used = 0;  // allocated by the program (jemalloc's stats.allocated)
   uint64_t peak = 0;
   uint64_t at_startup = 0;
@@ -72,7 +72,7 @@ struct MemoryFigures {
   std::string allocator = "libc";  // "jemalloc-5.3.0"
 };
 
-struct ServerFigures {
+struct ServerStats {
   std::string version;  // Kiwi's
   std::string build_id;
   std::string os;  // "Linux 6.1.0 x86_64"
@@ -86,7 +86,7 @@ struct ServerFigures {
   bool shutting_down = false;
 };
 
-struct ClientFigures {
+struct ClientStats {
   uint64_t connected = 0;
   uint64_t maxclients = 0;
   uint64_t blocked = 0;
@@ -96,7 +96,7 @@ struct ClientFigures {
 };
 
 // Durability: the log, and checkpoints of the keyspace behind it.
-struct PersistenceFigures {
+struct PersistenceStats {
   bool loading = false;
   bool checkpoint_running = false;
   bool last_checkpoint_ok = true;
@@ -108,7 +108,7 @@ struct PersistenceFigures {
   bool last_log_write_ok = true;
 };
 
-struct StatFigures {
+struct GeneralStats {
   uint64_t connections_received = 0;
   uint64_t connections_rejected = 0;
   uint64_t commands_processed = 0;
@@ -135,7 +135,7 @@ struct StatFigures {
   uint64_t writes_processed = 0;
 };
 
-struct CpuFigures {
+struct CpuStats {
   double system_s = 0;
   double user_s = 0;
   double children_system_s = 0;
@@ -143,18 +143,18 @@ struct CpuFigures {
 };
 
 // The history's figures, as INFO history and RAFT.STATUS HISTORY name them.
-inline constexpr std::array<std::string_view, 10> kHistoryFigures = {
+inline constexpr std::array<std::string_view, 10> kHistoryStats = {
     "commands_per_second", "clients", "queued_batches", "network_threads", "storage_threads",
     "backpressure_events", "term",    "commit_index",   "applied_index",   "lag_entries"};
 
 struct HistorySample {
   int64_t unix_ms = 0;
-  std::array<double, kHistoryFigures.size()> figures{};
+  std::array<double, kHistoryStats.size()> stats{};
 };
 
 // The stream of changes for clients that replicate from this node (SYNC, PSYNC), and its end that
 // is kept.
-struct ReplicationFigures {
+struct ReplicationStats {
   StreamPosition stream;       // its end; without an id there is no stream
   uint64_t backlog_begin = 0;  // where the kept part begins
   uint64_t backlog_size = 0;   // as configured
@@ -166,22 +166,22 @@ struct ReplicationFigures {
   uint64_t backlog_bytes() const { return stream.offset - backlog_begin; }
 };
 
-struct InfoFigures {
-  ServerFigures server;
-  ClientFigures clients;
-  MemoryFigures memory;
-  PersistenceFigures persistence;
-  StatFigures stats;
-  CpuFigures cpu;
-  std::vector<CommandFigures> commands;  // those that were ever called or rejected
+struct InfoStats {
+  ServerStats server;
+  ClientStats clients;
+  MemoryStats memory;
+  PersistenceStats persistence;
+  GeneralStats general;
+  CpuStats cpu;
+  std::vector<CommandStats> commands;  // those that were ever called or rejected
   std::vector<CommandPercentiles> latencies;
-  std::vector<ErrorFigures> errors;
-  std::vector<DbFigures> databases;    // those that are not empty
-  std::vector<NamedFigure> runtime;    // Kiwi's pools and channel, in the order to show
-  std::vector<NamedFigure> raft;       // as RAFT.STATUS shows them; INFO puts raft_ in front
+  std::vector<ErrorStats> errors;
+  std::vector<DbStats> databases;      // those that are not empty
+  std::vector<NamedStat> runtime;      // Kiwi's pools and channel, in the order to show
+  std::vector<NamedStat> raft;         // as RAFT.STATUS shows them; INFO puts raft_ in front
   std::vector<HistorySample> history;  // the latest last
   ClusterState cluster;
-  ReplicationFigures replication;
+  ReplicationStats replication;
   std::vector<ClientInfo> replicas;  // clients that replicate from this node
 };
 
@@ -190,7 +190,7 @@ enum InfoNeed : uint32_t {
   kNeedBasics = 1u << 0,  // server, clients, memory, persistence, stats, cpu
   kNeedCommands = 1u << 1,
   kNeedErrors = 1u << 2,
-  kNeedDatabases = 1u << 3,  // takes shard locks
+  kNeedDatabases = 1u << 3,  // takes stripe locks
   kNeedRuntime = 1u << 4,
   kNeedRaft = 1u << 5,
   kNeedLatencies = 1u << 6,

@@ -37,7 +37,7 @@ struct SnapshotReport {
   int64_t started_unix_ms = 0;
 };
 
-struct GroupReport {
+struct ClusterReport {
   uint64_t cluster_id = 0;
   uint64_t node_id = 0;
   uint64_t leader_id = 0;  // 0: none is known
@@ -51,10 +51,10 @@ struct GroupReport {
 
 // Errors: kNotLeader, with where the leader is; kBusy: try again later; kAborted: it is not known
 // whether it took effect; others are final.
-class GroupView {
+class MembershipView {
  public:
-  virtual ~GroupView() = default;
-  virtual GroupReport Report() = 0;
+  virtual ~MembershipView() = default;
+  virtual ClusterReport Report() = 0;
   // Ok: another node leads. 0: whoever is furthest.
   virtual Status TransferLeader(uint64_t id) = 0;
   // A learner, promoted by itself once it has caught up. client.port 0: it tells by itself.

@@ -12,10 +12,10 @@
 #include <utility>
 #include <vector>
 
+#include "acl/users.h"
 #include "base/clock.h"
 #include "base/function_ref.h"
 #include "base/status.h"
-#include "acl/users.h"
 #include "commands/views/client_info.h"
 #include "commands/views/cluster_state.h"
 #include "commands/views/debug_view.h"
@@ -94,9 +94,9 @@ struct SyncedNodes {
   uint64_t others = 0;
 };
 
-class FaultView;   // commands/views/fault_view.h
-class GroupView;   // commands/views/membership_view.h
-class PubsubView;  // commands/views/pubsub_view.h
+class FaultView;       // commands/views/fault_view.h
+class MembershipView;  // commands/views/membership_view.h
+class PubsubView;      // commands/views/pubsub_view.h
 
 enum class PauseMode : uint8_t { kWrites, kAll };
 
@@ -109,7 +109,7 @@ class ServerView {
   virtual int64_t UnixUs() = 0;
 
   // --- ACL ---
-  virtual AclUsers& users() = 0;
+  virtual acl::AclUsers& users() = 0;
   // Replace the users by those of the aclfile, and write the users to it. The message of an error is the
   // client's.
   virtual Status LoadUsers() = 0;
@@ -127,7 +127,7 @@ class ServerView {
 
   // --- figures ---
   // needs: of InfoNeed. What it does not name may be left empty.
-  virtual void CollectInfo(uint32_t needs, InfoFigures* figures) = 0;
+  virtual void CollectInfo(uint32_t needs, InfoStats* stats) = 0;
   virtual void ResetStats() = 0;  // CONFIG RESETSTAT
   // The allocator's own report (MEMORY MALLOC-STATS); empty: it has none.
   virtual std::string AllocatorReport() = 0;
@@ -179,23 +179,23 @@ class ServerView {
   virtual Status RequestShutdown(const ShutdownRequest& request) = 0;
   virtual bool AbortShutdown() = 0;  // false: none was under way
 
-  // --- the keyspace, for commands that carry no key in their row (DEBUG DIGEST …) ---
-  // Runs `read` on database `db` under shared locks of `shards`, at a moment that includes every
+  // --- the keyspace, for commands that carry no key in their spec (DEBUG DIGEST …) ---
+  // Runs `read` on database `db` under shared locks of `stripes`, at a moment that includes every
   // write acknowledged before the call. At once when the executing thread holds the locks already.
-  virtual void ReadKeyspace(int db, keyspace::ShardSet shards,
+  virtual void ReadKeyspace(int db, keyspace::StripeSet stripes,
                             FunctionRef<void(keyspace::Db&)> read) = 0;
   // Executes a write as if a client had sent it to database `db`, and returns its reply (RESP2)
   // once it is durable. Empty: that cannot be done here (inside a transaction).
   virtual std::string ExecuteWrite(int db, std::span<const std::string_view> args) = 0;
 
   // --- the group ---
-  virtual GroupView* group() = 0;
+  virtual MembershipView* group() = 0;
 
   // --- debugging ---
   // Null unless fault.enabled stood in the configuration at the start.
   virtual FaultView* faults() = 0;
   virtual DebugView& debug() = 0;
-  void BeforeRest() { debug().BeforeRest(); }
+  void BeforeDeferredReply() { debug().BeforeDeferredReply(); }
 };
 
 }  // namespace kiwi::commands

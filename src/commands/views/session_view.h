@@ -38,8 +38,8 @@ class SessionView {
   virtual void SetRespVersion(int version) = 0;
 
   virtual bool authenticated() const = 0;
-  virtual const AclUser& user() const = 0;  // the default one before any AUTH
-  virtual void LogIn(AclUserRef user) = 0;  // who has given the password
+  virtual const acl::AclUser& user() const = 0;  // the default one before any AUTH
+  virtual void LogIn(acl::AclUserRef user) = 0;  // who has given the password
 
   // Of what follows on this connection. kOff and kSkipNext hold for the next command on: the reply
   // of the executing command is dropped as well, unless the mode is kOn.

@@ -27,7 +27,7 @@ struct ElementRange {
   bool reverse = false;   // from the last to the first; only for lists and sorted sets
 };
 
-struct ElementWalk {
+struct ElementCursor {
   size_t size = 0;  // of the whole value
   // Visits the elements of the range. Is called once. Views are valid during the visit; those of a held sorted
   // set as long as the walk.
@@ -35,9 +35,10 @@ struct ElementWalk {
   bool is_held = false;  // reads the value as it was, and needs no lock
 };
 
-// The shard is held, and the value does not change, until the elements are visited.
-ElementWalk WalkElements(const Object& object, const ElementRange& range = {});
-// The shard is held during this call, and not afterwards: the walk reads the value as it is now.
-ElementWalk HoldElements(Keyspace& keyspace, const Object& object, const ElementRange& range = {});
+// The stripe is held, and the value does not change, until the elements are visited.
+ElementCursor WalkElements(const Object& object, const ElementRange& range = {});
+// The stripe is held during this call, and not afterwards: the walk reads the value as it is now.
+ElementCursor HoldElements(Keyspace& keyspace, const Object& object,
+                           const ElementRange& range = {});
 
 }  // namespace kiwi::keyspace

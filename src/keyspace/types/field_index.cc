@@ -108,7 +108,7 @@ void FieldIndex::Split(Segment* segment) {
   FreeSegment(segment);
 }
 
-void FieldIndex::MakeRoom(uint32_t hash) {
+void FieldIndex::GrowFor(uint32_t hash) {
   Segment* segment = SegmentFor(hash);
   if (!Full(segment->count, segment->capacity)) return;
   // A segment whose hashes all collide grows; the directory stays in proportion to the fields.
@@ -127,7 +127,7 @@ void FieldIndex::MakeRoom(uint32_t hash) {
 }
 
 void FieldIndex::Insert(uint32_t hash, uint32_t position) {
-  MakeRoom(hash);
+  GrowFor(hash);
   Put(SegmentFor(hash), {position + 1, hash});
   ++count_;
 }

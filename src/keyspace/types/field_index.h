@@ -72,7 +72,7 @@ class FieldIndex {
   Segment* SegmentFor(uint32_t hash) const;
   Place* PlaceOf(uint32_t hash, uint32_t position);
   static void Put(Segment* segment, Place place);
-  void MakeRoom(uint32_t hash);
+  void GrowFor(uint32_t hash);
   void Split(Segment* segment);
   void Replace(Segment* segment, Segment* lower, Segment* upper);
 

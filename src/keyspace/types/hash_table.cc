@@ -14,12 +14,12 @@ namespace {
 class TableImage final : public ValueImage {
  public:
   TableImage(Keyspace& keyspace, HashTable& table)
-      : size_(table.size()), walk_(keyspace, table, 0, table.size()) {}
+      : size_(table.size()), cursor_(keyspace, table, 0, table.size()) {}
 
   void Save(ValueSink& out) override {
     out.AppendVarint(size_);
     std::vector<std::unique_ptr<FieldsImage>> images;
-    while (walk_.Next(&images)) {
+    while (cursor_.Next(&images)) {
       for (const auto& image : images) {
         image->Emit([&](std::string_view bytes) { out.Append(bytes); });
       }
@@ -28,7 +28,7 @@ class TableImage final : public ValueImage {
 
  private:
   const size_t size_;
-  TableWalk walk_;
+  TableCursor cursor_;
 };
 
 }  // namespace

@@ -259,7 +259,7 @@ Body* LoadFields(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in
   return Blob::Load(home, in, [](std::string_view block) { return PackedHash(block).Valid(); });
 }
 
-ElementWalk WalkFields(const Object& object, const ElementRange& range, Keyspace* hold) {
+ElementCursor WalkFields(const Object& object, const ElementRange& range, Keyspace* hold) {
   const HashReader hash(object);
   const size_t size = hash.size();
   const auto visit_range = [range](auto& fields, size_t position,
@@ -270,9 +270,9 @@ ElementWalk WalkFields(const Object& object, const ElementRange& range, Keyspace
     });
   };
   if (hold == nullptr) return {size, [=](auto visit) { visit_range(hash, 0, visit); }};
-  const auto walk =
-      std::make_shared<HashWalk>(*hold, object, range.begin, std::min(range.end, size));
-  const auto read_held = [=](auto visit) { visit_range(*walk, walk->begin(), visit); };
+  const auto cursor =
+      std::make_shared<HashCursor>(*hold, object, range.begin, std::min(range.end, size));
+  const auto read_held = [=](auto visit) { visit_range(*cursor, cursor->begin(), visit); };
   return {size, read_held, /*is_held=*/true};
 }
 
@@ -280,11 +280,11 @@ ElementWalk WalkFields(const Object& object, const ElementRange& range, Keyspace
 
 namespace {
 
-std::string_view EncodingName(const Object& object) {
+std::string_view HashEncodingName(const Object& object) {
   return object.encoding() == kHashTable ? "hashtable" : "listpack";
 }
 
-void AddTo(const Object& object, Digest& digest) {
+void DigestHash(const Object& object, Digest& digest) {
   digest.Add("hash");
   std::string bytes;
   HashReader(object).ForEach([&](HashField field) {
@@ -296,11 +296,11 @@ void AddTo(const Object& object, Digest& digest) {
 
 }  // namespace
 
-const TypeRow kHashType = {.name = "hash",
-                           .encoding_name = EncodingName,
-                           .valid_inside = ValidPackedFields,
-                           .load = LoadFields,
-                           .digest = AddTo,
-                           .walk = WalkFields};
+const TypeSpec kHashType = {.name = "hash",
+                            .encoding_name = HashEncodingName,
+                            .valid_inside = ValidPackedFields,
+                            .load = LoadFields,
+                            .digest = DigestHash,
+                            .cursor = WalkFields};
 
 }  // namespace kiwi::keyspace

@@ -1,7 +1,7 @@
 // Hashes: small ones packed in one block inside the object (encoding "listpack"), larger ones as a
 // dense array of fields with an index ("hashtable"). The order of fields is part of the state: it
 // is the same on every node and survives a restart. The object is of Type::kHash; mutations need
-// the key's shard held exclusively.
+// the key's stripe held exclusively.
 #pragma once
 
 #include <cstdint>
@@ -77,9 +77,9 @@ class HashWriter {
   const PackedLimits limits_;
 };
 
-// Functions for the TypeRow of each type with these encodings.
+// Functions for the TypeSpec of each type with these encodings.
 bool ValidPackedFields(uint8_t encoding, std::string_view value);
 Body* LoadFields(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in);
-ElementWalk WalkFields(const Object& object, const ElementRange& range, Keyspace* hold);
+ElementCursor WalkFields(const Object& object, const ElementRange& range, Keyspace* hold);
 
 }  // namespace kiwi::keyspace

@@ -238,17 +238,17 @@ size_t ListWriter::EraseEqual(std::string_view text, size_t limit, bool from_end
 
 namespace {
 
-std::string_view EncodingName(const Object&) { return "quicklist"; }
+std::string_view ListEncodingName(const Object&) { return "quicklist"; }
 
-bool ValidInside(uint8_t encoding, std::string_view value) {
+bool IsValidInlineList(uint8_t encoding, std::string_view value) {
   return encoding == kListPacked && PackedList(value).Valid();
 }
 
-Body* Load(uint8_t encoding, int home, uint64_t /*hash_seed*/, ValueSource& in) {
+Body* LoadListValue(uint8_t encoding, int home, uint64_t /*hash_seed*/, ValueSource& in) {
   return encoding == kListLarge ? LargeList::Load(home, in) : nullptr;
 }
 
-void AddTo(const Object& object, Digest& digest) {
+void DigestList(const Object& object, Digest& digest) {
   digest.Add("list");
   const ListReader list(object);
   std::string bytes;
@@ -260,7 +260,7 @@ void AddTo(const Object& object, Digest& digest) {
   });
 }
 
-ElementWalk Walk(const Object& object, const ElementRange& range, Keyspace* /*hold*/) {
+ElementCursor NewListCursor(const Object& object, const ElementRange& range, Keyspace* /*hold*/) {
   const ListReader list(object);
   const auto visit_range = [range, end = std::min(range.end, list.size())](
                                const ListReader& from, FunctionRef<void(const Element&)> visit) {
@@ -277,11 +277,11 @@ ElementWalk Walk(const Object& object, const ElementRange& range, Keyspace* /*ho
 
 }  // namespace
 
-const TypeRow kListType = {.name = "list",
-                           .encoding_name = EncodingName,
-                           .valid_inside = ValidInside,
-                           .load = Load,
-                           .digest = AddTo,
-                           .walk = Walk};
+const TypeSpec kListType = {.name = "list",
+                            .encoding_name = ListEncodingName,
+                            .valid_inside = IsValidInlineList,
+                            .load = LoadListValue,
+                            .digest = DigestList,
+                            .cursor = NewListCursor};
 
 }  // namespace kiwi::keyspace

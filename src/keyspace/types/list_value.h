@@ -1,5 +1,5 @@
 // Lists: small ones packed in one block inside the object, larger ones in a LargeList beside it. Both are a
-// "quicklist" to clients. The object is of Type::kList; mutations need the key's shard held exclusively.
+// "quicklist" to clients. The object is of Type::kList; mutations need the key's stripe held exclusively.
 #pragma once
 
 #include <cstdint>

@@ -37,7 +37,7 @@ Int TakeInt(const char* in) {
   return value;
 }
 
-void PutInt(char* out, int64_t value, size_t width) { std::memcpy(out, &value, width); }
+void PutIntMember(char* out, int64_t value, size_t width) { std::memcpy(out, &value, width); }
 
 }  // namespace
 
@@ -89,10 +89,10 @@ std::string SortedInts::With(int64_t value) const {
     std::memcpy(out.data() + before + wide, block_.data() + before, block_.size() - before);
   } else {
     for (size_t i = 0; i < size(); ++i) {
-      PutInt(out.data() + 1 + (i + (i >= place)) * wide, At(i), wide);
+      PutIntMember(out.data() + 1 + (i + (i >= place)) * wide, At(i), wide);
     }
   }
-  PutInt(out.data() + 1 + place * wide, value, wide);
+  PutIntMember(out.data() + 1 + place * wide, value, wide);
   return out;
 }
 
@@ -103,7 +103,7 @@ std::string SortedInts::Without(size_t i) const {
 std::string SortedInts::Of(int64_t value) {
   const size_t width = WidthFor(value);
   std::string out(1 + width, static_cast<char>(width));
-  PutInt(out.data() + 1, value, width);
+  PutIntMember(out.data() + 1, value, width);
   return out;
 }
 
@@ -214,25 +214,25 @@ bool SetWriter::Remove(std::string_view member) {
 
 namespace {
 
-std::string_view EncodingName(const Object& object) {
+std::string_view SetEncodingName(const Object& object) {
   return HasInts(object) ? "intset" : "hashtable";
 }
 
-bool ValidInside(uint8_t encoding, std::string_view value) {
+bool IsValidInlineSet(uint8_t encoding, std::string_view value) {
   return encoding == kSetInts ? SortedInts(value).Valid() : ValidPackedFields(encoding, value);
 }
 
-Body* Load(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in) {
+Body* LoadSetValue(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in) {
   if (encoding != kSetIntsBlob) return LoadFields(encoding, home, hash_seed, in);
   return Blob::Load(home, in, [](std::string_view block) { return SortedInts(block).Valid(); });
 }
 
-void AddTo(const Object& object, Digest& digest) {
+void DigestSet(const Object& object, Digest& digest) {
   digest.Add("set");
   SetReader(object).ForEach([&](std::string_view member) { digest.Add(member); });
 }
 
-ElementWalk Walk(const Object& object, const ElementRange& range, Keyspace* hold) {
+ElementCursor NewSetCursor(const Object& object, const ElementRange& range, Keyspace* hold) {
   if (!HasInts(object)) return WalkFields(object, range, hold);
   const SetReader set(object);
   return {set.size(), [set, range](auto visit) {
@@ -244,11 +244,11 @@ ElementWalk Walk(const Object& object, const ElementRange& range, Keyspace* hold
 
 }  // namespace
 
-const TypeRow kSetType = {.name = "set",
-                          .encoding_name = EncodingName,
-                          .valid_inside = ValidInside,
-                          .load = Load,
-                          .digest = AddTo,
-                          .walk = Walk};
+const TypeSpec kSetType = {.name = "set",
+                           .encoding_name = SetEncodingName,
+                           .valid_inside = IsValidInlineSet,
+                           .load = LoadSetValue,
+                           .digest = DigestSet,
+                           .cursor = NewSetCursor};
 
 }  // namespace kiwi::keyspace

@@ -86,17 +86,17 @@ void StreamWriter::RemoveGroup(std::string_view name) {
 
 namespace {
 
-std::string_view EncodingName(const Object&) { return "stream"; }
+std::string_view StreamEncodingName(const Object&) { return "stream"; }
 
-bool ValidInside(uint8_t, std::string_view) { return false; }
+bool IsValidInlineStream(uint8_t, std::string_view) { return false; }
 
-Body* Load(uint8_t encoding, int home, uint64_t, ValueSource& in) {
+Body* LoadStreamValue(uint8_t encoding, int home, uint64_t, ValueSource& in) {
   Stream stream;
   if (encoding != 0 || !stream.Load(in)) return nullptr;
   return new StreamBody(home, std::move(stream));
 }
 
-void AddTo(const Object& object, Digest& digest) {
+void DigestStream(const Object& object, Digest& digest) {
   digest.Add("stream");
   // Each part with its place, because sums have no order.
   const Stream& stream = StreamOf(object);
@@ -124,10 +124,10 @@ void AddTo(const Object& object, Digest& digest) {
 
 }  // namespace
 
-const TypeRow kStreamType = {.name = "stream",
-                             .encoding_name = EncodingName,
-                             .valid_inside = ValidInside,
-                             .load = Load,
-                             .digest = AddTo};
+const TypeSpec kStreamType = {.name = "stream",
+                              .encoding_name = StreamEncodingName,
+                              .valid_inside = IsValidInlineStream,
+                              .load = LoadStreamValue,
+                              .digest = DigestStream};
 
 }  // namespace kiwi::keyspace

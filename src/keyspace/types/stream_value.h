@@ -1,4 +1,4 @@
-// A key that holds a stream. The object is of Type::kStream; mutations need the key's shard held
+// A key that holds a stream. The object is of Type::kStream; mutations need the key's stripe held
 // exclusively.
 #pragma once
 

@@ -218,23 +218,23 @@ char* StringOpen(Db& db, std::string_view key, size_t offset, size_t size) {
 
 namespace {
 
-std::string_view EncodingName(const Object& object) {
+std::string_view StringEncodingName(const Object& object) {
   if (object.encoding() == kStringInt) return "int";
   const bool embedded =
       object.encoding() == kStringInline && !object.raw() && object.value().size() <= kEmbstrMax;
   return embedded ? "embstr" : "raw";
 }
 
-bool ValidInside(uint8_t encoding, std::string_view value) {
+bool IsValidInlineString(uint8_t encoding, std::string_view value) {
   return encoding == kStringInline || (encoding == kStringInt && value.size() == sizeof(int64_t));
 }
 
-Body* Load(uint8_t encoding, int home, uint64_t /*hash_seed*/, ValueSource& in) {
+Body* LoadStringValue(uint8_t encoding, int home, uint64_t /*hash_seed*/, ValueSource& in) {
   return encoding == kStringBlob ? Blob::Load(home, in, [](std::string_view) { return true; })
                                  : nullptr;
 }
 
-void AddTo(const Object& object, Digest& digest) {
+void DigestString(const Object& object, Digest& digest) {
   StringScratch scratch;
   std::string bytes = "string:";
   digest.Add(bytes.append(StringBytes(object, scratch)));
@@ -242,10 +242,10 @@ void AddTo(const Object& object, Digest& digest) {
 
 }  // namespace
 
-const TypeRow kStringType = {.name = "string",
-                             .encoding_name = EncodingName,
-                             .valid_inside = ValidInside,
-                             .load = Load,
-                             .digest = AddTo};
+const TypeSpec kStringType = {.name = "string",
+                              .encoding_name = StringEncodingName,
+                              .valid_inside = IsValidInlineString,
+                              .load = LoadStringValue,
+                              .digest = DigestString};
 
 }  // namespace kiwi::keyspace

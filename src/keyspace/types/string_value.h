@@ -1,5 +1,5 @@
 // Strings: integers are kept as such, short ones lie inside the object, long ones beside it.
-// All functions: the object is of Type::kString; mutations need the key's shard held exclusively.
+// All functions: the object is of Type::kString; mutations need the key's stripe held exclusively.
 #pragma once
 
 #include <cstdint>

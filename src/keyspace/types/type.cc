@@ -8,7 +8,7 @@ namespace kiwi::keyspace {
 namespace {
 
 // Indexed by the numbers of Type.
-constexpr const TypeRow* kTypes[] = {
+constexpr const TypeSpec* kTypes[] = {
 #define KIWI_ROW(name) &k##name##Type,
     KIWI_TYPES(KIWI_ROW)
 #undef KIWI_ROW
@@ -17,12 +17,12 @@ static_assert(std::size(kTypes) <= 16, "an object's header has four bits for its
 
 }  // namespace
 
-const TypeRow* FindType(uint8_t number) {
+const TypeSpec* FindType(uint8_t number) {
   return number < std::size(kTypes) ? kTypes[number] : nullptr;
 }
 
-const TypeRow& RowOf(Type type) {
-  const TypeRow* const row = FindType(static_cast<uint8_t>(type));
+const TypeSpec& RowOf(Type type) {
+  const TypeSpec* const row = FindType(static_cast<uint8_t>(type));
   KIWI_CHECK(row != nullptr, "an object of a type without a row");
   return *row;
 }

@@ -12,7 +12,7 @@
 
 namespace kiwi::keyspace {
 
-struct TypeRow {
+struct TypeSpec {
   std::string_view name;  // as TYPE answers
   // Returns the name for OBJECT ENCODING.
   std::string_view (*encoding_name)(const Object& object);
@@ -26,15 +26,16 @@ struct TypeRow {
   void (*digest)(const Object& object, Digest& digest);
   // Opens a walk over the elements. Null: values of this type have none. hold: for a value that can be read
   // after the lock is released, the walk is_held; null: it need not be.
-  ElementWalk (*walk)(const Object& object, const ElementRange& range, Keyspace* hold) = nullptr;
+  ElementCursor (*cursor)(const Object& object, const ElementRange& range,
+                          Keyspace* hold) = nullptr;
 };
 
-const TypeRow& RowOf(Type type);
+const TypeSpec& RowOf(Type type);
 // Null: no type has this number, which comes from a disk or another node.
-const TypeRow* FindType(uint8_t number);
+const TypeSpec* FindType(uint8_t number);
 
 // The rows, each defined with its type: kStringType and so on.
-#define KIWI_ROW(name) extern const TypeRow k##name##Type;
+#define KIWI_ROW(name) extern const TypeSpec k##name##Type;
 KIWI_TYPES(KIWI_ROW)
 #undef KIWI_ROW
 

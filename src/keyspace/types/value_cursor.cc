@@ -6,33 +6,33 @@
 
 namespace kiwi::keyspace {
 
-void StringWalk::AppendTo(std::string* out) {
+void StringCursor::AppendTo(std::string* out) {
   out->reserve(out->size() + size_);
-  while (walk_.Next(out)) {
+  while (cursor_.Next(out)) {
   }
 }
 
-HashWalk::HashWalk(Keyspace& keyspace, const Object& object, size_t begin, size_t end)
+HashCursor::HashCursor(Keyspace& keyspace, const Object& object, size_t begin, size_t end)
     : begin_(object.encoding() == kHashTable ? begin : 0),
       end_(object.encoding() == kHashTable ? end : HashReader(object).size()) {
   if (object.encoding() == kHashTable) {
     auto& table = static_cast<HashTable&>(*object.body());
-    table_ = std::make_unique<TableWalk>(keyspace, table, begin_, end_);
+    table_ = std::make_unique<TableCursor>(keyspace, table, begin_, end_);
   } else if (object.encoding() == kHashPackedBlob) {
     auto& blob = static_cast<Blob&>(*object.body());
-    blob_ = std::make_unique<BlobWalk>(keyspace, blob, 0, blob.size());
+    blob_ = std::make_unique<BlobCursor>(keyspace, blob, 0, blob.size());
   } else {
     block_ = object.value();
   }
 }
 
-std::string HashWalk::TakeBlock() {
+std::string HashCursor::TakeBlock() {
   while (blob_ != nullptr && blob_->Next(&block_)) {
   }
   return std::move(block_);
 }
 
-void HashWalk::ForEach(FunctionRef<void(HashField)> visit) {
+void HashCursor::ForEach(FunctionRef<void(HashField)> visit) {
   if (table_ == nullptr) {
     const std::string block = TakeBlock();
     return PackedHash(block).ForEach([&](HashField field) {
@@ -58,10 +58,10 @@ std::shared_ptr<FieldNode> HoldField(const Object& object, std::string_view fiel
   return i == HashTable::kNotFound ? nullptr : table.Hold(i);
 }
 
-HashImage::HashImage(HashWalk& walk) {
-  fields_.reserve(walk.size());
-  if (walk.table_ == nullptr) {
-    block_ = walk.TakeBlock();
+HashImage::HashImage(HashCursor& cursor) {
+  fields_.reserve(cursor.size());
+  if (cursor.table_ == nullptr) {
+    block_ = cursor.TakeBlock();
     PackedHash(block_).ForEach([&](HashField field) {
       fields_.push_back(field);
       return true;
@@ -69,7 +69,7 @@ HashImage::HashImage(HashWalk& walk) {
     return;
   }
   std::vector<std::unique_ptr<FieldsImage>> images;
-  while (walk.table_->Next(&images)) {
+  while (cursor.table_->Next(&images)) {
     for (auto& image : images) {
       for (size_t i = 0; i < image->count(); ++i) fields_.push_back(image->At(i));
       images_.push_back(std::move(image));

@@ -1,4 +1,4 @@
-// Large values read in steps: strings and hashes as they are when the walk begins. The key's shard is
+// Large values read in steps: strings and hashes as they are when the walk begins. The key's stripe is
 // held where one is made, and not afterwards (body_cursor.h).
 #pragma once
 
@@ -16,29 +16,29 @@
 namespace kiwi::keyspace {
 
 // Bytes of a string that is too long to be copied at once.
-class StringWalk {
+class StringCursor {
  public:
   // Only such strings lie beside their object, and can be walked.
   static bool Can(const Object& object) { return object.encoding() == kStringBlob; }
-  StringWalk(Keyspace& keyspace, const Object& object, size_t offset, size_t size)
-      : size_(size), walk_(keyspace, static_cast<Blob&>(*object.body()), offset, size) {}
+  StringCursor(Keyspace& keyspace, const Object& object, size_t offset, size_t size)
+      : size_(size), cursor_(keyspace, static_cast<Blob&>(*object.body()), offset, size) {}
 
   size_t size() const { return size_; }
   void AppendTo(std::string* out);
   // Appends the next bytes, up to a piece of the blob. False: there are no more.
-  bool Next(std::string* out) { return walk_.Next(out); }
+  bool Next(std::string* out) { return cursor_.Next(out); }
 
  private:
   const size_t size_;
-  BlobWalk walk_;
+  BlobCursor cursor_;
 };
 
 // The fields at positions [begin, end) of a hash. A packed one is taken whole.
-class HashWalk {
+class HashCursor {
  public:
-  HashWalk(Keyspace& keyspace, const Object& object, size_t begin, size_t end);
-  HashWalk(Keyspace& keyspace, const Object& object)
-      : HashWalk(keyspace, object, 0, HashReader(object).size()) {}
+  HashCursor(Keyspace& keyspace, const Object& object, size_t begin, size_t end);
+  HashCursor(Keyspace& keyspace, const Object& object)
+      : HashCursor(keyspace, object, 0, HashReader(object).size()) {}
 
   size_t size() const { return end_ - begin_; }
   size_t begin() const { return begin_; }
@@ -50,9 +50,9 @@ class HashWalk {
 
   const size_t begin_;
   const size_t end_;
-  std::unique_ptr<TableWalk> table_;
-  std::unique_ptr<BlobWalk> blob_;  // of the packed block, if it lies beside the object …
-  std::string block_;               // … else here
+  std::unique_ptr<TableCursor> table_;
+  std::unique_ptr<BlobCursor> blob_;  // of the packed block, if it lies beside the object …
+  std::string block_;                 // … else here
 };
 
 // The field with its value, which outlives the lock; null: missing, or inside a packed hash.
@@ -61,7 +61,7 @@ std::shared_ptr<FieldNode> HoldField(const Object& object, std::string_view fiel
 // All fields of a walk, held together: for what picks among them.
 class HashImage {
  public:
-  explicit HashImage(HashWalk& walk);
+  explicit HashImage(HashCursor& cursor);
   HashImage(const HashImage&) = delete;
   HashImage& operator=(const HashImage&) = delete;
 

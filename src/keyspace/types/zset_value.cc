@@ -189,22 +189,22 @@ void ZsetWriter::RemoveRange(size_t begin, size_t end) {
 
 namespace {
 
-std::string_view EncodingName(const Object& object) {
+std::string_view ZsetEncodingName(const Object& object) {
   return object.encoding() == kZsetTree ? "skiplist" : "listpack";
 }
 
-bool ValidInside(uint8_t encoding, std::string_view value) {
+bool IsValidInlineZset(uint8_t encoding, std::string_view value) {
   return encoding == kZsetPacked && PackedZset::Valid(value);
 }
 
-Body* Load(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in) {
+Body* LoadZsetValue(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in) {
   if (encoding == kZsetTree) return ZsetTree::Load(home, hash_seed, in);
   if (encoding != kZsetPackedBlob) return nullptr;
   return Blob::Load(home, in,
-                    [](std::string_view block) { return ValidInside(kZsetPacked, block); });
+                    [](std::string_view block) { return IsValidInlineZset(kZsetPacked, block); });
 }
 
-void AddTo(const Object& object, Digest& digest) {
+void DigestZset(const Object& object, Digest& digest) {
   digest.Add("zset");
   const ZsetReader set(object);
   std::string bytes;
@@ -215,7 +215,7 @@ void AddTo(const Object& object, Digest& digest) {
   });
 }
 
-ElementWalk Walk(const Object& object, const ElementRange& range, Keyspace* hold) {
+ElementCursor NewZsetCursor(const Object& object, const ElementRange& range, Keyspace* hold) {
   ZsetReader set(object);
   const size_t size = set.size();
   const size_t end = std::min(range.end, size);
@@ -237,11 +237,11 @@ ElementWalk Walk(const Object& object, const ElementRange& range, Keyspace* hold
 
 }  // namespace
 
-const TypeRow kZsetType = {.name = "zset",
-                           .encoding_name = EncodingName,
-                           .valid_inside = ValidInside,
-                           .load = Load,
-                           .digest = AddTo,
-                           .walk = Walk};
+const TypeSpec kZsetType = {.name = "zset",
+                            .encoding_name = ZsetEncodingName,
+                            .valid_inside = IsValidInlineZset,
+                            .load = LoadZsetValue,
+                            .digest = DigestZset,
+                            .cursor = NewZsetCursor};
 
 }  // namespace kiwi::keyspace

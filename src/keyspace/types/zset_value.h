@@ -1,5 +1,5 @@
 // Sorted sets: small ones packed in one block, by score and member ("listpack"), larger ones as a
-// tree with an index ("skiplist"). The object is of Type::kZset; mutations need the key's shard
+// tree with an index ("skiplist"). The object is of Type::kZset; mutations need the key's stripe
 // held exclusively.
 #pragma once
 

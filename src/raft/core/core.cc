@@ -85,7 +85,8 @@ Status Core::Load(const LogReader& log) {
   // Alone, and in no change that would end that: nobody could give anything back. Without a term it
   // has acknowledged nothing.
   const bool alone = votes_alone() && conf_entries_.empty();
-  distrusted_ = options_.distrusted && !alone && term_ > 0 && !KIWI_MUTANT(kLostLogTrusted);
+  log_maybe_truncated_ =
+      options_.log_maybe_truncated && !alone && term_ > 0 && !KIWI_MUTANT(kLostLogTrusted);
   if (term_ > 0 && !LedAloneBefore() && !KIWI_MUTANT(kLeaseForgottenAtRestart)) {
     // Before the crash this node may have answered a leader that counts on its silence.
     promise_end_ = static_cast<uint64_t>(options_.election_ticks) + 1;

@@ -66,7 +66,7 @@ struct CoreOptions {
   // True if the log may have lost acknowledged entries at its end, but no vote, term or membership
   // change. The node then neither votes nor campaigns until it has received the entries from a
   // leader. Ignored in a cluster with one voter, where no other node has them.
-  bool distrusted = false;
+  bool log_maybe_truncated = false;
   uint64_t random_seed = 1;
 };
 
@@ -148,10 +148,10 @@ class Core {
   LogIndex first_index() const { return log_.FirstIndex(); }
   const Membership& membership() const { return conf_; }
   // True while CoreOptions::distrusted applies: no leader has caught this node up yet.
-  bool distrusted() const { return distrusted_; }
+  bool log_maybe_truncated() const { return log_maybe_truncated_; }
   // Accepts the log as it is, by an operator's decision: acknowledged entries may be lost
   // permanently.
-  void Trust() { distrusted_ = false; }
+  void MarkLogComplete() { log_maybe_truncated_ = false; }
   // True if the leader goes on without entries that this node knows as committed, until a snapshot has replaced
   // them.
   bool diverged() const { return diverged_; }
@@ -304,7 +304,7 @@ class Core {
   void HandleLogEndResponse(const Message& m);
   void ProvenEqual(LogIndex index);
   LogIndex ProvenIndex() const { return proven_in_ == term_ ? proven_ : 0; }
-  void MaybeTrust();
+  void MaybeMarkLogComplete();
 
   // ready.cc
   bool HardStateChanged() const;
@@ -341,7 +341,7 @@ class Core {
   uint64_t promise_end_ = 0;
 
   // State while this node's log may lack entries that it has acknowledged (trust.cc).
-  bool distrusted_ = false;
+  bool log_maybe_truncated_ = false;
   uint64_t question_ = 0;               // changes with each start
   Term proven_in_ = 0;                  // term of the leader to which the next two values refer
   LogIndex proven_ = 0;                 // this log equals the leader's up to here

@@ -118,7 +118,7 @@ void Core::OnPersisted(uint64_t ready_number) {
     news = true;
   }
   if (!news) return;
-  MaybeTrust();
+  MaybeMarkLogComplete();
   if (role_ == Role::kLeader) {
     AckOwnLog();
   } else if (role_ == Role::kCandidate) {

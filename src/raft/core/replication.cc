@@ -221,7 +221,7 @@ void Core::TruncateFrom(LogIndex index) {
 
 void Core::HandleHeartbeat(const Message& m) {
   // The leader takes it for acknowledged, and it may be lost.
-  const LogIndex known = distrusted_ ? ProvenIndex() : log_.LastIndex();
+  const LogIndex known = log_maybe_truncated_ ? ProvenIndex() : log_.LastIndex();
   CommitTo(std::min(m.commit, known));
   promise_end_ = now_ + static_cast<uint64_t>(options_.election_ticks) + 1;
   Message response;

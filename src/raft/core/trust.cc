@@ -22,7 +22,7 @@
 namespace kiwi::raft {
 
 void Core::AskLogEnd() {
-  if (!distrusted_) return;
+  if (!log_maybe_truncated_) return;
   if (proven_in_ == term_ && leader_end_ && (proven_ > asked_proven_ || now_ < ask_again_)) return;
   const auto election = static_cast<uint64_t>(options_.election_ticks);
   patience_ = proven_in_ == term_ && leader_end_ ? 2 * patience_ : election;
@@ -50,27 +50,27 @@ void Core::HandleLogEnd(const Message& m) {
 }
 
 void Core::HandleLogEndResponse(const Message& m) {
-  if (!distrusted_ || m.from != leader_ || m.context != question_) return;
+  if (!log_maybe_truncated_ || m.from != leader_ || m.context != question_) return;
   ProvenEqual(0);
   leader_end_ = m.index;
-  MaybeTrust();
+  MaybeMarkLogComplete();
 }
 
 // The leader's log and this one are equal up to there.
 void Core::ProvenEqual(LogIndex index) {
-  if (!distrusted_) return;
+  if (!log_maybe_truncated_) return;
   if (proven_in_ != term_) {
     proven_in_ = term_;
     proven_ = 0;
     leader_end_.reset();
   }
   proven_ = std::max(proven_, index);
-  MaybeTrust();
+  MaybeMarkLogComplete();
 }
 
-void Core::MaybeTrust() {
-  if (!distrusted_ || proven_in_ != term_ || !leader_end_) return;
-  if (std::min(proven_, log_.persisted()) >= *leader_end_) distrusted_ = false;
+void Core::MaybeMarkLogComplete() {
+  if (!log_maybe_truncated_ || proven_in_ != term_ || !leader_end_) return;
+  if (std::min(proven_, log_.persisted()) >= *leader_end_) log_maybe_truncated_ = false;
 }
 
 }  // namespace kiwi::raft

@@ -104,7 +104,7 @@ std::optional<Status> Checkpointer::Await(uint64_t number, const std::atomic<boo
   return std::nullopt;
 }
 
-Checkpointer::Figures Checkpointer::figures() const {
+Checkpointer::Stats Checkpointer::stats() const {
   MutexLock lock(mu_);
   return {.done = done_, .running = begun_ != done_, .ok = status_.ok(), .last_unix_ms = unix_ms_};
 }

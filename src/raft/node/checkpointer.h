@@ -29,7 +29,7 @@ class Checkpointer {
     uint64_t entries = 0;
     uint64_t bytes = 0;
   };
-  struct Figures {
+  struct Stats {
     uint64_t done = 0;  // successful or not
     bool running = false;
     bool ok = true;  // the last one
@@ -64,7 +64,7 @@ class Checkpointer {
   // kAborted: it stops, or `given_up` is set.
   std::optional<Status> Await(uint64_t number, const std::atomic<bool>& given_up)
       KIWI_EXCLUDES(mu_);
-  Figures figures() const KIWI_EXCLUDES(mu_);
+  Stats stats() const KIWI_EXCLUDES(mu_);
 
   // Call whenever the log has changed its size.
   void NoteLogSize(uint64_t bytes) {

@@ -12,7 +12,7 @@ namespace kiwi::raft {
 
 inline constexpr size_t kMessageTypes = static_cast<size_t>(MessageType::kTransferLeader) + 1;
 
-struct GroupFigures {
+struct ClusterStats {
   uint64_t elections_begun = 0;
   uint64_t elections_won = 0;
   uint64_t leader_changes = 0;
@@ -27,16 +27,16 @@ struct GroupFigures {
 };
 
 // The node's core lock guards this class.
-class GroupMeter {
+class ClusterMeter {
  public:
   // Starts a period without a leader. Call it before all other functions.
   void Begin(int64_t now_ns) { leaderless_since_ns_ = now_ns; }
   void OnSoftState(const SoftState& state, int64_t now_ns);
   void OnSent(const Message& message);
-  void OnReceived(const Message& message) { ++figures_.received[IndexOf(message)]; }
+  void OnReceived(const Message& message) { ++stats_.received[IndexOf(message)]; }
   void OnCommitted(uint64_t ns) { commit_.Record(ns); }
   // Does not include sync and apply, which are recorded elsewhere.
-  GroupFigures figures() const;
+  ClusterStats stats() const;
 
  private:
   // Returns 0 for types that this build does not know.
@@ -45,7 +45,7 @@ class GroupMeter {
     return type < kMessageTypes ? type : 0;
   }
 
-  GroupFigures figures_;
+  ClusterStats stats_;
   SoftState last_;
   int64_t leaderless_since_ns_ = 0;
   metrics::HistogramCell<metrics::CoarseBuckets> leaderless_;

@@ -55,7 +55,7 @@ void Forwarder::Receive(NodeId from, std::string proposals, bool leads, uint64_t
       KIWI_LOG(kWarn, "refused an invalid forwarded write from={} error=\"{}\"", from,
                proposal->verdict().message());
       proposal->Failed(ProposalError::kRefused);
-    } else if (!proposal->TakeRoom(machine_)) {
+    } else if (!proposal->ReserveMemory(machine_)) {
       proposal->Failed(ProposalError::kOutOfMemory);
     } else {
       propose(proposal);

@@ -218,12 +218,12 @@ std::string RemoteProposal::RefusalOf(std::string_view message) {
 }
 
 RemoteProposal::~RemoteProposal() {
-  if (room_of_ != nullptr) room_of_->ReturnRoom(growth_);
+  if (room_of_ != nullptr) room_of_->ReleaseMemory(growth_);
 }
 
-bool RemoteProposal::TakeRoom(StateMachine* machine) {
+bool RemoteProposal::ReserveMemory(StateMachine* machine) {
   if (growth_ == 0) return true;
-  if (!machine->TakeRoom(growth_)) return false;
+  if (!machine->ReserveMemory(growth_)) return false;
   room_of_ = machine;
   return true;
 }

@@ -90,7 +90,7 @@ class RemoteProposal final : public Proposal {
   EntryTrace trace() const override { return {.node = origin_.node, .id = trace_}; }
   const Status& verdict() const { return verdict_; }
   // Reserves the memory that it needs until it is destroyed. Returns false if there is not enough.
-  bool TakeRoom(StateMachine* machine);
+  bool ReserveMemory(StateMachine* machine);
   void Replayed() override;
   void Failed(ProposalError error) override;
 

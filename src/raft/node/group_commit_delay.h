@@ -12,7 +12,7 @@ namespace kiwi::raft {
 
 // Counts proposals; a connection has at most one at a time. Complete is for any thread, the rest
 // for the log's owner.
-class Gathering {
+class GroupCommitDelay {
  public:
   // After a sync that has answered so many, while others wait already. False: do not wait for them.
   bool Begin(size_t answered, size_t waiting) {

@@ -101,9 +101,9 @@ Status Node::Start() {
     alone = core_->votes_alone();
     tick_base_ns_ = clock_->MonotonicNs();
     meter_.Begin(tick_base_ns_);
-    distrusted_ = core_->distrusted();
-    takes_part_ = alone || MembershipNamesLog();
-    if (!takes_part_ && membership_.index == 0) first_term_ = core_->term();
+    log_maybe_truncated_ = core_->log_maybe_truncated();
+    log_identity_verified_ = alone || MembershipNamesLog();
+    if (!log_identity_verified_ && membership_.index == 0) first_term_ = core_->term();
     log_used_ = core_->term() > first_term_;
     if (alone) (void)core_->Campaign();  // what holds it up passes: ticks try again
     if (peers_ != nullptr) peers_->MembersChanged(membership_);
@@ -274,22 +274,22 @@ void Node::ApplyFor(int64_t budget_ns, MayBlock may_block) {
       applying_.pop_front();
       if (lower_waits_.exchange(false)) writer_.Wake();
     }
-    Consequences consequences;
+    PendingActions actions;
     {
       MutexLock lock(core_mu_);
       core_->OnApplied(applied_index());
       // Alone there may be more to take: the core hands out what is committed in portions.
       if (peers_ != nullptr || core_->HasReady()) {
-        consequences = Settle();
+        actions = ProcessReady();
       } else {
-        consequences.log = BeginLeading();
+        actions.log = BeginLeading();
         UpdateReadAllowed();
       }
     }
     // What has become committed by it is applied in the next round.
-    if (std::exchange(consequences.apply, false)) apply_wanted_.store(true);
+    if (std::exchange(actions.apply, false)) apply_wanted_.store(true);
     apply_mu_.Unlock();
-    Dispatch(consequences);
+    Dispatch(actions);
     if (left_for_worker || freeze_left) schedule_apply_(false);
     if (left_for_worker) return;
   }
@@ -374,15 +374,15 @@ void Node::SetFsyncMode(FsyncMode mode) {
   writer_.Wake();
 }
 
-GroupFigures Node::GetFigures() const {
-  GroupFigures figures;
+ClusterStats Node::GetStats() const {
+  ClusterStats stats;
   {
     MutexLock lock(core_mu_);
-    figures = meter_.figures();
+    stats = meter_.stats();
   }
-  figures.sync.Add(writer_.sync_times());
-  figures.apply.Add(apply_times_);
-  return figures;
+  stats.sync.Add(writer_.sync_times());
+  stats.apply.Add(apply_times_);
+  return stats;
 }
 
 NodeStatus Node::GetStatus() const {
@@ -398,21 +398,21 @@ NodeStatus Node::GetStatus() const {
     status.commit_index = core_->commit_index();
     status.membership = membership_;
     status.peers = core_->GetProgress();
-    status.distrusted = core_->distrusted();
+    status.log_maybe_truncated = core_->log_maybe_truncated();
     if (!storage_status_.ok()) status.storage_error = storage_status_.ToString();
   }
   status.applied_index = applied_index();
-  status.takes_part = takes_part();
+  status.log_identity_verified = log_identity_verified();
   if (Result<SnapshotMeta> snapshot = log_->GetSnapshot(); snapshot.ok()) {
     status.snapshot_index = snapshot->index;
   }
   status.log_bytes = log_->SizeBytes();
-  status.entries_composed = entries_composed_.load();
+  status.entries_proposed = entries_proposed_.load();
   status.log_writes = writer_.writes();
   status.log_syncs = writer_.syncs();
   status.proposals_waiting = queue_.size();
   status.forwards_under_way = forwarder_.under_way().bytes();
-  const Checkpointer::Figures checkpoints = checkpoints_.figures();
+  const Checkpointer::Stats checkpoints = checkpoints_.stats();
   status.checkpoints = checkpoints.done;
   status.checkpoint_running = checkpoints.running;
   status.checkpoint_ok = checkpoints.ok;

@@ -41,16 +41,16 @@
 #include "base/random.h"
 #include "metrics/peak.h"
 #include "raft/core/core.h"
-#include "raft/node/priority_throttle.h"
 #include "raft/node/checkpointer.h"
+#include "raft/node/cluster_meter.h"
 #include "raft/node/entry_clock.h"
 #include "raft/node/forwarder.h"
 #include "raft/node/group_commit_delay.h"
-#include "raft/node/cluster_meter.h"
 #include "raft/node/log_fetcher.h"
 #include "raft/node/log_writer.h"
 #include "raft/node/node_options.h"
 #include "raft/node/peers.h"
+#include "raft/node/priority_throttle.h"
 #include "raft/node/proposal.h"
 #include "raft/node/read_queue.h"
 #include "raft/node/state_machine.h"
@@ -69,7 +69,7 @@ struct NodeStatus {
   LogIndex applied_index = 0;
   LogIndex snapshot_index = 0;
   uint64_t log_bytes = 0;
-  uint64_t entries_composed = 0;
+  uint64_t entries_proposed = 0;
   uint64_t log_writes = 0;
   uint64_t log_syncs = 0;
   uint64_t checkpoints = 0;
@@ -81,8 +81,8 @@ struct NodeStatus {
   Membership membership;
   std::vector<Core::PeerProgress> peers;  // of a leader
   uint64_t forwards_under_way = 0;
-  bool distrusted = false;  // CoreOptions::distrusted, and not caught up yet
-  bool takes_part = true;
+  bool log_maybe_truncated = false;  // CoreOptions::distrusted, and not caught up yet
+  bool log_identity_verified = true;
 };
 
 class Node {
@@ -126,7 +126,7 @@ class Node {
   // Leaves what was proposed to the log thread, which alone writes bulk proposals. For callers that have more to
   // propose: it takes what they bring meanwhile.
   void WakeLog() {
-    if (!writer_.owned() || gathering_.Complete(queue_.size())) writer_.Wake();
+    if (!writer_.owned() || group_commit_delay_.Complete(queue_.size())) writer_.Wake();
   }
   // Applies what is committed, and begins a checkpoint that is due, for a bounded time: others may
   // commit as fast as this thread applies. A worker is asked for the rest. Where the thread may
@@ -161,7 +161,7 @@ class Node {
   int64_t TakeSlowestCommitNs() { return slowest_commit_ns_.Take(); }
   bool storage_failed() const { return storage_failed_.load(std::memory_order_acquire); }
   NodeStatus GetStatus() const KIWI_EXCLUDES(core_mu_);
-  GroupFigures GetFigures() const KIWI_EXCLUDES(core_mu_);
+  ClusterStats GetStats() const KIWI_EXCLUDES(core_mu_);
   void SetFsyncMode(FsyncMode mode);
   void SetReadMode(ReadMode mode) { read_mode_.store(mode); }
   FsyncMode fsync_mode() const { return writer_.mode(); }
@@ -220,8 +220,8 @@ class Node {
   Status TransferLeadership(NodeId target) KIWI_EXCLUDES(core_mu_);
   // CoreOptions::distrusted, until a leader has caught this node up, or an operator says that the log
   // is to be taken for what it is.
-  bool distrusted() const { return distrusted_.load(); }
-  void Trust() KIWI_EXCLUDES(core_mu_);
+  bool log_maybe_truncated() const { return log_maybe_truncated_.load(); }
+  void MarkLogComplete() KIWI_EXCLUDES(core_mu_);
   // What was written to the log so far is on the disk.
   Status SyncLog() { return log_->Sync(); }
   // Once it has stopped: all of the log is on the disk.
@@ -230,9 +230,9 @@ class Node {
   void Retire() { retired_.store(true); }
   // False: the membership names another log under this node's id, or none yet. It may have lost what it
   // acknowledged, so that it neither votes nor acknowledges nor campaigns.
-  bool takes_part() const { return takes_part_.load(); }
+  bool log_identity_verified() const { return log_identity_verified_.load(); }
   // The cluster knows this log after all.
-  void TakePart() { takes_part_.store(true); }
+  void MarkLogIdentityVerified() { log_identity_verified_.store(true); }
   // The same for members whose cluster begins: once `first`, which names their logs, is durable. It may
   // be said again until log_used().
   void BeginCluster(const Membership& first) KIWI_EXCLUDES(core_mu_);
@@ -245,7 +245,7 @@ class Node {
   // writes that are not proposed yet. Writes on their way to the leader end with kUnknown.
   void RefuseClients() KIWI_EXCLUDES(core_mu_);
 
-  // --- from the peers; the transport's thread, and the snapshot mover's ---
+  // --- from the peers; the transport's thread, and the snapshot transfer's ---
   void Step(Message message) KIWI_EXCLUDES(core_mu_);
   void OnUnreachable(NodeId peer) KIWI_EXCLUDES(core_mu_);
   void OnForward(NodeId from, std::string proposals) KIWI_EXCLUDES(core_mu_);
@@ -282,7 +282,7 @@ class Node {
     SnapshotMeta snapshot;
   };
   // What a call of the core has made to do for others, once core_mu_ is let go.
-  struct Consequences {
+  struct PendingActions {
     bool log = false;
     bool apply = false;
     bool fast = true;
@@ -302,16 +302,16 @@ class Node {
   // What is left when it returns is for the log thread.
   void DriveLog(LogOwner owner) KIWI_EXCLUDES(core_mu_);
   // These let go of the lock while they copy much. False: what waits is too large for a proposer.
-  bool Compose(bool by_proposer) KIWI_REQUIRES(core_mu_);
+  bool BatchProposals(bool by_proposer) KIWI_REQUIRES(core_mu_);
   // Fills composing_ from the queue.
   void TakeProposals(ProposalQueue::Bulk bulk) KIWI_REQUIRES(core_mu_);
   // `bytes`: of the records in composing_, which is not empty.
-  void ComposeEntry(size_t bytes) KIWI_REQUIRES(core_mu_);
+  void BuildEntry(size_t bytes) KIWI_REQUIRES(core_mu_);
   void ForwardToLeader(NodeId leader, size_t bytes) KIWI_REQUIRES(core_mu_);
   // Lets go of the lock for a long copy: heartbeats go on. The core may be another's afterwards.
   template <typename Copy>
   void Unlocked(const Copy& copy) KIWI_REQUIRES(core_mu_);
-  void BlockComposing() KIWI_REQUIRES(core_mu_);
+  void BlockBatching() KIWI_REQUIRES(core_mu_);
   void RefuseWaiting(ProposalError error) KIWI_REQUIRES(core_mu_);
   void RefuseRemote() KIWI_REQUIRES(core_mu_);
   // All that is under way to the leader is unknown. Locked: none is between being added and sent.
@@ -323,7 +323,9 @@ class Node {
   Furthest FurthestPeer() const KIWI_REQUIRES(core_mu_);
   bool MembershipNamesLog() const KIWI_REQUIRES(core_mu_);
   void NoteLogUsed() KIWI_REQUIRES(core_mu_);
-  bool Listens() const { return !stopping_.load() && !retired_.load() && takes_part_.load(); }
+  bool Listens() const {
+    return !stopping_.load() && !retired_.load() && log_identity_verified_.load();
+  }
   void LeaveToHealthyDisk() KIWI_EXCLUDES(core_mu_);
   void OnEntriesFetched() KIWI_EXCLUDES(core_mu_);
   void TakeReadys() KIWI_REQUIRES(core_mu_);
@@ -339,18 +341,18 @@ class Node {
   void TakeMembership(const Membership& membership) KIWI_REQUIRES(core_mu_);
   void InstallSnapshot(Committed& committed) KIWI_REQUIRES(apply_mu_);
   // TakeReadys, and what follows from them.
-  Consequences Settle() KIWI_REQUIRES(core_mu_);
-  void Dispatch(const Consequences& consequences) KIWI_EXCLUDES(core_mu_);
+  PendingActions ProcessReady() KIWI_REQUIRES(core_mu_);
+  void Dispatch(const PendingActions& actions) KIWI_EXCLUDES(core_mu_);
   // Until this node, the only voter, leads and has applied its log, or is not the only voter any more.
   Status ServeAlone() KIWI_EXCLUDES(core_mu_);
   void TickThread();
   bool BeginLeading() KIWI_REQUIRES(core_mu_);
   void TellTime() KIWI_REQUIRES(core_mu_);
-  void ExpireWaiting(int64_t now_ns, Consequences* consequences) KIWI_REQUIRES(core_mu_);
+  void ExpireWaiting(int64_t now_ns, PendingActions* actions) KIWI_REQUIRES(core_mu_);
   void Persisted(LogWork work) KIWI_EXCLUDES(core_mu_);
   void NoteSynced(const LogWork& work) KIWI_REQUIRES(core_mu_);
   // After a sync on the log thread: answers its clients, and waits for what they write next.
-  void GatherAnswered() KIWI_EXCLUDES(core_mu_);
+  void DelayForGroupCommit() KIWI_EXCLUDES(core_mu_);
   void NoteCommitted(InFlight* entry) KIWI_REQUIRES(core_mu_);
   void StorageFailed(const Status& status) KIWI_EXCLUDES(core_mu_);
   void RecoverStorage() KIWI_EXCLUDES(core_mu_);
@@ -390,9 +392,9 @@ class Node {
 
   std::atomic<bool> stopping_{false};
   std::atomic<bool> retired_{false};
-  std::atomic<bool> takes_part_{true};
+  std::atomic<bool> log_identity_verified_{true};
   std::atomic<bool> log_used_{false};
-  std::atomic<bool> distrusted_{false};
+  std::atomic<bool> log_maybe_truncated_{false};
   std::atomic<bool> stopped_clean_{false};
   std::atomic<int64_t> read_until_ns_{0};             // monotonic; 0: not now; or kAlways …
   std::atomic<LogIndex> commit_index_{0};             // at least what any message has told
@@ -400,30 +402,30 @@ class Node {
   std::atomic<bool> refreshing_{false};  // asked for, at most once a tick while there is no answer
   std::atomic<NodeId> leader_{kNoNode};
   std::atomic<ReadMode> read_mode_;
-  std::atomic<bool> compose_blocked_{false};  // waits for a leader, or for room on the way to it
+  std::atomic<bool> batching_blocked_{false};  // waits for a leader, or for room on the way to it
   // Less urgent proposals wait until the applier has caught up.
   std::atomic<bool> lower_waits_{false};
   std::atomic<bool> storage_failed_{false};
   std::atomic<LogIndex> applied_index_{0};
   std::atomic<Term> applied_term_{0};
   std::atomic<uint64_t> feature_level_{kBaseFeatureLevel};  // of membership_
-  std::atomic<uint64_t> entries_composed_{0};
+  std::atomic<uint64_t> entries_proposed_{0};
   metrics::Peak slowest_commit_ns_;
   EntryClock entry_clock_;
   ProposalQueue queue_;
   Forwarder forwarder_;
   Checkpointer checkpoints_;
   LogWriter writer_;
-  Gathering gathering_;
+  GroupCommitDelay group_commit_delay_;
 
   mutable Mutex core_mu_;
   std::unique_ptr<Core> core_ KIWI_GUARDED_BY(core_mu_);
   Random random_ KIWI_GUARDED_BY(core_mu_);
   std::deque<InFlight> in_flight_ KIWI_GUARDED_BY(core_mu_);
   std::deque<Committed> committed_ KIWI_GUARDED_BY(core_mu_);
-  Backlog backlog_ KIWI_GUARDED_BY(core_mu_);
-  std::vector<Proposal*> composing_ KIWI_GUARDED_BY(core_mu_);
-  size_t composing_lower_ KIWI_GUARDED_BY(core_mu_) = 0;  // bytes of the less urgent ones of them
+  PriorityThrottle throttle_ KIWI_GUARDED_BY(core_mu_);
+  std::vector<Proposal*> batching_ KIWI_GUARDED_BY(core_mu_);
+  size_t batching_lower_ KIWI_GUARDED_BY(core_mu_) = 0;  // bytes of the less urgent ones of them
   HardState pending_commit_ KIWI_GUARDED_BY(core_mu_);
   bool has_pending_commit_ KIWI_GUARDED_BY(core_mu_) = false;
   HardState written_hard_state_ KIWI_GUARDED_BY(core_mu_);
@@ -433,11 +435,11 @@ class Node {
   Status storage_status_ KIWI_GUARDED_BY(core_mu_);
   LogIndex read_barrier_ KIWI_GUARDED_BY(core_mu_) = 0;  // applied at least this before reads
   bool was_leader_ KIWI_GUARDED_BY(core_mu_) = false;
-  Term composing_term_ KIWI_GUARDED_BY(core_mu_) = 0;  // of the last BeginLeading
-  bool diverged_ KIWI_GUARDED_BY(core_mu_) = false;    // the core said so last
+  Term batching_term_ KIWI_GUARDED_BY(core_mu_) = 0;  // of the last BeginLeading
+  bool diverged_ KIWI_GUARDED_BY(core_mu_) = false;   // the core said so last
   LogIndex snapshot_asked_ KIWI_GUARDED_BY(core_mu_) =
       0;  // Core::SnapshotWanted at the last request
-  GroupMeter meter_ KIWI_GUARDED_BY(core_mu_);
+  ClusterMeter meter_ KIWI_GUARDED_BY(core_mu_);
   LogWork next_work_ KIWI_GUARDED_BY(core_mu_);
   bool log_busy_ KIWI_GUARDED_BY(core_mu_) = false;  // work was taken and is not durable yet
   std::shared_ptr<SnapshotStage> staged_ KIWI_GUARDED_BY(core_mu_);    // offered to the core

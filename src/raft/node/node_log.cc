@@ -59,10 +59,10 @@ void Node::LogThread() {
 }
 
 bool Node::LogWanted() {
-  const auto composable = [this] { return !checkpoints_.log_full() && !compose_blocked_.load(); };
-  if (queue_.Has(TakesBulk(), lower_waits_.load()) && composable()) return true;
+  const auto batchable = [this] { return !checkpoints_.log_full() && !batching_blocked_.load(); };
+  if (queue_.Has(TakesBulk(), lower_waits_.load()) && batchable()) return true;
   MutexLock lock(core_mu_);
-  if (!composing_.empty() && composable()) return true;
+  if (!batching_.empty() && batchable()) return true;
   return compact_to_.index != 0 || !next_work_.empty() || core_->HasReady();
 }
 
@@ -80,13 +80,13 @@ void Node::DriveLog(LogOwner owner) {
     if (!by_proposer) CompactLog();
     if (storage_failed()) return writer_.Release();
     LogWork work;
-    Consequences consequences;
+    PendingActions actions;
     bool hand_over = on_log_thread && clock_->MonotonicNs() >= end_ns;  // to itself, a little later
     {
       MutexLock lock(core_mu_);
       hand_over = hand_over || (by_proposer && compact_to_.index != 0);
-      if (!hand_over && max_writes > 0) hand_over = !Compose(bounded);
-      consequences = Settle();
+      if (!hand_over && max_writes > 0) hand_over = !BatchProposals(bounded);
+      actions = ProcessReady();
       // Peers may bring entries faster than this disk takes them: without end.
       const bool done = max_writes <= 0 && next_work_.persists();
       const bool too_large = bounded && next_work_.entry_bytes() >= kLargeWrite;
@@ -95,9 +95,9 @@ void Node::DriveLog(LogOwner owner) {
       log_busy_ = !work.empty();
     }
     // What the last round made durable is applied while this one's write waits for the disk.
-    consequences.log = false;
-    if (caller_applies) consequences.apply = false;
-    Dispatch(consequences);
+    actions.log = false;
+    if (caller_applies) actions.apply = false;
+    Dispatch(actions);
     if (hand_over) {
       writer_.Release();
       return writer_.Wake();
@@ -118,13 +118,13 @@ void Node::DriveLog(LogOwner owner) {
       return;  // still the owner
     }
     Persisted(std::move(work));
-    if (on_log_thread && sync && peers_ == nullptr && !writer_.quick()) GatherAnswered();
+    if (on_log_thread && sync && peers_ == nullptr && !writer_.quick()) DelayForGroupCommit();
     // A proposer may be a net loop: what comes after a sync that stalled is the log thread's.
     if (sync && bounded && !writer_.quick()) max_writes = 0;
   }
 }
 
-bool Node::Compose(bool by_proposer) {
+bool Node::BatchProposals(bool by_proposer) {
   if (stopping_.load()) {
     RefuseWaiting(ProposalError::kShutdown);
     return true;
@@ -137,31 +137,31 @@ bool Node::Compose(bool by_proposer) {
   const NodeId leader = core_->leader();
   if (!leads) RefuseRemote();
   if (!leads && (leader == kNoNode || peers_ == nullptr)) {
-    BlockComposing();
+    BlockBatching();
     return true;
   }
   if (!leads && forwarder_.under_way().bytes() > options_.forward_window_bytes) {
-    compose_blocked_ = true;
+    batching_blocked_ = true;
     return true;
   }
   const ProposalQueue::Bulk bulk = by_proposer ? ProposalQueue::Bulk::kLeave : TakesBulk();
-  if (composing_.empty()) TakeProposals(bulk);
-  if (composing_.empty()) return !by_proposer || !queue_.Has(TakesBulk(), lower_waits_.load());
+  if (batching_.empty()) TakeProposals(bulk);
+  if (batching_.empty()) return !by_proposer || !queue_.Has(TakesBulk(), lower_waits_.load());
   size_t bytes = 0;
-  for (const Proposal* proposal : composing_) {
+  for (const Proposal* proposal : batching_) {
     bytes += proposal->origin_record().size() + proposal->records().size();
   }
   if (by_proposer && bytes >= kLargeWrite) return false;
-  if (leads && composing_term_ != core_->term()) {
-    compose_blocked_ = true;  // until BeginLeading
+  if (leads && batching_term_ != core_->term()) {
+    batching_blocked_ = true;  // until BeginLeading
   } else if (leads) {
     // Too much is uncommitted, or the leadership is on its way elsewhere.
     if (const Status taken = core_->CanPropose(kEnvelopeRoom + bytes); taken.ok()) {
-      ComposeEntry(bytes);
+      BuildEntry(bytes);
     } else if (taken.code() == StatusCode::kNotLeader) {
-      BlockComposing();
+      BlockBatching();
     } else if (peers_ != nullptr) {
-      compose_blocked_ = true;  // until the next tick; alone, the log's own write makes room
+      batching_blocked_ = true;  // until the next tick; alone, the log's own write makes room
     }
   } else {
     ForwardToLeader(leader, bytes);
@@ -174,15 +174,15 @@ void Node::TakeProposals(ProposalQueue::Bulk bulk) {
   if (core_->role() == Role::kLeader) {
     // Before the look at what is applied: the applier may end now, and wakes the log if this is set.
     lower_waits_ = true;
-    room = backlog_.Room(applied_index());
+    room = throttle_.Room(applied_index());
   }
-  const ProposalQueue::Taken taken = queue_.Take(options_.max_entry_bytes, bulk, &composing_, room);
-  composing_lower_ = taken.lower_bytes;
+  const ProposalQueue::Taken taken = queue_.Take(options_.max_entry_bytes, bulk, &batching_, room);
+  batching_lower_ = taken.lower_bytes;
   if (!taken.lower_waits) lower_waits_ = false;
 }
 
 void Node::RefuseWaiting(ProposalError error) {
-  std::vector<Proposal*> refused = std::exchange(composing_, {});
+  std::vector<Proposal*> refused = std::exchange(batching_, {});
   queue_.TakeAll(&refused);
   FailAll(&refused, error);
   blocked_since_ns_ = 0;
@@ -192,7 +192,7 @@ void Node::RefuseWaiting(ProposalError error) {
 void Node::RefuseRemote() {
   std::vector<Proposal*> remote;
   queue_.TakeRemote(&remote);
-  std::erase_if(composing_, [&remote](Proposal* proposal) {
+  std::erase_if(batching_, [&remote](Proposal* proposal) {
     if (proposal->remote()) remote.push_back(proposal);
     return proposal->remote();
   });
@@ -200,19 +200,19 @@ void Node::RefuseRemote() {
 }
 
 // Until the tick thread looks again, or a leader is known.
-void Node::BlockComposing() {
-  if (queue_.empty() && composing_.empty()) {
+void Node::BlockBatching() {
+  if (queue_.empty() && batching_.empty()) {
     blocked_since_ns_ = 0;
     return;
   }
-  compose_blocked_ = true;
+  batching_blocked_ = true;
   if (blocked_since_ns_ == 0) blocked_since_ns_ = clock_->MonotonicNs();
 }
 
-void Node::ComposeEntry(size_t bytes) {
+void Node::BuildEntry(size_t bytes) {
   InFlight entry;
   std::vector<EntryTrace> traces;
-  entry.proposals.swap(composing_);
+  entry.proposals.swap(batching_);
   for (Proposal* proposal : entry.proposals) {
     entry.slow = entry.slow || proposal->slow();
     entry.timed = entry.timed || proposal->log_times() != nullptr;
@@ -243,8 +243,8 @@ void Node::ComposeEntry(size_t bytes) {
   // Of another term, it could have been stamped before what lies in the log by now.
   if (core_->term() == term) proposed = core_->Propose(std::move(payload));
   if (!proposed.ok()) {
-    composing_.swap(entry.proposals);
-    compose_blocked_ = peers_ != nullptr;  // until the next tick
+    batching_.swap(entry.proposals);
+    batching_blocked_ = peers_ != nullptr;  // until the next tick
     return;
   }
   blocked_since_ns_ = 0;
@@ -257,13 +257,13 @@ void Node::ComposeEntry(size_t bytes) {
   if (bytes >= kLargeCopy) {
     for (Proposal* proposal : entry.proposals) proposal->Logged();
   }
-  backlog_.Add(entry.index, std::exchange(composing_lower_, 0));
+  throttle_.Add(entry.index, std::exchange(batching_lower_, 0));
   in_flight_.push_back(std::move(entry));
-  entries_composed_.fetch_add(1, std::memory_order_relaxed);
+  entries_proposed_.fetch_add(1, std::memory_order_relaxed);
 }
 
 void Node::ForwardToLeader(NodeId leader, size_t bytes) {
-  std::vector<Proposal*> proposals = std::exchange(composing_, {});
+  std::vector<Proposal*> proposals = std::exchange(batching_, {});
   Forwarder::Parcel parcel;
   const auto pack = [&] { parcel = forwarder_.Pack(proposals); };
   if (bytes < kLargeCopy) {
@@ -275,11 +275,11 @@ void Node::ForwardToLeader(NodeId leader, size_t bytes) {
     blocked_since_ns_ = 0;
     return;
   }
-  composing_.swap(proposals);
+  batching_.swap(proposals);
   if (core_->leader() == leader) {
-    BlockComposing();
+    BlockBatching();
   } else {
-    compose_blocked_ = true;  // another leads, perhaps this node: the next tick looks
+    batching_blocked_ = true;  // another leads, perhaps this node: the next tick looks
   }
 }
 
@@ -292,13 +292,13 @@ void Node::Unlocked(const Copy& copy) {
 }
 
 void Node::OnEntriesFetched() {
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     core_->OnEntriesFetched();
-    consequences = Settle();
+    actions = ProcessReady();
   }
-  Dispatch(consequences);
+  Dispatch(actions);
 }
 
 void Node::TakeReadys() {
@@ -386,7 +386,7 @@ void Node::QueueCommitted(std::vector<Entry> entries) {
 void Node::NoteCommitted(InFlight* entry) {
   entry->times.committed = Ticks::Now();
   const uint64_t ns = Ticks::ToNs(entry->times.proposed, entry->times.committed);
-  backlog_.NoteCommitted(static_cast<int64_t>(ns));
+  throttle_.NoteCommitted(static_cast<int64_t>(ns));
   if (!entry->timed) return;
   meter_.OnCommitted(ns);
   slowest_commit_ns_.Note(static_cast<int64_t>(ns));
@@ -407,25 +407,25 @@ void Node::NoteSynced(const LogWork& work) {
   }
 }
 
-void Node::GatherAnswered() {
-  Consequences consequences;
+void Node::DelayForGroupCommit() {
+  PendingActions actions;
   size_t answered = 0;
   {
     MutexLock lock(core_mu_);
     for (const InFlight& entry : in_flight_) answered += entry.proposals.size();
-    consequences = Settle();
+    actions = ProcessReady();
   }
-  consequences.log = false;  // the owner looks again
-  Dispatch(consequences);
-  if (!gathering_.Begin(answered, queue_.size())) return;
+  actions.log = false;  // the owner looks again
+  Dispatch(actions);
+  if (!group_commit_delay_.Begin(answered, queue_.size())) return;
   const int64_t limit_ns = std::min(writer_.sync_ns() / 2, kGatherNs);
   const uint64_t start = Ticks::Now();
-  while (!stopping_.load() && !gathering_.Complete(queue_.size())) {
+  while (!stopping_.load() && !group_commit_delay_.Complete(queue_.size())) {
     const int64_t left_ns = limit_ns - static_cast<int64_t>(Ticks::ToNs(start, Ticks::Now()));
     if (left_ns <= 0) break;
     writer_.Sleep(std::chrono::nanoseconds(left_ns));
   }
-  gathering_.End(queue_.size());
+  group_commit_delay_.End(queue_.size());
 }
 
 void Node::Persisted(LogWork work) {
@@ -433,7 +433,7 @@ void Node::Persisted(LogWork work) {
     if (IsTraced(entry)) [[unlikely]]
       LogTraced(entry, "entry written to the log");
   }
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     if (work.snapshot) {
@@ -443,8 +443,8 @@ void Node::Persisted(LogWork work) {
       committed_.push_back(std::move(install));
     }
     NoteSynced(work);
-    if (work.membership && !takes_part_.load() && MembershipNamesLog()) {
-      takes_part_ = true;
+    if (work.membership && !log_identity_verified_.load() && MembershipNamesLog()) {
+      log_identity_verified_ = true;
       // One of those that begin a cluster together need not wait for a leader that cannot be there.
       campaigns_first_ = membership_.index == 0 && membership_.voters.front() == id();
     }
@@ -453,10 +453,10 @@ void Node::Persisted(LogWork work) {
     SendAll(&work.messages);
     log_busy_ = false;
     // With peers the owner of the log may be about to sleep: the rest is taken now.
-    if (peers_ != nullptr) consequences = Settle();
+    if (peers_ != nullptr) actions = ProcessReady();
   }
-  consequences.log = false;  // the owner looks again
-  Dispatch(consequences);
+  actions.log = false;  // the owner looks again
+  Dispatch(actions);
   checkpoints_.NoteLogSize(log_->SizeBytes());
   if (checkpoints_.log_full() && !checkpoints_.failed()) RequestCheckpoint(MayBlock::kNo);
 }

@@ -19,18 +19,18 @@ constexpr int64_t kEndOfTime = std::numeric_limits<int64_t>::max();
 
 // --- what follows from a call of the core ---
 
-Node::Consequences Node::Settle() {
+Node::PendingActions Node::ProcessReady() {
   // Before anybody hears a vote of this node.
   if (!log_used() && core_->term() > first_term_) NoteLogUsed();
   TakeReadys();
   AskReads();
   TakeReadys();
-  const bool may_compose = BeginLeading();
+  const bool may_batch = BeginLeading();
   UpdateReadAllowed();
-  if (distrusted_.load() && !core_->distrusted()) {
+  if (log_maybe_truncated_.load() && !core_->log_maybe_truncated()) {
     KIWI_LOG(kInfo, "this node has caught up with the leader and votes again term={}",
              core_->term());
-    distrusted_ = false;
+    log_maybe_truncated_ = false;
   }
   if (core_->diverged() != std::exchange(diverged_, core_->diverged()) && diverged_) {
     KIWI_LOG(
@@ -39,34 +39,34 @@ Node::Consequences Node::Settle() {
         "their loss: the leader's data will replace those of this node committed={} leader={}",
         core_->commit_index(), core_->leader());
   }
-  Consequences consequences;
-  consequences.log = !next_work_.empty() || may_compose;
-  consequences.apply = !committed_.empty();
+  PendingActions actions;
+  actions.log = !next_work_.empty() || may_batch;
+  actions.apply = !committed_.empty();
   for (const Committed& c : committed_) {
-    consequences.fast = consequences.fast && c.ours && !c.origin.slow;
+    actions.fast = actions.fast && c.ours && !c.origin.slow;
   }
   if (!reads_.empty()) {
-    reads_.TakeReady(applied_index(), &consequences.reads);
+    reads_.TakeReady(applied_index(), &actions.reads);
     if (fresh_ns_.load(std::memory_order_relaxed) != reads_.fresh_ns()) {
       fresh_ns_.store(reads_.fresh_ns(), std::memory_order_release);
       refreshing_ = false;
     }
   }
   if (!core_->error().ok()) {
-    reads_.TakeBehind(kEndOfTime, &consequences.late_reads);
-    if (!storage_failed()) consequences.read_error = core_->error();
+    reads_.TakeBehind(kEndOfTime, &actions.late_reads);
+    if (!storage_failed()) actions.read_error = core_->error();
   }
-  return consequences;
+  return actions;
 }
 
-void Node::Dispatch(const Consequences& consequences) {
+void Node::Dispatch(const PendingActions& actions) {
   // The owner looks once more after it lets go.
-  if (consequences.log && !writer_.owned()) writer_.Wake();
-  if (consequences.apply) schedule_apply_(consequences.fast);
-  for (const ReadQueue::Ready& read : consequences.reads) read.waiter->ReadReady(read.proof);
-  for (ReadWaiter* read : consequences.late_reads) read->ReadRefused();
+  if (actions.log && !writer_.owned()) writer_.Wake();
+  if (actions.apply) schedule_apply_(actions.fast);
+  for (const ReadQueue::Ready& read : actions.reads) read.waiter->ReadReady(read.proof);
+  for (ReadWaiter* read : actions.late_reads) read->ReadRefused();
   // Nothing more would be applied: whoever waits for that is told.
-  if (!consequences.read_error.ok()) StorageFailed(consequences.read_error);
+  if (!actions.read_error.ok()) StorageFailed(actions.read_error);
 }
 
 void Node::SendAll(std::vector<Message>* messages) {
@@ -94,7 +94,7 @@ void Node::OnSoftState(const SoftState& state) {
   FailForwarded();
   if (peers_ != nullptr) peers_->LeaderChanged(state.leader == options_.core.id);
   if (state.leader != kNoNode) {
-    compose_blocked_ = false;
+    batching_blocked_ = false;
     blocked_since_ns_ = 0;
   }
 }
@@ -105,7 +105,7 @@ void Node::CatchUpTicks() {
   const int64_t passed_ns = clock_->MonotonicNs() - tick_base_ns_;
   const auto due = static_cast<uint64_t>(passed_ns / (options_.tick_ms * 1'000'000));
   if (due <= ticks_) return;
-  if (!retired_.load() && takes_part_.load()) core_->Tick(due - ticks_);
+  if (!retired_.load() && log_identity_verified_.load()) core_->Tick(due - ticks_);
   ticks_ = due;
 }
 
@@ -113,19 +113,19 @@ void Node::CatchUpTicks() {
 // decides for every node, such as the time, follows from them. True: from now on it does.
 bool Node::BeginLeading() {
   const Term term = core_->term();
-  if (core_->role() != Role::kLeader || composing_term_ == term || applied_term_.load() != term) {
+  if (core_->role() != Role::kLeader || batching_term_ == term || applied_term_.load() != term) {
     return false;
   }
-  composing_term_ = term;
-  compose_blocked_ = false;
-  backlog_.Clear();
+  batching_term_ = term;
+  batching_blocked_ = false;
+  throttle_.Clear();
   entry_clock_.BeginLeading();
   TellTime();
   return true;
 }
 
 void Node::TellTime() {
-  if (core_->role() != Role::kLeader || composing_term_ != core_->term()) return;
+  if (core_->role() != Role::kLeader || batching_term_ != core_->term()) return;
   if (membership_.members.size() < 2) return;
   const int64_t now_us = entry_clock_.WallUs();
   entry_clock_.Heard(now_us);
@@ -136,7 +136,7 @@ void Node::TickThread() {
   const auto tick = std::chrono::milliseconds(options_.tick_ms);
   while (!stopping_.load()) {
     std::this_thread::sleep_for(tick);
-    Consequences consequences;
+    PendingActions actions;
     bool snapshot_wanted = false;
     {
       MutexLock lock(core_mu_);
@@ -144,10 +144,10 @@ void Node::TickThread() {
       snapshot_wanted = TakeSnapshotRequest();
       if (std::exchange(campaigns_first_, false)) (void)core_->Campaign();
       if (ticks_ % kTicksBetweenTime == 0) TellTime();
-      consequences = Settle();
-      ExpireWaiting(clock_->MonotonicNs(), &consequences);
+      actions = ProcessReady();
+      ExpireWaiting(clock_->MonotonicNs(), &actions);
     }
-    Dispatch(consequences);
+    Dispatch(actions);
     if (snapshot_wanted) RequestCheckpoint(MayBlock::kNo);
   }
 }
@@ -160,20 +160,20 @@ bool Node::TakeSnapshotRequest() {
 }
 
 // What waits for a leader is refused after a while, and tried again until then.
-void Node::ExpireWaiting(int64_t now_ns, Consequences* consequences) {
+void Node::ExpireWaiting(int64_t now_ns, PendingActions* actions) {
   const int64_t patience_ns = options_.leader_wait_ms * 1'000'000;
   if (blocked_since_ns_ != 0 && now_ns - blocked_since_ns_ > patience_ns) {
     RefuseWaiting(ProposalError::kNotLeader);
-  } else if (compose_blocked_.exchange(false)) {
-    consequences->log = true;
+  } else if (batching_blocked_.exchange(false)) {
+    actions->log = true;
   }
   refreshing_ = false;
   if (reads_.empty()) return;
-  reads_.TakeLate(now_ns - patience_ns, &consequences->late_reads);
+  reads_.TakeLate(now_ns - patience_ns, &actions->late_reads);
   // A node that is behind catches up, unless nobody sends it anything or it cannot write.
   const bool hopeless = leader() == kNoNode || storage_failed();
   const int64_t behind_ns = hopeless ? patience_ns : kPatienceBehind * patience_ns;
-  reads_.TakeBehind(now_ns - behind_ns, &consequences->late_reads);
+  reads_.TakeBehind(now_ns - behind_ns, &actions->late_reads);
 }
 
 // --- messages ---
@@ -184,7 +184,7 @@ void Node::Step(Message message) {
              message.from);
     return;
   }
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     if (!Listens()) return;
@@ -201,30 +201,30 @@ void Node::Step(Message message) {
     if (const Status s = core_->Step(std::move(message)); !s.ok()) {
       KIWI_LOG(kWarn, "ignored an invalid Raft message from={} error=\"{}\"", from, s.ToString());
     }
-    consequences = Settle();
+    actions = ProcessReady();
   }
-  Dispatch(consequences);
+  Dispatch(actions);
 }
 
 void Node::OnUnreachable(NodeId peer) {
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     CatchUpTicks();
     core_->ReportUnreachable(peer);
-    consequences = Settle();
+    actions = ProcessReady();
   }
-  Dispatch(consequences);
+  Dispatch(actions);
 }
 
 void Node::ReportSnapshot(NodeId peer, bool success) {
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     core_->ReportSnapshot(peer, success);
-    consequences = Settle();
+    actions = ProcessReady();
   }
-  Dispatch(consequences);
+  Dispatch(actions);
 }
 
 // --- forwarded writes ---
@@ -245,7 +245,7 @@ void Node::OnForwardAnswer(std::string_view answer) {
     // It was not proposed there: another leader may take it.
     if (!elsewhere || !queue_.Push(proposal)) proposal->Failed(error);
   }
-  if (leader_changes) BlockComposing();  // until the next tick: who leads has to become known first
+  if (leader_changes) BlockBatching();  // until the next tick: who leads has to become known first
 }
 
 void Node::OnForwardDown(NodeId peer) {
@@ -260,7 +260,7 @@ void Node::FailForwarded() {
 }
 
 void Node::OnForwardUp() {
-  compose_blocked_ = false;
+  batching_blocked_ = false;
   writer_.Wake();
 }
 
@@ -278,18 +278,18 @@ void Node::AskReads() {
 }
 
 void Node::AwaitRead(ReadWaiter* waiter) {
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     if (stopping_.load()) {
-      consequences.late_reads.push_back(waiter);
+      actions.late_reads.push_back(waiter);
     } else {
       if (peers_ != nullptr) CatchUpTicks();
       reads_.Add(waiter, clock_->MonotonicNs());
-      consequences = Settle();
+      actions = ProcessReady();
     }
   }
-  Dispatch(consequences);
+  Dispatch(actions);
 }
 
 // Renewed at half of the bound: an answer that comes in time spares the readers the wait for it.
@@ -306,14 +306,14 @@ bool Node::FreshWithin(int64_t staleness_ns) {
 }
 
 void Node::RefreshReads() {
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     if (stopping_.load() || retired_.load()) return;
     reads_.Refresh();
-    consequences = Settle();
+    actions = ProcessReady();
   }
-  Dispatch(consequences);
+  Dispatch(actions);
 }
 
 // --- leadership and membership ---
@@ -330,7 +330,7 @@ void Node::NoteLogUsed() {
 }
 
 void Node::BeginCluster(const Membership& first) {
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     if (core_->term() > first_term_ || membership_.index > 0) return;
@@ -338,15 +338,15 @@ void Node::BeginCluster(const Membership& first) {
     TakeMembership(first);
     next_work_.membership = first;
     next_work_.must_sync = true;
-    consequences = Settle();
+    actions = ProcessReady();
   }
-  Dispatch(consequences);
+  Dispatch(actions);
 }
 
-void Node::Trust() {
+void Node::MarkLogComplete() {
   MutexLock lock(core_mu_);
-  core_->Trust();
-  distrusted_ = false;
+  core_->MarkLogComplete();
+  log_maybe_truncated_ = false;
 }
 
 Node::Furthest Node::FurthestPeer() const {
@@ -359,7 +359,7 @@ Node::Furthest Node::FurthestPeer() const {
 }
 
 Status Node::TransferLeadership(NodeId target) {
-  Consequences consequences;
+  PendingActions actions;
   Status status;
   {
     MutexLock lock(core_mu_);
@@ -367,9 +367,9 @@ Status Node::TransferLeadership(NodeId target) {
     if (target == kNoNode) target = FurthestPeer().id;
     if (target == kNoNode) return {StatusCode::kUnavailable, "no other voter is reachable"};
     status = core_->TransferLeadership(target);
-    consequences = Settle();
+    actions = ProcessReady();
   }
-  Dispatch(consequences);
+  Dispatch(actions);
   return status;
 }
 
@@ -382,14 +382,14 @@ void Node::StepDown(int64_t timeout_ms) {
 }
 
 void Node::RefuseClients() {
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     RefuseWaiting(ProposalError::kNotLeader);
     FailForwarded();
-    reads_.TakeAll(&consequences.late_reads);
+    reads_.TakeAll(&actions.late_reads);
   }
-  Dispatch(consequences);
+  Dispatch(actions);
 }
 
 Membership Node::membership() const {
@@ -460,14 +460,14 @@ void Node::OnSyncedTold(NodeId from, LogIndex index) {
 }
 
 Result<ProposeResult> Node::ProposeConfChange(const ConfChange& change) {
-  Consequences consequences;
+  PendingActions actions;
   Result<ProposeResult> result = Status(StatusCode::kAborted, "not proposed");
   {
     MutexLock lock(core_mu_);
     result = core_->ProposeConfChange(change);
-    consequences = Settle();
+    actions = ProcessReady();
   }
-  Dispatch(consequences);
+  Dispatch(actions);
   return result;
 }
 
@@ -501,7 +501,7 @@ void Node::ApplyConfChange(const Entry& entry) {
 // --- snapshots ---
 
 Status Node::SnapshotStaged(Message message, std::unique_ptr<SnapshotStage> stage) {
-  Consequences consequences;
+  PendingActions actions;
   Status stepped;
   std::shared_ptr<SnapshotStage> offered = std::move(stage);
   bool taken = false;
@@ -513,7 +513,7 @@ Status Node::SnapshotStaged(Message message, std::unique_ptr<SnapshotStage> stag
       CatchUpTicks();
       staged_ = offered;
       stepped = core_->Step(std::move(message));
-      consequences = Settle();
+      actions = ProcessReady();
       staged_ = nullptr;
       taken = next_work_.stage == offered;
     }
@@ -522,7 +522,7 @@ Status Node::SnapshotStaged(Message message, std::unique_ptr<SnapshotStage> stag
     offered->NotTaken();
     offered = nullptr;
   }
-  Dispatch(consequences);
+  Dispatch(actions);
   return stepped;
 }
 

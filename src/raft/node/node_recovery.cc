@@ -24,7 +24,7 @@ void Node::StorageFailed(const Status& status) {
       unknown.push_back({.proposals = std::move(entry.proposals)});
       entry.proposals.clear();
     }
-    waiting.swap(composing_);
+    waiting.swap(batching_);
     blocked_since_ns_ = 0;
     FailForwarded();
     // Another node's disk may be well.
@@ -67,7 +67,7 @@ void Node::RecoverStorage() {
   {
     MutexLock lock(core_mu_);
     RefuseWaiting(ProposalError::kStorage);
-    // Composed while the storage failed: it is written, but may not come to be applied.
+    // Batched while the storage failed: it is written, but may not come to be applied.
     for (InFlight& entry : in_flight_) FailAll(&entry.proposals, ProposalError::kUnknown);
     FailForwarded();
   }
@@ -79,19 +79,19 @@ void Node::RecoverStorage() {
   // The write that failed had reached the disk after all, as a whole.
   if (owned && status.code() == StatusCode::kSnapshotOutOfDate) status = {};
   if (status.ok()) writer_.NoteSynced(log_->LastIndex());
-  Consequences consequences;
+  PendingActions actions;
   {
     MutexLock lock(core_mu_);
     if (status.ok() && !core_->error().ok()) {
       core_->ReadAgain();
-      consequences = Settle();
+      actions = ProcessReady();
       status = core_->error();
     }
     storage_status_ = status;
     // A write that failed while we looked at the sync alone is for the next try.
     if (status.ok() && owned == has_failed_work_.load()) storage_failed_.store(false);
   }
-  Dispatch(consequences);
+  Dispatch(actions);
   if (!owned) writer_.Release();
   if (storage_failed()) return LeaveToHealthyDisk();
   KIWI_LOG(kInfo, "the Raft log can be written again, accepting writes");

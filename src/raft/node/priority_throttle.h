@@ -12,7 +12,7 @@
 namespace kiwi::raft {
 
 // Not thread-safe: the node's lock guards it.
-class Backlog {
+class PriorityThrottle {
  public:
   // An entry was composed with so many bytes of less urgent writes.
   void Add(LogIndex index, size_t bytes) {
@@ -42,11 +42,11 @@ class Backlog {
   static constexpr size_t kBytesPerUs = 16;  // of small SETs; a core applies a little more
   static constexpr int64_t kLongestNs = 50'000'000;
 
-  struct Composed {
+  struct Batched {
     LogIndex index;
     size_t bytes;
   };
-  std::deque<Composed> entries_;
+  std::deque<Batched> entries_;
   size_t bytes_ = 0;
   int64_t commit_ns_ = 0;  // smoothed
 };

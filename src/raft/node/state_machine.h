@@ -36,9 +36,9 @@ class StateMachine {
   }
 
   // Reserves memory for what a forwarded proposal may add (Proposal::growth). If it returns true,
-  // call ReturnRoom once the proposal was applied or has failed. Any thread; never waits.
-  virtual bool TakeRoom(uint64_t /*bytes*/) { return true; }
-  virtual void ReturnRoom(uint64_t /*bytes*/) {}
+  // call ReleaseMemory once the proposal was applied or has failed. Any thread; never waits.
+  virtual bool ReserveMemory(uint64_t /*bytes*/) { return true; }
+  virtual void ReleaseMemory(uint64_t /*bytes*/) {}
 
   // Freezes the state at meta.index, between two entries. This is quick, but may wait for readers.
   // Then RunCheckpoint makes the frozen state durable on its own thread, while Apply continues.
@@ -66,7 +66,7 @@ class StateMachine {
   // next entry to apply is the one after stage.meta().index. Before this call, the log recorded
   // meta() and state_dir() in one synced batch; after a crash in between, the node starts with the
   // new state. Waits for the chunk that a running checkpoint is writing, and RunCheckpoint then
-  // returns kAborted. Otherwise it takes microseconds per shard. The stage cannot be used again.
+  // returns kAborted. Otherwise it takes microseconds per stripe. The stage cannot be used again.
   virtual Status InstallSnapshot(SnapshotStage& /*stage*/) {
     return {StatusCode::kUnavailable, "this state machine takes no snapshots"};
   }

@@ -1,4 +1,4 @@
-// What the snapshot mover needs from its environment: options, the node that it works for, and the
+// What the snapshot transfer needs from its environment: options, the node that it works for, and the
 // transport.
 #pragma once
 
@@ -20,9 +20,9 @@ inline constexpr ServiceKind kSnapshotReplyKind = kSnapshotRequestKind | kServic
 
 inline constexpr size_t kSnapshotChunkBytes = 256 << 10;
 
-struct SnapshotMoverOptions {
+struct SnapshotTransferOptions {
   NodeId self = kNoNode;
-  uint64_t bytes_per_second = 0;  // for all peers together; see SnapshotMover::SetRate
+  uint64_t bytes_per_second = 0;  // for all peers together; see SnapshotTransfer::SetRate
   int window_chunks = 16;         // per peer, sent and not confirmed yet
   // No new chunk is sent while more than this waits for the socket.
   size_t unsent_max_bytes = 1 << 20;

@@ -7,7 +7,7 @@
 
 namespace kiwi::raft {
 
-SnapshotReceiver::SnapshotReceiver(const SnapshotMoverOptions& options, StateMachine* machine,
+SnapshotReceiver::SnapshotReceiver(const SnapshotTransferOptions& options, StateMachine* machine,
                                    SnapshotHost* host, SnapshotWire* wire, Clock* clock)
     : options_(options), machine_(machine), host_(host), wire_(wire), clock_(clock) {}
 
@@ -29,7 +29,7 @@ void SnapshotReceiver::OnRequest(NodeId from, std::string_view payload) {
   }
 }
 
-Status SnapshotReceiver::Judge(NodeId from, const SnapshotRequest& request) const {
+Status SnapshotReceiver::Evaluate(NodeId from, const SnapshotRequest& request) const {
   const Message& m = request.message;
   if (m.type != MessageType::kSnapshot || m.from != from || m.to != options_.self ||
       request.stream.id == 0) {
@@ -51,7 +51,7 @@ Status SnapshotReceiver::Judge(NodeId from, const SnapshotRequest& request) cons
 
 void SnapshotReceiver::OnBegin(NodeId from, SnapshotRequest request) {
   SnapshotAck refusal{SnapshotAckState::kRefused, request.stream, 0, {}};
-  if (const Status s = Judge(from, request); !s.ok()) {
+  if (const Status s = Evaluate(from, request); !s.ok()) {
     refusal.reason = s.message();
     AnswerTo(from, refusal);
     return;

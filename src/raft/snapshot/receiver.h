@@ -8,9 +8,9 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "raft/node/state_machine.h"
 #include "raft/snapshot/host.h"
 #include "raft/snapshot/wire.h"
-#include "raft/node/state_machine.h"
 
 namespace kiwi::raft {
 
@@ -18,8 +18,8 @@ class SnapshotReceiver {
  public:
   static constexpr int64_t kForever = -1;
 
-  SnapshotReceiver(const SnapshotMoverOptions& options, StateMachine* machine, SnapshotHost* host,
-                   SnapshotWire* wire, Clock* clock);
+  SnapshotReceiver(const SnapshotTransferOptions& options, StateMachine* machine,
+                   SnapshotHost* host, SnapshotWire* wire, Clock* clock);
 
   // Writes a chunk. After the last one it also finishes the snapshot, which may take as long as a
   // restart.
@@ -52,7 +52,7 @@ class SnapshotReceiver {
   int64_t NowMs() const { return clock_->MonotonicNs() / 1'000'000; }
   void OnBegin(NodeId from, SnapshotRequest request);
   // Returns ok if the offered snapshot should be received, otherwise the reason against it.
-  Status Judge(NodeId from, const SnapshotRequest& request) const;
+  Status Evaluate(NodeId from, const SnapshotRequest& request) const;
   void OnChunk(NodeId from, const SnapshotRequest& request);
   Status CheckFirst() const;
   void AskAgain();
@@ -61,7 +61,7 @@ class SnapshotReceiver {
   void Answer(SnapshotAckState state, std::string_view reason = {});
   void AnswerTo(NodeId peer, const SnapshotAck& ack);
 
-  const SnapshotMoverOptions options_;
+  const SnapshotTransferOptions options_;
   StateMachine* const machine_;
   SnapshotHost* const host_;
   SnapshotWire* const wire_;

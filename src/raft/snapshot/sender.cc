@@ -38,7 +38,7 @@ void RateLimiter::Spend(size_t bytes) {
   if (rate_ != 0) tokens_ -= static_cast<double>(bytes);
 }
 
-SnapshotSender::SnapshotSender(const SnapshotMoverOptions& options, StateMachine* machine,
+SnapshotSender::SnapshotSender(const SnapshotTransferOptions& options, StateMachine* machine,
                                SnapshotHost* host, SnapshotWire* wire, Clock* clock)
     : options_(options), machine_(machine), host_(host), wire_(wire), clock_(clock) {}
 

@@ -9,9 +9,9 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "raft/node/state_machine.h"
 #include "raft/snapshot/host.h"
 #include "raft/snapshot/wire.h"
-#include "raft/node/state_machine.h"
 
 namespace kiwi::raft {
 
@@ -35,7 +35,7 @@ class SnapshotSender {
  public:
   static constexpr int64_t kForever = -1;
 
-  SnapshotSender(const SnapshotMoverOptions& options, StateMachine* machine, SnapshotHost* host,
+  SnapshotSender(const SnapshotTransferOptions& options, StateMachine* machine, SnapshotHost* host,
                  SnapshotWire* wire, Clock* clock);
 
   void Begin(Message message);
@@ -94,7 +94,7 @@ class SnapshotSender {
   // Keeps the map's entry, with what `keep` says.
   void Failed(NodeId peer, Outgoing* out, const Status& why, Keep keep);
 
-  const SnapshotMoverOptions options_;
+  const SnapshotTransferOptions options_;
   StateMachine* const machine_;
   SnapshotHost* const host_;
   SnapshotWire* const wire_;

@@ -25,8 +25,8 @@ constexpr int kEventsPerRound = 32;
 
 }  // namespace
 
-SnapshotMover::SnapshotMover(const SnapshotMoverOptions& options, StateMachine* machine,
-                             SnapshotHost* host, SnapshotWire* wire, Clock* clock)
+SnapshotTransfer::SnapshotTransfer(const SnapshotTransferOptions& options, StateMachine* machine,
+                                   SnapshotHost* host, SnapshotWire* wire, Clock* clock)
     : options_(options),
       inbox_bytes_max_(kInboxWindows * static_cast<size_t>(options.window_chunks) *
                            (kSnapshotChunkBytes + kSnapshotChunkHeaderMax) +
@@ -39,13 +39,13 @@ SnapshotMover::SnapshotMover(const SnapshotMoverOptions& options, StateMachine* 
   SetRate(options.bytes_per_second);
 }
 
-SnapshotMover::~SnapshotMover() { Stop(); }
+SnapshotTransfer::~SnapshotTransfer() { Stop(); }
 
-Status SnapshotMover::Start() {
+Status SnapshotTransfer::Start() {
   return StartThread("kiwi-snapshot", &thread_, [this] { Run(); });
 }
 
-void SnapshotMover::Stop() {
+void SnapshotTransfer::Stop() {
   {
     MutexLock lock(mu_);
     stopping_.store(true);
@@ -57,21 +57,21 @@ void SnapshotMover::Stop() {
   receiver_.reset();
 }
 
-void SnapshotMover::Send(Message message) {
+void SnapshotTransfer::Send(Message message) {
   MutexLock lock(mu_);
   Message& order = orders_[message.to];
   if (order.term <= message.term) order = std::move(message);
   Wake();
 }
 
-void SnapshotMover::CancelSending() {
+void SnapshotTransfer::CancelSending() {
   MutexLock lock(mu_);
   cancel_ = true;
   orders_.clear();
   Wake();
 }
 
-void SnapshotMover::SetRate(uint64_t bytes_per_second) {
+void SnapshotTransfer::SetRate(uint64_t bytes_per_second) {
   const uint64_t rate =
       bytes_per_second == 0 ? 0 : std::max<uint64_t>(bytes_per_second, kMinBytesPerSecond);
   rate_.store(rate, std::memory_order_relaxed);
@@ -79,7 +79,7 @@ void SnapshotMover::SetRate(uint64_t bytes_per_second) {
   Wake();
 }
 
-void SnapshotMover::OnService(NodeId from, ServiceKind kind, std::string&& payload) {
+void SnapshotTransfer::OnService(NodeId from, ServiceKind kind, std::string&& payload) {
   MutexLock lock(mu_);
   if (stopping_.load()) return;
   PeerInbox& inbox = inboxes_[from];
@@ -95,7 +95,7 @@ void SnapshotMover::OnService(NodeId from, ServiceKind kind, std::string&& paylo
   Queue(std::move(event));
 }
 
-void SnapshotMover::OnServiceDown(NodeId peer, ServiceEnd end) {
+void SnapshotTransfer::OnServiceDown(NodeId peer, ServiceEnd end) {
   MutexLock lock(mu_);
   if (stopping_.load()) return;
   bool& told = inboxes_[peer].down_last[static_cast<size_t>(end)];
@@ -104,7 +104,7 @@ void SnapshotMover::OnServiceDown(NodeId peer, ServiceEnd end) {
   Queue({EventType::kDown, peer, 0, end, {}});
 }
 
-void SnapshotMover::Queue(Event event) {
+void SnapshotTransfer::Queue(Event event) {
   PeerInbox& inbox = inboxes_[event.peer];
   inbox.bytes += event.payload.size();
   ++inbox.count;
@@ -113,12 +113,12 @@ void SnapshotMover::Queue(Event event) {
   Wake();
 }
 
-void SnapshotMover::Wake() {
+void SnapshotTransfer::Wake() {
   woken_ = true;
   wake_.NotifyAll();
 }
 
-bool SnapshotMover::TakeEvent(Event* event) {
+bool SnapshotTransfer::TakeEvent(Event* event) {
   MutexLock lock(mu_);
   if (events_.empty()) return false;
   *event = std::move(events_.front());
@@ -135,7 +135,7 @@ bool SnapshotMover::TakeEvent(Event* event) {
   return true;
 }
 
-void SnapshotMover::Handle(const Event& event) {
+void SnapshotTransfer::Handle(const Event& event) {
   switch (event.type) {
     case EventType::kService:
       if (event.kind == kSnapshotReplyKind) {
@@ -159,7 +159,7 @@ void SnapshotMover::Handle(const Event& event) {
   }
 }
 
-void SnapshotMover::TakeOrders() {
+void SnapshotTransfer::TakeOrders() {
   std::map<NodeId, Message> orders;
   bool cancel = false;
   {
@@ -171,7 +171,7 @@ void SnapshotMover::TakeOrders() {
   for (auto& [peer, message] : orders) sender_->Begin(std::move(message));
 }
 
-void SnapshotMover::Publish() {
+void SnapshotTransfer::Publish() {
   lowest_served_.store(sender_->LowestServedIndex(), std::memory_order_release);
   std::vector<SnapshotProgress> progress;
   sender_->AppendProgress(&progress);
@@ -180,7 +180,7 @@ void SnapshotMover::Publish() {
   progress_ = std::move(progress);
 }
 
-void SnapshotMover::WaitForWork(int64_t wait_ms) {
+void SnapshotTransfer::WaitForWork(int64_t wait_ms) {
   MutexLock lock(mu_);
   if (!woken_ && !stopping_.load()) {
     if (wait_ms == SnapshotSender::kForever) {
@@ -192,7 +192,7 @@ void SnapshotMover::WaitForWork(int64_t wait_ms) {
   woken_ = false;
 }
 
-void SnapshotMover::Run() {
+void SnapshotTransfer::Run() {
   while (!stopping_.load()) {
     TakeOrders();
     Event event;
@@ -212,12 +212,12 @@ void SnapshotMover::Run() {
   }
 }
 
-std::vector<SnapshotProgress> SnapshotMover::progress() const {
+std::vector<SnapshotProgress> SnapshotTransfer::progress() const {
   MutexLock lock(mu_);
   return progress_;
 }
 
-size_t SnapshotMover::queued_bytes() const {
+size_t SnapshotTransfer::queued_bytes() const {
   MutexLock lock(mu_);
   return queued_bytes_;
 }

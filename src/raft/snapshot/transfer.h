@@ -31,22 +31,22 @@
 
 #include "base/clock.h"
 #include "base/mutex.h"
-#include "raft/snapshot/host.h"
 #include "raft/node/state_machine.h"
+#include "raft/snapshot/host.h"
 
 namespace kiwi::raft {
 
 class SnapshotReceiver;
 class SnapshotSender;
 
-class SnapshotMover {
+class SnapshotTransfer {
  public:
   // All pointers must outlive the mover.
-  SnapshotMover(const SnapshotMoverOptions& options, StateMachine* machine, SnapshotHost* host,
-                SnapshotWire* wire, Clock* clock);
-  ~SnapshotMover();  // Stop()
-  SnapshotMover(const SnapshotMover&) = delete;
-  SnapshotMover& operator=(const SnapshotMover&) = delete;
+  SnapshotTransfer(const SnapshotTransferOptions& options, StateMachine* machine,
+                   SnapshotHost* host, SnapshotWire* wire, Clock* clock);
+  ~SnapshotTransfer();  // Stop()
+  SnapshotTransfer(const SnapshotTransfer&) = delete;
+  SnapshotTransfer& operator=(const SnapshotTransfer&) = delete;
 
   Status Start();
   // No callback to the host is made after it returns. It waits for the thread's current work:
@@ -103,7 +103,7 @@ class SnapshotMover {
   void Publish() KIWI_EXCLUDES(mu_);
   void WaitForWork(int64_t wait_ms) KIWI_EXCLUDES(mu_);
 
-  const SnapshotMoverOptions options_;
+  const SnapshotTransferOptions options_;
   const size_t inbox_bytes_max_;
   const size_t inbox_count_max_;
   std::atomic<bool> stopping_{false};

@@ -40,7 +40,7 @@ Status CheckEngine(const storage::BackendOptions& options) {
             "cannot create the folder " + options.path + ": " + error.message()};
   }
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names,
-                        storage::DiskFiles(options.path, options.file_layer).List());
+                        storage::DiskFiles(options.path, options.fault_fs).List());
   const std::string_view found = EngineOf(names);
   if (found.empty() || found == options.name) return {};
   return {
@@ -58,7 +58,7 @@ Result<std::unique_ptr<DurableLog>> OpenLog(const OpenLogOptions& options) {
                           SegmentLog::Open({.path = options.backend.path,
                                             .segment_bytes = options.segment_bytes,
                                             .cache_bytes = options.cache_bytes,
-                                            .file_layer = options.backend.file_layer}));
+                                            .fault_fs = options.backend.fault_fs}));
     return std::unique_ptr<DurableLog>(std::move(log));
   }
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<storage::Backend> backend,

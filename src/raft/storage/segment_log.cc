@@ -31,7 +31,7 @@ SegmentLog::~SegmentLog() = default;
 
 Result<std::unique_ptr<SegmentLog>> SegmentLog::Open(const SegmentLogOptions& options) {
   KIWI_ASSIGN_OR_RETURN(auto lock, storage::DirectoryLock::Take(options.path));
-  KIWI_ASSIGN_OR_RETURN(auto folder, storage::OpenBlockFolder(options.path, options.file_layer));
+  KIWI_ASSIGN_OR_RETURN(auto folder, storage::OpenBlockFolder(options.path, options.fault_fs));
   std::unique_ptr<SegmentLog> log(new SegmentLog(options, std::move(lock), std::move(folder)));
   KIWI_RETURN_IF_ERROR(log->Load());
   KIWI_LOG(kInfo, "raft log opened path={} engine={} entries={} sync=\"{}\"", options.path,

@@ -24,10 +24,10 @@
 #include "raft/storage/segment_pool.h"
 #include "storage/fs/block_folder.h"
 #include "storage/fs/directory_lock.h"
-#include "storage/kv/failure_latch.h"
 #include "storage/fs/folder_watch.h"
-#include "storage/kv/io_meter.h"
 #include "storage/fs/sectors.h"
+#include "storage/kv/failure_latch.h"
+#include "storage/kv/io_meter.h"
 
 namespace kiwi::raft {
 
@@ -39,7 +39,7 @@ struct SegmentLogOptions {
   uint64_t segment_bytes = uint64_t{16} << 20;
   uint64_t cache_bytes = uint64_t{16} << 20;  // as in LogStorageOptions
   // Not owned; must outlive the log. Null: the operating system's files.
-  storage::FileLayer* file_layer = nullptr;
+  storage::FaultInjectionFs* fault_fs = nullptr;
 };
 
 class SegmentLog final : public DurableLog {

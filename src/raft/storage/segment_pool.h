@@ -15,8 +15,8 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "storage/fs/block_folder.h"
-#include "storage/kv/failure_latch.h"
 #include "storage/fs/sectors.h"
+#include "storage/kv/failure_latch.h"
 
 namespace kiwi::raft {
 

@@ -151,7 +151,7 @@ void Transport::Impl::Send(Message message) {
   const std::shared_ptr<Peer> peer = FindPeer(to);
   if (peer == nullptr) return Unreachable(to, nullptr);
   const fault::LinkVerdict verdict =
-      faults_.Judge(options_.self, to, MessageTypeName(message.type));
+      faults_.Evaluate(options_.self, to, MessageTypeName(message.type));
   if (verdict.drop) return;  // lost on the way: the sender does not notice
   const std::shared_ptr<SendQueue> queue = peer->queue(QueueUse::kMessages);
   Status status;

@@ -172,7 +172,7 @@ void Transport::Impl::OnLinkMessage(Link& link, Message&& message) {
     return;
   }
   const fault::LinkVerdict verdict =
-      faults_.Judge(message.from, options_.self, MessageTypeName(message.type));
+      faults_.Evaluate(message.from, options_.self, MessageTypeName(message.type));
   if (verdict.drop) return;
   Incoming incoming;
   incoming.is_message = true;

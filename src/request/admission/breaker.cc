@@ -4,7 +4,7 @@
 
 #include "base/log.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using runtime::Priority;
 
@@ -100,4 +100,4 @@ BreakerStatus Breaker::Status(int64_t now_ns) const {
   return status;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

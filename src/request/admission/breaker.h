@@ -11,7 +11,7 @@
 #include "base/mutex.h"
 #include "runtime/circuit_breaker.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 struct BreakerSettings {
   runtime::BreakerOptions circuit;
@@ -90,4 +90,4 @@ class Breaker {
   uint64_t transitions_logged_ KIWI_GUARDED_BY(mu_) = 0;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

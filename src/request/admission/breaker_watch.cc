@@ -2,7 +2,7 @@
 
 #include <utility>
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using runtime::FailureKind;
 using ProbeResult = Breaker::ProbeResult;
@@ -70,4 +70,4 @@ void BreakerWatch::EndProbe(WatchedBatch& batch, ProbeResult result, int64_t now
   breaker_->EndProbe(batch.level, std::exchange(batch.probe, 0), result, now_ns);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -10,7 +10,7 @@
 
 #include "request/admission/breaker.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // The loop's part of a batch.
 struct WatchedBatch {
@@ -56,4 +56,4 @@ class BreakerWatch {
   std::array<runtime::BreakerCounts, runtime::kPriorityCount> counts_;  // not yet told
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

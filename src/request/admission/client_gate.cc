@@ -1,6 +1,6 @@
 #include "request/admission/client_gate.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // LOADING is what Redis says while it loads its data: client libraries wait and try again. A node that was
 // removed never serves again: CLUSTERDOWN makes them look for another one.
@@ -19,4 +19,4 @@ std::string ClientGate::Explain() const {
   return "this node is joining a cluster" + (waits_for_.empty() ? "" : ": " + waits_for_);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -11,7 +11,7 @@
 #include "base/mutex.h"
 #include "commands/core/command.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // Thread-safe.
 class ClientGate {
@@ -69,4 +69,4 @@ class ClientGate {
   std::string waits_for_ KIWI_GUARDED_BY(mu_);
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -6,17 +6,17 @@
 #include "commands/core/blocking.h"
 #include "commands/core/command.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // A net loop runs no batch with more bytes of requests than this, and applies no pass with more.
 inline constexpr size_t kFastBytes = size_t{1} << 20;
 
 // Returns true if a net loop may run the command with these arguments.
 inline bool IsFast(const commands::Command& command, commands::Args args) {
-  const commands::CommandRow& row = *command.row;
-  return command.Is(commands::kFast | commands::kCheap) && args.size() <= row.fast_args_max &&
-         (row.is_short == nullptr ||
-          (commands::CommandTable::ArityOk(command, args.size()) && row.is_short(args)));
+  const commands::CommandSpec& spec = *command.spec;
+  return command.Is(commands::kFast | commands::kCheap) && args.size() <= spec.fast_args_max &&
+         (spec.is_short == nullptr ||
+          (commands::CommandTable::ArityOk(command, args.size()) && spec.is_short(args)));
 }
 
 // Returns true if a net loop may begin the call even if it is not fast: it puts a write into the log, looks whether the
@@ -27,25 +27,25 @@ inline bool IsBegunByLoop(const commands::Command& command, commands::Args args)
   constexpr size_t kFewArguments = 64;
   if (args.size() > kFewArguments || !commands::CommandTable::ArityOk(command, args.size()))
     return false;
-  if (command.Is(commands::kBlocking) && command.row->blocking->timeout_ms(args)) return true;
+  if (command.Is(commands::kBlocking) && command.spec->blocking->timeout_ms(args)) return true;
   if (command.Is(commands::kScript) || command.Is(commands::Special::kMigrate)) return false;
   return command.Is(commands::kWrite) ||
-         (command.Is(commands::kReadOnly) && !command.Is(commands::kAllShards));
+         (command.Is(commands::kReadOnly) && !command.Is(commands::kAllStripes));
 }
 
 // Returns true if the write is looked at first, because it may change nothing (commands::Idle).
-inline bool MayBeIdle(const commands::Command& command, commands::Args args) {
-  const commands::Idle& idle = command.row->idle;
-  return idle.answer != nullptr && (idle.possible == nullptr || idle.possible(args));
+inline bool MayBeNoOp(const commands::Command& command, commands::Args args) {
+  const commands::NoOp& no_op = command.spec->no_op;
+  return no_op.answer != nullptr && (no_op.possible == nullptr || no_op.possible(args));
 }
 
 // Returns what the call will most likely look up in the hash, set or sorted set at its first key: a hint for
 // keyspace::Prefetch. Empty: nothing.
 inline std::string_view ElementHint(const commands::Command& command, commands::Args args) {
   if (args.size() < 3 || !command.Is(commands::kFast)) return {};
-  if (command.row->group == commands::Group::kHash) return args[2];
-  const bool last = command.row->group == commands::Group::kSet ||
-                    command.row->group == commands::Group::kSortedSet;
+  if (command.spec->group == commands::Group::kHash) return args[2];
+  const bool last = command.spec->group == commands::Group::kSet ||
+                    command.spec->group == commands::Group::kSortedSet;
   return last ? args.back() : std::string_view();
 }
 
@@ -55,4 +55,4 @@ inline bool IsOnKeyspace(const commands::Command& command) {
          command.Is(commands::Special::kExec) || command.Is(commands::Special::kWatch);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -3,18 +3,18 @@
 #include <algorithm>
 
 #include "base/check.h"
-#include "request/batch.h"
 #include "request/admission/breaker.h"
+#include "request/batch.h"
 #include "request/session/loop_state.h"
 #include "request/session/session_state.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using runtime::Affinity;
 using runtime::Priority;
 
 SubmitResult Dispatcher::Submit(Batch& batch) {
-  if (batch.outcome.rest
+  if (batch.outcome.deferred
           .pending()) {  // the rest of a reply: it was admitted before, and counts since then
     Resume(batch);
     return SubmitResult::kTaken;
@@ -59,7 +59,7 @@ void Dispatcher::Resume(Batch& batch) {
 Affinity Dispatcher::AffinityOf(const Batch& batch) const {
   if (batch.submission.refused && !batch.requests.own_pace()) [[unlikely]]
     return Affinity::kAny;
-  return helping() && !batch.needs_worker() ? Affinity::kAny : Affinity::kWorkerOnly;
+  return inline_execution() && !batch.needs_worker() ? Affinity::kAny : Affinity::kWorkerOnly;
 }
 
 void Dispatcher::ResubmitWaiting() {
@@ -84,4 +84,4 @@ void Dispatcher::EndPauseInTime(int64_t now_ms) {
   if (const int64_t until = pause_until_ms_.load(); until != 0 && now_ms >= until) Unpause();
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -10,7 +10,7 @@
 #include "net/loop_pool.h"
 #include "runtime/priority_channel.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 class Batch;
 class Breaker;
@@ -52,8 +52,8 @@ class Dispatcher {
   bool workers_have_more() const { return channel_.worker_only_depth() > 0; }
 
   // Inline execution: net loops run batches of fast commands themselves.
-  void SetHelping(bool on) { helping_ = on; }
-  bool helping() const { return helping_.load(std::memory_order_relaxed); }
+  void SetInlineExecution(bool on) { inline_execution_ = on; }
+  bool inline_execution() const { return inline_execution_.load(std::memory_order_relaxed); }
   // The server shuts down: sessions begin nothing new.
   void Drain() { draining_ = true; }
   bool draining() const { return draining_.load(std::memory_order_relaxed); }
@@ -66,10 +66,10 @@ class Dispatcher {
   Breaker& breaker_;
   net::LoopPool& loops_;
   std::atomic<size_t> under_way_{0};
-  std::atomic<bool> helping_{true};
+  std::atomic<bool> inline_execution_{true};
   std::atomic<bool> draining_{false};
   std::atomic<int64_t> pause_until_ms_{0};  // 0: no pause
   std::atomic<bool> pause_all_{false};
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -1,6 +1,6 @@
 #include "request/admission/errors.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 std::string_view ProposalErrorText(raft::ProposalError error) {
   switch (error) {
@@ -24,4 +24,4 @@ std::string_view ProposalErrorText(raft::ProposalError error) {
   return "ERR";
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -6,7 +6,7 @@
 #include "raft/node/entry_codec.h"
 #include "raft/node/proposal.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 inline constexpr std::string_view kStorageFailedError =
     "MISCONF Errors writing to the Raft log: the disk is full or failing. Writes are refused until "
@@ -38,4 +38,4 @@ inline constexpr std::string_view kNotInTransaction =
 
 std::string_view ProposalErrorText(raft::ProposalError error);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

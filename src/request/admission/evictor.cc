@@ -7,7 +7,7 @@
 
 #include "base/ticks.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 using keyspace::EvictionPolicy;
@@ -21,7 +21,7 @@ constexpr uint64_t kSpareBytesMax = 1 << 20;
 // Limits of one call.
 constexpr int64_t kChooseNsMax = 10'000'000;
 constexpr size_t kNameBytesMax = 256 << 10;
-constexpr int kFruitlessMax = 16 * keyspace::kShardCount;  // draws in a row that find no other key
+constexpr int kFruitlessMax = 16 * keyspace::kStripeCount;  // draws in a row that find no other key
 
 bool InPool(EvictionPolicy policy) {
   return policy != EvictionPolicy::kAllkeysRandom && policy != EvictionPolicy::kVolatileRandom;
@@ -66,18 +66,18 @@ void Evictor::Consider(Candidate candidate) {
   if (pool_.size() > kPoolSize) pool_.erase(pool_.begin());
 }
 
-// Returns false if the shard has no key that may go.
-bool Evictor::SampleShard(EvictionPolicy policy) {
-  const auto shard = static_cast<int>(random_.Below(keyspace::kShardCount));
-  keyspace::ShardSet one;
-  one.AddSlot(static_cast<uint16_t>(shard * keyspace::kSlotsPerShard));
+// Returns false if the stripe has no key that may go.
+bool Evictor::SampleStripe(EvictionPolicy policy) {
+  const auto stripe = static_cast<int>(random_.Below(keyspace::kStripeCount));
+  keyspace::StripeSet one;
+  one.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
   const std::string chosen_at = std::to_string(node_->applied_index());
   const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
-  const keyspace::ShardLock lock(*keyspace_, one, keyspace::LockMode::kSharedBriefly);
+  const keyspace::StripeLock lock(*keyspace_, one, keyspace::LockMode::kSharedBriefly);
   const KeyspaceOptions& options = keyspace_->options();
   const size_t count = InPool(policy) ? static_cast<size_t>(options.maxmemory_samples) : 1;
   std::vector<Candidate> found;
-  keyspace_->SampleKeys(shard, count, IsVolatile(policy), random_,
+  keyspace_->SampleKeys(stripe, count, IsVolatile(policy), random_,
                         [&](int db, const keyspace::Object& object) {
                           found.push_back({.score = ScoreOf(object, options, now_s),
                                            .key = {db, std::string(object.key()), chosen_at},
@@ -105,7 +105,7 @@ Evictor::Victims Evictor::Choose(uint64_t bytes) {
   while (victims.bytes < wanted && name_bytes < kNameBytesMax) {
     if (fruitless > kFruitlessMax) break;
     if (!victims.keys.empty() && Ticks::ToNs(begin, Ticks::Now()) > kChooseNsMax) break;
-    if (!SampleShard(policy) && pool_.empty()) {
+    if (!SampleStripe(policy) && pool_.empty()) {
       ++fruitless;
       continue;
     }
@@ -125,4 +125,4 @@ Evictor::Victims Evictor::Choose(uint64_t bytes) {
   return victims;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

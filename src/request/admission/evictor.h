@@ -16,7 +16,7 @@
 #include "request/admission/memory_budget.h"
 #include "request/admission/removal.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // Thread-safe.
 class Evictor {
@@ -33,7 +33,7 @@ class Evictor {
   bool enabled() const;
   // Keys whose removal makes room for a write that adds `bytes`, and a little more, so that the next
   // writes need none. None if there is room already, or no key may go; fewer than needed if it would take
-  // long: ask again once they are gone. Takes shard locks and may wait; the caller holds none.
+  // long: ask again once they are gone. Takes stripe locks and may wait; the caller holds none.
   Victims Choose(uint64_t bytes) KIWI_EXCLUDES(mu_);
 
  private:
@@ -44,7 +44,7 @@ class Evictor {
     uint64_t bytes = 0;
   };
 
-  bool SampleShard(keyspace::EvictionPolicy policy) KIWI_REQUIRES(mu_);
+  bool SampleStripe(keyspace::EvictionPolicy policy) KIWI_REQUIRES(mu_);
   void Consider(Candidate candidate) KIWI_REQUIRES(mu_);
 
   keyspace::Keyspace* const keyspace_;
@@ -59,4 +59,4 @@ class Evictor {
       keyspace::EvictionPolicy::kNoEviction;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

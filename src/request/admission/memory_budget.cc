@@ -1,6 +1,6 @@
 #include "request/admission/memory_budget.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 bool MemoryBudget::Take(uint64_t limit, uint64_t bytes) {
   const uint64_t before = taken_.fetch_add(bytes, std::memory_order_relaxed);
@@ -24,8 +24,8 @@ uint64_t MemoryBudget::MissingBeside(uint64_t limit, uint64_t bytes, uint64_t ta
   const uint64_t own = bytes <= kSmallBytes ? 0 : bytes;
   if (own > limit) return UINT64_MAX;
   const uint64_t used = keyspace_->memory_bytes() + taken + own;
-  const uint64_t room = limit + freeing_.load(std::memory_order_relaxed);
-  return used > room ? used - room : 0;
+  const uint64_t reservation = limit + freeing_.load(std::memory_order_relaxed);
+  return used > reservation ? used - reservation : 0;
 }
 
 void MemoryBudget::Measure(uint64_t limit) {
@@ -35,4 +35,4 @@ void MemoryBudget::Measure(uint64_t limit) {
   spare_limit_.store(limit, std::memory_order_release);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -10,7 +10,7 @@
 
 #include "keyspace/keyspace.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // Thread-safe.
 class MemoryBudget {
@@ -46,4 +46,4 @@ class MemoryBudget {
   std::atomic<uint64_t> spare_limit_{0};
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

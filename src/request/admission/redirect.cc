@@ -7,7 +7,7 @@
 #include "request/admission/errors.h"
 #include "request/session/session_state.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using commands::Args;
 using commands::Command;
@@ -99,4 +99,4 @@ std::string Redirect::CheckDatabases(const Command& command, Args args) const {
   return {};
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -9,7 +9,7 @@
 #include "commands/core/command.h"
 #include "raft/node/node.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 class SessionState;
 
@@ -33,4 +33,4 @@ class Redirect {
   const commands::Command* const swapdb_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -7,7 +7,7 @@
 
 #include "commands/core/command.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // The internal write that deletes those of its keys which are past their time at the log position. It
 // may have none: then the entry's time is what counts.
@@ -29,4 +29,4 @@ struct Removal {
   }
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

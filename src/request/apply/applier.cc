@@ -12,16 +12,16 @@
 #include "request/blocking/blocked_clients.h"
 #include "request/execute/executor.h"
 #include "request/execute/large_args.h"
-#include "request/session/session_state.h"
 #include "request/execute/small_values.h"
+#include "request/session/session_state.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using commands::Args;
 using commands::Command;
 using commands::CommandTable;
 using keyspace::LockMode;
-using keyspace::ShardLock;
+using keyspace::StripeLock;
 using protocol::ReplyWriter;
 
 namespace {
@@ -31,8 +31,8 @@ Status WouldWait() { return {StatusCode::kBusy, {}}; }
 // Returns an error if this write cannot run, else an empty string. command: the result of the table's Find.
 // A command above the cluster's feature level counts as unknown, because older builds do not have it.
 std::string WhyUnfit(const Command* command, Args args, uint64_t feature_level) {
-  if (command == nullptr || !command->Is(commands::kWrite) || command->row->handler == nullptr ||
-      command->row->feature_level > feature_level) {
+  if (command == nullptr || !command->Is(commands::kWrite) || command->spec->handler == nullptr ||
+      command->spec->feature_level > feature_level) {
     return CommandTable::UnknownCommandError(args);
   }
   return CommandTable::ArityOk(*command, args.size()) ? "" : CommandTable::ArityError(*command);
@@ -41,7 +41,7 @@ std::string WhyUnfit(const Command* command, Args args, uint64_t feature_level) 
 }  // namespace
 
 Applier::Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
-                 SnapshotKeeper* snapshots, const raft::EntryTime& clock)
+                 datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock)
     : keyspace_(keyspace), checkpointer_(checkpointer), snapshots_(snapshots), clock_(clock) {}
 
 Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
@@ -54,7 +54,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   if (progress_.index != entry.index) {
     AdvanceClock(envelope.time);
     progress_ = {.index = entry.index,
-                 .position = {.moment = {.now_ms = clock_.now_ms,
+                 .position = {.access = {.now_ms = clock_.now_ms,
                                          .unix_offset_ms = clock_.unix_offset_ms,
                                          .log_index = entry.index},
                               .seed = envelope.seed,
@@ -65,7 +65,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   ServeBlocked(nullptr);
   keyspace_->TellEntryApplied();
   if (Executor::CurrentLoop() == nullptr)
-    PushQueue::Wake();  // a loop does at the end of its iteration
+    connection::PushQueue::Wake();  // a loop does at the end of its iteration
   return status;
 }
 
@@ -140,20 +140,20 @@ size_t Applier::PrefetchRecords(std::string_view records) {
 }
 
 Status Applier::ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record) {
-  keyspace::ShardSet shards;
+  keyspace::StripeSet stripes;
   std::vector<const Command*> resolved;
   for (size_t i = 0; i < record.command_count; ++i) {
     resolved.push_back(FindWrite(record.commands[i]));
     if (resolved.back() == nullptr) continue;
-    shards.Merge(CommandTable::Shards(*resolved.back(), record.commands[i].args));
+    stripes.Merge(CommandTable::Stripes(*resolved.back(), record.commands[i].args));
   }
-  for (const raft::WatchedKey& watch : record.watches) shards.AddKey(watch.key);
+  for (const raft::WatchedKey& watch : record.watches) stripes.AddKey(watch.key);
   if (MustLeave()) return WouldWait();
-  const ShardLock lock(*keyspace_, shards, LockMode::kExclusive, may_block_);
+  const StripeLock lock(*keyspace_, stripes, LockMode::kExclusive, may_block_);
   if (!lock.held()) return WouldWait();
   const uint64_t seed = CommandSeed(position.seed, position.ordinal++);  // spent even if it aborts
   for (const raft::WatchedKey& watch : record.watches) {
-    if (WatchedKeyChanged(*keyspace_, position.moment, watch)) return {};
+    if (WatchedKeyChanged(*keyspace_, position.access, watch)) return {};
   }
   for (size_t i = 0; i < resolved.size(); ++i) {
     if (resolved[i] == nullptr) continue;
@@ -162,9 +162,9 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
     CallHandler(*keyspace_, *resolved[i],
                 {.args = record.commands[i].args,
                  .db = static_cast<int64_t>(record.commands[i].db),
-                 .moment = position.moment,
+                 .access = position.access,
                  .seed = CommandSeed(seed, i),
-                 .rest = &unread_},
+                 .deferred = &unread_},
                 reply);
   }
   return {};
@@ -179,13 +179,13 @@ const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
   return nullptr;
 }
 
-bool Applier::TakeRoom(uint64_t bytes) {
+bool Applier::ReserveMemory(uint64_t bytes) {
   // The node that forwarded the write has made room for it, which this one may not have applied yet.
   const uint64_t limit = executor_->evictor().enabled() ? 0 : executor_->max_memory();
   return executor_->memory().Take(limit, bytes);
 }
 
-void Applier::ReturnRoom(uint64_t bytes) { executor_->memory().Return(bytes); }
+void Applier::ReleaseMemory(uint64_t bytes) { executor_->memory().Return(bytes); }
 
 Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const {
   const auto check = [&](const raft::CommandRecord& c, uint32_t excluded) -> Status {
@@ -210,62 +210,62 @@ Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t featur
 }
 
 bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args args,
-                       uint64_t db_index, ReplyWriter& reply, commands::Rest* rest,
+                       uint64_t db_index, ReplyWriter& reply, commands::DeferredReply* deferred,
                        uint64_t client_id) {
   if (MustLeave()) return false;
-  const ShardLock lock(*keyspace_,
-                       holds_all_ ? keyspace::ShardSet() : CommandTable::Shards(command, args),
-                       LockMode::kExclusive, may_block_);
+  const StripeLock lock(*keyspace_,
+                        holds_all_ ? keyspace::StripeSet() : CommandTable::Stripes(command, args),
+                        LockMode::kExclusive, may_block_);
   if (!lock.held()) return false;
   const uint64_t seed = CommandSeed(position.seed, position.ordinal++);
   CallHandler(*keyspace_, command,
               {.args = args,
                .db = static_cast<int64_t>(db_index),
-               .moment = position.moment,
+               .access = position.access,
                .seed = seed,
                .client_id = client_id,
-               .rest = rest},
+               .deferred = deferred},
               reply);
   return true;
 }
 
-bool Applier::AllShards::Take() {
+bool Applier::AllStripes::Take() {
   if (lock_ && ++calls_ < kCallsMax) return true;
   Release();
-  keyspace::ShardSet all;
+  keyspace::StripeSet all;
   all.AddAll();
   lock_.emplace(*applier_.keyspace_, all, LockMode::kExclusive, applier_.may_block_);
   applier_.holds_all_ = lock_->held();
   return applier_.holds_all_;
 }
 
-void Applier::AllShards::Release() {
+void Applier::AllStripes::Release() {
   lock_.reset();
   calls_ = 0;
   applier_.holds_all_ = false;
 }
 
-bool Applier::IsScriptWrite(const Batch& batch, size_t item) {
-  return item < batch.pass.next && batch.requests[item].state == ItemState::kWrite &&
-         batch.requests[item].command->Is(commands::kScript);
+bool Applier::IsScriptWrite(const Batch& batch, size_t request) {
+  return request < batch.pass.next && batch.requests[request].state == RequestState::kWrite &&
+         batch.requests[request].command->Is(commands::kScript);
 }
 
 bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
-  batch.session().NoteWrite(position.moment.log_index);
+  batch.session().NoteWrite(position.access.log_index);
   Pass& pass = batch.pass;
   pass.timer.Restart();
   size_t prefetched = pass.applied;
-  AllShards all_shards(this);
+  AllStripes all_stripes(this);
   for (; pass.applied < pass.next; ++pass.applied) {
-    if (pass.applied == prefetched) prefetched = PrefetchItems(batch, pass.applied);
+    if (pass.applied == prefetched) prefetched = PrefetchRequests(batch, pass.applied);
     const bool script = IsScriptWrite(batch, pass.applied);
-    if (script && IsScriptWrite(batch, pass.applied + 1) && !all_shards.Take()) return false;
-    if (!script) all_shards.Release();
+    if (script && IsScriptWrite(batch, pass.applied + 1) && !all_stripes.Take()) return false;
+    if (!script) all_stripes.Release();
     if (!ApplyItem(position, batch, batch.requests[pass.applied])) return false;
-    // The clients that it wakes may need the shards.
+    // The clients that it wakes may need the stripes.
     if (!script || !IsScriptWrite(batch, pass.applied + 1) ||
         (blocked_ != nullptr && blocked_->woken())) {
-      all_shards.Release();
+      all_stripes.Release();
     }
     // One that waits again has no reply that could wait for others.
     EndRecord(pass.found_nothing ? nullptr : &batch);
@@ -301,47 +301,47 @@ void Applier::ServeBlocked(Batch* cause) {
   }
 }
 
-// Prefetches the keys of items from `first` on. Returns the first item that it left out.
-size_t Applier::PrefetchItems(const Batch& batch, size_t first) {
+// Prefetches the keys of items from `first` on. Returns the first request that it left out.
+size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
   // One key alone is found as quickly without, unless a script is about to begin.
   if (batch.pass.next - first == 1 && !IsScriptWrite(batch, first)) return batch.pass.next;
   keyspace::Prefetch prefetch(*keyspace_);
   size_t i = first;
   for (; i < batch.pass.next && !prefetch.full(); ++i) {
-    const Item& item = batch.requests[i];
-    if (item.state != ItemState::kWrite && item.state != ItemState::kRead) continue;
-    const Args args = batch.ArgsOf(item);
-    size_t key = static_cast<size_t>(item.command->row->keys.first);
-    if (item.command->Is(commands::kScript) && args.size() > 3 && args[2] != "0") key = 3;
-    if (key > 0) prefetch.Add(item.db, args[key], ElementHint(*item.command, args));
+    const Request& request = batch.requests[i];
+    if (request.state != RequestState::kWrite && request.state != RequestState::kRead) continue;
+    const Args args = batch.ArgsOf(request);
+    size_t key = static_cast<size_t>(request.command->spec->keys.first);
+    if (request.command->Is(commands::kScript) && args.size() > 3 && args[2] != "0") key = 3;
+    if (key > 0) prefetch.Add(request.db, args[key], ElementHint(*request.command, args));
   }
   prefetch.Run();
   return i;
 }
 
-bool Applier::ApplyItem(ApplyPosition& position, Batch& batch, Item& item) {
+bool Applier::ApplyItem(ApplyPosition& position, Batch& batch, Request& request) {
   std::string& replies = batch.outcome.replies;
-  commands::Rest& rest = batch.outcome.rest;
+  commands::DeferredReply& deferred = batch.outcome.deferred;
   const size_t begin = replies.size();
-  const size_t parts = rest.parts();
-  ReplyWriter reply(&replies, item.resp_version);
-  switch (item.state) {
-    case ItemState::kAnswered:
-      replies.append(batch.pass.side, item.side_begin, item.side_end - item.side_begin);
+  const size_t parts = deferred.parts();
+  ReplyWriter reply(&replies, request.resp_version);
+  switch (request.state) {
+    case RequestState::kAnswered:
+      replies.append(batch.pass.side, request.side_begin, request.side_end - request.side_begin);
       return true;
-    case ItemState::kWrite: {
-      if (item.on_small_values && !IsStillShort(position, batch, item)) return false;
+    case RequestState::kWrite: {
+      if (request.on_small_values && !IsStillShort(position, batch, request)) return false;
       Executor::ScriptCalls calls(executor_->monitors());
-      const Command* logged = item.command;
-      Args args = batch.ArgsOf(item);
+      const Command* logged = request.command;
+      Args args = batch.ArgsOf(request);
       if (batch.IsUploaded(batch.pass.applied)) [[unlikely]] {
         args = batch.large_args->logged;
         logged = CommandTable::Get().Find(args);
       }
       if (!executor_->Timed(
-              *item.command, batch, batch.ArgsOf(item), reply,
+              *request.command, batch, batch.ArgsOf(request), reply,
               [&] {
-                return RunWrite(position, *logged, args, item.db, reply, &rest,
+                return RunWrite(position, *logged, args, request.db, reply, &deferred,
                                 batch.session().id());
               },
               executor_->SharesLap(batch, batch.pass.applied, batch.pass.next))) {
@@ -350,53 +350,55 @@ bool Applier::ApplyItem(ApplyPosition& position, Batch& batch, Item& item) {
       calls.Tell();
       break;
     }
-    case ItemState::kRead:
-      if (!executor_->RunRead(item, position.moment, may_block_, batch, reply)) {
+    case RequestState::kRead:
+      if (!executor_->RunRead(request, position.access, may_block_, batch, reply)) {
         return false;
       }
       break;
-    case ItemState::kExec:
-      if (MustLeave() || !executor_->RunTransaction(batch, *item.transaction, position.moment,
+    case RequestState::kExec:
+      if (MustLeave() || !executor_->RunTransaction(batch, *request.transaction, position.access,
                                                     CommandSeed(position.seed, position.ordinal),
                                                     may_block_, reply)) {
         return false;
       }
       // One without writes has no record, and takes no seed from those that have one.
-      position.ordinal += item.transaction->queue.has_write();
+      position.ordinal += request.transaction->queue.has_write();
       break;
-    case ItemState::kWaiting:
+    case RequestState::kWaiting:
       KIWI_CHECK(false, "an item of the pass was not executed");
   }
-  if (item.state == ItemState::kWrite && batch.wait.item == batch.pass.applied) {
+  if (request.state == RequestState::kWrite && batch.wait.request == batch.pass.applied) {
     const std::string_view answer = std::string_view(replies).substr(begin);
     // One that came ahead of its element waits on if there is none, but a value of another type. So does one that
     // pops, if another of its keys has such a value.
-    const commands::Blocking& blocking = *item.command->row->blocking;
+    const commands::Blocking& blocking = *request.command->spec->blocking;
     const bool pops = blocking.type != keyspace::Type::kStream && !blocking.first_key_only;
     batch.pass.retry_keys = answer.front() == '-' && pops && batch.wait.waited();
     batch.pass.found_nothing = ReplyWriter::IsNull(answer) || batch.pass.retry_keys ||
-                               (answer.front() == '-' && blocked_->CameInVain(batch));
+                               (answer.front() == '-' && blocked_->WokeSpuriously(batch));
     blocked_->CommandDone(batch, batch.pass.found_nothing ? BlockedClients::Outcome::kFoundNothing
                                                           : BlockedClients::Outcome::kAnswered);
     if (batch.pass.found_nothing) replies.resize(begin);
   }
-  if (item.suppressed) {
-    rest.TakeBack(parts);
+  if (request.suppressed) {
+    deferred.TakeBack(parts);
     replies.resize(begin);
   }
   return true;
 }
 
-bool Applier::IsStillShort(const ApplyPosition& position, const Batch& batch, const Item& item) {
+bool Applier::IsStillShort(const ApplyPosition& position, const Batch& batch,
+                           const Request& request) {
   constexpr uint64_t kShortWritesNs = 1'000'000;
   if (may_block_ == MayBlock::kYes) return true;
   const uint64_t now = Ticks::Now();
   if (short_since_ == 0) short_since_ = now;
   return Ticks::ToNs(short_since_, now) < kShortWritesNs &&
-         NamesSmallValues(*keyspace_, *item.command, batch.ArgsOf(item), item.db, position.moment);
+         NamesSmallValues(*keyspace_, *request.command, batch.ArgsOf(request), request.db,
+                          position.access);
 }
 
-// The last records of a batch whose next item waits for them (Executor::ExpireFirst).
+// The last records of a batch whose next request waits for them (Executor::ExpireFirst).
 bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
   Pass& pass = batch.pass;
   std::array<std::string_view, 3> storage;
@@ -416,11 +418,12 @@ bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
 }
 
 bool Applier::BeginCheckpoint(const raft::SnapshotMeta& meta, MayBlock may_block) {
-  keyspace::ShardSet all;
+  keyspace::StripeSet all;
   all.AddAll();
-  const ShardLock lock(*keyspace_, all, LockMode::kExclusive, may_block);
+  const StripeLock lock(*keyspace_, all, LockMode::kExclusive, may_block);
   if (!lock.held()) return false;
-  checkpointer_->Begin({.applied_index = meta.index, .host = EncodeCheckpointHost({meta, clock_})});
+  checkpointer_->Begin(
+      {.applied_index = meta.index, .host = datadir::EncodeCheckpointHost({meta, clock_})});
   return true;
 }
 
@@ -439,8 +442,8 @@ Status Applier::InstallSnapshot(raft::SnapshotStage& stage) {
   AdvanceClock(stage.clock());
   ServeBlocked(nullptr);
   keyspace_->TellEntryApplied();
-  PushQueue::Wake();
+  connection::PushQueue::Wake();
   return {};
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -19,19 +19,22 @@
 #include "raft/node/state_machine.h"
 #include "request/apply/local_proposal.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
+class SnapshotKeeper;
+}
+
+namespace kiwi::request {
 
 class BlockedClients;
 class Executor;
-class SnapshotKeeper;
-struct Item;
+struct Request;
 class Batch;
 
 class Applier final : public raft::StateMachine {
  public:
   // All outlive it. clock: the replicated clock of what the keyspace holds.
   Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
-          SnapshotKeeper* snapshots, const raft::EntryTime& clock);
+          datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock);
   // Before the node starts.
   void SetExecutor(Executor* executor) { executor_ = executor; }
   // Before the node starts; outlives it. Without it nobody is served.
@@ -53,24 +56,24 @@ class Applier final : public raft::StateMachine {
   Result<std::unique_ptr<raft::SnapshotStage>> StageSnapshot() override;
   Status InstallSnapshot(raft::SnapshotStage& stage) override;
   Status CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const override;
-  bool TakeRoom(uint64_t bytes) override;
-  void ReturnRoom(uint64_t bytes) override;
+  bool ReserveMemory(uint64_t bytes) override;
+  void ReleaseMemory(uint64_t bytes) override;
 
   // For proposals: one write under the exclusive locks of its keys. False: as ApplyLocal; nothing
   // was done. rest: takes what is large in the reply; null: all is written at once.
   bool RunWrite(ApplyPosition& position, const commands::Command& command, commands::Args args,
-                uint64_t db, protocol::ReplyWriter& reply, commands::Rest* rest,
+                uint64_t db, protocol::ReplyWriter& reply, commands::DeferredReply* deferred,
                 uint64_t client_id = 0);
   bool ApplyBatch(ApplyPosition& position, Batch& batch);
 
  private:
-  // Holds all shards for scripts that follow one another in a batch, which take them all.
-  class AllShards {
+  // Holds all stripes for scripts that follow one another in a batch, which take them all.
+  class AllStripes {
    public:
-    explicit AllShards(Applier* applier) : applier_(*applier) {}
-    ~AllShards() { Release(); }
-    AllShards(const AllShards&) = delete;
-    AllShards& operator=(const AllShards&) = delete;
+    explicit AllStripes(Applier* applier) : applier_(*applier) {}
+    ~AllStripes() { Release(); }
+    AllStripes(const AllStripes&) = delete;
+    AllStripes& operator=(const AllStripes&) = delete;
     // False: as RunWrite.
     bool Take();
     void Release();
@@ -78,7 +81,7 @@ class Applier final : public raft::StateMachine {
    private:
     static constexpr int kCallsMax = 16;  // then readers have their turn
     Applier& applier_;
-    std::optional<keyspace::ShardLock> lock_;
+    std::optional<keyspace::StripeLock> lock_;
     int calls_ = 0;
   };
 
@@ -98,13 +101,13 @@ class Applier final : public raft::StateMachine {
   bool MustLeave() const { return may_block_ == MayBlock::kNo && checkpointer_->FallsBehind(); }
   // Null: the command cannot run, and has no effect on any node.
   const commands::Command* FindWrite(const raft::CommandRecord& record) const;
-  size_t PrefetchItems(const Batch& batch, size_t first);
+  size_t PrefetchRequests(const Batch& batch, size_t first);
   size_t PrefetchRecords(std::string_view records);
-  bool ApplyItem(ApplyPosition& position, Batch& batch, Item& item);
+  bool ApplyItem(ApplyPosition& position, Batch& batch, Request& request);
   // Returns true if this thread may run a write that was taken for short because its values are small. They may have
   // grown since, and there may have been many such writes.
-  bool IsStillShort(const ApplyPosition& position, const Batch& batch, const Item& item);
-  static bool IsScriptWrite(const Batch& batch, size_t item);
+  bool IsStillShort(const ApplyPosition& position, const Batch& batch, const Request& request);
+  static bool IsScriptWrite(const Batch& batch, size_t request);
   // After each record: one command, transaction or script.
   void EndRecord(Batch* cause);
   // Proposes the commands of blocked clients that the last record has something for. The reply to `cause`,
@@ -116,7 +119,7 @@ class Applier final : public raft::StateMachine {
 
   keyspace::Keyspace* const keyspace_;
   keyspace::Checkpointer* const checkpointer_;
-  SnapshotKeeper* const snapshots_;
+  datadir::SnapshotKeeper* const snapshots_;
   Executor* executor_ = nullptr;
   BlockedClients* blocked_ = nullptr;
   raft::NodeId node_id_ = raft::kNoNode;
@@ -125,12 +128,12 @@ class Applier final : public raft::StateMachine {
   raft::EntryTime clock_;                // as of the last applied entry
   MayBlock may_block_ = MayBlock::kYes;  // the thread that applies the entry
   uint64_t short_since_ = 0;  // Ticks: when the present call of Apply came to the first such write
-  bool holds_all_ = false;    // AllShards
+  bool holds_all_ = false;    // AllStripes
   Progress progress_;
   raft::RecordReader reader_;
   raft::RecordReader ahead_;  // PrefetchRecords
   std::string discarded_replies_;
-  commands::Rest unread_ = commands::Rest::Unread();
+  commands::DeferredReply unread_ = commands::DeferredReply::Unread();
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -11,7 +11,7 @@
 #include "datadir/identity.h"
 #include "keyspace/checkpoint_file.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 // More elections than there can have been since any checkpoint.
@@ -24,7 +24,7 @@ constexpr uint64_t kSegmentsPerCheckpoint = 4;
 
 // Returns the applied index of the checkpoint in that directory; 0: there is none.
 uint64_t CheckpointIndex(const EngineOptions& options, const std::string& name) {
-  const auto store = StateStore::Open(StateOptionsOf(options), name);
+  const auto store = datadir::StateStore::Open(StateOptionsOf(options), name);
   if (!store.ok()) return 0;
   const auto file = keyspace::CheckpointFile::Open((*store)->files());
   return file.ok() ? (*file)->meta().applied_index : 0;
@@ -46,20 +46,20 @@ raft::OpenLogOptions LogOptionsOf(const EngineOptions& options) {
   log.backend.block_cache_bytes = 1 << 20;  // entries are read once, at start
   log.backend.max_open_files = options.max_open_files;
   log.backend.background_threads = options.background_threads;
-  log.backend.file_layer = options.file_layer;
+  log.backend.fault_fs = options.fault_fs;
   log.cache_bytes = options.log_cache_bytes;
   log.segment_bytes = std::clamp(options.node.snapshot_bytes / kSegmentsPerCheckpoint,
                                  kSegmentBytesMin, kSegmentBytesMax);
   return log;
 }
 
-StateOptions StateOptionsOf(const EngineOptions& options) {
+datadir::StateOptions StateOptionsOf(const EngineOptions& options) {
   return {.data_dir = options.dir,
           .in_memory = options.log_engine == "memory",
-          .file_layer = options.file_layer};
+          .fault_fs = options.fault_fs};
 }
 
-DataPlace PlaceOf(const EngineOptions& options) {
+datadir::DataPlace PlaceOf(const EngineOptions& options) {
   // A node that joins has told the cluster which log it begins.
   const raft::Member* const self = options.bootstrap.membership.Find(options.node.core.id);
   return {.dir = options.dir,
@@ -73,10 +73,10 @@ DataPlace PlaceOf(const EngineOptions& options) {
 Result<std::unique_ptr<Engine>> Engine::Open(const EngineOptions& options, Clock* clock) {
   std::unique_ptr<Engine> engine(new Engine);
   engine->dir_ = options.dir;
-  const DataPlace place = PlaceOf(options);
-  KIWI_ASSIGN_OR_RETURN(engine->lock_, LockDataDir(options.dir));
-  KIWI_RETURN_IF_ERROR(WipeIfMarked(options.dir, place.log_path));
-  KIWI_ASSIGN_OR_RETURN(engine->label_, ClaimData(place));
+  const datadir::DataPlace place = PlaceOf(options);
+  KIWI_ASSIGN_OR_RETURN(engine->lock_, datadir::LockDataDir(options.dir));
+  KIWI_RETURN_IF_ERROR(datadir::WipeIfMarked(options.dir, place.log_path));
+  KIWI_ASSIGN_OR_RETURN(engine->label_, datadir::ClaimData(place));
   engine->clock_ = clock;
   KIWI_RETURN_IF_ERROR(engine->OpenLog(options));
   KIWI_RETURN_IF_ERROR(engine->CheckInitialMembers(options));
@@ -85,22 +85,23 @@ Result<std::unique_ptr<Engine>> Engine::Open(const EngineOptions& options, Clock
   KIWI_RETURN_IF_ERROR(engine->MaybeRecover(options));
   const int64_t start_ns = clock->MonotonicNs();
   KIWI_RETURN_IF_ERROR(engine->Load(options));
-  if (!WaitsToJoin(options)) KIWI_RETURN_IF_ERROR(CompleteDataLabel(place, &engine->label_));
+  if (!WaitsToJoin(options))
+    KIWI_RETURN_IF_ERROR(datadir::CompleteDataLabel(place, &engine->label_));
   KIWI_LOG(kInfo, "state loaded applied={} ms={}", engine->applied_index_,
            (clock->MonotonicNs() - start_ns) / 1'000'000);
   if (options.log_engine != "memory") {
-    for (const std::string& name : ListStateDirs(options.dir)) {
+    for (const std::string& name : datadir::ListStateDirs(options.dir)) {
       if (name == engine->store_->name()) continue;
       KIWI_LOG(kInfo, "removing unreferenced state directory dir={}", name);
-      KIWI_RETURN_IF_ERROR(RemoveStateDir(options.dir, name));
+      KIWI_RETURN_IF_ERROR(datadir::RemoveStateDir(options.dir, name));
     }
   }
 
-  engine->snapshots_ =
-      std::make_unique<SnapshotKeeper>(SnapshotKeeperOptions{.state = StateOptionsOf(options),
-                                                             .keyspace = options.keyspace,
-                                                             .load_threads = options.load_threads},
-                                       std::move(engine->store_), engine->checkpointer_.get());
+  engine->snapshots_ = std::make_unique<datadir::SnapshotKeeper>(
+      datadir::SnapshotKeeperOptions{.state = StateOptionsOf(options),
+                                     .keyspace = options.keyspace,
+                                     .load_threads = options.load_threads},
+      std::move(engine->store_), engine->checkpointer_.get());
   engine->applier_ = std::make_unique<Applier>(engine->keyspace_.get(), engine->checkpointer_.get(),
                                                engine->snapshots_.get(), engine->entry_time_);
   raft::NodeOptions node = options.node;
@@ -110,8 +111,9 @@ Result<std::unique_ptr<Engine>> Engine::Open(const EngineOptions& options, Clock
   node.log_on_disk = engine->log_on_disk();
   node.feature_level = commands::SupportedFeatureLevel();
   node.core.random_seed = EntropySeed();
-  engine->distrust_marked_ = engine->run_mark_ && engine->run_mark_->distrusted();
-  node.core.distrusted = engine->distrust_marked_;
+  engine->truncation_marked_ =
+      engine->shutdown_marker_ && engine->shutdown_marker_->log_maybe_truncated();
+  node.core.log_maybe_truncated = engine->truncation_marked_;
   raft::DurableLog* const log = engine->log_.get();
   engine->node_ = std::make_unique<raft::Node>(
       node, log,
@@ -127,8 +129,8 @@ Result<std::unique_ptr<Engine>> Engine::Open(const EngineOptions& options, Clock
 
 Engine::~Engine() {
   if (node_) node_->Stop();
-  if (node_ && node_->stopped_clean() && run_mark_ && run_mark_->running()) {
-    if (const Status s = run_mark_->End(); !s.ok()) {
+  if (node_ && node_->stopped_clean() && shutdown_marker_ && shutdown_marker_->running()) {
+    if (const Status s = shutdown_marker_->End(); !s.ok()) {
       KIWI_LOG(kWarn, "cannot record the clean shutdown error=\"{}\"", s.ToString());
     }
   }
@@ -139,9 +141,9 @@ Engine::~Engine() {
 }
 
 bool Engine::HoldsKeys() {
-  keyspace::ShardSet all;
+  keyspace::StripeSet all;
   all.AddAll();
-  const keyspace::ShardLock lock(*keyspace_, all, keyspace::LockMode::kShared);
+  const keyspace::StripeLock lock(*keyspace_, all, keyspace::LockMode::kShared);
   for (int i = 0; i < keyspace_->databases(); ++i) {
     if (keyspace::Db(*keyspace_, i, {}).size() != 0) return true;
   }
@@ -164,17 +166,17 @@ Status Engine::OpenLog(const EngineOptions& options) {
                                      std::to_string(commands::SupportedFeatureLevel()) +
                                      ": start the newer version that the node ran before"};
   }
-  if (initial_.incarnation == 0 && label_.phase != DataLabel::Phase::kComplete) {
+  if (initial_.incarnation == 0 && label_.phase != datadir::DataLabel::Phase::kComplete) {
     initial_.incarnation = label_.incarnation;
     raft::LogBatch batch;
     batch.incarnation = &initial_.incarnation;
     KIWI_RETURN_IF_ERROR(log_->Write(batch));
   }
-  const DataPlace place = PlaceOf(options);
+  const datadir::DataPlace place = PlaceOf(options);
   if (options.log_engine != "memory") {
     folders_ = {storage::FolderWatch(place.dir), storage::FolderWatch(place.log_path)};
   }
-  return CheckIncarnation(place, label_, initial_.incarnation);
+  return datadir::CheckIncarnation(place, label_, initial_.incarnation);
 }
 
 // Members go on whatever the option says: it may still stand in their files. But a node that was always
@@ -235,7 +237,7 @@ Status Engine::MaybeRecover(const EngineOptions& options) {
       "continuing alone as a new cluster old_cluster={} new_cluster={} entries={} committed={}",
       old.cluster_id, alone.cluster_id, last, initial_.hard_state.commit);
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
-  return run_mark_ ? run_mark_->Trusted() : Status();
+  return shutdown_marker_ ? shutdown_marker_->MarkLogComplete() : Status();
 }
 
 Status Engine::CheckFolders() const {
@@ -248,18 +250,20 @@ Status Engine::MarkRun(const EngineOptions& options) {
   std::string boot_id = options.boot_id;
   if (boot_id.empty()) {
     // Unknown, each start may be in another life of the machine.
-    Result<std::string> id = MachineBootId();
+    Result<std::string> id = datadir::MachineBootId();
     boot_id = id.ok() ? *std::move(id) : "unknown-" + std::to_string(EntropySeed());
   }
   const bool lax = options.node.fsync != raft::FsyncMode::kAlways;
-  KIWI_ASSIGN_OR_RETURN(run_mark_, RunMark::Begin(options.dir, lax, boot_id));
-  if (label_.phase == DataLabel::Phase::kLogLost) return run_mark_->Distrust();
+  KIWI_ASSIGN_OR_RETURN(shutdown_marker_,
+                        datadir::UncleanShutdownMarker::Begin(options.dir, lax, boot_id));
+  if (label_.phase == datadir::DataLabel::Phase::kLogLost)
+    return shutdown_marker_->MarkLogMaybeTruncated();
   return {};
 }
 
-bool Engine::MaintainTrust() {
-  if (!distrust_marked_.load(std::memory_order_relaxed)) return false;
-  if (!node_->distrusted()) return true;
+bool Engine::CheckLogComplete() {
+  if (!truncation_marked_.load(std::memory_order_relaxed)) return false;
+  if (!node_->log_maybe_truncated()) return true;
   const int64_t now_ns = clock_->MonotonicNs();
   if (node_->leader() != raft::kNoNode) told_ns_ = now_ns;
   if (told_ns_ != 0 && now_ns - told_ns_ < kTellNs) return false;
@@ -273,11 +277,11 @@ bool Engine::MaintainTrust() {
   return false;
 }
 
-void Engine::WriteTrust() {
+void Engine::PersistLogComplete() {
   Status status = node_->SyncLog();
-  if (status.ok()) status = run_mark_->Trusted();
+  if (status.ok()) status = shutdown_marker_->MarkLogComplete();
   if (status.ok()) {
-    distrust_marked_ = false;
+    truncation_marked_ = false;
   } else {
     KIWI_LOG(kWarn, "cannot record that this node may vote again, trying again error=\"{}\"",
              status.ToString());
@@ -285,35 +289,36 @@ void Engine::WriteTrust() {
 }
 
 Status Engine::AcceptLoss() {
-  if (!node_->distrusted()) {
+  if (!node_->log_maybe_truncated()) {
     return {StatusCode::kInvalidArgument, "nothing to accept: this node has not lost any writes"};
   }
   KIWI_LOG(kWarn, "an operator accepts that acknowledged writes may be lost node={}", node_->id());
-  node_->Trust();
+  node_->MarkLogComplete();
   return {};
 }
 
 Status Engine::OpenState(const EngineOptions& options) {
   KIWI_ASSIGN_OR_RETURN(const std::string name, ChooseState(options));
-  KIWI_ASSIGN_OR_RETURN(store_, StateStore::Open(StateOptionsOf(options), name));
+  KIWI_ASSIGN_OR_RETURN(store_, datadir::StateStore::Open(StateOptionsOf(options), name));
   return {};
 }
 
 Result<std::string> Engine::ChooseState(const EngineOptions& options) const {
-  if (options.log_engine == "memory") return std::string(kFirstStateDir);
-  const std::vector<std::string> found = ListStateDirs(options.dir);
+  if (options.log_engine == "memory") return std::string(datadir::kFirstStateDir);
+  const std::vector<std::string> found = datadir::ListStateDirs(options.dir);
   const bool log_begun = !initial_.membership.voters.empty() || log_->LastIndex() != 0;
-  if (label_.phase == DataLabel::Phase::kLogLost && !log_begun) {
+  if (label_.phase == datadir::DataLabel::Phase::kLogLost && !log_begun) {
     // The newest, which may be a snapshot that was about to be installed.
-    std::pair<uint64_t, std::string> newest = {0, kFirstStateDir};
+    std::pair<uint64_t, std::string> newest = {0, datadir::kFirstStateDir};
     for (const std::string& name : found) {
       newest = std::max(newest, {CheckpointIndex(options, name), name});
     }
     return newest.second;
   }
-  const std::string named = initial_.state_dir.empty() ? kFirstStateDir : initial_.state_dir;
+  const std::string named =
+      initial_.state_dir.empty() ? datadir::kFirstStateDir : initial_.state_dir;
   const bool there = std::find(found.begin(), found.end(), named) != found.end();
-  if (there || label_.phase == DataLabel::Phase::kBeginning) return named;
+  if (there || label_.phase == datadir::DataLabel::Phase::kBeginning) return named;
   return Status(StatusCode::kCorruption, "the log in " + PlaceOf(options).log_path + " names " +
                                              options.dir + "/" + named +
                                              " as the state directory, which is missing");
@@ -335,24 +340,26 @@ Status Engine::Load(const EngineOptions& options) {
   applied_index_ = meta.applied_index;
   const bool fresh_log = initial_.membership.voters.empty();
   const std::string* const state_dir =
-      initial_.state_dir.empty() && store_->name() != kFirstStateDir ? &store_->name() : nullptr;
-  CheckpointHost host;
+      initial_.state_dir.empty() && store_->name() != datadir::kFirstStateDir ? &store_->name()
+                                                                              : nullptr;
+  datadir::CheckpointHost host;
   if (!meta.host.empty()) {
-    KIWI_ASSIGN_OR_RETURN(host, DecodeCheckpointHost(applied_index_, meta.host));
+    KIWI_ASSIGN_OR_RETURN(host, datadir::DecodeCheckpointHost(applied_index_, meta.host));
     entry_time_ = host.clock;
   }
   const auto write_checkpoint = [&] {
-    keyspace::ShardSet all;
+    keyspace::StripeSet all;
     all.AddAll();
     {
-      const keyspace::ShardLock lock(*keyspace_, all, keyspace::LockMode::kExclusive);
-      checkpointer_->Begin({.applied_index = applied_index_, .host = EncodeCheckpointHost(host)});
+      const keyspace::StripeLock lock(*keyspace_, all, keyspace::LockMode::kExclusive);
+      checkpointer_->Begin(
+          {.applied_index = applied_index_, .host = datadir::EncodeCheckpointHost(host)});
     }
     return checkpointer_->Run();
   };
 
   if (meta.host.empty() && !WaitsToJoin(options)) {
-    if (label_.phase == DataLabel::Phase::kComplete) {
+    if (label_.phase == datadir::DataLabel::Phase::kComplete) {
       return {StatusCode::kCorruption,
               options.dir + "/" + store_->name() +
                   " holds no checkpoint, without which the log cannot be used: " +
@@ -392,7 +399,7 @@ Status Engine::BeginLog(const raft::Membership& membership, const std::string* s
   batch.state_dir = state_dir;
   // As in BeginLogBehind, of a member that had no checkpoint yet.
   const raft::HardState forgotten{.term = kTermsForgotten};
-  if (label_.phase == DataLabel::Phase::kLogLost && membership.voters.size() > 1) {
+  if (label_.phase == datadir::DataLabel::Phase::kLogLost && membership.voters.size() > 1) {
     batch.hard_state = &forgotten;
   }
   return log_->Write(batch);
@@ -416,7 +423,7 @@ Status Engine::BeginLogBehind(const raft::SnapshotMeta& snapshot, raft::NodeId n
         "the log is lost, this node will not vote until it has caught up with a leader node={}",
         node_id);
     hard_state.term = snapshot.term + kTermsForgotten;
-    if (run_mark_) KIWI_RETURN_IF_ERROR(run_mark_->Distrust());
+    if (shutdown_marker_) KIWI_RETURN_IF_ERROR(shutdown_marker_->MarkLogMaybeTruncated());
   }
   hard_state.commit = snapshot.index;
   raft::LogBatch batch;
@@ -426,4 +433,4 @@ Status Engine::BeginLogBehind(const raft::SnapshotMeta& snapshot, raft::NodeId n
   return log_->Write(batch);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

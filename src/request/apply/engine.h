@@ -12,9 +12,9 @@
 #include "base/clock.h"
 #include "base/status.h"
 #include "datadir/data_label.h"
-#include "datadir/unclean_shutdown_marker.h"
 #include "datadir/snapshot_keeper.h"
 #include "datadir/state_store.h"
+#include "datadir/unclean_shutdown_marker.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/keyspace.h"
 #include "raft/node/node.h"
@@ -24,18 +24,18 @@
 #include "storage/fs/directory_lock.h"
 #include "storage/fs/folder_watch.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // The initial state of a node with an empty directory.
-struct Bootstrap {
-  Bootstrap() { membership.voters = {1}; }
+struct InitialCluster {
+  InitialCluster() { membership.voters = {1}; }
   // No voters: it was joined to a cluster, and waits for a snapshot. Nothing at all: it waits to join one.
   raft::Membership membership;
   uint64_t hash_seed = 0;  // equal on all that begin together; 0: random, for a group of one
 };
 
 struct EngineOptions {
-  Bootstrap bootstrap;
+  InitialCluster bootstrap;
   std::string dir = "data";
   std::string log_dir;                       // empty: <dir>/log
   std::string log_engine = "segments";       // raft::OpenLogOptions; "memory": nothing is on a disk
@@ -48,16 +48,16 @@ struct EngineOptions {
   uint64_t accepted_loss = 0;  // DataPlace::accepted_loss
   // "<node id>@<cluster id>": if it is this one's, the node leaves its cluster and goes on alone.
   std::string recover_as_new_cluster;
-  std::string boot_id;                       // of the machine; empty: as the system tells
-  storage::FileLayer* file_layer = nullptr;  // for tests; outlives the engine
+  std::string boot_id;                            // of the machine; empty: as the system tells
+  storage::FaultInjectionFs* fault_fs = nullptr;  // for tests; outlives the engine
   keyspace::KeyspaceOptions keyspace;
   raft::NodeOptions node;
 };
 
 // Return the options for opening the log and the state of such an engine.
 raft::OpenLogOptions LogOptionsOf(const EngineOptions& options);
-StateOptions StateOptionsOf(const EngineOptions& options);
-DataPlace PlaceOf(const EngineOptions& options);
+datadir::StateOptions StateOptionsOf(const EngineOptions& options);
+datadir::DataPlace PlaceOf(const EngineOptions& options);
 
 class Engine {
  public:
@@ -72,16 +72,16 @@ class Engine {
   raft::Node& node() { return *node_; }
   Applier& applier() { return *applier_; }
   raft::DurableLog& log() { return *log_; }
-  SnapshotKeeper& snapshots() { return *snapshots_; }
+  datadir::SnapshotKeeper& snapshots() { return *snapshots_; }
   const std::string& dir() const { return dir_; }
-  bool log_on_disk() const { return run_mark_.has_value(); }
+  bool log_on_disk() const { return shutdown_marker_.has_value(); }
   bool HoldsKeys();  // in any database
-  // A few times a second, one thread; never waits. True: the log is whole again, and WriteTrust is to
+  // A few times a second, one thread; never waits. True: the log is whole again, and PersistLogComplete is to
   // be called. Tells an operator who has to decide that it is not.
-  bool MaintainTrust();
+  bool CheckLogComplete();
   // Puts the log on the disk and writes down that it is whole. One call at a time, on a thread that
-  // may wait; what fails is logged, and MaintainTrust asks for it again.
-  void WriteTrust();
+  // may wait; what fails is logged, and CheckLogComplete asks for it again.
+  void PersistLogComplete();
   // Before the process ends: the system takes its memory back as a whole. To free a large keyspace
   // piece by piece would take seconds.
   void LeaveMemory();
@@ -108,20 +108,21 @@ class Engine {
   Clock* clock_ = nullptr;
   std::unique_ptr<storage::DirectoryLock> lock_;
   std::vector<storage::FolderWatch> folders_;  // of the directory and of the log
-  DataLabel label_;
-  std::optional<RunMark> run_mark_;  // none: nothing is on a disk. After Open WriteTrust's
-  std::atomic<bool> distrust_marked_{false};
-  int64_t told_ns_ = 0;  // of MaintainTrust
+  datadir::DataLabel label_;
+  std::optional<datadir::UncleanShutdownMarker>
+      shutdown_marker_;  // none: nothing is on a disk. After Open PersistLogComplete's
+  std::atomic<bool> truncation_marked_{false};
+  int64_t told_ns_ = 0;  // of CheckLogComplete
   std::unique_ptr<raft::DurableLog> log_;
-  raft::InitialState initial_;         // of the log as it was opened
-  std::shared_ptr<StateStore> store_;  // as it was opened; later the keeper knows
+  raft::InitialState initial_;                  // of the log as it was opened
+  std::shared_ptr<datadir::StateStore> store_;  // as it was opened; later the keeper knows
   std::unique_ptr<keyspace::Keyspace> keyspace_;
   std::unique_ptr<keyspace::Checkpointer> checkpointer_;
-  std::unique_ptr<SnapshotKeeper> snapshots_;
+  std::unique_ptr<datadir::SnapshotKeeper> snapshots_;
   std::unique_ptr<Applier> applier_;
   std::unique_ptr<raft::Node> node_;
   uint64_t applied_index_ = 0;
   raft::EntryTime entry_time_;  // the replicated clock of the checkpoint
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

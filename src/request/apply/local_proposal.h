@@ -7,13 +7,13 @@
 #include "raft/node/entry_codec.h"
 #include "raft/node/proposal.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 class Applier;
 
 // The entry that is being applied.
 struct ApplyPosition {
-  keyspace::Moment moment;
+  keyspace::AccessContext access;
   uint64_t seed = 0;
   uint64_t ordinal = 0;  // of the next record within the entry: each gets a seed of its own
   uint64_t feature_level = raft::kBaseFeatureLevel;
@@ -23,9 +23,9 @@ struct ApplyPosition {
 // its records.
 class LocalProposal : public raft::Proposal {
  public:
-  // False: the applier must not wait, and would have to, for a shard or for the disk of a checkpoint
+  // False: the applier must not wait, and would have to, for a stripe or for the disk of a checkpoint
   // that falls behind: the next call goes on from there.
   virtual bool ApplyLocal(Applier& applier, ApplyPosition& position) = 0;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

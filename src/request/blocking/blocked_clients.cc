@@ -8,7 +8,7 @@
 #include "request/batch.h"
 #include "request/session/session_state.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 BlockedClients::BlockedClients(Clock* clock, std::function<void(Batch&)> resume)
     : clock_(clock), resume_(std::move(resume)) {}
@@ -18,11 +18,11 @@ BlockedClients::~BlockedClients() { Stop(); }
 // --- waiting ---
 
 void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
-  const Item& item = batch.requests[batch.pass.next];
-  const commands::Args args = batch.ArgsOf(item);
-  const commands::Blocking& blocking = *item.command->row->blocking;
+  const Request& request = batch.requests[batch.pass.next];
+  const commands::Args args = batch.ArgsOf(request);
+  const commands::Blocking& blocking = *request.command->spec->blocking;
   std::vector<int> positions;
-  KIWI_CHECK(commands::CommandTable::KeyPositions(*item.command, args, &positions),
+  KIWI_CHECK(commands::CommandTable::KeyPositions(*request.command, args, &positions),
              "a command waits for keys that it does not name");
   if (blocking.first_key_only) positions.resize(1);
   const std::string name = blocking.queue == nullptr ? std::string() : blocking.queue(args);
@@ -47,7 +47,7 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
       Waiter& waiter = waiters_[id];
       waiter.batch = &batch;
       for (const int i : positions) {
-        BlockedQueue& queue = QueueOf(item.db, args[static_cast<size_t>(i)], blocking, name);
+        BlockedQueue& queue = QueueOf(request.db, args[static_cast<size_t>(i)], blocking, name);
         if (queue.clients.emplace(batch.wait.place_, id).second) waiter.queues.push_back(&queue);
         if (blocking.version == nullptr || db == nullptr) continue;
         // All clients of the queue have seen the present version.
@@ -183,7 +183,7 @@ Batch* BlockedClients::TakeAhead(int db, std::string_view key, keyspace::Type ty
   return batch;
 }
 
-bool BlockedClients::CameInVain(const Batch& batch) {
+bool BlockedClients::WokeSpuriously(const Batch& batch) {
   if (!batch.wait.ahead_) return false;
   MutexLock lock(mu_);
   return batch.wait.queue_->servable == 0;
@@ -237,7 +237,7 @@ void BlockedClients::Wake(BlockedQueue& queue) {
   woken_.store(true, std::memory_order_relaxed);
 }
 
-// The shards' locks order this with the Add of clients that have looked at the key.
+// The stripes' locks order this with the Add of clients that have looked at the key.
 void BlockedClients::OnKeyChanged(const keyspace::KeyChange& change) {
   if (count_.load(std::memory_order_relaxed) == 0) return;
   MutexLock lock(mu_);
@@ -324,4 +324,4 @@ void BlockedClients::CommandDone(Batch& batch, Outcome outcome) {
   for (Batch* const each : resumed) resume_(*each);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

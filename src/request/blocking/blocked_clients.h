@@ -1,7 +1,7 @@
 // Clients that wait for a key with BLPOP, XREAD BLOCK and similar commands. Only their own node knows that
 // they wait. A waiting client needs no log entry, no thread and no polling.
 //
-// The executor adds a client while it holds the shards of the client's keys, so that no change is missed. After
+// The executor adds a client while it holds the stripes of the client's keys, so that no change is missed. After
 // each applied record the applier takes the clients that the record's changes can serve, first come, first
 // served, and proposes their commands as ordinary writes. If such a command finds nothing after all, the
 // applier adds its client again, at its old place.
@@ -29,7 +29,7 @@
 #include "request/blocking/blocked_wait.h"
 #include "runtime/priority.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 class Batch;
 
@@ -55,7 +55,7 @@ class BlockedClients final : public keyspace::ChangeListener {
   ~BlockedClients() override;  // Stop()
 
   // The batch's next command waits from now on; the caller must not touch the batch any more. db: in which it has
-  // looked, with the shards still held; null if it was tried by the applier.
+  // looked, with the stripes still held; null if it was tried by the applier.
   void Add(Batch& batch, const keyspace::Db* db = nullptr) KIWI_EXCLUDES(mu_);
   // Resumes the client's batch, with the reason in BlockedWait::end(). Without effect if it does not wait.
   void End(uint64_t client_id, WaitEnd end) KIWI_EXCLUDES(mu_);
@@ -72,14 +72,14 @@ class BlockedClients final : public keyspace::ChangeListener {
   Batch* TakeAhead(int db, std::string_view key, keyspace::Type type, runtime::Priority priority)
       KIWI_EXCLUDES(mu_);
 
-  // --- the applier; no shard is held ---
+  // --- the applier; no stripe is held ---
   // Changes since the last TakeServable may serve somebody.
   bool woken() const { return woken_.load(std::memory_order_relaxed); }
   // Returns the batches whose commands are to be proposed, in this order. Resumes those that only look
   // whether they find something now.
   std::vector<Batch*> TakeServable() KIWI_EXCLUDES(mu_);
   // Returns true if TakeAhead took the client, and the key has nothing for it.
-  bool CameInVain(const Batch& batch) KIWI_EXCLUDES(mu_);
+  bool WokeSpuriously(const Batch& batch) KIWI_EXCLUDES(mu_);
   // The result of a command that TakeServable or TakeAhead returned.
   enum class Outcome : uint8_t {
     kAnswered,      // it took something, perhaps of another key, or has told an error
@@ -133,4 +133,4 @@ class BlockedClients final : public keyspace::ChangeListener {
       KIWI_GUARDED_BY(mu_);  // ends waits whose time is up; from the first such one on
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

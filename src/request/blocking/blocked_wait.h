@@ -5,7 +5,7 @@
 #include <cstdint>
 #include <optional>
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 struct BlockedQueue;
 
@@ -15,10 +15,10 @@ enum class WaitEnd : uint8_t { kNone, kTimeout, kUnblocked, kClosed, kShutdown }
 // The wait of a batch's next command, kept while the command is tried again.
 class BlockedWait {
  public:
-  static constexpr size_t kNoItem = static_cast<size_t>(-1);
+  static constexpr size_t kNoRequest = static_cast<size_t>(-1);
 
   // The executor sets these before the command waits for the first time.
-  size_t item = kNoItem;           // of the batch: nothing here concerns any other
+  size_t request = kNoRequest;     // of the batch: nothing here concerns any other
   int64_t deadline_ns = 0;         // monotonic; 0: none
   std::optional<bool> suppressed;  // whether its reply is (CLIENT REPLY), once that was asked
   size_t keys_passed = 0;          // keys that the one it is served from was moved ahead of
@@ -35,4 +35,4 @@ class BlockedWait {
   BlockedQueue* queue_ = nullptr;  // from which it was taken, while it has its turn
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -9,7 +9,7 @@
 #include "request/batch.h"
 #include "request/session/session_state.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 // Followers answer within a few of these.
@@ -117,4 +117,4 @@ void ReplicaWaits::Thread() {
   }
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

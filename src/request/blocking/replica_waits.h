@@ -13,7 +13,7 @@
 #include "base/mutex.h"
 #include "raft/node/node.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 class Batch;
 
@@ -75,4 +75,4 @@ class ReplicaWaits {
   std::thread thread_ KIWI_GUARDED_BY(mu_);  // from the first that waits on
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -9,35 +9,35 @@
 #include "commands/core/args.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/views/server_view.h"
-#include "request/blocking/blocked_clients.h"
+#include "pubsub/keyspace_events.h"
+#include "pubsub/monitors.h"
 #include "request/admission/client_gate.h"
 #include "request/admission/dispatcher.h"
-#include "pubsub/keyspace_events.h"
-#include "request/execute/large_args.h"
-#include "pubsub/monitors.h"
 #include "request/admission/redirect.h"
-#include "request/session/session_state.h"
+#include "request/blocking/blocked_clients.h"
+#include "request/execute/large_args.h"
 #include "request/execute/small_values.h"
 #include "request/execute/upcoming_keys.h"
+#include "request/session/session_state.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using commands::Args;
 using commands::Command;
 using commands::CommandTable;
+using keyspace::AccessContext;
 using keyspace::LockMode;
-using keyspace::Moment;
-using keyspace::ShardLock;
+using keyspace::StripeLock;
 using protocol::ReplyWriter;
 
 namespace {
 
 thread_local net::Loop* t_loop = nullptr;
 thread_local uint64_t t_loop_since = 0;  // Ticks: the end of the loop's iteration began
-thread_local bool t_holds_shards = false;
+thread_local bool t_holds_stripes = false;
 thread_local Random t_random{EntropySeed()};
 
-// After so many tries in steps, a read holds its shards throughout, because too much changes meanwhile.
+// After so many tries in steps, a read holds its stripes throughout, because too much changes meanwhile.
 constexpr int kTriesInSteps = 2;
 
 }  // namespace
@@ -68,20 +68,23 @@ bool Executor::LoopIsLate() {
   constexpr uint64_t kLateNs = 150'000;
   return Ticks::ToNs(t_loop_since, Ticks::Now()) > kLateNs;
 }
-bool Executor::HoldsShards() { return t_holds_shards; }
-Executor::HoldingShards::HoldingShards() : before_(std::exchange(t_holds_shards, true)) {}
-Executor::HoldingShards::~HoldingShards() { t_holds_shards = before_; }
+bool Executor::HoldsStripes() { return t_holds_stripes; }
+Executor::HoldingStripes::HoldingStripes() : before_(std::exchange(t_holds_stripes, true)) {}
+Executor::HoldingStripes::~HoldingStripes() { t_holds_stripes = before_; }
 MayBlock Executor::ThreadMayBlock() {
-  return t_loop == nullptr && !t_holds_shards ? MayBlock::kYes : MayBlock::kNo;
+  return t_loop == nullptr && !t_holds_stripes ? MayBlock::kYes : MayBlock::kNo;
 }
 
-bool Executor::SharesLap(const Batch& batch, size_t item, size_t end) const {
+bool Executor::SharesLap(const Batch& batch, size_t request, size_t end) const {
   constexpr int64_t kSlowNsMin = 1'000'000;  // below, the slow log wants the time of each call
-  if (item + 1 >= end || batch.requests[item + 1].command != batch.requests[item].command) {
+  if (request + 1 >= end ||
+      batch.requests[request + 1].command != batch.requests[request].command) {
     return false;
   }
-  const auto is_fast = [&](const Item& call) { return IsFast(*call.command, batch.ArgsOf(call)); };
-  return is_fast(batch.requests[item]) && is_fast(batch.requests[item + 1]) &&
+  const auto is_fast = [&](const Request& call) {
+    return IsFast(*call.command, batch.ArgsOf(call));
+  };
+  return is_fast(batch.requests[request]) && is_fast(batch.requests[request + 1]) &&
          slow_ns_.load(std::memory_order_relaxed) >= kSlowNsMin;
 }
 
@@ -133,10 +136,10 @@ void Executor::RunPass(Batch& batch) {
   size_t prefetched = batch.pass.next;
   while (!batch.finished()) {
     if (batch.pass.next == prefetched) prefetched = PrefetchReads(batch, prefetched);
-    Item& item = batch.requests[batch.pass.next];
-    if (batch.pass.serves_waiters && MayNoticeElements(item, batch.ArgsOf(item))) [[unlikely]]
+    Request& request = batch.requests[batch.pass.next];
+    if (batch.pass.serves_waiters && MayNoticeElements(request, batch.ArgsOf(request))) [[unlikely]]
       break;
-    const Step step = Execute(batch, item);
+    const Step step = Execute(batch, request);
     if (step == Step::kAwaitRead) {
       if (batch.trace_id != nullptr) [[unlikely]]
         KIWI_TRACE(*batch.trace_id, "waiting until this node's data are fresh enough");
@@ -147,14 +150,14 @@ void Executor::RunPass(Batch& batch) {
     if (step == Step::kHandOver) return Resume(batch);
     if (step == Step::kBlocked) return;
     if (step == Step::kEndPass) break;
-    if (batch.wait.item == batch.pass.next) [[unlikely]]
+    if (batch.wait.request == batch.pass.next) [[unlikely]]
       LeaveQueue(batch);
     ++batch.pass.next;
     batch.pass.serves_waiters =
         batch.pass.serves_waiters ||
-        (!blocked_->empty() && !batch.finished() && ServesWaiters(item, batch.ArgsOf(item)));
+        (!blocked_->empty() && !batch.finished() && ServesWaiters(request, batch.ArgsOf(request)));
     if (batch.outcome.replies.size() + batch.pass.side.size() > kMaxPassReplyBytes) break;
-    if (batch.outcome.rest.pending() || batch.session().closing()) break;
+    if (batch.outcome.deferred.pending() || batch.session().closing()) break;
     if (t_loop == nullptr && Ticks::ToNs(begin, Ticks::Now()) > kMaxPassNs) break;
   }
   trace.End();  // what follows concerns others as well
@@ -168,12 +171,12 @@ void Executor::RunPass(Batch& batch) {
 
 void Executor::Complete(Batch& batch) {
   EndLap(batch);
-  if (!batch.pass.room.empty()) ReturnRoom(batch);
-  if (batch.outcome.rest.pending()) [[unlikely]] {
+  if (!batch.pass.reservation.empty()) ReleaseMemory(batch);
+  if (batch.outcome.deferred.pending()) [[unlikely]] {
     batch.pass.needs_worker = true;
     // Send this portion first; the session submits the batch again for the rest.
     const bool enough =
-        batch.outcome.rest.begun() && batch.outcome.replies.size() >= kMaxPassReplyBytes;
+        batch.outcome.deferred.begun() && batch.outcome.replies.size() >= kMaxPassReplyBytes;
     if (!enough) return Resume(batch);
   }
   if (batch.outcome.times.sampled) batch.outcome.times.completed = Ticks::Now();
@@ -185,17 +188,18 @@ void Executor::Complete(Batch& batch) {
   }
 }
 
-bool Executor::RunRest(commands::Rest& rest, std::string* replies, size_t enough) {
-  if (!rest.pending()) return true;
-  server_->BeforeRest();
-  return rest.Run(replies, enough);
+bool Executor::RunDeferredReply(commands::DeferredReply& deferred, std::string* replies,
+                                size_t enough) {
+  if (!deferred.pending()) return true;
+  server_->BeforeDeferredReply();
+  return deferred.Run(replies, enough);
 }
 
-void Executor::RunRest(Batch& batch) {
+void Executor::RunDeferredReply(Batch& batch) {
   if (batch.session().closed()) {  // dropped here, because it takes locks
-    batch.outcome.rest = commands::Rest(MayBlock::kYes);
+    batch.outcome.deferred = commands::DeferredReply(MayBlock::kYes);
   } else {
-    KIWI_CHECK(RunRest(batch.outcome.rest, &batch.outcome.replies, kMaxPassReplyBytes),
+    KIWI_CHECK(RunDeferredReply(batch.outcome.deferred, &batch.outcome.replies, kMaxPassReplyBytes),
                "a read at a log position cannot run anew");
   }
   Complete(batch);
@@ -206,181 +210,183 @@ std::string* Executor::ReplyTarget(Batch& batch) {
 }
 
 // Runs write(reply) where the reply of this request belongs, and marks it answered.
-void Executor::Answer(Batch& batch, Item& item, FunctionRef<void(ReplyWriter&)> write) {
+void Executor::Answer(Batch& batch, Request& request, FunctionRef<void(ReplyWriter&)> write) {
   std::string* const target = ReplyTarget(batch);
   const size_t begin = target->size();
-  const size_t parts = batch.outcome.rest.parts();
-  ReplyWriter reply(target, item.resp_version);
+  const size_t parts = batch.outcome.deferred.parts();
+  ReplyWriter reply(target, request.resp_version);
   write(reply);
-  MarkAnswered(batch, item, target, begin);
-  if (item.suppressed) batch.outcome.rest.TakeBack(parts);
+  MarkAnswered(batch, request, target, begin);
+  if (request.suppressed) batch.outcome.deferred.TakeBack(parts);
 }
 
 // The reply was written to the end of `target`, from `begin` on.
-void Executor::MarkAnswered(Batch& batch, Item& item, std::string* target, size_t begin) {
+void Executor::MarkAnswered(Batch& batch, Request& request, std::string* target, size_t begin) {
   const SessionState::ReplyGate gate = batch.session().TakeReplyGate();
   const bool is_message =
-      item.command != nullptr && item.command->Is(commands::Special::kSubscribe);
-  item.suppressed = item.suppressed || (gate == SessionState::ReplyGate::kDrop && !is_message);
-  if (item.suppressed) target->resize(begin);
-  item.state = ItemState::kAnswered;
-  item.side_begin = static_cast<uint32_t>(target == &batch.pass.side ? begin : 0);
-  item.side_end = static_cast<uint32_t>(target == &batch.pass.side ? target->size() : 0);
+      request.command != nullptr && request.command->Is(commands::Special::kSubscribe);
+  request.suppressed =
+      request.suppressed || (gate == SessionState::ReplyGate::kDrop && !is_message);
+  if (request.suppressed) target->resize(begin);
+  request.state = RequestState::kAnswered;
+  request.side_begin = static_cast<uint32_t>(target == &batch.pass.side ? begin : 0);
+  request.side_end = static_cast<uint32_t>(target == &batch.pass.side ? target->size() : 0);
 }
 
-Executor::Step Executor::Refuse(Batch& batch, Item& item, std::string_view refusal) {
-  const Command& command = *item.command;
+Executor::Step Executor::Refuse(Batch& batch, Request& request, std::string_view refusal) {
+  const Command& command = *request.command;
   if (!command.Is(commands::Special::kExec)) {
     batch.session().NoteRefused();
   }
   stats_->Local().RecordRejected(command.id);
   stats_->Local().RecordError(refusal);
-  Answer(batch, item, [&](ReplyWriter& reply) { reply.Error(refusal); });
+  Answer(batch, request, [&](ReplyWriter& reply) { reply.Error(refusal); });
   return Step::kDone;
 }
 
-Executor::Step Executor::Execute(Batch& batch, Item& item) {
+Executor::Step Executor::Execute(Batch& batch, Request& request) {
   SessionState& session = batch.session();
-  const Args args = batch.ArgsOf(item);
-  item.resp_version = static_cast<uint8_t>(session.resp_version());
-  item.db = session.db();
-  item.suppressed = false;
+  const Args args = batch.ArgsOf(request);
+  request.resp_version = static_cast<uint8_t>(session.resp_version());
+  request.db = session.db();
+  request.suppressed = false;
 
-  if (item.protocol_error || item.command == nullptr) {
-    const std::string error = item.protocol_error ? "ERR " + std::string(args[0])
-                                                  : CommandTable::UnknownCommandError(args);
-    if (item.protocol_error) session.CloseAfterReply();
+  if (request.protocol_error || request.command == nullptr) {
+    const std::string error = request.protocol_error ? "ERR " + std::string(args[0])
+                                                     : CommandTable::UnknownCommandError(args);
+    if (request.protocol_error) session.CloseAfterReply();
     session.NoteRefused();
     stats_->Local().RecordError(error);
-    Answer(batch, item, [&](ReplyWriter& reply) { reply.Error(error); });
+    Answer(batch, request, [&](ReplyWriter& reply) { reply.Error(error); });
     return Step::kDone;
   }
   if (batch.IsUploaded(batch.pass.next)) [[unlikely]]
-    return LogUploaded(batch, item);
-  if (batch.wait.item == batch.pass.next) [[unlikely]] {
+    return LogUploaded(batch, request);
+  if (batch.wait.request == batch.pass.next) [[unlikely]] {
     // The end of a wait is answered before any check could refuse the command.
-    if (batch.wait.end() != WaitEnd::kNone) return EndBlocking(batch, item, batch.wait.end());
+    if (batch.wait.end() != WaitEnd::kNone) return EndBlocking(batch, request, batch.wait.end());
     // A client that was already waiting resumes here, for example after its connection moved to another loop. It waits on
     // without the checks for new commands, unless there is something to take.
     if (batch.waits_on() && gate_->open()) {
-      if (const std::optional<Step> step = Block(batch, item)) return *step;
+      if (const std::optional<Step> step = Block(batch, request)) return *step;
     }
   }
-  const Command& command = *item.command;
+  const Command& command = *request.command;
   if (const std::string refusal = Refusal(session, command, args); !refusal.empty()) {
     if (refusal == kStorageFailedError) batch.outcome.end = BatchEnd::kProvedNothing;
-    return Refuse(batch, item, refusal);
+    return Refuse(batch, request, refusal);
   }
   if (!gate_->open() && IsShutOut(session, command)) [[unlikely]] {
-    return RefuseByGate(batch, item);
+    return RefuseByGate(batch, request);
   }
   if (redirect_ != nullptr) [[unlikely]] {
     if (const std::string refusal = redirect_->Check(session, command, args); !refusal.empty()) {
       if (command.Is(commands::Special::kExec)) session.EndTransaction();
-      return Refuse(batch, item, refusal);
+      return Refuse(batch, request, refusal);
     }
   }
   if (writes_refused() && WouldWrite(session, command)) [[unlikely]] {
-    return RefuseWrite(batch, item);
+    return RefuseWrite(batch, request);
   }
   if (batch.submission.refused && IsGuarded(session, command)) [[unlikely]] {
-    return RefuseByBreaker(batch, item);
+    return RefuseByBreaker(batch, request);
   }
   if (!batch.has_pending_writes() && ReadsState(session, command) && !ReadsMayRun(batch)) {
-    return batch.pass.reads_refused ? RefuseReads(batch, item) : Step::kAwaitRead;
+    return batch.pass.reads_refused ? RefuseReads(batch, request) : Step::kAwaitRead;
   }
-  if (command.Is(commands::kTransaction)) return ExecuteTransactionCommand(batch, item);
+  if (command.Is(commands::kTransaction)) return ExecuteTransactionCommand(batch, request);
   if (session.in_transaction() && !session.RunsInsideMulti(command)) {
     if (!session.transaction_refused()) {  // else it will not run: nothing more is kept of it
       if (!FitsRecord(session.transaction_bytes(), args))
-        return Refuse(batch, item, kTooLargeError);
+        return Refuse(batch, request, kTooLargeError);
       session.queue().Add(&command, args);
     }
-    Answer(batch, item, [](ReplyWriter& reply) { reply.Simple("QUEUED"); });
+    Answer(batch, request, [](ReplyWriter& reply) { reply.Simple("QUEUED"); });
     return Step::kDone;
   }
   session.NoteCommand(command);
-  DecideTracking(session, item);
-  if (command.Is(commands::kScript)) return ExecuteScript(batch, item);
+  DecideTracking(session, request);
+  if (command.Is(commands::kScript)) return ExecuteScript(batch, request);
   if (command.Is(commands::kBlocking)) {
-    if (const std::optional<Step> step = Block(batch, item)) return *step;
+    if (const std::optional<Step> step = Block(batch, request)) return *step;
   }
   const bool is_logged = command.Is(commands::kWrite) && !command.Is(commands::Special::kMigrate);
   if (is_logged) {
-    const std::optional<Step> answered = AnswerIdleWrite(batch, item);
-    return answered ? *answered : ExecuteWrite(batch, item);
+    const std::optional<Step> answered = AnswerNoOpWrite(batch, request);
+    return answered ? *answered : ExecuteWrite(batch, request);
   }
   const bool pending = batch.has_pending_writes();
-  const bool walks = command.Is(commands::kAllShards) && !command.Is(commands::kFast);  // SCAN
-  const bool fast = !walks && IsFast(command, args);
+  const bool cursors = command.Is(commands::kAllStripes) && !command.Is(commands::kFast);  // SCAN
+  const bool fast = !cursors && IsFast(command, args);
   if (command.Is(commands::kAwaitsReplicas) && !pending) {
     if (!batch.pass.waited && MustWait(batch, args)) {
       // What came before is answered first: a client that waits may be sent messages meanwhile.
       return batch.outcome.replies.empty() ? Step::kAwaitReplicas : Step::kEndPass;
     }
-    if (const auto error = EndWait(batch); !error.empty()) return Refuse(batch, item, error);
+    if (const auto error = EndWait(batch); !error.empty()) return Refuse(batch, request, error);
   }
   if (pending && !fast) return Step::kEndPass;  // must see the writes, and not hold up the applier
   if (pending && (command.Is(commands::kReadOnly) || command.Is(commands::Special::kPublish))) {
     if (++batch.pass.attached_reads > kMaxAttachedReads) return Step::kEndPass;
-    item.state = ItemState::kRead;
-    item.suppressed = session.TakeReplyGate() == SessionState::ReplyGate::kDrop;
+    request.state = RequestState::kRead;
+    request.suppressed = session.TakeReplyGate() == SessionState::ReplyGate::kDrop;
     return Step::kDone;
   }
   if (command.Is(commands::kReadOnly)) {
-    if (!fast && t_loop != nullptr && (LoopIsLate() || !IsShort(batch, item))) {
-      return HandOver(batch, item);
+    if (!fast && t_loop != nullptr && (LoopIsLate() || !IsShort(batch, request))) {
+      return HandOver(batch, request);
     }
-    return AnswerRead(batch, item);
+    return AnswerRead(batch, request);
   }
-  Answer(batch, item, [&](ReplyWriter& reply) { RunLocal(command, args, batch, item.db, reply); });
+  Answer(batch, request,
+         [&](ReplyWriter& reply) { RunLocal(command, args, batch, request.db, reply); });
   return Step::kDone;
 }
 
-// Once for an item, which may be executed again from its start.
-void Executor::DecideTracking(SessionState& session, Item& item) {
-  if (!session.tracking().on() || item.tracking_decided) [[likely]]
+// Once for an request, which may be executed again from its start.
+void Executor::DecideTracking(SessionState& session, Request& request) {
+  if (!session.tracking().on() || request.tracking_decided) [[likely]]
     return;
-  item.tracking_decided = true;
-  item.tracked = session.tracking().Decide(*item.command);
+  request.tracking_decided = true;
+  request.tracked = session.tracking().Decide(*request.command);
 }
 
-bool Executor::IsShort(Batch& batch, Item& item) const {
+bool Executor::IsShort(Batch& batch, Request& request) const {
   constexpr size_t kSmallCallsMax = 32;
-  const Args args = batch.ArgsOf(item);
-  if (item.on_small_values || IsFast(*item.command, args)) return true;
+  const Args args = batch.ArgsOf(request);
+  if (request.on_small_values || IsFast(*request.command, args)) return true;
   if (batch.pass.small_calls == kSmallCallsMax) return false;
   ++batch.pass.small_calls;
-  item.on_small_values =
-      NamesSmallValues(*keyspace_, *item.command, args, item.db, ReadMoment(nullptr));
-  return item.on_small_values;
+  request.on_small_values =
+      NamesSmallValues(*keyspace_, *request.command, args, request.db, ReadAccess(nullptr));
+  return request.on_small_values;
 }
 
-Executor::Step Executor::ExecuteWrite(Batch& batch, Item& item) {
-  const Command& command = *item.command;
-  const Args args = batch.ArgsOf(item);
+Executor::Step Executor::ExecuteWrite(Batch& batch, Request& request) {
+  const Command& command = *request.command;
+  const Args args = batch.ArgsOf(request);
   if (batch.requests.bytes_held() > raft::kRecordBytesMax && !FitsRecord(0, args)) [[unlikely]] {
-    return Refuse(batch, item, kTooLargeError);
+    return Refuse(batch, request, kTooLargeError);
   }
   // The memory limit does not stop a client that has waited: the elements exist already.
   if (command.Is(commands::kDenyOom) && max_memory() != 0 && !batch.waits_on()) {
-    if (const std::optional<Step> step = MakeRoom(batch, item)) return *step;
+    if (const std::optional<Step> step = Evict(batch, request)) return *step;
   }
   if (batch.requests.bytes_held() >= LargeArgs::kBytesMin) [[unlikely]] {
-    if (const std::optional<Step> step = UploadFirst(batch, item)) return *step;
+    if (const std::optional<Step> step = UploadFirst(batch, request)) return *step;
   }
-  raft::AppendCommand(static_cast<uint64_t>(item.db), args, &batch.pass.encoded);
-  item.state = ItemState::kWrite;
-  batch.pass.slow = batch.pass.slow || !IsShort(batch, item);
-  if (batch.wait.item != batch.pass.next) {
-    item.suppressed = batch.session().TakeReplyGate() == SessionState::ReplyGate::kDrop;
+  raft::AppendCommand(static_cast<uint64_t>(request.db), args, &batch.pass.encoded);
+  request.state = RequestState::kWrite;
+  batch.pass.slow = batch.pass.slow || !IsShort(batch, request);
+  if (batch.wait.request != batch.pass.next) {
+    request.suppressed = batch.session().TakeReplyGate() == SessionState::ReplyGate::kDrop;
     return Step::kDone;
   }
   // It may come back. It is the last one of its pass, and the gate is asked once.
   if (!batch.wait.suppressed) {
     batch.wait.suppressed = batch.session().TakeReplyGate() == SessionState::ReplyGate::kDrop;
   }
-  item.suppressed = *batch.wait.suppressed;
+  request.suppressed = *batch.wait.suppressed;
   ++batch.pass.next;
   return Step::kEndPass;
 }
@@ -390,21 +396,22 @@ Executor::Step Executor::ExecuteWrite(Batch& batch, Item& item) {
 // While the log accepts no writes, the replicated clock stands still and these keys stay readable, since no
 // client can have seen them expire. The same applies to weak reads, which need no leader.
 // Keys that CLIENT PAUSE has left behind are deleted by the next read as well, as in Redis.
-bool Executor::MustExpireFirst(const Batch& batch, const Item& item,
+bool Executor::MustExpireFirst(const Batch& batch, const Request& request,
                                const keyspace::DueKeys& due) const {
   if (due.expired().empty()) [[likely]]
     return false;
   const bool left = expired_left_.load(std::memory_order_relaxed) && !dispatcher_->paused();
-  return (due.any() || left) && MayExpire(batch, item, due);
+  return (due.any() || left) && MayExpire(batch, request, due);
 }
 
-bool Executor::MayExpire(const Batch& batch, const Item& item, const keyspace::DueKeys& due) const {
-  return !due.expired().empty() && !item.expiry_proposed && !node_->storage_failed() &&
+bool Executor::MayExpire(const Batch& batch, const Request& request,
+                         const keyspace::DueKeys& due) const {
+  return !due.expired().empty() && !request.expiry_proposed && !node_->storage_failed() &&
          batch.session().consistency().level == commands::ReadLevel::kLinearizable;
 }
 
-Executor::Step Executor::ExpireFirst(Batch& batch, Item& item, const keyspace::DueKeys& due) {
-  item.expiry_proposed = true;
+Executor::Step Executor::ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due) {
+  request.expiry_proposed = true;
   std::vector<Removal> removals;
   if (dispatcher_->paused()) {
     // The keys stay, but once the log has the time, nobody sees them any more.
@@ -436,19 +443,19 @@ size_t Executor::PrefetchReads(const Batch& batch, size_t first) {
   std::string_view key_before;
   size_t end = first;
   for (; end < batch.requests.size() && end - first < keyspace::Prefetch::kKeysMax; ++end) {
-    const Item& item = batch.requests[end];
-    const Args args = batch.ArgsOf(item);
-    if (item.command == nullptr ||
-        !(item.command->Is(commands::kReadOnly) || MayBeIdle(*item.command, args))) {
+    const Request& request = batch.requests[end];
+    const Args args = batch.ArgsOf(request);
+    if (request.command == nullptr ||
+        !(request.command->Is(commands::kReadOnly) || MayBeNoOp(*request.command, args))) {
       break;
     }
     if (end > first && args.size() > 1 &&
         args[1] == key_before) {  // many pipelines work on one key
-      const std::string_view element = ElementHint(*item.command, args);
+      const std::string_view element = ElementHint(*request.command, args);
       if (!element.empty()) keys.AddElement(*keyspace_, element);
       continue;
     }
-    if (!keys.Add(*keyspace_, batch.session().db(), item, args)) break;
+    if (!keys.Add(*keyspace_, batch.session().db(), request, args)) break;
     key_before = args[1];
   }
   if (end - first < kWorthIt) return end + 1;
@@ -456,50 +463,50 @@ size_t Executor::PrefetchReads(const Batch& batch, size_t first) {
   return end;
 }
 
-Executor::Step Executor::AnswerRead(Batch& batch, Item& item) {
-  const Command& command = *item.command;
-  const Args args = batch.ArgsOf(item);
+Executor::Step Executor::AnswerRead(Batch& batch, Request& request) {
+  const Command& command = *request.command;
+  const Args args = batch.ArgsOf(request);
   SessionState& session = batch.session();
   const size_t begin = batch.outcome.replies.size();
   keyspace::LookupCounts lookups;
   const MayBlock may_block = ThreadMayBlock();
   const LockMode mode = IsFast(command, args) ? LockMode::kSharedBriefly : LockMode::kShared;
-  commands::Rest unsent(MayBlock::kYes);
+  commands::DeferredReply unsent(MayBlock::kYes);
   std::vector<keyspace::MissedKey> missed;
   for (int tries = 0;; ++tries) {
-    ReplyWriter reply(&batch.outcome.replies, item.resp_version);
+    ReplyWriter reply(&batch.outcome.replies, request.resp_version);
     keyspace::DueKeys due(clock_);
-    commands::Rest rest(may_block);
+    commands::DeferredReply deferred(may_block);
     {
-      const ShardLock lock(*keyspace_, CommandTable::Shards(command, args), mode, may_block);
-      if (!lock.held()) return HandOver(batch, item);
-      const HoldingShards holding;
+      const StripeLock lock(*keyspace_, CommandTable::Stripes(command, args), mode, may_block);
+      if (!lock.held()) return HandOver(batch, request);
+      const HoldingStripes holding;
       lookups = {};
       missed.clear();
       auto* const notes = events_->wants_misses() ? &missed : nullptr;
-      Moment moment = session.MomentFor(command, ReadMoment(&due, notes));
-      moment.lookups = &lookups;
-      CallRead(command, session, item.tracked,
+      AccessContext access = session.AccessFor(command, ReadAccess(&due, notes));
+      access.lookups = &lookups;
+      CallRead(command, session, request.tracked,
                {.args = args,
-                .db = item.db,
-                .moment = moment,
-                .rest = tries < kTriesInSteps ? &rest : nullptr},
+                .db = request.db,
+                .access = access,
+                .deferred = tries < kTriesInSteps ? &deferred : nullptr},
                reply);
     }
-    if (rest.refused()) [[unlikely]] {
+    if (deferred.refused()) [[unlikely]] {
       batch.outcome.replies.resize(begin);
-      return HandOver(batch, item);
+      return HandOver(batch, request);
     }
     // A read of named keys has seen all of them and cannot fail any more, so its reply can leave in portions.
-    const bool in_portions = !command.Is(commands::kAllShards);
-    const bool complete =
-        RunRest(rest, &batch.outcome.replies, in_portions ? kMaxPassReplyBytes : std::string::npos);
-    if (MustExpireFirst(batch, item, due)) [[unlikely]] {
+    const bool in_portions = !command.Is(commands::kAllStripes);
+    const bool complete = RunDeferredReply(deferred, &batch.outcome.replies,
+                                           in_portions ? kMaxPassReplyBytes : std::string::npos);
+    if (MustExpireFirst(batch, request, due)) [[unlikely]] {
       batch.outcome.replies.resize(begin);
-      return ExpireFirst(batch, item, due);
+      return ExpireFirst(batch, request, due);
     }
     if (complete) {
-      if (rest.pending()) unsent = std::move(rest);
+      if (deferred.pending()) unsent = std::move(deferred);
       break;
     }
     batch.outcome.replies.resize(begin);
@@ -510,43 +517,45 @@ Executor::Step Executor::AnswerRead(Batch& batch, Item& item) {
   Record(command, batch, args, std::string_view(batch.outcome.replies).substr(begin),
          SharesLap(batch, batch.pass.next, batch.requests.size()));
   TellMonitors(command, session, args);
-  MarkAnswered(batch, item, &batch.outcome.replies, begin);
-  if (unsent.pending() && !item.suppressed) batch.outcome.rest = std::move(unsent);
+  MarkAnswered(batch, request, &batch.outcome.replies, begin);
+  if (unsent.pending() && !request.suppressed) batch.outcome.deferred = std::move(unsent);
   return Step::kDone;
 }
 
-Moment Executor::MomentFor(const SessionState& session, const Command& command,
-                           const Moment& moment, std::vector<keyspace::MissedKey>* missed) const {
-  Moment own = session.MomentFor(command, moment);
+AccessContext Executor::AccessFor(const SessionState& session, const Command& command,
+                                  const AccessContext& access,
+                                  std::vector<keyspace::MissedKey>* missed) const {
+  AccessContext own = session.AccessFor(command, access);
   if (events_->wants_misses()) [[unlikely]]
     own.missed = missed;
   return own;
 }
 
-// Moves the rest of the batch to a worker, which runs this item from its start. Nothing of the item has been
+// Moves the rest of the batch to a worker, which runs this request from its start. Nothing of the request has been
 // done yet, and the pass has no pending writes.
-Executor::Step Executor::HandOver(Batch& batch, Item& item) {
-  item.handed_over = true;
+Executor::Step Executor::HandOver(Batch& batch, Request& request) {
+  request.handed_over = true;
   batch.pass.needs_worker = true;
   return Step::kHandOver;
 }
 
-bool Executor::RunRead(const Item& item, const Moment& moment, MayBlock may_block, Batch& batch,
-                       ReplyWriter& reply) {
-  const Command& command = *item.command;
-  const Args args = batch.ArgsOf(item);
+bool Executor::RunRead(const Request& request, const AccessContext& access, MayBlock may_block,
+                       Batch& batch, ReplyWriter& reply) {
+  const Command& command = *request.command;
+  const Args args = batch.ArgsOf(request);
   SessionState& session = batch.session();
   return Timed(command, batch, args, reply, [&] {
-    const ShardLock lock(*keyspace_, CommandTable::Shards(command, args), LockMode::kShared,
-                         may_block);
+    const StripeLock lock(*keyspace_, CommandTable::Stripes(command, args), LockMode::kShared,
+                          may_block);
     if (!lock.held()) return false;
-    const HoldingShards holding;
+    const HoldingStripes holding;
     std::vector<keyspace::MissedKey> missed;
     keyspace::LookupCounts lookups;
-    Moment own = MomentFor(session, command, moment, &missed);
+    AccessContext own = AccessFor(session, command, access, &missed);
     own.lookups = &lookups;
-    CallRead(command, session, item.tracked,
-             {.args = args, .db = item.db, .moment = own, .rest = &batch.outcome.rest}, reply);
+    CallRead(command, session, request.tracked,
+             {.args = args, .db = request.db, .access = own, .deferred = &batch.outcome.deferred},
+             reply);
     batch.pass.lap.Add(lookups);
     if (!missed.empty()) [[unlikely]]
       events_->OnKeysMissed(missed);
@@ -571,11 +580,11 @@ void Executor::RunLocal(const Command& command, Args args, Batch& batch, int db_
     CallRead(command, session, /*tracked=*/false,
              {.args = args,
               .db = db_index,
-              .moment = ReadMoment(nullptr),
-              .rest = command.Is(commands::Special::kSync) ? &batch.outcome.rest : nullptr},
+              .access = ReadAccess(nullptr),
+              .deferred = command.Is(commands::Special::kSync) ? &batch.outcome.deferred : nullptr},
              reply);
     return true;
   });
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

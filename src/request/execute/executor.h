@@ -11,22 +11,22 @@
 #include <string>
 #include <string_view>
 
+#include "acl/log.h"
 #include "base/function_ref.h"
 #include "base/may_block.h"
 #include "base/ticks.h"
-#include "acl/log.h"
 #include "commands/core/command.h"
 #include "commands/core/handler_call.h"
 #include "commands/scripting/script_call.h"
+#include "connection/push_queue.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/keyspace.h"
 #include "raft/node/node.h"
-#include "request/batch.h"
 #include "request/admission/command_kind.h"
 #include "request/admission/errors.h"
 #include "request/admission/evictor.h"
 #include "request/admission/memory_budget.h"
-#include "connection/push_queue.h"
+#include "request/batch.h"
 #include "request/stats.h"
 
 namespace kiwi::commands {
@@ -34,14 +34,17 @@ struct ScriptCommand;
 class ServerView;
 }  // namespace kiwi::commands
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
+class KeyspaceEvents;
+class Monitors;
+}  // namespace kiwi::pubsub
+
+namespace kiwi::request {
 
 class BlockedClients;
 class Breaker;
 class ClientGate;
 class Dispatcher;
-class KeyspaceEvents;
-class Monitors;
 class Redirect;
 class ReplicaWaits;
 class SessionState;
@@ -65,7 +68,7 @@ class Executor {
   // since: when the loop began to drain it, in Ticks.
   static void SetCurrentLoop(net::Loop* loop, uint64_t since);
   static net::Loop* CurrentLoop();
-  // Returns kNo for net loops and for threads that hold shards.
+  // Returns kNo for net loops and for threads that hold stripes.
   static MayBlock ThreadMayBlock();
 
   // Call this before each RunPass. If the level's breaker has opened since, the batch is refused.
@@ -75,7 +78,7 @@ class Executor {
   // Hands the batch back to its connection's loop: at once if this is its thread.
   void Complete(Batch& batch);
   // Writes the remaining parts of an applied pass's replies, then calls Complete.
-  void RunRest(Batch& batch);
+  void RunDeferredReply(Batch& batch);
   // Proposes the command that a blocked client has waited for; the applier calls it.
   void ProposeWoken(Batch& batch);
   // It found nothing when it was applied. Others may have the batch at return.
@@ -86,11 +89,11 @@ class Executor {
   // Returns true if the command waits while writes are paused (CLIENT PAUSE). queue: what its EXEC would run.
   bool MayReplicate(const commands::Command& command, commands::Args args,
                     const QueuedCommands& queue) const;
-  // Runs an attached read, or a whole transaction, at a log position. False, with MayBlock::kNo: its shards
+  // Runs an attached read, or a whole transaction, at a log position. False, with MayBlock::kNo: its stripes
   // are held, and nothing was done. What they leave is run behind the batch's pass.
-  bool RunRead(const Item& item, const keyspace::Moment& moment, MayBlock may_block, Batch& batch,
-               protocol::ReplyWriter& reply);
-  bool RunTransaction(Batch& batch, Transaction& transaction, const keyspace::Moment& moment,
+  bool RunRead(const Request& request, const keyspace::AccessContext& access, MayBlock may_block,
+               Batch& batch, protocol::ReplyWriter& reply);
+  bool RunTransaction(Batch& batch, Transaction& transaction, const keyspace::AccessContext& access,
                       uint64_t seed, MayBlock may_block, protocol::ReplyWriter& reply);
   // Calls a handler and records it: count, time, error, slow log. call(): whether it was done; else
   // nothing is recorded.
@@ -103,13 +106,13 @@ class Executor {
     TellMonitors(command, batch.session(), args);
     return true;
   }
-  // Returns true if the item and the one behind it, which is before `end`, are fast calls of one command. Their
+  // Returns true if the request and the one behind it, which is before `end`, are fast calls of one command. Their
   // time is measured in one lap, because reading the clock takes a fiftieth of a GET.
-  bool SharesLap(const Batch& batch, size_t item, size_t end) const;
+  bool SharesLap(const Batch& batch, size_t request, size_t end) const;
   // Notes the commands that scripts call on this thread, for MONITOR, during its life.
   class ScriptCalls {
    public:
-    explicit ScriptCalls(Monitors* monitors);
+    explicit ScriptCalls(pubsub::Monitors* monitors);
     ~ScriptCalls();
     ScriptCalls(const ScriptCalls&) = delete;
     ScriptCalls& operator=(const ScriptCalls&) = delete;
@@ -117,27 +120,27 @@ class Executor {
     void Tell();
 
    private:
-    Monitors* const monitors_;
-    std::vector<PushMessage> lines_;
+    pubsub::Monitors* const monitors_;
+    std::vector<connection::PushMessage> lines_;
   };
-  Monitors* monitors() const { return monitors_; }
+  pubsub::Monitors* monitors() const { return monitors_; }
 
-  // Marks that this thread holds shard locks, for its life.
-  class HoldingShards {
+  // Marks that this thread holds stripe locks, for its life.
+  class HoldingStripes {
    public:
-    HoldingShards();
-    ~HoldingShards();
+    HoldingStripes();
+    ~HoldingStripes();
 
    private:
     const bool before_;
   };
-  // True on a thread that holds shard locks: a nested read of the keyspace takes none, and whoever
-  // would wait for another thread refuses to (kNotInTransaction): that one may need the shards.
-  static bool HoldsShards();
-  // Returns the moment of a read. Call this with the shards held, so that the time is not older than the data.
-  // missed: as Moment::missed.
-  keyspace::Moment ReadMoment(keyspace::DueKeys* due,
-                              std::vector<keyspace::MissedKey>* missed = nullptr) const {
+  // True on a thread that holds stripe locks: a nested read of the keyspace takes none, and whoever
+  // would wait for another thread refuses to (kNotInTransaction): that one may need the stripes.
+  static bool HoldsStripes();
+  // Returns the moment of a read. Call this with the stripes held, so that the time is not older than the data.
+  // missed: as AccessContext::missed.
+  keyspace::AccessContext ReadAccess(keyspace::DueKeys* due,
+                                     std::vector<keyspace::MissedKey>* missed = nullptr) const {
     const raft::EntryTime time = node_->ReadTime();
     return {.now_ms = time.now_ms,
             .unix_offset_ms = time.unix_offset_ms,
@@ -186,12 +189,12 @@ class Executor {
   void SetReplicaWaits(ReplicaWaits* waits) { replica_waits_ = waits; }
   void SetBlockedClients(BlockedClients* blocked) { blocked_ = blocked; }
   void SetBreaker(Breaker* breaker) { breaker_ = breaker; }
-  void SetMonitors(Monitors* monitors) { monitors_ = monitors; }
-  void SetKeyspaceEvents(KeyspaceEvents* events) { events_ = events; }
+  void SetMonitors(pubsub::Monitors* monitors) { monitors_ = monitors; }
+  void SetKeyspaceEvents(pubsub::KeyspaceEvents* events) { events_ = events; }
   void SetSlowThreshold(int64_t ns) { slow_ns_.store(ns, std::memory_order_relaxed); }
 
  private:
-  // The pass goes on with this item: kAwaitRead, once its reads are linearizable; kAwaitReplicas,
+  // The pass goes on with this request: kAwaitRead, once its reads are linearizable; kAwaitReplicas,
   // once other nodes have what WAIT asks for; kHandOver, on a worker; kBlocked, once there is something to
   // take: others may have the batch by now; kUpload, once its large arguments are uploaded.
   enum class Step : uint8_t {
@@ -204,7 +207,7 @@ class Executor {
     kUpload
   };
 
-  Step Execute(Batch& batch, Item& item);
+  Step Execute(Batch& batch, Request& request);
   // The text of the refusal, or empty.
   std::string Refusal(SessionState& session, const commands::Command& command, commands::Args args);
   // For users who may not do everything. Empty: this user may.
@@ -212,45 +215,46 @@ class Executor {
                            commands::Args args);
   void RefuseQueued(SessionState& session);
   void LogDenied(const SessionState& session, const commands::Command& command,
-                 const commands::Denied& denied, commands::AclContext context);
-  Step Refuse(Batch& batch, Item& item, std::string_view refusal);
+                 const acl::Denied& denied, acl::AclContext context);
+  Step Refuse(Batch& batch, Request& request, std::string_view refusal);
   static bool IsGuarded(const SessionState& session, const commands::Command& command);
-  Step RefuseByBreaker(Batch& batch, Item& item);
+  Step RefuseByBreaker(Batch& batch, Request& request);
   bool IsShutOut(const SessionState& session, const commands::Command& command) const;
-  Step RefuseByGate(Batch& batch, Item& item);
+  Step RefuseByGate(Batch& batch, Request& request);
   bool MustWait(const Batch& batch, commands::Args args) const;
   static std::string_view EndWait(Batch& batch);
   void AwaitReplicas(Batch& batch);
   // Empty: the command runs like any other.
-  std::optional<Step> Block(Batch& batch, Item& item);
-  void AnswerWaiting(Batch& batch, Item& item, FunctionRef<void(protocol::ReplyWriter&)> write);
-  bool FindServingKey(Batch& batch, Item& item, const keyspace::Db& db);
-  void ServeFrom(Batch& batch, Item& item, std::string_view key);
-  void RestoreKeys(Batch& batch, Item& item);
-  static void SwapKeys(Batch& batch, const Item& item, int a, int b);
-  bool ServesWaiters(const Item& item, commands::Args args) const;
-  bool MayNoticeElements(const Item& item, commands::Args args) const;
+  std::optional<Step> Block(Batch& batch, Request& request);
+  void AnswerWaiting(Batch& batch, Request& request,
+                     FunctionRef<void(protocol::ReplyWriter&)> write);
+  bool FindServingKey(Batch& batch, Request& request, const keyspace::Db& db);
+  void ServeFrom(Batch& batch, Request& request, std::string_view key);
+  void RestoreKeys(Batch& batch, Request& request);
+  static void SwapKeys(Batch& batch, const Request& request, int a, int b);
+  bool ServesWaiters(const Request& request, commands::Args args) const;
+  bool MayNoticeElements(const Request& request, commands::Args args) const;
   bool NamesAwaitedKey(const commands::Command& command, commands::Args args) const;
-  Step EndBlocking(Batch& batch, Item& item, WaitEnd end);
+  Step EndBlocking(Batch& batch, Request& request, WaitEnd end);
   void LeaveQueue(Batch& batch);
   void ProposeWithWaiters(Batch& batch);
   bool PrepareWoken(Batch& batch);
-  static void DecideTracking(SessionState& session, Item& item);
-  Step ExecuteWrite(Batch& batch, Item& item);
-  static std::optional<Step> UploadFirst(Batch& batch, const Item& item);
-  Step LogUploaded(Batch& batch, Item& item);
+  static void DecideTracking(SessionState& session, Request& request);
+  Step ExecuteWrite(Batch& batch, Request& request);
+  static std::optional<Step> UploadFirst(Batch& batch, const Request& request);
+  Step LogUploaded(Batch& batch, Request& request);
   // Empty: the write is to be logged.
-  std::optional<Step> AnswerIdleWrite(Batch& batch, Item& item);
+  std::optional<Step> AnswerNoOpWrite(Batch& batch, Request& request);
   static bool LoopIsLate();
   // Returns true if the call is fast, or one of few in its pass that work on small values.
-  bool IsShort(Batch& batch, Item& item) const;
-  Step ExecuteScript(Batch& batch, Item& item);
+  bool IsShort(Batch& batch, Request& request) const;
+  Step ExecuteScript(Batch& batch, Request& request);
   // Empty: the script writes.
-  std::optional<Step> AnswerScript(Batch& batch, Item& item, const commands::ScriptTarget& target,
-                                   bool out_of_memory);
-  Step LogScript(Batch& batch, Item& item, const commands::ScriptTarget& target,
+  std::optional<Step> AnswerScript(Batch& batch, Request& request,
+                                   const commands::ScriptTarget& target, bool out_of_memory);
+  Step LogScript(Batch& batch, Request& request, const commands::ScriptTarget& target,
                  bool out_of_memory);
-  void LogQueuedScripts(Transaction& transaction, const commands::AclUser& user);
+  void LogQueuedScripts(Transaction& transaction, const acl::AclUser& user);
   // Commands that scripts call count in the statistics of the latest executor.
   void BeginCountingScriptCalls();
   void EndCountingScriptCalls();
@@ -262,40 +266,43 @@ class Executor {
   bool ReadsState(const SessionState& session, const commands::Command& command) const;
   bool ReadsMayRun(Batch& batch) const;
   bool WeakReadsMayRun(const SessionState& session) const;
-  Step RefuseReads(Batch& batch, Item& item);
+  Step RefuseReads(Batch& batch, Request& request);
   static bool WouldWrite(const SessionState& session, const commands::Command& command);
-  Step RefuseWrite(Batch& batch, Item& item);
+  Step RefuseWrite(Batch& batch, Request& request);
   // Takes what the command, or the queued transaction, may add. A step: it does not run now.
-  std::optional<Step> MakeRoom(Batch& batch, Item& item);
-  std::optional<Step> MakeRoomForQueue(Batch& batch, Item& item);
-  std::optional<Step> EvictFirst(Batch& batch, Item& item, uint64_t bytes);
-  bool TakeRoom(Batch& batch, uint64_t bytes);
-  void ReturnRoom(Batch& batch);
+  std::optional<Step> Evict(Batch& batch, Request& request);
+  std::optional<Step> EvictForQueue(Batch& batch, Request& request);
+  std::optional<Step> EvictFirst(Batch& batch, Request& request, uint64_t bytes);
+  bool ReserveMemory(Batch& batch, uint64_t bytes);
+  void ReleaseMemory(Batch& batch);
   static bool FitsRecord(size_t before, commands::Args args);
-  Step ExecuteTransactionCommand(Batch& batch, Item& item);
-  Step ExecuteExec(Batch& batch, Item& item);
-  Step ExecuteWatch(Batch& batch, Item& item);
-  Step AnswerRead(Batch& batch, Item& item);
-  // Prefetches the keys that the next requests are about to read. Returns the item at which to ask again.
+  Step ExecuteTransactionCommand(Batch& batch, Request& request);
+  Step ExecuteExec(Batch& batch, Request& request);
+  Step ExecuteWatch(Batch& batch, Request& request);
+  Step AnswerRead(Batch& batch, Request& request);
+  // Prefetches the keys that the next requests are about to read. Returns the request at which to ask again.
   size_t PrefetchReads(const Batch& batch, size_t first);
-  Step AnswerReadTransaction(Batch& batch, Item& item, std::unique_ptr<Transaction> transaction);
+  Step AnswerReadTransaction(Batch& batch, Request& request,
+                             std::unique_ptr<Transaction> transaction);
   // The moment of a connection's read. missed: is told of keys that it does not find, if anybody wants to
   // know (KeyspaceEvents::OnKeysMissed).
-  keyspace::Moment MomentFor(const SessionState& session, const commands::Command& command,
-                             const keyspace::Moment& moment,
-                             std::vector<keyspace::MissedKey>* missed) const;
-  Step HandOver(Batch& batch, Item& item);
-  bool MayExpire(const Batch& batch, const Item& item, const keyspace::DueKeys& due) const;
-  bool MustExpireFirst(const Batch& batch, const Item& item, const keyspace::DueKeys& due) const;
-  Step ExpireFirst(Batch& batch, Item& item, const keyspace::DueKeys& due);
+  keyspace::AccessContext AccessFor(const SessionState& session, const commands::Command& command,
+                                    const keyspace::AccessContext& access,
+                                    std::vector<keyspace::MissedKey>* missed) const;
+  Step HandOver(Batch& batch, Request& request);
+  bool MayExpire(const Batch& batch, const Request& request, const keyspace::DueKeys& due) const;
+  bool MustExpireFirst(const Batch& batch, const Request& request,
+                       const keyspace::DueKeys& due) const;
+  Step ExpireFirst(Batch& batch, Request& request, const keyspace::DueKeys& due);
   static void ExpireAgain(Batch& batch);
-  // The pass ends with these removals; then the next item runs.
+  // The pass ends with these removals; then the next request runs.
   static Step RemoveFirst(Batch& batch, std::vector<Removal> removals);
-  bool RunRest(commands::Rest& rest, std::string* replies, size_t enough);
-  // The shards are held.
-  void CallTransaction(Batch& batch, Transaction& transaction, const keyspace::Moment& moment,
-                       uint64_t seed, protocol::ReplyWriter& reply);
-  // Runs a command that changes nothing. If it reads keys, their shards are held. tracked: the client will be
+  bool RunDeferredReply(commands::DeferredReply& deferred, std::string* replies, size_t enough);
+  // The stripes are held.
+  void CallTransaction(Batch& batch, Transaction& transaction,
+                       const keyspace::AccessContext& access, uint64_t seed,
+                       protocol::ReplyWriter& reply);
+  // Runs a command that changes nothing. If it reads keys, their stripes are held. tracked: the client will be
   // told when they change.
   void CallRead(const commands::Command& command, SessionState& session, bool tracked,
                 commands::HandlerCall call, protocol::ReplyWriter& reply);
@@ -312,8 +319,8 @@ class Executor {
   void TellMonitorsOfExec(const SessionState& session);
   // Returns the buffer for the next reply: `replies`, or `side` while a write of the pass is pending.
   std::string* ReplyTarget(Batch& batch);
-  void Answer(Batch& batch, Item& item, FunctionRef<void(protocol::ReplyWriter&)> write);
-  void MarkAnswered(Batch& batch, Item& item, std::string* target, size_t begin);
+  void Answer(Batch& batch, Request& request, FunctionRef<void(protocol::ReplyWriter&)> write);
+  void MarkAnswered(Batch& batch, Request& request, std::string* target, size_t begin);
 
   keyspace::Keyspace* const keyspace_;
   raft::Node* const node_;
@@ -334,8 +341,8 @@ class Executor {
   ReplicaWaits* replica_waits_ = nullptr;
   BlockedClients* blocked_ = nullptr;
   Breaker* breaker_ = nullptr;
-  Monitors* monitors_ = nullptr;
-  KeyspaceEvents* events_ = nullptr;
+  pubsub::Monitors* monitors_ = nullptr;
+  pubsub::KeyspaceEvents* events_ = nullptr;
   OnSlow on_slow_;
 };
 
@@ -353,4 +360,4 @@ class HeldReply {
   Batch* const batch_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -2,24 +2,24 @@
 #include <string>
 #include <vector>
 
-#include "commands/views/client_info.h"
 #include "commands/core/key_access.h"
+#include "commands/views/client_info.h"
 #include "commands/views/server_view.h"
 #include "request/execute/executor.h"
 #include "request/session/session_state.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
-using commands::AclContext;
+using acl::AclContext;
+using acl::Denied;
+using acl::DeniedKind;
 using commands::Args;
 using commands::Command;
-using commands::Denied;
-using commands::DeniedKind;
 
 namespace {
 
 // SORT … BY may read any key. Empty: that is allowed, or it does not.
-std::string RefusalOfOption(const commands::AclPermissions& permissions, const Command& command,
+std::string RefusalOfOption(const acl::AclPermissions& permissions, const Command& command,
                             Args args) {
   const std::string_view option = commands::OptionThatReadsAnyKey(command, args);
   if (option.empty() || permissions.AllowsReadingAllKeys(command, args)) return {};
@@ -44,7 +44,7 @@ std::string RefusalInExec(const Denied& denied) {
 }  // namespace
 
 std::string Executor::RefusalByAcl(SessionState& session, const Command& command, Args args) {
-  const commands::AclPermissions& permissions = session.user().permissions;
+  const acl::AclPermissions& permissions = session.user().permissions;
   const bool exec = command.Is(commands::Special::kExec);
   if (const Denied denied = permissions.Check(command, args)) {
     LogDenied(session, command, denied,
@@ -60,7 +60,7 @@ std::string Executor::RefusalByAcl(SessionState& session, const Command& command
 // The user may have lost permissions since the commands were queued. Each of those that are refused now
 // answers an error, and the others run.
 void Executor::RefuseQueued(SessionState& session) {
-  const commands::AclPermissions& permissions = session.user().permissions;
+  const acl::AclPermissions& permissions = session.user().permissions;
   for (size_t i = 0; i < session.queue().size(); ++i) {
     const QueuedCommands::Queued& queued = session.queue().commands()[i];
     if (!queued.refusal.empty()) continue;  // EXEC has waited, and comes again
@@ -88,4 +88,4 @@ void Executor::LogDenied(const SessionState& session, const Command& command, co
                               .client_info = FormatClientInfo(client)});
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -5,15 +5,15 @@
 
 #include "base/clock.h"
 #include "commands/scripting/script_call.h"
-#include "request/blocking/blocked_clients.h"
 #include "request/admission/breaker.h"
 #include "request/admission/client_gate.h"
+#include "request/blocking/blocked_clients.h"
 #include "request/execute/executor.h"
 #include "request/session/session_state.h"
 #include "script/function.h"
 #include "script/watch.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using commands::Args;
 using commands::Command;
@@ -45,7 +45,7 @@ std::string Executor::Refusal(SessionState& session, const Command& command, Arg
     session.EndTransaction();
     return "EXECABORT Transaction discarded because of: " + script::ScriptWatch::BusyError();
   }
-  if (const uint64_t wanted = command.row->feature_level;
+  if (const uint64_t wanted = command.spec->feature_level;
       wanted > raft::kBaseFeatureLevel && wanted > node_->feature_level()) [[unlikely]] {
     return "ERR '" + command.full_name + "' needs feature level " + std::to_string(wanted) +
            ", and the cluster is at " + std::to_string(node_->feature_level()) +
@@ -93,10 +93,10 @@ std::string Executor::Refusal(SessionState& session, const Command& command, Arg
 void Executor::FailPass(Batch& batch, raft::ProposalError error) {
   const std::shared_ptr<HeldReply> held = std::move(batch.pass.held_reply);
   // It is answered if its wait has ended; the pass was for the requests behind it then.
-  if (batch.wait.item == batch.pass.begin &&
-      batch.requests[batch.pass.begin].state != ItemState::kAnswered) {
+  if (batch.wait.request == batch.pass.begin &&
+      batch.requests[batch.pass.begin].state != RequestState::kAnswered) {
     // The push that was to serve it has failed as well.
-    if (error == raft::ProposalError::kStorage && blocked_->CameInVain(batch))
+    if (error == raft::ProposalError::kStorage && blocked_->WokeSpuriously(batch))
       return WaitAgain(batch);
     blocked_->CommandDone(batch, BlockedClients::Outcome::kFailed);
     // It was not proposed: a client that has waited waits on for the next leader.
@@ -120,13 +120,13 @@ void Executor::FailPass(Batch& batch, raft::ProposalError error) {
   }
   batch.outcome.times.sampled = false;  // its stages tell nothing
   for (size_t i = batch.pass.begin; i < batch.pass.next; ++i) {
-    Item& item = batch.requests[i];
-    if (item.suppressed) continue;
-    if (item.state == ItemState::kAnswered) {
-      batch.outcome.replies.append(batch.pass.side, item.side_begin,
-                                   item.side_end - item.side_begin);
+    Request& request = batch.requests[i];
+    if (request.suppressed) continue;
+    if (request.state == RequestState::kAnswered) {
+      batch.outcome.replies.append(batch.pass.side, request.side_begin,
+                                   request.side_end - request.side_begin);
     } else {
-      ReplyWriter(&batch.outcome.replies, item.resp_version).Error(text);
+      ReplyWriter(&batch.outcome.replies, request.resp_version).Error(text);
       stats_->Local().RecordError(text);
     }
   }
@@ -138,7 +138,7 @@ void Executor::FailPass(Batch& batch, raft::ProposalError error) {
 void Executor::ExpireAgain(Batch& batch) {
   constexpr int kFailuresMax = 5;
   if (batch.pass.removals.empty() || !batch.requests[batch.pass.next].expiry_proposed) return;
-  Item& read = batch.requests[batch.pass.next];
+  Request& read = batch.requests[batch.pass.next];
   read.expiry_proposed = false;
   batch.pass.read_grant = ReadGrant::kNone;  // it waits until there is a leader
   if (++read.expiry_failures == kFailuresMax) batch.pass.reads_refused = true;
@@ -192,16 +192,16 @@ bool Executor::WeakReadsMayRun(const SessionState& session) const {
 }
 
 // Nobody could say in time how fresh this node's state is.
-Executor::Step Executor::RefuseReads(Batch& batch, Item& item) {
+Executor::Step Executor::RefuseReads(Batch& batch, Request& request) {
   batch.outcome.end = BatchEnd::kProvedNothing;
   std::string_view why = node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError;
   if (batch.session().consistency().level == commands::ReadLevel::kBounded) {
     why = kStaleError;
     stats_->Local().Add(Counter::kStaleReadsRefused);
   }
-  if (item.command->Is(commands::Special::kExec))
+  if (request.command->Is(commands::Special::kExec))
     batch.session().EndTransaction();  // as any EXEC does
-  return Refuse(batch, item, why);
+  return Refuse(batch, request, why);
 }
 
 // --- the read-only mode ---
@@ -218,10 +218,10 @@ std::string_view Executor::WriteRefusal() const {
                                                                        : kFewReplicasError;
 }
 
-Executor::Step Executor::RefuseWrite(Batch& batch, Item& item) {
-  if (!item.command->Is(commands::Special::kExec)) return Refuse(batch, item, WriteRefusal());
+Executor::Step Executor::RefuseWrite(Batch& batch, Request& request) {
+  if (!request.command->Is(commands::Special::kExec)) return Refuse(batch, request, WriteRefusal());
   batch.session().EndTransaction();
-  return Refuse(batch, item,
+  return Refuse(batch, request,
                 "EXECABORT Transaction discarded because of: " + std::string(WriteRefusal()));
 }
 
@@ -231,16 +231,16 @@ bool Executor::IsShutOut(const SessionState& session, const Command& command) co
   return gate_->Refuses(command) || IsGuarded(session, command);
 }
 
-Executor::Step Executor::RefuseByGate(Batch& batch, Item& item) {
+Executor::Step Executor::RefuseByGate(Batch& batch, Request& request) {
   SessionState& session = batch.session();
   std::string refusal = gate_->Error();
-  if (item.command->Is(commands::Special::kExec)) {
+  if (request.command->Is(commands::Special::kExec)) {
     refusal.insert(0, "EXECABORT Transaction discarded because of: ");
     session.EndTransaction();
   }
   (void)EndWait(batch);  // of a WAIT that had begun before
   if (gate_->removed()) session.CloseAfterReply();
-  return Refuse(batch, item, refusal);
+  return Refuse(batch, request, refusal);
 }
 
 // --- the circuit breaker ---
@@ -270,15 +270,15 @@ void Executor::AskBreaker(Batch& batch) {
 }
 
 // Inside MULTI as well: EXEC then finds that a command was refused, or is the one that is.
-Executor::Step Executor::RefuseByBreaker(Batch& batch, Item& item) {
+Executor::Step Executor::RefuseByBreaker(Batch& batch, Request& request) {
   SessionState& session = batch.session();
   breaker_->CountRefused(batch.priority());
   std::string refusal = Breaker::RefusalText(batch.priority());
-  if (item.command->Is(commands::Special::kExec)) {
+  if (request.command->Is(commands::Special::kExec)) {
     refusal.insert(0, "EXECABORT Transaction discarded because of: ");
     session.EndTransaction();
   }
-  return Refuse(batch, item, refusal);
+  return Refuse(batch, request, refusal);
 }
 
 bool Executor::MayReplicate(const Command& command, Args args, const QueuedCommands& queue) const {
@@ -299,4 +299,4 @@ bool Executor::MayReplicate(const Command& command, Args args, const QueuedComma
          (command.Is(commands::kWrite) && !command.Is(commands::kLogged));
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -6,20 +6,20 @@
 #include <utility>
 
 #include "commands/scripting/script_host.h"
-#include "request/execute/executor.h"
 #include "pubsub/monitors.h"
+#include "request/execute/executor.h"
 #include "request/session/session_state.h"
 #include "script/interpreter.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using commands::Args;
 using commands::Command;
 using commands::ScriptRun;
 using commands::ScriptTarget;
 using keyspace::LockMode;
-using keyspace::ShardLock;
-using keyspace::ShardSet;
+using keyspace::StripeLock;
+using keyspace::StripeSet;
 using protocol::ReplyWriter;
 
 namespace {
@@ -49,7 +49,7 @@ void CountScriptCall(const commands::ScriptCommand& call) {
 
 }  // namespace
 
-Executor::ScriptCalls::ScriptCalls(Monitors* monitors) : monitors_(monitors) {
+Executor::ScriptCalls::ScriptCalls(pubsub::Monitors* monitors) : monitors_(monitors) {
   if (monitors->any()) [[unlikely]]
     t_calls = this;
 }
@@ -58,11 +58,11 @@ Executor::ScriptCalls::~ScriptCalls() {
     t_calls = nullptr;
 }
 void Executor::ScriptCalls::Note(const commands::ScriptCommand& call) {
-  const PushMessage line = monitors_->Describe(call.command, call.args, call.db, "lua");
+  const connection::PushMessage line = monitors_->Describe(call.command, call.args, call.db, "lua");
   if (line != nullptr) lines_.push_back(line);
 }
 void Executor::ScriptCalls::Tell() {
-  for (const PushMessage& line : lines_) monitors_->Send(line);
+  for (const connection::PushMessage& line : lines_) monitors_->Send(line);
 }
 
 void Executor::BeginCountingScriptCalls() {
@@ -79,86 +79,86 @@ bool Executor::PassesErrorOn(const Command& command, std::string_view error) {
   return command.Is(commands::kScript) && !t_last_error.empty() && error.starts_with(t_last_error);
 }
 
-Executor::Step Executor::ExecuteScript(Batch& batch, Item& item) {
-  const ScriptTarget target = commands::FindScript(batch.ArgsOf(item), keyspace_->scripts());
-  const bool writes = item.command->Is(commands::kWrite) && target.program != nullptr &&
+Executor::Step Executor::ExecuteScript(Batch& batch, Request& request) {
+  const ScriptTarget target = commands::FindScript(batch.ArgsOf(request), keyspace_->scripts());
+  const bool writes = request.command->Is(commands::kWrite) && target.program != nullptr &&
                       (target.flags & script::kNoWrites) == 0 &&
                       target.program->habits.writes.load(std::memory_order_relaxed);
   // All nodes store a script whose text comes twice. Wait for that instead of logging it again.
   if (writes && !target.replicated && batch.has_pending_writes() &&
-      batch.ArgsOf(item)[1].size() < target.program->text.size()) {
+      batch.ArgsOf(request)[1].size() < target.program->text.size()) {
     return Step::kEndPass;
   }
   if (!writes) {
     // It must see the writes before it, which may store the very script.
     if (batch.has_pending_writes()) return Step::kEndPass;
     if (!ReadsMayRun(batch)) {
-      return batch.pass.reads_refused ? RefuseReads(batch, item) : Step::kAwaitRead;
+      return batch.pass.reads_refused ? RefuseReads(batch, request) : Step::kAwaitRead;
     }
   }
   if (redirect_ != nullptr && (target.flags & script::kNoCluster) != 0) {
-    return Refuse(batch, item, "ERR Can not run script on cluster, 'no-cluster' flag is set.");
+    return Refuse(batch, request, "ERR Can not run script on cluster, 'no-cluster' flag is set.");
   }
   // A script that says what it does is refused before it runs, others when they write.
   const bool may_write = (target.flags & (script::kNoWrites | script::kUndeclared)) == 0;
   if (writes_refused() && may_write && target.program != nullptr) {
-    return Refuse(batch, item, WriteRefusal());
+    return Refuse(batch, request, WriteRefusal());
   }
   if (OutOfMemory()) {
-    if (const std::optional<Step> step = EvictFirst(batch, item, 0)) return *step;
+    if (const std::optional<Step> step = EvictFirst(batch, request, 0)) return *step;
   }
   const bool out_of_memory = OutOfMemory();
   if (const auto refusal = commands::MemoryRefusal(target, out_of_memory); !refusal.empty()) {
-    return Refuse(batch, item, refusal);
+    return Refuse(batch, request, refusal);
   }
   if (!writes) {
-    if (const auto step = AnswerScript(batch, item, target, out_of_memory)) return *step;
+    if (const auto step = AnswerScript(batch, request, target, out_of_memory)) return *step;
     target.program->habits.writes.store(true, std::memory_order_relaxed);
   }
-  return LogScript(batch, item, target, out_of_memory);
+  return LogScript(batch, request, target, out_of_memory);
 }
 
-std::optional<Executor::Step> Executor::AnswerScript(Batch& batch, Item& item,
+std::optional<Executor::Step> Executor::AnswerScript(Batch& batch, Request& request,
                                                      const ScriptTarget& target,
                                                      bool out_of_memory) {
-  const Command& command = *item.command;
-  const Args args = batch.ArgsOf(item);
+  const Command& command = *request.command;
+  const Args args = batch.ArgsOf(request);
   SessionState& session = batch.session();
   const MayBlock may_block = ThreadMayBlock();
   keyspace::ProgramHabits* const habits =
       target.program == nullptr ? nullptr : &target.program->habits;
   if (may_block == MayBlock::kNo && habits != nullptr &&
       habits->slow.load(std::memory_order_relaxed)) {
-    return HandOver(batch, item);
+    return HandOver(batch, request);
   }
-  ShardSet shards = commands::NamedShards(args);
-  if (habits != nullptr && habits->other_keys.load(std::memory_order_relaxed)) shards.AddAll();
+  StripeSet stripes = commands::NamedStripes(args);
+  if (habits != nullptr && habits->other_keys.load(std::memory_order_relaxed)) stripes.AddAll();
   const size_t begin = batch.outcome.replies.size();
   for (;;) {
     keyspace::DueKeys due(clock_);
     ScriptRun run{.target = target,
-                  .held = shards,
+                  .held = stripes,
                   .budget = may_block == MayBlock::kNo ? commands::kQuickScriptWork
                                                        : script::Interpreter::kBudget,
                   .out_of_memory = out_of_memory};
     ScriptCalls calls(monitors_);
     {
-      const ShardLock lock(*keyspace_, shards, LockMode::kShared, may_block);
-      if (!lock.held()) return HandOver(batch, item);
-      const HoldingShards holding;
+      const StripeLock lock(*keyspace_, stripes, LockMode::kShared, may_block);
+      if (!lock.held()) return HandOver(batch, request);
+      const HoldingStripes holding;
       keyspace::LookupCounts lookups;
-      keyspace::Moment moment = session.MomentFor(command, ReadMoment(&due));
-      moment.lookups = &lookups;
-      ReplyWriter reply(&batch.outcome.replies, item.resp_version);
+      keyspace::AccessContext access = session.AccessFor(command, ReadAccess(&due));
+      access.lookups = &lookups;
+      ReplyWriter reply(&batch.outcome.replies, request.resp_version);
       CallRead(command, session, /*tracked=*/false,
-               {.args = args, .db = item.db, .moment = moment, .script = &run}, reply);
+               {.args = args, .db = request.db, .access = access, .script = &run}, reply);
       if (run.end == ScriptRun::End::kAnswered) batch.pass.lap.Add(lookups);
-      if (item.tracked && run.reads_keys) session.tracking().NoteRead(command, args);
+      if (request.tracked && run.reads_keys) session.tracking().NoteRead(command, args);
     }
     if (run.end == ScriptRun::End::kAnswered) {
-      if (MustExpireFirst(batch, item, due)) {
+      if (MustExpireFirst(batch, request, due)) {
         batch.outcome.replies.resize(begin);
-        return ExpireFirst(batch, item, due);
+        return ExpireFirst(batch, request, due);
       }
       Record(command, batch, args, std::string_view(batch.outcome.replies).substr(begin));
       TellMonitors(command, session, args);
@@ -167,36 +167,36 @@ std::optional<Executor::Step> Executor::AnswerScript(Batch& batch, Item& item,
     }
     batch.outcome.replies.resize(begin);
     if (run.end == ScriptRun::End::kWrites) return std::nullopt;
-    if (run.end == ScriptRun::End::kSlow) return HandOver(batch, item);
+    if (run.end == ScriptRun::End::kSlow) return HandOver(batch, request);
     habits->other_keys.store(true, std::memory_order_relaxed);
-    shards.AddAll();
+    stripes.AddAll();
   }
-  MarkAnswered(batch, item, &batch.outcome.replies, begin);
+  MarkAnswered(batch, request, &batch.outcome.replies, begin);
   return Step::kDone;
 }
 
-Executor::Step Executor::LogScript(Batch& batch, Item& item, const ScriptTarget& target,
+Executor::Step Executor::LogScript(Batch& batch, Request& request, const ScriptTarget& target,
                                    bool out_of_memory) {
   if (node_->storage_failed()) {
     batch.outcome.end = BatchEnd::kProvedNothing;
-    return Refuse(batch, item, kStorageFailedError);
+    return Refuse(batch, request, kStorageFailedError);
   }
-  if (writes_refused()) return Refuse(batch, item, WriteRefusal());
-  const Args args = batch.ArgsOf(item);
+  if (writes_refused()) return Refuse(batch, request, WriteRefusal());
+  const Args args = batch.ArgsOf(request);
   if (max_memory() != 0) {
-    out_of_memory = out_of_memory || !TakeRoom(batch, commands::GrowthOfArgs(args));
+    out_of_memory = out_of_memory || !ReserveMemory(batch, commands::GrowthOfArgs(args));
   }
-  TellMonitors(*item.command, batch.session(), args);
+  TellMonitors(*request.command, batch.session(), args);
   // Applied here from the same arguments as on the other nodes.
-  batch.requests.ReplaceArg(item, 1,
+  batch.requests.ReplaceArg(request, 1,
                             batch.requests.Keep(commands::LoggedScriptName(
                                 args, target, batch.session().user(), out_of_memory)));
-  batch.requests.ReplaceArg(item, 0, commands::kLoggedScript);
+  batch.requests.ReplaceArg(request, 0, commands::kLoggedScript);
   batch.pass.slow = batch.pass.slow || target.program->habits.slow.load(std::memory_order_relaxed);
-  return ExecuteWrite(batch, item);
+  return ExecuteWrite(batch, request);
 }
 
-void Executor::LogQueuedScripts(Transaction& transaction, const commands::AclUser& user) {
+void Executor::LogQueuedScripts(Transaction& transaction, const acl::AclUser& user) {
   // Scripts that not all nodes have, by their SHA-1. An EVAL may bring one for a later EVALSHA.
   struct Brought {
     ScriptTarget target;
@@ -227,4 +227,4 @@ void Executor::LogQueuedScripts(Transaction& transaction, const commands::AclUse
   }
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -4,11 +4,11 @@
 #include <utility>
 
 #include "base/numbers.h"
-#include "request/execute/executor.h"
 #include "request/blocking/replica_waits.h"
+#include "request/execute/executor.h"
 #include "request/session/session_state.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using commands::Args;
 
@@ -67,4 +67,4 @@ void Executor::AwaitReplicas(Batch& batch) {
   replica_waits_->Add(&batch, request->awaited, deadline_ns);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -5,7 +5,7 @@
 #include "base/mutex.h"
 #include "request/execute/executor.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 InternalWrite::InternalWrite(runtime::Priority priority, int db, std::vector<std::string> args,
                              Done done)
@@ -49,7 +49,7 @@ void InternalWrite::Failed(raft::ProposalError error) {
 }
 
 std::string ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args) {
-  if (Executor::HoldsShards()) return "-" + std::string(kNotInTransaction) + "\r\n";
+  if (Executor::HoldsStripes()) return "-" + std::string(kNotInTransaction) + "\r\n";
   struct Outcome {
     Mutex mu;
     CondVar done;
@@ -80,4 +80,4 @@ void InternalWrite::Finish(std::string reply) {
   done_(std::move(reply));
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

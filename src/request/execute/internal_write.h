@@ -10,7 +10,7 @@
 #include "raft/node/node.h"
 #include "request/apply/applier.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // Owns itself: done() is called exactly once, on the applying thread, then it is gone.
 class InternalWrite final : public LocalProposal {
@@ -48,7 +48,7 @@ class InternalWrite final : public LocalProposal {
   uint64_t growth_ = 0;
 };
 
-// Proposes one and waits for its reply. Not on a net loop. A thread that holds shard locks is refused.
+// Proposes one and waits for its reply. Not on a net loop. A thread that holds stripe locks is refused.
 std::string ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -6,7 +6,7 @@
 #include "base/random.h"
 #include "commands/keys/upload.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 constexpr size_t kBeginningBytes = 256;
@@ -44,4 +44,4 @@ std::unique_ptr<LargeArgs> LargeArgs::Of(const commands::Command& command, comma
   return large;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -9,7 +9,7 @@
 
 #include "commands/core/command.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 struct LargeArgs {
   // Shorter arguments go into the log with their command.
@@ -31,4 +31,4 @@ struct LargeArgs {
   std::string error;               // for the client, if the upload has failed
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -4,7 +4,7 @@
 
 #include "commands/core/short_calls.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 // About 600 elements of usual size, and at most 4000 small integers.
@@ -20,7 +20,7 @@ bool GrowsMuch(const commands::Command& command, commands::Args args) {
 }  // namespace
 
 bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& command,
-                      commands::Args args, int db, const keyspace::Moment& moment) {
+                      commands::Args args, int db, const keyspace::AccessContext& access) {
   size_t bytes = 0;
   for (const std::string_view arg : args) bytes += arg.size();
   std::vector<int> keys;
@@ -28,12 +28,12 @@ bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& com
       keys.empty() || GrowsMuch(command, args)) {
     return false;
   }
-  const keyspace::ShardSet shards = commands::CommandTable::Shards(command, args);
-  if (shards.bits() == ~uint64_t{0}) return false;  // SORT BY, for example
-  const keyspace::ShardLock lock(keyspace, shards, keyspace::LockMode::kSharedBriefly,
-                                 MayBlock::kNo);
+  const keyspace::StripeSet stripes = commands::CommandTable::Stripes(command, args);
+  if (stripes.bits() == ~uint64_t{0}) return false;  // SORT BY, for example
+  const keyspace::StripeLock lock(keyspace, stripes, keyspace::LockMode::kSharedBriefly,
+                                  MayBlock::kNo);
   if (!lock.held()) return false;
-  const keyspace::Db database(keyspace, db, moment);
+  const keyspace::Db database(keyspace, db, access);
   for (const int i : keys) {
     const keyspace::Object* const object = database.FindNoTouch(args[static_cast<size_t>(i)]);
     if (object != nullptr) bytes += object->memory_bytes();
@@ -42,4 +42,4 @@ bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& com
   return true;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

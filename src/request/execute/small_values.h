@@ -4,11 +4,11 @@
 #include "commands/core/command.h"
 #include "keyspace/keyspace.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // Returns true if the arguments of the call, the values at its keys, and what it adds to them are so small together that
-// a net loop may run it. Returns false as well if one of the shards is locked. Any thread that holds no shard.
+// a net loop may run it. Returns false as well if one of the stripes is locked. Any thread that holds no stripe.
 bool NamesSmallValues(keyspace::Keyspace& keyspace, const commands::Command& command,
-                      commands::Args args, int db, const keyspace::Moment& moment);
+                      commands::Args args, int db, const keyspace::AccessContext& access);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -6,18 +6,18 @@
 
 #include "request/admission/command_kind.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
-bool UpcomingKeys::Add(const keyspace::Keyspace& keyspace, int db, const Item& item,
+bool UpcomingKeys::Add(const keyspace::Keyspace& keyspace, int db, const Request& request,
                        commands::Args args) {
-  if (count_ == keys_.size() || item.command == nullptr || item.command->row->keys.first != 1 ||
-      args.size() < 2) {
+  if (count_ == keys_.size() || request.command == nullptr ||
+      request.command->spec->keys.first != 1 || args.size() < 2) {
     return false;
   }
-  keys_[count_++] = {
-      .hashes = keyspace::Prefetch::HashesOf(keyspace, args[1], ElementHint(*item.command, args)),
-      .slot = KeySlot(args[1]),
-      .db = db};
+  keys_[count_++] = {.hashes = keyspace::Prefetch::HashesOf(keyspace, args[1],
+                                                            ElementHint(*request.command, args)),
+                     .slot = KeySlot(args[1]),
+                     .db = db};
   return true;
 }
 
@@ -33,10 +33,10 @@ void UpcomingKeys::Prefetch(keyspace::Keyspace& keyspace) {
   constexpr size_t kTogether = keyspace::Prefetch::kKeysMax;
   for (size_t begin = 0; begin < count; begin += kTogether) {
     const std::span group = std::span(keys_).subspan(begin, std::min(kTogether, count - begin));
-    keyspace::ShardSet shards;
-    for (const Key& key : group) shards.AddSlot(key.slot);
-    const keyspace::ShardLock lock(keyspace, shards, keyspace::LockMode::kSharedBriefly,
-                                   MayBlock::kNo);
+    keyspace::StripeSet stripes;
+    for (const Key& key : group) stripes.AddSlot(key.slot);
+    const keyspace::StripeLock lock(keyspace, stripes, keyspace::LockMode::kSharedBriefly,
+                                    MayBlock::kNo);
     if (!lock.held()) continue;
     keyspace::Prefetch prefetch(keyspace);
     for (const Key& key : group) prefetch.Add(key.db, key.slot, key.hashes);
@@ -44,4 +44,4 @@ void UpcomingKeys::Prefetch(keyspace::Keyspace& keyspace) {
   }
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -10,16 +10,16 @@
 #include "keyspace/prefetch.h"
 #include "request/session/requests.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // One thread at a time. A net loop has one for the requests of different clients.
 class UpcomingKeys {
  public:
   // Adds the request's first key. Returns false if it has none there, or if there are too many already.
-  bool Add(const keyspace::Keyspace& keyspace, int db, const Item& item, commands::Args args);
+  bool Add(const keyspace::Keyspace& keyspace, int db, const Request& request, commands::Args args);
   // Adds a further element of the key that was added last.
   void AddElement(const keyspace::Keyspace& keyspace, std::string_view element);
-  // Prefetches them unless their shards are locked, and forgets them.
+  // Prefetches them unless their stripes are locked, and forgets them.
   void Prefetch(keyspace::Keyspace& keyspace);
 
  private:
@@ -33,4 +33,4 @@ class UpcomingKeys {
   std::array<Key, 128> keys_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

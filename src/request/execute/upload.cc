@@ -12,7 +12,7 @@
 #include "request/execute/internal_write.h"
 #include "request/execute/large_args.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 constexpr size_t kPieceBytes = size_t{256} << 10;
@@ -107,7 +107,7 @@ void Upload::NoteReply(const Piece& piece, std::string_view reply) {
     return;
   }
   if (held > held_) {
-    ReturnRoom(held - held_);
+    ReleaseMemory(held - held_);
     held_ = held;
     GiveBackInput();
   }
@@ -122,11 +122,11 @@ bool Upload::Repeat() {
 }
 
 // They count as the keyspace's now.
-void Upload::ReturnRoom(uint64_t bytes) {
-  Pass::Room& room = batch_.pass.room;
-  room.growth -= std::min(bytes, room.growth);
-  bytes = std::min(bytes, room.taken);
-  room.taken -= bytes;
+void Upload::ReleaseMemory(uint64_t bytes) {
+  Pass::Reservation& reservation = batch_.pass.reservation;
+  reservation.growth -= std::min(bytes, reservation.growth);
+  bytes = std::min(bytes, reservation.taken);
+  reservation.taken -= bytes;
   executor_.memory().Return(bytes);
 }
 
@@ -148,4 +148,4 @@ void Upload::Finish() {
   executor_.Resume(batch_);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -12,7 +12,7 @@
 #include "request/batch.h"
 #include "request/execute/executor.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // Owns itself, and the batch until it is resumed.
 class Upload {
@@ -39,7 +39,7 @@ class Upload {
   void OnReply(const Piece& piece, std::string_view reply) KIWI_EXCLUDES(mu_);
   void NoteReply(const Piece& piece, std::string_view reply) KIWI_REQUIRES(mu_);
   bool Repeat() KIWI_REQUIRES(mu_);  // false: it was tried too often
-  void ReturnRoom(uint64_t bytes) KIWI_REQUIRES(mu_);
+  void ReleaseMemory(uint64_t bytes) KIWI_REQUIRES(mu_);
   void GiveBackInput() KIWI_REQUIRES(mu_);
   void Finish();
 
@@ -60,4 +60,4 @@ class Upload {
   uintptr_t given_back_ KIWI_GUARDED_BY(mu_) = 0;  // the argument's pages before this address are
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

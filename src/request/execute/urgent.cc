@@ -1,6 +1,6 @@
 #include "request/execute/urgent.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using runtime::Priority;
 
@@ -23,4 +23,4 @@ void RunMoreUrgent(runtime::PriorityChannel& channel) {
   }
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

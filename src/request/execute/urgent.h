@@ -6,7 +6,7 @@
 #include "runtime/priority.h"
 #include "runtime/priority_channel.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // The level of what this thread runs, while in scope. They nest, each at a higher level than the one
 // around it.
@@ -24,4 +24,4 @@ class RunningAt {
 // Between two steps, no lock held: runs a few tasks of levels above the thread's, if any are queued.
 void RunMoreUrgent(runtime::PriorityChannel& channel);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 void Pauses::End(int64_t since_ns, int64_t now_ns) {
   const int64_t us = std::max<int64_t>(0, now_ns - since_ns) / 1000;
@@ -29,4 +29,4 @@ std::array<uint64_t, kPauseBuckets> Pauses::histogram() const {
   return counts;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -7,7 +7,7 @@
 #include <cstddef>
 #include <cstdint>
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // Upper bounds of the buckets of pause durations; one more holds what is longer.
 inline constexpr std::array<int64_t, 5> kPauseBoundsMs = {1, 10, 100, 1'000, 10'000};
@@ -82,4 +82,4 @@ struct Backpressure {
   LatencySum others;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -3,9 +3,7 @@
 #include <algorithm>
 #include <vector>
 
-namespace kiwi::server {
-
-constexpr auto kRelaxed = std::memory_order_relaxed;
+namespace kiwi::request {
 
 LoopState::~LoopState() {
   backpressure_->held_up.Add(held_up_);
@@ -29,12 +27,14 @@ void LoopState::Tick(int64_t now_ms) {
 }
 
 LoopState::WaitTicket LoopState::Wait(const Waiter& waiter) {
-  if (waiter.refused) backpressure_->waiting_requests.fetch_add(waiter.requests, kRelaxed);
+  if (waiter.refused)
+    backpressure_->waiting_requests.fetch_add(waiter.requests, std::memory_order_relaxed);
   return waiting_.insert(waiting_.end(), waiter);
 }
 
 void LoopState::StopWaiting(WaitTicket ticket) {
-  if (ticket->refused) backpressure_->waiting_requests.fetch_sub(ticket->requests, kRelaxed);
+  if (ticket->refused)
+    backpressure_->waiting_requests.fetch_sub(ticket->requests, std::memory_order_relaxed);
   waiting_.erase(ticket);
 }
 
@@ -46,13 +46,13 @@ void LoopState::ResubmitWaiting() {
 }
 
 void LoopState::CountResponse(uint64_t ns) {
-  response_ns_.store(response_ns_.load(kRelaxed) + ns, kRelaxed);
-  responses_.store(responses_.load(kRelaxed) + 1, kRelaxed);
+  response_ns_.store(response_ns_.load(std::memory_order_relaxed) + ns, std::memory_order_relaxed);
+  responses_.store(responses_.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);
 }
 
 int64_t LoopState::TakeResponseUs() {
-  const uint64_t responses = responses_.load(kRelaxed);
-  const uint64_t ns = response_ns_.load(kRelaxed);
+  const uint64_t responses = responses_.load(std::memory_order_relaxed);
+  const uint64_t ns = response_ns_.load(std::memory_order_relaxed);
   const uint64_t count = responses - seen_responses_;
   const uint64_t spent = ns - seen_response_ns_;
   seen_responses_ = responses;
@@ -69,4 +69,4 @@ int64_t LoopState::TakeDelayUs() {
   return std::max(loop_->busy_us(), idle ? 0 : loop_->iteration_us());
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -11,11 +11,11 @@
 #include <unordered_map>
 
 #include "net/loop.h"
-#include "request/session/backpressure.h"
 #include "request/admission/breaker_watch.h"
 #include "request/execute/upcoming_keys.h"
+#include "request/session/backpressure.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // Belongs to the loop's thread, except where noted.
 class LoopState {
@@ -94,4 +94,4 @@ class LoopState {
   uint64_t seen_events_ = 0;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -7,16 +7,17 @@
 
 #include "commands/views/replica_view.h"
 #include "connection/client_registry.h"
-#include "replication/feed.h"
 #include "pubsub/subscriptions.h"
+#include "replication/feed.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // Belongs to the thread that executes the client's batch, else to its loop.
 class ReplicaClient final : public commands::ReplicaView {
  public:
   // All outlive it. subscriptions: have the client's queue.
-  ReplicaClient(ReplicationFeed* feed, Subscriptions* subscriptions, ClientRecord* record)
+  ReplicaClient(replication::ReplicationFeed* feed, pubsub::Subscriptions* subscriptions,
+                connection::ClientRecord* record)
       : feed_(*feed), subscriptions_(*subscriptions), record_(*record) {}
   ~ReplicaClient() override { End(); }
 
@@ -24,7 +25,7 @@ class ReplicaClient final : public commands::ReplicaView {
     if (!follows_) return;
     follows_ = false;
     feed_.Remove(*subscriptions_.queue());
-    record_.SetFlag(ClientRecord::kReplica, false);
+    record_.SetFlag(connection::ClientRecord::kReplica, false);
   }
 
   // --- commands::ReplicaView ---
@@ -37,13 +38,13 @@ class ReplicaClient final : public commands::ReplicaView {
   }
   std::optional<commands::StreamPosition> Start(uint64_t index) override {
     auto position = feed_.Start(*subscriptions_.queue(), index);
-    record_.SetFlag(ClientRecord::kSynchronized, position.has_value());
+    record_.SetFlag(connection::ClientRecord::kSynchronized, position.has_value());
     return position;
   }
   bool Resume(const commands::StreamPosition& position) override {
     Begin();
     const bool resumed = feed_.Resume(subscriptions_.shared_queue(), position);
-    record_.SetFlag(ClientRecord::kSynchronized, resumed);
+    record_.SetFlag(connection::ClientRecord::kSynchronized, resumed);
     if (!resumed) End();
     return resumed;
   }
@@ -56,14 +57,14 @@ class ReplicaClient final : public commands::ReplicaView {
     follows_ = true;
     subscriptions_.MakeQueue();
     subscriptions_.queue()->ServeReplica();
-    record_.SetFlag(ClientRecord::kReplica, true);
+    record_.SetFlag(connection::ClientRecord::kReplica, true);
   }
 
-  ReplicationFeed& feed_;
-  Subscriptions& subscriptions_;
-  ClientRecord& record_;
+  replication::ReplicationFeed& feed_;
+  pubsub::Subscriptions& subscriptions_;
+  connection::ClientRecord& record_;
   commands::ReplicaOptions options_;
   bool follows_ = false;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -2,7 +2,7 @@
 
 #include "request/admission/command_kind.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 void Requests::Clear() {
   ClearBounded(&args_);
@@ -45,4 +45,4 @@ void Requests::TakeInput(net::Connection& connection, size_t size) {
   slow_ = slow_ || size > kFastBytes;
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -1,7 +1,7 @@
 // The requests of a batch, as views into the input of their connection.
 //
 // The session parses them. Once it has submitted the batch, none is added or removed: who runs the batch only
-// notes in each Item how it was executed, and may replace arguments.
+// notes in each Request how it was executed, and may replace arguments.
 #pragma once
 
 #include <cstddef>
@@ -17,10 +17,10 @@
 #include "request/session/transaction.h"
 #include "runtime/priority.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // The source of a request's reply.
-enum class ItemState : uint8_t {
+enum class RequestState : uint8_t {
   kWaiting,   // not executed yet
   kAnswered,  // at [side_begin, side_end) of Pass::side, or already in the replies
   kWrite,     // from applying its record
@@ -28,7 +28,7 @@ enum class ItemState : uint8_t {
   kExec,      // a transaction, at the pass's log position
 };
 
-struct Item {
+struct Request {
   // --- as parsed ---
   const commands::Command* const command;  // null: unknown
   const uint32_t first_arg;
@@ -36,12 +36,12 @@ struct Item {
   const bool protocol_error = false;  // the argument is its text; the connection closes
 
   // --- as executed ---
-  ItemState state = ItemState::kWaiting;
+  RequestState state = RequestState::kWaiting;
   uint8_t resp_version = 2;      // when it was executed
   bool suppressed = false;       // CLIENT REPLY OFF or SKIP
   bool expiry_proposed = false;  // for a read: it decides by the replicated clock alone
   uint8_t expiry_failures = 0;   // deletions of expired keys that were lost with a leader
-  bool handed_over = false;      // a loop found its shards held: it runs on a worker
+  bool handed_over = false;      // a loop found its stripes held: it runs on a worker
   bool tracking_decided = false;
   bool tracked = false;  // CLIENT TRACKING: the client is told when keys that it reads change
   bool on_small_values = false;  // the command may take long, but not this call
@@ -77,18 +77,18 @@ class Requests {
 
   // --- who runs the batch ---
   // The text is not copied, and must live as long as the requests: see Keep.
-  void ReplaceArg(const Item& item, size_t index, std::string_view text) {
-    args_[item.first_arg + index] = text;
+  void ReplaceArg(const Request& request, size_t index, std::string_view text) {
+    args_[request.first_arg + index] = text;
   }
   std::string_view Keep(std::string text) { return kept_.emplace_back(std::move(text)); }
-  Item& operator[](size_t index) { return items_[index]; }
+  Request& operator[](size_t index) { return items_[index]; }
 
   // --- everybody ---
-  const Item& operator[](size_t index) const { return items_[index]; }
+  const Request& operator[](size_t index) const { return items_[index]; }
   size_t size() const { return items_.size(); }
   bool empty() const { return items_.empty(); }
-  commands::Args ArgsOf(const Item& item) const {
-    return {args_.data() + item.first_arg, item.arg_count};
+  commands::Args ArgsOf(const Request& request) const {
+    return {args_.data() + request.first_arg, request.arg_count};
   }
   size_t bytes_held() const { return input_bytes_; }
   runtime::Priority priority() const { return priority_; }  // of all of them
@@ -101,7 +101,7 @@ class Requests {
 
  private:
   std::vector<std::string_view> args_;  // of all requests; views into block_, kept_ and constants
-  std::vector<Item> items_;
+  std::vector<Request> items_;
   net::InputBlock block_;
   std::deque<std::string> kept_;  // texts that replace arguments
   size_t input_bytes_ = 0;
@@ -111,4 +111,4 @@ class Requests {
   bool own_pace_ = false;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -10,13 +10,13 @@
 #include "base/ticks.h"
 #include "commands/core/args.h"
 #include "net/loop_pool.h"
-#include "request/session/backpressure.h"
-#include "request/blocking/blocked_clients.h"
 #include "request/admission/breaker.h"
 #include "request/admission/dispatcher.h"
+#include "request/blocking/blocked_clients.h"
+#include "request/session/backpressure.h"
 #include "request/stats.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using commands::Command;
 using commands::CommandTable;
@@ -42,7 +42,7 @@ bool IsHttp(std::string_view command) {
 }  // namespace
 
 Session::Session(const SessionServices* services, net::Connection* connection,
-                 std::shared_ptr<ClientRecord> record)
+                 std::shared_ptr<connection::ClientRecord> record)
     : services_(*services),
       connection_(connection),
       record_(std::move(record)),
@@ -99,7 +99,7 @@ void Session::OnClosed(net::Connection& connection, const Status& reason) {
   connection_ = nullptr;
   state_.NoteClosed();
   if (batch_under_way_) services_.blocked->End(id(), WaitEnd::kClosed);
-  if (batch_under_way_ || batch_.outcome.rest.pending()) {
+  if (batch_under_way_ || batch_.outcome.deferred.pending()) {
     home_->loop().Hold();
     holds_loop_ = true;
   }
@@ -109,14 +109,14 @@ void Session::OnClosed(net::Connection& connection, const Status& reason) {
 // Replies that are not written yet are dropped first, by a worker, because that takes locks.
 void Session::DeleteIfDone() {
   if (!state_.closed() || batch_under_way_) return;
-  if (batch_.outcome.rest.pending() && !services_.dispatcher->draining()) {
+  if (batch_.outcome.deferred.pending() && !services_.dispatcher->draining()) {
     batch_under_way_ = true;
     batch_.submission.timed = false;
     batch_.submission.since_ns = SystemClock().MonotonicNs();
     services_.dispatcher->Submit(batch_);
     return;
   }
-  if (batch_.outcome.rest.pending()) services_.dispatcher->OnBatchBack();
+  if (batch_.outcome.deferred.pending()) services_.dispatcher->OnBatchBack();
   // If it had the turn at a key, the next client has it now.
   services_.blocked->CommandDone(batch_, BlockedClients::Outcome::kFailed);
   const std::unique_ptr<Session> owned(this);
@@ -150,7 +150,7 @@ void Session::LeaveHome() {
   home_->Remove(*this);
   move_wanted_ = false;
   moving_ = true;
-  if (PushQueue* const queue = state_.subscriptions().queue(); queue != nullptr)
+  if (connection::PushQueue* const queue = state_.subscriptions().queue(); queue != nullptr)
     queue->SetLoop(nullptr);
 }
 
@@ -163,9 +163,9 @@ void Session::Arrive() {
   moving_ = false;
   SetHome(connection_->loop());
   home_->Add(this);
-  if (PushQueue* const queue = state_.subscriptions().queue(); queue != nullptr)
+  if (connection::PushQueue* const queue = state_.subscriptions().queue(); queue != nullptr)
     queue->SetLoop(&loop());
-  if (record_->Has(ClientRecord::kCloseSoon)) {
+  if (record_->Has(connection::ClientRecord::kCloseSoon)) {
     CloseSoon(kKilled);
     return;
   }
@@ -175,7 +175,7 @@ void Session::Arrive() {
 // Parses and submits until a batch is under way or there is nothing to do. No batch is under way.
 void Session::Pump(int64_t now_ns) {
   if (state_.closed() || connection_ == nullptr || moving_) return;
-  const bool replies_left = batch_.outcome.rest.pending();
+  const bool replies_left = batch_.outcome.deferred.pending();
   if (!replies_left && (state_.closing() || services_.dispatcher->draining())) return;
   if (connection_->unsent_bytes() > services_.settings->reply_backlog()) return AwaitReader(now_ns);
   EndUnread(now_ns);
@@ -242,7 +242,8 @@ void Session::RecordStages() {
   const bool granted = batch_.pass.read_grant != ReadGrant::kNone;
   if (reads && granted && times.log.proposed == 0) block.RecordReads(KindOfReads(), stages);
   times.NextPass();
-  if (batch_.outcome.rest.pending()) times.sampled = false;  // what follows is sent, not executed
+  if (batch_.outcome.deferred.pending())
+    times.sampled = false;  // what follows is sent, not executed
 }
 
 ReadKind Session::KindOfReads() const {
@@ -341,10 +342,10 @@ void Session::AddProtocolError() {
 void Session::BeginPass(int64_t now_ns) {
   held_up_ = false;
   const bool executes =  // else it only sends replies
-      batch_.requests.on_keyspace() && !batch_.outcome.rest.pending();
+      batch_.requests.on_keyspace() && !batch_.outcome.deferred.pending();
   batch_.submission = {
       .since_ns = now_ns,
-      .timed = (batch_.needs_worker() || picked_) && !batch_.outcome.rest.pending(),
+      .timed = (batch_.needs_worker() || picked_) && !batch_.outcome.deferred.pending(),
       .judged = executes && !batch_.requests.own_pace() && services_.breaker->enabled()};
   batch_.outcome.end = BatchEnd::kDone;
   if (!batch_.submission.judged) return;
@@ -368,7 +369,7 @@ void Session::Submit(int64_t now_ns, bool again) {
     held_up_ = true;
   }
   if (result == SubmitResult::kPaused) {
-    record_->SetFlag(ClientRecord::kBlocked, true);
+    record_->SetFlag(connection::ClientRecord::kBlocked, true);
     home_->watch().End(batch_.watched, BatchEnd::kProvedNothing, now_ns);
   }
   wait_ticket_ = home_->Wait({.session = this,
@@ -387,7 +388,7 @@ void Session::StopWaiting(int64_t now_ns) {
 
 void Session::LeaveQueue() {
   home_->StopWaiting(wait_ticket_);
-  record_->SetFlag(ClientRecord::kBlocked, false);
+  record_->SetFlag(connection::ClientRecord::kBlocked, false);
   waits_ = batch_under_way_ = false;
 }
 
@@ -404,7 +405,7 @@ void Session::Resubmit() {
 void Session::OnPassDone() {
   PassOutcome& outcome = batch_.outcome;
   const int64_t now_ns = SystemClock().MonotonicNs();
-  if (!outcome.rest.pending()) services_.dispatcher->OnBatchBack();
+  if (!outcome.deferred.pending()) services_.dispatcher->OnBatchBack();
   batch_under_way_ = false;
   if (batch_.submission.timed && !batch_.submission.refused)
     home_->CountResponse(Ticks::ToNs(outcome.times.dequeued, Ticks::Now()));
@@ -432,9 +433,9 @@ void Session::OnPassDone() {
     if (OverOutputLimit(now_ns / 1'000'000)) return;
   }
   // A pass may have made way for the next request, which comes before what the client is told of that.
-  if (!outcome.rest.pending() && batch_.finished()) SendPushes(now_ns / 1'000'000);
+  if (!outcome.deferred.pending() && batch_.finished()) SendPushes(now_ns / 1'000'000);
   if (outcome.times.sampled) RecordStages();
-  if (state_.closing() && !outcome.rest.pending()) {
+  if (state_.closing() && !outcome.deferred.pending()) {
     connection_->CloseAfterFlush();
     return;
   }
@@ -452,4 +453,4 @@ void Session::CloseSoon(std::string_view reason) {
   if (connection_ != nullptr) connection_->Close({StatusCode::kAborted, std::string(reason)});
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -7,17 +7,17 @@
 #include <string>
 #include <string_view>
 
+#include "connection/client_registry.h"
+#include "connection/client_settings.h"
+#include "connection/push_queue.h"
 #include "net/connection.h"
 #include "protocol/request_parser.h"
 #include "request/batch.h"
-#include "connection/client_registry.h"
-#include "connection/client_settings.h"
 #include "request/session/loop_state.h"
-#include "connection/push_queue.h"
 #include "request/session/session_services.h"
 #include "request/session/session_state.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // The reason for connections that CLIENT KILL closes.
 inline constexpr std::string_view kKilled = "killed by CLIENT KILL";
@@ -25,12 +25,12 @@ inline constexpr std::string_view kKilled = "killed by CLIENT KILL";
 // Belongs to the thread of its connection's loop.
 class Session final : public net::Connection::Handler,
                       public LoopState::Member,
-                      private PushQueue::Receiver {
+                      private connection::PushQueue::Receiver {
  public:
   // Call this on the connection's loop, which then owns the session. A session deletes itself after OnClosed,
   // once no batch is under way.
   Session(const SessionServices* services, net::Connection* connection,
-          std::shared_ptr<ClientRecord> record);
+          std::shared_ptr<connection::ClientRecord> record);
   ~Session() override;
 
   // --- net::Connection::Handler ---
@@ -96,7 +96,7 @@ class Session final : public net::Connection::Handler,
   void SendPushes(int64_t now_ms);
   size_t InputLimit() const;
   bool OverInputLimit();
-  OutputLimit OutputLimitOfClass() const;
+  connection::OutputLimit OutputLimitOfClass() const;
   bool OverOutputLimit(int64_t now_ms);
   bool IsStuck(int64_t now_ms);
   void CloseOver(std::string_view limit);
@@ -108,7 +108,7 @@ class Session final : public net::Connection::Handler,
 
   const SessionServices& services_;
   net::Connection* connection_;  // null after OnClosed
-  const std::shared_ptr<ClientRecord> record_;
+  const std::shared_ptr<connection::ClientRecord> record_;
   // State of the connection's loop. Do not use it while the connection moves. It remains valid until a batch
   // under way has returned.
   LoopState* home_;
@@ -140,4 +140,4 @@ class Session final : public net::Connection::Handler,
   int64_t reply_peak_since_ms_ = 0;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -2,16 +2,16 @@
 #include "base/ticks.h"
 #include "request/apply/applier.h"
 #include "request/execute/executor.h"
-#include "request/session/session.h"
 #include "request/execute/urgent.h"
+#include "request/session/session.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 bool Session::OwnBatch::MayReplicate() const {
   for (size_t i = 0; i < requests.size(); ++i) {
-    const Item& item = requests[i];
-    if (item.command != nullptr &&
-        executor_.MayReplicate(*item.command, ArgsOf(item), session().queue())) {
+    const Request& request = requests[i];
+    if (request.command != nullptr &&
+        executor_.MayReplicate(*request.command, ArgsOf(request), session().queue())) {
       return true;
     }
   }
@@ -20,8 +20,8 @@ bool Session::OwnBatch::MayReplicate() const {
 
 void Session::OwnBatch::Run() {
   const RunningAt level(priority());
-  if (outcome.rest.pending()) [[unlikely]] {
-    return executor_.RunRest(*this);
+  if (outcome.deferred.pending()) [[unlikely]] {
+    return executor_.RunDeferredReply(*this);
   }
   if (submission.timed) outcome.times.dequeued = Ticks::Now();
   if (trace_id != nullptr) [[unlikely]] {
@@ -31,7 +31,7 @@ void Session::OwnBatch::Run() {
   executor_.AskBreaker(*this);
   executor_.RunPass(*this);
   // A loop wakes others at the end of its iteration.
-  if (Executor::CurrentLoop() == nullptr) PushQueue::Wake();
+  if (Executor::CurrentLoop() == nullptr) connection::PushQueue::Wake();
 }
 
 bool Session::OwnBatch::ApplyLocal(Applier& applier, ApplyPosition& position) {
@@ -58,4 +58,4 @@ void Session::OwnBatch::Failed(raft::ProposalError error) {
   executor_.FailPass(*this, error);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

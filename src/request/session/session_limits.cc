@@ -2,11 +2,11 @@
 #include <algorithm>
 
 #include "base/log.h"
-#include "request/session/backpressure.h"
 #include "request/admission/client_gate.h"
+#include "request/session/backpressure.h"
 #include "request/session/session.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 constexpr auto kRelaxed = std::memory_order_relaxed;
@@ -67,7 +67,7 @@ void Session::NoteReadAhead(size_t bytes) {
 // A client that waits for long, for others or in a pause, is read on as Redis does: else nobody would
 // see that it leaves.
 void Session::WatchBlocked() {
-  if (!batch_under_way_ || !record_->Has(ClientRecord::kBlocked)) return;
+  if (!batch_under_way_ || !record_->Has(connection::ClientRecord::kBlocked)) return;
   if (state_.input_ended()) return CloseSoon("it left while it waited");
   if (connection_->input().size() >
       (waits_ ? InputLimit() : services_.settings->query_buffer_limit())) {
@@ -105,21 +105,23 @@ bool Session::IsStuck(int64_t now_ms) {
 
 // Replies that are still to be written count as if they were.
 size_t Session::UnsentBytes() const {
-  return connection_->unsent_bytes() + (batch_under_way_ ? 0 : batch_.outcome.rest.bytes());
+  return connection_->unsent_bytes() + (batch_under_way_ ? 0 : batch_.outcome.deferred.bytes());
 }
 
 // Monitors are normal clients, as in Redis. But they are sent what they have not asked for one by one, and
 // must not fill the memory where normal clients have no limit.
-OutputLimit Session::OutputLimitOfClass() const {
-  if (record_->Has(ClientRecord::kReplica)) return services_.settings->replica_output_limit();
-  const OutputLimit normal = services_.settings->output_limit();
-  const bool unlimited_monitor = record_->Has(ClientRecord::kMonitor) && normal.hard_bytes == 0;
+connection::OutputLimit Session::OutputLimitOfClass() const {
+  if (record_->Has(connection::ClientRecord::kReplica))
+    return services_.settings->replica_output_limit();
+  const connection::OutputLimit normal = services_.settings->output_limit();
+  const bool unlimited_monitor =
+      record_->Has(connection::ClientRecord::kMonitor) && normal.hard_bytes == 0;
   const bool is_pubsub = record_->subscribed() || unlimited_monitor;
   return is_pubsub ? services_.settings->pubsub_output_limit() : normal;
 }
 
 bool Session::OverOutputLimit(int64_t now_ms) {
-  const OutputLimit limit = OutputLimitOfClass();
+  const connection::OutputLimit limit = OutputLimitOfClass();
   const size_t unsent = UnsentBytes();
   bool over = limit.hard_bytes != 0 && unsent > limit.hard_bytes;
   if (limit.soft_bytes == 0 || unsent <= limit.soft_bytes) {
@@ -151,7 +153,7 @@ void Session::Tick(int64_t now_ms) {
   WatchBlocked();
   if (unread_since_ns_ != 0 && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
   if (IsStuck(now_ms)) return CloseOver("client-query-buffer-limit");
-  const bool idle = !batch_under_way_ || record_->Has(ClientRecord::kBlocked);
+  const bool idle = !batch_under_way_ || record_->Has(connection::ClientRecord::kBlocked);
   if (idle && services_.gate->EndsConnection(record_->endpoint.created_ms, now_ms)) {
     connection_->Close({StatusCode::kAborted, "this node was removed from its cluster"});
     return;
@@ -186,4 +188,4 @@ void Session::Publish() {
 // Do not call it right after Write(): the loop has not flushed yet, and the figure would be too high.
 void Session::PublishUnsent() { record_->unsent_bytes.store(UnsentBytes(), kRelaxed); }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -2,7 +2,7 @@
 #include "request/session/session.h"
 #include "request/stats.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 // Larger messages are sent from where they lie, one copy for all clients.
@@ -13,25 +13,26 @@ constexpr size_t kCopiedMax = 16 << 10;
 // They follow the replies of the batch in progress, unless that waits for something.
 void Session::OnPushes() {
   if (connection_ == nullptr || moving_) return;
-  const bool executes = batch_under_way_ && !waits_ && !record_->Has(ClientRecord::kBlocked);
-  if (executes || (!batch_under_way_ && batch_.outcome.rest.pending())) return;
+  const bool executes =
+      batch_under_way_ && !waits_ && !record_->Has(connection::ClientRecord::kBlocked);
+  if (executes || (!batch_under_way_ && batch_.outcome.deferred.pending())) return;
   SendPushes(home_->loop().woke_ns() / 1'000'000);
 }
 
 void Session::SendPushes(int64_t now_ms) {
-  PushQueue* const queue = state_.subscriptions().queue();
+  connection::PushQueue* const queue = state_.subscriptions().queue();
   if (queue == nullptr) [[likely]]
     return;
-  std::vector<PushMessage> messages;
+  std::vector<connection::PushMessage> messages;
   if (!queue->Take(&messages)) return CloseOver("client-output-buffer-limit");
   const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
   // Left by a transaction that has ended all subscriptions: a RESP2 client could not tell what they are.
   const bool unexpected = !resp3 && !record_->subscribed() &&
-                          !record_->Has(ClientRecord::kMonitor) &&
-                          !record_->Has(ClientRecord::kReplica);
+                          !record_->Has(connection::ClientRecord::kMonitor) &&
+                          !record_->Has(connection::ClientRecord::kReplica);
   if (messages.empty() || unexpected) return;
   size_t sent = 0;
-  for (const PushMessage& message : messages) {
+  for (const connection::PushMessage& message : messages) {
     std::string_view bytes = *message;
     sent += bytes.size();
     if (resp3 && bytes.front() == '*') {
@@ -48,4 +49,4 @@ void Session::SendPushes(int64_t now_ms) {
   (void)OverOutputLimit(now_ms);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -5,7 +5,7 @@
 
 #include "base/status.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 class AclUsers;
 }
 namespace kiwi::keyspace {
@@ -15,34 +15,41 @@ namespace kiwi::net {
 class LoopPool;
 }
 
-namespace kiwi::server {
+namespace kiwi::connection {
+class ClientSettings;
+}
+namespace kiwi::pubsub {
+class Monitors;
+class Pubsub;
+class Tracking;
+}  // namespace kiwi::pubsub
+namespace kiwi::replication {
+class ReplicationFeed;
+}
+
+namespace kiwi::request {
 
 class BlockedClients;
 class Breaker;
 class ClientGate;
-class ClientSettings;
 class Dispatcher;
 class Executor;
-class Monitors;
-class Pubsub;
-class ReplicationFeed;
 class SessionState;
 class StageStats;
 class Stats;
-class Tracking;
 struct Backpressure;
 
 struct SessionServices {
   Executor* executor = nullptr;
   Dispatcher* dispatcher = nullptr;
-  const ClientSettings* settings = nullptr;
-  const commands::AclUsers* users = nullptr;
+  const connection::ClientSettings* settings = nullptr;
+  const acl::AclUsers* users = nullptr;
   const keyspace::Keyspace* keyspace = nullptr;  // for the settings that are equal on all nodes
   BlockedClients* blocked = nullptr;
-  Pubsub* pubsub = nullptr;
-  Monitors* monitors = nullptr;
-  Tracking* tracking = nullptr;
-  ReplicationFeed* feed = nullptr;
+  pubsub::Pubsub* pubsub = nullptr;
+  pubsub::Monitors* monitors = nullptr;
+  pubsub::Tracking* tracking = nullptr;
+  replication::ReplicationFeed* feed = nullptr;
   const ClientGate* gate = nullptr;
   const Breaker* breaker = nullptr;
   Backpressure* backpressure = nullptr;
@@ -52,4 +59,4 @@ struct SessionServices {
   std::function<void(const SessionState&, const Status& reason)> on_closed;  // its connection is
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

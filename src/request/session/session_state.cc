@@ -3,7 +3,7 @@
 #include "base/clock.h"
 #include "pubsub/pubsub.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using runtime::Priority;
 
@@ -14,8 +14,9 @@ constexpr size_t kMaxExecReplies = size_t{1} << 30;
 
 }  // namespace
 
-SessionState::SessionState(const SessionServices& services, std::shared_ptr<ClientRecord> record,
-                           bool is_local, net::Loop* loop, PushQueue::Receiver* pushes)
+SessionState::SessionState(const SessionServices& services,
+                           std::shared_ptr<connection::ClientRecord> record, bool is_local,
+                           net::Loop* loop, connection::PushQueue::Receiver* pushes)
     : services_(services),
       record_(std::move(record)),
       is_local_(is_local),
@@ -118,18 +119,18 @@ void SessionState::Reset() {
 // A new connection, or RESET.
 void SessionState::LogOut() {
   const uint64_t as_of = services_.users->version();
-  commands::AclUserRef user = services_.users->Default();
+  acl::AclUserRef user = services_.users->Default();
   authenticated_ = user->open();
   SetUser(std::move(user), as_of);
 }
 
-void SessionState::LogIn(commands::AclUserRef user) {
+void SessionState::LogIn(acl::AclUserRef user) {
   authenticated_ = true;
   SetUser(std::move(user), user_as_of_);
 }
 
 // as_of: the version before the look-up, so that a change meanwhile is noticed.
-void SessionState::SetUser(commands::AclUserRef user, uint64_t as_of) {
+void SessionState::SetUser(acl::AclUserRef user, uint64_t as_of) {
   if (user_ == nullptr || user_->name != user->name) record_->SetUser(user->name);
   user_ = std::move(user);
   user_as_of_ = as_of;
@@ -140,7 +141,7 @@ void SessionState::SetUser(commands::AclUserRef user, uint64_t as_of) {
 bool SessionState::FollowUser() {
   const uint64_t as_of = services_.users->version();
   if (as_of == user_as_of_) return true;
-  commands::AclUserRef user = services_.users->Find(user_->name);
+  acl::AclUserRef user = services_.users->Find(user_->name);
   if (user == nullptr || user->life != user_->life) return false;
   SetUser(std::move(user), as_of);
   return true;
@@ -155,4 +156,4 @@ commands::ClientInfo SessionState::Describe() const {
   return record_->Describe(SystemClock().MonotonicNs() / 1'000'000);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

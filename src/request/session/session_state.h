@@ -10,29 +10,29 @@
 #include <string_view>
 #include <utility>
 
-#include "base/trace.h"
 #include "acl/users.h"
+#include "base/trace.h"
 #include "commands/views/session_view.h"
-#include "keyspace/keyspace.h"
-#include "net/loop.h"
 #include "connection/client_registry.h"
 #include "connection/client_settings.h"
-#include "pubsub/client_tracking.h"
 #include "connection/push_queue.h"
+#include "keyspace/keyspace.h"
+#include "net/loop.h"
+#include "pubsub/client_tracking.h"
+#include "pubsub/subscriptions.h"
 #include "request/session/replica_client.h"
 #include "request/session/session_services.h"
-#include "pubsub/subscriptions.h"
 #include "request/session/transaction.h"
 #include "runtime/priority.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 class SessionState final : public commands::SessionView {
  public:
   // All outlive it. is_local: a unix socket, or the loopback interface. pushes: told of messages for the
   // client.
-  SessionState(const SessionServices& services, std::shared_ptr<ClientRecord> record, bool is_local,
-               net::Loop* loop, PushQueue::Receiver* pushes);
+  SessionState(const SessionServices& services, std::shared_ptr<connection::ClientRecord> record,
+               bool is_local, net::Loop* loop, connection::PushQueue::Receiver* pushes);
 
   // --- the connection: the session changes it on its loop, and whoever has the batch reads it ---
   net::Loop& loop() const { return *loop_; }  // to which a batch under way returns
@@ -80,10 +80,11 @@ class SessionState final : public commands::SessionView {
   void NoteWrite(uint64_t log_index) { last_write_ = log_index; }
   bool read_only() const { return read_only_; }
   // The moment of one of its commands, whose reads leave access times alone if it wants that.
-  keyspace::Moment MomentFor(const commands::Command& command, keyspace::Moment moment) const {
-    moment.notes_access = !record_->Has(ClientRecord::kNoTouch) || command.Is(commands::kWrite) ||
-                          command.Is(commands::Special::kTouch);
-    return moment;
+  keyspace::AccessContext AccessFor(const commands::Command& command,
+                                    keyspace::AccessContext access) const {
+    access.notes_access = !record_->Has(connection::ClientRecord::kNoTouch) ||
+                          command.Is(commands::kWrite) || command.Is(commands::Special::kTouch);
+    return access;
   }
 
   // --- messages ---
@@ -113,19 +114,19 @@ class SessionState final : public commands::SessionView {
   // --- commands that wait ---
   // For a while in which its batch waits for something, by a command's wish.
   void SetBlocked(bool on) {
-    record_->SetFlag(ClientRecord::kWaits, on);
-    record_->SetFlag(ClientRecord::kBlocked, on);
+    record_->SetFlag(connection::ClientRecord::kWaits, on);
+    record_->SetFlag(connection::ClientRecord::kBlocked, on);
     if (on && subscriptions_.queue() != nullptr) subscriptions_.queue()->Remind();
   }
   // Its connection is about to be closed, by CLIENT KILL for example; any thread.
-  bool killed() const { return record_->Has(ClientRecord::kCloseSoon); }
+  bool killed() const { return record_->Has(connection::ClientRecord::kCloseSoon); }
   // CLIENT UNBLOCK has ended the wait; any thread.
-  bool unblocked() const { return record_->Has(ClientRecord::kUnblocked); }
+  bool unblocked() const { return record_->Has(connection::ClientRecord::kUnblocked); }
   // True: with an error. Forgets it.
   bool TakeUnblocked() {
-    const bool by_error = record_->Has(ClientRecord::kUnblockedByError);
-    record_->SetFlag(ClientRecord::kUnblocked, false);
-    record_->SetFlag(ClientRecord::kUnblockedByError, false);
+    const bool by_error = record_->Has(connection::ClientRecord::kUnblockedByError);
+    record_->SetFlag(connection::ClientRecord::kUnblocked, false);
+    record_->SetFlag(connection::ClientRecord::kUnblockedByError, false);
     return by_error;
   }
 
@@ -145,16 +146,16 @@ class SessionState final : public commands::SessionView {
     if (version == 3) subscriptions_.MakeQueue();  // others may redirect their messages to it
   }
   bool authenticated() const override { return authenticated_ || user_->open(); }
-  const commands::AclUser& user() const override { return *user_; }
-  void LogIn(commands::AclUserRef user) override;
+  const acl::AclUser& user() const override { return *user_; }
+  void LogIn(acl::AclUserRef user) override;
   void SetReplyMode(commands::ReplyMode mode) override;
   commands::ClientPriority priority() const override { return priority_; }
   void SetPriority(commands::ClientPriority priority) override {
     priority_ = priority;
     priority_chosen_ = true;
   }
-  void SetNoEvict(bool on) override { record_->SetFlag(ClientRecord::kNoEvict, on); }
-  void SetNoTouch(bool on) override { record_->SetFlag(ClientRecord::kNoTouch, on); }
+  void SetNoEvict(bool on) override { record_->SetFlag(connection::ClientRecord::kNoEvict, on); }
+  void SetNoTouch(bool on) override { record_->SetFlag(connection::ClientRecord::kNoTouch, on); }
   void SetReadOnly(bool on) override { read_only_ = on; }
   commands::ReadConsistency consistency() const override;
   void SetConsistency(commands::ReadConsistency consistency) override {
@@ -170,17 +171,17 @@ class SessionState final : public commands::SessionView {
   void CloseAfterReply() override { close_after_reply_ = true; }
   void Reset() override;
   bool in_transaction() const override { return in_multi_ || in_exec_; }
-  Subscriptions& subscriptions() override { return subscriptions_; }
+  pubsub::Subscriptions& subscriptions() override { return subscriptions_; }
   commands::ReplicaView& replica() override { return replica_; }
-  ClientTracking& tracking() override { return tracking_; }
+  pubsub::ClientTracking& tracking() override { return tracking_; }
 
  private:
   runtime::Priority ChosenPriority() const;
   void LogOut();
-  void SetUser(commands::AclUserRef user, uint64_t as_of);
+  void SetUser(acl::AclUserRef user, uint64_t as_of);
 
   const SessionServices& services_;
-  const std::shared_ptr<ClientRecord> record_;
+  const std::shared_ptr<connection::ClientRecord> record_;
   const bool is_local_;
   net::Loop* loop_;
   std::atomic<bool> closed_{false};
@@ -189,7 +190,7 @@ class SessionState final : public commands::SessionView {
   int db_ = 0;
   int resp_version_ = 2;
   bool authenticated_ = false;
-  commands::AclUserRef user_;
+  acl::AclUserRef user_;
   uint64_t user_as_of_ = 0;          // AclUsers::version() when user_ was looked up
   uint64_t unrestricted_as_of_ = 0;  // the same, or 0 if the user is restricted
   size_t priority_table_ = 0;        // of ClientSettings
@@ -208,8 +209,8 @@ class SessionState final : public commands::SessionView {
   bool priority_chosen_ = false;  // by CLIENT PRIORITY; else each command has its default
   Transaction transaction_;
   std::string name_;
-  Subscriptions subscriptions_;
-  ClientTracking tracking_;
+  pubsub::Subscriptions subscriptions_;
+  pubsub::ClientTracking tracking_;
   ReplicaClient replica_;
 };
 
@@ -225,4 +226,4 @@ class SessionState::ExecutingTransaction {
   SessionState& session_;
 };
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -7,7 +7,7 @@
 #include "base/random.h"
 #include "request/admission/command_kind.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 using commands::Args;
 using commands::Command;
@@ -68,29 +68,29 @@ void QueuedCommands::Refuse(size_t index, std::string error) {
   for (const Queued& queued : commands_) Count(queued);
 }
 
-keyspace::ShardSet QueuedCommands::Shards() const {
-  keyspace::ShardSet shards;
+keyspace::StripeSet QueuedCommands::Stripes() const {
+  keyspace::StripeSet stripes;
   for (const Queued& queued : commands_) {
     if (!queued.refusal.empty()) continue;
     const auto args = Views(queued.args);
-    shards.Merge(CommandTable::Shards(*queued.command, args));
+    stripes.Merge(CommandTable::Stripes(*queued.command, args));
     // Server commands may look at the whole keyspace (INFO, DEBUG DIGEST …).
     if (!queued.command->Is(commands::kWrite | commands::kReadOnly | commands::kFast)) {
-      shards.AddAll();
+      stripes.AddAll();
     }
   }
-  return shards;
+  return stripes;
 }
 
 uint64_t QueuedCommands::LargestValue(keyspace::Keyspace& keyspace,
-                                      const keyspace::Moment& moment) const {
+                                      const keyspace::AccessContext& access) const {
   uint64_t largest = 0;
   std::vector<int> positions;
   for (const Queued& queued : commands_) {
     positions.clear();
     if (!CommandTable::KeyPositions(*queued.command, Views(queued.args), &positions)) continue;
     for (int db = 0; db < keyspace.databases(); ++db) {
-      const keyspace::Db database(keyspace, db, moment);
+      const keyspace::Db database(keyspace, db, access);
       for (const int i : positions) {
         const auto* object = database.FindNoTouch(queued.args[static_cast<size_t>(i)]);
         if (object != nullptr) largest = std::max<uint64_t>(largest, object->memory_bytes());
@@ -112,22 +112,23 @@ void Transaction::Unwatch() {
 
 bool Transaction::slow() const { return queue.slow() || watches.size() > kFastQueueArguments; }
 
-keyspace::ShardSet Transaction::Shards() const {
-  keyspace::ShardSet shards = queue.Shards();
-  for (const Watch& watch : watches) shards.AddKey(watch.key);
-  return shards;
+keyspace::StripeSet Transaction::Stripes() const {
+  keyspace::StripeSet stripes = queue.Stripes();
+  for (const Watch& watch : watches) stripes.AddKey(watch.key);
+  return stripes;
 }
 
-void Transaction::NoteExpired(keyspace::Keyspace& keyspace, const keyspace::Moment& moment) const {
+void Transaction::NoteExpired(keyspace::Keyspace& keyspace,
+                              const keyspace::AccessContext& access) const {
   for (const Watch& watch : watches) {
-    keyspace::Db(keyspace, watch.db, moment).NoteExpired(watch.key);
+    keyspace::Db(keyspace, watch.db, access).NoteExpired(watch.key);
   }
   std::vector<int> positions;
   for (const auto& queued : queue.commands()) {
     if (!queued.command->Is(commands::kReadOnly) || !queued.refusal.empty()) continue;
-    const keyspace::Db db(keyspace, queued.db, moment);
+    const keyspace::Db db(keyspace, queued.db, access);
     const auto args = Views(queued.args);
-    if (CommandTable::Shards(*queued.command, args).bits() == ~uint64_t{0}) db.NoteAllExpired();
+    if (CommandTable::Stripes(*queued.command, args).bits() == ~uint64_t{0}) db.NoteAllExpired();
     positions.clear();
     if (!CommandTable::KeyPositions(*queued.command, args, &positions)) continue;
     for (const int i : positions) db.NoteExpired(queued.args[static_cast<size_t>(i)]);
@@ -152,11 +153,11 @@ uint64_t CommandSeed(uint64_t seed, uint64_t ordinal) {
   return Random(seed ^ (ordinal * 0x9e3779b97f4a7c15ULL)).Next();
 }
 
-bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::Moment& moment,
+bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
                        const raft::WatchedKey& watch) {
   if (watch.db >= static_cast<uint64_t>(keyspace.databases())) return true;  // it went meanwhile
-  const keyspace::Db db(keyspace, static_cast<int>(watch.db), moment);
+  const keyspace::Db db(keyspace, static_cast<int>(watch.db), access);
   return db.ChangedSince(watch.key, watch.index, watch.existed);
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -11,7 +11,7 @@
 #include "commands/core/command.h"
 #include "raft/node/entry_codec.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 
 // A queued command with arguments of its own (the input it came in is gone by EXEC).
 class QueuedCommands {
@@ -47,9 +47,9 @@ class QueuedCommands {
   bool has_deny_oom() const { return has_deny_oom_; }
   bool slow() const { return slow_; }
   // All that must be locked, so that the transaction sees one moment.
-  keyspace::ShardSet Shards() const;
-  // Bytes of the largest value under one of its keys, in whichever database. Their shards are held.
-  uint64_t LargestValue(keyspace::Keyspace& keyspace, const keyspace::Moment& moment) const;
+  keyspace::StripeSet Stripes() const;
+  // Bytes of the largest value under one of its keys, in whichever database. Their stripes are held.
+  uint64_t LargestValue(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
 
  private:
   std::vector<Queued> commands_;
@@ -84,7 +84,7 @@ struct Transaction {
   QueuedCommands queue;
   std::unordered_set<Watch, Watch::Hash> watches;
   size_t watch_bytes = 0;
-  bool tracked = false;  // as Item::tracked
+  bool tracked = false;  // as Request::tracked
 
   // The first watch of a key counts: a later one must not forget changes that it has seen.
   void AddWatch(Watch watch);
@@ -93,10 +93,10 @@ struct Transaction {
   size_t bytes() const { return queue.bytes() + watch_bytes; }
   // No net loop may run it.
   bool slow() const;
-  keyspace::ShardSet Shards() const;
+  keyspace::StripeSet Stripes() const;
   // Tells the moment's `due` of the expiring keys that its reads and watches will meet. All its
-  // shards are held.
-  void NoteExpired(keyspace::Keyspace& keyspace, const keyspace::Moment& moment) const;
+  // stripes are held.
+  void NoteExpired(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
   // The record of its writes; nothing when it has none.
   void AppendRecord(std::string* out) const;
 };
@@ -104,9 +104,9 @@ struct Transaction {
 // Returns the seed for the k-th write of an entry or transaction. It is the same on every node.
 uint64_t CommandSeed(uint64_t seed, uint64_t ordinal);
 
-// True when a watched key has changed since the watch, as of `moment`. The keys' shards are held.
+// True when a watched key has changed since the watch, as of `moment`. The keys' stripes are held.
 // All nodes use this function, so that they decide the same.
-bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::Moment& moment,
+bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
                        const raft::WatchedKey& watch);
 
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -44,13 +44,13 @@ Status CopyBackup(const std::string& path, keyspace::CheckpointCopy* copy) {
 
 // Fills a new state from the file and proves that it loads. Its cluster is a new one, of which no member
 // of the old one takes notice. Initial members that restore the same backup find the same id for it.
-Result<raft::SnapshotMeta> StageBackup(const EngineOptions& options, StateStore& store,
-                                       const std::string& path) {
+Result<raft::SnapshotMeta> StageBackup(const request::EngineOptions& options,
+                                       datadir::StateStore& store, const std::string& path) {
   keyspace::CheckpointCopy copy(&store.files());
   KIWI_RETURN_IF_ERROR(CopyBackup(path, &copy).WithContext(path));
   const keyspace::StoredMeta& stored = copy.meta();
-  KIWI_ASSIGN_OR_RETURN(CheckpointHost host,
-                        DecodeCheckpointHost(stored.applied_index, stored.host));
+  KIWI_ASSIGN_OR_RETURN(datadir::CheckpointHost host,
+                        datadir::DecodeCheckpointHost(stored.applied_index, stored.host));
   host.meta.membership = options.bootstrap.membership;
   host.meta.membership.cluster_id =
       Hash64(std::to_string(stored.id), options.bootstrap.membership.cluster_id) | 1;
@@ -58,21 +58,22 @@ Result<raft::SnapshotMeta> StageBackup(const EngineOptions& options, StateStore&
   keyspace::Keyspace keyspace(options.keyspace);
   keyspace::Checkpointer checkpointer(&keyspace, &store.files());
   KIWI_RETURN_IF_ERROR(checkpointer.Load(options.load_threads).status());
-  keyspace::ShardSet all;
+  keyspace::StripeSet all;
   all.AddAll();
   {
-    const keyspace::ShardLock lock(keyspace, all, keyspace::LockMode::kExclusive);
-    checkpointer.Begin({.applied_index = stored.applied_index, .host = EncodeCheckpointHost(host)});
+    const keyspace::StripeLock lock(keyspace, all, keyspace::LockMode::kExclusive);
+    checkpointer.Begin(
+        {.applied_index = stored.applied_index, .host = datadir::EncodeCheckpointHost(host)});
   }
   KIWI_RETURN_IF_ERROR(checkpointer.Run());
   return host.meta;
 }
 
 // The log that names the state and begins behind it.
-Status BeginLog(const EngineOptions& options, const raft::SnapshotMeta& meta,
+Status BeginLog(const request::EngineOptions& options, const raft::SnapshotMeta& meta,
                 const std::string& state_dir, uint64_t incarnation) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<raft::DurableLog> log,
-                        raft::OpenLog(LogOptionsOf(options)));
+                        raft::OpenLog(request::LogOptionsOf(options)));
   // Its own vote, if it is alone: it owes nobody the silence of a follower.
   const bool alone = meta.membership.voters.size() == 1;
   const raft::HardState hard_state{.term = meta.term,
@@ -86,13 +87,13 @@ Status BeginLog(const EngineOptions& options, const raft::SnapshotMeta& meta,
   return log->Write(batch);
 }
 
-Result<raft::SnapshotMeta> FillDataDir(const EngineOptions& options, const std::string& path,
-                                       uint64_t incarnation) {
+Result<raft::SnapshotMeta> FillDataDir(const request::EngineOptions& options,
+                                       const std::string& path, uint64_t incarnation) {
   raft::SnapshotMeta meta;
-  const std::string state_dir = NewStateDirName();
+  const std::string state_dir = datadir::NewStateDirName();
   {
-    KIWI_ASSIGN_OR_RETURN(const std::shared_ptr<StateStore> store,
-                          StateStore::Open(StateOptionsOf(options), state_dir));
+    KIWI_ASSIGN_OR_RETURN(const std::shared_ptr<datadir::StateStore> store,
+                          datadir::StateStore::Open(request::StateOptionsOf(options), state_dir));
     KIWI_ASSIGN_OR_RETURN(meta, StageBackup(options, *store, path));
   }
   KIWI_RETURN_IF_ERROR(SyncDirectory(options.dir));
@@ -115,7 +116,7 @@ Result<std::string> BackupPath(const std::string& folder, const std::string& nam
                     "begin with a dot. To store a backup elsewhere, run kiwi-ctl backup FILE");
 }
 
-Result<BackupInfo> WriteBackup(SnapshotKeeper& snapshots, const std::string& path) {
+Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<raft::SnapshotReader> reader,
                         snapshots.OpenSnapshot(kChunkBytes));
   std::error_code error;
@@ -137,26 +138,29 @@ Result<BackupInfo> WriteBackup(SnapshotKeeper& snapshots, const std::string& pat
   return info;
 }
 
-Status RestoreBackup(const EngineOptions& options, const std::string& path) {
+Status RestoreBackup(const request::EngineOptions& options, const std::string& path) {
   if (options.log_engine == "memory") {
     return {StatusCode::kConfig, "a restore needs a log engine on disk (raft.log-engine)"};
   }
-  const DataPlace place = PlaceOf(options);
-  KIWI_ASSIGN_OR_RETURN(const auto lock, LockDataDir(options.dir));
-  KIWI_ASSIGN_OR_RETURN(std::optional<DataLabel> label, ReadDataLabel(options.dir));
-  if (label && label->phase == DataLabel::Phase::kRestoring) {  // what an earlier try has left
-    KIWI_RETURN_IF_ERROR(RemoveData(options.dir, place.log_path));
+  const datadir::DataPlace place = request::PlaceOf(options);
+  KIWI_ASSIGN_OR_RETURN(const auto lock, datadir::LockDataDir(options.dir));
+  KIWI_ASSIGN_OR_RETURN(std::optional<datadir::DataLabel> label,
+                        datadir::ReadDataLabel(options.dir));
+  if (label &&
+      label->phase == datadir::DataLabel::Phase::kRestoring) {  // what an earlier try has left
+    KIWI_RETURN_IF_ERROR(datadir::RemoveData(options.dir, place.log_path));
   }
-  if (HoldsFiles(options.dir) || HoldsFiles(place.log_path)) {
+  if (datadir::HoldsFiles(options.dir) || datadir::HoldsFiles(place.log_path)) {
     return {StatusCode::kInvalidArgument,
             "a backup can only be restored into an empty data directory, and " + options.dir +
-                (HoldsFiles(options.dir) ? " is not empty" : " has a log in " + place.log_path)};
+                (datadir::HoldsFiles(options.dir) ? " is not empty"
+                                                  : " has a log in " + place.log_path)};
   }
-  label = NewDataLabel(place, DataLabel::Phase::kRestoring);
-  KIWI_RETURN_IF_ERROR(WriteDataLabel(options.dir, *label));
+  label = datadir::NewDataLabel(place, datadir::DataLabel::Phase::kRestoring);
+  KIWI_RETURN_IF_ERROR(datadir::WriteDataLabel(options.dir, *label));
   const Result<raft::SnapshotMeta> meta = FillDataDir(options, path, label->incarnation);
   if (!meta.ok()) {
-    if (const Status s = RemoveData(options.dir, place.log_path); !s.ok()) {
+    if (const Status s = datadir::RemoveData(options.dir, place.log_path); !s.ok()) {
       KIWI_LOG(kWarn,
                "cannot remove the files of the failed restore, the next restore removes them "
                "error=\"{}\"",
@@ -164,7 +168,7 @@ Status RestoreBackup(const EngineOptions& options, const std::string& path) {
     }
     return meta.status().WithContext("cannot restore");
   }
-  KIWI_RETURN_IF_ERROR(CompleteDataLabel(place, &*label));
+  KIWI_RETURN_IF_ERROR(datadir::CompleteDataLabel(place, &*label));
   KIWI_LOG(kInfo, "backup restored path={} index={} term={}", path, meta->index, meta->term);
   return {};
 }

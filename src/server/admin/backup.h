@@ -24,11 +24,11 @@ Result<std::string> BackupPath(const std::string& folder, const std::string& nam
 
 // Writes the last durable checkpoint into a new file; durable at return. Nothing is left under the
 // path unless it is whole. kInvalidArgument: there is a file already.
-Result<BackupInfo> WriteBackup(SnapshotKeeper& snapshots, const std::string& path);
+Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path);
 
 // Makes a data directory of a backup, to be opened as a cluster of one node with a log that begins
 // behind it. kInvalidArgument: the directory is not empty; damage and files cut short are refused,
 // and leave it empty.
-Status RestoreBackup(const EngineOptions& options, const std::string& path);
+Status RestoreBackup(const request::EngineOptions& options, const std::string& path);
 
 }  // namespace kiwi::server

@@ -22,7 +22,7 @@ class BackupFetches {
   static constexpr int64_t kIdleMs = 60'000;
 
   // Both outlive it.
-  BackupFetches(Engine* engine, Clock* clock) : engine_(engine), clock_(clock) {}
+  BackupFetches(request::Engine* engine, Clock* clock) : engine_(engine), clock_(clock) {}
 
   // The piece at this position of the client's backup. 0 begins one, which holds at least what was
   // acknowledged before the call; an empty piece ends it. kInvalidArgument: the client fetches none, or
@@ -43,7 +43,7 @@ class BackupFetches {
   Status Begin(uint64_t client_id) KIWI_EXCLUDES(mu_);
   Result<std::unique_ptr<raft::SnapshotReader>> Open();
 
-  Engine* const engine_;
+  request::Engine* const engine_;
   Clock* const clock_;
   Mutex mu_;
   std::map<uint64_t, Fetch> fetches_ KIWI_GUARDED_BY(mu_);  // by client

@@ -7,7 +7,7 @@
 namespace kiwi::server {
 
 Status DebugHooks::Reload() {
-  if (Executor::HoldsShards()) {
+  if (request::Executor::HoldsStripes()) {
     return {StatusCode::kInvalidArgument, "not allowed inside MULTI"};
   }
   constexpr int kTries = 100;  // others write meanwhile
@@ -30,21 +30,21 @@ void DebugHooks::SleepUs(int64_t us) {
   }
 }
 
-void DebugHooks::HoldShards(keyspace::ShardSet shards, int64_t us) {
+void DebugHooks::HoldStripes(keyspace::StripeSet stripes, int64_t us) {
   constexpr int64_t kPieceUs = 1000;
   const int64_t end_ns = server_.clock().MonotonicNs() + us * 1000;
-  view_.ReadKeyspace(0, shards, [&](keyspace::Db&) {
-    const uint64_t releases = shard_releases_.load();
-    shard_holders_.fetch_add(1);
-    while (shard_releases_.load() == releases && server_.clock().MonotonicNs() < end_ns &&
+  view_.ReadKeyspace(0, stripes, [&](keyspace::Db&) {
+    const uint64_t releases = stripe_releases_.load();
+    stripe_holders_.fetch_add(1);
+    while (stripe_releases_.load() == releases && server_.clock().MonotonicNs() < end_ns &&
            !server_.draining()) {
       SleepUs(kPieceUs);
     }
-    shard_holders_.fetch_sub(1);
+    stripe_holders_.fetch_sub(1);
   });
 }
 
-void DebugHooks::BeforeRest() {
+void DebugHooks::BeforeDeferredReply() {
   if (!reads_pause_.load(std::memory_order_relaxed)) return;
   constexpr int64_t kPieceUs = 1000;
   paused_reads_.fetch_add(1);

@@ -18,10 +18,10 @@ class DebugHooks final : public commands::DebugView {
   void PauseCron(bool on) override { server_.PauseCron(on); }
   Status Reload() override;
   void SleepUs(int64_t us) override;
-  void HoldShards(keyspace::ShardSet shards, int64_t us) override;
-  int ShardHolders() const override { return shard_holders_.load(); }
-  void ReleaseShards() override { shard_releases_.fetch_add(1); }
-  void BeforeRest() override;
+  void HoldStripes(keyspace::StripeSet stripes, int64_t us) override;
+  int StripeHolders() const override { return stripe_holders_.load(); }
+  void ReleaseStripes() override { stripe_releases_.fetch_add(1); }
+  void BeforeDeferredReply() override;
   void PauseReads(bool on) override { reads_pause_.store(on); }
   int PausedReads() const override { return paused_reads_.load(); }
 
@@ -30,8 +30,8 @@ class DebugHooks final : public commands::DebugView {
   commands::ServerView& view_;
   std::atomic<bool> reads_pause_{false};
   std::atomic<int> paused_reads_{0};
-  std::atomic<int> shard_holders_{0};
-  std::atomic<uint64_t> shard_releases_{0};
+  std::atomic<int> stripe_holders_{0};
+  std::atomic<uint64_t> stripe_releases_{0};
 };
 
 }  // namespace kiwi::server

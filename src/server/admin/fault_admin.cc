@@ -42,7 +42,7 @@ std::string DescribeFault(uint64_t id, const commands::FaultOrder& order) {
                      name(order.from), name(order.to), order.probability, order.amount, id);
 }
 
-Status NeedsFileLayer(std::string_view fault) {
+Status NeedsFaultInjectionFs(std::string_view fault) {
   return {StatusCode::kUnavailable,
           std::string(fault) +
               " needs fault.file-layer auto or yes in the configuration, and a restart"};
@@ -59,7 +59,7 @@ FaultAdmin::FaultAdmin(Clock* clock, FaultOptions options)
     : options_(std::move(options)),
       clock_(clock),
       links_(EntropySeed(), clock),
-      file_layer_(options_.file_layer ? std::make_unique<storage::FileLayer>() : nullptr) {}
+      fault_fs_(options_.fault_fs ? std::make_unique<storage::FaultInjectionFs>() : nullptr) {}
 
 int64_t FaultAdmin::DefaultAmount(std::string_view kind) const {
   const auto it = options_.amounts.find(std::string(kind));
@@ -132,8 +132,8 @@ Status FaultAdmin::SetNodeFault(const commands::FaultOrder& order, bool on) {
     clock_.SetDriftPercent(static_cast<int>(amount));
     return {};
   }
-  if (file_layer_ == nullptr) return NeedsFileLayer(order.kind);
-  storage::FileFaults& disk = file_layer_->faults();
+  if (fault_fs_ == nullptr) return NeedsFaultInjectionFs(order.kind);
+  storage::FileFaults& disk = fault_fs_->faults();
   if (order.kind == "fsync-error") {
     disk.FailAllSyncs(on);
   } else if (order.kind == "slow-disk") {
@@ -151,8 +151,8 @@ Status FaultAdmin::SetNodeFault(const commands::FaultOrder& order, bool on) {
 }
 
 Status FaultAdmin::SetDisk(std::string_view fault, std::string_view value) {
-  if (file_layer_ == nullptr) return NeedsFileLayer(fault);
-  KIWI_RETURN_IF_ERROR(file_layer_->faults().Set(fault, value));
+  if (fault_fs_ == nullptr) return NeedsFaultInjectionFs(fault);
+  KIWI_RETURN_IF_ERROR(fault_fs_->faults().Set(fault, value));
   KIWI_LOG(kWarn, "fault injected node={} kind=disk fault=\"{}\" value=\"{}\"", options_.node,
            fault, value);
   return {};
@@ -199,7 +199,7 @@ size_t FaultAdmin::ClearAll() {
   const size_t count = active_.size();
   for (const Entry& entry : active_) End(entry);
   active_.clear();
-  if (file_layer_ != nullptr) file_layer_->faults().Clear();
+  if (fault_fs_ != nullptr) fault_fs_->faults().Clear();
   return count;
 }
 

@@ -17,7 +17,7 @@ namespace kiwi::server {
 
 struct FaultOptions {
   uint64_t node = 0;         // this one
-  bool file_layer = true;    // a layer that can fail is to be put under the backends
+  bool fault_fs = true;      // a layer that can fail is to be put under the backends
   double probability = 1.0;  // of a fault of links that names none
   std::map<std::string, int64_t> amounts = {};  // by kind, likewise
 };
@@ -28,7 +28,7 @@ class FaultAdmin final : public commands::FaultView {
 
   Clock& clock() { return clock_; }
   fault::LinkFaults& links() { return links_; }
-  storage::FileLayer* file_layer() { return file_layer_.get(); }  // may be null
+  storage::FaultInjectionFs* fault_fs() { return fault_fs_.get(); }  // may be null
 
   int64_t DefaultAmount(std::string_view kind) const override;
   double DefaultProbability() const override { return options_.probability; }
@@ -57,7 +57,7 @@ class FaultAdmin final : public commands::FaultView {
   const FaultOptions options_;
   fault::SkewedClock clock_;
   fault::LinkFaults links_;
-  const std::unique_ptr<storage::FileLayer> file_layer_;
+  const std::unique_ptr<storage::FaultInjectionFs> fault_fs_;
   mutable Mutex mu_;
   std::vector<Entry> active_ KIWI_GUARDED_BY(mu_);
 };

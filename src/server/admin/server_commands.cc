@@ -2,15 +2,15 @@
 
 #include "base/random_id.h"
 #include "request/execute/internal_write.h"
-#include "server/stats/allocator.h"
 #include "server/admin/backup.h"
+#include "server/stats/allocator.h"
 
 namespace kiwi::server {
 namespace {
 
-// Refuses to wait while this thread holds shard locks: the other thread may need them.
+// Refuses to wait while this thread holds stripe locks: the other thread may need them.
 Status MayWait() {
-  if (!Executor::HoldsShards()) return {};
+  if (!request::Executor::HoldsStripes()) return {};
   return {StatusCode::kAborted, "not allowed inside a transaction"};
 }
 
@@ -31,7 +31,7 @@ ServerCommands::ServerCommands(
 
 std::optional<commands::ConfigSetError> ServerCommands::ConfigSet(
     commands::NameValueViews options) {
-  auto error = config_->Set(options, Executor::ThreadMayBlock());
+  auto error = config_->Set(options, request::Executor::ThreadMayBlock());
   if (!error) return std::nullopt;
   return commands::ConfigSetError{.unknown = error->unknown,
                                   .name = std::move(error->name),
@@ -50,7 +50,7 @@ std::string ServerCommands::AllocatorReport() { return ReadAllocatorReport(); }
 void ServerCommands::PurgeAllocator() { ReleaseFreeMemory(); }
 
 commands::ClusterState ServerCommands::DescribeCluster() {
-  Cluster* const cluster = server_->cluster();
+  membership::Cluster* const cluster = server_->cluster();
   commands::ClusterState state =
       server_->roster().Describe(cluster != nullptr ? &cluster->transport() : nullptr);
   state.ok = state.ok && server_->client_gate().open();
@@ -69,7 +69,7 @@ size_t ServerCommands::KillClients(const commands::ClientFilter& filter, uint64_
 
 bool ServerCommands::UnblockClient(uint64_t id, bool by_error) {
   if (!server_->registry().Unblock(id, by_error)) return false;
-  server_->blocked_clients().End(id, WaitEnd::kUnblocked);
+  server_->blocked_clients().End(id, request::WaitEnd::kUnblocked);
   return true;
 }
 
@@ -100,12 +100,12 @@ Status ServerCommands::Checkpoint(bool wait) {
   if (node.GetStatus().checkpoint_running) {
     return {StatusCode::kBusy, "a checkpoint is being written"};
   }
-  node.RequestCheckpoint(Executor::ThreadMayBlock());
+  node.RequestCheckpoint(request::Executor::ThreadMayBlock());
   return {};
 }
 
 Result<commands::BackupReport> ServerCommands::Backup(std::string_view name) {
-  Engine& engine = server_->engine();
+  request::Engine& engine = server_->engine();
   KIWI_ASSIGN_OR_RETURN(const std::string target,
                         BackupPath(server_->options().backup_dir, std::string(name)));
   KIWI_RETURN_IF_ERROR(engine.node().WaitCheckpoint());
@@ -124,23 +124,23 @@ Status ServerCommands::RequestShutdown(const commands::ShutdownRequest& request)
   return {};
 }
 
-void ServerCommands::ReadKeyspace(int db_index, keyspace::ShardSet shards,
+void ServerCommands::ReadKeyspace(int db_index, keyspace::StripeSet stripes,
                                   FunctionRef<void(keyspace::Db&)> read) {
   keyspace::Keyspace& keyspace = server_->engine().keyspace();
   // Nothing is proposed on its behalf: what expires, it sees as the replicated clock has it.
   keyspace::DueKeys due(&server_->engine().node().running_clock());
   const auto read_now = [&] {
-    keyspace::Db db(keyspace, db_index, server_->executor().ReadMoment(&due));
+    keyspace::Db db(keyspace, db_index, server_->executor().ReadAccess(&due));
     read(db);
   };
-  if (Executor::HoldsShards()) return read_now();
-  const keyspace::ShardLock lock(keyspace, shards, keyspace::LockMode::kShared);
+  if (request::Executor::HoldsStripes()) return read_now();
+  const keyspace::StripeLock lock(keyspace, stripes, keyspace::LockMode::kShared);
   read_now();
 }
 
 std::string ServerCommands::ExecuteWrite(int db, std::span<const std::string_view> args) {
-  if (Executor::HoldsShards()) return {};
-  return ExecuteInternalWrite(server_->engine().node(), db, {args.begin(), args.end()});
+  if (request::Executor::HoldsStripes()) return {};
+  return request::ExecuteInternalWrite(server_->engine().node(), db, {args.begin(), args.end()});
 }
 
 }  // namespace kiwi::server

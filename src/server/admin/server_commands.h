@@ -24,17 +24,17 @@ class ServerCommands final : public commands::ServerView {
                  std::function<void(const commands::ShutdownRequest&)> request_shutdown,
                  std::function<void()> request_restart, commands::FaultView* faults);
 
-  GroupAdmin& group_admin() { return group_; }
+  membership::MembershipAdmin& group_admin() { return group_; }
 
   Clock& clock() override { return *clock_; }
   int64_t UnixUs() override { return server_->engine().node().running_clock().UnixUs(); }
-  commands::AclUsers& users() override { return server_->users(); }
+  acl::AclUsers& users() override { return server_->users(); }
   Status LoadUsers() override { return LoadAclFile(config_->Get<"aclfile">(), *server_); }
   Status SaveUsers() override { return SaveAclFile(config_->Get<"aclfile">(), *server_); }
   std::vector<commands::NameValue> ConfigList() const override { return config_->List(); }
   std::optional<commands::ConfigSetError> ConfigSet(commands::NameValueViews options) override;
   Status ConfigRewrite() override;
-  void CollectInfo(uint32_t needs, commands::InfoFigures* figures) override;
+  void CollectInfo(uint32_t needs, commands::InfoStats* stats) override;
   bool cluster_enabled() const override { return server_->options().cluster_enabled; }
   commands::ClusterState DescribeCluster() override;
   uint64_t AppliedIndex() override { return server_->engine().node().applied_index(); }
@@ -74,28 +74,28 @@ class ServerCommands final : public commands::ServerView {
   }
   Status RequestShutdown(const commands::ShutdownRequest& request) override;
   bool AbortShutdown() override { return false; }  // a shutdown is not held up, so none waits
-  void ReadKeyspace(int db, keyspace::ShardSet shards,
+  void ReadKeyspace(int db, keyspace::StripeSet stripes,
                     FunctionRef<void(keyspace::Db&)> read) override;
   std::string ExecuteWrite(int db, std::span<const std::string_view> args) override;
-  commands::GroupView* group() override { return &group_; }
+  commands::MembershipView* group() override { return &group_; }
   commands::FaultView* faults() override { return faults_; }
   commands::DebugView& debug() override { return debug_; }
 
  private:
   std::atomic<uint64_t> frees_before_{0};  // CONFIG RESETSTAT
-  void CollectBasics(commands::InfoFigures* figures);
-  void CollectMemory(commands::MemoryFigures* memory);
-  void CollectDatabases(commands::InfoFigures* figures);
-  void CollectRuntime(commands::InfoFigures* figures);
-  void CollectBackpressure(commands::InfoFigures* figures);
-  void CollectBreaker(commands::InfoFigures* figures);
-  void CollectRaft(commands::InfoFigures* figures);
+  void CollectBasics(commands::InfoStats* stats);
+  void CollectMemory(commands::MemoryStats* memory);
+  void CollectDatabases(commands::InfoStats* stats);
+  void CollectRuntime(commands::InfoStats* stats);
+  void CollectBackpressure(commands::InfoStats* stats);
+  void CollectBreaker(commands::InfoStats* stats);
+  void CollectRaft(commands::InfoStats* stats);
 
   Server* const server_;
   config::Config* const config_;
   Clock* const clock_;
   const std::function<void(const commands::ShutdownRequest&)> request_shutdown_;
-  GroupAdmin group_;
+  membership::MembershipAdmin group_;
   DebugHooks debug_;
   commands::FaultView* const faults_;
   const std::string run_id_;

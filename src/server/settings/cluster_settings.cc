@@ -7,8 +7,8 @@
 #include <vector>
 
 #include "base/log.h"
-#include "commands/core/feature_level.h"
 #include "commands/admin/settings.h"
+#include "commands/core/feature_level.h"
 #include "request/execute/executor.h"
 #include "request/execute/internal_write.h"
 
@@ -18,7 +18,7 @@ namespace {
 using keyspace::KeyspaceOptions;
 using keyspace::Setting;
 
-KeyspaceOptions InForce(Engine& engine) {
+KeyspaceOptions InForce(request::Engine& engine) {
   KeyspaceOptions options;
   for (const Setting& setting : keyspace::kSettings) {
     options.*setting.value = engine.keyspace().Get(setting.value);
@@ -54,11 +54,11 @@ bool IsAlone(const raft::NodeStatus& status) {
          status.membership.learners.empty();
 }
 
-Status ChangeSettings(Engine& engine, const KeyspaceOptions& wanted) {
+Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted) {
   const std::vector<std::string> args =
       commands::MakeConfigCommand(commands::kConfigCommand, InForce(engine), wanted);
   if (args.size() == 1) return {};
-  const std::string reply = ExecuteInternalWrite(engine.node(), 0, args);
+  const std::string reply = request::ExecuteInternalWrite(engine.node(), 0, args);
   if (!reply.starts_with('-')) return {};
   std::string error = reply.substr(1, reply.find('\r') - 1);
   if (error.starts_with("ERR ")) error.erase(0, 4);
@@ -101,7 +101,7 @@ void ClusterSettings::Maintain() {
 
 void ClusterSettings::ProposeFirst() {
   step_ = Step::kWait;
-  InternalWrite::Propose(
+  request::InternalWrite::Propose(
       engine_.node(), runtime::Priority::kHigh, 0,
       commands::MakeConfigCommand(commands::kFirstConfigCommand, InForce(engine_), configured_),
       [this](const std::string& reply) {
@@ -111,7 +111,7 @@ void ClusterSettings::ProposeFirst() {
         }
         step_ = Step::kAsk;
       });
-  engine_.node().Kick(Executor::ThreadMayBlock());
+  engine_.node().Kick(request::Executor::ThreadMayBlock());
 }
 
 void ClusterSettings::TellDifferences() {

@@ -16,7 +16,7 @@ namespace kiwi::server {
 class ClusterSettings final : private raft::ReadWaiter {
  public:
   // The engine outlives it. configured: as the file and the command line say.
-  ClusterSettings(Engine* engine, const keyspace::KeyspaceOptions& configured)
+  ClusterSettings(request::Engine* engine, const keyspace::KeyspaceOptions& configured)
       : engine_(*engine), configured_(configured) {}
 
   // Once the node has started, before clients are served. May wait.
@@ -34,7 +34,7 @@ class ClusterSettings final : private raft::ReadWaiter {
   void ProposeFirst();
   void TellDifferences();
 
-  Engine& engine_;
+  request::Engine& engine_;
   const keyspace::KeyspaceOptions configured_;
   std::atomic<Step> step_{Step::kAsk};
 };
@@ -43,7 +43,7 @@ class ClusterSettings final : private raft::ReadWaiter {
 bool IsAlone(const raft::NodeStatus& status);
 
 // Changes settings through the log and waits for it: all of them, or none with an error. Not on a net
-// loop, nor while shard locks are held.
-Status ChangeSettings(Engine& engine, const keyspace::KeyspaceOptions& wanted);
+// loop, nor while stripe locks are held.
+Status ChangeSettings(request::Engine& engine, const keyspace::KeyspaceOptions& wanted);
 
 }  // namespace kiwi::server

@@ -9,36 +9,36 @@
 
 namespace kiwi::server {
 
-using commands::AclUserRef;
+using acl::AclUserRef;
 
-Status ChangeUsers(Engine& engine, const std::vector<std::string>& write) {
-  const std::string reply = ExecuteInternalWrite(engine.node(), 0, write);
+Status ChangeUsers(request::Engine& engine, const std::vector<std::string>& write) {
+  const std::string reply = request::ExecuteInternalWrite(engine.node(), 0, write);
   if (!reply.starts_with('-')) return {};
   std::string error = reply.substr(1, reply.find('\r') - 1);
   if (error.starts_with("ERR ")) error.erase(0, 4);
   return {StatusCode::kUnavailable, std::move(error)};
 }
 
-void ClusterUsers::Configure(commands::AclUserTable configured, Unfit unfit) {
+void ClusterUsers::Configure(acl::AclUserTable configured, FatalErrorHandler fatal_error) {
   configured_ = std::move(configured);
-  unfit_ = std::move(unfit);
+  fatal_error_ = std::move(fatal_error);
 }
 
 bool ClusterUsers::DemandsPassword() const {
-  const auto it = configured_.find(commands::kDefaultUser);
+  const auto it = configured_.find(acl::kDefaultUser);
   return it != configured_.end() && !(it->second.on && it->second.nopass);
 }
 
 Status ClusterUsers::ApplyFileIfAlone() {
   if (!IsAlone(engine_.node().GetStatus())) {
     // Until it is known whether the cluster has one.
-    if (DemandsPassword()) users_.HoldDefault(configured_.find(commands::kDefaultUser)->second);
+    if (DemandsPassword()) users_.HoldDefault(configured_.find(acl::kDefaultUser)->second);
     return {};
   }
   step_ = Step::kDone;
-  if (commands::FileUsersInForce(engine_.keyspace().records(), configured_)) return {};
+  if (acl::FileUsersInForce(engine_.keyspace().records(), configured_)) return {};
   const Status changed =
-      ChangeUsers(engine_, commands::MakeUsersCommand(commands::kFileUsersCommand, configured_));
+      ChangeUsers(engine_, acl::MakeUsersCommand(acl::kFileUsersCommand, configured_));
   if (changed.ok()) return {};
   if (DemandsPassword() && users_.RecordsAreOpen()) {
     return changed.WithContext("cannot store the password that the configuration sets");
@@ -62,12 +62,12 @@ void ClusterUsers::Maintain() {
 void ClusterUsers::Compare() {
   bool settled = false;
   {
-    keyspace::ShardSet one;
+    keyspace::StripeSet one;
     one.AddSlot(0);
-    const keyspace::ShardLock lock(engine_.keyspace(), one, keyspace::LockMode::kShared,
-                                   MayBlock::kNo);
+    const keyspace::StripeLock lock(engine_.keyspace(), one, keyspace::LockMode::kShared,
+                                    MayBlock::kNo);
     if (!lock.held()) return;  // the next round looks again
-    settled = commands::UsersAreSettled(engine_.keyspace().records());
+    settled = acl::UsersAreSettled(engine_.keyspace().records());
   }
   if (!settled) {
     // Else the leader is about to settle them.
@@ -76,7 +76,7 @@ void ClusterUsers::Compare() {
   }
   step_ = Step::kDone;
   if (DemandsPassword() && users_.RecordsAreOpen()) {
-    return unfit_(
+    return fatal_error_(
         {StatusCode::kConfig,
          "the configuration of this node sets a password, but its cluster has none. Set it "
          "there first (CONFIG SET requirepass on any node), or remove it here"});
@@ -94,9 +94,9 @@ void ClusterUsers::Compare() {
 
 void ClusterUsers::ProposeFirst() {
   step_ = Step::kWait;
-  InternalWrite::Propose(
+  request::InternalWrite::Propose(
       engine_.node(), runtime::Priority::kHigh, 0,
-      commands::MakeUsersCommand(commands::kFirstUsersCommand, configured_),
+      acl::MakeUsersCommand(acl::kFirstUsersCommand, configured_),
       [this](const std::string& reply) {
         if (reply.starts_with('-')) {
           KIWI_LOG(kWarn, "cannot store the users of the new cluster, trying again error=\"{}\"",
@@ -104,7 +104,7 @@ void ClusterUsers::ProposeFirst() {
         }
         step_ = Step::kAsk;
       });
-  engine_.node().Kick(Executor::ThreadMayBlock());
+  engine_.node().Kick(request::Executor::ThreadMayBlock());
 }
 
 }  // namespace kiwi::server

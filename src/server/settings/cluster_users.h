@@ -7,9 +7,9 @@
 #include <atomic>
 #include <functional>
 
-#include "base/status.h"
 #include "acl/users.h"
 #include "acl/writes.h"
+#include "base/status.h"
 #include "raft/node/read_queue.h"
 #include "request/apply/engine.h"
 
@@ -18,12 +18,12 @@ namespace kiwi::server {
 class ClusterUsers final : private raft::ReadWaiter {
  public:
   // Both outlive it.
-  ClusterUsers(Engine* engine, commands::AclUsers* users) : engine_(*engine), users_(*users) {}
+  ClusterUsers(request::Engine* engine, acl::AclUsers* users) : engine_(*engine), users_(*users) {}
 
   // configured: the users that the configuration names. unfit: called at most once, by Maintain, if this
   // node must not serve its cluster. Before the node starts.
-  using Unfit = std::function<void(Status why)>;
-  void Configure(commands::AclUserTable configured, Unfit unfit);
+  using FatalErrorHandler = std::function<void(Status why)>;
+  void Configure(acl::AclUserTable configured, FatalErrorHandler fatal_error);
 
   // Once the node has started, before clients are served. May wait.
   Status ApplyFileIfAlone();
@@ -39,15 +39,15 @@ class ClusterUsers final : private raft::ReadWaiter {
   void ProposeFirst();
   void Compare();
 
-  Engine& engine_;
-  commands::AclUsers& users_;
-  commands::AclUserTable configured_;
-  Unfit unfit_;
+  request::Engine& engine_;
+  acl::AclUsers& users_;
+  acl::AclUserTable configured_;
+  FatalErrorHandler fatal_error_;
   std::atomic<Step> step_{Step::kAsk};
 };
 
 // Changes users by one of the writes of acl/writes.h and waits for it. Not on a net loop, nor while
-// shard locks are held.
-Status ChangeUsers(Engine& engine, const std::vector<std::string>& write);
+// stripe locks are held.
+Status ChangeUsers(request::Engine& engine, const std::vector<std::string>& write);
 
 }  // namespace kiwi::server

@@ -11,8 +11,8 @@
 
 #include "base/numbers.h"
 #include "script/watch.h"
-#include "server/settings/cluster_settings.h"
 #include "server/descriptors.h"
+#include "server/settings/cluster_settings.h"
 #include "server/settings/settings_cluster.h"
 #include "server/settings/settings_metrics.h"
 #include "server/settings/settings_runtime.h"
@@ -39,9 +39,9 @@ LogFormat LogFormatOf(const Config& config) {
   return config.Get<"log.format">() == "json" ? LogFormat::kJson : LogFormat::kText;
 }
 
-DebugAccess DebugAccessOf(const std::string& name) {
-  if (name == "yes") return DebugAccess::kYes;
-  return name == "local" ? DebugAccess::kLocal : DebugAccess::kNo;
+connection::DebugAccess DebugAccessOf(const std::string& name) {
+  if (name == "yes") return connection::DebugAccess::kYes;
+  return name == "local" ? connection::DebugAccess::kLocal : connection::DebugAccess::kNo;
 }
 
 raft::NodeOptions MakeNodeOptions(const Config& config) {
@@ -75,7 +75,7 @@ constexpr bool SettingsAreOptions() {
   for (const keyspace::Setting& setting : keyspace::kSettings) {
     const size_t option = config::IndexOf(setting.name);
     if (option == config::kOptionCount) return false;
-    const config::OptionRow& row = config::kOptions[option];
+    const config::OptionSpec& row = config::kOptions[option];
     const bool in_numbers = row.type != config::OptionType::kEnum;
     if (!row.Has(config::kMutable)) return false;
     if (in_numbers && (row.min != setting.min || row.max != setting.max)) return false;
@@ -96,8 +96,8 @@ keyspace::KeyspaceOptions SettingsOf(const Config& config) {
   return options;
 }
 
-EngineOptions MakeEngineOptions(const Config& config) {
-  EngineOptions engine;
+request::EngineOptions MakeEngineOptions(const Config& config) {
+  request::EngineOptions engine;
   engine.dir = config.Get<"dir">();
   engine.log_dir = config.Get<"raft.log-dir">();
   engine.log_engine = config.Get<"raft.log-engine">();
@@ -132,7 +132,7 @@ std::string BackupFolder(const Config& config) {
   return folder.empty() ? config.Get<"dir">() + "/backups" : folder;
 }
 
-OutputLimit LimitOf(const config::OutputLimit& limit) {
+connection::OutputLimit LimitOf(const config::OutputLimit& limit) {
   return {.hard_bytes = limit.hard_bytes,
           .soft_bytes = limit.soft_bytes,
           .soft_seconds = limit.soft_seconds};
@@ -162,7 +162,7 @@ void BindClusterSettings(Config* config, Server* server) {
   });
   for (const keyspace::Setting& setting : keyspace::kSettings) {
     config->OnChange(setting.name, [server](const Config& changed) {
-      if (Executor::HoldsShards()) {
+      if (request::Executor::HoldsStripes()) {
         return Status(StatusCode::kInvalidArgument,
                       "this setting cannot be changed inside a transaction");
       }
@@ -203,7 +203,7 @@ ServerOptions MakeServerOptions(const Config& config) {
   options.loop.read_chunk_bytes = static_cast<size_t>(config.Get<"network.read-chunk-bytes">());
   options.channel = MakeChannelOptions(config);
   options.breaker = MakeBreakerSettings(config);
-  options.elastic = MakeElasticOptions(config);
+  options.autoscaler = MakeAutoscalerOptions(config);
   options.metrics = MakeMetricsOptions(config);
   options.debug_access = DebugAccessOf(config.Get<"enable-debug-command">());
   return options;
@@ -217,7 +217,7 @@ LogOptions MakeLogOptions(const Config& config) {
 
 FaultOptions MakeFaultOptions(const Config& config, raft::NodeId node) {
   return {.node = node,
-          .file_layer = config.Get<"fault.file-layer">() != "no",
+          .fault_fs = config.Get<"fault.file-layer">() != "no",
           .probability = static_cast<double>(config.Get<"fault.probability-percent">()) / 100,
           .amounts = {{"delay", config.Get<"fault.delay-ms">()},
                       {"reorder", config.Get<"fault.reorder-ms">()},
@@ -291,15 +291,16 @@ void BindSettings(Config* config, Server* server) {
         static_cast<size_t>(c.Get<"network.reply-backlog-bytes">()));
   });
   bind({"network.read-only"}, [server](const Config& c) {
-    server->executor().RefuseWrites(Executor::kReadOnly, c.Get<"network.read-only">());
+    server->executor().RefuseWrites(request::Executor::kReadOnly, c.Get<"network.read-only">());
   });
   bind({"min-replicas-to-write"},
        [server](const Config& c) { server->SetMinReplicas(c.Get<"min-replicas-to-write">()); });
   bind({"runtime.storage-reserve"}, [server](const Config& c) {
     server->workers().SetReserve(c.Get<"runtime.storage-reserve">());
   });
-  bind({"runtime.helping"},
-       [server](const Config& c) { server->dispatcher().SetHelping(c.Get<"runtime.helping">()); });
+  bind({"runtime.inline-execution"}, [server](const Config& c) {
+    server->dispatcher().SetInlineExecution(c.Get<"runtime.inline-execution">());
+  });
   bind({"loglevel", "log.levels"}, [](const Config& c) { SetLogLevels(LogLevelsOf(c)); });
   bind({"log.format"}, [](const Config& c) { SetLogFormat(LogFormatOf(c)); });
   bind({"slowlog-max-len"}, [server](const Config& c) {

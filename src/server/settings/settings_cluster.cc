@@ -57,11 +57,11 @@ raft::Member Self(const Config& config, const std::vector<PeerAddress>& members)
       .feature_level = commands::SupportedFeatureLevel()};
 }
 
-Bootstrap BootstrapOf(const Config& config, std::vector<PeerAddress> members,
-                      const raft::Member& self) {
+request::InitialCluster InitialClusterOf(const Config& config, std::vector<PeerAddress> members,
+                                         const raft::Member& self) {
   std::sort(members.begin(), members.end(),
             [](const PeerAddress& a, const PeerAddress& b) { return a.id < b.id; });
-  Bootstrap bootstrap;
+  request::InitialCluster bootstrap;
   raft::Membership& membership = bootstrap.membership;
   if (members.empty() && !config.Get<"raft.join">().empty()) {
     membership = {};  // it leads nobody, and belongs to no cluster yet
@@ -116,7 +116,8 @@ Result<std::vector<std::string>> SecretsOf(const Config& config) {
 Status SetUpCluster(const Config& config, ServerOptions* options) {
   KIWI_ASSIGN_OR_RETURN(const std::vector<PeerAddress> members, MembersOf(config));
   raft::Member self = Self(config, members);
-  KIWI_ASSIGN_OR_RETURN(const std::optional<Identity> joined, ReadIdentity(options->engine.dir));
+  KIWI_ASSIGN_OR_RETURN(const std::optional<datadir::Identity> joined,
+                        datadir::ReadIdentity(options->engine.dir));
   if (joined) {
     if (joined->node_id != self.id) {
       KIWI_LOG(kInfo,
@@ -137,14 +138,14 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
     known.last_id = joined->membership.last_id;
     known.members = joined->membership.members;
   } else {
-    options->engine.bootstrap = BootstrapOf(config, members, self);
+    options->engine.bootstrap = InitialClusterOf(config, members, self);
     // Their files may differ, and they must begin alike.
     if (members.size() > 1) options->engine.keyspace = {.settled = false};
   }
   options->client_address = {.host = self.client_host, .port = self.client_port};
   options->cluster_enabled = config.Get<"cluster-enabled">();
   if (self.raft_port == 0) return {};
-  ClusterOptions cluster;
+  membership::ClusterOptions cluster;
   if (joined) cluster.joined = joined->membership;
   cluster.self = self;
   cluster.transport.self = self.id;
@@ -153,19 +154,21 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
   cluster.transport.port = static_cast<int>(config.Get<"raft.port">());
   cluster.voters_max = static_cast<size_t>(config.Get<"raft.replication-factor">());
   cluster.accept_invitations = config.Get<"raft.accept-invitations">();
-  cluster.mover.self = self.id;
-  cluster.mover.bytes_per_second =
+  cluster.transfer.self = self.id;
+  cluster.transfer.bytes_per_second =
       static_cast<uint64_t>(config.Get<"raft.snapshot-bytes-per-second">());
   cluster.addresses = members;
   options->cluster = std::move(cluster);
   return {};
 }
 
-Result<std::vector<commands::HostPort>> FindContacts(const Config& config, Engine& engine) {
+Result<std::vector<commands::HostPort>> FindContacts(const Config& config,
+                                                     request::Engine& engine) {
   const std::string option = config.Get<"raft.join">();
   if (option.empty()) return std::vector<commands::HostPort>();
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState log, engine.log().GetInitialState());
-  KIWI_ASSIGN_OR_RETURN(const std::optional<Identity> joined, ReadIdentity(engine.dir()));
+  KIWI_ASSIGN_OR_RETURN(const std::optional<datadir::Identity> joined,
+                        datadir::ReadIdentity(engine.dir()));
   const raft::Membership& members = log.membership;
   const bool alone =
       members.voters == std::vector<raft::NodeId>{engine.node().id()} && members.learners.empty();
@@ -173,7 +176,7 @@ Result<std::vector<commands::HostPort>> FindContacts(const Config& config, Engin
     KIWI_LOG(kInfo, "raft.join has no effect: this node is already a member of a cluster");
     return std::vector<commands::HostPort>();
   }
-  if (const Status unused = CheckOnlyOwnStart(engine.log()); !unused.ok()) {
+  if (const Status unused = membership::CheckOnlyOwnStart(engine.log()); !unused.ok()) {
     return Status(StatusCode::kConfig,
                   config.Where("raft.join") + ": " + std::string(unused.message()) +
                       ", as a cluster of its own in " + engine.dir() +
@@ -201,14 +204,14 @@ void BindCluster(Config* config, Server* server) {
   (void)consistency(*config);
   config->OnChange({"raft.read-consistency", "raft.read-max-staleness-ms"}, consistency);
   config->OnChange({"raft.accept-invitations"}, [server](const Config& c) {
-    if (Cluster* cluster = server->cluster(); cluster != nullptr) {
+    if (membership::Cluster* cluster = server->cluster(); cluster != nullptr) {
       cluster->SetAcceptInvitations(c.Get<"raft.accept-invitations">());
     }
     return Status::Ok();
   });
   config->OnChange({"raft.snapshot-bytes-per-second"}, [server](const Config& c) {
-    if (Cluster* cluster = server->cluster(); cluster != nullptr) {
-      cluster->mover().SetRate(static_cast<uint64_t>(c.Get<"raft.snapshot-bytes-per-second">()));
+    if (membership::Cluster* cluster = server->cluster(); cluster != nullptr) {
+      cluster->transfer().SetRate(static_cast<uint64_t>(c.Get<"raft.snapshot-bytes-per-second">()));
     }
     return Status::Ok();
   });

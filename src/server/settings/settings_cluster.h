@@ -16,7 +16,8 @@ namespace kiwi::server {
 Status SetUpCluster(const config::Config& config, ServerOptions* options);
 // Whom this node has to ask, as raft.join says, to be accepted by a cluster; empty: nobody. kConfig: it
 // has data of its own, which joining would remove. Before the node starts.
-Result<std::vector<commands::HostPort>> FindContacts(const config::Config& config, Engine& engine);
+Result<std::vector<commands::HostPort>> FindContacts(const config::Config& config,
+                                                     request::Engine& engine);
 // Brings changes into the running server. As BindSettings.
 void BindCluster(config::Config* config, Server* server);
 

@@ -2,8 +2,8 @@
 #pragma once
 
 #include "config/config.h"
-#include "server/stats/metrics_service.h"
 #include "server/server.h"
+#include "server/stats/metrics_service.h"
 
 namespace kiwi::server {
 

@@ -20,8 +20,8 @@ Priority PriorityOf(std::string_view name) {
 }
 
 // Pairs, as config/checks.cc has seen to. A user may be made later.
-ClientSettings::UserPriorities UserPriorities(const std::vector<std::string>& pairs) {
-  ClientSettings::UserPriorities priorities;
+connection::ClientSettings::UserPriorities UserPriorities(const std::vector<std::string>& pairs) {
+  connection::ClientSettings::UserPriorities priorities;
   for (size_t i = 0; i + 1 < pairs.size(); i += 2) {
     priorities.insert_or_assign(pairs[i], PriorityOf(pairs[i + 1]));
   }
@@ -81,8 +81,8 @@ runtime::ChannelOptions MakeChannelOptions(const Config& config) {
   return channel;
 }
 
-BreakerSettings MakeBreakerSettings(const Config& config) {
-  BreakerSettings settings;
+request::BreakerSettings MakeBreakerSettings(const Config& config) {
+  request::BreakerSettings settings;
   settings.circuit.enabled = config.Get<"runtime.breaker.enabled">();
   settings.circuit.window_ms = config.Get<"runtime.breaker.window-ms">();
   settings.circuit.min_failures =

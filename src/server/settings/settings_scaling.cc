@@ -7,8 +7,8 @@ namespace kiwi::server {
 
 using config::Config;
 
-ElasticOptions MakeElasticOptions(const Config& config) {
-  ElasticOptions options;
+AutoscalerOptions MakeAutoscalerOptions(const Config& config) {
+  AutoscalerOptions options;
   options.enabled = config.Get<"runtime.scaling.enabled">();
   runtime::ScalerOptions& scaler = options.scaler;
   scaler.interval_ms = config.Get<"runtime.scaling.interval-ms">();
@@ -41,10 +41,11 @@ ElasticOptions MakeElasticOptions(const Config& config) {
   for (runtime::PoolScalerOptions* pool : {&network, &storage}) {
     pool->grow_sustain_ms = config.Get<"runtime.scaling.grow-sustain-ms">();
     pool->shrink_sustain_ms = config.Get<"runtime.scaling.shrink-sustain-ms">();
-    pool->judge_after_ms = config.Get<"runtime.scaling.judge-after-ms">();
+    pool->evaluate_after_ms = config.Get<"runtime.scaling.evaluate-after-ms">();
     pool->min_gain = static_cast<double>(config.Get<"runtime.scaling.min-gain-percent">()) / 100;
-    pool->bar_ms = config.Get<"runtime.scaling.bar-ms">();
-    pool->bar_max_ms = std::max(pool->bar_ms, config.Get<"runtime.scaling.bar-max-ms">());
+    pool->cooldown_ms = config.Get<"runtime.scaling.cooldown-ms">();
+    pool->cooldown_max_ms =
+        std::max(pool->cooldown_ms, config.Get<"runtime.scaling.cooldown-max-ms">());
   }
   scaler.backpressure_rate_max =
       static_cast<double>(config.Get<"runtime.scaling.backpressure-rate-max">());
@@ -61,10 +62,10 @@ void BindScaling(Config* config, Server* server) {
                     "runtime.scaling.interval-ms",
                     "runtime.scaling.grow-sustain-ms",
                     "runtime.scaling.shrink-sustain-ms",
-                    "runtime.scaling.judge-after-ms",
+                    "runtime.scaling.evaluate-after-ms",
                     "runtime.scaling.min-gain-percent",
-                    "runtime.scaling.bar-ms",
-                    "runtime.scaling.bar-max-ms",
+                    "runtime.scaling.cooldown-ms",
+                    "runtime.scaling.cooldown-max-ms",
                     "runtime.scaling.network-increment",
                     "runtime.scaling.network-decrement",
                     "runtime.scaling.network-queue-high",
@@ -80,7 +81,7 @@ void BindScaling(Config* config, Server* server) {
                     "runtime.scaling.backpressure-rate-max",
                     "runtime.scaling.backpressure-pause-ms"},
                    [server](const Config& c) {
-                     server->elastic().SetOptions(MakeElasticOptions(c));
+                     server->autoscaler().SetOptions(MakeAutoscalerOptions(c));
                      return Status::Ok();
                    });
 }

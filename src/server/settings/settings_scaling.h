@@ -6,7 +6,7 @@
 
 namespace kiwi::server {
 
-ElasticOptions MakeElasticOptions(const config::Config& config);
+AutoscalerOptions MakeAutoscalerOptions(const config::Config& config);
 // Brings changes into the running server. As BindSettings.
 void BindScaling(config::Config* config, Server* server);
 

@@ -6,16 +6,16 @@
 #include <iterator>
 #include <vector>
 
-#include "base/log.h"
 #include "acl/file.h"
+#include "base/log.h"
 #include "config/rewrite.h"
 #include "server/settings/cluster_users.h"
 
 namespace kiwi::server {
 
-using commands::AclRuleContext;
-using commands::AclUserTable;
-using commands::kDefaultUser;
+using acl::AclRuleContext;
+using acl::AclUserTable;
+using acl::kDefaultUser;
 using config::Config;
 
 namespace {
@@ -40,10 +40,10 @@ std::vector<std::string> PasswordRules(const Config& config) {
   return rules;
 }
 
-commands::AclUserRules DefaultUserOf(const Config& config) {
-  commands::AclUserRules user = commands::OpenUser();
+acl::AclUserRules DefaultUserOf(const Config& config) {
+  acl::AclUserRules user = acl::OpenUser();
   for (const std::string& rule : PasswordRules(config)) {
-    (void)commands::ApplyAclRule(rule, ContextOf(config), &user);  // cannot be wrong
+    (void)acl::ApplyAclRule(rule, ContextOf(config), &user);  // cannot be wrong
   }
   return user;
 }
@@ -56,15 +56,15 @@ std::string ReadAclFile(const std::string& path, const AclRuleContext& context,
     return "Error loading ACLs, opening file '" + path + "': " + std::strerror(errno);
   }
   const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
-  return commands::ParseAclFile(text, path, context, users);
+  return acl::ParseAclFile(text, path, context, users);
 }
 
 Status ChangePassword(const Config& config, Server* server) {
-  if (Executor::HoldsShards()) {
+  if (request::Executor::HoldsStripes()) {
     return {StatusCode::kInvalidArgument, "this setting cannot be changed inside a transaction"};
   }
-  return ChangeUsers(server->engine(), commands::MakeSetUserCommand(kDefaultUser, ContextOf(config),
-                                                                    PasswordRules(config)));
+  return ChangeUsers(server->engine(), acl::MakeSetUserCommand(kDefaultUser, ContextOf(config),
+                                                               PasswordRules(config)));
 }
 
 // The `user` lines for CONFIG REWRITE. Without any users but what requirepass makes of the default one, there
@@ -72,7 +72,7 @@ Status ChangePassword(const Config& config, Server* server) {
 std::vector<std::string> UserLines(const Config& config, const Server& server) {
   if (!config.Get<"aclfile">().empty()) return {};
   std::vector<std::string> lines;
-  for (const commands::AclUserRef& user : server.users().All()) {
+  for (const acl::AclUserRef& user : server.users().All()) {
     if (user->name == kDefaultUser && user->rules == DefaultUserOf(config)) continue;
     lines.push_back(user->name + " " + user->Describe());
   }
@@ -91,7 +91,7 @@ Result<AclUserTable> ConfiguredUsers(const Config& config) {
   }
   for (const std::string& line : config.Get<"user">()) {
     const size_t before = users.size();
-    Status added = commands::AddConfiguredUser(line, context, &users);
+    Status added = acl::AddConfiguredUser(line, context, &users);
     if (added.ok() && users.size() == before) {
       added = {StatusCode::kInvalidArgument,
                "Duplicate user found. A user can only be defined once in config files"};
@@ -121,19 +121,18 @@ void BindUsers(Config* config, Server* server) {
 
 Status LoadAclFile(const std::string& path, Server& server) {
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
-  if (Executor::HoldsShards()) {
+  if (request::Executor::HoldsStripes()) {
     return {StatusCode::kAborted, "users cannot be changed inside a transaction"};
   }
   AclUserTable users;
   std::string errors = ReadAclFile(path, server.users().rule_context(), &users);
   if (!errors.empty()) return {StatusCode::kInvalidArgument, std::move(errors)};
-  return ChangeUsers(server.engine(),
-                     commands::MakeUsersCommand(commands::kReplaceUsersCommand, users));
+  return ChangeUsers(server.engine(), acl::MakeUsersCommand(acl::kReplaceUsersCommand, users));
 }
 
 Status SaveAclFile(const std::string& path, Server& server) {
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
-  const Status written = config::ReplaceFile(path, commands::FormatAclFile(server.users().All()));
+  const Status written = config::ReplaceFile(path, acl::FormatAclFile(server.users().All()));
   if (written.ok()) return {};
   KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());
   return {StatusCode::kIo,

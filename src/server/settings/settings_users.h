@@ -3,15 +3,15 @@
 
 #include <string>
 
-#include "base/status.h"
 #include "acl/writes.h"
+#include "base/status.h"
 #include "config/config.h"
 #include "server/server.h"
 
 namespace kiwi::server {
 
 // The users that the configuration names. kConfig: a definition is wrong.
-Result<commands::AclUserTable> ConfiguredUsers(const config::Config& config);
+Result<acl::AclUserTable> ConfiguredUsers(const config::Config& config);
 // Brings changes into the running server. As BindSettings.
 void BindUsers(config::Config* config, Server* server);
 

@@ -24,25 +24,25 @@ T Read(const char* name) {
 
 }  // namespace
 
-AllocatorFigures ReadAllocator() {
-  AllocatorFigures figures;
+AllocatorStats ReadAllocator() {
+  AllocatorStats stats;
   if (mallctl == nullptr) {
     const struct mallinfo2 info = mallinfo2();
-    figures.name = "libc";
-    figures.allocated = info.uordblks + info.hblkhd;
-    figures.active = figures.allocated;
-    figures.resident = info.arena + info.hblkhd;
-    return figures;
+    stats.name = "libc";
+    stats.allocated = info.uordblks + info.hblkhd;
+    stats.active = stats.allocated;
+    stats.resident = info.arena + info.hblkhd;
+    return stats;
   }
   uint64_t epoch = 1;
   size_t length = sizeof(epoch);
   mallctl("epoch", &epoch, &length, &epoch, length);  // refreshes the figures
   const std::string version = Read<const char*>("version") ? Read<const char*>("version") : "";
-  figures.name = "jemalloc-" + version.substr(0, version.find('-'));
-  figures.allocated = Read<size_t>("stats.allocated");
-  figures.active = Read<size_t>("stats.active");
-  figures.resident = Read<size_t>("stats.resident");
-  return figures;
+  stats.name = "jemalloc-" + version.substr(0, version.find('-'));
+  stats.allocated = Read<size_t>("stats.allocated");
+  stats.active = Read<size_t>("stats.active");
+  stats.resident = Read<size_t>("stats.resident");
+  return stats;
 }
 
 std::string ReadAllocatorReport() {

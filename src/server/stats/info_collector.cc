@@ -8,13 +8,13 @@
 #include <fstream>
 
 #include "commands/core/feature_level.h"
+#include "server/admin/server_commands.h"
 #include "server/stats/allocator.h"
 #include "server/stats/raft_stats.h"
-#include "server/admin/server_commands.h"
 
 namespace kiwi::server {
 
-using commands::InfoFigures;
+using commands::InfoStats;
 
 namespace {
 
@@ -58,29 +58,29 @@ std::string JoinIds(const std::vector<raft::NodeId>& ids) {
 
 }  // namespace
 
-void ServerCommands::CollectInfo(uint32_t needs, InfoFigures* figures) {
-  if ((needs & commands::kNeedBasics) != 0) CollectBasics(figures);
-  if ((needs & commands::kNeedCommands) != 0) figures->commands = server_->stats().Commands();
-  if ((needs & commands::kNeedErrors) != 0) figures->errors = server_->stats().Errors();
+void ServerCommands::CollectInfo(uint32_t needs, InfoStats* stats) {
+  if ((needs & commands::kNeedBasics) != 0) CollectBasics(stats);
+  if ((needs & commands::kNeedCommands) != 0) stats->commands = server_->stats().Commands();
+  if ((needs & commands::kNeedErrors) != 0) stats->errors = server_->stats().Errors();
   if ((needs & commands::kNeedLatencies) != 0) {
-    figures->latencies = server_->stats().LatencyPercentiles();
+    stats->latencies = server_->stats().LatencyPercentiles();
   }
-  if ((needs & commands::kNeedDatabases) != 0) CollectDatabases(figures);
-  if ((needs & commands::kNeedRuntime) != 0) CollectRuntime(figures);
-  if ((needs & commands::kNeedRaft) != 0) CollectRaft(figures);
-  if ((needs & commands::kNeedHistory) != 0) figures->history = server_->metrics().History();
+  if ((needs & commands::kNeedDatabases) != 0) CollectDatabases(stats);
+  if ((needs & commands::kNeedRuntime) != 0) CollectRuntime(stats);
+  if ((needs & commands::kNeedRaft) != 0) CollectRaft(stats);
+  if ((needs & commands::kNeedHistory) != 0) stats->history = server_->metrics().History();
 }
 
-void ServerCommands::CollectBasics(InfoFigures* figures) {
+void ServerCommands::CollectBasics(InfoStats* stats) {
   const raft::NodeStatus node = server_->engine().node().GetStatus();
-  Stats& stats = server_->stats();
+  request::Stats& counters = server_->stats();
 
-  figures->cluster = DescribeCluster();
-  figures->replication = server_->feed().GetFigures();
-  if (figures->replication.active()) {
-    figures->replicas = ListClients({.type = commands::ClientType::kReplica});
+  stats->cluster = DescribeCluster();
+  stats->replication = server_->feed().GetStats();
+  if (stats->replication.active()) {
+    stats->replicas = ListClients({.type = commands::ClientType::kReplica});
   }
-  auto& server = figures->server;
+  auto& server = stats->server;
   server.version = kKiwiVersion;
   server.build_id = BuildId();
   server.os = OsName();
@@ -93,11 +93,11 @@ void ServerCommands::CollectBasics(InfoFigures* figures) {
   server.uptime_s = server_->uptime_s();
   server.shutting_down = server_->draining();
 
-  auto& clients = figures->clients;
+  auto& clients = stats->clients;
   clients.connected = server_->registry().count();
   clients.maxclients = server_->max_clients();
   uint64_t client_bytes = 0;
-  server_->registry().ForEach([&](ClientRecord& record) {
+  server_->registry().ForEach([&](connection::ClientRecord& record) {
     const commands::ClientInfo client = record.Describe(0);
     client_bytes += client.memory_bytes;
     clients.blocked += client.blocked ? 1 : 0;
@@ -108,8 +108,8 @@ void ServerCommands::CollectBasics(InfoFigures* figures) {
         std::max<uint64_t>(clients.largest_output_bytes, client.unsent_bytes);
   });
 
-  auto& persistence = figures->persistence;
-  const ClientGate& gate = server_->client_gate();
+  auto& persistence = stats->persistence;
+  const request::ClientGate& gate = server_->client_gate();
   persistence.loading = !gate.open() && !gate.removed();
   persistence.checkpoint_running = node.checkpoint_running;
   persistence.last_checkpoint_ok = node.checkpoint_ok;
@@ -123,53 +123,53 @@ void ServerCommands::CollectBasics(InfoFigures* figures) {
   persistence.changes_since_checkpoint = checkpoint.unsaved_changes;
   persistence.last_log_write_ok = node.storage_error.empty();
 
-  auto& s = figures->stats;
-  s.connections_received = stats.Total(Counter::kConnectionsReceived);
-  s.connections_rejected = stats.Total(Counter::kConnectionsRejected);
-  s.commands_processed = stats.Total(Counter::kCommandsProcessed);
-  s.operations_per_s = stats.OperationsPerSecond();
-  s.input_kib_per_s = stats.InputKibPerSecond();
-  s.output_kib_per_s = stats.OutputKibPerSecond();
+  auto& s = stats->general;
+  s.connections_received = counters.Total(request::Counter::kConnectionsReceived);
+  s.connections_rejected = counters.Total(request::Counter::kConnectionsRejected);
+  s.commands_processed = counters.Total(request::Counter::kCommandsProcessed);
+  s.operations_per_s = counters.OperationsPerSecond();
+  s.input_kib_per_s = counters.InputKibPerSecond();
+  s.output_kib_per_s = counters.OutputKibPerSecond();
   const net::LoopStats totals = server_->loops().stats().totals;
   s.input_bytes = totals.bytes_in;
   s.output_bytes = totals.bytes_out;
   s.reads_processed = totals.reads;
   s.writes_processed = totals.flushes;
-  s.expired_keys = server_->expired_keys() + stats.Total(Counter::kExpiredKeys);
-  s.evicted_keys = stats.Total(Counter::kEvictedKeys);
-  s.keyspace_hits = stats.Total(Counter::kKeyspaceHits);
-  s.keyspace_misses = stats.Total(Counter::kKeyspaceMisses);
-  const Channels& channels = server_->pubsub().channels();
-  s.pubsub_channels = channels.Count(SubscriptionKind::kChannel);
-  s.pubsub_patterns = channels.Count(SubscriptionKind::kPattern);
-  s.pubsubshard_channels = channels.Count(SubscriptionKind::kShardChannel);
-  const TrackingFigures tracking = server_->tracking().figures();
+  s.expired_keys = server_->expired_keys() + counters.Total(request::Counter::kExpiredKeys);
+  s.evicted_keys = counters.Total(request::Counter::kEvictedKeys);
+  s.keyspace_hits = counters.Total(request::Counter::kKeyspaceHits);
+  s.keyspace_misses = counters.Total(request::Counter::kKeyspaceMisses);
+  const pubsub::Channels& channels = server_->pubsub().channels();
+  s.pubsub_channels = channels.Count(commands::SubscriptionKind::kChannel);
+  s.pubsub_patterns = channels.Count(commands::SubscriptionKind::kPattern);
+  s.pubsubshard_channels = channels.Count(commands::SubscriptionKind::kShardChannel);
+  const pubsub::TrackingStats tracking = server_->tracking().stats();
   s.tracking_keys = tracking.keys;
   s.tracking_items = tracking.items;
   s.tracking_prefixes = tracking.prefixes;
-  s.error_replies = stats.Total(Counter::kErrorReplies);
+  s.error_replies = counters.Total(request::Counter::kErrorReplies);
 
   rusage self{};
   getrusage(RUSAGE_SELF, &self);
-  figures->cpu.system_s = Seconds(self.ru_stime);
-  figures->cpu.user_s = Seconds(self.ru_utime);
+  stats->cpu.system_s = Seconds(self.ru_stime);
+  stats->cpu.user_s = Seconds(self.ru_utime);
   rusage children{};
   getrusage(RUSAGE_CHILDREN, &children);
-  figures->cpu.children_system_s = Seconds(children.ru_stime);
-  figures->cpu.children_user_s = Seconds(children.ru_utime);
-  CollectMemory(&figures->memory);
-  figures->memory.clients = client_bytes;
+  stats->cpu.children_system_s = Seconds(children.ru_stime);
+  stats->cpu.children_user_s = Seconds(children.ru_utime);
+  CollectMemory(&stats->memory);
+  stats->memory.clients = client_bytes;
 }
 
-void ServerCommands::CollectMemory(commands::MemoryFigures* memory) {
-  const AllocatorFigures allocator = ReadAllocator();
+void ServerCommands::CollectMemory(commands::MemoryStats* memory) {
+  const AllocatorStats allocator = ReadAllocator();
   memory->allocator = allocator.name;
   memory->allocator_allocated = allocator.allocated;
   memory->allocator_active = allocator.active;
   memory->allocator_resident = allocator.resident;
   memory->used = allocator.allocated;
   server_->NoteMemory(memory->used);
-  Engine& engine = server_->engine();
+  request::Engine& engine = server_->engine();
   memory->dataset = engine.keyspace().memory_bytes();
   keyspace::ScriptStore& scripts = engine.keyspace().scripts();
   memory->scripts = scripts.memory_bytes();
@@ -188,36 +188,36 @@ void ServerCommands::CollectMemory(commands::MemoryFigures* memory) {
   memory->at_startup = memory_at_start_.load();
   memory->backends = engine.log().GetStats().memory_bytes;
   memory->resident = ResidentBytes();
-  struct sysinfo system {};
+  struct sysinfo system{};
   sysinfo(&system);
   memory->system_total = uint64_t{system.totalram} * system.mem_unit;
   memory->maxmemory = server_->executor().max_memory();
   memory->maxmemory_policy = config_->Get<"maxmemory-policy">();
 }
 
-void ServerCommands::CollectDatabases(InfoFigures* figures) {
-  keyspace::ShardSet all;
+void ServerCommands::CollectDatabases(InfoStats* stats) {
+  keyspace::StripeSet all;
   all.AddAll();
   const int count = server_->engine().keyspace().databases();
   for (int i = 0; i < count; ++i) {
     ReadKeyspace(i, all, [&](keyspace::Db& db) {
       if (db.size() == 0) return;
-      figures->databases.push_back({.index = i,
-                                    .keys = db.size(),
-                                    .expiring = db.expiring_size(),
-                                    .average_ttl_ms = db.average_ttl_ms()});
+      stats->databases.push_back({.index = i,
+                                  .keys = db.size(),
+                                  .expiring = db.expiring_size(),
+                                  .average_ttl_ms = db.average_ttl_ms()});
     });
   }
 }
 
-void ServerCommands::CollectRaft(InfoFigures* figures) {
+void ServerCommands::CollectRaft(InfoStats* stats) {
   const raft::NodeStatus node = server_->engine().node().GetStatus();
   auto add = [&](std::string name, std::variant<int64_t, double, std::string> value) {
-    figures->raft.push_back({.name = std::move(name), .value = std::move(value)});
+    stats->raft.push_back({.name = std::move(name), .value = std::move(value)});
   };
   add("node_id", static_cast<int64_t>(node.id));
   add("role", std::string(RoleName(node.role)));
-  AddToInfo(RaftFigures(), node, &figures->raft);
+  AddToInfo(RaftStats(), node, &stats->raft);
   add("voters", JoinIds(node.membership.voters));
   add("learners", JoinIds(node.membership.learners));
   const size_t factor = server_->cluster() != nullptr ? server_->cluster()->voters_max() : 0;
@@ -229,15 +229,15 @@ void ServerCommands::CollectRaft(InfoFigures* figures) {
   add("checkpoint_running", std::string(node.checkpoint_running ? "yes" : "no"));
   add("checkpoint_ok", std::string(node.checkpoint_ok ? "yes" : "no"));
   add("storage_error", node.storage_error);
-  const StageStats::Reads reads = server_->stages().SumReads();
-  for (size_t i = 0; i < kReadKinds; ++i) {
+  const request::StageStats::Reads reads = server_->stages().SumReads();
+  for (size_t i = 0; i < request::kReadKinds; ++i) {
     const auto us = [&](double part) { return std::to_string(reads[i].QuantileNs(part) / 1000); };
-    add("reads_" + std::string(kReadKindNames[i]), "sampled=" + std::to_string(reads[i].count()) +
-                                                       ",p50_us=" + us(0.5) +
-                                                       ",p99_us=" + us(0.99));
+    add("reads_" + std::string(request::kReadKindNames[i]),
+        "sampled=" + std::to_string(reads[i].count()) + ",p50_us=" + us(0.5) +
+            ",p99_us=" + us(0.99));
   }
   add("reads_stale_refused",
-      static_cast<int64_t>(server_->stats().Total(Counter::kStaleReadsRefused)));
+      static_cast<int64_t>(server_->stats().Total(request::Counter::kStaleReadsRefused)));
 }
 
 }  // namespace kiwi::server

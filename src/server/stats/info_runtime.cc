@@ -2,12 +2,12 @@
 #include <algorithm>
 #include <cmath>
 
-#include "server/stats/runtime_stats.h"
 #include "server/admin/server_commands.h"
+#include "server/stats/runtime_stats.h"
 
 namespace kiwi::server {
 
-using commands::InfoFigures;
+using commands::InfoStats;
 
 namespace {
 
@@ -15,7 +15,7 @@ constexpr size_t kResizesShown = 4;
 constexpr size_t kTransitionsShown = 12;
 
 void AddResizes(const std::string& prefix, const std::deque<runtime::ResizeRecord>& resizes,
-                int64_t now_ms, InfoFigures* figures) {
+                int64_t now_ms, InfoStats* stats) {
   // The latest first.
   for (size_t i = 0; i < std::min(kResizesShown, resizes.size()); ++i) {
     const runtime::ResizeRecord& resize = resizes[resizes.size() - 1 - i];
@@ -27,101 +27,102 @@ void AddResizes(const std::string& prefix, const std::deque<runtime::ResizeRecor
       text += ",ops_after=" + std::to_string(std::llround(resize.throughput_after));
     }
     if (resize.reaction_ms > 0) text += ",reaction_ms=" + std::to_string(resize.reaction_ms);
-    figures->runtime.push_back(
+    stats->runtime.push_back(
         {.name = prefix + "_resize_" + std::to_string(i), .value = std::move(text)});
   }
 }
 
 template <typename T>
-void Add(std::string name, T value, InfoFigures* figures) {
-  figures->runtime.push_back({.name = std::move(name), .value = static_cast<int64_t>(value)});
+void Add(std::string name, T value, InfoStats* stats) {
+  stats->runtime.push_back({.name = std::move(name), .value = static_cast<int64_t>(value)});
 }
 
-void AddText(std::string name, std::string value, InfoFigures* figures) {
-  figures->runtime.push_back({.name = std::move(name), .value = std::move(value)});
+void AddText(std::string name, std::string value, InfoStats* stats) {
+  stats->runtime.push_back({.name = std::move(name), .value = std::move(value)});
 }
 
-void AddPauses(const std::string& prefix, const Pauses& pauses, int64_t now_ns,
-               InfoFigures* figures) {
-  Add(prefix + "waiting_ms", pauses.current_us(now_ns) / 1000, figures);  // so far, all together
-  Add(prefix + "longest_ms", pauses.longest_us() / 1000, figures);        // of those that ended
+void AddPauses(const std::string& prefix, const request::Pauses& pauses, int64_t now_ns,
+               InfoStats* stats) {
+  Add(prefix + "waiting_ms", pauses.current_us(now_ns) / 1000, stats);  // so far, all together
+  Add(prefix + "longest_ms", pauses.longest_us() / 1000, stats);        // of those that ended
   const auto histogram = pauses.histogram();
   std::string text;
-  for (size_t i = 0; i < kPauseBuckets; ++i) {
+  for (size_t i = 0; i < request::kPauseBuckets; ++i) {
     if (i > 0) text += ',';
-    text += i < kPauseBoundsMs.size() ? "le_" + std::to_string(kPauseBoundsMs[i]) : "more";
+    text += i < request::kPauseBoundsMs.size() ? "le_" + std::to_string(request::kPauseBoundsMs[i])
+                                               : "more";
     text += '=' + std::to_string(histogram[i]);
   }
-  AddText(prefix + "pauses_by_ms", std::move(text), figures);
+  AddText(prefix + "pauses_by_ms", std::move(text), stats);
 }
 
 std::string Micros(uint64_t ns) { return std::to_string(ns / 1000); }
 
 }  // namespace
 
-void ServerCommands::CollectRuntime(InfoFigures* figures) {
+void ServerCommands::CollectRuntime(InfoStats* stats) {
   const RuntimeSnapshot snapshot = TakeRuntimeSnapshot(*server_);
-  figures->runtime.push_back(
+  stats->runtime.push_back(
       {.name = "scaling", .value = std::string(snapshot.scaling.options.enabled ? "yes" : "no")});
-  AddToInfo(RuntimeFigures(), snapshot, &figures->runtime);
+  AddToInfo(RuntimeStats(), snapshot, &stats->runtime);
   const int64_t now_ms = snapshot.scaling.seen.now_ms;
-  AddResizes("network", snapshot.scaling.network_resizes, now_ms, figures);
-  AddResizes("storage", snapshot.scaling.storage_resizes, now_ms, figures);
+  AddResizes("network", snapshot.scaling.network_resizes, now_ms, stats);
+  AddResizes("storage", snapshot.scaling.storage_resizes, now_ms, stats);
   for (size_t i = 0; i < runtime::kPriorityCount; ++i) {
     const std::string name(runtime::PriorityName(static_cast<runtime::Priority>(i)));
     const auto add = [&](const char* what, uint64_t value) {
-      figures->runtime.push_back({.name = what + name, .value = static_cast<int64_t>(value)});
+      stats->runtime.push_back({.name = what + name, .value = static_cast<int64_t>(value)});
     };
     add("queue_", snapshot.depth[i]);
     add("requests_", snapshot.channel.popped[i]);
     add("refused_", snapshot.channel.refused[i]);
   }
-  CollectBackpressure(figures);
-  CollectBreaker(figures);
+  CollectBackpressure(stats);
+  CollectBreaker(stats);
   // Of sampled batches, since the start, all priorities together; microseconds.
-  const StageStats::Totals stages = server_->stages().Sum();
-  for (size_t i = 0; i < kStageCount; ++i) {
+  const request::StageStats::Totals stages = server_->stages().Sum();
+  for (size_t i = 0; i < request::kStageCount; ++i) {
     metrics::HistogramSum all;
-    for (const StageStats::Sums& level : stages.batches) all.Add(level[i]);
-    figures->runtime.push_back(
-        {.name = "stage_" + std::string(kStageNames[i]),
+    for (const request::StageStats::Sums& level : stages.batches) all.Add(level[i]);
+    stats->runtime.push_back(
+        {.name = "stage_" + std::string(request::kStageNames[i]),
          .value = "count=" + std::to_string(all.count()) + ",p50=" + Micros(all.QuantileNs(0.5)) +
                   ",p99=" + Micros(all.QuantileNs(0.99)) +
                   ",p99.9=" + Micros(all.QuantileNs(0.999)) + ",sum=" + Micros(all.sum_ns())});
   }
 }
 
-void ServerCommands::CollectBackpressure(InfoFigures* figures) {
-  const Backpressure& backpressure = server_->backpressure();
+void ServerCommands::CollectBackpressure(InfoStats* stats) {
+  const request::Backpressure& backpressure = server_->backpressure();
   const int64_t now_ns = clock_->MonotonicNs();
-  AddPauses("backpressure_", backpressure.full, now_ns, figures);
-  const BatchLatencies latencies = server_->Latencies();
-  Add("backpressure_held_up_batches", latencies.held_up_count, figures);
-  Add("backpressure_held_up_mean_us", latencies.held_up_mean_us, figures);
-  Add("backpressure_others_mean_us", latencies.others_mean_us, figures);
-  Add("unread_replies_events", backpressure.unread.events(), figures);
-  Add("unread_replies_clients", backpressure.unread.now(), figures);
-  Add("unread_replies_waited_ms", backpressure.unread.ended_us() / 1000, figures);
-  AddPauses("unread_replies_", backpressure.unread, now_ns, figures);
+  AddPauses("backpressure_", backpressure.full, now_ns, stats);
+  const request::BatchLatencies latencies = server_->Latencies();
+  Add("backpressure_delayed_batches", latencies.held_up_count, stats);
+  Add("backpressure_delayed_mean_us", latencies.held_up_mean_us, stats);
+  Add("backpressure_others_mean_us", latencies.others_mean_us, stats);
+  Add("unread_replies_events", backpressure.unread.events(), stats);
+  Add("unread_replies_clients", backpressure.unread.now(), stats);
+  Add("unread_replies_waited_ms", backpressure.unread.ended_us() / 1000, stats);
+  AddPauses("unread_replies_", backpressure.unread, now_ns, stats);
 }
 
-void ServerCommands::CollectBreaker(InfoFigures* figures) {
-  const BreakerStatus status = server_->breaker().Status(clock_->MonotonicNs());
-  AddText("breaker_enabled", status.enabled ? "yes" : "no", figures);
+void ServerCommands::CollectBreaker(InfoStats* stats) {
+  const request::BreakerStatus status = server_->breaker().Status(clock_->MonotonicNs());
+  AddText("breaker_enabled", status.enabled ? "yes" : "no", stats);
   for (const auto priority :
        {runtime::Priority::kHigh, runtime::Priority::kNormal, runtime::Priority::kLow}) {
-    const BreakerStatus::Level& level = status.levels[static_cast<size_t>(priority)];
+    const request::BreakerStatus::Level& level = status.levels[static_cast<size_t>(priority)];
     const std::string name = "breaker_" + std::string(runtime::PriorityName(priority));
-    AddText(name, std::string(runtime::BreakerStateName(level.state)), figures);
-    Add(name + "_opened", level.opened, figures);
-    Add(name + "_refused", level.refused, figures);
+    AddText(name, std::string(runtime::BreakerStateName(level.state)), stats);
+    Add(name + "_opened", level.opened, stats);
+    Add(name + "_refused", level.refused, stats);
     for (size_t i = 0; i < runtime::kFailureKinds; ++i) {
       const auto kind = static_cast<runtime::FailureKind>(i);
       Add(name + "_failures_" + std::string(runtime::FailureKindName(kind)),
-          level.totals.failures[i], figures);
+          level.totals.failures[i], stats);
     }
-    Add(name + "_window_requests", level.window.requests(), figures);
-    Add(name + "_window_failures", level.window.failed(), figures);
+    Add(name + "_window_requests", level.window.requests(), stats);
+    Add(name + "_window_failures", level.window.failed(), stats);
   }
   // The latest first.
   for (size_t i = 0; i < std::min(kTransitionsShown, status.transitions.size()); ++i) {
@@ -135,7 +136,7 @@ void ServerCommands::CollectBreaker(InfoFigures* figures) {
       text += ",failures=" + std::to_string(transition.failures) +
               ",requests=" + std::to_string(transition.requests);
     }
-    AddText("breaker_transition_" + std::to_string(i), std::move(text), figures);
+    AddText("breaker_transition_" + std::to_string(i), std::move(text), stats);
   }
 }
 

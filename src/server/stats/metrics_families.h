@@ -7,11 +7,11 @@
 
 namespace kiwi::server {
 
-using metrics::FamilyRow;
+using metrics::FamilySpec;
 using metrics::Kind;
 
 // /metrics/runtime: threads, queues, clients, commands.
-inline constexpr FamilyRow kRuntimeFamilies[] = {
+inline constexpr FamilySpec kRuntimeFamilies[] = {
     {"kiwi_info", Kind::kGauge, "version,build",
      "Always 1; the labels name the version and the build."},
     {"kiwi_start_time_seconds", Kind::kGauge, "",
@@ -34,15 +34,15 @@ inline constexpr FamilyRow kRuntimeFamilies[] = {
     {"kiwi_runtime_growths_total", Kind::kCounter, "runtime", "Times that a pool grew."},
     {"kiwi_runtime_shrinks_total", Kind::kCounter, "runtime",
      "Times that a pool shrank, including reverted growths."},
-    {"kiwi_runtime_growths_taken_back_total", Kind::kCounter, "runtime",
+    {"kiwi_runtime_failed_growths_total", Kind::kCounter, "runtime",
      "Failed growths: reverted because throughput did not rise."},
-    {"kiwi_runtime_growth_barred_seconds", Kind::kGauge, "runtime",
+    {"kiwi_runtime_growth_cooldown_seconds", Kind::kGauge, "runtime",
      "Time until a pool may grow again after failed growths."},
     {"kiwi_runtime_last_resize_commands_per_second", Kind::kGauge, "runtime,when",
      "Throughput before and after the last evaluated resize."},
     {"kiwi_runtime_last_reaction_seconds", Kind::kGauge, "runtime",
      "Time from crossing the growth threshold to the last growth."},
-    {"kiwi_runtime_strain_seconds", Kind::kGauge, "runtime",
+    {"kiwi_runtime_pressure_seconds", Kind::kGauge, "runtime",
      "Load measure that resizes a pool: event-loop delay (network) or response time (storage)."},
     {"kiwi_runtime_connection_moves_total", Kind::kCounter, "",
      "Connections that were asked to move to another event loop."},
@@ -109,7 +109,7 @@ inline constexpr FamilyRow kRuntimeFamilies[] = {
 };
 
 // /metrics/raft; node: this one's id, peer: another's.
-inline constexpr FamilyRow kRaftFamilies[] = {
+inline constexpr FamilySpec kRaftFamilies[] = {
     {"kiwi_raft_role", Kind::kGauge, "node,role",
      "1 for the node's current role, 0 for the others."},
     {"kiwi_raft_term", Kind::kGauge, "node", "Current term."},
@@ -122,7 +122,7 @@ inline constexpr FamilyRow kRaftFamilies[] = {
      "Index of the last applied entry; its rate is the apply rate."},
     {"kiwi_raft_snapshot_index", Kind::kGauge, "node", "Index of the last durable checkpoint."},
     {"kiwi_raft_log_bytes", Kind::kGauge, "node", "Size of the log."},
-    {"kiwi_raft_entries_composed_total", Kind::kCounter, "node",
+    {"kiwi_raft_entries_proposed_total", Kind::kCounter, "node",
      "Entries created from clients' writes."},
     {"kiwi_raft_log_writes_total", Kind::kCounter, "node", "Batches written to the log."},
     {"kiwi_raft_log_syncs_total", Kind::kCounter, "node",
@@ -186,7 +186,7 @@ inline constexpr FamilyRow kRaftFamilies[] = {
 };
 
 // /metrics/storage; store: log or state.
-inline constexpr FamilyRow kStorageFamilies[] = {
+inline constexpr FamilySpec kStorageFamilies[] = {
     {"kiwi_storage_disk_bytes", Kind::kGauge, "backend,store", "Size of the files in use."},
     {"kiwi_storage_wal_bytes", Kind::kGauge, "backend,store",
      "Size of the write-ahead logs, which disk_bytes includes."},

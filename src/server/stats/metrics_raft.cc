@@ -4,50 +4,48 @@
 #include <algorithm>
 #include <string>
 
+#include "server/server.h"
 #include "server/stats/metrics_families.h"
 #include "server/stats/metrics_service.h"
 #include "server/stats/raft_stats.h"
-#include "server/server.h"
 
 namespace kiwi::server {
 namespace {
 
 using metrics::Scrape;
 
-void AddGroup(const raft::GroupFigures& figures, std::string_view node, Scrape* out) {
-  out->Add(RaftFamily("kiwi_raft_elections_total"), {{"node", node}}, D(figures.elections_begun));
-  out->Add(RaftFamily("kiwi_raft_elections_won_total"), {{"node", node}}, D(figures.elections_won));
-  out->Add(RaftFamily("kiwi_raft_leader_changes_total"), {{"node", node}},
-           D(figures.leader_changes));
-  out->Add(RaftFamily("kiwi_raft_leaderless_seconds"), {{"node", node}}, figures.leaderless);
-  out->Add(RaftFamily("kiwi_raft_log_sync_seconds"), {{"node", node}}, figures.sync);
-  out->Add(RaftFamily("kiwi_raft_commit_seconds"), {{"node", node}}, figures.commit);
-  out->Add(RaftFamily("kiwi_raft_apply_seconds"), {{"node", node}}, figures.apply);
+void AddGroup(const raft::ClusterStats& stats, std::string_view node, Scrape* out) {
+  out->Add(RaftFamily("kiwi_raft_elections_total"), {{"node", node}}, D(stats.elections_begun));
+  out->Add(RaftFamily("kiwi_raft_elections_won_total"), {{"node", node}}, D(stats.elections_won));
+  out->Add(RaftFamily("kiwi_raft_leader_changes_total"), {{"node", node}}, D(stats.leader_changes));
+  out->Add(RaftFamily("kiwi_raft_leaderless_seconds"), {{"node", node}}, stats.leaderless);
+  out->Add(RaftFamily("kiwi_raft_log_sync_seconds"), {{"node", node}}, stats.sync);
+  out->Add(RaftFamily("kiwi_raft_commit_seconds"), {{"node", node}}, stats.commit);
+  out->Add(RaftFamily("kiwi_raft_apply_seconds"), {{"node", node}}, stats.apply);
   const size_t votes = RaftFamily("kiwi_raft_votes_total");
-  out->Add(votes, {{"node", node}, {"answer", "granted"}}, D(figures.votes_granted));
-  out->Add(votes, {{"node", node}, {"answer", "refused"}}, D(figures.votes_refused));
+  out->Add(votes, {{"node", node}, {"answer", "granted"}}, D(stats.votes_granted));
+  out->Add(votes, {{"node", node}, {"answer", "refused"}}, D(stats.votes_refused));
   const size_t messages = RaftFamily("kiwi_raft_messages_total");
   for (size_t i = 1; i < raft::kMessageTypes; ++i) {
     const std::string_view type = raft::MessageTypeName(static_cast<raft::MessageType>(i));
-    if (figures.sent[i] > 0) {
-      out->Add(messages, {{"node", node}, {"type", type}, {"direction", "out"}},
-               D(figures.sent[i]));
+    if (stats.sent[i] > 0) {
+      out->Add(messages, {{"node", node}, {"type", type}, {"direction", "out"}}, D(stats.sent[i]));
     }
-    if (figures.received[i] > 0) {
+    if (stats.received[i] > 0) {
       out->Add(messages, {{"node", node}, {"type", type}, {"direction", "in"}},
-               D(figures.received[i]));
+               D(stats.received[i]));
     }
   }
 }
 
 void AddReads(Server& server, std::string_view node, Scrape* out) {
-  const StageStats::Reads reads = server.stages().SumReads();
-  for (size_t i = 0; i < kReadKinds; ++i) {
-    out->Add(RaftFamily("kiwi_read_seconds"), {{"node", node}, {"level", kReadKindNames[i]}},
-             reads[i]);
+  const request::StageStats::Reads reads = server.stages().SumReads();
+  for (size_t i = 0; i < request::kReadKinds; ++i) {
+    out->Add(RaftFamily("kiwi_read_seconds"),
+             {{"node", node}, {"level", request::kReadKindNames[i]}}, reads[i]);
   }
   out->Add(RaftFamily("kiwi_reads_stale_refused_total"), {{"node", node}},
-           D(server.stats().SinceStart(Counter::kStaleReadsRefused)));
+           D(server.stats().SinceStart(request::Counter::kStaleReadsRefused)));
 }
 
 // What the leader knows of the others.
@@ -109,7 +107,7 @@ void AddStore(std::string_view backend, std::string_view store, const storage::S
 }
 
 void AddDisk(std::string_view folder, const std::string& path, Scrape* out) {
-  struct statvfs disk {};
+  struct statvfs disk{};
   if (statvfs(path.c_str(), &disk) != 0) return;  // the memory backend has no folder
   const double block = D(disk.f_frsize);
   out->Add(StorageFamily("kiwi_disk_free_bytes"), {{"folder", folder}}, D(disk.f_bavail) * block);
@@ -131,11 +129,11 @@ std::vector<prometheus::MetricFamily> CollectRaftMetrics(Server& server) {
   out.Add(RaftFamily("kiwi_raft_log_sync_age_seconds"), {{"node", node}},
           D(server.engine().node().sync_age_ns()) / 1e9);
   const metrics::Label labels[] = {{"node", node}};
-  AddToScrape(RaftFigures(), status, labels, &out);
-  AddGroup(server.engine().node().GetFigures(), node, &out);
+  AddToScrape(RaftStats(), status, labels, &out);
+  AddGroup(server.engine().node().GetStats(), node, &out);
   AddReads(server, node, &out);
   AddPeers(server, status, node, &out);
-  if (Cluster* const cluster = server.cluster(); cluster != nullptr) {
+  if (membership::Cluster* const cluster = server.cluster(); cluster != nullptr) {
     for (const raft::PeerLinkStats& link : cluster->transport().stats()) {
       AddLink(link, node, &out);
     }
@@ -151,14 +149,14 @@ std::vector<prometheus::MetricFamily> CollectRaftMetrics(Server& server) {
 
 std::vector<prometheus::MetricFamily> CollectStorageMetrics(Server& server) {
   Scrape out(kStorageFamilies);
-  Engine& engine = server.engine();
+  request::Engine& engine = server.engine();
   AddStore(engine.log().EngineName(), "log", engine.log().GetStats(), &out);
   out.Add(StorageFamily("kiwi_checkpoint_bytes"), {}, D(engine.snapshots().disk_bytes()));
   if (const int64_t ms = engine.checkpointer().progress().duration_ms; ms >= 0) {
     out.Add(StorageFamily("kiwi_checkpoint_seconds"), {}, D(ms) / 1000);
   }
   AddDisk("data", engine.dir(), &out);
-  AddDisk("log", PlaceOf(server.options().engine).log_path, &out);
+  AddDisk("log", request::PlaceOf(server.options().engine).log_path, &out);
   return out.Take();
 }
 

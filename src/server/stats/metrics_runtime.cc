@@ -2,11 +2,11 @@
 #include <sys/resource.h>
 
 #include "commands/core/command.h"
+#include "server/server.h"
 #include "server/stats/allocator.h"
 #include "server/stats/metrics_families.h"
 #include "server/stats/metrics_service.h"
 #include "server/stats/runtime_stats.h"
-#include "server/server.h"
 
 namespace kiwi::server {
 namespace {
@@ -26,7 +26,7 @@ void AddProcess(Server& server, Scrape* out) {
   const size_t cpu = RuntimeFamily("kiwi_cpu_seconds_total");
   out->Add(cpu, {{"mode", "user"}}, Seconds(usage.ru_utime));
   out->Add(cpu, {{"mode", "system"}}, Seconds(usage.ru_stime));
-  const AllocatorFigures allocator = ReadAllocator();
+  const AllocatorStats allocator = ReadAllocator();
   const size_t memory = RuntimeFamily("kiwi_memory_bytes");
   out->Add(memory, {{"kind", "allocated"}}, static_cast<double>(allocator.allocated));
   out->Add(memory, {{"kind", "resident"}}, static_cast<double>(allocator.resident));
@@ -35,37 +35,37 @@ void AddProcess(Server& server, Scrape* out) {
 }
 
 void AddBackpressure(Server& server, Scrape* out) {
-  const Backpressure& backpressure = server.backpressure();
+  const request::Backpressure& backpressure = server.backpressure();
   // Of the other cause, the rows of runtime_figures tell it.
   out->Add(RuntimeFamily("kiwi_backpressure_events_total"), {{"cause", "unread"}},
            static_cast<double>(backpressure.unread.events()));
   out->Add(RuntimeFamily("kiwi_backpressure_clients"), {{"cause", "unread"}},
            static_cast<double>(backpressure.unread.now()));
-  const auto add = [out](std::string_view cause, const Pauses& pauses) {
+  const auto add = [out](std::string_view cause, const request::Pauses& pauses) {
     const auto counts = pauses.histogram();
     std::vector<Scrape::Bucket> buckets;
     uint64_t count = 0;
-    for (size_t i = 0; i < kPauseBuckets; ++i) {
+    for (size_t i = 0; i < request::kPauseBuckets; ++i) {
       count += counts[i];
-      if (i == kPauseBoundsMs.size()) break;
-      buckets.push_back({static_cast<double>(kPauseBoundsMs[i]) / 1000, count});
+      if (i == request::kPauseBoundsMs.size()) break;
+      buckets.push_back({static_cast<double>(request::kPauseBoundsMs[i]) / 1000, count});
     }
     out->Add(RuntimeFamily("kiwi_backpressure_pause_seconds"), {{"cause", cause}}, buckets, count,
              static_cast<double>(pauses.ended_us()) / 1e6);
   };
   add("full", backpressure.full);
   add("unread", backpressure.unread);
-  const BatchLatencies latencies = server.Latencies();
+  const request::BatchLatencies latencies = server.Latencies();
   const size_t family = RuntimeFamily("kiwi_backpressure_batch_seconds");
   out->Add(family, {{"batches", "held_up"}}, static_cast<double>(latencies.held_up_mean_us) / 1e6);
   out->Add(family, {{"batches", "others"}}, static_cast<double>(latencies.others_mean_us) / 1e6);
 }
 
 void AddBreaker(Server& server, Scrape* out) {
-  const BreakerStatus status = server.breaker().Status(server.clock().MonotonicNs());
+  const request::BreakerStatus status = server.breaker().Status(server.clock().MonotonicNs());
   for (size_t p = 0; p < runtime::kPriorityCount; ++p) {
     if (static_cast<runtime::Priority>(p) == runtime::Priority::kCritical) continue;
-    const BreakerStatus::Level& level = status.levels[p];
+    const request::BreakerStatus::Level& level = status.levels[p];
     const auto add = [&](size_t family, auto value) {
       out->Add(family, {{"priority", NameOf(p)}}, static_cast<double>(value));
     };
@@ -102,66 +102,65 @@ void AddResize(std::string_view runtime, const std::deque<runtime::ResizeRecord>
 }
 
 void AddStages(Server& server, Scrape* out) {
-  const StageStats::Totals totals = server.stages().Sum();
+  const request::StageStats::Totals totals = server.stages().Sum();
   for (size_t p = 0; p < runtime::kPriorityCount; ++p) {
     const std::string_view priority = NameOf(p);
     // Critical is not for clients.
     if (static_cast<runtime::Priority>(p) == runtime::Priority::kCritical) continue;
     out->Add(RuntimeFamily("kiwi_requests_total"), {{"priority", priority}},
-             static_cast<double>(
-                 server.stats().SinceStart(RequestsOf(static_cast<runtime::Priority>(p)))));
+             static_cast<double>(server.stats().SinceStart(
+                 request::RequestsOf(static_cast<runtime::Priority>(p)))));
     out->Add(RuntimeFamily("kiwi_batch_seconds"), {{"priority", priority}}, totals.totals[p]);
-    for (size_t s = 0; s < kStageCount; ++s) {
+    for (size_t s = 0; s < request::kStageCount; ++s) {
       if (totals.batches[p][s].count() == 0) continue;
       out->Add(RuntimeFamily("kiwi_batch_stage_seconds"),
-               {{"stage", kStageNames[s]}, {"priority", priority}}, totals.batches[p][s]);
+               {{"stage", request::kStageNames[s]}, {"priority", priority}}, totals.batches[p][s]);
     }
   }
   for (size_t id = 0; id < totals.commands.size(); ++id) {
-    for (size_t s = 0; s < kStageCount; ++s) {
+    for (size_t s = 0; s < request::kStageCount; ++s) {
       const metrics::HistogramSum& sum = totals.commands[id][s];
       if (sum.count() == 0) continue;
       const auto& command = commands::CommandTable::Get().ById(static_cast<int>(id));
       out->Add(RuntimeFamily("kiwi_command_stage_seconds"),
-               {{"command", command.full_name}, {"stage", kStageNames[s]}}, sum);
+               {{"command", command.full_name}, {"stage", request::kStageNames[s]}}, sum);
     }
   }
 }
 
 void AddCommands(Server& server, Scrape* out) {
-  for (const commands::CommandFigures& figures : server.stats().CommandsSinceStart()) {
-    const std::string_view name = commands::CommandTable::Get().ById(figures.command_id).full_name;
+  for (const commands::CommandStats& stats : server.stats().CommandsSinceStart()) {
+    const std::string_view name = commands::CommandTable::Get().ById(stats.command_id).full_name;
     const auto add = [&](size_t family, double value) {
       out->Add(family, {{"command", name}}, value);
     };
-    add(RuntimeFamily("kiwi_commands_total"), static_cast<double>(figures.calls));
-    add(RuntimeFamily("kiwi_commands_failed_total"), static_cast<double>(figures.failed));
-    add(RuntimeFamily("kiwi_commands_rejected_total"), static_cast<double>(figures.rejected));
-    add(RuntimeFamily("kiwi_command_seconds_total"),
-        static_cast<double>(figures.nanoseconds) / 1e9);
+    add(RuntimeFamily("kiwi_commands_total"), static_cast<double>(stats.calls));
+    add(RuntimeFamily("kiwi_commands_failed_total"), static_cast<double>(stats.failed));
+    add(RuntimeFamily("kiwi_commands_rejected_total"), static_cast<double>(stats.rejected));
+    add(RuntimeFamily("kiwi_command_seconds_total"), static_cast<double>(stats.nanoseconds) / 1e9);
   }
 }
 
 void AddClients(Server& server, Scrape* out) {
-  const auto count = [&](Counter counter) {
+  const auto count = [&](request::Counter counter) {
     return static_cast<double>(server.stats().SinceStart(counter));
   };
   out->Add(RuntimeFamily("kiwi_clients"), {}, static_cast<double>(server.registry().count()));
   out->Add(RuntimeFamily("kiwi_clients_max"), {}, static_cast<double>(server.max_clients()));
   const size_t connections = RuntimeFamily("kiwi_connections_total");
-  out->Add(connections, {{"result", "accepted"}}, count(Counter::kConnectionsReceived));
-  out->Add(connections, {{"result", "rejected"}}, count(Counter::kConnectionsRejected));
-  out->Add(RuntimeFamily("kiwi_error_replies_total"), {}, count(Counter::kErrorReplies));
-  for (const commands::ErrorFigures& error : server.stats().ErrorsSinceStart()) {
+  out->Add(connections, {{"result", "accepted"}}, count(request::Counter::kConnectionsReceived));
+  out->Add(connections, {{"result", "rejected"}}, count(request::Counter::kConnectionsRejected));
+  out->Add(RuntimeFamily("kiwi_error_replies_total"), {}, count(request::Counter::kErrorReplies));
+  for (const commands::ErrorStats& error : server.stats().ErrorsSinceStart()) {
     out->Add(RuntimeFamily("kiwi_errors_total"), {{"code", error.code}},
              static_cast<double>(error.count));
   }
   const size_t lookups = RuntimeFamily("kiwi_keyspace_lookups_total");
-  out->Add(lookups, {{"result", "hit"}}, count(Counter::kKeyspaceHits));
-  out->Add(lookups, {{"result", "miss"}}, count(Counter::kKeyspaceMisses));
+  out->Add(lookups, {{"result", "hit"}}, count(request::Counter::kKeyspaceHits));
+  out->Add(lookups, {{"result", "miss"}}, count(request::Counter::kKeyspaceMisses));
   out->Add(RuntimeFamily("kiwi_expired_keys_total"), {},
-           static_cast<double>(server.expired_keys()) + count(Counter::kExpiredKeys));
-  out->Add(RuntimeFamily("kiwi_evicted_keys_total"), {}, count(Counter::kEvictedKeys));
+           static_cast<double>(server.expired_keys()) + count(request::Counter::kExpiredKeys));
+  out->Add(RuntimeFamily("kiwi_evicted_keys_total"), {}, count(request::Counter::kEvictedKeys));
   const metrics::HttpStats http = server.metrics().http_stats();
   const size_t requests = RuntimeFamily("kiwi_metrics_requests_total");
   out->Add(requests, {{"answer", "answered"}}, static_cast<double>(http.answered));
@@ -176,7 +175,7 @@ std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Server& server) {
   Scrape out(kRuntimeFamilies);
   AddProcess(server, &out);
   const RuntimeSnapshot snapshot = TakeRuntimeSnapshot(server);
-  AddToScrape(RuntimeFigures(), snapshot, {}, &out);
+  AddToScrape(RuntimeStats(), snapshot, {}, &out);
   AddResize("network", snapshot.scaling.network_resizes, &out);
   AddResize("storage", snapshot.scaling.storage_resizes, &out);
   for (size_t p = 0; p < runtime::kPriorityCount; ++p) {

@@ -121,7 +121,7 @@ void MetricsService::SampleThread() {
 
 void MetricsService::Sample() {
   const int64_t now_ns = clock_->MonotonicNs();
-  const uint64_t commands = server_->stats().SinceStart(Counter::kCommandsProcessed);
+  const uint64_t commands = server_->stats().SinceStart(request::Counter::kCommandsProcessed);
   const raft::NodeStatus node = server_->engine().node().GetStatus();
   const double passed_s = static_cast<double>(now_ns - sampled_at_ns_) / 1e9;
   const double rate =
@@ -135,19 +135,19 @@ void MetricsService::Sample() {
     }
   }
   history_.Add({.unix_ms = clock_->WallMs(),
-                .figures = {rate, static_cast<double>(server_->registry().count()),
-                            static_cast<double>(server_->channel().total_depth()),
-                            static_cast<double>(server_->loops().size()),
-                            static_cast<double>(server_->workers().size()),
-                            static_cast<double>(server_->backpressure().full.events()),
-                            static_cast<double>(node.term), static_cast<double>(node.commit_index),
-                            static_cast<double>(node.applied_index), static_cast<double>(behind)}});
+                .stats = {rate, static_cast<double>(server_->registry().count()),
+                          static_cast<double>(server_->channel().total_depth()),
+                          static_cast<double>(server_->loops().size()),
+                          static_cast<double>(server_->workers().size()),
+                          static_cast<double>(server_->backpressure().full.events()),
+                          static_cast<double>(node.term), static_cast<double>(node.commit_index),
+                          static_cast<double>(node.applied_index), static_cast<double>(behind)}});
 }
 
 std::vector<commands::HistorySample> MetricsService::History() const {
   std::vector<commands::HistorySample> samples;
   for (const auto& sample : history_.Samples()) {
-    samples.push_back({.unix_ms = sample.unix_ms, .figures = sample.figures});
+    samples.push_back({.unix_ms = sample.unix_ms, .stats = sample.stats});
   }
   return samples;
 }

@@ -56,7 +56,7 @@ class MetricsService {
   Server* const server_;
   Clock* const clock_;
   std::unique_ptr<metrics::HttpEndpoint> http_;  // null: there is no port
-  metrics::History<commands::kHistoryFigures.size()> history_;
+  metrics::History<commands::kHistoryStats.size()> history_;
 
   Mutex mu_;
   CondVar changed_;

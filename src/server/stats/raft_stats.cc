@@ -5,7 +5,7 @@
 namespace kiwi::server {
 namespace {
 
-constexpr Figure<raft::NodeStatus> kRaftRows[] = {
+constexpr Stat<raft::NodeStatus> kRaftRows[] = {
     {.info = "leader_id",
      .family = RaftFamily("kiwi_raft_leader"),
      .get = [](const raft::NodeStatus& s) { return D(s.leader); }},
@@ -30,9 +30,9 @@ constexpr Figure<raft::NodeStatus> kRaftRows[] = {
     {.info = "log_bytes",
      .family = RaftFamily("kiwi_raft_log_bytes"),
      .get = [](const raft::NodeStatus& s) { return D(s.log_bytes); }},
-    {.info = "entries_composed",
-     .family = RaftFamily("kiwi_raft_entries_composed_total"),
-     .get = [](const raft::NodeStatus& s) { return D(s.entries_composed); }},
+    {.info = "entries_proposed",
+     .family = RaftFamily("kiwi_raft_entries_proposed_total"),
+     .get = [](const raft::NodeStatus& s) { return D(s.entries_proposed); }},
     {.info = "log_writes",
      .family = RaftFamily("kiwi_raft_log_writes_total"),
      .get = [](const raft::NodeStatus& s) { return D(s.log_writes); }},
@@ -71,6 +71,6 @@ std::string_view RoleName(raft::Role role) {
   return "unknown";
 }
 
-std::span<const Figure<raft::NodeStatus>> RaftFigures() { return kRaftRows; }
+std::span<const Stat<raft::NodeStatus>> RaftStats() { return kRaftRows; }
 
 }  // namespace kiwi::server

@@ -10,6 +10,6 @@
 namespace kiwi::server {
 
 std::string_view RoleName(raft::Role role);
-std::span<const Figure<raft::NodeStatus>> RaftFigures();
+std::span<const Stat<raft::NodeStatus>> RaftStats();
 
 }  // namespace kiwi::server

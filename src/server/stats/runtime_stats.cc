@@ -1,7 +1,7 @@
 #include "server/stats/runtime_stats.h"
 
-#include "server/stats/metrics_families.h"
 #include "server/server.h"
+#include "server/stats/metrics_families.h"
 
 namespace kiwi::server {
 namespace {
@@ -12,7 +12,7 @@ constexpr metrics::Label kFull = {"cause", "full"};
 constexpr double kFromMs = 1e-3;
 constexpr double kFromUs = 1e-6;
 
-constexpr Figure<RuntimeSnapshot> kRuntimeRows[] = {
+constexpr Stat<RuntimeSnapshot> kRuntimeRows[] = {
     {.info = "network_threads",
      .family = RuntimeFamily("kiwi_runtime_threads"),
      .labels = {kNetwork},
@@ -38,7 +38,7 @@ constexpr Figure<RuntimeSnapshot> kRuntimeRows[] = {
      .family = RuntimeFamily("kiwi_runtime_connection_moves_total"),
      .get = [](const RuntimeSnapshot& s) { return D(s.loops.moves_asked); }},
     {.info = "network_delay_us",
-     .family = RuntimeFamily("kiwi_runtime_strain_seconds"),
+     .family = RuntimeFamily("kiwi_runtime_pressure_seconds"),
      .labels = {kNetwork},
      .get = [](const RuntimeSnapshot& s) { return D(s.scaling.seen.loop_delay_us); },
      .unit = kFromUs},
@@ -51,13 +51,13 @@ constexpr Figure<RuntimeSnapshot> kRuntimeRows[] = {
      .labels = {kNetwork},
      .get = [](const RuntimeSnapshot& s) { return D(s.scaling.network_totals.shrunk); }},
     {.info = "network_failed_growths",
-     .family = RuntimeFamily("kiwi_runtime_growths_taken_back_total"),
+     .family = RuntimeFamily("kiwi_runtime_failed_growths_total"),
      .labels = {kNetwork},
      .get = [](const RuntimeSnapshot& s) { return D(s.scaling.network_totals.failed_growths); }},
-    {.info = "network_barred_ms",
-     .family = RuntimeFamily("kiwi_runtime_growth_barred_seconds"),
+    {.info = "network_cooldown_ms",
+     .family = RuntimeFamily("kiwi_runtime_growth_cooldown_seconds"),
      .labels = {kNetwork},
-     .get = [](const RuntimeSnapshot& s) { return D(s.scaling.network_barred_ms); },
+     .get = [](const RuntimeSnapshot& s) { return D(s.scaling.network_cooldown_ms); },
      .unit = kFromMs},
 
     {.info = "storage_threads",
@@ -94,7 +94,7 @@ constexpr Figure<RuntimeSnapshot> kRuntimeRows[] = {
      .labels = {kStorage},
      .get = [](const RuntimeSnapshot& s) { return D(s.workers.reserve_tasks); }},
     {.info = "storage_response_us",
-     .family = RuntimeFamily("kiwi_runtime_strain_seconds"),
+     .family = RuntimeFamily("kiwi_runtime_pressure_seconds"),
      .labels = {kStorage},
      .get = [](const RuntimeSnapshot& s) { return D(s.scaling.seen.response_us); },
      .unit = kFromUs},
@@ -107,13 +107,13 @@ constexpr Figure<RuntimeSnapshot> kRuntimeRows[] = {
      .labels = {kStorage},
      .get = [](const RuntimeSnapshot& s) { return D(s.scaling.storage_totals.shrunk); }},
     {.info = "storage_failed_growths",
-     .family = RuntimeFamily("kiwi_runtime_growths_taken_back_total"),
+     .family = RuntimeFamily("kiwi_runtime_failed_growths_total"),
      .labels = {kStorage},
      .get = [](const RuntimeSnapshot& s) { return D(s.scaling.storage_totals.failed_growths); }},
-    {.info = "storage_barred_ms",
-     .family = RuntimeFamily("kiwi_runtime_growth_barred_seconds"),
+    {.info = "storage_cooldown_ms",
+     .family = RuntimeFamily("kiwi_runtime_growth_cooldown_seconds"),
      .labels = {kStorage},
-     .get = [](const RuntimeSnapshot& s) { return D(s.scaling.storage_barred_ms); },
+     .get = [](const RuntimeSnapshot& s) { return D(s.scaling.storage_cooldown_ms); },
      .unit = kFromMs},
 
     {.info = "scaling_storage_first",
@@ -154,14 +154,14 @@ constexpr Figure<RuntimeSnapshot> kRuntimeRows[] = {
 
 RuntimeSnapshot TakeRuntimeSnapshot(Server& server) {
   RuntimeSnapshot snapshot;
-  snapshot.scaling = server.elastic().status();
+  snapshot.scaling = server.autoscaler().status();
   snapshot.loops = server.loops().stats();
   snapshot.workers = server.workers().stats();
   snapshot.channel = server.channel().stats();
   for (size_t i = 0; i < runtime::kPriorityCount; ++i) {
     snapshot.depth[i] = server.channel().depth(static_cast<runtime::Priority>(i));
   }
-  const Backpressure& backpressure = server.backpressure();
+  const request::Backpressure& backpressure = server.backpressure();
   snapshot.backpressure_events = backpressure.full.events();
   snapshot.backpressure_waited_ns =
       static_cast<uint64_t>(backpressure.full.ended_us()) * uint64_t{1000};
@@ -170,6 +170,6 @@ RuntimeSnapshot TakeRuntimeSnapshot(Server& server) {
   return snapshot;
 }
 
-std::span<const Figure<RuntimeSnapshot>> RuntimeFigures() { return kRuntimeRows; }
+std::span<const Stat<RuntimeSnapshot>> RuntimeStats() { return kRuntimeRows; }
 
 }  // namespace kiwi::server

@@ -12,7 +12,7 @@ namespace kiwi::server {
 class Server;
 
 struct RuntimeSnapshot {
-  ElasticStatus scaling;
+  AutoscalerStatus scaling;
   net::LoopPoolStats loops;
   runtime::WorkerPoolStats workers;
   runtime::ChannelStats channel;
@@ -27,6 +27,6 @@ struct RuntimeSnapshot {
 RuntimeSnapshot TakeRuntimeSnapshot(Server& server);
 
 // In the order of INFO.
-std::span<const Figure<RuntimeSnapshot>> RuntimeFigures();
+std::span<const Stat<RuntimeSnapshot>> RuntimeStats();
 
 }  // namespace kiwi::server

@@ -19,7 +19,7 @@ namespace kiwi::server {
 inline constexpr size_t kNoFamily = SIZE_MAX;
 
 // The position of a family in its table; a name that is not there does not compile.
-consteval size_t FamilyIn(std::span<const metrics::FamilyRow> rows, std::string_view name) {
+consteval size_t FamilyIn(std::span<const metrics::FamilySpec> rows, std::string_view name) {
   for (size_t i = 0; i < rows.size(); ++i) {
     if (rows[i].name == name) return i;
   }
@@ -35,7 +35,7 @@ constexpr double D(T value) {
 }
 
 template <typename Source>
-struct Figure {
+struct Stat {
   std::string_view info;  // empty: not in INFO
   size_t family = kNoFamily;
   std::array<metrics::Label, 2> labels{};  // those with a name
@@ -45,26 +45,26 @@ struct Figure {
 };
 
 template <typename Source>
-void AddToInfo(std::span<const Figure<Source>> rows, const Source& source,
-               std::vector<commands::NamedFigure>* out) {
-  for (const Figure<Source>& row : rows) {
+void AddToInfo(std::span<const Stat<Source>> rows, const Source& source,
+               std::vector<commands::NamedStat>* out) {
+  for (const Stat<Source>& row : rows) {
     if (row.info.empty()) continue;
     const double value = row.get(source);
-    commands::NamedFigure& figure = out->emplace_back();
-    figure.name = row.info;
+    commands::NamedStat& stat = out->emplace_back();
+    stat.name = row.info;
     if (row.decimal) {
-      figure.value = value;
+      stat.value = value;
     } else {
-      figure.value = static_cast<int64_t>(value);
+      stat.value = static_cast<int64_t>(value);
     }
   }
 }
 
 // With the labels of the row behind `common`.
 template <typename Source>
-void AddToScrape(std::span<const Figure<Source>> rows, const Source& source,
+void AddToScrape(std::span<const Stat<Source>> rows, const Source& source,
                  std::span<const metrics::Label> common, metrics::Scrape* scrape) {
-  for (const Figure<Source>& row : rows) {
+  for (const Stat<Source>& row : rows) {
     if (row.family == kNoFamily) continue;
     std::vector<metrics::Label> labels(common.begin(), common.end());
     for (const metrics::Label& label : row.labels) {

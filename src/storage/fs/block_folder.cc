@@ -242,25 +242,25 @@ class SystemBlockFolder final : public BlockFolder {
   const bool direct_;
 };
 
-// --- a FileLayer's files ---
+// --- a FaultInjectionFs's files ---
 
-class LayerBlockFile final : public BlockFile {
+class FaultBlockFile final : public BlockFile {
  public:
-  LayerBlockFile(FileLayer* layer, FileLayer::Handle handle, uint64_t size)
-      : layer_(*layer), handle_(std::move(handle)), size_(size / kBlockBytes * kBlockBytes) {}
+  FaultBlockFile(FaultInjectionFs* fault_fs, FaultInjectionFs::Handle handle, uint64_t size)
+      : fault_fs_(*fault_fs), handle_(std::move(handle)), size_(size / kBlockBytes * kBlockBytes) {}
 
   uint64_t size() const override { return size_; }
   Status Write(uint64_t offset, std::string_view blocks, bool sync) override {
     if (failed_.load()) return RefusedAfterError(handle_.path);
-    KIWI_RETURN_IF_ERROR(Note(layer_.Overwrite(handle_, offset, blocks)));
+    KIWI_RETURN_IF_ERROR(Note(fault_fs_.Overwrite(handle_, offset, blocks)));
     return sync ? Sync() : Status();
   }
   Status Sync() override {
     MutexLock lock(sync_mu_);
-    return failed_.load() ? RefusedAfterError(handle_.path) : Note(layer_.Sync(handle_));
+    return failed_.load() ? RefusedAfterError(handle_.path) : Note(fault_fs_.Sync(handle_));
   }
   Status Read(uint64_t offset, size_t size, char* out) const override {
-    KIWI_ASSIGN_OR_RETURN(const size_t read, layer_.Read(handle_, offset, size, out));
+    KIWI_ASSIGN_OR_RETURN(const size_t read, fault_fs_.Read(handle_, offset, size, out));
     if (read == size) return {};
     return {StatusCode::kCorruption, handle_.path + " is shorter than when it was opened"};
   }
@@ -271,38 +271,38 @@ class LayerBlockFile final : public BlockFile {
     return status;
   }
 
-  FileLayer& layer_;
-  const FileLayer::Handle handle_;
+  FaultInjectionFs& fault_fs_;
+  const FaultInjectionFs::Handle handle_;
   const uint64_t size_;
   std::atomic<bool> failed_{false};
   Mutex sync_mu_;  // a second caller must not miss the first one's failure
 };
 
-class LayerBlockFolder final : public BlockFolder {
+class FaultBlockFolder final : public BlockFolder {
  public:
-  LayerBlockFolder(std::string path, FileLayer* layer)
-      : path_(std::move(path)), layer_(*layer), session_(layer->session()) {}
+  FaultBlockFolder(std::string path, FaultInjectionFs* fault_fs)
+      : path_(std::move(path)), fault_fs_(*fault_fs), session_(fault_fs->session()) {}
 
-  Result<std::vector<std::string>> List() const override { return layer_.List(session_, path_); }
+  Result<std::vector<std::string>> List() const override { return fault_fs_.List(session_, path_); }
   Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
                                             Blocks /*blocks*/) override {
     const std::string unfinished = Path(name) + kUnfinished;
     if (const Status status = Fill(unfinished, size); !status.ok()) {
-      (void)layer_.Remove(session_, unfinished);
+      (void)fault_fs_.Remove(session_, unfinished);
       return status;
     }
-    KIWI_RETURN_IF_ERROR(layer_.Rename(session_, unfinished, Path(name)));
-    KIWI_RETURN_IF_ERROR(layer_.SyncDirectory(session_, path_));
+    KIWI_RETURN_IF_ERROR(fault_fs_.Rename(session_, unfinished, Path(name)));
+    KIWI_RETURN_IF_ERROR(fault_fs_.SyncDirectory(session_, path_));
     return Open(name);
   }
   Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const override {
-    KIWI_ASSIGN_OR_RETURN(FileLayer::Handle handle, layer_.Open(session_, Path(name)));
-    KIWI_ASSIGN_OR_RETURN(const uint64_t size, layer_.Size(handle));
+    KIWI_ASSIGN_OR_RETURN(FaultInjectionFs::Handle handle, fault_fs_.Open(session_, Path(name)));
+    KIWI_ASSIGN_OR_RETURN(const uint64_t size, fault_fs_.Size(handle));
     return std::unique_ptr<BlockFile>(
-        std::make_unique<LayerBlockFile>(&layer_, std::move(handle), size));
+        std::make_unique<FaultBlockFile>(&fault_fs_, std::move(handle), size));
   }
   Status Remove(const std::string& name) override {
-    const Status status = layer_.Remove(session_, Path(name));
+    const Status status = fault_fs_.Remove(session_, Path(name));
     return status.code() == StatusCode::kNotFound ? Status() : status;
   }
   std::string_view SyncMethod() const override { return "the file layer for tests"; }
@@ -310,12 +310,12 @@ class LayerBlockFolder final : public BlockFolder {
  private:
   std::string Path(const std::string& name) const { return path_ + "/" + name; }
   Status Fill(const std::string& path, uint64_t size) {
-    KIWI_ASSIGN_OR_RETURN(const FileLayer::Handle file, layer_.Create(session_, path));
-    KIWI_RETURN_IF_ERROR(layer_.Append(file, std::string(size, '\0')));
-    return layer_.Sync(file);
+    KIWI_ASSIGN_OR_RETURN(const FaultInjectionFs::Handle file, fault_fs_.Create(session_, path));
+    KIWI_RETURN_IF_ERROR(fault_fs_.Append(file, std::string(size, '\0')));
+    return fault_fs_.Sync(file);
   }
   const std::string path_;
-  FileLayer& layer_;
+  FaultInjectionFs& fault_fs_;
   const uint64_t session_;
 };
 
@@ -330,14 +330,15 @@ void BlockBuffer::Resize(size_t size, size_t kept) {
   size_ = size;
 }
 
-Result<std::unique_ptr<BlockFolder>> OpenBlockFolder(const std::string& path, FileLayer* layer) {
+Result<std::unique_ptr<BlockFolder>> OpenBlockFolder(const std::string& path,
+                                                     FaultInjectionFs* fault_fs) {
   std::error_code error;
   if (!std::filesystem::is_directory(path, error)) {
     return Status(StatusCode::kIo, "cannot open the folder " + path + ": " +
                                        (error ? error.message() : "not a folder"));
   }
-  if (layer != nullptr) {
-    return std::unique_ptr<BlockFolder>(std::make_unique<LayerBlockFolder>(path, layer));
+  if (fault_fs != nullptr) {
+    return std::unique_ptr<BlockFolder>(std::make_unique<FaultBlockFolder>(path, fault_fs));
   }
   return std::unique_ptr<BlockFolder>(std::make_unique<SystemBlockFolder>(path));
 }

@@ -75,6 +75,7 @@ class BlockFolder {
 };
 
 // The folder must exist. `layer` may be null; otherwise it must outlive the folder and its files.
-Result<std::unique_ptr<BlockFolder>> OpenBlockFolder(const std::string& path, FileLayer* layer);
+Result<std::unique_ptr<BlockFolder>> OpenBlockFolder(const std::string& path,
+                                                     FaultInjectionFs* fault_fs);
 
 }  // namespace kiwi::storage

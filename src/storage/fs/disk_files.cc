@@ -47,26 +47,27 @@ Status WriteProbe(const std::string& path, uint64_t bytes) {
   return fsync(file.get()) == 0 ? Status() : DiskError(path);
 }
 
-Status WriteProbe(FileLayer* layer, uint64_t session, const std::string& path, uint64_t bytes) {
-  KIWI_ASSIGN_OR_RETURN(const FileLayer::Handle file, layer->Create(session, path));
+Status WriteProbe(FaultInjectionFs* fault_fs, uint64_t session, const std::string& path,
+                  uint64_t bytes) {
+  KIWI_ASSIGN_OR_RETURN(const FaultInjectionFs::Handle file, fault_fs->Create(session, path));
   const std::string chunk(kProbeChunk, 'p');
   while (bytes > 0) {
     const uint64_t part = std::min<uint64_t>(bytes, chunk.size());
-    KIWI_RETURN_IF_ERROR(layer->Append(file, std::string_view(chunk).substr(0, part)));
+    KIWI_RETURN_IF_ERROR(fault_fs->Append(file, std::string_view(chunk).substr(0, part)));
     bytes -= part;
   }
-  return layer->Sync(file);
+  return fault_fs->Sync(file);
 }
 
 }  // namespace
 
-DiskFiles::DiskFiles(std::string directory, FileLayer* layer)
+DiskFiles::DiskFiles(std::string directory, FaultInjectionFs* fault_fs)
     : directory_(std::move(directory)),
-      layer_(layer),
-      session_(layer == nullptr ? 0 : layer->session()) {}
+      fault_fs_(fault_fs),
+      session_(fault_fs == nullptr ? 0 : fault_fs->session()) {}
 
 Result<std::vector<std::string>> DiskFiles::List() const {
-  if (layer_ != nullptr) return layer_->List(session_, directory_);
+  if (fault_fs_ != nullptr) return fault_fs_->List(session_, directory_);
   std::vector<std::string> names;
   std::error_code error;
   for (const auto& file : std::filesystem::directory_iterator(directory_, error)) {
@@ -77,9 +78,10 @@ Result<std::vector<std::string>> DiskFiles::List() const {
 }
 
 Result<uint64_t> DiskFiles::Size(const std::string& name) const {
-  if (layer_ != nullptr) {
-    KIWI_ASSIGN_OR_RETURN(const FileLayer::Handle file, layer_->Open(session_, Path(name)));
-    return layer_->Size(file);
+  if (fault_fs_ != nullptr) {
+    KIWI_ASSIGN_OR_RETURN(const FaultInjectionFs::Handle file,
+                          fault_fs_->Open(session_, Path(name)));
+    return fault_fs_->Size(file);
   }
   std::error_code error;
   const uint64_t size = std::filesystem::file_size(Path(name), error);
@@ -90,11 +92,11 @@ Result<uint64_t> DiskFiles::Size(const std::string& name) const {
 Result<std::string> DiskFiles::Read(const std::string& name) const {
   const std::string path = Path(name);
   std::string bytes;
-  if (layer_ != nullptr) {
-    KIWI_ASSIGN_OR_RETURN(const FileLayer::Handle file, layer_->Open(session_, path));
-    KIWI_ASSIGN_OR_RETURN(const uint64_t size, layer_->Size(file));
+  if (fault_fs_ != nullptr) {
+    KIWI_ASSIGN_OR_RETURN(const FaultInjectionFs::Handle file, fault_fs_->Open(session_, path));
+    KIWI_ASSIGN_OR_RETURN(const uint64_t size, fault_fs_->Size(file));
     bytes.resize(size);
-    KIWI_ASSIGN_OR_RETURN(const size_t read, layer_->Read(file, 0, size, bytes.data()));
+    KIWI_ASSIGN_OR_RETURN(const size_t read, fault_fs_->Read(file, 0, size, bytes.data()));
     bytes.resize(read);
     return bytes;
   }
@@ -118,9 +120,9 @@ Result<std::string> DiskFiles::Read(const std::string& name) const {
 
 Status DiskFiles::Cut(const std::string& name, uint64_t size) const {
   const std::string path = Path(name);
-  if (layer_ != nullptr) {
-    KIWI_ASSIGN_OR_RETURN(const FileLayer::Handle file, layer_->Open(session_, path));
-    return layer_->Truncate(file, size);
+  if (fault_fs_ != nullptr) {
+    KIWI_ASSIGN_OR_RETURN(const FaultInjectionFs::Handle file, fault_fs_->Open(session_, path));
+    return fault_fs_->Truncate(file, size);
   }
   const DiskFile file(path, O_WRONLY);
   if (file.get() < 0) return DiskError(path);
@@ -130,11 +132,11 @@ Status DiskFiles::Cut(const std::string& name, uint64_t size) const {
 
 Status DiskFiles::ProveWritable(uint64_t bytes) const {
   const std::string path = Path(kProbeName);
-  if (layer_ != nullptr) {
-    const Status status = WriteProbe(layer_, session_, path, bytes);
-    (void)layer_->Remove(session_, path);
+  if (fault_fs_ != nullptr) {
+    const Status status = WriteProbe(fault_fs_, session_, path, bytes);
+    (void)fault_fs_->Remove(session_, path);
     KIWI_RETURN_IF_ERROR(status);
-    return layer_->SyncDirectory(session_, directory_);
+    return fault_fs_->SyncDirectory(session_, directory_);
   }
   const Status status = WriteProbe(path, bytes);
   unlink(path.c_str());

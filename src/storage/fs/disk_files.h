@@ -14,7 +14,7 @@ namespace kiwi::storage {
 // Not thread-safe; short-lived. `layer` may be null.
 class DiskFiles {
  public:
-  DiskFiles(std::string directory, FileLayer* layer);
+  DiskFiles(std::string directory, FaultInjectionFs* fault_fs);
 
   std::string Path(const std::string& name) const { return directory_ + "/" + name; }
   Result<std::vector<std::string>> List() const;
@@ -27,7 +27,7 @@ class DiskFiles {
 
  private:
   const std::string directory_;
-  FileLayer* const layer_;
+  FaultInjectionFs* const fault_fs_;
   const uint64_t session_;
 };
 

@@ -13,7 +13,7 @@
 namespace kiwi::storage {
 namespace {
 
-constexpr size_t kLayerSectorBytes = 512;
+constexpr size_t kFaultSectorBytes = 512;
 
 Status SystemError(const std::string& what) {
   const int error = errno;
@@ -43,7 +43,7 @@ std::string DirectoryPath(const std::string& path) {
 }  // namespace
 
 // A file, whatever its name. Guarded by the layer's mutex.
-class FileLayer::Node {
+class FaultInjectionFs::Node {
  public:
   Node() = default;
   ~Node() {
@@ -68,12 +68,12 @@ class FileLayer::Node {
   void Append(std::string_view data) { tail_.append(data); }
 
   Status Overwrite(uint64_t offset, std::string_view data) {
-    const bool whole = offset % kLayerSectorBytes == 0 && data.size() % kLayerSectorBytes == 0;
+    const bool whole = offset % kFaultSectorBytes == 0 && data.size() % kFaultSectorBytes == 0;
     if (!whole || fd_ < 0 || offset + data.size() > real_size_) {
       return {StatusCode::kInvalidArgument, "only whole sectors of a synced file are overwritten"};
     }
-    for (; !data.empty(); offset += kLayerSectorBytes, data.remove_prefix(kLayerSectorBytes)) {
-      changed_[offset] = {std::string(data.substr(0, kLayerSectorBytes)), false};
+    for (; !data.empty(); offset += kFaultSectorBytes, data.remove_prefix(kFaultSectorBytes)) {
+      changed_[offset] = {std::string(data.substr(0, kFaultSectorBytes)), false};
     }
     return {};
   }
@@ -142,10 +142,10 @@ class FileLayer::Node {
       std::memcpy(out + done, tail_.data() + (offset + done - real_size_), wanted - done);
     }
     const uint64_t end = offset + wanted;
-    for (auto it = changed_.lower_bound(offset / kLayerSectorBytes * kLayerSectorBytes);
+    for (auto it = changed_.lower_bound(offset / kFaultSectorBytes * kFaultSectorBytes);
          it != changed_.end() && it->first < end; ++it) {
       const uint64_t from = std::max(offset, it->first);
-      const uint64_t until = std::min(end, it->first + kLayerSectorBytes);
+      const uint64_t until = std::min(end, it->first + kFaultSectorBytes);
       std::memcpy(out + (from - offset), it->second.bytes.data() + (from - it->first),
                   until - from);
     }
@@ -190,12 +190,12 @@ class FileLayer::Node {
   std::map<uint64_t, Sector> changed_;  // overwritten and not yet real, by offset
 };
 
-uint64_t FileLayer::session() const {
+uint64_t FaultInjectionFs::session() const {
   MutexLock lock(mu_);
   return session_;
 }
 
-void FileLayer::Crash(Tails tails) {
+void FaultInjectionFs::Crash(Tails tails) {
   MutexLock lock(mu_);
   ++session_;
   if (tails == Tails::kTear) {
@@ -208,12 +208,12 @@ void FileLayer::Crash(Tails tails) {
   directories_.clear();
 }
 
-Status FileLayer::CheckSession(uint64_t session) const {
+Status FaultInjectionFs::CheckSession(uint64_t session) const {
   if (session == session_) return {};
   return {StatusCode::kIo, "the file layer crashed"};
 }
 
-Result<FileLayer::Directory*> FileLayer::Load(const std::string& path) {
+Result<FaultInjectionFs::Directory*> FaultInjectionFs::Load(const std::string& path) {
   const auto [it, is_new] = directories_.try_emplace(path);
   Directory* directory = &it->second;
   if (!is_new) return directory;
@@ -237,7 +237,7 @@ Result<FileLayer::Directory*> FileLayer::Load(const std::string& path) {
   return directory;
 }
 
-Result<std::shared_ptr<FileLayer::Node>> FileLayer::Find(const std::string& path) {
+Result<std::shared_ptr<FaultInjectionFs::Node>> FaultInjectionFs::Find(const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(Directory * directory, Load(DirectoryOf(path)));
   const auto it = directory->names.find(NameOf(path));
   if (it == directory->names.end()) {
@@ -246,7 +246,8 @@ Result<std::shared_ptr<FileLayer::Node>> FileLayer::Find(const std::string& path
   return it->second;
 }
 
-Result<FileLayer::Handle> FileLayer::Create(uint64_t session, const std::string& path) {
+Result<FaultInjectionFs::Handle> FaultInjectionFs::Create(uint64_t session,
+                                                          const std::string& path) {
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(session));
   KIWI_ASSIGN_OR_RETURN(Directory * directory, Load(DirectoryOf(path)));
@@ -257,14 +258,14 @@ Result<FileLayer::Handle> FileLayer::Create(uint64_t session, const std::string&
   return Handle{node, path, session};
 }
 
-Result<FileLayer::Handle> FileLayer::Open(uint64_t session, const std::string& path) {
+Result<FaultInjectionFs::Handle> FaultInjectionFs::Open(uint64_t session, const std::string& path) {
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(session));
   KIWI_ASSIGN_OR_RETURN(std::shared_ptr<Node> node, Find(path));
   return Handle{std::move(node), path, session};
 }
 
-Status FileLayer::Append(const Handle& handle, std::string_view data) {
+Status FaultInjectionFs::Append(const Handle& handle, std::string_view data) {
   const uint64_t fits = faults_.TakeSpace(data.size());
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(handle.session));
@@ -273,13 +274,14 @@ Status FileLayer::Append(const Handle& handle, std::string_view data) {
   return {StatusCode::kNoSpace, handle.path + ": No space left on device"};
 }
 
-Status FileLayer::Overwrite(const Handle& handle, uint64_t offset, std::string_view sectors) {
+Status FaultInjectionFs::Overwrite(const Handle& handle, uint64_t offset,
+                                   std::string_view sectors) {
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(handle.session));
   return handle.node->Overwrite(offset, sectors);
 }
 
-Status FileLayer::Sync(const Handle& handle) {
+Status FaultInjectionFs::Sync(const Handle& handle) {
   const FileFaults::SyncOutcome outcome = faults_.BeforeSync(handle.path);
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(handle.session));
@@ -295,7 +297,8 @@ Status FileLayer::Sync(const Handle& handle) {
   return handle.node->Sync();
 }
 
-Result<size_t> FileLayer::Read(const Handle& handle, uint64_t offset, size_t size, char* out) {
+Result<size_t> FaultInjectionFs::Read(const Handle& handle, uint64_t offset, size_t size,
+                                      char* out) {
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(handle.session));
   KIWI_ASSIGN_OR_RETURN(const size_t read, handle.node->Read(offset, size, out));
@@ -303,20 +306,20 @@ Result<size_t> FileLayer::Read(const Handle& handle, uint64_t offset, size_t siz
   return read;
 }
 
-Result<uint64_t> FileLayer::Size(const Handle& handle) {
+Result<uint64_t> FaultInjectionFs::Size(const Handle& handle) {
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(handle.session));
   return handle.node->size();
 }
 
-Status FileLayer::Truncate(const Handle& handle, uint64_t size) {
+Status FaultInjectionFs::Truncate(const Handle& handle, uint64_t size) {
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(handle.session));
   return handle.node->Truncate(size);
 }
 
-Status FileLayer::MakeReal(const std::string& directory, Directory* state,
-                           const Operation& operation) {
+Status FaultInjectionFs::MakeReal(const std::string& directory, Directory* state,
+                                  const Operation& operation) {
   const std::string path = directory + "/" + operation.name;
   switch (operation.kind) {
     case Operation::Kind::kCreate:
@@ -338,7 +341,7 @@ Status FileLayer::MakeReal(const std::string& directory, Directory* state,
   return {};
 }
 
-Status FileLayer::SyncDirectory(uint64_t session, const std::string& path) {
+Status FaultInjectionFs::SyncDirectory(uint64_t session, const std::string& path) {
   const std::string directory = DirectoryPath(path);
   const FileFaults::SyncOutcome outcome = faults_.BeforeSync(directory);
   MutexLock lock(mu_);
@@ -359,7 +362,7 @@ Status FileLayer::SyncDirectory(uint64_t session, const std::string& path) {
   return status;
 }
 
-Status FileLayer::Rename(uint64_t session, const std::string& from, const std::string& to) {
+Status FaultInjectionFs::Rename(uint64_t session, const std::string& from, const std::string& to) {
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(session));
   if (DirectoryOf(from) != DirectoryOf(to)) {
@@ -373,7 +376,7 @@ Status FileLayer::Rename(uint64_t session, const std::string& from, const std::s
   return {};
 }
 
-Status FileLayer::Remove(uint64_t session, const std::string& path) {
+Status FaultInjectionFs::Remove(uint64_t session, const std::string& path) {
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(session));
   KIWI_RETURN_IF_ERROR(Find(path).status());
@@ -383,12 +386,12 @@ Status FileLayer::Remove(uint64_t session, const std::string& path) {
   return {};
 }
 
-bool FileLayer::Exists(uint64_t session, const std::string& path) {
+bool FaultInjectionFs::Exists(uint64_t session, const std::string& path) {
   MutexLock lock(mu_);
   return CheckSession(session).ok() && Find(path).ok();
 }
 
-Result<std::vector<std::string>> FileLayer::List(uint64_t session, const std::string& path) {
+Result<std::vector<std::string>> FaultInjectionFs::List(uint64_t session, const std::string& path) {
   MutexLock lock(mu_);
   KIWI_RETURN_IF_ERROR(CheckSession(session));
   KIWI_ASSIGN_OR_RETURN(Directory * directory, Load(DirectoryPath(path)));

@@ -33,12 +33,12 @@
 
 namespace kiwi::storage {
 
-class FileLayer {
+class FaultInjectionFs {
  public:
   // The seed is used for partially lost writes and flipped bits.
-  explicit FileLayer(uint64_t seed = 1) : faults_(seed), random_(seed) {}
-  FileLayer(const FileLayer&) = delete;
-  FileLayer& operator=(const FileLayer&) = delete;
+  explicit FaultInjectionFs(uint64_t seed = 1) : faults_(seed), random_(seed) {}
+  FaultInjectionFs(const FaultInjectionFs&) = delete;
+  FaultInjectionFs& operator=(const FaultInjectionFs&) = delete;
 
   FileFaults& faults() { return faults_; }
 

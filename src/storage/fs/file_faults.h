@@ -1,4 +1,4 @@
-// Faults of a FileLayer. All functions are thread-safe. Counts start with the call; 0, empty or
+// Faults of a FaultInjectionFs. All functions are thread-safe. Counts start with the call; 0, empty or
 // "off" ends a fault.
 #pragma once
 

@@ -48,7 +48,7 @@ class LosesItsName {
   explicit LosesItsName(const std::string& path) : fd_(open(path.c_str(), O_RDWR | O_CLOEXEC)) {}
 
   void Free() {
-    struct stat stat {};
+    struct stat stat{};
     if (fd_.get() < 0 || fstat(fd_.get(), &stat) != 0 || stat.st_nlink != 0) return;
     if (flock(fd_.get(), LOCK_EX | LOCK_NB) != 0) return;  // somebody reads it, and frees it later
     const off_t step = std::max<off_t>(kStepBytes, stat.st_size / kStepsMax);
@@ -165,54 +165,55 @@ class SystemFiles final : public Files {
   const std::string directory_;
 };
 
-// --- a FileLayer's ---
+// --- a FaultInjectionFs's ---
 
-class LayerFile final : public FileWriter, public FileReader {
+class FaultFile final : public FileWriter, public FileReader {
  public:
-  LayerFile(FileLayer* layer, FileLayer::Handle handle, uint64_t size)
-      : layer_(*layer), handle_(std::move(handle)), size_(size) {}
+  FaultFile(FaultInjectionFs* fault_fs, FaultInjectionFs::Handle handle, uint64_t size)
+      : fault_fs_(*fault_fs), handle_(std::move(handle)), size_(size) {}
 
-  Status Append(std::string_view bytes) override { return layer_.Append(handle_, bytes); }
-  Status Sync() override { return layer_.Sync(handle_); }
+  Status Append(std::string_view bytes) override { return fault_fs_.Append(handle_, bytes); }
+  Status Sync() override { return fault_fs_.Sync(handle_); }
   uint64_t size() const override { return size_; }
   Result<size_t> Read(uint64_t offset, size_t size, char* out) const override {
-    return layer_.Read(handle_, offset, size, out);
+    return fault_fs_.Read(handle_, offset, size, out);
   }
 
  private:
-  FileLayer& layer_;
-  const FileLayer::Handle handle_;
+  FaultInjectionFs& fault_fs_;
+  const FaultInjectionFs::Handle handle_;
   const uint64_t size_;
 };
 
-class LayerFiles final : public Files {
+class FaultFiles final : public Files {
  public:
-  LayerFiles(std::string directory, FileLayer* layer)
-      : directory_(std::move(directory)), layer_(*layer), session_(layer->session()) {}
+  FaultFiles(std::string directory, FaultInjectionFs* fault_fs)
+      : directory_(std::move(directory)), fault_fs_(*fault_fs), session_(fault_fs->session()) {}
 
   Result<std::unique_ptr<FileWriter>> Create(const std::string& name) override {
-    KIWI_ASSIGN_OR_RETURN(FileLayer::Handle handle, layer_.Create(session_, Path(name)));
-    return std::unique_ptr<FileWriter>(std::make_unique<LayerFile>(&layer_, std::move(handle), 0));
+    KIWI_ASSIGN_OR_RETURN(FaultInjectionFs::Handle handle, fault_fs_.Create(session_, Path(name)));
+    return std::unique_ptr<FileWriter>(
+        std::make_unique<FaultFile>(&fault_fs_, std::move(handle), 0));
   }
   Result<std::unique_ptr<FileReader>> Open(const std::string& name) const override {
-    KIWI_ASSIGN_OR_RETURN(FileLayer::Handle handle, layer_.Open(session_, Path(name)));
-    KIWI_ASSIGN_OR_RETURN(const uint64_t size, layer_.Size(handle));
+    KIWI_ASSIGN_OR_RETURN(FaultInjectionFs::Handle handle, fault_fs_.Open(session_, Path(name)));
+    KIWI_ASSIGN_OR_RETURN(const uint64_t size, fault_fs_.Size(handle));
     return std::unique_ptr<FileReader>(
-        std::make_unique<LayerFile>(&layer_, std::move(handle), size));
+        std::make_unique<FaultFile>(&fault_fs_, std::move(handle), size));
   }
   Status Replace(const std::string& from, const std::string& to) override {
-    KIWI_RETURN_IF_ERROR(layer_.Rename(session_, Path(from), Path(to)));
-    return layer_.SyncDirectory(session_, directory_);
+    KIWI_RETURN_IF_ERROR(fault_fs_.Rename(session_, Path(from), Path(to)));
+    return fault_fs_.SyncDirectory(session_, directory_);
   }
   Status Remove(const std::string& name) override {
-    const Status status = layer_.Remove(session_, Path(name));
+    const Status status = fault_fs_.Remove(session_, Path(name));
     return status.code() == StatusCode::kNotFound ? Status() : status;
   }
 
  private:
   std::string Path(const std::string& name) const { return directory_ + "/" + name; }
   const std::string directory_;
-  FileLayer& layer_;
+  FaultInjectionFs& fault_fs_;
   const uint64_t session_;
 };
 
@@ -271,12 +272,12 @@ class MemoryFiles final : public Files {
 
 }  // namespace
 
-Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FileLayer* layer) {
+Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FaultInjectionFs* fault_fs) {
   std::error_code error;
   std::filesystem::create_directories(directory, error);
   if (error) return Status(StatusCode::kIo, "cannot create " + directory + ": " + error.message());
-  if (layer != nullptr) {
-    return std::unique_ptr<Files>(std::make_unique<LayerFiles>(directory, layer));
+  if (fault_fs != nullptr) {
+    return std::unique_ptr<Files>(std::make_unique<FaultFiles>(directory, fault_fs));
   }
   return std::unique_ptr<Files>(std::make_unique<SystemFiles>(directory));
 }

@@ -1,5 +1,5 @@
 // The files of one directory, for data that are written from start to end and then replace an older
-// file. They are files of the system, of a FileLayer (tests), or in memory.
+// file. They are files of the system, of a FaultInjectionFs (tests), or in memory.
 #pragma once
 
 #include <cstdint>
@@ -45,7 +45,7 @@ class Files {
 };
 
 // Creates the directory if it is missing. `layer` may be null; otherwise it must outlive the files.
-Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FileLayer* layer);
+Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FaultInjectionFs* fault_fs);
 std::unique_ptr<Files> OpenMemoryFiles();
 
 }  // namespace kiwi::storage

@@ -6,7 +6,7 @@
 
 namespace kiwi::storage {
 
-class FileLayer;
+class FaultInjectionFs;
 
 // The content of the instance decides how its engine is tuned.
 enum class Profile {
@@ -27,7 +27,7 @@ struct BackendOptions {
   int background_threads = 2;
 
   // Not owned; must outlive the backend. Null: use the operating system's files directly.
-  FileLayer* file_layer = nullptr;
+  FaultInjectionFs* fault_fs = nullptr;
 };
 
 }  // namespace kiwi::storage

@@ -16,8 +16,8 @@ struct BackendKind {
   std::string_view name;
   // The directory in BackendOptions exists when it is called.
   Result<std::unique_ptr<Backend>> (*open)(const BackendOptions& options);
-  bool on_disk = true;     // false: stores nothing, and needs no directory
-  bool file_layer = true;  // works on a FileLayer, so that faults can be injected
+  bool on_disk = true;   // false: stores nothing, and needs no directory
+  bool fault_fs = true;  // works on a FaultInjectionFs, so that faults can be injected
 };
 
 // backends.cc lists the backends of kiwi-server. A program that defines this function itself is

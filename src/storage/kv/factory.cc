@@ -52,7 +52,7 @@ Result<std::unique_ptr<Backend>> OpenBackend(const BackendOptions& options) {
   if (options.path.empty()) {
     return Status(StatusCode::kConfig, "the " + options.name + " backend needs a path");
   }
-  if (options.file_layer != nullptr && !kind->file_layer) {
+  if (options.fault_fs != nullptr && !kind->fault_fs) {
     return Status(StatusCode::kConfig, "the " + options.name +
                                            " backend cannot inject faults into its files: set "
                                            "fault.file-layer to no");

@@ -120,7 +120,7 @@ Status ManagedBackend::Resume() {
   // A folder made anew under this path would be opened as an empty database.
   KIWI_RETURN_IF_ERROR(watch_->Check().WithContext("cannot resume"));
   const uint64_t logged = engine_ ? engine_->GetStats().wal_bytes : 0;
-  KIWI_RETURN_IF_ERROR(DiskFiles(options_.path, options_.file_layer)
+  KIWI_RETURN_IF_ERROR(DiskFiles(options_.path, options_.fault_fs)
                            .ProveWritable(logged + kSpareBytes)
                            .WithContext("cannot resume, the disk still fails"));
   engine_.reset();

@@ -12,12 +12,12 @@
 #include <optional>
 
 #include "base/mutex.h"
+#include "storage/fs/directory_lock.h"
+#include "storage/fs/folder_watch.h"
 #include "storage/kv/backend.h"
 #include "storage/kv/backend_options.h"
-#include "storage/fs/directory_lock.h"
 #include "storage/kv/engine.h"
 #include "storage/kv/failure_latch.h"
-#include "storage/fs/folder_watch.h"
 #include "storage/kv/io_meter.h"
 
 namespace kiwi::storage {

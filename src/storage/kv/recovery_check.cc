@@ -118,8 +118,9 @@ Status CheckManifest(const DiskFiles& files, const std::vector<std::string>& nam
 
 }  // namespace
 
-Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory, FileLayer* layer) {
-  const DiskFiles files(directory, layer);
+Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory,
+                                          FaultInjectionFs* fault_fs) {
+  const DiskFiles files(directory, fault_fs);
   RecoveryCheck check;
   KIWI_ASSIGN_OR_RETURN(check.files, files.List());
   std::vector<std::string> wals;

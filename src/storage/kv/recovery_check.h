@@ -25,6 +25,6 @@ struct RecoveryCheck {
 //     its writes into a table.
 // Durably removes an incomplete write at the end of the last log. The caller must hold the
 // directory's lock. `layer` may be null.
-Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory, FileLayer* layer);
+Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory, FaultInjectionFs* fault_fs);
 
 }  // namespace kiwi::storage

@@ -60,7 +60,7 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
         assert leader.ask("SET", f"more{i}", i) == "OK"
     leader.pause()
     crash_machine(first, "three")
-    wait_until("distrusted", lambda: part(first) == "distrusted")
+    wait_until("log_maybe_truncated", lambda: part(first) == "log_maybe_truncated")
     wait_until("the operator is told",
                lambda: TOLD in first.log_tail(100), 20)
     assert first.ask("SET", "x", "y").startswith("CLUSTERDOWN")
@@ -68,7 +68,7 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
     # It does not forget that by a restart of its process.
     first.kill()
     first.start(wait=False)
-    wait_until("still distrusted", lambda: part(first) == "distrusted")
+    wait_until("still distrusted", lambda: part(first) == "log_maybe_truncated")
     leader.resume()
     cluster.wait_serving()
     wait_until("trusted again", lambda: part(first) == "voter")
@@ -91,7 +91,7 @@ def test_an_operator_must_accept_the_loss_when_all_machines_crash(cluster):
         crash_machine(node, "two")
     nodes = cluster.servers
     for node in nodes:
-        wait_until("distrusted", lambda: part(node) == "distrusted")
+        wait_until("log_maybe_truncated", lambda: part(node) == "log_maybe_truncated")
     time.sleep(2)  # several election timeouts
     assert not any(n.status().get("leader_id") for n in nodes), cluster.describe()
     succeeded(ctl("accept-loss", node=nodes[0]))
@@ -120,7 +120,7 @@ def test_a_node_discards_writes_whose_loss_was_accepted(cluster, compacted):
     for node in others:
         crash_machine(node, "two")
     for node in others:
-        wait_until("distrusted", lambda n=node: part(n) == "distrusted")
+        wait_until("log_maybe_truncated", lambda n=node: part(n) == "log_maybe_truncated")
         succeeded(ctl("accept-loss", node=node))
     wait_until("the two go on", lambda: others[0].ask("SET", "after", "yes") == "OK")
     assert others[0].ask("GET", "lost99") is None

@@ -96,7 +96,7 @@ def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
         "runtime.breaker.window-ms": 1000,
         "runtime.breaker.timeout-low-ms": 250, "runtime.breaker.timeout-normal-ms": 1400,
         "runtime.scaling.storage-response-high-us": 40000, "runtime.scaling.storage-response-low-us": 20000,
-        "runtime.scaling.min-gain-percent": 90, "runtime.scaling.bar-ms": 1000, "runtime.scaling.bar-max-ms": 1000,
+        "runtime.scaling.min-gain-percent": 90, "runtime.scaling.cooldown-ms": 1000, "runtime.scaling.cooldown-max-ms": 1000,
     }
     node = start_node(options)
     operator = node.client()
@@ -346,7 +346,7 @@ def test_backpressure_is_reported(start_node):
     assert operator.command("CONFIG", "SET", "runtime.priority.queue-low", 16) == "OK"
     wait_until("clients wait", lambda: int(runtime(operator)["backpressure_waiting_clients"]) > 0)
     wait_until("their time is told", lambda: int(runtime(operator)["backpressure_waiting_ms"]) > 0)
-    wait_until("some have waited", lambda: int(runtime(operator)["backpressure_held_up_batches"]) > 20)
+    wait_until("some have waited", lambda: int(runtime(operator)["backpressure_delayed_batches"]) > 20)
     assert operator.command("CONFIG", "SET", "runtime.priority.queue-low", 16384) == "OK"
     wait_until("nobody waits", lambda: runtime(operator)["backpressure_waiting_clients"] == "0")
     keys.finish()
@@ -355,7 +355,7 @@ def test_backpressure_is_reported(start_node):
     pauses = dict(part.split("=") for part in figures["backpressure_pauses_by_ms"].split(","))
     assert sum(int(n) for n in pauses.values()) == events > 0, figures
     assert int(figures["backpressure_waited_ms"]) >= int(figures["backpressure_longest_ms"]) > 0, figures
-    assert int(figures["backpressure_held_up_mean_us"]) > int(figures["backpressure_others_mean_us"]), figures
+    assert int(figures["backpressure_delayed_mean_us"]) > int(figures["backpressure_others_mean_us"]), figures
     assert figures["backpressure_waiting_ms"] == "0", figures
 
 

@@ -257,7 +257,7 @@ def test_a_failed_growth_is_reverted(start_node):
         wait_until("a growth is taken back",
                    lambda: runtime(control)["storage_failed_growths"] == "1", 30, 0.05)
         figures = runtime(control)
-        assert int(figures["storage_barred_ms"]) > 0, figures
+        assert int(figures["storage_cooldown_ms"]) > 0, figures
         assert "cause=failed-growth" in figures["storage_resize_0"], figures
 
 

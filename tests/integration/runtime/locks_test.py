@@ -1,7 +1,7 @@
 """Tests of long readers: what must go on while one of them holds the whole keyspace.
 
-DEBUG HOLD-SHARDS is the long reader; it ends when the test says so, never by the clock: whatever is
-answered before RELEASE-SHARDS was answered beside it.
+DEBUG HOLD-STRIPES is the long reader; it ends when the test says so, never by the clock: whatever is
+answered before RELEASE-STRIPES was answered beside it.
 """
 import threading
 
@@ -13,27 +13,27 @@ FOREVER = 600  # seconds; no test comes near
 
 
 class Holder:
-    """A connection whose DEBUG HOLD-SHARDS is under way, and one that ends it."""
+    """A connection whose DEBUG HOLD-STRIPES is under way, and one that ends it."""
 
     def __init__(self, server, *keys):  # of whose shards; all if none
         self.keys = keys
         self.reader, self.control = server.client(), server.client()
 
     def __enter__(self):
-        self.reader.send(encode("DEBUG", "HOLD-SHARDS", FOREVER, *self.keys))
+        self.reader.send(encode("DEBUG", "HOLD-STRIPES", FOREVER, *self.keys))
         wait_until("the shards are held", lambda: self.holders() == 1)
         return self
 
     def holders(self):
-        return self.control.command("DEBUG", "SHARD-HOLDERS")
+        return self.control.command("DEBUG", "STRIPE-HOLDERS")
 
     def release(self):
         assert self.holders() == 1, "the holder ended by itself"
-        assert self.control.command("DEBUG", "RELEASE-SHARDS") == "OK"
+        assert self.control.command("DEBUG", "RELEASE-STRIPES") == "OK"
         assert self.reader.read() == "OK"
 
     def __exit__(self, *unused):
-        self.control.command("DEBUG", "RELEASE-SHARDS")
+        self.control.command("DEBUG", "RELEASE-STRIPES")
         self.reader.close()
         self.control.close()
 
@@ -127,7 +127,7 @@ def test_writes_stay_ordered_beside_long_readers(start_node):
         thread.start()
     with node.client() as client:
         while any(thread.is_alive() for thread in threads):
-            assert client.command("DEBUG", "HOLD-SHARDS", "0.01") == "OK"
+            assert client.command("DEBUG", "HOLD-STRIPES", "0.01") == "OK"
             assert len(client.command("KEYS", "c*")) <= 6
 
 

@@ -13,7 +13,7 @@
 #include "commands/core/redact.h"
 #include "unit/commands/fake_server.h"
 
-namespace kiwi::commands {
+namespace kiwi::acl {
 namespace {
 
 constexpr std::string_view kHashOfSecret =
@@ -38,7 +38,7 @@ std::string Commands(const std::vector<std::string>& rules) {
 // "" if the user may run it, else what is refused: "command get", "key a", "channel c".
 std::string Refused(const std::vector<std::string>& rules, const std::vector<std::string>& words) {
   const std::vector<std::string_view> args(words.begin(), words.end());
-  const Command* const command = CommandTable::Get().Find(args);
+  const commands::Command* const command = commands::CommandTable::Get().Find(args);
   EXPECT_NE(command, nullptr) << words[0];
   const Denied denied = AclPermissions(UserOf(rules)).Check(*command, args);
   switch (denied.kind) {
@@ -183,7 +183,7 @@ TEST(AclPermissions, DescribedByCategoriesThenCommands) {
   EXPECT_EQ(Commands({"+@all", "-memory|doctor"}), "+@all -memory|doctor");
   EXPECT_EQ(Commands({"+@all", "+client|id"}), "+@all");
   EXPECT_EQ(Commands({"+select|0"}), "-@all +select|0");
-  for (const std::string_view category : CategoryNames(~uint32_t{0})) {
+  for (const std::string_view category : commands::CategoryNames(~uint32_t{0})) {
     if (AclPermissions(UserOf({"+@" + std::string(category)})).DescribeCommands(0) == "-@all") {
       continue;  // no command of it yet
     }
@@ -290,7 +290,7 @@ TEST(AclFile, TellsAllErrors) {
 
 // --- commands ---
 
-class AclCommandTest : public ServerCommandTest {};
+class AclCommandTest : public commands::ServerCommandTest {};
 
 TEST_F(AclCommandTest, SetUserLogsNoPassword) {
   EXPECT_EQ(Do("ACL SETUSER bob on >secret ~a* +get"), "OK");
@@ -347,8 +347,8 @@ TEST_F(AclCommandTest, GenPass) {
 
 TEST_F(AclCommandTest, RulesAreSecrets) {
   const std::vector<std::string_view> args = {"acl", "setuser", "bob", ">secret"};
-  const Command& command = *CommandTable::Get().Find(args);
-  EXPECT_EQ(RedactedArgs(command, args),
+  const commands::Command& command = *commands::CommandTable::Get().Find(args);
+  EXPECT_EQ(commands::RedactedArgs(command, args),
             (std::vector<std::string_view>{"acl", "setuser", "(redacted)", "(redacted)"}));
 }
 
@@ -387,4 +387,4 @@ TEST_F(AclCommandTest, ConfiguredUsersFollowTheirFile) {
 }
 
 }  // namespace
-}  // namespace kiwi::commands
+}  // namespace kiwi::acl

@@ -91,8 +91,8 @@ class FakeSession final : public SessionView {
   int resp_version() const override { return info.resp_version; }
   void SetRespVersion(int version) override { info.resp_version = version; }
   bool authenticated() const override { return is_authenticated; }
-  const AclUser& user() const override { return *logged_in; }
-  void LogIn(AclUserRef user) override {
+  const acl::AclUser& user() const override { return *logged_in; }
+  void LogIn(acl::AclUserRef user) override {
     is_authenticated = true;
     info.user = user->name;
     logged_in = std::move(user);
@@ -118,7 +118,7 @@ class FakeSession final : public SessionView {
   ClientInfo info{.id = 7, .address = "10.0.0.7:7", .local_address = "10.0.0.1:6379"};
   ReplyMode reply_mode = ReplyMode::kOn;
   bool is_authenticated = true;
-  AclUserRef logged_in = std::make_shared<AclUser>(kDefaultUser, 1, OpenUser());
+  acl::AclUserRef logged_in = std::make_shared<acl::AclUser>(acl::kDefaultUser, 1, acl::OpenUser());
   bool closing = false;
   bool read_only = false;
   bool transaction = false;
@@ -156,7 +156,7 @@ class FakeServer final : public ServerView, public DebugView {
 
   Clock& clock() override { return *clock_; }
   int64_t UnixUs() override { return clock_->WallUs(); }
-  AclUsers& users() override { return acl_users; }
+  acl::AclUsers& users() override { return acl_users; }
   Status LoadUsers() override { return {StatusCode::kNotFound, "no file"}; }
   Status SaveUsers() override { return {}; }
   std::vector<NameValue> ConfigList() const override { return options; }
@@ -170,7 +170,7 @@ class FakeServer final : public ServerView, public DebugView {
     return std::nullopt;
   }
   Status ConfigRewrite() override { return {StatusCode::kNotFound, "no file"}; }
-  void CollectInfo(uint32_t, InfoFigures* out) override { *out = figures; }
+  void CollectInfo(uint32_t, InfoStats* out) override { *out = stats; }
   bool cluster_enabled() const override { return cluster.enabled; }
   ClusterState DescribeCluster() override { return cluster; }
   uint64_t ReplicasWith(uint64_t index) override { return index == last_write ? replicas : 0; }
@@ -227,7 +227,7 @@ class FakeServer final : public ServerView, public DebugView {
     return {};
   }
   bool AbortShutdown() override { return false; }
-  void ReadKeyspace(int db, keyspace::ShardSet, FunctionRef<void(keyspace::Db&)> read) override {
+  void ReadKeyspace(int db, keyspace::StripeSet, FunctionRef<void(keyspace::Db&)> read) override {
     keyspace::Db view(*keyspace_, db, {.now_ms = clock_->WallMs()});
     read(view);
   }
@@ -237,27 +237,27 @@ class FakeServer final : public ServerView, public DebugView {
     if (command == nullptr || !command->Is(kInternal)) return "+OK\r\n";
     std::string out;
     protocol::ReplyWriter reply(&out, 2);
-    const keyspace::Moment moment{.now_ms = clock_->WallMs(), .log_index = ++log_index_};
-    CallHandler(*keyspace_, *command, {.args = args, .moment = moment}, reply);
+    const keyspace::AccessContext access{.now_ms = clock_->WallMs(), .log_index = ++log_index_};
+    CallHandler(*keyspace_, *command, {.args = args, .access = access}, reply);
     return out;
   }
-  GroupView* group() override { return group_view; }
+  MembershipView* group() override { return group_view; }
   FaultView* faults() override { return fault_view; }
   DebugView& debug() override { return *this; }
   void SetActiveExpire(bool on) override { active_expire = on; }
   Status Reload() override { return {}; }
   void SleepUs(int64_t us) override { slept_us += us; }
-  void HoldShards(keyspace::ShardSet, int64_t us) override { slept_us += us; }
-  int ShardHolders() const override { return 0; }
-  void ReleaseShards() override {}
-  void BeforeRest() override {}
+  void HoldStripes(keyspace::StripeSet, int64_t us) override { slept_us += us; }
+  int StripeHolders() const override { return 0; }
+  void ReleaseStripes() override {}
+  void BeforeDeferredReply() override {}
   void PauseCron(bool) override {}
   void PauseReads(bool) override {}
   int PausedReads() const override { return 0; }
 
-  AclUsers acl_users;
+  acl::AclUsers acl_users;
   std::vector<NameValue> options;
-  InfoFigures figures;
+  InfoStats stats;
   FakePubsub channels;
   ClusterState cluster{.ok = true, .own = 1, .nodes = {{.node = 1, .leader = true}}};
   uint64_t replicas = 0;
@@ -273,7 +273,7 @@ class FakeServer final : public ServerView, public DebugView {
   std::optional<ShutdownRequest> shutdown;
   std::vector<std::vector<std::string>> written;
   FaultView* fault_view = nullptr;
-  GroupView* group_view = nullptr;
+  MembershipView* group_view = nullptr;
   bool active_expire = true;
   int64_t slept_us = 0;
 
@@ -300,7 +300,7 @@ class ServerCommandTest : public CommandTest {
     CallHandler(keyspace(), *command,
                 {.args = args,
                  .db = session.db(),
-                 .moment = {.now_ms = clock.WallMs()},
+                 .access = {.now_ms = clock.WallMs()},
                  .session = &session,
                  .server = &server},
                 reply);

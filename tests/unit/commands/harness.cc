@@ -3,8 +3,8 @@
 #include <cstdlib>
 
 #include "commands/core/blocking.h"
-#include "commands/core/handler_call.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/handler_call.h"
 #include "protocol/reply_writer.h"
 #include "protocol/request_parser.h"
 
@@ -34,14 +34,14 @@ std::string RenderMany(std::string_view* resp, long n, bool pairs) {
 std::string Render(std::string_view* resp) {
   const std::string_view line = TakeLine(resp);
   if (line.empty()) return "(nothing)";
-  const std::string rest(line.substr(1));
-  const long n = std::strtol(rest.c_str(), nullptr, 10);
+  const std::string deferred(line.substr(1));
+  const long n = std::strtol(deferred.c_str(), nullptr, 10);
   switch (line[0]) {
     case '+':
     case ':':
-      return rest;
+      return deferred;
     case '-':
-      return "-" + rest;
+      return "-" + deferred;
     case '_':
       return "nil";
     case '$': {
@@ -75,46 +75,46 @@ std::string CommandTest::Raw(const std::vector<std::string>& words) {
     return out;
   }
   const bool writes = command->Is(kWrite);
-  Rest rest(MayBlock::kYes);
+  DeferredReply deferred(MayBlock::kYes);
   {
-    const keyspace::ShardLock lock(
-        keyspace_, CommandTable::Shards(*command, args),
+    const keyspace::StripeLock lock(
+        keyspace_, CommandTable::Stripes(*command, args),
         writes ? keyspace::LockMode::kExclusive : keyspace::LockMode::kShared);
-    const keyspace::Moment moment{.now_ms = now_ms_,
-                                  .unix_offset_ms = unix_offset_ms_,
-                                  .log_index = writes ? ++log_index_ : 0};
-    std::string idle_reply;
-    const bool is_idle = AnswersIdle(*command, args, moment, &idle_reply);
+    const keyspace::AccessContext access{.now_ms = now_ms_,
+                                         .unix_offset_ms = unix_offset_ms_,
+                                         .log_index = writes ? ++log_index_ : 0};
+    std::string no_op_reply;
+    const bool is_idle = AnswersNoOp(*command, args, access, &no_op_reply);
     const uint64_t changes = keyspace_.changes();
     CallHandler(keyspace_, *command,
                 {.args = args,
                  .db = db_,
-                 .moment = moment,
+                 .access = access,
                  .seed = ++seed_,
-                 .rest = in_steps_ ? &rest : nullptr},
+                 .deferred = in_steps_ ? &deferred : nullptr},
                 reply);
     if (is_idle) {
-      EXPECT_EQ(out, idle_reply) << args[0];
+      EXPECT_EQ(out, no_op_reply) << args[0];
       EXPECT_EQ(keyspace_.changes(), changes) << args[0] << " was answered without the log";
     }
   }
-  left_ += rest.pending();
+  left_ += deferred.pending();
   // As a client reads them: in portions.
   constexpr size_t kPortion = 1000;
   std::string sent;
   do {
-    EXPECT_TRUE(rest.Run(&out, kPortion));
+    EXPECT_TRUE(deferred.Run(&out, kPortion));
     sent += std::exchange(out, {});
-  } while (rest.pending());
+  } while (deferred.pending());
   return sent;
 }
 
-bool CommandTest::AnswersIdle(const Command& command, Args args, const keyspace::Moment& moment,
-                              std::string* out) {
-  const Idle& idle = command.row->idle;
-  if (idle.answer == nullptr || (idle.possible != nullptr && !idle.possible(args))) return false;
+bool CommandTest::AnswersNoOp(const Command& command, Args args,
+                              const keyspace::AccessContext& access, std::string* out) {
+  const NoOp& no_op = command.spec->no_op;
+  if (no_op.answer == nullptr || (no_op.possible != nullptr && !no_op.possible(args))) return false;
   protocol::ReplyWriter reply(out, resp_version_);
-  return AnswerIdle(keyspace_, command, {.args = args, .db = db_, .moment = moment}, reply);
+  return AnswerNoOp(keyspace_, command, {.args = args, .db = db_, .access = access}, reply);
 }
 
 std::string CommandTest::RunArgs(const std::vector<std::string>& args) {
@@ -139,7 +139,7 @@ std::string CommandTest::Bulk(std::string_view line) {
 
 bool CommandTest::Ready(const std::vector<std::string_view>& args) {
   const keyspace::Db db(keyspace_, db_, {.now_ms = now_ms_});
-  return CommandTable::Get().Find(args)->row->blocking->ready(args, db);
+  return CommandTable::Get().Find(args)->spec->blocking->ready(args, db);
 }
 
 }  // namespace kiwi::commands

@@ -1,4 +1,4 @@
-// Runs commands against a keyspace as the server does (found in the table, arity checked, shards
+// Runs commands against a keyspace as the server does (found in the table, arity checked, stripes
 // locked), but without a server: at a moment that the test moves, on one thread.
 #pragma once
 
@@ -13,6 +13,9 @@
 #include "keyspace/keyspace.h"
 
 namespace kiwi::commands {
+
+inline constexpr char kWrongTypeReply[] =
+    "-WRONGTYPE Operation against a key holding the wrong kind of value";
 
 class CommandTest : public ::testing::Test {
  protected:
@@ -43,7 +46,7 @@ class CommandTest : public ::testing::Test {
 
  private:
   // Answers a write as the executor does if it changes nothing. Raw compares that with the handler.
-  bool AnswersIdle(const Command& command, Args args, const keyspace::Moment& moment,
+  bool AnswersNoOp(const Command& command, Args args, const keyspace::AccessContext& access,
                    std::string* out);
 
   keyspace::Keyspace keyspace_{keyspace::KeyspaceOptions{.hash_seed = 7}};

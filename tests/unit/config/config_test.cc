@@ -216,9 +216,8 @@ TEST(ConfigSet, WhatTheStartFixesStays) {
 TEST(ConfigSet, BeginsWithWhatIsInForce) {
   const auto config = Parsed("[storage]\ndatabases = 32\n");
   int64_t in_force = 20;
-  config->SetInForce([&] {
-    return std::vector<std::pair<std::string_view, int64_t>>{{"databases", in_force}};
-  });
+  config->SetInForce(
+      [&] { return std::vector<std::pair<std::string_view, int64_t>>{{"databases", in_force}}; });
   EXPECT_EQ(config->Find("databases"), "20");
   EXPECT_THAT(config->List(), Contains(Pair("databases", "20")));
   EXPECT_EQ(config->Get<"databases">(), 32) << "as the file says";

@@ -10,7 +10,7 @@ namespace {
 
 using ::testing::ElementsAre;
 
-const OptionRow& Row(std::string_view name) { return kOptions[FindOption(name).value()]; }
+const OptionSpec& Row(std::string_view name) { return kOptions[FindOption(name).value()]; }
 
 // What CONFIG SET makes of the text, or the reason why not.
 std::string Set(std::string_view name, std::string_view text) {
@@ -19,7 +19,7 @@ std::string Set(std::string_view name, std::string_view text) {
 }
 
 TEST(Value, EveryDefaultIsAllowed) {
-  for (const OptionRow& row : kOptions) {
+  for (const OptionSpec& row : kOptions) {
     const auto value = ParseValueText(row, row.fallback, /*verbatim=*/false, {});
     EXPECT_TRUE(value.ok()) << DisplayName(row) << ": " << value.status().message();
     EXPECT_FALSE(row.doc.empty()) << DisplayName(row);
@@ -77,7 +77,7 @@ TEST(Value, RefusesInRedisWords) {
 TEST(Value, SpelledForTheFileReadsBackTheSame) {
   for (const char* text : {"plain", "two words", "", "a ; b", "#x", ";x", "q\"uote", "'", "\\",
                            "tab\there", "ends ", " begins", "\x80\xff", "a=b:c"}) {
-    const OptionRow& row = Row("requirepass");
+    const OptionSpec& row = Row("requirepass");
     const Value value = ParseValueText(row, text, /*verbatim=*/true, {}).value();
     const auto words = FileWords(row, value);
     const std::string spelled = words.empty() ? "" : words[0];

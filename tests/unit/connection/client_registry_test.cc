@@ -6,7 +6,7 @@
 #include <thread>
 #include <vector>
 
-namespace kiwi::server {
+namespace kiwi::connection {
 namespace {
 
 ClientEndpoint From(std::string address) {
@@ -97,4 +97,4 @@ TEST(ClientRegistryTest, ThreadsComeAndGoWhileOthersList) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::connection

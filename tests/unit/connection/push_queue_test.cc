@@ -9,11 +9,11 @@
 #include <thread>
 #include <vector>
 
-#include "net/loop.h"
 #include "connection/client_settings.h"
+#include "net/loop.h"
 #include "testing/wait.h"
 
-namespace kiwi::server {
+namespace kiwi::connection {
 namespace {
 
 constexpr size_t kPublishers = 3;
@@ -92,4 +92,4 @@ TEST(PushQueueTest, NothingReachesAClientThatIsGone) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::connection

@@ -11,7 +11,7 @@
 
 #include "testing/temp_dir.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
 using Phase = DataLabel::Phase;
@@ -25,11 +25,6 @@ DataLabel Label(Phase phase, std::string log_engine = "rocksdb", raft::NodeId no
           .node_id = node,
           .log_engine = std::move(log_engine),
           .log_path = "/mnt/log"};
-}
-
-void Touch(const std::string& path) {
-  std::filesystem::create_directories(std::filesystem::path(path).parent_path());
-  std::ofstream(path) << "x";
 }
 
 struct Case {
@@ -109,10 +104,10 @@ TEST(DataLabel, EveryCombinationIsDecided) {
                           .log_engine = c.log_engine,
                           .node_id = 1,
                           .accepted_loss = c.accepted_loss};
-    Touch(place.log_path + "/lost+found/x");
-    Touch(place.log_path + "/kiwi.lock");
-    if (c.log) Touch(place.log_path + "/CURRENT");
-    if (c.state) Touch(dir.path() + "/state/CURRENT");
+    testing::Touch(place.log_path + "/lost+found/x");
+    testing::Touch(place.log_path + "/kiwi.lock");
+    if (c.log) testing::Touch(place.log_path + "/CURRENT");
+    if (c.state) testing::Touch(dir.path() + "/state/CURRENT");
     if (c.label) {
       ASSERT_TRUE(WriteDataLabel(dir.path(), *c.label).ok());
     }
@@ -192,4 +187,4 @@ TEST(DataLabel, DamageIsNoticedWhereverItIs) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

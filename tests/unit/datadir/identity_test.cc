@@ -7,7 +7,7 @@
 
 #include "testing/temp_dir.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
 Identity Sample() {
@@ -17,11 +17,6 @@ Identity Sample() {
   identity.membership.Put(
       {.id = 4, .raft_host = "::1", .raft_port = 7004, .client_host = "a", .client_port = 6379});
   return identity;
-}
-
-void Touch(const std::string& path) {
-  std::filesystem::create_directories(std::filesystem::path(path).parent_path());
-  std::ofstream(path) << "x";
 }
 
 TEST(Identity, IsReadAsItWasWritten) {
@@ -50,11 +45,11 @@ TEST(Identity, TheWipeTakesTheOldLifeOnlyAndOnce) {
   const testing::TempDir dir;
   const std::string log = dir.path() + "/log";
   const auto fill = [&] {
-    Touch(dir.path() + "/state/1");
-    Touch(dir.path() + "/state-0123456789abcdef/1");
-    Touch(log + "/deep/1");
+    testing::Touch(dir.path() + "/state/1");
+    testing::Touch(dir.path() + "/state-0123456789abcdef/1");
+    testing::Touch(log + "/deep/1");
   };
-  Touch(dir.path() + "/mine");
+  testing::Touch(dir.path() + "/mine");
   fill();
   ASSERT_TRUE(WipeIfMarked(dir.path(), log).ok()) << "no identity: nothing is removed";
   EXPECT_TRUE(std::filesystem::exists(log + "/deep/1"));
@@ -72,4 +67,4 @@ TEST(Identity, TheWipeTakesTheOldLifeOnlyAndOnce) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

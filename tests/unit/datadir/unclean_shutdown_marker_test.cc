@@ -7,68 +7,71 @@
 
 #include "testing/temp_dir.h"
 
-namespace kiwi::server {
+namespace kiwi::datadir {
 namespace {
 
 constexpr bool kLax = true;
 constexpr bool kAlways = false;
 
-RunMark Begin(const std::string& dir, bool lax, const std::string& boot) {
-  Result<RunMark> mark = RunMark::Begin(dir, lax, boot);
+UncleanShutdownMarker Begin(const std::string& dir, bool lax, const std::string& boot) {
+  Result<UncleanShutdownMarker> mark = UncleanShutdownMarker::Begin(dir, lax, boot);
   EXPECT_TRUE(mark.ok()) << mark.status().ToString();
   return *std::move(mark);
 }
 
-TEST(RunMark, IsReadAsItWasWrittenAndDamageIsNoticedWhereverItIs) {
-  const RunMarkState state{.running = true, .distrusted = true, .boot_id = "boot 1"};
-  const std::string good = EncodeRunMark(state);
-  EXPECT_EQ(*DecodeRunMark(good), state);
+TEST(UncleanShutdownMarker, IsReadAsItWasWrittenAndDamageIsNoticedWhereverItIs) {
+  const ShutdownMarkerState state{
+      .running = true, .log_maybe_truncated = true, .boot_id = "boot 1"};
+  const std::string good = EncodeShutdownMarker(state);
+  EXPECT_EQ(*DecodeShutdownMarker(good), state);
   for (size_t i = 0; i < good.size(); ++i) {
     std::string bad = good;
     bad[i] = static_cast<char>(bad[i] ^ 4);
-    EXPECT_FALSE(DecodeRunMark(bad).ok()) << "byte " << i;
-    EXPECT_FALSE(DecodeRunMark(good.substr(0, i)).ok()) << "cut at " << i;
+    EXPECT_FALSE(DecodeShutdownMarker(bad).ok()) << "byte " << i;
+    EXPECT_FALSE(DecodeShutdownMarker(good.substr(0, i)).ok()) << "cut at " << i;
   }
 }
 
-TEST(RunMark, OnlyACrashOfTheMachineUnderALaxRunLosesTrust) {
+TEST(UncleanShutdownMarker, OnlyACrashOfTheMachineUnderALaxRunLosesTrust) {
   const testing::TempDir dir;
-  EXPECT_FALSE(Begin(dir.path(), kLax, "1").distrusted()) << "there was nothing to lose";
-  EXPECT_FALSE(Begin(dir.path(), kLax, "1").distrusted()) << "the process was killed, no more";
-  RunMark clean = Begin(dir.path(), kLax, "1");
+  EXPECT_FALSE(Begin(dir.path(), kLax, "1").log_maybe_truncated()) << "there was nothing to lose";
+  EXPECT_FALSE(Begin(dir.path(), kLax, "1").log_maybe_truncated())
+      << "the process was killed, no more";
+  UncleanShutdownMarker clean = Begin(dir.path(), kLax, "1");
   ASSERT_TRUE(clean.End().ok());
-  EXPECT_FALSE(Begin(dir.path(), kLax, "2").distrusted()) << "it had ended in order";
-  EXPECT_TRUE(Begin(dir.path(), kLax, "3").distrusted());
+  EXPECT_FALSE(Begin(dir.path(), kLax, "2").log_maybe_truncated()) << "it had ended in order";
+  EXPECT_TRUE(Begin(dir.path(), kLax, "3").log_maybe_truncated());
 }
 
-TEST(RunMark, DistrustLastsUntilItIsTakenBack) {
+TEST(UncleanShutdownMarker, DistrustLastsUntilItIsTakenBack) {
   const testing::TempDir dir;
   (void)Begin(dir.path(), kLax, "1");
-  EXPECT_TRUE(Begin(dir.path(), kAlways, "2").distrusted()) << "what is lost is lost";
-  RunMark mark = Begin(dir.path(), kLax, "2");
-  EXPECT_TRUE(mark.distrusted());
+  EXPECT_TRUE(Begin(dir.path(), kAlways, "2").log_maybe_truncated()) << "what is lost is lost";
+  UncleanShutdownMarker mark = Begin(dir.path(), kLax, "2");
+  EXPECT_TRUE(mark.log_maybe_truncated());
   ASSERT_TRUE(mark.End().ok());
   mark = Begin(dir.path(), kLax, "2");
-  EXPECT_TRUE(mark.distrusted()) << "an orderly end gives nothing back";
-  ASSERT_TRUE(mark.Trusted().ok());
-  EXPECT_FALSE(Begin(dir.path(), kLax, "2").distrusted());
-  EXPECT_TRUE(Begin(dir.path(), kLax, "3").distrusted()) << "the run was marked all the while";
+  EXPECT_TRUE(mark.log_maybe_truncated()) << "an orderly end gives nothing back";
+  ASSERT_TRUE(mark.MarkLogComplete().ok());
+  EXPECT_FALSE(Begin(dir.path(), kLax, "2").log_maybe_truncated());
+  EXPECT_TRUE(Begin(dir.path(), kLax, "3").log_maybe_truncated())
+      << "the run was marked all the while";
 }
 
-TEST(RunMark, ANodeThatSyncsAlwaysNeedsNone) {
+TEST(UncleanShutdownMarker, ANodeThatSyncsAlwaysNeedsNone) {
   const testing::TempDir dir;
   (void)Begin(dir.path(), kAlways, "1");
-  EXPECT_FALSE(std::filesystem::exists(dir.path() + "/" + kRunMarkFileName));
+  EXPECT_FALSE(std::filesystem::exists(dir.path() + "/" + kShutdownMarkerFileName));
   (void)Begin(dir.path(), kLax, "1");
   (void)Begin(dir.path(), kAlways, "1");
-  EXPECT_FALSE(Begin(dir.path(), kAlways, "2").distrusted());
+  EXPECT_FALSE(Begin(dir.path(), kAlways, "2").log_maybe_truncated());
 }
 
-TEST(RunMark, AFileThatDoesNotDecodeCountsAsLostWrites) {
+TEST(UncleanShutdownMarker, AFileThatDoesNotDecodeCountsAsLostWrites) {
   const testing::TempDir dir;
-  std::ofstream(dir.path() + "/" + kRunMarkFileName) << "?";
-  EXPECT_TRUE(Begin(dir.path(), kLax, "1").distrusted());
+  std::ofstream(dir.path() + "/" + kShutdownMarkerFileName) << "?";
+  EXPECT_TRUE(Begin(dir.path(), kLax, "1").log_maybe_truncated());
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::datadir

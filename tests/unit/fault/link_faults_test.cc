@@ -7,7 +7,7 @@ namespace {
 
 TEST(LinkFaults, WithoutRulesNothingHappens) {
   LinkFaults faults;
-  const LinkVerdict verdict = faults.Judge(1, 2, "append");
+  const LinkVerdict verdict = faults.Evaluate(1, 2, "append");
   EXPECT_FALSE(verdict.drop || verdict.duplicate || verdict.reorder);
   EXPECT_EQ(verdict.delay_ms, 0);
   EXPECT_FALSE(faults.active());
@@ -17,9 +17,9 @@ TEST(LinkFaults, WithoutRulesNothingHappens) {
 TEST(LinkFaults, RulesMeetTheirDirectionOnly) {
   LinkFaults faults;
   faults.Inject({1, 2, LinkFaultKind::kDrop});
-  EXPECT_TRUE(faults.Judge(1, 2, "append").drop);
-  EXPECT_FALSE(faults.Judge(2, 1, "append").drop);
-  EXPECT_FALSE(faults.Judge(1, 3, "append").drop);
+  EXPECT_TRUE(faults.Evaluate(1, 2, "append").drop);
+  EXPECT_FALSE(faults.Evaluate(2, 1, "append").drop);
+  EXPECT_FALSE(faults.Evaluate(1, 3, "append").drop);
   faults.Inject({0, 3, LinkFaultKind::kPartition});
   EXPECT_TRUE(faults.Partitioned(9, 3));
   EXPECT_FALSE(faults.Partitioned(1, 2));  // a loss, not a cut
@@ -29,13 +29,13 @@ TEST(LinkFaults, RulesAddUpAndAreClearedOneByOne) {
   LinkFaults faults;
   const uint64_t one = faults.Inject({1, 2, LinkFaultKind::kDelay, 1.0, 30});
   const uint64_t two = faults.Inject({0, 0, LinkFaultKind::kDelay, 1.0, 5});
-  EXPECT_EQ(faults.Judge(1, 2, "append").delay_ms, 35);
+  EXPECT_EQ(faults.Evaluate(1, 2, "append").delay_ms, 35);
   EXPECT_EQ(faults.ServiceDelayMs(1, 2), 35);
   EXPECT_EQ(faults.List().size(), 2u);
   EXPECT_EQ(faults.List()[0].hits, 2u);
   EXPECT_TRUE(faults.Clear(one));
   EXPECT_FALSE(faults.Clear(one));
-  EXPECT_EQ(faults.Judge(1, 2, "append").delay_ms, 5);
+  EXPECT_EQ(faults.Evaluate(1, 2, "append").delay_ms, 5);
   EXPECT_GT(faults.Inject({1, 2, LinkFaultKind::kDrop}), two);  // ids are not used again
   EXPECT_EQ(faults.ClearAll(), 2u);
   EXPECT_FALSE(faults.active());
@@ -46,7 +46,7 @@ TEST(LinkFaults, TheSameSeedGivesTheSameLosses) {
     LinkFaults faults(seed);
     faults.Inject({0, 0, LinkFaultKind::kDrop, 0.5});
     std::string losses;
-    for (int i = 0; i < 100; ++i) losses += faults.Judge(1, 2, "x").drop ? '1' : '0';
+    for (int i = 0; i < 100; ++i) losses += faults.Evaluate(1, 2, "x").drop ? '1' : '0';
     return losses;
   };
   EXPECT_EQ(run(7), run(7));
@@ -58,7 +58,7 @@ TEST(LinkFaults, TheLogTellsTheStoryAndIsBounded) {
   LinkFaults faults(1, &clock);
   const uint64_t id = faults.Inject({1, 2, LinkFaultKind::kDrop});
   clock.AdvanceMs(3);
-  (void)faults.Judge(1, 2, "vote");
+  (void)faults.Evaluate(1, 2, "vote");
   faults.Clear(id);
   const auto events = faults.Events();
   ASSERT_EQ(events.size(), 3u);
@@ -75,7 +75,7 @@ TEST(LinkFaults, TheLogTellsTheStoryAndIsBounded) {
 TEST(LinkFaults, ManyMessagesMetLeaveTheOrdersKnown) {
   LinkFaults faults;
   const uint64_t id = faults.Inject({1, 2, LinkFaultKind::kDrop});
-  for (size_t i = 0; i < 2 * LinkFaults::kEventsKept; ++i) (void)faults.Judge(1, 2, "vote");
+  for (size_t i = 0; i < 2 * LinkFaults::kEventsKept; ++i) (void)faults.Evaluate(1, 2, "vote");
   faults.Clear(id);
   const auto events = faults.Events();
   EXPECT_EQ(events.size(), LinkFaults::kEventsKept + 2);

@@ -35,9 +35,9 @@ std::string BytesOf(const Object& object) {
 }
 
 // Walks over strings and hashes, a step at a time, while their keys are changed, deleted, renamed.
-class BodyStory {
+class BodyScenario {
  public:
-  explicit BodyStory(uint64_t seed)
+  explicit BodyScenario(uint64_t seed)
       : random_(seed),
         keyspace_({.databases = 2,
                    .hash_seed = random_.Next(),
@@ -60,31 +60,32 @@ class BodyStory {
  private:
   struct OfString {
     std::string expected, seen;
-    std::unique_ptr<BlobWalk> walk;
+    std::unique_ptr<BlobCursor> cursor;
   };
   struct OfTable {
     Fields expected, seen;
-    std::unique_ptr<TableWalk> walk;
+    std::unique_ptr<TableCursor> cursor;
   };
   struct OfPacked {
     Fields expected;
-    std::unique_ptr<HashWalk> walk;
+    std::unique_ptr<HashCursor> cursor;
   };
 
   void Begin() {
-    const ShardLock lock(keyspace_, AllShards(), LockMode::kShared);
+    const StripeLock lock(keyspace_, AllStripes(), LockMode::kShared);
     const Db db(keyspace_, static_cast<int>(random_.Below(2)), {.now_ms = 1});
     const Object* object = db.Find(Key());
     if (object == nullptr || object->body() == nullptr) return;
     const bool hash = object->type() == Type::kHash;
     if (hash && object->encoding() == kHashTable) {
       auto& table = static_cast<HashTable&>(*object->body());
-      tables_.push_back({.expected = FieldsOf(*object),
-                         .seen = {},
-                         .walk = std::make_unique<TableWalk>(keyspace_, table, 0, table.size())});
+      tables_.push_back(
+          {.expected = FieldsOf(*object),
+           .seen = {},
+           .cursor = std::make_unique<TableCursor>(keyspace_, table, 0, table.size())});
     } else if (hash) {
-      packed_.push_back(
-          {.expected = FieldsOf(*object), .walk = std::make_unique<HashWalk>(keyspace_, *object)});
+      packed_.push_back({.expected = FieldsOf(*object),
+                         .cursor = std::make_unique<HashCursor>(keyspace_, *object)});
     } else if (object->type() == Type::kString) {
       auto& blob = static_cast<Blob&>(*object->body());
       const size_t offset = random_.OneIn(2) ? 0 : random_.Below(blob.size());
@@ -92,12 +93,12 @@ class BodyStory {
           random_.OneIn(2) ? blob.size() - offset : random_.Below(blob.size() - offset + 1);
       strings_.push_back({.expected = BytesOf(*object).substr(offset, size),
                           .seen = "",
-                          .walk = std::make_unique<BlobWalk>(keyspace_, blob, offset, size)});
+                          .cursor = std::make_unique<BlobCursor>(keyspace_, blob, offset, size)});
     }
   }
 
   void StepString(size_t i) {
-    if (strings_[i].walk->Next(&strings_[i].seen)) return;
+    if (strings_[i].cursor->Next(&strings_[i].seen)) return;
     ASSERT_TRUE(strings_[i].seen == strings_[i].expected);
     strings_.erase(strings_.begin() + static_cast<std::ptrdiff_t>(i));
     ++ended_;
@@ -105,7 +106,7 @@ class BodyStory {
   void StepTable(size_t i) {
     OfTable& table = tables_[i];
     std::vector<std::unique_ptr<FieldsImage>> images;
-    if (table.walk->Next(&images)) {
+    if (table.cursor->Next(&images)) {
       for (const auto& image : images) {
         for (size_t k = 0; k < image->count(); ++k) {
           table.seen.emplace_back(std::string(image->At(k).field), std::string(image->At(k).value));
@@ -119,7 +120,7 @@ class BodyStory {
   }
   void EndPacked() {
     Fields seen;
-    packed_.back().walk->ForEach(
+    packed_.back().cursor->ForEach(
         [&](HashField f) { seen.emplace_back(std::string(f.field), std::string(f.value)); });
     ASSERT_EQ(seen, packed_.back().expected);
     packed_.pop_back();
@@ -132,10 +133,10 @@ class BodyStory {
   }
 
   void Change() {
-    const ShardLock lock(keyspace_, AllShards(), LockMode::kExclusive);
-    const Moment moment{.now_ms = 1, .log_index = ++log_index_};
-    Db db(keyspace_, static_cast<int>(random_.Below(2)), moment);
-    Db other(keyspace_, static_cast<int>(random_.Below(2)), moment);
+    const StripeLock lock(keyspace_, AllStripes(), LockMode::kExclusive);
+    const AccessContext access{.now_ms = 1, .log_index = ++log_index_};
+    Db db(keyspace_, static_cast<int>(random_.Below(2)), access);
+    Db other(keyspace_, static_cast<int>(random_.Below(2)), access);
     const std::string key = Key();
     switch (random_.Below(24)) {
       case 0:
@@ -155,7 +156,7 @@ class BodyStory {
         if (random_.OneIn(8)) db.Clear();
         return;
       case 6:
-        if (random_.OneIn(4)) keyspace_.SwapDatabases(0, 1, moment);
+        if (random_.OneIn(4)) keyspace_.SwapDatabases(0, 1, access);
         return;
       default:
         break;
@@ -197,43 +198,43 @@ class BodyStory {
   int ended_ = 0;
 };
 
-class BodyWalkProperty : public ::testing::TestWithParam<uint64_t> {};
+class BodyCursorProperty : public ::testing::TestWithParam<uint64_t> {};
 
-TEST_P(BodyWalkProperty, AnswersTheValueOfItsBeginning) {
+TEST_P(BodyCursorProperty, AnswersTheValueOfItsBeginning) {
   int ended = 0;
   for (uint64_t i = 0; i < 10; ++i) {
     const uint64_t seed = GetParam() * 10 + i;
     SCOPED_TRACE("seed " + std::to_string(seed));
-    BodyStory story(seed);
-    story.Run(40);
+    BodyScenario scenario(seed);
+    scenario.Run(40);
     if (HasFatalFailure()) return;
-    ended += story.ended();
+    ended += scenario.ended();
   }
   EXPECT_GT(ended, 30);
 }
 
-INSTANTIATE_TEST_SUITE_P(Seeds, BodyWalkProperty, ::testing::Range<uint64_t>(0, 8));
+INSTANTIATE_TEST_SUITE_P(Seeds, BodyCursorProperty, ::testing::Range<uint64_t>(0, 8));
 
-TEST(BodyWalk, PartOfATableIsWalkedByItsPositions) {
+TEST(BodyCursor, PartOfATableIsWalkedByItsPositions) {
   Keyspace keyspace({.databases = 1, .hash_max_listpack_entries = 4});
   Db db(keyspace, 0, {.now_ms = 1, .log_index = 1});
   {
     HashWriter hash(db, "h");
     for (int i = 0; i < 10'000; ++i) hash.Set("f" + std::to_string(i), "v");
   }
-  std::unique_ptr<HashWalk> walk;
+  std::unique_ptr<HashCursor> cursor;
   {
-    const ShardLock lock(keyspace, AllShards(), LockMode::kShared);
-    walk = std::make_unique<HashWalk>(keyspace, *db.Find("h"), 1000, 9001);
+    const StripeLock lock(keyspace, AllStripes(), LockMode::kShared);
+    cursor = std::make_unique<HashCursor>(keyspace, *db.Find("h"), 1000, 9001);
   }
   db.Delete("h");
   int next = 1000;
-  walk->ForEach([&](HashField f) { EXPECT_EQ(f.field, "f" + std::to_string(next++)); });
+  cursor->ForEach([&](HashField f) { EXPECT_EQ(f.field, "f" + std::to_string(next++)); });
   EXPECT_EQ(next, 9001);
 }
 
 // Its count of holders has one byte.
-TEST(BodyWalk, FieldKeepsItsBytesForAnyNumberOfHolders) {
+TEST(BodyCursor, FieldKeepsItsBytesForAnyNumberOfHolders) {
   Keyspace keyspace({.databases = 1});
   Db db(keyspace, 0, {.now_ms = 1, .log_index = 1});
   const std::string value(1000, 'v');
@@ -247,13 +248,13 @@ TEST(BodyWalk, FieldKeepsItsBytesForAnyNumberOfHolders) {
 
 // For the thread sanitizer, too. The applier keeps each value made of one letter; each write changes
 // all of it.
-TEST(BodyWalkThreads, SeesOneMomentBesideAnApplier) {
+TEST(BodyCursorThreads, SeesOneMomentBesideAnApplier) {
   Keyspace keyspace({.databases = 1, .hash_seed = 5, .hash_max_listpack_entries = 4});
   constexpr size_t kBytes = 1 << 20;
   constexpr int kFields = 6000;
   const auto write = [&](uint64_t index) {
     const std::string letter(1, static_cast<char>('a' + index % 26));
-    const ShardLock lock(keyspace, AllShards(), LockMode::kExclusive);
+    const StripeLock lock(keyspace, AllStripes(), LockMode::kExclusive);
     Db db(keyspace, 0, {.now_ms = 1, .log_index = index});
     if (index % 7 == 0) {
       db.Delete("s");
@@ -273,13 +274,13 @@ TEST(BodyWalkThreads, SeesOneMomentBesideAnApplier) {
   for (int r = 0; r < 2; ++r) {
     readers.emplace_back([&] {
       for (int round = 0; round < 6; ++round) {
-        std::unique_ptr<StringWalk> string;
-        std::unique_ptr<HashWalk> hash;
+        std::unique_ptr<StringCursor> string;
+        std::unique_ptr<HashCursor> hash;
         {
-          const ShardLock lock(keyspace, AllShards(), LockMode::kShared);
+          const StripeLock lock(keyspace, AllStripes(), LockMode::kShared);
           const Db db(keyspace, 0, {.now_ms = 1});
-          string = std::make_unique<StringWalk>(keyspace, *db.Find("s"), 0, kBytes);
-          hash = std::make_unique<HashWalk>(keyspace, *db.Find("h"));
+          string = std::make_unique<StringCursor>(keyspace, *db.Find("s"), 0, kBytes);
+          hash = std::make_unique<HashCursor>(keyspace, *db.Find("h"));
         }
         std::string bytes;
         string->AppendTo(&bytes);

@@ -18,9 +18,9 @@ constexpr KeyspaceOptions kOptions = {.databases = 2, .hash_seed = 7};
 constexpr CheckpointOptions kSmallParts = {.written_together_bytes = 1};
 
 void Begin(Keyspace& keyspace, Checkpointer& checkpointer, uint64_t applied_index) {
-  ShardSet all;
+  StripeSet all;
   all.AddAll();
-  const ShardLock lock(keyspace, all, LockMode::kExclusive);
+  const StripeLock lock(keyspace, all, LockMode::kExclusive);
   checkpointer.Begin(
       {.applied_index = applied_index, .host = "host " + std::to_string(applied_index)});
 }

@@ -33,9 +33,9 @@ TEST(Concurrency, ApplierReadersAndCheckpointsDoNotDisturbEachOther) {
       while (!stop) {
         const uint64_t n = random.Below(600);
         const std::string key = (n < 300 ? "{one}" : "k") + std::to_string(n);
-        ShardSet shards;
-        shards.AddKey(key);
-        const ShardLock lock(keyspace, shards, LockMode::kShared);
+        StripeSet stripes;
+        stripes.AddKey(key);
+        const StripeLock lock(keyspace, stripes, LockMode::kShared);
         const Db db(keyspace, static_cast<int>(random.Below(2)), {.now_ms = 1500 + r});
         const Object* object = db.Find(key);
         if (object == nullptr) continue;
@@ -59,7 +59,7 @@ TEST(Concurrency, ApplierReadersAndCheckpointsDoNotDisturbEachOther) {
           found += StringBytes(*object, scratch).size() > 1'000'000;
         }
         std::vector<Keyspace::ExpiredKey> expired;
-        keyspace.CollectExpired(KeySlot(key) / kSlotsPerShard, 50'000, 10, &expired);
+        keyspace.CollectExpired(KeySlot(key) / kSlotsPerStripe, 50'000, 10, &expired);
       }
     });
   }
@@ -76,9 +76,9 @@ TEST(Concurrency, ApplierReadersAndCheckpointsDoNotDisturbEachOther) {
     std::array<uint8_t, 20> at_begin;
     {
       const MutexLock apply_lock(apply_mu);
-      ShardSet all;
+      StripeSet all;
       all.AddAll();
-      const ShardLock lock(keyspace, all, LockMode::kExclusive);
+      const StripeLock lock(keyspace, all, LockMode::kExclusive);
       checkpointer.Begin({.applied_index = workload.log_index(), .host = ""});
       at_begin = keyspace.Digest(0);
     }
@@ -96,33 +96,33 @@ TEST(Concurrency, ApplierReadersAndCheckpointsDoNotDisturbEachOther) {
   EXPECT_GT(found, 0u);
 }
 
-// A lock of all shards takes another way than a lock of some.
-TEST(ShardLockTest, WhoHoldsAllExcludesWhoHoldsSome) {
+// A lock of all stripes takes another way than a lock of some.
+TEST(StripeLockTest, WhoHoldsAllExcludesWhoHoldsSome) {
   Keyspace keyspace({.databases = 1});
-  std::array<std::array<uint64_t, 2>, kShardCount> pairs{};  // equal whenever no writer is inside
+  std::array<std::array<uint64_t, 2>, kStripeCount> pairs{};  // equal whenever no writer is inside
   std::atomic<uint64_t> torn{0}, written{0};
   std::vector<std::thread> threads;
   for (int t = 0; t < 4; ++t) {
     threads.emplace_back([&, t] {
       Random random(static_cast<uint64_t>(t) + 1);
       for (int i = 0; i < 30'000; ++i) {
-        const uint64_t first = random.Below(kShardCount);
+        const uint64_t first = random.Below(kStripeCount);
         const bool all = random.Below(4) == 0;
         const bool write = random.Below(2) == 0;
         const auto may_block = random.Below(2) == 0 ? MayBlock::kYes : MayBlock::kNo;
-        ShardSet shards;
-        if (all) shards.AddAll();
-        shards.AddSlot(static_cast<uint16_t>(first * kSlotsPerShard));
-        shards.AddSlot(static_cast<uint16_t>((kShardCount - 1 - first) * kSlotsPerShard));
-        const ShardLock lock(keyspace, shards, write ? LockMode::kExclusive : LockMode::kShared,
-                             may_block);
+        StripeSet stripes;
+        if (all) stripes.AddAll();
+        stripes.AddSlot(static_cast<uint16_t>(first * kSlotsPerStripe));
+        stripes.AddSlot(static_cast<uint16_t>((kStripeCount - 1 - first) * kSlotsPerStripe));
+        const StripeLock lock(keyspace, stripes, write ? LockMode::kExclusive : LockMode::kShared,
+                              may_block);
         if (!lock.held()) continue;
         written += write;
-        for (size_t shard = 0; shard < pairs.size(); ++shard) {
-          if ((shards.bits() >> shard & 1) == 0) continue;
-          torn += pairs[shard][0] != pairs[shard][1];
+        for (size_t stripe = 0; stripe < pairs.size(); ++stripe) {
+          if ((stripes.bits() >> stripe & 1) == 0) continue;
+          torn += pairs[stripe][0] != pairs[stripe][1];
           if (!write) continue;
-          for (uint64_t& one : pairs[shard]) ++one;
+          for (uint64_t& one : pairs[stripe]) ++one;
         }
       }
     });
@@ -132,15 +132,15 @@ TEST(ShardLockTest, WhoHoldsAllExcludesWhoHoldsSome) {
   EXPECT_GT(written, 1000U);
 }
 
-TEST(ShardLockTest, WhoHoldsAllMayTakeNone) {
+TEST(StripeLockTest, WhoHoldsAllMayTakeNone) {
   Keyspace keyspace({.databases = 1});
-  ShardSet all;
+  StripeSet all;
   all.AddAll();
-  const ShardLock lock(keyspace, all, LockMode::kExclusive);
-  EXPECT_TRUE(ShardLock(keyspace, ShardSet(), LockMode::kExclusive, MayBlock::kNo).held());
-  ShardSet one;
+  const StripeLock lock(keyspace, all, LockMode::kExclusive);
+  EXPECT_TRUE(StripeLock(keyspace, StripeSet(), LockMode::kExclusive, MayBlock::kNo).held());
+  StripeSet one;
   one.AddSlot(7);
-  EXPECT_FALSE(ShardLock(keyspace, one, LockMode::kShared, MayBlock::kNo).held());
+  EXPECT_FALSE(StripeLock(keyspace, one, LockMode::kShared, MayBlock::kNo).held());
 }
 
 }  // namespace

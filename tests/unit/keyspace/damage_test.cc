@@ -31,10 +31,10 @@ class Damage : public ::testing::Test {
     std::string incompressible(600'000, 's');
     for (char& c : incompressible) c = static_cast<char>(random.Next());
     StringSet(db, "string", incompressible, kNoExpiry);
-    ShardSet all;
+    StripeSet all;
     all.AddAll();
     {
-      const ShardLock lock(keyspace, all, LockMode::kExclusive);
+      const StripeLock lock(keyspace, all, LockMode::kExclusive);
       checkpointer.Begin({.applied_index = 1000, .host = "host"});
     }
     EXPECT_TRUE(checkpointer.Run().ok());

@@ -17,9 +17,9 @@ namespace {
 
 using Texts = std::vector<std::string>;
 
-Texts Read(const ElementWalk& walk) {
+Texts Read(const ElementCursor& cursor) {
   Texts texts;
-  walk.for_each([&](const Element& element) {
+  cursor.for_each([&](const Element& element) {
     texts.push_back(std::string(element.text) + "=" + std::string(element.value) + "@" +
                     std::to_string(static_cast<int>(element.score)));
   });
@@ -27,9 +27,9 @@ Texts Read(const ElementWalk& walk) {
 }
 
 // Runs with values of two sizes: packed in one block, and large.
-class ElementWalkTest : public ::testing::TestWithParam<int> {
+class ElementCursorTest : public ::testing::TestWithParam<int> {
  protected:
-  ElementWalkTest() {
+  ElementCursorTest() {
     Fill<ListWriter>("list", [](ListWriter& list, const std::string& text, int) {
       list.Insert(list.size(), text);
     });
@@ -51,19 +51,19 @@ class ElementWalkTest : public ::testing::TestWithParam<int> {
 
   // Holds the elements, then removes the key.
   Texts Held(const std::string& key, const ElementRange& range) {
-    ElementWalk walk;
+    ElementCursor cursor;
     {
-      const ShardLock lock(keyspace_, All(), LockMode::kShared);
-      walk = HoldElements(keyspace_, *db_.Find(key), range);
+      const StripeLock lock(keyspace_, All(), LockMode::kShared);
+      cursor = HoldElements(keyspace_, *db_.Find(key), range);
     }
     {
-      const ShardLock lock(keyspace_, All(), LockMode::kExclusive);
+      const StripeLock lock(keyspace_, All(), LockMode::kExclusive);
       db_.Delete(key);
     }
-    return Read(walk);
+    return Read(cursor);
   }
-  static ShardSet All() {
-    ShardSet all;
+  static StripeSet All() {
+    StripeSet all;
     all.AddAll();
     return all;
   }
@@ -72,7 +72,7 @@ class ElementWalkTest : public ::testing::TestWithParam<int> {
   Db db_{keyspace_, 0, {.now_ms = 1, .log_index = 1}};
 };
 
-TEST_P(ElementWalkTest, VisitsAllElementsWithWhatTheyHold) {
+TEST_P(ElementCursorTest, VisitsAllElementsWithWhatTheyHold) {
   const auto size = static_cast<size_t>(GetParam());
   const std::vector<std::pair<std::string, std::string>> seconds = {{"list", "element 1=@0"},
                                                                     {"numbers", "1=@0"},
@@ -80,22 +80,22 @@ TEST_P(ElementWalkTest, VisitsAllElementsWithWhatTheyHold) {
                                                                     {"zset", "element 1=@1"},
                                                                     {"hash", "element 1=1@0"}};
   for (const auto& [key, second] : seconds) {
-    const ElementWalk walk = WalkElements(*db_.Find(key));
-    EXPECT_EQ(walk.size, size) << key;
-    const Texts texts = Read(walk);
+    const ElementCursor cursor = WalkElements(*db_.Find(key));
+    EXPECT_EQ(cursor.size, size) << key;
+    const Texts texts = Read(cursor);
     ASSERT_EQ(texts.size(), size) << key;
     EXPECT_EQ(texts[1], second) << key;
   }
 }
 
-TEST_P(ElementWalkTest, HeldElementsOutliveTheirKey) {
+TEST_P(ElementCursorTest, HeldElementsOutliveTheirKey) {
   for (const std::string key : {"list", "numbers", "set", "zset", "hash"}) {
     const Texts all = Read(WalkElements(*db_.Find(key)));
     EXPECT_EQ(Held(key, {}), all) << key;
   }
 }
 
-TEST_P(ElementWalkTest, VisitsARangeOfPositions) {
+TEST_P(ElementCursorTest, VisitsARangeOfPositions) {
   for (const std::string key : {"list", "numbers", "set", "zset", "hash"}) {
     const Texts all = Read(WalkElements(*db_.Find(key)));
     const Texts part(all.begin() + 3, all.begin() + 7);
@@ -104,7 +104,7 @@ TEST_P(ElementWalkTest, VisitsARangeOfPositions) {
   }
 }
 
-TEST_P(ElementWalkTest, VisitsListsAndSortedSetsBackwards) {
+TEST_P(ElementCursorTest, VisitsListsAndSortedSetsBackwards) {
   for (const std::string key : {"list", "zset"}) {
     Texts all = Read(WalkElements(*db_.Find(key)));
     std::reverse(all.begin(), all.end());
@@ -113,7 +113,7 @@ TEST_P(ElementWalkTest, VisitsListsAndSortedSetsBackwards) {
   }
 }
 
-INSTANTIATE_TEST_SUITE_P(Sizes, ElementWalkTest, ::testing::Values(10, 5000));
+INSTANTIATE_TEST_SUITE_P(Sizes, ElementCursorTest, ::testing::Values(10, 5000));
 
 }  // namespace
 }  // namespace kiwi::keyspace

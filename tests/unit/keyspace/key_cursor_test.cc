@@ -32,28 +32,28 @@ void AddTo(const KeyList& list, Keys* keys) {
 }
 
 // What is left of it.
-KeyWalk::Step Finish(KeyWalk& walk, Keys* keys) {
+KeyCursor::Step Finish(KeyCursor& cursor, Keys* keys) {
   KeyList list;
-  KeyWalk::Step step;
-  while ((step = walk.Next(&list)) == KeyWalk::Step::kMore) AddTo(list, keys);
+  KeyCursor::Step step;
+  while ((step = cursor.Next(&list)) == KeyCursor::Step::kMore) AddTo(list, keys);
   return step;
 }
 
 // An applier whose clock goes on, so that keys expire, and walks that begin and go on at any time.
-class Story {
+class Scenario {
  public:
-  explicit Story(uint64_t seed)
+  explicit Scenario(uint64_t seed)
       : random_(seed), keyspace_({.databases = 2, .hash_seed = random_.Next()}) {
     for (uint64_t i = 0; i < random_.Below(400); ++i) Change();
   }
 
   void Run(int steps) {
     for (int i = 0; i < steps; ++i) {
-      if (random_.OneIn(10) && walks_.size() < 3) Begin();
-      if (random_.OneIn(2) && !walks_.empty()) GoOn(random_.Below(walks_.size()));
+      if (random_.OneIn(10) && cursors_.size() < 3) Begin();
+      if (random_.OneIn(2) && !cursors_.empty()) GoOn(random_.Below(cursors_.size()));
       for (uint64_t n = random_.Below(6); n > 0; --n) Change();
     }
-    while (!walks_.empty()) GoOn(0);
+    while (!cursors_.empty()) GoOn(0);
     EXPECT_GT(ended_, 0);
   }
 
@@ -61,28 +61,28 @@ class Story {
   struct Walk {
     Keys expected;
     Keys seen;
-    std::unique_ptr<KeyWalk> walk;
+    std::unique_ptr<KeyCursor> cursor;
   };
 
   void Begin() {
     auto begun = std::make_unique<Walk>();
-    const ShardLock lock(keyspace_, AllShards(), LockMode::kShared);
+    const StripeLock lock(keyspace_, AllStripes(), LockMode::kShared);
     const Db db(keyspace_, static_cast<int>(random_.Below(2)), {.now_ms = now_ms_});
     begun->expected = LiveKeys(db);
-    begun->walk = std::make_unique<KeyWalk>(
-        db, KeyWalkLimits{.keys_per_hold = 1 + random_.Below(40), .bytes_per_hold = 1000});
-    walks_.push_back(std::move(begun));
+    begun->cursor = std::make_unique<KeyCursor>(
+        db, KeyCursorLimits{.keys_per_hold = 1 + random_.Below(40), .bytes_per_hold = 1000});
+    cursors_.push_back(std::move(begun));
   }
 
   void GoOn(size_t i) {
     KeyList keys;
-    Walk& walk = *walks_[i];
-    const KeyWalk::Step step = walk.walk->Next(&keys);
-    ASSERT_NE(step, KeyWalk::Step::kOverflow);
-    AddTo(keys, &walk.seen);
-    if (step == KeyWalk::Step::kMore) return;
-    ASSERT_EQ(walk.seen, walk.expected);
-    walks_.erase(walks_.begin() + static_cast<std::ptrdiff_t>(i));
+    Walk& cursor = *cursors_[i];
+    const KeyCursor::Step step = cursor.cursor->Next(&keys);
+    ASSERT_NE(step, KeyCursor::Step::kOverflow);
+    AddTo(keys, &cursor.seen);
+    if (step == KeyCursor::Step::kMore) return;
+    ASSERT_EQ(cursor.seen, cursor.expected);
+    cursors_.erase(cursors_.begin() + static_cast<std::ptrdiff_t>(i));
     ++ended_;
   }
 
@@ -93,10 +93,10 @@ class Story {
 
   void Change() {
     now_ms_ += static_cast<int64_t>(random_.Below(3));
-    const Moment moment{.now_ms = now_ms_, .log_index = ++log_index_};
-    const ShardLock lock(keyspace_, AllShards(), LockMode::kExclusive);
-    Db db(keyspace_, static_cast<int>(random_.Below(2)), moment);
-    Db other(keyspace_, static_cast<int>(random_.Below(2)), moment);
+    const AccessContext access{.now_ms = now_ms_, .log_index = ++log_index_};
+    const StripeLock lock(keyspace_, AllStripes(), LockMode::kExclusive);
+    Db db(keyspace_, static_cast<int>(random_.Below(2)), access);
+    Db other(keyspace_, static_cast<int>(random_.Below(2)), access);
     const int64_t later = now_ms_ + 1 + static_cast<int64_t>(random_.Below(100));
     switch (random_.Below(9)) {
       case 0:
@@ -123,7 +123,7 @@ class Story {
       default:
         if (!random_.OneIn(40)) return;
         if (random_.OneIn(2)) return db.Clear();
-        return keyspace_.SwapDatabases(0, 1, moment);
+        return keyspace_.SwapDatabases(0, 1, access);
     }
   }
 
@@ -131,22 +131,22 @@ class Story {
   Keyspace keyspace_;
   int64_t now_ms_ = 1000;
   uint64_t log_index_ = 0;
-  std::vector<std::unique_ptr<Walk>> walks_;
+  std::vector<std::unique_ptr<Walk>> cursors_;
   int ended_ = 0;
 };
 
-class KeyWalkProperty : public ::testing::TestWithParam<uint64_t> {};
+class KeyCursorProperty : public ::testing::TestWithParam<uint64_t> {};
 
-TEST_P(KeyWalkProperty, VisitsTheKeysOfItsBeginningOnceEach) {
+TEST_P(KeyCursorProperty, VisitsTheKeysOfItsBeginningOnceEach) {
   for (uint64_t i = 0; i < 250; ++i) {
     const uint64_t seed = GetParam() * 250 + i;
     SCOPED_TRACE("seed " + std::to_string(seed));
-    Story(seed).Run(120);
+    Scenario(seed).Run(120);
     if (HasFatalFailure()) return;
   }
 }
 
-INSTANTIATE_TEST_SUITE_P(Seeds, KeyWalkProperty, ::testing::Range<uint64_t>(0, 8));
+INSTANTIATE_TEST_SUITE_P(Seeds, KeyCursorProperty, ::testing::Range<uint64_t>(0, 8));
 
 class FewKeys : public ::testing::Test {
  protected:
@@ -160,19 +160,19 @@ class FewKeys : public ::testing::Test {
     Db db = At(100);
     StringSet(db, key, "v", expire_at_ms);
   }
-  std::unique_ptr<KeyWalk> Begin(const KeyWalkLimits& limits, DueKeys* due = nullptr) {
-    const ShardLock lock(keyspace_, AllShards(), LockMode::kShared);
-    return std::make_unique<KeyWalk>(At(1000, due), limits);
+  std::unique_ptr<KeyCursor> Begin(const KeyCursorLimits& limits, DueKeys* due = nullptr) {
+    const StripeLock lock(keyspace_, AllStripes(), LockMode::kShared);
+    return std::make_unique<KeyCursor>(At(1000, due), limits);
   }
 
   Keyspace keyspace_{{.databases = 1, .hash_seed = 7}};
 };
 
 TEST_F(FewKeys, AHoldVisitsNoMoreThanItsBound) {
-  const auto walk = Begin({.keys_per_hold = 10});
+  const auto cursor = Begin({.keys_per_hold = 10});
   KeyList keys;
   size_t seen = 0;
-  while (walk->Next(&keys) == KeyWalk::Step::kMore) {
+  while (cursor->Next(&keys) == KeyCursor::Step::kMore) {
     EXPECT_LE(keys.size(), 10 + Leaf::kSplitCount);
     seen += keys.size();
   }
@@ -180,28 +180,28 @@ TEST_F(FewKeys, AHoldVisitsNoMoreThanItsBound) {
 }
 
 TEST_F(FewKeys, WhatChangesBeyondTheLimitsEndsTheWalk) {
-  for (const KeyWalkLimits& limits :
-       {KeyWalkLimits{.noted_keys = 5}, KeyWalkLimits{.noted_bytes = 50}}) {
-    const auto walk = Begin(limits);
+  for (const KeyCursorLimits& limits :
+       {KeyCursorLimits{.noted_keys = 5}, KeyCursorLimits{.noted_bytes = 50}}) {
+    const auto cursor = Begin(limits);
     Keys keys;
     for (int i = 0; i < 100; ++i) Set("new" + std::to_string(i), kNoExpiry);
-    EXPECT_EQ(Finish(*walk, &keys), KeyWalk::Step::kOverflow);
+    EXPECT_EQ(Finish(*cursor, &keys), KeyCursor::Step::kOverflow);
     for (int i = 0; i < 100; ++i) At().Delete("new" + std::to_string(i));
   }
   Keys keys;
-  EXPECT_EQ(Finish(*Begin({}), &keys), KeyWalk::Step::kEnd);
+  EXPECT_EQ(Finish(*Begin({}), &keys), KeyCursor::Step::kEnd);
   EXPECT_EQ(keys, LiveKeys(At()));
 }
 
 TEST_F(FewKeys, ADatabaseThatWasFlushedIsFreedBehindTheWalk) {
-  auto walk = Begin({});
+  auto cursor = Begin({});
   const Keys before = LiveKeys(At());
   At().Clear();
   Set("fresh", kNoExpiry);
   Keys keys;
-  EXPECT_EQ(Finish(*walk, &keys), KeyWalk::Step::kEnd);
+  EXPECT_EQ(Finish(*cursor, &keys), KeyCursor::Step::kEnd);
   EXPECT_EQ(keys, before);
-  walk.reset();
+  cursor.reset();
   EXPECT_EQ(LiveKeys(At()), (Keys{"fresh"}));
 }
 
@@ -212,11 +212,11 @@ TEST_F(FewKeys, TheDueKeysIsToldOfKeysThatAreDue) {
   for (const bool removed : {false, true}) {
     Set("due", 3000);
     DueKeys due(&clock);
-    const auto walk = Begin({}, &due);
+    const auto cursor = Begin({}, &due);
     EXPECT_FALSE(due.any());
     if (removed) At(4000).Delete("due");
     Keys keys;
-    EXPECT_EQ(Finish(*walk, &keys), KeyWalk::Step::kEnd);
+    EXPECT_EQ(Finish(*cursor, &keys), KeyCursor::Step::kEnd);
     EXPECT_EQ(keys.count("due"), 1u) << "alive at the last entry";
     EXPECT_TRUE(due.any());
     ASSERT_EQ(due.expired().size(), 1u);
@@ -225,7 +225,7 @@ TEST_F(FewKeys, TheDueKeysIsToldOfKeysThatAreDue) {
 }
 
 // For the thread sanitizer, too: an applier that always keeps exactly one of two keys.
-TEST(KeyWalkThreads, SeesOneMomentBesideAnApplier) {
+TEST(KeyCursorThreads, SeesOneMomentBesideAnApplier) {
   constexpr int kPairs = 2000;
   Keyspace keyspace({.databases = 1, .hash_seed = 11});
   const auto name = [](int i, bool second) { return (second ? "b" : "a") + std::to_string(i); };
@@ -241,10 +241,10 @@ TEST(KeyWalkThreads, SeesOneMomentBesideAnApplier) {
       const auto i = random.Below(kPairs);
       const std::string from = name(static_cast<int>(i), second[i]);
       const std::string to = name(static_cast<int>(i), !second[i]);
-      ShardSet shards;
-      shards.AddKey(from);
-      shards.AddKey(to);
-      const ShardLock lock(keyspace, shards, LockMode::kExclusive);
+      StripeSet stripes;
+      stripes.AddKey(from);
+      stripes.AddKey(to);
+      const StripeLock lock(keyspace, stripes, LockMode::kExclusive);
       Db db(keyspace, 0, {.now_ms = 1, .log_index = index});
       ASSERT_TRUE(db.Rename(from, db, to));
       second[i] = !second[i];
@@ -254,14 +254,14 @@ TEST(KeyWalkThreads, SeesOneMomentBesideAnApplier) {
   for (int r = 0; r < 2; ++r) {
     readers.emplace_back([&] {
       for (int round = 0; round < 30; ++round) {
-        std::unique_ptr<KeyWalk> walk;
+        std::unique_ptr<KeyCursor> cursor;
         {
-          const ShardLock lock(keyspace, AllShards(), LockMode::kShared);
-          walk = std::make_unique<KeyWalk>(Db(keyspace, 0, {.now_ms = 1}),
-                                           KeyWalkLimits{.keys_per_hold = 50});
+          const StripeLock lock(keyspace, AllStripes(), LockMode::kShared);
+          cursor = std::make_unique<KeyCursor>(Db(keyspace, 0, {.now_ms = 1}),
+                                               KeyCursorLimits{.keys_per_hold = 50});
         }
         Keys keys;
-        ASSERT_EQ(Finish(*walk, &keys), KeyWalk::Step::kEnd);
+        ASSERT_EQ(Finish(*cursor, &keys), KeyCursor::Step::kEnd);
         ASSERT_EQ(keys.size(), size_t{kPairs});
         for (int i = 0; i < kPairs; ++i) {
           ASSERT_EQ(keys.count(name(i, false)) + keys.count(name(i, true)), 1u);

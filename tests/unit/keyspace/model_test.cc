@@ -130,9 +130,9 @@ TEST_P(StringModel, AgreesWithAMap) {
 
   // Remove what has expired the way the leader does, then everything must be as in the model.
   Db db(keyspace, 0, {.now_ms = now_ms, .log_index = 1'000'000});
-  for (int shard = 0; shard < kShardCount; ++shard) {
+  for (int stripe = 0; stripe < kStripeCount; ++stripe) {
     std::vector<Keyspace::ExpiredKey> expired;
-    keyspace.CollectExpired(shard, now_ms, 1'000'000, &expired);
+    keyspace.CollectExpired(stripe, now_ms, 1'000'000, &expired);
     for (const auto& gone : expired) {
       ASSERT_EQ(live(gone.key), nullptr) << "not due";
       db.Delete(gone.key);

@@ -38,7 +38,7 @@ class ChangedProperty : public ::testing::TestWithParam<uint64_t> {
                         .since = index,
                         .existed = reader.FindNoTouch(key) != nullptr});
     const Watch& watch = watches_[random.Below(watches_.size())];
-    const Db db(reader.keyspace(), watch.db, reader.moment());
+    const Db db(reader.keyspace(), watch.db, reader.access());
     const bool changed = db.ChangedSince(watch.key, watch.since, watch.existed);
     const bool expired = watch.existed && db.FindNoTouch(watch.key) == nullptr;
     ASSERT_TRUE(changed || !(watch.changed || expired)) << watch.key << " at " << index;
@@ -71,17 +71,17 @@ TEST_P(ChangedProperty, NeverMissesAChange) {
       db.Clear();
     } else if (choice == 1) {
       for (const int other : {0, 1}) {
-        Db(*keyspace, other, db.moment()).ForEach([&](const Object& object) {
+        Db(*keyspace, other, db.access()).ForEach([&](const Object& object) {
           Note(0, object.key());
           Note(1, object.key());
         });
       }
-      keyspace->SwapDatabases(0, 1, db.moment());
+      keyspace->SwapDatabases(0, 1, db.access());
     } else if (choice < 6) {
-      ShardSet all;
+      StripeSet all;
       all.AddAll();
       {
-        const ShardLock lock(*keyspace, all, LockMode::kExclusive);
+        const StripeLock lock(*keyspace, all, LockMode::kExclusive);
         checkpointer->Begin({.applied_index = index, .host = ""});
       }
       ASSERT_TRUE(checkpointer->Run().ok());
@@ -169,8 +169,8 @@ TEST_F(ChangedSince, FlushChangesNothingForAMissingKey) {
 TEST_F(ChangedSince, KeyMaySwapInAndOut) {
   for (const int keys : {10, 10'000}) {
     for (int i = 0; i < keys; ++i) Set(5, "k" + std::to_string(i), 1);
-    keyspace_.SwapDatabases(0, 1, At(6).moment());
-    keyspace_.SwapDatabases(0, 1, At(7).moment());
+    keyspace_.SwapDatabases(0, 1, At(6).access());
+    keyspace_.SwapDatabases(0, 1, At(7).access());
     EXPECT_TRUE(At(8).ChangedSince("k1", 5, false)) << keys;
     At(5, 1).Clear();
   }

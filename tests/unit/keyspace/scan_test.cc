@@ -18,7 +18,7 @@ Db At(Keyspace& keyspace, uint64_t log_index = 1, int64_t now_ms = 1000) {
   return Db(keyspace, 0, {.now_ms = now_ms, .log_index = log_index});
 }
 
-std::vector<std::string> Keys(Keyspace& keyspace) {
+std::vector<std::string> ScannedKeys(Keyspace& keyspace) {
   std::vector<std::string> keys;
   At(keyspace).ForEach([&](const Object& object) { keys.emplace_back(object.key()); });
   return keys;
@@ -103,7 +103,7 @@ TEST(Order, DependsOnTheSetOfKeysAlone) {
     if (run == 1) {
       for (const std::string& key : keys) At(keyspace).Delete(key + "gone");
     }
-    orders.push_back(Keys(keyspace));
+    orders.push_back(ScannedKeys(keyspace));
     std::vector<std::string> scanned;
     uint64_t cursor = 0;
     do {
@@ -194,8 +194,8 @@ TEST(Expiry, IsCollectedWhenDueAndNotBefore) {
   }
   const auto collect = [&](int64_t at_ms) {
     std::vector<Keyspace::ExpiredKey> expired;
-    for (int shard = 0; shard < kShardCount; ++shard) {
-      keyspace.CollectExpired(shard, at_ms, 1000, &expired);
+    for (int stripe = 0; stripe < kStripeCount; ++stripe) {
+      keyspace.CollectExpired(stripe, at_ms, 1000, &expired);
     }
     return expired;
   };
@@ -225,7 +225,7 @@ TEST(Expiry, ALimitCutsAndKeepsTheOrderOfTime) {
     StringSet(db, "{t}" + std::to_string(i), "v", 2000 + (i * 37) % 300);
   }
   std::vector<Keyspace::ExpiredKey> expired;
-  keyspace.CollectExpired(KeySlot("{t}") / kSlotsPerShard, 5000, 100, &expired);
+  keyspace.CollectExpired(KeySlot("{t}") / kSlotsPerStripe, 5000, 100, &expired);
   ASSERT_EQ(expired.size(), 100u);
   int64_t last_ms = 0;
   for (const auto& gone : expired) {

@@ -14,7 +14,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-KeyspaceOptions With(const Keyspace& keyspace, int64_t KeyspaceOptions::*setting, int64_t value) {
+KeyspaceOptions With(const Keyspace& keyspace, int64_t KeyspaceOptions::* setting, int64_t value) {
   KeyspaceOptions options = keyspace.options();
   options.*setting = value;
   return options;

@@ -15,7 +15,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-constexpr KeyspaceOptions kOptions = {.databases = 2, .hash_seed = 7};
+constexpr KeyspaceOptions kSnapshotOptions = {.databases = 2, .hash_seed = 7};
 constexpr size_t kChunkBytes = 512;
 
 std::unique_ptr<storage::Files> Memory() { return storage::OpenMemoryFiles(); }
@@ -25,9 +25,9 @@ struct Sender {
   explicit Sender(storage::Files* f) : files(f) { EXPECT_TRUE(checkpointer.Load(1).ok()); }
 
   void Begin(uint64_t index) {
-    ShardSet all;
+    StripeSet all;
     all.AddAll();
-    const ShardLock lock(keyspace, all, LockMode::kExclusive);
+    const StripeLock lock(keyspace, all, LockMode::kExclusive);
     checkpointer.Begin({.applied_index = index, .host = "host " + std::to_string(index)});
   }
   void Checkpoint(uint64_t index) {
@@ -36,7 +36,7 @@ struct Sender {
   }
 
   storage::Files* files;
-  Keyspace keyspace{kOptions};
+  Keyspace keyspace{kSnapshotOptions};
   Checkpointer checkpointer{&keyspace, files, {.written_together_bytes = 1}};
 };
 
@@ -180,12 +180,12 @@ TEST_F(Snapshot, AKeyspaceTakesOverWhatWasLoadedWhileItIsRead) {
   ASSERT_TRUE(loaded_checkpointer.Load(2).ok());
 
   // Readers see the old or the new whole, never a mixture.
-  ShardSet all;
+  StripeSet all;
   all.AddAll();
   std::atomic<bool> stop{false};
   std::atomic<int> reads{0};
   const auto digest = [&](Keyspace& keyspace) {
-    const ShardLock lock(keyspace, all, LockMode::kShared);
+    const StripeLock lock(keyspace, all, LockMode::kShared);
     return keyspace.Digest(0);
   };
   const auto old_digest = digest(receiver.keyspace);
@@ -235,9 +235,9 @@ TEST_F(Snapshot, WatchesStayExactAcrossATakeover) {
   Sender receiver(old_files.get());
   const auto to = Memory();
   {
-    ShardSet all;
+    StripeSet all;
     all.AddAll();
-    const ShardLock lock(sender_.keyspace, all, LockMode::kExclusive);
+    const StripeLock lock(sender_.keyspace, all, LockMode::kExclusive);
     Db db(sender_.keyspace, 0, {.now_ms = 1, .log_index = 1600});
     StringSet(db, "changed meanwhile", "x", kNoExpiry);
   }

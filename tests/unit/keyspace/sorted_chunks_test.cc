@@ -23,12 +23,12 @@ struct KeyOfEntry {
 using Chunks = SortedChunks<Entry, KeyOfEntry>;
 using Model = std::map<uint64_t, int>;
 
-std::vector<Entry> Contents(const Chunks& chunks) {
+std::vector<Entry> SortedContents(const Chunks& chunks) {
   std::vector<Entry> all;
   chunks.ForEach([&](const Entry& entry) { all.push_back(entry); });
   return all;
 }
-std::vector<Entry> Contents(const Model& model) {
+std::vector<Entry> SortedContents(const Model& model) {
   std::vector<Entry> all;
   for (const auto& [key, value] : model) all.push_back({key, value});
   return all;
@@ -58,7 +58,7 @@ class SortedChunksTest : public ::testing::Test {
     const size_t n = random_.Below(chunks_.size() / 4 + 1);
     Model first;
     while (first.size() < n) first.insert(model_.extract(model_.begin()));
-    ASSERT_EQ(Contents(chunks_.TakeFirst(n)), Contents(first));
+    ASSERT_EQ(SortedContents(chunks_.TakeFirst(n)), SortedContents(first));
   }
   void Search(uint64_t key) const {
     const auto at = model_.lower_bound(key);
@@ -104,8 +104,8 @@ TEST_F(SortedChunksTest, IsAMapWhoseCopiesCanBeKept) {
       for (auto& [_, value] : model_) ++value;
     }
   }
-  EXPECT_EQ(Contents(chunks_), Contents(model_));
-  for (const auto& [chunks, model] : kept) EXPECT_EQ(Contents(chunks), Contents(model));
+  EXPECT_EQ(SortedContents(chunks_), SortedContents(model_));
+  for (const auto& [chunks, model] : kept) EXPECT_EQ(SortedContents(chunks), SortedContents(model));
 }
 
 }  // namespace

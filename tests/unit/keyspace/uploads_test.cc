@@ -26,7 +26,7 @@ class Store {
 
   // Sends the pieces that begin in [from, to).
   void Send(size_t from, size_t to) {
-    const ShardLock lock(keyspace, all_, LockMode::kExclusive);
+    const StripeLock lock(keyspace, all_, LockMode::kExclusive);
     const std::string value = Value();
     for (size_t at = from; at < std::min(to, kSize); at += kPiece) {
       const std::string_view bytes = std::string_view(value).substr(at, kPiece);
@@ -34,12 +34,12 @@ class Store {
     }
   }
   uint64_t Append(uint64_t offset, std::string_view bytes) {
-    const ShardLock lock(keyspace, all_, LockMode::kExclusive);
+    const StripeLock lock(keyspace, all_, LockMode::kExclusive);
     return keyspace.uploads().Append({"id", kSize, offset, bytes}, kNowMs);
   }
   // As SET key (the upload). False: it is not complete.
   bool Set(const std::string& key) {
-    const ShardLock lock(keyspace, all_, LockMode::kExclusive);
+    const StripeLock lock(keyspace, all_, LockMode::kExclusive);
     Db db(keyspace, 0, {.now_ms = kNowMs, .log_index = 1});
     Uploads::Loan loan(keyspace);
     size_t size = 0;
@@ -51,21 +51,21 @@ class Store {
     return true;
   }
   std::string Get(const std::string& key) {
-    const ShardLock lock(keyspace, all_, LockMode::kShared);
+    const StripeLock lock(keyspace, all_, LockMode::kShared);
     const Db db(keyspace, 0, {.now_ms = kNowMs});
     StringScratch scratch;
     const Object* const object = db.Find(key);
     return object == nullptr ? "" : std::string(StringBytes(*object, scratch));
   }
   void Begin(Checkpointer& checkpointer) {
-    const ShardLock lock(keyspace, all_, LockMode::kExclusive);
+    const StripeLock lock(keyspace, all_, LockMode::kExclusive);
     checkpointer.Begin({.applied_index = 1});
   }
   std::vector<std::string> Abandoned(int64_t now_ms) {
     std::vector<std::string> ids;
-    const ShardLock lock(keyspace, all_, LockMode::kShared);
-    for (int shard = 0; shard < kShardCount; ++shard) {
-      keyspace.uploads().FindAbandoned(shard, now_ms, &ids);
+    const StripeLock lock(keyspace, all_, LockMode::kShared);
+    for (int stripe = 0; stripe < kStripeCount; ++stripe) {
+      keyspace.uploads().FindAbandoned(stripe, now_ms, &ids);
     }
     return ids;
   }
@@ -74,7 +74,7 @@ class Store {
   Keyspace keyspace;
 
  private:
-  ShardSet all_;
+  StripeSet all_;
 };
 
 TEST(Uploads, BecomeTheValueWithoutACopy) {
@@ -119,9 +119,9 @@ TEST(Uploads, GoOnFromACheckpoint) {
   Store other;
   other.Send(0, kPiece);
   {
-    ShardSet all;
+    StripeSet all;
     all.AddAll();
-    const ShardLock lock(other.keyspace, all, LockMode::kExclusive);
+    const StripeLock lock(other.keyspace, all, LockMode::kExclusive);
     other.keyspace.TakeContents(loaded.keyspace);
   }
   other.Send(2 * kPiece, kSize);
@@ -138,9 +138,9 @@ TEST(Uploads, AbandonedOnesAreFoundAndDropped) {
   EXPECT_EQ(store.Abandoned(Store::kNowMs + Uploads::kPatienceMs + 1),
             std::vector<std::string>{"id"});
   {
-    ShardSet all;
+    StripeSet all;
     all.AddAll();
-    const ShardLock lock(store.keyspace, all, LockMode::kExclusive);
+    const StripeLock lock(store.keyspace, all, LockMode::kExclusive);
     EXPECT_TRUE(store.keyspace.uploads().Drop("id"));
     EXPECT_FALSE(store.keyspace.uploads().Drop("id"));
   }

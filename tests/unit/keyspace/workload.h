@@ -17,8 +17,8 @@
 
 namespace kiwi::keyspace {
 
-inline ShardSet AllShards() {
-  ShardSet all;
+inline StripeSet AllStripes() {
+  StripeSet all;
   all.AddAll();
   return all;
 }
@@ -75,14 +75,14 @@ class Workload {
   // Under locks of its own.
   void Step(Keyspace& keyspace) {
     ++log_index_;
-    ShardSet shards;
+    StripeSet stripes;
     const std::string key = Key();
     const std::string other = Key();
     const bool whole = random_.OneIn(300);
-    shards.AddKey(key);
-    shards.AddKey(other);
-    if (whole) shards.AddAll();
-    const ShardLock lock(keyspace, shards, LockMode::kExclusive);
+    stripes.AddKey(key);
+    stripes.AddKey(other);
+    if (whole) stripes.AddAll();
+    const StripeLock lock(keyspace, stripes, LockMode::kExclusive);
     Db db(keyspace, static_cast<int>(random_.Below(2)), {.now_ms = 1, .log_index = log_index_});
     Db other_db(keyspace, static_cast<int>(random_.Below(2)),
                 {.now_ms = 1, .log_index = log_index_});
@@ -90,7 +90,7 @@ class Workload {
       if (random_.OneIn(3)) {
         db.Clear();
       } else {
-        keyspace.SwapDatabases(0, 1, db.moment());
+        keyspace.SwapDatabases(0, 1, db.access());
       }
       return;
     }

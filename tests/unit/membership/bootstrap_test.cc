@@ -4,7 +4,7 @@
 #include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 using ::testing::ElementsAre;
@@ -26,12 +26,12 @@ raft::PeerIdentity Member(raft::NodeId id, uint64_t knows) {
 }
 
 // Node 1 of five.
-class FormationTest : public ::testing::Test {
+class BootstrapTest : public ::testing::Test {
  protected:
-  Formation node_{1, kOwnLog, First({1, 2, 3, 4, 5})};
+  Bootstrap node_{1, kOwnLog, First({1, 2, 3, 4, 5})};
 };
 
-TEST_F(FormationTest, BeginsOnceAllOthersAreNewToo) {
+TEST_F(BootstrapTest, BeginsOnceAllOthersAreNewToo) {
   for (const raft::NodeId id : {2, 3, 4}) node_.Heard(New(id));
   EXPECT_FALSE(node_.MayBegin()) << "node 5 may know of writes that this node has lost";
   EXPECT_THAT(node_.Missing(), ElementsAre(5));
@@ -43,7 +43,7 @@ TEST_F(FormationTest, BeginsOnceAllOthersAreNewToo) {
   EXPECT_EQ(begun.Find(5)->incarnation, 51u);
 }
 
-TEST_F(FormationTest, OneMemberThatKnowsAnotherLogIsEnoughToStayOut) {
+TEST_F(BootstrapTest, OneMemberThatKnowsAnotherLogIsEnoughToStayOut) {
   for (const raft::NodeId id : {2, 3, 4}) node_.Heard(New(id));
   node_.Heard(Member(5, /*knows=*/99));
   EXPECT_FALSE(node_.MayBegin());
@@ -52,28 +52,28 @@ TEST_F(FormationTest, OneMemberThatKnowsAnotherLogIsEnoughToStayOut) {
   EXPECT_FALSE(node_.MayBegin()) << "node 5 may have lost its log as well, since";
 }
 
-TEST_F(FormationTest, AMemberThatJoinedLaterKnowsAsMuch) {
+TEST_F(BootstrapTest, AMemberThatJoinedLaterKnowsAsMuch) {
   node_.Heard(Member(6, /*knows=*/99));
   EXPECT_TRUE(node_.formed_without());
 }
 
-TEST_F(FormationTest, WhoIsLateBeginsWithThoseThatKnowItsLog) {
+TEST_F(BootstrapTest, WhoIsLateBeginsWithThoseThatKnowItsLog) {
   node_.Heard(New(2));
   for (const raft::NodeId id : {3, 4, 5}) node_.Heard(Member(id, kOwnLog));
   EXPECT_TRUE(node_.MayBegin());
 }
 
-TEST_F(FormationTest, MissingNodesWillHaveToJoin) {
+TEST_F(BootstrapTest, MissingNodesWillHaveToJoin) {
   for (const raft::NodeId id : {2, 3}) node_.Heard(New(id));
   const raft::Membership begun = node_.Begun();
   EXPECT_NE(begun.Find(4)->incarnation, 0u) << "0 would be any log";
   EXPECT_NE(begun.Find(4)->incarnation, begun.Find(5)->incarnation);
 }
 
-TEST(Formation, ALoneNodeBeginsAtOnce) {
-  const Formation lone(1, kOwnLog, First({1}));
+TEST(Bootstrap, ALoneNodeBeginsAtOnce) {
+  const Bootstrap lone(1, kOwnLog, First({1}));
   EXPECT_TRUE(lone.MayBegin());
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -7,7 +7,7 @@
 
 #include "membership/lag_times.h"
 
-namespace kiwi::server {
+namespace kiwi::membership {
 namespace {
 
 TEST(JoinWire, ARequestNamesWhereTheNodeIs) {
@@ -123,4 +123,4 @@ TEST(LagTimes, ALagIsTheAgeOfTheOldestEntryThatIsMissing) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::membership

@@ -8,7 +8,7 @@ namespace {
 
 using ::testing::HasSubstr;
 
-constexpr FamilyRow kRows[] = {
+constexpr FamilySpec kRows[] = {
     {"kiwi_things_total", Kind::kCounter, "kind", "Things that happened."},
     {"kiwi_level", Kind::kGauge, "", "How high it stands."},
     {"kiwi_wait_seconds", Kind::kHistogram, "stage", "Waits."},

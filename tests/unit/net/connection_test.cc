@@ -18,7 +18,7 @@ class ConnectionTest : public ::testing::Test {
 
   Client Connect(Connection::Handler* handler, Connection** connection = nullptr) {
     auto [client, fd] = MakePair();
-    OnLoop(loop_, [&, fd = fd] {
+    OnLoop(loop_, [&] {
       Connection* c = AdoptDescriptor(loop_, fd);
       ASSERT_NE(c, nullptr);
       c->SetHandler(handler);
@@ -306,7 +306,7 @@ TEST(ConnectionLinger, ClosesPeerThatDoesNotReadReplies) {
   Loop loop(options);
   ASSERT_TRUE(loop.Start().ok());
   auto [client, fd] = MakePair();
-  OnLoop(loop, [&, fd = fd] {
+  OnLoop(loop, [&] {
     Connection* c = AdoptDescriptor(loop, fd);
     c->SetHandler(&echo);
     c->Write(std::string(8 << 20, 'x'));
@@ -322,8 +322,8 @@ TEST(ConnectionShutdown, StopSendsOutputAndClosesConnections) {
   auto loop = std::make_unique<Loop>(LoopOptions{});
   ASSERT_TRUE(loop->Start().ok());
   auto [client, fd] = MakePair();
-  ASSERT_TRUE(loop->PostFunction([&, fd = fd] {
-    Connection* c = AdoptDescriptor(*loop, fd);
+  ASSERT_TRUE(loop->PostFunction([&, socket = fd] {
+    Connection* c = AdoptDescriptor(*loop, socket);
     c->SetHandler(&echo);
     c->Write("last words");
   }));

@@ -84,7 +84,7 @@ TEST_F(ListenerTest, AcceptsOnSeveralAddresses) {
   Client client = ConnectUnix(options.unix_socket);
   const std::string greeting = "unix " + options.unix_socket + ":0 loopback\n";
   EXPECT_EQ(client.Receive(greeting.size()), greeting);
-  struct stat info {};
+  struct stat info{};
   ASSERT_EQ(::stat(options.unix_socket.c_str(), &info), 0);
   EXPECT_EQ(info.st_mode & 0777, 0700u);
 
@@ -138,7 +138,9 @@ TEST_F(ListenerTest, ReplacesOnlyStaleSocketFile) {
   EXPECT_EQ(ConnectUnix(options.unix_socket).Receive(5), "unix ") << "the first one goes on";
 
   options.unix_socket = dir_.Child("file");
-  { Client file(::open(options.unix_socket.c_str(), O_CREAT | O_WRONLY, 0600)); }
+  {
+    Client file(::open(options.unix_socket.c_str(), O_CREAT | O_WRONLY, 0600));
+  }
   EXPECT_NE(Listener(&loop_, options, Greet()).Start().message().find("not a socket"),
             std::string_view::npos);
   EXPECT_TRUE(std::filesystem::exists(options.unix_socket));

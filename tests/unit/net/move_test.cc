@@ -96,7 +96,7 @@ TEST_P(MoveTest, PipelinesSurviveContinuousMoves) {
     auto& handler = handlers.emplace_back(all, 1 + i * 3);
     auto [client, fd] = MakePair();
     Loop& home = *all[static_cast<size_t>(i) % all.size()];
-    OnLoop(home, [&, fd = fd] { AdoptDescriptor(home, fd)->SetHandler(&handler); });
+    OnLoop(home, [&] { AdoptDescriptor(home, fd)->SetHandler(&handler); });
     clients.emplace_back([i, c = std::move(client)]() mutable {
       Pipeline(c, kLines, static_cast<unsigned>(i) + 1);
     });
@@ -134,7 +134,7 @@ TEST_P(BacklogMove, BacklogMovesWithConnection) {
   auto [client, fd] = MakePair();
   std::string expected;
   std::atomic<bool> arrived{false};
-  OnLoop(a, [&, fd = fd] {
+  OnLoop(a, [&] {
     Connection* c = AdoptDescriptor(a, fd);
     c->SetHandler(&handler);
     for (int i = 0; i < 100'000; ++i) {
@@ -165,7 +165,7 @@ TEST(Move, ToStoppedLoopClosesConnection) {
   ASSERT_TRUE(b.Start().ok());
   auto [client, fd] = MakePair();
   b.Stop();
-  OnLoop(a, [&, fd = fd] {
+  OnLoop(a, [&] {
     Connection* c = AdoptDescriptor(a, fd);
     c->SetHandler(&handler);
     c->Write("still sent");
@@ -187,8 +187,8 @@ TEST(Move, ClosesDisconnectedPeersOnce) {
     for (int i = 0; i < kRounds; ++i) {
       auto& handler = handlers.emplace_back();
       auto [client, fd] = MakePair();
-      ASSERT_TRUE(a.PostFunction([&, fd = fd] {
-        Connection* c = AdoptDescriptor(a, fd);
+      ASSERT_TRUE(a.PostFunction([&, socket = fd] {
+        Connection* c = AdoptDescriptor(a, socket);
         c->SetHandler(&handler);
         c->Write("hello");
         c->MoveTo(b, nullptr);

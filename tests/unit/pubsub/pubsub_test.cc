@@ -10,16 +10,16 @@
 
 #include "connection/client_settings.h"
 
-namespace kiwi::server {
+namespace kiwi::pubsub {
 namespace {
 
 using Kind = SubscriptionKind;
 
 // A subscriber whose loop is never woken: the test takes its messages.
-class Listener final : public PushQueue::Receiver {
+class Listener final : public connection::PushQueue::Receiver {
  public:
-  explicit Listener(Channels* channels, const ClientSettings* settings)
-      : channels_(channels), queue_(std::make_shared<PushQueue>(this, settings)) {}
+  explicit Listener(Channels* channels, const connection::ClientSettings* settings)
+      : channels_(channels), queue_(std::make_shared<connection::PushQueue>(this, settings)) {}
   ~Listener() override {
     for (auto& [kind, subscription] : subscriptions_) channels_->Remove(kind, subscription.get());
     queue_->Close();
@@ -37,17 +37,17 @@ class Listener final : public PushQueue::Receiver {
   }
   // All that has arrived, "(too much)" if the queue has overflowed.
   std::string Take() {
-    PushQueue::Wake();
-    std::vector<PushMessage> messages;
+    connection::PushQueue::Wake();
+    std::vector<connection::PushMessage> messages;
     if (!queue_->Take(&messages)) return "(too much)";
     std::string all;
-    for (const PushMessage& message : messages) all += *message;
+    for (const connection::PushMessage& message : messages) all += *message;
     return all;
   }
 
  private:
   Channels* const channels_;
-  const std::shared_ptr<PushQueue> queue_;
+  const std::shared_ptr<connection::PushQueue> queue_;
   std::vector<std::pair<Kind, std::unique_ptr<Subscription>>> subscriptions_;
 };
 
@@ -82,7 +82,7 @@ class PubsubTest : public ::testing::Test {
     two.OnPeerUp(1);
   }
 
-  ClientSettings settings{DebugAccess::kNo};
+  connection::ClientSettings settings{connection::DebugAccess::kNo};
   Pubsub one{/*counts_all_nodes=*/true};
   Pubsub two{/*counts_all_nodes=*/true};
   std::map<raft::NodeId, Pubsub*> nodes{{1, &one}, {2, &two}};
@@ -184,4 +184,4 @@ TEST_F(PubsubTest, MalformedMessagesOfNodesAreIgnored) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::pubsub

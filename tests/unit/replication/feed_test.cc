@@ -9,14 +9,14 @@
 
 #include "connection/client_settings.h"
 
-namespace kiwi::server {
+namespace kiwi::replication {
 namespace {
 
 using Effects = std::vector<std::vector<std::string>>;
 
 constexpr char kSelect[] = "*2\r\n$6\r\nselect\r\n$1\r\n0\r\n";
 
-class ReplicationFeedTest : public ::testing::Test, public PushQueue::Receiver {
+class ReplicationFeedTest : public ::testing::Test, public connection::PushQueue::Receiver {
  protected:
   ~ReplicationFeedTest() override {
     replica_->Close();
@@ -50,19 +50,21 @@ class ReplicationFeedTest : public ::testing::Test, public PushQueue::Receiver {
     feed_.Maintain(1001);
   }
   std::string Taken() {
-    PushQueue::Wake();
-    std::vector<PushMessage> messages;
+    connection::PushQueue::Wake();
+    std::vector<connection::PushMessage> messages;
     EXPECT_TRUE(replica_->Take(&messages));
     std::string all;
-    for (const PushMessage& message : messages) all += *message;
+    for (const connection::PushMessage& message : messages) all += *message;
     return all;
   }
 
   keyspace::Keyspace keyspace_{keyspace::KeyspaceOptions{}};
-  const ClientSettings settings_{DebugAccess::kNo};
+  const connection::ClientSettings settings_{connection::DebugAccess::kNo};
   ReplicationFeed feed_{&keyspace_, &settings_};
-  const std::shared_ptr<PushQueue> replica_ = std::make_shared<PushQueue>(this, &settings_);
-  const std::shared_ptr<PushQueue> other_ = std::make_shared<PushQueue>(this, &settings_);
+  const std::shared_ptr<connection::PushQueue> replica_ =
+      std::make_shared<connection::PushQueue>(this, &settings_);
+  const std::shared_ptr<connection::PushQueue> other_ =
+      std::make_shared<connection::PushQueue>(this, &settings_);
 
  private:
   void OnPushes() override {}
@@ -104,7 +106,7 @@ TEST_F(ReplicationFeedTest, ReplicaGetsWhatItsDataDoNotContain) {
   Remove(10, "d");
   const std::string taken = Taken();
   EXPECT_EQ(taken, kSelect + Srem("c") + kSelect + Srem("d"));
-  EXPECT_EQ(start->offset + taken.size(), feed_.GetFigures().stream.offset);
+  EXPECT_EQ(start->offset + taken.size(), feed_.GetStats().stream.offset);
 }
 
 TEST_F(ReplicationFeedTest, ReplicaGoesOnWhereItWas) {
@@ -118,10 +120,10 @@ TEST_F(ReplicationFeedTest, ReplicaGoesOnWhereItWas) {
   ASSERT_TRUE(feed_.Resume(replica_, *position));
   Remove(10, "c");
   EXPECT_EQ(Taken(), Srem("b") + Srem("c")) << "it remembers its database";
-  const commands::ReplicationFigures figures = feed_.GetFigures();
-  EXPECT_EQ(figures.full_syncs, 1u);
-  EXPECT_EQ(figures.partial_syncs, 1u);
-  EXPECT_EQ(figures.partial_syncs_refused, 0u);
+  const commands::ReplicationStats stats = feed_.GetStats();
+  EXPECT_EQ(stats.full_syncs, 1u);
+  EXPECT_EQ(stats.partial_syncs, 1u);
+  EXPECT_EQ(stats.partial_syncs_refused, 0u);
 }
 
 TEST_F(ReplicationFeedTest, ReplicaBeginsAnewIfItMissedTooMuch) {
@@ -136,7 +138,7 @@ TEST_F(ReplicationFeedTest, ReplicaBeginsAnewIfItMissedTooMuch) {
   feed_.Add(other_);
   for (uint64_t i = 8; i < 2000; ++i) Remove(i, "member");
   EXPECT_FALSE(feed_.Resume(replica_, *position)) << "not kept";
-  EXPECT_TRUE(feed_.Resume(replica_, feed_.GetFigures().stream));
+  EXPECT_TRUE(feed_.Resume(replica_, feed_.GetStats().stream));
 }
 
 TEST_F(ReplicationFeedTest, StreamEndsOnceNobodyCanGoOn) {
@@ -144,15 +146,15 @@ TEST_F(ReplicationFeedTest, StreamEndsOnceNobodyCanGoOn) {
   feed_.Add(replica_);
   Remove(7, "a");
   feed_.Remove(*replica_);
-  const commands::StreamPosition left = feed_.GetFigures().stream;
+  const commands::StreamPosition left = feed_.GetStats().stream;
   for (uint64_t i = 8; i < 300; ++i) Remove(i, "member");
   EXPECT_TRUE(feed_.any()) << "the backlog still has all that came since";
   for (uint64_t i = 300; i < 2000; ++i) Remove(i, "member");
   EXPECT_FALSE(feed_.any());
   EXPECT_FALSE(feed_.Resume(replica_, left));
   feed_.Add(replica_);
-  EXPECT_NE(feed_.GetFigures().stream.id, left.id);
-  const commands::StreamPosition again = feed_.GetFigures().stream;
+  EXPECT_NE(feed_.GetStats().stream.id, left.id);
+  const commands::StreamPosition again = feed_.GetStats().stream;
   feed_.Remove(*replica_);
   Forget();
   EXPECT_FALSE(feed_.any()) << "its time is up";
@@ -172,4 +174,4 @@ TEST_F(ReplicationFeedTest, OnlySilenceIsBrokenByAPing) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::replication

@@ -6,7 +6,7 @@
 
 #include "base/random.h"
 
-namespace kiwi::server {
+namespace kiwi::replication {
 namespace {
 
 constexpr size_t kLeast = ReplicationStream::kBacklogBytesMin;
@@ -49,4 +49,4 @@ TEST(ReplicationStreamTest, SelectsDatabasesWhereTheyChange) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::replication

@@ -6,7 +6,7 @@
 
 #include "base/ticks.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 constexpr int kGetId = 1;
@@ -103,4 +103,4 @@ TEST(StageStatsTest, CountsByPriorityAndByCommand) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -5,7 +5,7 @@
 #include <thread>
 #include <vector>
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 constexpr int kGet = 0;
@@ -130,4 +130,4 @@ TEST(StatsTest, TwoInstancesOnOneThreadDoNotMix) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -228,22 +228,22 @@ TEST(CircuitBreaker, RecordsTransitions) {
   breaker.Tick(600);
   const auto probe = breaker.Admit(kNormal, true, 600);
   breaker.EndProbe(kNormal, probe.probe, ProbeResult::kFailed, 650);
-  std::vector<std::string> story;
+  std::vector<std::string> scenario;
   for (const BreakerTransition& t : breaker.transitions()) {
-    story.push_back(std::to_string(t.at_ms) + " " + std::string(PriorityName(t.level)) + " " +
-                    std::string(BreakerStateName(t.from)) + " > " +
-                    std::string(BreakerStateName(t.to)) + " " +
-                    std::string(BreakerCauseName(t.cause)) + " " + std::to_string(t.failures) +
-                    "/" + std::to_string(t.requests));
+    scenario.push_back(std::to_string(t.at_ms) + " " + std::string(PriorityName(t.level)) + " " +
+                       std::string(BreakerStateName(t.from)) + " > " +
+                       std::string(BreakerStateName(t.to)) + " " +
+                       std::string(BreakerCauseName(t.cause)) + " " + std::to_string(t.failures) +
+                       "/" + std::to_string(t.requests));
   }
-  EXPECT_EQ(story, (std::vector<std::string>{
-                       "100 normal closed > open failures 10/12",
-                       "100 low closed > open level-above 10/12",
-                       "600 normal open > half-open open-time-over 0/0",
-                       "600 low open > half-open open-time-over 0/0",
-                       "650 normal half-open > open probe-failed 0/0",
-                       "650 low half-open > open level-above 0/0",
-                   }));
+  EXPECT_EQ(scenario, (std::vector<std::string>{
+                          "100 normal closed > open failures 10/12",
+                          "100 low closed > open level-above 10/12",
+                          "600 normal open > half-open open-time-over 0/0",
+                          "600 low open > half-open open-time-over 0/0",
+                          "650 normal half-open > open probe-failed 0/0",
+                          "650 low half-open > open level-above 0/0",
+                      }));
   EXPECT_EQ(breaker.opened(kNormal), 2U);
   EXPECT_EQ(breaker.opened(kHigh), 0U);
 }

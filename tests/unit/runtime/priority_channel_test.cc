@@ -44,8 +44,8 @@ TEST(PriorityChannel, HelpersTakeOnlyFastTasks) {
   Numbered slow(1), fast(2);
   ASSERT_TRUE(channel.TryPush(&slow, Priority::kHigh, Affinity::kWorkerOnly));
   ASSERT_TRUE(channel.TryPush(&fast, Priority::kLow, Affinity::kAny));
-  EXPECT_EQ(NumberOf(channel.TryPopForHelper()), 2);
-  EXPECT_EQ(channel.TryPopForHelper(), nullptr);
+  EXPECT_EQ(NumberOf(channel.TryPopInline()), 2);
+  EXPECT_EQ(channel.TryPopInline(), nullptr);
   EXPECT_EQ(channel.worker_only_depth(), 1u);
   EXPECT_EQ(NumberOf(channel.TryPopForWorker()), 1);
 }
@@ -155,8 +155,8 @@ TEST(PriorityChannel, LevelWithoutWeightIsServedLast) {
   Numbered low(3), normal(2);
   ASSERT_TRUE(channel.TryPush(&low, Priority::kLow, Affinity::kAny));
   ASSERT_TRUE(channel.TryPush(&normal, Priority::kNormal, Affinity::kAny));
-  EXPECT_EQ(NumberOf(channel.TryPopForHelper()), 2);
-  EXPECT_EQ(NumberOf(channel.TryPopForHelper()), 3);
+  EXPECT_EQ(NumberOf(channel.TryPopInline()), 2);
+  EXPECT_EQ(NumberOf(channel.TryPopInline()), 3);
 }
 
 TEST(PriorityChannel, WakeUpBeforeSleepIsNotLost) {
@@ -194,7 +194,7 @@ TEST(PriorityChannel, ManyThreadsLoseNoTaskAndKeepOrder) {
     // A drainer sees each producer's tasks of one level and affinity in order.
     std::map<std::pair<int, int>, int> last;
     while (done.load() < kProducers * kEach) {
-      Task* task = helper ? channel.TryPopForHelper() : channel.TryPopForWorker();
+      Task* task = helper ? channel.TryPopInline() : channel.TryPopForWorker();
       if (task == nullptr) {
         if (helper) {
           std::this_thread::yield();

@@ -10,7 +10,7 @@
 namespace kiwi::runtime {
 namespace {
 
-ScalerOptions Options() {
+ScalerOptions TestScalerOptions() {
   ScalerOptions o;
   o.network.min = o.storage.min = 1;
   o.network.max = 4;
@@ -67,7 +67,7 @@ TEST(Scaler, DecidesAsTableSays) {
        2},
   };
   for (const Row& row : table) {
-    Scaler scaler(Options());
+    Scaler scaler(TestScalerOptions());
     Observation o = Calm();
     row.change(o);
     scaler.Evaluate(o);
@@ -79,7 +79,7 @@ TEST(Scaler, DecidesAsTableSays) {
 }
 
 TEST(Scaler, IncrementsAndDecrementsAreOptions) {
-  ScalerOptions options = Options();
+  ScalerOptions options = TestScalerOptions();
   options.storage.grow_by = 3;
   options.storage.shrink_by = 2;
   Scaler scaler(options);
@@ -99,7 +99,7 @@ TEST(Scaler, IncrementsAndDecrementsAreOptions) {
 }
 
 TEST(Scaler, ShortDipDoesNotShrink) {
-  Scaler scaler(Options());
+  Scaler scaler(TestScalerOptions());
   Observation o = Calm();
   for (int i = 0; i < 100; ++i) {
     o.now_ms += 50;
@@ -111,7 +111,7 @@ TEST(Scaler, ShortDipDoesNotShrink) {
 }
 
 TEST(Scaler, GrowsOnlyAfterSustainedLoad) {
-  ScalerOptions options = Options();
+  ScalerOptions options = TestScalerOptions();
   options.storage.grow_sustain_ms = 150;
   Scaler scaler(options);
   Observation o = Calm();
@@ -124,7 +124,7 @@ TEST(Scaler, GrowsOnlyAfterSustainedLoad) {
 }
 
 TEST(Scaler, RecordsReactionTime) {
-  Scaler scaler(Options());
+  Scaler scaler(TestScalerOptions());
   Observation o = Calm();
   scaler.Evaluate(o);  // the threshold is crossed after this look
   o.storage_queued = 1000;
@@ -145,7 +145,7 @@ TEST(Scaler, RecordsReactionTime) {
 }
 
 TEST(Scaler, BackpressurePausesNetworkGrowth) {
-  Scaler scaler(Options());
+  Scaler scaler(TestScalerOptions());
   Observation o = Calm();
   scaler.Evaluate(o);
   o.now_ms += 50;
@@ -170,7 +170,7 @@ TEST(Scaler, BackpressurePausesNetworkGrowth) {
 // Workers that serve the offered load, `per_worker` commands a second each but together no more than
 // `ceiling` (a disk); the rest waits in the queue. The executor does what the scaler says.
 struct Simulation {
-  ScalerOptions options = Options();
+  ScalerOptions options = TestScalerOptions();
   double per_worker = 10'000;
   double ceiling = 1e9;
 
@@ -259,7 +259,7 @@ TEST(ScalerTrace, RevertsFailedGrowthAndWaits) {
 
 // Two loops each have half of the work of one, and so half of its delay: that alone is no gain.
 TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
-  ScalerOptions options = Options();
+  ScalerOptions options = TestScalerOptions();
   Scaler scaler(options);
   Observation o = Calm();
   o.network_threads = o.storage_threads = 1;
@@ -281,7 +281,7 @@ TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
 
 // Two loops whose iterations take so long each; every tenth look finds one that was interrupted.
 int LoopsAfterFiveSeconds(int64_t delay_us) {
-  const ScalerOptions options = Options();
+  const ScalerOptions options = TestScalerOptions();
   Scaler scaler(options);
   Observation o = Calm();
   o.network_queued = 0;
@@ -302,7 +302,7 @@ TEST(ScalerTrace, ShrinksIfRemainingLoopsHaveLowDelay) {
 
 // The load ended before the growth was judged: that does not speak against it.
 TEST(ScalerTrace, DoesNotRevertGrowthAfterLoadEnded) {
-  ScalerOptions options = Options();
+  ScalerOptions options = TestScalerOptions();
   Scaler scaler(options);
   Observation o = Calm();
   o.network_threads = o.storage_threads = 1;

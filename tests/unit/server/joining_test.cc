@@ -91,7 +91,7 @@ class Lone {
     config_ = std::move(*config);
     ServerOptions options = MakeServerOptions(*config_);
     EXPECT_TRUE(SetUpCluster(*config_, &options).ok());
-    auto engine = Engine::Open(options.engine, &SystemClock());
+    auto engine = request::Engine::Open(options.engine, &SystemClock());
     EXPECT_TRUE(engine.ok()) << engine.status().ToString();
     server_ = std::make_unique<Server>(options, std::move(*engine), &SystemClock());
     view_ = std::make_unique<ServerCommands>(
@@ -107,9 +107,9 @@ class Lone {
   int raft_port() const { return raft_port_; }
   commands::HostPort address() const { return {.host = "127.0.0.1", .port = raft_port_}; }
   Server& server() { return *server_; }
-  Cluster& cluster() { return *server_->cluster(); }
-  GroupAdmin& admin() { return view_->group_admin(); }
-  Joining& joining() { return admin().joining(); }
+  membership::Cluster& cluster() { return *server_->cluster(); }
+  membership::MembershipAdmin& admin() { return view_->group_admin(); }
+  membership::Joining& joining() { return admin().joining(); }
   int restarts() const { return restarts_.load(); }
   size_t members() { return server_->engine().node().membership().members.size(); }
   std::string Set(std::string_view option, std::string_view value) {
@@ -118,10 +118,10 @@ class Lone {
     return error ? error->ToString() : "OK";
   }
   bool HasIdentity() const {
-    return std::filesystem::exists(dir_.Child("data") + "/" + kIdentityFileName);
+    return std::filesystem::exists(dir_.Child("data") + "/" + datadir::kIdentityFileName);
   }
   std::string Write(const std::vector<std::string>& args) {
-    return ExecuteInternalWrite(server_->engine().node(), 0, args);
+    return request::ExecuteInternalWrite(server_->engine().node(), 0, args);
   }
 
  private:
@@ -146,21 +146,21 @@ class Mute final : public raft::TransportHandler {
   commands::HostPort address() const { return {.host = "127.0.0.1", .port = transport_.port()}; }
   int asked() const { return asked_.load(); }
   // Before anybody asks.
-  void Say(JoinAnswer answer) { answer_ = EncodeJoinAnswer(answer); }
+  void Say(membership::JoinAnswer answer) { answer_ = membership::EncodeJoinAnswer(answer); }
   // What the node says to it; empty: it follows.
-  std::string Invite(Lone& node, const Invitation& invitation) {
-    return Invite(node, EncodeInvitation(invitation));
+  std::string Invite(Lone& node, const membership::Invitation& invitation) {
+    return Invite(node, membership::EncodeInvitation(invitation));
   }
   std::string Invite(Lone& node, const std::string& payload) {
     constexpr int64_t kAnswerMs = 60'000;
     std::promise<std::string> said;
-    transport_.AskToJoin("127.0.0.1", node.raft_port(), kInviteKind, payload, kAnswerMs,
+    transport_.AskToJoin("127.0.0.1", node.raft_port(), membership::kInviteKind, payload, kAnswerMs,
                          [&said](const Result<std::string>& answer) {
                            said.set_value(answer.ok() ? *answer : answer.status().ToString());
                          });
     return said.get_future().get();
   }
-  Invitation InvitationOf(Lone& node, raft::NodeId as) const {
+  membership::Invitation InvitationOf(Lone& node, raft::NodeId as) const {
     return {.host = "127.0.0.1",
             .port = transport_.port(),
             .as = {.id = as, .raft_host = "127.0.0.1", .raft_port = node.raft_port()}};
@@ -171,7 +171,7 @@ class Mute final : public raft::TransportHandler {
   void OnService(raft::NodeId from, raft::ServiceKind, std::string&&) override {
     asked_.fetch_add(1);
     if (answer_.empty()) return;
-    (void)transport_.SendService(from, kJoinKind | raft::kServiceReply, answer_);
+    (void)transport_.SendService(from, membership::kJoinKind | raft::kServiceReply, answer_);
   }
   void OnServiceDown(raft::NodeId, raft::ServiceEnd) override {}
 
@@ -187,7 +187,7 @@ bool Never() { return false; }
 TEST(Removal, OneMemberCannotRetireAnother) {
   Lone node("initial-members = 1@127.0.0.1:1,2@127.0.0.1:2,3@127.0.0.1:3\n");
   ASSERT_TRUE(node.started().ok()) << node.started().ToString();
-  Cluster& cluster = node.cluster();
+  membership::Cluster& cluster = node.cluster();
   for (const raft::NodeId by : {2, 2, 99}) {
     cluster.OnToldRemoved(by);
     EXPECT_FALSE(cluster.removed()) << "told by " << by;
@@ -198,7 +198,7 @@ TEST(Removal, OneMemberCannotRetireAnother) {
   ++without.index;
   std::string payload;
   raft::EncodeMembership(without, &payload);
-  cluster.OnService(2, kRemovedKind, std::move(payload));
+  cluster.OnService(2, membership::kRemovedKind, std::move(payload));
   EXPECT_FALSE(cluster.removed()) << "node 2 does not lead";
   cluster.OnPeerIdentity({.id = 2, .knows = node.server().engine().node().incarnation()});
   cluster.OnToldRemoved(3);
@@ -210,7 +210,7 @@ TEST(Removal, OneMemberCannotRetireAnother) {
 TEST(Joining, AShutdownEndsTheWaitForOneWhoSaysNothing) {
   Lone node;
   Mute mute;
-  Result<JoinAnswer> answer = JoinAnswer{};
+  Result<membership::JoinAnswer> answer = membership::JoinAnswer{};
   std::thread waiting([&] {
     constexpr int64_t kHourMs = 3'600'000;
     answer = node.cluster().AskToJoin("127.0.0.1", mute.address().port,
@@ -251,9 +251,9 @@ TEST(Joining, AnInvitationGivesWayToAnOperator) {
   Lone node;
   Lone group;
   Mute inviter;
-  const Invitation invitation = inviter.InvitationOf(node, 5);
-  inviter.transport().AskToJoin("127.0.0.1", node.raft_port(), kInviteKind,
-                                EncodeInvitation(invitation), 60'000,
+  const membership::Invitation invitation = inviter.InvitationOf(node, 5);
+  inviter.transport().AskToJoin("127.0.0.1", node.raft_port(), membership::kInviteKind,
+                                membership::EncodeInvitation(invitation), 60'000,
                                 [](const Result<std::string>&) {});
   ASSERT_TRUE(Eventually([&] { return inviter.asked() > 0; })) << "the invitation is followed";
   const Status joined = node.admin().Join({group.address()});
@@ -273,7 +273,7 @@ TEST(Joining, WhoJoinsTakesNobodyIn) {
   const auto answer = other.cluster().AskToJoin("127.0.0.1", node.raft_port(),
                                                 {.member = other.cluster().self()}, 60'000, Never);
   ASSERT_TRUE(answer.ok()) << answer.status().ToString();
-  EXPECT_EQ(answer->verdict, JoinVerdict::kLater);
+  EXPECT_EQ(answer->verdict, membership::JoinVerdict::kLater);
   EXPECT_THAT(answer->reason, HasSubstr("joining a cluster itself"));
   const Status added = node.admin().AddNode(9, {.host = "127.0.0.1", .port = 1}, {});
   EXPECT_EQ(added.code(), StatusCode::kBusy) << added.ToString();
@@ -351,8 +351,8 @@ TEST(Joining, AGroupOfItsOwnIsNotGivenUp) {
   EXPECT_FALSE(node.HasIdentity());
 }
 
-JoinAnswer Accepted(raft::NodeId id, int raft_port) {
-  JoinAnswer answer{.verdict = JoinVerdict::kAccepted, .id = id};
+membership::JoinAnswer Accepted(raft::NodeId id, int raft_port) {
+  membership::JoinAnswer answer{.verdict = membership::JoinVerdict::kAccepted, .id = id};
   answer.membership.cluster_id = 9;
   answer.membership.Put({.id = 1, .raft_host = "127.0.0.1", .raft_port = 1});
   answer.membership.Put({.id = id, .raft_host = "127.0.0.1", .raft_port = raft_port});
@@ -413,7 +413,7 @@ TEST(Invitations, AnOperatorMayRefuseThemAll) {
 
 TEST(Invitations, NobodyBecomesSomebodyElse) {
   Lone node;
-  const auto refused = [&node](const JoinAnswer& answer, std::string_view why) {
+  const auto refused = [&node](const membership::JoinAnswer& answer, std::string_view why) {
     Mute inviter;
     inviter.Say(answer);
     EXPECT_THAT(inviter.Invite(node, inviter.InvitationOf(node, 5)), HasSubstr(std::string(why)));
@@ -421,10 +421,12 @@ TEST(Invitations, NobodyBecomesSomebodyElse) {
   };
   refused(Accepted(6, node.raft_port()), "invited as node 5, but accepted as node 6");
   refused(Accepted(5, node.raft_port() + 1), "has another address for that node");
-  JoinAnswer removed = Accepted(7, node.raft_port());
+  membership::JoinAnswer removed = Accepted(7, node.raft_port());
   removed.id = 5;
   refused(removed, "not a member there");
-  refused({.verdict = JoinVerdict::kRedirect, .host = "127.0.0.1", .port = node.raft_port()},
+  refused({.verdict = membership::JoinVerdict::kRedirect,
+           .host = "127.0.0.1",
+           .port = node.raft_port()},
           "is this node itself");
   EXPECT_EQ(node.restarts(), 0);
 }
@@ -432,7 +434,7 @@ TEST(Invitations, NobodyBecomesSomebodyElse) {
 TEST(Invitations, ThoseThatMakeNoSenseAreAnsweredWhy) {
   Lone node;
   Mute inviter;
-  Invitation invitation = inviter.InvitationOf(node, 5);
+  membership::Invitation invitation = inviter.InvitationOf(node, 5);
   invitation.as.raft_host = "0.0.0.0";
   EXPECT_THAT(inviter.Invite(node, invitation), HasSubstr("is not an address"));
   invitation = inviter.InvitationOf(node, uint64_t{1} << 63);

@@ -21,23 +21,23 @@ class ReplicatedClock : public ::testing::Test {
   void SetUp() override { Open(); }
   void Open() {
     engine_.reset();
-    EngineOptions options;
+    request::EngineOptions options;
     options.dir = folder_.path();
     options.node.core.id = 1;
     options.node.fsync = raft::FsyncMode::kNo;
-    auto opened = Engine::Open(options, &clock_);
+    auto opened = request::Engine::Open(options, &clock_);
     ASSERT_TRUE(opened.ok()) << opened.status().ToString();
     engine_ = std::move(*opened);
     engine_->node().SetScheduler([](bool) {});
     ASSERT_TRUE(engine_->node().Start().ok());
   }
   std::string Write(const std::vector<std::string>& args) {
-    return ExecuteInternalWrite(engine_->node(), 0, args);
+    return request::ExecuteInternalWrite(engine_->node(), 0, args);
   }
   bool Exists(std::string_view key) {
-    keyspace::ShardSet shards;
-    shards.AddKey(key);
-    const keyspace::ShardLock lock(engine_->keyspace(), shards, keyspace::LockMode::kShared);
+    keyspace::StripeSet stripes;
+    stripes.AddKey(key);
+    const keyspace::StripeLock lock(engine_->keyspace(), stripes, keyspace::LockMode::kShared);
     return keyspace::Db(engine_->keyspace(), 0, {.now_ms = NowMs()}).FindNoTouch(key) != nullptr;
   }
   int64_t NowMs() { return engine_->node().ReadTime().now_ms; }
@@ -51,7 +51,7 @@ class ReplicatedClock : public ::testing::Test {
 
   const kiwi::testing::TempDir folder_;
   ManualClock clock_{kStartMs};
-  std::unique_ptr<Engine> engine_;
+  std::unique_ptr<request::Engine> engine_;
 };
 
 TEST_F(ReplicatedClock, SurvivesARestartBehindACompactedLogWithTheWallClockSetBack) {

@@ -26,20 +26,20 @@ using Digest = std::array<uint8_t, 20>;
 
 constexpr size_t kChunkBytes = 32 << 10;
 
-Digest DigestOf(Engine& engine) {
-  keyspace::ShardSet all;
+Digest DigestOf(request::Engine& engine) {
+  keyspace::StripeSet all;
   all.AddAll();
-  const keyspace::ShardLock lock(engine.keyspace(), all, keyspace::LockMode::kShared);
+  const keyspace::StripeLock lock(engine.keyspace(), all, keyspace::LockMode::kShared);
   return engine.keyspace().Digest(0);
 }
 
 // Keys as the applier would write them, then a checkpoint that says so.
-void WriteState(Engine& engine, const std::string& prefix, int keys, raft::LogIndex index,
+void WriteState(request::Engine& engine, const std::string& prefix, int keys, raft::LogIndex index,
                 raft::Term term) {
-  keyspace::ShardSet all;
+  keyspace::StripeSet all;
   all.AddAll();
   {
-    const keyspace::ShardLock lock(engine.keyspace(), all, keyspace::LockMode::kExclusive);
+    const keyspace::StripeLock lock(engine.keyspace(), all, keyspace::LockMode::kExclusive);
     keyspace::Db db(engine.keyspace(), 0, {.now_ms = 1, .log_index = index});
     db.Clear();
     for (int i = 0; i < keys; ++i) {
@@ -71,28 +71,29 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
     sent_ = DigestOf(*sender_);
   }
 
-  EngineOptions Options(const std::string& name) const {
-    EngineOptions options;
+  request::EngineOptions Options(const std::string& name) const {
+    request::EngineOptions options;
     options.dir = dir_.Child(name);
     options.log_engine = GetParam();
     options.node.core.id = 2;
     options.bootstrap.membership.voters = {2};
     return options;
   }
-  std::unique_ptr<Engine> Open(const std::string& name) {
-    Result<std::unique_ptr<Engine>> engine = Engine::Open(Options(name), &SystemClock());
+  std::unique_ptr<request::Engine> Open(const std::string& name) {
+    Result<std::unique_ptr<request::Engine>> engine =
+        request::Engine::Open(Options(name), &SystemClock());
     EXPECT_TRUE(engine.ok()) << engine.status().ToString();
     return engine.ok() ? std::move(*engine) : nullptr;
   }
   bool durable() const { return GetParam() != "memory"; }
   std::vector<std::string> States(const std::string& name) const {
-    return ListStateDirs(dir_.Child(name));
+    return datadir::ListStateDirs(dir_.Child(name));
   }
   std::unique_ptr<raft::SnapshotReader> OpenSent() {
     return sender_->applier().OpenSnapshot(kChunkBytes).value();
   }
   // What the node does with a stage that is complete: the log's batch.
-  static Status Record(Engine& engine, const raft::SnapshotStage& stage) {
+  static Status Record(request::Engine& engine, const raft::SnapshotStage& stage) {
     const raft::HardState hard_state{.term = stage.meta().term, .commit = stage.meta().index};
     raft::LogBatch batch;
     batch.hard_state = &hard_state;
@@ -102,7 +103,7 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
   }
 
   testing::TempDir dir_;
-  std::unique_ptr<Engine> sender_;
+  std::unique_ptr<request::Engine> sender_;
   Digest sent_{};
 };
 
@@ -209,21 +210,22 @@ INSTANTIATE_TEST_SUITE_P(Backends, SnapshotKeeperTest,
 class SnapshotCrash : public SnapshotKeeperTest {
  protected:
   // A receiver on files that a crash cuts the power of; its old state is a checkpoint at 20.
-  std::unique_ptr<Engine> OpenOnLayer(const std::string& name) {
-    EngineOptions options = Options(name);
-    options.file_layer = &layer_;
-    Result<std::unique_ptr<Engine>> engine = Engine::Open(options, &SystemClock());
+  std::unique_ptr<request::Engine> OpenOnFaultFs(const std::string& name) {
+    request::EngineOptions options = Options(name);
+    options.fault_fs = &fault_fs_;
+    Result<std::unique_ptr<request::Engine>> engine =
+        request::Engine::Open(options, &SystemClock());
     EXPECT_TRUE(engine.ok()) << engine.status().ToString();
     return engine.ok() ? std::move(*engine) : nullptr;
   }
-  storage::FileLayer layer_;
+  storage::FaultInjectionFs fault_fs_;
 };
 
 TEST_P(SnapshotCrash, LeavesTheOldStateOrTheNewOne) {
   enum Step { kChunks, kFinished, kRecorded, kInstalled, kSteps };
   for (int crash_at = kChunks; crash_at < kSteps; ++crash_at) {
     const std::string name = "receiver " + std::to_string(crash_at);
-    auto receiver = OpenOnLayer(name);
+    auto receiver = OpenOnFaultFs(name);
     WriteState(*receiver, "old", 300, 20, 2);
     // As it was begun, the log of a group that has applied 20 entries.
     raft::SnapshotMeta begun{.index = 20, .term = 2, .membership = {}};
@@ -242,11 +244,11 @@ TEST_P(SnapshotCrash, LeavesTheOldStateOrTheNewOne) {
     if (status.ok() && crash_at >= kRecorded) status = Record(*receiver, *stage);
     if (status.ok() && crash_at >= kInstalled) status = receiver->applier().InstallSnapshot(*stage);
     ASSERT_TRUE(status.ok()) << status.ToString();
-    layer_.Crash(storage::FileLayer::Tails::kTear);
+    fault_fs_.Crash(storage::FaultInjectionFs::Tails::kTear);
     stage.reset();
     receiver.reset();
 
-    receiver = OpenOnLayer(name);
+    receiver = OpenOnFaultFs(name);
     ASSERT_NE(receiver, nullptr);
     const bool is_new = crash_at >= kRecorded;
     EXPECT_EQ(DigestOf(*receiver), is_new ? sent_ : old) << "crash at step " << crash_at;
@@ -257,9 +259,9 @@ TEST_P(SnapshotCrash, LeavesTheOldStateOrTheNewOne) {
 }
 
 TEST_P(SnapshotCrash, AFullDiskRefusesAStageAndKeepsNothingOfIt) {
-  auto receiver = OpenOnLayer("receiver");
+  auto receiver = OpenOnFaultFs("receiver");
   WriteState(*receiver, "old", 300, 20, 2);
-  layer_.faults().LimitSpace(1000);
+  fault_fs_.faults().LimitSpace(1000);
   {
     auto stage = receiver->applier().StageSnapshot().value();
     const auto sent = OpenSent();
@@ -271,19 +273,19 @@ TEST_P(SnapshotCrash, AFullDiskRefusesAStageAndKeepsNothingOfIt) {
     EXPECT_EQ(status.code(), StatusCode::kNoSpace) << status.ToString();
   }
   EXPECT_EQ(States("receiver"), std::vector<std::string>{"state"});
-  layer_.faults().UnlimitSpace();
+  fault_fs_.faults().UnlimitSpace();
   EXPECT_TRUE(receiver->applier().StageSnapshot().ok());
 }
 
 TEST_P(SnapshotCrash, CheckpointsGoOnOnceAFullDiskHasSpace) {
-  auto receiver = OpenOnLayer("receiver");
+  auto receiver = OpenOnFaultFs("receiver");
   WriteState(*receiver, "old", 300, 20, 2);
   raft::SnapshotMeta meta{.index = 21, .term = 2, .membership = {}};
   meta.membership.voters = {1, 2, 3};
-  layer_.faults().LimitSpace(10);
+  fault_fs_.faults().LimitSpace(10);
   receiver->applier().BeginCheckpoint(meta, MayBlock::kYes);
   EXPECT_EQ(receiver->applier().RunCheckpoint().code(), StatusCode::kNoSpace);
-  layer_.faults().UnlimitSpace();
+  fault_fs_.faults().UnlimitSpace();
 
   EXPECT_EQ(receiver->applier().OpenSnapshot(kChunkBytes).value()->meta().index, 20u);
   receiver->applier().BeginCheckpoint(meta, MayBlock::kYes);
@@ -291,9 +293,9 @@ TEST_P(SnapshotCrash, CheckpointsGoOnOnceAFullDiskHasSpace) {
   EXPECT_TRUE(status.ok()) << status.ToString();
 
   const Digest before = DigestOf(*receiver);
-  layer_.Crash(storage::FileLayer::Tails::kTear);
+  fault_fs_.Crash(storage::FaultInjectionFs::Tails::kTear);
   receiver.reset();
-  receiver = OpenOnLayer("receiver");
+  receiver = OpenOnFaultFs("receiver");
   ASSERT_NE(receiver, nullptr);
   EXPECT_EQ(DigestOf(*receiver), before);
 }
@@ -320,10 +322,10 @@ TEST_P(SnapshotCrash, ALostLogDoesNotLoseAStateThatASnapshotBrought) {
     ASSERT_TRUE(receiver->applier().InstallSnapshot(*stage).ok());
   }
   fs::remove_all(dir_.Child("receiver") + "/log");
-  EngineOptions options = Options("receiver");
-  options.accepted_loss = (*ReadDataLabel(options.dir))->incarnation;
+  request::EngineOptions options = Options("receiver");
+  options.accepted_loss = (*datadir::ReadDataLabel(options.dir))->incarnation;
   for (int start = 0; start < 2; ++start) {
-    auto opened = Engine::Open(options, &SystemClock());
+    auto opened = request::Engine::Open(options, &SystemClock());
     ASSERT_TRUE(opened.ok()) << opened.status().ToString();
     const auto receiver = *std::move(opened);
     EXPECT_EQ(DigestOf(*receiver), sent_);
@@ -333,7 +335,7 @@ TEST_P(SnapshotCrash, ALostLogDoesNotLoseAStateThatASnapshotBrought) {
     receiver->node().SetScheduler([](bool) {});
     receiver->node().SetPeers(&nobody);
     EXPECT_TRUE(receiver->node().Start().ok());
-    EXPECT_TRUE(receiver->node().distrusted());
+    EXPECT_TRUE(receiver->node().log_maybe_truncated());
   }
 }
 
@@ -345,7 +347,7 @@ TEST_P(SnapshotCrash, AStateThatTheLogNamesAndIsNotThereIsRefused) {
     const std::string gone = "state-0123456789abcdef";
     ASSERT_TRUE(receiver->log().ApplySnapshot(meta, &gone).ok());
   }
-  const auto opened = Engine::Open(Options("receiver"), &SystemClock());
+  const auto opened = request::Engine::Open(Options("receiver"), &SystemClock());
   EXPECT_EQ(opened.status().code(), StatusCode::kCorruption);
   EXPECT_NE(opened.status().message().find("state-0123456789abcdef"), std::string::npos);
   EXPECT_EQ(States("receiver"), std::vector<std::string>{"state"}) << "and nothing is removed";
@@ -360,7 +362,7 @@ TEST_P(SnapshotCrash, ABackupBecomesADataDirectoryOfItsOwn) {
   EXPECT_EQ(info.bytes, fs::file_size(file));
   EXPECT_EQ(WriteBackup(sender_->snapshots(), file).status().code(), StatusCode::kInvalidArgument);
 
-  const EngineOptions options = Options("restored");
+  const request::EngineOptions options = Options("restored");
   const Status restored = RestoreBackup(options, file);
   ASSERT_TRUE(restored.ok()) << restored.ToString();
   EXPECT_EQ(RestoreBackup(options, file).code(), StatusCode::kInvalidArgument);

@@ -17,8 +17,8 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "storage/kv/bounded_iterator.h"
 #include "storage/fs/disk_files.h"
+#include "storage/kv/bounded_iterator.h"
 #include "storage/kv/engine.h"
 #include "storage/kv/engine_text.h"
 #include "storage/kv/leveldb/diagnosis.h"
@@ -184,7 +184,7 @@ class LevelEngine final : public Engine {
  public:
   LevelEngine(const BackendOptions& options, std::unique_ptr<Resources> resources,
               std::unique_ptr<leveldb::DB> db, std::atomic<int>* views)
-      : layer_(options.file_layer),
+      : fault_fs_(options.fault_fs),
         resources_(std::move(resources)),
         db_(std::move(db)),
         views_(views) {}
@@ -233,7 +233,7 @@ class LevelEngine final : public Engine {
     if (db_->GetProperty("leveldb.approximate-memory-usage", &text)) {
       stats.memory_bytes = std::strtoull(text.c_str(), nullptr, 10);
     }
-    const DiskFiles files(resources_->path, layer_);
+    const DiskFiles files(resources_->path, fault_fs_);
     const auto names = files.List();
     if (!names.ok()) return stats;
     for (const std::string& name : *names) {
@@ -252,7 +252,7 @@ class LevelEngine final : public Engine {
     return FromLevel(db_->Write(native, batch));
   }
 
-  FileLayer* const layer_;
+  FaultInjectionFs* const fault_fs_;
   std::unique_ptr<Resources> resources_;
   std::unique_ptr<leveldb::DB> db_;
   std::atomic<int>* views_;
@@ -304,13 +304,12 @@ Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
 
 Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::atomic<int>* views) {
   KIWI_ASSIGN_OR_RETURN(const RecoveryCheck check,
-                        CheckBeforeRecovery(options.path, options.file_layer));
+                        CheckBeforeRecovery(options.path, options.fault_fs));
   KIWI_RETURN_IF_ERROR(CheckLogIsThere(options.path, check));
   auto resources = std::make_unique<Resources>();
   resources->path = options.path;
-  resources->env =
-      NewLevelEnv(options.file_layer != nullptr ? NewLevelLayerEnv(options.file_layer) : nullptr,
-                  options.file_layer);
+  resources->env = NewLevelEnv(
+      options.fault_fs != nullptr ? NewLevelFaultEnv(options.fault_fs) : nullptr, options.fault_fs);
   resources->cache.reset(leveldb::NewLRUCache(options.block_cache_bytes));
   leveldb::DB* native = nullptr;
   const leveldb::Status s =

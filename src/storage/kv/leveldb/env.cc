@@ -33,16 +33,16 @@ Status SyncRealDirectory(const std::string& path) {
 // Syncs the directories of one database.
 class Directories {
  public:
-  explicit Directories(FileLayer* layer)
-      : layer_(layer), session_(layer == nullptr ? 0 : layer->session()) {}
+  explicit Directories(FaultInjectionFs* fault_fs)
+      : fault_fs_(fault_fs), session_(fault_fs == nullptr ? 0 : fault_fs->session()) {}
   Status SyncParent(const std::string& file) const {
     const std::string directory = std::filesystem::path(file).parent_path().string();
-    return layer_ != nullptr ? layer_->SyncDirectory(session_, directory)
-                             : SyncRealDirectory(directory);
+    return fault_fs_ != nullptr ? fault_fs_->SyncDirectory(session_, directory)
+                                : SyncRealDirectory(directory);
   }
 
  private:
-  FileLayer* layer_;
+  FaultInjectionFs* fault_fs_;
   uint64_t session_;
 };
 
@@ -114,10 +114,10 @@ class ReadFile final : public leveldb::RandomAccessFile {
 
 class LevelEnv final : public leveldb::EnvWrapper {
  public:
-  LevelEnv(std::unique_ptr<leveldb::Env> target, FileLayer* layer)
+  LevelEnv(std::unique_ptr<leveldb::Env> target, FaultInjectionFs* fault_fs)
       : EnvWrapper(target ? target.get() : leveldb::Env::Default()),
         owned_(std::move(target)),
-        directories_(layer) {}
+        directories_(fault_fs) {}
 
   leveldb::Status NewWritableFile(const std::string& path,
                                   leveldb::WritableFile** result) override {
@@ -154,8 +154,9 @@ class LevelEnv final : public leveldb::EnvWrapper {
 
 }  // namespace
 
-std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target, FileLayer* layer) {
-  return std::make_unique<LevelEnv>(std::move(target), layer);
+std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target,
+                                          FaultInjectionFs* fault_fs) {
+  return std::make_unique<LevelEnv>(std::move(target), fault_fs);
 }
 
 Status FromLevel(const leveldb::Status& s) {

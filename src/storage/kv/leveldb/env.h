@@ -10,15 +10,16 @@
 
 namespace kiwi::storage {
 
-// LevelDB's files on a FileLayer, which must outlive the environment. It is valid until the layer's
+// LevelDB's files on a FaultInjectionFs, which must outlive the environment. It is valid until the layer's
 // next simulated crash.
-std::unique_ptr<leveldb::Env> NewLevelLayerEnv(FileLayer* layer);
+std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 
 // Adds guarantees that LevelDB lacks to the files of `target` (null: the operating system's):
 //   - write-ahead logs, and their names, become durable in order (wal_order.h);
 //   - renaming a file (CURRENT) is durable;
 //   - tables are read, not mapped, so that a failing disk causes an error instead of SIGBUS.
-std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target, FileLayer* layer);
+std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target,
+                                          FaultInjectionFs* fault_fs);
 
 // LevelDB keeps only the text "No space left on device" to tell this error from others.
 Status FromLevel(const leveldb::Status& s);

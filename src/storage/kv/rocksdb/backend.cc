@@ -255,9 +255,9 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
 }
 
 Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::atomic<int>* views) {
-  KIWI_RETURN_IF_ERROR(CheckBeforeRecovery(options.path, options.file_layer).status());
-  std::shared_ptr<rocksdb::FileSystem> files = options.file_layer != nullptr
-                                                   ? NewRocksLayerFiles(options.file_layer)
+  KIWI_RETURN_IF_ERROR(CheckBeforeRecovery(options.path, options.fault_fs).status());
+  std::shared_ptr<rocksdb::FileSystem> files = options.fault_fs != nullptr
+                                                   ? NewRocksFaultFiles(options.fault_fs)
                                                    : rocksdb::FileSystem::Default();
   std::unique_ptr<rocksdb::Env> env =
       rocksdb::NewCompositeEnv(NewRocksOrderedWals(std::move(files)));
@@ -270,7 +270,7 @@ Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::a
     Status status = FromRocks(s).WithContext("cannot open " + options.path);
     if (!s.IsCorruption()) return status;
     const std::string table =
-        FindDamagedTable(native_options, DiskFiles(options.path, options.file_layer));
+        FindDamagedTable(native_options, DiskFiles(options.path, options.fault_fs));
     return table.empty() ? status : status.WithContext(table + " is damaged");
   }
   return std::unique_ptr<Engine>(

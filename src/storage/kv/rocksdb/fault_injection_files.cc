@@ -32,14 +32,14 @@ IOStatus ToRocks(const Status& status) {
   }
 }
 
-class LayerReader final : public FSRandomAccessFile, public FSSequentialFile {
+class FaultReader final : public FSRandomAccessFile, public FSSequentialFile {
  public:
-  LayerReader(FileLayer* layer, FileLayer::Handle handle)
-      : layer_(layer), handle_(std::move(handle)) {}
+  FaultReader(FaultInjectionFs* fault_fs, FaultInjectionFs::Handle handle)
+      : fault_fs_(fault_fs), handle_(std::move(handle)) {}
 
   IOStatus Read(uint64_t offset, size_t n, const IOOptions&, Slice* result, char* scratch,
                 IODebugContext*) const override {
-    const auto read = layer_->Read(handle_, offset, n, scratch);
+    const auto read = fault_fs_->Read(handle_, offset, n, scratch);
     if (!read.ok()) return ToRocks(read.status());
     *result = Slice(scratch, *read);
     return IOStatus::OK();
@@ -60,58 +60,58 @@ class LayerReader final : public FSRandomAccessFile, public FSSequentialFile {
   rocksdb::Temperature GetTemperature() const override { return rocksdb::Temperature::kUnknown; }
 
  private:
-  FileLayer* layer_;
-  FileLayer::Handle handle_;
+  FaultInjectionFs* fault_fs_;
+  FaultInjectionFs::Handle handle_;
   uint64_t position_ = 0;
 };
 
-class LayerWriter final : public FSWritableFile {
+class FaultWriter final : public FSWritableFile {
  public:
-  LayerWriter(FileLayer* layer, FileLayer::Handle handle)
-      : layer_(layer), handle_(std::move(handle)) {}
+  FaultWriter(FaultInjectionFs* fault_fs, FaultInjectionFs::Handle handle)
+      : fault_fs_(fault_fs), handle_(std::move(handle)) {}
 
   using FSWritableFile::Append;
   IOStatus Append(const Slice& data, const IOOptions&, IODebugContext*) override {
-    return ToRocks(layer_->Append(handle_, {data.data(), data.size()}));
+    return ToRocks(fault_fs_->Append(handle_, {data.data(), data.size()}));
   }
   IOStatus Truncate(uint64_t, const IOOptions&, IODebugContext*) override { return IOStatus::OK(); }
   IOStatus Close(const IOOptions&, IODebugContext*) override { return IOStatus::OK(); }
   IOStatus Flush(const IOOptions&, IODebugContext*) override { return IOStatus::OK(); }
   IOStatus Sync(const IOOptions&, IODebugContext*) override {
-    return ToRocks(layer_->Sync(handle_));
+    return ToRocks(fault_fs_->Sync(handle_));
   }
   bool IsSyncThreadSafe() const override { return true; }
   uint64_t GetFileSize(const IOOptions&, IODebugContext*) override {
-    const auto size = layer_->Size(handle_);
+    const auto size = fault_fs_->Size(handle_);
     return size.ok() ? *size : 0;
   }
 
  private:
-  FileLayer* layer_;
-  FileLayer::Handle handle_;
+  FaultInjectionFs* fault_fs_;
+  FaultInjectionFs::Handle handle_;
 };
 
-class LayerDirectory final : public rocksdb::FSDirectory {
+class FaultDirectory final : public rocksdb::FSDirectory {
  public:
-  LayerDirectory(FileLayer* layer, uint64_t session, std::string path)
-      : layer_(layer), session_(session), path_(std::move(path)) {}
+  FaultDirectory(FaultInjectionFs* fault_fs, uint64_t session, std::string path)
+      : fault_fs_(fault_fs), session_(session), path_(std::move(path)) {}
   IOStatus Fsync(const IOOptions&, IODebugContext*) override {
-    return ToRocks(layer_->SyncDirectory(session_, path_));
+    return ToRocks(fault_fs_->SyncDirectory(session_, path_));
   }
   IOStatus Close(const IOOptions&, IODebugContext*) override { return IOStatus::OK(); }
 
  private:
-  FileLayer* layer_;
+  FaultInjectionFs* fault_fs_;
   uint64_t session_;
   std::string path_;
 };
 
-class LayerFiles final : public rocksdb::FileSystemWrapper {
+class FaultFiles final : public rocksdb::FileSystemWrapper {
  public:
-  explicit LayerFiles(FileLayer* layer)
+  explicit FaultFiles(FaultInjectionFs* fault_fs)
       : FileSystemWrapper(rocksdb::FileSystem::Default()),
-        layer_(layer),
-        session_(layer->session()) {}
+        fault_fs_(fault_fs),
+        session_(fault_fs->session()) {}
   const char* Name() const override { return "kiwi-file-layer"; }
 
   IOStatus NewSequentialFile(const std::string& path, const FileOptions&,
@@ -125,11 +125,11 @@ class LayerFiles final : public rocksdb::FileSystemWrapper {
   }
   IOStatus NewWritableFile(const std::string& path, const FileOptions&,
                            std::unique_ptr<FSWritableFile>* result, IODebugContext*) override {
-    return MakeWriter(layer_->Create(session_, path), result);
+    return MakeWriter(fault_fs_->Create(session_, path), result);
   }
   IOStatus ReopenWritableFile(const std::string& path, const FileOptions&,
                               std::unique_ptr<FSWritableFile>* result, IODebugContext*) override {
-    return MakeWriter(layer_->Open(session_, path), result);
+    return MakeWriter(fault_fs_->Open(session_, path), result);
   }
   IOStatus ReuseWritableFile(const std::string&, const std::string&, const FileOptions&,
                              std::unique_ptr<FSWritableFile>*, IODebugContext*) override {
@@ -145,12 +145,12 @@ class LayerFiles final : public rocksdb::FileSystemWrapper {
   }
   IOStatus NewDirectory(const std::string& path, const IOOptions&,
                         std::unique_ptr<rocksdb::FSDirectory>* result, IODebugContext*) override {
-    *result = std::make_unique<LayerDirectory>(layer_, session_, path);
+    *result = std::make_unique<FaultDirectory>(fault_fs_, session_, path);
     return IOStatus::OK();
   }
   IOStatus FileExists(const std::string& path, const IOOptions& options,
                       IODebugContext* dbg) override {
-    if (layer_->Exists(session_, path)) return IOStatus::OK();
+    if (fault_fs_->Exists(session_, path)) return IOStatus::OK();
     bool is_directory = false;
     if (target_->IsDirectory(path, options, &is_directory, dbg).ok() && is_directory) {
       return IOStatus::OK();
@@ -159,7 +159,7 @@ class LayerFiles final : public rocksdb::FileSystemWrapper {
   }
   IOStatus GetChildren(const std::string& path, const IOOptions&, std::vector<std::string>* result,
                        IODebugContext*) override {
-    auto names = layer_->List(session_, path);
+    auto names = fault_fs_->List(session_, path);
     if (!names.ok()) return ToRocks(names.status());
     *result = std::move(names).value();
     return IOStatus::OK();
@@ -172,19 +172,19 @@ class LayerFiles final : public rocksdb::FileSystemWrapper {
     return FileSystem::GetChildrenFileAttributes(path, options, result, dbg);
   }
   IOStatus DeleteFile(const std::string& path, const IOOptions&, IODebugContext*) override {
-    return ToRocks(layer_->Remove(session_, path));
+    return ToRocks(fault_fs_->Remove(session_, path));
   }
   IOStatus Truncate(const std::string& path, size_t size, const IOOptions&,
                     IODebugContext*) override {
-    const auto handle = layer_->Open(session_, path);
+    const auto handle = fault_fs_->Open(session_, path);
     if (!handle.ok()) return ToRocks(handle.status());
-    return ToRocks(layer_->Truncate(*handle, size));
+    return ToRocks(fault_fs_->Truncate(*handle, size));
   }
   IOStatus GetFileSize(const std::string& path, const IOOptions&, uint64_t* size,
                        IODebugContext*) override {
-    const auto handle = layer_->Open(session_, path);
+    const auto handle = fault_fs_->Open(session_, path);
     if (!handle.ok()) return ToRocks(handle.status());
-    const auto found = layer_->Size(*handle);
+    const auto found = fault_fs_->Size(*handle);
     if (!found.ok()) return ToRocks(found.status());
     *size = *found;
     return IOStatus::OK();
@@ -196,7 +196,7 @@ class LayerFiles final : public rocksdb::FileSystemWrapper {
   }
   IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions&,
                       IODebugContext*) override {
-    return ToRocks(layer_->Rename(session_, from, to));
+    return ToRocks(fault_fs_->Rename(session_, from, to));
   }
   IOStatus LinkFile(const std::string&, const std::string&, const IOOptions&,
                     IODebugContext*) override {
@@ -216,25 +216,26 @@ class LayerFiles final : public rocksdb::FileSystemWrapper {
  private:
   template <typename Reader>
   IOStatus OpenReader(const std::string& path, std::unique_ptr<Reader>* result) {
-    auto handle = layer_->Open(session_, path);
+    auto handle = fault_fs_->Open(session_, path);
     if (!handle.ok()) return ToRocks(handle.status());
-    *result = std::make_unique<LayerReader>(layer_, std::move(handle).value());
+    *result = std::make_unique<FaultReader>(fault_fs_, std::move(handle).value());
     return IOStatus::OK();
   }
-  IOStatus MakeWriter(Result<FileLayer::Handle> handle, std::unique_ptr<FSWritableFile>* result) {
+  IOStatus MakeWriter(Result<FaultInjectionFs::Handle> handle,
+                      std::unique_ptr<FSWritableFile>* result) {
     if (!handle.ok()) return ToRocks(handle.status());
-    *result = std::make_unique<LayerWriter>(layer_, std::move(handle).value());
+    *result = std::make_unique<FaultWriter>(fault_fs_, std::move(handle).value());
     return IOStatus::OK();
   }
 
-  FileLayer* layer_;
+  FaultInjectionFs* fault_fs_;
   uint64_t session_;
 };
 
 }  // namespace
 
-std::shared_ptr<rocksdb::FileSystem> NewRocksLayerFiles(FileLayer* layer) {
-  return std::make_shared<LayerFiles>(layer);
+std::shared_ptr<rocksdb::FileSystem> NewRocksFaultFiles(FaultInjectionFs* fault_fs) {
+  return std::make_shared<FaultFiles>(fault_fs);
 }
 
 }  // namespace kiwi::storage

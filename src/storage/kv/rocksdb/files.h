@@ -9,9 +9,9 @@
 
 namespace kiwi::storage {
 
-// RocksDB's files on a FileLayer, which must outlive them. They are valid until the layer's next
+// RocksDB's files on a FaultInjectionFs, which must outlive them. They are valid until the layer's next
 // simulated crash.
-std::shared_ptr<rocksdb::FileSystem> NewRocksLayerFiles(FileLayer* layer);
+std::shared_ptr<rocksdb::FileSystem> NewRocksFaultFiles(FaultInjectionFs* fault_fs);
 
 // Extends `target` so that write-ahead logs become durable in order (wal_order.h).
 std::shared_ptr<rocksdb::FileSystem> NewRocksOrderedWals(

@@ -46,12 +46,12 @@ TEST_F(ServerTest, ConfigGetMatchesPatternsAndSetIsChecked) {
 }
 
 TEST_F(ServerTest, InfoShowsTheSectionsThatWereAskedFor) {
-  server.figures.stats.commands_processed = 42;
-  server.figures.databases = {{.index = 0, .keys = 3, .expiring = 1, .average_ttl_ms = 9}};
-  server.figures.commands = {{.command_id = CommandTable::Get().FindByName("client|id")->id,
-                              .calls = 2,
-                              .nanoseconds = 5000}};
-  server.figures.raft = {{"role", std::string("leader")}, {"term", int64_t{4}}};
+  server.stats.general.commands_processed = 42;
+  server.stats.databases = {{.index = 0, .keys = 3, .expiring = 1, .average_ttl_ms = 9}};
+  server.stats.commands = {{.command_id = CommandTable::Get().FindByName("client|id")->id,
+                            .calls = 2,
+                            .nanoseconds = 5000}};
+  server.stats.raft = {{"role", std::string("leader")}, {"term", int64_t{4}}};
 
   const std::string standard = Do("INFO");
   EXPECT_TRUE(Has(standard, "# Server\r\nredis_version:7.0.15\r\n"));
@@ -90,8 +90,8 @@ TEST_F(ServerTest, CommandTellsAboutEveryCommand) {
   EXPECT_EQ(Do("COMMAND GETKEYSANDFLAGS GET a"), "[[\"a\", [RO, access]]]");
   for (const Command& command : CommandTable::Get().commands()) {
     if (command.Is(kInternal)) continue;
-    EXPECT_FALSE(command.row->summary.empty()) << command.full_name;
-    EXPECT_FALSE(command.row->since.empty()) << command.full_name;
+    EXPECT_FALSE(command.spec->summary.empty()) << command.full_name;
+    EXPECT_FALSE(command.spec->since.empty()) << command.full_name;
   }
 }
 
@@ -153,7 +153,7 @@ TEST_F(ServerTest, ShutdownAndCheckpoints) {
   EXPECT_EQ(Do("BGSAVE foo"), "-ERR syntax error");
   server.checkpoint_status = Status(StatusCode::kBusy, "one runs");
   EXPECT_EQ(Do("BGSAVE SCHEDULE"), "-ERR Background save already in progress");
-  server.figures.persistence.last_checkpoint_unix_s = 99;
+  server.stats.persistence.last_checkpoint_unix_s = 99;
   EXPECT_EQ(Do("LASTSAVE"), "99");
   EXPECT_EQ(Do("SHUTDOWN SAVE NOSAVE"), "-ERR syntax error");
   EXPECT_EQ(Do("SHUTDOWN ABORT"), "-ERR No shutdown in progress.");

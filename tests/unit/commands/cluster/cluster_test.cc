@@ -1,8 +1,8 @@
 // What cluster clients read: the words are those of redis-server 7.0.15 for a master with replicas.
 #include "commands/cluster/cluster.h"
 
-#include "commands/cluster/cluster_topology.h"
 #include "commands/admin/info.h"
+#include "commands/cluster/cluster_topology.h"
 #include "unit/commands/fake_server.h"
 
 namespace kiwi::commands {
@@ -163,9 +163,9 @@ TEST_F(ClusterTest, RoleOfAReplicaAndOfTheLeader) {
 
 TEST_F(ClusterTest, InfoReplicationOfAReplicaAndOfTheLeader) {
   const uint32_t section = SelectInfoSections(std::vector<std::string_view>{"replication"});
-  InfoFigures figures;
-  figures.cluster = server.cluster;
-  const std::string replica = FormatInfo(section, figures);
+  InfoStats stats;
+  stats.cluster = server.cluster;
+  const std::string replica = FormatInfo(section, stats);
   EXPECT_EQ(
       replica.find("# Replication\r\nrole:slave\r\nmaster_host:10.0.0.2\r\nmaster_port:6380\r\n"
                    "master_link_status:up\r\nmaster_last_io_seconds_ago:1\r\n"),
@@ -173,8 +173,8 @@ TEST_F(ClusterTest, InfoReplicationOfAReplicaAndOfTheLeader) {
       << replica;
   EXPECT_NE(replica.find("slave_repl_offset:90\r\n"), std::string::npos);
   Lead();
-  figures.cluster = server.cluster;
-  const std::string leader = FormatInfo(section, figures);
+  stats.cluster = server.cluster;
+  const std::string leader = FormatInfo(section, stats);
   EXPECT_EQ(leader.find("# Replication\r\nrole:master\r\nconnected_slaves:2\r\n"
                         "slave0:ip=10.0.0.1,port=6379,state=online,offset=90,lag=0\r\n"
                         "slave1:ip=10.0.0.3,port=6381,state=online,offset=70,lag=0\r\n"),
@@ -183,10 +183,10 @@ TEST_F(ClusterTest, InfoReplicationOfAReplicaAndOfTheLeader) {
   EXPECT_NE(leader.find("master_repl_offset:100\r\n"), std::string::npos);
 
   // With a stream for Redis servers, all offsets are told as if they were bytes of it.
-  figures.replication = {
+  stats.replication = {
       .stream = {"id", 5000}, .backlog_begin = 4000, .backlog_size = 999, .full_syncs = 1};
-  figures.replicas = {{.address = "10.0.0.9:50000", .synchronized = true, .acknowledged = 4990}};
-  const std::string fed = FormatInfo(section, figures);
+  stats.replicas = {{.address = "10.0.0.9:50000", .synchronized = true, .acknowledged = 4990}};
+  const std::string fed = FormatInfo(section, stats);
   EXPECT_NE(fed.find("slave0:ip=10.0.0.1,port=6379,state=online,offset=4990,lag=0\r\n"
                      "slave1:ip=10.0.0.3,port=6381,state=online,offset=4970,lag=0\r\n"
                      "slave2:ip=10.0.0.9,port=50000,state=online,offset=4990,lag=0\r\n"),
@@ -202,10 +202,10 @@ TEST_F(ClusterTest, InfoReplicationOfAReplicaAndOfTheLeader) {
 
 TEST_F(ClusterTest, InfoReplicationOfAReplicaWhoseLeaderIsGone) {
   server.cluster.ok = false;
-  InfoFigures figures;
-  figures.cluster = server.cluster;
+  InfoStats stats;
+  stats.cluster = server.cluster;
   const uint32_t section = SelectInfoSections(std::vector<std::string_view>{"replication"});
-  const std::string replica = FormatInfo(section, figures);
+  const std::string replica = FormatInfo(section, stats);
   EXPECT_NE(replica.find("master_link_status:down\r\nmaster_last_io_seconds_ago:-1\r\n"),
             std::string::npos)
       << replica;
@@ -216,10 +216,10 @@ TEST_F(ClusterTest, AReplicaThatGetsASnapshotIsNotOnlineYet) {
   Lead();
   node(3).loading = true;
   node(3).failed = false;
-  InfoFigures figures;
-  figures.cluster = server.cluster;
+  InfoStats stats;
+  stats.cluster = server.cluster;
   const uint32_t section = SelectInfoSections(std::vector<std::string_view>{"replication"});
-  const std::string leader = FormatInfo(section, figures);
+  const std::string leader = FormatInfo(section, stats);
   EXPECT_NE(leader.find("slave1:ip=10.0.0.3,port=6381,state=send_bulk,offset=70,lag=0\r\n"),
             std::string::npos)
       << leader;

@@ -4,9 +4,9 @@
 namespace kiwi::commands {
 namespace {
 
-class FakeGroup final : public GroupView {
+class FakeMembership final : public MembershipView {
  public:
-  GroupReport Report() override { return report; }
+  ClusterReport Report() override { return report; }
   Status TransferLeader(uint64_t id) override { return Note("transfer " + std::to_string(id)); }
   Status AddNode(uint64_t id, const HostPort& raft, const HostPort& client) override {
     return Note("add " + std::to_string(id) + " " + Text(raft) + " " + Text(client));
@@ -28,7 +28,7 @@ class FakeGroup final : public GroupView {
 
   Status AcceptLoss() override { return Note("accept loss"); }
 
-  GroupReport report;
+  ClusterReport report;
   Status result;
   std::string asked;
 
@@ -43,11 +43,11 @@ class FakeGroup final : public GroupView {
 class RaftTest : public ServerCommandTest {
  protected:
   void SetUp() override { server.group_view = &group; }
-  FakeGroup group;
+  FakeMembership group;
 };
 
 TEST_F(RaftTest, StatusNamesTheMembersAndWhatMovesBetweenThem) {
-  server.figures.raft = {{.name = "role", .value = std::string("leader")}};
+  server.stats.raft = {{.name = "role", .value = std::string("leader")}};
   group.report = {.cluster_id = 9, .node_id = 1, .part = "voter"};
   group.report.members = {{.id = 2, .raft = {"h", 7}, .role = "learner", .match = 5}};
   group.report.snapshots = {{.peer = 2, .sending = true, .bytes_done = 3}};
@@ -60,8 +60,8 @@ TEST_F(RaftTest, StatusNamesTheMembersAndWhatMovesBetweenThem) {
 }
 
 TEST_F(RaftTest, StatusAsTextIsALineAFigureAndALineAMember) {
-  server.figures.raft = {{.name = "role", .value = std::string("leader")},
-                         {.name = "term", .value = int64_t{4}}};
+  server.stats.raft = {{.name = "role", .value = std::string("leader")},
+                       {.name = "term", .value = int64_t{4}}};
   group.report = {.cluster_id = 9, .node_id = 1, .part = "voter"};
   group.report.members = {{.id = 2,
                            .raft = {"h", 7},

@@ -15,21 +15,21 @@
 namespace kiwi::commands {
 namespace {
 
+using keyspace::AccessContext;
 using keyspace::Keyspace;
 using keyspace::LockMode;
-using keyspace::Moment;
-using keyspace::ShardLock;
+using keyspace::StripeLock;
 
 class Node {
  public:
   std::string Run(const Command& command, const std::vector<std::string>& words, int db_index,
-                  const Moment& moment, uint64_t seed) {
+                  const AccessContext& access, uint64_t seed) {
     const std::vector<std::string_view> args(words.begin(), words.end());
     std::string out;
     protocol::ReplyWriter reply(&out, 3);
-    const ShardLock lock(*keyspace_, CommandTable::Shards(command, args),
-                         command.Is(kWrite) ? LockMode::kExclusive : LockMode::kShared);
-    CallHandler(*keyspace_, command, {.args = args, .db = db_index, .moment = moment, .seed = seed},
+    const StripeLock lock(*keyspace_, CommandTable::Stripes(command, args),
+                          command.Is(kWrite) ? LockMode::kExclusive : LockMode::kShared);
+    CallHandler(*keyspace_, command, {.args = args, .db = db_index, .access = access, .seed = seed},
                 reply);
     return out;
   }
@@ -37,14 +37,14 @@ class Node {
   // All keys in the order of iteration, with what they hold.
   std::string Contents(int64_t now_ms) {
     std::string text;
-    const Moment moment{.now_ms = now_ms};
+    const AccessContext access{.now_ms = now_ms};
     for (int db = 0; db < 3; ++db) {
-      const std::string keys = Call("keys", {"keys", "*"}, db, moment);
+      const std::string keys = Call("keys", {"keys", "*"}, db, access);
       text += keys;
       std::string_view resp = keys;
       for (const std::string& key : BulkStrings(Render(&resp))) {
         for (const char* name : {"dump", "pexpiretime"})
-          text += Call(name, {name, key}, db, moment);
+          text += Call(name, {name, key}, db, access);
       }
     }
     return text;
@@ -54,8 +54,8 @@ class Node {
 
  private:
   std::string Call(std::string_view name, const std::vector<std::string>& words, int db,
-                   const Moment& moment) {
-    return Run(*CommandTable::Get().FindByName(name), words, db, moment, 1);
+                   const AccessContext& access) {
+    return Run(*CommandTable::Get().FindByName(name), words, db, access, 1);
   }
 
   static std::vector<std::string> BulkStrings(const std::string& text) {
@@ -84,12 +84,12 @@ class CommandSource {
 
   // As many as the arity allows, keys where keys belong, anything elsewhere.
   std::vector<std::string> Args(const Command& command) {
-    const CommandRow& row = *command.row;
-    std::vector<std::string> args = {std::string(row.name)};
+    const CommandSpec& spec = *command.spec;
+    std::vector<std::string> args = {std::string(spec.name)};
     if (command.parent != nullptr)
-      args.insert(args.begin(), std::string(command.parent->row->name));
-    const size_t least = static_cast<size_t>(std::abs(row.arity));
-    const size_t count = least + (row.arity < 0 ? random_.Below(5) : 0);
+      args.insert(args.begin(), std::string(command.parent->spec->name));
+    const size_t least = static_cast<size_t>(std::abs(spec.arity));
+    const size_t count = least + (spec.arity < 0 ? random_.Below(5) : 0);
     while (args.size() < count) args.push_back(Word());
     std::vector<std::string_view> views(args.begin(), args.end());
     std::vector<int> positions;
@@ -100,9 +100,9 @@ class CommandSource {
 
  private:
   void Add(const Command& command) {
-    const Group group = command.row->group;
+    const Group group = command.spec->group;
     const bool mine = group == Group::kString || group == Group::kHash || group == Group::kGeneric;
-    if (command.row->handler != nullptr && mine) {
+    if (command.spec->handler != nullptr && mine) {
       if (command.Is(kWrite)) writes_.push_back(&command);
       if (command.Is(kReadOnly)) reads_.push_back(&command);
     }

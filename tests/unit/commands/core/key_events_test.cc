@@ -45,7 +45,7 @@ TEST(KeyEventsTest, EveryWriteHasEventsOrIsKnownToHaveNone) {
       "flushall",   "flushdb",        "swapdb",  "xack",  "xclaim",     "xautoclaim",
       "xreadgroup", "restore-asking", "pfdebug", "debug", "pfselftest", "migrate"};
   for (const Command& command : CommandTable::Get().commands()) {
-    if (!command.Is(kWrite) || command.Is(kInternal) || command.row->handler == nullptr) continue;
+    if (!command.Is(kWrite) || command.Is(kInternal) || command.spec->handler == nullptr) continue;
     if (std::find(without.begin(), without.end(), command.full_name) != without.end()) continue;
     const std::vector<std::string_view> args = {command.full_name, "1", "k", "k", "left", "left"};
     EXPECT_NE(Events(args, "k", true) + Events(args, "k", false), "") << command.full_name;

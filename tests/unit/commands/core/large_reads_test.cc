@@ -121,7 +121,7 @@ TEST_F(LargeReadsTest, AReplyBeyondItsBoundTakesBackWhatWasLeft) {
 
 TEST(RestTest, PartsAreWrittenWhereTheyWereLeft) {
   std::string buffer = "before ";
-  Rest rest(MayBlock::kYes);
+  DeferredReply deferred(MayBlock::kYes);
   const auto part = [](std::string text) {
     return [text](protocol::ReplyWriter& reply) {
       reply.buffer().append(text);
@@ -129,28 +129,28 @@ TEST(RestTest, PartsAreWrittenWhereTheyWereLeft) {
     };
   };
   protocol::ReplyWriter reply(&buffer, 2);
-  rest.Add(reply, 1, part("A"));
+  deferred.Add(reply, 1, part("A"));
   buffer += " middle ";
-  rest.Add(reply, 1, part("B"));
-  rest.Add(reply, 1, part("C"));
+  deferred.Add(reply, 1, part("B"));
+  deferred.Add(reply, 1, part("C"));
   const size_t begin = buffer.size();
   buffer += " taken back";
-  const size_t kept = rest.parts();
-  rest.Add(reply, 1, part("D"));
-  rest.TakeBack(kept);
+  const size_t kept = deferred.parts();
+  deferred.Add(reply, 1, part("D"));
+  deferred.TakeBack(kept);
   buffer.resize(begin);
   buffer += " end";
-  EXPECT_EQ(rest.bytes(), 3u);
-  EXPECT_TRUE(rest.Run(&buffer));
+  EXPECT_EQ(deferred.bytes(), 3u);
+  EXPECT_TRUE(deferred.Run(&buffer));
   EXPECT_EQ(buffer, "before A middle BC end");
-  EXPECT_FALSE(rest.pending());
+  EXPECT_FALSE(deferred.pending());
 }
 
 TEST(RestTest, NothingIsLeftOnANetLoop) {
-  Rest rest(MayBlock::kNo);
-  EXPECT_FALSE(rest.refused());
-  EXPECT_FALSE(rest.Accepts());
-  EXPECT_TRUE(rest.refused());
+  DeferredReply deferred(MayBlock::kNo);
+  EXPECT_FALSE(deferred.refused());
+  EXPECT_FALSE(deferred.Accepts());
+  EXPECT_TRUE(deferred.refused());
 }
 
 }  // namespace

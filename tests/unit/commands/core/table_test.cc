@@ -36,8 +36,8 @@ TEST(CommandTable, EveryCommandIsFoundUnderItsNameAndItsId) {
     ++count;
     EXPECT_EQ(table.FindByName(command.full_name), &command) << command.full_name;
     EXPECT_EQ(&table.ById(command.id), &command);
-    EXPECT_FALSE(command.row->summary.empty()) << command.full_name;
-    EXPECT_NE(command.row->arity, 0) << command.full_name;
+    EXPECT_FALSE(command.spec->summary.empty()) << command.full_name;
+    EXPECT_NE(command.spec->arity, 0) << command.full_name;
   };
   for (const Command& command : table.commands()) {
     check(command);
@@ -51,15 +51,15 @@ TEST(CommandTable, EveryCommandIsFoundUnderItsNameAndItsId) {
 
 TEST(CommandTable, ReadsAndWritesNameTheirKeysOrTakeAll) {
   for (const Command& command : CommandTable::Get().commands()) {
-    if (command.row->handler == nullptr || !command.Is(kWrite | kReadOnly)) continue;
+    if (command.spec->handler == nullptr || !command.Is(kWrite | kReadOnly)) continue;
     if (command.full_name == "lolwut") continue;  // reads nothing, and is flagged as in Redis
-    EXPECT_TRUE(command.row->keys.first > 0 || command.Is(kAllShards) || command.row->find_keys)
+    EXPECT_TRUE(command.spec->keys.first > 0 || command.Is(kAllStripes) || command.spec->find_keys)
         << command.full_name;
     EXPECT_FALSE(command.Is(kWrite) && command.Is(kReadOnly)) << command.full_name;
   }
 }
 
-// Inside EXEC a command runs while shards are held: one that waits for another thread, which may need
+// Inside EXEC a command runs while stripes are held: one that waits for another thread, which may need
 // them, would wait for ever. So whatever is neither a read nor a write of keys is listed here once it
 // is known not to wait; all others are to be flagged kNoMulti.
 TEST(CommandTable, OnlyWhatWaitsForNothingRunsInsideMulti) {
@@ -75,9 +75,10 @@ TEST(CommandTable, OnlyWhatWaitsForNothingRunsInsideMulti) {
       "publish",   "spublish",    "monitor",      "raft.trace",   "waitaof"};
   for (const Command& command : CommandTable::Get().commands()) {
     const auto check = [&](const Command& c) {
-      if (c.Is(kWrite | kReadOnly | kLogged | kNoMulti | kTransaction) || c.row->handler == nullptr)
+      if (c.Is(kWrite | kReadOnly | kLogged | kNoMulti | kTransaction) ||
+          c.spec->handler == nullptr)
         return;
-      if (c.row->name == "help") return;
+      if (c.spec->name == "help") return;
       EXPECT_TRUE(commands.contains(c.full_name) || groups.contains(command.full_name))
           << c.full_name;
     };
@@ -145,38 +146,38 @@ TEST(CommandTable, KeysAreWhereTheRowSays) {
       *Find({"rename"}), std::vector<std::string_view>{"rename", "a"}, &positions));
 }
 
-TEST(CommandTable, LocksTheShardsOfItsKeys) {
-  const auto shards = [](std::vector<std::string_view> args) {
-    return CommandTable::Shards(*Find(args), args).bits();
+TEST(CommandTable, LocksTheStripesOfItsKeys) {
+  const auto stripes = [](std::vector<std::string_view> args) {
+    return CommandTable::Stripes(*Find(args), args).bits();
   };
-  keyspace::ShardSet a, ab;
+  keyspace::StripeSet a, ab;
   a.AddKey("a");
   ab.AddKey("a");
   ab.AddKey("b");
-  EXPECT_EQ(shards({"get", "a"}), a.bits());
-  EXPECT_EQ(shards({"mset", "a", "b", "b", "a"}), ab.bits());
-  EXPECT_EQ(shards({"keys", "*"}), ~uint64_t{0});
-  EXPECT_EQ(shards({"object", "help"}), 0u);
+  EXPECT_EQ(stripes({"get", "a"}), a.bits());
+  EXPECT_EQ(stripes({"mset", "a", "b", "b", "a"}), ab.bits());
+  EXPECT_EQ(stripes({"keys", "*"}), ~uint64_t{0});
+  EXPECT_EQ(stripes({"object", "help"}), 0u);
 }
 
 TEST(CommandTable, CategoriesFollowFromTheFlags) {
-  EXPECT_EQ(AclCategories(*Find({"get"})->row), kCatRead | kCatString | kCatFast);
-  EXPECT_EQ(AclCategories(*Find({"keys"})->row),
+  EXPECT_EQ(AclCategories(*Find({"get"})->spec), kCatRead | kCatString | kCatFast);
+  EXPECT_EQ(AclCategories(*Find({"keys"})->spec),
             kCatKeyspace | kCatRead | kCatSlow | kCatDangerous);
-  EXPECT_EQ(AclCategories(*Find({"object"})->row), uint32_t{kCatSlow});
+  EXPECT_EQ(AclCategories(*Find({"object"})->spec), uint32_t{kCatSlow});
 }
 
 TEST(CommandTable, KeySpecsComeFromTheRangeOrTheList) {
-  const auto one = KeySpecs(*Find({"lcs"})->row);
+  const auto one = KeySpecs(*Find({"lcs"})->spec);
   ASSERT_EQ(one.size(), 1u);
   EXPECT_EQ(one[0].begin, 1);
   EXPECT_EQ(one[0].last, 1);
-  const auto two = KeySpecs(*Find({"rename"})->row);
+  const auto two = KeySpecs(*Find({"rename"})->spec);
   ASSERT_EQ(two.size(), 2u);
   EXPECT_EQ(two[1].begin, 2);
   EXPECT_EQ(two[1].flags, kKeyOW | kKeyUpdate);
-  EXPECT_EQ(KeySpecs(*Find({"mset"})->row)[0].last, -1);
-  EXPECT_TRUE(KeySpecs(*Find({"keys"})->row).empty());
+  EXPECT_EQ(KeySpecs(*Find({"mset"})->spec)[0].last, -1);
+  EXPECT_TRUE(KeySpecs(*Find({"keys"})->spec).empty());
 }
 
 }  // namespace

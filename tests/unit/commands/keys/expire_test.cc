@@ -160,8 +160,8 @@ TEST_F(ExpireTest, TheExpiryCycleRemovesOnlyWhatIsExpired) {
   EXPECT_EQ(Run("get renewed"), "\"2\"");
   EXPECT_EQ(Run("get lives"), "\"1\"");
   std::vector<keyspace::Keyspace::ExpiredKey> expired;
-  for (int shard = 0; shard < keyspace::kShardCount; ++shard) {
-    keyspace().CollectExpired(shard, now_ms(), 10, &expired);
+  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
+    keyspace().CollectExpired(stripe, now_ms(), 10, &expired);
   }
   EXPECT_TRUE(expired.empty()) << "its memory is free";
 }

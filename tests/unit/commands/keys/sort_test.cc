@@ -52,9 +52,9 @@ TEST_F(SortTest, RowFollowsTheOptions) {
   EXPECT_TRUE(find({"SORT", "s", "STORE", "d"})->Is(kWrite));
   EXPECT_TRUE(find({"georadius", "g", "1", "1", "1", "m"})->Is(kReadOnly));
   const std::vector<std::string_view> by = {"sort", "s", "by", "w*"};
-  EXPECT_EQ(CommandTable::Shards(*find(by), by).bits(), ~uint64_t{0});
+  EXPECT_EQ(CommandTable::Stripes(*find(by), by).bits(), ~uint64_t{0});
   const std::vector<std::string_view> constant = {"sort", "s", "by", "x", "get", "#"};
-  EXPECT_NE(CommandTable::Shards(*find(constant), constant).bits(), ~uint64_t{0});
+  EXPECT_NE(CommandTable::Stripes(*find(constant), constant).bits(), ~uint64_t{0});
 }
 
 TEST_F(SortTest, LeavesLargeSorts) {

@@ -45,7 +45,7 @@ TEST_F(ScriptTest, RefusesWhatDiffersBetweenNodes) {
 TEST_F(ScriptTest, NamesOfCallsInTheLog) {
   const std::string text = "return redis.call('INCR', 'n')";
   keyspace::ScriptStore& scripts = keyspace().scripts();
-  const AclUsers users;
+  const acl::AclUsers users;
   const auto logged = [&](const std::vector<std::string_view>& args, bool out_of_memory = false) {
     return LoggedScriptName(args, FindScript(args, scripts), *users.Default(), out_of_memory);
   };

@@ -7,9 +7,6 @@
 namespace kiwi::commands {
 namespace {
 
-constexpr char kWrongTypeReply[] =
-    "-WRONGTYPE Operation against a key holding the wrong kind of value";
-
 class HashCommandTest : public CommandTest {
  protected:
   // Fields f0, f1, … with values v0, v1, …

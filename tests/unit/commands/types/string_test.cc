@@ -7,9 +7,6 @@ namespace {
 
 class StringCommandTest : public CommandTest {};
 
-constexpr char kWrongTypeReply[] =
-    "-WRONGTYPE Operation against a key holding the wrong kind of value";
-
 TEST_F(StringCommandTest, SetStoresAndGetAnswers) {
   EXPECT_EQ(Run("get a"), "nil");
   EXPECT_EQ(Run("set a 1"), "OK");

@@ -1,4 +1,4 @@
-// Runs every story of stories/ as a test of its own.
+// Runs every scenario of scenarios/ as a test of its own.
 #include <gtest/gtest.h>
 
 #include "unit/raft/core/script.h"
@@ -6,19 +6,19 @@
 namespace kiwi::raft {
 namespace {
 
-class StoryTest : public ::testing::TestWithParam<std::string> {};
+class ScenarioTest : public ::testing::TestWithParam<std::string> {};
 
-TEST_P(StoryTest, Holds) { EXPECT_EQ(RunStory(GetParam()), ""); }
+TEST_P(ScenarioTest, Holds) { EXPECT_EQ(RunScenario(GetParam()), ""); }
 
-std::string TestName(const ::testing::TestParamInfo<std::string>& story) {
-  std::string name = StoryName(story.param);
+std::string TestName(const ::testing::TestParamInfo<std::string>& scenario) {
+  std::string name = ScenarioName(scenario.param);
   for (char& c : name) {
     if (c == '-') c = '_';
   }
   return name;
 }
 
-INSTANTIATE_TEST_SUITE_P(All, StoryTest, ::testing::ValuesIn(Stories()), TestName);
+INSTANTIATE_TEST_SUITE_P(All, ScenarioTest, ::testing::ValuesIn(Scenarios()), TestName);
 
 }  // namespace
 }  // namespace kiwi::raft

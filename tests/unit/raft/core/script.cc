@@ -44,11 +44,11 @@ std::string Join(const List& list) {
 
 void Expect(const std::string& what, const std::string& expected, const std::string& actual) {
   if (expected != actual) {
-    throw StoryFailure(what + " is " + actual + ", the story expects " + expected);
+    throw ScenarioFailure(what + " is " + actual + ", the scenario expects " + expected);
   }
 }
 
-class Story {
+class Scenario {
  public:
   void Line(const Words& w);
 
@@ -69,7 +69,7 @@ class Story {
   Status last_;  // of the last act
 };
 
-void Story::Option(const std::string& name, uint64_t value) {
+void Scenario::Option(const std::string& name, uint64_t value) {
   CoreOptions& o = cluster_.options;
   if (name == "pre-vote")
     o.pre_vote = value != 0;
@@ -90,10 +90,10 @@ void Story::Option(const std::string& name, uint64_t value) {
   else if (name == "committed-bytes")
     o.max_committed_bytes = value;
   else
-    throw StoryFailure("no option " + name);
+    throw ScenarioFailure("no option " + name);
 }
 
-ConfChange Story::Change(const Words& w) {
+ConfChange Scenario::Change(const Words& w) {
   ConfChange change;
   for (size_t i = 2; i < w.size(); ++i) {
     if (w[i] == "leave") continue;
@@ -116,14 +116,14 @@ ConfChange Story::Change(const Words& w) {
   return change;
 }
 
-void Story::Line(const Words& w) {
-  if (!Act(w) && !Move(w) && !Check(w)) throw StoryFailure("no command " + w[0]);
+void Scenario::Line(const Words& w) {
+  if (!Act(w) && !Move(w) && !Check(w)) throw ScenarioFailure("no command " + w[0]);
 }
 
 // What operators and clients do. Anything that fails must be followed by a line "refused <code>".
-bool Story::Act(const Words& w) {
+bool Scenario::Act(const Words& w) {
   if (w[0] != "refused" && !last_.ok()) {
-    throw StoryFailure("the step before was refused: " + last_.ToString());
+    throw ScenarioFailure("the step before was refused: " + last_.ToString());
   }
   if (w[0] == "campaign") {
     Outcome(cluster_.Raw(Id(w[1])).Campaign());
@@ -155,7 +155,7 @@ bool Story::Act(const Words& w) {
 }
 
 // Time, network, disks and crashes.
-bool Story::Move(const Words& w) {
+bool Scenario::Move(const Words& w) {
   const auto pair = [&] { return std::pair(Id(w[1]), Id(w[2])); };
   if (w[0] == "option") {
     Option(w[1], std::stoull(w[2]));
@@ -202,7 +202,7 @@ bool Story::Move(const Words& w) {
   } else if (w[0] == "deliver") {
     const auto [from, to] = pair();
     cluster_.Settle(from);
-    if (cluster_.Deliver(from, to, Type(w, 3)) == 0) throw StoryFailure("nothing to deliver");
+    if (cluster_.Deliver(from, to, Type(w, 3)) == 0) throw ScenarioFailure("nothing to deliver");
     cluster_.Settle(to);
   } else if (w[0] == "append") {  // append A B term T after I of L commit C entries t1 t2 ...
     Message m;
@@ -222,7 +222,7 @@ bool Story::Move(const Words& w) {
   } else if (w[0] == "deliver-first") {
     const auto [from, to] = pair();
     cluster_.Settle(from);
-    if (cluster_.Deliver(from, to, Type(w, 3), 1) == 0) throw StoryFailure("nothing to deliver");
+    if (cluster_.Deliver(from, to, Type(w, 3), 1) == 0) throw ScenarioFailure("nothing to deliver");
     cluster_.Settle(to);
   } else if (w[0] == "lose") {
     const auto [from, to] = pair();
@@ -272,7 +272,7 @@ bool Story::Move(const Words& w) {
   return true;
 }
 
-std::string Story::LogOf(NodeId id) {
+std::string Scenario::LogOf(NodeId id) {
   Core& raw = cluster_.Raw(id);
   cluster_.Settle(id);
   const TestLog& log = cluster_.At(id).log;
@@ -289,7 +289,7 @@ std::string Story::LogOf(NodeId id) {
   return out.empty() ? "empty" : out;
 }
 
-void Story::ExpectState(const Words& w) {
+void Scenario::ExpectState(const Words& w) {
   Core& raw = cluster_.Raw(Id(w[1]));
   const char* roles[] = {"follower", "pre-candidate", "candidate", "leader"};
   for (size_t i = 2; i + 1 < w.size(); i += 2) {
@@ -315,13 +315,13 @@ void Story::ExpectState(const Words& w) {
     else if (w[i] == "learners")
       actual = Join(raw.membership().learners);
     else
-      throw StoryFailure("nothing is called " + w[i]);
+      throw ScenarioFailure("nothing is called " + w[i]);
     Expect("node " + w[1] + ": " + w[i], w[i + 1], actual);
   }
 }
 
 // What must be so.
-bool Story::Check(const Words& w) {
+bool Scenario::Check(const Words& w) {
   const auto rest = [&w](size_t from) {
     std::string out;
     for (size_t i = from; i < w.size(); ++i) out += (out.empty() ? "" : " ") + w[i];
@@ -344,7 +344,7 @@ bool Story::Check(const Words& w) {
              pr.state + " match " + std::to_string(pr.match) + " next " + std::to_string(pr.next));
       return true;
     }
-    throw StoryFailure("node " + w[1] + " does not track node " + w[2]);
+    throw ScenarioFailure("node " + w[1] + " does not track node " + w[2]);
   } else if (w[0] == "waiting") {
     cluster_.Settle(Id(w[1]));
     std::vector<std::string> types;
@@ -367,7 +367,7 @@ bool Story::Check(const Words& w) {
 
 }  // namespace
 
-std::vector<std::string> Stories() {
+std::vector<std::string> Scenarios() {
   const std::filesystem::path folder = KIWI_SOURCE_DIR "/tests/unit/raft/core/scenarios";
   std::vector<std::string> paths;
   for (const auto& file : std::filesystem::directory_iterator(folder)) {
@@ -377,13 +377,13 @@ std::vector<std::string> Stories() {
   return paths;
 }
 
-std::string StoryName(const std::string& path) { return std::filesystem::path(path).stem(); }
+std::string ScenarioName(const std::string& path) { return std::filesystem::path(path).stem(); }
 
-std::string RunStory(const std::string& path) {
-  NodeInvariants::SetHandler([](const char* violated) { throw StoryFailure(violated); });
+std::string RunScenario(const std::string& path) {
+  NodeInvariants::SetHandler([](const char* violated) { throw ScenarioFailure(violated); });
   std::ifstream file(path);
   if (!file) return "cannot be read";
-  Story story;
+  Scenario scenario;
   std::string line;
   for (int number = 1; std::getline(file, line); ++number) {
     std::istringstream in(line.substr(0, line.find('#')));
@@ -391,9 +391,9 @@ std::string RunStory(const std::string& path) {
     for (std::string word; in >> word;) words.push_back(word);
     if (words.empty()) continue;
     try {
-      story.Line(words);
+      scenario.Line(words);
     } catch (const std::exception& failure) {
-      return StoryName(path) + ".story:" + std::to_string(number) + ": " + failure.what();
+      return ScenarioName(path) + ".scenario:" + std::to_string(number) + ": " + failure.what();
     }
   }
   return {};

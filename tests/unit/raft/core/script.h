@@ -1,5 +1,5 @@
-// Stories: scripts that play a cluster through one situation, step by step, and say what must be
-// so afterwards. The language is described in stories/README.md.
+// Scenarios: scripts that play a cluster through one situation, step by step, and say what must be
+// so afterwards. The language is described in scenarios/README.md.
 #pragma once
 
 #include <string>
@@ -7,11 +7,11 @@
 
 namespace kiwi::raft {
 
-// The paths of all stories, sorted.
-std::vector<std::string> Stories();
+// The paths of all scenarios, sorted.
+std::vector<std::string> Scenarios();
 // The file's name without folder and ending.
-std::string StoryName(const std::string& path);
-// Empty when everything was as the story says; else the line and the difference.
-std::string RunStory(const std::string& path);
+std::string ScenarioName(const std::string& path);
+// Empty when everything was as the scenario says; else the line and the difference.
+std::string RunScenario(const std::string& path);
 
 }  // namespace kiwi::raft

@@ -16,7 +16,7 @@ void ScriptCluster::Start(NodeId id) {
   mine.applied = node.applied;
   mine.random_seed = (options.random_seed - 1) * 10000 + id * 100 + ++node.starts;
   auto raw = Core::Create(mine, &node.log);
-  if (!raw.ok()) throw StoryFailure("node does not start: " + raw.status().ToString());
+  if (!raw.ok()) throw ScenarioFailure("node does not start: " + raw.status().ToString());
   node.raw = std::move(*raw);
 }
 
@@ -30,12 +30,12 @@ void ScriptCluster::Crash(NodeId id) {
 
 ScriptCluster::Node& ScriptCluster::At(NodeId id) {
   const auto it = nodes_.find(id);
-  if (it == nodes_.end()) throw StoryFailure("no node " + std::to_string(id));
+  if (it == nodes_.end()) throw ScenarioFailure("no node " + std::to_string(id));
   return it->second;
 }
 
 Core& ScriptCluster::Raw(NodeId id) {
-  if (At(id).raw == nullptr) throw StoryFailure("node " + std::to_string(id) + " is stopped");
+  if (At(id).raw == nullptr) throw ScenarioFailure("node " + std::to_string(id) + " is stopped");
   return *At(id).raw;
 }
 
@@ -84,7 +84,7 @@ void ScriptCluster::ApplyAll(NodeId id) {
     node.unapplied.pop_front();
     if (e.type == EntryType::kConfChange) {
       auto conf = node.raw->ApplyConfChange(*DecodeConfChange(e.bytes()));
-      if (!conf.ok()) throw StoryFailure("a committed change cannot be applied");
+      if (!conf.ok()) throw ScenarioFailure("a committed change cannot be applied");
       node.log.SetMembership(*conf);
     } else if (!e.bytes().empty()) {
       node.texts.emplace_back(e.index, e.bytes());
@@ -102,7 +102,7 @@ void ScriptCluster::Run() {
     if (moving.empty()) return;
     for (Message& m : moving) Receive(std::move(m));
   }
-  throw StoryFailure("the cluster never comes to rest");
+  throw ScenarioFailure("the cluster never comes to rest");
 }
 
 void ScriptCluster::Send(Message message) {
@@ -126,7 +126,7 @@ void ScriptCluster::Receive(Message message) {
     if (from.raw != nullptr) from.raw->ReportSnapshot(message.to, true);
   }
   const Status status = to->second.raw->Step(std::move(message));
-  if (!status.ok()) throw StoryFailure("a message is refused: " + status.ToString());
+  if (!status.ok()) throw ScenarioFailure("a message is refused: " + status.ToString());
 }
 
 size_t ScriptCluster::Deliver(NodeId from, NodeId to, int type, size_t most) {

@@ -1,5 +1,5 @@
-// The nodes of a story: real cores, a network whose messages wait until the story delivers them,
-// and hosts that persist and apply at once unless the story holds them back.
+// The nodes of a scenario: real cores, a network whose messages wait until the scenario delivers them,
+// and hosts that persist and apply at once unless the scenario holds them back.
 #pragma once
 
 #include <deque>
@@ -16,8 +16,8 @@
 
 namespace kiwi::raft {
 
-// What a story expects and does not find.
-struct StoryFailure : std::runtime_error {
+// What a scenario expects and does not find.
+struct ScenarioFailure : std::runtime_error {
   using std::runtime_error::runtime_error;
 };
 

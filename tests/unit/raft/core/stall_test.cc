@@ -9,8 +9,8 @@
 namespace kiwi::raft {
 namespace {
 
-constexpr int kElectionTicks = 40;
-constexpr int kHeartbeatTicks = 4;
+constexpr int kStallElectionTicks = 40;
+constexpr int kStallHeartbeatTicks = 4;
 
 // Node 1 of three.
 class StallTest : public ::testing::Test {
@@ -20,8 +20,8 @@ class StallTest : public ::testing::Test {
       CoreOptions options;
       options.id = 1;
       options.random_seed = 5;
-      options.election_ticks = kElectionTicks;
-      options.heartbeat_ticks = kHeartbeatTicks;
+      options.election_ticks = kStallElectionTicks;
+      options.heartbeat_ticks = kStallHeartbeatTicks;
       node = std::move(*Core::Create(options, &log));
     }
     void Hear(MessageType type, Term term, NodeId from = 2) {
@@ -58,13 +58,13 @@ TEST_F(StallTest, FollowerCountsAtMostOneHeartbeatIntervalAfterStall) {
   Member awake;
   awake.Hear(MessageType::kHeartbeat, 1);
   const int patience = awake.TicksUntilItCampaigns();
-  EXPECT_GT(patience, kElectionTicks);
+  EXPECT_GT(patience, kStallElectionTicks);
 
   Member stalled;  // drawn alike
   stalled.Hear(MessageType::kHeartbeat, 1);
   stalled.node->Tick(1000);
   EXPECT_EQ(stalled.node->role(), Role::kFollower) << "what its leader sent may lie unread";
-  EXPECT_EQ(stalled.TicksUntilItCampaigns(), patience - kHeartbeatTicks);
+  EXPECT_EQ(stalled.TicksUntilItCampaigns(), patience - kStallHeartbeatTicks);
 }
 
 TEST_F(StallTest, LeaderGivesFollowersTimeAfterOwnStall) {
@@ -77,7 +77,7 @@ TEST_F(StallTest, LeaderGivesFollowersTimeAfterOwnStall) {
   for (int stalls = 0; stalls < 5; ++stalls) leader.node->Tick(1000);
   EXPECT_EQ(leader.node->role(), Role::kLeader);
   EXPECT_FALSE(leader.node->LeaseReadAllowed()) << "all of that time has passed";
-  for (int i = 0; i < 2 * kElectionTicks; ++i) leader.node->Tick();
+  for (int i = 0; i < 2 * kStallElectionTicks; ++i) leader.node->Tick();
   EXPECT_EQ(leader.node->role(), Role::kFollower) << "nobody has answered since";
 }
 

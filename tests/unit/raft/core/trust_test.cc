@@ -26,7 +26,7 @@ class TrustTest : public ::testing::Test {
     log_.Append(EntriesOf(kTerm, 1, 5));
     CoreOptions options;
     options.id = 2;
-    options.distrusted = true;
+    options.log_maybe_truncated = true;
     node_ = std::move(*Core::Create(options, &log_));
     (void)Take();
   }
@@ -82,7 +82,7 @@ TEST_F(TrustTest, DistrustedNodeNeitherCampaignsNorVotes) {
   EXPECT_EQ(node_->role(), Role::kFollower);
   EXPECT_FALSE(node_->Campaign().ok());
   EXPECT_FALSE(Votes());
-  node_->Trust();
+  node_->MarkLogComplete();
   EXPECT_TRUE(Votes()) << "an operator has decided";
 }
 
@@ -99,12 +99,12 @@ TEST_F(TrustTest, TrustedAgainAfterCatchingUpWithLeader) {
               .index = 5,
               .log_term = kTerm,
               .entries = EntriesOf(kTerm, 6, 6)});
-  EXPECT_TRUE(node_->distrusted()) << "one entry short";
+  EXPECT_TRUE(node_->log_maybe_truncated()) << "one entry short";
   (void)Hear({.type = MessageType::kAppend,
               .index = 6,
               .log_term = kTerm,
               .entries = EntriesOf(kTerm, 7, 7)});
-  EXPECT_FALSE(node_->distrusted());
+  EXPECT_FALSE(node_->log_maybe_truncated());
   EXPECT_TRUE(Votes());
 }
 
@@ -113,7 +113,7 @@ TEST_F(TrustTest, IgnoresAnswersOfOtherQuestionsAndNodes) {
   (void)Hear({.type = MessageType::kLogEndResponse, .index = 1, .context = question + 1});
   (void)Hear({.type = MessageType::kLogEndResponse, .index = 1, .context = question}, 3);
   (void)Hear({.type = MessageType::kAppend, .index = 5, .log_term = kTerm});
-  EXPECT_TRUE(node_->distrusted());
+  EXPECT_TRUE(node_->log_maybe_truncated());
 }
 
 TEST_F(TrustTest, AsksNewLeaderAgain) {
@@ -126,7 +126,8 @@ TEST_F(TrustTest, AsksNewLeaderAgain) {
               .log_term = kTerm,
               .entries = EntriesOf(kTerm + 1, 6, 6)},
              3, kTerm + 1);
-  EXPECT_TRUE(node_->distrusted()) << "where the old leader's log ended says nothing of this one's";
+  EXPECT_TRUE(node_->log_maybe_truncated())
+      << "where the old leader's log ended says nothing of this one's";
 }
 
 TEST(TrustOfALeader, ResendsAcknowledgedEntries) {

@@ -142,13 +142,13 @@ class SmallLog final : public MemoryLog {
   Status Sync() override { return Room(); }
 };
 
-class Group;
+class TestCluster;
 
 // A node with its surroundings. What others send it goes through a queue and a thread of its own,
 // as through a transport.
 class Host final : public Peers {
  public:
-  Host(Group* group, NodeId id);
+  Host(TestCluster* group, NodeId id);
   ~Host() override { Stop(); }
 
   void Start() {
@@ -215,7 +215,7 @@ class Host final : public Peers {
     }
   }
 
-  Group* const group_;
+  TestCluster* const group_;
   const NodeId id_;
   SmallLog log_;
   Names machine_;
@@ -227,16 +227,16 @@ class Host final : public Peers {
   std::thread thread_;
 };
 
-class Group {
+class TestCluster {
  public:
-  explicit Group(NodeId size, const std::function<void(NodeId)>& before_write = {}) {
+  explicit TestCluster(NodeId size, const std::function<void(NodeId)>& before_write = {}) {
     for (NodeId id = 1; id <= size; ++id) hosts_.push_back(std::make_unique<Host>(this, id));
     for (NodeId id = 1; id <= size && before_write; ++id) {
       host(id).log().before_write = [before_write, id] { before_write(id); };
     }
     for (auto& host : hosts_) host->Start();
   }
-  ~Group() {
+  ~TestCluster() {
     for (auto& host : hosts_) host->Stop();
   }
   Host& host(NodeId id) { return *hosts_[id - 1]; }
@@ -275,7 +275,7 @@ inline Membership Voters(NodeId size) {
   return conf;
 }
 
-inline Host::Host(Group* group, NodeId id)
+inline Host::Host(TestCluster* group, NodeId id)
     : group_(group),
       id_(id),
       machine_(id),

@@ -20,7 +20,7 @@ bool SendsWithoutAnswers(const Node& leader, NodeId follower) {
 }
 
 TEST(GroupLogTest, KeepsLogOnlyWhileSnapshotIsSent) {
-  Group group(3);
+  TestCluster group(3);
   const NodeId leader = group.WaitForLeader();
   for (int i = 0; i < 20; ++i) {
     Write write(std::to_string(i));
@@ -45,7 +45,7 @@ TEST(GroupLogTest, KeepsLogOnlyWhileSnapshotIsSent) {
 }
 
 TEST(GroupLogTest, LeaderWithFullDiskKeepsTryingToHandOver) {
-  Group group(3);
+  TestCluster group(3);
   const NodeId leader = group.WaitForLeader();
   Host& host = group.host(leader);
   host.loses_handovers = true;
@@ -74,7 +74,7 @@ TEST(GroupLogTest, ProposerDoesNotWriteLeadersEntriesForLong) {
   const std::thread::id proposer = std::this_thread::get_id();
   int in_a_row = 0;  // the proposer's alone
   std::function<bool()> bring_more;
-  Group group(3, [&](NodeId) {
+  TestCluster group(3, [&](NodeId) {
     if (std::this_thread::get_id() == proposer && in_a_row < kMost && bring_more()) ++in_a_row;
   });
   const NodeId leader = group.WaitForLeader();

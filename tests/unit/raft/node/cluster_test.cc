@@ -12,7 +12,7 @@ namespace kiwi::raft {
 namespace {
 
 TEST(GroupTest, WritesToAnyNodeApplyOnAllNodes) {
-  Group group(3);
+  TestCluster group(3);
   group.WaitForLeader();
   std::vector<std::thread> clients;
   std::atomic<int> applied{0};
@@ -44,20 +44,20 @@ TEST(GroupTest, WritesToAnyNodeApplyOnAllNodes) {
   uint64_t granted = 0;
   constexpr auto kPreVote = static_cast<size_t>(MessageType::kPreVote);
   for (NodeId id = 1; id <= 3; ++id) {
-    const GroupFigures figures = group.node(id).GetFigures();
-    EXPECT_LE(figures.elections_won, figures.elections_begun);
-    EXPECT_GE(figures.leader_changes, 1U);
-    EXPECT_GE(figures.leaderless.count(), 1U) << "it began without a leader";
-    EXPECT_EQ(figures.elections_begun == 0, figures.sent[kPreVote] == 0) << "node " << id;
-    won += figures.elections_won;
-    granted += figures.votes_granted;
+    const ClusterStats stats = group.node(id).GetStats();
+    EXPECT_LE(stats.elections_won, stats.elections_begun);
+    EXPECT_GE(stats.leader_changes, 1U);
+    EXPECT_GE(stats.leaderless.count(), 1U) << "it began without a leader";
+    EXPECT_EQ(stats.elections_begun == 0, stats.sent[kPreVote] == 0) << "node " << id;
+    won += stats.elections_won;
+    granted += stats.votes_granted;
   }
   EXPECT_GE(won, 1U);
   EXPECT_GE(granted, 2U) << "a pre-vote and a vote of at least one other";
 }
 
 TEST(GroupTest, LeaderRefusesInvalidForwardedWrite) {
-  Group group(3);
+  TestCluster group(3);
   const NodeId leader = group.WaitForLeader();
   Node& follower = group.node(group.Follower(leader));
   Write before("before");
@@ -75,7 +75,7 @@ TEST(GroupTest, LeaderRefusesInvalidForwardedWrite) {
 }
 
 TEST(GroupTest, ReadsSeeWritesAcknowledgedElsewhere) {
-  Group group(3);
+  TestCluster group(3);
   group.WaitForLeader();
   for (int i = 0; i < 60; ++i) {
     const NodeId writer = static_cast<NodeId>(i) % 3 + 1;
@@ -99,7 +99,7 @@ int64_t Now() { return SystemClock().MonotonicNs(); }
 
 TEST(GroupTest, FollowerKnowsFreshnessUntilIsolated) {
   constexpr int64_t kMinute = 60'000'000'000;
-  Group group(3);
+  TestCluster group(3);
   const NodeId follower = group.Follower(group.WaitForLeader());
   Node& node = group.node(follower);
   EXPECT_FALSE(node.FreshWithin(kMinute)) << "nobody was asked";
@@ -136,7 +136,7 @@ TEST(GroupTest, FollowerKnowsFreshnessUntilIsolated) {
 }
 
 TEST(GroupTest, FormerLeaderDoesNotProveFreshness) {
-  Group group(3);
+  TestCluster group(3);
   const NodeId old = group.WaitForLeader();
   Read read;
   group.node(old).AwaitRead(&read);
@@ -158,7 +158,7 @@ TEST(GroupTest, FormerLeaderDoesNotProveFreshness) {
 }
 
 TEST(GroupTest, IsolatedLeaderRefusesReadsAndWritesAreUnknown) {
-  Group group(3);
+  TestCluster group(3);
   const NodeId old = group.WaitForLeader();
   group.Isolate(old);
   Write lost("lost");
@@ -185,7 +185,7 @@ TEST(GroupTest, IsolatedLeaderRefusesReadsAndWritesAreUnknown) {
 }
 
 TEST(GroupTest, WritesWaitForLeader) {
-  Group group(3);
+  TestCluster group(3);
   const NodeId old = group.WaitForLeader();
   const NodeId follower = group.Follower(old);
   group.Isolate(old);
@@ -197,7 +197,7 @@ TEST(GroupTest, WritesWaitForLeader) {
 }
 
 TEST(GroupTest, JoiningNodeNeedsSnapshotFirst) {
-  Group group(4);
+  TestCluster group(4);
   Message append;
   append.type = MessageType::kAppend;
   append.from = 1;
@@ -209,7 +209,7 @@ TEST(GroupTest, JoiningNodeNeedsSnapshotFirst) {
 }
 
 TEST(GroupTest, HandoverLosesNoWrite) {
-  Group group(3);
+  TestCluster group(3);
   const NodeId old = group.WaitForLeader();
   std::atomic<bool> stop{false};
   std::atomic<int> applied{0};
@@ -234,7 +234,7 @@ TEST(GroupTest, HandoverLosesNoWrite) {
 // First the leader, then a follower; their loops go before them, and who is left may find no quorum.
 TEST(GroupTest, StoppingNodeAnswersEachRequestOnce) {
   for (int round = 0; round < 3; ++round) {
-    Group group(3);
+    TestCluster group(3);
     const NodeId leader = group.WaitForLeader();
     const NodeId follower = group.Follower(leader);
     std::array<std::atomic<int>, 2> answered = {};

@@ -88,7 +88,7 @@ class LoneNodeTest : public ::testing::Test {
 };
 
 TEST(LivenessTest, ForwardedWriteIsAnsweredWhenLocalDiskFails) {
-  Group group(3);
+  TestCluster group(3);
   const NodeId leader = group.WaitForLeader();
   const NodeId follower = group.Follower(leader);
   Node& node = group.node(follower);

@@ -1,4 +1,4 @@
-// A log in memory for stories of nodes: each overrides what its disk does.
+// A log in memory for scenarios of nodes: each overrides what its disk does.
 #pragma once
 
 #include <vector>

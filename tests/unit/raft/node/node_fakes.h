@@ -1,4 +1,4 @@
-// Clients and a state machine for stories of one node: how often each is answered, and with what.
+// Clients and a state machine for scenarios of one node: how often each is answered, and with what.
 #pragma once
 
 #include <gtest/gtest.h>

@@ -282,7 +282,7 @@ TEST_P(NodeTest, UrgentWriteIsLoggedBeforeOthersThatTheApplierCannotTakeYet) {
     node->Propose(&others.emplace_back(std::string(20'000, 'x'), runtime::Priority::kLow));
   }
   node->WakeLog();  // whoever calls Kick may apply as well
-  WaitUntil([&] { return node->GetStatus().entries_composed > 0; }, "the first ones are logged");
+  WaitUntil([&] { return node->GetStatus().entries_proposed > 0; }, "the first ones are logged");
   node->Propose(&urgent);
   node->WakeLog();
   const auto all_applied = [&] {
@@ -474,7 +474,7 @@ INSTANTIATE_TEST_SUITE_P(Always, SyncedNodeTest, ::testing::Values(FsyncMode::kA
 TEST_P(SyncedNodeTest, AppliesOnlyDurableEntriesAndBatchesWaitingOnes) {
   const auto node = MakeNode(&machine_);
   ASSERT_TRUE(node->Start().ok());
-  const uint64_t composed = node->GetStatus().entries_composed;
+  const uint64_t composed = node->GetStatus().entries_proposed;
   storage_.Hold();
   TestProposal first("first");
   Propose(*node, first);
@@ -491,7 +491,7 @@ TEST_P(SyncedNodeTest, AppliesOnlyDurableEntriesAndBatchesWaitingOnes) {
   WaitUntil([&] { return low.applied.load(); }, "all are applied");
   EXPECT_EQ(machine_.names(), (std::vector<std::string>{"first", "high", "normal", "low"}))
       << "composed by priority once the disk was free";
-  EXPECT_EQ(node->GetStatus().entries_composed - composed, 2u) << "one sync for all that waited";
+  EXPECT_EQ(node->GetStatus().entries_proposed - composed, 2u) << "one sync for all that waited";
   node->Stop();
 }
 
@@ -515,19 +515,19 @@ TEST_P(SyncedNodeTest, RecordsLogTimesOnRequest) {
   EXPECT_LE(times.synced, times.committed);
   EXPECT_LE(times.committed, Ticks::Now());
   EXPECT_EQ(other.times.proposed, 0U);
-  EXPECT_EQ(node->GetFigures().commit.count(), 1U);
-  EXPECT_GE(node->GetFigures().sync.count(), 1U);
+  EXPECT_EQ(node->GetStats().commit.count(), 1U);
+  EXPECT_GE(node->GetStats().sync.count(), 1U);
   node->Stop();
 }
 
 TEST_P(SyncedNodeTest, SingleNodeCountsOneElection) {
   const auto node = MakeNode(&machine_);
   ASSERT_TRUE(node->Start().ok());
-  const GroupFigures figures = node->GetFigures();
-  EXPECT_EQ(figures.elections_begun, 1U);
-  EXPECT_EQ(figures.elections_won, 1U);
-  EXPECT_EQ(figures.leader_changes, 1U);
-  EXPECT_EQ(figures.leaderless.count(), 1U);
+  const ClusterStats stats = node->GetStats();
+  EXPECT_EQ(stats.elections_begun, 1U);
+  EXPECT_EQ(stats.elections_won, 1U);
+  EXPECT_EQ(stats.leader_changes, 1U);
+  EXPECT_EQ(stats.leaderless.count(), 1U);
   node->Stop();
 }
 

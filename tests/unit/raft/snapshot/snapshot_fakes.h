@@ -1,5 +1,5 @@
-// A machine, a host and a network for the snapshot mover's stories: the state is a list of chunks,
-// the network delivers at once unless the story's hook decides otherwise.
+// A machine, a host and a network for the snapshot transfer's scenarios: the state is a list of chunks,
+// the network delivers at once unless the scenario's hook decides otherwise.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -208,9 +208,9 @@ class FakeNetwork {
   // May change the parcel. Called with the network's lock held, on the movers' threads.
   using Hook = std::function<Fate(Parcel&)>;
 
-  void Attach(NodeId id, SnapshotMover* mover) {
+  void Attach(NodeId id, SnapshotTransfer* transfer) {
     MutexLock lock(mu_);
-    movers_[id] = mover;
+    transfers_[id] = transfer;
   }
   void SetHook(Hook hook) {
     MutexLock lock(mu_);
@@ -222,7 +222,7 @@ class FakeNetwork {
     const Fate fate = hook_ ? hook_(parcel) : Fate::kDeliver;
     if (fate == Fate::kBreak) BreakLocked(parcel.from, parcel.to);
     if (fate != Fate::kDeliver) return {};
-    if (SnapshotMover* to = movers_[parcel.to]) {
+    if (SnapshotTransfer* to = transfers_[parcel.to]) {
       to->OnService(parcel.from, parcel.kind, std::move(parcel.payload));
     }
     return {};
@@ -242,14 +242,14 @@ class FakeNetwork {
     for (const auto& [x, y] : {std::pair{a, b}, std::pair{b, a}}) {
       down_.insert({x, y});
       for (const ServiceEnd end : {ServiceEnd::kOurs, ServiceEnd::kTheirs}) {
-        if (movers_[x] != nullptr) movers_[x]->OnServiceDown(y, end);
+        if (transfers_[x] != nullptr) transfers_[x]->OnServiceDown(y, end);
       }
     }
   }
 
   Mutex mu_;
   Hook hook_ KIWI_GUARDED_BY(mu_);
-  std::map<NodeId, SnapshotMover*> movers_ KIWI_GUARDED_BY(mu_);
+  std::map<NodeId, SnapshotTransfer*> transfers_ KIWI_GUARDED_BY(mu_);
   std::set<std::pair<NodeId, NodeId>> down_ KIWI_GUARDED_BY(mu_);
 };
 
@@ -270,15 +270,15 @@ class FakeWire final : public SnapshotWire {
 
 // One node's part of it.
 struct FakeNode {
-  FakeNode(NodeId self, FakeNetwork* net, Clock* clock, SnapshotMoverOptions options)
+  FakeNode(NodeId self, FakeNetwork* net, Clock* clock, SnapshotTransferOptions options)
       : id(self), network(net), wire(net, self) {
     options.self = id;
-    mover = std::make_unique<SnapshotMover>(options, &machine, &host, &wire, clock);
-    network->Attach(id, mover.get());
-    EXPECT_TRUE(mover->Start().ok());
+    transfer = std::make_unique<SnapshotTransfer>(options, &machine, &host, &wire, clock);
+    network->Attach(id, transfer.get());
+    EXPECT_TRUE(transfer->Start().ok());
   }
   ~FakeNode() {
-    mover->Stop();
+    transfer->Stop();
     network->Attach(id, nullptr);
   }
 
@@ -291,14 +291,14 @@ struct FakeNode {
     m.snapshot = FakeMeta(machine.index);
     return m;
   }
-  void SendTo(NodeId to, Term term = 5) { mover->Send(Offer(to, term)); }
+  void SendTo(NodeId to, Term term = 5) { transfer->Send(Offer(to, term)); }
 
   const NodeId id;
   FakeNetwork* const network;
   FakeMachine machine;
   FakeHost host;
   FakeWire wire;
-  std::unique_ptr<SnapshotMover> mover;
+  std::unique_ptr<SnapshotTransfer> transfer;
 };
 
 }  // namespace kiwi::raft

@@ -1,4 +1,4 @@
-// Stories of snapshots on their way between nodes: whole, interrupted, damaged, contested, paced.
+// Scenarios of snapshots on their way between nodes: whole, interrupted, damaged, contested, paced.
 #include "raft/snapshot/transfer.h"
 
 #include <gtest/gtest.h>
@@ -16,9 +16,9 @@ namespace {
 
 constexpr LogIndex kNothingServed = std::numeric_limits<LogIndex>::max();
 
-class SnapshotMoverTest : public ::testing::Test {
+class SnapshotTransferTest : public ::testing::Test {
  protected:
-  std::unique_ptr<FakeNode> Node(NodeId id, SnapshotMoverOptions options = {}) {
+  std::unique_ptr<FakeNode> Node(NodeId id, SnapshotTransferOptions options = {}) {
     return std::make_unique<FakeNode>(id, &network_, &clock_, options);
   }
   // Time passes until the condition holds.
@@ -35,21 +35,21 @@ class SnapshotMoverTest : public ::testing::Test {
 
   ManualClock clock_{1'000'000};
   FakeNetwork network_;
-  // For hooks, which outlive a story's own variables.
+  // For hooks, which outlive a scenario's own variables.
   std::atomic<int> chunks_{0};
   std::atomic<int> sent_[4] = {};  // chunks, by receiver
   std::atomic<int> offers_{0};
   std::atomic<bool> refused_{false};
 };
 
-TEST_F(SnapshotMoverTest, SendsWholeCheckpointToLaggingPeer) {
+TEST_F(SnapshotTransferTest, SendsWholeCheckpointToLaggingPeer) {
   auto leader = Node(1);
   auto peer = Node(2);
   leader->machine.index = 90;  // behind what the core's message names
   Message offer = leader->Offer(2, 5);
   offer.snapshot = FakeMeta(100);
-  leader->mover->Send(offer);
-  leader->mover->Send(offer);  // the core need not be patient
+  leader->transfer->Send(offer);
+  leader->transfer->Send(offer);  // the core need not be patient
 
   WaitUntil([&] { return leader->host.reports(2, true) == 1; }, "the report of success");
   const auto taken = peer->host.taken();
@@ -61,30 +61,31 @@ TEST_F(SnapshotMoverTest, SendsWholeCheckpointToLaggingPeer) {
   EXPECT_EQ(leader->machine.reads, 64);
   EXPECT_EQ(leader->machine.opened, 1);
   EXPECT_EQ(leader->host.reports(2, false), 0);
-  WaitUntil([&] { return leader->mover->progress().empty() && peer->mover->progress().empty(); },
-            "nothing under way");
-  EXPECT_EQ(leader->mover->LowestServedIndex(), kNothingServed);
+  WaitUntil(
+      [&] { return leader->transfer->progress().empty() && peer->transfer->progress().empty(); },
+      "nothing under way");
+  EXPECT_EQ(leader->transfer->LowestServedIndex(), kNothingServed);
   EXPECT_EQ(leader->machine.readers, 0);
 }
 
-TEST_F(SnapshotMoverTest, ShowsProgressOnBothEnds) {
+TEST_F(SnapshotTransferTest, ShowsProgressOnBothEnds) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook(
       [&](Parcel& p) { return p.chunk() && ++chunks_ > 10 ? Fate::kLose : Fate::kDeliver; });
   leader->SendTo(2);
   const auto at = [](const FakeNode& node, uint64_t bytes) {
-    const auto progress = node.mover->progress();
+    const auto progress = node.transfer->progress();
     return progress.size() == 1 && progress[0].bytes_done == bytes &&
            progress[0].estimated_bytes == 64'000 && progress[0].started_unix_ms == 1'000'000;
   };
   WaitUntil([&] { return at(*leader, 10'000) && at(*peer, 10'000); }, "ten chunks");
-  EXPECT_EQ(leader->mover->progress()[0].direction, SnapshotProgress::Direction::kSending);
-  EXPECT_EQ(peer->mover->progress()[0].direction, SnapshotProgress::Direction::kReceiving);
-  EXPECT_EQ(leader->mover->LowestServedIndex(), 100u);
+  EXPECT_EQ(leader->transfer->progress()[0].direction, SnapshotProgress::Direction::kSending);
+  EXPECT_EQ(peer->transfer->progress()[0].direction, SnapshotProgress::Direction::kReceiving);
+  EXPECT_EQ(leader->transfer->LowestServedIndex(), 100u);
 }
 
-TEST_F(SnapshotMoverTest, ResumesBrokenTransfer) {
+TEST_F(SnapshotTransferTest, ResumesBrokenTransfer) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook(
@@ -92,7 +93,7 @@ TEST_F(SnapshotMoverTest, ResumesBrokenTransfer) {
   leader->SendTo(2);
   WaitUntil([&] { return leader->host.reports(2, false) == 1; }, "the report of failure");
   WaitUntil([&] { return peer->machine.written == 40; }, "what had arrived to be written");
-  EXPECT_EQ(leader->mover->LowestServedIndex(), kNothingServed);
+  EXPECT_EQ(leader->transfer->LowestServedIndex(), kNothingServed);
 
   network_.Mend();
   leader->SendTo(2);
@@ -103,7 +104,7 @@ TEST_F(SnapshotMoverTest, ResumesBrokenTransfer) {
   EXPECT_EQ(leader->machine.reads, 64 + 1);  // the chunk that was lost with the stream
 }
 
-TEST_F(SnapshotMoverTest, RequestsDamagedChunkAgain) {
+TEST_F(SnapshotTransferTest, RequestsDamagedChunkAgain) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook([&](Parcel& p) {
@@ -117,7 +118,7 @@ TEST_F(SnapshotMoverTest, RequestsDamagedChunkAgain) {
   EXPECT_EQ(leader->host.reports(2, false), 0);
 }
 
-TEST_F(SnapshotMoverTest, GivesUpOnRepeatedlyDamagedChunk) {
+TEST_F(SnapshotTransferTest, GivesUpOnRepeatedlyDamagedChunk) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook([&](Parcel& p) {
@@ -126,7 +127,7 @@ TEST_F(SnapshotMoverTest, GivesUpOnRepeatedlyDamagedChunk) {
   });
   leader->SendTo(2);
   WaitUntil([&] { return leader->host.reports(2, false) == 1; }, "the report of failure");
-  EXPECT_EQ(peer->machine.refused, SnapshotMoverOptions{}.damaged_max + 1);
+  EXPECT_EQ(peer->machine.refused, SnapshotTransferOptions{}.damaged_max + 1);
   WaitUntil([&] { return peer->machine.stages == 0 && leader->machine.readers == 0; }, "both gone");
 
   network_.SetHook(nullptr);
@@ -135,7 +136,7 @@ TEST_F(SnapshotMoverTest, GivesUpOnRepeatedlyDamagedChunk) {
   EXPECT_EQ(leader->machine.opened, 2);
 }
 
-TEST_F(SnapshotMoverTest, DoesNotResumeUnusableSnapshot) {
+TEST_F(SnapshotTransferTest, DoesNotResumeUnusableSnapshot) {
   auto leader = Node(1);
   auto peer = Node(2);
   peer->machine.finish_fails = true;
@@ -149,7 +150,7 @@ TEST_F(SnapshotMoverTest, DoesNotResumeUnusableSnapshot) {
   EXPECT_EQ(peer->machine.staged, 2);
 }
 
-TEST_F(SnapshotMoverTest, BacksOffWhenPeerDiscardsChunks) {
+TEST_F(SnapshotTransferTest, BacksOffWhenPeerDiscardsChunks) {
   auto leader = Node(1);
   auto peer = Node(2);
   auto other = Node(3);
@@ -160,7 +161,7 @@ TEST_F(SnapshotMoverTest, BacksOffWhenPeerDiscardsChunks) {
   });
   leader->SendTo(2);
   WaitUntil([&] { return leader->host.reports(2, false) == 1; }, "the first failure");
-  int64_t wait_ms = SnapshotMoverOptions{}.backoff_min_ms;
+  int64_t wait_ms = SnapshotTransferOptions{}.backoff_min_ms;
   for (int tries = 1; tries <= 5; ++tries, wait_ms *= 2) {
     leader->SendTo(2);
     clock_.AdvanceMs(wait_ms - 1);
@@ -172,8 +173,8 @@ TEST_F(SnapshotMoverTest, BacksOffWhenPeerDiscardsChunks) {
   }
 }
 
-TEST_F(SnapshotMoverTest, ServesTwoPeersInTurnWithinRate) {
-  SnapshotMoverOptions options;
+TEST_F(SnapshotTransferTest, ServesTwoPeersInTurnWithinRate) {
+  SnapshotTransferOptions options;
   options.bytes_per_second = 1 << 20;
   auto leader = Node(1, options);
   auto second = Node(2);
@@ -187,7 +188,7 @@ TEST_F(SnapshotMoverTest, ServesTwoPeersInTurnWithinRate) {
   const int64_t start_ms = clock_.WallMs();
   leader->SendTo(2);
   leader->SendTo(3);
-  WaitUntil([&] { return leader->mover->progress().size() == 2; }, "both under way");
+  WaitUntil([&] { return leader->transfer->progress().size() == 2; }, "both under way");
   PassTimeUntil(
       [&] {
         // Never more than the rate gives, what an idle tenth of a second saves, and one chunk.
@@ -205,8 +206,8 @@ TEST_F(SnapshotMoverTest, ServesTwoPeersInTurnWithinRate) {
   EXPECT_EQ(third->host.taken().size(), 1u);
 }
 
-TEST_F(SnapshotMoverTest, ChangesRateDuringTransfer) {
-  SnapshotMoverOptions options;
+TEST_F(SnapshotTransferTest, ChangesRateDuringTransfer) {
+  SnapshotTransferOptions options;
   options.bytes_per_second = 1;  // counts as the least rate
   auto leader = Node(1, options);
   auto peer = Node(2);
@@ -215,22 +216,22 @@ TEST_F(SnapshotMoverTest, ChangesRateDuringTransfer) {
   WaitUntil([&] { return peer->machine.written == 1; }, "the first chunk");
   clock_.AdvanceMs(1000);
   WaitUntil([&] { return peer->machine.written == 2; }, "the second, a second later");
-  leader->mover->SetRate(0);
+  leader->transfer->SetRate(0);
   WaitUntil([&] { return leader->host.reports(2, true) == 1; }, "all, at once");
 }
 
-TEST_F(SnapshotMoverTest, PausesWhileSocketIsBehind) {
+TEST_F(SnapshotTransferTest, PausesWhileSocketIsBehind) {
   auto leader = Node(1);
   auto peer = Node(2);
   leader->wire.unsent = 2 << 20;
   leader->SendTo(2);
-  WaitUntil([&] { return peer->mover->progress().size() == 1; }, "the beginning");
+  WaitUntil([&] { return peer->transfer->progress().size() == 1; }, "the beginning");
   EXPECT_EQ(leader->machine.reads, 0);
   leader->wire.unsent = 0;
   WaitUntil([&] { return leader->host.reports(2, true) == 1; }, "the rest");
 }
 
-TEST_F(SnapshotMoverTest, PrefersSnapshotOfNewerLeader) {
+TEST_F(SnapshotTransferTest, PrefersSnapshotOfNewerLeader) {
   auto old_leader = Node(1);
   auto new_leader = Node(2);
   auto peer = Node(3);
@@ -258,7 +259,7 @@ TEST_F(SnapshotMoverTest, PrefersSnapshotOfNewerLeader) {
   EXPECT_EQ(peer->host.taken().size(), 1u);
 }
 
-TEST_F(SnapshotMoverTest, ReelectedLeaderResumesItsStream) {
+TEST_F(SnapshotTransferTest, ReelectedLeaderResumesItsStream) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook(
@@ -273,7 +274,7 @@ TEST_F(SnapshotMoverTest, ReelectedLeaderResumesItsStream) {
   EXPECT_EQ(peer->host.taken()[0].term, 7u);
 }
 
-TEST_F(SnapshotMoverTest, RestartedReceiverStartsOver) {
+TEST_F(SnapshotTransferTest, RestartedReceiverStartsOver) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook(
@@ -289,7 +290,7 @@ TEST_F(SnapshotMoverTest, RestartedReceiverStartsOver) {
   EXPECT_EQ(leader->machine.opened, 1);
 }
 
-TEST_F(SnapshotMoverTest, GivesUpOnSilentPeerAndDropsItsState) {
+TEST_F(SnapshotTransferTest, GivesUpOnSilentPeerAndDropsItsState) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook(
@@ -297,17 +298,17 @@ TEST_F(SnapshotMoverTest, GivesUpOnSilentPeerAndDropsItsState) {
   leader->SendTo(2);
   WaitUntil([&] { return peer->machine.written == 8; }, "a part");
   WaitUntil([&] { return leader->machine.reads == 8 + 16; }, "a window of chunks, no more");
-  clock_.AdvanceMs(SnapshotMoverOptions{}.ack_timeout_ms + 1);
+  clock_.AdvanceMs(SnapshotTransferOptions{}.ack_timeout_ms + 1);
   WaitUntil([&] { return leader->host.reports(2, false) == 1; }, "the report of failure");
   EXPECT_EQ(leader->machine.reads, 8 + 16);
   EXPECT_EQ(leader->machine.readers, 1);
   EXPECT_EQ(peer->machine.stages, 1);
-  clock_.AdvanceMs(SnapshotMoverOptions{}.resume_ms + 1);
+  clock_.AdvanceMs(SnapshotTransferOptions{}.resume_ms + 1);
   WaitUntil([&] { return leader->machine.readers == 0; }, "the reader to go");
   WaitUntil([&] { return peer->machine.stages == 0; }, "the stage to go");
 }
 
-TEST_F(SnapshotMoverTest, DoesNotResumeStreamOlderThanLog) {
+TEST_F(SnapshotTransferTest, DoesNotResumeStreamOlderThanLog) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook(
@@ -324,7 +325,7 @@ TEST_F(SnapshotMoverTest, DoesNotResumeStreamOlderThanLog) {
   EXPECT_EQ(peer->machine.staged, 2);
 }
 
-TEST_F(SnapshotMoverTest, NextAttemptGetsLostFinalAnswer) {
+TEST_F(SnapshotTransferTest, NextAttemptGetsLostFinalAnswer) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook(
@@ -340,14 +341,14 @@ TEST_F(SnapshotMoverTest, NextAttemptGetsLostFinalAnswer) {
   EXPECT_EQ(peer->host.taken().size(), 1u);
 }
 
-TEST_F(SnapshotMoverTest, CutsOffSenderThatIgnoresWindow) {
+TEST_F(SnapshotTransferTest, CutsOffSenderThatIgnoresWindow) {
   auto peer = Node(2);
   network_.SetHook([&](Parcel& p) {
     if (p.ack(SnapshotAckState::kRefused)) refused_ = true;
     return Fate::kLose;
   });
   const auto say = [&](std::string payload) {
-    peer->mover->OnService(1, kSnapshotRequestKind, std::move(payload));
+    peer->transfer->OnService(1, kSnapshotRequestKind, std::move(payload));
   };
   Message offer;
   offer.type = MessageType::kSnapshot;
@@ -363,7 +364,7 @@ TEST_F(SnapshotMoverTest, CutsOffSenderThatIgnoresWindow) {
     const uint64_t position = i * kSnapshotChunkBytes;
     say(EncodeSnapshotChunk(stream, position,
                             FakeChunk{77, 10, position, 0}.Encode(kSnapshotChunkBytes)));
-    queued_max = std::max(queued_max, peer->mover->queued_bytes());
+    queued_max = std::max(queued_max, peer->transfer->queued_bytes());
   }
   EXPECT_LE(queued_max, 2 * 16 * (kSnapshotChunkBytes + kSnapshotChunkHeaderMax) + (64 << 10));
   peer->machine.writes_held = false;
@@ -372,40 +373,40 @@ TEST_F(SnapshotMoverTest, CutsOffSenderThatIgnoresWindow) {
   EXPECT_EQ(peer->machine.stages, 1);  // an attempt that keeps to the rules may go on
 }
 
-TEST_F(SnapshotMoverTest, IgnoresMalformedMessages) {
+TEST_F(SnapshotTransferTest, IgnoresMalformedMessages) {
   auto leader = Node(1);
   auto peer = Node(2);
   for (const char* bytes : {"", "\x01", "\x07zzzzzzzzzzzzzzzzzzzzzzz", "\x01\x02zzzzzzzzzzzzzz"}) {
-    peer->mover->OnService(1, kSnapshotRequestKind, bytes);
-    leader->mover->OnService(2, kSnapshotReplyKind, bytes);
+    peer->transfer->OnService(1, kSnapshotRequestKind, bytes);
+    leader->transfer->OnService(2, kSnapshotReplyKind, bytes);
   }
   leader->SendTo(2);
   WaitUntil([&] { return leader->host.reports(2, true) == 1; }, "a transfer all the same");
 }
 
-TEST_F(SnapshotMoverTest, StopDuringTransferLeavesNothing) {
+TEST_F(SnapshotTransferTest, StopDuringTransferLeavesNothing) {
   auto leader = Node(1);
   auto peer = Node(2);
   leader->machine.chunks = 1'000'000;
   leader->SendTo(2);
   WaitUntil([&] { return peer->machine.written > 100; }, "the transfer to run");
-  peer->mover->Stop();
+  peer->transfer->Stop();
   EXPECT_EQ(peer->machine.stages, 0);
-  leader->mover->Stop();
+  leader->transfer->Stop();
   EXPECT_EQ(leader->machine.readers, 0);
   leader->SendTo(2);  // and is deaf from then on
-  leader->mover->OnServiceDown(2, ServiceEnd::kOurs);
+  leader->transfer->OnServiceDown(2, ServiceEnd::kOurs);
 }
 
-TEST_F(SnapshotMoverTest, FormerLeaderStopsSending) {
+TEST_F(SnapshotTransferTest, FormerLeaderStopsSending) {
   auto leader = Node(1);
   auto peer = Node(2);
   network_.SetHook(
       [&](Parcel& p) { return p.chunk() && ++chunks_ > 3 ? Fate::kLose : Fate::kDeliver; });
   leader->SendTo(2);
   WaitUntil([&] { return peer->machine.written == 3; }, "a part");
-  leader->mover->CancelSending();
-  WaitUntil([&] { return leader->machine.readers == 0 && leader->mover->progress().empty(); },
+  leader->transfer->CancelSending();
+  WaitUntil([&] { return leader->machine.readers == 0 && leader->transfer->progress().empty(); },
             "the reader to go");
   EXPECT_EQ(leader->host.reports(2, false), 0);
 }

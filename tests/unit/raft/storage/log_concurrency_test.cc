@@ -18,7 +18,7 @@ std::string Payload(LogIndex index, Term term) {
   return std::string(1 + index % 200, static_cast<char>('a' + (index + term) % 26));
 }
 
-Entry Make(LogIndex index, Term term) {
+Entry MakeCheckedEntry(LogIndex index, Term term) {
   Entry entry;
   entry.index = index;
   entry.term = term;
@@ -89,7 +89,7 @@ TEST_P(LogConcurrency, ReadersSeeConsistentLog) {
     }
     std::vector<Entry> entries;
     for (LogIndex i = first_new; i <= first_new + random.Below(4); ++i) {
-      entries.push_back(Make(i, term));
+      entries.push_back(MakeCheckedEntry(i, term));
     }
     LogBatch batch;
     batch.entries = &entries;

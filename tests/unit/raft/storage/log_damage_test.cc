@@ -9,8 +9,8 @@
 #include "raft/storage/log_record.h"
 #include "raft/storage/log_storage.h"
 #include "raft/storage/open_log.h"
-#include "storage/kv/factory.h"
 #include "storage/fs/fault_injection_fs.h"
+#include "storage/kv/factory.h"
 #include "testing/damage.h"
 #include "testing/temp_dir.h"
 
@@ -19,7 +19,7 @@ namespace {
 
 using kiwi::testing::TempDir;
 
-Entry Make(LogIndex index, Term term) {
+Entry MakeEntryToDamage(LogIndex index, Term term) {
   Random random(index * 31 + term);
   std::string data(random.Below(4000), '\0');
   for (char& c : data) c = static_cast<char>(random.Next());
@@ -30,7 +30,7 @@ Entry Make(LogIndex index, Term term) {
   return entry;
 }
 
-SnapshotMeta Snap(LogIndex index, Term term) {
+SnapshotMeta SnapshotToDamage(LogIndex index, Term term) {
   SnapshotMeta meta;
   meta.index = index;
   meta.term = term;
@@ -39,14 +39,14 @@ SnapshotMeta Snap(LogIndex index, Term term) {
 }
 
 Result<std::unique_ptr<DurableLog>> OpenLogAt(const std::string& engine, const std::string& path,
-                                              storage::FileLayer* layer) {
+                                              storage::FaultInjectionFs* fault_fs) {
   OpenLogOptions options;
   options.backend.name = engine;
   options.backend.path = path;
   options.backend.profile = storage::Profile::kLog;
   // Memtables are small and switched often.
-  options.backend.write_buffer_bytes = layer != nullptr ? 512 << 10 : 8 << 20;
-  options.backend.file_layer = layer;
+  options.backend.write_buffer_bytes = fault_fs != nullptr ? 512 << 10 : 8 << 20;
+  options.backend.fault_fs = fault_fs;
   options.cache_bytes = 2000;
   options.segment_bytes = 64 << 10;
   return OpenLog(options);
@@ -72,7 +72,7 @@ class LogDamage : public ::testing::TestWithParam<std::string> {
     EXPECT_EQ((*log)->LastIndex(), expected_last) << "acknowledged entries are lost silently";
     const auto entries = *(*log)->Entries((*log)->FirstIndex(), (*log)->LastIndex() + 1, kNoLimit);
     for (const Entry& entry : entries) {
-      EXPECT_EQ(entry.bytes(), Make(entry.index, entry.term).bytes()) << entry.index;
+      EXPECT_EQ(entry.bytes(), MakeEntryToDamage(entry.index, entry.term).bytes()) << entry.index;
     }
     return {};
   }
@@ -89,13 +89,13 @@ TEST_P(LogDamage, DetectsAnyDamagedFile) {
     const auto log = std::move(OpenLogAt(GetParam(), dir_.Child("log"), nullptr)).value();
     for (LogIndex i = 1; i <= 150; ++i) {
       const HardState hard{1, 1, i - 1};
-      ASSERT_TRUE(WriteEntries(log.get(), {Make(i, 1)}, &hard, i % 5 == 0).ok());
+      ASSERT_TRUE(WriteEntries(log.get(), {MakeEntryToDamage(i, 1)}, &hard, i % 5 == 0).ok());
     }
-    ASSERT_TRUE(log->CreateSnapshot(Snap(40, 1)).ok());
+    ASSERT_TRUE(log->CreateSnapshot(SnapshotToDamage(40, 1)).ok());
     ASSERT_TRUE(log->Compact(30).ok());
     ASSERT_TRUE(log->ReleaseSpace().ok());
     for (LogIndex i = 151; i <= 180; ++i) {
-      ASSERT_TRUE(WriteEntries(log.get(), {Make(i, 2)}, nullptr, true).ok());
+      ASSERT_TRUE(WriteEntries(log.get(), {MakeEntryToDamage(i, 2)}, nullptr, true).ok());
     }
     first = log->FirstIndex();
     last = log->LastIndex();
@@ -128,13 +128,13 @@ TEST_P(LogDamage, CrashKeepsSyncedEntries) {
   for (uint64_t seed = 1; seed <= 6; ++seed) {
     SCOPED_TRACE("seed " + std::to_string(seed));
     Random random(seed);
-    storage::FileLayer layer(seed);
+    storage::FaultInjectionFs fault_fs(seed);
     const std::string path = dir_.Child(std::to_string(seed));
     LogIndex last = 0;
     LogIndex synced = 0;
     LogIndex base = 0;
     for (int crash = 0; crash < 4; ++crash) {
-      auto opened = OpenLogAt(GetParam(), path, &layer);
+      auto opened = OpenLogAt(GetParam(), path, &fault_fs);
       ASSERT_TRUE(opened.ok()) << opened.status().ToString();
       DurableLog& log = **opened;
       ASSERT_GE(log.LastIndex(), synced);
@@ -144,11 +144,11 @@ TEST_P(LogDamage, CrashKeepsSyncedEntries) {
       for (int step = 0; step < 150; ++step) {
         const bool sync = random.OneIn(10);
         const HardState hard{1, 1, last};
-        ASSERT_TRUE(WriteEntries(&log, {Make(last + 1, 1)}, &hard, sync).ok());
+        ASSERT_TRUE(WriteEntries(&log, {MakeEntryToDamage(last + 1, 1)}, &hard, sync).ok());
         ++last;
         if (sync) synced = last;
         if (random.OneIn(40) && last > base + 5) {
-          ASSERT_TRUE(log.CreateSnapshot(Snap(last - 2, 1)).ok());
+          ASSERT_TRUE(log.CreateSnapshot(SnapshotToDamage(last - 2, 1)).ok());
           synced = last;
           ASSERT_TRUE(log.Compact(last - 4).ok());
           base = last - 4;
@@ -158,53 +158,56 @@ TEST_P(LogDamage, CrashKeepsSyncedEntries) {
         }
       }
       const auto entries = *log.Entries(log.FirstIndex(), last + 1, kNoLimit);
-      for (const Entry& entry : entries) ASSERT_EQ(entry.bytes(), Make(entry.index, 1).bytes());
-      layer.Crash(storage::FileLayer::Tails::kTear);
+      for (const Entry& entry : entries)
+        ASSERT_EQ(entry.bytes(), MakeEntryToDamage(entry.index, 1).bytes());
+      fault_fs.Crash(storage::FaultInjectionFs::Tails::kTear);
     }
   }
 }
 
 TEST_P(LogDamage, ResumesAfterFailedSyncWithoutLoss) {
-  storage::FileLayer layer;
-  auto log = std::move(OpenLogAt(GetParam(), dir_.path(), &layer)).value();
+  storage::FaultInjectionFs fault_fs;
+  auto log = std::move(OpenLogAt(GetParam(), dir_.path(), &fault_fs)).value();
   for (LogIndex i = 1; i <= 20; ++i) {
-    ASSERT_TRUE(WriteEntries(log.get(), {Make(i, 1)}, nullptr, i == 10).ok());
+    ASSERT_TRUE(WriteEntries(log.get(), {MakeEntryToDamage(i, 1)}, nullptr, i == 10).ok());
   }
   ASSERT_TRUE(log->ReleaseSpace().ok());  // no file is being created
-  layer.faults().FailSync(1);
+  fault_fs.faults().FailSync(1);
   EXPECT_EQ(log->Sync().code(), StatusCode::kIo);
-  EXPECT_FALSE(WriteEntries(log.get(), {Make(21, 1)}, nullptr, false).ok());
+  EXPECT_FALSE(WriteEntries(log.get(), {MakeEntryToDamage(21, 1)}, nullptr, false).ok());
   EXPECT_EQ(log->LastIndex(), 20u);
   const Status resumed = log->Resume();
   ASSERT_TRUE(resumed.ok()) << resumed.ToString();
   EXPECT_EQ(log->LastIndex(), 20u);
-  ASSERT_TRUE(WriteEntries(log.get(), {Make(21, 1)}, nullptr, true).ok());
-  layer.Crash();
+  ASSERT_TRUE(WriteEntries(log.get(), {MakeEntryToDamage(21, 1)}, nullptr, true).ok());
+  fault_fs.Crash();
 }
 
 // The write's bytes reached the file, only its sync failed: afterwards it has happened.
 TEST_P(LogDamage, ResumeReadsLogFromDisk) {
-  storage::FileLayer layer;
-  auto log = std::move(OpenLogAt(GetParam(), dir_.path(), &layer)).value();
+  storage::FaultInjectionFs fault_fs;
+  auto log = std::move(OpenLogAt(GetParam(), dir_.path(), &fault_fs)).value();
   std::vector<Entry> entries;
-  for (LogIndex i = 1; i <= 10; ++i) entries.push_back(Make(i, 1));
+  for (LogIndex i = 1; i <= 10; ++i) entries.push_back(MakeEntryToDamage(i, 1));
   ASSERT_TRUE(WriteEntries(log.get(), entries, nullptr, true).ok());
   ASSERT_TRUE(log->ReleaseSpace().ok());  // no file is being created
-  layer.faults().FailSync(1);
-  EXPECT_FALSE(WriteEntries(log.get(), {Make(4, 2), Make(5, 2)}, nullptr, true).ok());
+  fault_fs.faults().FailSync(1);
+  EXPECT_FALSE(
+      WriteEntries(log.get(), {MakeEntryToDamage(4, 2), MakeEntryToDamage(5, 2)}, nullptr, true)
+          .ok());
   EXPECT_EQ(log->LastIndex(), 10u);
   const Status resumed = log->Resume();
   ASSERT_TRUE(resumed.ok()) << resumed.ToString();
   EXPECT_EQ(log->LastIndex(), 5u);
   EXPECT_EQ(*log->TermAt(5), 2u);
-  EXPECT_EQ(log->Entries(5, 6, 0)->front().bytes(), Make(5, 2).bytes());
+  EXPECT_EQ(log->Entries(5, 6, 0)->front().bytes(), MakeEntryToDamage(5, 2).bytes());
   // What memory says and what the disk says are one again.
-  ASSERT_TRUE(WriteEntries(log.get(), {Make(6, 3)}, nullptr, true).ok());
+  ASSERT_TRUE(WriteEntries(log.get(), {MakeEntryToDamage(6, 3)}, nullptr, true).ok());
   log.reset();
-  const auto again = OpenLogAt(GetParam(), dir_.path(), &layer);
+  const auto again = OpenLogAt(GetParam(), dir_.path(), &fault_fs);
   ASSERT_TRUE(again.ok()) << again.status().ToString();
   EXPECT_EQ((*again)->LastIndex(), 6u);
-  layer.Crash();
+  fault_fs.Crash();
 }
 
 // The engine's checksums cannot see what was written wrongly; the records' own do.
@@ -222,9 +225,9 @@ TEST_P(BackendDamage, NamesWrongRecords) {
       const auto log = std::move(LogStorage::Open(backend.get())).value();
       const HardState hard{3, 1, 4};
       std::vector<Entry> entries;
-      for (LogIndex i = 1; i <= 9; ++i) entries.push_back(Make(i, i < 5 ? 2 : 3));
+      for (LogIndex i = 1; i <= 9; ++i) entries.push_back(MakeEntryToDamage(i, i < 5 ? 2 : 3));
       EXPECT_TRUE(WriteEntries(log.get(), entries, &hard, true).ok());
-      EXPECT_TRUE(log->CreateSnapshot(Snap(3, 2)).ok());
+      EXPECT_TRUE(log->CreateSnapshot(SnapshotToDamage(3, 2)).ok());
     }
     const auto batch = backend->NewBatch();
     spoil(batch.get());
@@ -251,9 +254,10 @@ TEST_P(BackendDamage, NamesWrongRecords) {
   expect(store("garbage", [](auto* b) { b->Put(EntryKey(7).view(), std::string(30, 'x')); }),
          "entry 7 has format version");
   expect(store("short", [](auto* b) { b->Put(EntryKey(7).view(), "x"); }), "entry 7 is cut short");
-  expect(store("moved", [&](auto* b) { put_entry(b, Make(6, 3), 7); }),
+  expect(store("moved", [&](auto* b) { put_entry(b, MakeEntryToDamage(6, 3), 7); }),
          "entry 7 fails its checksum");
-  expect(store("term", [&](auto* b) { put_entry(b, Make(7, 1), 7); }), "entry 7 has term 1");
+  expect(store("term", [&](auto* b) { put_entry(b, MakeEntryToDamage(7, 1), 7); }),
+         "entry 7 has term 1");
   expect(store("key", [](auto* b) { b->Put("eee", "x"); }), "wrong length");
   expect(store("hard", [](auto* b) { b->Put(kHardStateKey, std::string("\1xxxxxxxxyyy")); }),
          "hard state");

@@ -18,7 +18,7 @@
 namespace kiwi::raft {
 namespace {
 
-std::string Show(const Storage& log) {
+std::string ShowModel(const Storage& log) {
   const InitialState initial = *log.GetInitialState();
   const SnapshotMeta snapshot = *log.GetSnapshot();
   std::string text = fmt::format(
@@ -105,13 +105,13 @@ TEST_P(LogModel, FaultsLeaveOneOfTheLatestStates) {
   for (uint64_t seed = 1; seed <= seeds; ++seed) {
     SCOPED_TRACE("seed " + std::to_string(seed));
     Random random(seed);
-    storage::FileLayer layer(seed);
+    storage::FaultInjectionFs fault_fs(seed);
     OpenLogOptions options;
     options.backend.name = GetParam();
     options.backend.path = dir.Child(std::to_string(seed));
     options.backend.profile = storage::Profile::kLog;
     options.backend.write_buffer_bytes = 512 << 10;
-    options.backend.file_layer = &layer;
+    options.backend.fault_fs = &fault_fs;
     options.cache_bytes = random.Below(3) * 1000;
     options.segment_bytes = 16 << (10 + random.Below(3));
     const uint64_t sync_one_in = random.OneIn(2) ? 4 : 60;  // seldom: several segments are unsynced
@@ -123,12 +123,12 @@ TEST_P(LogModel, FaultsLeaveOneOfTheLatestStates) {
       ASSERT_TRUE(opened.ok()) << opened.status().ToString();
       std::unique_ptr<DurableLog> log = std::move(opened).value();
       const auto take_over = [&] {
-        const std::string found = Show(*log);
+        const std::string found = ShowModel(*log);
         latest.push_back(std::move(model));
         std::string wanted;
         for (const auto& state : latest) {
-          wanted += Show(*state) + "\n";
-          if (Show(*state) == found) model = std::make_unique<MemoryStorage>(*state);
+          wanted += ShowModel(*state) + "\n";
+          if (ShowModel(*state) == found) model = std::make_unique<MemoryStorage>(*state);
         }
         latest.clear();
         ASSERT_TRUE(model) << found << "\nis none of\n" << wanted;
@@ -146,18 +146,18 @@ TEST_P(LogModel, FaultsLeaveOneOfTheLatestStates) {
         if (random.OneIn(15)) ++term;
         const Mutation mutation(*model, term, sync_one_in, &random);
         const bool fails = random.OneIn(60);
-        if (fails) layer.faults().FailAllSyncs(true);
+        if (fails) fault_fs.faults().FailAllSyncs(true);
         latest.push_back(std::make_unique<MemoryStorage>(*model));
         const Status status = mutation.Apply(log.get());
         ASSERT_TRUE(mutation.Apply(model.get()).ok());
-        layer.faults().FailAllSyncs(false);
+        fault_fs.faults().FailAllSyncs(false);
         if (!status.ok()) {
           ASSERT_NO_FATAL_FAILURE(resume(status));
         } else if (mutation.synced()) {
           latest.clear();
         }
         if (random.OneIn(20)) {
-          ASSERT_EQ(Show(*log), Show(*model));
+          ASSERT_EQ(ShowModel(*log), ShowModel(*model));
         }
       }
       if (random.OneIn(3)) {
@@ -168,8 +168,8 @@ TEST_P(LogModel, FaultsLeaveOneOfTheLatestStates) {
           latest.clear();
         }
       }
-      layer.Crash(random.OneIn(2) ? storage::FileLayer::Tails::kTear
-                                  : storage::FileLayer::Tails::kDrop);
+      fault_fs.Crash(random.OneIn(2) ? storage::FaultInjectionFs::Tails::kTear
+                                     : storage::FaultInjectionFs::Tails::kDrop);
     }
   }
 }

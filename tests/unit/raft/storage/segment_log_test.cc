@@ -25,7 +25,7 @@ using storage::kSectorBytes;
 
 constexpr uint64_t kSegmentBytes = 64 << 10;
 
-Entry Make(LogIndex index, Term term, size_t bytes) {
+Entry MakeSegmentEntry(LogIndex index, Term term, size_t bytes) {
   Random random(index);
   std::string data(bytes, '\0');
   for (char& c : data) c = static_cast<char>(random.Next());
@@ -64,18 +64,18 @@ Reading ReadSegment(const std::string& bytes) {
   reading.commit = state.hard_state().commit;
   for (LogIndex i = state.first_index(); reading.status.ok() && i <= state.last_index(); ++i) {
     const Entry& entry = state.cached(i);
-    EXPECT_EQ(entry.bytes(), Make(i, 1, entry.bytes().size()).bytes()) << i;
+    EXPECT_EQ(entry.bytes(), MakeSegmentEntry(i, 1, entry.bytes().size()).bytes()) << i;
   }
   return reading;
 }
 
 class SegmentLogTest : public ::testing::Test {
  protected:
-  std::unique_ptr<SegmentLog> Open(storage::FileLayer* layer = nullptr) {
+  std::unique_ptr<SegmentLog> Open(storage::FaultInjectionFs* fault_fs = nullptr) {
     auto log = SegmentLog::Open({.path = dir_.path(),
                                  .segment_bytes = kSegmentBytes,
                                  .cache_bytes = 1000,
-                                 .file_layer = layer});
+                                 .fault_fs = fault_fs});
     EXPECT_TRUE(log.ok()) << log.status().ToString();
     return log.ok() ? std::move(log).value() : nullptr;
   }
@@ -98,11 +98,11 @@ TEST_F(SegmentLogTest, TornLastWriteIsDropped) {
   for (const size_t size : {10, 400, 3000}) {
     const auto log = Open();
     for (LogIndex i = log->LastIndex() + 1; log->LastIndex() % 5 != 4; ++i) {
-      ASSERT_TRUE(Append(log.get(), Make(i, 1, 333)).ok());
+      ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(i, 1, 333)).ok());
     }
     const LogIndex last = log->LastIndex();
     const std::string before = Newest();
-    ASSERT_TRUE(Append(log.get(), Make(last + 1, 1, size)).ok());
+    ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(last + 1, 1, size)).ok());
     const std::string after = Newest();
     std::vector<size_t> changed;
     for (size_t at = 0; at < after.size(); at += kSectorBytes) {
@@ -128,7 +128,8 @@ TEST_F(SegmentLogTest, TornLastWriteIsDropped) {
 TEST_F(SegmentLogTest, FindsAnyFlippedBit) {
   {
     const auto log = Open();
-    for (LogIndex i = 1; i <= 9; ++i) ASSERT_TRUE(Append(log.get(), Make(i, 1, i * 60)).ok());
+    for (LogIndex i = 1; i <= 9; ++i)
+      ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(i, 1, i * 60)).ok());
   }
   const std::string intact = Newest();
   ASSERT_EQ(ReadSegment(intact).last, 9u);
@@ -155,7 +156,8 @@ TEST_F(SegmentLogTest, FindsAnyFlippedBit) {
 TEST_F(SegmentLogTest, FindsLostWriteBeforeLaterOnes) {
   {
     const auto log = Open();
-    for (LogIndex i = 1; i <= 9; ++i) ASSERT_TRUE(Append(log.get(), Make(i, 1, 1000)).ok());
+    for (LogIndex i = 1; i <= 9; ++i)
+      ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(i, 1, 1000)).ok());
   }
   const std::string intact = Newest();
   // The last write shares its first sector with the one before.
@@ -171,7 +173,8 @@ TEST_F(SegmentLogTest, FindsLostWriteBeforeLaterOnes) {
 TEST_F(SegmentLogTest, MissingSegmentIsNamed) {
   {
     const auto log = Open();
-    for (LogIndex i = 1; i <= 60; ++i) ASSERT_TRUE(Append(log.get(), Make(i, 1, 3000)).ok());
+    for (LogIndex i = 1; i <= 60; ++i)
+      ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(i, 1, 3000)).ok());
   }
   const std::string copy = dir_.path() + "-copy";
   for (const std::string& name : kiwi::testing::FilesLike(dir_.path(), ".segment")) {
@@ -193,21 +196,22 @@ TEST_F(SegmentLogTest, MissingSegmentIsNamed) {
 }
 
 TEST_F(SegmentLogTest, SyncsOncePerWrite) {
-  storage::FileLayer layer;
-  const auto log = Open(&layer);
+  storage::FaultInjectionFs fault_fs;
+  const auto log = Open(&fault_fs);
   ASSERT_TRUE(log->ReleaseSpace().ok());
-  layer.faults().OnlyPathsWith(".segment");
-  const uint64_t before = layer.faults().syncs();
-  for (LogIndex i = 1; i <= 100; ++i) ASSERT_TRUE(Append(log.get(), Make(i, 1, 100)).ok());
-  EXPECT_EQ(layer.faults().syncs(), before + 100);
-  layer.Crash();
+  fault_fs.faults().OnlyPathsWith(".segment");
+  const uint64_t before = fault_fs.faults().syncs();
+  for (LogIndex i = 1; i <= 100; ++i)
+    ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(i, 1, 100)).ok());
+  EXPECT_EQ(fault_fs.faults().syncs(), before + 100);
+  fault_fs.Crash();
 }
 
 TEST_F(SegmentLogTest, UsesCompactedSegmentsAgain) {
   const auto log = Open();
   uint64_t bytes = 0;
   for (LogIndex i = 1; i <= 1000; ++i) {
-    ASSERT_TRUE(Append(log.get(), Make(i, 1, 3000)).ok());
+    ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(i, 1, 3000)).ok());
     if (i % 50 != 0) continue;
     ASSERT_TRUE(log->CreateSnapshot({.index = i, .term = 1}).ok());
     ASSERT_TRUE(log->Compact(i - 3).ok());
@@ -223,58 +227,59 @@ TEST_F(SegmentLogTest, RestartsTakeNoSpace) {
   for (LogIndex i = 1; i <= 20; ++i) {
     const auto log = Open();
     ASSERT_EQ(log->LastIndex(), i - 1);
-    ASSERT_TRUE(Append(log.get(), Make(i, 1, 100)).ok());
+    ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(i, 1, 100)).ok());
     ASSERT_TRUE(log->ReleaseSpace().ok());
     EXPECT_LE(log->GetStats().disk_bytes, 3 * kSegmentBytes);
   }
 }
 
 TEST_F(SegmentLogTest, FullDiskFailsWritesUntilResumed) {
-  storage::FileLayer layer;
-  auto log = Open(&layer);
+  storage::FaultInjectionFs fault_fs;
+  auto log = Open(&fault_fs);
   ASSERT_TRUE(log->ReleaseSpace().ok());
-  layer.faults().LimitSpace(1000);
+  fault_fs.faults().LimitSpace(1000);
   LogIndex last = 0;
   Status status;
   while (status.ok() && last < 1000) {
-    status = Append(log.get(), Make(last + 1, 1, 1000));
+    status = Append(log.get(), MakeSegmentEntry(last + 1, 1, 1000));
     if (status.ok()) ++last;
   }
   EXPECT_EQ(status.code(), StatusCode::kNoSpace) << status.ToString();
   EXPECT_GE(last, 100u) << "the prepared segments can still be used";
-  EXPECT_FALSE(Append(log.get(), Make(last + 1, 1, 1)).ok()) << "until the log is resumed";
+  EXPECT_FALSE(Append(log.get(), MakeSegmentEntry(last + 1, 1, 1)).ok())
+      << "until the log is resumed";
   EXPECT_EQ(log->Entries(1, last + 1, kNoLimit)->size(), last) << "reads go on";
   EXPECT_EQ(log->Resume().code(), StatusCode::kNoSpace);
-  EXPECT_FALSE(Append(log.get(), Make(last + 1, 1, 1)).ok());
-  layer.faults().UnlimitSpace();
+  EXPECT_FALSE(Append(log.get(), MakeSegmentEntry(last + 1, 1, 1)).ok());
+  fault_fs.faults().UnlimitSpace();
   ASSERT_TRUE(log->Resume().ok());
   EXPECT_EQ(log->LastIndex(), last);
-  ASSERT_TRUE(Append(log.get(), Make(last + 1, 1, 1)).ok());
-  layer.Crash();
+  ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(last + 1, 1, 1)).ok());
+  fault_fs.Crash();
   log.reset();
-  log = Open(&layer);
+  log = Open(&fault_fs);
   EXPECT_EQ(log->LastIndex(), last + 1);
-  layer.Crash();
+  fault_fs.Crash();
 }
 
 // A second sync after a failed one would succeed, and prove nothing.
 TEST_F(SegmentLogTest, FailedSyncIsNeverRepeated) {
-  storage::FileLayer layer;
-  auto log = Open(&layer);
+  storage::FaultInjectionFs fault_fs;
+  auto log = Open(&fault_fs);
   ASSERT_TRUE(log->ReleaseSpace().ok());
-  layer.faults().OnlyPathsWith(".segment");
-  ASSERT_TRUE(Append(log.get(), Make(1, 1, 100), false).ok());
-  layer.faults().FailSync(1);
+  fault_fs.faults().OnlyPathsWith(".segment");
+  ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(1, 1, 100), false).ok());
+  fault_fs.faults().FailSync(1);
   EXPECT_EQ(log->Sync().code(), StatusCode::kIo);
   EXPECT_FALSE(log->Sync().ok());
-  EXPECT_FALSE(Append(log.get(), Make(2, 1, 100)).ok());
+  EXPECT_FALSE(Append(log.get(), MakeSegmentEntry(2, 1, 100)).ok());
   ASSERT_TRUE(log->Resume().ok());
   EXPECT_EQ(log->LastIndex(), 1u);
-  layer.Crash();
+  fault_fs.Crash();
   log.reset();
-  log = Open(&layer);
+  log = Open(&fault_fs);
   EXPECT_EQ(log->LastIndex(), 1u) << "resuming writes anew what the failed sync may have lost";
-  layer.Crash();
+  fault_fs.Crash();
 }
 
 TEST(OpenLog, RefusesLogOfAnotherEngine) {

@@ -1,4 +1,4 @@
-// The contract of raft::Storage, told once and run on every implementation. After each story the
+// The contract of raft::Storage, told once and run on every implementation. After each scenario the
 // durable ones are opened again and must tell the same.
 #include <gtest/gtest.h>
 

@@ -47,7 +47,7 @@ TEST(Transport, DeliversMessagesInOrder) {
 }
 
 TEST(Transport, DeliversEntriesOfAllSizes) {
-  TestNode a(1, [](TransportOptions&o) { o.frame_bytes = 4096; }), b(2);
+  TestNode a(1, [](TransportOptions& o) { o.frame_bytes = 4096; }), b(2);
   a.Start();
   b.Start();
   Introduce({&a, &b});
@@ -125,7 +125,7 @@ TEST(Transport, LimitsUnprocessedDataPerPeer) {
 }
 
 TEST(Transport, FullQueueDropsAndReports) {
-  TestNode a(1, [](TransportOptions&o) { o.data_queue_bytes = 1 << 20; }), b(2);
+  TestNode a(1, [](TransportOptions& o) { o.data_queue_bytes = 1 << 20; }), b(2);
   a.Start();
   b.Start();
   Introduce({&a, &b});
@@ -217,7 +217,7 @@ TEST(Transport, DeliversServicesAndRepliesInOrder) {
 }
 
 TEST(Transport, FullServiceLaneRefuses) {
-  TestNode a(1, [](TransportOptions&o) { o.command_queue_bytes = 1 << 20; }), b(2);
+  TestNode a(1, [](TransportOptions& o) { o.command_queue_bytes = 1 << 20; }), b(2);
   a.Start();
   b.Start();
   Introduce({&a, &b});

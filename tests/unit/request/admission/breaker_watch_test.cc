@@ -5,7 +5,7 @@
 #include <array>
 #include <vector>
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 using runtime::BreakerState;
@@ -129,4 +129,4 @@ TEST_F(BreakerWatchTest, WhatIsNotWatchedCannotEnd) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -6,7 +6,7 @@
 
 #include "keyspace/types/string_value.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 constexpr uint64_t kMb = 1 << 20;
@@ -54,4 +54,4 @@ TEST_F(MemoryBudgetTest, SmallWritesPassUntilTheLimitIsExceeded) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::request

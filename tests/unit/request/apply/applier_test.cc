@@ -11,7 +11,7 @@
 #include "keyspace/types/string_value.h"
 #include "storage/fs/files.h"
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 class ApplierTest : public ::testing::Test {
@@ -19,9 +19,9 @@ class ApplierTest : public ::testing::Test {
   static constexpr int kKeys = 4000;
 
   ApplierTest() {
-    keyspace::ShardSet all;
+    keyspace::StripeSet all;
     all.AddAll();
-    const keyspace::ShardLock lock(keyspace_, all, keyspace::LockMode::kExclusive);
+    const keyspace::StripeLock lock(keyspace_, all, keyspace::LockMode::kExclusive);
     keyspace::Db db(keyspace_, 0, {.now_ms = 1});
     for (int i = 0; i < kKeys; ++i) {
       keyspace::StringSet(db, Key(i), std::string(400, 'o'), keyspace::kNoExpiry);
@@ -41,9 +41,9 @@ class ApplierTest : public ::testing::Test {
             std::make_shared<const std::string>(std::move(bytes))};
   }
   bool IsNew(int i) {
-    keyspace::ShardSet shard;
-    shard.AddKey(Key(i));
-    const keyspace::ShardLock lock(keyspace_, shard, keyspace::LockMode::kShared);
+    keyspace::StripeSet stripe;
+    stripe.AddKey(Key(i));
+    const keyspace::StripeLock lock(keyspace_, stripe, keyspace::LockMode::kShared);
     return keyspace::StringLength(*keyspace::Db(keyspace_, 0, {.now_ms = 1}).FindNoTouch(Key(i))) ==
            3;
   }
@@ -121,9 +121,9 @@ TEST_F(ApplierTest, UploadedArgumentsBecomeTheValue) {
     ASSERT_TRUE(applier_.Apply(EntryWith(index, records), {}, MayBlock::kYes).ok());
   };
   const auto value = [this](const std::string& key) {
-    keyspace::ShardSet shard;
-    shard.AddKey(key);
-    const keyspace::ShardLock lock(keyspace_, shard, keyspace::LockMode::kShared);
+    keyspace::StripeSet stripe;
+    stripe.AddKey(key);
+    const keyspace::StripeLock lock(keyspace_, stripe, keyspace::LockMode::kShared);
     keyspace::StringScratch scratch;
     const auto* const object = keyspace::Db(keyspace_, 0, {.now_ms = 1}).FindNoTouch(key);
     return object == nullptr ? "" : std::string(keyspace::StringBytes(*object, scratch));
@@ -183,4 +183,4 @@ TEST_F(ApplierTest, WhatACheckpointFallsBehindWithIsLeftToAThreadThatMayWait) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::request

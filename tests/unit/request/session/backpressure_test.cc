@@ -2,7 +2,7 @@
 
 #include <gtest/gtest.h>
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 constexpr int64_t kMs = 1'000'000;
@@ -50,4 +50,4 @@ TEST(LatencySum, IsAMean) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::request

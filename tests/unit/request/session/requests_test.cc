@@ -4,7 +4,7 @@
 
 #include <initializer_list>
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 using commands::CommandTable;
@@ -67,4 +67,4 @@ TEST(RequestsTest, AProtocolErrorIsTheLastRequest) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -5,7 +5,7 @@
 #include <string>
 #include <vector>
 
-namespace kiwi::server {
+namespace kiwi::request {
 namespace {
 
 void Queue(const std::vector<std::string>& words, Transaction* transaction) {
@@ -51,4 +51,4 @@ TEST(TransactionTest, WatchesAKeyOnceInEachDatabase) {
 }
 
 }  // namespace
-}  // namespace kiwi::server
+}  // namespace kiwi::request

@@ -20,7 +20,7 @@ void Log(Slowlog& log, std::vector<std::string_view> args, int64_t ns = 20 * kMs
 }
 
 TEST(SlowlogTest, HidesEverySecretOption) {
-  for (const config::OptionRow& row : config::kOptions) {
+  for (const config::OptionSpec& row : config::kOptions) {
     if (!row.Has(config::kSecret)) continue;
     const std::string name = std::string(row.section) + "." + std::string(row.name);
     const std::vector<std::string_view> args = {"CONFIG", "SET", name, "value"};

@@ -47,7 +47,7 @@ TEST_F(FilesTest, AFileThatNobodyReadsIsFreedInSteps) {
   const int old = open((dir_.path() + "/state").c_str(), O_RDONLY | O_CLOEXEC);
   ASSERT_GE(old, 0);
   ASSERT_TRUE(files_->Remove("state").ok());
-  struct stat left {};
+  struct stat left{};
   EXPECT_EQ(fstat(old, &left), 0);
   EXPECT_LT(static_cast<uint64_t>(left.st_size), kLargeBytes);
   close(old);

@@ -11,8 +11,8 @@
 #include <thread>
 
 #include "base/random.h"
-#include "storage/kv/factory.h"
 #include "storage/fs/fault_injection_fs.h"
+#include "storage/kv/factory.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::storage {
@@ -29,7 +29,7 @@ class Crash : public ::testing::TestWithParam<std::string> {
     options.path = dir_.path();
     options.profile = Profile::kLog;
     options.write_buffer_bytes = write_buffer_bytes_;
-    options.file_layer = &layer_;
+    options.fault_fs = &fault_fs_;
     return options;
   }
   Status TryOpen() {
@@ -43,8 +43,8 @@ class Crash : public ::testing::TestWithParam<std::string> {
     // Nothing below can go on without a backend; the framework reports what is thrown.
     if (!status.ok()) throw std::runtime_error(status.ToString());
   }
-  void PowerCut(FileLayer::Tails tails = FileLayer::Tails::kDrop) {
-    layer_.Crash(tails);
+  void PowerCut(FaultInjectionFs::Tails tails = FaultInjectionFs::Tails::kDrop) {
+    fault_fs_.Crash(tails);
     backend_.reset();
     Open();
   }
@@ -68,7 +68,7 @@ class Crash : public ::testing::TestWithParam<std::string> {
   }
 
   testing::TempDir dir_;
-  FileLayer layer_{7};
+  FaultInjectionFs fault_fs_{7};
   size_t write_buffer_bytes_ = 4 << 20;
   std::unique_ptr<Backend> backend_;
 };
@@ -145,7 +145,7 @@ TEST_P(Crash, AlwaysLeavesPrefixOfWrites) {
         synced = next;
       }
     }
-    layer_.Crash(FileLayer::Tails::kTear);
+    fault_fs_.Crash(FaultInjectionFs::Tails::kTear);
     backend_.reset();
     Open();
     const int left = Consecutive();
@@ -164,7 +164,7 @@ TEST_P(Crash, BatchesAreAtomic) {
     const auto batch = backend_->NewBatch();
     for (int i = 0; i < 30; ++i) batch->Put(tag + "/" + std::to_string(i), std::string(3000, 'x'));
     ASSERT_TRUE(backend_->Write({}, batch.get()).ok());
-    PowerCut(FileLayer::Tails::kTear);
+    PowerCut(FaultInjectionFs::Tails::kTear);
     const bool there = Get(tag + "/0") != "(none)";
     for (int i = 0; i < 30; ++i) {
       ASSERT_EQ(Get(tag + "/" + std::to_string(i)) != "(none)", there) << "seed " << seed;
@@ -174,15 +174,15 @@ TEST_P(Crash, BatchesAreAtomic) {
 
 TEST_P(Crash, DetectsLostSync) {
   // The tests above prove something only if a sync that makes nothing durable fails them.
-  layer_.faults().OnlyPathsWith(".log");
-  layer_.faults().LieAboutAllSyncs(true);
+  fault_fs_.faults().OnlyPathsWith(".log");
+  fault_fs_.faults().LieAboutAllSyncs(true);
   ASSERT_TRUE(Put("a", "1", true).ok());
-  layer_.faults().Clear();
+  fault_fs_.faults().Clear();
   PowerCut();
   EXPECT_EQ(Get("a"), "(none)");
 
-  layer_.faults().OnlyPathsWith(".log");
-  layer_.faults().LieAboutSync(2);
+  fault_fs_.faults().OnlyPathsWith(".log");
+  fault_fs_.faults().LieAboutSync(2);
   ASSERT_TRUE(Put("b", "1", true).ok());
   ASSERT_TRUE(Put("c", "1", true).ok());
   PowerCut();
@@ -193,8 +193,8 @@ TEST_P(Crash, DetectsLostSync) {
 TEST_P(Crash, FailedSyncStopsWritesUntilResume) {
   ASSERT_TRUE(Put("before", "1", true).ok());
   ASSERT_TRUE(Put("unsynced", "1").ok());
-  layer_.faults().OnlyPathsWith(".log");
-  layer_.faults().FailSync(1);
+  fault_fs_.faults().OnlyPathsWith(".log");
+  fault_fs_.faults().FailSync(1);
   const Status failed = Put("failed", "1", true);
   EXPECT_EQ(failed.code(), StatusCode::kIo) << failed.ToString();
   // The disk would work again, but what it lost cannot be told: no write and no sync succeeds.
@@ -219,7 +219,7 @@ TEST_P(Crash, FailedSyncStopsWritesUntilResume) {
 
 TEST_P(Crash, FailedSeparateSyncStopsWrites) {
   ASSERT_TRUE(Put("a", "1").ok());
-  layer_.faults().FailSync(1);
+  fault_fs_.faults().FailSync(1);
   EXPECT_EQ(backend_->Sync().code(), StatusCode::kIo);
   EXPECT_EQ(backend_->Sync().code(), StatusCode::kIo);
   EXPECT_EQ(Put("b", "1").code(), StatusCode::kIo);
@@ -232,12 +232,12 @@ TEST_P(Crash, FailedSeparateSyncStopsWrites) {
 
 TEST_P(Crash, ResumeFailsWhileDiskFails) {
   ASSERT_TRUE(Put("a", "1", true).ok());
-  layer_.faults().FailAllSyncs(true);
+  fault_fs_.faults().FailAllSyncs(true);
   EXPECT_FALSE(Put("b", "1", true).ok());
   EXPECT_FALSE(backend_->Resume().ok());
   EXPECT_FALSE(Put("c", "1").ok());
   EXPECT_FALSE(backend_->Resume().ok());
-  layer_.faults().Clear();
+  fault_fs_.faults().Clear();
   const Status resumed = backend_->Resume();
   ASSERT_TRUE(resumed.ok()) << resumed.ToString();
   EXPECT_EQ(Get("a"), "1");
@@ -250,7 +250,7 @@ TEST_P(Crash, ResumeFailsWhileDiskFails) {
 // A folder made anew under the path would be opened as an empty database.
 TEST_P(Crash, ResumeNeedsOriginalFolder) {
   ASSERT_TRUE(Put("a", "1", true).ok());
-  layer_.faults().FailSync(1);
+  fault_fs_.faults().FailSync(1);
   EXPECT_FALSE(Put("b", "2", true).ok());
   const std::string moved = dir_.path() + ".moved";
   std::filesystem::rename(dir_.path(), moved);
@@ -269,7 +269,7 @@ TEST_P(Crash, ResumeWaitsForReaders) {
   auto it = backend_->NewIterator({});
   auto view = backend_->GetSnapshot();
   it->SeekToFirst();
-  layer_.faults().FailSync(1);
+  fault_fs_.faults().FailSync(1);
   EXPECT_FALSE(Put("b", "2", true).ok());
   EXPECT_EQ(backend_->Resume().code(), StatusCode::kBusy);
   ASSERT_TRUE(it->Valid()) << it->status().ToString();
@@ -287,15 +287,15 @@ TEST_P(Crash, ResumeWaitsForReaders) {
 TEST_P(Crash, PowerFailureAfterFailedSyncKeepsAcknowledgedWrites) {
   for (int i = 0; i < 50; ++i)
     ASSERT_TRUE(Put(std::to_string(i), std::string(1000, 'a'), true).ok());
-  layer_.faults().FailSync(1);
+  fault_fs_.faults().FailSync(1);
   EXPECT_FALSE(Put("failed", std::string(50000, 'b'), true).ok());
-  PowerCut(FileLayer::Tails::kTear);
+  PowerCut(FaultInjectionFs::Tails::kTear);
   EXPECT_GE(Consecutive(), 50);
 }
 
 TEST_P(Crash, FullDiskRefusesWritesUntilThereIsSpace) {
   ASSERT_TRUE(Put("a", "1", true).ok());
-  layer_.faults().LimitSpace(10000);
+  fault_fs_.faults().LimitSpace(10000);
   Status status;
   int written = 0;
   while (status.ok() && written < 1000) {
@@ -310,7 +310,7 @@ TEST_P(Crash, FullDiskRefusesWritesUntilThereIsSpace) {
   EXPECT_FALSE(backend_->Resume().ok());
   EXPECT_EQ(Get("a"), "1") << "reads go on after a Resume that failed";
 
-  layer_.faults().UnlimitSpace();
+  fault_fs_.faults().UnlimitSpace();
   const Status resumed = backend_->Resume();
   ASSERT_TRUE(resumed.ok()) << resumed.ToString();
   EXPECT_EQ(Consecutive(), written);
@@ -326,7 +326,7 @@ TEST_P(Crash, SurvivesFullDiskInBackgroundWork) {
   write_buffer_bytes_ = 128 << 10;
   Open();
   int acknowledged = 0;
-  layer_.faults().LimitSpace(3 << 20);
+  fault_fs_.faults().LimitSpace(3 << 20);
   Status status;
   while (status.ok() && acknowledged < 5000) {
     status = Put(std::to_string(acknowledged), std::string(3000, 'x'), acknowledged % 10 == 0);
@@ -334,7 +334,7 @@ TEST_P(Crash, SurvivesFullDiskInBackgroundWork) {
   }
   EXPECT_EQ(status.code(), StatusCode::kNoSpace) << status.ToString();
   EXPECT_EQ(Consecutive(), acknowledged);
-  layer_.faults().UnlimitSpace();
+  fault_fs_.faults().UnlimitSpace();
   const Status resumed = backend_->Resume();
   ASSERT_TRUE(resumed.ok()) << resumed.ToString();
   ASSERT_TRUE(Put("b", "1", true).ok());
@@ -347,7 +347,7 @@ TEST_P(Crash, FlippedBitsNeverReturnWrongData) {
   ASSERT_TRUE(backend_->Flush().ok());
   for (int round = 0; round < 10; ++round) {
     backend_.reset();
-    layer_.faults().FlipReadBits(2);
+    fault_fs_.faults().FlipReadBits(2);
     const Status opened = TryOpen();
     if (opened.ok()) {
       for (int i = 0; i < 200; ++i) {
@@ -359,7 +359,7 @@ TEST_P(Crash, FlippedBitsNeverReturnWrongData) {
         }
       }
     }
-    layer_.faults().Clear();
+    fault_fs_.faults().Clear();
   }
   backend_.reset();
   Open();
@@ -377,9 +377,9 @@ TEST_P(Crash, KilledProcessLeavesSyncedState) {
   const pid_t child = fork();
   ASSERT_GE(child, 0);
   if (child == 0) {
-    FileLayer layer;
+    FaultInjectionFs fault_fs;
     BackendOptions mine = options();
-    mine.file_layer = &layer;
+    mine.fault_fs = &fault_fs;
     auto opened = OpenBackend(mine);
     bool ok = opened.ok();
     for (int i = 0; ok && i < 40; ++i) {
@@ -399,7 +399,7 @@ TEST_P(Crash, KilledProcessLeavesSyncedState) {
   close(ready[0]);
   close(ready[1]);
   ASSERT_EQ(answer, 'y');
-  layer_.Crash();  // forgets what it knew of the directory
+  fault_fs_.Crash();  // forgets what it knew of the directory
   Open();
   EXPECT_EQ(Consecutive(), 20);
 }
