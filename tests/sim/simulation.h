@@ -25,6 +25,7 @@
 #include "sim/machine.h"
 #include "sim/report.h"
 #include "sim/sim_disk.h"
+#include "testing/cluster_invariants.h"
 
 namespace kiwi::sim {
 

@@ -1,7 +1,6 @@
 #include "raft/core/invariants.h"
 
 #include "base/check.h"
-#include "base/hash.h"
 #include "raft/core/confchange.h"
 #include "raft/core/core.h"
 
@@ -19,11 +18,6 @@ void Require(bool holds, const char* invariant) {
     return;
   if (violation_handler != nullptr) violation_handler(invariant);
   Abort(invariant);
-}
-
-uint64_t HashOf(const Entry& e) {
-  return Hash64(e.bytes(),
-                e.term * 0x9e3779b97f4a7c15ULL ^ e.index ^ (static_cast<uint64_t>(e.type) << 56));
 }
 
 }  // namespace
@@ -88,55 +82,6 @@ void NodeInvariants::CheckQuorumArithmetic(const Core& core) {
           "a quorum is more than half of each half of the configuration");
   Require(!agree(core.conf_.voters, index + 1) || !agree(core.conf_.voters_outgoing, index + 1),
           "what more than half of each half holds is a quorum's");
-}
-
-std::string ClusterInvariants::OnLeader(const Core& leader) {
-  const Term term = leader.term();
-  const auto [it, fresh] = leaders_.emplace(term, leader.id());
-  if (it->second != leader.id()) {
-    return "election safety: nodes " + std::to_string(it->second) + " and " +
-           std::to_string(leader.id()) + " lead term " + std::to_string(term);
-  }
-  if (!fresh) return {};
-  // Entries committed in later terms do not matter for this leader.
-  LogIndex index = committed_.size();
-  while (index > 0 && committed_[index - 1].known_in >= term) --index;
-  if (index == 0 || index + 1 < leader.log().FirstIndex()) return {};
-  if (leader.log().TermAt(index) != committed_[index - 1].term) {
-    return "leader completeness: node " + std::to_string(leader.id()) + ", leader of term " +
-           std::to_string(term) + ", lacks committed entry " + std::to_string(index);
-  }
-  return {};
-}
-
-std::string ClusterInvariants::OnAppended(const Entry& entry, Term previous_term) {
-  const auto [it, fresh] =
-      entries_.emplace(std::pair(entry.index, entry.term), Known{previous_term, HashOf(entry)});
-  if (fresh) return {};
-  if (it->second.hash != HashOf(entry) || it->second.previous_term != previous_term) {
-    return "log matching: entry " + std::to_string(entry.index) + " of term " +
-           std::to_string(entry.term) + " differs between logs";
-  }
-  return {};
-}
-
-std::string ClusterInvariants::OnApplied(NodeId node, Term node_term, const Entry& entry,
-                                         LogIndex previous_applied) {
-  if (entry.index != previous_applied + 1) {
-    return "application in order: node " + std::to_string(node) + " applies " +
-           std::to_string(entry.index) + " after " + std::to_string(previous_applied);
-  }
-  if (entry.index == committed_.size() + 1) {
-    committed_.push_back({entry.term, HashOf(entry), node_term});
-    return {};
-  }
-  const Committed* known =
-      entry.index <= committed_.size() ? &committed_[entry.index - 1] : nullptr;
-  if (known == nullptr || known->term != entry.term || known->hash != HashOf(entry)) {
-    return "state-machine safety: node " + std::to_string(node) + " applies another entry at " +
-           std::to_string(entry.index);
-  }
-  return {};
 }
 
 }  // namespace kiwi::raft

@@ -20,6 +20,7 @@
 #include "commands/views/session_view.h"
 #include "commands/views/tracking_view.h"
 #include "protocol/request_parser.h"
+#include "testing/manual_clock.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {

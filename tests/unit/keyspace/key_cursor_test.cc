@@ -14,6 +14,7 @@
 #include "base/random.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/types/string_value.h"
+#include "testing/manual_clock.h"
 #include "workload.h"
 
 namespace kiwi::keyspace {

@@ -7,6 +7,7 @@
 #include "keyspace/keyspace.h"
 #include "request/apply/engine.h"
 #include "request/execute/internal_write.h"
+#include "testing/manual_clock.h"
 #include "testing/temp_dir.h"
 #include "testing/wait.h"
 

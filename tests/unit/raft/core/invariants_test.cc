@@ -8,6 +8,7 @@
 #include <string>
 
 #include "raft/core/core.h"
+#include "testing/cluster_invariants.h"
 #include "unit/raft/core/test_log.h"
 
 namespace kiwi::raft {

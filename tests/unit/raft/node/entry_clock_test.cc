@@ -5,6 +5,8 @@
 
 #include <vector>
 
+#include "testing/manual_clock.h"
+
 namespace kiwi::raft {
 namespace {
 

@@ -12,7 +12,7 @@
 #include <string>
 #include <thread>
 
-#include "raft/storage/memory_storage.h"
+#include "testing/memory_storage.h"
 #include "testing/wait.h"
 
 namespace kiwi::raft {

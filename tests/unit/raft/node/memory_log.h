@@ -3,7 +3,7 @@
 
 #include <vector>
 
-#include "raft/storage/memory_storage.h"
+#include "testing/memory_storage.h"
 
 namespace kiwi::raft {
 

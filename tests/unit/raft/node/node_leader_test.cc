@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "raft/node/node.h"
+#include "testing/manual_clock.h"
 #include "unit/raft/node/memory_log.h"
 #include "unit/raft/node/node_fakes.h"
 

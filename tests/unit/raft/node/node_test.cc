@@ -7,7 +7,7 @@
 
 #include "base/ticks.h"
 #include "raft/node/entry_codec.h"
-#include "raft/storage/memory_storage.h"
+#include "testing/memory_storage.h"
 #include "testing/wait.h"
 
 namespace kiwi::raft {

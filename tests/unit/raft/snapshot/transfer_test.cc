@@ -10,6 +10,7 @@
 #include <vector>
 
 #include "snapshot_fakes.h"
+#include "testing/manual_clock.h"
 
 namespace kiwi::raft {
 namespace {

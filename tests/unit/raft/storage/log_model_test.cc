@@ -10,9 +10,9 @@
 
 #include "base/hash.h"
 #include "base/random.h"
-#include "raft/storage/memory_storage.h"
 #include "raft/storage/open_log.h"
 #include "storage/fs/fault_injection_fs.h"
+#include "testing/memory_storage.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::raft {

@@ -7,9 +7,9 @@
 #include <vector>
 
 #include "raft/storage/log_storage.h"
-#include "raft/storage/memory_storage.h"
 #include "raft/storage/open_log.h"
 #include "storage/kv/factory.h"
+#include "testing/memory_storage.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::raft {
