@@ -62,17 +62,6 @@ bool LinkFaults::Clear(uint64_t id) {
   return true;
 }
 
-size_t LinkFaults::ClearAll() {
-  MutexLock lock(mu_);
-  const size_t n = rules_.size();
-  if (n == 0) return 0;
-  RecordLocked(orders_, "clear all", 0, 0);
-  rules_.clear();
-  rules_active_.store(0, std::memory_order_relaxed);
-  version_.fetch_add(1, std::memory_order_release);
-  return n;
-}
-
 std::vector<LinkFaultEvent> LinkFaults::Events() const {
   MutexLock lock(mu_);
   std::vector<LinkFaultEvent> events;

@@ -65,7 +65,6 @@ class LinkFaults {
   uint64_t Inject(const LinkFaultRule& rule);  // the rule's id, from 1 on, never used again
   std::vector<LinkFaultEntry> List() const;    // ascending by id
   bool Clear(uint64_t id);                     // false: no such rule
-  size_t ClearAll();                           // how many there were
   // The last kEventsKept orders and the last kEventsKept messages met, oldest first: however many
   // messages a rule meets, what was done stays known.
   std::vector<LinkFaultEvent> Events() const;

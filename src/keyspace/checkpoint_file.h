@@ -114,7 +114,6 @@ class CheckpointCopy {
   Status Finish();
 
   uint64_t position() const { return position_; }
-  bool has_meta() const { return number_ > 0; }
   const StoredMeta& meta() const { return meta_; }
   bool complete() const { return complete_; }
 

@@ -32,7 +32,6 @@ class alignas(8) Leaf {
   size_t count() const { return count_; }
   size_t capacity() const;
   int depth() const { return static_cast<int>(depth_); }
-  void set_depth(int depth) { depth_ = static_cast<uint32_t>(depth) & 0x3f; }
   size_t memory_bytes() const;
 
   Object* at(size_t i) const { return pointers()[i]; }

@@ -54,7 +54,6 @@ struct LoopPool::Impl {
   std::vector<MemberPtr> members KIWI_GUARDED_BY(mu);  // the first is loop 0
   bool stopped KIWI_GUARDED_BY(mu) = false;
   int wanted KIWI_GUARDED_BY(mu) = 0;
-  uint64_t started KIWI_GUARDED_BY(mu) = 0;
   size_t next_to_wake KIWI_GUARDED_BY(mu) = 0;
   int64_t gone_ns KIWI_GUARDED_BY(mu) = 0;
   LoopStats gone KIWI_GUARDED_BY(mu);
@@ -143,7 +142,6 @@ Status LoopPool::Impl::StartMember(const MemberPtr& member) {
   KIWI_RETURN_IF_ERROR(member->loop.Start());
   MutexLock lock(mu);
   member->started_ns = SystemClock().MonotonicNs();
-  ++started;
   return Status::Ok();
 }
 
@@ -330,7 +328,6 @@ LoopPoolStats LoopPool::stats() const {
   MutexLock lock(impl_->mu);
   s.wanted = impl_->wanted;
   s.alive = impl_->stopped ? 0 : static_cast<int>(impl_->members.size());
-  s.loops_started = impl_->started;
   s.moves_asked = impl_->moves_asked.load(std::memory_order_relaxed);
   s.alive_loop_ns = impl_->gone_ns;
   s.totals = impl_->gone;

@@ -17,7 +17,6 @@ namespace kiwi::net {
 struct LoopPoolStats {
   int wanted = 0;
   int alive = 0;  // includes loops that are being emptied
-  uint64_t loops_started = 0;
   uint64_t moves_asked = 0;
   // Sums over all loops, including those that have ended.
   int64_t alive_loop_ns = 0;

@@ -218,8 +218,4 @@ ParseStatus RequestParser::FailLength(LengthStatus status, char got) {
   return Fail("invalid bulk length");
 }
 
-bool SplitInlineArgs(std::string_view line, std::vector<std::string>* args) {
-  return SplitArgs(line, args);
-}
-
 }  // namespace kiwi::protocol

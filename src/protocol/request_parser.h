@@ -75,8 +75,4 @@ class RequestParser {
   std::string error_;
 };
 
-// Splits an inline command as redis-cli and Redis do (quotes, \xHH, \n …). False on unbalanced
-// quotes.
-bool SplitInlineArgs(std::string_view line, std::vector<std::string>* args);
-
 }  // namespace kiwi::protocol

@@ -29,14 +29,11 @@ enum class Counter : uint8_t {
   kCommandsProcessed,
   kInputBytes,
   kOutputBytes,
-  kSocketReads,
-  kSocketWrites,
   kKeyspaceHits,
   kKeyspaceMisses,
   kErrorReplies,
   kExpiredKeys,
   kEvictedKeys,
-  kEvictedClients,
   kStaleReadsRefused,
   kRequests,  // of Critical, and so on for each priority
   kRequestsOfLow =

@@ -273,7 +273,6 @@ ChannelStats PriorityChannel::stats() const {
     s.refused[l] = impl_->levels[l].refused.load(std::memory_order_relaxed);
   }
   s.space_events = impl_->space_events.load(std::memory_order_relaxed);
-  s.waiting_workers = impl_->gate.waiting();
   return s;
 }
 

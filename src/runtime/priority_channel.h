@@ -45,7 +45,6 @@ struct ChannelStats {
   std::array<uint64_t, kPriorityCount> popped = {};
   std::array<uint64_t, kPriorityCount> refused = {};
   uint64_t space_events = 0;  // how often a level that had refused tasks had room again
-  int waiting_workers = 0;    // now
 };
 
 // Thread-safe.

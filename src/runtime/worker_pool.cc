@@ -232,7 +232,6 @@ WorkerPoolStats WorkerPool::stats() const {
   s.alive = impl_->alive;
   const int64_t now = SystemClock().MonotonicNs();
   MutexLock lock(impl_->mu);
-  s.threads_started = impl_->started_count;
   s.tasks_run = impl_->gone_tasks;
   s.alive_thread_ns = impl_->gone_ns;
   for (const Worker& w : impl_->workers) {

@@ -19,7 +19,6 @@ struct WorkerPoolStats {
   int alive = 0;
   int busy = 0;
   uint64_t tasks_run = 0;
-  uint64_t threads_started = 0;
   uint64_t reserve_tasks = 0;  // of tasks_run, those that the reserve worker ran
   // Total lifetime of all threads, including those that have ended and the reserve worker.
   int64_t alive_thread_ns = 0;

@@ -80,8 +80,7 @@ class LogWriter {
   LogIndex synced() const { return mark_.index(); }
   // Opening the log, or resuming it, has synced all entries up to `last`.
   void NoteSynced(LogIndex last) { mark_.Written(last, true); }
-  FsyncMode mode() const { return mode_.load(std::memory_order_relaxed); }
-  void SetMode(FsyncMode mode) { mode_.store(mode); }
+  FsyncMode mode() const { return mode_; }
   // Syncs are so quick that whoever proposed should make them.
   bool quick() const { return policy_.Inline(); }
   // Duration of the running sync; 0: there is none.
@@ -98,7 +97,7 @@ class LogWriter {
  private:
   Storage* const log_;
   Clock* const clock_;
-  std::atomic<FsyncMode> mode_;
+  const FsyncMode mode_;
   std::atomic<bool> owned_{false};
   std::atomic<bool> dirty_{false};  // written and not yet synced
   std::atomic<bool> sync_wanted_{false};

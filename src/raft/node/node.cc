@@ -368,12 +368,6 @@ std::string Node::storage_error() const {
   return storage_status_.ok() ? "" : storage_status_.ToString();
 }
 
-void Node::SetFsyncMode(FsyncMode mode) {
-  writer_.SetMode(mode);
-  // What was written under a laxer mode becomes durable with the next sync at the latest.
-  writer_.Wake();
-}
-
 ClusterStats Node::GetStats() const {
   ClusterStats stats;
   {

@@ -162,7 +162,6 @@ class Node {
   bool storage_failed() const { return storage_failed_.load(std::memory_order_acquire); }
   NodeStatus GetStatus() const KIWI_EXCLUDES(core_mu_);
   ClusterStats GetStats() const KIWI_EXCLUDES(core_mu_);
-  void SetFsyncMode(FsyncMode mode);
   void SetReadMode(ReadMode mode) { read_mode_.store(mode); }
   FsyncMode fsync_mode() const { return writer_.mode(); }
   // A durable checkpoint as soon as possible. RequestCheckpoint returns at once; WaitCheckpoint

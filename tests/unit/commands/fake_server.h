@@ -14,6 +14,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/split_args.h"
 #include "commands/core/handler_call.h"
 #include "commands/views/pubsub_view.h"
 #include "commands/views/server_view.h"
@@ -289,7 +290,7 @@ class ServerCommandTest : public CommandTest {
   // As CommandTest::Run, for commands that see the session and the server.
   std::string Do(std::string_view line) {
     std::vector<std::string> words;
-    EXPECT_TRUE(protocol::SplitInlineArgs(line, &words)) << line;
+    EXPECT_TRUE(SplitArgs(line, &words)) << line;
     const std::vector<std::string_view> args(words.begin(), words.end());
     const Command* command = CommandTable::Get().Find(args);
     if (command == nullptr) return "-" + CommandTable::UnknownCommandError(args);

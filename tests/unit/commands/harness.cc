@@ -2,6 +2,7 @@
 
 #include <cstdlib>
 
+#include "base/split_args.h"
 #include "commands/core/blocking.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/handler_call.h"
@@ -127,7 +128,7 @@ std::string CommandTest::RunArgs(const std::vector<std::string>& args) {
 
 std::string CommandTest::Run(std::string_view line) {
   std::vector<std::string> args;
-  EXPECT_TRUE(protocol::SplitInlineArgs(line, &args)) << line;
+  EXPECT_TRUE(SplitArgs(line, &args)) << line;
   return RunArgs(args);
 }
 

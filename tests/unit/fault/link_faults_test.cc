@@ -38,8 +38,10 @@ TEST(LinkFaults, RulesAddUpAndAreClearedOneByOne) {
   EXPECT_TRUE(faults.Clear(one));
   EXPECT_FALSE(faults.Clear(one));
   EXPECT_EQ(faults.Evaluate(1, 2, "append").delay_ms, 5);
-  EXPECT_GT(faults.Inject({1, 2, LinkFaultKind::kDrop}), two);  // ids are not used again
-  EXPECT_EQ(faults.ClearAll(), 2u);
+  const uint64_t three = faults.Inject({1, 2, LinkFaultKind::kDrop});
+  EXPECT_GT(three, two);  // ids are not used again
+  EXPECT_TRUE(faults.Clear(two));
+  EXPECT_TRUE(faults.Clear(three));
   EXPECT_FALSE(faults.active());
 }
 

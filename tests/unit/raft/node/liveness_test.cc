@@ -62,6 +62,7 @@ class LoneMachine final : public StateMachine {
 // A node of everysec, whose proposers write to the log themselves.
 class LoneNodeTest : public ::testing::Test {
  protected:
+  explicit LoneNodeTest(FsyncMode mode = FsyncMode::kEverysec) : fsync_(mode) {}
   ~LoneNodeTest() override { node_.Stop(); }
   void Start() {
     node_.SetScheduler([this](bool) { apply_asked_ = true; });
@@ -71,14 +72,15 @@ class LoneNodeTest : public ::testing::Test {
   void ApplyIfAsked() {
     if (apply_asked_.exchange(false)) node_.ApplyCommitted(MayBlock::kYes);
   }
-  static NodeOptions Options() {
+  NodeOptions Options() const {
     NodeOptions options;
     options.core.id = 1;
-    options.fsync = FsyncMode::kEverysec;
+    options.fsync = fsync_;
     options.tick_ms = 10;
     return options;
   }
 
+  const FsyncMode fsync_;
   LoneLog log_;
   LoneMachine machine_;
   std::atomic<bool> apply_asked_{false};
@@ -134,12 +136,16 @@ TEST_F(LoneNodeTest, EverysecSyncsUnderSteadyLoad) {
   node_.Stop();
 }
 
-// Else two groups of them would take turns, and each would wait for the other's sync.
-TEST_F(LoneNodeTest, ClientsThatWriteAgainAtOnceShareSlowSyncs) {
+class LoneSyncingNodeTest : public LoneNodeTest {
+ protected:
+  LoneSyncingNodeTest() : LoneNodeTest(FsyncMode::kAlways) {}
+};
+
+// Otherwise two groups of clients would take turns, and each would wait for the other's sync.
+TEST_F(LoneSyncingNodeTest, ClientsThatWriteAgainAtOnceShareSlowSyncs) {
   constexpr size_t kClients = 8;
   log_.before_write = [] { std::this_thread::sleep_for(std::chrono::milliseconds(10)); };
   Start();
-  node_.SetFsyncMode(FsyncMode::kAlways);
   std::vector<Write*> clients;
   const auto write = [this] {
     Write* const next = &writes_.emplace_back("again");

@@ -48,12 +48,12 @@ TEST_P(Faults, PartitionIsOneWayAndHeals) {
 TEST_P(Faults, PartitionClosesServiceStream) {
   ASSERT_TRUE(a_.transport->SendService(2, 1, "one").ok());
   ASSERT_TRUE(Eventually([&] { return b_.recorder.service_count() == 1; }));
-  told().Inject({1, 2, LinkFaultKind::kPartition});
+  const uint64_t rule = told().Inject({1, 2, LinkFaultKind::kPartition});
   EXPECT_TRUE(Eventually([&] { return a_.recorder.down_count(ServiceEnd::kOurs) >= 1; }));
   EXPECT_TRUE(Eventually([&] { return b_.recorder.down_count(ServiceEnd::kTheirs) >= 1; }));
   EXPECT_TRUE(Eventually(
       [&] { return a_.transport->SendService(2, 1, "two").code() == StatusCode::kNetwork; }));
-  told().ClearAll();
+  ASSERT_TRUE(told().Clear(rule));
   EXPECT_TRUE(Eventually([&] { return a_.transport->SendService(2, 1, "three").ok(); }));
   EXPECT_TRUE(Eventually([&] { return b_.recorder.service_count() == 2; }));
   EXPECT_EQ(b_.recorder.services()[1].payload, "three");
@@ -86,10 +86,10 @@ TEST_P(Faults, DelaysKeepOrder) {
 }
 
 TEST_P(Faults, DuplicatesAndReordersMessages) {
-  told().Inject({1, 2, LinkFaultKind::kDuplicate});
+  const uint64_t rule = told().Inject({1, 2, LinkFaultKind::kDuplicate});
   SendBeats(1, 10);
   ASSERT_TRUE(Eventually([&] { return b_.recorder.message_count() == 20; }));
-  told().ClearAll();
+  ASSERT_TRUE(told().Clear(rule));
   told().Inject({1, 2, LinkFaultKind::kReorder, 0.5, 40});
   SendBeats(11, 110);
   ASSERT_TRUE(Eventually([&] { return b_.recorder.message_count() == 120; }));
