@@ -1,141 +1,175 @@
-# The one entry point, for people and for CI. `make` lists what there is.
+# The one entry point, for people and for CI. `make` lists the targets.
 SHELL := /bin/bash
 JOBS ?= $(shell nproc)
-BUILD ?= build
-CONF ?= conf/kiwi.conf
-# Tests mostly wait: for elections, syncs and time-outs.
+# Tests mostly wait for elections, syncs and timeouts, so two of them share a core.
 TEST_JOBS ?= $(shell echo $$((2 * $(JOBS))))
-CTEST = ctest --output-on-failure --no-tests=error -j$(TEST_JOBS)
-CONFIGURE = cmake -S . -G Ninja
-SOAK = /usr/bin/python3 -m pytest --build-dir=$(BUILD) --soak -sv $(if $(SEED),--seed=$(SEED)) $(ARGS)
+CONF ?= conf/kiwi.conf
+PYTHON ?= /usr/bin/python3
+
+CONFIGURE = cmake --log-level=WARNING $(if $(WERROR),-DCMAKE_COMPILE_WARNING_AS_ERROR=$(WERROR)) >/dev/null --preset
+NINJA = ninja -j$(JOBS) -C
+CTEST = ctest --output-on-failure --no-tests=error --timeout 900 -j$(TEST_JOBS) --test-dir
+PYTEST = $(PYTHON) -m pytest -q -n $(TEST_JOBS) $(ARGS)
+SOAK = $(PYTHON) -m pytest --soak -sv $(if $(SEED),--seed=$(SEED)) $(ARGS)
+CHECK = $(PYTHON) utils/check.py --jobs $(JOBS)
+SERVER = build/src/kiwi-server
 # The benchmarks import tests/testing.
 export PYTHONPATH := $(CURDIR)/tests
 
-.DEFAULT_GOAL := help
-.PHONY: queues model help deps build run test check fmt asan tsan bench bench-cluster bench-runtime fuzz tcl sim sim-mutants crash chaos hostile alerts pictures cluster clients coverage clean
+# No target is a file. Ninja builds in parallel; the targets themselves share the build directory.
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
+.NOTPARALLEL:
 
-help: ## this list
-	@echo "make <target>:"
-	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+help:
+	@awk -F':.*## ' '/^### /{print "\n" substr($$0, 5)} /^[a-z-]+:.*## /{printf "  %-14s %s\n", $$1, $$2}' Makefile
 
-deps: ## install the Debian packages that are missing (needs root only then)
-	@deps/install.sh build test check bench
+configure-server:
+	@deps/install.sh build
+	@test -f build/build.ninja || $(CONFIGURE) default -DBUILD_TESTING=OFF
 
-$(BUILD)/build.ninja: | deps
-	@$(CONFIGURE) -B $(BUILD)
+test-deps:
+	@deps/install.sh build test
+	@deps/reference.sh
 
-build: deps $(BUILD)/build.ninja ## build the server and all tests into build/
-	@ninja -C $(BUILD) -j$(JOBS)
+configure-tests: test-deps
+	@$(CONFIGURE) default -DBUILD_TESTING=ON
 
-run: deps $(BUILD)/build.ninja ## build and start the server in the foreground (CONF=conf/kiwi.conf ARGS=…)
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@exec $(BUILD)/src/kiwi-server $(CONF) $(ARGS)
+configure-bench: test-deps
+	@deps/install.sh bench
+	@$(CONFIGURE) default -DKIWI_BENCHMARKS=ON
 
-test: build ## build and run all tests (ONLY=regex for some)
-	@cd $(BUILD) && $(CTEST) $(if $(ONLY),-R $(ONLY))
+configure-lint:
+	@deps/install.sh build test bench check
+	@$(CONFIGURE) lint
 
-check: deps ## format, lint, layers, self-contained headers, clang's thread-safety (LINT_MINUTES=3 for a bounded part)
-	@utils/check.py --build $(BUILD) --jobs $(JOBS) $(if $(LINT_MINUTES),--lint-minutes $(LINT_MINUTES))
+### Build and run
+
+run: configure-server ## start a server in the foreground (CONF=conf/kiwi.conf ARGS="--port 6380")
+	@$(NINJA) build kiwi-server
+	@exec $(SERVER) $(CONF) $(ARGS)
+
+cluster: programs ## start three nodes on ports 7001 to 7003, until Ctrl-C (DIR=kiwi-cluster PORTS=a,b,c)
+	@exec build/src/kiwi-ctl cluster create --dir $(or $(DIR),kiwi-cluster) $(if $(PORTS),--ports $(PORTS)) $(if $(ARGS),-- $(ARGS))
+
+programs: configure-server ## build kiwi-server and kiwi-ctl into build/src
+	@$(NINJA) build kiwi-server kiwi-ctl
+
+build: configure-tests ## build the programs and the tests
+	@$(NINJA) build
+
+clean: ## remove all build directories
+	@rm -rf build build-*/
+
+### Test
+
+test: build ## test every part of Kiwi (ARGS go to pytest)
+	@$(CTEST) build
+	@$(PYTEST) -m "not slow"
+
+test-slow: build ## run the slow tests
+	@$(NINJA) build kiwi-sim-mutants
+	@build/tests/sim/kiwi-sim-mutants --seeds 200
+	@$(PYTEST) -m slow
+
+test-all: test test-slow ## run both
+
+test-asan: ## run the unit and command tests under AddressSanitizer and UBSan (TESTS=tests/integration/cluster)
+test-tsan: ## run them under ThreadSanitizer
+test-asan test-tsan: export ASAN_OPTIONS = detect_stack_use_after_return=1
+test-asan test-tsan: export UBSAN_OPTIONS = print_stacktrace=1
+test-asan test-tsan: export TSAN_OPTIONS = halt_on_error=1 suppressions=$(CURDIR)/utils/tsan.supp
+test-asan test-tsan: test-%: test-deps
+	@$(CONFIGURE) $*
+	@$(NINJA) build-$* $(if $(TESTS),all,kiwi-server kiwi-ctl unit_tests)
+	@$(CTEST) build-$* -L unit
+	@$(PYTEST) --build-dir=build-$* -m "not slow" $(or $(TESTS),tests/integration/commands)
+
+test-fresh: ## run `make run` and `make test` in minimal Debian roots (RELEASES="bookworm trixie" KEEP=1)
+	@utils/fresh_root.sh $(if $(KEEP),--keep) $(patsubst bookworm,bookworm:user,$(or $(RELEASES),bookworm trixie))
+
+tcl: test-deps programs ## run Redis's own test suite (UNIT=unit/type/string)
+	@$(PYTEST) tcl-compat/tcl_suite_test.py $(addprefix --tcl-unit=,$(UNIT)) $(addprefix --tcl-mode=,$(MODE))
+
+coverage: test-deps ## measure the coverage of the unit tests and the simulator (ONLY=raft/core)
+	@$(CONFIGURE) coverage
+	@$(NINJA) build-coverage kiwi-sim $(if $(ONLY),unit_$(subst /,_,$(ONLY)),unit_tests)
+	@find build-coverage -name '*.gcda' -delete
+	@$(CTEST) build-coverage -L unit $(if $(ONLY),-R '^unit_$(subst /,_,$(ONLY))$$')
+	@build-coverage/tests/sim/kiwi-sim --seeds 200 --events 5000
+	@utils/coverage.py --build build-coverage --lines-min src/raft/core/=95 $(if $(ONLY),--only src/$(ONLY)/ --files --missing)
+
+### Sources and documents
+
+check: configure-lint ## check format, layers, links, Python and thread safety; lint changed files (LINT_BASE=commit)
+	@$(CHECK) $(if $(LINT_BASE),--base $(LINT_BASE)) $(ARGS)
+
+lint-all: configure-lint ## run clang-tidy on all of src and examples
+	@$(CHECK) --only tidy --all
 
 fmt: ## format all C++ files in place
-	@git ls-files -co --exclude-standard '*.cc' '*.h' | xargs clang-format -i
+	@deps/install.sh check
+	@git ls-files -co --exclude-standard '*.cc' '*.h' | xargs clang-format-19 -i
 
-asan: deps ## all tests under AddressSanitizer and UBSan, with debug checks (ONLY=regex for some)
-	@$(CONFIGURE) -B build-asan -DCMAKE_BUILD_TYPE=Debug -DKIWI_SANITIZE=address
-	@ninja -C build-asan -j$(JOBS)
-	@cd build-asan && ASAN_OPTIONS=detect_stack_use_after_return=1 UBSAN_OPTIONS=print_stacktrace=1 \
-	  $(CTEST) $(if $(ONLY),-R $(ONLY))
+docs: test-deps programs ## generate docs/reference from the command and option tables
+	@$(PYTHON) utils/generate_reference.py --server $(SERVER)
 
-tsan: deps ## all tests under ThreadSanitizer, with debug checks (ONLY=regex for some)
-	@$(CONFIGURE) -B build-tsan -DCMAKE_BUILD_TYPE=Debug -DKIWI_SANITIZE=thread
-	@ninja -C build-tsan -j$(JOBS)
-	@cd build-tsan && TSAN_OPTIONS="halt_on_error=1 suppressions=$(CURDIR)/utils/tsan.supp" \
-	  $(CTEST) $(if $(ONLY),-R $(ONLY))
+pictures: test-deps programs ## draw docs/grafana/*.png from a cluster under load and faults (4 minutes)
+	@deps/install.sh docs
+	@$(PYTHON) tests/monitoring/draw_dashboards.py --server $(SERVER)
 
-bench: deps $(BUILD)/build.ninja ## measure against redis-server, write docs/performance.md (ARGS="--quick --only get"), or two builds (ARGS="--against OLD_BINARY")
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server mixed_pipeline pubsub_load
-	@tests/bench/run.py --kiwi-binary $(BUILD)/src/kiwi-server --mixed-client $(BUILD)/tests/bench/mixed_pipeline \
-		--pubsub-client $(BUILD)/tests/bench/pubsub_load $(ARGS)
+### Long runs
 
-bench-cluster: deps $(BUILD)/build.ninja ## three nodes beside etcd and redis-server with WAIT, write docs/performance.md (ARGS=--quick)
-	@deps/install.sh bench-extra
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server cluster_load
-	@tests/bench/cluster.py --kiwi-binary $(BUILD)/src/kiwi-server --load-client $(BUILD)/tests/bench/cluster_load $(ARGS)
-
-bench-runtime: deps $(BUILD)/build.ninja ## priorities, elastic pools, ten thousand connections; write docs/performance.md (ARGS="--quick --only steps")
-	@deps/install.sh bench-extra
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server kiwi-server-plain-queue runtime_load priority_channel_bench
-	@tests/bench/runtime.py --build $(BUILD) $(ARGS)
-
-fuzz: deps ## fuzz each decoder of outside bytes for SECONDS_EACH (default 60)
-	@deps/install.sh fuzz
-	@$(CONFIGURE) -B build-fuzz -DCMAKE_CXX_COMPILER=clang++-19 -DCMAKE_BUILD_TYPE=Debug -DKIWI_SANITIZE=fuzzer
-	@ninja -C build-fuzz -j$(JOBS) fuzzers
-	@utils/fuzz.py --build build-fuzz --seconds $(or $(SECONDS_EACH),60)
-
-tcl: deps $(BUILD)/build.ninja ## Redis 7.0's own test suite against Kiwi (UNIT=unit/type/string for one file)
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@tcl-compat/run.py --kiwi-binary $(BUILD)/src/kiwi-server $(if $(UNIT),--unit $(UNIT)) $(ARGS)
-
-model: deps $(BUILD)/build.ninja ## random commands of all families: Redis answers the same, and nodes agree (SECONDS=3600 SEED=7; without end by default)
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
+model: test-deps programs ## compare random commands with Redis and between nodes (SECONDS=3600 SEED=7; default: no end)
 	@$(SOAK) tests/integration/commands/model_test.py --seconds=$(or $(SECONDS),inf)
 
-sim: deps $(BUILD)/build.ninja ## the deterministic Raft simulator (SEEDS=10000, or SEED=7 TRACE=1 for one; EVENTS=5000)
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-sim
-	@$(BUILD)/tests/sim/kiwi-sim $(or $(ARGS),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10000) --report) \
+sim: configure-tests ## run the Raft simulator (SEEDS=10000 EVENTS=5000, or SEED=7 TRACE=1)
+	@$(NINJA) build kiwi-sim
+	@build/tests/sim/kiwi-sim $(or $(ARGS),$(if $(SEED),--seed $(SEED),--seeds $(or $(SEEDS),10000) --report) \
 	  --events $(or $(EVENTS),5000) $(if $(TRACE),--trace))
 
-sim-mutants: deps $(BUILD)/build.ninja ## break the Raft core in known ways: the simulator must notice each
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-sim-mutants
-	@$(BUILD)/tests/sim/kiwi-sim-mutants $(ARGS)
+sim-mutants: configure-tests ## plant bugs in the Raft core; the simulator must find each
+	@$(NINJA) build kiwi-sim-mutants
+	@build/tests/sim/kiwi-sim-mutants $(ARGS)
 
-crash: deps $(BUILD)/build.ninja ## kill -9 under load and within snapshots, again and again: nothing acknowledged is lost (BACKEND=lmdb for the one of examples/)
-ifdef BACKEND
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server-$(BACKEND)
-	@$(SOAK) tests/integration/durability -k "example_backend and $(BACKEND)"
-else
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@$(SOAK) tests/integration/durability -k "not example_backend"
-endif
+crash: configure-tests ## kill -9 under load and during snapshots (BACKEND=lmdb for the example)
+	@$(NINJA) build kiwi-server $(if $(BACKEND),kiwi-server-$(BACKEND))
+	@$(SOAK) tests/integration/durability -k "$(if $(BACKEND),example_backend and $(BACKEND),not example_backend)"
 
-cluster: deps $(BUILD)/build.ninja ## build and start three nodes on loopback, ports 7001 to 7003, until Ctrl-C (DIR=kiwi-cluster PORTS=a,b,c)
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server kiwi-ctl
-	@exec $(BUILD)/src/kiwi-ctl cluster create --dir $(or $(DIR),kiwi-cluster) $(if $(PORTS),--ports $(PORTS)) $(if $(ARGS),-- $(ARGS))
-
-chaos: deps $(BUILD)/build.ninja ## real servers, clients and faults, all results judged (SECONDS=600 SEED=7 NODES=5 ARGS=--readindex)
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server linearize
+chaos: configure-tests programs ## check linearizability under faults (SECONDS=600 SEED=7 NODES=5 ARGS=--readindex)
+	@$(NINJA) build linearize
 	@$(SOAK) tests/chaos/chaos_test.py --seconds=$(or $(SECONDS),60) --nodes=$(or $(NODES),3)
 
-queues: deps $(BUILD)/build.ninja ## a thousand workers take jobs in three ways while nodes are killed (SECONDS=60)
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
+queues: test-deps programs ## let a thousand workers take jobs while nodes are killed (SECONDS=60)
 	@$(SOAK) tests/chaos/queues_test.py --seconds=$(or $(SECONDS),60)
 
-hostile: deps $(BUILD)/build.ninja ## clients that mean harm, by turns: memory, descriptors and the latency of a quiet client stay flat (SECONDS=1800)
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
+hostile: test-deps programs ## watch memory, descriptors and latency under hostile clients (SECONDS=1800)
 	@$(SOAK) tests/integration/limits/hostile_load_test.py --seconds=$(or $(SECONDS),1800)
 
-alerts: deps $(BUILD)/build.ninja ## break a cluster in nine ways and wait for the alerts of docs/alerts (8 minutes; ARGS="-k slow_disk")
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
+alerts: test-deps programs ## break a cluster in nine ways and wait for its alerts (8 minutes; ARGS="-k slow_disk")
 	@$(SOAK) tests/monitoring/alerts_test.py
 
-pictures: deps $(BUILD)/build.ninja ## draw docs/grafana/*.png from a cluster with load and faults (4 minutes)
-	@deps/install.sh docs
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
-	@tests/monitoring/draw_dashboards.py --server $(BUILD)/src/kiwi-server
-
-clients: deps $(BUILD)/build.ninja ## programs written for Redis (BullMQ, socket.io, …) through crashes and failovers (ROUNDS=2 ARGS="-k bullmq")
-	@ninja -C $(BUILD) -j$(JOBS) kiwi-server
+clients: test-deps programs ## run BullMQ, socket.io and others through failovers (ROUNDS=2 ARGS="-k bullmq")
 	@$(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)
 
-coverage: deps ## line and branch coverage of src/ by the unit tests and a bounded simulation (ONLY=raft/core for one folder)
-	@$(CONFIGURE) -B build-coverage -DCMAKE_BUILD_TYPE=Debug -DKIWI_SANITIZE=coverage
-	@ninja -C build-coverage -j$(JOBS) $(if $(ONLY),unit_$(subst /,_,$(ONLY)) $(if $(filter raft/core,$(ONLY)),kiwi-sim))
-	@find build-coverage -name '*.gcda' -delete
-	@cd build-coverage && $(CTEST) -L unit $(if $(ONLY),-R '^unit_$(subst /,_,$(ONLY))$$')
-	@$(if $(filter-out raft/core,$(ONLY)),,build-coverage/tests/sim/kiwi-sim --seeds 200 --events 5000)
-	@utils/coverage.py --build build-coverage --lines-min src/raft/core/=95 \
-	  $(if $(ONLY),--only src/$(ONLY)/ --files --missing)
+fuzz: ## fuzz each decoder of outside bytes (SECONDS_EACH=60)
+	@deps/install.sh build test fuzz
+	@$(CONFIGURE) fuzz
+	@$(NINJA) build-fuzz fuzzers
+	@utils/fuzz.py --build build-fuzz --seconds $(or $(SECONDS_EACH),60)
 
-clean: ## remove everything that was built
-	@rm -rf build build-asan build-tsan build-fuzz build-coverage
+### Benchmarks, which update docs/performance.md
+
+bench: configure-bench ## compare one node with Redis (ARGS="--quick --only get") or another build (ARGS="--against BINARY")
+	@$(NINJA) build kiwi-server mixed_pipeline pubsub_load
+	@$(PYTHON) tests/bench/run.py --kiwi-binary $(SERVER) --mixed-client build/tests/bench/mixed_pipeline \
+	  --pubsub-client build/tests/bench/pubsub_load $(ARGS)
+
+bench-cluster: configure-bench ## compare three nodes with etcd, and with Redis and WAIT (ARGS=--quick)
+	@deps/install.sh bench-extra
+	@$(NINJA) build kiwi-server cluster_load
+	@$(PYTHON) tests/bench/cluster.py --kiwi-binary $(SERVER) --load-client build/tests/bench/cluster_load $(ARGS)
+
+bench-runtime: configure-bench ## measure priorities, thread pools and 10,000 connections (ARGS="--quick --only steps")
+	@deps/install.sh bench-extra
+	@$(NINJA) build kiwi-server kiwi-server-plain-queue runtime_load priority_channel_bench
+	@$(PYTHON) tests/bench/runtime.py --build build $(ARGS)
