@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Checks every #include "folder/..." under src/ against utils/layers.txt, and that the modules of some folders do
-not include each other in a circle.
+not include each other in a cycle.
 
-Prints one line for each include that the table does not allow, and for each circle; exits 1 if there is any.
+Prints one line for each include that the table does not allow, and for each cycle; exits 1 if there is any.
 """
 import fnmatch
 import pathlib
@@ -11,7 +11,7 @@ import sys
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 INCLUDE = re.compile(r'^\s*#\s*include\s+"([^"]+)"')
-WITHOUT_CIRCLES = ["request"]
+WITHOUT_CYCLES = ["request"]
 
 
 def read_layers(path):
@@ -35,10 +35,10 @@ def layer_of(path, layers):
 
 
 def read_modules(folder):
-    """What each module of a folder includes of it. A module is a header with its sources: a.h, a.cc, a_*.cc."""
-    headers = {path.stem for path in folder.glob("*.h")}
+    """Returns the includes between the modules of a folder. A module is a header and its sources: a.cc, a_*.cc."""
+    headers = {path.stem for path in folder.rglob("*.h")}
     modules = {}
-    for path in sorted([*folder.glob("*.h"), *folder.glob("*.cc")]):
+    for path in sorted([*folder.rglob("*.h"), *folder.rglob("*.cc")]):
         name = path.stem
         while name not in headers and "_" in name:
             name = name.rpartition("_")[0]
@@ -49,7 +49,7 @@ def read_modules(folder):
     return modules
 
 
-def find_circle(modules):
+def find_cycle(modules):
     """A list of modules of which each includes the next, and the last one the first; empty if there is none."""
     done = set()
 
@@ -59,8 +59,8 @@ def find_circle(modules):
         if name in done:
             return []
         for included in sorted(modules.get(name, set()) - {name}):
-            if circle := visit(included, path + [name]):
-                return circle
+            if cycle := visit(included, path + [name]):
+                return cycle
         done.add(name)
         return []
 
@@ -92,9 +92,10 @@ def check(root=ROOT):
             elif target not in (own, "base") and not any(
                     fnmatch.fnmatchcase(target, pattern) for pattern in layers[own]):
                 problems.append(f"{where}: {own} may not include {target} ({match[1]})")
-    for folder in WITHOUT_CIRCLES:
-        if circle := find_circle(read_modules(src / folder)):
-            problems.append(f"src/{folder}: modules include each other in a circle: {' -> '.join(circle + circle[:1])}")
+    for folder in WITHOUT_CYCLES:
+        if cycle := find_cycle(read_modules(src / folder)):
+            chain = " -> ".join(cycle + cycle[:1])
+            problems.append(f"src/{folder}: modules include each other in a cycle: {chain}")
     return problems
 
 

@@ -1,84 +1,88 @@
-#!/usr/bin/env python3
-"""The checks notice what they are for: run on trees made for it."""
-import pathlib
-import shutil
-import tempfile
-import time
-import unittest
+"""Each check of `make check` notices the fault that it exists for."""
+import pytest
 
 import check
+import check_clang
 import check_layers
+import check_links
 
 
-class LayersTest(unittest.TestCase):
-    def setUp(self):
-        self.root = pathlib.Path(tempfile.mkdtemp())
-        self.addCleanup(shutil.rmtree, self.root)
-        (self.root / "utils").mkdir()
-        shutil.copy(check_layers.ROOT / "utils" / "layers.txt", self.root / "utils")
-        self.write("src/base/status.h", "")
-        self.write("src/keyspace/types/hash_value.h", "")
-        self.write("src/net/loop.h", "")
-        self.write("src/raft/core/types.h", "")
-
-    def write(self, name, text):
-        path = self.root / name
+@pytest.fixture
+def write(tmp_path):
+    def write_file(name, text=""):
+        path = tmp_path / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
-
-    def problems(self, name, text):
-        self.write(name, text)
-        return check_layers.check(self.root)
-
-    def test_allowed_includes_pass(self):
-        self.assertEqual([], self.problems(
-            "src/commands/a.cc", '#include "base/status.h"\n#include "keyspace/types/hash_value.h"\n'))
-        self.assertEqual([], self.problems("src/raft/node/a.cc", '#include "raft/core/types.h"\n'))
-        self.assertEqual([], self.problems("src/server/a.cc", '#include "net/loop.h"\n#include <net/if.h>\n'))
-
-    def test_a_layer_that_may_not_be_seen_is_named(self):
-        found = self.problems("src/commands/a.cc", '\n#include "net/loop.h"\n')
-        self.assertEqual(["src/commands/a.cc:2: commands may not include net (net/loop.h)"], found)
-
-    def test_unknown_folders_and_files_are_refused(self):
-        self.assertIn("names no folder", self.problems("src/base/a.cc", '#include "nowhere/a.h"\n')[0])
-        self.assertIn("there is no", self.problems("src/base/a.cc", '#include "base/gone.h"\n')[0])
-        self.write("src/base/a.cc", "")
-        self.assertIn("has no row", self.problems("src/extra/a.cc", "")[0])
-
-    def test_modules_that_include_each_other_in_a_circle_are_named(self):
-        self.write("src/request/a.h", "")
-        self.write("src/request/b.h", '#include "request/a.h"\n')
-        self.assertEqual([], self.problems("src/request/a.cc", '#include "request/a.h"\n'))
-        found = self.problems("src/request/a_part.cc", '#include "request/b.h"\n')
-        self.assertEqual(["src/request: modules include each other in a circle: a -> b -> a"], found)
+        return path
+    return write_file
 
 
-class HygieneTest(unittest.TestCase):
-    def test_unfinished_work_and_paths_of_a_machine_are_seen(self):
-        for bad in ("// TO" "DO: later", "see /ho" "me/somebody/notes"):
-            self.assertTrue(check.HYGIENE.search(bad), bad)
-        for good in ("a HOME directory", "replaces holders", "/var/lib/kiwi"):
-            self.assertFalse(check.HYGIENE.search(good), good)
+@pytest.fixture
+def layer_problems(tmp_path, write):
+    """Adds a file to a small tree, and returns the problems of the tree."""
+    write("utils/layers.txt", (check.ROOT / "utils/layers.txt").read_text())
+    for header in ("base/status.h", "keyspace/types/hash_value.h", "net/loop.h", "raft/core/types.h"):
+        write(f"src/{header}")
+
+    def add(name, *includes):
+        write(f"src/{name}", "".join(f'#include "{header}"\n' for header in includes))
+        return check_layers.check(tmp_path)
+    return add
 
 
-class LintTest(unittest.TestCase):
-    def setUp(self):
-        folder = pathlib.Path(tempfile.mkdtemp())
-        self.addCleanup(shutil.rmtree, folder)
-        self.cache = check.Cache(folder)
-
-    def run_one(self, command, deadline):
-        return check.run_cached(self.cache, "lint", ["utils/check.py"], lambda _: [command], 1, deadline)
-
-    def test_nothing_begins_behind_the_deadline(self):
-        self.assertEqual([], self.run_one("false", time.monotonic() - 1))
-        self.assertEqual(["utils/check.py:\n"], self.run_one("false", float("inf")))
-
-    def test_what_passed_does_not_run_again(self):
-        self.assertEqual([], self.run_one("true", float("inf")))
-        self.assertEqual([], self.run_one("false", float("inf")))
+def test_allowed_includes_pass(layer_problems):
+    assert not layer_problems("commands/a.cc", "base/status.h", "keyspace/types/hash_value.h")
+    assert not layer_problems("raft/node/a.cc", "raft/core/types.h")
+    assert not layer_problems("server/a.cc", "net/loop.h")
 
 
-if __name__ == "__main__":
-    unittest.main()
+@pytest.mark.parametrize("name, include, problem", [
+    ("commands/a.cc", "net/loop.h", "src/commands/a.cc:1: commands may not include net"),
+    ("base/a.cc", "nowhere/a.h", "names no folder"),
+    ("base/a.cc", "base/gone.h", "there is no"),
+    ("extra/a.cc", "base/status.h", "has no row"),
+])
+def test_a_wrong_include_is_named(layer_problems, name, include, problem):
+    [found] = layer_problems(name, include)
+    assert problem in found
+
+
+def test_a_cycle_of_modules_is_named(layer_problems):
+    assert not layer_problems("request/session/a.h")
+    assert not layer_problems("request/apply/b.h", "request/session/a.h")
+    [found] = layer_problems("request/session/a_part.cc", "request/apply/b.h")
+    assert "b -> a -> b" in found
+
+
+def test_unfinished_work_and_paths_of_a_machine_are_found():
+    for bad in ("// TO" "DO: later", "see /ho" "me/somebody/notes"):
+        assert check.HYGIENE.search(bad)
+    for good in ("a HOME directory", "replaces holders", "/var/lib/kiwi"):
+        assert not check.HYGIENE.search(good)
+
+
+def test_broken_links_anchors_and_paths_are_named(tmp_path, write):
+    write("docs/b.md", "## Use `RAFT.STATUS` first\n```\n# comment\n```")
+    write("docs/a.md", "[ok](b.md#use-raftstatus-first) [web](https://example.com) `f[0](x)` docs/b.md\n"
+                       "[file](c.md) [anchor](b.md#comment) `src/gone.h`")
+    assert check_links.check(tmp_path, ["docs/a.md"]) == [
+        f"docs/a.md: {link} does not exist" for link in ("b.md#comment", "c.md", "src/gone.h")]
+
+
+def test_a_pass_is_remembered_until_an_included_file_changes(tmp_path, write):
+    write("a.h")
+    verdict = write("passes")
+    tasks = [(write("a.cc", '#include "a.h"'), ["test", "-e", verdict])]
+    runner = check_clang.CachedRunner(tmp_path / "cache", jobs=1)
+    assert not runner.run(tasks)
+    verdict.unlink()
+    assert not runner.run(tasks)
+    write("a.h", "changed")
+    assert runner.run(tasks)
+    assert runner.run(tasks), "a failure was remembered as a pass"
+
+
+def test_files_that_are_not_linted_are_named(capsys):
+    linted = [f"{number}.cc" for number in range(check.TIDY_FILES_MAX)]
+    assert check.limit_tidy(linted + ["oldest.cc"]) == linted
+    assert "oldest.cc" in capsys.readouterr().out

@@ -36,7 +36,7 @@ def main():
             command.append(f"-dict={dictionary}")
         done = subprocess.run(command + corpora, capture_output=True, text=True,
                               timeout=args.seconds + 120)
-        runs = [l.split(":")[-1].strip() for l in done.stderr.splitlines() if "number_of_executed" in l]
+        runs = [line.split(":")[-1].strip() for line in done.stderr.splitlines() if "number_of_executed" in line]
         print(f"{target.name:24} {'ok' if done.returncode == 0 else 'FAILED':6} "
               f"{runs[0] if runs else '?'} inputs", flush=True)
         if done.returncode != 0:
