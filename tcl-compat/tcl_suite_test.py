@@ -1,0 +1,90 @@
+"""Runs each unit of Redis's own Tcl suite against a fresh server. See docs/compatibility.md."""
+import contextlib
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+import tempfile
+
+import pytest
+
+from tcl_verdict import ATTEMPTS_MAX, judge, load_expectations
+from testing import paths
+from testing.cluster import STEADY, Cluster
+from testing.ports import free_port
+from testing.server import PROCESS_SECONDS, Reference, Server
+
+UNIT_SECONDS = 280
+# A run without options also sends these units through a follower, to show that a client sees no difference.
+FOLLOWER_UNITS = ("unit/keyspace", "unit/type/incr")
+SLOW_FOLLOWER_UNITS = ("unit/type/hash", "unit/type/string")
+OPTIONS = {
+    # The suite sends its writes one by one, so a sync for each would only measure the disk.
+    "raft.fsync": "everysec",
+    # Some tests hang unless the server reads the requests of different connections in the order they were sent.
+    "runtime.network-threads-max": 1,
+}
+
+
+def pytest_generate_tests(metafunc):
+    mode, units = metafunc.config.option.tcl_mode, metafunc.config.option.tcl_unit
+    params = cases(mode or "standalone", units)
+    if not mode and not units:
+        params += cases("follower", FOLLOWER_UNITS) + cases("follower", SLOW_FOLLOWER_UNITS, slow=True)
+    metafunc.parametrize("mode, unit, expected", params)
+
+
+def cases(mode, units, slow=False):
+    """Returns the parameters of test_unit for `units`, or for all units if it is empty."""
+    known = load_expectations(mode)
+    if unknown := set(units) - set(known):
+        pytest.fail(f"unknown unit {', '.join(sorted(unknown))}; the units are: {', '.join(known)}", pytrace=False)
+    return [pytest.param(mode, unit, known[unit], id=f"{mode}-{unit}",
+                         marks=pytest.mark.slow if slow or known[unit].slow else ()) for unit in units or known]
+
+
+@contextlib.contextmanager
+def fresh_server(mode):
+    """Yields the server that the suite talks to. Raises ServerFailure at the end if any node has crashed."""
+    if mode in ("leader", "follower"):
+        with Cluster(OPTIONS | STEADY) as cluster:
+            yield cluster.leader() if mode == "leader" else cluster.followers()[0]
+    elif mode == "redis":
+        with Reference({"enable-protected-configs": "yes"}) as server:
+            yield server
+    else:
+        with Server(OPTIONS | {"cluster-enabled": "yes" if mode == "cluster-enabled" else "no"}) as server:
+            yield server
+
+
+def run_unit(mode, unit, skipped, folder):
+    """Runs a unit in a copy of the suite below `folder`, and returns its output. A timeout fails the test."""
+    tree = pathlib.Path(tempfile.mkdtemp(prefix="suite-", dir=folder))
+    programs = paths.reference("redis-cli").parent
+    shutil.copytree(programs.parent / "tests", tree / "tests")
+    (tree / "src").symlink_to(programs)
+    log = tree.with_suffix(".log")
+
+    with fresh_server(mode) as server, open(log, "wb") as output:
+        # The suite's own coordinator listens 32 ports below the base port.
+        command = ["tclsh", "tests/test_helper.tcl", "--host", "127.0.0.1", "--port", str(server.port),
+                   "--baseport", str(free_port() + 32), "--durable", "--tags", "-slow", "--single", unit]
+        command += [word for name in skipped for word in ("--skiptest", name)]
+        if mode == "cluster-enabled":
+            command.append("--cluster-mode")
+        suite = subprocess.Popen(command, cwd=tree, env=os.environ | {"TERM": "dumb"}, stdin=subprocess.DEVNULL,
+                                 stdout=output, stderr=output, start_new_session=True)
+        try:
+            suite.wait(UNIT_SECONDS)
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(suite.pid, signal.SIGKILL)
+            suite.wait()
+    return log.read_text(errors="replace")
+
+
+@pytest.mark.timeout(ATTEMPTS_MAX * (UNIT_SECONDS + PROCESS_SECONDS))
+def test_unit(mode, unit, expected, tmp_path):
+    if problems := judge(lambda: run_unit(mode, unit, expected.skipped, tmp_path), expected):
+        pytest.fail("\n".join(problems), pytrace=False)

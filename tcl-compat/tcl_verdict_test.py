@@ -1,0 +1,105 @@
+"""Tests the verdict on the output of the Tcl suite."""
+import pytest
+
+from tcl_verdict import Expectation, judge, load_expectations
+from testing import paths
+
+pytestmark = pytest.mark.filterwarnings("ignore:retrying tests")
+
+OK = "[ok]: {} (3 ms)\n"
+ERR = "[err]: {} in tests/unit/x.tcl\nExpected '1' to be equal to '2'\n"
+SKIP = "[skip]: {}\n"
+
+
+def output(**results):
+    """Returns the output of a complete run. The arguments map test names to OK, ERR or SKIP."""
+    lines = [result.format(name) for name, result in results.items()]
+    summary = [f"*** {line}" for line in lines if line.startswith("[err]")]
+    return "".join([*lines, "[1/1 done]: unit/x (0 seconds)\n\n                   The End\n\n", *summary])
+
+
+def verdict(expected, *outputs):
+    """Returns the problems, and checks that the unit ran exactly once for each output."""
+    remaining = list(outputs)
+    problems = judge(lambda: remaining.pop(0), expected)
+    assert not remaining
+    return problems
+
+
+def test_expected_results_pass():
+    assert verdict(Expectation(3, fails={"b"}, skipped={"c"}), output(a=OK, b=ERR, c=SKIP)) == []
+
+
+def test_names_count_instead_of_totals():
+    assert verdict(Expectation(2, fails={"b"}), output(a=ERR, b=OK)) == ["unexpected failure: a", "unexpected pass: b"]
+
+
+def test_unlisted_skip_fails():
+    assert verdict(Expectation(1), output(a=SKIP)) == ["unexpected skip: a"]
+
+
+def test_pass_does_not_hide_failure_of_the_same_name():
+    assert verdict(Expectation(2), output(a=ERR + OK.format("a"))) == ["unexpected failure: a"]
+
+
+def test_error_outside_a_test_fails():
+    assert verdict(Expectation(1), output(a="[err]: connection refused\n")) == [
+        "unexpected failure: connection refused"]
+
+
+@pytest.mark.parametrize("kind", ["fails", "skipped", "timing"])
+def test_listed_test_must_exist(kind):
+    assert verdict(Expectation(1, **{kind: {"b"}}), output(a=OK)) == ["listed, but not in the unit: b"]
+
+
+def test_dropped_tests_fail():
+    assert verdict(Expectation(3), output(a=OK, b=OK)) == ["the unit reported 2 tests instead of 3"]
+
+
+@pytest.mark.parametrize("ending", ["", "[exception]: I/O error\n", "[TIMEOUT]: clients state\n\n      The End\n"])
+def test_early_end_fails(ending):
+    assert verdict(Expectation(1), OK.format("a") + ending) == ["the unit ended early, after 1 of 1 tests"]
+
+
+def test_timing_test_is_retried_with_a_warning():
+    with pytest.warns(UserWarning, match="unexpected failure: a"):
+        assert verdict(Expectation(1, timing={"a"}), output(a=ERR), output(a=OK)) == []
+
+
+def test_timing_test_gets_three_attempts():
+    assert verdict(Expectation(1, timing={"a"}), *3 * [output(a=ERR)]) == ["unexpected failure: a"]
+
+
+def test_other_failure_prevents_a_retry():
+    assert "unexpected failure: b" in verdict(Expectation(2, timing={"a"}), output(a=ERR, b=ERR))
+
+
+def test_other_failure_during_a_retry_counts():
+    assert verdict(Expectation(2, timing={"a"}), output(a=ERR, b=OK), output(a=OK, b=ERR)) == ["unexpected failure: b"]
+
+
+def load_entry(folder, mode, entry):
+    path = folder / "expectations.toml"
+    path.write_text(f"units.x.tests = 1\nfails = [{{ tests = ['a'], {entry} }}]")
+    return load_expectations(mode, path)["x"]
+
+
+def test_entry_applies_only_in_its_modes(tmp_path):
+    entry = "unit = 'x', reason = 'r', modes = ['follower']"
+    assert load_entry(tmp_path, "follower", entry).fails == {"a"}
+    assert load_entry(tmp_path, "standalone", entry).fails == set()
+
+
+@pytest.mark.parametrize("entry", ["unit = 'x'", "unit = 'y', reason = 'r'", "unit = 'x', reason = 'r', modes = ['m']"])
+def test_malformed_entry_is_refused(tmp_path, entry):
+    with pytest.raises(ValueError, match="unknown list, unit or mode, or no reason"):
+        load_entry(tmp_path, "standalone", entry)
+
+
+@pytest.mark.parametrize("mode", ["standalone", "cluster-enabled"])
+def test_document_states_the_expected_totals(mode):
+    units = load_expectations(mode).values()
+    total = sum(unit.tests for unit in units)
+    passed = total - sum(len(unit.fails | unit.skipped) for unit in units)
+    document = " ".join((paths.ROOT / "docs" / "compatibility.md").read_text().split())
+    assert f"{passed} of the {total} tests" in document
