@@ -137,7 +137,7 @@ std::optional<Conflict> FindSecretConflict(std::span<const Value> values) {
                   kRaftPort};
 }
 
-// Ids, addresses and numbers of the group's nodes.
+// Ids, addresses and numbers of the cluster's nodes.
 std::optional<Conflict> FindGroupConflict(std::span<const Value> values) {
   const std::string& bind = values[kRaftBind].text;
   if (!IsNumericAddress(bind) && !IsWildcardAddress(bind)) {

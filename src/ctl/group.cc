@@ -104,7 +104,7 @@ Result<Group::Leader> Group::FindLeader(int64_t deadline_ns, Value* someone) {
 
 Result<Value> Group::Status(bool any) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
-  // A group without a majority can still be looked at; so there is no use in waiting for long.
+  // A cluster without a majority can still be looked at; so there is no use in waiting for long.
   const int64_t patience_ns =
       clock_->MonotonicNs() + std::min<int64_t>(options_.timeout_ms, 3000) * 1'000'000;
   while (true) {

@@ -1,4 +1,4 @@
-// The group behind a few addresses: whoever answers, and whoever leads.
+// Finds a reachable node, or the leader, from a few addresses of a cluster.
 #pragma once
 
 #include <memory>

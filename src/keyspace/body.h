@@ -21,7 +21,7 @@ class ValueImage {
   virtual void Save(ValueSink& out) = 0;
 };
 
-// Reference counted: the object holds one reference, a running checkpoint or a walk another. Only
+// Reference counted: the object holds one reference, a running checkpoint or a cursor another. Only
 // what holds it through the object changes it, under the stripe's exclusive lock.
 class Body {
  public:

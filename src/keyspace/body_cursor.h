@@ -1,10 +1,10 @@
-// Walks over one large value as it is at one moment, which hold its stripe's lock for a few pieces at
+// Cursors over one large value as it is at one moment, which hold its stripe's lock for a few pieces at
 // a time.
 //
-// While a walk is registered with a body, it is told before a piece changes or goes, and keeps an
+// While a cursor is registered with a body, it is told before a piece changes or goes, and keeps an
 // image of one that it has not come to: of each at most once, so that what it keeps is no larger
-// than the value was. A body that is deleted or replaced stays with the walk, and nobody changes it
-// any more. A body that moves to another key (RENAME) may change its stripe: the walk follows.
+// than the value was. A body that is deleted or replaced stays with the cursor, and nobody changes it
+// any more. A body that moves to another key (RENAME) may change its stripe: the cursor follows.
 #pragma once
 
 #include <cstddef>
@@ -25,7 +25,7 @@ namespace kiwi::keyspace {
 class BodyCursor {
  public:
   // Walks the pieces [begin, end), or fewer if the body ends before. The caller holds the body's stripe during this
-  // call. The keyspace outlives the walk.
+  // call. The keyspace outlives the cursor.
   BodyCursor(Keyspace& keyspace, PiecedBody& body, size_t begin, size_t end);
   ~BodyCursor();  // takes the body's stripe, shared, for an instant
   BodyCursor(const BodyCursor&) = delete;

@@ -1,5 +1,5 @@
 // Lets the applier and a running checkpoint share the leaves. A checkpoint contains the state at its begin. So
-// each leaf is saved once: by the writer on its walk, or by the applier right before it changes the leaf,
+// each leaf is saved once: by the writer during its pass, or by the applier right before it changes the leaf,
 // whichever comes first.
 #pragma once
 

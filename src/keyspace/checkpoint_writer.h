@@ -1,5 +1,5 @@
 // Writes checkpoints, one after the other. The writer's thread walks over all leaves; a leaf that the
-// applier is about to change before the walk comes to it is saved by the applier (checkpoint_hook.h).
+// applier is about to change before the writer reaches it is saved by the applier (checkpoint_hook.h).
 // Values beside their objects are saved with their leaf if they are small; of a large one the leaf's
 // saver takes an image, which the writer's thread writes.
 #pragma once

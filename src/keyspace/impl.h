@@ -96,7 +96,7 @@ struct Keyspace::Impl {
   std::atomic<int> database_count{0};                // databases.size(), for who holds no stripe
   uint32_t next_database_id = 1;
   std::function<void()> between_holds;
-  Mutex cursors_mu;  // taken with stripes held; walks that begin and end at one time
+  Mutex cursors_mu;  // taken with stripes held; cursors that begin and end at one time
 };
 
 constexpr int StripeOf(uint16_t slot) { return slot / kSlotsPerStripe; }

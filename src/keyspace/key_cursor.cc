@@ -38,7 +38,7 @@ KeyCursor::KeyCursor(const Db& db, const KeyCursorLimits& limits)
       access_(db.access()),
       limits_(limits),
       database_(keyspace_.impl().databases[static_cast<size_t>(db_index_)]) {
-  // Read the time now, not when the walk meets the first key that expires.
+  // Read the time now, not when the cursor meets the first key that expires.
   if (access_.due != nullptr && db.expiring_size() > 0) access_.due->now_ms();
   MutexLock lock(keyspace_.impl().cursors_mu);
   database_->key_cursors.push_back(this);

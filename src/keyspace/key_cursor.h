@@ -1,8 +1,8 @@
-// A walk over all keys of a database as they are at one moment, which holds the lock of one stripe
+// A cursor over all keys of a database as they are at one moment, which holds the lock of one stripe
 // at a time, for a bounded number of keys: no write waits for it longer than that.
 //
 // It begins with all stripes held for an instant. From then on the applier tells it of each key that
-// is created in the database or removed from it, and the walk notes the first such event of each
+// is created in the database or removed from it, and the cursor notes the first such event of each
 // key that it has not come to yet. A key that it meets is left out if it is noted; a noted key that
 // was there at the beginning is visited from the note. What a key holds, and when it expires, may
 // change meanwhile without its being told: a mutation first removes a key that is past its time, so
@@ -45,7 +45,7 @@ struct KeyCursorLimits {
   // Limits for one hold of a stripe. Leaves of up to 32 keys are always visited whole.
   size_t keys_per_hold = 4096;
   size_t bytes_per_hold = 1 << 20;
-  // Limits for all notes together. Beyond them the walk ends without a result.
+  // Limits for all notes together. Beyond them the cursor ends without a result.
   size_t noted_keys = 1 << 18;
   size_t noted_bytes = 32 << 20;
 };
@@ -57,8 +57,8 @@ class KeyCursor {
  public:
   enum class Step : uint8_t { kMore, kEnd, kOverflow };
 
-  // All stripes are held, and stay so until it is made. db's moment is the walk's; its `due`, if
-  // any, is told of the keys that the walk meets, and outlives it.
+  // All stripes are held, and stay so until it is made. db's AccessContext is the cursor's; its `due`, if
+  // any, is told of the keys that the cursor meets, and outlives it.
   explicit KeyCursor(const Db& db, const KeyCursorLimits& limits = {});
   ~KeyCursor();  // takes all stripes, shared, for an instant
   KeyCursor(const KeyCursor&) = delete;
@@ -66,7 +66,7 @@ class KeyCursor {
 
   // Puts the next keys into *keys; each live key of the moment comes once, in no certain order.
   // kEnd: there are no more, and none was put. kOverflow: more has changed meanwhile than the limits
-  // allow to note; the walk is of no use any more.
+  // allow to note; the cursor is of no use any more.
   Step Next(KeyList* keys);
 
   // --- the applier, before the change, with the key's stripe held exclusively ---
@@ -74,7 +74,7 @@ class KeyCursor {
   void KeyRemoved(uint16_t slot, uint64_t hash, const Object& object);
 
  private:
-  // The state of a key when the walk began, known from the key's first event.
+  // The state of a key when the cursor began, known from the key's first event.
   struct Note {
     bool existed;
     int64_t expire_at_ms;

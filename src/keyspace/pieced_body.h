@@ -1,4 +1,4 @@
-// Values in pieces of which each can be kept as it is before it changes. So a walk (body_cursor.h) sees
+// Values in pieces of which each can be kept as it is before it changes. So a cursor (body_cursor.h) sees
 // the value of one moment and holds the stripe for a few pieces at a time.
 #pragma once
 

@@ -58,7 +58,7 @@ class HistogramCell {
   std::atomic<uint64_t> sum_ns_{0};
 };
 
-// Figures gathered from any number of cells of one layout.
+// Holds the sums of any number of cells of one layout.
 class HistogramSum {
  public:
   struct Bound {

@@ -1,4 +1,4 @@
-// The last while of a few figures, in a ring of bounded size.
+// Keeps the recent values of a few metrics in a ring of bounded size.
 #pragma once
 
 #include <algorithm>
@@ -19,7 +19,7 @@ class History {
     int64_t unix_ms = 0;
     std::array<double, kStats> stats{};
   };
-  // What is kept at most, whatever the options say: with the figures of a server less than 1 MiB.
+  // This limit overrides the options. It keeps a server's history below 1 MiB.
   static constexpr size_t kSamplesMax = 10'000;
 
   // Keeps so many samples, the latest ones; at least one.

@@ -1,4 +1,4 @@
-// A small HTTP server for figures: fixed paths, GET and HEAD alone, one thread that never waits for a
+// A small HTTP server for metrics: fixed paths, GET and HEAD alone, one thread that never waits for a
 // single client. Nothing here ever runs on a thread that serves clients of the database.
 //
 // What a hostile client can do is bounded: a request of more than 8 KiB, or silence for longer

@@ -1,7 +1,7 @@
-// Blocks of figures, one for each thread that records: a thread writes its own block only, so that
+// Blocks of metrics, one for each thread that records: a thread writes its own block only, so that
 // recording shares no cache line and takes no lock. Whoever reads sums all blocks.
 //
-// Threads come and go. The block of a thread that ends keeps its figures and goes to the next new
+// Threads come and go. The block of a thread that ends keeps its metrics and goes to the next new
 // thread, which adds to them: nothing is lost or counted twice, and there are never more blocks than
 // threads that have lived at the same time.
 #pragma once

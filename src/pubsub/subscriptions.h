@@ -20,7 +20,7 @@ namespace kiwi::pubsub {
 // Belongs to the thread that executes the client's batch, else to its loop.
 class Subscriptions final : public commands::SubscriptionsView {
  public:
-  // All outlive it. record: shows the figures in CLIENT LIST.
+  // All outlive it. record: shows the stats in CLIENT LIST.
   Subscriptions(Channels* channels, Monitors* monitors, const connection::ClientSettings* settings,
                 connection::PushQueue::Receiver* client, connection::ClientRecord* record)
       : channels_(channels),

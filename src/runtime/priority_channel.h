@@ -59,7 +59,7 @@ class PriorityChannel {
   // from its sockets until the space listener is called.
   bool TryPush(Task* task, Priority priority, Affinity affinity);
 
-  // Returns the next task, or null. Helpers (net loops) get only kAny tasks. Null may also mean
+  // Returns the next task, or null. Net loops get only kAny tasks. Null may also mean
   // that a push is not finished yet: afterwards, the pushing thread wakes a worker (kWorkerOnly) or
   // takes the task itself (a net loop).
   Task* TryPopForWorker();

@@ -1,4 +1,4 @@
-// Load for groups of nodes: the same client for each system, so that only the protocol differs.
+// Load for clusters: the same client for each system, so that only the protocol differs.
 // Prints one line of JSON: operations per second, and the percentiles of their latency in ms.
 //
 //   cluster_load resp|resp-wait|etcd PORT CONNECTIONS DEPTH SECONDS

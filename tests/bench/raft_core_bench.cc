@@ -1,5 +1,5 @@
 // What the Raft core itself costs: proposals through three cores in memory, in one thread, with
-// neither network nor disk; and the same for a group of one, which is every single-node server.
+// neither network nor disk; and the same for a cluster of one, which is every single-node server.
 // The counter allocs_per_entry counts calls of operator new, the payload's not included.
 #include <benchmark/benchmark.h>
 

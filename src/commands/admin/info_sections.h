@@ -1,4 +1,4 @@
-// The sections of INFO, each made of figures (info.cc chooses which are shown).
+// The sections of INFO, each made of stats (info.cc chooses which are shown).
 #pragma once
 
 #include "commands/admin/info_writer.h"

@@ -16,7 +16,7 @@ class InfoWriter {
     Field(name, std::string_view(std::to_string(value)));
   }
   void Decimal(std::string_view name, double value, int digits);
-  // The same figure twice: `name` in bytes, `name`_human in a unit that suits.
+  // Writes one value twice: `name` in bytes, `name`_human in a unit that suits.
   void Bytes(std::string_view name, uint64_t bytes);
   void Human(std::string_view name, uint64_t bytes);
 

@@ -28,7 +28,7 @@ void Usage(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(object->memory_bytes()));
 }
 
-// A map of figures whose size is known only at its end.
+// A map of stats whose size is known only at its end.
 class StatMap {
  public:
   void Integer(std::string_view name, uint64_t value) { Add(name, static_cast<int64_t>(value)); }

@@ -1,4 +1,4 @@
-// Replies to commands that change the Raft group.
+// Replies to commands that change the membership.
 #pragma once
 
 #include <string>

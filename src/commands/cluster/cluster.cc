@@ -1,5 +1,5 @@
-// CLUSTER and its kin: a group of nodes looks like a Redis Cluster of one shard. Its shape follows
-// from the Raft group alone, so that whatever would change it here is refused with the right way.
+// CLUSTER and its kin: a Kiwi cluster looks like a Redis Cluster of one shard. Its shape follows
+// from the Raft membership alone, so that whatever would change it here is refused with the right way.
 #include "commands/cluster/cluster.h"
 
 #include <string>

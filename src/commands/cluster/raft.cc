@@ -1,4 +1,4 @@
-// RAFT.*: the replicated log and the group, as this node sees them; changes of the group; backups.
+// RAFT.*: the replicated log and the cluster, as this node sees them; membership changes; backups.
 #include <variant>
 
 #include "base/numbers.h"
@@ -87,7 +87,7 @@ void ReplyHistory(Context& ctx) {
   }
 }
 
-// For people: a figure a line, then a line a member and a snapshot, in the manner of INFO.
+// For people: one line for each field, member and snapshot, in the manner of INFO.
 void ReplyText(Context& ctx) {
   InfoStats stats;
   ctx.server->CollectInfo(kNeedRaft, &stats);
@@ -143,7 +143,7 @@ void Status(Context& ctx) {
   for (const SnapshotReport& snapshot : group.snapshots) ReplySnapshot(ctx, snapshot);
 }
 
-// --- changes of the group ---
+// --- membership changes ---
 
 bool NodeIdArg(Context& ctx, std::string_view text, uint64_t* id) {
   int64_t value = 0;

@@ -1,4 +1,4 @@
-// The commands by which Redis's operators change roles, and MODULE. Replication here is the Raft group's:
+// The commands by which Redis's operators change roles, and MODULE. Raft does the replication:
 // FAILOVER moves its leadership, and who asks for something else learns how it is done.
 #include <string>
 

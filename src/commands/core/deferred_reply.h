@@ -1,6 +1,6 @@
 // What a read leaves to be done behind its stripes: a handler that has found much to answer makes a
-// walk (keyspace/key_cursor.h, body_cursor.h) of the moment at which it runs, and returns; the rest of
-// the reply is written when the locks are released, the walk taking them for a short time each. It
+// cursor (keyspace/key_cursor.h, body_cursor.h) of the moment at which it runs, and returns; the rest of
+// the reply is written when the locks are released, the cursor taking them for a short time each. It
 // can be written in portions, so that no more of it is in memory than the client is about to read.
 #pragma once
 

@@ -97,7 +97,7 @@ void RemoveExpired(Context& ctx) {
   ctx.reply.Integer(gone);
 }
 
-// Proposed to make room for others. A key that changed since it was chosen stays.
+// The evictor proposes this write. A key that changed since it was chosen stays.
 void Evict(Context& ctx) {
   uint64_t chosen_at = 0;
   const bool evicts = ParseUint64(ctx.args[2], &chosen_at) &&

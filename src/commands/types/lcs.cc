@@ -1,6 +1,6 @@
 // LCS: the longest common subsequence of two strings.
 //
-// The classic table of (|a| + 1) * (|b| + 1) lengths, of which only two specs are kept; to walk back
+// The classic table of (|a| + 1) * (|b| + 1) lengths, of which only two rows are kept; to walk back
 // from its end one needs of each cell only whether the way led up or left, which is one bit.
 #include <algorithm>
 #include <memory>

@@ -1,4 +1,4 @@
-// Sorted sets: members, ranks, random picks and walks. Ranges are in zset_range.cc.
+// Sorted sets: members, ranks, random picks and scans. Ranges are in zset_range.cc.
 #include <algorithm>
 #include <limits>
 #include <optional>

@@ -1,4 +1,4 @@
-// The group of nodes as clients see it: a cluster of one master, which has all slots, and its
+// The cluster as clients see it: one master, which has all slots, and its
 // replicas. Plain data that the server fills and CLUSTER, ROLE and INFO word.
 #pragma once
 
@@ -32,7 +32,7 @@ struct ClusterState {
   bool ok = false;       // there is a leader
   uint64_t own = 0;      // raft.node-id of this node
   uint64_t term = 0;
-  std::string replication_id;  // 40 hexadecimal digits, of the group
+  std::string replication_id;  // 40 hexadecimal digits, of the cluster
   std::string sentinel_name;   // sentinel-master-name of this node
   std::vector<ClusterNode>
       nodes;  // ascending by node; without a leader, the last one counts as such

@@ -39,10 +39,10 @@ class FaultView {
   // What stands for what an order leaves out: the configuration's.
   virtual int64_t DefaultAmount(std::string_view kind) const = 0;
   virtual double DefaultProbability() const = 0;
-  // The fault's id, never used again. kUnavailable: it needs the file layer; kBusy: too many.
+  // The fault's id, never used again. kUnavailable: it needs the FaultInjectionFs; kBusy: too many.
   // "pause" returns once the process runs again; "crash" does not.
   virtual Result<uint64_t> Inject(const FaultOrder& order) = 0;
-  // FAULT.DISK, by the names of storage::FileFaults::Set. kUnavailable: it needs the file layer.
+  // FAULT.DISK, by the names of storage::FileFaults::Set. kUnavailable: it needs the FaultInjectionFs.
   virtual Status SetDisk(std::string_view fault, std::string_view value) = 0;
   virtual std::vector<ActiveFault> List() const = 0;   // ascending by id
   virtual bool Clear(uint64_t id) = 0;                 // false: no such fault

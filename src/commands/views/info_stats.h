@@ -1,4 +1,4 @@
-// The figures behind INFO, MEMORY STATS and RAFT.STATUS: plain data that the server fills and
+// The stats behind INFO, MEMORY STATS and RAFT.STATUS: plain data that the server fills and
 // commands/admin/info.cc words. What a server cannot know stays at its default.
 #pragma once
 
@@ -142,7 +142,7 @@ struct CpuStats {
   double children_user_s = 0;
 };
 
-// The history's figures, as INFO history and RAFT.STATUS HISTORY name them.
+// The history's stats, as INFO history and RAFT.STATUS HISTORY name them.
 inline constexpr std::array<std::string_view, 10> kHistoryStats = {
     "commands_per_second", "clients", "queued_batches", "network_threads", "storage_threads",
     "backpressure_events", "term",    "commit_index",   "applied_index",   "lag_entries"};

@@ -1,4 +1,4 @@
-// What RAFT.* commands see of the group: its members, and changes of it. Implemented by the server;
+// Lets RAFT.* commands list and change the cluster's members. Implemented by the server;
 // any thread that may wait.
 #pragma once
 
@@ -43,7 +43,7 @@ struct ClusterReport {
   uint64_t leader_id = 0;  // 0: none is known
   HostPort leader_client;
   // This node's part: voter, learner; joining (it has not received its cluster's data yet), removed, or
-  // distrusted (it may have lost acknowledged writes, and takes no part in elections).
+  // log_maybe_truncated (it may have lost acknowledged writes, and takes no part in elections).
   std::string part;
   std::vector<MemberReport> members;
   std::vector<SnapshotReport> snapshots;
@@ -64,7 +64,7 @@ class MembershipView {
   virtual Status RemoveNode(uint64_t id, bool force) = 0;
   // Records the raft address of a member that cannot announce it itself.
   virtual Status SetAddress(uint64_t id, const HostPort& raft) = 0;
-  // This node, alone and empty, asks to be taken into the group of any of these raft addresses. Ok:
+  // This node, alone and empty, asks to be taken into the cluster of any of these raft addresses. Ok:
   // it was; the server is about to start anew as that member.
   virtual Status Join(const std::vector<HostPort>& contacts) = 0;
   // This node votes again although it may have lost acknowledged writes. kInvalidArgument: it has not.

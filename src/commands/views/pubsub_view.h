@@ -38,7 +38,7 @@ class SubscriptionsView {
   }
 };
 
-// The channels of the cluster. Without cluster-enabled all figures cover all nodes; those of the others
+// The channels of the cluster. Without cluster-enabled all stats cover all nodes; those of the others
 // may be some milliseconds old. With it they cover this node, as in a Redis Cluster. Thread-safe.
 class PubsubView {
  public:

@@ -30,14 +30,14 @@ struct ElementRange {
 struct ElementCursor {
   size_t size = 0;  // of the whole value
   // Visits the elements of the range. Is called once. Views are valid during the visit; those of a held sorted
-  // set as long as the walk.
+  // set as long as the cursor.
   std::function<void(FunctionRef<void(const Element&)>)> for_each;
   bool is_held = false;  // reads the value as it was, and needs no lock
 };
 
 // The stripe is held, and the value does not change, until the elements are visited.
 ElementCursor WalkElements(const Object& object, const ElementRange& range = {});
-// The stripe is held during this call, and not afterwards: the walk reads the value as it is now.
+// The stripe is held during this call, and not afterwards: the cursor reads the value as it is now.
 ElementCursor HoldElements(Keyspace& keyspace, const Object& object,
                            const ElementRange& range = {});
 

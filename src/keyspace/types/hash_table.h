@@ -1,5 +1,5 @@
 // The large form of a hash: its fields in a dense array, with an index. Fields are immutable once
-// made and reference counted, so that a walk keeps a piece (64 fields) by holding on to them.
+// made and reference counted, so that a cursor keeps a piece (64 fields) by holding on to them.
 #pragma once
 
 #include <array>

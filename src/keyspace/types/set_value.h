@@ -53,7 +53,7 @@ class SetReader {
   void ForEach(FunctionRef<void(std::string_view)> visit) const;
   // Works like HashReader::Scan.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(std::string_view)> visit) const;
-  // A hash's reader and walks can read it.
+  // A hash's reader and cursors can read it.
   bool has_fields() const { return !ints_; }
 
  private:

@@ -24,8 +24,8 @@ struct TypeSpec {
   Body* (*load)(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in);
   // Adds the value, so that equal values have equal digests, whatever their encodings.
   void (*digest)(const Object& object, Digest& digest);
-  // Opens a walk over the elements. Null: values of this type have none. hold: for a value that can be read
-  // after the lock is released, the walk is_held; null: it need not be.
+  // Opens a cursor over the elements. Null: values of this type have none. hold: for a value that can be read
+  // after the lock is released, the cursor is_held; null: it need not be.
   ElementCursor (*cursor)(const Object& object, const ElementRange& range,
                           Keyspace* hold) = nullptr;
 };

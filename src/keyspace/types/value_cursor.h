@@ -1,4 +1,4 @@
-// Large values read in steps: strings and hashes as they are when the walk begins. The key's stripe is
+// Large values read in steps: strings and hashes as they are when the cursor begins. The key's stripe is
 // held where one is made, and not afterwards (body_cursor.h).
 #pragma once
 
@@ -58,7 +58,7 @@ class HashCursor {
 // The field with its value, which outlives the lock; null: missing, or inside a packed hash.
 std::shared_ptr<FieldNode> HoldField(const Object& object, std::string_view field);
 
-// All fields of a walk, held together: for what picks among them.
+// All fields of a cursor, held together: for what picks among them.
 class HashImage {
  public:
   explicit HashImage(HashCursor& cursor);

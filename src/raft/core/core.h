@@ -147,7 +147,7 @@ class Core {
   LogIndex last_index() const { return log_.LastIndex(); }
   LogIndex first_index() const { return log_.FirstIndex(); }
   const Membership& membership() const { return conf_; }
-  // True while CoreOptions::distrusted applies: no leader has caught this node up yet.
+  // True while CoreOptions::log_maybe_truncated applies: no leader has caught this node up yet.
   bool log_maybe_truncated() const { return log_maybe_truncated_; }
   // Accepts the log as it is, by an operator's decision: acknowledged entries may be lost
   // permanently.

@@ -1,7 +1,7 @@
 // Lets the log thread wait for clients that it has just answered. Most of them write again at once.
 // If the next sync began without them, they would wait for the one after it: two groups of clients
 // would take turns, and each sync would make half as much durable as it could. Decision 032 has the
-// figures.
+// measurements.
 #pragma once
 
 #include <algorithm>

@@ -11,7 +11,7 @@ namespace {
 
 // Less than that is read by whoever asks.
 constexpr uint64_t kLongRead = 2 << 20;
-// Each follower waits for one read, and so does the applier. Who finds no room asks again.
+// Each follower waits for one read, and so does the applier. A caller retries if the queue is full.
 constexpr size_t kWantedMax = 16;
 
 // kBusy means that the fetcher tells when to ask again: nobody would, were it the backend's.

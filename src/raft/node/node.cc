@@ -167,7 +167,7 @@ void Node::Stop() {
   {
     MutexLock lock(core_mu_);
     RefuseWaiting(ProposalError::kShutdown);
-    FailForwarded();  // of what was being composed meanwhile
+    FailForwarded();  // Fails the proposals that were being batched meanwhile.
   }
   FinishApplying();
   if (!storage_failed()) {
@@ -185,7 +185,7 @@ void Node::Stop() {
   for (InFlight& entry : lost) FailAll(&entry.proposals, ProposalError::kUnknown);
 }
 
-// Writes what was composed, and keeps the log: nobody composes any more. A failed disk may have it
+// Writes the batched entries and keeps the log, which ends all batching. A failed disk may have it
 // instead.
 void Node::FinishLog() {
   for (;;) {

@@ -1,4 +1,4 @@
-// Runs the core on real threads: composes proposals into entries, persists them, applies what is
+// Runs the core on real threads: batches proposals into entries, persists them, applies what is
 // committed. Each part has one purpose and its own lock:
 //
 //   part           owns                                     used by
@@ -57,7 +57,7 @@
 
 namespace kiwi::raft {
 
-// A moment's figures, for RAFT.STATUS and INFO.
+// Holds the node's current stats, for RAFT.STATUS and INFO.
 struct NodeStatus {
   NodeId id = kNoNode;
   NodeId leader = kNoNode;
@@ -81,7 +81,7 @@ struct NodeStatus {
   Membership membership;
   std::vector<Core::PeerProgress> peers;  // of a leader
   uint64_t forwards_under_way = 0;
-  bool log_maybe_truncated = false;  // CoreOptions::distrusted, and not caught up yet
+  bool log_maybe_truncated = false;  // CoreOptions::log_maybe_truncated, and not caught up yet
   bool log_identity_verified = true;
 };
 
@@ -99,7 +99,7 @@ class Node {
   // Before Start. Asked a few times a second, on a thread that may touch the disk: an error counts as
   // one of the log.
   void SetStorageCheck(std::function<Status()> check) { check_storage_ = std::move(check); }
-  // Before Start; outlives the node's threads. Without it the node is a group of its own.
+  // Before Start; outlives the node's threads. Without it the node is a cluster of its own.
   void SetPeers(Peers* peers) {
     peers_ = peers;
     forwarder_.SetPeers(peers);
@@ -120,7 +120,7 @@ class Node {
   void SetScheduling(bool weighted, const ProposalQueue::Weights& weights) {
     queue_.SetScheduling(weighted, weights);
   }
-  // Composes and writes what was proposed, if the calling thread is the one to do it, and applies
+  // Batches and writes the proposals, if the calling thread is the one to do it, and applies
   // it if that is fast. Call once after a round of Propose calls.
   void Kick(MayBlock may_block);
   // Leaves what was proposed to the log thread, which alone writes bulk proposals. For callers that have more to
@@ -156,7 +156,7 @@ class Node {
   // How long the sync of the log that is under way has taken; 0: there is none.
   int64_t sync_age_ns() const { return writer_.sync_age_ns(); }
   // The longest since the last call: a write of the log, its sync included; and, on a leader, from
-  // composing an entry until it was committed (of the timed ones).
+  // building an entry until it was committed (of the timed ones).
   int64_t TakeSlowestLogWriteNs() { return writer_.TakeSlowestNs(); }
   int64_t TakeSlowestCommitNs() { return slowest_commit_ns_.Take(); }
   bool storage_failed() const { return storage_failed_.load(std::memory_order_acquire); }
@@ -176,7 +176,7 @@ class Node {
   Status CheckpointAndCompact(int64_t timeout_ms, const std::atomic<bool>& given_up)
       KIWI_EXCLUDES(apply_mu_, core_mu_);
 
-  // --- the group; any thread ---
+  // --- the cluster; any thread ---
   NodeId id() const { return options_.core.id; }
   uint64_t incarnation() const { return options_.incarnation; }
   NodeId leader() const { return leader_.load(std::memory_order_acquire); }
@@ -217,7 +217,7 @@ class Node {
   // entry of another term came there.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change) KIWI_EXCLUDES(core_mu_);
   Status TransferLeadership(NodeId target) KIWI_EXCLUDES(core_mu_);
-  // CoreOptions::distrusted, until a leader has caught this node up, or an operator says that the log
+  // CoreOptions::log_maybe_truncated, until a leader has caught this node up, or an operator says that the log
   // is to be taken for what it is.
   bool log_maybe_truncated() const { return log_maybe_truncated_.load(); }
   void MarkLogComplete() KIWI_EXCLUDES(core_mu_);
@@ -225,7 +225,7 @@ class Node {
   Status SyncLog() { return log_->Sync(); }
   // Once it has stopped: all of the log is on the disk.
   bool stopped_clean() const { return stopped_clean_.load(); }
-  // The group goes on without this node: it neither campaigns nor listens any more.
+  // The cluster goes on without this node: it neither campaigns nor listens any more.
   void Retire() { retired_.store(true); }
   // False: the membership names another log under this node's id, or none yet. It may have lost what it
   // acknowledged, so that it neither votes nor acknowledges nor campaigns.
@@ -265,7 +265,7 @@ class Node {
   ForwardedProposals& forwarded() { return forwarder_.under_way(); }
 
  private:
-  struct InFlight {  // an entry of ours, composed and not yet committed
+  struct InFlight {  // an entry of ours, built and not yet committed
     Term term = 0;
     LogIndex index = 0;
     bool slow = false;
@@ -302,9 +302,9 @@ class Node {
   void DriveLog(LogOwner owner) KIWI_EXCLUDES(core_mu_);
   // These let go of the lock while they copy much. False: what waits is too large for a proposer.
   bool BatchProposals(bool by_proposer) KIWI_REQUIRES(core_mu_);
-  // Fills composing_ from the queue.
+  // Fills batching_ from the queue.
   void TakeProposals(ProposalQueue::Bulk bulk) KIWI_REQUIRES(core_mu_);
-  // `bytes`: of the records in composing_, which is not empty.
+  // `bytes`: of the records in batching_, which is not empty.
   void BuildEntry(size_t bytes) KIWI_REQUIRES(core_mu_);
   void ForwardToLeader(NodeId leader, size_t bytes) KIWI_REQUIRES(core_mu_);
   // Lets go of the lock for a long copy: heartbeats go on. The core may be another's afterwards.

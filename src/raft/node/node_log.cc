@@ -1,4 +1,4 @@
-// The log owner's half of the node: compose, persist, commit.
+// The log owner's half of the node: batch, persist, commit.
 #include <algorithm>
 #include <chrono>
 #include <iterator>

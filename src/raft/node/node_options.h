@@ -19,12 +19,12 @@ struct NodeOptions {
   CoreOptions core;
   FsyncMode fsync = FsyncMode::kAlways;
   bool log_on_disk = true;           // false: no entry ever counts as synced
-  size_t max_entry_bytes = 1 << 20;  // of records composed into one entry
+  size_t max_entry_bytes = 1 << 20;  // of records batched into one entry
   // A checkpoint is due after so many bytes of log, and this share of the state's size …
   uint64_t snapshot_bytes = 48ULL << 20;
   uint64_t snapshot_percent = 25;
   uint64_t snapshot_entries = 0;  // … or after so many entries, whatever their size; 0: never
-  // Beyond it, composing waits for the log to shrink, or refuses if the last checkpoint failed.
+  // Beyond it, batching waits for the log to shrink, or refuses if the last checkpoint failed.
   uint64_t log_max_bytes = 500ULL << 20;
   int64_t storage_retry_ms = 200;      // how often a failed log is tried anew
   int64_t checkpoint_retry_ms = 1000;  // how soon a failed checkpoint is, at the earliest

@@ -109,7 +109,7 @@ void Node::CatchUpTicks() {
   ticks_ = due;
 }
 
-// A new leader composes nothing before it has applied all entries of those before it: what it
+// A new leader builds no entry before it has applied all entries of those before it: what it
 // decides for every node, such as the time, follows from them. True: from now on it does.
 bool Node::BeginLeading() {
   const Term term = core_->term();
@@ -193,7 +193,7 @@ void Node::Step(Message message) {
     meter_.OnReceived(message);
     KIWI_LOG(kTrace, "message received from={} type={} term={} index={} entries={}", from,
              static_cast<int>(message.type), message.term, message.index, message.entries.size());
-    // One that was joined to a group begins with a snapshot: what lay before the log's first entry
+    // One that was joined to a cluster begins with a snapshot: what lay before the log's first entry
     // (the seed of the keyspace's order) is in no entry.
     if (message.type == MessageType::kAppend && message.index == 0 && membership_.voters.empty()) {
       return;

@@ -1,5 +1,5 @@
-// Writes are applied in the order of the log, so an urgent one waits for all that were composed before it.
-// This decides how many less urgent ones the leader composes ahead of the applier.
+// Writes are applied in the order of the log, so an urgent one waits for all that were batched before it.
+// This decides how many less urgent ones the leader batches ahead of the applier.
 #pragma once
 
 #include <algorithm>
@@ -14,13 +14,13 @@ namespace kiwi::raft {
 // Not thread-safe: the node's lock guards it.
 class PriorityThrottle {
  public:
-  // An entry was composed with so many bytes of less urgent writes.
+  // An entry was built with so many bytes of less urgent writes.
   void Add(LogIndex index, size_t bytes) {
     if (bytes == 0) return;
     entries_.push_back({index, bytes});
     bytes_ += bytes;
   }
-  // An entry was committed so long after it was composed.
+  // An entry was committed so long after it was built.
   void NoteCommitted(int64_t ns) { commit_ns_ += (std::min(ns, kLongestNs) - commit_ns_) / 8; }
   // Returns how many more bytes keep the applier busy until the next entry is committed.
   size_t Room(LogIndex applied) {
@@ -31,7 +31,7 @@ class PriorityThrottle {
     const size_t wanted = kLeastBytes + kBytesPerUs * static_cast<size_t>(commit_ns_ / 1000);
     return wanted > bytes_ ? wanted - bytes_ : 0;
   }
-  // A new term begins: what was composed before may never be applied.
+  // A new term begins: what was batched before may never be applied.
   void Clear() {
     entries_.clear();
     bytes_ = 0;

@@ -1,5 +1,5 @@
 // Decides who syncs the log: whoever proposed, which saves two hand-offs between threads but holds up a net
-// loop, or the log thread, which works while the loops go on. Decision 012 has the figures.
+// loop, or the log thread, which works while the loops go on. Decision 012 has the measurements.
 #pragma once
 
 #include <algorithm>

@@ -35,8 +35,8 @@ struct SnapshotTransferOptions {
   int damaged_max = 8;             // how many times in a row one chunk may be requested again
 };
 
-// Interface of the node. Called on the mover's thread without any of its locks. It may call the
-// mover (except Stop), and may wait briefly for its own locks.
+// Interface of the node. Called on the transfer thread without any of its locks. It may call the
+// transfer (except Stop), and may wait briefly for its own locks.
 class SnapshotHost {
  public:
   virtual ~SnapshotHost() = default;

@@ -1,5 +1,5 @@
 // Receives snapshots: one at a time, from the leader of the newest term. Used only by the snapshot
-// mover's thread.
+// transfer thread.
 #pragma once
 
 #include <cstdint>

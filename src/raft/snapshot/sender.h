@@ -1,5 +1,5 @@
 // Sends snapshots: one stream per peer, in turn, within a common rate. Used only by the snapshot
-// mover's thread.
+// transfer thread.
 #pragma once
 
 #include <cstdint>

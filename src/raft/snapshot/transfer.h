@@ -8,7 +8,7 @@
 //           ◄── Ack{position} …           each is written, or asked for again if damaged
 //           ◄── Ack{done}                 checked, durable, loaded, and taken by the host
 //
-// The mover sends the machine's last durable checkpoint (SnapshotReader::meta()), not the snapshot
+// SnapshotTransfer sends the machine's last durable checkpoint (SnapshotReader::meta()), not the snapshot
 // that the core's message names; it replaces the metadata in the message. This is enough for the
 // peer: the host compacts its log only up to durable checkpoints, so the checkpoint reaches at
 // least the log's first index - 1, where the entries continue. During a transfer the host keeps
@@ -41,7 +41,7 @@ class SnapshotSender;
 
 class SnapshotTransfer {
  public:
-  // All pointers must outlive the mover.
+  // All pointers must outlive this object.
   SnapshotTransfer(const SnapshotTransferOptions& options, StateMachine* machine,
                    SnapshotHost* host, SnapshotWire* wire, Clock* clock);
   ~SnapshotTransfer();  // Stop()
@@ -74,7 +74,7 @@ class SnapshotTransfer {
   // if there are none.
   LogIndex LowestServedIndex() const { return lowest_served_.load(std::memory_order_acquire); }
   std::vector<SnapshotProgress> progress() const KIWI_EXCLUDES(mu_);
-  // Bytes of messages waiting for the mover's thread, less than two windows per peer. A peer that
+  // Bytes of messages waiting for the transfer thread, less than two windows per peer. A peer that
   // sends more is refused, and its excess messages are dropped.
   size_t queued_bytes() const KIWI_EXCLUDES(mu_);
 

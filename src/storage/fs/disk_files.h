@@ -1,4 +1,4 @@
-// Access to a database's directory for the checks around an engine: through the file layer if there
+// Access to a database's directory for the checks around an engine: through the FaultInjectionFs if there
 // is one, otherwise directly.
 #pragma once
 

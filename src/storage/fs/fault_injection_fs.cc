@@ -42,7 +42,7 @@ std::string DirectoryPath(const std::string& path) {
 
 }  // namespace
 
-// A file, whatever its name. Guarded by the layer's mutex.
+// A file, whatever its name. Guarded by the FaultInjectionFs's mutex.
 class FaultInjectionFs::Node {
  public:
   Node() = default;

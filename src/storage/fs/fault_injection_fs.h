@@ -9,14 +9,14 @@
 //
 // So the real directory always contains exactly what would remain after a power failure. Killing
 // the process loses all unsynced data, and Crash() does the same without ending the process. The
-// real files are not fsynced themselves, because the layer is for tests only.
+// real files are not fsynced themselves, because the FaultInjectionFs is for tests only.
 //
 // A failed sync loses its data permanently, as on Linux: a later sync of that file succeeds and
 // leaves zeros in their place, or what was there before they were overwritten. New directories are
 // created at once.
 //
 // Thread-safe. Paths are absolute or relative to the working directory. Nobody else may use the
-// files while the layer knows them.
+// files while the FaultInjectionFs knows them.
 #pragma once
 
 #include <cstdint>
@@ -44,7 +44,7 @@ class FaultInjectionFs {
 
   enum class Tails { kDrop, kTear };
   // Drops all data that are not durable. With kTear, a random part of each file's unsynced end
-  // survives, and any of its overwritten sectors. All earlier users of the layer get errors from now
+  // survives, and any of its overwritten sectors. All earlier users of the FaultInjectionFs get errors from now
   // on; see session().
   void Crash(Tails tails = Tails::kDrop);
 

@@ -44,7 +44,7 @@ class FileFaults {
 
   uint64_t syncs() const;  // all requested syncs, whatever their result
 
-  // Used by the layer. Sleeps if syncs are slow.
+  // Used by the FaultInjectionFs. Sleeps if syncs are slow.
   SyncOutcome BeforeSync(std::string_view path);
   // Returns how many of these bytes still fit.
   uint64_t TakeSpace(uint64_t bytes);

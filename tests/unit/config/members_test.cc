@@ -1,4 +1,4 @@
-// Who begins a group: what of raft.initial-members and the addresses beside it stops the start, and
+// Who begins a cluster: what of raft.initial-members and the addresses beside it stops the start, and
 // what the operator is told.
 #include "config/members.h"
 

@@ -1,4 +1,4 @@
-// A walk over a large value answers what the value was when it began, whatever is done to it
+// A cursor over a large value answers what the value was when it began, whatever is done to it
 // meanwhile.
 #include "keyspace/body_cursor.h"
 
@@ -34,7 +34,7 @@ std::string BytesOf(const Object& object) {
   return std::string(StringBytes(object, scratch));
 }
 
-// Walks over strings and hashes, a step at a time, while their keys are changed, deleted, renamed.
+// Iterates over strings and hashes, a step at a time, while their keys are changed, deleted, renamed.
 class BodyScenario {
  public:
   explicit BodyScenario(uint64_t seed)

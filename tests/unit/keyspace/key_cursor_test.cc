@@ -1,4 +1,4 @@
-// A walk over all keys answers what was there when it began, whatever is done meanwhile.
+// A cursor over all keys answers what was there when it began, whatever is done meanwhile.
 #include "keyspace/key_cursor.h"
 
 #include <gtest/gtest.h>
@@ -40,7 +40,7 @@ KeyCursor::Step Finish(KeyCursor& cursor, Keys* keys) {
   return step;
 }
 
-// An applier whose clock goes on, so that keys expire, and walks that begin and go on at any time.
+// An applier whose clock goes on, so that keys expire, and cursors that begin and go on at any time.
 class Scenario {
  public:
   explicit Scenario(uint64_t seed)

@@ -169,7 +169,7 @@ TEST(PriorityChannel, WakeUpBeforeSleepIsNotLost) {
   channel.WaitForWork(600'000);  // still work for workers: no sleep
 }
 
-// Producers push as fast as the bounds allow, on all levels and affinities; a helper and workers
+// Producers push as fast as the bounds allow, on all levels and affinities; a net loop and workers
 // drain. Workers sleep without a time-out: a lost wake-up or a lost notice of space hangs the test.
 TEST(PriorityChannel, ManyThreadsLoseNoTaskAndKeepOrder) {
   constexpr int kProducers = 4;

@@ -134,7 +134,7 @@ TEST(Scaler, RecordsReactionTime) {
   }
   ASSERT_EQ(o.storage_threads, 3);
   EXPECT_EQ(scaler.storage().history().back().reaction_ms, 75);
-  // A growth that helps: the time until it is judged is no slowness of the next one's.
+  // A growth that helps: the time until it is evaluated is no slowness of the next one's.
   while (o.storage_threads == 3) {
     o.now_ms += 25;
     o.commands_done += 1000 + static_cast<uint64_t>(o.now_ms);

@@ -227,7 +227,7 @@ TEST_P(SnapshotCrash, LeavesTheOldStateOrTheNewOne) {
     const std::string name = "receiver " + std::to_string(crash_at);
     auto receiver = OpenOnFaultFs(name);
     WriteState(*receiver, "old", 300, 20, 2);
-    // As it was begun, the log of a group that has applied 20 entries.
+    // As it was begun, the log of a cluster that has applied 20 entries.
     raft::SnapshotMeta begun{.index = 20, .term = 2, .membership = {}};
     begun.membership.voters = {1, 2, 3};
     const raft::HardState hard_state{.term = 2, .commit = 20};
@@ -300,7 +300,7 @@ TEST_P(SnapshotCrash, CheckpointsGoOnOnceAFullDiskHasSpace) {
   EXPECT_EQ(DigestOf(*receiver), before);
 }
 
-// A group of which nobody is there.
+// A cluster of which nobody is there.
 class Nobody final : public raft::Peers {
  public:
   void Send(raft::Message) override {}

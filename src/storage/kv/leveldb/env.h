@@ -10,7 +10,7 @@
 
 namespace kiwi::storage {
 
-// LevelDB's files on a FaultInjectionFs, which must outlive the environment. It is valid until the layer's
+// LevelDB's files on a FaultInjectionFs, which must outlive the environment. It is valid until its
 // next simulated crash.
 std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 

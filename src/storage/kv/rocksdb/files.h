@@ -9,7 +9,7 @@
 
 namespace kiwi::storage {
 
-// RocksDB's files on a FaultInjectionFs, which must outlive them. They are valid until the layer's next
+// RocksDB's files on a FaultInjectionFs, which must outlive them. They are valid until its next
 // simulated crash.
 std::shared_ptr<rocksdb::FileSystem> NewRocksFaultFiles(FaultInjectionFs* fault_fs);
 

@@ -19,7 +19,7 @@ Entry At(LogIndex index, Term term, std::string text) {
       .term = term, .index = index, .data = std::make_shared<const std::string>(std::move(text))};
 }
 
-// A group of one that leads term `term`, with what `log` holds.
+// A cluster of one that leads term `term`, with what `log` holds.
 struct Leader {
   Leader(NodeId id, Term term, const std::vector<Entry>& entries) : log({id}) {
     if (!entries.empty()) log.Append(entries);

@@ -1,4 +1,4 @@
-// A group of nodes on real threads, over memory logs and a network that the test can cut.
+// A cluster of nodes on real threads, over memory logs and a network that the test can cut.
 #pragma once
 
 #include <gtest/gtest.h>

@@ -1,4 +1,4 @@
-// The logs of a group: how long they keep entries, and disks that are full or slow.
+// The logs of a cluster: how long they keep entries, and disks that are full or slow.
 #include <gtest/gtest.h>
 
 #include <algorithm>

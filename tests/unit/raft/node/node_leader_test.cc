@@ -41,7 +41,7 @@ class WatchedClock final : public Clock {
   int64_t NowMs() { return clock_.WallMs(); }
   void AdvanceMs(int64_t ms) { clock_.AdvanceMs(ms); }
   std::atomic<int> looks{0};
-  std::atomic<int> stamps{0};  // entries that somebody has begun to compose, mostly
+  std::atomic<int> stamps{0};  // entries that somebody has begun to build, mostly
 
  private:
   ManualClock clock_{1'000'000};
@@ -66,7 +66,7 @@ class FailingLog final : public MemoryLog {
 class HeldWrite final : public Proposal {
  public:
   std::string_view records() const override {
-    // Propose, the queue and the composer look first; the copy comes fourth.
+    // Propose, the queue and BatchProposals look first; the copy comes fourth.
     if (++looks_ >= 4) {
       copying = true;
       while (held) std::this_thread::sleep_for(std::chrono::milliseconds(1));
@@ -101,7 +101,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
     options_.core.election_ticks = kElectionTicks;
     options_.core.heartbeat_ticks = 2;
     options_.core.lease_margin_ticks = 3;
-    options_.fsync = FsyncMode::kNo;  // who proposes composes and writes
+    options_.fsync = FsyncMode::kNo;  // The proposer builds and writes the entry.
     options_.tick_ms = kTickMs;
     options_.leader_wait_ms = kPatienceMs;
     options_.storage_retry_ms = 1;

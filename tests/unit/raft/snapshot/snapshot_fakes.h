@@ -205,7 +205,7 @@ enum class Fate : uint8_t { kDeliver, kLose, kBreak };
 
 class FakeNetwork {
  public:
-  // May change the parcel. Called with the network's lock held, on the movers' threads.
+  // May change the parcel. Called with the network's lock held, on the transfer threads.
   using Hook = std::function<Fate(Parcel&)>;
 
   void Attach(NodeId id, SnapshotTransfer* transfer) {

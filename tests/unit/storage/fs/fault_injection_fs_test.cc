@@ -1,4 +1,4 @@
-// The file layer itself: what is real when, and what a crash and each fault leave.
+// Tests FaultInjectionFs: what is real when, and what a crash and each fault leave.
 #include "storage/fs/fault_injection_fs.h"
 
 #include <gtest/gtest.h>
@@ -23,7 +23,7 @@ class FaultInjectionFsTest : public ::testing::Test {
   }
   bool SyncDirectory() { return fault_fs_.SyncDirectory(session(), dir_.path()).ok(); }
   bool RealExists(const std::string& name) const { return std::filesystem::exists(Path(name)); }
-  // Through the layer.
+  // Through the FaultInjectionFs.
   std::string Read(const std::string& name) {
     const auto file = fault_fs_.Open(session(), Path(name));
     if (!file.ok()) return "(none)";

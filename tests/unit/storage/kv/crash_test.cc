@@ -1,4 +1,4 @@
-// What a power cut, a failing disk and a full disk leave, on a file layer that is as hard as they are.
+// What a power cut, a failing disk and a full disk leave, on a FaultInjectionFs that is as hard as they are.
 #include <gtest/gtest.h>
 #include <signal.h>
 #include <sys/wait.h>

@@ -66,7 +66,7 @@ class Damage : public ::testing::TestWithParam<std::string> {
       *error = opened.status();
       return -1;
     }
-    // A walk over all must not step over what it cannot read.
+    // A full scan must not step over what it cannot read.
     int walked = 0;
     const auto it = (*opened)->NewIterator({});
     for (it->SeekToFirst(); it->Valid(); it->Next()) {
