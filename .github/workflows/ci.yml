@@ -22,11 +22,11 @@ jobs:
       # The tests of a full disk mount a file system in a namespace. An init process reaps orphaned servers.
       options: --init --privileged
     steps:
-      # Without git, the checkout action would download an archive that has no history.
-      - name: Install git and make
+      # Without git, the checkout action would download an archive that has no history. The client tests need npm.
+      - name: Install git, make and npm
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends ca-certificates git make
+          apt-get install -y --no-install-recommends ca-certificates git make npm
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
