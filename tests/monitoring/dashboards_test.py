@@ -43,6 +43,7 @@ def test_the_json_files_match_their_generator():
     subprocess.run([sys.executable, paths.ROOT / "docs" / "grafana" / "dashboards.py", "--check"], check=True)
 
 
+@pytest.mark.slow
 def test_every_panel_shows_data(start_cluster):
     left = list(queries())
     assert len(left) > 50, "the dashboards are gone"

@@ -1,5 +1,7 @@
 """Settings that decide the result of a write are equal on all nodes, whatever their files say."""
-from testing.cluster import Cluster, wait_equal
+import pytest
+
+from testing.cluster import STEADY, Cluster, wait_equal
 from testing.resp import error_of
 from testing.wait import wait_until
 
@@ -29,7 +31,7 @@ def test_a_standalone_node_applies_its_options_at_each_start(start_node):
 
 
 def test_nodes_with_different_files_agree():
-    cluster = Cluster()
+    cluster = Cluster(STEADY)
     for server, databases in zip(cluster.servers, (32, 16, 24)):
         server.args.update({"databases": databases, "maxmemory": databases << 30, "hash-max-listpack-value": databases})
     cluster.start()
@@ -74,6 +76,7 @@ def test_a_transaction_cannot_wait_for_the_log(node, client):
     assert setting(node, "hash-max-listpack-entries") == "512"
 
 
+@pytest.mark.slow
 def test_a_transaction_too_large_for_the_log_is_refused(start_cluster):
     """A leader once took transactions that its followers refused for ever, and no write went on."""
     value = b"x" * (100 << 20)

@@ -3,6 +3,7 @@ import time
 
 import pytest
 
+from testing.cluster import STEADY
 from testing.resp import RespError, encode
 from testing.wait import wait_until
 
@@ -74,7 +75,7 @@ def test_an_idle_server_learns_that_its_clock_was_set(start_node):
 
 
 def test_expiry_works_across_leaders_with_different_clocks(start_cluster):
-    cluster = start_cluster(CLOCK_FAULTS)
+    cluster = start_cluster(STEADY | CLOCK_FAULTS)
     leader = cluster.leader()
     with leader.client() as client:
         set_clock(client, DAY_MS)
@@ -87,6 +88,7 @@ def test_expiry_works_across_leaders_with_different_clocks(start_cluster):
         assert client.command("PTTL", "lives") > 0.4 * DAY_MS
 
 
+@pytest.mark.slow
 def test_expired_keys_stay_gone_while_the_leader_changes(cluster, chance):
     """No entry advances the time before the reads, so they trigger the deletion, possibly under the next leader."""
     end = time.monotonic() + 10

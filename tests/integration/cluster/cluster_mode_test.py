@@ -130,6 +130,7 @@ def test_failover_moves_the_map(cluster):
         wait_until("the node is back", lambda: slots_master(client) == (new.port, 2))
 
 
+@pytest.mark.slow
 def test_without_a_majority_the_cluster_is_down(cluster):
     survivor, *others = cluster.servers
     for server in others:
@@ -147,6 +148,7 @@ def test_without_a_majority_the_cluster_is_down(cluster):
     cluster.leader()
 
 
+@pytest.mark.slow
 def test_a_moved_address_is_announced(cluster):
     leader, moving = cluster.leader(), cluster.followers()[0]
     moving.stop()

@@ -117,6 +117,7 @@ def test_nodes_come_and_go(cluster):
     cluster.wait_serving()
 
 
+@pytest.mark.slow
 def test_the_majority_is_not_removed(cluster):
     """With a voter down, removing another that is up would end the service for good: refused, even if forced."""
     first = cluster.wait_serving()
@@ -172,6 +173,7 @@ def test_a_paused_node_catches_up(cluster):
     cluster.wait_serving()
 
 
+@pytest.mark.slow
 def test_kiwi_ctl_finds_the_leader_from_any_node(cluster):
     """kiwi-ctl finds the leader from any node."""
     leader = cluster.leader()
@@ -187,6 +189,7 @@ def test_kiwi_ctl_finds_the_leader_from_any_node(cluster):
     cluster.wait_serving()
 
 
+@pytest.mark.slow
 def test_a_node_of_another_cluster_is_refused(cluster):
     """A node of another cluster-name with the same ids and addresses takes no part, and is told why."""
     victim = next(n for n in cluster.servers if n is not cluster.leader() and

@@ -4,6 +4,8 @@ import socket
 import threading
 import time
 
+import pytest
+
 from testing.cluster import STEADY
 from testing.exposition import health
 from testing.ports import free_port
@@ -59,6 +61,7 @@ def test_a_node_joins_by_itself(start_node):
     assert "raft.join has no effect" in node.log_tail(50)
 
 
+@pytest.mark.slow
 def test_nodes_report_that_nobody_created_the_cluster():
     """Nobody began the cluster: each says what it waits for. Once one node has begun it, all become members."""
     ports = [free_port() for _ in range(3)]
@@ -76,6 +79,7 @@ def test_nodes_report_that_nobody_created_the_cluster():
         wait_until("it serves", lambda n=node: serves(n))
 
 
+@pytest.mark.slow
 def test_a_node_killed_while_joining_still_joins(start_node):
     """Killed at any moment of it, a node is a member in the end, and served nobody before."""
     first = start_node({"raft.port": free_port()})
@@ -123,6 +127,7 @@ def test_a_node_with_data_refuses_to_join():
     assert "a restored node creates a new cluster" in node.log_tail(3), node.log_tail(3)
 
 
+@pytest.mark.slow
 def test_a_node_refuses_clients_from_the_join_command_on(start_node):
     """RAFT.CLUSTER JOIN: from the moment when the operator says so, nothing is acknowledged that joining removes."""
     options = {"raft.port": free_port(), "metrics.port": free_port()}
@@ -156,6 +161,7 @@ def test_a_node_refuses_clients_from_the_join_command_on(start_node):
             assert first.ask("GET", "b") == b"c"
 
 
+@pytest.mark.slow
 def test_a_one_way_partition_fails_the_health_check(start_cluster):
     """A follower that hears the leader and is not heard by it serves nobody, and /health says so."""
     cluster = start_cluster(FAULTS | STEADY, metrics=True)
@@ -188,6 +194,7 @@ def expect_end(client):
     raise AssertionError(f"the connection stands, and brings {more!r}")
 
 
+@pytest.mark.slow
 def test_a_removed_node_sends_its_clients_away(start_cluster):
     """It says what happened and where the cluster is, to those who wait as well, and ends their connections."""
     cluster = start_cluster(FAULTS | STEADY | {"raft.leader-wait-ms": 60000}, metrics=True)

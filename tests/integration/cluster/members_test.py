@@ -49,6 +49,7 @@ def checkpoint_all(cluster):
         assert reply == "OK", f"node {node.id}: {reply}"
 
 
+@pytest.mark.slow
 def test_a_grown_cluster_restarts():
     """All nodes are stopped one after the other and started again, with and without a checkpoint between."""
     cluster = grown(3)
@@ -62,6 +63,7 @@ def test_a_grown_cluster_restarts():
 
 
 @pytest.mark.parametrize("checkpoint", [False, True])
+@pytest.mark.slow
 def test_a_member_is_replaced(checkpoint):
     """After a rolling restart the new member still counts: the cluster survives the loss of another one."""
     cluster = grown(3)
@@ -84,6 +86,7 @@ def test_a_member_is_replaced(checkpoint):
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])
+@pytest.mark.slow
 def test_the_last_voter_leads_after_each_restart(end):
     """The only voter that is left leads again after each restart, however it ended."""
     cluster = grown(2)
@@ -138,6 +141,7 @@ def wait_for_addresses(cluster):
     check(cluster)
 
 
+@pytest.mark.slow
 def test_members_change_their_addresses():
     """A node that starts at another address is found there: one, then two at once."""
     cluster = grown(3)
@@ -157,6 +161,7 @@ def test_members_change_their_addresses():
     wait_for_addresses(cluster)
 
 
+@pytest.mark.slow
 def test_all_members_change_their_addresses_at_once():
     """No node finds another one: an operator tells one where one is, and their leader where the last one is."""
     cluster = grown(3)

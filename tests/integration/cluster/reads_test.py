@@ -42,6 +42,7 @@ def heal(cluster):
     cluster.wait_serving()
 
 
+@pytest.mark.slow
 def test_each_connection_has_its_own_consistency_level(cluster):
     """The option is for those that have chosen nothing; RESET goes back to it."""
     node = followers(cluster)[1][0]
@@ -85,6 +86,7 @@ def test_a_connection_sees_its_own_writes(cluster):
             assert replies[3] == str(i).encode(), "a linearizable read behind one of any age"
 
 
+@pytest.mark.slow
 def test_cut_off_followers_read_by_their_level(cluster):
     """Bounded reads go on until the bound and no further, reads of any age for ever, others not at all."""
     leader, (node, _) = followers(cluster)
@@ -134,6 +136,7 @@ def test_cut_off_followers_read_by_their_level(cluster):
         wait_until("reads of any age come to see it", lambda: anyhow.command("GET", "news") == b"new")
 
 
+@pytest.mark.slow
 def test_a_last_node_still_answers(start_cluster):
     """Two of three are dead: what one has can be read at once by those who ask for no more."""
     # whoever waits for a leader, waits in vain
@@ -197,8 +200,8 @@ def test_readonly_connections_read_at_their_level(start_cluster):
         assert client.command("GET", "a") == b"1", "a bounded read"
         leader.kill()
         other.kill()
-        wait_until("it misses the leader", lambda: client.pipeline(
-            [("CLIENT", "CONSISTENCY", "LINEARIZABLE"), ("GET", "a")])[1].startswith("CLUSTERDOWN"), 10)
+        wait_until("it misses the leader", lambda: client.command("SET", "a", "2").startswith("CLUSTERDOWN"))
+        assert client.pipeline([("CLIENT", "CONSISTENCY", "LINEARIZABLE"), ("GET", "a")])[1].startswith("CLUSTERDOWN")
         assert client.pipeline([("CLIENT", "CONSISTENCY", "BOUNDED", 86400000), ("GET", "a")]) == ["OK", b"1"], \
             "bounded, without a leader"
         assert client.pipeline([("CLIENT", "CONSISTENCY", "ANY"), ("GET", "a"), ("WATCH", "a"), ("MULTI",),
@@ -209,6 +212,7 @@ def test_readonly_connections_read_at_their_level(start_cluster):
         assert replies[1].startswith("MASTERDOWN "), replies
 
 
+@pytest.mark.slow
 def test_read_latency_is_reported_by_level(start_cluster):
     """kiwi_read_seconds and RAFT.STATUS tell the levels apart; a write is none of them."""
     cluster = start_cluster(STEADY, metrics=True)

@@ -42,6 +42,7 @@ def test_every_node_names_the_leader(cluster):
                 "OK 3 usable Sentinels. Quorum and failover authorization can be reached"
 
 
+@pytest.mark.slow
 def test_the_sentinel_port_names_the_leader(cluster):
     node = cluster.followers()[0]
     node.stop()
@@ -53,6 +54,7 @@ def test_the_sentinel_port_names_the_leader(cluster):
             "on sentinel-port"
 
 
+@pytest.mark.slow
 def test_living_replicas_are_never_down(cluster):
     """The test lasts longer than the interval between the quorum checks of the leader."""
     deadline = time.monotonic() + 2 * STEADY[ELECTION] / 1000

@@ -57,6 +57,7 @@ def refuses(node):
     assert isinstance(reply, RespError), f"node {node.id} answers {reply!r} without a majority"
 
 
+@pytest.mark.slow
 def test_an_emptied_member_does_not_vote(cluster):
     """One of three is down, the second loses its disk: what only the third has must not be lost."""
     leader = cluster.leader()
@@ -77,6 +78,7 @@ def test_an_emptied_member_does_not_vote(cluster):
     check_data(cluster, acked="yes")
 
 
+@pytest.mark.slow
 def test_each_member_is_emptied_in_turn(cluster):
     """Under a living leader each comes back by itself; in the end none of the first disks is left."""
     assert cluster.leader().ask("SET", "first", "1") == "OK"
@@ -88,6 +90,7 @@ def test_each_member_is_emptied_in_turn(cluster):
     check_data(cluster, first="1", **{f"by-{i}": "x" for i in cluster.nodes})
 
 
+@pytest.mark.slow
 def test_two_of_five_members_are_emptied_at_once(start_cluster):
     cluster = start_cluster(FAULTS | STEADY, size=5)
     assert cluster.leader().ask("SET", "first", "1") == "OK"
@@ -101,6 +104,7 @@ def test_two_of_five_members_are_emptied_at_once(start_cluster):
     check_data(cluster, first="1")
 
 
+@pytest.mark.slow
 def test_a_returning_member_follows_an_unknown_leader(start_cluster):
     """While a member is down, another one comes back with a new log, a third one joins, and each leads."""
     cluster = start_cluster(FAULTS | STEADY, size=5)
@@ -125,6 +129,7 @@ def test_a_returning_member_follows_an_unknown_leader(start_cluster):
                    lambda: asleep.ask("GET", "led-by") == str(unknown.id).encode(), 60, 0.1)
 
 
+@pytest.mark.slow
 def test_a_cluster_begins_with_all_its_members():
     """Two of three new nodes wait for the third, until an operator gives it up; then it has to join."""
     cluster = Cluster(FAULTS | STEADY)
@@ -161,6 +166,7 @@ def test_a_joined_member_is_emptied(cluster):
     check_data(cluster, first="1")
 
 
+@pytest.mark.slow
 def test_a_duplicate_node_id_does_no_harm(cluster):
     """The second one is told so and harms nobody; once the first one is gone, it takes its place."""
     first = cluster.followers()[0]
@@ -177,6 +183,7 @@ def test_a_duplicate_node_id_does_no_harm(cluster):
     cluster.wait_serving(60)
 
 
+@pytest.mark.slow
 def test_a_disk_of_an_earlier_cluster_is_refused(cluster):
     """From a cluster of the same name that began earlier: it must not mix its entries with the new ones."""
     assert cluster.leader().ask("SET", "old", "1") == "OK"

@@ -1,7 +1,9 @@
 """ACL users: the replies of redis-server 7.0, on one node and on three, through restarts and snapshots."""
 import hashlib
 
-from testing.cluster import Cluster
+import pytest
+
+from testing.cluster import STEADY, Cluster
 from testing.resp import info, pairs
 from testing.server import Server
 from testing.wait import wait_until
@@ -241,7 +243,7 @@ def test_no_password_is_written_anywhere(start_node):
 
 def test_three_nodes_have_the_same_users(start_cluster):
     small = {"raft.snapshot-entries": 200, "raft.log-max-bytes": "4mb", "raft.snapshot-bytes": "1mb"}
-    cluster = start_cluster(small)
+    cluster = start_cluster(STEADY | small)
     follower, behind = cluster.followers()
     with follower.client() as admin:
         assert admin.command("ACL", "SETUSER", "bob", "on", f">{PASSWORD}", "~b:*", "+@all") == "OK"
@@ -348,6 +350,7 @@ def test_an_acl_file_is_loaded_and_saved():
     assert "'+nosuch'" in server.refused_start()
 
 
+@pytest.mark.slow
 def test_a_cluster_has_one_password():
     """A new cluster takes the password of its nodes' files. A node that alone has one ends."""
     with_password = {"requirepass": PASSWORD}

@@ -2,6 +2,8 @@
 import threading
 import time
 
+import pytest
+
 from testing.resp import RespError, encode, info
 from testing.server import FAULTS
 from testing.wait import wait_until
@@ -175,6 +177,7 @@ def test_client_unblock_works_during_a_pause(start_node):
     assert [c.read() for c in clients] == [None] * 8
 
 
+@pytest.mark.slow
 def test_waiters_move_between_threads(start_node):
     """Each job is given once while connections move all the time."""
     jobs, popped, done = 4000, [], threading.Event()
@@ -316,6 +319,7 @@ def test_clients_block_on_any_node_and_through_a_failover(cluster):
     assert waits.read() == [b"q", b"y"]
 
 
+@pytest.mark.slow
 def test_no_job_is_given_twice(cluster):
     """Workers pop what producers push, while each node is killed in turn."""
     jobs, popped, in_doubt = 3000, [], []

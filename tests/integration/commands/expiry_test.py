@@ -128,8 +128,10 @@ def test_pause_cron_stops_active_expiry(node):
 
 def test_nothing_is_deleted_while_clients_are_paused(node):
     client = node.client()
-    deadline = make(client, 500, "a", "b", "c")
+    assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", "0") == "OK"
+    deadline = make(client, 20, "a", "b", "c")
     assert client.command("CLIENT", "PAUSE", "100000", "WRITE") == "OK"
+    assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", "1") == "OK"
     past(deadline)
     assert client.command("MGET", "a", "b") == [None, None], "their time counts all the same"
     time.sleep(0.3)  # three rounds of the work that would delete them

@@ -5,6 +5,8 @@ clock: whatever is answered before was answered while the read was under way.
 """
 import threading
 
+import pytest
+
 from testing.resp import encode, pairs, unanswered
 from testing.server import FIXED_POOLS
 from testing.wait import wait_until
@@ -103,6 +105,7 @@ def test_long_reads_give_way_to_higher_levels(start_node):
         reader.close()
 
 
+@pytest.mark.slow
 def test_a_large_read_sees_a_consistent_state(start_node):
     """A writer keeps exactly one of each two keys, and some fields of a hash equal; reads see nothing else."""
     stop = threading.Event()

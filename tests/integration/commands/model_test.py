@@ -6,7 +6,7 @@ import time
 import pytest
 
 from testing import redis_diff
-from testing.cluster import Cluster, wait_equal
+from testing.cluster import STEADY, Cluster, wait_equal
 from testing.command_generator import Generator
 from testing.server import Reference, Server
 
@@ -19,7 +19,7 @@ def check_nodes_agree(seed):
     The result of SPOP depends on the internal order of the members, so that order must be equal too.
     """
     generator = Generator(seed)
-    with Cluster({"raft.snapshot-entries": 100, "raft.snapshot-bytes": "64kb"}) as cluster:
+    with Cluster(STEADY | {"raft.snapshot-entries": 100, "raft.snapshot-bytes": "64kb"}) as cluster:
         def write(count):
             with cluster.leader().client() as client:
                 for _ in range(count // 50):

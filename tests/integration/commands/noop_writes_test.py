@@ -1,4 +1,6 @@
 """Writes that change nothing are answered like reads: they need no entry in the log."""
+import pytest
+
 from testing.resp import info
 from testing.wait import wait_until
 
@@ -51,6 +53,7 @@ def test_a_lock_can_be_taken_once_it_has_expired(client):
         client.command("DEL", "lock")
 
 
+@pytest.mark.slow
 def test_noop_writes_work_on_every_node(cluster):
     for server in cluster.servers:
         with server.client() as client:

@@ -3,6 +3,8 @@ node its place."""
 import hashlib
 import threading
 
+import pytest
+
 from testing.cluster import wait_equal
 from testing.resp import RespError, encode, error_of
 from testing.wait import wait_until
@@ -147,6 +149,7 @@ def test_scripts_have_the_same_effect_on_all_nodes(cluster):
     assert len({s.command("FUNCTION", "DUMP") for s in servers}) == 1
 
 
+@pytest.mark.slow
 def test_an_endless_script_ends(cluster):
     """On every node, while the leader keeps its term and others are answered."""
     leader = cluster.leader()

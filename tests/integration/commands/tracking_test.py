@@ -3,6 +3,8 @@ import random
 import threading
 import time
 
+import pytest
+
 from testing.resp import Push, RespError, encode
 from testing.wait import wait_until
 
@@ -108,6 +110,7 @@ def test_the_table_is_limited(start_node):
     assert len([invalidated(client) for _ in range(6)]) == 6
 
 
+@pytest.mark.slow
 def test_caches_stay_right_on_all_nodes(cluster):
     """Each client keeps what it has read until it is told otherwise. At the end all caches are right."""
     keys = [f"k{i}" for i in range(20)]

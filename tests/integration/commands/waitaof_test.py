@@ -3,6 +3,7 @@ import threading
 
 import pytest
 
+from testing.cluster import STEADY
 from testing.resp import encode, info
 from testing.wait import wait_until
 
@@ -48,8 +49,9 @@ def test_a_memory_log_never_counts_as_synced(start_node):
 
 
 @pytest.mark.parametrize("mode", ["always", "everysec"])
+@pytest.mark.slow
 def test_every_node_counts_the_others(mode, start_cluster):
-    cluster = start_cluster({"raft.fsync": mode})
+    cluster = start_cluster(STEADY | {"raft.fsync": mode})
     leader, (follower, gone) = cluster.leader(), cluster.followers()
     for server in leader, follower:
         with server.client() as client:

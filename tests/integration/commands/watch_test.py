@@ -7,6 +7,8 @@ that only reads.
 import shlex
 import time
 
+import pytest
+
 from testing.resp import ok
 
 # The steps before EXEC. WATCH, UNWATCH and what follows "own" are the watching client's, the rest is sent by
@@ -169,6 +171,7 @@ def test_watch_matches_redis_on_one_node(reference, node):
     compare(reference, node, node)
 
 
+@pytest.mark.slow
 def test_watch_matches_redis_across_nodes(reference, cluster):
     leader, follower = cluster.leader(), cluster.followers()[0]
     compare(reference, leader, follower)

@@ -1,4 +1,4 @@
-"""Machines crash, and take with them what was not synced: who votes then, and what an operator can do."""
+"""A node whose machine lost unsynced data does not vote until it has caught up or an operator accepts the loss."""
 import time
 
 import pytest
@@ -27,6 +27,7 @@ def part(node):
     return node.status().get("part")
 
 
+@pytest.mark.slow
 def test_a_killed_process_is_trusted(start_cluster):
     """raft.fsync everysec: what a process has written outlives it."""
     cluster = start_cluster({**LAX, "fault.file-layer": "no"})
@@ -75,6 +76,7 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
     assert first.ask("GET", "more199") == b"199"
 
 
+@pytest.mark.slow
 def test_an_operator_must_accept_the_loss_when_all_machines_crash(cluster):
     """A majority may have lost writes: an operator decides, node by node."""
     leader = cluster.leader()
@@ -102,6 +104,7 @@ def test_an_operator_must_accept_the_loss_when_all_machines_crash(cluster):
 
 
 @pytest.mark.parametrize("compacted", [False, True])
+@pytest.mark.slow
 def test_a_node_discards_writes_whose_loss_was_accepted(cluster, compacted):
     """Two machines lose acknowledged writes and an operator accepts that, so the third discards them too."""
     keeper, *others = cluster.servers

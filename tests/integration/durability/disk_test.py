@@ -80,6 +80,7 @@ def test_a_disk_fault_refuses_writes_and_loses_none(node, writers, begin, end):
     assert refused > 0, "no writer saw the fault"
 
 
+@pytest.mark.slow
 def test_a_single_failed_sync_loses_no_write(node, writers):
     """A single failure heals by itself; what it covered must not be acknowledged."""
     for writer in writers:

@@ -83,6 +83,7 @@ def write_state(node):
     return str(node.ask("SET", "probe", random.randbytes(200_000)))
 
 
+@pytest.mark.slow
 def test_checkpoints_resume_when_space_returns(tmp_path):
     """The disk of the states is full, the log's is not: the log runs full, as no checkpoint lets it shrink.
     Writes are refused then; with space, nobody has to say a word for all to go on."""
@@ -140,6 +141,7 @@ def test_a_full_standalone_node_refuses_writes_and_recovers():
             writer.check(client)
 
 
+@pytest.mark.slow
 def test_a_full_follower_refuses_writes_and_catches_up(cluster):
     """It refuses its own clients' writes, the others go on; afterwards it catches up."""
     node = cluster.nodes[3]
@@ -159,6 +161,7 @@ def test_a_full_follower_refuses_writes_and_catches_up(cluster):
     wait_equal(cluster.servers)
 
 
+@pytest.mark.slow
 def test_a_full_leader_hands_over(cluster):
     """It hands over to a node whose disk is well, and comes back as a follower."""
     node = cluster.nodes[3]
@@ -176,6 +179,7 @@ def test_a_full_leader_hands_over(cluster):
     wait_equal(cluster.servers)
 
 
+@pytest.mark.slow
 def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
     """A node that dies on a full disk starts, or says why not; with space it has lost nothing."""
     node = cluster.nodes[3]
@@ -202,6 +206,7 @@ def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
     wait_equal(cluster.servers)
 
 
+@pytest.mark.slow
 def test_a_snapshot_is_retried_until_it_fits(cluster):
     """It is tried again and again, leaves nothing behind each time, and goes through once there is room."""
     node = cluster.nodes[3]

@@ -1,6 +1,8 @@
 """A restored backup is a new cluster: no member of the old one listens to it, nor it to them."""
 import shutil
 
+import pytest
+
 from testing.cluster import wait_equal
 from testing.resp import RespError, fetch_backup, ok
 from testing.wait import wait_until
@@ -25,6 +27,7 @@ def backup(cluster, path):
     ok(cluster.servers[0].command("SET", "later", "yes"))
 
 
+@pytest.mark.slow
 def test_a_restore_on_one_member_does_not_affect_the_others(cluster, tmp_path):
     """The others go on without a leader that they lost meanwhile, and nobody is served old data."""
     file = tmp_path / "backup"
@@ -48,6 +51,7 @@ def test_a_restore_on_one_member_does_not_affect_the_others(cluster, tmp_path):
         assert isinstance(reply, RespError) and reply.startswith("CLUSTERDOWN"), reply
 
 
+@pytest.mark.slow
 def test_a_restore_on_all_members_forms_a_new_cluster(cluster, tmp_path):
     """With raft.initial-members and the same backup they form one cluster, which restarts as any other."""
     file = tmp_path / "backup"

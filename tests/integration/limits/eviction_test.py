@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from testing.cluster import wait_equal
+from testing.cluster import STEADY, wait_equal
 from testing.resp import RespError, info
 from testing.wait import wait_until
 
@@ -31,6 +31,7 @@ def expect_within_limit(client):
     wait_until("the data are below maxmemory", lambda: used(client) <= LIMIT * 1.02)
 
 
+@pytest.mark.slow
 def test_lru_evicts_old_keys_first(start_node):
     node = start_node(options("allkeys-lru"))
     client = node.client()
@@ -49,6 +50,7 @@ def test_lru_evicts_old_keys_first(start_node):
     expect_within_limit(client)
 
 
+@pytest.mark.slow
 def test_lfu_keeps_frequent_keys(start_node):
     node = start_node(options("allkeys-lfu"))
     client = node.client()
@@ -64,6 +66,7 @@ def test_lfu_keeps_frequent_keys(start_node):
 
 
 @pytest.mark.parametrize("policy", ["volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl"])
+@pytest.mark.slow
 def test_volatile_policies_evict_only_keys_with_a_ttl(policy, start_node):
     node = start_node(options(policy))
     client = node.client()
@@ -96,6 +99,7 @@ def test_a_lower_limit_takes_effect(start_node):
     assert client.command("DBSIZE") > 3000, "no more than needed goes"
 
 
+@pytest.mark.slow
 def test_large_values_fit(start_node):
     node = start_node(options("allkeys-lru"))
     client = node.client()
@@ -110,7 +114,7 @@ def test_large_values_fit(start_node):
 
 
 def test_all_nodes_evict_the_same_keys(start_cluster):
-    cluster = start_cluster(options("allkeys-lru"))
+    cluster = start_cluster(STEADY | options("allkeys-lru"))
 
     def run(server, prefix):
         with server.client() as client:

@@ -2,6 +2,8 @@
 import signal
 import socket
 
+import pytest
+
 from testing.resp import Client, encode, info
 from testing.server import Server
 from testing.wait import wait_until
@@ -58,6 +60,7 @@ def test_too_few_descriptors_are_an_error():
     assert "ulimit -n" in server.log_tail()
 
 
+@pytest.mark.slow
 def test_many_arguments_take_linear_time(node):
     """Each of these once took minutes, because every argument was compared with every other."""
     names = [f"name{i}" for i in range(300_000)]
@@ -122,6 +125,7 @@ def test_large_replies_keep_their_place_beside_skipped_ones(node):
     assert [client.read(), client.read(), client.read()] == ["OK", value, b"end"]
 
 
+@pytest.mark.slow
 def test_costly_commands_hold_up_nobody(node):
     """A batch of costly commands gives way to others after each of them; costly patterns are tried without locks."""
     other = node.client(PATIENCE)
@@ -148,8 +152,10 @@ def test_costly_commands_hold_up_nobody(node):
             pass
     for client in crowd:
         client.close()
+    node.kill()  # The remaining commands could outlast shutdown-timeout.
 
 
+@pytest.mark.slow
 def test_replies_are_made_as_they_are_read(node):
     """Forty large replies of a pipeline, or of one EXEC, are never in memory together."""
     size, count = 20 * MB, 40
@@ -194,6 +200,7 @@ def test_a_client_over_its_output_limit_is_closed_early(start_node):
         assert grown < 6 * size, f"{grown >> 20} MB more"
 
 
+@pytest.mark.slow
 def test_followers_make_no_replies(cluster):
     """Nobody reads what a follower's apply would answer."""
     size = 60 * MB
@@ -228,6 +235,7 @@ def test_queued_commands_count_as_input(start_node):
     assert "client-query-buffer-limit" in node.log.read_text()
 
 
+@pytest.mark.slow
 def test_client_memory_statistics_rise_and_fall(node):
     """CLIENT LIST shows who holds much, whichever way, and both figures fall when it is over."""
     def total():
@@ -267,6 +275,7 @@ def test_a_client_may_send_everything_before_it_reads(node):
     assert [client.read(), client.read()] == ["OK", "PONG"]
 
 
+@pytest.mark.slow
 def test_a_client_that_neither_reads_nor_can_write_is_closed(start_node):
     node = start_node({"client-query-buffer-limit": "1mb"})
     client = node.client(PATIENCE)
@@ -302,6 +311,7 @@ def test_a_long_pattern_does_not_occupy_a_worker(node):
     assert client.command("KEYS", "*aaaa*a") == [b"a" * MB]
 
 
+@pytest.mark.slow
 def test_shutdown_ends_despite_a_hanging_disk(start_node):
     """Under writes, with a checkpoint going on, and with a disk that hangs."""
     node = start_node({"fault.enabled": "yes", "shutdown-timeout": 3})

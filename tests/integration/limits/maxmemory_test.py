@@ -1,6 +1,7 @@
-"""maxmemory holds for what is on its way: in pipelines, transactions, from many clients, through followers."""
+"""maxmemory also counts writes in flight: in pipelines, in transactions, from many clients and through followers."""
 import threading
 
+from testing.cluster import STEADY
 from testing.resp import RespError, info
 from testing.wait import wait_until
 
@@ -87,7 +88,7 @@ def test_the_limit_holds_for_concurrent_clients(start_node):
 
 
 def test_the_limit_holds_through_followers(start_cluster):
-    cluster = start_cluster(LIMITED)
+    cluster = start_cluster(STEADY | LIMITED)
     follower = cluster.followers()[0]
     for server in cluster.servers:
         with server.client() as client:  # the first leader tells the others

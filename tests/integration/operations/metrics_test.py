@@ -1,4 +1,4 @@
-"""Tests of the metrics endpoint: what it tells is right, and nobody who asks can do harm."""
+"""The metrics endpoint reports correct values, and its clients cannot harm the server."""
 import base64
 import contextlib
 import re
@@ -199,6 +199,7 @@ def opened_low(client, port):
     return families if value(families, "kiwi_breaker_state", priority="low") == 1 else None
 
 
+@pytest.mark.slow
 def test_counters_stay_exact_while_pools_resize():
     """Threads come and go under load and scrapes: totals never fall, and in the end nothing is lost."""
     server, port = metered_node({"metrics.rate-limit": 0})
@@ -292,6 +293,7 @@ def connect(port):
     return sock
 
 
+@pytest.mark.slow
 def test_hostile_http_clients_do_no_harm():
     """Rubbish, silence, drips and clients that do not read: the server's own clients notice nothing."""
     server, port = metered_node({"metrics.rate-limit": 0, "raft.fsync": "no"})
@@ -325,6 +327,7 @@ def test_hostile_http_clients_do_no_harm():
     assert server.alive()
 
 
+@pytest.mark.slow
 def test_a_node_without_a_leader_is_unhealthy(cluster):
     """The endpoint also must not hold up the shutdown."""
     port = free_port()
@@ -336,15 +339,15 @@ def test_a_node_without_a_leader_is_unhealthy(cluster):
     for server in cluster.servers:
         if server is not lonely:
             server.kill()
-    status, body = wait_until("it misses the leader", lambda: unhealthy(port), 20, 0.05)
-    assert (status, body) == (503, "no leader is known\n"), (status, body)
+    wait_until("it misses the leader", lambda: get(port, "/health") == (503, "no leader is known\n"), pause=0.1)
     lonely.stop()
     assert "work unfinished" not in lonely.log_tail()
 
 
+@pytest.mark.slow
 def test_a_leader_that_commits_nothing_is_unhealthy(start_cluster):
     """The others answer it, but their disks take no writes."""
-    cluster = start_cluster(FAULTS, metrics=True)
+    cluster = start_cluster(FAULTS | STEADY, metrics=True)
     leader = cluster.leader()
     port = leader.args["metrics.port"]
     assert get(port, "/health") == (200, "ok\n")

@@ -68,6 +68,7 @@ def test_kiwi_ctl_changes_the_membership(cluster):
     cluster.wait_serving()
 
 
+@pytest.mark.slow
 def test_a_join_survives_a_change_of_leader(cluster):
     """The next leader's log reaches back to the beginning, but a joiner takes only a snapshot: it makes one."""
     leader, value = cluster.leader(), random.Random(1).randbytes(100_000)  # which does not compress
@@ -86,6 +87,7 @@ def test_a_join_survives_a_change_of_leader(cluster):
     wait_until("node 4 serves", lambda: new.ask("GET", "key19") == value)
 
 
+@pytest.mark.slow
 def test_leader_removes_itself(cluster):
     """A leader that is to go hands over first: the next one removes it, and service goes on at once."""
     leader = cluster.leader()
@@ -104,6 +106,7 @@ def test_leader_removes_itself(cluster):
     assert target.id not in left.members()
 
 
+@pytest.mark.slow
 def test_a_node_learns_that_it_was_removed_while_down(cluster):
     """It comes back, hears nothing but refusals, and says what they mean instead of campaigning."""
     leader = cluster.leader()
@@ -124,6 +127,7 @@ def test_a_node_learns_that_it_was_removed_while_down(cluster):
     assert cluster.wait_serving().status()["term"] == term
 
 
+@pytest.mark.slow
 def test_waiting_clients_count_as_blocked(cluster):
     leader = cluster.leader()
     follower = cluster.followers()[0]
@@ -144,6 +148,7 @@ def test_waiting_clients_count_as_blocked(cluster):
         wait_until("nobody waits", lambda: blocked() == 0)
 
 
+@pytest.mark.slow
 def test_a_follower_counts_slot_keys_linearizably(start_cluster):
     """Keys of a slot are counted at a linearizable point, however far behind the follower is."""
     cluster = start_cluster({"cluster-enabled": "yes", "fault.enabled": "yes", **STEADY})
@@ -162,6 +167,7 @@ def test_a_follower_counts_slot_keys_linearizably(start_cluster):
             assert sorted(keys) == [b"{t}%d" % k for k in range(1, i + 1)], keys
 
 
+@pytest.mark.slow
 def test_raft_status_works_in_resp2_and_resp3(cluster):
     with cluster.leader().client() as client:
         flat = client.command("RAFT.STATUS")
@@ -173,6 +179,7 @@ def test_raft_status_works_in_resp2_and_resp3(cluster):
         assert len(told[b"members"]) == 3 and all(isinstance(m, dict) for m in told[b"members"])
 
 
+@pytest.mark.slow
 def test_a_node_that_cannot_write_answers_reads(cluster):
     """Its disk fails: it cannot apply what others write, and says so instead of letting clients wait."""
     leader = cluster.leader()
@@ -198,6 +205,7 @@ def test_a_node_that_cannot_write_answers_reads(cluster):
     assert follower.ask("GET", "a") == b"1"
 
 
+@pytest.mark.slow
 def test_strangers_at_the_raft_port_do_no_harm(cluster):
     """Strangers by the thousand, silent or talking nonsense, keep neither clients nor members out."""
     leader = cluster.leader()
@@ -287,6 +295,7 @@ def test_a_cluster_works_behind_address_translation():
             relay.close()
 
 
+@pytest.mark.slow
 def test_an_added_node_is_invited(cluster):
     """`add` is enough: the node learns of it, now or when it starts. One that holds keys, or did, waits to be told."""
     leader = cluster.leader()
@@ -340,6 +349,7 @@ def test_a_single_node_grows():
     assert "set raft.port" in first.refused_start()
 
 
+@pytest.mark.slow
 def test_spares_wait_for_a_vote(start_cluster):
     """With a replication factor of three, a fourth node has all data, and votes when one of the three goes."""
     cluster = start_cluster({**FAULTS, **STEADY, "raft.replication-factor": "3"})

@@ -2,6 +2,8 @@
 import socket
 import threading
 
+import pytest
+
 from testing import paths
 from testing.load import Writer
 from testing.ports import free_port
@@ -110,6 +112,7 @@ def test_clients_connect_through_a_unix_socket(start_node, tmp_path):
         assert client.pipeline([("SET", "u", 1), ("GET", "u")]) == ["OK", b"1"]
 
 
+@pytest.mark.slow
 def test_compaction_bounds_disk_usage(start_node):
     """The same few keys, written again and again: the folder stays small, since the log is compacted."""
     args = {"raft.snapshot-entries": 200, "raft.snapshot-bytes": "1mb", "raft.log-write-buffer-bytes": "2mb",
@@ -175,6 +178,7 @@ def test_pipelines_keep_their_order(node):
         thread.join()
 
 
+@pytest.mark.slow
 def test_a_large_value_survives_a_kill(node):
     """Values far beyond any buffer, both ways, and what a restart finds of them."""
     value = bytes(range(256)) * (64 << 12)  # 64 MiB

@@ -8,6 +8,8 @@ import re
 import shlex
 import subprocess
 
+import pytest
+
 from testing import paths
 from testing.ctl import ctl_command
 from testing.documents import pattern
@@ -140,6 +142,7 @@ def prepare(machines, section):
             machines.ask(1, "SET", "fills", "x" * 1_000_000)
 
 
+@pytest.mark.slow
 def test_the_runbook_shows_what_its_commands_print(tmp_path):
     page = Page(PAGE.read_text())
     machines = Machines(tmp_path, page.conf)

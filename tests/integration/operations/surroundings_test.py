@@ -1,4 +1,4 @@
-"""Tests of what surrounds the server: log rotation, signals, closed terminals, slow and full disks."""
+"""The server copes with log rotation, signals, closed terminals, and slow or full disks."""
 import os
 import re
 import signal

@@ -3,6 +3,8 @@ import contextlib
 import threading
 import time
 
+import pytest
+
 from testing.resp import RespError, encode, info
 from testing.server import FAULTS
 from testing.wait import wait_until
@@ -96,7 +98,8 @@ def test_a_slow_disk_opens_breakers_from_low_upward(start_node):
         "runtime.breaker.window-ms": 1000,
         "runtime.breaker.timeout-low-ms": 250, "runtime.breaker.timeout-normal-ms": 1400,
         "runtime.scaling.storage-response-high-us": 40000, "runtime.scaling.storage-response-low-us": 20000,
-        "runtime.scaling.min-gain-percent": 90, "runtime.scaling.cooldown-ms": 1000, "runtime.scaling.cooldown-max-ms": 1000,
+        "runtime.scaling.min-gain-percent": 90, "runtime.scaling.cooldown-ms": 1000,
+        "runtime.scaling.cooldown-max-ms": 1000,
     }
     node = start_node(options)
     operator = node.client()
@@ -203,6 +206,7 @@ def test_an_open_breaker_refuses_data_commands_only(start_node):
     queued.close()
 
 
+@pytest.mark.slow
 def test_intentional_waits_are_not_failures(start_node):
     """WAIT, DEBUG SLEEP and CLIENT PAUSE take longer than any time-out, and no breaker minds."""
     # The writes beside them are to take far less than the limits, and the three far more.
@@ -304,6 +308,7 @@ class Repeater:
         assert self.failure is None, self.failure
 
 
+@pytest.mark.slow
 def test_weights_starve_nobody(start_node):
     """One worker and more High work than it can do: Low gets next to nothing, and its share as soon as
     CONFIG SET says weighted."""
@@ -389,6 +394,7 @@ def test_user_priority_overrides_command_priority(start_node):
     client.close()
 
 
+@pytest.mark.slow
 def test_memory_stays_flat(start_node):
     """Clients that send as much as they can and read nothing, on a disk that takes next to nothing."""
     node = start_node(FAULTS)

@@ -5,6 +5,8 @@ answered before RELEASE-STRIPES was answered beside it.
 """
 import threading
 
+import pytest
+
 from testing.resp import RespError, encode, info, unanswered
 from testing.server import FIXED_POOLS
 from testing.wait import wait_until
@@ -111,6 +113,7 @@ def test_checkpoints_and_expiry_do_not_block_the_network_loop(start_node):
     wait_until("checkpoints were written", lambda: int(info(setup, "raft")["raft_checkpoints"]) > 1)
 
 
+@pytest.mark.slow
 def test_writes_stay_ordered_beside_long_readers(start_node):
     """Writers that count, and readers that see their counts only grow, while readers come and go."""
 

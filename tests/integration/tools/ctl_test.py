@@ -1,4 +1,4 @@
-"""Tests of kiwi-ctl: the local cluster that it starts, and what it says when there is nobody to talk to."""
+"""kiwi-ctl runs a local cluster, and explains why it cannot reach a node or a leader."""
 import contextlib
 import json
 import os
@@ -9,6 +9,8 @@ import socket
 import subprocess
 import threading
 import time
+
+import pytest
 
 from testing import paths
 from testing.ctl import ctl
@@ -100,6 +102,7 @@ def test_a_killed_node_leaves_the_others(tmp_path):
         assert "all nodes have exited" in cluster.said()
 
 
+@pytest.mark.slow
 def test_a_paused_node_has_not_ended(tmp_path):
     with LocalCluster(tmp_path, "--fault.enabled", "yes") as cluster:
         assert cluster.say(1, "FAULT.INJECT", "pause", 100) >= 1
@@ -115,6 +118,7 @@ def test_a_node_that_cannot_start_is_reported(tmp_path):
     assert "two members" in log, log
 
 
+@pytest.mark.slow
 def test_an_unreachable_node_is_retried_until_the_timeout():
     """It says within a second why it waits, and gives up when it was told to."""
     port = free_port()
@@ -140,6 +144,7 @@ def test_a_server_that_starts_late_is_reached():
         waiting.kill()
 
 
+@pytest.mark.slow
 def test_a_lost_majority_is_reported(tmp_path):
     """The one node that is left is shown as it is; a change says that there is no leader, not which dial failed."""
     with LocalCluster(tmp_path) as cluster:

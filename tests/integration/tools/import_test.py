@@ -91,6 +91,7 @@ def test_a_file_is_imported(node, reference, client):
     assert done.returncode == 0 and client.command("GET", "own") is None, done
 
 
+@pytest.mark.slow
 def test_import_errors_name_their_cause(start_node, reference):
     node = start_node({"databases": 3})
     writer = reference.client()
@@ -122,6 +123,7 @@ def test_import_errors_name_their_cause(start_node, reference):
     assert done.returncode == 0 and done.stdout.startswith("2 keys"), done
 
 
+@pytest.mark.slow
 def test_a_large_import_outlasts_the_connection_to_redis(node, start_reference):
     """Nothing is lost of what still has to be read then, for longer than a second."""
     reference = start_reference({"repl-diskless-sync-delay": 0})
@@ -155,6 +157,7 @@ def test_an_import_follows_concurrent_writes(diskless, node, start_reference):
     expect_same_contents(node, replica)
 
 
+@pytest.mark.slow
 def test_a_key_extended_in_time_stays(node, start_reference):
     """The command that extends its life arrives when the old time is over."""
     reference = start_reference({"repl-diskless-sync-delay": 0})
@@ -175,6 +178,7 @@ def test_a_key_extended_in_time_stays(node, start_reference):
     assert ours.command("EXISTS", "gone") == 0
 
 
+@pytest.mark.slow
 def test_an_import_resumes_after_a_broken_connection(node, start_reference):
     """The import goes on where it was, and ends when Redis does."""
     reference = start_reference({"repl-diskless-sync-delay": 0})
@@ -194,6 +198,7 @@ def test_an_import_resumes_after_a_broken_connection(node, start_reference):
     assert ours.command("GET", "last") == b"one"
 
 
+@pytest.mark.slow
 def test_an_import_survives_a_failover(cluster, reference):
     """What was not acknowledged is sent again to the next leader."""
     client = reference.client()
@@ -214,6 +219,7 @@ def test_an_import_survives_a_failover(cluster, reference):
             [str(i).encode() for i in range(0, 200_000, 997)]
 
 
+@pytest.mark.slow
 def test_an_import_stops_when_an_outcome_is_unknown(node, start_reference):
     """Commands that may or may not have been executed end the import; an idle connection may break."""
     reference = start_reference({"repl-diskless-sync-delay": 0})

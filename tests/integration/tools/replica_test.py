@@ -5,6 +5,8 @@ import socket
 import subprocess
 import threading
 
+import pytest
+
 from testing import paths, redis_diff
 from testing.command_generator import Generator
 from testing.ports import free_port
@@ -43,6 +45,7 @@ def test_a_redis_server_follows(node, start_reference):
         assert redis.command("SET", "own", "write") == "OK"
 
 
+@pytest.mark.slow
 def test_a_replica_attaches_during_writes(cluster, start_reference):
     """Nothing is lost or doubled between the data and the changes, while clients write."""
     replica = start_reference()
@@ -123,6 +126,7 @@ class Follower(Client):
         return self._exactly(size)
 
 
+@pytest.mark.slow
 def test_psync_accepts_every_offset_in_the_backlog(start_node):
     pick = random.Random(9)
     node = start_node({"repl-ping-replica-period": 3600})
