@@ -16,8 +16,8 @@
 #include "ctl/follow.h"
 #include "ctl/held_expiry.h"
 #include "ctl/pipeline.h"
-#include "ctl/rdb_reader.h"
 #include "ctl/redis_source.h"
+#include "rdb/format/file_reader.h"
 
 namespace kiwi::ctl {
 namespace {

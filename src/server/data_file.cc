@@ -4,9 +4,9 @@
 #include <utility>
 
 #include "base/log.h"
-#include "commands/keys/rdb_writer.h"
 #include "datadir/snapshot_keeper.h"
 #include "keyspace/checkpoint_loader.h"
+#include "rdb/values/file_writer.h"
 
 namespace kiwi::server {
 namespace {

@@ -4,8 +4,8 @@
 #include <string_view>
 #include <vector>
 
-#include "commands/keys/dump_format.h"
-#include "commands/keys/listpack.h"
+#include "rdb/values/decoder.h"
+#include "rdb/values/packed.h"
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
   const std::string_view payload(reinterpret_cast<const char*>(data), size);

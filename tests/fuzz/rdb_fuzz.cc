@@ -5,7 +5,7 @@
 #include <string_view>
 
 #include "base/check.h"
-#include "ctl/rdb_reader.h"
+#include "rdb/format/file_reader.h"
 
 namespace {
 

@@ -9,8 +9,6 @@
 #include "commands/core/args.h"
 #include "commands/core/growth.h"
 #include "commands/core/large_reply.h"
-#include "commands/keys/dump_format.h"
-#include "commands/keys/dump_stream.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/element_cursor.h"
 #include "keyspace/types/hash_value.h"
@@ -19,6 +17,8 @@
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/zset_value.h"
+#include "rdb/values/decoder.h"
+#include "rdb/values/encoder.h"
 
 namespace kiwi::commands {
 namespace {

@@ -7,8 +7,8 @@
 #include "client/client.h"
 #include "commands/core/args.h"
 #include "commands/core/redact.h"
-#include "commands/keys/dump_format.h"
 #include "commands/views/server_view.h"
+#include "rdb/values/decoder.h"
 
 namespace kiwi::commands {
 namespace {

@@ -8,10 +8,10 @@
 #include "commands/core/args.h"
 #include "commands/core/command.h"
 #include "commands/core/help.h"
-#include "commands/keys/dump_coding.h"
-#include "commands/keys/dump_format.h"
 #include "commands/types/effects.h"
 #include "keyspace/scripts.h"
+#include "rdb/format/output.h"
+#include "rdb/values/decoder.h"
 #include "script/pool.h"
 #include "script/watch.h"
 

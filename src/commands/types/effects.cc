@@ -5,11 +5,11 @@
 #include <vector>
 
 #include "commands/core/args.h"
-#include "commands/keys/dump_format.h"
 #include "commands/types/stream_args.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/string_value.h"
 #include "protocol/reply_writer.h"
+#include "rdb/values/decoder.h"
 
 namespace kiwi::commands {
 namespace {

@@ -2,8 +2,8 @@
 
 #include "base/coding.h"
 #include "base/crc64.h"
-#include "commands/keys/dump_format.h"
-#include "commands/keys/listpack.h"
+#include "rdb/values/decoder.h"
+#include "rdb/values/packed.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {

@@ -1,4 +1,4 @@
-#include "commands/keys/dump_format.h"
+#include "rdb/values/decoder.h"
 
 #include <cmath>
 #include <limits>
@@ -10,10 +10,10 @@
 #include "base/lzf.h"
 #include "base/numbers.h"
 #include "base/string_hash.h"
-#include "commands/keys/dump_coding.h"
-#include "commands/keys/dump_stream.h"
-#include "commands/keys/listpack.h"
 #include "keyspace/types/string_value.h"
+#include "rdb/format/output.h"
+#include "rdb/values/encoder.h"
+#include "rdb/values/packed.h"
 
 namespace kiwi::commands {
 namespace {

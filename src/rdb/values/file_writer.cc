@@ -1,10 +1,10 @@
-#include "commands/keys/rdb_writer.h"
+#include "rdb/values/file_writer.h"
 
 #include "base/coding.h"
 #include "base/crc64.h"
 #include "commands/core/version.h"
-#include "commands/keys/dump_coding.h"
-#include "commands/keys/dump_format.h"
+#include "rdb/format/output.h"
+#include "rdb/values/decoder.h"
 
 namespace kiwi::commands {
 namespace {

@@ -1,4 +1,4 @@
-#include "ctl/rdb_reader.h"
+#include "rdb/format/file_reader.h"
 
 #include <algorithm>
 #include <cstring>

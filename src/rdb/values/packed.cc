@@ -1,4 +1,4 @@
-#include "commands/keys/listpack.h"
+#include "rdb/values/packed.h"
 
 #include <algorithm>
 #include <cstdint>

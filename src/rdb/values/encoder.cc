@@ -1,4 +1,4 @@
-#include "commands/keys/dump_stream.h"
+#include "rdb/values/encoder.h"
 
 #include <algorithm>
 #include <limits>
@@ -6,9 +6,9 @@
 #include <vector>
 
 #include "base/coding.h"
-#include "commands/keys/dump_coding.h"
-#include "commands/keys/listpack.h"
 #include "keyspace/types/listpack.h"
+#include "rdb/format/output.h"
+#include "rdb/values/packed.h"
 
 namespace kiwi::commands {
 
