@@ -11,19 +11,16 @@
 #include <optional>
 #include <utility>
 
-#include "base/coding.h"
-#include "base/crc64.h"
 #include "ctl/follow.h"
 #include "ctl/held_expiry.h"
 #include "ctl/pipeline.h"
 #include "ctl/redis_source.h"
 #include "rdb/format/file_reader.h"
+#include "rdb/format/payload.h"
 
 namespace kiwi::ctl {
 namespace {
 
-constexpr uint16_t kPayloadVersion =
-    10;  // of DUMP payloads; the values say by their types what they need
 constexpr int64_t kReportSeconds = 10;
 
 std::atomic<bool> stop_requested{false};
@@ -77,7 +74,7 @@ class Importer {
     if (options_.source.find("://") != std::string::npos) return ImportServer();
     const File file(options_.source);
     if (!file.is_open()) return {StatusCode::kIo, options_.source + ": " + std::strerror(errno)};
-    RdbReader reader([&file](char* out, size_t size) { return file.Read(out, size); });
+    rdb::FileReader reader([&file](char* out, size_t size) { return file.Read(out, size); });
     return ImportData(&reader).WithContext(options_.source);
   }
 
@@ -88,16 +85,16 @@ class Importer {
  private:
   Status ImportServer();
   Status Replicate();
-  Status ImportData(RdbReader* reader);
+  Status ImportData(rdb::FileReader* reader);
   Status Prepare();
-  Status Add(RdbEntry entry);
+  Status Add(rdb::FileEntry entry);
   void OnSecond();
 
   const ImportOptions& options_;
   Clock* const clock_;
   const int64_t begin_ns_;
   std::optional<RedisSource> source_;
-  const RdbReader* reader_ = nullptr;  // while it reads
+  const rdb::FileReader* reader_ = nullptr;  // while it reads
   Pipeline pipeline_;
   int64_t seconds_ = 0;
   uint64_t expired_ = 0;
@@ -123,7 +120,7 @@ Status Importer::ImportServer() {
 }
 
 Status Importer::Replicate() {
-  RdbReader reader([this](char* out, size_t size) { return source_->Read(out, size); });
+  rdb::FileReader reader([this](char* out, size_t size) { return source_->Read(out, size); });
   KIWI_RETURN_IF_ERROR(ImportData(&reader).WithContext("the data of Redis"));
   KIWI_RETURN_IF_ERROR(source_->EndFile(reader.offset(), reader.rest()));
   if (!options_.follow) return {};
@@ -135,9 +132,9 @@ Status Importer::Replicate() {
   return status;
 }
 
-Status Importer::ImportData(RdbReader* reader) {
+Status Importer::ImportData(rdb::FileReader* reader) {
   reader_ = reader;
-  RdbEntry entry;
+  rdb::FileEntry entry;
   Result<bool> more = reader->Next(&entry);
   // Nothing is deleted before there is something to import.
   if (more.ok()) KIWI_RETURN_IF_ERROR(Prepare());
@@ -164,10 +161,10 @@ Status Importer::Prepare() {
   return {};
 }
 
-Status Importer::Add(RdbEntry entry) {
-  if (entry.kind == RdbEntry::Kind::kModuleData)
+Status Importer::Add(rdb::FileEntry entry) {
+  if (entry.kind == rdb::FileEntry::Kind::kModuleData)
     return pipeline_.Refuse("an entry without a key", entry.unfit);
-  if (entry.kind == RdbEntry::Kind::kLibrary) {
+  if (entry.kind == rdb::FileEntry::Kind::kLibrary) {
     ++libraries_;
     Pipeline::Request request;
     AppendCommand({"FUNCTION", "LOAD", "REPLACE", entry.value}, &request.bytes);
@@ -180,8 +177,7 @@ Status Importer::Add(RdbEntry entry) {
     ++expired_;
     return {};
   }
-  PutFixed(&entry.value, kPayloadVersion);
-  PutFixed(&entry.value, Crc64Jones(entry.value));
+  entry.value = rdb::SealPayload(std::move(entry.value));
   const std::string ttl = std::to_string(entry.expires_at_ms);
   const std::string use = std::to_string(std::max(entry.idle_s, entry.frequency));
   std::vector<std::string_view> command = {"RESTORE",   entry.key, ttl,

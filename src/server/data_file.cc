@@ -19,22 +19,22 @@ Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
   const raft::EntryTime& clock = checkpoint.host.clock;
   const keyspace::AccessContext access{.now_ms = clock.now_ms,
                                        .unix_offset_ms = clock.unix_offset_ms};
-  commands::RdbWriter rdb([&](std::string_view bytes) { return file.Append(bytes); });
-  KIWI_RETURN_IF_ERROR(rdb.Begin(access.ToUnixMs(access.now_ms) / 1000));
+  rdb::FileWriter writer([&](std::string_view bytes) { return file.Append(bytes); });
+  KIWI_RETURN_IF_ERROR(writer.Begin(access.ToUnixMs(access.now_ms) / 1000));
   keyspace::Keyspace part(checkpoint.file->meta().options);
   keyspace::CheckpointLoader loader(&part, checkpoint.file.get());
   bool first = true;
   const auto write_part = [&]() -> Status {
     if (std::exchange(first, false)) {
-      return options.functions ? rdb.AddFunctions(part) : Status();
+      return options.functions ? writer.AddFunctions(part) : Status();
     }
     for (int db = 0; options.keys && db < part.databases(); ++db) {
-      KIWI_RETURN_IF_ERROR(rdb.AddKeys(keyspace::Db(part, db, access)));
+      KIWI_RETURN_IF_ERROR(writer.AddKeys(keyspace::Db(part, db, access)));
     }
     return {};
   };
   KIWI_RETURN_IF_ERROR(loader.LoadInParts(write_part));
-  return rdb.End();
+  return writer.End();
 }
 
 }  // namespace

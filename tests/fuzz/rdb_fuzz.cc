@@ -11,13 +11,13 @@ namespace {
 
 // All that the reader returns, up to its error.
 std::string ReadAll(std::string_view file, size_t piece) {
-  kiwi::ctl::RdbReader reader([&](char* out, size_t size) -> kiwi::Result<size_t> {
+  kiwi::rdb::FileReader reader([&](char* out, size_t size) -> kiwi::Result<size_t> {
     const size_t n = file.copy(out, std::min(size, piece));
     file.remove_prefix(n);
     return n;
   });
   std::string all;
-  kiwi::ctl::RdbEntry entry;
+  kiwi::rdb::FileEntry entry;
   while (true) {
     const kiwi::Result<bool> more = reader.Next(&entry);
     if (!more.ok()) {

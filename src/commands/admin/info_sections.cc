@@ -2,8 +2,8 @@
 
 #include <variant>
 
+#include "base/redis_version.h"
 #include "commands/core/command.h"
-#include "commands/core/version.h"
 #include "script/pool.h"
 
 namespace kiwi::commands {

@@ -2,10 +2,10 @@
 #include <string>
 
 #include "base/numbers.h"
+#include "base/redis_version.h"
 #include "commands/cluster/cluster_topology.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
-#include "commands/core/version.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
 

@@ -17,6 +17,7 @@
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/zset_value.h"
+#include "rdb/format/payload.h"
 #include "rdb/values/decoder.h"
 #include "rdb/values/encoder.h"
 
@@ -24,84 +25,51 @@ namespace kiwi::commands {
 namespace {
 
 using keyspace::Db;
-using keyspace::ElementCursor;
 using keyspace::kNoExpiry;
 using keyspace::Object;
 using protocol::ReplyWriter;
 
-// Encodes a value as DUMP answers it.
-struct Payload {
-  size_t elements = 1;
-  std::function<std::string()> encode;  // is called once
-};
-
-// hold: the value can be encoded after its lock is released.
-template <std::string (*kEncode)(const ElementCursor&), bool kReverse = false>
-Payload DumpElements(const Db& db, const Object& object, bool hold) {
-  constexpr keyspace::ElementRange kRange{.reverse = kReverse};
-  ElementCursor cursor =
-      hold ? HoldElements(db.keyspace(), object, kRange) : WalkElements(object, kRange);
-  return {cursor.size, [cursor = std::move(cursor)] { return kEncode(cursor); }};
+// Returns true if encoding the value would hold its stripe for too long.
+bool IsSlowToDump(const Object& object) {
+  if (object.memory_bytes() > kMaxBytesAtOnce) return true;
+  const keyspace::Type type = object.type();
+  if (type == keyspace::Type::kString || type == keyspace::Type::kStream) return false;
+  return WalkElements(object).size > kMaxStepsAtOnce;
 }
 
-constexpr auto DumpList = DumpElements<EncodeListDump>;
-constexpr auto DumpSet = DumpElements<EncodeSetDump>;
-constexpr auto DumpZset = DumpElements<EncodeZsetDump, /*kReverse=*/true>;  // as Redis does
-constexpr auto DumpHash = DumpElements<EncodeHashDump>;
-
-Payload DumpStream(const Db& db, const Object& object, bool /*hold*/) {
-  // A copy shares what it holds.
-  return {.encode = [stream = StreamOf(object), access = db.access()] {
-    return EncodeStreamDump(stream, [&](int64_t at_ms) { return access.ToUnixMs(at_ms); });
-  }};
-}
-
-Payload DumpString(const Db& db, const Object& object, bool hold) {
-  if (!hold) {
-    return {.encode = [&object] {
-      keyspace::StringScratch scratch;
-      return EncodeStringDump(StringBytes(object, scratch));
-    }};
+// Returns a function that encodes the value as it is now. The function needs no lock and runs once.
+std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
+  const keyspace::Type type = object.type();
+  if (type == keyspace::Type::kString) {
+    keyspace::StringScratch scratch;
+    const auto held =
+        std::make_shared<HeldString>(db.keyspace(), &object, StringBytes(object, scratch));
+    return [held] { return rdb::EncodeString(held->Bytes()); };
   }
-  keyspace::StringScratch scratch;
-  const auto held =
-      std::make_shared<HeldString>(db.keyspace(), &object, StringBytes(object, scratch));
-  return {.encode = [held] { return EncodeStringDump(held->Bytes()); }};
-}
-
-Payload PayloadOf(const Db& db, const Object& object, bool hold) {
-  // By type: DumpString and so on.
-  constexpr Payload (*kDump[])(const Db&, const Object&, bool) = {
-#define KIWI_ROW(name) Dump##name,
-      KIWI_TYPES(KIWI_ROW)
-#undef KIWI_ROW
+  if (type == keyspace::Type::kStream) {
+    // The copy of a stream shares its data.
+    return [stream = StreamOf(object), access = db.access()] {
+      return rdb::EncodeStream(stream, access);
+    };
+  }
+  return [type, cursor = HoldElements(db.keyspace(), object, rdb::EncodedRange(type))] {
+    return rdb::EncodeCollection(type, cursor);
   };
-  return kDump[static_cast<size_t>(object.type())](db, object, hold);
 }
 
 void Dump(Context& ctx) {
   const Object* const object = ctx.db.Find(ctx.args[1]);
   if (object == nullptr) return ctx.reply.Null();
-  const Payload payload = PayloadOf(ctx.db, *object, /*hold=*/false);
-  const size_t bytes = object->memory_bytes();
-  const bool much = bytes > kMaxBytesAtOnce || payload.elements > kMaxStepsAtOnce;
-  if (!much || ctx.deferred == nullptr) return ctx.reply.Bulk(payload.encode());
+  if (ctx.deferred == nullptr || !IsSlowToDump(*object)) {
+    return ctx.reply.Bulk(rdb::SealPayload(rdb::EncodeValue(*object, ctx.db.access())));
+  }
   if (!ctx.deferred->Accepts()) return;
-  ctx.deferred->Add(ctx.reply, bytes,
-                    [held = PayloadOf(ctx.db, *object, /*hold=*/true)](ReplyWriter& reply) {
-                      reply.Bulk(held.encode());
-                      return true;
-                    });
+  const size_t bytes = object->memory_bytes();
+  ctx.deferred->Add(ctx.reply, bytes, [encode = HoldForDump(ctx.db, *object)](ReplyWriter& reply) {
+    reply.Bulk(rdb::SealPayload(encode()));
+    return true;
+  });
 }
-
-}  // namespace
-
-std::string DumpKey(const Db& db, std::string_view key) {
-  const Object* const object = db.Find(key);
-  return object == nullptr ? std::string() : PayloadOf(db, *object, /*hold=*/false).encode();
-}
-
-namespace {
 
 struct RestoreOptions {
   bool replace = false;
@@ -148,38 +116,38 @@ int64_t ExpireTime(Context& ctx, int64_t ttl, bool absolute) {
 }
 
 // Only a string is written together with its time of expiry; Store sets that of the others.
-void StoreString(Context& ctx, DumpedValue& value, int64_t at_ms) {
-  StringSet(ctx.db, ctx.args[1], value.string, at_ms);
+void StoreString(Context& ctx, rdb::DecodedValue& value, int64_t at_ms) {
+  StringSet(ctx.db, ctx.args[1], value.elements.front(), at_ms);
 }
 
-void StoreList(Context& ctx, DumpedValue& value, int64_t) {
+void StoreList(Context& ctx, rdb::DecodedValue& value, int64_t) {
   keyspace::ListWriter list(ctx.db, ctx.args[1]);
   for (const std::string& element : value.elements) list.Insert(list.size(), element);
 }
 
-void StoreSet(Context& ctx, DumpedValue& value, int64_t) {
+void StoreSet(Context& ctx, rdb::DecodedValue& value, int64_t) {
   keyspace::SetWriter set(ctx.db, ctx.args[1]);
-  for (const auto& [member, none] : value.fields) set.Add(member);
+  for (const std::string& member : value.elements) set.Add(member);
 }
 
-void StoreZset(Context& ctx, DumpedValue& value, int64_t) {
+void StoreZset(Context& ctx, rdb::DecodedValue& value, int64_t) {
   keyspace::ZsetWriter set(ctx.db, ctx.args[1]);
-  for (const auto& [member, score] : value.fields) set.Set(member, ScoreOf(score));
+  for (const auto& [member, score] : value.scores) set.Set(member, score);
 }
 
-void StoreHash(Context& ctx, DumpedValue& value, int64_t) {
+void StoreHash(Context& ctx, rdb::DecodedValue& value, int64_t) {
   keyspace::HashWriter hash(ctx.db, ctx.args[1]);
   for (const auto& [field, content] : value.fields) hash.Set(field, content);
 }
 
-void StoreStream(Context& ctx, DumpedValue& value, int64_t) {
+void StoreStream(Context& ctx, rdb::DecodedValue& value, int64_t) {
   value.stream.ConvertTimes([&](int64_t unix_ms) { return ctx.db.access().FromUnixMs(unix_ms); });
   const keyspace::StreamWriter stored(ctx.db, ctx.args[1], std::move(value.stream));
 }
 
-void Store(Context& ctx, DumpedValue& value, int64_t at_ms) {
+void Store(Context& ctx, rdb::DecodedValue& value, int64_t at_ms) {
   // By type: StoreString and so on.
-  constexpr void (*kStore[])(Context&, DumpedValue&, int64_t) = {
+  constexpr void (*kStore[])(Context&, rdb::DecodedValue&, int64_t) = {
 #define KIWI_ROW(name) Store##name,
       KIWI_TYPES(KIWI_ROW)
 #undef KIWI_ROW
@@ -212,11 +180,12 @@ void Restore(Context& ctx) {
   int64_t ttl = 0;
   if (!IntArg(ctx, ctx.args[2], &ttl)) return;
   if (ttl < 0) return ctx.reply.Error("ERR Invalid TTL value, must be >= 0");
-  if (!VerifyDump(ctx.args[3])) {
+  const auto body = rdb::OpenPayload(ctx.args[3]);
+  if (!body) {
     return ctx.reply.Error("ERR DUMP payload version or checksum are wrong");
   }
-  DumpedValue value;
-  if (!DecodeDump(ctx.args[3], &value)) return ctx.reply.Error("ERR Bad data format");
+  rdb::DecodedValue value;
+  if (!rdb::DecodeValue(*body, &value)) return ctx.reply.Error("ERR Bad data format");
 
   ctx.db.Delete(key);
   const int64_t at_ms = ExpireTime(ctx, ttl, options.absolute_ttl);
@@ -228,7 +197,7 @@ void Restore(Context& ctx) {
 }
 
 uint64_t GrowthOfRestore(Args args, const keyspace::Db*) {
-  return GrowthOfArgs(args.first(2)) + Allocated(DumpedBytesMax(args[3]));
+  return GrowthOfArgs(args.first(2)) + Allocated(rdb::RestoredBytesMax(args[3]));
 }
 
 constexpr CommandSpec kDumpCommands[] = {

@@ -8,7 +8,7 @@
 #include "commands/core/args.h"
 #include "commands/core/redact.h"
 #include "commands/views/server_view.h"
-#include "rdb/values/decoder.h"
+#include "rdb/values/encoder.h"
 
 namespace kiwi::commands {
 namespace {
@@ -89,7 +89,7 @@ std::vector<DumpedKey> DumpKeys(Context& ctx, const std::vector<std::string>& ke
       const int64_t left_ms =
           object->has_expiry() ? std::max<int64_t>(1, object->expire_at_ms() - db.display_ms()) : 0;
       dumped.push_back(
-          {.key = key, .ttl_ms = std::to_string(left_ms), .payload = DumpKey(db, key)});
+          {.key = key, .ttl_ms = std::to_string(left_ms), .payload = rdb::DumpKey(db, key)});
     }
   });
   return dumped;

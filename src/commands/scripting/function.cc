@@ -10,8 +10,10 @@
 #include "commands/core/help.h"
 #include "commands/types/effects.h"
 #include "keyspace/scripts.h"
-#include "rdb/format/output.h"
-#include "rdb/values/decoder.h"
+#include "rdb/format/codes.h"
+#include "rdb/format/input.h"
+#include "rdb/format/payload.h"
+#include "rdb/values/encoder.h"
 #include "script/pool.h"
 #include "script/watch.h"
 
@@ -21,8 +23,6 @@ namespace {
 using keyspace::LibraryRef;
 using keyspace::StoredFunction;
 using keyspace::StoredLibrary;
-
-constexpr char kFunctionOpcode = '\xf5';  // in DUMP's payload, before the text of a library
 
 // Runs the text of a library, which registers its functions. Null: *error says why.
 LibraryRef MakeLibrary(std::string_view text, std::string_view name, std::string* error) {
@@ -112,21 +112,18 @@ void FunctionFlush(Context& ctx) {
 
 // --- DUMP and RESTORE ---
 
-void Dump(Context& ctx) { ctx.reply.Bulk(DumpFunctions(ctx.keyspace)); }
+void Dump(Context& ctx) { ctx.reply.Bulk(rdb::DumpFunctions(ctx.keyspace)); }
 
-// The libraries of a verified payload. False: *error says why.
-bool ReadLibraries(std::string_view payload, std::vector<LibraryRef>* libraries,
-                   std::string* error) {
-  constexpr size_t kFooterBytes = 10;
-  payload.remove_suffix(kFooterBytes);
-  while (!payload.empty()) {
-    if (payload[0] != kFunctionOpcode) {
+// Loads the libraries in the body of a payload. Sets *error and returns false on failure.
+bool ReadLibraries(std::string_view body, std::vector<LibraryRef>* libraries, std::string* error) {
+  rdb::Input in(body);
+  for (rdb::Opcode opcode{}; in.ReadFixed(&opcode);) {
+    if (opcode != rdb::Opcode::kFunction) {
       *error = "ERR given type is not a function";
       return false;
     }
-    payload.remove_prefix(1);
     std::string text;
-    if (!GetString(&payload, &text)) {
+    if (!in.ReadString(&text)) {
       *error = "ERR Failed loading library data";
       return false;
     }
@@ -149,12 +146,13 @@ void Restore(Context& ctx) {
     return ctx.reply.Error(
         "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.");
   }
-  if (!VerifyDump(ctx.args[2])) {
+  const auto body = rdb::OpenPayload(ctx.args[2]);
+  if (!body) {
     return ctx.reply.Error("ERR DUMP payload version or checksum are wrong");
   }
   std::string error;
   std::vector<LibraryRef> restored;
-  if (!ReadLibraries(ctx.args[2], &restored, &error)) return ctx.reply.Error(error);
+  if (!ReadLibraries(*body, &restored, &error)) return ctx.reply.Error(error);
   std::vector<LibraryRef> libraries;
   if (!flush) libraries = ctx.keyspace.scripts().Libraries();
   if (!replace) {
@@ -332,16 +330,6 @@ constexpr CommandSpec kFunctionCommands[] = {
 };
 
 }  // namespace
-
-std::string DumpFunctions(keyspace::Keyspace& keyspace) {
-  std::string payload;
-  for (const LibraryRef& library : keyspace.scripts().Libraries()) {
-    payload.push_back(kFunctionOpcode);
-    PutString(&payload, library->text);
-  }
-  PutFooter(&payload);
-  return payload;
-}
 
 std::span<const CommandSpec> FunctionCommands() { return kFunctionCommands; }
 

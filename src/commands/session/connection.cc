@@ -3,10 +3,10 @@
 #include <string>
 
 #include "base/numbers.h"
+#include "base/redis_version.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
 #include "commands/core/redact.h"
-#include "commands/core/version.h"
 #include "commands/session/client_commands.h"
 #include "commands/views/client_info.h"
 #include "commands/views/pubsub_view.h"

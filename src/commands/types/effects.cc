@@ -9,7 +9,7 @@
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/string_value.h"
 #include "protocol/reply_writer.h"
-#include "rdb/values/decoder.h"
+#include "rdb/values/encoder.h"
 
 namespace kiwi::commands {
 namespace {
@@ -131,7 +131,7 @@ void Xtrim(const AppliedCommand& done, EffectWriter& out) {
 }
 
 void Functions(const AppliedCommand& done, EffectWriter& out) {
-  out.Add({"function", "restore", DumpFunctions(done.db.keyspace()), "flush"});
+  out.Add({"function", "restore", rdb::DumpFunctions(done.db.keyspace()), "flush"});
 }
 
 void State(const AppliedCommand& done, EffectWriter& out) {
@@ -142,7 +142,8 @@ void State(const AppliedCommand& done, EffectWriter& out) {
       continue;
     }
     const std::string expiry = object->has_expiry() ? done.ExpiryOf(*object) : "0";
-    out.Add({"restore", change.key, expiry, DumpKey(done.db, change.key), "REPLACE", "ABSTTL"});
+    out.Add(
+        {"restore", change.key, expiry, rdb::DumpKey(done.db, change.key), "REPLACE", "ABSTTL"});
   }
 }
 

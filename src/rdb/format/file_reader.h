@@ -1,5 +1,5 @@
-// Reads an RDB file, as redis-server and Valkey write it, in one pass and without decoding the values: RESTORE
-// takes them as they stand in the file, so the reader only finds where each one ends.
+// Splits an RDB file of Redis or Valkey into entries in one pass. Values stay encoded, because
+// RESTORE accepts them in that form.
 #pragma once
 
 #include <cstdint>
@@ -8,90 +8,68 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "rdb/format/codes.h"
+#include "rdb/format/input.h"
 
-namespace kiwi::ctl {
+namespace kiwi::rdb {
 
-struct RdbEntry {
+struct FileEntry {
   enum class Kind : uint8_t {
     kKey,
-    kLibrary,     // of functions; its code is the value
-    kModuleData,  // that belongs to no key; always unfit
+    kLibrary,     // `value` holds the source code of a function library.
+    kModuleData,  // The data belongs to no key and is always unfit.
   };
   Kind kind = Kind::kKey;
   uint64_t db = 0;
   std::string key;
-  std::string value;          // its type and bytes: a DUMP payload without the footer
-  int64_t expires_at_ms = 0;  // Unix time; 0: never
-  int64_t idle_s = -1;        // how long nobody used the key, if the file says so
-  int64_t frequency = -1;     // the same by the LFU policies
-  std::string unfit;          // why RESTORE cannot take the value, which is left out then
+  std::string value;          // SealPayload turns the value of a key into a DUMP payload.
+  int64_t expires_at_ms = 0;  // The key expires at this Unix time, or never if it is 0.
+  int64_t idle_s = -1;        // The LRU idle time is -1 if the file has none.
+  int64_t frequency = -1;     // The LFU counter is -1 if the file has none.
+  std::string unfit;          // If RESTORE cannot take the value, this says why; `value` is empty.
 };
 
-// One thread. Holds one value at a time, and no more of it than has arrived, whatever length the file claims.
-class RdbReader {
+// A FileReader belongs to one thread. It holds one value at a time, so files may exceed memory.
+class FileReader {
  public:
   // RESTORE takes no larger argument unless proto-max-bulk-len was raised.
   static constexpr size_t kValueBytesMax = size_t{512} << 20;
 
-  // Reads between 1 and `size` bytes; 0 is the end of the file.
+  // Reads between 1 and `size` bytes and returns their number, or 0 at the end of the file.
   using Read = std::function<Result<size_t>(char* out, size_t size)>;
-  explicit RdbReader(Read read, size_t value_bytes_max = kValueBytesMax)
-      : read_(std::move(read)), value_bytes_max_(value_bytes_max) {}
+  // Values above `value_bytes_max` are skipped and reported as unfit.
+  explicit FileReader(Read read, size_t value_bytes_max = kValueBytesMax);
+  FileReader(const FileReader&) = delete;
+  FileReader& operator=(const FileReader&) = delete;
 
-  // False: the file is complete, and its checksum is right. After an error the reader is of no more use.
-  Result<bool> Next(RdbEntry* entry);
-  // How many bytes of the file were taken.
-  uint64_t offset() const { return buffer_offset_ + at_; }
-  // What was read from the source and belongs to no entry: after the end, what follows the file.
-  std::string_view rest() const { return std::string_view(buffer_).substr(at_, end_ - at_); }
+  // Reads the next entry. Returns false once the file has ended with a valid checksum. Errors are
+  // those of `read`, or kCorruption with the offset; the reader must not be used after one.
+  Result<bool> Next(FileEntry* entry);
+  // Returns the number of bytes consumed.
+  uint64_t offset() const { return in_.offset(); }
+  // Returns the bytes read ahead. After the last entry, these are bytes that follow the file.
+  std::string_view rest() const { return in_.rest(); }
 
  private:
-  struct Length {
-    uint64_t n = 0;
-    bool packed = false;  // n is the kind of a packed string
-  };
-
-  Status ReadHeader();
-  Status ReadChecksum();
-  // Reads what describes the next key, or the file; *done when that is an entry of its own.
-  Status ReadOpcode(uint8_t opcode, RdbEntry* entry, bool* done);
-  Status ReadKey(uint8_t type, RdbEntry* entry);
-
-  // Each takes bytes from the source.
-  Status Take(uint64_t size, std::string* out = nullptr);
-  Status TakeLength(Length* length);
-  Status TakeCount(uint64_t* n);
-  Status TakeString(std::string* out);
-  template <typename T>
-  Status TakeFixed(T* value);
-
-  Status SkipString();
-  Status SkipStrings(uint64_t count);
-  Status SkipCounts(int count);
-  Status SkipValue(uint8_t type, std::string* unfit);
-  Status SkipScores();
-  Status SkipParts();
-  Status SkipStream(uint8_t type);
-  Status SkipGroup(uint8_t type);
-  Status SkipModule(std::string* name);
-
-  Status Fill();
-  // Adds the bytes taken since the last call to the checksum, and to the value that is being read.
+  bool ReadHeader();
+  bool ReadChecksum();
+  bool ReadRecord(Opcode opcode, FileEntry* entry);
+  bool ReadKey(TypeCode code, FileEntry* entry);
+  bool SkipValue(TypeCode code, FileEntry* entry);
+  Result<std::string_view> Refill();
+  // Adds the bytes consumed since the last call to the checksum and to the current value.
   void Account();
-  Status Damaged(const std::string& why) const;
 
   const Read read_;
   const size_t value_bytes_max_;
   std::string buffer_;
-  size_t accounted_ = 0;  // positions in the buffer: accounted_ <= at_ <= end_
-  size_t at_ = 0;
-  size_t end_ = 0;
-  uint64_t buffer_offset_ = 0;  // in the file
+  Input in_;
+  std::string_view unaccounted_;  // This part of buffer_ ends with in_.rest().
   uint64_t checksum_ = 0;
-  std::string format_;  // "REDIS0010"; empty: nothing was read
+  std::string header_;
   uint64_t db_ = 0;
-  std::string* value_ = nullptr;  // being read
-  bool too_large_ = false;        // that value
+  std::string* value_ = nullptr;  // The pointer is set while a value is being read.
+  bool too_large_ = false;
 };
 
-}  // namespace kiwi::ctl
+}  // namespace kiwi::rdb

@@ -1,18 +1,15 @@
-// Lengths and strings as RDB files and DUMP payloads hold them, for dump_format.cc and its parts.
+// Encodes the lengths and strings of the RDB format. Input decodes them.
 #pragma once
 
 #include <cstdint>
 #include <string>
 #include <string_view>
 
-namespace kiwi::commands {
+namespace kiwi::rdb {
 
+// Appends a length, or any other unsigned number, in 1 to 9 bytes.
 void PutLength(std::string* out, uint64_t n);
+// Appends a string without compression. The digits of a 32-bit integer become that integer.
 void PutString(std::string* out, std::string_view bytes);
-void PutFooter(std::string* out);  // version and checksum
 
-// Each takes what it reads off `in`. False: it is cut short or malformed.
-bool GetPlainLength(std::string_view* in, uint64_t* n);
-bool GetString(std::string_view* in, std::string* out);
-
-}  // namespace kiwi::commands
+}  // namespace kiwi::rdb

@@ -1,546 +1,249 @@
 #include "rdb/values/decoder.h"
 
+#include <algorithm>
 #include <cmath>
-#include <limits>
-#include <optional>
+#include <functional>
 #include <unordered_set>
 
-#include "base/coding.h"
-#include "base/crc64.h"
-#include "base/lzf.h"
 #include "base/numbers.h"
 #include "base/string_hash.h"
-#include "keyspace/types/string_value.h"
-#include "rdb/format/output.h"
-#include "rdb/values/encoder.h"
+#include "keyspace/settings.h"
+#include "keyspace/types/listpack.h"
+#include "rdb/format/value_parser.h"
 #include "rdb/values/packed.h"
 
-namespace kiwi::commands {
+namespace kiwi::rdb {
 namespace {
 
-using keyspace::Element;
-using keyspace::ElementCursor;
-using keyspace::Type;
+static_assert(Input::kStringBytesMax == keyspace::kStringBytesMax);
 
-constexpr uint16_t kVersion = 10;       // written
-constexpr uint16_t kVersionMax = 11;    // read: of Redis 7.2
-constexpr size_t kFooterBytes = 10;     // version, checksum
-constexpr size_t kGroupGrowthMax = 32;  // what a byte of a consumer group takes in memory
-constexpr auto kMaxStringBytes = static_cast<size_t>(keyspace::kStringBytesMax);
-
-enum : uint8_t {
-  kTypeString = 0,
-  kTypeList = 1,
-  kTypeSet = 2,
-  kTypeZsetText = 3,
-  kTypeHash = 4,
-  kTypeZset = 5,
-  kTypeHashZipmap = 9,
-  kTypeListZiplist = 10,
-  kTypeSetInts = 11,
-  kTypeZsetZiplist = 12,
-  kTypeHashZiplist = 13,
-  kTypeListZiplists = 14,
-  kTypeHashListpack = 16,
-  kTypeZsetListpack = 17,
-  kTypeListListpacks = 18,
-  kTypeSetListpack = 20,
-};
-// How a part of a kTypeListListpacks holds its elements.
-enum : uint8_t { kPartElement = 1, kPartListpack = 2 };
-constexpr size_t kPartBytes = 4096;
-
-// A length begins with two bits that say how it goes on.
-enum : uint8_t { kLength6 = 0, kLength14 = 1, kLength32Or64 = 2, kPackedString = 3 };
-constexpr uint8_t kLength32 = 0x80;
-constexpr uint8_t kLength64 = 0x81;
-enum : uint8_t { kInt8 = 0, kInt16 = 1, kInt32 = 2, kLzf = 3 };
-
-}  // namespace
-
-void PutLength(std::string* out, uint64_t n) {
-  if (n < (1u << 6)) {
-    out->push_back(static_cast<char>(n));
-  } else if (n < (1u << 14)) {
-    PutBigEndian(out, static_cast<uint16_t>(n | (1u << 14)));
-  } else if (n <= std::numeric_limits<uint32_t>::max()) {
-    out->push_back(static_cast<char>(kLength32));
-    PutBigEndian(out, static_cast<uint32_t>(n));
-  } else {
-    out->push_back(static_cast<char>(kLength64));
-    PutBigEndian(out, n);
-  }
+// Reads a type code. Returns null unless Kiwi can store values of that type.
+const Layout* ReadLayout(Input& in) {
+  TypeCode code{};
+  const Layout* const layout = in.ReadFixed(&code) ? FindLayout(code) : nullptr;
+  return layout != nullptr && layout->kind != ValueKind::kModule ? layout : nullptr;
 }
 
-namespace {
-
-template <typename T>
-void PutPackedInt(std::string* out, uint8_t kind, int64_t value) {
-  out->push_back(static_cast<char>(kPackedString << 6 | kind));
-  PutFixed(out, static_cast<T>(value));
-}
-
-template <typename T>
-bool FitsIn(int64_t value) {
-  return value >= std::numeric_limits<T>::min() && value <= std::numeric_limits<T>::max();
-}
-
-}  // namespace
-
-void PutString(std::string* out, std::string_view bytes) {
-  int64_t value = 0;
-  if (bytes.size() <= 11 && ParseInt64(bytes, &value) && FitsIn<int32_t>(value)) {
-    if (FitsIn<int8_t>(value)) return PutPackedInt<int8_t>(out, kInt8, value);
-    if (FitsIn<int16_t>(value)) return PutPackedInt<int16_t>(out, kInt16, value);
-    return PutPackedInt<int32_t>(out, kInt32, value);
-  }
-  PutLength(out, bytes.size());
-  out->append(bytes);
-}
-
-void PutFooter(std::string* out) {
-  PutFixed(out, kVersion);
-  PutFixed(out, Crc64Jones(*out));
-}
-
-namespace {
-
-// A length, or with *packed the kind of a packed string.
-bool GetLength(std::string_view* in, uint64_t* n, bool* packed) {
-  if (in->empty()) return false;
-  const auto first = static_cast<uint8_t>(in->front());
-  in->remove_prefix(1);
-  *packed = first >> 6 == kPackedString;
-  *n = first & 0x3f;
-  if (first >> 6 == kLength6 || *packed) return true;
-  if (first >> 6 == kLength14) {
-    uint8_t low = 0;
-    if (!GetBigEndian(in, &low)) return false;
-    *n = *n << 8 | low;
-    return true;
-  }
-  if (first == kLength64) return GetBigEndian(in, n);
-  uint32_t n32 = 0;
-  if (first != kLength32 || !GetBigEndian(in, &n32)) return false;
-  *n = n32;
-  return true;
-}
-
-}  // namespace
-
-bool GetPlainLength(std::string_view* in, uint64_t* n) {
-  bool packed = false;
-  return GetLength(in, n, &packed) && !packed;
-}
-
-namespace {
-
-template <typename T>
-bool GetPackedInt(std::string_view* in, std::string* out) {
-  T value = 0;
-  if (!GetFixed(in, &value)) return false;
-  *out = std::to_string(value);
-  return true;
-}
-
-bool GetLzf(std::string_view* in, std::string* out) {
-  uint64_t compressed = 0;
-  uint64_t size = 0;
-  if (!GetPlainLength(in, &compressed) || !GetPlainLength(in, &size)) return false;
-  if (compressed > in->size()) return false;
-  const std::string_view block = in->substr(0, compressed);
-  in->remove_prefix(compressed);
-  return size <= kMaxStringBytes && DecompressLzf(block, size, out);
-}
-
-}  // namespace
-
-bool GetString(std::string_view* in, std::string* out) {
-  uint64_t n = 0;
-  bool packed = false;
-  if (!GetLength(in, &n, &packed)) return false;
-  if (!packed) {
-    if (n > in->size() || n > kMaxStringBytes) return false;
-    out->assign(in->substr(0, n));
-    in->remove_prefix(n);
-    return true;
-  }
-  switch (n) {
-    case kInt8:
-      return GetPackedInt<int8_t>(in, out);
-    case kInt16:
-      return GetPackedInt<int16_t>(in, out);
-    case kInt32:
-      return GetPackedInt<int32_t>(in, out);
-    case kLzf:
-      return GetLzf(in, out);
-    default:
-      return false;
-  }
-}
-
-namespace {
-
-// size: of the string once it is unpacked.
-bool SkipString(std::string_view* in, uint64_t* size) {
-  uint64_t n = 0;
-  bool packed = false;
-  if (!GetLength(in, &n, &packed)) return false;
-  uint64_t stored = n;
-  *size = n;
-  if (packed && n == kLzf) {
-    if (!GetPlainLength(in, &stored) || !GetPlainLength(in, size)) return false;
-    if (*size > kMaxStringBytes || *size / kLzfGrowthMax > stored) return false;
-  } else if (packed) {
-    stored = uint64_t{1} << n;  // an integer of 1, 2 or 4 bytes
-    *size = kMaxVarint64Bytes + 1;
-    if (n > kInt32) return false;
-  }
-  if (stored > in->size()) return false;
-  in->remove_prefix(stored);
-  return true;
-}
-
-// The score of a kTypeZsetText; a length above 252 is a score itself.
-void SkipTextScore(std::string_view* in) {
-  uint8_t size = 0;
-  if (GetBigEndian(in, &size) && size <= 252) in->remove_prefix(std::min<size_t>(size, in->size()));
-}
-
-bool GetMembers(std::string_view* in, DumpedValue* value) {
-  uint64_t count = 0;
-  if (!GetPlainLength(in, &count)) return false;
-  for (uint64_t i = 0; i < count; ++i) {
-    if (!GetString(in, &value->fields.emplace_back().first)) return false;
-  }
-  return true;
-}
-
-template <typename T>
-bool GetInts(std::string_view block, DumpedValue* value) {
-  if (block.size() / sizeof(T) > kUnpackedElementsMax) return false;
-  for (T number = 0; GetFixed(&block, &number);) {
-    value->fields.emplace_back(std::to_string(number), "");
-  }
-  return block.empty();
-}
-
-// Redis's intset: 4 bytes with the width of each integer, 4 with their number, then they.
-bool GetSetInts(std::string_view* in, DumpedValue* value) {
-  std::string bytes;
-  if (!GetString(in, &bytes)) return false;
-  std::string_view block = bytes;
-  uint32_t width = 0;
-  uint32_t count = 0;
-  if (!GetFixed(&block, &width) || !GetFixed(&block, &count)) return false;
-  if (block.size() != uint64_t{width} * count) return false;
-  return (width == 2 && GetInts<int16_t>(block, value)) ||
-         (width == 4 && GetInts<int32_t>(block, value)) ||
-         (width == 8 && GetInts<int64_t>(block, value));
-}
-
-std::string ScoreBytes(double score) {
-  std::string bytes;
-  PutFixed(&bytes, score);
-  return bytes;
-}
-
-bool GetScores(std::string_view* in, DumpedValue* value) {
-  uint64_t count = 0;
-  if (!GetPlainLength(in, &count)) return false;
-  for (uint64_t i = 0; i < count; ++i) {
-    auto& [member, score] = value->fields.emplace_back();
-    if (!GetString(in, &member) || in->size() < sizeof(double)) return false;
-    score = in->substr(0, sizeof(double));
-    in->remove_prefix(sizeof(double));
-    if (std::isnan(ScoreOf(score))) return false;
-  }
-  return true;
-}
-
-// Scores as text, with a byte for its length, as versions before Redis 4.0 wrote them.
-bool GetTextScores(std::string_view* in, DumpedValue* value) {
-  enum : uint8_t { kNan = 253, kInfinite = 254, kNegativeInfinite = 255 };
-  uint64_t count = 0;
-  if (!GetPlainLength(in, &count)) return false;
-  for (uint64_t i = 0; i < count; ++i) {
-    auto& [member, bytes] = value->fields.emplace_back();
-    uint8_t size = 0;
-    if (!GetString(in, &member) || !GetBigEndian(in, &size) || size == kNan) return false;
-    double score = std::numeric_limits<double>::infinity();
-    if (size == kNegativeInfinite) score = -score;
-    if (size < kNan) {
-      if (size > in->size() || !ParseDouble(in->substr(0, size), &score)) return false;
-      in->remove_prefix(size);
-    }
-    bytes = ScoreBytes(score);
-  }
-  return true;
-}
-
-bool GetPairs(std::string_view* in, DumpedValue* value) {
-  uint64_t count = 0;
-  if (!GetPlainLength(in, &count)) return false;
-  for (uint64_t i = 0; i < count; ++i) {
-    auto& [field, content] = value->fields.emplace_back();
-    if (!GetString(in, &field) || !GetString(in, &content)) return false;
-  }
-  return true;
-}
-
-// The elements of a collection that is one listpack, or one ziplist as before Redis 7.
-bool GetPackedElements(uint8_t type, std::string_view* in, std::vector<std::string>* elements) {
-  std::string block;
-  if (!GetString(in, &block)) return false;
-  return type == kTypeHashZiplist || type == kTypeZsetZiplist ? DecodeZiplist(block, elements)
-                                                              : DecodeListpack(block, elements);
-}
-
-bool GetPackedMembers(uint8_t type, std::string_view* in, DumpedValue* value) {
-  std::vector<std::string> elements;
-  if (!GetPackedElements(type, in, &elements)) return false;
-  for (std::string& element : elements) value->fields.emplace_back(std::move(element), "");
-  return true;
-}
-
-bool GetPackedPairs(uint8_t type, std::string_view* in, DumpedValue* value) {
-  std::vector<std::string> elements;
-  if (!GetPackedElements(type, in, &elements) || elements.size() % 2 != 0) return false;
-  for (size_t i = 0; i < elements.size(); i += 2) {
-    value->fields.emplace_back(std::move(elements[i]), std::move(elements[i + 1]));
-  }
-  return true;
-}
-
-bool GetPackedScores(uint8_t type, std::string_view* in, DumpedValue* value) {
-  if (!GetPackedPairs(type, in, value)) return false;
-  for (auto& [member, text] : value->fields) {
-    double score = 0;
-    if (!ParseDouble(text, &score)) return false;
-    text = ScoreBytes(score);
-  }
-  return true;
-}
-
-// Small hashes of Redis 2.4: a byte with their size, then fields and values, each behind its length. A value has
-// a byte more, which tells how many unused ones follow it.
-bool GetZipmap(std::string_view* in, DumpedValue* value) {
-  enum : uint8_t { kLongLength = 254, kZipmapEnd = 255 };
-  std::string bytes;
-  if (!GetString(in, &bytes) || bytes.empty()) return false;
-  std::string_view block = std::string_view(bytes).substr(1);
-  const auto take = [&block](bool is_value, std::string* out) {
-    uint8_t first = 0;
-    uint8_t unused = 0;
-    if (!GetBigEndian(&block, &first) || first == kZipmapEnd) return false;
-    uint32_t size = first;
-    if (first == kLongLength && !GetFixed(&block, &size)) return false;
-    if (is_value && !GetBigEndian(&block, &unused)) return false;
-    if (uint64_t{size} + unused > block.size()) return false;
-    out->assign(block.substr(0, size));
-    block.remove_prefix(uint64_t{size} + unused);
-    return true;
-  };
-  while (block.size() > 1) {
-    auto& [field, content] = value->fields.emplace_back();
-    if (!take(false, &field) || !take(true, &content)) return false;
-  }
-  return block.size() == 1 && static_cast<uint8_t>(block[0]) == kZipmapEnd;
-}
-
-// The number of parts, then each of them.
-bool GetListParts(uint8_t type, std::string_view* in, DumpedValue* value) {
-  uint64_t count = 1;
-  if (type != kTypeListZiplist && !GetPlainLength(in, &count)) return false;
-  for (uint64_t i = 0; i < count; ++i) {
-    uint64_t kind = type == kTypeList ? kPartElement : 0;
-    if (type == kTypeListListpacks && !GetPlainLength(in, &kind)) return false;
-    std::string part;
-    if (!GetString(in, &part)) return false;
-    if (kind == kPartElement) {
-      value->elements.push_back(std::move(part));
-    } else if (type == kTypeListListpacks) {
-      if (kind != kPartListpack || !DecodeListpack(part, &value->elements)) return false;
-    } else if (!DecodeZiplist(part, &value->elements)) {
-      return false;
-    }
-  }
-  return !value->elements.empty();
-}
-
-bool FieldsAreValid(const DumpedValue& value) {
+// Returns true if there is at least one item and no name occurs twice.
+template <typename Items, typename Name>
+bool HasUniqueNames(const Items& items, Name name) {
   std::unordered_set<std::string_view, StringHash> seen;
-  for (const auto& [field, content] : value.fields) {
-    if (!seen.insert(field).second) return false;
+  for (const auto& item : items) {
+    if (!seen.insert(name(item)).second) return false;
   }
-  return !value.fields.empty();
+  return !items.empty();
 }
 
-}  // namespace
+// Decodes every kind of value except streams.
+class ElementDecoder final : public ValueVisitor {
+ public:
+  ElementDecoder(ValueKind kind, DecodedValue* value) : kind_(kind), value_(*value) {}
 
-double ScoreOf(std::string_view bytes) {
-  double score = 0;
-  GetFixed(&bytes, &score);
-  return score;
-}
+  bool ConsumeString(Input& in, std::string* out) override { return in.ReadString(out); }
 
-std::string EncodeStringDump(std::string_view bytes) {
-  std::string out;
-  out.reserve(bytes.size() + 32);
-  out.push_back(static_cast<char>(kTypeString));
-  PutString(&out, bytes);
-  PutFooter(&out);
-  return out;
-}
-
-namespace {
-
-// Returns the number of elements, then each of them: its text, and what `put_rest` adds.
-template <typename PutRest>
-std::string EncodeElements(uint8_t type, const ElementCursor& cursor, PutRest put_rest) {
-  std::string out(1, static_cast<char>(type));
-  PutLength(&out, cursor.size);
-  cursor.for_each([&](const Element& element) {
-    PutString(&out, element.text);
-    put_rest(element, &out);
-  });
-  PutFooter(&out);
-  return out;
-}
-
-}  // namespace
-
-std::string EncodeSetDump(const ElementCursor& cursor) {
-  return EncodeElements(kTypeSet, cursor, [](const Element&, std::string*) {});
-}
-
-std::string EncodeZsetDump(const ElementCursor& cursor) {
-  return EncodeElements(kTypeZset, cursor, [](const Element& member, std::string* out) {
-    PutFixed(out, member.score);
-  });
-}
-
-std::string EncodeHashDump(const ElementCursor& cursor) {
-  return EncodeElements(kTypeHash, cursor, [](const Element& field, std::string* out) {
-    PutString(out, field.value);
-  });
-}
-
-std::string EncodeListDump(const ElementCursor& cursor) {
-  std::string parts;
-  uint64_t count = 0;
-  ListpackWriter listpack;
-  const auto add_part = [&] {
-    PutLength(&parts, kPartListpack);
-    PutString(&parts, listpack.Take());
-    ++count;
-  };
-  cursor.for_each([&](const Element& element) {
-    if (listpack.count() > 0 && listpack.bytes() + element.text.size() > kPartBytes) add_part();
-    listpack.Add(element.text);
-  });
-  add_part();
-  std::string out(1, static_cast<char>(kTypeListListpacks));
-  PutLength(&out, count);
-  out.append(parts);
-  PutFooter(&out);
-  return out;
-}
-
-bool VerifyDump(std::string_view payload) {
-  if (payload.size() < kFooterBytes) return false;
-  std::string_view footer = payload.substr(payload.size() - kFooterBytes);
-  uint16_t version = 0;
-  uint64_t checksum = 0;
-  if (!GetFixed(&footer, &version) || !GetFixed(&footer, &checksum)) return false;
-  return version <= kVersionMax && checksum == Crc64Jones(payload.substr(0, payload.size() - 8));
-}
-
-uint64_t DumpedBytesMax(std::string_view payload) {
-  constexpr uint64_t kOverhead = 96;  // of a field or a value
-  uint64_t bytes = kOverhead;
-  if (payload.empty()) return bytes;
-  const auto type = static_cast<uint8_t>(payload.front());
-  payload.remove_prefix(1);
-  uint64_t count = 1;
-  const bool is_stream = type == kTypeStreamListpacks || type == kTypeStreamListpacks2 ||
-                         type == kTypeStreamListpacks3;
-  const bool is_packed = type == kTypeHashListpack || type == kTypeZsetListpack ||
-                         type == kTypeSetListpack || type == kTypeHashZiplist ||
-                         type == kTypeZsetZiplist || type == kTypeHashZipmap ||
-                         type == kTypeSetInts;
-  const bool has_members = type == kTypeHash || type == kTypeSet || type == kTypeZset ||
-                           type == kTypeZsetText || type == kTypeList ||
-                           type == kTypeListZiplists || type == kTypeListListpacks || is_stream;
-  // A stream has two strings for each leaf, and consumer groups behind them.
-  if (has_members && GetPlainLength(&payload, &count)) {
-    count *= type == kTypeHash || is_stream ? 2 : 1;
+  bool OnElement(std::string&& text) override {
+    value_.elements.push_back(std::move(text));
+    return true;
   }
-  for (uint64_t size = 0; count > 0; --count) {
-    uint64_t kind = 0;
-    if (type == kTypeListListpacks && !GetPlainLength(&payload, &kind)) break;
-    if (!SkipString(&payload, &size)) break;
-    bytes += size + kOverhead;
-    if (type == kTypeZset) payload.remove_prefix(std::min(payload.size(), sizeof(double)));
-    if (type == kTypeZsetText) SkipTextScore(&payload);
-    // Two bytes an element, at least.
-    if (is_packed) bytes += size / 2 * kOverhead;
-  }
-  if (is_stream) bytes += payload.size() * kGroupGrowthMax;
-  return bytes;
-}
 
-bool DecodeDump(std::string_view payload, DumpedValue* value) {
-  std::string_view in = payload.substr(0, payload.size() - kFooterBytes);
-  uint8_t type = 0;
-  if (!GetBigEndian(&in, &type)) return false;
-  switch (type) {
-    case kTypeString:
-      value->type = Type::kString;
-      return GetString(&in, &value->string);
-    case kTypeList:
-    case kTypeListZiplist:
-    case kTypeListZiplists:
-    case kTypeListListpacks:
-      value->type = Type::kList;
-      return GetListParts(type, &in, value);
-    case kTypeSet:
-      value->type = Type::kSet;
-      return GetMembers(&in, value) && FieldsAreValid(*value);
-    case kTypeSetInts:
-      value->type = Type::kSet;
-      return GetSetInts(&in, value) && FieldsAreValid(*value);
-    case kTypeSetListpack:
-      value->type = Type::kSet;
-      return GetPackedMembers(type, &in, value) && FieldsAreValid(*value);
-    case kTypeZset:
-      value->type = Type::kZset;
-      return GetScores(&in, value) && FieldsAreValid(*value);
-    case kTypeZsetText:
-      value->type = Type::kZset;
-      return GetTextScores(&in, value) && FieldsAreValid(*value);
-    case kTypeZsetListpack:
-    case kTypeZsetZiplist:
-      value->type = Type::kZset;
-      return GetPackedScores(type, &in, value) && FieldsAreValid(*value);
-    case kTypeHash:
-      value->type = Type::kHash;
-      return GetPairs(&in, value) && FieldsAreValid(*value);
-    case kTypeHashListpack:
-    case kTypeHashZiplist:
-      value->type = Type::kHash;
-      return GetPackedPairs(type, &in, value) && FieldsAreValid(*value);
-    case kTypeHashZipmap:
-      value->type = Type::kHash;
-      return GetZipmap(&in, value) && FieldsAreValid(*value);
-    case kTypeStreamListpacks:
-    case kTypeStreamListpacks2:
-    case kTypeStreamListpacks3:
-      value->type = Type::kStream;
-      return DecodeStreamDump(type, in, &value->stream);
-    default:
+  bool OnField(std::string&& field, std::string&& value) override {
+    value_.fields.emplace_back(std::move(field), std::move(value));
+    return true;
+  }
+
+  bool OnScore(std::string&& member, double score) override {
+    value_.scores.emplace_back(std::move(member), score);
+    return !std::isnan(score);
+  }
+
+  bool OnBlock(Packing packing, std::string_view block) override {
+    if (kind_ != ValueKind::kHash && kind_ != ValueKind::kZset) {
+      return Unpack(packing, block, &value_.elements);
+    }
+    std::vector<std::string> elements;
+    if (!Unpack(packing, block, &elements) || elements.size() % 2 != 0) return false;
+    for (size_t i = 0; i < elements.size(); i += 2) {
+      if (!AddPair(std::move(elements[i]), std::move(elements[i + 1]))) return false;
+    }
+    return true;
+  }
+
+ private:
+  bool AddPair(std::string&& name, std::string&& text) {
+    if (kind_ == ValueKind::kHash) return OnField(std::move(name), std::move(text));
+    double score = 0;
+    return ParseDouble(text, &score) && OnScore(std::move(name), score);
+  }
+
+  const ValueKind kind_;
+  DecodedValue& value_;
+};
+
+keyspace::StreamId ToStreamId(EntryId id) { return {id.ms, id.seq}; }
+
+class StreamDecoder final : public ValueVisitor {
+ public:
+  explicit StreamDecoder(keyspace::Stream* stream) : stream_(*stream) {}
+
+  bool ConsumeString(Input& in, std::string* out) override { return in.ReadString(out); }
+
+  bool OnLeaf(std::string_view raw_id, std::string_view listpack) override {
+    Input id_input(raw_id);
+    EntryId first;
+    if (raw_id.size() != kRawIdBytes || !ReadRawId(id_input, &first)) return false;
+    std::string_view elements;
+    uint16_t count = 0;
+    int64_t live = 0;
+    int64_t deleted = 0;
+    if (!OpenListpack(listpack, &elements, &count)) return false;
+    if (!keyspace::TakeListpackNumber(&elements, &live) ||
+        !keyspace::TakeListpackNumber(&elements, &deleted)) {
       return false;
+    }
+    if (!std::in_range<uint32_t>(live) || !std::in_range<uint32_t>(deleted)) return false;
+    std::string block;
+    for (keyspace::ListpackElement element; !elements.empty(); block.append(element.packed)) {
+      if (!keyspace::TakeListpackElement(&elements, &element)) return false;
+    }
+    return stream_.LoadLeaf(ToStreamId(first), static_cast<uint32_t>(live),
+                            static_cast<uint32_t>(deleted), block);
   }
+
+  bool OnMetadata(const StreamMetadata& metadata) override {
+    stream_.last_id = ToStreamId(metadata.last_id);
+    stream_.max_deleted_id = ToStreamId(metadata.max_deleted_id);
+    stream_.entries_added = metadata.entries_added;
+    return metadata.length == stream_.size() && stream_.last_id >= stream_.last_entry();
+  }
+
+  bool OnGroup(std::string_view name, EntryId last_id,
+               std::optional<uint64_t> entries_read) override {
+    group_ = keyspace::StreamGroup(name);
+    group_.last_id = ToStreamId(last_id);
+    group_.entries_read = entries_read ? static_cast<int64_t>(*entries_read)
+                                       : stream_.EntriesAddedUpTo(group_.last_id);
+    pending_.clear();
+    return true;
+  }
+
+  bool OnPending(EntryId id, int64_t delivered_ms, uint64_t deliveries) override {
+    if (!pending_.empty() && ToStreamId(id) <= pending_.back().id) return false;
+    pending_.push_back({ToStreamId(id), delivered_ms, deliveries});
+    return true;
+  }
+
+  bool OnConsumer(std::string_view name, int64_t seen_ms) override {
+    if (group_.FindConsumer(name) != nullptr) return false;
+    consumer_ = &group_.SeeConsumer(name, seen_ms);
+    return true;
+  }
+
+  bool OnOwned(EntryId entry_id) override {
+    const keyspace::StreamId id = ToStreamId(entry_id);
+    if (group_.pending().Find(id) != nullptr) return false;
+    const auto delivery = std::ranges::lower_bound(pending_, id, {}, &Delivery::id);
+    if (delivery == pending_.end() || delivery->id != id) return false;
+    keyspace::PendingEntry& entry = group_.Assign(id, *consumer_);
+    entry.delivered_ms = delivery->delivered_ms;
+    entry.deliveries = delivery->deliveries;
+    return true;
+  }
+
+  bool OnGroupEnd() override {
+    return group_.pending().size() == pending_.size() && stream_.AddGroup(std::move(group_));
+  }
+
+ private:
+  // A Delivery is a pending entry whose consumer is not known yet.
+  struct Delivery {
+    keyspace::StreamId id;
+    int64_t delivered_ms = 0;
+    uint64_t deliveries = 0;
+  };
+
+  keyspace::Stream& stream_;
+  keyspace::StreamGroup group_;
+  std::vector<Delivery> pending_;  // The IDs ascend.
+  keyspace::StreamConsumer* consumer_ = nullptr;
+};
+
+constexpr uint64_t kElementOverheadBytes = 96;
+
+// Adds up the memory that the parts of a value can take.
+class SizeEstimator final : public ValueVisitor {
+ public:
+  SizeEstimator(ValueKind kind, size_t input_bytes) : kind_(kind), unread_bytes_(input_bytes) {}
+
+  bool ConsumeString(Input& in, std::string* /*out*/) override {
+    if (!in.SkipString(&string_bytes_)) return false;
+    bytes_ += string_bytes_ + kElementOverheadBytes;
+    unread_bytes_ = in.rest().size();
+    return true;
+  }
+
+  // A packed element takes at least two bytes. Lists stay packed in memory.
+  bool OnBlock(Packing /*packing*/, std::string_view /*block*/) override {
+    if (kind_ != ValueKind::kList) bytes_ += string_bytes_ / 2 * kElementOverheadBytes;
+    return true;
+  }
+
+  // Everything after the leaves is charged by its encoded size, so parsing stops here.
+  bool OnMetadata(const StreamMetadata& /*metadata*/) override {
+    constexpr uint64_t kGroupGrowthMax = 32;
+    bytes_ += unread_bytes_ * kGroupGrowthMax;
+    return false;
+  }
+
+  uint64_t bytes() const { return bytes_; }
+
+ private:
+  const ValueKind kind_;
+  uint64_t unread_bytes_;
+  uint64_t string_bytes_ = 0;
+  uint64_t bytes_ = kElementOverheadBytes;
+};
+
+}  // namespace
+
+bool DecodeValue(std::string_view body, DecodedValue* value) {
+  Input in(body);
+  const Layout* const layout = ReadLayout(in);
+  if (layout == nullptr) return false;
+  const auto parse = [&](keyspace::Type type, ValueVisitor& visitor) {
+    value->type = type;
+    return ParseValue(*layout, in, visitor);
+  };
+  const auto first = [](const auto& pair) -> std::string_view { return pair.first; };
+  ElementDecoder elements(layout->kind, value);
+  switch (layout->kind) {
+    case ValueKind::kString:
+      return parse(keyspace::Type::kString, elements);
+    case ValueKind::kList:
+      return parse(keyspace::Type::kList, elements) && !value->elements.empty();
+    case ValueKind::kSet:
+      return parse(keyspace::Type::kSet, elements) &&
+             HasUniqueNames(value->elements, std::identity());
+    case ValueKind::kZset:
+      return parse(keyspace::Type::kZset, elements) && HasUniqueNames(value->scores, first);
+    case ValueKind::kHash:
+      return parse(keyspace::Type::kHash, elements) && HasUniqueNames(value->fields, first);
+    case ValueKind::kStream: {
+      StreamDecoder stream(&value->stream);
+      return parse(keyspace::Type::kStream, stream) && in.rest().empty();
+    }
+    case ValueKind::kModule:
+      break;
+  }
+  return false;
 }
 
-}  // namespace kiwi::commands
+uint64_t RestoredBytesMax(std::string_view payload) {
+  Input in(payload);
+  const Layout* const layout = ReadLayout(in);
+  if (layout == nullptr) return kElementOverheadBytes;
+  SizeEstimator estimator(layout->kind, in.rest().size());
+  ParseValue(*layout, in, estimator);  // A damaged value counts up to the damage.
+  return estimator.bytes();
+}
+
+}  // namespace kiwi::rdb

@@ -1,23 +1,34 @@
-// The payload of DUMP and RESTORE for streams: type 19 of RDB files, 15 of before Redis 7.0,
-// and 21 of Redis 7.2.
+// Encodes values and function libraries. An encoded value is a type code followed by the data;
+// SealPayload turns it into a DUMP payload.
 #pragma once
 
 #include <string>
 #include <string_view>
 
-#include "base/function_ref.h"
+#include "keyspace/keyspace.h"
+#include "keyspace/object.h"
+#include "keyspace/types/element_cursor.h"
 #include "keyspace/types/stream.h"
 
-namespace kiwi::commands {
+namespace kiwi::rdb {
 
-inline constexpr uint8_t kTypeStreamListpacks = 15;
-inline constexpr uint8_t kTypeStreamListpacks2 = 19;
-inline constexpr uint8_t kTypeStreamListpacks3 = 21;
+// Encodes a value whose stripe the caller holds. `access` converts its times to Unix times.
+std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access);
 
-// to_unix_ms: makes Unix times of those that the stream's groups hold.
-std::string EncodeStreamDump(const keyspace::Stream& stream,
-                             FunctionRef<int64_t(int64_t)> to_unix_ms);
-// Decodes what stands behind the type. The groups hold Unix times. False: not a stream.
-bool DecodeStreamDump(uint8_t type, std::string_view in, keyspace::Stream* stream);
+// These three functions encode data that a caller has kept after releasing the stripe.
+std::string EncodeString(std::string_view bytes);
+std::string EncodeStream(const keyspace::Stream& stream, const keyspace::AccessContext& access);
+// `cursor` must cover EncodedRange(type) of a list, a set, a sorted set or a hash.
+std::string EncodeCollection(keyspace::Type type, const keyspace::ElementCursor& cursor);
+// Returns the range of all elements, in the order in which Redis writes them.
+keyspace::ElementRange EncodedRange(keyspace::Type type);
 
-}  // namespace kiwi::commands
+// Returns one record for each function library.
+std::string EncodeFunctions(keyspace::Keyspace& keyspace);
+
+// Returns the DUMP payload of a key whose stripe the caller holds, or "" if the key does not exist.
+std::string DumpKey(const keyspace::Db& db, std::string_view key);
+// Returns the payload of FUNCTION DUMP.
+std::string DumpFunctions(keyspace::Keyspace& keyspace);
+
+}  // namespace kiwi::rdb

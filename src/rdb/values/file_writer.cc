@@ -1,32 +1,28 @@
 #include "rdb/values/file_writer.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include "base/coding.h"
 #include "base/crc64.h"
-#include "commands/core/version.h"
+#include "base/redis_version.h"
+#include "rdb/format/codes.h"
 #include "rdb/format/output.h"
-#include "rdb/values/decoder.h"
+#include "rdb/values/encoder.h"
 
-namespace kiwi::commands {
+namespace kiwi::rdb {
 namespace {
 
-constexpr size_t kDumpFooterBytes = 10;  // of DUMP's payload; a file has one for all
-constexpr size_t kWrittenTogether = size_t{1} << 20;
-
-// What a record begins with, if it is no key.
-constexpr char kAux = '\xfa';
-constexpr char kExpiresAtMs = '\xfc';
-constexpr char kSelectDb = '\xfe';
-constexpr char kEndOfFile = '\xff';
+constexpr size_t kFlushBytes = size_t{1} << 20;
 
 }  // namespace
 
-void RdbWriter::AddAux(std::string_view name, std::string_view value) {
-  buffer_ += kAux;
+void FileWriter::AddAux(std::string_view name, std::string_view value) {
+  PutFixed(&buffer_, Opcode::kAux);
   PutString(&buffer_, name);
   PutString(&buffer_, value);
 }
 
-Status RdbWriter::Flush() {
+Status FileWriter::Flush() {
   checksum_ = Crc64Jones(buffer_, checksum_);
   bytes_ += buffer_.size();
   const Status status = write_(buffer_);
@@ -34,8 +30,8 @@ Status RdbWriter::Flush() {
   return status;
 }
 
-Status RdbWriter::Begin(int64_t unix_s) {
-  buffer_ = "REDIS0010";
+Status FileWriter::Begin(int64_t unix_s) {
+  buffer_ = fmt::format("{}{:0{}}", kRedisMagic, kVersion, kFileHeaderBytes - kRedisMagic.size());
   AddAux("redis-ver", kRedisVersion);
   AddAux("redis-bits", "64");
   AddAux("ctime", std::to_string(unix_s));
@@ -43,42 +39,41 @@ Status RdbWriter::Begin(int64_t unix_s) {
   return Flush();
 }
 
-// DUMP's payload of functions consists of what a file has for them.
-Status RdbWriter::AddFunctions(keyspace::Keyspace& keyspace) {
-  const std::string payload = DumpFunctions(keyspace);
-  buffer_.append(payload, 0, payload.size() - kDumpFooterBytes);
+Status FileWriter::AddFunctions(keyspace::Keyspace& keyspace) {
+  buffer_ += EncodeFunctions(keyspace);
   return Flush();
 }
 
-Status RdbWriter::AddKeys(const keyspace::Db& db) {
+Status FileWriter::AddKeys(const keyspace::Db& db) {
   Status status;
   bool selected = false;
   db.ForEach([&](const keyspace::Object& object) {
     if (!status.ok()) return;
     if (!selected) {
       selected = true;
-      buffer_ += kSelectDb;
+      PutFixed(&buffer_, Opcode::kSelectDb);
       PutLength(&buffer_, static_cast<uint64_t>(db.index()));
     }
     if (object.has_expiry()) {
-      buffer_ += kExpiresAtMs;
+      PutFixed(&buffer_, Opcode::kExpiresAtMs);
       PutFixed(&buffer_, static_cast<uint64_t>(db.access().ToUnixMs(object.expire_at_ms())));
     }
-    const std::string payload = DumpKey(db, object.key());  // begins with the type
-    buffer_ += payload[0];
+    // The key stands between the type code and the data.
+    const std::string value = EncodeValue(object, db.access());
+    buffer_ += value.front();
     PutString(&buffer_, object.key());
-    buffer_.append(payload, 1, payload.size() - 1 - kDumpFooterBytes);
-    if (buffer_.size() >= kWrittenTogether) status = Flush();
+    buffer_.append(value, 1);
+    if (buffer_.size() >= kFlushBytes) status = Flush();
   });
   KIWI_RETURN_IF_ERROR(status);
   return Flush();
 }
 
-Status RdbWriter::End() {
-  buffer_ += kEndOfFile;
+Status FileWriter::End() {
+  PutFixed(&buffer_, Opcode::kEnd);
   const uint64_t checksum = Crc64Jones(buffer_, checksum_);
   PutFixed(&buffer_, checksum);
   return Flush();
 }
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::rdb

@@ -9,17 +9,18 @@
 #include "base/status.h"
 #include "keyspace/keyspace.h"
 
-namespace kiwi::commands {
+namespace kiwi::rdb {
 
-// One thread. Any error ends the use of it.
-class RdbWriter {
+// A FileWriter belongs to one thread. Call Begin, the Add methods, and End. Each method returns the
+// errors of `write`, after which the writer must not be used.
+class FileWriter {
  public:
   using Write = std::function<Status(std::string_view bytes)>;
-  explicit RdbWriter(Write write) : write_(std::move(write)) {}
+  explicit FileWriter(Write write) : write_(std::move(write)) {}
 
   Status Begin(int64_t unix_s);
   Status AddFunctions(keyspace::Keyspace& keyspace);
-  // All live keys of the database. The caller holds all stripes, or nobody else uses the keyspace.
+  // Writes all live keys. The caller holds all stripes, or nobody else uses the keyspace.
   Status AddKeys(const keyspace::Db& db);
   Status End();
 
@@ -35,4 +36,4 @@ class RdbWriter {
   uint64_t bytes_ = 0;
 };
 
-}  // namespace kiwi::commands
+}  // namespace kiwi::rdb

@@ -1,19 +1,18 @@
 #include "rdb/values/packed.h"
 
 #include <algorithm>
-#include <cstdint>
 #include <cstring>
 
 #include "base/coding.h"
 #include "keyspace/types/listpack.h"
+#include "rdb/format/output.h"
 
-namespace kiwi::commands {
+namespace kiwi::rdb {
 namespace {
 
-constexpr size_t kHeaderBytes = 6;  // bytes in total, elements
-constexpr uint16_t kCountUnknown = 0xffff;
 constexpr uint8_t kEnd = 0xff;
-constexpr uint8_t kLongBack = 0xfe;  // in ziplists
+// In a ziplist or a zipmap, this byte announces a length of four bytes.
+constexpr uint8_t kLongLength = 0xfe;
 
 template <typename Int>
 bool GetInt(std::string_view* in, std::string* out) {
@@ -59,18 +58,6 @@ bool GetZiplistElement(std::string_view* in, std::string* out) {
   return true;
 }
 
-}  // namespace
-
-bool OpenListpack(std::string_view block, std::string_view* elements, uint16_t* count) {
-  uint32_t total = 0;
-  *elements = block;
-  if (!GetFixed(elements, &total) || !GetFixed(elements, count)) return false;
-  if (total != block.size() || elements->empty()) return false;
-  if (static_cast<uint8_t>(elements->back()) != kEnd) return false;
-  elements->remove_suffix(1);
-  return true;
-}
-
 bool DecodeListpack(std::string_view block, std::vector<std::string>* elements) {
   std::string_view in;
   uint16_t count = 0;
@@ -95,8 +82,8 @@ bool DecodeZiplist(std::string_view block, std::vector<std::string>* elements) {
   if (total != block.size()) return false;
   const size_t before = elements->size();
   while (!in.empty() && static_cast<uint8_t>(in.front()) != kEnd) {
-    // The length of the element before it: 1 byte, or 1 and 4.
-    const size_t back = static_cast<uint8_t>(in.front()) == kLongBack ? 5 : 1;
+    // Each element starts with the length of its predecessor.
+    const size_t back = static_cast<uint8_t>(in.front()) == kLongLength ? 5 : 1;
     if (back >= in.size() || elements->size() >= kUnpackedElementsMax) return false;
     in.remove_prefix(back);
     if (!GetZiplistElement(&in, &elements->emplace_back())) return false;
@@ -104,19 +91,79 @@ bool DecodeZiplist(std::string_view block, std::vector<std::string>* elements) {
   return in.size() == 1 && (count == kCountUnknown || count == elements->size() - before);
 }
 
-void ListpackWriter::Add(std::string_view text) {
-  keyspace::AppendListpackElement(text, &elements_);
-  ++count_;
+// An intset holds the width of its integers, their count, and the integers.
+bool DecodeIntset(std::string_view block, std::vector<std::string>* elements) {
+  uint32_t width = 0;
+  uint32_t count = 0;
+  if (!GetFixed(&block, &width) || !GetFixed(&block, &count)) return false;
+  if (block.size() != uint64_t{width} * count) return false;
+  if (elements->size() + count > kUnpackedElementsMax) return false;
+  for (; count > 0; --count) {
+    std::string* const out = &elements->emplace_back();
+    const bool ok = (width == 2 && GetInt<int16_t>(&block, out)) ||
+                    (width == 4 && GetInt<int32_t>(&block, out)) ||
+                    (width == 8 && GetInt<int64_t>(&block, out));
+    if (!ok) return false;
+  }
+  return true;
 }
 
-std::string ListpackWriter::Take() {
-  std::string block;
-  PutFixed(&block, static_cast<uint32_t>(kHeaderBytes + elements_.size() + 1));
-  PutFixed(&block, static_cast<uint16_t>(std::min<size_t>(count_, kCountUnknown)));
-  block.append(elements_).push_back(static_cast<char>(kEnd));
-  elements_.clear();
-  count_ = 0;
-  return block;
+// A zipmap (Redis 2.4) holds a count byte, then fields and values, each after its length. A value
+// has one more header byte, which counts the unused bytes after it.
+bool DecodeZipmap(std::string_view block, std::vector<std::string>* elements) {
+  if (block.empty()) return false;
+  block.remove_prefix(1);
+  for (bool is_value = false; block.size() > 1; is_value = !is_value) {
+    if (elements->size() >= kUnpackedElementsMax) return false;
+    uint8_t first = 0;
+    uint8_t unused = 0;
+    if (!GetBigEndian(&block, &first) || first == kEnd) return false;
+    uint32_t size = first;
+    if (first == kLongLength && !GetFixed(&block, &size)) return false;
+    if (is_value && !GetBigEndian(&block, &unused)) return false;
+    if (uint64_t{size} + unused > block.size()) return false;
+    elements->emplace_back(block.substr(0, size));
+    block.remove_prefix(uint64_t{size} + unused);
+  }
+  return block.size() == 1 && static_cast<uint8_t>(block[0]) == kEnd;
 }
 
-}  // namespace kiwi::commands
+}  // namespace
+
+bool Unpack(Packing packing, std::string_view block, std::vector<std::string>* elements) {
+  switch (packing) {
+    case Packing::kListpack:
+      return DecodeListpack(block, elements);
+    case Packing::kZiplist:
+      return DecodeZiplist(block, elements);
+    case Packing::kZipmap:
+      return DecodeZipmap(block, elements);
+    case Packing::kIntset:
+      return DecodeIntset(block, elements);
+    case Packing::kNone:
+    case Packing::kUnknown:
+      break;
+  }
+  return false;
+}
+
+bool OpenListpack(std::string_view block, std::string_view* elements, uint16_t* count) {
+  uint32_t total = 0;
+  *elements = block;
+  if (!GetFixed(elements, &total) || !GetFixed(elements, count)) return false;
+  if (total != block.size() || elements->empty()) return false;
+  if (static_cast<uint8_t>(elements->back()) != kEnd) return false;
+  elements->remove_suffix(1);
+  return true;
+}
+
+void PutListpack(std::string* out, std::string_view elements, size_t count) {
+  const size_t total = sizeof(uint32_t) + sizeof(uint16_t) + elements.size() + sizeof(kEnd);
+  PutLength(out, total);
+  PutFixed(out, static_cast<uint32_t>(total));
+  PutFixed(out, static_cast<uint16_t>(std::min<size_t>(count, kCountUnknown)));
+  out->append(elements);
+  PutFixed(out, kEnd);
+}
+
+}  // namespace kiwi::rdb

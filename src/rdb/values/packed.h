@@ -1,5 +1,5 @@
-// Reads and writes Redis's listpack with its frame, and reads its predecessor, the ziplist: blocks of strings
-// and integers, as RDB files and DUMP payloads hold small collections. keyspace/types/listpack.h has the elements.
+// Reads the blocks in which Redis packs small collections, and frames listpacks.
+// keyspace/types/listpack.h encodes the elements of a listpack.
 #pragma once
 
 #include <cstdint>
@@ -7,31 +7,22 @@
 #include <string_view>
 #include <vector>
 
-namespace kiwi::commands {
+#include "rdb/format/value_parser.h"
 
-// Finds the elements of a block, and how many they are said to be. False: the frame is damaged.
-bool OpenListpack(std::string_view block, std::string_view* elements, uint16_t* count);
+namespace kiwi::rdb {
 
-// A value in small collections' form may unpack to so many elements: a few bytes of a payload can stand for
-// millions of them.
+// A few compressed bytes can stand for millions of elements, so unpacking stops at this number.
 inline constexpr size_t kUnpackedElementsMax = size_t{1} << 26;
+// A block may state this count instead of the number of its elements.
+inline constexpr uint16_t kCountUnknown = 0xffff;
 
-// Integers become their digits. False: the block is damaged or cut short, or there are too many elements.
-bool DecodeListpack(std::string_view block, std::vector<std::string>* elements);
-// The same of its predecessor, the ziplist.
-bool DecodeZiplist(std::string_view block, std::vector<std::string>* elements);
+// Appends the elements of `block`, with integers as digits. Returns false if the block is damaged
+// or *elements would exceed kUnpackedElementsMax.
+bool Unpack(Packing packing, std::string_view block, std::vector<std::string>* elements);
 
-class ListpackWriter {
- public:
-  void Add(std::string_view text);
-  size_t count() const { return count_; }
-  size_t bytes() const { return elements_.size(); }
-  // Returns the block, and begins another.
-  std::string Take();
+// Finds the encoded elements and their stated count. Returns false if the frame is damaged.
+bool OpenListpack(std::string_view block, std::string_view* elements, uint16_t* count);
+// Appends an RDB string that holds a listpack of `count` encoded elements.
+void PutListpack(std::string* out, std::string_view elements, size_t count);
 
- private:
-  std::string elements_;
-  size_t count_ = 0;
-};
-
-}  // namespace kiwi::commands
+}  // namespace kiwi::rdb

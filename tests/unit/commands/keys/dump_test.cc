@@ -2,8 +2,6 @@
 
 #include "base/coding.h"
 #include "base/crc64.h"
-#include "rdb/values/decoder.h"
-#include "rdb/values/packed.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {
@@ -242,26 +240,6 @@ TEST_F(DumpTest, DamagedStreamsAreRefusedOrUsable) {
       }
     }
   }
-}
-
-TEST(Listpack, EveryWidthOfElement) {
-  // 5, "ab", -2 in 13 bits, 16, 24, 32 and 64 bits.
-  const std::string block = FromHex(
-      "2c000000"
-      "0700"
-      "0501"
-      "82616203"
-      "dffe02"
-      "f1feff03"
-      "f2feffff04"
-      "f3feffffff05"
-      "f4feffffffffffffff09"
-      "ff");
-  std::string sized = block;
-  sized[0] = static_cast<char>(block.size());
-  std::vector<std::string> elements;
-  ASSERT_TRUE(DecodeListpack(sized, &elements));
-  EXPECT_EQ(elements, (std::vector<std::string>{"5", "ab", "-2", "-2", "-2", "-2", "-2"}));
 }
 
 }  // namespace

@@ -9,7 +9,7 @@
 #include "base/coding.h"
 #include "base/crc64.h"
 
-namespace kiwi::ctl {
+namespace kiwi::rdb {
 namespace {
 
 using namespace std::string_literals;
@@ -23,14 +23,14 @@ std::string FileOf(const std::string& parts) {
 
 // All that the reader returns.
 struct Outcome {
-  std::vector<RdbEntry> entries;
+  std::vector<FileEntry> entries;
   std::string error;
   std::string rest;
 };
 
 Outcome ReadAll(const std::string& file, size_t piece = 1 << 20, size_t value_bytes_max = 1000) {
   size_t at = 0;
-  RdbReader reader(
+  FileReader reader(
       [&](char* out, size_t size) -> Result<size_t> {
         const size_t n = std::min({size, piece, file.size() - at});
         file.copy(out, n, at);
@@ -40,7 +40,7 @@ Outcome ReadAll(const std::string& file, size_t piece = 1 << 20, size_t value_by
       value_bytes_max);
   Outcome outcome;
   while (true) {
-    RdbEntry entry;
+    FileEntry entry;
     const Result<bool> more = reader.Next(&entry);
     if (!more.ok()) outcome.error = std::string(more.status().message());
     if (!more.ok() || !*more) break;
@@ -59,7 +59,7 @@ const std::string kStreamWithGroup =
 const std::string kModule = "\x07\x01m\x81\x80\0\0\0\0\0\0\x01\x05\x03"s + "abc" + "\x02\x07\x04" +
                             "12345678" + "\x03" + "1234" + "\0"s;
 
-TEST(RdbReader, ReturnsKeysWithWhatDescribesThem) {
+TEST(FileReader, ReturnsKeysWithWhatDescribesThem) {
   const Outcome outcome = ReadAll(FileOf("\xfa\x03ver\x01x"s + "\xfe\x02" + "\xfb\x01\x01" +
                                          "\xfc\x10\x27\0\0\0\0\0\0"s + "\xf9\x07" + kString +
                                          "\xfe\x03" + "\xfd\x02\0\0\0"s + "\xf8\x40\x64"s +
@@ -77,11 +77,11 @@ TEST(RdbReader, ReturnsKeysWithWhatDescribesThem) {
   EXPECT_EQ(outcome.entries[1].expires_at_ms, 2000);
   EXPECT_EQ(outcome.entries[1].idle_s, 100);
   EXPECT_EQ(outcome.entries[1].frequency, -1);
-  EXPECT_EQ(outcome.entries[2].kind, RdbEntry::Kind::kLibrary);
+  EXPECT_EQ(outcome.entries[2].kind, FileEntry::Kind::kLibrary);
   EXPECT_EQ(outcome.entries[2].value, "code");
 }
 
-TEST(RdbReader, FindsTheEndOfEveryType) {
+TEST(FileReader, FindsTheEndOfEveryType) {
   const std::vector<std::string> values = {
       "\0\xc3\x05\x0b\x01zz\x20\0"s,                 // packed by LZF
       "\x01\x02\x01x\xc2\x01\x02\x03\x04"s,          // list
@@ -107,7 +107,7 @@ TEST(RdbReader, FindsTheEndOfEveryType) {
   ASSERT_EQ(stream.entries.size(), 2u);
 }
 
-TEST(RdbReader, SkipsValuesOfModules) {
+TEST(FileReader, SkipsValuesOfModules) {
   const Outcome outcome = ReadAll(FileOf(kModule + kString));
   ASSERT_EQ(outcome.error, "");
   ASSERT_EQ(outcome.entries.size(), 2u);
@@ -117,7 +117,7 @@ TEST(RdbReader, SkipsValuesOfModules) {
   EXPECT_EQ(outcome.entries[1].unfit, "");
 }
 
-TEST(RdbReader, LeavesOutValuesThatAreTooLarge) {
+TEST(FileReader, LeavesOutValuesThatAreTooLarge) {
   const Outcome outcome = ReadAll(FileOf(kString + kString), 1 << 20, /*value_bytes_max=*/6);
   ASSERT_EQ(outcome.entries.size(), 2u);
   EXPECT_EQ(outcome.entries[0].unfit, "a value larger than RESTORE takes");
@@ -125,7 +125,7 @@ TEST(RdbReader, LeavesOutValuesThatAreTooLarge) {
   EXPECT_EQ(ReadAll(FileOf(kString), 1 << 20, /*value_bytes_max=*/7).entries[0].unfit, "");
 }
 
-TEST(RdbReader, NoticesFilesCutAnywhere) {
+TEST(FileReader, NoticesFilesCutAnywhere) {
   const std::string file = FileOf(kString + kStreamWithGroup + kModule);
   for (size_t size = 0; size < file.size(); ++size) {
     const Outcome outcome = ReadAll(file.substr(0, size));
@@ -141,7 +141,7 @@ TEST(RdbReader, NoticesFilesCutAnywhere) {
   EXPECT_EQ(ReadAll(file + "mark").rest, "mark");
 }
 
-TEST(RdbReader, NamesWhatIsWrongAndWhere) {
+TEST(FileReader, NamesWhatIsWrongAndWhere) {
   EXPECT_EQ(ReadAll("*1\r\n$4\r\nPING").error, "at byte 9: this is not an RDB file");
   EXPECT_EQ(ReadAll(FileOf("\x19\x01k"s)).error,
             "at byte 12: unknown type 25 of a value, in a file of format REDIS0011");
@@ -155,7 +155,7 @@ TEST(RdbReader, NamesWhatIsWrongAndWhere) {
   EXPECT_EQ(ReadAll(file).error, "") << "rdbchecksum no";
 }
 
-TEST(RdbReader, TrustsNoLength) {
+TEST(FileReader, TrustsNoLength) {
   const std::string huge = "\x81\xff\xff\xff\xff\xff\xff\xff\xff"s;
   for (const std::string& parts :
        {"\0\x01k"s + huge, "\0"s + huge, "\x02\x01k"s + huge, "\x04\x01k"s + huge,
@@ -165,4 +165,4 @@ TEST(RdbReader, TrustsNoLength) {
 }
 
 }  // namespace
-}  // namespace kiwi::ctl
+}  // namespace kiwi::rdb

@@ -1,0 +1,74 @@
+// Defines the numbers of Redis's RDB format, which the reader and the writer share.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <string_view>
+
+namespace kiwi::rdb {
+
+inline constexpr uint16_t kVersion = 10;            // Kiwi writes the format of Redis 7.0.
+inline constexpr uint16_t kPayloadVersionMax = 11;  // RESTORE accepts the format of Redis 7.2.
+
+// A file header consists of a magic word and the version in decimal digits.
+inline constexpr size_t kFileHeaderBytes = 9;
+inline constexpr std::string_view kRedisMagic = "REDIS";
+inline constexpr std::string_view kValkeyMagic = "VALKEY";
+
+// Each record of a file starts with an Opcode or, if it holds a key, with a TypeCode.
+enum class Opcode : uint8_t {
+  kSlotInfo = 244,  // Valkey 8
+  kFunction = 245,
+  kModuleAux = 247,
+  kIdle = 248,
+  kFrequency = 249,
+  kAux = 250,
+  kResizeDb = 251,
+  kExpiresAtMs = 252,
+  kExpiresAtS = 253,
+  kSelectDb = 254,
+  kEnd = 255,
+};
+inline constexpr Opcode kFirstOpcode = Opcode::kSlotInfo;
+
+enum class TypeCode : uint8_t {
+  kString = 0,
+  kList = 1,
+  kSet = 2,
+  kZsetText = 3,
+  kHash = 4,
+  kZset = 5,
+  kModule2 = 7,
+  kHashZipmap = 9,
+  kListZiplist = 10,
+  kSetInts = 11,
+  kZsetZiplist = 12,
+  kHashZiplist = 13,
+  kListZiplists = 14,
+  kStream = 15,
+  kHashListpack = 16,
+  kZsetListpack = 17,
+  kListListpacks = 18,
+  kStream2 = 19,
+  kSetListpack = 20,
+  kStream3 = 21,
+};
+
+// The first byte of a length selects its encoding. The 6-bit and 14-bit forms keep their most
+// significant bits in that byte. Further bytes are big-endian.
+inline constexpr uint8_t kLength14 = 0x40;
+inline constexpr uint8_t kLength32 = 0x80;
+inline constexpr uint8_t kLength64 = 0x81;
+
+// A string starts with its length or with one of these bytes.
+enum class StringCode : uint8_t { kInt8 = 0xc0, kInt16 = 0xc1, kInt32 = 0xc2, kLzf = 0xc3 };
+inline constexpr size_t kInt32CharsMax = 11;
+
+// Each node of a TypeCode::kListListpacks starts with one of these numbers.
+inline constexpr uint64_t kPlainNode = 1;
+inline constexpr uint64_t kListpackNode = 2;
+
+// A raw stream ID consists of two big-endian 64-bit numbers.
+inline constexpr size_t kRawIdBytes = 16;
+
+}  // namespace kiwi::rdb

@@ -1,0 +1,133 @@
+#include "rdb/format/input.h"
+
+#include <algorithm>
+#include <optional>
+
+#include "base/lzf.h"
+#include "rdb/format/codes.h"
+
+namespace kiwi::rdb {
+
+struct Input::StringHeader {
+  uint64_t stored_bytes = 0;   // These bytes follow the header.
+  uint64_t decoded_bytes = 0;  // For an integer, this is an upper bound.
+  bool compressed = false;
+  std::optional<int32_t> integer;
+};
+
+bool Input::Fail(const std::string& reason) {
+  status_ = {StatusCode::kCorruption, "at byte " + std::to_string(offset()) + ": " + reason};
+  return false;
+}
+
+bool Input::NextChunk() {
+  if (refill_) {
+    const Result<std::string_view> chunk = refill_();
+    if (!chunk.ok()) {
+      status_ = chunk.status();
+      return false;
+    }
+    rest_ = *chunk;
+    end_offset_ += rest_.size();
+  }
+  return !rest_.empty() || Fail("the file ends too early");
+}
+
+bool Input::ReadBytes(uint64_t size, std::string* out) {
+  while (size > 0) {
+    if (rest_.empty() && !NextChunk()) return false;
+    const std::string_view bytes = rest_.substr(0, size);
+    if (out != nullptr) out->append(bytes);
+    rest_.remove_prefix(bytes.size());
+    size -= bytes.size();
+  }
+  return true;
+}
+
+bool Input::ReadLength(uint64_t* n) {
+  uint8_t first = 0;
+  if (!ReadFixed(&first)) return false;
+  if (StringCode{first} >= StringCode::kInt8) return Fail("a string stands where a number should");
+  return FinishLength(first, n);
+}
+
+bool Input::FinishLength(uint8_t first, uint64_t* n) {
+  if (first < kLength14) {
+    *n = first;
+  } else if (first < kLength32) {
+    uint8_t low = 0;
+    if (!ReadFixed(&low)) return false;
+    *n = (uint64_t{first} - kLength14) << 8 | low;
+  } else if (first == kLength32) {
+    uint32_t n32 = 0;
+    if (!ReadBigEndian(&n32)) return false;
+    *n = n32;
+  } else {
+    return first == kLength64 ? ReadBigEndian(n) : Fail("unknown form of a length");
+  }
+  return true;
+}
+
+template <typename Int>
+bool Input::ReadIntHeader(StringHeader* header) {
+  Int value = 0;
+  if (!ReadFixed(&value)) return false;
+  header->integer = value;
+  header->decoded_bytes = kInt32CharsMax;
+  return true;
+}
+
+bool Input::ReadStringHeader(StringHeader* header) {
+  uint8_t first = 0;
+  if (!ReadFixed(&first)) return false;
+  switch (StringCode{first}) {
+    case StringCode::kInt8:
+      return ReadIntHeader<int8_t>(header);
+    case StringCode::kInt16:
+      return ReadIntHeader<int16_t>(header);
+    case StringCode::kInt32:
+      return ReadIntHeader<int32_t>(header);
+    case StringCode::kLzf:
+      header->compressed = true;
+      return ReadLength(&header->stored_bytes) && ReadLength(&header->decoded_bytes);
+  }
+  if (StringCode{first} > StringCode::kLzf) return Fail("unknown form of a string");
+  if (!FinishLength(first, &header->stored_bytes)) return false;
+  header->decoded_bytes = header->stored_bytes;
+  return true;
+}
+
+bool Input::ReadString(std::string* out) {
+  StringHeader header;
+  if (!ReadStringHeader(&header)) return false;
+  if (header.integer) {
+    *out = std::to_string(*header.integer);
+    return true;
+  }
+  if (std::max(header.stored_bytes, header.decoded_bytes) > kStringBytesMax) {
+    return Fail("a string is too long");
+  }
+  out->clear();
+  if (!header.compressed) return ReadBytes(header.stored_bytes, out);
+
+  // A compressed block is copied only if it spans chunks.
+  const std::string_view block = rest_.substr(0, header.stored_bytes);
+  const bool whole = block.size() == header.stored_bytes;
+  std::string joined;
+  if (!ReadBytes(header.stored_bytes, whole ? nullptr : &joined)) return false;
+  return DecompressLzf(whole ? block : joined, header.decoded_bytes, out) ||
+         Fail("a packed string is damaged");
+}
+
+bool Input::SkipString(uint64_t* size_max) {
+  StringHeader header;
+  if (!ReadStringHeader(&header) || !ReadBytes(header.stored_bytes, nullptr)) return false;
+  if (size_max != nullptr) {
+    const uint64_t size = header.decoded_bytes;
+    const bool refused = size > kStringBytesMax || size / kLzfGrowthMax > header.stored_bytes;
+    *size_max = refused ? 0 : size;
+  }
+  return true;
+}
+
+}  // namespace kiwi::rdb

@@ -1,0 +1,213 @@
+#include "rdb/format/value_parser.h"
+
+#include <limits>
+#include <utility>
+
+#include "base/numbers.h"
+
+namespace kiwi::rdb {
+namespace {
+
+constexpr bool kCounted = true;
+constexpr Layout kLayouts[] = {
+    {TypeCode::kString, ValueKind::kString, Packing::kNone},
+    {TypeCode::kList, ValueKind::kList, Packing::kNone, kCounted},
+    {TypeCode::kListZiplist, ValueKind::kList, Packing::kZiplist},
+    {TypeCode::kListZiplists, ValueKind::kList, Packing::kZiplist, kCounted},
+    {TypeCode::kListListpacks, ValueKind::kList, Packing::kListpack, kCounted},
+    {TypeCode::kSet, ValueKind::kSet, Packing::kNone, kCounted},
+    {TypeCode::kSetInts, ValueKind::kSet, Packing::kIntset},
+    {TypeCode::kSetListpack, ValueKind::kSet, Packing::kListpack},
+    {TypeCode::kZset, ValueKind::kZset, Packing::kNone, kCounted},
+    {TypeCode::kZsetText, ValueKind::kZset, Packing::kNone, kCounted},
+    {TypeCode::kZsetZiplist, ValueKind::kZset, Packing::kZiplist},
+    {TypeCode::kZsetListpack, ValueKind::kZset, Packing::kListpack},
+    {TypeCode::kHash, ValueKind::kHash, Packing::kNone, kCounted},
+    {TypeCode::kHashZipmap, ValueKind::kHash, Packing::kZipmap},
+    {TypeCode::kHashZiplist, ValueKind::kHash, Packing::kZiplist},
+    {TypeCode::kHashListpack, ValueKind::kHash, Packing::kListpack},
+    {TypeCode::kStream, ValueKind::kStream, Packing::kListpack, kCounted},
+    {TypeCode::kStream2, ValueKind::kStream, Packing::kListpack, kCounted},
+    {TypeCode::kStream3, ValueKind::kStream, Packing::kListpack, kCounted},
+    {TypeCode::kModule2, ValueKind::kModule, Packing::kNone},
+};
+
+// The upper 54 bits of a module's id are the nine letters of its name.
+std::string ModuleName(uint64_t id) {
+  constexpr char kLetters[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+  std::string name;
+  for (int shift = 58; shift >= 10; shift -= 6) name += kLetters[id >> shift & 63];
+  return name;
+}
+
+class ValueParser {
+ public:
+  ValueParser(const Layout& layout, Input& in, ValueVisitor& visitor)
+      : layout_(layout), in_(in), visitor_(visitor) {}
+
+  bool Parse() {
+    if (layout_.kind == ValueKind::kModule) return Module();
+    if (layout_.kind == ValueKind::kStream) {
+      return Repeat(&ValueParser::Leaf) && Metadata() && Repeat(&ValueParser::Group);
+    }
+    return layout_.counted ? Repeat(&ValueParser::Item) : Item();
+  }
+
+ private:
+  // Reads a count and that many parts. Each part consumes input, which bounds a false count.
+  bool Repeat(bool (ValueParser::*part)()) {
+    uint64_t count = 0;
+    if (!in_.ReadLength(&count)) return false;
+    for (; count > 0; --count) {
+      if (!(this->*part)()) return false;
+    }
+    return true;
+  }
+
+  bool String(std::string* out) { return visitor_.ConsumeString(in_, out); }
+  bool Id(EntryId* id) { return in_.ReadLength(&id->ms) && in_.ReadLength(&id->seq); }
+
+  bool Item() {
+    Packing packing = layout_.packing;
+    if (layout_.code == TypeCode::kListListpacks) {
+      uint64_t node = 0;
+      if (!in_.ReadLength(&node)) return false;
+      if (node != kListpackNode) packing = node == kPlainNode ? Packing::kNone : Packing::kUnknown;
+    }
+    std::string text;
+    if (!String(&text)) return false;
+    if (packing != Packing::kNone) return visitor_.OnBlock(packing, text);
+    if (layout_.kind == ValueKind::kHash) {
+      std::string value;
+      return String(&value) && visitor_.OnField(std::move(text), std::move(value));
+    }
+    if (layout_.kind == ValueKind::kZset) {
+      double score = 0;
+      return Score(&score) && visitor_.OnScore(std::move(text), score);
+    }
+    return visitor_.OnElement(std::move(text));
+  }
+
+  bool Score(double* score) {
+    if (layout_.code != TypeCode::kZsetText) return in_.ReadFixed(score);
+    // Before Redis 4.0, a score was text after a length byte. Three lengths denote special scores.
+    enum : uint8_t { kNan = 253, kInfinity = 254, kNegativeInfinity = 255 };
+    using Limits = std::numeric_limits<double>;
+    uint8_t size = 0;
+    std::string text;
+    if (!in_.ReadFixed(&size) || (size < kNan && !in_.ReadBytes(size, &text))) return false;
+    if (size == kInfinity) {
+      *score = Limits::infinity();
+    } else if (size == kNegativeInfinity) {
+      *score = -Limits::infinity();
+    } else if (size == kNan || !ParseDouble(text, score)) {
+      *score = Limits::quiet_NaN();
+    }
+    return true;
+  }
+
+  bool Leaf() {
+    std::string raw_id;
+    std::string listpack;
+    return String(&raw_id) && String(&listpack) && visitor_.OnLeaf(raw_id, listpack);
+  }
+
+  bool Metadata() {
+    StreamMetadata metadata;
+    if (!in_.ReadLength(&metadata.length) || !Id(&metadata.last_id)) return false;
+    metadata.entries_added = metadata.length;
+    if (layout_.code >= TypeCode::kStream2) {
+      EntryId first_id;  // The leaves imply this ID.
+      if (!Id(&first_id) || !Id(&metadata.max_deleted_id)) return false;
+      if (!in_.ReadLength(&metadata.entries_added)) return false;
+    }
+    return visitor_.OnMetadata(metadata);
+  }
+
+  bool Group() {
+    std::string name;
+    EntryId last_id;
+    std::optional<uint64_t> entries_read;
+    if (!String(&name) || !Id(&last_id)) return false;
+    if (layout_.code >= TypeCode::kStream2 && !in_.ReadLength(&entries_read.emplace()))
+      return false;
+    return visitor_.OnGroup(name, last_id, entries_read) && Repeat(&ValueParser::Pending) &&
+           Repeat(&ValueParser::Consumer) && visitor_.OnGroupEnd();
+  }
+
+  bool Pending() {
+    EntryId id;
+    int64_t delivered_ms = 0;
+    uint64_t deliveries = 0;
+    return ReadRawId(in_, &id) && in_.ReadFixed(&delivered_ms) && in_.ReadLength(&deliveries) &&
+           visitor_.OnPending(id, delivered_ms, deliveries);
+  }
+
+  bool Consumer() {
+    std::string name;
+    int64_t seen_ms = 0;
+    int64_t active_ms = 0;  // Kiwi does not keep this time.
+    if (!String(&name) || !in_.ReadFixed(&seen_ms)) return false;
+    if (layout_.code >= TypeCode::kStream3 && !in_.ReadFixed(&active_ms)) return false;
+    return visitor_.OnConsumer(name, seen_ms) && Repeat(&ValueParser::Owned);
+  }
+
+  bool Owned() {
+    EntryId id;
+    return ReadRawId(in_, &id) && visitor_.OnOwned(id);
+  }
+
+  bool Module() {
+    enum : uint8_t { kEnd = 0, kSigned = 1, kUnsigned = 2, kFloat = 3, kDouble = 4, kText = 5 };
+    uint64_t id = 0;
+    uint64_t part = 0;
+    uint64_t number = 0;
+    bool ok = in_.ReadLength(&id) && visitor_.OnModule(ModuleName(id));
+    while (ok && in_.ReadLength(&part)) {
+      switch (part) {
+        case kEnd:
+          return true;
+        case kSigned:
+        case kUnsigned:
+          ok = in_.ReadLength(&number);
+          break;
+        case kFloat:
+          ok = in_.ReadBytes(sizeof(float), nullptr);
+          break;
+        case kDouble:
+          ok = in_.ReadBytes(sizeof(double), nullptr);
+          break;
+        case kText:
+          ok = in_.SkipString();
+          break;
+        default:
+          return in_.Fail("unknown part " + std::to_string(part) + " of data of the module " +
+                          ModuleName(id));
+      }
+    }
+    return false;
+  }
+
+  const Layout& layout_;
+  Input& in_;
+  ValueVisitor& visitor_;
+};
+
+}  // namespace
+
+const Layout* FindLayout(TypeCode code) {
+  for (const Layout& layout : kLayouts) {
+    if (layout.code == code) return &layout;
+  }
+  return nullptr;
+}
+
+bool ReadRawId(Input& in, EntryId* id) {
+  return in.ReadBigEndian(&id->ms) && in.ReadBigEndian(&id->seq);
+}
+
+bool ParseValue(const Layout& layout, Input& in, ValueVisitor& visitor) {
+  return ValueParser(layout, in, visitor).Parse();
+}
+
+}  // namespace kiwi::rdb
