@@ -2,4 +2,5 @@
 import pytest
 
 pytest.register_assert_rewrite("testing")
-pytest_plugins = ["testing.plugin"]
+# pytest 7.2 would read a conftest.py in a subfolder too late for its options.
+pytest_plugins = ["testing.plugin", "chaos_options", "tcl_options"]

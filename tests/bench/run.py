@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""`make bench`: Kiwi and Debian's redis-server, on this machine, by turns, with the same client.
+"""`make bench`: Kiwi and the reference redis-server, on this machine, by turns, with the same client.
 
 Parts (--only takes names or prefixes of them):
   get            GET, a million prefilled keys, 50 connections, pipeline 1 and 16
