@@ -36,6 +36,8 @@ else()
                       -Wno-maybe-uninitialized)
   # g++ treats the sources of a unity build as headers, and objects to their anonymous namespaces.
   add_compile_options(-Wno-subobject-linkage)
+  # g++ is faster if it collects its garbage only above 512 MB.
+  add_compile_options(--param=ggc-min-heapsize=524288)
 endif()
 # --version and INFO show the build id.
 add_link_options(-Wl,--build-id -Wl,--as-needed)
