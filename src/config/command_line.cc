@@ -77,31 +77,29 @@ Result<CommandLine> ParseCommandLine(std::span<const std::string> args) {
 }
 
 std::string UsageText() {
-  std::string text =
-      "usage: kiwi-server [configuration file] [--name value ...] ...\n"
-      "       kiwi-server --help | --version | --print-config\n"
-      "\n"
-      "  --restore-from <file>\n"
-      "      Restores a backup (RAFT.BACKUP) into the empty data directory first. The node\n"
-      "      creates a new cluster. To restore a cluster of several nodes, start all\n"
-      "      raft.initial-members with the same backup.\n"
-      "  --recover-as-new-cluster <node id>@<cluster id>\n"
-      "      Lets this node continue alone with the data that it has, after the majority of its\n"
-      "      cluster was lost permanently. RAFT.STATUS shows both ids.\n"
-      "  --accept-lost-log <id>\n"
-      "      Continues from the last checkpoint and gives up the writes after it. The start that\n"
-      "      failed because the log is missing has printed the id.\n"
-      "\n"
-      "Set options in the configuration file, in their [section], or on the command line, which\n"
-      "takes precedence. Options:\n";
-  std::string_view section;
-  for (const OptionSpec& row : kOptions) {
-    if (row.Has(kNoEffect)) continue;
-    if (row.section != section) text += fmt::format("\n[{}]\n", section = row.section);
-    text += fmt::format("  --{} {}\n      {}\n", DisplayName(row),
-                        row.fallback.empty() ? "\"\"" : row.fallback, row.doc);
-  }
-  return text + "\nRedis options that have no meaning in Kiwi are accepted and ignored.\n";
+  return R"(usage: kiwi-server [FILE] [--OPTION VALUE ...]
+
+Starts a Kiwi node. Options on the command line override those in the INI FILE.
+
+Common options:
+  --port PORT, --bind ADDRESS ...   listen for clients here
+  --dir PATH                        keep all data in this directory
+  --maxmemory SIZE                  limit the memory for data, such as 2gb
+  --raft.fsync always|everysec|no   choose when the log is synced to disk
+  --raft.port PORT                  listen for other nodes here
+  --raft.join HOST:PORT             join the cluster of this member
+  --metrics.port PORT               serve /metrics and /health over HTTP
+
+Recovery, for one start only (see docs/operations.md):
+  --restore-from BACKUP             start a new cluster from a backup
+  --recover-as-new-cluster NODE_ID@CLUSTER_ID
+                                    continue alone after losing the majority
+  --accept-lost-log ID              give up the writes after the last checkpoint
+
+  --print-config                    print all options with their defaults
+  -v, --version                     print the version
+  -h, --help                        print this text
+)";
 }
 
 namespace {
@@ -128,9 +126,9 @@ std::string AllOptionsAsFile() {
     if (row.section != section) text += fmt::format("\n[{}]\n", section = row.section);
     text += "\n";
     std::string doc(row.doc);
-    if (row.more_choices != nullptr) doc += fmt::format(" Set it to {}.", DescribeAllowed(row));
     if (row.Has(kMutable)) doc += " (live)";
     AppendComment(doc, &text);
+    AppendComment("Allowed: " + DescribeAllowed(row), &text);
     text += fmt::format("{} = {}\n", row.name, row.fallback);
   }
   return text;

@@ -33,9 +33,10 @@ struct CommandLine {
 // `args` without the program's name. kConfig says what is wrong.
 Result<CommandLine> ParseCommandLine(std::span<const std::string> args);
 
-// What --help prints about the command line, and one line an option.
+// Returns the text of --help, which fits on a screen of 24 lines and 80 columns.
 std::string UsageText();
-// A configuration file that names all options that have an effect, with their defaults.
+// Returns a configuration file with every option that has an effect, set to its default.
+// utils/generate_reference.py parses this text.
 std::string AllOptionsAsFile();
 
 }  // namespace kiwi::config

@@ -6,6 +6,7 @@
 #include <atomic>
 #include <filesystem>
 #include <map>
+#include <sstream>
 #include <thread>
 
 #include "config/command_line.h"
@@ -328,7 +329,25 @@ TEST(CommandLine, FileFirstThenOptions) {
   EXPECT_THAT(line->overrides[2].words, ElementsAre("5"));
   const std::vector<std::string> stray = {"-x"};
   EXPECT_FALSE(ParseCommandLine(stray).ok());
-  EXPECT_THAT(UsageText(), HasSubstr("--raft.fsync always"));
+}
+
+TEST(UsageText, FitsOnAScreenWithThePrompt) {
+  std::istringstream text(UsageText());
+  int lines = 0;
+  for (std::string line; std::getline(text, line); ++lines) EXPECT_LE(line.size(), 80U) << line;
+  EXPECT_LT(lines, 24);
+}
+
+TEST(UsageText, NamesOnlyOptionsThatExist) {
+  EXPECT_THAT(UsageText(), HasSubstr("--print-config"));
+  std::istringstream text(UsageText());
+  for (std::string word; text >> word;) {
+    if (!word.starts_with("--")) continue;
+    const std::vector<std::string> args = {"--port", "1", word, "1"};
+    const Result<CommandLine> line = ParseCommandLine(args);
+    ASSERT_TRUE(line.ok()) << word;
+    for (const Override& option : line->overrides) EXPECT_TRUE(FindOption(option.name)) << word;
+  }
 }
 
 }  // namespace
