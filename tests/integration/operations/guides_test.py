@@ -1,4 +1,4 @@
-"""Runs the commands of docs/guides one by one and compares what they print. `…` stands for any text.
+"""Runs the commands of README.md and docs/guides, and compares what they print. `…` stands for any text.
 
 Ports 7001 to 7003 of the pages are three nodes, 9722 is the first one's endpoint for metrics, and 6379 is a
 redis-server.
@@ -15,6 +15,7 @@ import pytest
 
 from testing import paths
 from testing.cluster import STEADY
+from testing.ctl import LocalCluster
 from testing.documents import pattern
 from testing.server import FAULTS
 from testing.wait import wait_until
@@ -43,19 +44,20 @@ def steps(text):
 class Reader:
     """Somebody who follows the guides in a folder of their own."""
 
-    def __init__(self, folder, cluster, redis):
+    def __init__(self, folder, ports, redis=None):
+        """`ports` maps the ports of the pages to the real ones."""
         self.folder = folder
         (self.folder / "docs").symlink_to(paths.ROOT / "docs")
+        (self.folder / "build").symlink_to(paths.build_dir)
         self.redis = redis
-        self.ports = {"6379": redis.port, "9722": cluster.servers[0].args["metrics.port"]}
-        self.ports |= {str(7001 + i): server.port for i, server in enumerate(cluster.servers)}
+        self.ports = ports
         programs = f"{paths.kiwi_server().parent}:{paths.reference('redis-cli').parent}"
         self.environment = os.environ | {"PATH": f"{programs}:{os.environ['PATH']}"}
         self.shells = []
 
     def run(self, command):
         translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123])\b",
-                            lambda m: m[1] + str(self.ports[m[2]]), command)
+                            lambda m: m[1] + str(self.ports[int(m[2])]), command)
         if command.endswith("&"):
             self.shells.append(subprocess.Popen(["bash", "-c", f"exec {translated[:-1]}"], cwd=self.folder,
                                                 env=self.environment))
@@ -102,8 +104,21 @@ class Reader:
 @pytest.mark.parametrize("page", [path.name for path in sorted(GUIDES.glob("*.md")) if steps(path.read_text())])
 def test_a_guide_shows_what_its_commands_print(tmp_path, start_cluster, reference, page):
     cluster = start_cluster(FAULTS | STEADY, metrics=True)
-    with contextlib.closing(Reader(tmp_path, cluster, reference)) as reader:
+    ports = {6379: reference.port, 9722: cluster.servers[0].metrics_port}
+    ports |= {7001 + i: server.port for i, server in enumerate(cluster.servers)}
+    with contextlib.closing(Reader(tmp_path, ports, reference)) as reader:
         for section, its_steps in itertools.groupby(steps((GUIDES / page).read_text()), key=lambda step: step[0]):
             reader.prepare(page, section)
             for step in its_steps:
                 reader.follow(page, *step)
+
+
+def test_the_tour_of_the_readme_works_and_kills_only_the_leader(tmp_path):
+    text = (paths.ROOT / "README.md").read_text()
+    options = re.search(r'^make cluster ARGS="(.*)"$', text, re.M)[1].split()
+    with LocalCluster(tmp_path, *options, *(f"--{name}={value}" for name, value in STEADY.items())) as cluster:
+        cluster.killed.add(0)  # The other two nodes must still run at the end.
+        reader = Reader(tmp_path, dict(enumerate(cluster.ports, 7001)))
+        for step in steps(text):
+            reader.follow("README.md", *step)
+        wait_until("node 1 is dead", lambda: "node 1 has exited (killed by signal 9)" in cluster.said())

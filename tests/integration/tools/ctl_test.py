@@ -1,8 +1,6 @@
 """kiwi-ctl runs a local cluster, and explains why it cannot reach a node or a leader."""
 import contextlib
 import json
-import os
-import random
 import re
 import signal
 import socket
@@ -13,75 +11,14 @@ import time
 import pytest
 
 from testing import paths
-from testing.ctl import ctl
-from testing.ports import CTL_PORTS, free_port, is_free
-from testing.resp import Client, encode
-from testing.server import PROCESS_SECONDS, Server
+from testing.ctl import LocalCluster, ctl
+from testing.ports import free_port
+from testing.resp import encode
+from testing.server import Server
 from testing.wait import wait_until
 
 
-class LocalCluster:
-    """`kiwi-ctl cluster create` on free ports, with the logs in `folder`. Nodes are numbered from 0."""
-
-    def __init__(self, folder, *server_args):
-        self.folder = folder
-        self.killed = set()
-        free = [p for p in CTL_PORTS if all(is_free(p + above) for above in (0, 9_000, 10_000))]  # metrics, raft
-        self.ports = random.SystemRandom().sample(free, 3)
-        self.out = self.folder / "kiwi-ctl.log"
-        with open(self.out, "wb") as out:
-            self.process = subprocess.Popen(
-                [paths.kiwi_ctl(), "cluster", "create", "--dir", self.folder,
-                 "--ports", ",".join(map(str, self.ports)), "--", *server_args], stdout=out, stderr=out)
-
-    def __enter__(self):
-        try:
-            wait_until(f"it says in {self.out} that they serve", lambda: "3 nodes are running" in self.said())
-        except BaseException:
-            self.close()
-            raise
-        return self
-
-    def __exit__(self, *unused):
-        """Stops the nodes one by one, because only then does kiwi-ctl report their exit codes."""
-        try:
-            for node in {0, 1, 2} - self.killed:
-                self._end(node, signal.SIGTERM, "exit code 0")
-        finally:
-            self.close()
-
-    def close(self):
-        self.process.terminate()
-        self.process.wait(PROCESS_SECONDS)
-
-    def kill(self, node):
-        self.killed.add(node)
-        self._end(node, signal.SIGKILL, "killed by signal 9")
-
-    def _end(self, node, signal_number, outcome):
-        exited = f"node {node + 1} has exited"
-        assert exited not in self.said()
-        os.kill(int(re.search(r" pid=(\d+)", self.log(node))[1]), signal_number)
-        wait_until(exited, lambda: exited in self.said())
-        assert f"{exited} ({outcome})" in self.said()
-
-    def said(self):
-        return self.out.read_text()
-
-    def say(self, node, *command):
-        with Client(self.ports[node], timeout=30) as client:
-            return client.command(*command)
-
-    def log(self, node):
-        return (self.folder / f"node{node + 1}.log").read_text()
-
-    def leader(self):
-        roles = [self.say(i, "ROLE")[0] for i in range(3)]
-        return roles.index(b"master")
-
-
 def test_a_killed_node_leaves_the_others(tmp_path):
-    """What README says: kill one of them, the leader if you like, and the other two go on."""
     with LocalCluster(tmp_path) as cluster:
         leader = cluster.leader()
         other = (leader + 1) % 3
