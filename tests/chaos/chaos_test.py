@@ -22,6 +22,7 @@ from testing.wait import wait_until
 PROCESSES = 4
 CLIENTS_PER_PROCESS = 5
 MOST_NODES = 16
+SPAWN = multiprocessing.get_context("spawn")  # An xdist worker has threads, so it must not fork.
 
 
 class NotLinearizable(AssertionError):
@@ -37,7 +38,7 @@ class Run:
         if readindex:
             args["raft.read-mode"] = "readindex"
         self.cluster = Cluster(args | (options or {}), nodes)
-        self.ports = multiprocessing.Array("i", MOST_NODES)
+        self.ports = SPAWN.Array("i", MOST_NODES)
         skew_ms = 3_600_000 if nodes > 1 else 200
         self.settings = {
             "seed": seed, "folder": str(folder), "pace": 150, "follower_reads": 0.2, "weak_reads": 0.2,
@@ -65,9 +66,9 @@ class Run:
     def disturb(self, seconds):
         self.publish_ports()
         self.begin = time.monotonic()
-        stop = multiprocessing.Event()
-        arguments = (CLIENTS_PER_PROCESS, self.members, {**self.settings, "begin": self.begin}, stop)
-        clients = [multiprocessing.Process(target=workload.run_threads, args=(i, *arguments)) for i in range(PROCESSES)]
+        stop = SPAWN.Event()
+        arguments = (CLIENTS_PER_PROCESS, self.ports, {**self.settings, "begin": self.begin}, stop)
+        clients = [SPAWN.Process(target=workload.run_threads, args=(i, *arguments)) for i in range(PROCESSES)]
         for client in clients:
             client.start()
         try:
@@ -100,9 +101,6 @@ class Run:
         ports = [node.port for node in self.cluster.servers]
         with self.ports.get_lock():
             self.ports[:] = ports + [0] * (MOST_NODES - len(ports))
-
-    def members(self):
-        return [port for port in self.ports if port]
 
     def term(self):
         return max(int(n.status().get("term", 0)) for n in self.cluster.servers)

@@ -320,7 +320,7 @@ def run_threads(process, threads, ports, settings, stop):
         client_id = process * threads + thread + 1
         recorder = Recorder(f"{settings['folder']}/history.{client_id}", client_id)
         chance = random.Random(f"{settings['seed']}-{client_id}")
-        client = ChaosClient(ports, recorder, chance, settings)
+        client = ChaosClient(lambda: [port for port in ports[:] if port], recorder, chance, settings)
         while not stop.is_set():
             try:
                 client.step()

@@ -268,10 +268,8 @@ def test_three_nodes_have_the_same_users(start_cluster):
         assert "snapshot" in behind.log.read_text(errors="replace")
     for server in cluster.servers:
         server.kill()
+    cluster.start()
     for server in cluster.servers:
-        server.start(wait=False)
-    for server in cluster.servers:
-        server.wait_ready()
         with server.client() as client:
             assert client.command("ACL", "LIST") == wanted
 
