@@ -1,7 +1,7 @@
 // What this node applies, in commands of Redis, for clients that replicate from it: a redis-server,
 // redis-cli --replica, and tools that follow changes.
 //
-// A replica gets the data of one moment first, made of a checkpoint (server/data_file.h), and then
+// A replica gets the data of one moment first, made of a checkpoint (replication/data_file.h), and then
 // every later change. It is added before that checkpoint begins; what the feed has for it is held
 // back until the data are there, and without what they contain already. A replica that comes back
 // goes on where it was, if the stream still has what it has missed.

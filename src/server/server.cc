@@ -97,7 +97,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
       client_settings_(options.debug_access),
       loops_(Named(options.loop, "kiwi-net"), [this](net::Loop& loop) { SetUpLoop(loop); }),
       autoscaler_(options.autoscaler),
-      data_files_(engine_.get()),
+      data_files_(&engine_->node(), &engine_->snapshots()),
       health_(own_node()),
       metrics_(options.metrics, this, clock) {
   if (cluster_) {

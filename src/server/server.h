@@ -25,6 +25,7 @@
 #include "pubsub/keyspace_events.h"
 #include "pubsub/monitors.h"
 #include "pubsub/pubsub.h"
+#include "replication/data_file.h"
 #include "request/admission/breaker.h"
 #include "request/admission/client_gate.h"
 #include "request/admission/dispatcher.h"
@@ -41,7 +42,6 @@
 #include "runtime/worker_pool.h"
 #include "server/admin/backup_fetches.h"
 #include "server/client_ports.h"
-#include "server/data_file.h"
 #include "server/pool_autoscaler.h"
 #include "server/settings/cluster_settings.h"
 #include "server/settings/cluster_users.h"
@@ -145,7 +145,7 @@ class Server {
   request::BlockedClients& blocked_clients() { return blocked_clients_; }
   pubsub::Pubsub& pubsub() { return pubsub_; }
   replication::ReplicationFeed& feed() { return feed_; }
-  DataFileMaker& data_files() { return data_files_; }
+  replication::DataFileMaker& data_files() { return data_files_; }
   pubsub::Tracking& tracking() { return tracking_; }
   runtime::PriorityChannel& channel() { return channel_; }
   runtime::WorkerPool& workers() { return workers_; }
@@ -259,7 +259,7 @@ class Server {
   bool first_loop_made_ = false;  // of the thread that sets loops up
   std::unique_ptr<ClientPorts> ports_;
   PoolAutoscaler autoscaler_;
-  DataFileMaker data_files_;
+  replication::DataFileMaker data_files_;
   membership::HealthCheck health_;
   MetricsService metrics_;
   ApplyTask fast_apply_{this};

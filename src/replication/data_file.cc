@@ -1,5 +1,6 @@
-#include "server/data_file.h"
+#include "replication/data_file.h"
 
+#include <memory>
 #include <string>
 #include <utility>
 
@@ -8,7 +9,7 @@
 #include "keyspace/checkpoint_loader.h"
 #include "rdb/values/file_writer.h"
 
-namespace kiwi::server {
+namespace kiwi::replication {
 namespace {
 
 constexpr char kName[] = "replica.rdb";
@@ -39,15 +40,16 @@ Status WriteFile(const datadir::SnapshotKeeper::Checkpoint& checkpoint,
 
 }  // namespace
 
-DataFileMaker::DataFileMaker(request::Engine* engine) : engine_(*engine) {
-  const Result<datadir::SnapshotKeeper::Checkpoint> last = engine_.snapshots().OpenCheckpoint();
+DataFileMaker::DataFileMaker(raft::Node* node, datadir::SnapshotKeeper* snapshots)
+    : node_(*node), snapshots_(*snapshots) {
+  const Result<datadir::SnapshotKeeper::Checkpoint> last = snapshots_.OpenCheckpoint();
   if (last.ok()) (void)last->store->files().Remove(kName);
 }
 
 Result<commands::DataFile> DataFileMaker::Make(const commands::ReplicaOptions& options) {
-  KIWI_RETURN_IF_ERROR(engine_.node().WaitCheckpoint());
+  KIWI_RETURN_IF_ERROR(node_.WaitCheckpoint());
   KIWI_ASSIGN_OR_RETURN(const datadir::SnapshotKeeper::Checkpoint checkpoint,
-                        engine_.snapshots().OpenCheckpoint());
+                        snapshots_.OpenCheckpoint());
   storage::Files& files = checkpoint.store->files();
   std::shared_ptr<const storage::FileReader> reader;
   {
@@ -60,7 +62,7 @@ Result<commands::DataFile> DataFileMaker::Make(const commands::ReplicaOptions& o
     if (status.ok()) {
       KIWI_ASSIGN_OR_RETURN(reader, files.Open(kName));
     }
-    (void)files.Remove(kName);  // it stays readable
+    (void)files.Remove(kName);  // The open reader keeps the data.
     KIWI_RETURN_IF_ERROR(status);
   }
   KIWI_LOG(kInfo, "data file written for a replica index={} bytes={}", checkpoint.host.meta.index,
@@ -77,4 +79,4 @@ Result<commands::DataFile> DataFileMaker::Make(const commands::ReplicaOptions& o
       }};
 }
 
-}  // namespace kiwi::server
+}  // namespace kiwi::replication
