@@ -15,8 +15,8 @@
 #include <vector>
 
 #include "base/mutex.h"
+#include "commands/views/diagnostics_view.h"
 #include "commands/views/info_stats.h"
-#include "commands/views/server_view.h"
 #include "metrics/histogram.h"
 #include "metrics/thread_blocks.h"
 #include "runtime/priority.h"

@@ -6,7 +6,7 @@
 
 #include "base/status.h"
 #include "config/config.h"
-#include "server/server.h"
+#include "server/options.h"
 
 namespace kiwi::server {
 

@@ -18,7 +18,6 @@
 #include "config/config.h"
 #include "server/admin/backup.h"
 #include "server/admin/fault_admin.h"
-#include "server/admin/server_commands.h"
 #include "server/descriptors.h"
 #include "server/server.h"
 #include "server/settings/settings.h"
@@ -165,23 +164,21 @@ int Run(const config::CommandLine& line) {
   if (!contacts.ok()) return Fail(contacts.status());
 
   ExitDeadline deadline;
-  Server server(options, std::move(*engine), &clock);
-  ServerCommands view(
-      &server, &config, &clock, [](const commands::ShutdownRequest&) { kill(getpid(), SIGTERM); },
-      [] { kill(getpid(), SIGUSR1); }, faults.get());
-  server.SetView(&view);
-  server.SetOnFatalError([] { kill(getpid(), SIGTERM); });
+  Server server(options, std::move(*engine), &config, &clock,
+                {.request_shutdown = [] { kill(getpid(), SIGTERM); },
+                 .request_restart = [] { kill(getpid(), SIGUSR1); },
+                 .faults = faults.get()});
+  Components& parts = server.parts();
   BindSettings(&config, &server);
   const bool joins = !contacts->empty();
-  if (joins)
-    server.client_gate().Close(request::ClientGate::kMustJoin);  // before anybody can connect
+  if (joins) parts.client_gate.Close(request::ClientGate::kMustJoin);
   if (const Status s = server.Start(); !s.ok()) return Fail(s);
-  membership::Joining& joining = view.group_admin().joining();
+  membership::Joining& joining = server.membership_admin().joining();
   if (joins) {
-    joining.JoinInBackground(server.cluster()->self(), *std::move(contacts),
+    joining.JoinInBackground(parts.cluster->self(), *std::move(contacts),
                              membership::Joining::Demand::kNeverUsed);
   }
-  for (const std::string& address : server.ports().addresses()) {
+  for (const std::string& address : parts.acceptor.ports().addresses()) {
     KIWI_LOG(kInfo, "ready to accept connections address={}", address);
   }
 
@@ -197,8 +194,8 @@ int Run(const config::CommandLine& line) {
     }
     return kStartAnew;
   }
-  if (server.engine().node().stopped_clean()) deadline.LogIsClosed();
-  server.engine().LeaveMemory();
+  if (parts.engine->node().stopped_clean()) deadline.LogIsClosed();
+  parts.engine->LeaveMemory();
   KIWI_LOG(kInfo, "stopped");
   FlushLog();
   return server.fatal_error().ok() ? 0 : Fail(server.fatal_error());

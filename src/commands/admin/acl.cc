@@ -26,13 +26,13 @@ namespace {
 void WhoAmI(Context& ctx) { ctx.reply.Bulk(ctx.session->user().name); }
 
 void Users(Context& ctx) {
-  const std::vector<acl::AclUserRef> users = ctx.server->users().All();
+  const std::vector<acl::AclUserRef> users = ctx.server->users->All();
   ctx.reply.Array(users.size());
   for (const acl::AclUserRef& user : users) ctx.reply.Bulk(user->name);
 }
 
 void AclList(Context& ctx) {
-  const std::vector<acl::AclUserRef> users = ctx.server->users().All();
+  const std::vector<acl::AclUserRef> users = ctx.server->users->All();
   ctx.reply.Array(users.size());
   for (const acl::AclUserRef& user : users) {
     ctx.reply.Bulk("user " + user->name + " " + user->Describe());
@@ -50,7 +50,7 @@ void ReplySelector(Context& ctx, const acl::AclUser& user, size_t index) {
 }
 
 void GetUser(Context& ctx) {
-  const acl::AclUserRef user = ctx.server->users().Find(ctx.args[2]);
+  const acl::AclUserRef user = ctx.server->users->Find(ctx.args[2]);
   if (user == nullptr) return ctx.reply.Null();
   const acl::AclUserRules& rules = user->rules;
   std::vector<std::string_view> flags = {rules.on ? "on" : "off"};
@@ -76,10 +76,10 @@ void GetUser(Context& ctx) {
 // Answers what the write answers, once all is applied here. A connection whose own user is gone by then
 // is closed behind the reply.
 void ChangeUsers(Context& ctx, const std::vector<std::string>& write) {
-  acl::AclUsers& users = ctx.server->users();
+  acl::AclUsers& users = *ctx.server->users;
   const acl::AclUsers::Spared spared(&users, ctx.session->id());
   const std::vector<std::string_view> args(write.begin(), write.end());
-  const std::string reply = ctx.server->ExecuteWrite(0, args);
+  const std::string reply = ctx.server->keyspace->Write(0, args);
   if (reply.empty()) {
     return ctx.reply.Error("ERR users cannot be changed inside a transaction");
   }
@@ -100,7 +100,7 @@ void SetUser(Context& ctx) {
     return ctx.reply.Error("ERR Unmatched parenthesis in acl selector starting at '" +
                            std::string(UpToNul(*open)) + "'.");
   }
-  acl::AclUsers& users = ctx.server->users();
+  acl::AclUsers& users = *ctx.server->users;
   const acl::AclRuleContext context = users.rule_context();
   const acl::AclUserRef present = users.Find(name);
   acl::AclUserRules user = present != nullptr ? present->rules : acl::NewUser(context);
@@ -129,13 +129,13 @@ void ReplyFileStatus(Context& ctx, const Status& status) {
 }
 
 void Load(Context& ctx) {
-  acl::AclUsers& users = ctx.server->users();
+  acl::AclUsers& users = *ctx.server->users;
   const acl::AclUsers::Spared spared(&users, ctx.session->id());
-  ReplyFileStatus(ctx, ctx.server->LoadUsers());
+  ReplyFileStatus(ctx, ctx.server->config->LoadUsers());
   if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
 }
 
-void AclSave(Context& ctx) { ReplyFileStatus(ctx, ctx.server->SaveUsers()); }
+void AclSave(Context& ctx) { ReplyFileStatus(ctx, ctx.server->config->SaveUsers()); }
 
 // --- permissions ---
 
@@ -165,7 +165,7 @@ void Cat(Context& ctx) {
 }
 
 void DryRun(Context& ctx) {
-  const acl::AclUserRef user = ctx.server->users().Find(ctx.args[2]);
+  const acl::AclUserRef user = ctx.server->users->Find(ctx.args[2]);
   if (user == nullptr) {
     return ctx.reply.Error("ERR User '" + std::string(UpToNul(ctx.args[2])) + "' not found");
   }
@@ -238,7 +238,7 @@ std::string_view ContextName(acl::AclContext context) {
 }
 
 void AclShowLog(Context& ctx) {
-  acl::AclLog& log = ctx.server->users().log();
+  acl::AclLog& log = ctx.server->users->log();
   int64_t count = 10;
   if (ctx.args.size() > 3) return ReplySubcommandError(ctx, "ACL");
   if (ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "reset")) {
@@ -246,7 +246,7 @@ void AclShowLog(Context& ctx) {
     return ctx.reply.Ok();
   }
   if (ctx.args.size() == 3 && !IntArg(ctx, ctx.args[2], &count)) return;
-  const int64_t now_ms = ctx.server->clock().WallMs();
+  const int64_t now_ms = ctx.server->clock->WallMs();
   const auto entries = log.Newest(static_cast<size_t>(std::max<int64_t>(count, 0)));
   ctx.reply.Array(entries.size());
   for (const acl::AclLogEntry& entry : entries) {

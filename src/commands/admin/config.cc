@@ -31,7 +31,7 @@ void ConfigGet(Context& ctx) {
       patterns.insert(arg);
     }
   }
-  std::vector<NameValue> options = ctx.server->ConfigList();
+  std::vector<NameValue> options = ctx.server->config->List();
   std::erase_if(options, [&](const NameValue& option) {
     if (names.contains(option.first)) return false;
     return option.first == kHidden ||
@@ -57,7 +57,7 @@ void Set(Context& ctx) {
   for (size_t i = 2; i < ctx.args.size(); i += 2) {
     options.emplace_back(ctx.args[i], ctx.args[i + 1]);
   }
-  const std::optional<ConfigSetError> error = ctx.server->ConfigSet(options);
+  const std::optional<ConfigSetError> error = ctx.server->config->Set(options);
   if (!error) return ctx.reply.Ok();
   if (error->unknown) {
     return ctx.reply.Error("ERR Unknown option or number of arguments for CONFIG SET - '" +
@@ -67,12 +67,12 @@ void Set(Context& ctx) {
 }
 
 void ResetStat(Context& ctx) {
-  ctx.server->ResetStats();
+  ctx.server->diagnostics->ResetStats();
   ctx.reply.Ok();
 }
 
 void Rewrite(Context& ctx) {
-  const Status status = ctx.server->ConfigRewrite();
+  const Status status = ctx.server->config->Rewrite();
   if (status.ok()) return ctx.reply.Ok();
   if (status.code() == StatusCode::kNotFound) {
     return ctx.reply.Error("ERR The server is running without a config file");

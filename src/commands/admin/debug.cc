@@ -2,7 +2,7 @@
 // configuration allows it.
 //
 // One spec, as in Redis: its subcommands are not commands of their own. So the spec names no key, and
-// what reads the keyspace takes its locks through ServerView::ReadKeyspace.
+// what reads the keyspace takes its locks through KeyspaceView::Read.
 #include "commands/admin/debug.h"
 
 #include <algorithm>
@@ -55,7 +55,7 @@ bool DurationArg(Context& ctx, int64_t* us) {
 void Sleep(Context& ctx) {
   int64_t us = 0;
   if (!DurationArg(ctx, &us)) return;
-  ctx.server->debug().SleepUs(us);
+  ctx.server->debug->SleepUs(us);
   ctx.reply.Ok();
 }
 
@@ -64,37 +64,37 @@ void HoldStripes(Context& ctx) {
   if (!DurationArg(ctx, &us)) return;
   StripeSet stripes = StripesOf(ctx.args.subspan(3));
   if (stripes.empty()) stripes.AddAll();
-  ctx.server->debug().HoldStripes(stripes, us);
+  ctx.server->debug->HoldStripes(stripes, us);
   ctx.reply.Ok();
 }
 
-void StripeHolders(Context& ctx) { ctx.reply.Integer(ctx.server->debug().StripeHolders()); }
+void StripeHolders(Context& ctx) { ctx.reply.Integer(ctx.server->debug->StripeHolders()); }
 
 void ReleaseStripes(Context& ctx) {
-  ctx.server->debug().ReleaseStripes();
+  ctx.server->debug->ReleaseStripes();
   ctx.reply.Ok();
 }
 
 void PauseReads(Context& ctx) {
   int64_t on = 0;
   if (!IntArg(ctx, ctx.args[2], &on)) return;
-  ctx.server->debug().PauseReads(on != 0);
+  ctx.server->debug->PauseReads(on != 0);
   ctx.reply.Ok();
 }
 
-void PausedReads(Context& ctx) { ctx.reply.Integer(ctx.server->debug().PausedReads()); }
+void PausedReads(Context& ctx) { ctx.reply.Integer(ctx.server->debug->PausedReads()); }
 
 void SetActiveExpire(Context& ctx) {
   int64_t on = 0;
   if (!IntArg(ctx, ctx.args[2], &on)) return;
-  ctx.server->debug().SetActiveExpire(on != 0);
+  ctx.server->debug->SetActiveExpire(on != 0);
   ctx.reply.Ok();
 }
 
 void PauseCron(Context& ctx) {
   int64_t on = 0;
   if (!IntArg(ctx, ctx.args[2], &on)) return;
-  ctx.server->debug().PauseCron(on != 0);
+  ctx.server->debug->PauseCron(on != 0);
   ctx.reply.Ok();
 }
 
@@ -115,7 +115,7 @@ void Error(Context& ctx) { ctx.reply.Error(ctx.args[2]); }
 // The fields of Redis's answer that exist here: no two keys share a value.
 void DescribeObject(Context& ctx) {
   std::string text;
-  ctx.server->ReadKeyspace(ctx.db.index(), StripesOf(ctx.args.subspan(2)), [&](Db& db) {
+  ctx.server->keyspace->Read(ctx.db.index(), StripesOf(ctx.args.subspan(2)), [&](Db& db) {
     const Object* object = db.FindNoTouch(ctx.args[2]);
     if (object == nullptr) return;
     const uint32_t idle_s =
@@ -132,15 +132,15 @@ void Digest(Context& ctx) {
   StripeSet all;
   all.AddAll();
   std::string hex;
-  ctx.server->ReadKeyspace(ctx.db.index(), all,
-                           [&](Db& db) { hex = Hex(ctx.keyspace.Digest(db.access().now_ms)); });
+  ctx.server->keyspace->Read(ctx.db.index(), all,
+                             [&](Db& db) { hex = Hex(ctx.keyspace.Digest(db.access().now_ms)); });
   ctx.reply.Simple(hex);
 }
 
 void DigestValue(Context& ctx) {
   const Args keys = ctx.args.subspan(2);
   ctx.reply.Array(keys.size());
-  ctx.server->ReadKeyspace(ctx.db.index(), StripesOf(keys), [&](Db& db) {
+  ctx.server->keyspace->Read(ctx.db.index(), StripesOf(keys), [&](Db& db) {
     for (const std::string_view key : keys) {
       const Object* object = db.FindNoTouch(key);
       ctx.reply.Simple(
@@ -172,7 +172,7 @@ bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, in
   StripeSet all;
   all.AddAll();
   std::vector<std::string_view> mset = {"MSET"};
-  ctx.server->ReadKeyspace(ctx.db.index(), all, [&](Db& db) {
+  ctx.server->keyspace->Read(ctx.db.index(), all, [&](Db& db) {
     for (size_t i = 0; i < strings.size(); i += 2) {
       if (db.FindNoTouch(strings[i]) != nullptr) continue;
       mset.push_back(strings[i]);
@@ -180,7 +180,7 @@ bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, in
     }
   });
   if (mset.size() == 1) return true;
-  const std::string reply = ctx.server->ExecuteWrite(ctx.db.index(), mset);
+  const std::string reply = ctx.server->keyspace->Write(ctx.db.index(), mset);
   if (reply.starts_with('+')) return true;
   if (reply.empty()) {
     ctx.reply.Error("ERR DEBUG POPULATE cannot write inside a transaction");
@@ -221,7 +221,7 @@ void QuicklistPackedThreshold(Context& ctx) {
 
 // There is no append-only file: both commands load what a checkpoint has kept.
 void Reload(Context& ctx) {
-  const Status status = ctx.server->debug().Reload();
+  const Status status = ctx.server->debug->Reload();
   if (!status.ok()) return ctx.reply.Error("ERR cannot reload: " + std::string(status.message()));
   ctx.reply.Ok();
 }

@@ -43,7 +43,7 @@ void ReplyStatus(Context& ctx, const ::kiwi::Status& status) {
 
 // Null: the error is written.
 FaultView* Faults(Context& ctx) {
-  FaultView* const faults = ctx.server->faults();
+  FaultView* const faults = ctx.server->faults;
   if (faults == nullptr) {
     ctx.reply.Error(
         "ERR fault injection is disabled: set fault.enabled yes in the configuration and restart "

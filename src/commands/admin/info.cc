@@ -54,7 +54,7 @@ constexpr uint32_t DefaultSections() { return SectionsShown(kByDefault); }
 void Info(Context& ctx) {
   const uint32_t sections = SelectInfoSections(ctx.args.subspan(1));
   InfoStats stats;
-  ctx.server->CollectInfo(InfoNeeds(sections), &stats);
+  ctx.server->diagnostics->CollectInfo(InfoNeeds(sections), &stats);
   ctx.reply.Verbatim(FormatInfo(sections, stats));
 }
 

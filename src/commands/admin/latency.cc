@@ -18,7 +18,7 @@ const LatencyEvent* FindEvent(const std::vector<LatencyEvent>& events, std::stri
 }
 
 void Latest(Context& ctx) {
-  const std::vector<LatencyEvent> events = ctx.server->LatencyEvents();
+  const std::vector<LatencyEvent> events = ctx.server->diagnostics->LatencyEvents();
   ctx.reply.Array(events.size());
   for (const LatencyEvent& event : events) {
     ctx.reply.Array(4);
@@ -30,7 +30,7 @@ void Latest(Context& ctx) {
 }
 
 void History(Context& ctx) {
-  const std::vector<LatencyEvent> events = ctx.server->LatencyEvents();
+  const std::vector<LatencyEvent> events = ctx.server->diagnostics->LatencyEvents();
   const LatencyEvent* event = FindEvent(events, ctx.args[2]);
   if (event == nullptr) return ctx.reply.Array(0);
   ctx.reply.Array(event->samples.size());
@@ -42,14 +42,15 @@ void History(Context& ctx) {
 }
 
 void LatencyReset(Context& ctx) {
-  ctx.reply.Integer(static_cast<int64_t>(ctx.server->LatencyReset(ctx.args.subspan(2))));
+  ctx.reply.Integer(
+      static_cast<int64_t>(ctx.server->diagnostics->LatencyReset(ctx.args.subspan(2))));
 }
 
 // Bars of the newest samples, one column each, the age below.
 void Graph(Context& ctx) {
   constexpr size_t kColumns = 72;
   constexpr int64_t kLatencyCommands = 5;
-  const std::vector<LatencyEvent> events = ctx.server->LatencyEvents();
+  const std::vector<LatencyEvent> events = ctx.server->diagnostics->LatencyEvents();
   const LatencyEvent* event = FindEvent(events, ctx.args[2]);
   if (event == nullptr) {
     return ctx.reply.Error("ERR No samples available for event '" +
@@ -76,7 +77,7 @@ void Graph(Context& ctx) {
     }
     text += '\n';
   }
-  const int64_t now_s = ctx.server->clock().WallMs() / 1000;
+  const int64_t now_s = ctx.server->clock->WallMs() / 1000;
   const auto age = [now_s](const LatencySample& sample) {
     return std::to_string(
         std::max<int64_t>(now_s - sample.unix_s, 0));  // the clock may be set back
@@ -102,15 +103,15 @@ std::string_view Advice(std::string_view event) {
 }
 
 void LatencyDoctor(Context& ctx) {
-  if (ctx.server->LatencyThresholdMs() == 0) {
+  if (ctx.server->diagnostics->LatencyThresholdMs() == 0) {
     return ctx.reply.Verbatim(
         "Nothing was measured: the latency monitor is off. Switch it on with CONFIG SET "
         "latency-monitor-threshold <milliseconds>.\n");
   }
-  const std::vector<LatencyEvent> events = ctx.server->LatencyEvents();
+  const std::vector<LatencyEvent> events = ctx.server->diagnostics->LatencyEvents();
   if (events.empty()) {
     return ctx.reply.Verbatim("Nothing took longer than the threshold of " +
-                              std::to_string(ctx.server->LatencyThresholdMs()) +
+                              std::to_string(ctx.server->diagnostics->LatencyThresholdMs()) +
                               " ms since the last reset.\n");
   }
   std::string text;
@@ -129,7 +130,7 @@ void LatencyDoctor(Context& ctx) {
 // Without names: all commands. A container's name selects all of its subcommands.
 void Histogram(Context& ctx) {
   const CommandTable& table = CommandTable::Get();
-  std::vector<CommandHistogram> histograms = ctx.server->LatencyHistograms();
+  std::vector<CommandHistogram> histograms = ctx.server->diagnostics->LatencyHistograms();
   if (ctx.args.size() > 2) {
     std::unordered_set<const Command*> asked;
     for (const std::string_view name : ctx.args.subspan(2)) asked.insert(table.FindByName(name));

@@ -62,7 +62,7 @@ int64_t SignedDifference(uint64_t a, uint64_t b) {
 
 void Stats(Context& ctx) {
   InfoStats stats;
-  ctx.server->CollectInfo(kNeedBasics | kNeedDatabases, &stats);
+  ctx.server->diagnostics->CollectInfo(kNeedBasics | kNeedDatabases, &stats);
   const MemoryStats& memory = stats.memory;
   uint64_t keys = 0;
   for (const DbStats& db : stats.databases) keys += db.keys;
@@ -111,7 +111,7 @@ void MemoryDoctor(Context& ctx) {
   constexpr double kMuch = 1.4;
   constexpr uint64_t kManyBytes = 10 << 20;
   InfoStats stats;
-  ctx.server->CollectInfo(kNeedBasics, &stats);
+  ctx.server->diagnostics->CollectInfo(kNeedBasics, &stats);
   const MemoryStats& memory = stats.memory;
   if (memory.used < kTooLittle) {
     return ctx.reply.Verbatim(
@@ -139,12 +139,12 @@ void MemoryDoctor(Context& ctx) {
 }
 
 void MallocStats(Context& ctx) {
-  const std::string report = ctx.server->AllocatorReport();
+  const std::string report = ctx.server->diagnostics->AllocatorReport();
   ctx.reply.Verbatim(report.empty() ? "The allocator has no report.\n" : report);
 }
 
 void Purge(Context& ctx) {
-  ctx.server->PurgeAllocator();
+  ctx.server->diagnostics->PurgeAllocator();
   ctx.reply.Ok();
 }
 

@@ -13,13 +13,13 @@ namespace kiwi::commands {
 namespace {
 
 void Time(Context& ctx) {
-  const int64_t now_us = ctx.server->UnixUs();
+  const int64_t now_us = ctx.server->cluster->UnixUs();
   ctx.reply.Array(2);
   ctx.reply.BulkInteger(now_us / 1'000'000);
   ctx.reply.BulkInteger(now_us % 1'000'000);
 }
 
-void Role(Context& ctx) { WriteRole(ctx.server->DescribeCluster(), ctx.reply); }
+void Role(Context& ctx) { WriteRole(ctx.server->cluster->Describe(), ctx.reply); }
 
 bool WaitTimeoutArg(Context& ctx, std::string_view text) {
   int64_t timeout_ms = 0;
@@ -38,7 +38,8 @@ bool WaitTimeoutArg(Context& ctx, std::string_view text) {
 void Wait(Context& ctx) {
   int64_t replicas = 0;
   if (!IntArg(ctx, ctx.args[1], &replicas) || !WaitTimeoutArg(ctx, ctx.args[2])) return;
-  ctx.reply.Integer(static_cast<int64_t>(ctx.server->ReplicasWith(ctx.session->last_write())));
+  ctx.reply.Integer(
+      static_cast<int64_t>(ctx.server->cluster->ReplicasWith(ctx.session->last_write())));
 }
 
 // Like WAIT, but counts only logs that are on a disk, and this node's own as well.
@@ -49,7 +50,7 @@ void WaitAof(Context& ctx) {
       !WaitTimeoutArg(ctx, ctx.args[3])) {
     return;
   }
-  const SyncedNodes synced = ctx.server->SyncedWith(ctx.session->last_write());
+  const SyncedNodes synced = ctx.server->cluster->SyncedWith(ctx.session->last_write());
   if (own > 0 && !synced.keeps_log) {
     return ctx.reply.Error(
         "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
@@ -70,7 +71,7 @@ void Lolwut(Context& ctx) {
 
 void LastSave(Context& ctx) {
   InfoStats stats;
-  ctx.server->CollectInfo(kNeedBasics, &stats);
+  ctx.server->diagnostics->CollectInfo(kNeedBasics, &stats);
   ctx.reply.Integer(stats.persistence.last_checkpoint_unix_s);
 }
 
@@ -83,7 +84,7 @@ void ReplyCheckpointError(Context& ctx, const Status& status) {
 }
 
 void Save(Context& ctx) {
-  const Status status = ctx.server->Checkpoint(true);
+  const Status status = ctx.server->persistence->Checkpoint(true);
   if (!status.ok()) return ReplyCheckpointError(ctx, status);
   ctx.reply.Ok();
 }
@@ -91,14 +92,14 @@ void Save(Context& ctx) {
 void BgSave(Context& ctx) {
   const bool schedule = ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "schedule");
   if (ctx.args.size() > 1 && !schedule) return ctx.reply.Error(kSyntaxError);
-  const Status status = ctx.server->Checkpoint(false);
+  const Status status = ctx.server->persistence->Checkpoint(false);
   if (!status.ok()) return ReplyCheckpointError(ctx, status);
   ctx.reply.Simple("Background saving started");
 }
 
 // A checkpoint is what bounds the log here, as the rewritten file does in Redis.
 void BgRewriteAof(Context& ctx) {
-  const Status status = ctx.server->Checkpoint(false);
+  const Status status = ctx.server->persistence->Checkpoint(false);
   if (status.code() == StatusCode::kBusy) {
     return ctx.reply.Error("ERR Background append only file rewriting already in progress");
   }
@@ -128,10 +129,10 @@ void Shutdown(Context& ctx) {
   }
   if (abort) {
     if (ctx.args.size() != 2) return ctx.reply.Error(kSyntaxError);
-    if (!ctx.server->AbortShutdown()) return ctx.reply.Error("ERR No shutdown in progress.");
-    return ctx.reply.Ok();
+    // A shutdown never waits for replicas, so there is never one to abort.
+    return ctx.reply.Error("ERR No shutdown in progress.");
   }
-  const Status status = ctx.server->RequestShutdown(request);
+  const Status status = ctx.server->persistence->RequestShutdown(request);
   if (!status.ok()) {
     return ctx.reply.Error("ERR Errors trying to SHUTDOWN. Check logs. " +
                            std::string(status.message()));

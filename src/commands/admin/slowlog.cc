@@ -22,7 +22,7 @@ void SlowlogGet(Context& ctx) {
     }
     count = wanted == -1 ? std::numeric_limits<size_t>::max() : static_cast<size_t>(wanted);
   }
-  const std::vector<SlowlogEntry> entries = ctx.server->Slowlog(count);
+  const std::vector<SlowlogEntry> entries = ctx.server->diagnostics->SlowlogEntries(count);
   ctx.reply.Array(entries.size());
   for (const SlowlogEntry& entry : entries) {
     ctx.reply.Array(6);
@@ -36,10 +36,12 @@ void SlowlogGet(Context& ctx) {
   }
 }
 
-void Len(Context& ctx) { ctx.reply.Integer(static_cast<int64_t>(ctx.server->SlowlogLength())); }
+void Len(Context& ctx) {
+  ctx.reply.Integer(static_cast<int64_t>(ctx.server->diagnostics->SlowlogLength()));
+}
 
 void SlowlogReset(Context& ctx) {
-  ctx.server->SlowlogReset();
+  ctx.server->diagnostics->SlowlogReset();
   ctx.reply.Ok();
 }
 

@@ -17,7 +17,7 @@ namespace {
 
 // Each handler of this file begins with it: without cluster-enabled there is no cluster.
 bool Enabled(Context& ctx) {
-  if (ctx.server->cluster_enabled()) return true;
+  if (ctx.server->cluster->enabled()) return true;
   ctx.reply.Error(kClusterDisabled);
   return false;
 }
@@ -25,28 +25,28 @@ bool Enabled(Context& ctx) {
 // --- the shape ---
 
 void Slots(Context& ctx) {
-  if (Enabled(ctx)) WriteClusterSlots(ctx.server->DescribeCluster(), ctx.reply);
+  if (Enabled(ctx)) WriteClusterSlots(ctx.server->cluster->Describe(), ctx.reply);
 }
 
 void ClusterShards(Context& ctx) {
-  if (Enabled(ctx)) WriteClusterShards(ctx.server->DescribeCluster(), ctx.reply);
+  if (Enabled(ctx)) WriteClusterShards(ctx.server->cluster->Describe(), ctx.reply);
 }
 
 void Nodes(Context& ctx) {
-  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterNodesText(ctx.server->DescribeCluster()));
+  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterNodesText(ctx.server->cluster->Describe()));
 }
 
 void Info(Context& ctx) {
-  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterInfoText(ctx.server->DescribeCluster()));
+  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterInfoText(ctx.server->cluster->Describe()));
 }
 
 void Links(Context& ctx) {
-  if (Enabled(ctx)) WriteClusterLinks(ctx.server->DescribeCluster(), ctx.reply);
+  if (Enabled(ctx)) WriteClusterLinks(ctx.server->cluster->Describe(), ctx.reply);
 }
 
 void MyId(Context& ctx) {
   if (!Enabled(ctx)) return;
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   const ClusterNode* const self = cluster.self();
   if (self == nullptr) return ctx.reply.Error("ERR This node is not a member of the cluster");
   ctx.reply.Bulk(self->id);
@@ -62,7 +62,7 @@ const ClusterNode* NodeArg(Context& ctx, const ClusterState& cluster, std::strin
 
 void Replicas(Context& ctx) {
   if (!Enabled(ctx)) return;
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   const ClusterNode* const of = NodeArg(ctx, cluster, ctx.args[2]);
   if (of == nullptr) return;
   if (!of->leader) return ctx.reply.Error("ERR The specified node is not a master");
@@ -74,7 +74,7 @@ void Replicas(Context& ctx) {
 
 void CountFailureReports(Context& ctx) {
   if (!Enabled(ctx)) return;
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   const ClusterNode* const node = NodeArg(ctx, cluster, ctx.args[2]);
   if (node != nullptr) ctx.reply.Integer(node->failed ? 1 : 0);
 }
@@ -97,8 +97,8 @@ void CountKeysInSlot(Context& ctx) {
   if (slot < 0 || slot >= kSlotCount) return ctx.reply.Error("ERR Invalid slot");
   const auto number = static_cast<uint16_t>(slot);
   uint64_t count = 0;
-  ctx.server->ReadKeyspace(0, StripeOf(number),
-                           [&](keyspace::Db& db) { count = db.CountInSlot(number); });
+  ctx.server->keyspace->Read(0, StripeOf(number),
+                             [&](keyspace::Db& db) { count = db.CountInSlot(number); });
   ctx.reply.Integer(static_cast<int64_t>(count));
 }
 
@@ -113,7 +113,7 @@ void GetKeysInSlot(Context& ctx) {
   }
   std::vector<std::string> keys;
   const auto number = static_cast<uint16_t>(slot);
-  ctx.server->ReadKeyspace(0, StripeOf(number), [&](keyspace::Db& db) {
+  ctx.server->keyspace->Read(0, StripeOf(number), [&](keyspace::Db& db) {
     db.ForEachInSlot(number, [&](const keyspace::Object& object) {
       if (keys.size() >= static_cast<size_t>(count)) return false;
       keys.emplace_back(object.key());

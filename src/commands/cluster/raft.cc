@@ -75,7 +75,7 @@ void ReplySnapshot(Context& ctx, const SnapshotReport& snapshot) {
 // The latest last.
 void ReplyHistory(Context& ctx) {
   InfoStats stats;
-  ctx.server->CollectInfo(kNeedHistory, &stats);
+  ctx.server->diagnostics->CollectInfo(kNeedHistory, &stats);
   ctx.reply.Array(stats.history.size());
   const Pairs pairs{ctx.reply};
   for (const HistorySample& sample : stats.history) {
@@ -90,8 +90,8 @@ void ReplyHistory(Context& ctx) {
 // For people: one line for each field, member and snapshot, in the manner of INFO.
 void ReplyText(Context& ctx) {
   InfoStats stats;
-  ctx.server->CollectInfo(kNeedRaft, &stats);
-  const ClusterReport group = ctx.server->group()->Report();
+  ctx.server->diagnostics->CollectInfo(kNeedRaft, &stats);
+  const ClusterReport group = ctx.server->membership->Report();
   std::string text;
   const auto line = [&text](std::string_view name, std::string_view value) {
     text.append(name).append(":").append(value).append("\r\n");
@@ -124,8 +124,8 @@ void Status(Context& ctx) {
   if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "text")) return ReplyText(ctx);
   if (ctx.args.size() > 1) return ctx.reply.Error(kSyntaxError);
   InfoStats stats;
-  ctx.server->CollectInfo(kNeedRaft, &stats);
-  const ClusterReport group = ctx.server->group()->Report();
+  ctx.server->diagnostics->CollectInfo(kNeedRaft, &stats);
+  const ClusterReport group = ctx.server->membership->Report();
   ctx.reply.Map(stats.raft.size() + 5);
   for (const NamedStat& stat : stats.raft) {
     ctx.reply.Bulk(stat.name);
@@ -183,7 +183,7 @@ void TransferLeader(Context& ctx) {
   uint64_t id = 0;
   if (ctx.args.size() > 2) return ReplyArityError(ctx, "raft.transfer_leader");
   if (ctx.args.size() == 2 && !NodeIdArg(ctx, ctx.args[1], &id)) return;
-  ReplyChange(ctx, ctx.server->group()->TransferLeader(id));
+  ReplyChange(ctx, ctx.server->membership->TransferLeader(id));
 }
 
 void NodeAdd(Context& ctx) {
@@ -193,28 +193,28 @@ void NodeAdd(Context& ctx) {
   if (ctx.args.size() > 5) return ctx.reply.Error(kSyntaxError);
   if (!NodeIdArg(ctx, ctx.args[2], &id) || !AddressArg(ctx, ctx.args[3], &raft)) return;
   if (ctx.args.size() == 5 && !AddressArg(ctx, ctx.args[4], &client)) return;
-  ReplyChange(ctx, ctx.server->group()->AddNode(id, raft, client));
+  ReplyChange(ctx, ctx.server->membership->AddNode(id, raft, client));
 }
 
 void NodePromote(Context& ctx) {
   uint64_t id = 0;
   bool force = false;
   if (!NodeIdArg(ctx, ctx.args[2], &id) || !ForceArg(ctx, 3, &force)) return;
-  ReplyChange(ctx, ctx.server->group()->PromoteNode(id, force));
+  ReplyChange(ctx, ctx.server->membership->PromoteNode(id, force));
 }
 
 void NodeRemove(Context& ctx) {
   uint64_t id = 0;
   bool force = false;
   if (!NodeIdArg(ctx, ctx.args[2], &id) || !ForceArg(ctx, 3, &force)) return;
-  ReplyChange(ctx, ctx.server->group()->RemoveNode(id, force));
+  ReplyChange(ctx, ctx.server->membership->RemoveNode(id, force));
 }
 
 void NodeAddress(Context& ctx) {
   uint64_t id = 0;
   HostPort raft;
   if (!NodeIdArg(ctx, ctx.args[2], &id) || !AddressArg(ctx, ctx.args[3], &raft)) return;
-  ReplyChange(ctx, ctx.server->group()->SetAddress(id, raft));
+  ReplyChange(ctx, ctx.server->membership->SetAddress(id, raft));
 }
 
 void NodeHelp(Context& ctx) {
@@ -235,7 +235,7 @@ void NodeHelp(Context& ctx) {
 }
 
 void ClusterInit(Context& ctx) {
-  const ClusterReport group = ctx.server->group()->Report();
+  const ClusterReport group = ctx.server->membership->Report();
   const Pairs pairs{ctx.reply};
   ctx.reply.Map(3);
   pairs.Text("cluster_id", std::to_string(group.cluster_id));
@@ -254,7 +254,7 @@ void ClusterJoin(Context& ctx) {
   for (size_t i = 0; i < contacts.size(); ++i) {
     if (!AddressArg(ctx, ctx.args[i + 2], &contacts[i])) return;
   }
-  ReplyChange(ctx, ctx.server->group()->Join(contacts));
+  ReplyChange(ctx, ctx.server->membership->Join(contacts));
 }
 
 void RaftClusterHelp(Context& ctx) {
@@ -268,14 +268,14 @@ void RaftClusterHelp(Context& ctx) {
   ReplyHelp(ctx, "RAFT.CLUSTER", kLines);
 }
 
-void AcceptLoss(Context& ctx) { ReplyChange(ctx, ctx.server->group()->AcceptLoss()); }
+void AcceptLoss(Context& ctx) { ReplyChange(ctx, ctx.server->membership->AcceptLoss()); }
 
 // --- snapshots and backups ---
 
-void Snapshot(Context& ctx) { ReplyChange(ctx, ctx.server->Checkpoint(true)); }
+void Snapshot(Context& ctx) { ReplyChange(ctx, ctx.server->persistence->Checkpoint(true)); }
 
 void Backup(Context& ctx) {
-  const Result<BackupReport> report = ctx.server->Backup(ctx.args[1]);
+  const Result<BackupReport> report = ctx.server->persistence->Backup(ctx.args[1]);
   if (!report.ok()) {
     return ctx.reply.Error("ERR backup failed: " + std::string(report.status().message()));
   }
@@ -291,7 +291,7 @@ void FetchBackup(Context& ctx) {
   int64_t position = 0;
   if (!RangeArg(ctx, ctx.args[1], 0, INT64_MAX, &position)) return;
   const Result<BackupPiece> piece =
-      ctx.server->FetchBackup(ctx.session->id(), static_cast<uint64_t>(position));
+      ctx.server->persistence->FetchBackup(ctx.session->id(), static_cast<uint64_t>(position));
   if (piece.status().code() == StatusCode::kBusy) return ReplyChange(ctx, piece.status());
   if (!piece.ok()) {
     return ctx.reply.Error("ERR backup failed: " + std::string(piece.status().message()));

@@ -47,7 +47,7 @@ void Failover(Context& ctx) {
   bool abort = false;
   if (!ParseFailover(ctx, &target, &abort)) return;
   if (abort) return ctx.reply.Error("ERR No failover in progress.");
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   if (!cluster.leads()) {
     return ctx.reply.Error("ERR FAILOVER is not valid when server is a replica.");
   }
@@ -61,7 +61,7 @@ void Failover(Context& ctx) {
   if (id == 0 && !target.host.empty()) {
     return ctx.reply.Error("ERR FAILOVER target HOST and PORT is not a replica.");
   }
-  ReplyChange(ctx, ctx.server->group()->TransferLeader(id));
+  ReplyChange(ctx, ctx.server->membership->TransferLeader(id));
 }
 
 void ReplicaOf(Context& ctx) {

@@ -116,7 +116,7 @@ bool IsNamed(Context& ctx, const ClusterState& cluster) {
 
 // A node that knows no leader answers no address: clients then ask another node.
 void GetMasterAddrByName(Context& ctx) {
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   const ClusterNode* const leader = cluster.leader();
   if (ctx.args[2] != cluster.sentinel_name || !cluster.ok || leader == nullptr ||
       !leader->reachable()) {
@@ -128,7 +128,7 @@ void GetMasterAddrByName(Context& ctx) {
 }
 
 void Masters(Context& ctx) {
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   const ClusterNode* const leader = cluster.leader();
   const bool known = leader != nullptr && leader->reachable();
   ctx.reply.Array(known ? 1 : 0);
@@ -136,7 +136,7 @@ void Masters(Context& ctx) {
 }
 
 void Master(Context& ctx) {
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   if (!IsNamed(ctx, cluster)) return;
   const ClusterNode* const leader = cluster.leader();
   if (leader == nullptr || !leader->reachable()) {
@@ -148,7 +148,7 @@ void Master(Context& ctx) {
 // Writes the nodes for which `shown` returns true, each by `write`.
 template <typename Shown, typename Write>
 void WriteNodes(Context& ctx, Shown shown, Write write) {
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   if (!IsNamed(ctx, cluster)) return;
   std::vector<const ClusterNode*> nodes;
   for (const ClusterNode& node : cluster.nodes) {
@@ -172,7 +172,7 @@ void Sentinels(Context& ctx) {
 }
 
 void CheckQuorum(Context& ctx) {
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   if (!IsNamed(ctx, cluster)) return;
   size_t usable = 0;
   for (const ClusterNode& node : cluster.nodes) usable += node.failed ? 0 : 1;
@@ -185,7 +185,7 @@ void CheckQuorum(Context& ctx) {
 }
 
 void SentinelMyId(Context& ctx) {
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   const ClusterNode* const self = cluster.self();
   ctx.reply.Bulk(self != nullptr ? self->id : "");
 }

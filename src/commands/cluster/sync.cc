@@ -42,11 +42,11 @@ void Synchronize(Context& ctx, bool partial_form) {
   ReplicaView& replica = ctx.session->replica();
   const ReplicaOptions options = replica.options();
   if (!options.only_data) replica.Follow();
-  const Result<DataFile> file = ctx.server->MakeDataFile(options);
+  const Result<DataFile> file = ctx.server->persistence->MakeDataFile(options);
   if (!file.ok()) return Fail(ctx, file.status().message());
   StreamPosition start;
   if (options.only_data) {
-    start.id = ctx.server->DescribeCluster().replication_id;  // it leads to no stream
+    start.id = ctx.server->cluster->Describe().replication_id;  // it leads to no stream
   } else if (std::optional<StreamPosition> started = replica.Start(file->index)) {
     start = *std::move(started);
   } else {

@@ -56,7 +56,7 @@ enum Flag : uint32_t {
   kWritesIfStored = 1u << 27,
   // Cheap enough for a net loop although Redis does not flag it fast (SET and its kin).
   kCheap = 1u << 28,
-  // Reads the keyspace by ServerView::ReadKeyspace, at a linearizable point like kReadOnly, although
+  // Reads the keyspace by KeyspaceView::Read, at a linearizable point like kReadOnly, although
   // Redis does not flag it so.
   kReadsKeyspace = 1u << 30,
   kAwaitsReplicas = 1u << 29,   // WAIT, WAITAOF: put off, without a thread, until others can answer
@@ -156,7 +156,7 @@ struct KeySpec {
 using Args = std::span<const std::string_view>;  // args[0] is the command's name as it was sent
 
 class SessionView;  // commands/views/session_view.h: the connection, as far as commands may see it
-class ServerView;   // commands/views/server_view.h: the server, likewise
+struct ServerView;  // commands/views/server_view.h: the server
 class
     DeferredReply;  // commands/core/deferred_reply.h: what a read leaves to be done behind its locks
 struct ScriptRun;   // commands/scripting/script_call.h: how a script runs as a read

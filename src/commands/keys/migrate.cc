@@ -79,7 +79,7 @@ std::vector<DumpedKey> DumpKeys(Context& ctx, const std::vector<std::string>& ke
   std::vector<DumpedKey> dumped;
   keyspace::StripeSet stripes;
   for (const std::string& key : keys) stripes.AddKey(key);
-  ctx.server->ReadKeyspace(ctx.db.index(), stripes, [&](keyspace::Db& db) {
+  ctx.server->keyspace->Read(ctx.db.index(), stripes, [&](keyspace::Db& db) {
     for (const std::string& key : keys) {
       const keyspace::Object* const object = db.Find(key);
       if (object == nullptr) {
@@ -131,7 +131,7 @@ bool Send(Context& ctx, const DumpedKey& key, bool replace, client::Client& targ
 // written.
 bool Remove(Context& ctx, const std::string& key, const std::string& since, bool* changed) {
   const std::string_view args[] = {"_migrated", key, since};
-  const std::string reply = ctx.server->ExecuteWrite(ctx.db.index(), args);
+  const std::string reply = ctx.server->keyspace->Write(ctx.db.index(), args);
   *changed = reply != ":1\r\n";
   if (!reply.starts_with('-')) return true;
   ctx.reply.buffer() += reply;
@@ -146,7 +146,7 @@ void Migrate(Context& ctx) {
   if (!ParseMigration(ctx, &migration)) return;
   std::unique_ptr<client::Client> target;
   for (int tries = 0; tries < kTries; ++tries) {
-    const std::string since = std::to_string(ctx.server->AppliedIndex());
+    const std::string since = std::to_string(ctx.server->cluster->AppliedIndex());
     std::vector<DumpedKey> keys = DumpKeys(ctx, migration.keys);
     // One that was sent before, and deleted here since, is deleted there as well.
     if (tries == 0) std::erase_if(keys, [](const DumpedKey& key) { return key.payload.empty(); });

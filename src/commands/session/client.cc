@@ -151,16 +151,16 @@ void Pause(Context& ctx) {
     return ctx.reply.Error("ERR timeout is not an integer or out of range");
   }
   if (timeout_ms < 0) return ctx.reply.Error("ERR timeout is negative");
-  const int64_t now_ms = ctx.server->clock().MonotonicNs() / 1'000'000;
+  const int64_t now_ms = ctx.server->clock->MonotonicNs() / 1'000'000;
   if (timeout_ms > std::numeric_limits<int64_t>::max() - now_ms) {
     return ctx.reply.Error("ERR timeout is out of range");
   }
-  ctx.server->PauseClients(mode, now_ms + timeout_ms);
+  ctx.server->clients->Pause(mode, now_ms + timeout_ms);
   ctx.reply.Ok();
 }
 
 void Unpause(Context& ctx) {
-  ctx.server->UnpauseClients();
+  ctx.server->clients->Unpause();
   ctx.reply.Ok();
 }
 
@@ -172,7 +172,8 @@ void Unblock(Context& ctx) {
   }
   int64_t id = 0;
   if (!IntArg(ctx, ctx.args[2], &id)) return;
-  const bool unblocked = id > 0 && ctx.server->UnblockClient(static_cast<uint64_t>(id), by_error);
+  const bool unblocked =
+      id > 0 && ctx.server->clients->Unblock(static_cast<uint64_t>(id), by_error);
   ctx.reply.Integer(unblocked ? 1 : 0);
 }
 

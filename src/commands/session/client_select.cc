@@ -54,7 +54,7 @@ bool KillOption(Context& ctx, std::string_view name, std::string_view value, Cli
   } else if (EqualsIgnoreCase(name, "laddr")) {
     filter->local_address = value;
   } else if (EqualsIgnoreCase(name, "user")) {
-    if (ctx.server->users().Find(value) == nullptr) {
+    if (ctx.server->users->Find(value) == nullptr) {
       ctx.reply.Error("ERR No such user '" + std::string(UpToNul(value)) + "'");
       return false;
     }
@@ -90,7 +90,7 @@ size_t Kill(Context& ctx, const ClientFilter& filter) {
   if (filter.except_id != self && filter.Matches(ctx.session->Describe())) {
     ctx.session->CloseAfterReply();
   }
-  return ctx.server->KillClients(filter, self);
+  return ctx.server->clients->Kill(filter, self);
 }
 
 }  // namespace
@@ -119,7 +119,7 @@ void ClientList(Context& ctx) {
   }
   const uint64_t self = ctx.session->id();
   std::string text;
-  for (const ClientInfo& client : ctx.server->ListClients(filter)) {
+  for (const ClientInfo& client : ctx.server->clients->List(filter)) {
     text += FormatClientInfo(client.id == self ? DescribeSelf(*ctx.session) : client);
     text += '\n';
   }

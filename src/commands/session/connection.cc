@@ -38,7 +38,7 @@ void Echo(Context& ctx) { ctx.reply.Bulk(ctx.args[1]); }
 void Select(Context& ctx) {
   int db = 0;
   int64_t number = 0;
-  if (ctx.server->cluster_enabled() && ParseInt64(ctx.args[1], &number) && number != 0) {
+  if (ctx.server->cluster->enabled() && ParseInt64(ctx.args[1], &number) && number != 0) {
     return ctx.reply.Error("ERR SELECT is not allowed in cluster mode");
   }
   if (!DbArg(ctx, ctx.args[1], &db)) return;
@@ -60,7 +60,7 @@ void Reset(Context& ctx) {
 
 // Logs the connection in, or writes the error and notes it in ACL LOG.
 bool LogIn(Context& ctx, std::string_view name, std::string_view password) {
-  acl::AclUsers& users = ctx.server->users();
+  acl::AclUsers& users = *ctx.server->users;
   if (acl::AclUserRef user = users.Authenticate(name, password); user != nullptr) {
     ctx.session->LogIn(std::move(user));
     return true;
@@ -69,7 +69,7 @@ bool LogIn(Context& ctx, std::string_view name, std::string_view password) {
                    .context = ctx.session->in_transaction() ? acl::AclContext::kMulti
                                                             : acl::AclContext::kTopLevel,
                    .user = std::string(name),
-                   .unix_ms = ctx.server->clock().WallMs(),
+                   .unix_ms = ctx.server->clock->WallMs(),
                    .client_info = FormatClientInfo(DescribeSelf(*ctx.session))});
   ctx.reply.Error(kWrongPassword);
   return false;
@@ -78,7 +78,7 @@ bool LogIn(Context& ctx, std::string_view name, std::string_view password) {
 void Auth(Context& ctx) {
   if (ctx.args.size() > 3) return ctx.reply.Error(kSyntaxError);
   const bool named = ctx.args.size() == 3;
-  if (!named && ctx.server->users().Default()->rules.nopass) {
+  if (!named && ctx.server->users->Default()->rules.nopass) {
     return ctx.reply.Error(
         "ERR AUTH <password> called without any password configured for the default user. Are you "
         "sure your configuration is correct?");
@@ -87,7 +87,7 @@ void Auth(Context& ctx) {
 }
 
 void ReplyHello(Context& ctx) {
-  const ClusterState cluster = ctx.server->DescribeCluster();
+  const ClusterState cluster = ctx.server->cluster->Describe();
   ctx.reply.Map(7);
   ctx.reply.Bulk("server");
   ctx.reply.Bulk("redis");

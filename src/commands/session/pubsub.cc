@@ -67,7 +67,7 @@ void Unsubscribe(Context& ctx) {
 
 template <Kind kKind>
 void Publish(Context& ctx) {
-  const uint64_t receivers = ctx.server->pubsub().Publish(kKind, ctx.args[1], ctx.args[2]);
+  const uint64_t receivers = ctx.server->pubsub->Publish(kKind, ctx.args[1], ctx.args[2]);
   ctx.reply.Integer(static_cast<int64_t>(receivers));
 }
 
@@ -75,7 +75,7 @@ template <Kind kKind>
 void Channels(Context& ctx) {
   if (ctx.args.size() > 3) return ReplySubcommandError(ctx, "PUBSUB");
   const std::string_view pattern = ctx.args.size() == 3 ? ctx.args[2] : "*";
-  const std::vector<std::string> names = ctx.server->pubsub().Names(kKind, pattern);
+  const std::vector<std::string> names = ctx.server->pubsub->Names(kKind, pattern);
   ctx.reply.Array(names.size());
   for (const std::string& name : names) ctx.reply.Bulk(name);
 }
@@ -86,12 +86,12 @@ void NumSub(Context& ctx) {
   ctx.reply.Array(names.size() * 2);
   for (const std::string_view name : names) {
     ctx.reply.Bulk(name);
-    ctx.reply.Integer(static_cast<int64_t>(ctx.server->pubsub().Subscribers(kKind, name)));
+    ctx.reply.Integer(static_cast<int64_t>(ctx.server->pubsub->Subscribers(kKind, name)));
   }
 }
 
 void NumPat(Context& ctx) {
-  const size_t patterns = ctx.server->pubsub().Names(Kind::kPattern, "*").size();
+  const size_t patterns = ctx.server->pubsub->Names(Kind::kPattern, "*").size();
   ctx.reply.Integer(static_cast<int64_t>(patterns));
 }
 

@@ -18,7 +18,7 @@ bool Overlap(std::string_view a, std::string_view b) {
 }
 
 bool ClientExists(Context& ctx, uint64_t id) {
-  return !ctx.server->ListClients({.ids = {id}}).empty();
+  return !ctx.server->clients->List({.ids = {id}}).empty();
 }
 
 // Returns false, with the reply written, if the options make no sense by themselves.

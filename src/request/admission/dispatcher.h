@@ -6,7 +6,7 @@
 #include <cstddef>
 #include <cstdint>
 
-#include "commands/views/server_view.h"
+#include "commands/views/clients_view.h"
 #include "net/loop_pool.h"
 #include "runtime/priority_channel.h"
 

@@ -191,7 +191,7 @@ void Executor::Complete(Batch& batch) {
 bool Executor::RunDeferredReply(commands::DeferredReply& deferred, std::string* replies,
                                 size_t enough) {
   if (!deferred.pending()) return true;
-  server_->BeforeDeferredReply();
+  server_->debug->BeforeDeferredReply();
   return deferred.Run(replies, enough);
 }
 

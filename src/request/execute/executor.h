@@ -31,7 +31,7 @@
 
 namespace kiwi::commands {
 struct ScriptCommand;
-class ServerView;
+struct ServerView;
 }  // namespace kiwi::commands
 
 namespace kiwi::pubsub {

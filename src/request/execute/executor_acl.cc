@@ -81,11 +81,11 @@ void Executor::LogDenied(const SessionState& session, const Command& command, co
   commands::ClientInfo client = session.Describe();
   client.db = session.db();
   client.last_command = command.full_name;
-  server_->users().log().Add({.denied = denied,
-                              .context = context,
-                              .user = session.user().name,
-                              .unix_ms = server_->clock().WallMs(),
-                              .client_info = FormatClientInfo(client)});
+  server_->users->log().Add({.denied = denied,
+                             .context = context,
+                             .user = session.user().name,
+                             .unix_ms = server_->clock->WallMs(),
+                             .client_info = FormatClientInfo(client)});
 }
 
 }  // namespace kiwi::request

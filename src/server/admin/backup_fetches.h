@@ -8,7 +8,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "commands/views/server_view.h"
+#include "commands/views/persistence_view.h"
 #include "keyspace/reaper.h"
 #include "raft/node/snapshot.h"
 #include "request/apply/engine.h"

@@ -10,11 +10,11 @@ Status DebugHooks::Reload() {
   if (request::Executor::HoldsStripes()) {
     return {StatusCode::kInvalidArgument, "not allowed inside MULTI"};
   }
-  constexpr int kTries = 100;  // others write meanwhile
+  constexpr int kTries = 100;  // A concurrent write makes an attempt fail.
   Status status;
-  for (int i = 0; i < kTries && !server_.draining(); ++i) {
-    KIWI_RETURN_IF_ERROR(server_.engine().node().WaitCheckpoint());
-    status = server_.engine().checkpointer().Reload(/*threads=*/1);
+  for (int i = 0; i < kTries && !own_.draining(); ++i) {
+    KIWI_RETURN_IF_ERROR(own_.engine->node().WaitCheckpoint());
+    status = own_.engine->checkpointer().Reload(/*threads=*/1);
     if (status.code() != StatusCode::kBusy) break;
   }
   return status;
@@ -22,9 +22,9 @@ Status DebugHooks::Reload() {
 
 void DebugHooks::SleepUs(int64_t us) {
   constexpr int64_t kPieceUs = 10'000;
-  const int64_t end_ns = server_.clock().MonotonicNs() + us * 1000;
-  while (!server_.draining()) {
-    const int64_t left_us = (end_ns - server_.clock().MonotonicNs()) / 1000;
+  const int64_t end_ns = own_.clock->MonotonicNs() + us * 1000;
+  while (!own_.draining()) {
+    const int64_t left_us = (end_ns - own_.clock->MonotonicNs()) / 1000;
     if (left_us <= 0) return;
     std::this_thread::sleep_for(std::chrono::microseconds(std::min(left_us, kPieceUs)));
   }
@@ -32,12 +32,12 @@ void DebugHooks::SleepUs(int64_t us) {
 
 void DebugHooks::HoldStripes(keyspace::StripeSet stripes, int64_t us) {
   constexpr int64_t kPieceUs = 1000;
-  const int64_t end_ns = server_.clock().MonotonicNs() + us * 1000;
-  view_.ReadKeyspace(0, stripes, [&](keyspace::Db&) {
+  const int64_t end_ns = own_.clock->MonotonicNs() + us * 1000;
+  keyspace_->Read(0, stripes, [&](keyspace::Db&) {
     const uint64_t releases = stripe_releases_.load();
     stripe_holders_.fetch_add(1);
-    while (stripe_releases_.load() == releases && server_.clock().MonotonicNs() < end_ns &&
-           !server_.draining()) {
+    while (stripe_releases_.load() == releases && own_.clock->MonotonicNs() < end_ns &&
+           !own_.draining()) {
       SleepUs(kPieceUs);
     }
     stripe_holders_.fetch_sub(1);
@@ -48,9 +48,9 @@ void DebugHooks::BeforeDeferredReply() {
   if (!reads_pause_.load(std::memory_order_relaxed)) return;
   constexpr int64_t kPieceUs = 1000;
   paused_reads_.fetch_add(1);
-  while (reads_pause_.load() && !server_.draining()) {
+  while (reads_pause_.load() && !own_.draining()) {
     SleepUs(kPieceUs);
-    server_.engine().keyspace().BetweenHolds();
+    own_.engine->keyspace().BetweenHolds();
   }
   paused_reads_.fetch_sub(1);
 }

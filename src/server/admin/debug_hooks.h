@@ -1,21 +1,26 @@
-// What DEBUG does to this server (commands/views/debug_view.h).
+// Implements commands::DebugView for a running server.
 #pragma once
 
 #include <atomic>
 
 #include "commands/views/debug_view.h"
-#include "server/server.h"
+#include "commands/views/keyspace_view.h"
+#include "membership/own_node.h"
+#include "server/cron/active_expirer.h"
+#include "server/cron/cron.h"
 
 namespace kiwi::server {
 
 // Thread-safe.
 class DebugHooks final : public commands::DebugView {
  public:
-  // Both outlive it; the view is to read the keyspace.
-  DebugHooks(Server* server, commands::ServerView* view) : server_(*server), view_(*view) {}
+  // The collaborators must outlive every call.
+  DebugHooks(const membership::OwnNode& own, commands::KeyspaceView* keyspace, Cron* cron,
+             ActiveExpirer* expirer)
+      : own_(own), keyspace_(keyspace), cron_(cron), expirer_(expirer) {}
 
-  void SetActiveExpire(bool on) override { server_.SetActiveExpire(on); }
-  void PauseCron(bool on) override { server_.PauseCron(on); }
+  void SetActiveExpire(bool on) override { expirer_->SetEnabled(on); }
+  void PauseCron(bool on) override { cron_->PauseHousekeeping(on); }
   Status Reload() override;
   void SleepUs(int64_t us) override;
   void HoldStripes(keyspace::StripeSet stripes, int64_t us) override;
@@ -26,8 +31,10 @@ class DebugHooks final : public commands::DebugView {
   int PausedReads() const override { return paused_reads_.load(); }
 
  private:
-  Server& server_;
-  commands::ServerView& view_;
+  const membership::OwnNode own_;
+  commands::KeyspaceView* const keyspace_;
+  Cron* const cron_;
+  ActiveExpirer* const expirer_;
   std::atomic<bool> reads_pause_{false};
   std::atomic<int> paused_reads_{0};
   std::atomic<int> stripe_holders_{0};

@@ -138,50 +138,51 @@ connection::OutputLimit LimitOf(const config::OutputLimit& limit) {
           .soft_seconds = limit.soft_seconds};
 }
 
-Status ChangeMaxClients(const Config& config, Server* server) {
+Status ChangeMaxClients(const Config& config, Components* parts) {
   const int64_t wanted = config.Get<"maxclients">();
-  const int64_t fit = ClientsThatFit(wanted, server->options().descriptors_reserved);
+  const int64_t fit = ClientsThatFit(wanted, parts->options.descriptors_reserved);
   if (fit < wanted) {
     return {
         StatusCode::kConfig,
         "The operating system is not able to handle the specified number of clients, try with " +
             std::to_string(fit)};
   }
-  server->SetMaxClients(static_cast<size_t>(wanted));
+  parts->acceptor.SetMaxClients(static_cast<size_t>(wanted));
   return {};
 }
 
 // What is shown is in force, and CONFIG SET goes through the log.
-void BindClusterSettings(Config* config, Server* server) {
-  config->SetInForce([server] {
+void BindClusterSettings(Config* config, Components* parts) {
+  config->SetInForce([parts] {
     std::vector<std::pair<std::string_view, int64_t>> values;
     for (const keyspace::Setting& setting : keyspace::kSettings) {
-      values.emplace_back(setting.name, server->engine().keyspace().Get(setting.value));
+      values.emplace_back(setting.name, parts->engine->keyspace().Get(setting.value));
     }
     return values;
   });
   for (const keyspace::Setting& setting : keyspace::kSettings) {
-    config->OnChange(setting.name, [server](const Config& changed) {
+    config->OnChange(setting.name, [parts](const Config& changed) {
       if (request::Executor::HoldsStripes()) {
         return Status(StatusCode::kInvalidArgument,
                       "this setting cannot be changed inside a transaction");
       }
-      return ChangeSettings(server->engine(), SettingsOf(changed));
+      return ChangeSettings(*parts->engine, SettingsOf(changed));
     });
   }
 }
 
 // The other nodes of a cluster send clients to the port that this one has told them at its start.
-Status ChangePort(const Config& config, Server* server) {
+Status ChangePort(const Config& config, Components* parts) {
   const auto port = static_cast<int>(config.Get<"port">());
-  if (port == server->ports().port()) return {};
+  if (port == parts->acceptor.ports().port()) return {};
   const bool announced = config.Get<"raft.announce-port">() == 0;
-  if (announced && server->cluster() != nullptr) {
+  if (announced && parts->cluster != nullptr) {
     return {StatusCode::kInvalidArgument,
             "the other nodes send clients to the old port; change it in the configuration file and "
             "restart this node"};
   }
-  const Status status = server->SetPort(port, announced);
+  const Status status = parts->acceptor.ports().MoveTo(port);
+  if (status.ok() && announced) parts->roster.SetOwnPort(port);
   if (status.ok()) return {};
   return {status.code(), "Unable to listen on this port: " + std::string(status.message())};
 }
@@ -248,6 +249,7 @@ Status CheckFolders(const Config& config) {
 }
 
 void BindSettings(Config* config, Server* server) {
+  Components* const parts = &server->parts();
   // Each setting is brought in once now, and again by its listener.
   auto bind = [config](std::initializer_list<std::string_view> names, auto apply) {
     apply(*config);
@@ -256,82 +258,80 @@ void BindSettings(Config* config, Server* server) {
       return Status::Ok();
     });
   };
-  server->SetMaxClients(static_cast<size_t>(config->Get<"maxclients">()));
-  config->OnChange("maxclients", [server](const Config& c) { return ChangeMaxClients(c, server); });
-  config->OnChange("port", [server](const Config& c) { return ChangePort(c, server); });
+  parts->acceptor.SetMaxClients(static_cast<size_t>(config->Get<"maxclients">()));
+  config->OnChange("maxclients", [parts](const Config& c) { return ChangeMaxClients(c, parts); });
+  config->OnChange("port", [parts](const Config& c) { return ChangePort(c, parts); });
   bind({"shutdown-timeout"}, [server](const Config& c) {
     server->SetShutdownTimeout(c.Get<"shutdown-timeout">() * 1000);
   });
-  bind({"timeout"}, [server](const Config& c) {
-    server->client_settings().SetTimeout(c.Get<"timeout">() * 1000);
-  });
-  bind({"tcp-keepalive"}, [server](const Config& c) {
-    server->SetKeepAlive(static_cast<int>(c.Get<"tcp-keepalive">()));
+  bind({"timeout"},
+       [parts](const Config& c) { parts->client_settings.SetTimeout(c.Get<"timeout">() * 1000); });
+  bind({"tcp-keepalive"}, [parts](const Config& c) {
+    parts->acceptor.SetKeepAlive(static_cast<int>(c.Get<"tcp-keepalive">()));
   });
   bind({"protected-mode"},
-       [server](const Config& c) { server->SetProtectedMode(c.Get<"protected-mode">()); });
-  bind({"client-query-buffer-limit"}, [server](const Config& c) {
-    server->client_settings().SetQueryBufferLimit(
+       [parts](const Config& c) { parts->acceptor.SetProtectedMode(c.Get<"protected-mode">()); });
+  bind({"client-query-buffer-limit"}, [parts](const Config& c) {
+    parts->client_settings.SetQueryBufferLimit(
         static_cast<size_t>(c.Get<"client-query-buffer-limit">()));
   });
-  bind({"client-output-buffer-limit"}, [server](const Config& c) {
+  bind({"client-output-buffer-limit"}, [parts](const Config& c) {
     const config::OutputLimits limits = c.Get<"client-output-buffer-limit">();
-    server->client_settings().SetOutputLimits(LimitOf(limits.normal), LimitOf(limits.pubsub),
-                                              LimitOf(limits.replica));
+    parts->client_settings.SetOutputLimits(LimitOf(limits.normal), LimitOf(limits.pubsub),
+                                           LimitOf(limits.replica));
   });
-  bind({"repl-ping-replica-period"}, [server](const Config& c) {
-    server->feed().SetPingPeriod(c.Get<"repl-ping-replica-period">() * 1000);
+  bind({"repl-ping-replica-period"}, [parts](const Config& c) {
+    parts->feed.SetPingPeriod(c.Get<"repl-ping-replica-period">() * 1000);
   });
-  bind({"repl-backlog-size", "repl-backlog-ttl"}, [server](const Config& c) {
-    server->feed().SetBacklog(static_cast<size_t>(c.Get<"repl-backlog-size">()),
-                              c.Get<"repl-backlog-ttl">());
+  bind({"repl-backlog-size", "repl-backlog-ttl"}, [parts](const Config& c) {
+    parts->feed.SetBacklog(static_cast<size_t>(c.Get<"repl-backlog-size">()),
+                           c.Get<"repl-backlog-ttl">());
   });
-  bind({"network.reply-backlog-bytes"}, [server](const Config& c) {
-    server->client_settings().SetReplyBacklog(
+  bind({"network.reply-backlog-bytes"}, [parts](const Config& c) {
+    parts->client_settings.SetReplyBacklog(
         static_cast<size_t>(c.Get<"network.reply-backlog-bytes">()));
   });
-  bind({"network.read-only"}, [server](const Config& c) {
-    server->executor().RefuseWrites(request::Executor::kReadOnly, c.Get<"network.read-only">());
+  bind({"network.read-only"}, [parts](const Config& c) {
+    parts->executor.RefuseWrites(request::Executor::kReadOnly, c.Get<"network.read-only">());
   });
-  bind({"min-replicas-to-write"},
-       [server](const Config& c) { server->SetMinReplicas(c.Get<"min-replicas-to-write">()); });
-  bind({"runtime.storage-reserve"}, [server](const Config& c) {
-    server->workers().SetReserve(c.Get<"runtime.storage-reserve">());
+  bind({"min-replicas-to-write"}, [parts](const Config& c) {
+    parts->cluster_watch.SetMinReplicas(c.Get<"min-replicas-to-write">());
   });
-  bind({"runtime.inline-execution"}, [server](const Config& c) {
-    server->dispatcher().SetInlineExecution(c.Get<"runtime.inline-execution">());
+  bind({"runtime.storage-reserve"},
+       [parts](const Config& c) { parts->workers.SetReserve(c.Get<"runtime.storage-reserve">()); });
+  bind({"runtime.inline-execution"}, [parts](const Config& c) {
+    parts->dispatcher.SetInlineExecution(c.Get<"runtime.inline-execution">());
   });
   bind({"loglevel", "log.levels"}, [](const Config& c) { SetLogLevels(LogLevelsOf(c)); });
   bind({"log.format"}, [](const Config& c) { SetLogFormat(LogFormatOf(c)); });
-  bind({"slowlog-max-len"}, [server](const Config& c) {
-    server->slowlog().SetMaxLength(static_cast<size_t>(c.Get<"slowlog-max-len">()));
+  bind({"slowlog-max-len"}, [parts](const Config& c) {
+    parts->slowlog.SetMaxLength(static_cast<size_t>(c.Get<"slowlog-max-len">()));
   });
   bind({"busy-reply-threshold"}, [](const Config& c) {
     script::ScriptWatch::SetThresholdMs(c.Get<"busy-reply-threshold">());
   });
-  bind({"slowlog-log-slower-than", "latency-monitor-threshold"}, [server](const Config& c) {
-    server->latency().SetThresholdMs(c.Get<"latency-monitor-threshold">());
-    server->UpdateSlowThreshold(c.Get<"slowlog-log-slower-than">());
+  bind({"slowlog-log-slower-than", "latency-monitor-threshold"}, [parts](const Config& c) {
+    parts->slow_calls.SetThresholds(c.Get<"slowlog-log-slower-than">(),
+                                    c.Get<"latency-monitor-threshold">());
   });
-  bind({"tracking-table-max-keys"}, [server](const Config& c) {
-    server->tracking().SetMaxKeys(static_cast<size_t>(c.Get<"tracking-table-max-keys">()));
+  bind({"tracking-table-max-keys"}, [parts](const Config& c) {
+    parts->tracking.SetMaxKeys(static_cast<size_t>(c.Get<"tracking-table-max-keys">()));
   });
-  bind({"latency-tracking"}, [server](const Config& c) {
-    server->stats().SetLatencyTracking(c.Get<"latency-tracking">());
-  });
-  bind({"latency-tracking-info-percentiles"}, [server](const Config& c) {
+  bind({"latency-tracking"},
+       [parts](const Config& c) { parts->stats.SetLatencyTracking(c.Get<"latency-tracking">()); });
+  bind({"latency-tracking-info-percentiles"}, [parts](const Config& c) {
     std::vector<double> percents;
     for (const std::string& word : c.Get<"latency-tracking-info-percentiles">()) {
       if (double percent = 0; ParseDouble(word, &percent)) percents.push_back(percent);
     }
-    server->stats().SetLatencyPercentiles(std::move(percents));
+    parts->stats.SetLatencyPercentiles(std::move(percents));
   });
-  BindScaling(config, server);
-  BindMetrics(config, server);
-  BindRuntime(config, server);
-  BindCluster(config, server);
-  BindClusterSettings(config, server);
-  BindUsers(config, server);
+  BindScaling(config, parts);
+  BindMetrics(config, parts);
+  BindRuntime(config, parts);
+  BindCluster(config, parts);
+  BindClusterSettings(config, parts);
+  BindUsers(config, parts);
 }
 
 }  // namespace kiwi::server

@@ -189,28 +189,28 @@ Result<std::vector<commands::HostPort>> FindContacts(const Config& config,
   return contacts;
 }
 
-void BindCluster(Config* config, Server* server) {
-  const auto read_mode = [server](const Config& c) {
-    server->engine().node().SetReadMode(
+void BindCluster(Config* config, Components* parts) {
+  const auto read_mode = [parts](const Config& c) {
+    parts->engine->node().SetReadMode(
         c.Get<"raft.read-mode">() == "lease" ? raft::ReadMode::kLease : raft::ReadMode::kReadIndex);
     return Status::Ok();
   };
   (void)read_mode(*config);
   config->OnChange({"raft.read-mode"}, read_mode);
-  const auto consistency = [server](const Config& c) {
-    server->client_settings().SetDefaultConsistency(DefaultConsistency(c));
+  const auto consistency = [parts](const Config& c) {
+    parts->client_settings.SetDefaultConsistency(DefaultConsistency(c));
     return Status::Ok();
   };
   (void)consistency(*config);
   config->OnChange({"raft.read-consistency", "raft.read-max-staleness-ms"}, consistency);
-  config->OnChange({"raft.accept-invitations"}, [server](const Config& c) {
-    if (membership::Cluster* cluster = server->cluster(); cluster != nullptr) {
+  config->OnChange({"raft.accept-invitations"}, [parts](const Config& c) {
+    if (membership::Cluster* cluster = parts->cluster.get(); cluster != nullptr) {
       cluster->SetAcceptInvitations(c.Get<"raft.accept-invitations">());
     }
     return Status::Ok();
   });
-  config->OnChange({"raft.snapshot-bytes-per-second"}, [server](const Config& c) {
-    if (membership::Cluster* cluster = server->cluster(); cluster != nullptr) {
+  config->OnChange({"raft.snapshot-bytes-per-second"}, [parts](const Config& c) {
+    if (membership::Cluster* cluster = parts->cluster.get(); cluster != nullptr) {
       cluster->transfer().SetRate(static_cast<uint64_t>(c.Get<"raft.snapshot-bytes-per-second">()));
     }
     return Status::Ok();

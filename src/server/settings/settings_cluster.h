@@ -7,7 +7,7 @@
 #include "commands/views/membership_view.h"
 #include "config/config.h"
 #include "membership/cluster.h"
-#include "server/server.h"
+#include "server/components.h"
 
 namespace kiwi::server {
 
@@ -18,7 +18,7 @@ Status SetUpCluster(const config::Config& config, ServerOptions* options);
 // has data of its own, which joining would remove. Before the node starts.
 Result<std::vector<commands::HostPort>> FindContacts(const config::Config& config,
                                                      request::Engine& engine);
-// Brings changes into the running server. As BindSettings.
-void BindCluster(config::Config* config, Server* server);
+// Applies these options to the components whenever they change. BindSettings calls it.
+void BindCluster(config::Config* config, Components* parts);
 
 }  // namespace kiwi::server

@@ -25,25 +25,24 @@ MetricsOptions MakeMetricsOptions(const Config& config) {
   return options;
 }
 
-void BindMetrics(Config* config, Server* server) {
-  const auto stages = [server](const Config& c) {
-    server->stages().SetEnabled(c.Get<"metrics.stages">());
+void BindMetrics(Config* config, Components* parts) {
+  const auto stages = [parts](const Config& c) {
+    parts->stages.SetEnabled(c.Get<"metrics.stages">());
     return Status::Ok();
   };
   (void)stages(*config);
   config->OnChange("metrics.stages", stages);
-  config->OnChange("metrics.rate-limit", [server](const Config& c) {
-    server->metrics().SetRate(c.Get<"metrics.rate-limit">());
+  config->OnChange("metrics.rate-limit", [parts](const Config& c) {
+    parts->metrics.SetRate(c.Get<"metrics.rate-limit">());
     return Status::Ok();
   });
-  config->OnChange({"metrics.interval-ms", "metrics.retention-seconds"}, [server](const Config& c) {
-    server->metrics().SetHistory(c.Get<"metrics.interval-ms">(),
-                                 c.Get<"metrics.retention-seconds">());
+  config->OnChange({"metrics.interval-ms", "metrics.retention-seconds"}, [parts](const Config& c) {
+    parts->metrics.SetHistory(c.Get<"metrics.interval-ms">(), c.Get<"metrics.retention-seconds">());
     return Status::Ok();
   });
-  config->OnChange(
-      {"metrics.user", "metrics.password", "metrics.token"},
-      [server](const Config& c) { return server->metrics().SetCredentials(CredentialsOf(c)); });
+  config->OnChange({"metrics.user", "metrics.password", "metrics.token"}, [parts](const Config& c) {
+    return parts->metrics.SetCredentials(CredentialsOf(c));
+  });
 }
 
 }  // namespace kiwi::server

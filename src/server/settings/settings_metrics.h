@@ -2,13 +2,13 @@
 #pragma once
 
 #include "config/config.h"
-#include "server/server.h"
+#include "server/components.h"
 #include "server/stats/metrics_service.h"
 
 namespace kiwi::server {
 
 MetricsOptions MakeMetricsOptions(const config::Config& config);
 // As BindSettings.
-void BindMetrics(config::Config* config, Server* server);
+void BindMetrics(config::Config* config, Components* parts);
 
 }  // namespace kiwi::server

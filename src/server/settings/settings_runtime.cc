@@ -28,12 +28,12 @@ connection::ClientSettings::UserPriorities UserPriorities(const std::vector<std:
   return priorities;
 }
 
-void ApplyChannelOptions(const Config& config, Server* server) {
+void ApplyChannelOptions(const Config& config, Components* parts) {
   const runtime::ChannelOptions options = MakeChannelOptions(config);
-  server->channel().SetScheduling(options.weighted, options.weights);
-  server->engine().node().SetScheduling(options.weighted, options.weights);
+  parts->channel.SetScheduling(options.weighted, options.weights);
+  parts->engine->node().SetScheduling(options.weighted, options.weights);
   for (size_t l = 0; l < runtime::kPriorityCount; ++l) {
-    server->channel().SetCapacity(static_cast<Priority>(l), options.capacity[l]);
+    parts->channel.SetCapacity(static_cast<Priority>(l), options.capacity[l]);
   }
 }
 
@@ -46,15 +46,15 @@ Status CheckCommands(const std::vector<std::string>& names) {
   return {};
 }
 
-Status ApplyPriorities(const Config& config, Server* server) {
+Status ApplyPriorities(const Config& config, Components* parts) {
   const auto high = config.Get<"runtime.priority.high-commands">();
   const auto low = config.Get<"runtime.priority.low-commands">();
   KIWI_RETURN_IF_ERROR(CheckCommands(high));
   KIWI_RETURN_IF_ERROR(CheckCommands(low));
-  server->client_settings().SetDefaultPriorities(
+  parts->client_settings.SetDefaultPriorities(
       PriorityOf(config.Get<"runtime.priority.default-priority">()),
       UserPriorities(config.Get<"runtime.priority.user-priorities">()), high, low);
-  server->users().Touch();  // sessions keep the level of their user
+  parts->users.Touch();  // sessions keep the level of their user
   return {};
 }
 
@@ -100,7 +100,7 @@ request::BreakerSettings MakeBreakerSettings(const Config& config) {
   return settings;
 }
 
-void BindRuntime(Config* config, Server* server) {
+void BindRuntime(Config* config, Components* parts) {
   const auto bind = [config](std::initializer_list<std::string_view> names, auto apply) {
     apply(*config);
     config->OnChange(names, [apply](const Config& changed) {
@@ -112,18 +112,18 @@ void BindRuntime(Config* config, Server* server) {
         "runtime.priority.weight-normal", "runtime.priority.weight-low",
         "runtime.priority.queue-critical", "runtime.priority.queue-high",
         "runtime.priority.queue-normal", "runtime.priority.queue-low"},
-       [server](const Config& c) { ApplyChannelOptions(c, server); });
-  (void)ApplyPriorities(*config, server);  // CheckPriorities has found nothing wrong
+       [parts](const Config& c) { ApplyChannelOptions(c, parts); });
+  (void)ApplyPriorities(*config, parts);  // CheckPriorities has found nothing wrong
   config->OnChange({"runtime.priority.default-priority", "runtime.priority.high-commands",
                     "runtime.priority.low-commands", "runtime.priority.user-priorities"},
-                   [server](const Config& c) { return ApplyPriorities(c, server); });
+                   [parts](const Config& c) { return ApplyPriorities(c, parts); });
   bind({"runtime.breaker.enabled", "runtime.breaker.window-ms", "runtime.breaker.min-failures",
         "runtime.breaker.failure-percent", "runtime.breaker.open-ms", "runtime.breaker.probe-count",
         "runtime.breaker.timeout-high-ms", "runtime.breaker.timeout-normal-ms",
         "runtime.breaker.timeout-low-ms", "runtime.breaker.queue-deadline-high-ms",
         "runtime.breaker.queue-deadline-normal-ms", "runtime.breaker.queue-deadline-low-ms"},
-       [server](const Config& c) {
-         server->breaker().SetSettings(MakeBreakerSettings(c), SystemClock().MonotonicNs());
+       [parts](const Config& c) {
+         parts->breaker.SetSettings(MakeBreakerSettings(c), SystemClock().MonotonicNs());
        });
 }
 

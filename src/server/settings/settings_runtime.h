@@ -2,7 +2,7 @@
 #pragma once
 
 #include "config/config.h"
-#include "server/server.h"
+#include "server/components.h"
 
 namespace kiwi::server {
 
@@ -10,7 +10,7 @@ runtime::ChannelOptions MakeChannelOptions(const config::Config& config);
 // kConfig: high-commands or low-commands name a command that does not exist.
 Status CheckPriorities(const config::Config& config);
 request::BreakerSettings MakeBreakerSettings(const config::Config& config);
-// Brings the settings into the running server, now and whenever they change. As BindSettings.
-void BindRuntime(config::Config* config, Server* server);
+// Applies these options to the components whenever they change. BindSettings calls it.
+void BindRuntime(config::Config* config, Components* parts);
 
 }  // namespace kiwi::server

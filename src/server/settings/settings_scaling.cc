@@ -53,7 +53,7 @@ AutoscalerOptions MakeAutoscalerOptions(const Config& config) {
   return options;
 }
 
-void BindScaling(Config* config, Server* server) {
+void BindScaling(Config* config, Components* parts) {
   config->OnChange({"runtime.network-threads-min",
                     "runtime.network-threads-max",
                     "runtime.storage-threads-min",
@@ -80,8 +80,8 @@ void BindScaling(Config* config, Server* server) {
                     "runtime.scaling.storage-response-low-us",
                     "runtime.scaling.backpressure-rate-max",
                     "runtime.scaling.backpressure-pause-ms"},
-                   [server](const Config& c) {
-                     server->autoscaler().SetOptions(MakeAutoscalerOptions(c));
+                   [parts](const Config& c) {
+                     parts->autoscaler.SetOptions(MakeAutoscalerOptions(c));
                      return Status::Ok();
                    });
 }

@@ -2,12 +2,12 @@
 #pragma once
 
 #include "config/config.h"
-#include "server/server.h"
+#include "server/components.h"
 
 namespace kiwi::server {
 
 AutoscalerOptions MakeAutoscalerOptions(const config::Config& config);
-// Brings changes into the running server. As BindSettings.
-void BindScaling(config::Config* config, Server* server);
+// Applies these options to the components whenever they change. BindSettings calls it.
+void BindScaling(config::Config* config, Components* parts);
 
 }  // namespace kiwi::server

@@ -59,20 +59,20 @@ std::string ReadAclFile(const std::string& path, const AclRuleContext& context,
   return acl::ParseAclFile(text, path, context, users);
 }
 
-Status ChangePassword(const Config& config, Server* server) {
+Status ChangePassword(const Config& config, Components* parts) {
   if (request::Executor::HoldsStripes()) {
     return {StatusCode::kInvalidArgument, "this setting cannot be changed inside a transaction"};
   }
-  return ChangeUsers(server->engine(), acl::MakeSetUserCommand(kDefaultUser, ContextOf(config),
-                                                               PasswordRules(config)));
+  return ChangeUsers(*parts->engine, acl::MakeSetUserCommand(kDefaultUser, ContextOf(config),
+                                                             PasswordRules(config)));
 }
 
 // The `user` lines for CONFIG REWRITE. Without any users but what requirepass makes of the default one, there
 // are none.
-std::vector<std::string> UserLines(const Config& config, const Server& server) {
+std::vector<std::string> UserLines(const Config& config, const acl::AclUsers& users) {
   if (!config.Get<"aclfile">().empty()) return {};
   std::vector<std::string> lines;
-  for (const acl::AclUserRef& user : server.users().All()) {
+  for (const acl::AclUserRef& user : users.All()) {
     if (user->name == kDefaultUser && user->rules == DefaultUserOf(config)) continue;
     lines.push_back(user->name + " " + user->Describe());
   }
@@ -106,33 +106,33 @@ Result<AclUserTable> ConfiguredUsers(const Config& config) {
   return users;
 }
 
-void BindUsers(Config* config, Server* server) {
-  const auto set_defaults = [server](const Config& c) {
-    server->users().SetAllChannels(ContextOf(c).all_channels);
-    server->users().log().SetMaxLength(static_cast<size_t>(c.Get<"acllog-max-len">()));
+void BindUsers(Config* config, Components* parts) {
+  const auto set_defaults = [parts](const Config& c) {
+    parts->users.SetAllChannels(ContextOf(c).all_channels);
+    parts->users.log().SetMaxLength(static_cast<size_t>(c.Get<"acllog-max-len">()));
     return Status();
   };
   (void)set_defaults(*config);
   config->OnChange({"acl-pubsub-default", "acllog-max-len"}, set_defaults);
   config->OnChange({"requirepass", "network.other-passwords"},
-                   [server](const Config& c) { return ChangePassword(c, server); });
-  config->SetUsersInForce([config, server] { return UserLines(*config, *server); });
+                   [parts](const Config& c) { return ChangePassword(c, parts); });
+  config->SetUsersInForce([config, parts] { return UserLines(*config, parts->users); });
 }
 
-Status LoadAclFile(const std::string& path, Server& server) {
+Status LoadAclFile(const std::string& path, const acl::AclUsers& current, request::Engine& engine) {
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
   if (request::Executor::HoldsStripes()) {
     return {StatusCode::kAborted, "users cannot be changed inside a transaction"};
   }
   AclUserTable users;
-  std::string errors = ReadAclFile(path, server.users().rule_context(), &users);
+  std::string errors = ReadAclFile(path, current.rule_context(), &users);
   if (!errors.empty()) return {StatusCode::kInvalidArgument, std::move(errors)};
-  return ChangeUsers(server.engine(), acl::MakeUsersCommand(acl::kReplaceUsersCommand, users));
+  return ChangeUsers(engine, acl::MakeUsersCommand(acl::kReplaceUsersCommand, users));
 }
 
-Status SaveAclFile(const std::string& path, Server& server) {
+Status SaveAclFile(const std::string& path, const acl::AclUsers& users) {
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
-  const Status written = config::ReplaceFile(path, acl::FormatAclFile(server.users().All()));
+  const Status written = config::ReplaceFile(path, acl::FormatAclFile(users.All()));
   if (written.ok()) return {};
   KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());
   return {StatusCode::kIo,

@@ -6,17 +6,17 @@
 #include "acl/writes.h"
 #include "base/status.h"
 #include "config/config.h"
-#include "server/server.h"
+#include "server/components.h"
 
 namespace kiwi::server {
 
 // The users that the configuration names. kConfig: a definition is wrong.
 Result<acl::AclUserTable> ConfiguredUsers(const config::Config& config);
-// Brings changes into the running server. As BindSettings.
-void BindUsers(config::Config* config, Server* server);
+// Applies these options to the components whenever they change. BindSettings calls it.
+void BindUsers(config::Config* config, Components* parts);
 
-// ACL LOAD and ACL SAVE. The message of an error is the client's.
-Status LoadAclFile(const std::string& path, Server& server);
-Status SaveAclFile(const std::string& path, Server& server);
+// These functions carry out ACL LOAD and ACL SAVE. Error messages are meant for the client.
+Status LoadAclFile(const std::string& path, const acl::AclUsers& current, request::Engine& engine);
+Status SaveAclFile(const std::string& path, const acl::AclUsers& users);
 
 }  // namespace kiwi::server

@@ -1,4 +1,5 @@
-// The figures behind INFO, MEMORY STATS and RAFT.STATUS.
+#include "server/stats/info_collector.h"
+
 #include <sys/resource.h>
 #include <sys/sysinfo.h>
 #include <sys/utsname.h>
@@ -7,9 +8,11 @@
 #include <algorithm>
 #include <fstream>
 
+#include "base/build.h"
+#include "base/random_id.h"
 #include "commands/core/feature_level.h"
-#include "server/admin/server_commands.h"
 #include "server/stats/allocator.h"
+#include "server/stats/info_runtime.h"
 #include "server/stats/raft_stats.h"
 
 namespace kiwi::server {
@@ -58,27 +61,47 @@ std::string JoinIds(const std::vector<raft::NodeId>& ids) {
 
 }  // namespace
 
-void ServerCommands::CollectInfo(uint32_t needs, InfoStats* stats) {
-  if ((needs & commands::kNeedBasics) != 0) CollectBasics(stats);
-  if ((needs & commands::kNeedCommands) != 0) stats->commands = server_->stats().Commands();
-  if ((needs & commands::kNeedErrors) != 0) stats->errors = server_->stats().Errors();
-  if ((needs & commands::kNeedLatencies) != 0) {
-    stats->latencies = server_->stats().LatencyPercentiles();
-  }
-  if ((needs & commands::kNeedDatabases) != 0) CollectDatabases(stats);
-  if ((needs & commands::kNeedRuntime) != 0) CollectRuntime(stats);
-  if ((needs & commands::kNeedRaft) != 0) CollectRaft(stats);
-  if ((needs & commands::kNeedHistory) != 0) stats->history = server_->metrics().History();
+InfoCollector::InfoCollector(Components* parts, config::Config* config,
+                             commands::ClusterView* cluster, commands::ClientsView* clients,
+                             commands::KeyspaceView* keyspace)
+    : parts_(parts),
+      config_(config),
+      cluster_(cluster),
+      clients_(clients),
+      keyspace_(keyspace),
+      run_id_(RandomId()) {}
+
+void InfoCollector::Reset() {
+  parts_->stats.Reset();
+  parts_->feed.ResetCounts();
+  frees_before_ = parts_->engine->keyspace().background_frees();
 }
 
-void ServerCommands::CollectBasics(InfoStats* stats) {
-  const raft::NodeStatus node = server_->engine().node().GetStatus();
-  request::Stats& counters = server_->stats();
+int64_t InfoCollector::UptimeSeconds() const {
+  return (parts_->clock->MonotonicNs() - parts_->started_ns) / 1'000'000'000;
+}
 
-  stats->cluster = DescribeCluster();
-  stats->replication = server_->feed().GetStats();
+void InfoCollector::Collect(uint32_t needs, InfoStats* stats) {
+  if ((needs & commands::kNeedBasics) != 0) CollectBasics(stats);
+  if ((needs & commands::kNeedCommands) != 0) stats->commands = parts_->stats.Commands();
+  if ((needs & commands::kNeedErrors) != 0) stats->errors = parts_->stats.Errors();
+  if ((needs & commands::kNeedLatencies) != 0) {
+    stats->latencies = parts_->stats.LatencyPercentiles();
+  }
+  if ((needs & commands::kNeedDatabases) != 0) CollectDatabases(stats);
+  if ((needs & commands::kNeedRuntime) != 0) CollectRuntimeInfo(*parts_, stats);
+  if ((needs & commands::kNeedRaft) != 0) CollectRaft(stats);
+  if ((needs & commands::kNeedHistory) != 0) stats->history = parts_->metrics.History();
+}
+
+void InfoCollector::CollectBasics(InfoStats* stats) {
+  const raft::NodeStatus node = parts_->engine->node().GetStatus();
+  request::Stats& counters = parts_->stats;
+
+  stats->cluster = cluster_->Describe();
+  stats->replication = parts_->feed.GetStats();
   if (stats->replication.active()) {
-    stats->replicas = ListClients({.type = commands::ClientType::kReplica});
+    stats->replicas = clients_->List({.type = commands::ClientType::kReplica});
   }
   auto& server = stats->server;
   server.version = kKiwiVersion;
@@ -88,16 +111,16 @@ void ServerCommands::CollectBasics(InfoStats* stats) {
   server.config_file = config_->file();
   server.run_id = run_id_;
   server.process_id = getpid();
-  server.tcp_port = server_->ports().port();
-  server.now_us = UnixUs();
-  server.uptime_s = server_->uptime_s();
-  server.shutting_down = server_->draining();
+  server.tcp_port = parts_->acceptor.ports().port();
+  server.now_us = cluster_->UnixUs();
+  server.uptime_s = UptimeSeconds();
+  server.shutting_down = parts_->dispatcher.draining();
 
   auto& clients = stats->clients;
-  clients.connected = server_->registry().count();
-  clients.maxclients = server_->max_clients();
+  clients.connected = parts_->registry.count();
+  clients.maxclients = parts_->acceptor.max_clients();
   uint64_t client_bytes = 0;
-  server_->registry().ForEach([&](connection::ClientRecord& record) {
+  parts_->registry.ForEach([&](connection::ClientRecord& record) {
     const commands::ClientInfo client = record.Describe(0);
     client_bytes += client.memory_bytes;
     clients.blocked += client.blocked ? 1 : 0;
@@ -109,15 +132,15 @@ void ServerCommands::CollectBasics(InfoStats* stats) {
   });
 
   auto& persistence = stats->persistence;
-  const request::ClientGate& gate = server_->client_gate();
+  const request::ClientGate& gate = parts_->client_gate;
   persistence.loading = !gate.open() && !gate.removed();
   persistence.checkpoint_running = node.checkpoint_running;
   persistence.last_checkpoint_ok = node.checkpoint_ok;
   // Redis counts from its start as well: alarms on the age of the last save work from the beginning.
   persistence.last_checkpoint_unix_s = node.last_checkpoint_unix_ms != 0
                                            ? node.last_checkpoint_unix_ms / 1000
-                                           : clock_->WallMs() / 1000 - server_->uptime_s();
-  const keyspace::Checkpointer::Progress checkpoint = server_->engine().checkpointer().progress();
+                                           : parts_->clock->WallMs() / 1000 - UptimeSeconds();
+  const keyspace::Checkpointer::Progress checkpoint = parts_->engine->checkpointer().progress();
   persistence.last_checkpoint_ms = checkpoint.duration_ms;
   persistence.checkpoints = node.checkpoints;
   persistence.changes_since_checkpoint = checkpoint.unsaved_changes;
@@ -130,20 +153,20 @@ void ServerCommands::CollectBasics(InfoStats* stats) {
   s.operations_per_s = counters.OperationsPerSecond();
   s.input_kib_per_s = counters.InputKibPerSecond();
   s.output_kib_per_s = counters.OutputKibPerSecond();
-  const net::LoopStats totals = server_->loops().stats().totals;
+  const net::LoopStats totals = parts_->loops.stats().totals;
   s.input_bytes = totals.bytes_in;
   s.output_bytes = totals.bytes_out;
   s.reads_processed = totals.reads;
   s.writes_processed = totals.flushes;
-  s.expired_keys = server_->expired_keys() + counters.Total(request::Counter::kExpiredKeys);
+  s.expired_keys = parts_->expirer.expired_keys() + counters.Total(request::Counter::kExpiredKeys);
   s.evicted_keys = counters.Total(request::Counter::kEvictedKeys);
   s.keyspace_hits = counters.Total(request::Counter::kKeyspaceHits);
   s.keyspace_misses = counters.Total(request::Counter::kKeyspaceMisses);
-  const pubsub::Channels& channels = server_->pubsub().channels();
+  const pubsub::Channels& channels = parts_->pubsub.channels();
   s.pubsub_channels = channels.Count(commands::SubscriptionKind::kChannel);
   s.pubsub_patterns = channels.Count(commands::SubscriptionKind::kPattern);
   s.pubsubshard_channels = channels.Count(commands::SubscriptionKind::kShardChannel);
-  const pubsub::TrackingStats tracking = server_->tracking().stats();
+  const pubsub::TrackingStats tracking = parts_->tracking.stats();
   s.tracking_keys = tracking.keys;
   s.tracking_items = tracking.items;
   s.tracking_prefixes = tracking.prefixes;
@@ -161,15 +184,15 @@ void ServerCommands::CollectBasics(InfoStats* stats) {
   stats->memory.clients = client_bytes;
 }
 
-void ServerCommands::CollectMemory(commands::MemoryStats* memory) {
+void InfoCollector::CollectMemory(commands::MemoryStats* memory) {
   const AllocatorStats allocator = ReadAllocator();
   memory->allocator = allocator.name;
   memory->allocator_allocated = allocator.allocated;
   memory->allocator_active = allocator.active;
   memory->allocator_resident = allocator.resident;
   memory->used = allocator.allocated;
-  server_->NoteMemory(memory->used);
-  request::Engine& engine = server_->engine();
+  parts_->memory_peak.Record(memory->used);
+  request::Engine& engine = *parts_->engine;
   memory->dataset = engine.keyspace().memory_bytes();
   keyspace::ScriptStore& scripts = engine.keyspace().scripts();
   memory->scripts = scripts.memory_bytes();
@@ -180,27 +203,27 @@ void ServerCommands::CollectMemory(commands::MemoryStats* memory) {
   }
   memory->pending_frees = engine.keyspace().pending_frees();
   memory->background_frees = engine.keyspace().background_frees() - frees_before_;
-  // As near to the start as the first question came: what is not data.
+  // The first call estimates the memory at startup as all memory that is not data.
   uint64_t none = 0;
   memory_at_start_.compare_exchange_strong(none,
                                            memory->used - std::min(memory->used, memory->dataset));
-  memory->peak = server_->memory_peak();
+  memory->peak = parts_->memory_peak.bytes();
   memory->at_startup = memory_at_start_.load();
   memory->backends = engine.log().GetStats().memory_bytes;
   memory->resident = ResidentBytes();
   struct sysinfo system{};
   sysinfo(&system);
   memory->system_total = uint64_t{system.totalram} * system.mem_unit;
-  memory->maxmemory = server_->executor().max_memory();
+  memory->maxmemory = parts_->executor.max_memory();
   memory->maxmemory_policy = config_->Get<"maxmemory-policy">();
 }
 
-void ServerCommands::CollectDatabases(InfoStats* stats) {
+void InfoCollector::CollectDatabases(InfoStats* stats) {
   keyspace::StripeSet all;
   all.AddAll();
-  const int count = server_->engine().keyspace().databases();
+  const int count = parts_->engine->keyspace().databases();
   for (int i = 0; i < count; ++i) {
-    ReadKeyspace(i, all, [&](keyspace::Db& db) {
+    keyspace_->Read(i, all, [&](keyspace::Db& db) {
       if (db.size() == 0) return;
       stats->databases.push_back({.index = i,
                                   .keys = db.size(),
@@ -210,8 +233,8 @@ void ServerCommands::CollectDatabases(InfoStats* stats) {
   }
 }
 
-void ServerCommands::CollectRaft(InfoStats* stats) {
-  const raft::NodeStatus node = server_->engine().node().GetStatus();
+void InfoCollector::CollectRaft(InfoStats* stats) {
+  const raft::NodeStatus node = parts_->engine->node().GetStatus();
   auto add = [&](std::string name, std::variant<int64_t, double, std::string> value) {
     stats->raft.push_back({.name = std::move(name), .value = std::move(value)});
   };
@@ -220,16 +243,16 @@ void ServerCommands::CollectRaft(InfoStats* stats) {
   AddToInfo(RaftStats(), node, &stats->raft);
   add("voters", JoinIds(node.membership.voters));
   add("learners", JoinIds(node.membership.learners));
-  const size_t factor = server_->cluster() != nullptr ? server_->cluster()->voters_max() : 0;
+  const size_t factor = parts_->cluster != nullptr ? parts_->cluster->voters_max() : 0;
   add("replication_factor",
       static_cast<int64_t>(factor != 0 ? factor : node.membership.voters.size()));
   add("feature_level", static_cast<int64_t>(node.membership.FeatureLevel()));
   add("feature_level_supported", static_cast<int64_t>(commands::SupportedFeatureLevel()));
-  add("fsync", std::string(FsyncName(server_->engine().node().fsync_mode())));
+  add("fsync", std::string(FsyncName(parts_->engine->node().fsync_mode())));
   add("checkpoint_running", std::string(node.checkpoint_running ? "yes" : "no"));
   add("checkpoint_ok", std::string(node.checkpoint_ok ? "yes" : "no"));
   add("storage_error", node.storage_error);
-  const request::StageStats::Reads reads = server_->stages().SumReads();
+  const request::StageStats::Reads reads = parts_->stages.SumReads();
   for (size_t i = 0; i < request::kReadKinds; ++i) {
     const auto us = [&](double part) { return std::to_string(reads[i].QuantileNs(part) / 1000); };
     add("reads_" + std::string(request::kReadKindNames[i]),
@@ -237,7 +260,7 @@ void ServerCommands::CollectRaft(InfoStats* stats) {
             ",p99_us=" + us(0.99));
   }
   add("reads_stale_refused",
-      static_cast<int64_t>(server_->stats().Total(request::Counter::kStaleReadsRefused)));
+      static_cast<int64_t>(parts_->stats.Total(request::Counter::kStaleReadsRefused)));
 }
 
 }  // namespace kiwi::server

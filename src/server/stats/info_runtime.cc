@@ -1,8 +1,8 @@
-// INFO's Runtime section: the rows of runtime_figures, and what has no place in a metric.
+#include "server/stats/info_runtime.h"
+
 #include <algorithm>
 #include <cmath>
 
-#include "server/admin/server_commands.h"
 #include "server/stats/runtime_stats.h"
 
 namespace kiwi::server {
@@ -58,45 +58,11 @@ void AddPauses(const std::string& prefix, const request::Pauses& pauses, int64_t
 
 std::string Micros(uint64_t ns) { return std::to_string(ns / 1000); }
 
-}  // namespace
-
-void ServerCommands::CollectRuntime(InfoStats* stats) {
-  const RuntimeSnapshot snapshot = TakeRuntimeSnapshot(*server_);
-  stats->runtime.push_back(
-      {.name = "scaling", .value = std::string(snapshot.scaling.options.enabled ? "yes" : "no")});
-  AddToInfo(RuntimeStats(), snapshot, &stats->runtime);
-  const int64_t now_ms = snapshot.scaling.seen.now_ms;
-  AddResizes("network", snapshot.scaling.network_resizes, now_ms, stats);
-  AddResizes("storage", snapshot.scaling.storage_resizes, now_ms, stats);
-  for (size_t i = 0; i < runtime::kPriorityCount; ++i) {
-    const std::string name(runtime::PriorityName(static_cast<runtime::Priority>(i)));
-    const auto add = [&](const char* what, uint64_t value) {
-      stats->runtime.push_back({.name = what + name, .value = static_cast<int64_t>(value)});
-    };
-    add("queue_", snapshot.depth[i]);
-    add("requests_", snapshot.channel.popped[i]);
-    add("refused_", snapshot.channel.refused[i]);
-  }
-  CollectBackpressure(stats);
-  CollectBreaker(stats);
-  // Of sampled batches, since the start, all priorities together; microseconds.
-  const request::StageStats::Totals stages = server_->stages().Sum();
-  for (size_t i = 0; i < request::kStageCount; ++i) {
-    metrics::HistogramSum all;
-    for (const request::StageStats::Sums& level : stages.batches) all.Add(level[i]);
-    stats->runtime.push_back(
-        {.name = "stage_" + std::string(request::kStageNames[i]),
-         .value = "count=" + std::to_string(all.count()) + ",p50=" + Micros(all.QuantileNs(0.5)) +
-                  ",p99=" + Micros(all.QuantileNs(0.99)) +
-                  ",p99.9=" + Micros(all.QuantileNs(0.999)) + ",sum=" + Micros(all.sum_ns())});
-  }
-}
-
-void ServerCommands::CollectBackpressure(InfoStats* stats) {
-  const request::Backpressure& backpressure = server_->backpressure();
-  const int64_t now_ns = clock_->MonotonicNs();
+void CollectBackpressure(Components& parts, InfoStats* stats) {
+  const request::Backpressure& backpressure = parts.backpressure;
+  const int64_t now_ns = parts.clock->MonotonicNs();
   AddPauses("backpressure_", backpressure.full, now_ns, stats);
-  const request::BatchLatencies latencies = server_->Latencies();
+  const request::BatchLatencies latencies = SumBatchLatencies(parts);
   Add("backpressure_delayed_batches", latencies.held_up_count, stats);
   Add("backpressure_delayed_mean_us", latencies.held_up_mean_us, stats);
   Add("backpressure_others_mean_us", latencies.others_mean_us, stats);
@@ -106,8 +72,8 @@ void ServerCommands::CollectBackpressure(InfoStats* stats) {
   AddPauses("unread_replies_", backpressure.unread, now_ns, stats);
 }
 
-void ServerCommands::CollectBreaker(InfoStats* stats) {
-  const request::BreakerStatus status = server_->breaker().Status(clock_->MonotonicNs());
+void CollectBreaker(Components& parts, InfoStats* stats) {
+  const request::BreakerStatus status = parts.breaker.Status(parts.clock->MonotonicNs());
   AddText("breaker_enabled", status.enabled ? "yes" : "no", stats);
   for (const auto priority :
        {runtime::Priority::kHigh, runtime::Priority::kNormal, runtime::Priority::kLow}) {
@@ -137,6 +103,40 @@ void ServerCommands::CollectBreaker(InfoStats* stats) {
               ",requests=" + std::to_string(transition.requests);
     }
     AddText("breaker_transition_" + std::to_string(i), std::move(text), stats);
+  }
+}
+
+}  // namespace
+
+void CollectRuntimeInfo(Components& parts, InfoStats* stats) {
+  const RuntimeSnapshot snapshot = TakeRuntimeSnapshot(parts);
+  stats->runtime.push_back(
+      {.name = "scaling", .value = std::string(snapshot.scaling.options.enabled ? "yes" : "no")});
+  AddToInfo(RuntimeStats(), snapshot, &stats->runtime);
+  const int64_t now_ms = snapshot.scaling.seen.now_ms;
+  AddResizes("network", snapshot.scaling.network_resizes, now_ms, stats);
+  AddResizes("storage", snapshot.scaling.storage_resizes, now_ms, stats);
+  for (size_t i = 0; i < runtime::kPriorityCount; ++i) {
+    const std::string name(runtime::PriorityName(static_cast<runtime::Priority>(i)));
+    const auto add = [&](const char* what, uint64_t value) {
+      stats->runtime.push_back({.name = what + name, .value = static_cast<int64_t>(value)});
+    };
+    add("queue_", snapshot.depth[i]);
+    add("requests_", snapshot.channel.popped[i]);
+    add("refused_", snapshot.channel.refused[i]);
+  }
+  CollectBackpressure(parts, stats);
+  CollectBreaker(parts, stats);
+  // The stage times are in microseconds and cover all batches sampled since startup.
+  const request::StageStats::Totals stages = parts.stages.Sum();
+  for (size_t i = 0; i < request::kStageCount; ++i) {
+    metrics::HistogramSum all;
+    for (const request::StageStats::Sums& level : stages.batches) all.Add(level[i]);
+    stats->runtime.push_back(
+        {.name = "stage_" + std::string(request::kStageNames[i]),
+         .value = "count=" + std::to_string(all.count()) + ",p50=" + Micros(all.QuantileNs(0.5)) +
+                  ",p99=" + Micros(all.QuantileNs(0.99)) +
+                  ",p99.9=" + Micros(all.QuantileNs(0.999)) + ",sum=" + Micros(all.sum_ns())});
   }
 }
 

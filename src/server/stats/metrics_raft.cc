@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <string>
 
-#include "server/server.h"
+#include "server/components.h"
 #include "server/stats/metrics_families.h"
 #include "server/stats/metrics_service.h"
 #include "server/stats/raft_stats.h"
@@ -38,19 +38,20 @@ void AddGroup(const raft::ClusterStats& stats, std::string_view node, Scrape* ou
   }
 }
 
-void AddReads(Server& server, std::string_view node, Scrape* out) {
-  const request::StageStats::Reads reads = server.stages().SumReads();
+void AddReads(Components& parts, std::string_view node, Scrape* out) {
+  const request::StageStats::Reads reads = parts.stages.SumReads();
   for (size_t i = 0; i < request::kReadKinds; ++i) {
     out->Add(RaftFamily("kiwi_read_seconds"),
              {{"node", node}, {"level", request::kReadKindNames[i]}}, reads[i]);
   }
   out->Add(RaftFamily("kiwi_reads_stale_refused_total"), {{"node", node}},
-           D(server.stats().SinceStart(request::Counter::kStaleReadsRefused)));
+           D(parts.stats.SinceStart(request::Counter::kStaleReadsRefused)));
 }
 
 // What the leader knows of the others.
-void AddPeers(Server& server, const raft::NodeStatus& status, std::string_view node, Scrape* out) {
-  const int64_t now_ms = server.clock().MonotonicNs() / 1'000'000;
+void AddPeers(Components& parts, const raft::NodeStatus& status, std::string_view node,
+              Scrape* out) {
+  const int64_t now_ms = parts.clock->MonotonicNs() / 1'000'000;
   for (const auto& progress : status.peers) {
     if (progress.id == status.id) continue;
     const std::string peer = std::to_string(progress.id);
@@ -58,9 +59,8 @@ void AddPeers(Server& server, const raft::NodeStatus& status, std::string_view n
     out->Add(RaftFamily("kiwi_raft_peer_match_index"), {{"node", node}, {"peer", peer}},
              D(progress.match));
     out->Add(RaftFamily("kiwi_raft_peer_lag_entries"), {{"node", node}, {"peer", peer}}, D(lag));
-    if (server.cluster() == nullptr) continue;
-    const int64_t lag_ms =
-        lag == 0 ? 0 : server.cluster()->lag_times().LagMs(now_ms, progress.match);
+    if (parts.cluster == nullptr) continue;
+    const int64_t lag_ms = lag == 0 ? 0 : parts.cluster->lag_times().LagMs(now_ms, progress.match);
     out->Add(RaftFamily("kiwi_raft_peer_lag_seconds"), {{"node", node}, {"peer", peer}},
              D(lag_ms) / 1000);
   }
@@ -116,9 +116,9 @@ void AddDisk(std::string_view folder, const std::string& path, Scrape* out) {
 
 }  // namespace
 
-std::vector<prometheus::MetricFamily> CollectRaftMetrics(Server& server) {
+std::vector<prometheus::MetricFamily> CollectRaftMetrics(Components& parts) {
   Scrape out(kRaftFamilies);
-  const raft::NodeStatus status = server.engine().node().GetStatus();
+  const raft::NodeStatus status = parts.engine->node().GetStatus();
   const std::string node = std::to_string(status.id);
   constexpr raft::Role kRoles[] = {raft::Role::kFollower, raft::Role::kPreCandidate,
                                    raft::Role::kCandidate, raft::Role::kLeader};
@@ -127,13 +127,13 @@ std::vector<prometheus::MetricFamily> CollectRaftMetrics(Server& server) {
             D(role == status.role));
   }
   out.Add(RaftFamily("kiwi_raft_log_sync_age_seconds"), {{"node", node}},
-          D(server.engine().node().sync_age_ns()) / 1e9);
+          D(parts.engine->node().sync_age_ns()) / 1e9);
   const metrics::Label labels[] = {{"node", node}};
   AddToScrape(RaftStats(), status, labels, &out);
-  AddGroup(server.engine().node().GetStats(), node, &out);
-  AddReads(server, node, &out);
-  AddPeers(server, status, node, &out);
-  if (membership::Cluster* const cluster = server.cluster(); cluster != nullptr) {
+  AddGroup(parts.engine->node().GetStats(), node, &out);
+  AddReads(parts, node, &out);
+  AddPeers(parts, status, node, &out);
+  if (membership::Cluster* const cluster = parts.cluster.get(); cluster != nullptr) {
     for (const raft::PeerLinkStats& link : cluster->transport().stats()) {
       AddLink(link, node, &out);
     }
@@ -147,16 +147,16 @@ std::vector<prometheus::MetricFamily> CollectRaftMetrics(Server& server) {
   return out.Take();
 }
 
-std::vector<prometheus::MetricFamily> CollectStorageMetrics(Server& server) {
+std::vector<prometheus::MetricFamily> CollectStorageMetrics(Components& parts) {
   Scrape out(kStorageFamilies);
-  request::Engine& engine = server.engine();
+  request::Engine& engine = *parts.engine;
   AddStore(engine.log().EngineName(), "log", engine.log().GetStats(), &out);
   out.Add(StorageFamily("kiwi_checkpoint_bytes"), {}, D(engine.snapshots().disk_bytes()));
   if (const int64_t ms = engine.checkpointer().progress().duration_ms; ms >= 0) {
     out.Add(StorageFamily("kiwi_checkpoint_seconds"), {}, D(ms) / 1000);
   }
   AddDisk("data", engine.dir(), &out);
-  AddDisk("log", request::PlaceOf(server.options().engine).log_path, &out);
+  AddDisk("log", request::PlaceOf(parts.options.engine).log_path, &out);
   return out.Take();
 }
 

@@ -2,7 +2,7 @@
 #include <sys/resource.h>
 
 #include "commands/core/command.h"
-#include "server/server.h"
+#include "server/components.h"
 #include "server/stats/allocator.h"
 #include "server/stats/metrics_families.h"
 #include "server/stats/metrics_service.h"
@@ -17,10 +17,10 @@ std::string_view NameOf(size_t priority) {
   return runtime::PriorityName(static_cast<runtime::Priority>(priority));
 }
 
-void AddProcess(Server& server, Scrape* out) {
+void AddProcess(Components& parts, Scrape* out) {
   out->Add(RuntimeFamily("kiwi_info"), {{"version", kKiwiVersion}, {"build", BuildId()}}, 1);
   out->Add(RuntimeFamily("kiwi_start_time_seconds"), {},
-           static_cast<double>(server.started_unix_ms()) / 1000);
+           static_cast<double>(parts.started_unix_ms) / 1000);
   rusage usage{};
   getrusage(RUSAGE_SELF, &usage);
   const size_t cpu = RuntimeFamily("kiwi_cpu_seconds_total");
@@ -31,11 +31,11 @@ void AddProcess(Server& server, Scrape* out) {
   out->Add(memory, {{"kind", "allocated"}}, static_cast<double>(allocator.allocated));
   out->Add(memory, {{"kind", "resident"}}, static_cast<double>(allocator.resident));
   out->Add(memory, {{"kind", "keyspace"}},
-           static_cast<double>(server.engine().keyspace().memory_bytes()));
+           static_cast<double>(parts.engine->keyspace().memory_bytes()));
 }
 
-void AddBackpressure(Server& server, Scrape* out) {
-  const request::Backpressure& backpressure = server.backpressure();
+void AddBackpressure(Components& parts, Scrape* out) {
+  const request::Backpressure& backpressure = parts.backpressure;
   // Of the other cause, the rows of runtime_figures tell it.
   out->Add(RuntimeFamily("kiwi_backpressure_events_total"), {{"cause", "unread"}},
            static_cast<double>(backpressure.unread.events()));
@@ -55,14 +55,14 @@ void AddBackpressure(Server& server, Scrape* out) {
   };
   add("full", backpressure.full);
   add("unread", backpressure.unread);
-  const request::BatchLatencies latencies = server.Latencies();
+  const request::BatchLatencies latencies = SumBatchLatencies(parts);
   const size_t family = RuntimeFamily("kiwi_backpressure_batch_seconds");
   out->Add(family, {{"batches", "held_up"}}, static_cast<double>(latencies.held_up_mean_us) / 1e6);
   out->Add(family, {{"batches", "others"}}, static_cast<double>(latencies.others_mean_us) / 1e6);
 }
 
-void AddBreaker(Server& server, Scrape* out) {
-  const request::BreakerStatus status = server.breaker().Status(server.clock().MonotonicNs());
+void AddBreaker(Components& parts, Scrape* out) {
+  const request::BreakerStatus status = parts.breaker.Status(parts.clock->MonotonicNs());
   for (size_t p = 0; p < runtime::kPriorityCount; ++p) {
     if (static_cast<runtime::Priority>(p) == runtime::Priority::kCritical) continue;
     const request::BreakerStatus::Level& level = status.levels[p];
@@ -101,15 +101,15 @@ void AddResize(std::string_view runtime, const std::deque<runtime::ResizeRecord>
   }
 }
 
-void AddStages(Server& server, Scrape* out) {
-  const request::StageStats::Totals totals = server.stages().Sum();
+void AddStages(Components& parts, Scrape* out) {
+  const request::StageStats::Totals totals = parts.stages.Sum();
   for (size_t p = 0; p < runtime::kPriorityCount; ++p) {
     const std::string_view priority = NameOf(p);
     // Critical is not for clients.
     if (static_cast<runtime::Priority>(p) == runtime::Priority::kCritical) continue;
     out->Add(RuntimeFamily("kiwi_requests_total"), {{"priority", priority}},
-             static_cast<double>(server.stats().SinceStart(
-                 request::RequestsOf(static_cast<runtime::Priority>(p)))));
+             static_cast<double>(
+                 parts.stats.SinceStart(request::RequestsOf(static_cast<runtime::Priority>(p)))));
     out->Add(RuntimeFamily("kiwi_batch_seconds"), {{"priority", priority}}, totals.totals[p]);
     for (size_t s = 0; s < request::kStageCount; ++s) {
       if (totals.batches[p][s].count() == 0) continue;
@@ -128,8 +128,8 @@ void AddStages(Server& server, Scrape* out) {
   }
 }
 
-void AddCommands(Server& server, Scrape* out) {
-  for (const commands::CommandStats& stats : server.stats().CommandsSinceStart()) {
+void AddCommands(Components& parts, Scrape* out) {
+  for (const commands::CommandStats& stats : parts.stats.CommandsSinceStart()) {
     const std::string_view name = commands::CommandTable::Get().ById(stats.command_id).full_name;
     const auto add = [&](size_t family, double value) {
       out->Add(family, {{"command", name}}, value);
@@ -141,27 +141,29 @@ void AddCommands(Server& server, Scrape* out) {
   }
 }
 
-void AddClients(Server& server, Scrape* out) {
+void AddClients(Components& parts, Scrape* out) {
   const auto count = [&](request::Counter counter) {
-    return static_cast<double>(server.stats().SinceStart(counter));
+    return static_cast<double>(parts.stats.SinceStart(counter));
   };
-  out->Add(RuntimeFamily("kiwi_clients"), {}, static_cast<double>(server.registry().count()));
-  out->Add(RuntimeFamily("kiwi_clients_max"), {}, static_cast<double>(server.max_clients()));
+  out->Add(RuntimeFamily("kiwi_clients"), {}, static_cast<double>(parts.registry.count()));
+  out->Add(RuntimeFamily("kiwi_clients_max"), {},
+           static_cast<double>(parts.acceptor.max_clients()));
   const size_t connections = RuntimeFamily("kiwi_connections_total");
   out->Add(connections, {{"result", "accepted"}}, count(request::Counter::kConnectionsReceived));
   out->Add(connections, {{"result", "rejected"}}, count(request::Counter::kConnectionsRejected));
   out->Add(RuntimeFamily("kiwi_error_replies_total"), {}, count(request::Counter::kErrorReplies));
-  for (const commands::ErrorStats& error : server.stats().ErrorsSinceStart()) {
+  for (const commands::ErrorStats& error : parts.stats.ErrorsSinceStart()) {
     out->Add(RuntimeFamily("kiwi_errors_total"), {{"code", error.code}},
              static_cast<double>(error.count));
   }
   const size_t lookups = RuntimeFamily("kiwi_keyspace_lookups_total");
   out->Add(lookups, {{"result", "hit"}}, count(request::Counter::kKeyspaceHits));
   out->Add(lookups, {{"result", "miss"}}, count(request::Counter::kKeyspaceMisses));
-  out->Add(RuntimeFamily("kiwi_expired_keys_total"), {},
-           static_cast<double>(server.expired_keys()) + count(request::Counter::kExpiredKeys));
+  out->Add(
+      RuntimeFamily("kiwi_expired_keys_total"), {},
+      static_cast<double>(parts.expirer.expired_keys()) + count(request::Counter::kExpiredKeys));
   out->Add(RuntimeFamily("kiwi_evicted_keys_total"), {}, count(request::Counter::kEvictedKeys));
-  const metrics::HttpStats http = server.metrics().http_stats();
+  const metrics::HttpStats http = parts.metrics.http_stats();
   const size_t requests = RuntimeFamily("kiwi_metrics_requests_total");
   out->Add(requests, {{"answer", "answered"}}, static_cast<double>(http.answered));
   out->Add(requests, {{"answer", "unauthorized"}}, static_cast<double>(http.unauthorized));
@@ -171,10 +173,10 @@ void AddClients(Server& server, Scrape* out) {
 
 }  // namespace
 
-std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Server& server) {
+std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Components& parts) {
   Scrape out(kRuntimeFamilies);
-  AddProcess(server, &out);
-  const RuntimeSnapshot snapshot = TakeRuntimeSnapshot(server);
+  AddProcess(parts, &out);
+  const RuntimeSnapshot snapshot = TakeRuntimeSnapshot(parts);
   AddToScrape(RuntimeStats(), snapshot, {}, &out);
   AddResize("network", snapshot.scaling.network_resizes, &out);
   AddResize("storage", snapshot.scaling.storage_resizes, &out);
@@ -186,11 +188,11 @@ std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Server& server) {
     add(RuntimeFamily("kiwi_queue_taken_total"), snapshot.channel.popped[p]);
     add(RuntimeFamily("kiwi_queue_refused_total"), snapshot.channel.refused[p]);
   }
-  AddBackpressure(server, &out);
-  AddBreaker(server, &out);
-  AddStages(server, &out);
-  AddCommands(server, &out);
-  AddClients(server, &out);
+  AddBackpressure(parts, &out);
+  AddBreaker(parts, &out);
+  AddStages(parts, &out);
+  AddCommands(parts, &out);
+  AddClients(parts, &out);
   return out.Take();
 }
 

@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/thread.h"
-#include "server/server.h"
+#include "server/components.h"
 
 namespace kiwi::server {
 namespace {
@@ -17,13 +17,13 @@ using metrics::HttpAnswer;
 // What one path tells, as prometheus-cpp sees it.
 class Group final : public prometheus::Collectable {
  public:
-  using Collector = std::vector<prometheus::MetricFamily> (*)(Server&);
-  Group(Collector collector, Server* server) : collector_(collector), server_(server) {}
-  std::vector<prometheus::MetricFamily> Collect() const override { return collector_(*server_); }
+  using Collector = std::vector<prometheus::MetricFamily> (*)(Components&);
+  Group(Collector collector, Components* parts) : collector_(collector), parts_(parts) {}
+  std::vector<prometheus::MetricFamily> Collect() const override { return collector_(*parts_); }
 
  private:
   const Collector collector_;
-  Server* const server_;
+  Components* const parts_;
 };
 
 metrics::HttpEndpoint::Route RouteOf(std::string path, std::vector<Group> groups) {
@@ -44,13 +44,13 @@ Status CheckMetrics(const MetricsOptions& options) {
   return options.http.port == 0 ? Status() : metrics::CheckBind(options.http);
 }
 
-MetricsService::MetricsService(const MetricsOptions& options, Server* server, Clock* clock)
-    : options_(options), server_(server), clock_(clock), interval_ms_(options.interval_ms) {
+MetricsService::MetricsService(const MetricsOptions& options, Components* parts, Clock* clock)
+    : options_(options), parts_(parts), clock_(clock), interval_ms_(options.interval_ms) {
   history_.SetSize(SamplesFor(options.interval_ms, options.retention_s));
   if (options.http.port == 0) return;
-  const Group runtime(CollectRuntimeMetrics, server);
-  const Group raft(CollectRaftMetrics, server);
-  const Group storage(CollectStorageMetrics, server);
+  const Group runtime(CollectRuntimeMetrics, parts);
+  const Group raft(CollectRaftMetrics, parts);
+  const Group storage(CollectStorageMetrics, parts);
   http_ = std::make_unique<metrics::HttpEndpoint>(
       options.http,
       std::vector<metrics::HttpEndpoint::Route>{RouteOf("/metrics", {runtime, raft, storage}),
@@ -98,7 +98,7 @@ metrics::HttpStats MetricsService::http_stats() const {
 }
 
 HttpAnswer MetricsService::Health() const {
-  const std::string fault = server_->health().FindFault();
+  const std::string fault = parts_->health.FindFault();
   if (fault.empty()) return {.body = "ok\n"};
   return {.status = 503, .body = fault + "\n"};
 }
@@ -121,8 +121,8 @@ void MetricsService::SampleThread() {
 
 void MetricsService::Sample() {
   const int64_t now_ns = clock_->MonotonicNs();
-  const uint64_t commands = server_->stats().SinceStart(request::Counter::kCommandsProcessed);
-  const raft::NodeStatus node = server_->engine().node().GetStatus();
+  const uint64_t commands = parts_->stats.SinceStart(request::Counter::kCommandsProcessed);
+  const raft::NodeStatus node = parts_->engine->node().GetStatus();
   const double passed_s = static_cast<double>(now_ns - sampled_at_ns_) / 1e9;
   const double rate =
       sampled_at_ns_ == 0 ? 0 : static_cast<double>(commands - commands_seen_) / passed_s;
@@ -135,11 +135,11 @@ void MetricsService::Sample() {
     }
   }
   history_.Add({.unix_ms = clock_->WallMs(),
-                .stats = {rate, static_cast<double>(server_->registry().count()),
-                          static_cast<double>(server_->channel().total_depth()),
-                          static_cast<double>(server_->loops().size()),
-                          static_cast<double>(server_->workers().size()),
-                          static_cast<double>(server_->backpressure().full.events()),
+                .stats = {rate, static_cast<double>(parts_->registry.count()),
+                          static_cast<double>(parts_->channel.total_depth()),
+                          static_cast<double>(parts_->loops.size()),
+                          static_cast<double>(parts_->workers.size()),
+                          static_cast<double>(parts_->backpressure.full.events()),
                           static_cast<double>(node.term), static_cast<double>(node.commit_index),
                           static_cast<double>(node.applied_index), static_cast<double>(behind)}});
 }

@@ -18,7 +18,7 @@
 
 namespace kiwi::server {
 
-class Server;
+struct Components;
 
 struct MetricsOptions {
   metrics::HttpOptions http;  // port 0: no endpoint
@@ -33,7 +33,7 @@ Status CheckMetrics(const MetricsOptions& options);
 class MetricsService {
  public:
   // Both outlive it.
-  MetricsService(const MetricsOptions& options, Server* server, Clock* clock);
+  MetricsService(const MetricsOptions& options, Components* parts, Clock* clock);
   ~MetricsService();  // Stop()
 
   // The server runs. kConfig, kNetwork: as HttpEndpoint.
@@ -53,7 +53,7 @@ class MetricsService {
   metrics::HttpAnswer Health() const;
 
   const MetricsOptions options_;
-  Server* const server_;
+  Components* const parts_;
   Clock* const clock_;
   std::unique_ptr<metrics::HttpEndpoint> http_;  // null: there is no port
   metrics::History<commands::kHistoryStats.size()> history_;
@@ -69,8 +69,8 @@ class MetricsService {
 };
 
 // The samples of one path each; any thread.
-std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Server& server);
-std::vector<prometheus::MetricFamily> CollectRaftMetrics(Server& server);
-std::vector<prometheus::MetricFamily> CollectStorageMetrics(Server& server);
+std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Components& parts);
+std::vector<prometheus::MetricFamily> CollectRaftMetrics(Components& parts);
+std::vector<prometheus::MetricFamily> CollectStorageMetrics(Components& parts);
 
 }  // namespace kiwi::server

@@ -1,6 +1,7 @@
 #include "server/stats/runtime_stats.h"
 
-#include "server/server.h"
+#include "request/session/loop_state.h"
+#include "server/components.h"
 #include "server/stats/metrics_families.h"
 
 namespace kiwi::server {
@@ -152,16 +153,31 @@ constexpr Stat<RuntimeSnapshot> kRuntimeRows[] = {
 
 }  // namespace
 
-RuntimeSnapshot TakeRuntimeSnapshot(Server& server) {
+request::BatchLatencies SumBatchLatencies(const Components& parts) {
+  request::LatencySum held_up;
+  request::LatencySum others;
+  held_up.Add(parts.backpressure.held_up);
+  others.Add(parts.backpressure.others);
+  parts.loops.ForEachLoop([&](net::Loop& loop) {
+    held_up.Add(request::LoopState::Of(loop).latency_held_up());
+    others.Add(request::LoopState::Of(loop).latency_of_others());
+  });
+  return {.held_up_count = held_up.count(),
+          .held_up_mean_us = held_up.mean_us(),
+          .others_count = others.count(),
+          .others_mean_us = others.mean_us()};
+}
+
+RuntimeSnapshot TakeRuntimeSnapshot(Components& parts) {
   RuntimeSnapshot snapshot;
-  snapshot.scaling = server.autoscaler().status();
-  snapshot.loops = server.loops().stats();
-  snapshot.workers = server.workers().stats();
-  snapshot.channel = server.channel().stats();
+  snapshot.scaling = parts.autoscaler.status();
+  snapshot.loops = parts.loops.stats();
+  snapshot.workers = parts.workers.stats();
+  snapshot.channel = parts.channel.stats();
   for (size_t i = 0; i < runtime::kPriorityCount; ++i) {
-    snapshot.depth[i] = server.channel().depth(static_cast<runtime::Priority>(i));
+    snapshot.depth[i] = parts.channel.depth(static_cast<runtime::Priority>(i));
   }
-  const request::Backpressure& backpressure = server.backpressure();
+  const request::Backpressure& backpressure = parts.backpressure;
   snapshot.backpressure_events = backpressure.full.events();
   snapshot.backpressure_waited_ns =
       static_cast<uint64_t>(backpressure.full.ended_us()) * uint64_t{1000};

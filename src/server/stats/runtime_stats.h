@@ -1,15 +1,16 @@
-// What the pools, the channel and the clients are doing: one snapshot, and the rows that INFO runtime
-// and /metrics/runtime are made of.
+// Takes a snapshot of the pools, the channel and the clients, and defines the rows that INFO runtime
+// and /metrics/runtime share.
 #pragma once
 
 #include <span>
 
+#include "request/session/backpressure.h"
 #include "server/pool_autoscaler.h"
 #include "server/stats/stat_table.h"
 
 namespace kiwi::server {
 
-class Server;
+struct Components;
 
 struct RuntimeSnapshot {
   AutoscalerStatus scaling;
@@ -24,9 +25,12 @@ struct RuntimeSnapshot {
 };
 
 // Any thread; takes no lock that a request waits for.
-RuntimeSnapshot TakeRuntimeSnapshot(Server& server);
+RuntimeSnapshot TakeRuntimeSnapshot(Components& parts);
 
-// In the order of INFO.
+// Sums the latencies of all batches since startup. Any thread may call it.
+request::BatchLatencies SumBatchLatencies(const Components& parts);
+
+// Returns the rows in the order of INFO.
 std::span<const Stat<RuntimeSnapshot>> RuntimeStats();
 
 }  // namespace kiwi::server

@@ -294,8 +294,8 @@ class AclCommandTest : public commands::ServerCommandTest {};
 
 TEST_F(AclCommandTest, SetUserLogsNoPassword) {
   EXPECT_EQ(Do("ACL SETUSER bob on >secret ~a* +get"), "OK");
-  ASSERT_EQ(server.written.size(), 1u);
-  for (const std::string& arg : server.written[0]) {
+  ASSERT_EQ(server.keyspace.written.size(), 1u);
+  for (const std::string& arg : server.keyspace.written[0]) {
     EXPECT_EQ(arg.find("secret"), std::string::npos);
   }
   EXPECT_EQ(Do("ACL LIST"), "[\"user bob on #" + std::string(kHashOfSecret) +
@@ -313,7 +313,7 @@ TEST_F(AclCommandTest, WrongRulesChangeNothing) {
   EXPECT_EQ(Do("ACL SETUSER bob (+get ~a"),
             "-ERR Unmatched parenthesis in acl selector starting at '(+get'.");
   EXPECT_EQ(Do("ACL SETUSER \"a b\""), "-ERR Usernames can't contain spaces or null characters");
-  EXPECT_TRUE(server.written.empty());
+  EXPECT_TRUE(server.keyspace.written.empty());
   EXPECT_EQ(Do("ACL GETUSER bob"), "nil");
 }
 
@@ -367,7 +367,7 @@ TEST_F(AclCommandTest, ConfiguredUsersFollowTheirFile) {
   const auto apply = [&](std::string_view command, const AclUserTable& users) {
     const std::vector<std::string> write = MakeUsersCommand(command, users);
     const std::vector<std::string_view> args(write.begin(), write.end());
-    EXPECT_EQ(server.ExecuteWrite(0, args), "+OK\r\n");
+    EXPECT_EQ(server.keyspace.Write(0, args), "+OK\r\n");
   };
   const AclUserRules locked = UserOf({"on", ">secret", "+@all", "~*", "&*"});
   const AclUserTable file = {{"default", locked}, {"fromfile", locked}};

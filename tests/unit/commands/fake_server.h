@@ -1,5 +1,5 @@
 // A session and a server without I/O, and a fixture that runs connection and server commands on
-// them. What a test looks at is public data.
+// them. The fakes keep their state public for tests to set and inspect.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -150,19 +150,10 @@ class FakePubsub final : public PubsubView {
   std::vector<std::tuple<SubscriptionKind, std::string, std::string>> published;
 };
 
-class FakeServer final : public ServerView, public DebugView {
+class FakeConfig final : public ConfigView {
  public:
-  FakeServer(keyspace::Keyspace* keyspace, Clock* clock) : keyspace_(keyspace), clock_(clock) {
-    acl_users.Follow(&keyspace->records());
-  }
-
-  Clock& clock() override { return *clock_; }
-  int64_t UnixUs() override { return clock_->WallUs(); }
-  acl::AclUsers& users() override { return acl_users; }
-  Status LoadUsers() override { return {StatusCode::kNotFound, "no file"}; }
-  Status SaveUsers() override { return {}; }
-  std::vector<NameValue> ConfigList() const override { return options; }
-  std::optional<ConfigSetError> ConfigSet(NameValueViews set) override {
+  std::vector<NameValue> List() const override { return options; }
+  std::optional<ConfigSetError> Set(NameValueViews set) override {
     for (const auto& [name, value] : set) {
       if (name != "timeout") return ConfigSetError{.unknown = true, .name = std::string(name)};
       if (value == "bad") {
@@ -171,33 +162,40 @@ class FakeServer final : public ServerView, public DebugView {
     }
     return std::nullopt;
   }
-  Status ConfigRewrite() override { return {StatusCode::kNotFound, "no file"}; }
-  void CollectInfo(uint32_t, InfoStats* out) override { *out = stats; }
-  bool cluster_enabled() const override { return cluster.enabled; }
-  ClusterState DescribeCluster() override { return cluster; }
-  uint64_t ReplicasWith(uint64_t index) override { return index == last_write ? replicas : 0; }
-  SyncedNodes SyncedWith(uint64_t index) override {
-    return index == last_write ? synced : SyncedNodes();
-  }
-  void ResetStats() override {}
-  std::string AllocatorReport() override { return {}; }
-  void PurgeAllocator() override {}
-  std::vector<ClientInfo> ListClients(const ClientFilter& filter) override {
-    std::vector<ClientInfo> found = clients;
+  Status Rewrite() override { return {StatusCode::kNotFound, "no file"}; }
+  Status LoadUsers() override { return {StatusCode::kNotFound, "no file"}; }
+  Status SaveUsers() override { return {}; }
+
+  std::vector<NameValue> options;
+};
+
+class FakeClients final : public ClientsView {
+ public:
+  std::vector<ClientInfo> List(const ClientFilter& filter) override {
+    std::vector<ClientInfo> found = connected;
     std::erase_if(found, [&](const ClientInfo& c) { return !filter.Matches(c); });
     return found;
   }
-  size_t KillClients(const ClientFilter& filter, uint64_t) override {
-    return ListClients(filter).size();
-  }
-  bool UnblockClient(uint64_t, bool) override { return false; }
-  void PauseClients(PauseMode mode, int64_t until_ms) override {
+  size_t Kill(const ClientFilter& filter, uint64_t) override { return List(filter).size(); }
+  bool Unblock(uint64_t, bool) override { return false; }
+  void Pause(PauseMode mode, int64_t until_ms) override {
     paused = mode;
     paused_until_ms = until_ms;
   }
-  void UnpauseClients() override { paused.reset(); }
-  FakePubsub& pubsub() override { return channels; }
-  std::vector<SlowlogEntry> Slowlog(size_t count_max) const override {
+  void Unpause() override { paused.reset(); }
+
+  std::vector<ClientInfo> connected;
+  std::optional<PauseMode> paused;
+  int64_t paused_until_ms = 0;
+};
+
+class FakeDiagnostics final : public DiagnosticsView {
+ public:
+  void CollectInfo(uint32_t, InfoStats* out) override { *out = stats; }
+  void ResetStats() override {}
+  std::string AllocatorReport() override { return {}; }
+  void PurgeAllocator() override {}
+  std::vector<SlowlogEntry> SlowlogEntries(size_t count_max) const override {
     return {slow.begin(),
             slow.begin() + static_cast<std::ptrdiff_t>(std::min(count_max, slow.size()))};
   }
@@ -207,6 +205,15 @@ class FakeServer final : public ServerView, public DebugView {
   std::vector<LatencyEvent> LatencyEvents() const override { return events; }
   size_t LatencyReset(std::span<const std::string_view>) override { return events.size(); }
   std::vector<CommandHistogram> LatencyHistograms() const override { return histograms; }
+
+  InfoStats stats;
+  std::vector<SlowlogEntry> slow;
+  std::vector<LatencyEvent> events;
+  std::vector<CommandHistogram> histograms;
+};
+
+class FakePersistence final : public PersistenceView {
+ public:
   Status Checkpoint(bool) override { return checkpoint_status; }
   Result<BackupReport> Backup(std::string_view path) override {
     if (!checkpoint_status.ok()) return checkpoint_status;
@@ -217,7 +224,6 @@ class FakeServer final : public ServerView, public DebugView {
     return BackupPiece{
         .index = 7, .term = 2, .bytes = position == 0 ? "for " + std::to_string(client_id) : ""};
   }
-  uint64_t AppliedIndex() override { return 0; }
   Result<DataFile> MakeDataFile(const ReplicaOptions&) override {
     if (!checkpoint_status.ok()) return checkpoint_status;
     return DataFile{.index = 7, .bytes = 4, .read = [](uint64_t at) -> Result<std::string> {
@@ -228,12 +234,42 @@ class FakeServer final : public ServerView, public DebugView {
     shutdown = request;
     return {};
   }
-  bool AbortShutdown() override { return false; }
-  void ReadKeyspace(int db, keyspace::StripeSet, FunctionRef<void(keyspace::Db&)> read) override {
+
+  Status checkpoint_status;
+  std::optional<ShutdownRequest> shutdown;
+};
+
+class FakeCluster final : public ClusterView {
+ public:
+  explicit FakeCluster(Clock* clock) : clock_(clock) {}
+
+  bool enabled() const override { return state.enabled; }
+  ClusterState Describe() override { return state; }
+  int64_t UnixUs() override { return clock_->WallUs(); }
+  uint64_t AppliedIndex() override { return 0; }
+  uint64_t ReplicasWith(uint64_t index) override { return index == last_write ? replicas : 0; }
+  SyncedNodes SyncedWith(uint64_t index) override {
+    return index == last_write ? synced : SyncedNodes();
+  }
+
+  ClusterState state{.ok = true, .own = 1, .nodes = {{.node = 1, .leader = true}}};
+  uint64_t replicas = 0;
+  SyncedNodes synced;
+  uint64_t last_write = 42;
+
+ private:
+  Clock* const clock_;
+};
+
+class FakeKeyspace final : public KeyspaceView {
+ public:
+  FakeKeyspace(keyspace::Keyspace* keyspace, Clock* clock) : keyspace_(keyspace), clock_(clock) {}
+
+  void Read(int db, keyspace::StripeSet, FunctionRef<void(keyspace::Db&)> read) override {
     keyspace::Db view(*keyspace_, db, {.now_ms = clock_->WallMs()});
     read(view);
   }
-  std::string ExecuteWrite(int, std::span<const std::string_view> args) override {
+  std::string Write(int, std::span<const std::string_view> args) override {
     written.emplace_back(args.begin(), args.end());
     const Command* const command = CommandTable::Get().Find(args);
     if (command == nullptr || !command->Is(kInternal)) return "+OK\r\n";
@@ -243,9 +279,17 @@ class FakeServer final : public ServerView, public DebugView {
     CallHandler(*keyspace_, *command, {.args = args, .access = access}, reply);
     return out;
   }
-  MembershipView* group() override { return group_view; }
-  FaultView* faults() override { return fault_view; }
-  DebugView& debug() override { return *this; }
+
+  std::vector<std::vector<std::string>> written;
+
+ private:
+  keyspace::Keyspace* const keyspace_;
+  Clock* const clock_;
+  uint64_t log_index_ = 0;
+};
+
+class FakeDebug final : public DebugView {
+ public:
   void SetActiveExpire(bool on) override { active_expire = on; }
   Status Reload() override { return {}; }
   void SleepUs(int64_t us) override { slept_us += us; }
@@ -257,32 +301,38 @@ class FakeServer final : public ServerView, public DebugView {
   void PauseReads(bool) override {}
   int PausedReads() const override { return 0; }
 
-  acl::AclUsers acl_users;
-  std::vector<NameValue> options;
-  InfoStats stats;
-  FakePubsub channels;
-  ClusterState cluster{.ok = true, .own = 1, .nodes = {{.node = 1, .leader = true}}};
-  uint64_t replicas = 0;
-  SyncedNodes synced;
-  uint64_t last_write = 42;
-  std::vector<ClientInfo> clients;
-  std::optional<PauseMode> paused;
-  int64_t paused_until_ms = 0;
-  std::vector<SlowlogEntry> slow;
-  std::vector<LatencyEvent> events;
-  std::vector<CommandHistogram> histograms;
-  Status checkpoint_status;
-  std::optional<ShutdownRequest> shutdown;
-  std::vector<std::vector<std::string>> written;
-  FaultView* fault_view = nullptr;
-  MembershipView* group_view = nullptr;
   bool active_expire = true;
   int64_t slept_us = 0;
+};
 
- private:
-  keyspace::Keyspace* const keyspace_;
-  Clock* const clock_;
-  uint64_t log_index_ = 0;
+// Owns one fake of each interface, and the view that points to them.
+struct FakeServer {
+  FakeServer(keyspace::Keyspace* data, Clock* clock)
+      : keyspace(data, clock),
+        cluster(clock),
+        view{.clock = clock,
+             .users = &acl_users,
+             .config = &config,
+             .clients = &clients,
+             .diagnostics = &diagnostics,
+             .persistence = &persistence,
+             .keyspace = &keyspace,
+             .cluster = &cluster,
+             .pubsub = &channels,
+             .debug = &debug} {
+    acl_users.Follow(&data->records());
+  }
+
+  acl::AclUsers acl_users;
+  FakeConfig config;
+  FakeClients clients;
+  FakeDiagnostics diagnostics;
+  FakePersistence persistence;
+  FakeKeyspace keyspace;
+  FakeCluster cluster;
+  FakePubsub channels;
+  FakeDebug debug;
+  ServerView view;
 };
 
 class ServerCommandTest : public CommandTest {
@@ -304,7 +354,7 @@ class ServerCommandTest : public CommandTest {
                  .db = session.db(),
                  .access = {.now_ms = clock.WallMs()},
                  .session = &session,
-                 .server = &server},
+                 .server = &server.view},
                 reply);
     if (out.empty()) return "(nothing)";
     std::string_view resp = out;

@@ -16,7 +16,7 @@
 #include "base/random.h"
 #include "config/config.h"
 #include "request/execute/internal_write.h"
-#include "server/admin/server_commands.h"
+#include "server/server.h"
 #include "server/settings/settings.h"
 #include "server/settings/settings_cluster.h"
 #include "testing/temp_dir.h"
@@ -93,11 +93,10 @@ class Lone {
     EXPECT_TRUE(SetUpCluster(*config_, &options).ok());
     auto engine = request::Engine::Open(options.engine, &SystemClock());
     EXPECT_TRUE(engine.ok()) << engine.status().ToString();
-    server_ = std::make_unique<Server>(options, std::move(*engine), &SystemClock());
-    view_ = std::make_unique<ServerCommands>(
-        server_.get(), config_.get(), &SystemClock(), [](const commands::ShutdownRequest&) {},
-        [this] { restarts_.fetch_add(1); }, nullptr);
-    server_->SetView(view_.get());
+    server_ = std::make_unique<Server>(
+        options, std::move(*engine), config_.get(), &SystemClock(),
+        ProcessHooks{.request_shutdown = [] {},
+                     .request_restart = [this] { restarts_.fetch_add(1); }});
     BindSettings(config_.get(), server_.get());
     started_ = server_->Start();
   }
@@ -107,11 +106,11 @@ class Lone {
   int raft_port() const { return raft_port_; }
   commands::HostPort address() const { return {.host = "127.0.0.1", .port = raft_port_}; }
   Server& server() { return *server_; }
-  membership::Cluster& cluster() { return *server_->cluster(); }
-  membership::MembershipAdmin& admin() { return view_->group_admin(); }
+  membership::Cluster& cluster() { return *server_->parts().cluster; }
+  membership::MembershipAdmin& admin() { return server_->membership_admin(); }
   membership::Joining& joining() { return admin().joining(); }
   int restarts() const { return restarts_.load(); }
-  size_t members() { return server_->engine().node().membership().members.size(); }
+  size_t members() { return server_->parts().engine->node().membership().members.size(); }
   std::string Set(std::string_view option, std::string_view value) {
     const std::vector<std::pair<std::string_view, std::string_view>> pairs = {{option, value}};
     const auto error = config_->Set(pairs);
@@ -121,7 +120,7 @@ class Lone {
     return std::filesystem::exists(dir_.Child("data") + "/" + datadir::kIdentityFileName);
   }
   std::string Write(const std::vector<std::string>& args) {
-    return request::ExecuteInternalWrite(server_->engine().node(), 0, args);
+    return request::ExecuteInternalWrite(server_->parts().engine->node(), 0, args);
   }
 
  private:
@@ -129,7 +128,6 @@ class Lone {
   const int raft_port_;
   std::unique_ptr<config::Config> config_;
   std::unique_ptr<Server> server_;
-  std::unique_ptr<ServerCommands> view_;
   std::atomic<int> restarts_{0};
   Status started_;
 };
@@ -192,7 +190,7 @@ TEST(Removal, OneMemberCannotRetireAnother) {
     cluster.OnToldRemoved(by);
     EXPECT_FALSE(cluster.removed()) << "told by " << by;
   }
-  raft::Membership without = node.server().engine().node().membership();
+  raft::Membership without = node.server().parts().engine->node().membership();
   without.voters = {2, 3};
   std::erase_if(without.members, [](const raft::Member& member) { return member.id == 1; });
   ++without.index;
@@ -200,7 +198,7 @@ TEST(Removal, OneMemberCannotRetireAnother) {
   raft::EncodeMembership(without, &payload);
   cluster.OnService(2, membership::kRemovedKind, std::move(payload));
   EXPECT_FALSE(cluster.removed()) << "node 2 does not lead";
-  cluster.OnPeerIdentity({.id = 2, .knows = node.server().engine().node().incarnation()});
+  cluster.OnPeerIdentity({.id = 2, .knows = node.server().parts().engine->node().incarnation()});
   cluster.OnToldRemoved(3);
   EXPECT_FALSE(cluster.removed()) << "node 2 has accepted it since";
   cluster.OnToldRemoved(2);
@@ -380,8 +378,8 @@ TEST(Invitations, ANodeThatHasTakenWritesFollowsNoneEvenIfItIsEmptyAgain) {
   EXPECT_EQ(node.Write({"del", "a"}), ":1\r\n");
   EXPECT_THAT(inviter.Invite(node, inviter.InvitationOf(node, 5)), HasSubstr("has taken writes"));
   EXPECT_EQ(inviter.asked(), 0);
-  ASSERT_TRUE(node.server().engine().node().WaitCheckpoint().ok());
-  EXPECT_TRUE(Eventually([&] { return node.server().engine().log().FirstIndex() > 1; }));
+  ASSERT_TRUE(node.server().parts().engine->node().WaitCheckpoint().ok());
+  EXPECT_TRUE(Eventually([&] { return node.server().parts().engine->log().FirstIndex() > 1; }));
   EXPECT_THAT(inviter.Invite(node, inviter.InvitationOf(node, 5)), HasSubstr("has taken writes"));
   Lone group;
   const Status joined = node.admin().Join({group.address()});
@@ -446,7 +444,7 @@ TEST(Invitations, ThoseThatMakeNoSenseAreAnsweredWhy) {
   EXPECT_EQ(inviter.asked(), 0);
 }
 
-// The view that invitations go to is gone before the server object is.
+// The object that receives invitations is destroyed before the cluster that delivers them.
 TEST(Joining, AStartThatFailsLateLeavesNothingThatCouldBeInvited) {
   const Port taken(Port::Use::kListen);
   Lone node("[metrics]\nport = " + std::to_string(taken.number()) + "\n");

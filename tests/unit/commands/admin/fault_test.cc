@@ -37,13 +37,13 @@ class FakeFaults final : public FaultView {
 
 class FaultTest : public ServerCommandTest {
  protected:
-  void SetUp() override { server.fault_view = &faults; }
+  void SetUp() override { server.view.faults = &faults; }
   const FaultOrder& Last() const { return faults.active.back().order; }
   FakeFaults faults;
 };
 
 TEST_F(FaultTest, AllIsRefusedUnlessEnabledFromTheStart) {
-  server.fault_view = nullptr;
+  server.view.faults = nullptr;
   for (const char* line :
        {"FAULT.INJECT crash", "FAULT.LIST", "FAULT.CLEAR", "FAULT.LOG", "FAULT.DISK clear 1"}) {
     EXPECT_EQ(Do(line),

@@ -32,7 +32,7 @@ TEST_F(ServerTest, FlushingAndSwappingDatabases) {
 }
 
 TEST_F(ServerTest, ConfigGetMatchesPatternsAndSetIsChecked) {
-  server.options = {{"maxclients", "10000"}, {"maxmemory", "0"}, {"port", "6379"}};
+  server.config.options = {{"maxclients", "10000"}, {"maxmemory", "0"}, {"port", "6379"}};
   EXPECT_EQ(Do("CONFIG GET maxm* PORT"), "[\"maxmemory\", \"0\", \"port\", \"6379\"]");
   EXPECT_EQ(Do("CONFIG GET nothing"), "[]");
   EXPECT_EQ(Do("CONFIG SET timeout 1"), "OK");
@@ -46,12 +46,14 @@ TEST_F(ServerTest, ConfigGetMatchesPatternsAndSetIsChecked) {
 }
 
 TEST_F(ServerTest, InfoShowsTheSectionsThatWereAskedFor) {
-  server.stats.general.commands_processed = 42;
-  server.stats.databases = {{.index = 0, .keys = 3, .expiring = 1, .average_ttl_ms = 9}};
-  server.stats.commands = {{.command_id = CommandTable::Get().FindByName("client|id")->id,
-                            .calls = 2,
-                            .nanoseconds = 5000}};
-  server.stats.raft = {{"role", std::string("leader")}, {"term", int64_t{4}}};
+  server.diagnostics.stats.general.commands_processed = 42;
+  server.diagnostics.stats.databases = {
+      {.index = 0, .keys = 3, .expiring = 1, .average_ttl_ms = 9}};
+  server.diagnostics.stats.commands = {
+      {.command_id = CommandTable::Get().FindByName("client|id")->id,
+       .calls = 2,
+       .nanoseconds = 5000}};
+  server.diagnostics.stats.raft = {{"role", std::string("leader")}, {"term", int64_t{4}}};
 
   const std::string standard = Do("INFO");
   EXPECT_TRUE(Has(standard, "# Server\r\nredis_version:7.0.15\r\n"));
@@ -104,9 +106,9 @@ TEST_F(ServerTest, DebugDigestsAreOfTheData) {
   EXPECT_TRUE(Has(Do("DEBUG OBJECT a"), " encoding:int "));
   EXPECT_EQ(Do("DEBUG OBJECT nokey"), "-ERR no such key");
   EXPECT_EQ(Do("DEBUG SLEEP 0.5"), "OK");
-  EXPECT_EQ(server.slept_us, 500'000);
+  EXPECT_EQ(server.debug.slept_us, 500'000);
   EXPECT_EQ(Do("DEBUG SET-ACTIVE-EXPIRE 0"), "OK");
-  EXPECT_FALSE(server.active_expire);
+  EXPECT_FALSE(server.debug.active_expire);
   EXPECT_EQ(Do("DEBUG FOO"),
             "-ERR unknown subcommand or wrong number of arguments for 'FOO'. Try DEBUG HELP.");
 }
@@ -114,8 +116,8 @@ TEST_F(ServerTest, DebugDigestsAreOfTheData) {
 TEST_F(ServerTest, DebugPopulateWritesWhatIsMissing) {
   Run("SET p:1 mine");
   EXPECT_EQ(Do("DEBUG POPULATE 3 p 10"), "OK");
-  ASSERT_EQ(server.written.size(), 1u);
-  const auto& mset = server.written[0];
+  ASSERT_EQ(server.keyspace.written.size(), 1u);
+  const auto& mset = server.keyspace.written[0];
   ASSERT_EQ(mset.size(), 5u);
   EXPECT_EQ(mset[1], "p:0");
   EXPECT_EQ(mset[2], std::string("value:0\0\0\0", 10));
@@ -123,7 +125,7 @@ TEST_F(ServerTest, DebugPopulateWritesWhatIsMissing) {
 }
 
 TEST_F(ServerTest, SlowlogAndLatency) {
-  for (int i = 0; i < 12; ++i) server.slow.push_back({.id = i, .args = {"GET", "a"}});
+  for (int i = 0; i < 12; ++i) server.diagnostics.slow.push_back({.id = i, .args = {"GET", "a"}});
   EXPECT_EQ(Do("SLOWLOG LEN"), "12");
   EXPECT_EQ(Do("SLOWLOG GET 1"), "[[0, 0, 0, [\"GET\", \"a\"], \"\", \"\"]]");
   EXPECT_EQ(std::ranges::count(Do("SLOWLOG GET"), 'G'), 10);
@@ -132,16 +134,17 @@ TEST_F(ServerTest, SlowlogAndLatency) {
   EXPECT_EQ(Do("SLOWLOG RESET"), "OK");
   EXPECT_EQ(Do("SLOWLOG GET"), "[]");
 
-  server.events = {{.name = "command", .samples = {{100, 20}, {101, 30}}, .all_time_max_ms = 40}};
+  server.diagnostics.events = {
+      {.name = "command", .samples = {{100, 20}, {101, 30}}, .all_time_max_ms = 40}};
   EXPECT_EQ(Do("LATENCY LATEST"), "[[\"command\", 101, 30, 40]]");
   EXPECT_EQ(Do("LATENCY HISTORY command"), "[[100, 20], [101, 30]]");
   EXPECT_EQ(Do("LATENCY HISTORY nosuch"), "[]");
   EXPECT_TRUE(Has(Do("LATENCY DOCTOR"), "mean 25 ms"));
   EXPECT_TRUE(Has(Do("LATENCY GRAPH command"), "high 30 ms, low 20 ms"));
   EXPECT_EQ(Do("LATENCY GRAPH nosuch"), "-ERR No samples available for event 'nosuch'");
-  server.histograms = {{.command_id = CommandTable::Get().FindByName("client|id")->id,
-                        .calls = 2,
-                        .buckets = {{1, 1}, {4, 2}}}};
+  server.diagnostics.histograms = {{.command_id = CommandTable::Get().FindByName("client|id")->id,
+                                    .calls = 2,
+                                    .buckets = {{1, 1}, {4, 2}}}};
   EXPECT_EQ(Do("LATENCY HISTOGRAM client"),
             "[\"client|id\", [\"calls\", 2, \"histogram_usec\", [1, 1, 4, 2]]]");
   EXPECT_EQ(Do("LATENCY HISTOGRAM get"), "[]");
@@ -151,16 +154,16 @@ TEST_F(ServerTest, ShutdownAndCheckpoints) {
   EXPECT_EQ(Do("SAVE"), "OK");
   EXPECT_EQ(Do("BGSAVE"), "Background saving started");
   EXPECT_EQ(Do("BGSAVE foo"), "-ERR syntax error");
-  server.checkpoint_status = Status(StatusCode::kBusy, "one runs");
+  server.persistence.checkpoint_status = Status(StatusCode::kBusy, "one runs");
   EXPECT_EQ(Do("BGSAVE SCHEDULE"), "-ERR Background save already in progress");
-  server.stats.persistence.last_checkpoint_unix_s = 99;
+  server.diagnostics.stats.persistence.last_checkpoint_unix_s = 99;
   EXPECT_EQ(Do("LASTSAVE"), "99");
   EXPECT_EQ(Do("SHUTDOWN SAVE NOSAVE"), "-ERR syntax error");
   EXPECT_EQ(Do("SHUTDOWN ABORT"), "-ERR No shutdown in progress.");
   EXPECT_EQ(Do("SHUTDOWN NOSAVE NOW"), "(nothing)");
-  ASSERT_TRUE(server.shutdown);
-  EXPECT_EQ(server.shutdown->save, ShutdownRequest::Save::kNo);
-  EXPECT_TRUE(server.shutdown->now);
+  ASSERT_TRUE(server.persistence.shutdown);
+  EXPECT_EQ(server.persistence.shutdown->save, ShutdownRequest::Save::kNo);
+  EXPECT_TRUE(server.persistence.shutdown->now);
   EXPECT_TRUE(session.closing);
 }
 
@@ -184,17 +187,17 @@ TEST_F(ServerTest, TimeMemoryAndFunctions) {
             "[\"path\", \"monday\", \"index\", 7, \"term\", 2, \"bytes\", 1234]");
   EXPECT_EQ(Do("RAFT.FETCH_BACKUP 0"), "[\"index\", 7, \"term\", 2, \"piece\", \"for 7\"]");
   EXPECT_EQ(Do("RAFT.FETCH_BACKUP 5"), "[\"index\", 7, \"term\", 2, \"piece\", \"\"]");
-  server.checkpoint_status = Status(StatusCode::kNoSpace, "the disk is full");
+  server.persistence.checkpoint_status = Status(StatusCode::kNoSpace, "the disk is full");
   EXPECT_EQ(Do("RAFT.BACKUP monday"), "-ERR backup failed: the disk is full");
   EXPECT_EQ(Do("RAFT.FETCH_BACKUP 0"), "-ERR backup failed: the disk is full");
-  server.checkpoint_status = Status(StatusCode::kBusy, "too many");
+  server.persistence.checkpoint_status = Status(StatusCode::kBusy, "too many");
   EXPECT_EQ(Do("RAFT.FETCH_BACKUP 0"), "-TRYAGAIN too many");
 }
 
 TEST_F(ServerTest, WaitAofCountsDisks) {
-  server.synced = {.own = true, .others = 2};
+  server.cluster.synced = {.own = true, .others = 2};
   EXPECT_EQ(Do("WAITAOF 0 0 0"), "[1, 2]");
-  server.synced.own = false;
+  server.cluster.synced.own = false;
   EXPECT_EQ(Do("WAITAOF 1 2 100"), "[0, 2]") << "its time was up";
   EXPECT_EQ(Do("WAITAOF one 0 0"), "-ERR value is not an integer or out of range");
   EXPECT_EQ(Do("WAITAOF 2 0 0"), "-ERR value is out of range, value must between 0 and 1");
@@ -202,7 +205,7 @@ TEST_F(ServerTest, WaitAofCountsDisks) {
   EXPECT_EQ(Do("WAITAOF 0 0 soon"), "-ERR timeout is not an integer or out of range");
   EXPECT_EQ(Do("WAITAOF 0 0 -1"), "-ERR timeout is negative");
   EXPECT_EQ(Do("WAITAOF 0 0"), "-ERR wrong number of arguments for 'waitaof' command");
-  server.synced.keeps_log = false;
+  server.cluster.synced.keeps_log = false;
   EXPECT_EQ(Do("WAITAOF 0 1 0"), "[0, 2]");
   EXPECT_EQ(Do("WAITAOF 1 0 0"),
             "-ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");

@@ -15,14 +15,14 @@ const std::string kIdC(40, 'c');
 class ClusterTest : public ServerCommandTest {
  protected:
   ClusterTest() {
-    server.cluster = {.enabled = true,
-                      .ok = true,
-                      .own = 1,
-                      .term = 5,
-                      .replication_id = std::string(40, 'f'),
-                      .messages_sent = 30,
-                      .messages_received = 40};
-    server.cluster.nodes = {
+    server.cluster.state = {.enabled = true,
+                            .ok = true,
+                            .own = 1,
+                            .term = 5,
+                            .replication_id = std::string(40, 'f'),
+                            .messages_sent = 30,
+                            .messages_received = 40};
+    server.cluster.state.nodes = {
         {.node = 1, .id = kIdA, .host = "10.0.0.1", .port = 6379, .bus_port = 7379, .offset = 90},
         {.node = 2,
          .id = kIdB,
@@ -43,19 +43,19 @@ class ClusterTest : public ServerCommandTest {
          .heard_ms = 1600,
          .offset = 70}};
   }
-  ClusterNode& node(size_t i) { return server.cluster.nodes[i - 1]; }
+  ClusterNode& node(size_t i) { return server.cluster.state.nodes[i - 1]; }
   std::string Text(std::string_view line) {
     const std::string quoted = Do(line);
     return quoted.substr(1, quoted.size() - 2);
   }
   void Lead() {
-    server.cluster.own = 2;
+    server.cluster.state.own = 2;
     node(3).failed = false;
   }
 };
 
 TEST_F(ClusterTest, WithoutClusterEnabledThereIsNone) {
-  server.cluster.enabled = false;
+  server.cluster.state.enabled = false;
   const std::string disabled = "-ERR This instance has cluster support disabled";
   for (const char* line :
        {"CLUSTER SLOTS", "CLUSTER INFO", "CLUSTER HELP", "CLUSTER KEYSLOT a", "CLUSTER RESET",
@@ -79,7 +79,7 @@ TEST_F(ClusterTest, NobodyIsSentToANodeWithoutAnAddress) {
 }
 
 TEST_F(ClusterTest, ADeadLeaderKeepsItsSlotsUntilThereIsAnother) {
-  server.cluster.ok = false;
+  server.cluster.state.ok = false;
   node(2).failed = true;
   EXPECT_NE(Do("CLUSTER SLOTS").find("[0, 16383, [\"10.0.0.2\""), std::string::npos);
   EXPECT_NE(Text("CLUSTER NODES").find("master,fail - 0 1700 5 connected 0-16383\n"),
@@ -164,7 +164,7 @@ TEST_F(ClusterTest, RoleOfAReplicaAndOfTheLeader) {
 TEST_F(ClusterTest, InfoReplicationOfAReplicaAndOfTheLeader) {
   const uint32_t section = SelectInfoSections(std::vector<std::string_view>{"replication"});
   InfoStats stats;
-  stats.cluster = server.cluster;
+  stats.cluster = server.cluster.state;
   const std::string replica = FormatInfo(section, stats);
   EXPECT_EQ(
       replica.find("# Replication\r\nrole:slave\r\nmaster_host:10.0.0.2\r\nmaster_port:6380\r\n"
@@ -173,7 +173,7 @@ TEST_F(ClusterTest, InfoReplicationOfAReplicaAndOfTheLeader) {
       << replica;
   EXPECT_NE(replica.find("slave_repl_offset:90\r\n"), std::string::npos);
   Lead();
-  stats.cluster = server.cluster;
+  stats.cluster = server.cluster.state;
   const std::string leader = FormatInfo(section, stats);
   EXPECT_EQ(leader.find("# Replication\r\nrole:master\r\nconnected_slaves:2\r\n"
                         "slave0:ip=10.0.0.1,port=6379,state=online,offset=90,lag=0\r\n"
@@ -201,9 +201,9 @@ TEST_F(ClusterTest, InfoReplicationOfAReplicaAndOfTheLeader) {
 }
 
 TEST_F(ClusterTest, InfoReplicationOfAReplicaWhoseLeaderIsGone) {
-  server.cluster.ok = false;
+  server.cluster.state.ok = false;
   InfoStats stats;
-  stats.cluster = server.cluster;
+  stats.cluster = server.cluster.state;
   const uint32_t section = SelectInfoSections(std::vector<std::string_view>{"replication"});
   const std::string replica = FormatInfo(section, stats);
   EXPECT_NE(replica.find("master_link_status:down\r\nmaster_last_io_seconds_ago:-1\r\n"),
@@ -217,7 +217,7 @@ TEST_F(ClusterTest, AReplicaThatGetsASnapshotIsNotOnlineYet) {
   node(3).loading = true;
   node(3).failed = false;
   InfoStats stats;
-  stats.cluster = server.cluster;
+  stats.cluster = server.cluster.state;
   const uint32_t section = SelectInfoSections(std::vector<std::string_view>{"replication"});
   const std::string leader = FormatInfo(section, stats);
   EXPECT_NE(leader.find("slave1:ip=10.0.0.3,port=6381,state=send_bulk,offset=70,lag=0\r\n"),
@@ -227,9 +227,9 @@ TEST_F(ClusterTest, AReplicaThatGetsASnapshotIsNotOnlineYet) {
 }
 
 TEST_F(ClusterTest, WaitCountsThoseThatHaveTheLastWrite) {
-  server.replicas = 2;
+  server.cluster.replicas = 2;
   EXPECT_EQ(Do("WAIT 1 0"), "2");
-  server.last_write = 41;  // not this connection's
+  server.cluster.last_write = 41;  // not this connection's
   EXPECT_EQ(Do("WAIT 0 0"), "0");
 }
 

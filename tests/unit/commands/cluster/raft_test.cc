@@ -42,12 +42,12 @@ class FakeMembership final : public MembershipView {
 
 class RaftTest : public ServerCommandTest {
  protected:
-  void SetUp() override { server.group_view = &group; }
+  void SetUp() override { server.view.membership = &group; }
   FakeMembership group;
 };
 
 TEST_F(RaftTest, StatusNamesTheMembersAndWhatMovesBetweenThem) {
-  server.stats.raft = {{.name = "role", .value = std::string("leader")}};
+  server.diagnostics.stats.raft = {{.name = "role", .value = std::string("leader")}};
   group.report = {.cluster_id = 9, .node_id = 1, .part = "voter"};
   group.report.members = {{.id = 2, .raft = {"h", 7}, .role = "learner", .match = 5}};
   group.report.snapshots = {{.peer = 2, .sending = true, .bytes_done = 3}};
@@ -60,8 +60,8 @@ TEST_F(RaftTest, StatusNamesTheMembersAndWhatMovesBetweenThem) {
 }
 
 TEST_F(RaftTest, StatusAsTextIsALineAFigureAndALineAMember) {
-  server.stats.raft = {{.name = "role", .value = std::string("leader")},
-                       {.name = "term", .value = int64_t{4}}};
+  server.diagnostics.stats.raft = {{.name = "role", .value = std::string("leader")},
+                                   {.name = "term", .value = int64_t{4}}};
   group.report = {.cluster_id = 9, .node_id = 1, .part = "voter"};
   group.report.members = {{.id = 2,
                            .raft = {"h", 7},

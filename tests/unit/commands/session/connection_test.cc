@@ -112,7 +112,7 @@ TEST_F(ConnectionTest, ClientTraceTakesAnIdOrDrawsOne) {
 }
 
 TEST_F(ConnectionTest, ClientKillByOldAndNewForm) {
-  server.clients = {session.info, {.id = 8, .address = "10.0.0.8:8"}};
+  server.clients.connected = {session.info, {.id = 8, .address = "10.0.0.8:8"}};
   EXPECT_EQ(Do("CLIENT KILL 1.2.3.4:5"), "-ERR No such client");
   EXPECT_EQ(Do("CLIENT KILL 10.0.0.8:8"), "OK");
   EXPECT_EQ(Do("CLIENT KILL ID 8"), "1");
@@ -128,7 +128,7 @@ TEST_F(ConnectionTest, ClientKillByOldAndNewForm) {
 }
 
 TEST_F(ConnectionTest, ClientListChooses) {
-  server.clients = {session.info, {.id = 8, .address = "10.0.0.8:8"}};
+  server.clients.connected = {session.info, {.id = 8, .address = "10.0.0.8:8"}};
   const std::string all = Do("CLIENT LIST");
   EXPECT_EQ(std::count(all.begin(), all.end(), '\n'), 2);
   EXPECT_NE(Do("CLIENT LIST ID 8 9").find("addr=10.0.0.8:8"), std::string::npos);
@@ -139,13 +139,13 @@ TEST_F(ConnectionTest, ClientListChooses) {
 
 TEST_F(ConnectionTest, ClientPauseHasAMomentInTheClocksTime) {
   EXPECT_EQ(Do("CLIENT PAUSE 1000 WRITE"), "OK");
-  EXPECT_EQ(server.paused, PauseMode::kWrites);
-  EXPECT_EQ(server.paused_until_ms, kStartMs + 1000);
+  EXPECT_EQ(server.clients.paused, PauseMode::kWrites);
+  EXPECT_EQ(server.clients.paused_until_ms, kStartMs + 1000);
   EXPECT_EQ(Do("CLIENT PAUSE x"), "-ERR timeout is not an integer or out of range");
   EXPECT_EQ(Do("CLIENT PAUSE -1"), "-ERR timeout is negative");
   EXPECT_EQ(Do("CLIENT PAUSE 1 READ"), "-ERR CLIENT PAUSE mode must be WRITE or ALL");
   EXPECT_EQ(Do("CLIENT UNPAUSE"), "OK");
-  EXPECT_FALSE(server.paused);
+  EXPECT_FALSE(server.clients.paused);
 }
 
 TEST_F(ConnectionTest, ClientReplyModes) {

@@ -1,0 +1,56 @@
+// Lets commands save the data: as a checkpoint, as a backup, for a replica, or before a shutdown.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+
+#include "base/status.h"
+#include "commands/views/replica_view.h"
+
+namespace kiwi::commands {
+
+struct ShutdownRequest {
+  enum class Save : uint8_t { kAsConfigured, kNo, kYes };
+  Save save = Save::kAsConfigured;
+  bool now = false;    // do not wait for clients' replies to drain
+  bool force = false;  // go on when a last checkpoint fails
+};
+
+// Describes a backup file.
+struct BackupReport {
+  std::string path;
+  uint64_t index = 0;  // The backup covers the log up to this entry.
+  uint64_t term = 0;
+  uint64_t bytes = 0;
+};
+
+// Holds one piece of a backup that a client fetches. An empty piece marks the end.
+struct BackupPiece {
+  uint64_t index = 0;  // The backup covers the log up to this entry.
+  uint64_t term = 0;
+  std::string bytes;
+};
+
+// Implementations are thread-safe.
+class PersistenceView {
+ public:
+  virtual ~PersistenceView() = default;
+
+  // Starts a checkpoint. With `wait`, it blocks until the checkpoint is durable. Without, it returns
+  // kBusy if one is already running.
+  virtual Status Checkpoint(bool wait) = 0;
+  // Writes a backup of all acknowledged writes, and blocks until it is durable. Returns
+  // kInvalidArgument if `name` is not a plain file name or the file exists.
+  virtual Result<BackupReport> Backup(std::string_view name) = 0;
+  // Returns the piece of the client's backup at byte `position`. Position 0 starts a new backup.
+  // Returns kBusy if the client should try again later.
+  virtual Result<BackupPiece> FetchBackup(uint64_t client_id, uint64_t position) = 0;
+  // Writes the current data to a file for a replica. The call may block for minutes.
+  virtual Result<DataFile> MakeDataFile(const ReplicaOptions& options) = 0;
+  // Writes a last checkpoint if `request` asks for one, and starts the shutdown. On success the
+  // caller must not reply.
+  virtual Status RequestShutdown(const ShutdownRequest& request) = 0;
+};
+
+}  // namespace kiwi::commands

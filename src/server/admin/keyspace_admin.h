@@ -1,0 +1,28 @@
+// Implements commands::KeyspaceView for a running server.
+#pragma once
+
+#include <span>
+#include <string>
+#include <string_view>
+
+#include "commands/views/keyspace_view.h"
+#include "request/apply/engine.h"
+#include "request/execute/executor.h"
+
+namespace kiwi::server {
+
+// The class is thread-safe.
+class KeyspaceAdmin final : public commands::KeyspaceView {
+ public:
+  // The collaborators must outlive every call.
+  KeyspaceAdmin(request::Engine* engine, request::Executor* executor);
+
+  void Read(int db, keyspace::StripeSet stripes, FunctionRef<void(keyspace::Db&)> read) override;
+  std::string Write(int db, std::span<const std::string_view> args) override;
+
+ private:
+  request::Engine* const engine_;
+  request::Executor* const executor_;
+};
+
+}  // namespace kiwi::server

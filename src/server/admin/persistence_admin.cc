@@ -1,0 +1,55 @@
+#include "server/admin/persistence_admin.h"
+
+#include <utility>
+
+#include "request/execute/executor.h"
+#include "server/admin/backup.h"
+
+namespace kiwi::server {
+
+PersistenceAdmin::PersistenceAdmin(request::Engine* engine, BackupFetches* backup_fetches,
+                                   replication::DataFileMaker* data_files, std::string backup_dir,
+                                   std::function<void()> request_shutdown)
+    : engine_(engine),
+      backup_fetches_(backup_fetches),
+      data_files_(data_files),
+      backup_dir_(std::move(backup_dir)),
+      request_shutdown_(std::move(request_shutdown)) {}
+
+Status PersistenceAdmin::Checkpoint(bool wait) {
+  raft::Node& node = engine_->node();
+  if (wait) return node.WaitCheckpoint();
+  if (node.GetStatus().checkpoint_running) {
+    return {StatusCode::kBusy, "a checkpoint is being written"};
+  }
+  node.RequestCheckpoint(request::Executor::ThreadMayBlock());
+  return {};
+}
+
+Result<commands::BackupReport> PersistenceAdmin::Backup(std::string_view name) {
+  KIWI_ASSIGN_OR_RETURN(const std::string target, BackupPath(backup_dir_, std::string(name)));
+  KIWI_RETURN_IF_ERROR(engine_->node().WaitCheckpoint());
+  KIWI_ASSIGN_OR_RETURN(const BackupInfo info, WriteBackup(engine_->snapshots(), target));
+  return commands::BackupReport{
+      .path = info.path, .index = info.index, .term = info.term, .bytes = info.bytes};
+}
+
+Result<commands::BackupPiece> PersistenceAdmin::FetchBackup(uint64_t client_id, uint64_t position) {
+  return backup_fetches_->Read(client_id, position);
+}
+
+Result<commands::DataFile> PersistenceAdmin::MakeDataFile(const commands::ReplicaOptions& options) {
+  return data_files_->Make(options);
+}
+
+Status PersistenceAdmin::RequestShutdown(const commands::ShutdownRequest& request) {
+  const bool save = request.save != commands::ShutdownRequest::Save::kNo;
+  if (save && !request.now) {
+    const Status status = engine_->node().WaitCheckpoint();
+    if (!status.ok() && !request.force) return status;
+  }
+  request_shutdown_();
+  return {};
+}
+
+}  // namespace kiwi::server

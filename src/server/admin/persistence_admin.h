@@ -1,0 +1,38 @@
+// Implements commands::PersistenceView for a running server.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <string_view>
+
+#include "commands/views/persistence_view.h"
+#include "replication/data_file.h"
+#include "request/apply/engine.h"
+#include "server/admin/backup_fetches.h"
+
+namespace kiwi::server {
+
+// The class is thread-safe.
+class PersistenceAdmin final : public commands::PersistenceView {
+ public:
+  // The collaborators must outlive every call.
+  PersistenceAdmin(request::Engine* engine, BackupFetches* backup_fetches,
+                   replication::DataFileMaker* data_files, std::string backup_dir,
+                   std::function<void()> request_shutdown);
+
+  Status Checkpoint(bool wait) override;
+  Result<commands::BackupReport> Backup(std::string_view name) override;
+  Result<commands::BackupPiece> FetchBackup(uint64_t client_id, uint64_t position) override;
+  Result<commands::DataFile> MakeDataFile(const commands::ReplicaOptions& options) override;
+  Status RequestShutdown(const commands::ShutdownRequest& request) override;
+
+ private:
+  request::Engine* const engine_;
+  BackupFetches* const backup_fetches_;
+  replication::DataFileMaker* const data_files_;
+  const std::string backup_dir_;
+  const std::function<void()> request_shutdown_;
+};
+
+}  // namespace kiwi::server

@@ -1,0 +1,30 @@
+#include "server/apply_scheduler.h"
+
+#include "request/execute/executor.h"
+
+namespace kiwi::server {
+
+ApplyScheduler::ApplyScheduler(raft::Node* node, request::Dispatcher* dispatcher,
+                               net::LoopPool* loops, runtime::PriorityChannel* channel)
+    : node_(node),
+      dispatcher_(dispatcher),
+      loops_(loops),
+      inline_task_(channel, runtime::Priority::kCritical, runtime::Affinity::kAny,
+                   [this](UniqueTask& task) { Apply(task); }),
+      worker_task_(channel, runtime::Priority::kCritical, runtime::Affinity::kWorkerOnly,
+                   [this](UniqueTask& task) { Apply(task); }) {}
+
+void ApplyScheduler::Schedule(bool fast) {
+  if (fast && dispatcher_->inline_execution()) {
+    if (inline_task_.Schedule()) loops_->WakeOne();
+  } else {
+    worker_task_.Schedule();
+  }
+}
+
+void ApplyScheduler::Apply(UniqueTask& task) {
+  task.Rearm();
+  node_->ApplyCommitted(request::Executor::ThreadMayBlock());
+}
+
+}  // namespace kiwi::server

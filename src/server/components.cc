@@ -1,0 +1,132 @@
+#include "server/components.h"
+
+#include <string>
+#include <utility>
+
+#include "request/execute/upload.h"
+#include "request/execute/urgent.h"
+
+namespace kiwi::server {
+
+namespace {
+
+net::LoopOptions Named(net::LoopOptions options, std::string name) {
+  options.name = std::move(name);
+  return options;
+}
+
+std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
+                                                 request::Engine& engine, Clock* clock) {
+  if (!options.cluster) return nullptr;
+  return std::make_unique<membership::Cluster>(*options.cluster, &engine.node(), &engine.log(),
+                                               &engine.applier(), clock);
+}
+
+}  // namespace
+
+Components::Components(ServerOptions server_options, std::unique_ptr<request::Engine> open_engine,
+                       Clock* node_clock, commands::ServerView* view)
+    : options(std::move(server_options)),
+      clock(node_clock),
+      engine(std::move(open_engine)),
+      cluster(MakeCluster(options, *engine, clock)),
+      backup_fetches(engine.get(), clock),
+      roster(&engine->node(), options.client_address, options.cluster_enabled, clock),
+      settings(engine.get(), options.settings),
+      cluster_users(engine.get(), &users),
+      redirect(&engine->node()),
+      stats(commands::CommandTable::Get().id_count()),
+      stages(commands::CommandTable::Get().id_count()),
+      stall_watch(&engine->node(), &latency, request::PlaceOf(options.engine).log_path,
+                  options.cluster.has_value()),
+      channel(options.channel),
+      workers(&channel, "kiwi-worker"),
+      executor(&engine->keyspace(), &engine->node(), view, &stats),
+      slow_calls(&executor, &slowlog, &latency, clock),
+      replica_waits(&engine->node(), clock, [this](request::Batch& b) { dispatcher.Resume(b); }),
+      blocked_clients(clock, [this](request::Batch& b) { dispatcher.Resume(b); }),
+      pubsub(/*counts_all_nodes=*/!options.cluster_enabled),
+      tracking(&registry, &blocked_clients),
+      feed(&engine->keyspace(), &client_settings),
+      keyspace_events(&engine->keyspace(), &pubsub.channels(), &feed, &tracking),
+      monitors(clock),
+      breaker(options.breaker),
+      dispatcher(&channel, &breaker, &loops),
+      client_settings(options.debug_access),
+      acceptor(&registry, &backup_fetches, clock,
+               {.executor = &executor,
+                .dispatcher = &dispatcher,
+                .settings = &client_settings,
+                .users = &users,
+                .keyspace = &engine->keyspace(),
+                .blocked = &blocked_clients,
+                .pubsub = &pubsub,
+                .monitors = &monitors,
+                .tracking = &tracking,
+                .feed = &feed,
+                .gate = &client_gate,
+                .breaker = &breaker,
+                .backpressure = &backpressure,
+                .loops = &loops,
+                .stats = &stats,
+                .stages = &stages}),
+      loop_driver(engine.get(), &channel, &backpressure, &breaker, &pubsub, clock),
+      loops(Named(options.loop, "kiwi-net"), [this](net::Loop& loop) { loop_driver.SetUp(loop); }),
+      autoscaler(options.autoscaler),
+      data_files(&engine->node(), &engine->snapshots()),
+      health(own_node()),
+      metrics(options.metrics, this, clock),
+      apply_scheduler(&engine->node(), &dispatcher, &loops, &channel),
+      cluster_watch(&roster, &dispatcher, &executor, &pubsub, &feed, own_node(),
+                    options.sentinel_master_name),
+      expirer(engine.get(), &executor),
+      evictor(&engine->node(), &executor, &channel),
+      cron(engine.get(), &executor, &dispatcher, clock, &channel,
+           {.stall_watch = &stall_watch,
+            .cluster_watch = &cluster_watch,
+            .settings = &settings,
+            .cluster_users = &cluster_users,
+            .backup_fetches = &backup_fetches,
+            .pubsub = &pubsub,
+            .feed = &feed,
+            .stats = &stats,
+            .memory_peak = &memory_peak,
+            .tracking = &tracking,
+            .expirer = &expirer,
+            .evictor = &evictor}) {
+  if (cluster) {
+    cluster->SetHealthCheck(&health);
+    cluster->SetPubsub(&pubsub);
+  }
+  pubsub.SetFeed(&feed);
+  ConnectExecutor();
+}
+
+membership::OwnNode Components::own_node() {
+  return {.engine = engine.get(),
+          .cluster = cluster.get(),
+          .gate = &client_gate,
+          .dispatcher = &dispatcher,
+          .clock = clock};
+}
+
+void Components::ConnectExecutor() {
+  executor.SetResume([this](request::Batch& batch) { dispatcher.Resume(batch); });
+  executor.SetUpload(
+      [this](request::Batch& batch) { request::Upload::Begin(engine->node(), executor, batch); });
+  engine->keyspace().SetBetweenHolds([this] { request::RunMoreUrgent(channel); });
+  executor.SetClientGate(&client_gate);
+  executor.SetDispatcher(&dispatcher);
+  if (options.cluster_enabled) executor.SetRedirect(&redirect);
+  executor.SetReplicaWaits(&replica_waits);
+  executor.SetBlockedClients(&blocked_clients);
+  executor.SetBreaker(&breaker);
+  executor.SetMonitors(&monitors);
+  executor.SetKeyspaceEvents(&keyspace_events);
+  executor.SetOnSlow([this](const commands::Command& command, const request::SessionState& session,
+                            commands::Args args, int64_t elapsed_ns) {
+    slow_calls.Record(command, session, args, elapsed_ns);
+  });
+}
+
+}  // namespace kiwi::server

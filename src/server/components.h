@@ -1,0 +1,114 @@
+// Creates the components of a server and connects them. Server starts and stops them.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+
+#include "commands/views/server_view.h"
+#include "connection/client_registry.h"
+#include "connection/client_settings.h"
+#include "membership/cluster.h"
+#include "membership/health_check.h"
+#include "membership/own_node.h"
+#include "membership/roster.h"
+#include "net/loop_pool.h"
+#include "pubsub/keyspace_events.h"
+#include "pubsub/monitors.h"
+#include "pubsub/pubsub.h"
+#include "replication/data_file.h"
+#include "request/admission/breaker.h"
+#include "request/admission/client_gate.h"
+#include "request/admission/dispatcher.h"
+#include "request/admission/redirect.h"
+#include "request/apply/engine.h"
+#include "request/blocking/blocked_clients.h"
+#include "request/blocking/replica_waits.h"
+#include "request/execute/executor.h"
+#include "request/stage_stats.h"
+#include "request/stats.h"
+#include "runtime/priority_channel.h"
+#include "runtime/worker_pool.h"
+#include "server/acceptor.h"
+#include "server/admin/backup_fetches.h"
+#include "server/apply_scheduler.h"
+#include "server/cron/cron.h"
+#include "server/loop_driver.h"
+#include "server/options.h"
+#include "server/pool_autoscaler.h"
+#include "server/settings/cluster_settings.h"
+#include "server/settings/cluster_users.h"
+#include "server/stats/latency.h"
+#include "server/stats/metrics_service.h"
+#include "server/stats/slow_call_recorder.h"
+#include "server/stats/slowlog.h"
+#include "server/stats/stall_watch.h"
+
+namespace kiwi::server {
+
+// Only code that spans all components takes this struct: the settings, INFO and the metrics. Every
+// other class gets just its own collaborators.
+//
+// The members are constructed from top to bottom. A constructor may store a pointer to a later
+// member but must not use it. All threads must have stopped before the struct is destroyed.
+struct Components {
+  // The clock and the view must outlive the struct. The view may be filled in until the start.
+  Components(ServerOptions server_options, std::unique_ptr<request::Engine> open_engine,
+             Clock* node_clock, commands::ServerView* view);
+
+  membership::OwnNode own_node();
+
+  const ServerOptions options;
+  Clock* const clock;
+  const std::unique_ptr<request::Engine> engine;
+  const std::unique_ptr<membership::Cluster> cluster;  // It is null without a raft.port.
+  request::ClientGate client_gate;
+  BackupFetches backup_fetches;
+  membership::Roster roster;
+  ClusterSettings settings;
+  acl::AclUsers users;
+  ClusterUsers cluster_users;
+  const request::Redirect redirect;
+  int64_t started_unix_ms = 0;
+  int64_t started_ns = 0;  // Server::Start sets both times. This one is monotonic.
+
+  request::Stats stats;
+  request::StageStats stages;
+  Slowlog slowlog;
+  LatencyMonitor latency;
+  MemoryPeak memory_peak;
+  StallWatch stall_watch;
+  connection::ClientRegistry registry;
+  runtime::PriorityChannel channel;
+  runtime::WorkerPool workers;
+  request::Executor executor;
+  SlowCallRecorder slow_calls;
+  request::ReplicaWaits replica_waits;
+  request::BlockedClients blocked_clients;
+  pubsub::Pubsub pubsub;
+  pubsub::Tracking tracking;
+  replication::ReplicationFeed feed;
+  pubsub::KeyspaceEvents keyspace_events;
+  pubsub::Monitors monitors;
+  request::Backpressure backpressure;
+  request::Breaker breaker;
+  request::Dispatcher dispatcher;
+  connection::ClientSettings client_settings;
+  Acceptor acceptor;
+  LoopDriver loop_driver;
+  net::LoopPool loops;
+  PoolAutoscaler autoscaler;
+  replication::DataFileMaker data_files;
+  membership::HealthCheck health;
+  MetricsService metrics;
+  ApplyScheduler apply_scheduler;
+
+  ClusterWatch cluster_watch;
+  ActiveExpirer expirer;
+  ActiveEvictor evictor;
+  Cron cron;
+
+ private:
+  void ConnectExecutor();
+};
+
+}  // namespace kiwi::server

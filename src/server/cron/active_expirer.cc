@@ -1,0 +1,90 @@
+#include "server/cron/active_expirer.h"
+
+#include <string_view>
+#include <unordered_map>
+#include <utility>
+
+#include "base/numbers.h"
+#include "keyspace/uploads.h"
+#include "request/execute/internal_write.h"
+#include "request/execute/upload.h"
+
+namespace kiwi::server {
+
+namespace {
+
+// These limits bound the work of one cycle.
+constexpr size_t kExpirePerStripe = 200;
+constexpr size_t kExpireBytes = 1 << 20;  // A write is full once its key names reach this size.
+constexpr int kMaxExpirationsUnderWay = 256;
+
+}  // namespace
+
+ActiveExpirer::ActiveExpirer(request::Engine* engine, request::Executor* executor)
+    : engine_(engine), executor_(executor) {}
+
+void ActiveExpirer::RunCycle() {
+  if (!enabled_) return;
+  raft::Node& node = engine_->node();
+  if (!node.ReadAllowed() || node.storage_failed()) return executor_->NoneExpiredLeft();
+  keyspace::Keyspace& keyspace = engine_->keyspace();
+  const int64_t now_ms = node.running_clock().WallMs();  // The applier checks the time again.
+  std::vector<keyspace::Keyspace::ExpiredKey> expired;
+  std::vector<std::string> abandoned;
+  if (node.holds_bulk()) bulk_held_ms_ = now_ms;
+  const bool pieces_may_come = now_ms - bulk_held_ms_ > keyspace::Uploads::kPatienceMs;
+  bool none = true;
+  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
+    if (expirations_under_way_.load() >= kMaxExpirationsUnderWay) {
+      none = false;
+      break;
+    }
+    expired.clear();
+    {
+      keyspace::StripeSet one;
+      one.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
+      const keyspace::StripeLock lock(keyspace, one, keyspace::LockMode::kShared, MayBlock::kNo);
+      if (!lock.held()) {  // The next cycle visits this stripe again.
+        none = false;
+        continue;
+      }
+      keyspace.CollectExpired(stripe, now_ms, kExpirePerStripe, &expired);
+      if (pieces_may_come) keyspace.uploads().FindAbandoned(stripe, now_ms, &abandoned);
+      none = none && expired.empty();
+    }
+    ProposeInBatches(expired);
+  }
+  if (none) executor_->NoneExpiredLeft();
+  for (const std::string& id : abandoned) request::Upload::Drop(node, id);
+  node.Kick(request::Executor::ThreadMayBlock());  // All proposals share one sync.
+}
+
+void ActiveExpirer::ProposeInBatches(std::span<keyspace::Keyspace::ExpiredKey> expired) {
+  std::unordered_map<int, std::vector<std::string>> by_db;
+  size_t bytes = 0;
+  for (auto& key : expired) {
+    auto& args = by_db[key.db];
+    if (args.empty()) args.emplace_back(request::kExpireCommand);
+    bytes += key.key.size();
+    args.push_back(std::move(key.key));
+    if (bytes < kExpireBytes) continue;
+    for (const auto& [db, full] : by_db) Propose(db, full);
+    by_db.clear();
+    bytes = 0;
+  }
+  for (const auto& [db, args] : by_db) Propose(db, args);
+}
+
+void ActiveExpirer::Propose(int db, const std::vector<std::string>& args) {
+  expirations_under_way_.fetch_add(1);
+  request::InternalWrite::Propose(
+      engine_->node(), runtime::Priority::kLow, db, args, [this](const std::string& reply) {
+        int64_t gone = 0;  // The reply is ":<n>" or an error.
+        if (reply.starts_with(':') &&
+            ParseInt64(std::string_view(reply).substr(1, reply.size() - 3), &gone))
+          expired_keys_.fetch_add(static_cast<uint64_t>(gone));
+        expirations_under_way_.fetch_sub(1);
+      });
+}
+
+}  // namespace kiwi::server

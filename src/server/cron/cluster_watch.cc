@@ -1,0 +1,87 @@
+#include "server/cron/cluster_watch.h"
+
+#include <utility>
+
+#include "base/log.h"
+
+namespace kiwi::server {
+
+namespace {
+
+std::string ClientAddresses(const raft::Membership& membership, raft::NodeId without) {
+  std::string addresses;
+  for (const raft::Member& member : membership.members) {
+    if (member.id == without || member.client_port == 0) continue;
+    if (!addresses.empty()) addresses += ", ";
+    addresses += member.client_host + ":" + std::to_string(member.client_port);
+  }
+  return addresses;
+}
+
+}  // namespace
+
+ClusterWatch::ClusterWatch(membership::Roster* roster, request::Dispatcher* dispatcher,
+                           request::Executor* executor, pubsub::Pubsub* pubsub,
+                           replication::ReplicationFeed* feed, const membership::OwnNode& own,
+                           std::string sentinel_name)
+    : roster_(roster),
+      dispatcher_(dispatcher),
+      executor_(executor),
+      pubsub_(pubsub),
+      feed_(feed),
+      own_(own),
+      sentinel_name_(std::move(sentinel_name)) {}
+
+void ClusterWatch::Tick() {
+  UpdateGate();
+  if (own_.cluster) own_.cluster->Maintain();
+  if (const auto change = roster_->Maintain()) AnnounceLeader(*change);
+  if (min_replicas_ > 0) CountReplicas();
+}
+
+void ClusterWatch::SetMinReplicas(int64_t count) {
+  min_replicas_ = count;
+  CountReplicas();
+}
+
+void ClusterWatch::UpdateGate() {
+  if (own_.cluster == nullptr) return;
+  raft::Node& node = own_.node();
+  if (own_.cluster->removed()) {
+    if (!own_.gate->removed()) {
+      own_.gate->CloseAsRemoved(ClientAddresses(node.membership(), node.id()),
+                                own_.clock->MonotonicNs() / 1'000'000);
+      dispatcher_->Unpause();
+    }
+    return node.RefuseClients();
+  }
+  if (!own_.gate->Has(request::ClientGate::kNoData) || node.GetStatus().membership.voters.empty())
+    return;
+  own_.gate->Open(request::ClientGate::kNoData);
+  KIWI_LOG(kInfo, "received the cluster's data, accepting clients node={}", node.id());
+}
+
+void ClusterWatch::CountReplicas() {
+  const int64_t wanted = min_replicas_.load();
+  int64_t reachable = 0;
+  if (wanted > 0) {
+    const commands::ClusterState cluster =
+        roster_->Describe(own_.cluster != nullptr ? &own_.cluster->transport() : nullptr);
+    for (const commands::ClusterNode& node : cluster.nodes) {
+      reachable += node.node != cluster.own && !node.failed;
+    }
+    reachable += static_cast<int64_t>(feed_->started());
+  }
+  executor_->RefuseWrites(request::Executor::kFewReplicas, reachable < wanted);
+}
+
+void ClusterWatch::AnnounceLeader(const membership::LeaderChange& change) {
+  const auto words = [](const membership::ClientAddress& a) {
+    return " " + a.host + " " + std::to_string(a.port);
+  };
+  pubsub_->channels().Deliver(commands::SubscriptionKind::kChannel, "+switch-master",
+                              sentinel_name_ + words(change.from) + words(change.to));
+  connection::PushQueue::Wake();
+}
+
+}  // namespace kiwi::server

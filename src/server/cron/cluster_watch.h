@@ -1,0 +1,50 @@
+// Passes changes in the cluster on to clients: it opens and closes the client gate, announces new
+// leaders, and enforces min-replicas-to-write.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <string>
+
+#include "membership/own_node.h"
+#include "membership/roster.h"
+#include "pubsub/pubsub.h"
+#include "replication/feed.h"
+#include "request/admission/dispatcher.h"
+#include "request/execute/executor.h"
+
+namespace kiwi::server {
+
+// One thread at a time calls Tick and UpdateGate. Any thread may call SetMinReplicas.
+class ClusterWatch {
+ public:
+  // The collaborators must outlive every call.
+  ClusterWatch(membership::Roster* roster, request::Dispatcher* dispatcher,
+               request::Executor* executor, pubsub::Pubsub* pubsub,
+               replication::ReplicationFeed* feed, const membership::OwnNode& own,
+               std::string sentinel_name);
+
+  // Runs the periodic work of the cluster and the roster, and reacts to their changes.
+  void Tick();
+  // Opens the gate once this node has its cluster's data. If the node was removed, it closes the
+  // gate permanently and fails the requests that wait for the cluster.
+  void UpdateGate();
+  // Refuses writes while fewer than `count` other nodes and replicas are reachable.
+  void SetMinReplicas(int64_t count);
+
+ private:
+  void CountReplicas();
+  // Sentinel clients may subscribe on any node, so each node tells only its own clients.
+  void AnnounceLeader(const membership::LeaderChange& change);
+
+  membership::Roster* const roster_;
+  request::Dispatcher* const dispatcher_;
+  request::Executor* const executor_;
+  pubsub::Pubsub* const pubsub_;
+  replication::ReplicationFeed* const feed_;
+  const membership::OwnNode own_;
+  const std::string sentinel_name_;
+  std::atomic<int64_t> min_replicas_{0};
+};
+
+}  // namespace kiwi::server

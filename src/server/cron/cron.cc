@@ -1,0 +1,77 @@
+#include "server/cron/cron.h"
+
+#include <string>
+
+#include "request/execute/internal_write.h"
+#include "server/stats/allocator.h"
+
+namespace kiwi::server {
+
+namespace {
+
+constexpr int64_t kCronMs = 100;
+constexpr int64_t kMemoryMs = 500;
+
+}  // namespace
+
+Cron::Cron(request::Engine* engine, request::Executor* executor, request::Dispatcher* dispatcher,
+           Clock* clock, runtime::PriorityChannel* channel, const Jobs& jobs)
+    : engine_(engine),
+      executor_(executor),
+      dispatcher_(dispatcher),
+      clock_(clock),
+      jobs_(jobs),
+      log_complete_task_(channel, runtime::Priority::kLow, runtime::Affinity::kWorkerOnly,
+                         [this](UniqueTask& task) { PersistLogComplete(task); }) {}
+
+void Cron::Attach(net::Loop& loop) {
+  loop.AddTimer(kCronMs, [this] { Tick(); });
+}
+
+void Cron::Tick() {
+  executor_->SetAccessSecond(engine_->node().running_clock().WallMs() / 1000);
+  jobs_.stall_watch->Look(clock_->WallMs() / 1000);
+  if (const uint64_t limit = executor_->max_memory(); limit != 0)
+    executor_->memory().Measure(limit);
+  const int64_t now_ms = clock_->MonotonicNs() / 1'000'000;
+  dispatcher_->EndPauseInTime(now_ms);
+  if (engine_->CheckLogComplete()) log_complete_task_.Schedule();
+  jobs_.cluster_watch->Tick();
+  jobs_.settings->Maintain();
+  jobs_.cluster_users->Maintain();
+  jobs_.backup_fetches->DropIdle();
+  jobs_.pubsub->Maintain();
+  jobs_.feed->Maintain(now_ms);
+  if (!dispatcher_->draining()) LogWallClock();
+  if (!housekeeping_paused_) Housekeeping(now_ms);
+}
+
+void Cron::Housekeeping(int64_t now_ms) {
+  jobs_.stats->Sample(clock_->MonotonicNs());
+  if (now_ms - memory_noted_ms_ >= kMemoryMs) {
+    memory_noted_ms_ = now_ms;
+    jobs_.memory_peak->Record(ReadAllocator().allocated);
+  }
+  jobs_.tracking->Maintain();
+  if (dispatcher_->draining() || dispatcher_->paused()) return;
+  jobs_.expirer->RunCycle();
+  jobs_.evictor->RunCycle();
+}
+
+void Cron::LogWallClock() {
+  raft::Node& node = engine_->node();
+  if (!node.ReadAllowed() || node.storage_failed() || !node.running_clock().WallClockWasSet())
+    return;
+  if (wall_clock_under_way_.exchange(true)) return;
+  request::InternalWrite::Propose(node, runtime::Priority::kHigh, 0,
+                                  {std::string(request::kExpireCommand)},
+                                  [this](const std::string&) { wall_clock_under_way_ = false; });
+  node.Kick(request::Executor::ThreadMayBlock());
+}
+
+void Cron::PersistLogComplete(UniqueTask& task) {
+  engine_->PersistLogComplete();
+  task.Rearm();
+}
+
+}  // namespace kiwi::server

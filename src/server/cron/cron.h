@@ -1,0 +1,73 @@
+// Runs the server's periodic work ten times a second.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+
+#include "base/clock.h"
+#include "net/loop.h"
+#include "pubsub/tracking.h"
+#include "request/admission/dispatcher.h"
+#include "request/apply/engine.h"
+#include "request/execute/executor.h"
+#include "server/admin/backup_fetches.h"
+#include "server/cron/active_evictor.h"
+#include "server/cron/active_expirer.h"
+#include "server/cron/cluster_watch.h"
+#include "server/settings/cluster_settings.h"
+#include "server/settings/cluster_users.h"
+#include "server/stats/memory_peak.h"
+#include "server/stats/stall_watch.h"
+#include "server/unique_task.h"
+
+namespace kiwi::server {
+
+// The work runs on one net loop. Any thread may call PauseHousekeeping.
+class Cron {
+ public:
+  // Lists the components that have periodic work, in the order in which they run.
+  struct Jobs {
+    StallWatch* stall_watch = nullptr;
+    ClusterWatch* cluster_watch = nullptr;
+    ClusterSettings* settings = nullptr;
+    ClusterUsers* cluster_users = nullptr;
+    BackupFetches* backup_fetches = nullptr;
+    pubsub::Pubsub* pubsub = nullptr;
+    replication::ReplicationFeed* feed = nullptr;
+    request::Stats* stats = nullptr;
+    MemoryPeak* memory_peak = nullptr;
+    pubsub::Tracking* tracking = nullptr;
+    ActiveExpirer* expirer = nullptr;
+    ActiveEvictor* evictor = nullptr;
+  };
+
+  // The collaborators must outlive every call.
+  Cron(request::Engine* engine, request::Executor* executor, request::Dispatcher* dispatcher,
+       Clock* clock, runtime::PriorityChannel* channel, const Jobs& jobs);
+
+  // Adds the timer to `loop`. Call it once, before the loop's thread starts.
+  void Attach(net::Loop& loop);
+  // Pauses the work that a standalone Redis also does, for DEBUG PAUSE-CRON. Cluster work continues.
+  void PauseHousekeeping(bool on) { housekeeping_paused_ = on; }
+
+ private:
+  void Tick();
+  void Housekeeping(int64_t now_ms);
+  // Proposes an empty write after the leader's wall clock was set. Without it, an idle cluster would
+  // keep using the old time, even after a restart.
+  void LogWallClock();
+  // Runs on a worker, because it waits for the disk.
+  void PersistLogComplete(UniqueTask& task);
+
+  request::Engine* const engine_;
+  request::Executor* const executor_;
+  request::Dispatcher* const dispatcher_;
+  Clock* const clock_;
+  const Jobs jobs_;
+  UniqueTask log_complete_task_;
+  std::atomic<bool> housekeeping_paused_{false};
+  std::atomic<bool> wall_clock_under_way_{false};
+  int64_t memory_noted_ms_ = 0;
+};
+
+}  // namespace kiwi::server

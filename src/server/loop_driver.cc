@@ -1,0 +1,60 @@
+#include "server/loop_driver.h"
+
+#include <cstdint>
+#include <memory>
+
+#include "base/ticks.h"
+#include "request/execute/executor.h"
+#include "request/session/loop_state.h"
+
+namespace kiwi::server {
+
+namespace {
+
+// A loop polls its sockets again after this many tasks or this much time. One task may hold a
+// thousand requests.
+constexpr int kMaxTasksPerIteration = 256;
+constexpr uint64_t kDrainNs = 2'000'000;
+constexpr int64_t kBreakerMs = 50;
+
+}  // namespace
+
+LoopDriver::LoopDriver(request::Engine* engine, runtime::PriorityChannel* channel,
+                       request::Backpressure* backpressure, request::Breaker* breaker,
+                       pubsub::Pubsub* pubsub, Clock* clock)
+    : engine_(engine),
+      channel_(channel),
+      backpressure_(backpressure),
+      breaker_(breaker),
+      pubsub_(pubsub),
+      clock_(clock) {}
+
+void LoopDriver::SetUp(net::Loop& loop) {
+  const auto state = std::make_shared<request::LoopState>(&loop, backpressure_, breaker_);
+  loop.SetContext(state);
+  loop.SetEndOfIteration([this, &loop] { return Drain(loop); });
+  loop.AddTimer(1000, [this, raw = state.get()] { raw->Tick(clock_->MonotonicNs() / 1'000'000); });
+  loop.AddTimer(kBreakerMs,
+                [this, raw = state.get()] { raw->watch().Sweep(clock_->MonotonicNs()); });
+}
+
+bool LoopDriver::Drain(net::Loop& loop) {
+  runtime::Task* task = nullptr;
+  const uint64_t start = Ticks::Now();
+  request::Executor::SetCurrentLoop(&loop, start);
+  request::LoopState::Of(loop).upcoming_keys().Prefetch(engine_->keyspace());
+  for (int i = 0; i < kMaxTasksPerIteration; ++i) {
+    task = channel_->TryPopInline();
+    if (task == nullptr) break;
+    task->Run();
+    if (Ticks::ToNs(start, Ticks::Now()) > kDrainNs) break;
+  }
+  engine_->node().Kick(MayBlock::kNo);
+  connection::PushQueue::Wake();
+  pubsub_->TellChanges();
+  const bool work_left = channel_->total_depth() > channel_->worker_only_depth();
+  if (task != nullptr && work_left) channel_->WakeWorkers(1);  // The loop is falling behind.
+  return work_left;
+}
+
+}  // namespace kiwi::server

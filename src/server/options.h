@@ -1,0 +1,42 @@
+// Holds the options that a server reads once, at startup.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+
+#include "acl/writes.h"
+#include "connection/client_settings.h"
+#include "membership/cluster.h"
+#include "membership/roster.h"
+#include "net/listener.h"
+#include "request/admission/breaker.h"
+#include "request/apply/engine.h"
+#include "runtime/priority_channel.h"
+#include "server/pool_autoscaler.h"
+#include "server/stats/metrics_service.h"
+
+namespace kiwi::server {
+
+struct ServerOptions {
+  request::EngineOptions engine;
+  std::optional<membership::ClusterOptions> cluster;  // A node without it never has peers.
+  membership::ClientAddress client_address;           // The node announces it to clients.
+  std::string backup_dir;                             // RAFT.BACKUP writes here.
+  bool cluster_enabled = false;                       // Followers redirect clients to the leader.
+  keyspace::KeyspaceOptions settings;                 // The cluster's settings take precedence.
+  acl::AclUserTable users;                            // The cluster's users take precedence.
+  net::ListenerOptions listener;
+  int sentinel_port = 0;  // Sentinel clients connect here; 0 disables the port.
+  std::string sentinel_master_name;
+  net::LoopOptions loop = {.spin_us = 10};
+  runtime::ChannelOptions channel;
+  AutoscalerOptions autoscaler;
+  MetricsOptions metrics;
+  request::BreakerSettings breaker;
+  connection::DebugAccess debug_access = connection::DebugAccess::kNo;
+  int64_t descriptors_reserved = 0;      // Clients cannot use these descriptors.
+  int64_t step_down_timeout_ms = 2'000;  // A stopping leader waits this long for a successor.
+};
+
+}  // namespace kiwi::server

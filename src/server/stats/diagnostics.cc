@@ -1,0 +1,43 @@
+#include "server/stats/diagnostics.h"
+
+#include "server/stats/allocator.h"
+
+namespace kiwi::server {
+
+Diagnostics::Diagnostics(InfoCollector* info, request::Stats* stats, Slowlog* slowlog,
+                         LatencyMonitor* latency)
+    : info_(info), stats_(stats), slowlog_(slowlog), latency_(latency) {}
+
+void Diagnostics::CollectInfo(uint32_t needs, commands::InfoStats* stats) {
+  info_->Collect(needs, stats);
+}
+
+void Diagnostics::ResetStats() { info_->Reset(); }
+
+std::string Diagnostics::AllocatorReport() { return ReadAllocatorReport(); }
+
+void Diagnostics::PurgeAllocator() { ReleaseFreeMemory(); }
+
+std::vector<commands::SlowlogEntry> Diagnostics::SlowlogEntries(size_t count_max) const {
+  return slowlog_->Newest(count_max);
+}
+
+size_t Diagnostics::SlowlogLength() const { return slowlog_->length(); }
+
+void Diagnostics::SlowlogReset() { slowlog_->Reset(); }
+
+int64_t Diagnostics::LatencyThresholdMs() const { return latency_->threshold_ms(); }
+
+std::vector<commands::LatencyEvent> Diagnostics::LatencyEvents() const {
+  return latency_->Events();
+}
+
+size_t Diagnostics::LatencyReset(std::span<const std::string_view> events) {
+  return latency_->Reset(events);
+}
+
+std::vector<commands::CommandHistogram> Diagnostics::LatencyHistograms() const {
+  return stats_->Histograms();
+}
+
+}  // namespace kiwi::server

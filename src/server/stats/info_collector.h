@@ -1,0 +1,45 @@
+// Collects the statistics for INFO, MEMORY STATS and RAFT.STATUS from all components.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <string>
+
+#include "commands/views/clients_view.h"
+#include "commands/views/cluster_view.h"
+#include "commands/views/keyspace_view.h"
+#include "config/config.h"
+#include "server/components.h"
+
+namespace kiwi::server {
+
+// The class is thread-safe.
+class InfoCollector {
+ public:
+  // The collaborators must outlive every call.
+  InfoCollector(Components* parts, config::Config* config, commands::ClusterView* cluster,
+                commands::ClientsView* clients, commands::KeyspaceView* keyspace);
+
+  // Fills the parts of `stats` that `needs`, a mask of InfoNeed bits, selects.
+  void Collect(uint32_t needs, commands::InfoStats* stats);
+  // Resets the counters for CONFIG RESETSTAT.
+  void Reset();
+
+ private:
+  int64_t UptimeSeconds() const;
+  void CollectBasics(commands::InfoStats* stats);
+  void CollectMemory(commands::MemoryStats* memory);
+  void CollectDatabases(commands::InfoStats* stats);
+  void CollectRaft(commands::InfoStats* stats);
+
+  Components* const parts_;
+  config::Config* const config_;
+  commands::ClusterView* const cluster_;
+  commands::ClientsView* const clients_;
+  commands::KeyspaceView* const keyspace_;
+  const std::string run_id_;
+  std::atomic<uint64_t> memory_at_start_{0};
+  std::atomic<uint64_t> frees_before_{0};  // Reset stores the count of background frees here.
+};
+
+}  // namespace kiwi::server

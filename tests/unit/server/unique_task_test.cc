@@ -1,0 +1,51 @@
+#include "server/unique_task.h"
+
+#include <gtest/gtest.h>
+
+namespace kiwi::server {
+
+namespace {
+
+class UniqueTaskTest : public ::testing::Test {
+ protected:
+  UniqueTask MakeTask() {
+    return {&channel, runtime::Priority::kLow, runtime::Affinity::kWorkerOnly,
+            [this](UniqueTask& task) {
+              ++runs;
+              task.Rearm();
+            }};
+  }
+  void RunQueued() {
+    while (runtime::Task* task = channel.TryPopForWorker()) task->Run();
+  }
+
+  runtime::PriorityChannel channel{runtime::ChannelOptions()};
+  int runs = 0;
+};
+
+TEST_F(UniqueTaskTest, MergesRequestsUntilRearmed) {
+  UniqueTask task = MakeTask();
+  EXPECT_TRUE(task.Schedule());
+  EXPECT_FALSE(task.Schedule());
+  RunQueued();
+  EXPECT_EQ(runs, 1);
+  EXPECT_TRUE(task.Schedule());
+  RunQueued();
+  EXPECT_EQ(runs, 2);
+}
+
+TEST_F(UniqueTaskTest, CanBeScheduledAfterAFullChannelRefusedIt) {
+  channel.SetCapacity(runtime::Priority::kLow, 1);
+  UniqueTask first = MakeTask();
+  UniqueTask second = MakeTask();
+  ASSERT_TRUE(first.Schedule());
+  EXPECT_FALSE(second.Schedule());
+  RunQueued();
+  EXPECT_TRUE(second.Schedule());
+  RunQueued();
+  EXPECT_EQ(runs, 2);
+}
+
+}  // namespace
+
+}  // namespace kiwi::server
