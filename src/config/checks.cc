@@ -68,8 +68,8 @@ std::optional<Conflict> FindMemberConflict(std::span<const Value> values) {
   };
   const auto members = ParseMembers(values[kInitialMembers].text);
   if (!members.ok()) return refuse(std::string(members.status().message()));
-  std::string unfit = FindMembersError(*members, static_cast<uint64_t>(values[kNodeId].number));
-  if (!unfit.empty()) return refuse(std::move(unfit));
+  std::string problem = FindMembersError(*members, static_cast<uint64_t>(values[kNodeId].number));
+  if (!problem.empty()) return refuse(std::move(problem));
   const int64_t factor = values[kReplicationFactor].number;
   if (factor == 2) {
     return Conflict{kReplicationFactor,

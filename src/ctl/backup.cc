@@ -21,11 +21,11 @@ Value Text(std::string text) {
 
 }  // namespace
 
-Result<Value> FetchBackup(Group* group, const std::string& path) {
+Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path) {
   NewFile file(path);
   KIWI_RETURN_IF_ERROR(file.Create());
   std::unique_ptr<Client> client;
-  Result<Value> reply = group->TellAny({"RAFT.FETCH_BACKUP", "0"}, &client);
+  Result<Value> reply = cluster->TellAny({"RAFT.FETCH_BACKUP", "0"}, &client);
   uint64_t bytes = 0;
   while (reply.ok() && !reply->error && !(*reply)["piece"].text.empty()) {
     const std::string& piece = (*reply)["piece"].text;

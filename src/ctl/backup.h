@@ -3,12 +3,12 @@
 
 #include <string>
 
-#include "ctl/group.h"
+#include "ctl/cluster_client.h"
 
 namespace kiwi::ctl {
 
 // The file appears whole or not at all, and replaces none. Returns a map for people: path, index of the
 // last log entry that it covers, term, bytes; or the server's error.
-Result<Value> FetchBackup(Group* group, const std::string& path);
+Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path);
 
 }  // namespace kiwi::ctl

@@ -65,7 +65,7 @@ class Importer {
       : options_(options),
         clock_(clock),
         begin_ns_(clock->MonotonicNs()),
-        pipeline_({.group = options.group,
+        pipeline_({.cluster = options.cluster,
                    .keep_going = options.keep_going,
                    .on_second = [this] { OnSecond(); }},
                   clock) {}
@@ -109,7 +109,7 @@ Status Importer::ImportServer() {
   Status status = Replicate();
   if (!options_.follow) return status;
   // Also after a failure, so that nobody finds keys that stay for 3000 years.
-  Pipeline pipeline({.group = options_.group}, clock_);
+  Pipeline pipeline({.cluster = options_.cluster}, clock_);
   const Result<uint64_t> released = ReleaseExpiries(&pipeline);
   if (released.ok()) return status;
   std::fprintf(stderr,
@@ -163,14 +163,15 @@ Status Importer::Prepare() {
 
 Status Importer::Add(rdb::FileEntry entry) {
   if (entry.kind == rdb::FileEntry::Kind::kModuleData)
-    return pipeline_.Refuse("an entry without a key", entry.unfit);
+    return pipeline_.Refuse("an entry without a key", entry.unsupported);
   if (entry.kind == rdb::FileEntry::Kind::kLibrary) {
     ++libraries_;
     Pipeline::Request request;
     AppendCommand({"FUNCTION", "LOAD", "REPLACE", entry.value}, &request.bytes);
     return pipeline_.Send(std::move(request));
   }
-  if (!entry.unfit.empty()) return pipeline_.Refuse("the key " + entry.key, entry.unfit);
+  if (!entry.unsupported.empty())
+    return pipeline_.Refuse("the key " + entry.key, entry.unsupported);
   if (options_.follow && entry.expires_at_ms != 0) {
     entry.expires_at_ms += kHeldMs;
   } else if (entry.expires_at_ms != 0 && entry.expires_at_ms <= clock_->WallMs()) {

@@ -4,12 +4,12 @@
 
 #include <string>
 
-#include "ctl/group.h"
+#include "ctl/cluster_client.h"
 
 namespace kiwi::ctl {
 
 struct ImportOptions {
-  GroupOptions group;
+  ClusterClientOptions cluster;
   std::string source;          // a file, or redis://…
   bool flush = false;          // delete all keys of the cluster first
   bool keep_going = false;     // leave out what the cluster refuses

@@ -12,7 +12,7 @@
 #include <cstring>
 #include <filesystem>
 
-#include "ctl/group.h"
+#include "ctl/cluster_client.h"
 #include "ctl/status.h"
 
 namespace kiwi::ctl {
@@ -140,10 +140,10 @@ size_t ReapEnded(const LocalClusterOptions& options, std::vector<Node>* nodes) {
 
 Status WaitServing(const LocalClusterOptions& options, const sigset_t& signals,
                    std::vector<Node>* nodes, Clock* clock) {
-  GroupOptions group;
-  for (const int port : options.ports) group.nodes.push_back({.host = "127.0.0.1", .port = port});
-  group.password = options.password;
-  group.timeout_ms = 500;
+  ClusterClientOptions cluster;
+  for (const int port : options.ports) cluster.nodes.push_back({.host = "127.0.0.1", .port = port});
+  cluster.password = options.password;
+  cluster.timeout_ms = 500;
   const timespec at_once{};
   const int64_t deadline_ns = clock->MonotonicNs() + kStartMs * 1'000'000;
   while (true) {
@@ -152,7 +152,7 @@ Status WaitServing(const LocalClusterOptions& options, const sigset_t& signals,
       return {StatusCode::kAborted, "a node has exited; its log in " + options.dir + " says why"};
     }
     if (received > 0 && received != SIGCHLD) return {StatusCode::kAborted, "interrupted"};
-    const Result<Value> status = Group(group, clock).Status(false);
+    const Result<Value> status = ClusterClient(cluster, clock).Status(false);
     if (status.ok()) {
       std::fputs(DescribeGroup(*status).c_str(), stdout);
       return {};

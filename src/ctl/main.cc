@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "ctl/backup.h"
-#include "ctl/group.h"
+#include "ctl/cluster_client.h"
 #include "ctl/import.h"
 #include "ctl/local_cluster.h"
 #include "ctl/status.h"
@@ -110,20 +110,20 @@ constexpr Forwarder kFaultForwarders[] = {
      true},
 };
 
-int Forward(const GroupOptions& options, const Forwarder& forwarder, const Words& args) {
+int Forward(const ClusterClientOptions& options, const Forwarder& forwarder, const Words& args) {
   const std::string text = forwarder.command;
   const size_t space = text.find(' ');
   Words command = {text.substr(0, space)};
   if (space != std::string::npos) command.push_back(text.substr(space + 1));
   command.insert(command.end(), args.begin(), args.end());
-  Group group(options, &SystemClock());
+  ClusterClient group(options, &SystemClock());
   const bool to_leader = forwarder.recipient == Recipient::kLeader;
   return Print(to_leader ? group.TellLeader(command) : group.TellAny(command), forwarder.maps);
 }
 
 // Scripts and probes go by the exit code: a cluster without a leader serves no writes.
-int ShowStatus(const GroupOptions& options, bool json) {
-  const Result<Value> status = Group(options, &SystemClock()).Status(true);
+int ShowStatus(const ClusterClientOptions& options, bool json) {
+  const Result<Value> status = ClusterClient(options, &SystemClock()).Status(true);
   if (!status.ok() || status->error) return Print(status);
   std::fputs((json ? JsonOfMap(*status) + "\n" : DescribeGroup(*status)).c_str(), stdout);
   const std::string node = "node " + (*status)["node_id"].text;
@@ -133,7 +133,7 @@ int ShowStatus(const GroupOptions& options, bool json) {
               ": writes wait until a majority of the members can elect one");
 }
 
-int ShowTrace(const GroupOptions& options, const std::string& id) {
+int ShowTrace(const ClusterClientOptions& options, const std::string& id) {
   const auto nodes = CollectTrace(options, id);
   if (!nodes.ok()) return Fail(std::string(nodes.status().message()));
   if (std::all_of(nodes->begin(), nodes->end(), [](const auto& n) { return n.events.empty(); })) {
@@ -241,7 +241,7 @@ class CommandLine {
 
   void AddBackupAndRestore() {
     CLI::App* const backup = Add(&app_, "backup", "Save a backup of --node", [this] {
-      Group group(connection_, &SystemClock());
+      ClusterClient group(connection_, &SystemClock());
       return Print(FetchBackup(&group, file_), /*maps=*/true);
     });
     backup->add_option("file", file_, "A new file on this machine")->required();
@@ -259,7 +259,7 @@ class CommandLine {
       if (import_.follow && !import_.source.starts_with("redis://")) {
         return Fail("--follow needs a running server, redis://host:port");
       }
-      import_.group = connection_;
+      import_.cluster = connection_;
       return Import(import_, &SystemClock());
     });
     command
@@ -302,7 +302,7 @@ class CommandLine {
   // Parsing fills these fields.
   Words nodes_ = {"127.0.0.1:6379"};
   int timeout_s_ = 30;
-  GroupOptions connection_;
+  ClusterClientOptions connection_;
   ImportOptions import_;
   LocalClusterOptions local_{.server = Beside("kiwi-server")};
   Words args_;

@@ -91,7 +91,7 @@ void AppendCommand(const std::vector<std::string_view>& args, std::string* out) 
 }
 
 Pipeline::Pipeline(Options options, Clock* clock)
-    : options_(std::move(options)), clock_(clock), group_(options_.group, clock) {}
+    : options_(std::move(options)), clock_(clock), cluster_(options_.cluster, clock) {}
 
 Result<Value> Pipeline::Ask(uint64_t db, const std::vector<std::string>& command) {
   KIWI_RETURN_IF_ERROR(Flush());
@@ -254,7 +254,7 @@ Status Pipeline::Recover(const Status& why) {
   if (!repeatable_ && written_ > 0) return Unclear(std::string(why.message()));
   if (!why.ok()) {
     const int64_t now_ns = clock_->MonotonicNs();
-    const int64_t timeout_ns = options_.group.timeout_ms * 1'000'000;
+    const int64_t timeout_ns = options_.cluster.timeout_ms * 1'000'000;
     // A failure long after the last one is a new one, also if nothing was sent in between.
     if (failing_since_ns_ == 0 || now_ns - recovered_ns_ > timeout_ns) {
       failing_since_ns_ = now_ns;
@@ -264,7 +264,7 @@ Status Pipeline::Recover(const Status& why) {
     std::this_thread::sleep_for(std::chrono::milliseconds(kPauseMs));
   }
   client_ = nullptr;
-  Result<std::unique_ptr<Client>> client = group_.ConnectToLeader();
+  Result<std::unique_ptr<Client>> client = cluster_.ConnectToLeader();
   if (!client.ok()) return Unavailable(client.status());
   client_ = std::move(*client);
   recovered_ns_ = clock_->MonotonicNs();

@@ -11,7 +11,7 @@
 #include <string_view>
 #include <vector>
 
-#include "ctl/group.h"
+#include "ctl/cluster_client.h"
 
 namespace kiwi::ctl {
 
@@ -22,7 +22,7 @@ void AppendCommand(const std::vector<std::string_view>& args, std::string* out);
 class Pipeline {
  public:
   struct Options {
-    GroupOptions group;
+    ClusterClientOptions cluster;
     bool keep_going = false;  // when the server refuses a command
     // Called about once a second while the pipeline waits.
     std::function<void()> on_second = [] {};
@@ -86,7 +86,7 @@ class Pipeline {
 
   const Options options_;
   Clock* const clock_;
-  Group group_;
+  ClusterClient cluster_;
   std::unique_ptr<Client> client_;
   bool repeatable_ = true;
   std::set<uint64_t> databases_;  // that exist

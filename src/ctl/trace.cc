@@ -54,7 +54,8 @@ bool Contains(const std::vector<NodeTrace>& nodes, const std::string& id) {
 
 }  // namespace
 
-Result<std::vector<NodeTrace>> CollectTrace(const GroupOptions& options, const std::string& id) {
+Result<std::vector<NodeTrace>> CollectTrace(const ClusterClientOptions& options,
+                                            const std::string& id) {
   std::vector<Address> addresses = options.nodes;
   std::vector<NodeTrace> nodes;
   Value members;

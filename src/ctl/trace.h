@@ -5,7 +5,7 @@
 #include <string>
 #include <vector>
 
-#include "ctl/group.h"
+#include "ctl/cluster_client.h"
 
 namespace kiwi::ctl {
 
@@ -23,7 +23,8 @@ struct NodeTrace {
 
 // Asks the nodes given, and all members that they name. Members that do not answer are named on
 // standard error. Fails if no node answers.
-Result<std::vector<NodeTrace>> CollectTrace(const GroupOptions& options, const std::string& id);
+Result<std::vector<NodeTrace>> CollectTrace(const ClusterClientOptions& options,
+                                            const std::string& id);
 
 // A branch for each node that has lines, the one that received the request first. Each line shows when
 // it was written, and how long after the line before it.

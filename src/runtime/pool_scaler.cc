@@ -6,8 +6,8 @@
 namespace kiwi::runtime {
 namespace {
 
-// A strain that fell by so much is a gain, too: the same load is served with less waiting.
-constexpr double kStrainRelief = 0.25;
+// A load that fell by so much is a gain, too: the same work is done with less waiting.
+constexpr double kLoadRelief = 0.25;
 constexpr int kMaxPatience = 16;
 
 }  // namespace
@@ -70,7 +70,7 @@ int PoolScaler::Grow(const PoolInput& in) {
     last_shrink_ms_ = -1;
   }
   evaluating_ = true;
-  strain_before_ = in.strain;
+  load_before_ = in.load;
   return Change(in, std::min(options_.max, in.threads + options_.grow_by),
                 ResizeCause::kHighPressure);
 }
@@ -85,9 +85,8 @@ int PoolScaler::EvaluateGrowth(const PoolInput& in) {
                       growth.throughput_after >= growth.throughput_before * (1 + gain);
   const bool slower = growth.throughput_after < growth.throughput_before * (1 - gain);
   // When the load has gone meanwhile, nothing is proved against the growth.
-  const bool relieved =
-      in.pressure == Pressure::kLow ||
-      (!slower && (in.strain < 1 || in.strain <= strain_before_ * (1 - kStrainRelief)));
+  const bool relieved = in.pressure == Pressure::kLow ||
+                        (!slower && (in.load < 1 || in.load <= load_before_ * (1 - kLoadRelief)));
   if (faster || relieved) {
     next_cooldown_ms_ = 0;
     return in.threads;

@@ -39,7 +39,7 @@ struct PoolInput {
   int64_t now_ms = 0;
   int threads = 0;  // current number
   Pressure pressure = Pressure::kBetween;
-  double strain = 0;           // load as a number for comparisons; 1 is the high threshold
+  double load = 0;             // load as a number for comparisons; 1 is the high threshold
   uint64_t commands_done = 0;  // total
   bool may_grow = true;        // false: backpressure, or the other pool must grow first
   bool may_shrink = false;     // the load is low enough for fewer threads
@@ -105,7 +105,7 @@ class PoolScaler {
   int64_t low_since_ms_ = -1;
   Mark mark_;  // the last resize, or the start of high load
   bool evaluating_ = false;
-  double strain_before_ = 0;
+  double load_before_ = 0;
   int64_t last_shrink_ms_ = -1;
   int shrink_patience_ = 1;  // factor for shrink_sustain_ms
   int64_t cooldown_until_ms_ = 0;

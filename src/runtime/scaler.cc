@@ -11,8 +11,8 @@ constexpr int64_t kEventWindowMs = 1000;
 // Weight of the latest observation in the average delay.
 constexpr double kDelayWeight = 1.0 / 16;
 
-Pressure PressureOf(double strain, bool all_low) {
-  if (strain >= 1) return Pressure::kHigh;
+Pressure PressureOf(double load, bool all_low) {
+  if (load >= 1) return Pressure::kHigh;
   return all_low ? Pressure::kLow : Pressure::kBetween;
 }
 
@@ -42,14 +42,14 @@ bool Scaler::BackpressurePauses(const Observation& o) {
 PoolInput Scaler::NetworkInput(const Observation& o) {
   const double queued = static_cast<double>(o.network_queued);
   const auto high_us = static_cast<double>(options_.loop_delay_high_us);
-  const double queue_strain = Ratio(queued, options_.network_queue_high);
+  const double queue_load = Ratio(queued, options_.network_queue_high);
   PoolInput in;
   in.now_ms = o.now_ms;
   in.threads = o.network_threads;
   in.commands_done = o.commands_done;
-  in.strain = std::max(queue_strain, Ratio(static_cast<double>(o.loop_delay_sum_us), high_us));
+  in.load = std::max(queue_load, Ratio(static_cast<double>(o.loop_delay_sum_us), high_us));
   in.pressure = PressureOf(
-      std::max(queue_strain, Ratio(static_cast<double>(o.loop_delay_us), high_us)),
+      std::max(queue_load, Ratio(static_cast<double>(o.loop_delay_us), high_us)),
       queued <= options_.network_queue_low && o.loop_delay_sum_us <= options_.loop_delay_low_us);
   // An iteration that another process interrupts is long, but says little about the load.
   const double delay_sum_us =
@@ -68,10 +68,10 @@ PoolInput Scaler::StorageInput(const Observation& o) const {
   in.now_ms = o.now_ms;
   in.threads = o.storage_threads;
   in.commands_done = o.commands_done;
-  in.strain = std::max(Ratio(queued, options_.storage_queue_high),
-                       Ratio(response, static_cast<double>(options_.response_high_us)));
+  in.load = std::max(Ratio(queued, options_.storage_queue_high),
+                     Ratio(response, static_cast<double>(options_.response_high_us)));
   in.pressure = PressureOf(
-      in.strain, queued <= options_.storage_queue_low && o.response_us <= options_.response_low_us);
+      in.load, queued <= options_.storage_queue_low && o.response_us <= options_.response_low_us);
   in.may_shrink = in.pressure == Pressure::kLow;
   return in;
 }

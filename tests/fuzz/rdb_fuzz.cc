@@ -25,7 +25,7 @@ std::string ReadAll(std::string_view file, size_t piece) {
       return all.append(more.status().message());
     }
     if (!*more) return all;
-    all.append(entry.key).append(entry.value).append(entry.unfit);
+    all.append(entry.key).append(entry.value).append(entry.unsupported);
   }
 }
 

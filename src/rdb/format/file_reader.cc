@@ -13,13 +13,13 @@ namespace {
 constexpr size_t kBufferBytes = size_t{64} << 10;
 constexpr std::string_view kFirstHeaderWithChecksum = "REDIS0005";
 
-// Skips a value and marks its entry as unfit if the value belongs to a module.
+// Skips a value and marks its entry as unsupported if the value belongs to a module.
 class Skipper final : public ValueVisitor {
  public:
   explicit Skipper(FileEntry* entry) : entry_(entry) {}
 
   bool OnModule(const std::string& name) override {
-    entry_->unfit = "data of the module " + name + ", which Kiwi does not have";
+    entry_->unsupported = "data of the module " + name + ", which Kiwi does not have";
     return true;
   }
 
@@ -118,8 +118,8 @@ bool FileReader::ReadKey(TypeCode code, FileEntry* entry) {
   const bool ok = SkipValue(code, entry);
   Account();
   value_ = nullptr;
-  if (too_large_) entry->unfit = "a value larger than RESTORE takes";
-  if (!entry->unfit.empty()) entry->value.clear();
+  if (too_large_) entry->unsupported = "a value larger than RESTORE takes";
+  if (!entry->unsupported.empty()) entry->value.clear();
   return ok;
 }
 

@@ -17,7 +17,7 @@ struct FileEntry {
   enum class Kind : uint8_t {
     kKey,
     kLibrary,     // `value` holds the source code of a function library.
-    kModuleData,  // The data belongs to no key and is always unfit.
+    kModuleData,  // The data belongs to no key and is always unsupported.
   };
   Kind kind = Kind::kKey;
   uint64_t db = 0;
@@ -26,7 +26,7 @@ struct FileEntry {
   int64_t expires_at_ms = 0;  // The key expires at this Unix time, or never if it is 0.
   int64_t idle_s = -1;        // The LRU idle time is -1 if the file has none.
   int64_t frequency = -1;     // The LFU counter is -1 if the file has none.
-  std::string unfit;          // If RESTORE cannot take the value, this says why; `value` is empty.
+  std::string unsupported;    // If RESTORE cannot take the value, this says why; `value` is empty.
 };
 
 // A FileReader belongs to one thread. It holds one value at a time, so files may exceed memory.
@@ -37,7 +37,7 @@ class FileReader {
 
   // Reads between 1 and `size` bytes and returns their number, or 0 at the end of the file.
   using Read = std::function<Result<size_t>(char* out, size_t size)>;
-  // Values above `value_bytes_max` are skipped and reported as unfit.
+  // Values above `value_bytes_max` are skipped and reported as unsupported.
   explicit FileReader(Read read, size_t value_bytes_max = kValueBytesMax);
   FileReader(const FileReader&) = delete;
   FileReader& operator=(const FileReader&) = delete;

@@ -30,7 +30,7 @@ Status WouldWait() { return {StatusCode::kBusy, {}}; }
 
 // Returns an error if this write cannot run, else an empty string. command: the result of the table's Find.
 // A command above the cluster's feature level counts as unknown, because older builds do not have it.
-std::string WhyUnfit(const Command* command, Args args, uint64_t feature_level) {
+std::string ValidateWrite(const Command* command, Args args, uint64_t feature_level) {
   if (command == nullptr || !command->Is(commands::kWrite) || command->spec->handler == nullptr ||
       command->spec->feature_level > feature_level) {
     return CommandTable::UnknownCommandError(args);
@@ -173,7 +173,7 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
 // Returns the same result on all nodes, also if their builds differ.
 const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
   const Command* const command = CommandTable::Get().Find(record.args);
-  const std::string why = WhyUnfit(command, record.args, progress_.position.feature_level);
+  const std::string why = ValidateWrite(command, record.args, progress_.position.feature_level);
   if (why.empty()) return command;
   KIWI_LOG(kWarn, "command in the log has no effect index={} error=\"{}\"", progress_.index, why);
   return nullptr;
@@ -190,7 +190,7 @@ void Applier::ReleaseMemory(uint64_t bytes) { executor_->memory().Return(bytes);
 Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const {
   const auto check = [&](const raft::CommandRecord& c, uint32_t excluded) -> Status {
     const Command* const command = CommandTable::Get().Find(c.args);
-    std::string why = WhyUnfit(command, c.args, feature_level);
+    std::string why = ValidateWrite(command, c.args, feature_level);
     if (why.empty() && command->Is(excluded) && !command->Is(commands::kScript))
       why = "ERR Command not allowed inside a transaction";
     if (why.empty() && !commands::HasDatabase(*keyspace_, c.db)) why = commands::kDbOutOfRange;
@@ -261,7 +261,7 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
     const bool script = IsScriptWrite(batch, pass.applied);
     if (script && IsScriptWrite(batch, pass.applied + 1) && !all_stripes.Take()) return false;
     if (!script) all_stripes.Release();
-    if (!ApplyItem(position, batch, batch.requests[pass.applied])) return false;
+    if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
     // The clients that it wakes may need the stripes.
     if (!script || !IsScriptWrite(batch, pass.applied + 1) ||
         (blocked_ != nullptr && blocked_->woken())) {
@@ -319,7 +319,7 @@ size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
   return i;
 }
 
-bool Applier::ApplyItem(ApplyPosition& position, Batch& batch, Request& request) {
+bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& request) {
   std::string& replies = batch.outcome.replies;
   commands::DeferredReply& deferred = batch.outcome.deferred;
   const size_t begin = replies.size();

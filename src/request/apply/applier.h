@@ -103,7 +103,7 @@ class Applier final : public raft::StateMachine {
   const commands::Command* FindWrite(const raft::CommandRecord& record) const;
   size_t PrefetchRequests(const Batch& batch, size_t first);
   size_t PrefetchRecords(std::string_view records);
-  bool ApplyItem(ApplyPosition& position, Batch& batch, Request& request);
+  bool ApplyRequest(ApplyPosition& position, Batch& batch, Request& request);
   // Returns true if this thread may run a write that was taken for short because its values are small. They may have
   // grown since, and there may have been many such writes.
   bool IsStillShort(const ApplyPosition& position, const Batch& batch, const Request& request);

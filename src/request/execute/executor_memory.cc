@@ -19,14 +19,14 @@ using keyspace::StripeLock;
 namespace {
 
 // A pass takes at least this many bytes at once, so that its small writes share them.
-constexpr uint64_t kRoomAtOnce = 4096;
+constexpr uint64_t kReservationBytesMin = 4096;
 
 }  // namespace
 
 bool Executor::ReserveMemory(Batch& batch, uint64_t bytes) {
   Pass::Reservation& reservation = batch.pass.reservation;
   if (bytes > reservation.left) {
-    const uint64_t taken = std::max(bytes, kRoomAtOnce);
+    const uint64_t taken = std::max(bytes, kReservationBytesMin);
     if (!memory_.Take(max_memory(), taken)) return false;
     reservation.taken += taken;
     reservation.left += taken;

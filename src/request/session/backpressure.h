@@ -65,9 +65,8 @@ class LatencySum {
 
 // Latency of batches that backpressure delayed, and of all others.
 struct BatchLatencies {
-  uint64_t held_up_count = 0;
-  int64_t held_up_mean_us = 0;
-  uint64_t others_count = 0;
+  uint64_t delayed_count = 0;
+  int64_t delayed_mean_us = 0;
   int64_t others_mean_us = 0;
 };
 
@@ -78,7 +77,7 @@ struct Backpressure {
   // Bytes of requests that were taken in of clients that have to read their replies first.
   std::atomic<int64_t> read_ahead{0};
   // Figures of loops that have ended. LoopState has those of running loops.
-  LatencySum held_up;  // batches that a full level had refused
+  LatencySum delayed;  // batches that a full level had refused
   LatencySum others;
 };
 

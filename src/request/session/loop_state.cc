@@ -6,7 +6,7 @@
 namespace kiwi::request {
 
 LoopState::~LoopState() {
-  backpressure_->held_up.Add(held_up_);
+  backpressure_->delayed.Add(delayed_);
   backpressure_->others.Add(others_);
 }
 

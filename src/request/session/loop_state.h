@@ -61,13 +61,13 @@ class LoopState {
 
   // A batch took so long from being dequeued until its replies were there.
   void CountResponse(uint64_t ns);
-  // And so long from being parsed; held_up: the channel had refused it.
-  void CountLatency(int64_t ns, bool held_up) { (held_up ? held_up_ : others_).Add(ns); }
+  // And so long from being parsed; delayed: the channel had refused it.
+  void CountLatency(int64_t ns, bool delayed) { (delayed ? delayed_ : others_).Add(ns); }
   BreakerWatch& watch() { return watch_; }
   UpcomingKeys& upcoming_keys() { return upcoming_keys_; }
 
   // Any thread.
-  const LatencySum& latency_held_up() const { return held_up_; }
+  const LatencySum& latency_delayed() const { return delayed_; }
   const LatencySum& latency_of_others() const { return others_; }
 
   // Any one thread: the mean since it asked last; -1: no batch was done.
@@ -82,7 +82,7 @@ class LoopState {
   std::list<Waiter> waiting_;
   BreakerWatch watch_;
   UpcomingKeys upcoming_keys_;
-  LatencySum held_up_;
+  LatencySum delayed_;
   LatencySum others_;
 
   std::atomic<uint64_t> response_ns_{0};

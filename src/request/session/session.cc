@@ -340,7 +340,7 @@ void Session::AddProtocolError() {
 }
 
 void Session::BeginPass(int64_t now_ns) {
-  held_up_ = false;
+  delayed_ = false;
   const bool executes =  // else it only sends replies
       batch_.requests.on_keyspace() && !batch_.outcome.deferred.pending();
   batch_.submission = {
@@ -366,7 +366,7 @@ void Session::Submit(int64_t now_ns, bool again) {
   waits_ = true;
   if (result == SubmitResult::kFull && held_since_ns_ == 0) {
     services_.backpressure->full.Begin(held_since_ns_ = now_ns);
-    held_up_ = true;
+    delayed_ = true;
   }
   if (result == SubmitResult::kPaused) {
     record_->SetFlag(connection::ClientRecord::kBlocked, true);
@@ -410,7 +410,7 @@ void Session::OnPassDone() {
   if (batch_.submission.timed && !batch_.submission.refused)
     home_->CountResponse(Ticks::ToNs(outcome.times.dequeued, Ticks::Now()));
   if (!batch_.requests.own_pace())
-    home_->CountLatency(now_ns - batch_.submission.since_ns, held_up_);
+    home_->CountLatency(now_ns - batch_.submission.since_ns, delayed_);
   home_->watch().End(batch_.watched,
                      batch_.submission.refused ? BatchEnd::kProvedNothing : outcome.end, now_ns);
   if (state_.closed() || connection_ == nullptr) {

@@ -128,7 +128,7 @@ class Session final : public net::Connection::Handler,
   bool holds_loop_ = false;   // closed, but its batch is to come back there
   uint8_t batches_ = 0;
   bool picked_ = false;   // the batch is one in so many, to be timed
-  bool held_up_ = false;  // the channel had refused the pass under way
+  bool delayed_ = false;  // the channel had refused the pass under way
   int64_t last_active_ms_ = 0;
   int64_t over_soft_since_ms_ = 0;
   int64_t held_since_ns_ = 0;    // the channel refuses its batch; 0: it does not

@@ -20,7 +20,7 @@ class ClusterUsers final : private raft::ReadWaiter {
   // Both outlive it.
   ClusterUsers(request::Engine* engine, acl::AclUsers* users) : engine_(*engine), users_(*users) {}
 
-  // configured: the users that the configuration names. unfit: called at most once, by Maintain, if this
+  // configured: the users that the configuration names. fatal_error: called at most once, by Maintain, if this
   // node must not serve its cluster. Before the node starts.
   using FatalErrorHandler = std::function<void(Status why)>;
   void Configure(acl::AclUserTable configured, FatalErrorHandler fatal_error);

@@ -63,8 +63,8 @@ void CollectBackpressure(Components& parts, InfoStats* stats) {
   const int64_t now_ns = parts.clock->MonotonicNs();
   AddPauses("backpressure_", backpressure.full, now_ns, stats);
   const request::BatchLatencies latencies = SumBatchLatencies(parts);
-  Add("backpressure_delayed_batches", latencies.held_up_count, stats);
-  Add("backpressure_delayed_mean_us", latencies.held_up_mean_us, stats);
+  Add("backpressure_delayed_batches", latencies.delayed_count, stats);
+  Add("backpressure_delayed_mean_us", latencies.delayed_mean_us, stats);
   Add("backpressure_others_mean_us", latencies.others_mean_us, stats);
   Add("unread_replies_events", backpressure.unread.events(), stats);
   Add("unread_replies_clients", backpressure.unread.now(), stats);

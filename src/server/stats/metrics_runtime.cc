@@ -57,7 +57,7 @@ void AddBackpressure(Components& parts, Scrape* out) {
   add("unread", backpressure.unread);
   const request::BatchLatencies latencies = SumBatchLatencies(parts);
   const size_t family = RuntimeFamily("kiwi_backpressure_batch_seconds");
-  out->Add(family, {{"batches", "held_up"}}, static_cast<double>(latencies.held_up_mean_us) / 1e6);
+  out->Add(family, {{"batches", "delayed"}}, static_cast<double>(latencies.delayed_mean_us) / 1e6);
   out->Add(family, {{"batches", "others"}}, static_cast<double>(latencies.others_mean_us) / 1e6);
 }
 

@@ -154,17 +154,16 @@ constexpr Stat<RuntimeSnapshot> kRuntimeRows[] = {
 }  // namespace
 
 request::BatchLatencies SumBatchLatencies(const Components& parts) {
-  request::LatencySum held_up;
+  request::LatencySum delayed;
   request::LatencySum others;
-  held_up.Add(parts.backpressure.held_up);
+  delayed.Add(parts.backpressure.delayed);
   others.Add(parts.backpressure.others);
   parts.loops.ForEachLoop([&](net::Loop& loop) {
-    held_up.Add(request::LoopState::Of(loop).latency_held_up());
+    delayed.Add(request::LoopState::Of(loop).latency_delayed());
     others.Add(request::LoopState::Of(loop).latency_of_others());
   });
-  return {.held_up_count = held_up.count(),
-          .held_up_mean_us = held_up.mean_us(),
-          .others_count = others.count(),
+  return {.delayed_count = delayed.count(),
+          .delayed_mean_us = delayed.mean_us(),
           .others_mean_us = others.mean_us()};
 }
 

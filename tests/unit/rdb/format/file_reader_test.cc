@@ -113,16 +113,17 @@ TEST(FileReader, SkipsValuesOfModules) {
   ASSERT_EQ(outcome.entries.size(), 2u);
   EXPECT_EQ(outcome.entries[0].key, "m");
   EXPECT_EQ(outcome.entries[0].value, "");
-  EXPECT_EQ(outcome.entries[0].unfit, "data of the module gAAAAAAAA, which Kiwi does not have");
-  EXPECT_EQ(outcome.entries[1].unfit, "");
+  EXPECT_EQ(outcome.entries[0].unsupported,
+            "data of the module gAAAAAAAA, which Kiwi does not have");
+  EXPECT_EQ(outcome.entries[1].unsupported, "");
 }
 
 TEST(FileReader, LeavesOutValuesThatAreTooLarge) {
   const Outcome outcome = ReadAll(FileOf(kString + kString), 1 << 20, /*value_bytes_max=*/6);
   ASSERT_EQ(outcome.entries.size(), 2u);
-  EXPECT_EQ(outcome.entries[0].unfit, "a value larger than RESTORE takes");
+  EXPECT_EQ(outcome.entries[0].unsupported, "a value larger than RESTORE takes");
   EXPECT_EQ(outcome.entries[0].value, "");
-  EXPECT_EQ(ReadAll(FileOf(kString), 1 << 20, /*value_bytes_max=*/7).entries[0].unfit, "");
+  EXPECT_EQ(ReadAll(FileOf(kString), 1 << 20, /*value_bytes_max=*/7).entries[0].unsupported, "");
 }
 
 TEST(FileReader, NoticesFilesCutAnywhere) {

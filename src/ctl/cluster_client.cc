@@ -1,4 +1,4 @@
-#include "ctl/group.h"
+#include "ctl/cluster_client.h"
 
 #include <algorithm>
 #include <chrono>
@@ -46,11 +46,11 @@ std::string WithoutLeader(const Value& status) {
 
 }  // namespace
 
-int64_t Group::LeftMs(int64_t deadline_ns) const {
+int64_t ClusterClient::LeftMs(int64_t deadline_ns) const {
   return std::max<int64_t>(0, (deadline_ns - clock_->MonotonicNs()) / 1'000'000);
 }
 
-bool Group::MayGoOn(int64_t deadline_ns, ::kiwi::Status* why) {
+bool ClusterClient::MayGoOn(int64_t deadline_ns, ::kiwi::Status* why) {
   const int64_t left_ms = LeftMs(deadline_ns);
   if (left_ms == 0 && why->code() == StatusCode::kNetwork && !before_.ok()) {
     // Nobody can answer in what was left of the time; the attempt before it had enough.
@@ -67,7 +67,7 @@ bool Group::MayGoOn(int64_t deadline_ns, ::kiwi::Status* why) {
   return true;
 }
 
-Result<Group::Leader> Group::FindLeader(int64_t deadline_ns, Value* someone) {
+Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Value* someone) {
   std::vector<Address> nodes = options_.nodes;
   ::kiwi::Status last;
   ::kiwi::Status refused;  // for a reason that does not pass, such as a wrong password
@@ -102,7 +102,7 @@ Result<Group::Leader> Group::FindLeader(int64_t deadline_ns, Value* someone) {
       WithoutLeader(*someone) + (last.ok() ? "" : "; " + std::string(last.message())));
 }
 
-Result<Value> Group::Status(bool any) {
+Result<Value> ClusterClient::Status(bool any) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
   // A cluster without a majority can still be looked at; so there is no use in waiting for long.
   const int64_t patience_ns =
@@ -119,7 +119,7 @@ Result<Value> Group::Status(bool any) {
   }
 }
 
-Result<Value> Group::TellLeader(const std::vector<std::string>& command) {
+Result<Value> ClusterClient::TellLeader(const std::vector<std::string>& command) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
   while (true) {
     Value someone;
@@ -137,7 +137,7 @@ Result<Value> Group::TellLeader(const std::vector<std::string>& command) {
   }
 }
 
-Result<std::unique_ptr<Client>> Group::ConnectToLeader() {
+Result<std::unique_ptr<Client>> ClusterClient::ConnectToLeader() {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
   while (true) {
     Value someone;
@@ -148,8 +148,8 @@ Result<std::unique_ptr<Client>> Group::ConnectToLeader() {
   }
 }
 
-Result<Value> Group::TellAny(const std::vector<std::string>& command,
-                             std::unique_ptr<Client>* answered) {
+Result<Value> ClusterClient::TellAny(const std::vector<std::string>& command,
+                                     std::unique_ptr<Client>* answered) {
   const int64_t deadline_ns = clock_->MonotonicNs() + options_.timeout_ms * 1'000'000;
   while (true) {
     ::kiwi::Status last(StatusCode::kInvalidArgument, "no node was named");

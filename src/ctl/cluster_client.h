@@ -15,15 +15,16 @@ using client::Client;
 using client::ParseAddress;
 using client::Value;
 
-struct GroupOptions {
+struct ClusterClientOptions {
   std::vector<Address> nodes;  // at least one
   std::string password;
   int64_t timeout_ms = 30'000;  // for all that a call tries
 };
 
-class Group {
+class ClusterClient {
  public:
-  Group(const GroupOptions& options, Clock* clock) : options_(options), clock_(clock) {}
+  ClusterClient(const ClusterClientOptions& options, Clock* clock)
+      : options_(options), clock_(clock) {}
 
   // RAFT.STATUS of the leader; if `any`, of a node that answers where no leader is found soon.
   Result<Value> Status(bool any);
@@ -49,7 +50,7 @@ class Group {
   // Once around: the nodes given, and those that they name.
   Result<Leader> FindLeader(int64_t deadline_ns, Value* someone);
 
-  const GroupOptions options_;
+  const ClusterClientOptions options_;
   Clock* const clock_;
   int64_t backoff_ms_ = 0;
   bool told_ = false;
