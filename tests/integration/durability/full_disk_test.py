@@ -170,7 +170,7 @@ def test_a_full_leader_hands_over(cluster):
     writers = writers_at(node, others[0])
     node.disk.fill()
     wait_until("another leads",
-               lambda: any(n.leads() for n in others) and write_state(others[0]) == "OK", 30, 0.05)
+               lambda: write_state(others[0]) == "OK" and any(n.leads() for n in others), 30, 0.05)
     goes_on(writers[1:])
     node.disk.give_back()
     wait_until("it takes writes again", lambda: write_state(node) == "OK", 30, 0.05)
