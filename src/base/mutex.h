@@ -89,7 +89,7 @@ class KIWI_CAPABILITY("shared_mutex") SharedMutex {
     if ((before & kSleepers) != 0 && (before & kReaders) == 1) WakeSleepers();
   }
 
-  // These serve keyspace::ShardLock, which takes one mutex and then looks at another one. All threads agree on the
+  // These serve keyspace::StripeLock, which takes one mutex and then looks at another one. All threads agree on the
   // order of these steps (memory_order_seq_cst).
   bool held_exclusively() const { return (state_.load(std::memory_order_seq_cst) & kWriter) != 0; }
   bool AwaitFree();  // waits for about a microsecond until nobody holds it

@@ -1,6 +1,6 @@
 // Keys whose time has come since the last log entry, as a read meets them.
 //
-// A read decides by its Moment alone, as a write does: by the replicated clock at the last entry. But
+// A read decides by its AccessContext alone, as a write does: by the replicated clock at the last entry. But
 // that clock runs on while nobody writes. A key whose time has come meanwhile should be shown neither
 // alive, since it is past its time, nor gone, since a node whose clock is behind would bring it back.
 // So such keys are noted; who runs the read then drops its result, has the keys deleted through the

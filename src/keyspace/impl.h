@@ -34,7 +34,7 @@ struct ModifiedFloors {
 struct Database {
   explicit Database(uint32_t database_id) : id(database_id) {}
   const uint32_t id;  // never used again by this process
-  // Told of keys that are created and removed. Changed with all stripes held, shared, and walks_mu.
+  // Told of keys that are created and removed. Changed with all stripes held, shared, and cursors_mu.
   std::vector<KeyCursor*> key_cursors;
   std::array<std::unique_ptr<DbStripe>, kStripeCount> stripes;  // [i] guarded by stripe i's lock
 };

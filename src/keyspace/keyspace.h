@@ -4,7 +4,7 @@
 // the stripes of all its keys, in ascending order (StripeLock): shared for reads, exclusive for
 // writes. Only the applier writes. Nothing in keyspace/ takes a stripe lock by itself.
 //
-// Determinism. Every mutation is a function of the state, the arguments and the Moment; after the
+// Determinism. Every mutation is a function of the state, the arguments and the AccessContext; after the
 // same log each node holds the same state, in the same order of iteration.
 #pragma once
 

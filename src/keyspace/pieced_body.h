@@ -38,7 +38,7 @@ class PiecedBody : public Body {
  private:
   friend class BodyCursor;
   void NotifyCursors(size_t piece);
-  BodyCursor* cursors_ = nullptr;  // changed with the stripe held, shared, and Impl::walks_mu
+  BodyCursor* cursors_ = nullptr;  // changed with the stripe held, shared, and Impl::cursors_mu
 };
 
 }  // namespace kiwi::keyspace

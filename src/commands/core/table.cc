@@ -10,7 +10,7 @@
 
 namespace kiwi::commands {
 
-// The families, one spec each: ROW(Name) stands for NameCommands(), which a file of its own defines. COMMAND LIST
+// Each family has one row: ROW(Name) stands for NameCommands(), which a file of its own defines. COMMAND LIST
 // answers in this order.
 #define KIWI_FAMILIES(ROW) \
   ROW(String)              \

@@ -69,7 +69,7 @@ void SleepForTest(Args args, protocol::ReplyWriter& reply) {
   reply.Ok();
 }
 
-// As QueuedCommands::Shards: server commands may look at the whole keyspace.
+// As QueuedCommands::Stripes: server commands may look at the whole keyspace.
 keyspace::StripeSet StripesOf(const Command& command, Args args) {
   keyspace::StripeSet stripes = CommandTable::Stripes(command, args);
   if (!command.Is(kWrite | kReadOnly | kFast)) stripes.AddAll();

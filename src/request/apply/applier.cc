@@ -301,7 +301,7 @@ void Applier::ServeBlocked(Batch* cause) {
   }
 }
 
-// Prefetches the keys of items from `first` on. Returns the first request that it left out.
+// Prefetches the keys of requests from `first` on. Returns the first request that it left out.
 size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
   // One key alone is found as quickly without, unless a script is about to begin.
   if (batch.pass.next - first == 1 && !IsScriptWrite(batch, first)) return batch.pass.next;

@@ -343,7 +343,7 @@ Executor::Step Executor::Execute(Batch& batch, Request& request) {
   return Step::kDone;
 }
 
-// Once for an request, which may be executed again from its start.
+// Decides only once, because a request may be executed again from its start.
 void Executor::DecideTracking(SessionState& session, Request& request) {
   if (!session.tracking().on() || request.tracking_decided) [[likely]]
     return;

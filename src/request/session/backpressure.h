@@ -76,7 +76,7 @@ struct Backpressure {
   std::atomic<size_t> waiting_requests{0};  // of batches that a full level refused
   // Bytes of requests that were taken in of clients that have to read their replies first.
   std::atomic<int64_t> read_ahead{0};
-  // Figures of loops that have ended. LoopState has those of running loops.
+  // These stats cover loops that have ended. LoopState has those of running loops.
   LatencySum delayed;  // batches that a full level had refused
   LatencySum others;
 };

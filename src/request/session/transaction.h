@@ -94,8 +94,8 @@ struct Transaction {
   // No net loop may run it.
   bool slow() const;
   keyspace::StripeSet Stripes() const;
-  // Tells the moment's `due` of the expiring keys that its reads and watches will meet. All its
-  // stripes are held.
+  // Reports to `access.due` the expiring keys that the reads and watches will meet. The caller
+  // holds all of Stripes().
   void NoteExpired(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
   // The record of its writes; nothing when it has none.
   void AppendRecord(std::string* out) const;
@@ -104,7 +104,7 @@ struct Transaction {
 // Returns the seed for the k-th write of an entry or transaction. It is the same on every node.
 uint64_t CommandSeed(uint64_t seed, uint64_t ordinal);
 
-// True when a watched key has changed since the watch, as of `moment`. The keys' stripes are held.
+// True when a watched key has changed since the watch, as of `access`. The keys' stripes are held.
 // All nodes use this function, so that they decide the same.
 bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access,
                        const raft::WatchedKey& watch);

@@ -36,7 +36,7 @@ void AddProcess(Components& parts, Scrape* out) {
 
 void AddBackpressure(Components& parts, Scrape* out) {
   const request::Backpressure& backpressure = parts.backpressure;
-  // Of the other cause, the rows of runtime_figures tell it.
+  // The table of runtime_stats.h reports the other cause.
   out->Add(RuntimeFamily("kiwi_backpressure_events_total"), {{"cause", "unread"}},
            static_cast<double>(backpressure.unread.events()));
   out->Add(RuntimeFamily("kiwi_backpressure_clients"), {{"cause", "unread"}},

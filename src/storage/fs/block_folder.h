@@ -74,7 +74,7 @@ class BlockFolder {
   virtual std::string_view SyncMethod() const = 0;
 };
 
-// The folder must exist. `layer` may be null; otherwise it must outlive the folder and its files.
+// The folder must exist. `fault_fs` may be null; otherwise it must outlive the folder and its files.
 Result<std::unique_ptr<BlockFolder>> OpenBlockFolder(const std::string& path,
                                                      FaultInjectionFs* fault_fs);
 

@@ -11,7 +11,7 @@
 
 namespace kiwi::storage {
 
-// Not thread-safe; short-lived. `layer` may be null.
+// Not thread-safe; short-lived. `fault_fs` may be null.
 class DiskFiles {
  public:
   DiskFiles(std::string directory, FaultInjectionFs* fault_fs);

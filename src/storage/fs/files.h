@@ -44,7 +44,7 @@ class Files {
   virtual Status Remove(const std::string& name) = 0;  // ok if there is none
 };
 
-// Creates the directory if it is missing. `layer` may be null; otherwise it must outlive the files.
+// Creates the directory if it is missing. `fault_fs` may be null; otherwise it must outlive the files.
 Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FaultInjectionFs* fault_fs);
 std::unique_ptr<Files> OpenMemoryFiles();
 

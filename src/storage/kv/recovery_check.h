@@ -24,7 +24,7 @@ struct RecoveryCheck {
 //     sequence numbers: either a log file was lost, or the last edit of the MANIFEST, which moved
 //     its writes into a table.
 // Durably removes an incomplete write at the end of the last log. The caller must hold the
-// directory's lock. `layer` may be null.
+// directory's lock. `fault_fs` may be null.
 Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory, FaultInjectionFs* fault_fs);
 
 }  // namespace kiwi::storage
