@@ -79,7 +79,7 @@ def test_many_arguments_take_linear_time(node):
 
 
 def test_a_transaction_waits_for_nothing(node):
-    """What would wait for the shards that EXEC holds is refused, or done by others."""
+    """Work that would wait for the stripes that EXEC holds is refused, or left to other threads."""
     client = node.client(PATIENCE)
     assert client.command("SET", "x", 1) == "OK"
     for first in (("GET", "x"), ("SET", "x", 1)):

@@ -17,7 +17,7 @@ FOREVER = 600  # seconds; no test comes near
 class Holder:
     """A connection whose DEBUG HOLD-STRIPES is under way, and one that ends it."""
 
-    def __init__(self, server, *keys):  # of whose shards; all if none
+    def __init__(self, server, *keys):  # Holds the stripes of `keys`, or else all stripes.
         self.keys = keys
         self.reader, self.control = server.client(), server.client()
 
@@ -41,11 +41,11 @@ class Holder:
 
 
 def test_readers_go_on_beside_a_waiting_write(start_node):
-    """A write waits for the long reader; PING, new connections, and reads of any shard do not."""
+    """A write waits for the long reader; PING, new connections, and reads of any stripe do not."""
     node = start_node(FIXED_POOLS)
     setup = node.client()
     writer = node.client()
-    keys = [f"k{i}" for i in range(300)]  # every shard has some
+    keys = [f"k{i}" for i in range(300)]  # every stripe has some
     assert setup.pipeline([("SET", key, "old") for key in keys]) == ["OK"] * len(keys)
     with Holder(node) as holder:
         writer.send(b"".join(encode("SET", key, "new") for key in keys))
@@ -64,7 +64,7 @@ def test_readers_go_on_beside_a_waiting_write(start_node):
 
 
 def test_a_batch_resumes_where_a_lock_stopped_it(start_node):
-    """Entries stop at any item that meets the reader's shard: each takes effect once, in its order."""
+    """Entries stop at any request that meets the reader's stripe: each takes effect once, in its order."""
     batch = [("INCR", "{w}n"), ("GET", "{w}n"), ("INCR", "{held}n"), ("GET", "{held}n"), ("APPEND", "{w}s", "ab"),
              ("PING",), ("MULTI",), ("INCR", "{w}n"), ("INCR", "{held}m"), ("GET", "{w}n"), ("EXEC",),
              ("STRLEN", "{w}s"), ("SET", "{held}g", "w"), ("MGET", "{w}n", "{held}m")]
@@ -96,7 +96,7 @@ def test_a_batch_resumes_where_a_lock_stopped_it(start_node):
 
 
 def test_checkpoints_and_expiry_do_not_block_the_network_loop(start_node):
-    """A checkpoint that is due, and keys whose time has come, need the shards too: the loop goes on."""
+    """A checkpoint that is due, and keys whose time has come, need the stripes too: the loop goes on."""
     args = {**FIXED_POOLS, "raft.snapshot-entries": 5}
     node = start_node(args)
     setup = node.client()
