@@ -116,9 +116,9 @@ int Forward(const ClusterClientOptions& options, const Forwarder& forwarder, con
   Words command = {text.substr(0, space)};
   if (space != std::string::npos) command.push_back(text.substr(space + 1));
   command.insert(command.end(), args.begin(), args.end());
-  ClusterClient group(options, &SystemClock());
+  ClusterClient cluster(options, &SystemClock());
   const bool to_leader = forwarder.recipient == Recipient::kLeader;
-  return Print(to_leader ? group.TellLeader(command) : group.TellAny(command), forwarder.maps);
+  return Print(to_leader ? cluster.TellLeader(command) : cluster.TellAny(command), forwarder.maps);
 }
 
 // Scripts and probes go by the exit code: a cluster without a leader serves no writes.
@@ -144,6 +144,23 @@ int ShowTrace(const ClusterClientOptions& options, const std::string& id) {
   return 0;
 }
 
+// Removes and returns the words for kiwi-server: those after "restore FILE DIR", or after the "--" of
+// "cluster". CLI11 must not see them, because it would interpret words such as "[::1]" and "-h".
+Words TakeServerArgs(Words* words) {
+  size_t command = 0;  // Each option before the command has one value.
+  while (command < words->size() && (*words)[command].starts_with("--")) {
+    command += (*words)[command].find('=') == std::string::npos ? 2 : 1;
+  }
+  if (command + 2 >= words->size()) return {};
+  const auto name = words->begin() + static_cast<std::ptrdiff_t>(command);
+  auto begin = words->end();
+  if (*name == "restore") begin = name + 3;
+  if (*name == "cluster") begin = std::find(name, words->end(), "--");
+  Words taken(begin != words->end() && *begin == "--" ? begin + 1 : begin, words->end());
+  words->erase(begin, words->end());
+  return taken;
+}
+
 // CommandLine declares the options and subcommands, and runs the subcommand that the user selects.
 class CommandLine {
  public:
@@ -161,12 +178,7 @@ class CommandLine {
 
   // Returns the exit code. `words` does not include the program's name.
   int Run(Words words) {
-    // CLI11 would rewrite server arguments such as "[::1]", so it never sees them.
-    const Words name = {"cluster", "create"};
-    const auto create = std::search(words.begin(), words.end(), name.begin(), name.end());
-    const auto separator = std::find(create, words.end(), "--");
-    if (separator != words.end()) local_.server_args.assign(separator + 1, words.end());
-    words.erase(separator, words.end());
+    local_.server_args = TakeServerArgs(&words);
     if (!words.empty() && words[0] == "help") words[0] = "--help";
 
     const std::string overview = app_.help();
@@ -176,6 +188,9 @@ class CommandLine {
       const std::string details = app_.get_subcommands().empty() ? "" : "\n" + app_.help();
       std::fputs((overview + details).c_str(), stdout);
       return 0;
+    } catch (const CLI::ExtrasError&) {
+      // CLI11's message repeats the arguments, which may include a password.
+      return Fail("unknown command, or unexpected arguments; see kiwi-ctl --help");
     } catch (const CLI::ParseError& error) {
       return Fail(std::string(error.what()) + "; see kiwi-ctl --help");
     }
@@ -241,17 +256,16 @@ class CommandLine {
 
   void AddBackupAndRestore() {
     CLI::App* const backup = Add(&app_, "backup", "Save a backup of --node", [this] {
-      ClusterClient group(connection_, &SystemClock());
-      return Print(FetchBackup(&group, file_), /*maps=*/true);
+      ClusterClient cluster(connection_, &SystemClock());
+      return Print(FetchBackup(&cluster, file_), /*maps=*/true);
     });
     backup->add_option("file", file_, "A new file on this machine")->required();
 
-    CLI::App* const restore = Add(&app_, "restore", "Start a server from a backup", [this] {
-      return Restore(file_, dir_, app_.remaining(/*recurse=*/true));
-    });
+    CLI::App* const restore = Add(&app_, "restore", "Start a server from a backup",
+                                  [this] { return Restore(file_, dir_, local_.server_args); });
     restore->add_option("file", file_, "The backup")->required();
     restore->add_option("dir", dir_, "A new data directory")->required();
-    restore->prefix_command()->footer("Further arguments go to kiwi-server.");
+    restore->footer("Further arguments go to kiwi-server.");
   }
 
   void AddImport() {

@@ -149,6 +149,17 @@ def test_invalid_arguments_fail_and_help_succeeds():
         assert result.returncode == 0 and "transfer" in result.stdout and not result.stderr, (words, result)
 
 
+def test_a_misplaced_password_is_not_printed():
+    result = ctl("status", "--password", "secret")
+    assert result.returncode == 1 and "secret" not in result.stdout + result.stderr
+
+
+@pytest.mark.parametrize("separator", [[], ["--"]])
+def test_restore_passes_its_further_arguments_to_the_server(tmp_path, separator):
+    result = ctl("--timeout", 1, "restore", "backup", tmp_path, *separator, "--requirepass", "-hx", "--version")
+    assert result.stdout.startswith("kiwi-server "), result
+
+
 def test_maps_are_readable(start_node):
     node = start_node({"fault.enabled": "yes", "raft.port": free_port()})
 
