@@ -5,6 +5,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -100,9 +101,19 @@ Verdict HuntInChild(Mutant mutant, uint64_t seeds) {
 int main(int argc, char** argv) {
   uint64_t seeds = 1000;
   std::string only;
-  for (int i = 1; i + 1 < argc; i += 2) {
-    if (std::strcmp(argv[i], "--seeds") == 0) seeds = std::strtoull(argv[i + 1], nullptr, 10);
-    if (std::strcmp(argv[i], "--only") == 0) only = argv[i + 1];
+  bool valid = argc % 2 == 1;
+  for (int i = 1; valid && i < argc; i += 2) {
+    if (std::strcmp(argv[i], "--seeds") == 0) {
+      seeds = std::strtoull(argv[i + 1], nullptr, 10);
+    } else {
+      only = argv[i + 1];
+      valid = std::strcmp(argv[i], "--only") == 0 &&
+              std::ranges::any_of(kRows, [&](const Row& row) { return only == row.name; });
+    }
+  }
+  if (!valid) {
+    std::fputs("usage: kiwi-sim-mutants [--seeds COUNT] [--only MUTANT]\n", stderr);
+    return 2;
   }
   int survivors = 0;
   std::printf("%-26s %-34s %5s  %s\n", "mutant", "scenario", "seed", "what was violated");
