@@ -4,9 +4,10 @@ JOBS ?= $(shell nproc)
 # Tests mostly wait for elections, syncs and timeouts, so two of them share a core.
 TEST_JOBS ?= $(shell echo $$((2 * $(JOBS))))
 CONF ?= conf/kiwi.conf
+WERROR ?= OFF
 PYTHON ?= /usr/bin/python3
 
-CONFIGURE = cmake --log-level=WARNING $(if $(WERROR),-DCMAKE_COMPILE_WARNING_AS_ERROR=$(WERROR)) >/dev/null --preset
+CONFIGURE = cmake --log-level=WARNING -DCMAKE_COMPILE_WARNING_AS_ERROR=$(WERROR) >/dev/null --preset
 NINJA = ninja -j$(JOBS) -C
 CTEST = ctest --output-on-failure --no-tests=error --timeout 900 -j$(TEST_JOBS) --test-dir
 PYTEST = $(PYTHON) -m pytest -q -n $(TEST_JOBS) $(ARGS)
@@ -103,8 +104,8 @@ coverage: test-deps ## measure the coverage of the unit tests and the simulator 
 check: configure-lint ## check format, layers, links, Python and thread safety; lint changed files (LINT_BASE=commit)
 	@$(CHECK) $(if $(LINT_BASE),--base $(LINT_BASE)) $(ARGS)
 
-lint-all: configure-lint ## run clang-tidy on all of src and examples
-	@$(CHECK) --only tidy --all
+lint-all: configure-lint ## run clang-tidy on all of src and examples, and compile each of their files alone
+	@$(CHECK) --only includes tidy --all
 
 fmt: ## format all C++ files in place
 	@deps/install.sh check

@@ -8,7 +8,7 @@ links     Links and paths in documents and C++ comments exist.
 hygiene   No file marks unfinished work or names a path of somebody's machine.
 python    flake8 accepts every Python file.
 warnings  clang compiles every C++ file without a warning, including its thread-safety analysis.
-headers   Each header of src/ compiles alone.
+includes  Each header of src/ without a source file compiles alone. With --all, each source file does too.
 tidy      clang-tidy accepts the changed files of src/ and examples/.
 """
 import argparse
@@ -84,9 +84,15 @@ def main():
     product = [name for name in cpp if name.startswith(("src/", "examples/"))]
     clang = functools.cache(lambda: check_clang.Clang(ROOT / "build-lint", args.jobs))
 
+    def includes():
+        lone_headers = [name for name in product if name.endswith(".h") and name[:-1] + "cc" not in product]
+        sources = [name for name in product if name.endswith(".cc") and args.all]
+        return clang().check_includes(paths(lone_headers + sources))
+
     def tidy():
         if args.all:
             return clang().tidy_units(paths(product))
+        print(f"clang-tidy covers the changes since {args.base or 'one day before HEAD'}.")
         return clang().tidy(paths(limit_tidy([name for name in changed_files(args.base) if name in product])))
 
     checks = {
@@ -97,7 +103,7 @@ def main():
         "hygiene": lambda: check_hygiene(files),
         "python": lambda: run_tool(sys.executable, "-m", "flake8", *(name for name in files if name.endswith(".py"))),
         "warnings": lambda: clang().check_warnings(paths(cpp)),
-        "headers": lambda: clang().check_headers(paths(name for name in product if name.endswith(".h"))),
+        "includes": includes,
         "tidy": tidy,
     }
     if unknown := set(args.only) - set(checks):

@@ -77,9 +77,9 @@ class Clang:
         unused = [f"{path}: no target compiles this file" for path in files if path not in self.flags]
         return unused + self._compile(self.units)
 
-    def check_headers(self, headers):
-        """Compiles each header alone, because a unity build hides missing includes."""
-        return self._compile(self._alone(headers))
+    def check_includes(self, files):
+        """Compiles each file alone, because a unity build hides missing includes."""
+        return self._compile(self._alone(files))
 
     def tidy(self, files):
         return self._tidy(self._alone(files))

@@ -1,6 +1,7 @@
 // /metrics/runtime.
 #include <sys/resource.h>
 
+#include "base/build.h"
 #include "commands/core/command.h"
 #include "server/components.h"
 #include "server/stats/allocator.h"
