@@ -32,6 +32,10 @@ test-deps:
 	@deps/install.sh build test
 	@deps/reference.sh
 
+# Debian's npm conflicts with other distributions of Node.js, so an existing one stays.
+npm:
+	@command -v npm >/dev/null || deps/install.sh npm
+
 configure-tests: test-deps
 	@$(CONFIGURE) default -DBUILD_TESTING=ON
 
@@ -67,7 +71,7 @@ test: build ## test every part of Kiwi (ARGS go to pytest)
 	@$(CTEST) build
 	@$(PYTEST) -m "not slow"
 
-test-slow: build ## run the slow tests
+test-slow: npm build ## run the slow tests
 	@$(NINJA) build kiwi-sim-mutants
 	@build/tests/sim/kiwi-sim-mutants --seeds 200
 	@$(PYTEST) -m slow
@@ -149,7 +153,7 @@ hostile: test-deps programs ## watch memory, descriptors and latency under hosti
 alerts: test-deps programs ## break a cluster in nine ways and wait for its alerts (8 minutes; ARGS="-k slow_disk")
 	@$(SOAK) tests/monitoring/alerts_test.py
 
-clients: test-deps programs ## run BullMQ, socket.io and others through failovers (ROUNDS=2 ARGS="-k bullmq")
+clients: npm test-deps programs ## run BullMQ, socket.io and others through failovers (ROUNDS=2 ARGS="-k bullmq")
 	@$(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)
 
 fuzz: ## fuzz each decoder of outside bytes (SECONDS_EACH=60)

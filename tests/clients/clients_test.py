@@ -59,7 +59,7 @@ PROGRAMS = {
 def node_modules():
     """Installs the packages of package-lock.json into the build folder, and returns their folder."""
     if not shutil.which("npm"):
-        pytest.skip("npm is not installed")
+        pytest.fail("npm is not installed; run deps/install.sh npm", pytrace=False)
     folder = paths.build_dir / "clients"
     folder.mkdir(exist_ok=True)
     stamp = folder / "node_modules" / ".installed"

@@ -21,6 +21,7 @@ def pytest_addoption(parser):
     add = parser.getgroup("kiwi").addoption
     add("--build-dir", type=pathlib.Path, default=paths.build_dir, help="the build to test (default: build)")
     add("--seed", type=int, help="the seed of randomized tests (default: a new one for each test)")
+    add("--fail-on-skip", action="store_true", help="treat a skipped test or module as a failure")
     add("--soak", action="store_true", help="run the tests marked soak instead of the others")
     add("--seconds", type=float, default=60, help="the duration of a soak test that runs by the clock")
     add("--rounds", type=int, default=2, help="the number of failovers in a soak test of client programs")
@@ -59,10 +60,22 @@ def pytest_runtest_protocol(item):
         yield
 
 
+def fail_on_skip(config, report):
+    if config.option.fail_on_skip and report.skipped:
+        report.outcome = "failed"
+        report.longrepr = f"--fail-on-skip forbids this skip: {report.longrepr}"
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_make_collect_report(collector):
+    fail_on_skip(collector.config, (yield).get_result())
+
+
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
     """Shows and keeps the logs of a test that failed, and removes the files of a test that passed."""
     report = (yield).get_result()
+    fail_on_skip(item.config, report)
     supervisor = item.stash.get(SUPERVISOR, None)
     if supervisor is None:
         return

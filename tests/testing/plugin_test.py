@@ -112,6 +112,13 @@ def test_an_unknown_marker_fails(run_pytest):
     assert result.returncode == pytest.ExitCode.INTERRUPTED and "slwo" in result.stdout, result
 
 
+@pytest.mark.parametrize("source", ["def test_one(): pytest.skip('planted reason')",
+                                    "pytest.skip('planted reason', allow_module_level=True)"], ids=["test", "module"])
+def test_a_skip_fails_on_request(run_pytest, source):
+    result = run_pytest(f"import pytest\n{source}", "--fail-on-skip", "--continue-on-collection-errors")
+    assert result.returncode == pytest.ExitCode.TESTS_FAILED and "planted reason" in result.stdout, result
+
+
 def test_an_exclusive_test_runs_alone(run_pytest):
     result = run_pytest(OVERLAPPING_TESTS, "-n", "2")
     assert result.returncode == pytest.ExitCode.OK, result
