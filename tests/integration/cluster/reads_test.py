@@ -42,7 +42,6 @@ def heal(cluster):
     cluster.wait_serving()
 
 
-@pytest.mark.slow
 def test_each_connection_has_its_own_consistency_level(cluster):
     """The option is for those that have chosen nothing; RESET goes back to it."""
     node = followers(cluster)[1][0]
