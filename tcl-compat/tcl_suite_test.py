@@ -19,6 +19,7 @@ UNIT_SECONDS = 280
 # A run without options also sends these units through a follower, to show that a client sees no difference.
 FOLLOWER_UNITS = ("unit/keyspace", "unit/type/incr")
 SLOW_FOLLOWER_UNITS = ("unit/type/hash", "unit/type/string")
+SLOW_CLUSTER_ENABLED_UNITS = ("unit/keyspace", "unit/multi", "unit/scripting")
 OPTIONS = {
     # The suite sends its writes one by one, so a sync for each would only measure the disk.
     "raft.fsync": "everysec",
@@ -32,6 +33,7 @@ def pytest_generate_tests(metafunc):
     params = cases(mode or "standalone", units)
     if not mode and not units:
         params += cases("follower", FOLLOWER_UNITS) + cases("follower", SLOW_FOLLOWER_UNITS, slow=True)
+        params += cases("cluster-enabled", SLOW_CLUSTER_ENABLED_UNITS, slow=True)
     metafunc.parametrize("mode, unit, expected", params)
 
 

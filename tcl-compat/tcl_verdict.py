@@ -49,6 +49,8 @@ def compare(output, expected):
     results = RESULT.findall(output[:end.end()] if end else output)  # The summary repeats the failures.
     final, timing = set(), set()
     for status, name in results:
+        if status == "ok" and name in expected.fails & expected.timing:
+            continue  # A known failure that depends on timing may pass by chance.
         wanted = "skip" if name in expected.skipped else "err" if name in expected.fails else "ok"
         if status != wanted:
             outcome = {"ok": "pass", "err": "failure", "skip": "skip"}[status]

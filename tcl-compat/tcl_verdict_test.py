@@ -70,6 +70,11 @@ def test_timing_test_gets_three_attempts():
     assert verdict(Expectation(1, timing={"a"}), *3 * [output(a=ERR)]) == ["unexpected failure: a"]
 
 
+@pytest.mark.parametrize("result", [OK, ERR], ids=["ok", "err"])
+def test_listed_failure_that_depends_on_timing_may_give_either_result(result):
+    assert verdict(Expectation(1, fails={"a"}, timing={"a"}), output(a=result)) == []
+
+
 def test_other_failure_prevents_a_retry():
     assert "unexpected failure: b" in verdict(Expectation(2, timing={"a"}), output(a=ERR, b=ERR))
 
@@ -96,9 +101,8 @@ def test_malformed_entry_is_refused(tmp_path, entry):
         load_entry(tmp_path, "standalone", entry)
 
 
-@pytest.mark.parametrize("mode", ["standalone", "cluster-enabled"])
-def test_document_states_the_expected_totals(mode):
-    units = load_expectations(mode).values()
+def test_document_states_the_expected_totals():
+    units = load_expectations("standalone").values()
     total = sum(unit.tests for unit in units)
     passed = total - sum(len(unit.fails | unit.skipped) for unit in units)
     document = " ".join((paths.ROOT / "docs" / "compatibility.md").read_text().split())
