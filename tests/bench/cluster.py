@@ -26,7 +26,7 @@ from testing.cluster import Cluster
 from testing.ports import free_port
 from testing.resp import Client
 from testing.server import Reference, close_all
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 CONNECTIONS = 50
 DEPTHS = (1, 16)
@@ -199,8 +199,7 @@ def longest_gap(cluster, disturb):
     time.sleep(0.5)
     for prober in probers:
         prober.ended = True
-    for prober in probers:
-        prober.join(10)
+    join_all(probers, 10)
     times = sorted(t for p in probers for t in p.answered if t > at - 0.2)
     return max(b - a for a, b in zip(times, times[1:]))
 

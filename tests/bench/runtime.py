@@ -27,7 +27,7 @@ import runtime_report as report
 from testing import paths
 from testing.resp import info
 from testing.server import Server
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 KEYS = 200_000
 # Functions that record figures or write log lines.
@@ -289,7 +289,7 @@ class Watcher(threading.Thread):
 
     def finish(self):
         self.ended = True
-        self.join(30)
+        join_all([self], 30)
         return self.look()
 
 

@@ -14,7 +14,7 @@ from testing import paths
 from testing.cluster import Cluster
 from testing.resp import RespError, ok
 from testing.small_disk import SmallDisk, SmallDiskServer
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 from watched_cluster import Load, Prometheus
 
 SECONDS = 300  # for an alert to begin or to end
@@ -99,8 +99,7 @@ def requests_time_out(cluster):
             yield
         finally:
             stopping.set()
-    for thread in threads:
-        thread.join(60)
+    join_all(threads)
 
 
 @contextlib.contextmanager

@@ -12,7 +12,7 @@ import urllib.request
 
 from testing import paths
 from testing.ports import free_port
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 RULES = paths.ROOT / "docs" / "alerts" / "kiwi.yml"
 
@@ -93,8 +93,7 @@ class Load:
 
     def __exit__(self, *unused):
         self.stopping.set()
-        for thread in self.threads:
-            thread.join(60)
+        join_all(self.threads)
 
     def _run(self, server):
         while not self.stopping.is_set():

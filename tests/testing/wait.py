@@ -10,3 +10,10 @@ def wait_until(what, condition, seconds=60.0, pause=0.01):
             raise TimeoutError(f"after {seconds} s: {what}")
         time.sleep(pause)
     return value
+
+
+def join_all(workers, seconds=60.0):
+    """Joins threads or processes. Fails if one of them still runs after a wait of `seconds` for it."""
+    for worker in workers:
+        worker.join(seconds)
+        assert not worker.is_alive(), f"after {seconds} s: {worker} still runs"

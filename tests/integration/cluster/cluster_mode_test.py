@@ -10,7 +10,7 @@ from testing import paths
 from testing.cluster import STEADY
 from testing.ports import free_port
 from testing.resp import RespError, encode, info
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 CROSSSLOT = "CROSSSLOT Keys in request don't hash to the same slot"
 SLOT_OF_A = 15495
@@ -212,7 +212,7 @@ def test_wait_costs_no_thread(start_cluster):
         waiting = threading.Thread(target=lambda: result.append(forever.command("WAIT", 2, 0)), daemon=True)
         waiting.start()
         gone.start()
-        waiting.join(60)
+        join_all([waiting])
         assert result == [2], "WAIT without a limit ends when the node is back"
     for client in clients:
         client.close()

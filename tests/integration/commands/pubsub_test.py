@@ -5,7 +5,7 @@ import threading
 
 from testing.resp import Push, RespError, encode
 from testing.server import FAULTS
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 
 def subscriber(server, *names, command="SUBSCRIBE", resp=2, timeout=20):
@@ -128,8 +128,7 @@ def test_a_slow_subscriber_is_closed(start_node):
         assert client.command("PUBLISH", "c", text) >= 1
         # It is quick enough for the limit however busy the machine is.
         wait_until("the quick subscriber hears them", lambda i=i: len(heard) > i - 50, 30, 0.001)
-    listener.join(30)
-    assert not listener.is_alive(), "a quick subscriber waits for a slow one"
+    join_all([listener], 30)
     wait_until("the slow subscriber is closed",
                lambda: client.command("PUBSUB", "NUMSUB", "c") == [b"c", 1])
     listed = client.command("CLIENT", "LIST").decode()

@@ -5,7 +5,7 @@ import pytest
 
 from testing.cluster import STEADY
 from testing.resp import encode, info
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 
 def write_unsynced(client, *wait):
@@ -70,5 +70,5 @@ def test_every_node_counts_the_others(mode, start_cluster):
                                    daemon=True)
         waiting.start()
         gone.start()
-        waiting.join(60)
+        join_all([waiting])
         assert replies == [[1, 2]], "the node is back"

@@ -13,6 +13,7 @@ from testing import paths
 from testing.load import Torn, Writer
 from testing.resp import ok
 from testing.server import FAULTS, LOG_ENGINES, ServerFailure
+from testing.wait import join_all
 
 LONG_RUNS = [pytest.param(engine, 50 if engine == "segments" else 10, marks=pytest.mark.soak) for engine in LOG_ENGINES]
 EXAMPLE_ENGINES = [name for path in sorted(paths.ROOT.glob("examples/*/CMakeLists.txt"))
@@ -34,8 +35,7 @@ def one_life(server, writers, chance, lie_about):
             server.command("BGSAVE")
         time.sleep(0.02)
     server.kill()
-    for writer in writers:
-        writer.join(30)
+    join_all(writers, 30)
 
 
 def restart(server, chance, may_refuse):

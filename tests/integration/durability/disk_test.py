@@ -11,7 +11,7 @@ import pytest
 
 from testing.load import Writer
 from testing.server import FAULTS, LOG_ENGINES
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 REFUSED = r"^(MISCONF|UNKNOWN|EXECABORT)"
 
@@ -70,8 +70,7 @@ def test_a_disk_fault_refuses_writes_and_loses_none(node, writers, begin, end):
     mark = [w.acked for w in writers]
     wait_until("the load goes on", lambda: all(w.acked > m + 500 for w, m in zip(writers, mark)))
     node.kill()
-    for writer in writers:
-        writer.join(30)
+    join_all(writers, 30)
     node.start()
     with node.client() as client:
         for writer in writers:
@@ -92,8 +91,7 @@ def test_a_single_failed_sync_loses_no_write(node, writers):
         time.sleep(0.3)
         wait_until("writes are taken again", lambda: write_state(node) == "OK", 20, 0.02)
     node.kill()
-    for writer in writers:
-        writer.join(30)
+    join_all(writers, 30)
     node.start()
     with node.client() as client:
         for writer in writers:

@@ -12,7 +12,7 @@ from testing.cluster import STEADY, Cluster, wait_equal
 from testing.load import Writer
 from testing.resp import as_dict
 from testing.small_disk import SmallDisk, SmallDiskServer
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 REFUSED = r"^(MISCONF|UNKNOWN|EXECABORT|CLUSTERDOWN|NOTLEADER)"
 DISK_MB = 64
@@ -65,9 +65,7 @@ def goes_on(writers, count=300):
 def judge(writers, node):
     for writer in writers:
         writer.stopping = True
-    for writer in writers:
-        writer.join(40)
-        assert not writer.is_alive(), "a client waits for ever"
+    join_all(writers, 40)
     with node.client() as client:
         for writer in writers:
             writer.check(client)
@@ -133,8 +131,7 @@ def test_a_full_standalone_node_refuses_writes_and_recovers():
     with server.client() as client:
         wait_until("a checkpoint is written", lambda: client.command("SAVE") == "OK", 20, 0.1)
     server.kill()
-    for writer in writers:
-        writer.join(30)
+    join_all(writers, 30)
     server.start()
     with server.client() as client:
         for writer in writers:

@@ -22,7 +22,7 @@ import pytest
 from testing.load import Torn, Writer
 from testing.resp import RespError, as_dict, ok
 from testing.server import FAULTS
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 MOMENTS = ("chunks", "staged", "installed", "checkpoint", "staged", "sender", "both", "leadership")
 KEYS, VALUE_BYTES = 500, 20_000
@@ -192,10 +192,7 @@ class Rounds:
     def judge_load(self):
         for writer in self.writers:
             writer.stopping = True
-        for writer in self.writers:
-            writer.join(60)
-            if writer.is_alive():
-                raise Torn("a client waits for ever")
+        join_all(self.writers)
         node = self.chance.choice([n for n in self.cluster.servers if n.alive()])
         with node.client() as client:
             for writer in self.writers:

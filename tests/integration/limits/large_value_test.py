@@ -7,7 +7,7 @@ import time
 import pytest
 
 from testing.resp import Client
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 MB = 1 << 20
 SIZE = 512 * MB
@@ -90,7 +90,7 @@ class Beside:
             if result.poll(PATIENCE):
                 replies[command], longest_s = result.recv()
                 self.longest_ms[command] = round(longest_s * 1000)
-            process.join(PATIENCE)
+            join_all([process], PATIENCE)
         if kind is None:
             assert set(replies["PING"]) == {"PONG"}, set(replies["PING"])
             first = replies["INCR"][0]

@@ -9,7 +9,7 @@ from testing.load import Writer
 from testing.ports import free_port
 from testing.resp import Client, RespError, encode, info
 from testing.server import Server, refused_start
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 
 def test_a_write_survives_a_kill(node):
@@ -30,8 +30,7 @@ def test_a_stop_under_load_loses_no_write(node):
         writer.start()
     wait_until("the load runs", lambda: all(w.acked > 300 for w in writers))
     node.stop()
-    for writer in writers:
-        writer.join(30)
+    join_all(writers, 30)
     node.start()
     with node.client() as client:
         for writer in writers:

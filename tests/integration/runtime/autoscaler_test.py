@@ -7,7 +7,7 @@ import threading
 import time
 
 from testing.resp import encode, info
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 
 class Talker:
@@ -119,9 +119,8 @@ class Crowd(threading.Thread):
 
     def finish(self):
         self.stopping = True
-        self.join(120)
+        join_all([self], 120)
         self.check()
-        assert not self.is_alive(), "clients did not come to an end"
         for talker in self.talkers:
             talker.sock.close()
 
@@ -226,8 +225,7 @@ def flood(server, clients=24):
         yield
     finally:
         stop.set()
-        for thread in threads:
-            thread.join(60)
+        join_all(threads)
 
 
 FLOOD_OPTIONS = {"runtime.scaling.storage-queue-high": 4, "runtime.scaling.storage-queue-low": 1,
@@ -272,4 +270,4 @@ def test_one_long_task_holds_up_nobody(node, client):
         with silent.accept()[0]:
             assert other.command("DEL", "b") == 1
             assert mover.is_alive(), "DEL had to wait for it"
-        mover.join(60)
+        join_all([mover])

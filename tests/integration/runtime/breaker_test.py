@@ -7,7 +7,7 @@ import pytest
 
 from testing.resp import RespError, encode, info
 from testing.server import FAULTS
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 # Thresholds that a test reaches within a second or two.
 BREAKER = {
@@ -75,9 +75,7 @@ class Load:
 
     def finish(self):
         self.stopping.set()
-        for thread in self.threads:
-            thread.join(60)
-            assert not thread.is_alive(), f"a {self.level} client hangs"
+        join_all(self.threads)
         assert not self.strange, self.strange[:3]
 
 
@@ -303,8 +301,7 @@ class Repeater:
 
     def finish(self):
         self.stopping.set()
-        for thread in self.threads:
-            thread.join(60)
+        join_all(self.threads)
         assert self.failure is None, self.failure
 
 

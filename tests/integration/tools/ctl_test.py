@@ -15,7 +15,7 @@ from testing.ctl import LocalCluster, ctl
 from testing.ports import free_port
 from testing.resp import encode
 from testing.server import Server
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 
 def test_a_killed_node_leaves_the_others(tmp_path):
@@ -111,7 +111,7 @@ def test_the_last_answer_of_a_silent_node_is_reported():
         node = threading.Thread(target=answer_twice, daemon=True)
         node.start()
         refused = ctl("--node", f"127.0.0.1:{listener.getsockname()[1]}", "--timeout", "2", "remove", "2")
-        node.join(30)
+        join_all([node], 30)
     assert refused.returncode == 1, refused
     assert "node 1 answers, but knows no leader" in refused.stderr.splitlines()[-1], refused
 

@@ -12,7 +12,7 @@ from testing.command_generator import Generator
 from testing.ports import free_port
 from testing.replication import LIBRARY, differences, follow, random_commands
 from testing.resp import Client, info
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 
 def expect_equal(server, replica):
@@ -215,5 +215,5 @@ def test_a_key_deleted_on_its_way_stays_deleted(node, client):
         thread = threading.Thread(target=target, daemon=True)
         thread.start()
         assert client.command("MIGRATE", "127.0.0.1", listener.getsockname()[1], "a", 0, 5000) == "OK"
-        thread.join(10)
+        join_all([thread], 10)
         assert got == [b"SELECT", b"RESTORE", b"DEL"], got
