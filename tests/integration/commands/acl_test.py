@@ -3,7 +3,7 @@ import hashlib
 
 import pytest
 
-from testing.cluster import STEADY, Cluster
+from testing.cluster import Cluster
 from testing.resp import info, pairs
 from testing.server import Server
 from testing.wait import wait_until
@@ -241,9 +241,7 @@ def test_no_password_is_written_anywhere(start_node):
     assert files_with_it(node) == []
 
 
-def test_three_nodes_have_the_same_users(start_cluster):
-    small = {"raft.snapshot-entries": 200, "raft.log-max-bytes": "4mb", "raft.snapshot-bytes": "1mb"}
-    cluster = start_cluster(STEADY | small)
+def test_three_nodes_have_the_same_users(cluster):
     follower, behind = cluster.followers()
     with follower.client() as admin:
         assert admin.command("ACL", "SETUSER", "bob", "on", f">{PASSWORD}", "~b:*", "+@all") == "OK"
@@ -255,17 +253,16 @@ def test_three_nodes_have_the_same_users(start_cluster):
     bobs = [login(server, "bob", PASSWORD) for server in cluster.servers]
     assert all(bob.command("SET", "a", 1).startswith("NOPERM") for bob in bobs)
     behind.kill()
-    with follower.client() as admin:  # more than the log keeps: the third node gets a snapshot
+    with follower.client() as admin:
         assert admin.command("ACL", "SETUSER", "eve", "on", "nopass", "+get") == "OK"
         assert admin.command("ACL", "DELUSER", "bob") == 1
-        for _ in range(12):
-            assert set(admin.pipeline([("SET", f"k{i}", "x" * 2000) for i in range(500)])) == {"OK"}
+        cluster.compact_logs()
         assert all(is_closed(bob) for bob in bobs), "a deleted user's connections are closed on all nodes"
         wanted = admin.command("ACL", "LIST")
     behind.start()
     with behind.client() as client:
         assert client.command("ACL", "LIST") == wanted
-        assert "snapshot" in behind.log.read_text(errors="replace")
+        assert "snapshot installed" in behind.log.read_text(errors="replace")
     for server in cluster.servers:
         server.kill()
     cluster.start()

@@ -9,7 +9,6 @@ from testing import redis_diff
 from testing.cluster import STEADY, Cluster, wait_equal
 from testing.command_generator import Generator
 from testing.server import Reference, Server
-from testing.wait import wait_until
 
 SMALL_STREAM_NODES = {"stream-node-max-entries": 7}  # Approximate trimming removes whole nodes.
 
@@ -35,11 +34,7 @@ def check_nodes_agree(seed):
         dice = random.Random(seed)
         cluster.leader().command("ZADD", "mixed",
                                  *(w for _ in range(3000) for w in (dice.randrange(50), dice.randbytes(3).hex())))
-        # The leader keeps entries for a follower that was active within the last election timeout.
-        leader = cluster.leader()
-        missed = leader.status()["last_index"]
-        wait_until("the leader has dropped the entries that the follower missed",
-                   lambda: leader.command("SAVE") == "OK" and leader.status()["first_index"] > missed, pause=0.1)
+        cluster.compact_logs()
         away.start()
         wait_equal(cluster.servers)
         # Members that are not in order: what is found must not depend on how a node's tree has grown.

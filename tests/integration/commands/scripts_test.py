@@ -136,15 +136,14 @@ def test_scripts_have_the_same_effect_on_all_nodes(cluster):
     wait_equal(servers)
     assert {s.command("FCALL_RO", "total", 2, "a", "b") for s in servers} == {0}
 
-    # One from the log, one from a checkpoint, one from a snapshot: all know the programs.
-    behind = cluster.followers()[0]
+    # A follower that catches up from a snapshot also knows the functions.
+    behind, other = cluster.followers()
     behind.kill()
-    others = [s for s in servers if s is not behind]
-    work(others[0], 7)
-    for server in others:
-        assert server.command("SAVE") == "OK"
+    work(other, 7)
+    cluster.compact_logs()
     behind.start()
     wait_equal(servers)
+    assert "snapshot installed" in behind.log.read_text()
     assert {s.command("FCALL_RO", "total", 2, "a", "b") for s in servers} == {0}
     assert len({s.command("FUNCTION", "DUMP") for s in servers}) == 1
 

@@ -209,12 +209,10 @@ def test_a_snapshot_is_retried_until_it_fits(cluster):
     node = cluster.nodes[3]
     leader = lead(cluster, node, False)
     node.kill()
-    last = leader.status()["last_index"]
     with leader.client() as client:
         for i in range(0, 2000, 50):
             client.pipeline([("SET", f"key{k}", value(k)) for k in range(i, i + 50)])
-    wait_until("the log begins behind what it has", lambda: leader.ask("RAFT.SNAPSHOT") == "OK" and
-               leader.status().get("first_index", 0) > last + 1, 30, 0.1)
+    cluster.compact_logs()
     node.disk.fill(leave=6 << 20)
     node.start(wait=False)
 

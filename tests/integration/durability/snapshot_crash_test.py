@@ -122,10 +122,7 @@ class Rounds:
         self.begin_load(leader)
         wait_until("some load", lambda: all(w.acked - w.first > 50 for w in self.writers))
         self.judge_load()
-        for node in self.cluster.servers:
-            if node is not receiver:
-                wait_until(f"the log of node {node.id} begins behind it", lambda n=node: n.ask(
-                    "RAFT.SNAPSHOT", timeout=30) == "OK" and n.status()["first_index"] > old[0] + 1, 60, 0.1)
+        self.cluster.compact_logs()
         return checkpointed, old[1]
 
     def strike(self, moment, leader, receiver, lines, layer):
