@@ -4,7 +4,6 @@ After the faults are healed, all nodes must have the same data, and the history 
 The history includes final reads through every node, so it also shows any acknowledged write that is missing.
 """
 import json
-import multiprocessing
 import random
 import subprocess
 import time
@@ -16,13 +15,13 @@ from nemesis import Nemesis
 from testing import paths
 from testing.cluster import Cluster, wait_equal
 from testing.ctl import succeeded
+from testing.processes import SPAWN
 from testing.server import FAULTS
 from testing.wait import wait_until
 
 PROCESSES = 4
 CLIENTS_PER_PROCESS = 5
 MOST_NODES = 16
-SPAWN = multiprocessing.get_context("spawn")  # An xdist worker has threads, so it must not fork.
 
 
 class NotLinearizable(AssertionError):

@@ -3,7 +3,6 @@
 After each kind the server's memory and descriptors are recorded, and how long the quiet client waited meanwhile.
 Round after round these must stay as they were: what grows is what somebody can use to stop the server.
 """
-import multiprocessing
 import os
 import random
 import re
@@ -13,6 +12,7 @@ import time
 
 import pytest
 
+from testing.processes import SPAWN
 from testing.resp import Client, RespError, encode
 from testing.server import Server
 from testing.wait import wait_until
@@ -148,8 +148,7 @@ def attack(seconds, seconds_each, chance):
     with Server(OPTIONS) as server, server.client(ANSWER_SECONDS) as client:
         for number, _ in enumerate(until(seconds), 1):
             for kind in KINDS:
-                processes = [multiprocessing.Process(target=run_kind,
-                                                     args=(kind, server.port, seconds_each, chance.random()))
+                processes = [SPAWN.Process(target=run_kind, args=(kind, server.port, seconds_each, chance.random()))
                              for _ in range(2)]
                 for process in processes:
                     process.start()

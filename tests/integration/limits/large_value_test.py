@@ -1,11 +1,11 @@
 """A value of 512 MB, the largest possible, passes through a cluster without causing an election."""
-import multiprocessing
 import random
 import re
 import time
 
 import pytest
 
+from testing.processes import SPAWN
 from testing.resp import Client
 from testing.wait import join_all, wait_until
 
@@ -70,12 +70,12 @@ class Beside:
     """Clients that write and PING meanwhile, in processes of their own; they see no error."""
 
     def __init__(self, server):
-        self.over = multiprocessing.Event()
+        self.over = SPAWN.Event()
         self.clients = {}
         self.longest_ms = {}
         for command in ("INCR", "PING"):
-            result, end = multiprocessing.Pipe(duplex=False)
-            process = multiprocessing.Process(target=ask, args=(server.port, command, self.over, end))
+            result, end = SPAWN.Pipe(duplex=False)
+            process = SPAWN.Process(target=ask, args=(server.port, command, self.over, end))
             self.clients[command] = (process, result)
 
     def __enter__(self):
