@@ -53,7 +53,7 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
     for i in range(200):
         assert leader.ask("SET", f"key{i}", i) == "OK"
     crash_machine(first, "two")
-    wait_until("caught up", lambda: part(first) == "voter")
+    wait_until("the node has caught up", lambda: part(first) == "voter")
     wait_until("all is there", lambda: first.ask("DBSIZE") == 200)
     assert "this node has caught up with the leader" in first.log_tail(100)
 
@@ -61,7 +61,7 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
         assert leader.ask("SET", f"more{i}", i) == "OK"
     leader.pause()
     crash_machine(first, "three")
-    wait_until("log_maybe_truncated", lambda: part(first) == "log_maybe_truncated")
+    wait_until("the log may be truncated", lambda: part(first) == "log_maybe_truncated")
     wait_until("the operator is told",
                lambda: TOLD in first.log_tail(100), 20)
     assert first.ask("SET", "x", "y").startswith("CLUSTERDOWN")
@@ -69,10 +69,10 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
     # It does not forget that by a restart of its process.
     first.kill()
     first.start(wait=False)
-    wait_until("still distrusted", lambda: part(first) == "log_maybe_truncated")
+    wait_until("the node still reports that its log may be truncated", lambda: part(first) == "log_maybe_truncated")
     leader.resume()
     cluster.wait_serving()
-    wait_until("trusted again", lambda: part(first) == "voter")
+    wait_until("the node is a full member again", lambda: part(first) == "voter")
     assert first.ask("GET", "more199") == b"199"
 
 
@@ -93,7 +93,7 @@ def test_an_operator_must_accept_the_loss_when_all_machines_crash(cluster):
         crash_machine(node, "two")
     nodes = cluster.servers
     for node in nodes:
-        wait_until("log_maybe_truncated", lambda: part(node) == "log_maybe_truncated")
+        wait_until("the log may be truncated", lambda: part(node) == "log_maybe_truncated")
     time.sleep(2)  # several election timeouts
     assert not any(n.status().get("leader_id") for n in nodes), cluster.describe()
     succeeded(ctl("accept-loss", node=nodes[0]))
@@ -123,7 +123,7 @@ def test_a_node_discards_writes_whose_loss_was_accepted(cluster, compacted):
     for node in others:
         crash_machine(node, "two")
     for node in others:
-        wait_until("log_maybe_truncated", lambda n=node: part(n) == "log_maybe_truncated")
+        wait_until("the log may be truncated", lambda n=node: part(n) == "log_maybe_truncated")
         succeeded(ctl("accept-loss", node=node))
     wait_until("the two go on", lambda: others[0].ask("SET", "after", "yes") == "OK")
     assert others[0].ask("GET", "lost99") is None

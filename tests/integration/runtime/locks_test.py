@@ -23,7 +23,7 @@ class Holder:
 
     def __enter__(self):
         self.reader.send(encode("DEBUG", "HOLD-STRIPES", FOREVER, *self.keys))
-        wait_until("the shards are held", lambda: self.holders() == 1)
+        wait_until("a command holds the stripe locks", lambda: self.holders() == 1)
         return self
 
     def holders(self):
