@@ -89,8 +89,8 @@ test-asan test-tsan: test-%: test-deps
 	@$(CTEST) build-$* -L unit
 	@$(PYTEST) --build-dir=build-$* -m "not slow" $(or $(TESTS),tests/integration/commands)
 
-test-fresh: ## run `make run` and `make test` in minimal Debian roots (RELEASES="bookworm trixie" KEEP=1)
-	@utils/fresh_root.sh $(if $(KEEP),--keep) $(patsubst bookworm,bookworm:user,$(or $(RELEASES),bookworm trixie))
+test-fresh: ## run `make run` and `make test` in minimal Debian roots (RELEASES="bookworm:user trixie" KEEP=1)
+	@utils/fresh_root.sh $(if $(KEEP),--keep) $(or $(RELEASES),bookworm:user trixie)
 
 tcl: test-deps programs ## run Redis's own test suite (UNIT=unit/type/string)
 	@$(PYTEST) tcl-compat/tcl_suite_test.py $(addprefix --tcl-unit=,$(UNIT)) $(addprefix --tcl-mode=,$(MODE))
