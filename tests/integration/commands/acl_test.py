@@ -262,7 +262,7 @@ def test_three_nodes_have_the_same_users(cluster):
     behind.start()
     with behind.client() as client:
         assert client.command("ACL", "LIST") == wanted
-        assert "snapshot installed" in behind.log.read_text(errors="replace")
+        wait_until("the follower logs the snapshot", lambda: "snapshot installed" in behind.log.read_text())
     for server in cluster.servers:
         server.kill()
     cluster.start()

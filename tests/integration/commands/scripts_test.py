@@ -143,7 +143,7 @@ def test_scripts_have_the_same_effect_on_all_nodes(cluster):
     cluster.compact_logs()
     behind.start()
     wait_equal(servers)
-    assert "snapshot installed" in behind.log.read_text()
+    wait_until("the follower logs the snapshot", lambda: "snapshot installed" in behind.log.read_text())
     assert {s.command("FCALL_RO", "total", 2, "a", "b") for s in servers} == {0}
     assert len({s.command("FUNCTION", "DUMP") for s in servers}) == 1
 
