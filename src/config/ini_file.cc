@@ -26,7 +26,8 @@ char* NextLine(char* out, int size, void* stream) {
   if (state->rest.empty()) return nullptr;
   const size_t newline = state->rest.find('\n');
   const size_t length = newline == std::string_view::npos ? state->rest.size() : newline + 1;
-  const size_t fits = std::min(length, static_cast<size_t>(size) - 1);
+  // Newer versions of inih reject a line that fills their buffer, so one byte stays free.
+  const size_t fits = std::min(length, static_cast<size_t>(size) - 2);
   std::memcpy(out, state->rest.data(), fits);
   out[fits] = '\0';
   state->cut = fits < length ? state->rest.substr(0, length) : std::string_view();
