@@ -6,6 +6,8 @@ import random
 import re
 import resource
 import shutil
+import signal
+import threading
 
 import pytest
 
@@ -29,6 +31,9 @@ def pytest_addoption(parser):
 
 def pytest_configure(config):
     paths.build_dir = config.option.build_dir.resolve()
+    # A shell starts background jobs with SIGINT ignored, and the programs under test would inherit that.
+    if threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGINT, signal.default_int_handler)
     # Some tests open more connections than the usual soft limit of 1024 descriptors allows.
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, 16384)), hard))
