@@ -3,6 +3,7 @@
 #include <arpa/inet.h>
 #include <microhttpd.h>
 #include <sys/socket.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -174,20 +175,32 @@ Status HttpEndpoint::Start() {
   address.sin_family = AF_INET;
   address.sin_port = htons(static_cast<uint16_t>(options.port));
   inet_pton(AF_INET, options.bind.c_str(), &address.sin_addr);
+  const auto failure = [&](const char* reason) {
+    return Status(StatusCode::kNetwork, "cannot serve metrics on " + options.bind + ":" +
+                                            std::to_string(options.port) + ": " + reason +
+                                            " (metrics.bind, metrics.port)");
+  };
+
+  // libmicrohttpd does not tell why it cannot bind, so it gets a listening socket, which it then owns.
+  const int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+  const int on = 1;
+  if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on)) != 0 ||
+      bind(fd, reinterpret_cast<sockaddr*>(&address), sizeof(address)) != 0 ||
+      listen(fd, SOMAXCONN) != 0) {
+    const int error = errno;
+    if (fd >= 0) close(fd);
+    return failure(std::strerror(error));
+  }
+
   // Twice connections_max: those that gave way are counted until libmicrohttpd has closed them.
   impl_->daemon = MHD_start_daemon(
       MHD_USE_EPOLL_INTERNAL_THREAD, static_cast<uint16_t>(options.port), nullptr, nullptr,
-      &Impl::OnRequest, impl_.get(), MHD_OPTION_SOCK_ADDR, &address, MHD_OPTION_NOTIFY_CONNECTION,
+      &Impl::OnRequest, impl_.get(), MHD_OPTION_LISTEN_SOCKET, fd, MHD_OPTION_NOTIFY_CONNECTION,
       &Impl::OnConnection, impl_.get(), MHD_OPTION_CONNECTION_LIMIT,
       static_cast<unsigned>(2 * options.connections_max), MHD_OPTION_CONNECTION_TIMEOUT,
       static_cast<unsigned>(options.timeout_s), MHD_OPTION_CONNECTION_MEMORY_LIMIT,
       kRequestBytesMax, MHD_OPTION_END);
-  if (impl_->daemon == nullptr) {
-    return {StatusCode::kNetwork, "cannot serve metrics on " + options.bind + ":" +
-                                      std::to_string(options.port) + ": " + std::strerror(errno) +
-                                      " (metrics.bind, metrics.port)"};
-  }
-  return {};
+  return impl_->daemon != nullptr ? Status() : failure("the HTTP server did not start");
 }
 
 void HttpEndpoint::Stop() {
