@@ -94,6 +94,8 @@ struct SortArgs {
     return (by && by->names_keys()) ||
            std::any_of(gets.begin(), gets.end(), [](const Pattern& p) { return p.names_keys(); });
   }
+  // Deferred work holds no locks and runs on one node only, so it can neither read nor write a key.
+  bool may_defer() const { return target == 0 && gets.empty() && !reads_unnamed(); }
 };
 
 SortArgs ParseSortArgs(Args args, bool may_store) {
@@ -313,7 +315,7 @@ void Sort(Context& ctx) {
   Sorter sorter(std::move(args), *object, ctx.script != nullptr);
   const ElementRange source = sorter.source();
   if (ctx.deferred != nullptr && source.end - source.begin > kMaxStepsAtOnce &&
-      !sorter.args().reads_unnamed() && sorter.args().gets.empty()) {
+      sorter.args().may_defer()) {
     return LeaveSort(ctx, *object, std::move(sorter));
   }
   WalkElements(*object, source).for_each([&](const Element& element) {

@@ -7,6 +7,8 @@ import threading
 
 import pytest
 
+from testing.cluster import wait_equal
+from testing.contexts import in_every_context
 from testing.resp import encode, pairs, unanswered
 from testing.server import FIXED_POOLS
 from testing.wait import wait_until
@@ -144,3 +146,13 @@ def test_a_large_read_sees_a_consistent_state(start_node):
         thread.join()
     stop.set()
     writer.join()
+
+
+@in_every_context
+def test_sort_stores_a_large_result(cluster, run):
+    with cluster.followers()[0].client() as client:
+        for size in (4096, 4097):
+            client.command("RPUSH", f"source{size}", *reversed(range(size)))
+            assert run(client, "SORT", f"source{size}", "STORE", "target") == size
+            assert client.command("LRANGE", "target", 0, -1) == [b"%d" % i for i in range(size)]
+    wait_equal(cluster.servers)
