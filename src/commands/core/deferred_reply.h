@@ -22,6 +22,8 @@ inline constexpr size_t kMaxStepsAtOnce = 4096;  // keys, fields
 class DeferredReply {
  public:
   // Appends its part of a reply. False: that has become impossible, and the read must run anew.
+  // The function owns all that it reads, because the command's arguments may be gone when it runs.
+  // It changes no data, because it may never run.
   using Write = std::function<bool(protocol::ReplyWriter& reply)>;
 
   // may_block: of the thread that runs the handler. kNo: nothing can be left, because writing it takes locks

@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -30,16 +31,17 @@ class KeyPattern {
   static constexpr size_t kSlowExcess = 200'000;  // steps: about a millisecond
   static constexpr size_t kHopelessExcess = 500'000'000;
 
-  std::string_view glob_;
+  std::string glob_;
   Kind kind_;
   mutable size_t excess_ = 0;
 };
 
+// The options own their texts, so deferred work may keep a copy.
 struct ScanOptions {
   uint64_t cursor = 0;
   size_t count = 10;
   KeyPattern match{"*"};
-  std::optional<std::string_view> type;  // SCAN only; any case
+  std::optional<std::string> type;  // SCAN only; any case
 };
 
 // Reads a cursor as leniently as Redis does, which takes what strtoul takes. False: the error is

@@ -156,3 +156,15 @@ def test_sort_stores_a_large_result(cluster, run):
             assert run(client, "SORT", f"source{size}", "STORE", "target") == size
             assert client.command("LRANGE", "target", 0, -1) == [b"%d" % i for i in range(size)]
     wait_equal(cluster.servers)
+
+
+@in_every_context
+def test_a_large_scan_keeps_its_pattern(client, run):
+    prefix = b"member-with-a-long-prefix:"
+    names = [prefix + b"%d" % i for i in range(5000)]
+    client.command("SADD", "set", *names)
+    client.command("HSET", "hash", *(word for name in names for word in (name, name)))
+    for command in (("SSCAN", "set"), ("HSCAN", "hash")):
+        cursor, found = run(client, *command, 0, "MATCH", prefix + b"1*", "COUNT", 20_000)
+        assert cursor == b"0"
+        assert set(found) == {name for name in names if name.startswith(prefix + b"1")}
