@@ -26,41 +26,50 @@ struct Migration {
   std::vector<std::string> keys;
 };
 
-// False: the error is written.
-bool ParseOptions(Context& ctx, Migration* migration) {
-  for (size_t i = 6; i < ctx.args.size(); ++i) {
-    const size_t left = ctx.args.size() - i - 1;
-    if (EqualsIgnoreCase(ctx.args[i], "copy")) {
+// Reads the options and appends the positions of the keys, for the handler, ACL and routing alike.
+// Returns the error text, or empty.
+std::string_view ParseMigrateOptions(Args args, Migration* migration, std::vector<int>* positions) {
+  std::string_view error;
+  for (size_t i = 6; i < args.size(); ++i) {
+    const size_t left = args.size() - i - 1;
+    if (EqualsIgnoreCase(args[i], "copy")) {
       migration->copy = true;
-    } else if (EqualsIgnoreCase(ctx.args[i], "replace")) {
+    } else if (EqualsIgnoreCase(args[i], "replace")) {
       migration->replace = true;
-    } else if (EqualsIgnoreCase(ctx.args[i], "auth") && left >= 1) {
-      migration->login = {"AUTH", std::string(ctx.args[i + 1])};
+    } else if (EqualsIgnoreCase(args[i], "auth") && left >= 1) {
+      migration->login = {"AUTH", std::string(args[i + 1])};
       i += 1;
-    } else if (EqualsIgnoreCase(ctx.args[i], "auth2") && left >= 2) {
-      migration->login = {"AUTH", std::string(ctx.args[i + 1]), std::string(ctx.args[i + 2])};
+    } else if (EqualsIgnoreCase(args[i], "auth2") && left >= 2) {
+      migration->login = {"AUTH", std::string(args[i + 1]), std::string(args[i + 2])};
       i += 2;
-    } else if (EqualsIgnoreCase(ctx.args[i], "keys")) {
-      if (!ctx.args[3].empty()) {
-        ctx.reply.Error(
-            "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string");
-        return false;
+    } else if (EqualsIgnoreCase(args[i], "keys")) {
+      if (args[3].empty()) {
+        for (++i; i < args.size(); ++i) positions->push_back(static_cast<int>(i));
+      } else if (error.empty()) {
+        error =
+            "ERR When using MIGRATE KEYS option, the key argument must be set to the empty string";
       }
-      migration->keys.assign(ctx.args.begin() + static_cast<std::ptrdiff_t>(i) + 1, ctx.args.end());
-      return true;
+      return error;
     } else {
-      ctx.reply.Error(kSyntaxError);
-      return false;
+      error = kSyntaxError;  // Redis still reports the keys of such a call.
     }
   }
-  migration->keys = {std::string(ctx.args[3])};
-  return true;
+  positions->push_back(3);
+  return error;
 }
 
+// Returns false after writing an error reply.
 bool ParseMigration(Context& ctx, Migration* migration) {
   constexpr int64_t kDefaultTimeoutMs = 1000;
+  std::vector<int> positions;
+  const std::string_view error = ParseMigrateOptions(ctx.args, migration, &positions);
+  if (!error.empty()) {
+    ctx.reply.Error(error);
+    return false;
+  }
+  for (const int i : positions) migration->keys.emplace_back(ctx.args[static_cast<size_t>(i)]);
   int64_t port = 0;
-  if (!ParseOptions(ctx, migration) || !IntArg(ctx, ctx.args[5], &migration->timeout_ms) ||
+  if (!IntArg(ctx, ctx.args[5], &migration->timeout_ms) ||
       !IntArg(ctx, ctx.args[4], &migration->db) || !IntArg(ctx, ctx.args[2], &port)) {
     return false;
   }
@@ -167,16 +176,8 @@ void Migrate(Context& ctx) {
 }
 
 bool FindMigratedKeys(Args args, std::vector<int>* positions) {
-  for (size_t i = 6; i < args.size(); ++i) {
-    if (EqualsIgnoreCase(args[i], "keys")) {
-      if (!args[3].empty()) return true;  // an error, which the command reports
-      for (++i; i < args.size(); ++i) positions->push_back(static_cast<int>(i));
-      return true;
-    }
-    if (EqualsIgnoreCase(args[i], "auth")) i += 1;
-    if (EqualsIgnoreCase(args[i], "auth2")) i += 2;
-  }
-  positions->push_back(3);
+  Migration unused;
+  ParseMigrateOptions(args, &unused, positions);  // The handler reports errors.
   return true;
 }
 

@@ -4,7 +4,7 @@ import hashlib
 import pytest
 
 from testing.cluster import Cluster
-from testing.resp import info, pairs
+from testing.resp import error_of, info, pairs
 from testing.server import Server
 from testing.wait import wait_until
 
@@ -396,3 +396,11 @@ def test_requests_get_the_priority_of_their_user(start_node):
         for _ in range(20):
             batch.command("GET", "a")
         assert low_requests() == before
+
+
+def test_migrate_checks_the_key_that_it_moves(node):
+    node.command("ACL", "SETUSER", "app", "on", ">pw", "~app:*", "+@all")
+    with login(node, "app", "pw") as app:
+        for options in ((), ("AUTH", "keys"), ("AUTH", "auth2", "AUTH2", "user", "keys")):
+            assert app.command("MIGRATE", "127.0.0.1", 1, "app:1", 0, 5000, *options) == "NOKEY"
+            assert error_of(app.command("MIGRATE", "127.0.0.1", 1, "secret", 0, 5000, *options)).startswith("NOPERM")
