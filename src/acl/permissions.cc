@@ -239,6 +239,14 @@ bool AclPermissions::AllowsChannel(std::string_view channel, bool is_pattern) co
   });
 }
 
+std::string AclPermissions::CheckOptions(const commands::Command& command,
+                                         commands::Args args) const {
+  const std::string_view option = commands::OptionThatReadsAnyKey(command, args);
+  if (option.empty() || AllowsReadingAllKeys(command, args)) return {};
+  return "ERR " + std::string(option) +
+         " option of SORT denied due to insufficient ACL permissions.";
+}
+
 bool AclPermissions::AllowsReadingAllKeys(const commands::Command& command,
                                           commands::Args args) const {
   KeyCache keys;

@@ -40,8 +40,9 @@ class AclPermissions {
   bool AllowsKey(std::string_view key, uint16_t key_flags) const;
   // is_pattern: of PSUBSCRIBE, which must be allowed literally.
   bool AllowsChannel(std::string_view channel, bool is_pattern) const;
-  // True if one selector allows the command and also reading every key (SORT … BY).
-  bool AllowsReadingAllKeys(const commands::Command& command, commands::Args args) const;
+  // Returns the error text if an option may read keys that the user may not (BY and GET of SORT),
+  // or empty. Unlike Check, it applies when the command runs, not when it is queued.
+  std::string CheckOptions(const commands::Command& command, commands::Args args) const;
 
   // The command rules of a selector (0: the user's own) as Redis shows them: the categories that fit best, then
   // single commands.
@@ -81,6 +82,9 @@ class AclPermissions {
   // position: of the argument that is refused.
   static DeniedKind CheckSelector(const Selector& selector, const commands::Command& command,
                                   commands::Args args, KeyCache& keys, int* position);
+
+  // Returns true if one selector allows both the command and reading every key.
+  bool AllowsReadingAllKeys(const commands::Command& command, commands::Args args) const;
 
   std::vector<Selector> selectors_;
   bool unrestricted_ = false;

@@ -93,6 +93,8 @@ std::string ScriptHost::Refusal(const Command& command, Args args) const {
   if (options_.user != nullptr) {
     const acl::Denied denied = options_.user->permissions.Check(command, args);
     if (denied) return std::string(DeniedInScript(denied.kind));
+    std::string refusal = options_.user->permissions.CheckOptions(command, args);
+    if (!refusal.empty()) return refusal;
   }
   if (command.Is(kBlocking) && AsksToBlock(args)) {
     return "ERR " + command.full_name + " command is not allowed with BLOCK option from scripts";

@@ -2,7 +2,6 @@
 #include <string>
 #include <vector>
 
-#include "commands/core/key_access.h"
 #include "commands/views/client_info.h"
 #include "commands/views/server_view.h"
 #include "request/execute/executor.h"
@@ -17,15 +16,6 @@ using commands::Args;
 using commands::Command;
 
 namespace {
-
-// SORT … BY may read any key. Empty: that is allowed, or it does not.
-std::string RefusalOfOption(const acl::AclPermissions& permissions, const Command& command,
-                            Args args) {
-  const std::string_view option = commands::OptionThatReadsAnyKey(command, args);
-  if (option.empty() || permissions.AllowsReadingAllKeys(command, args)) return {};
-  return "ERR " + std::string(option) +
-         " option of SORT denied due to insufficient ACL permissions.";
-}
 
 std::string RefusalInExec(const Denied& denied) {
   std::string text =
@@ -54,7 +44,7 @@ std::string Executor::RefusalByAcl(SessionState& session, const Command& command
     return "EXECABORT Transaction discarded because of: " + DeniedText(denied);
   }
   if (exec && session.in_transaction() && !session.transaction_refused()) RefuseQueued(session);
-  return session.in_transaction() ? "" : RefusalOfOption(permissions, command, args);
+  return session.in_transaction() ? "" : permissions.CheckOptions(command, args);
 }
 
 // The user may have lost permissions since the commands were queued. Each of those that are refused now
@@ -70,7 +60,7 @@ void Executor::RefuseQueued(SessionState& session) {
       LogDenied(session, *queued.command, denied, AclContext::kMulti);
       refusal = RefusalInExec(denied);
     } else {
-      refusal = RefusalOfOption(permissions, *queued.command, args);
+      refusal = permissions.CheckOptions(*queued.command, args);
     }
     if (!refusal.empty()) session.queue().Refuse(i, std::move(refusal));
   }

@@ -4,6 +4,7 @@ import hashlib
 import pytest
 
 from testing.cluster import Cluster
+from testing.contexts import in_every_context
 from testing.resp import error_of, info, pairs
 from testing.server import Server
 from testing.wait import wait_until
@@ -404,3 +405,14 @@ def test_migrate_checks_the_key_that_it_moves(node):
         for options in ((), ("AUTH", "keys"), ("AUTH", "auth2", "AUTH2", "user", "keys")):
             assert app.command("MIGRATE", "127.0.0.1", 1, "app:1", 0, 5000, *options) == "NOKEY"
             assert error_of(app.command("MIGRATE", "127.0.0.1", 1, "secret", 0, 5000, *options)).startswith("NOPERM")
+
+
+@in_every_context
+def test_sort_patterns_need_access_to_all_keys(node, run):
+    node.command("ACL", "SETUSER", "app", "on", ">pw", "~app:*", "+@all")
+    with login(node, "app", "pw") as app:
+        app.command("RPUSH", "app:ids", 1)
+        assert run(app, "SORT", "app:ids", "BY", "nosort") == [b"1"]
+        for option in ("BY", "GET"):
+            for command in (("SORT_RO", "app:ids"), ("SORT", "app:ids"), ("SORT", "app:ids", "STORE", "app:copy")):
+                assert f"{option} option of SORT denied" in error_of(run(app, *command, option, "secret:*"))
