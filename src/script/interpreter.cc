@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/random.h"
 #include "script/reply.h"
 #include "script/runtime.h"
 
@@ -272,7 +273,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   heap_.Restore(*image);
   HeapState& heap = heap_.state();
   heap.budget = call.budget;
-  Run run{.host = &host, .random = Random(call.seed)};
+  Run run{.host = &host, .random_state = Random(call.seed).Next()};
   heap.run = &run;
   const size_t begin = reply.buffer().size();
   const int status = Inside(L_, [&](lua_State* L) {

@@ -9,7 +9,6 @@
 #include <string_view>
 #include <vector>
 
-#include "base/random.h"
 #include "script/function.h"
 #include "script/heap.h"
 #include "script/host.h"
@@ -19,7 +18,7 @@ namespace kiwi::script {
 // A call of a script, or the load of a library.
 struct Run {
   Host* host = nullptr;
-  Random random{0};
+  uint64_t random_state = 0;                   // math.random uses the low 48 bits
   int resp_version = 2;                        // of the replies that the script sees
   std::vector<Function>* registers = nullptr;  // while a library is loaded
   uint32_t hooks = 0;                          // how often a thousand instructions have passed

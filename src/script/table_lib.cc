@@ -41,10 +41,16 @@ int MaxN(lua_State* L) {
 constexpr luaL_Reg kTableFunctions[] = {{"insert", Insert}, {"remove", Remove}, {"sort", Sort},
                                         {"concat", Concat}, {"maxn", MaxN},     {nullptr, nullptr}};
 
-double NextDouble(Random& random) { return static_cast<double>(random.Next() >> 11) * 0x1.0p-53; }
+// Returns a number in [0, 1). The generator is POSIX's lrand48, scaled as in Redis, so that a seed
+// yields the same sequence on both servers.
+double NextDouble(uint64_t& state) {
+  constexpr uint64_t kStateMask = (uint64_t{1} << 48) - 1;
+  state = (state * 0x5DEECE66D + 0xB) & kStateMask;
+  return static_cast<double>((state >> 17) % INT32_MAX) / INT32_MAX;
+}
 
 int RandomNumber(lua_State* L) {
-  const double picked = NextDouble(RunOf(L).random);
+  const double picked = NextDouble(RunOf(L).random_state);
   lua_Number low = 1;
   lua_Number high = 0;
   switch (lua_gettop(L)) {
@@ -68,7 +74,8 @@ int RandomNumber(lua_State* L) {
 }
 
 int SeedRandom(lua_State* L) {
-  RunOf(L).random = Random(static_cast<uint64_t>(luaL_checkinteger(L, 1)));
+  const uint64_t seed = static_cast<uint32_t>(luaL_checkinteger(L, 1));
+  RunOf(L).random_state = (seed << 16) | 0x330E;  // srand48 seeds in this way.
   return 0;
 }
 

@@ -167,3 +167,9 @@ def test_an_endless_script_ends(cluster):
         wait_until("the server is busy", lambda: leader.command("PING").startswith("BUSY"))
         assert leader.command("SCRIPT", "KILL") == "OK"
         assert "killed by user" in error_of(client.read())
+
+
+def test_seeded_random_numbers_equal_those_of_redis(client, reference):
+    script = "math.randomseed(ARGV[1]) return {math.random(100), math.random(-5, 1000000), tostring(math.random())}"
+    for seed in (0, 42, -1, 2**31 - 1, 2**40 + 7):
+        assert client.command("EVAL", script, 0, seed) == reference.command("EVAL", script, 0, seed)
