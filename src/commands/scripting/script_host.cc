@@ -12,6 +12,7 @@
 #include "commands/core/args.h"
 #include "commands/core/handler_call.h"
 #include "keyspace/change.h"
+#include "keyspace/records.h"
 
 namespace kiwi::commands {
 namespace {
@@ -74,6 +75,21 @@ keyspace::StripeSet StripesOf(const Command& command, Args args) {
   keyspace::StripeSet stripes = CommandTable::Stripes(command, args);
   if (!command.Is(kWrite | kReadOnly | kFast)) stripes.AddAll();
   return stripes;
+}
+
+// Returns the entry's time, raised above the time that the previous script saw, and records it.
+// Only apply calls this, with all stripes held exclusively.
+int64_t ClaimUniqueTime(keyspace::Records& records, int64_t unix_us) {
+  constexpr std::string_view kRecord = "script-time";
+  // A larger lead means that the wall clock was set back, and TIME follows the correction.
+  constexpr int64_t kLeadUsMax = 1'000'000;
+  const keyspace::Records::Text last = records.Find(kRecord);
+  int64_t last_us = 0;
+  if (last != nullptr && ParseInt64(*last, &last_us) && last_us < unix_us + kLeadUsMax) {
+    unix_us = std::max(unix_us, last_us + 1);
+  }
+  records.Set(kRecord, std::to_string(unix_us));
+  return unix_us;
 }
 
 }  // namespace
@@ -186,10 +202,13 @@ void ScriptHost::Select(Args args, protocol::ReplyWriter& reply) {
 }
 
 void ScriptHost::Time(protocol::ReplyWriter& reply) {
-  if (unix_ms_ == 0) unix_ms_ = ctx_.db.access().ToUnixMs(ctx_.db.display_ms());
+  if (unix_us_ == 0) {
+    unix_us_ = ctx_.db.access().ToUnixMs(ctx_.db.display_ms()) * 1000;
+    if (options_.may_write) unix_us_ = ClaimUniqueTime(ctx_.keyspace.records(), unix_us_);
+  }
   reply.Array(2);
-  reply.BulkInteger(unix_ms_ / 1000);
-  reply.BulkInteger(unix_ms_ % 1000 * 1000);
+  reply.BulkInteger(unix_us_ / 1'000'000);
+  reply.BulkInteger(unix_us_ % 1'000'000);
 }
 
 std::optional<bool> ScriptHost::MayCall(Args args) {

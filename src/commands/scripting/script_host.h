@@ -76,7 +76,7 @@ class ScriptHost final : public script::Host {
   ScriptRun inner_;      // shows the commands that a script calls them
   int db_;               // SELECT in a script does not reach beyond it
   uint64_t calls_ = 0;   // each has a seed of its own
-  int64_t unix_ms_ = 0;  // as TIME has told it; it stands still while a script runs
+  int64_t unix_us_ = 0;  // as TIME has told it; it stands still while a script runs
   std::vector<std::pair<int, std::string>> log_;  // lines that wait: level and text
 };
 

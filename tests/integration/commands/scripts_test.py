@@ -173,3 +173,17 @@ def test_seeded_random_numbers_equal_those_of_redis(client, reference):
     script = "math.randomseed(ARGV[1]) return {math.random(100), math.random(-5, 1000000), tostring(math.random())}"
     for seed in (0, 42, -1, 2**31 - 1, 2**40 + 7):
         assert client.command("EVAL", script, 0, seed) == reference.command("EVAL", script, 0, seed)
+
+
+def test_time_never_repeats_in_scripts_that_write(cluster):
+    call = ("EVAL", "local now = redis.call('TIME') redis.call('RPUSH', KEYS[1], now[1], now[2]) return now", 1, "log")
+    follower = cluster.followers()[0]
+    with follower.client() as client:
+        replies = client.pipeline([call] * 100)
+        assert client.command("SAVE") == "OK"
+        replies += client.pipeline([("MULTI",), *[call] * 100, ("EXEC",)])[-1]
+    times = [(int(seconds), int(microseconds)) for seconds, microseconds in replies]
+    assert times == sorted(set(times))
+    follower.kill()
+    follower.start()
+    wait_equal(cluster.servers)
