@@ -85,10 +85,12 @@ void DbStripe::LowerSlotDue(uint16_t slot, uint32_t due) {
 void DbStripe::ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms) {
   if (from_ms != kNoExpiry) {
     --expiring_;
+    --slot_expiring_[slot % kSlotsPerStripe];
     expiry_sum_ -= from_ms;
   }
   if (to_ms == kNoExpiry) return;
   ++expiring_;
+  ++slot_expiring_[slot % kSlotsPerStripe];
   expiry_sum_ += to_ms;
   const uint32_t due = DueUnits(to_ms);
   leaf.LowerMinDue(due);
@@ -196,10 +198,16 @@ void DbStripe::CollectDue(int64_t now_ms, size_t limit, std::vector<const Object
 
 void DbStripe::Sample(size_t count, bool expiring, Random& random,
                       FunctionRef<void(const Object&)> visit) const {
-  const size_t begin = random.Below(kSlotsPerStripe);
+  const auto keys = [&](size_t slot) -> uint64_t {
+    return expiring ? slot_expiring_[slot] : tables_[slot].count();
+  };
+  // A hash tag can put most keys into one slot, so a slot is drawn by its number of keys.
+  uint64_t rank = random.Below(expiring ? expiring_ : count_);
+  size_t begin = 0;
+  while (rank >= keys(begin)) rank -= keys(begin++);
   for (size_t passed = 0; passed < kSlotsPerStripe && count > 0; ++passed) {
     const size_t slot = (begin + passed) % kSlotsPerStripe;
-    if (expiring && slot_due_[slot].load(std::memory_order_relaxed) == kNeverDue) continue;
+    if (keys(slot) == 0) continue;
     tables_[slot].ForEachLeaf(random.Next(), [&](uint64_t, const Leaf& leaf) {
       if (leaf.count() == 0 || (expiring && leaf.min_due() == kNeverDue)) return true;
       const size_t first = random.Below(leaf.count());

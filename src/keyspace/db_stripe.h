@@ -66,7 +66,7 @@ class DbStripe {
   const Object* Nth(uint64_t n) const;
   // Appends up to `limit` due objects.
   void CollectDue(int64_t now_ms, size_t limit, std::vector<const Object*>* out) const;
-  // As Keyspace::SampleKeys.
+  // Implements Keyspace::SampleKeys. At least one key must qualify.
   void Sample(size_t count, bool expiring, Random& random,
               FunctionRef<void(const Object&)> visit) const;
 
@@ -77,6 +77,7 @@ class DbStripe {
   const uint32_t db_;
   uint64_t count_ = 0;
   uint64_t expiring_ = 0;
+  std::array<uint32_t, kSlotsPerStripe> slot_expiring_{};  // These add up to expiring_.
   __int128 expiry_sum_ = 0;
   int64_t bytes_ = 0;
   std::unique_ptr<std::atomic<uint32_t>[]> slot_due_;  // as Leaf::min_due; null: none expires

@@ -284,15 +284,26 @@ void Keyspace::CollectExpired(int stripe, int64_t now_ms, size_t limit,
   for (const Due& d : due) out->push_back({d.db, std::string(d.object->key())});
 }
 
+namespace {
+
+uint64_t KeysIn(const DbStripe* stripe, bool expiring) {
+  if (stripe == nullptr) return 0;
+  return expiring ? stripe->expiring() : stripe->count();
+}
+
+}  // namespace
+
+uint64_t Keyspace::CountKeys(int stripe, bool expiring) const {
+  uint64_t total = 0;
+  const int count = databases();
+  for (int db = 0; db < count; ++db) total += KeysIn(impl_->FindStripe(db, stripe), expiring);
+  return total;
+}
+
 void Keyspace::SampleKeys(int stripe, size_t count, bool expiring, Random& random,
                           FunctionRef<void(int db, const Object&)> visit) const {
-  const auto keys = [&](int db) {
-    const DbStripe* const db_stripe = impl_->FindStripe(db, stripe);
-    if (db_stripe == nullptr) return uint64_t{0};
-    return expiring ? db_stripe->expiring() : db_stripe->count();
-  };
-  uint64_t total = 0;
-  for (int db = 0; db < databases(); ++db) total += keys(db);
+  const auto keys = [&](int db) { return KeysIn(impl_->FindStripe(db, stripe), expiring); };
+  const uint64_t total = CountKeys(stripe, expiring);
   if (total == 0) return;
   int db = 0;
   for (uint64_t rank = random.Below(total); rank >= keys(db); ++db) rank -= keys(db);

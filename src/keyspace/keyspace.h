@@ -180,6 +180,8 @@ class Keyspace {
   };
   void CollectExpired(int stripe, int64_t now_ms, size_t limit, std::vector<ExpiredKey>* out) const;
 
+  // Returns the number of keys from which SampleKeys picks. The caller holds the stripe.
+  uint64_t CountKeys(int stripe, bool expiring) const;
   // Visits about `count` keys of the stripe, picked at random, for eviction; expiring: only keys with a
   // time to live. The caller holds the stripe.
   void SampleKeys(int stripe, size_t count, bool expiring, Random& random,

@@ -42,6 +42,12 @@ uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options,
   }
 }
 
+keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
+  keyspace::StripeSet one;
+  one.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
+  return {keyspace, one, keyspace::LockMode::kSharedBriefly};
+}
+
 }  // namespace
 
 Evictor::Evictor(keyspace::Keyspace* keyspace, const raft::Node* node, MemoryBudget* budget)
@@ -66,14 +72,26 @@ void Evictor::Consider(Candidate candidate) {
   if (pool_.size() > kPoolSize) pool_.erase(pool_.begin());
 }
 
-// Returns false if the stripe has no key that may go.
-bool Evictor::SampleStripe(EvictionPolicy policy) {
-  const auto stripe = static_cast<int>(random_.Below(keyspace::kStripeCount));
-  keyspace::StripeSet one;
-  one.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
+Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
+  KeyTotals totals{};
+  uint64_t total = 0;
+  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
+    const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
+    total += keyspace_->CountKeys(stripe, IsVolatile(policy));
+    totals[static_cast<size_t>(stripe)] = total;
+  }
+  return totals;
+}
+
+// Draws a stripe by its number of evictable keys, so that all keys have about the same chance.
+// Returns false if it finds no key there.
+bool Evictor::SampleStripe(EvictionPolicy policy, const KeyTotals& totals) {
+  const uint64_t rank = random_.Below(totals.back());
+  const auto stripe =
+      static_cast<int>(std::upper_bound(totals.begin(), totals.end(), rank) - totals.begin());
   const std::string chosen_at = std::to_string(node_->applied_index());
   const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
-  const keyspace::StripeLock lock(*keyspace_, one, keyspace::LockMode::kSharedBriefly);
+  const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
   const KeyspaceOptions& options = keyspace_->options();
   const size_t count = InPool(policy) ? static_cast<size_t>(options.maxmemory_samples) : 1;
   std::vector<Candidate> found;
@@ -96,6 +114,8 @@ Evictor::Victims Evictor::Choose(uint64_t bytes) {
   const uint64_t missing = budget_->Missing(limit, bytes);
   if (limit == 0 || missing == 0 || missing == UINT64_MAX) return victims;
   if (std::exchange(pool_policy_, policy) != policy) pool_.clear();
+  const KeyTotals totals = CountEvictable(policy);
+  if (totals.back() == 0) return victims;
 
   const uint64_t wanted = missing + std::clamp(limit / kShare, kSpareBytesMin, kSpareBytesMax);
   std::unordered_set<std::string> chosen;
@@ -105,7 +125,7 @@ Evictor::Victims Evictor::Choose(uint64_t bytes) {
   while (victims.bytes < wanted && name_bytes < kNameBytesMax) {
     if (fruitless > kFruitlessMax) break;
     if (!victims.keys.empty() && Ticks::ToNs(begin, Ticks::Now()) > kChooseNsMax) break;
-    if (!SampleStripe(policy) && pool_.empty()) {
+    if (!SampleStripe(policy, totals) && pool_.empty()) {
       ++fruitless;
       continue;
     }

@@ -4,6 +4,7 @@
 // log before the write. So all nodes remove the same keys. A key that changes in between stays.
 #pragma once
 
+#include <array>
 #include <cstdint>
 #include <optional>
 #include <string>
@@ -44,7 +45,11 @@ class Evictor {
     uint64_t bytes = 0;
   };
 
-  bool SampleStripe(keyspace::EvictionPolicy policy) KIWI_REQUIRES(mu_);
+  // Element i is the number of evictable keys in the stripes 0 to i.
+  using KeyTotals = std::array<uint64_t, keyspace::kStripeCount>;
+
+  KeyTotals CountEvictable(keyspace::EvictionPolicy policy) const;
+  bool SampleStripe(keyspace::EvictionPolicy policy, const KeyTotals& totals) KIWI_REQUIRES(mu_);
   void Consider(Candidate candidate) KIWI_REQUIRES(mu_);
 
   keyspace::Keyspace* const keyspace_;

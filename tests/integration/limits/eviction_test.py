@@ -133,3 +133,14 @@ def test_all_nodes_evict_the_same_keys(start_cluster):
     wait_equal(cluster.servers)
     with last.client() as client:
         expect_within_limit(client)
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lfu", "volatile-ttl"])
+def test_a_hash_tag_does_not_shield_keys_from_eviction(start_node, policy):
+    client = start_node(options(policy) | {"lfu-log-factor": 0}).client()
+    fill(client, "hot", 200, ("EX", 100_000))
+    hot = [f"hot{i}" for i in range(200)]
+    client.pipeline([("TOUCH", *hot)] * 10)
+    fill(client, "{cold}", 10_000, ("EX", 1000))
+    assert int(info(client, "stats")["evicted_keys"]) > 1000
+    assert client.command("EXISTS", *hot) >= 190
