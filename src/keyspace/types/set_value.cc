@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/numbers.h"
 #include "keyspace/blob.h"
+#include "keyspace/types/packed_hash.h"
 #include "keyspace/types/type.h"
 
 namespace kiwi::keyspace {
@@ -160,20 +161,16 @@ size_t SetWriter::size() const {
 
 void SetWriter::ConvertToFields() {
   std::vector<int64_t> values;
-  int64_t expire_at_ms = kNoExpiry;
   if (const Object* const object = ints_->object(); object != nullptr) {
-    expire_at_ms = object->expire_at_ms();
     const SortedInts ints = *IntsOf(*object);
     for (size_t i = 0; i < ints.size(); ++i) values.push_back(ints.At(i));
-    ints_->Remove();
+    // The key stays in place, with its time to live and its access history.
+    const char empty[PackedHash::kHeaderBytes] = {};
+    ints_->PutBlock(Type::kSet, kHashPacked, {empty, sizeof(empty)});
   }
   ints_.reset();
   fields_.emplace(db_, key_, Type::kSet, kPackedLimits);
   for (const int64_t value : values) fields_->Set(std::to_string(value), "");
-  if (expire_at_ms == kNoExpiry) return;
-  fields_.reset();
-  db_.SetExpiry(key_, expire_at_ms);
-  fields_.emplace(db_, key_, Type::kSet, kPackedLimits);
 }
 
 bool SetWriter::Add(std::string_view member) {

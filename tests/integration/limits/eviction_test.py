@@ -144,3 +144,12 @@ def test_a_hash_tag_does_not_shield_keys_from_eviction(start_node, policy):
     fill(client, "{cold}", 10_000, ("EX", 1000))
     assert int(info(client, "stats")["evicted_keys"]) > 1000
     assert client.command("EXISTS", *hot) >= 190
+
+
+def test_a_key_keeps_its_history_when_its_encoding_changes(start_node):
+    client = start_node(options("allkeys-lfu") | {"lfu-log-factor": 0, "lfu-decay-time": 0}).client()
+    for write in (("SADD", "set"), ("HSET", "hash", "f"), ("ZADD", "zset", 1), ("RPUSH", "list"), ("APPEND", "string")):
+        key = write[1]
+        client.pipeline([(*write, 1), ("EXPIRE", key, 1000), *[("TOUCH", key)] * 50, (*write, "x" * 20_000)])
+        assert client.command("OBJECT", "FREQ", key) >= 50, key
+        assert client.command("TTL", key) > 0, key
