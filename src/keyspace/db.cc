@@ -101,9 +101,13 @@ bool Db::Delete(std::string_view key) {
   return true;
 }
 
-bool Db::DeleteExpired(std::string_view key) {
+bool Db::HoldsExpired(std::string_view key) const {
   const Object* object = FindStored(key);
-  if (object == nullptr || !object->ExpiredAt(access_.now_ms)) return false;
+  return object != nullptr && object->ExpiredAt(access_.now_ms);
+}
+
+bool Db::DeleteExpired(std::string_view key) {
+  if (!HoldsExpired(key)) return false;
   const Edit removes(*this, key);
   return true;
 }

@@ -228,6 +228,8 @@ class Db {
   const Object* Look(std::string_view key) const;  // the same, but it is no access (EXISTS, TTL)
   // For the server's own needs: a missing key is no miss, either.
   const Object* FindNoTouch(std::string_view key) const;
+  // Returns true if the key has expired and has not been removed yet.
+  bool HoldsExpired(std::string_view key) const;
   // Tells the moment's `due` of the key, as finding it would, or of all that the database holds (all
   // stripes held).
   void NoteExpired(std::string_view key) const { FindNoTouch(key); }

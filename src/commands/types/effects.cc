@@ -30,6 +30,16 @@ void WriteSetPxat(const AppliedCommand& done, std::string_view value, EffectWrit
   out.Add({"set", done.key(), value, "PXAT", done.ExpiryOf(*object)});
 }
 
+// A replica expires no key by itself, so it would use a source that the command took for missing.
+void DeleteExpiredKeys(const Command& command, const AppliedCommand& done, EffectWriter& out) {
+  std::vector<int> positions;
+  if (!CommandTable::KeyPositions(command, done.args(), &positions)) return;
+  for (const int position : positions) {
+    const std::string_view key = done.args()[static_cast<size_t>(position)];
+    if (done.db.HoldsExpired(key)) out.Add({"del", key});
+  }
+}
+
 }  // namespace
 
 namespace effects {
@@ -184,6 +194,7 @@ void AddEffects(const keyspace::Db& db, std::span<const ChangedKey> changes, Eff
   if (changes.empty() && (has_keys || spec.effect == nullptr)) return;
   EffectWriter out(db.index(), list);
   const AppliedCommand done{.db = db, .cause = cause, .changes = changes};
+  DeleteExpiredKeys(*command, done, out);
   if (spec.effect != nullptr) return spec.effect(done, out);
   command->Is(kInternal) ? effects::State(done, out) : effects::AsSent(done, out);
 }

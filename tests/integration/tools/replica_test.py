@@ -9,6 +9,7 @@ import pytest
 
 from testing import paths, redis_diff
 from testing.command_generator import Generator
+from testing.contexts import in_every_context
 from testing.ports import free_port
 from testing.replication import LIBRARY, differences, follow, random_commands
 from testing.resp import Client, info
@@ -217,3 +218,16 @@ def test_a_key_deleted_on_its_way_stays_deleted(node, client):
         assert client.command("MIGRATE", "127.0.0.1", listener.getsockname()[1], "a", 0, 5000) == "OK"
         join_all([thread], 10)
         assert got == [b"SELECT", b"RESTORE", b"DEL"], got
+
+
+@in_every_context
+def test_a_replica_does_not_use_an_expired_source(node, client, reference, run):
+    assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0) == "OK"
+    with reference.client() as redis:
+        follow(redis, node)
+        client.pipeline([("SADD", "stays", "a"), ("SADD", "brief", "b"), ("PEXPIRE", "brief", 20)])
+        # A read of the source would have it removed, so only the write looks at it.
+        wait_until("the source has expired", lambda: run(client, "SUNIONSTORE", "union", "stays", "brief") == 1)
+        client.command("SET", "last", 1)
+        wait_until("the replica has the last write", lambda: redis.command("EXISTS", "last"))
+        assert redis.command("SMEMBERS", "union") == [b"a"]
