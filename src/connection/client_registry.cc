@@ -162,13 +162,14 @@ std::shared_ptr<ClientRecord> ClientRegistry::Find(uint64_t id) const {
   return it == stripe.entries.end() ? nullptr : it->second.record;
 }
 
-void ClientRegistry::CloseUser(const std::string& user, FunctionRef<bool(uint64_t)> spared,
+void ClientRegistry::CloseUser(const std::string& user,
+                               FunctionRef<bool(uint64_t, const ClientRecord&)> spared,
                                int64_t now_ms) {
   const commands::ClientFilter filter{.user = user};
   for (Stripe& stripe : stripes_) {
     MutexLock lock(stripe.mu);
     for (auto& [id, entry] : stripe.entries) {
-      if (entry.record->Has(ClientRecord::kCloseSoon) || spared(id)) continue;
+      if (entry.record->Has(ClientRecord::kCloseSoon) || spared(id, *entry.record)) continue;
       if (filter.Matches(entry.record->Describe(now_ms))) Close(id, entry);
     }
   }

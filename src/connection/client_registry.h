@@ -135,8 +135,9 @@ class ClientRegistry {
   // Closes those that match, except self_id, and says how many match, self_id included: its own
   // session closes it after the reply.
   size_t Kill(const commands::ClientFilter& filter, uint64_t self_id, int64_t now_ms);
-  // Closes the connections of a user who was deleted, except those that `spared` names.
-  void CloseUser(const std::string& user, FunctionRef<bool(uint64_t id)> spared, int64_t now_ms);
+  // Closes the connections of a user, except those that `spared` names.
+  void CloseUser(const std::string& user,
+                 FunctionRef<bool(uint64_t id, const ClientRecord&)> spared, int64_t now_ms);
   // False: it does not exist, or waits for nothing.
   bool Unblock(uint64_t id, bool by_error);
   void ForEach(const std::function<void(ClientRecord&)>& visit) const;

@@ -102,6 +102,21 @@ std::vector<SubscriberCount> Channels::List(SubscriptionKind kind) const {
   return list;
 }
 
+Channels::Queues Channels::FindSubscribers(
+    FunctionRef<bool(std::string_view, bool)> matches) const {
+  Queues queues;
+  ReaderLock lock(mu_);
+  for (size_t i = 0; i < tables_.size(); ++i) {
+    const auto kind = static_cast<SubscriptionKind>(i);
+    for (const auto& [name, channel] : table(kind)) {
+      if (!matches(name, kind == SubscriptionKind::kPattern)) continue;
+      for (const Subscription* subscription : channel.subscribers)
+        queues.insert(subscription->queue);
+    }
+  }
+  return queues;
+}
+
 void Channels::NoteChange(SubscriptionKind kind, std::string_view name) {
   if (!notes_changes_) return;
   changes_[static_cast<size_t>(kind)].emplace(name);

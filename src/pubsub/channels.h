@@ -12,6 +12,7 @@
 #include <unordered_set>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/string_hash.h"
 #include "commands/views/pubsub_view.h"
@@ -62,6 +63,11 @@ class Channels {
   size_t Count(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);  // of names
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const KIWI_EXCLUDES(mu_);
   std::vector<SubscriberCount> List(SubscriptionKind kind) const KIWI_EXCLUDES(mu_);
+  // Returns the queues of the clients that subscribe to a name that `matches` accepts. It is called
+  // under the lock.
+  using Queues = std::unordered_set<std::shared_ptr<connection::PushQueue>>;
+  Queues FindSubscribers(FunctionRef<bool(std::string_view name, bool is_pattern)> matches) const
+      KIWI_EXCLUDES(mu_);
 
   // Notes the names whose counts change from now on, for other nodes.
   void NoteChanges() { notes_changes_ = true; }

@@ -45,10 +45,20 @@ void Server::FollowUsers() {
   parts_.cluster_users.Configure(parts_.options.users,
                                  [this](Status why) { StopWithFatalError(std::move(why)); });
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
-    if (now != nullptr) return;
-    parts_.registry.CloseUser(
-        user.name, [this](uint64_t id) { return parts_.users.IsSpared(id); },
-        parts_.clock->MonotonicNs() / 1'000'000);
+    if (now != nullptr && now->permissions.unrestricted()) return;
+    // A deleted user loses all connections, and a changed one those with a forbidden subscription.
+    pubsub::Channels::Queues forbidden;
+    if (now != nullptr) {
+      forbidden =
+          parts_.pubsub.channels().FindSubscribers([now](std::string_view name, bool is_pattern) {
+            return !now->permissions.AllowsChannel(name, is_pattern);
+          });
+      if (forbidden.empty()) return;
+    }
+    const auto spared = [&](uint64_t id, const connection::ClientRecord& client) {
+      return now == nullptr ? parts_.users.IsSpared(id) : !forbidden.contains(client.push_queue());
+    };
+    parts_.registry.CloseUser(user.name, spared, parts_.clock->MonotonicNs() / 1'000'000);
   });
   parts_.users.Follow(&parts_.engine->keyspace().records());
 }

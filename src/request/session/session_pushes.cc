@@ -31,6 +31,8 @@ void Session::SendPushes(int64_t now_ms) {
                           !record_->Has(connection::ClientRecord::kMonitor) &&
                           !record_->Has(connection::ClientRecord::kReplica);
   if (messages.empty() || unexpected) return;
+  // A client that is being closed may have lost the right to these messages.
+  if (record_->Has(connection::ClientRecord::kCloseSoon)) return;
   size_t sent = 0;
   for (const connection::PushMessage& message : messages) {
     std::string_view bytes = *message;

@@ -416,3 +416,22 @@ def test_sort_patterns_need_access_to_all_keys(node, run):
         for option in ("BY", "GET"):
             for command in (("SORT_RO", "app:ids"), ("SORT", "app:ids"), ("SORT", "app:ids", "STORE", "app:copy")):
                 assert f"{option} option of SORT denied" in error_of(run(app, *command, option, "secret:*"))
+
+
+def test_revoking_a_channel_closes_its_subscribers(cluster):
+    def subscribe(server, user, command, name):
+        client = login(server, user, "pw")
+        assert client.command(command, name)[2] == 1
+        return client
+
+    leader = cluster.leader()
+    for user in ("app", "other"):
+        assert leader.command("ACL", "SETUSER", user, "on", ">pw", "&news*", "&sport", "+@all") == "OK"
+    revoked, kept = [], []
+    for server in cluster.servers:
+        wait_until("the node knows the users", lambda s=server: b"other" in s.command("ACL", "USERS"))
+        revoked += [subscribe(server, "app", command, "news*") for command in ("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE")]
+        kept += [subscribe(server, "app", "SUBSCRIBE", "sport"), subscribe(server, "other", "SUBSCRIBE", "news")]
+    assert leader.command("ACL", "SETUSER", "app", "resetchannels", "&sport") == "OK"
+    assert all(is_closed(client) for client in revoked)
+    assert all(client.command("PING") == [b"pong", b""] for client in kept)
