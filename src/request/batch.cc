@@ -1,11 +1,16 @@
 #include "request/batch.h"
 
+#include <array>
+#include <utility>
+
+#include "raft/node/entry_codec.h"
+
 namespace kiwi::request {
 
 void Pass::Begin() {
   begin = applied = next;
   attached_reads = small_calls = 0;
-  slow = serves_waiters = found_nothing = retry_keys = false;
+  slow = found_nothing = retry_keys = false;
   encoded.clear();
   removals.clear();
   side.clear();
@@ -13,11 +18,11 @@ void Pass::Begin() {
 
 void Pass::Clear() {
   begin = next = applied = attached_reads = small_calls = 0;
-  slow = serves_waiters = found_nothing = retry_keys = false;
+  slow = found_nothing = retry_keys = false;
   ClearBounded(&encoded);
   ClearBounded(&side);
   removals.clear();
-  needs_worker = reads_refused = waited = false;
+  needs_worker = reads_refused = awaited_replicas = false;
   read_grant = ReadGrant::kNone;
 }
 
@@ -34,6 +39,59 @@ uint64_t Batch::BeginPass() {
   pass.Begin();
   outcome.deferred.copies_left() = commands::kMaxBytesAtOnce;
   return pass.timer.Restart();
+}
+
+Step Batch::Answer(Request& request, FunctionRef<void(protocol::ReplyWriter&)> write) {
+  const size_t begin = reply_buffer().size();
+  const size_t parts = outcome.deferred.parts();
+  protocol::ReplyWriter reply(&reply_buffer(), request.resp_version);
+  write(reply);
+  MarkAnswered(request, begin);
+  if (request.suppressed) outcome.deferred.TakeBack(parts);
+  return Step::kDone;
+}
+
+void Batch::MarkAnswered(Request& request, size_t begin) {
+  DecideSuppression(request);
+  if (request.suppressed) reply_buffer().resize(begin);
+  request.state = RequestState::kAnswered;
+  if (!has_pending_writes()) return;
+  request.side_begin = static_cast<uint32_t>(begin);
+  request.side_end = static_cast<uint32_t>(pass.side.size());
+}
+
+Step Batch::LeaveToApplier(Request& request, RequestState state) {
+  DecideSuppression(request);
+  request.state = state;
+  return Step::kDone;
+}
+
+// CLIENT REPLY SKIP counts requests, so a blocking command that runs again must not ask again.
+void Batch::DecideSuppression(Request& request) {
+  if (std::exchange(request.suppression_decided, true)) return;
+  const bool sends_messages =
+      request.command != nullptr && request.command->Is(commands::Special::kSubscribe);
+  request.suppressed =
+      session_.TakeReplyGate() == SessionState::ReplyGate::kDrop && !sends_messages;
+}
+
+Step Batch::EndPassAfterRequest() {
+  ++pass.next;
+  return Step::kEndPass;
+}
+
+Step Batch::MoveToWorker() {
+  pass.needs_worker = true;
+  return has_pending_writes() ? Step::kEndPass : Step::kMoveToWorker;
+}
+
+Step Batch::RemoveFirst(std::vector<Removal> removals) {
+  std::array<std::string_view, 3> args;
+  for (const Removal& removal : removals) {
+    raft::AppendCommand(static_cast<uint64_t>(removal.db), removal.Args(&args), &pass.encoded);
+  }
+  pass.removals = std::move(removals);
+  return Step::kEndPass;
 }
 
 }  // namespace kiwi::request

@@ -5,7 +5,7 @@
 //
 //   the session          on its loop: parses the requests, submits the batch, and gets it back with the replies
 //   the priority channel from Dispatcher::Submit or Resume until a thread calls Run
-//   the executor         on that thread, for one pass
+//   the batch runner     on that thread, for one pass
 //   the node             from Propose until the writes of the pass are committed, or have failed
 //   the applier          while it applies them
 //   whoever lets the next request wait (Node::AwaitRead, BlockedClients, ReplicaWaits), until Resume
@@ -27,6 +27,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/ticks.h"
 #include "base/trace.h"
 #include "commands/core/command.h"
@@ -45,14 +46,28 @@
 
 namespace kiwi::request {
 
-class HeldReply;   // request/execute/executor.h
+class Batch;
 struct LargeArgs;  // request/execute/large_args.h
+
+// A pass ends when its replies exceed this size, so that they can leave.
+inline constexpr size_t kPassReplyBytesMax = 1 << 20;
+
+// Tells the batch runner how to continue. After any step but kDone, the request that `Pass::next` names
+// runs from its start later.
+enum class Step : uint8_t {
+  kDone,          // The request is answered, or the applier will answer it.
+  kEndPass,       // The pass's writes must be applied and its replies sent first.
+  kAwaitRead,     // This node's data must become fresh enough first.
+  kMoveToWorker,  // The request needs a thread that may block.
+  kUpload,        // The request's large arguments must be logged first.
+  kBlocked,       // The client waits, and another thread may own the batch already.
+};
 
 // The reason why reads of a batch may run on this node. kNone: they may not. kWeak: the connection accepts
 // older data. kQuorum, kLease: a quorum or the leader's lease proves that they see all acknowledged writes.
 enum class ReadGrant : uint8_t { kNone, kWeak, kQuorum, kLease };
 
-// The loop writes this when it submits a pass. The executor asks the circuit breaker again when it takes the pass
+// The loop writes this when it submits a pass. The batch runner asks the circuit breaker again when it takes the pass
 // from the queue.
 struct Submission {
   int64_t since_ns = 0;
@@ -63,17 +78,15 @@ struct Submission {
   bool probe = false;
 };
 
-// How far the requests are executed. Written by the executor, and by the applier where it says so.
+// How far the requests are executed. Written by the batch runner, and by the applier where it says so.
 struct Pass {
   // --- the pass under way: requests [begin, next) ---
   size_t begin = 0;
   size_t next = 0;     // the first request not executed
   size_t applied = 0;  // the applier's: the first one not applied; then it counts `removals`
   size_t attached_reads = 0;
-  size_t small_calls = 0;  // not fast ones that work on small values
-  bool slow = false;       // applying it may take long
-  // A write of the pass may serve waiting clients. The pass ends before a request that could see their elements.
-  bool serves_waiters = false;
+  size_t small_calls = 0;      // not fast ones that work on small values
+  bool slow = false;           // applying it may take long
   bool found_nothing = false;  // the applier's: its command, which a blocked client had waited for
   // The applier's: the pop failed on one key. The others are looked at before it waits again.
   bool retry_keys = false;
@@ -87,37 +100,27 @@ struct Pass {
     uint64_t taken = 0;
     uint64_t left = 0;
     uint64_t growth = 0;
-    uint64_t freeing = 0;  // by `removals`
-    bool empty() const { return taken == 0 && freeing == 0; }
+    uint64_t freeing = 0;    // by `removals`
+    uint64_t overshoot = 0;  // The writes may exceed maxmemory by this much.
+    bool awaited = false;    // The pass only frees memory for the next request, or waits for it.
   };
   Reservation reservation;
-  // Calls that are not in the statistics yet: those of one fast command in a row are timed together.
-  struct Lap {
-    const commands::Command* command = nullptr;
-    uint32_t calls = 0;
-    keyspace::LookupCounts lookups;
-    void Add(const keyspace::LookupCounts& more) {
-      lookups.hits += more.hits;
-      lookups.misses += more.misses;
-    }
-  };
-  Lap lap;
   LapTimer timer;
-  // Holds back the reply to the command that woke this client, or this batch's own while it has woken
-  // others: clients see what they would see if the woken had been served at once. The applier sets it.
-  std::shared_ptr<HeldReply> held_reply;
+  // Points to the batch whose write woke clients, and is shared by that batch and theirs. The last owner
+  // completes it, so its client sees the elements gone, as in Redis.
+  std::shared_ptr<Batch> held_reply;
 
   // --- for the rest of the batch ---
   bool needs_worker = false;  // no net loop may go on with it
   ReadGrant read_grant = ReadGrant::kNone;
-  bool reads_refused = false;  // nobody said in time how fresh this node's data are
-  bool waited = false;         // the next request, WAIT, has waited
+  bool reads_refused = false;     // nobody said in time how fresh this node's data are
+  bool awaited_replicas = false;  // the next request, WAIT, has waited
 
   void Begin();  // the next pass
   void Clear();  // for the next batch
 };
 
-// The result of a pass, for the session. The executor writes it first, then the applier.
+// The result of a pass, for the session. The batch runner writes it first, then the applier.
 struct PassOutcome {
   std::string replies;  // in order; what the loop will write
   // Parts of replies that a worker writes after the pass, without locks.
@@ -127,7 +130,7 @@ struct PassOutcome {
 };
 
 // The channel, the loop and the node call a batch through its virtual functions. The session implements them, so
-// that this header needs neither the session nor the executor.
+// that this header needs neither the session nor the batch runner.
 class Batch : public runtime::Task,
               public net::LoopTask,
               public LocalProposal,
@@ -148,13 +151,15 @@ class Batch : public runtime::Task,
 
   // The session, before it parses the next requests.
   void Reset();
-  // The executor, before the next request runs: forgets what the last pass has left. Returns the time in Ticks.
+  // The batch runner, before the next request runs: forgets what the last pass has left. Returns the time in Ticks.
   uint64_t BeginPass();
   bool has_pending_writes() const { return !pass.encoded.empty(); }
   bool finished() const { return pass.next >= requests.size(); }
   bool needs_worker() const { return requests.slow() || pass.needs_worker; }
-  // Returns true if the next request has waited in BlockedClients, and asks for nothing new.
-  bool waits_on() const { return wait.request == pass.next && wait.waited(); }
+  // Returns true if the next request is a blocking command that `wait` describes.
+  bool next_blocks() const { return wait.request == pass.next; }
+  // Returns true if the next request has been blocked at least once.
+  bool next_has_blocked() const { return next_blocks() && wait.waited(); }
   // Returns true if a request may write or publish. On the session's loop, before the batch is submitted.
   virtual bool MayReplicate() const = 0;
   SessionState& session() { return session_; }
@@ -164,6 +169,34 @@ class Batch : public runtime::Task,
     return large_args != nullptr && request == large_request;
   }
   commands::Args ArgsOf(const Request& request) const { return requests.ArgsOf(request); }
+  commands::Args LoggedArgsOf(const Request& request) const {
+    return request.logged_args.empty() ? ArgsOf(request) : commands::Args(request.logged_args);
+  }
+  // Returns true if maxmemory applies to the next request. A woken client only moves an element.
+  bool NeedsMemory(const Request& next) const {
+    return next.command->Is(commands::kDenyOom) && !next_has_blocked();
+  }
+
+  // --- ways to finish or postpone the next request ---
+  // Calls `write` for the reply, which leaves behind those of the pass's pending writes.
+  Step Answer(Request& request, FunctionRef<void(protocol::ReplyWriter&)> write);
+  // Finishes a request whose reply the caller has appended, from the offset `begin` on.
+  void MarkAnswered(Request& request, size_t begin);
+  // Lets the applier answer the request at the pass's log position.
+  Step LeaveToApplier(Request& request, RequestState state);
+  // Ends the pass behind a request that was left to the applier.
+  Step EndPassAfterRequest();
+  // Continues the batch on a worker, after the pending writes if there are any.
+  Step MoveToWorker();
+  // Ends the pass with records that remove keys.
+  Step RemoveFirst(std::vector<Removal> removals);
+  // Ends the pass with a record that changes no key, and so waits for the entries before it.
+  Step AwaitBarrier() { return RemoveFirst({{.time_only = true}}); }
+
+  // Moves the reply of a request that was answered behind pending writes to its place.
+  void AppendEarlyReply(const Request& request) {
+    outcome.replies.append(pass.side, request.side_begin, request.side_end - request.side_begin);
+  }
 
   // --- raft::Proposal ---
   std::string_view records() const final { return pass.encoded; }
@@ -177,6 +210,9 @@ class Batch : public runtime::Task,
   }
 
  private:
+  std::string& reply_buffer() { return has_pending_writes() ? pass.side : outcome.replies; }
+  void DecideSuppression(Request& request);
+
   SessionState& session_;
 };
 

@@ -55,16 +55,16 @@ class StatsBlock {
     metrics::Bump(counters_[static_cast<size_t>(counter)], n);
   }
 
-  // Executed calls of the same duration.
-  void Record(int command_id, uint64_t ns, uint64_t calls = 1) {
+  // Counts one executed call.
+  void Record(int command_id, uint64_t ns) {
     Cell& cell = cells_[static_cast<size_t>(command_id)];
-    metrics::Bump(cell.calls, calls);
-    metrics::Bump(cell.nanoseconds, ns * calls);
+    metrics::Bump(cell.calls, 1);
+    metrics::Bump(cell.nanoseconds, ns);
     if (!tracking_->load(std::memory_order_relaxed)) return;
     Buckets* buckets = cell.buckets.load(std::memory_order_relaxed);
     if (buckets == nullptr) [[unlikely]]
       buckets = MakeBuckets(cell);
-    metrics::Bump((*buckets)[metrics::FineBuckets::BucketOf(ns)], calls);
+    metrics::Bump((*buckets)[metrics::FineBuckets::BucketOf(ns)], 1);
   }
   void RecordFailed(int command_id) {
     metrics::Bump(cells_[static_cast<size_t>(command_id)].failed, 1);

@@ -1,6 +1,6 @@
 #include "server/apply_scheduler.h"
 
-#include "request/execute/executor.h"
+#include "request/thread_state.h"
 
 namespace kiwi::server {
 
@@ -24,7 +24,7 @@ void ApplyScheduler::Schedule(bool fast) {
 
 void ApplyScheduler::Apply(UniqueTask& task) {
   task.Rearm();
-  node_->ApplyCommitted(request::Executor::ThreadMayBlock());
+  node_->ApplyCommitted(request::ThreadMayBlock());
 }
 
 }  // namespace kiwi::server

@@ -41,8 +41,34 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                   options.cluster.has_value()),
       channel(options.channel),
       workers(&channel, "kiwi-worker"),
-      executor(&engine->keyspace(), &engine->node(), view, &stats),
-      slow_calls(&executor, &slowlog, &latency, clock),
+      recorder(&stats, &monitors, &users.log(), clock,
+               [this](const auto&... call) { slow_calls.Record(call...); }),
+      memory(&engine->keyspace(), &engine->node()),
+      admission(&engine->node(), &client_gate, options.cluster_enabled ? &redirect : nullptr,
+                &breaker, &memory, &recorder),
+      reads(&engine->keyspace(), &engine->node(), view, &dispatcher, &keyspace_events, &recorder),
+      writes(&admission, &memory, &reads, &recorder),
+      scripts(&engine->keyspace(), &admission, &memory, &reads, &recorder),
+      transactions(&engine->keyspace(), &engine->node(), &admission, &memory, &reads, &scripts,
+                   &recorder),
+      blocking(&engine->keyspace(), &blocked_clients, &replica_waits, &dispatcher, &reads,
+               &recorder, &engine->node().running_clock()),
+      runner({.node = &engine->node(),
+              .dispatcher = &dispatcher,
+              .gate = &client_gate,
+              .admission = &admission,
+              .memory = &memory,
+              .recorder = &recorder,
+              .reads = &reads,
+              .writes = &writes,
+              .scripts = &scripts,
+              .transactions = &transactions,
+              .blocking = &blocking,
+              .upload =
+                  [this](request::Batch& batch) {
+                    request::Upload::Begin(engine->node(), memory.budget(), dispatcher, batch);
+                  }}),
+      slow_calls(&recorder, &slowlog, &latency, clock),
       replica_waits(&engine->node(), clock, [this](request::Batch& b) { dispatcher.Resume(b); }),
       blocked_clients(clock, [this](request::Batch& b) { dispatcher.Resume(b); }),
       pubsub(/*counts_all_nodes=*/!options.cluster_enabled),
@@ -54,7 +80,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       dispatcher(&channel, &breaker, &loops),
       client_settings(options.debug_access),
       acceptor(&registry, &backup_fetches, clock,
-               {.executor = &executor,
+               {.runner = &runner,
                 .dispatcher = &dispatcher,
                 .settings = &client_settings,
                 .users = &users,
@@ -77,11 +103,11 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       health(own_node()),
       metrics(options.metrics, this, clock),
       apply_scheduler(&engine->node(), &dispatcher, &loops, &channel),
-      cluster_watch(&roster, &dispatcher, &executor, &pubsub, &feed, own_node(),
+      cluster_watch(&roster, &dispatcher, &admission, &pubsub, &feed, own_node(),
                     options.sentinel_master_name),
-      expirer(engine.get(), &executor),
-      evictor(&engine->node(), &executor, &channel),
-      cron(engine.get(), &executor, &dispatcher, clock, &channel,
+      expirer(engine.get(), &reads),
+      evictor(&engine->node(), &memory, &stats, &channel),
+      cron(engine.get(), &reads, &memory, &dispatcher, clock, &channel,
            {.stall_watch = &stall_watch,
             .cluster_watch = &cluster_watch,
             .settings = &settings,
@@ -92,6 +118,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .stats = &stats,
             .memory_peak = &memory_peak,
             .tracking = &tracking,
+            .blocked = &blocked_clients,
             .expirer = &expirer,
             .evictor = &evictor}) {
   if (cluster) {
@@ -99,7 +126,14 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
     cluster->SetPubsub(&pubsub);
   }
   pubsub.SetFeed(&feed);
-  ConnectExecutor();
+  engine->keyspace().SetBetweenHolds([this] { request::RunMoreUrgent(channel); });
+  engine->applier().Connect({.runner = &runner,
+                             .reads = &reads,
+                             .transactions = &transactions,
+                             .blocking = &blocking,
+                             .blocked = &blocked_clients,
+                             .memory = &memory,
+                             .recorder = &recorder});
 }
 
 membership::OwnNode Components::own_node() {
@@ -108,25 +142,6 @@ membership::OwnNode Components::own_node() {
           .gate = &client_gate,
           .dispatcher = &dispatcher,
           .clock = clock};
-}
-
-void Components::ConnectExecutor() {
-  executor.SetResume([this](request::Batch& batch) { dispatcher.Resume(batch); });
-  executor.SetUpload(
-      [this](request::Batch& batch) { request::Upload::Begin(engine->node(), executor, batch); });
-  engine->keyspace().SetBetweenHolds([this] { request::RunMoreUrgent(channel); });
-  executor.SetClientGate(&client_gate);
-  executor.SetDispatcher(&dispatcher);
-  if (options.cluster_enabled) executor.SetRedirect(&redirect);
-  executor.SetReplicaWaits(&replica_waits);
-  executor.SetBlockedClients(&blocked_clients);
-  executor.SetBreaker(&breaker);
-  executor.SetMonitors(&monitors);
-  executor.SetKeyspaceEvents(&keyspace_events);
-  executor.SetOnSlow([this](const commands::Command& command, const request::SessionState& session,
-                            commands::Args args, int64_t elapsed_ns) {
-    slow_calls.Record(command, session, args, elapsed_ns);
-  });
 }
 
 }  // namespace kiwi::server

@@ -23,7 +23,7 @@
 #include "request/apply/engine.h"
 #include "request/blocking/blocked_clients.h"
 #include "request/blocking/replica_waits.h"
-#include "request/execute/executor.h"
+#include "request/execute/batch_runner.h"
 #include "request/stage_stats.h"
 #include "request/stats.h"
 #include "runtime/priority_channel.h"
@@ -80,7 +80,15 @@ struct Components {
   connection::ClientRegistry registry;
   runtime::PriorityChannel channel;
   runtime::WorkerPool workers;
-  request::Executor executor;
+  request::CommandRecorder recorder;
+  request::MemoryLimiter memory;
+  request::Admission admission;
+  request::ReadPath reads;
+  request::WritePath writes;
+  request::ScriptRunner scripts;
+  request::TransactionRunner transactions;
+  request::BlockingController blocking;
+  request::BatchRunner runner;
   SlowCallRecorder slow_calls;
   request::ReplicaWaits replica_waits;
   request::BlockedClients blocked_clients;
@@ -106,9 +114,6 @@ struct Components {
   ActiveExpirer expirer;
   ActiveEvictor evictor;
   Cron cron;
-
- private:
-  void ConnectExecutor();
 };
 
 }  // namespace kiwi::server

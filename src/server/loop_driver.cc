@@ -4,8 +4,8 @@
 #include <memory>
 
 #include "base/ticks.h"
-#include "request/execute/executor.h"
 #include "request/session/loop_state.h"
+#include "request/thread_state.h"
 
 namespace kiwi::server {
 
@@ -41,7 +41,7 @@ void LoopDriver::SetUp(net::Loop& loop) {
 bool LoopDriver::Drain(net::Loop& loop) {
   runtime::Task* task = nullptr;
   const uint64_t start = Ticks::Now();
-  request::Executor::SetCurrentLoop(&loop, start);
+  request::SetCurrentLoop(&loop, start);
   request::LoopState::Of(loop).upcoming_keys().Prefetch(engine_->keyspace());
   for (int i = 0; i < kMaxTasksPerIteration; ++i) {
     task = channel_->TryPopInline();

@@ -16,7 +16,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
       clients_(&parts_.registry, &parts_.blocked_clients, &parts_.dispatcher, clock),
       persistence_(parts_.engine.get(), &parts_.backup_fetches, &parts_.data_files,
                    options.backup_dir, hooks.request_shutdown),
-      keyspace_(parts_.engine.get(), &parts_.executor),
+      keyspace_(parts_.engine.get(), &parts_.reads),
       cluster_(&parts_.roster, parts_.own_node(), options.cluster_enabled,
                options.sentinel_master_name),
       info_(&parts_, config, &cluster_, &clients_, &keyspace_),
@@ -72,8 +72,6 @@ Status Server::Start() {
 Status Server::StartComponents() {
   parts_.started_unix_ms = parts_.clock->WallMs();
   parts_.started_ns = parts_.clock->MonotonicNs();
-  parts_.engine->applier().SetExecutor(&parts_.executor);
-  parts_.engine->applier().SetBlockedClients(&parts_.blocked_clients);
   parts_.engine->keyspace().SetChangeListener(&parts_.keyspace_events);
   parts_.engine->node().SetScheduler([this](bool fast) { parts_.apply_scheduler.Schedule(fast); });
   parts_.channel.SetSpaceListener(

@@ -34,7 +34,7 @@ bool WaitTimeoutArg(Context& ctx, std::string_view text) {
 }
 
 // Counts the other nodes that have the connection's last write in their logs. The write was acknowledged, so these
-// and the leader are a majority. The executor has waited before, if the client asked for it.
+// and the leader are a majority. The batch runner has waited before, if the client asked for it.
 void Wait(Context& ctx) {
   int64_t replicas = 0;
   if (!IntArg(ctx, ctx.args[1], &replicas) || !WaitTimeoutArg(ctx, ctx.args[2])) return;

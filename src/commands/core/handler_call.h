@@ -1,4 +1,4 @@
-// Calls the handlers of commands. Nobody else does: the applier, the executor and scripts use this function.
+// Calls the handlers of commands. Nobody else does: the applier, the batch runner and scripts use this function.
 #pragma once
 
 #include <cstdint>

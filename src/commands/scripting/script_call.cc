@@ -324,10 +324,11 @@ std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::A
   return name(kind == Kind::kText ? kBySha : kByShaOnly, target.name);
 }
 
-std::string_view MemoryRefusal(const ScriptTarget& target, bool out_of_memory) {
-  constexpr uint32_t kMayBegin = script::kUndeclared | script::kAllowOom | script::kNoWrites;
-  if (!out_of_memory || target.program == nullptr || (target.flags & kMayBegin) != 0) return {};
-  return "OOM command not allowed when used memory > 'maxmemory'.";
+std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name) {
+  std::vector<std::string_view> logged(args.begin(), args.end());
+  logged[0] = kLoggedScript;
+  logged[1] = logged_name;
+  return logged;
 }
 
 std::span<const CommandSpec> EvalCommands() { return kEvalCommands; }

@@ -34,7 +34,7 @@ struct ScriptTarget {
 };
 ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
 
-// How the executor wants a call to run as a read, and what came of it.
+// How the batch runner wants a call to run as a read, and what came of it.
 struct ScriptRun {
   enum class End : uint8_t {
     kAnswered,
@@ -48,7 +48,6 @@ struct ScriptRun {
   int64_t budget = 0;
   bool out_of_memory = false;  // what may add memory is refused
   End end = End::kAnswered;
-  bool reads_keys = false;  // it has called a command that does
 };
 
 // The stripes of the keys that the call names.
@@ -59,7 +58,7 @@ keyspace::StripeSet NamedStripes(Args args);
 std::string LoggedScriptName(Args args, const ScriptTarget& target, const acl::AclUser& user,
                              bool out_of_memory);
 
-// The error for calls that may not begin without free memory, or empty.
-std::string_view MemoryRefusal(const ScriptTarget& target, bool out_of_memory);
+// Returns all arguments of the form in the log. They point into `args` and `logged_name`.
+std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name);
 
 }  // namespace kiwi::commands

@@ -98,7 +98,7 @@ void ScriptHost::AllowAll(bool on) { g_allow_all.store(on); }
 
 void ScriptHost::SetObserver(Observer observer) { g_observer.store(observer); }
 
-std::string ScriptHost::Refusal(const Command& command, Args args) const {
+std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* denied) const {
   if (!CommandTable::ArityOk(command, args.size()) || !command.subcommands.empty()) {
     return "ERR Wrong number of args calling Redis command from script";
   }
@@ -107,8 +107,8 @@ std::string ScriptHost::Refusal(const Command& command, Args args) const {
     return "ERR This Redis command is not allowed from script";
   }
   if (options_.user != nullptr) {
-    const acl::Denied denied = options_.user->permissions.Check(command, args);
-    if (denied) return std::string(DeniedInScript(denied.kind));
+    *denied = options_.user->permissions.Check(command, args);
+    if (*denied) return std::string(DeniedInScript(denied->kind));
     std::string refusal = options_.user->permissions.CheckOptions(command, args);
     if (!refusal.empty()) return refusal;
   }
@@ -118,7 +118,8 @@ std::string ScriptHost::Refusal(const Command& command, Args args) const {
   if (MustBeLogged(command) && options_.read_only) {
     return "ERR Write commands are not allowed from read-only scripts.";
   }
-  if (command.Is(kDenyOom) && options_.out_of_memory) {
+  // A script that has written must run to its end, because its writes cannot be undone.
+  if (command.Is(kDenyOom) && options_.out_of_memory && !has_written_) {
     return "OOM command not allowed when used memory > 'maxmemory'.";
   }
   if (!options_.may_write || command.Is(Special::kPublish)) return {};
@@ -138,10 +139,11 @@ bool ScriptHost::Call(Args args, int resp_version, std::string* reply_bytes) noe
     reply.Error("ERR Unknown Redis command called from script");
     return true;
   }
-  if (const std::string refusal = Refusal(*command, args); !refusal.empty()) {
+  acl::Denied denied;
+  if (const std::string refusal = Refusal(*command, args, &denied); !refusal.empty()) {
     reply.Error(refusal);
     if (const Observer observer = g_observer.load())
-      observer({*command, args, db_, 0, *reply_bytes, true});
+      observer({*command, args, db_, 0, *reply_bytes, true, std::move(denied)});
     return true;
   }
   if (!options_.may_write && MustBeLogged(*command)) {
@@ -150,12 +152,12 @@ bool ScriptHost::Call(Args args, int resp_version, std::string* reply_bytes) noe
     return true;
   }
   if (options_.run != nullptr) {
-    options_.run->reads_keys = options_.run->reads_keys || command->Is(kReadOnly);
     const uint64_t held = options_.run->held.bits();
     if (held != ~uint64_t{0} && (StripesOf(*command, args).bits() & ~held) != 0) {
       return GiveUp(ScriptRun::End::kOtherKeys);
     }
   }
+  has_written_ |= command->Is(kWrite);
   const Observer observer = g_observer.load(std::memory_order_relaxed);
   if (observer == nullptr) {
     Run(*command, args, reply);

@@ -23,6 +23,7 @@ struct ScriptCommand {
   int64_t elapsed_ns = 0;
   std::string_view reply;
   bool refused = false;
+  acl::Denied denied = {};  // It is set if the user lacks a permission.
 };
 
 class ScriptHost final : public script::Host {
@@ -59,8 +60,8 @@ class ScriptHost final : public script::Host {
   static void SetObserver(Observer observer);
 
  private:
-  // The text of the refusal, or empty.
-  std::string Refusal(const Command& command, Args args) const;
+  // Returns the text of the refusal, or an empty string. Sets `denied` if a permission is missing.
+  std::string Refusal(const Command& command, Args args, acl::Denied* denied) const;
   bool GiveUp(ScriptRun::End end) {
     options_.run->end = end;
     return false;
@@ -73,6 +74,7 @@ class ScriptHost final : public script::Host {
   Context& ctx_;
   const Options options_;
   script::WatchedCall& watched_;
+  bool has_written_ = false;
   ScriptRun inner_;      // shows the commands that a script calls them
   int db_;               // SELECT in a script does not reach beyond it
   uint64_t calls_ = 0;   // each has a seed of its own

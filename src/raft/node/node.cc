@@ -224,19 +224,18 @@ void Node::FailAll(std::vector<Proposal*>* proposals, ProposalError error) {
   proposals->clear();
 }
 
-void Node::Propose(std::span<Proposal* const> proposals) {
-  const auto too_large = [](const Proposal* p) { return p->records().size() > kProposalBytesMax; };
+void Node::Propose(Proposal* proposal) {
   ProposalError error = ProposalError::kShutdown;
   if (!stopping_.load(std::memory_order_relaxed)) {
     if (storage_failed()) {
       error = ProposalError::kStorage;
-    } else if (std::any_of(proposals.begin(), proposals.end(), too_large)) [[unlikely]] {
+    } else if (proposal->records().size() > kProposalBytesMax) [[unlikely]] {
       error = ProposalError::kTooLarge;
-    } else if (queue_.Push(proposals)) {
+    } else if (queue_.Push(proposal)) {
       return;
     }
   }
-  for (Proposal* const proposal : proposals) proposal->Failed(error);
+  proposal->Failed(error);
 }
 
 void Node::Kick(MayBlock may_block) {

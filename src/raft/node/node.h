@@ -113,9 +113,7 @@ class Node {
   void Stop();
 
   // --- any thread ---
-  void Propose(Proposal* proposal) { Propose(std::span(&proposal, 1)); }
-  // As ProposalQueue::Push. All of them fail together if one cannot be proposed.
-  void Propose(std::span<Proposal* const> proposals);
+  void Propose(Proposal* proposal);
   // In which order what waits goes into the log; as ProposalQueue.
   void SetScheduling(bool weighted, const ProposalQueue::Weights& weights) {
     queue_.SetScheduling(weighted, weights);

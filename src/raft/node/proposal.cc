@@ -29,20 +29,18 @@ size_t ProposalQueue::NextLevel() {
   return next;
 }
 
-bool ProposalQueue::Push(std::span<Proposal* const> proposals) {
+bool ProposalQueue::Push(Proposal* proposal) {
   MutexLock lock(mu_);
   if (closed_) return false;
-  for (Proposal* const proposal : proposals) {
-    if (proposal->bulk()) {
-      bulk_.push_back(proposal);
-    } else {
-      const auto level = static_cast<size_t>(proposal->priority());
-      levels_[level].push_back(proposal);
-      ++size_;
-      if (proposal->has_client()) NoteUrgent(level);
-    }
-    remote_ += proposal->remote();
+  if (proposal->bulk()) {
+    bulk_.push_back(proposal);
+  } else {
+    const auto level = static_cast<size_t>(proposal->priority());
+    levels_[level].push_back(proposal);
+    ++size_;
+    if (proposal->has_client()) NoteUrgent(level);
   }
+  remote_ += proposal->remote();
   return true;
 }
 

@@ -87,10 +87,8 @@ class ProposalQueue {
  public:
   using Weights = std::array<int, runtime::kPriorityCount>;  // Critical is always first
   void SetScheduling(bool weighted, const Weights& weights) KIWI_EXCLUDES(mu_);
-  // Returns false if the queue is closed; it has not taken the proposals then. Those of one call and of one priority
-  // stay neighbours in the log.
-  [[nodiscard]] bool Push(std::span<Proposal* const> proposals) KIWI_EXCLUDES(mu_);
-  [[nodiscard]] bool Push(Proposal* proposal) { return Push(std::span(&proposal, 1)); }
+  // Returns false if the queue is closed and has not taken the proposal.
+  [[nodiscard]] bool Push(Proposal* proposal) KIWI_EXCLUDES(mu_);
   // Refuses new proposals from now on, because nobody would take them out.
   void Close() KIWI_EXCLUDES(mu_);
   enum class Bulk : uint8_t { kLeave, kTake };

@@ -19,7 +19,7 @@ SubmitResult Dispatcher::Submit(Batch& batch) {
     Resume(batch);
     return SubmitResult::kTaken;
   }
-  if (pause_until_ms_.load(std::memory_order_relaxed) != 0 && !batch.waits_on() &&
+  if (pause_until_ms_.load(std::memory_order_relaxed) != 0 && !batch.next_has_blocked() &&
       (pause_all_.load(std::memory_order_relaxed) || batch.MayReplicate())) {
     return SubmitResult::kPaused;  // the end of the pause submits it again
   }

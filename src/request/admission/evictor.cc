@@ -115,7 +115,7 @@ Evictor::Victims Evictor::Choose(uint64_t bytes) {
   if (limit == 0 || missing == 0 || missing == UINT64_MAX) return victims;
   if (std::exchange(pool_policy_, policy) != policy) pool_.clear();
   const KeyTotals totals = CountEvictable(policy);
-  if (totals.back() == 0) return victims;
+  if (totals.back() == 0) return {.exhausted = true};
 
   const uint64_t wanted = missing + std::clamp(limit / kShare, kSpareBytesMin, kSpareBytesMax);
   std::unordered_set<std::string> chosen;
@@ -141,6 +141,7 @@ Evictor::Victims Evictor::Choose(uint64_t bytes) {
     victims.bytes += best.bytes;
     victims.keys.push_back(std::move(best.key));
   }
+  victims.exhausted = victims.keys.empty();
   budget_->Freeing(victims.bytes);
   return victims;
 }

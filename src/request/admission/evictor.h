@@ -24,7 +24,8 @@ class Evictor {
  public:
   struct Victims {
     std::vector<Removal> keys;
-    uint64_t bytes = 0;  // counted as MemoryBudget::Freeing; the caller reports them as Freed
+    uint64_t bytes = 0;      // counted as MemoryBudget::Freeing; the caller reports them as Freed
+    bool exhausted = false;  // Memory is missing, but no key can be evicted.
   };
 
   // All outlive it.

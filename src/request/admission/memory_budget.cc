@@ -24,8 +24,8 @@ uint64_t MemoryBudget::MissingBeside(uint64_t limit, uint64_t bytes, uint64_t ta
   const uint64_t own = bytes <= kSmallBytes ? 0 : bytes;
   if (own > limit) return UINT64_MAX;
   const uint64_t used = keyspace_->memory_bytes() + taken + own;
-  const uint64_t reservation = limit + freeing_.load(std::memory_order_relaxed);
-  return used > reservation ? used - reservation : 0;
+  const uint64_t allowed = limit + freeing_.load(std::memory_order_relaxed);
+  return used > allowed ? used - allowed : 0;
 }
 
 void MemoryBudget::Measure(uint64_t limit) {

@@ -28,6 +28,10 @@ class MemoryBudget {
   // Returns the bytes that must be freed before Take succeeds, besides those that are about to be; 0: none.
   // UINT64_MAX: the limit itself is too low.
   uint64_t Missing(uint64_t limit, uint64_t bytes) const;
+  // Returns true if Take would succeed with no other write under way.
+  bool FitsAlone(uint64_t limit, uint64_t bytes) const {
+    return MissingBeside(limit, bytes, 0) == 0;
+  }
   // Evictions are under way that free so many bytes; Freed, with the same number, once they are applied
   // or have failed. Writes are admitted on them meanwhile.
   void Freeing(uint64_t bytes) { freeing_.fetch_add(bytes, std::memory_order_relaxed); }

@@ -8,12 +8,12 @@
 #include "datadir/checkpoint_host.h"
 #include "datadir/snapshot_keeper.h"
 #include "keyspace/prefetch.h"
+#include "request/admission/command_kind.h"
 #include "request/batch.h"
 #include "request/blocking/blocked_clients.h"
-#include "request/execute/executor.h"
-#include "request/execute/large_args.h"
-#include "request/execute/small_values.h"
+#include "request/execute/batch_runner.h"
 #include "request/session/session_state.h"
+#include "request/thread_state.h"
 
 namespace kiwi::request {
 
@@ -47,7 +47,6 @@ Applier::Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpoin
 Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
                       MayBlock may_block) {
   may_block_ = may_block;
-  short_since_ = 0;
   std::string_view records = entry.bytes();
   raft::Envelope envelope;
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&records, &envelope));
@@ -64,7 +63,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   if (status.code() != StatusCode::kBusy) progress_.index = 0;
   ServeBlocked(nullptr);
   keyspace_->TellEntryApplied();
-  if (Executor::CurrentLoop() == nullptr)
+  if (CurrentLoop() == nullptr)
     connection::PushQueue::Wake();  // a loop does at the end of its iteration
   return status;
 }
@@ -181,11 +180,11 @@ const Command* Applier::FindWrite(const raft::CommandRecord& record) const {
 
 bool Applier::ReserveMemory(uint64_t bytes) {
   // The node that forwarded the write has made room for it, which this one may not have applied yet.
-  const uint64_t limit = executor_->evictor().enabled() ? 0 : executor_->max_memory();
-  return executor_->memory().Take(limit, bytes);
+  const uint64_t limit = path_.memory->evictor().enabled() ? 0 : path_.memory->limit_bytes();
+  return path_.memory->budget().Take(limit, bytes);
 }
 
-void Applier::ReleaseMemory(uint64_t bytes) { executor_->memory().Return(bytes); }
+void Applier::ReleaseMemory(uint64_t bytes) { path_.memory->budget().Return(bytes); }
 
 Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t feature_level) const {
   const auto check = [&](const raft::CommandRecord& c, uint32_t excluded) -> Status {
@@ -264,22 +263,15 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
     if (!ApplyRequest(position, batch, batch.requests[pass.applied])) return false;
     // The clients that it wakes may need the stripes.
     if (!script || !IsScriptWrite(batch, pass.applied + 1) ||
-        (blocked_ != nullptr && blocked_->woken())) {
+        (path_.blocked != nullptr && path_.blocked->woken())) {
       all_stripes.Release();
     }
     // One that waits again has no reply that could wait for others.
     EndRecord(pass.found_nothing ? nullptr : &batch);
   }
   if (!RemoveKeys(position, batch)) return false;
-  FinishBatch(batch);
+  path_.runner->OnApplied(batch);
   return true;
-}
-
-void Applier::FinishBatch(Batch& batch) {
-  // Released last, so that a woken client gets its reply before the client that woke it.
-  const std::shared_ptr<HeldReply> held = std::move(batch.pass.held_reply);
-  if (batch.pass.found_nothing) return executor_->WaitAgain(batch);
-  if (held == nullptr || !held->IsOf(batch)) executor_->Complete(batch);
 }
 
 void Applier::EndRecord(Batch* cause) {
@@ -288,17 +280,9 @@ void Applier::EndRecord(Batch* cause) {
 }
 
 void Applier::ServeBlocked(Batch* cause) {
-  if (blocked_ == nullptr || !blocked_->woken()) [[likely]]
+  if (path_.blocked == nullptr || !path_.blocked->woken()) [[likely]]
     return;
-  for (Batch* const woken : blocked_->TakeServable()) {
-    if (cause != nullptr) {
-      if (cause->pass.held_reply == nullptr) {
-        cause->pass.held_reply = std::make_shared<HeldReply>(executor_, cause);
-      }
-      woken->pass.held_reply = cause->pass.held_reply;
-    }
-    executor_->ProposeWoken(*woken);
-  }
+  for (Batch* const woken : path_.blocked->TakeServable()) path_.runner->RunWoken(*woken, cause);
 }
 
 // Prefetches the keys of requests from `first` on. Returns the first request that it left out.
@@ -321,84 +305,76 @@ size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
 
 bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& request) {
   std::string& replies = batch.outcome.replies;
-  commands::DeferredReply& deferred = batch.outcome.deferred;
   const size_t begin = replies.size();
-  const size_t parts = deferred.parts();
+  const size_t parts = batch.outcome.deferred.parts();
   ReplyWriter reply(&replies, request.resp_version);
   switch (request.state) {
     case RequestState::kAnswered:
-      replies.append(batch.pass.side, request.side_begin, request.side_end - request.side_begin);
+      batch.AppendEarlyReply(request);
       return true;
-    case RequestState::kWrite: {
-      if (request.on_small_values && !IsStillShort(position, batch, request)) return false;
-      Executor::ScriptCalls calls(executor_->monitors());
-      const Command* logged = request.command;
-      Args args = batch.ArgsOf(request);
-      if (batch.IsUploaded(batch.pass.applied)) [[unlikely]] {
-        args = batch.large_args->logged;
-        logged = CommandTable::Get().Find(args);
-      }
-      if (!executor_->Timed(
-              *request.command, batch, batch.ArgsOf(request), reply,
-              [&] {
-                return RunWrite(position, *logged, args, request.db, reply, &deferred,
-                                batch.session().id());
-              },
-              executor_->SharesLap(batch, batch.pass.applied, batch.pass.next))) {
-        return false;
-      }
-      calls.Tell();
+    case RequestState::kWrite:
+      if (!ApplyWrite(position, batch, request, reply)) return false;
       break;
-    }
     case RequestState::kRead:
-      if (!executor_->RunRead(request, position.access, may_block_, batch, reply)) {
-        return false;
-      }
+      if (!ApplyRead(position, batch, request, reply)) return false;
       break;
     case RequestState::kExec:
-      if (MustLeave() || !executor_->RunTransaction(batch, *request.transaction, position.access,
-                                                    CommandSeed(position.seed, position.ordinal),
-                                                    may_block_, reply)) {
-        return false;
-      }
-      // One without writes has no record, and takes no seed from those that have one.
-      position.ordinal += request.transaction->queue.has_write();
+      if (!ApplyExec(position, batch, request, reply)) return false;
       break;
     case RequestState::kWaiting:
-      KIWI_CHECK(false, "an item of the pass was not executed");
+      KIWI_CHECK(false, "a request of the pass was not executed");
   }
-  if (request.state == RequestState::kWrite && batch.wait.request == batch.pass.applied) {
-    const std::string_view answer = std::string_view(replies).substr(begin);
-    // One that came ahead of its element waits on if there is none, but a value of another type. So does one that
-    // pops, if another of its keys has such a value.
-    const commands::Blocking& blocking = *request.command->spec->blocking;
-    const bool pops = blocking.type != keyspace::Type::kStream && !blocking.first_key_only;
-    batch.pass.retry_keys = answer.front() == '-' && pops && batch.wait.waited();
-    batch.pass.found_nothing = ReplyWriter::IsNull(answer) || batch.pass.retry_keys ||
-                               (answer.front() == '-' && blocked_->WokeSpuriously(batch));
-    blocked_->CommandDone(batch, batch.pass.found_nothing ? BlockedClients::Outcome::kFoundNothing
-                                                          : BlockedClients::Outcome::kAnswered);
-    if (batch.pass.found_nothing) replies.resize(begin);
-  }
-  if (request.suppressed) {
-    deferred.TakeBack(parts);
+  if (request.suppressed || batch.pass.found_nothing) {
+    batch.outcome.deferred.TakeBack(parts);
     replies.resize(begin);
   }
   return true;
 }
 
-bool Applier::IsStillShort(const ApplyPosition& position, const Batch& batch,
-                           const Request& request) {
-  constexpr uint64_t kShortWritesNs = 1'000'000;
-  if (may_block_ == MayBlock::kYes) return true;
-  const uint64_t now = Ticks::Now();
-  if (short_since_ == 0) short_since_ = now;
-  return Ticks::ToNs(short_since_, now) < kShortWritesNs &&
-         NamesSmallValues(*keyspace_, *request.command, batch.ArgsOf(request), request.db,
-                          position.access);
+bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& request,
+                         ReplyWriter& reply) {
+  // This node applies the logged form, as the other nodes do, but reports what the client sent.
+  const Args args = batch.LoggedArgsOf(request);
+  const Command& command =
+      request.logged_args.empty() ? *request.command : *CommandTable::Get().Find(args);
+  const size_t begin = reply.buffer().size();
+  CommandRecorder::Scope scope(path_.recorder, batch, Call::Of(batch, request), reply.buffer());
+  if (!RunWrite(position, command, args, request.db, reply, &batch.outcome.deferred,
+                batch.session().id()))
+    return false;
+  const bool waits_again =
+      batch.wait.request == batch.pass.applied &&
+      path_.blocking->FinishAttempt(batch, std::string_view(reply.buffer()).substr(begin));
+  if (!waits_again) scope.Finish();
+  return true;
 }
 
-// The last records of a batch whose next request waits for them (Executor::ExpireFirst).
+bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
+                        ReplyWriter& reply) {
+  const Call call = Call::Of(batch, request);
+  const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
+                        LockMode::kShared, may_block_);
+  if (!lock.held()) return false;
+  const HoldingStripes holding;
+  path_.reads->Run(batch, call, position.access, &batch.outcome.deferred, reply);
+  return true;
+}
+
+bool Applier::ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
+                        ReplyWriter& reply) {
+  if (MustLeave()) return false;
+  const bool writes = request.transaction->queue.has_write();
+  const StripeLock lock(*keyspace_, request.transaction->Stripes(),
+                        writes ? LockMode::kExclusive : LockMode::kShared, may_block_);
+  if (!lock.held()) return false;
+  path_.transactions->Run(batch, request, position.access,
+                          CommandSeed(position.seed, position.ordinal), reply);
+  // A transaction without writes has no record, so the other nodes do not count it.
+  if (writes) ++position.ordinal;
+  return true;
+}
+
+// The last records of a batch whose next request waits for them (Batch::RemoveFirst).
 bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
   Pass& pass = batch.pass;
   std::array<std::string_view, 3> storage;
@@ -412,7 +388,10 @@ bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
       return false;
     }
     keyspace_->TellRecordApplied();
-    if (discarded_replies_ == ":1\r\n") executor_->CountRemoved(removal.evicts());
+    if (discarded_replies_ == ":1\r\n") {
+      path_.recorder->counters().Add(removal.evicts() ? Counter::kEvictedKeys
+                                                      : Counter::kExpiredKeys);
+    }
   }
   return true;
 }

@@ -26,7 +26,12 @@ class SnapshotKeeper;
 namespace kiwi::request {
 
 class BlockedClients;
-class Executor;
+class BatchRunner;
+class BlockingController;
+class CommandRecorder;
+class MemoryLimiter;
+class ReadPath;
+class TransactionRunner;
 struct Request;
 class Batch;
 
@@ -35,10 +40,19 @@ class Applier final : public raft::StateMachine {
   // All outlive it. clock: the replicated clock of what the keyspace holds.
   Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
           datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock);
-  // Before the node starts.
-  void SetExecutor(Executor* executor) { executor_ = executor; }
-  // Before the node starts; outlives it. Without it nobody is served.
-  void SetBlockedClients(BlockedClients* blocked) { blocked_ = blocked; }
+  // The applier answers this node's clients through these classes, which need the Raft node and so are
+  // created after it. They must outlive every call.
+  struct RequestPath {
+    BatchRunner* runner = nullptr;
+    ReadPath* reads = nullptr;
+    TransactionRunner* transactions = nullptr;
+    BlockingController* blocking = nullptr;
+    BlockedClients* blocked = nullptr;
+    MemoryLimiter* memory = nullptr;
+    CommandRecorder* recorder = nullptr;
+  };
+  // A node that serves clients calls this before it starts.
+  void Connect(const RequestPath& path) { path_ = path; }
   // Before the node starts. forwarded: proposals of this node's clients that another node logs.
   void SetForwarded(raft::NodeId self, raft::ForwardedProposals* forwarded) {
     node_id_ = self;
@@ -104,31 +118,31 @@ class Applier final : public raft::StateMachine {
   size_t PrefetchRequests(const Batch& batch, size_t first);
   size_t PrefetchRecords(std::string_view records);
   bool ApplyRequest(ApplyPosition& position, Batch& batch, Request& request);
-  // Returns true if this thread may run a write that was taken for short because its values are small. They may have
-  // grown since, and there may have been many such writes.
-  bool IsStillShort(const ApplyPosition& position, const Batch& batch, const Request& request);
+  bool ApplyWrite(ApplyPosition& position, Batch& batch, const Request& request,
+                  protocol::ReplyWriter& reply);
+  bool ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
+                 protocol::ReplyWriter& reply);
+  bool ApplyExec(ApplyPosition& position, Batch& batch, const Request& request,
+                 protocol::ReplyWriter& reply);
   static bool IsScriptWrite(const Batch& batch, size_t request);
   // After each record: one command, transaction or script.
   void EndRecord(Batch* cause);
   // Proposes the commands of blocked clients that the last record has something for. The reply to `cause`,
   // if it is not null, waits for them.
   void ServeBlocked(Batch* cause);
-  void FinishBatch(Batch& batch);
   bool RemoveKeys(ApplyPosition& position, Batch& batch);
   Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);
 
   keyspace::Keyspace* const keyspace_;
   keyspace::Checkpointer* const checkpointer_;
   datadir::SnapshotKeeper* const snapshots_;
-  Executor* executor_ = nullptr;
-  BlockedClients* blocked_ = nullptr;
+  RequestPath path_;
   raft::NodeId node_id_ = raft::kNoNode;
   raft::ForwardedProposals* forwarded_ = nullptr;
   // Serialised by the node's apply lock.
   raft::EntryTime clock_;                // as of the last applied entry
   MayBlock may_block_ = MayBlock::kYes;  // the thread that applies the entry
-  uint64_t short_since_ = 0;  // Ticks: when the present call of Apply came to the first such write
-  bool holds_all_ = false;    // AllStripes
+  bool holds_all_ = false;               // AllStripes
   Progress progress_;
   raft::RecordReader reader_;
   raft::RecordReader ahead_;  // PrefetchRecords

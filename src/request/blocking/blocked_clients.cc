@@ -60,6 +60,7 @@ void BlockedClients::Add(Batch& batch, const keyspace::Db* db) {
         const auto added = deadlines_.emplace(batch.wait.deadline_ns, id).first;
         if (added == deadlines_.begin()) changed_.NotifyAll();
       }
+      any_paused_ |= batch.wait.paused;
       ++count_;
       return;
     }
@@ -85,7 +86,6 @@ BlockedQueue& BlockedClients::QueueOf(int db, std::string_view key,
 BlockedQueue& BlockedClients::EndTurn(Batch& batch) {
   BlockedQueue& queue = *std::exchange(batch.wait.queue_, nullptr);
   --queue.under_way;
-  if (std::exchange(batch.wait.ahead_, false)) --count_;
   return queue;
 }
 
@@ -146,47 +146,14 @@ bool BlockedClients::WaitsFor(std::string_view key) {
                      [key](const auto& of_db) { return of_db.second.contains(key); });
 }
 
-// Null for clients that wait for news of the key itself: they must not miss any meanwhile.
-BlockedQueue* BlockedClients::QueueFor(int db, std::string_view key, keyspace::Type type) {
-  const auto of_db = queues_.find(db);
-  if (of_db == queues_.end()) return nullptr;
-  const auto of_key = of_db->second.find(key);
-  if (of_key == of_db->second.end()) return nullptr;
-  for (BlockedQueue& queue : of_key->second) {
-    if (queue.blocking->type == type && !queue.blocking->needs_key) return &queue;
-  }
-  return nullptr;
-}
-
-Batch* BlockedClients::TakeAhead(int db, std::string_view key, keyspace::Type type,
-                                 runtime::Priority priority) {
-  std::vector<Batch*> killed;
-  Batch* batch = nullptr;
+void BlockedClients::ResumeAfterPause() {
+  std::map<uint64_t, uint64_t> ids_by_place;
   {
     MutexLock lock(mu_);
-    BlockedQueue* const queue = QueueFor(db, key, type);
-    if (queue == nullptr || queue->under_way > 0 || queue->woken) return nullptr;
-    ++queue->under_way;  // keeps the queue
-    batch = First(*queue, &killed);
-    if (batch != nullptr && batch->priority() == priority) {
-      Take(batch->session().id());
-      batch->wait.queue_ = queue;
-      batch->wait.ahead_ = true;
-      ++count_;
-    } else {
-      batch = nullptr;
-      --queue->under_way;
-      DropIfIdle(*queue);
-    }
+    if (!std::exchange(any_paused_, false)) return;
+    for (const auto& [id, waiter] : waiters_) ids_by_place[waiter.batch->wait.place_] = id;
   }
-  for (Batch* const each : killed) resume_(*each);
-  return batch;
-}
-
-bool BlockedClients::WokeSpuriously(const Batch& batch) {
-  if (!batch.wait.ahead_) return false;
-  MutexLock lock(mu_);
-  return batch.wait.queue_->servable == 0;
+  for (const auto& [place, id] : ids_by_place) End(id, WaitEnd::kNone);
 }
 
 void BlockedClients::Stop() {
@@ -305,11 +272,10 @@ void BlockedClients::CommandDone(Batch& batch, Outcome outcome) {
   std::vector<Batch*> resumed;
   {
     MutexLock lock(mu_);
-    const bool ahead = batch.wait.ahead_;
     BlockedQueue& queue = EndTurn(batch);
     const bool waits = !queue.clients.empty();
     if (waits && outcome == Outcome::kAnswered && queue.servable > queue.under_way) Wake(queue);
-    if (waits && outcome == Outcome::kFailed && !(ahead && queue.servable == 0)) {
+    if (waits && outcome == Outcome::kFailed) {
       // The next one has the turn now, and passes it on if it cannot use it.
       ++queue.under_way;
       if (Batch* const next = First(queue, &resumed); next != nullptr) {

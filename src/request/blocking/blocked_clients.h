@@ -1,7 +1,7 @@
 // Clients that wait for a key with BLPOP, XREAD BLOCK and similar commands. Only their own node knows that
 // they wait. A waiting client needs no log entry, no thread and no polling.
 //
-// The executor adds a client while it holds the stripes of the client's keys, so that no change is missed. After
+// The batch runner adds a client while it holds the stripes of the client's keys, so that no change is missed. After
 // each applied record the applier takes the clients that the record's changes can serve, first come, first
 // served, and proposes their commands as ordinary writes. If such a command finds nothing after all, the
 // applier adds its client again, at its old place.
@@ -50,7 +50,7 @@ struct BlockedQueue {
 // Thread-safe.
 class BlockedClients final : public keyspace::ChangeListener {
  public:
-  // resume(batch): puts it back on the way to the executor; on any thread. All outlive this.
+  // resume(batch): puts it back on the way to the batch runner; on any thread. All outlive this.
   BlockedClients(Clock* clock, std::function<void(Batch&)> resume);
   ~BlockedClients() override;  // Stop()
 
@@ -61,16 +61,13 @@ class BlockedClients final : public keyspace::ChangeListener {
   void End(uint64_t client_id, WaitEnd end) KIWI_EXCLUDES(mu_);
   // Takes the client's batch out and leaves it to the caller. False: it does not wait.
   bool Withdraw(uint64_t client_id) KIWI_EXCLUDES(mu_);
+  // Lets all clients look at their keys again if CLIENT PAUSE has kept one from being served.
+  void ResumeAfterPause() KIWI_EXCLUDES(mu_);
   // Ends all waits, and from now on each one at once.
   void Stop() KIWI_EXCLUDES(mu_);
   bool empty() const { return count_.load(std::memory_order_relaxed) == 0; }
   // Returns true if somebody waits for this key in any database.
   bool WaitsFor(std::string_view key) KIWI_EXCLUDES(mu_);
-  // A write of this priority, which most likely adds an element to the key, is about to be proposed. Takes the first
-  // client that waits for one, so that its command can be proposed right behind. Null: nobody waits, somebody has the
-  // turn already, or the client has another priority.
-  Batch* TakeAhead(int db, std::string_view key, keyspace::Type type, runtime::Priority priority)
-      KIWI_EXCLUDES(mu_);
 
   // --- the applier; no stripe is held ---
   // Changes since the last TakeServable may serve somebody.
@@ -78,9 +75,7 @@ class BlockedClients final : public keyspace::ChangeListener {
   // Returns the batches whose commands are to be proposed, in this order. Resumes those that only look
   // whether they find something now.
   std::vector<Batch*> TakeServable() KIWI_EXCLUDES(mu_);
-  // Returns true if TakeAhead took the client, and the key has nothing for it.
-  bool WokeSpuriously(const Batch& batch) KIWI_EXCLUDES(mu_);
-  // The result of a command that TakeServable or TakeAhead returned.
+  // The result of a command that TakeServable returned.
   enum class Outcome : uint8_t {
     kAnswered,      // it took something, perhaps of another key, or has told an error
     kFoundNothing,  // the client waits again
@@ -112,12 +107,11 @@ class BlockedClients final : public keyspace::ChangeListener {
   // Returns the client that comes first, or null. Takes those before it whose connection is about to be closed: they
   // must be resumed. The queue must be in use.
   Batch* First(BlockedQueue& queue, std::vector<Batch*>* killed) KIWI_REQUIRES(mu_);
-  BlockedQueue* QueueFor(int db, std::string_view key, keyspace::Type type) KIWI_REQUIRES(mu_);
   void Thread();
 
   Clock* const clock_;
   const std::function<void(Batch&)> resume_;
-  // Counts waiters_, and clients that TakeAhead took until their commands are done.
+  // The size of waiters_ can be read here without the lock.
   std::atomic<size_t> count_{0};
   std::atomic<bool> woken_{false};
 
@@ -128,6 +122,7 @@ class BlockedClients final : public keyspace::ChangeListener {
   std::set<std::pair<int64_t, uint64_t>> deadlines_ KIWI_GUARDED_BY(mu_);  // with the client
   std::vector<BlockedQueue*> woken_queues_ KIWI_GUARDED_BY(mu_);
   uint64_t last_place_ KIWI_GUARDED_BY(mu_) = 0;
+  bool any_paused_ KIWI_GUARDED_BY(mu_) = false;
   bool stopping_ KIWI_GUARDED_BY(mu_) = false;
   std::thread thread_
       KIWI_GUARDED_BY(mu_);  // ends waits whose time is up; from the first such one on

@@ -3,7 +3,6 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <optional>
 
 namespace kiwi::request {
 
@@ -17,11 +16,11 @@ class BlockedWait {
  public:
   static constexpr size_t kNoRequest = static_cast<size_t>(-1);
 
-  // The executor sets these before the command waits for the first time.
-  size_t request = kNoRequest;     // of the batch: nothing here concerns any other
-  int64_t deadline_ns = 0;         // monotonic; 0: none
-  std::optional<bool> suppressed;  // whether its reply is (CLIENT REPLY), once that was asked
-  size_t keys_passed = 0;          // keys that the one it is served from was moved ahead of
+  // The batch runner sets these before the command waits for the first time.
+  size_t request = kNoRequest;  // of the batch: nothing here concerns any other
+  int64_t deadline_ns = 0;      // monotonic; 0: none
+  bool paused = false;          // The command could run, but CLIENT PAUSE holds it.
+  size_t keys_passed = 0;       // keys that the one it is served from was moved ahead of
 
   bool waited() const { return place_ != 0; }
   WaitEnd end() const { return end_; }
@@ -31,7 +30,6 @@ class BlockedWait {
   friend class BlockedClients;
   uint64_t place_ = 0;  // among all waiting clients of the node; 0: it has not waited yet
   WaitEnd end_ = WaitEnd::kNone;
-  bool ahead_ = false;             // taken by BlockedClients::TakeAhead
   BlockedQueue* queue_ = nullptr;  // from which it was taken, while it has its turn
 };
 

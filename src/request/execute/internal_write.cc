@@ -3,7 +3,8 @@
 #include <chrono>
 
 #include "base/mutex.h"
-#include "request/execute/executor.h"
+#include "request/admission/errors.h"
+#include "request/thread_state.h"
 
 namespace kiwi::request {
 
@@ -49,7 +50,7 @@ void InternalWrite::Failed(raft::ProposalError error) {
 }
 
 std::string ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args) {
-  if (Executor::HoldsStripes()) return "-" + std::string(kNotInTransaction) + "\r\n";
+  if (HoldsStripes()) return "-" + std::string(kNotInTransaction) + "\r\n";
   struct Outcome {
     Mutex mu;
     CondVar done;

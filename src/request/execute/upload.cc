@@ -23,15 +23,16 @@ constexpr uintptr_t kPageBytes = 4096;
 
 }  // namespace
 
-Upload::Upload(raft::Node& node, Executor& executor, Batch& batch)
+Upload::Upload(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch)
     : node_(node),
-      executor_(executor),
+      budget_(budget),
+      dispatcher_(dispatcher),
       batch_(batch),
       args_(*batch.large_args),
       repeats_left_(kRepeatsMax) {}
 
-void Upload::Begin(raft::Node& node, Executor& executor, Batch& batch) {
-  auto* const upload = new Upload(node, executor, batch);  // Finish deletes it
+void Upload::Begin(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch) {
+  auto* const upload = new Upload(node, budget, dispatcher, batch);  // Finish deletes it
   upload->mu_.Lock();
   upload->Advance();
 }
@@ -127,7 +128,7 @@ void Upload::ReleaseMemory(uint64_t bytes) {
   reservation.growth -= std::min(bytes, reservation.growth);
   bytes = std::min(bytes, reservation.taken);
   reservation.taken -= bytes;
-  executor_.memory().Return(bytes);
+  budget_.Return(bytes);
 }
 
 void Upload::GiveBackInput() {
@@ -145,7 +146,7 @@ void Upload::Finish() {
     for (const LargeArgs::Argument& argument : args_.arguments) Drop(node_, argument.id);
     node_.WakeLog();
   }
-  executor_.Resume(batch_);
+  dispatcher_.Resume(batch_);
 }
 
 }  // namespace kiwi::request

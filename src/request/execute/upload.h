@@ -9,17 +9,18 @@
 
 #include "base/mutex.h"
 #include "raft/node/node.h"
+#include "request/admission/dispatcher.h"
+#include "request/admission/memory_budget.h"
 #include "request/batch.h"
-#include "request/execute/executor.h"
 
 namespace kiwi::request {
 
 // Owns itself, and the batch until it is resumed.
 class Upload {
  public:
-  // Uploads batch.large_args. The executor goes on with the batch once the keyspace has all of it, or
+  // Uploads batch.large_args. The batch runner goes on with the batch once the keyspace has all of it, or
   // LargeArgs::error is set.
-  static void Begin(raft::Node& node, Executor& executor, Batch& batch);
+  static void Begin(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch);
   // Drops an upload whose command will not come. Node::WakeLog once after a round of them.
   static void Drop(raft::Node& node, const std::string& id);
 
@@ -30,7 +31,7 @@ class Upload {
     uint64_t end = 0;
   };
 
-  Upload(raft::Node& node, Executor& executor, Batch& batch);
+  Upload(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch);
   // Proposes pieces until enough are under way. One thread at a time does so, because pieces must keep their order.
   // Destroys this after the last one.
   void Advance() KIWI_RELEASE(mu_);
@@ -44,7 +45,8 @@ class Upload {
   void Finish();
 
   raft::Node& node_;
-  Executor& executor_;
+  MemoryBudget& budget_;
+  Dispatcher& dispatcher_;
   Batch& batch_;
   LargeArgs& args_;
 

@@ -41,14 +41,19 @@ struct Request {
   bool suppressed = false;       // CLIENT REPLY OFF or SKIP
   bool expiry_proposed = false;  // for a read: it decides by the replicated clock alone
   uint8_t expiry_failures = 0;   // deletions of expired keys that were lost with a leader
-  bool handed_over = false;      // a loop found its stripes held: it runs on a worker
+  bool suppression_decided = false;
   bool tracking_decided = false;
-  bool tracked = false;  // CLIENT TRACKING: the client is told when keys that it reads change
-  bool on_small_values = false;  // the command may take long, but not this call
-  int db = 0;                    // when it was executed
+  bool tracked = false;        // CLIENT TRACKING: the client is told when keys that it reads change
+  bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
+  int db = 0;                  // when it was executed
   uint32_t side_begin = 0;
   uint32_t side_end = 0;
-  std::unique_ptr<Transaction> transaction;  // kExec
+  // EXEC keeps its transaction until the batch ends, because deferred replies may use the arguments.
+  std::unique_ptr<Transaction> transaction;
+  // Scripts and writes with uploads have another form in the log. For other requests this is empty.
+  std::vector<std::string_view> logged_args;
+
+  bool is_exec() const { return command != nullptr && command->Is(commands::Special::kExec); }
 };
 
 // Empties a buffer. One that a large batch has grown is not kept.

@@ -272,7 +272,7 @@ bool Session::ParseInput() {
   const std::string_view input = connection_->input().data();
   if (input.empty()) return false;
   const int64_t bulk_max = services_.keyspace->Get(&keyspace::KeyspaceOptions::proto_max_bulk_len);
-  (void)state_.FollowUser();  // a deleted one is refused by the executor
+  (void)state_.FollowUser();  // a deleted one is refused by the batch runner
   const bool authenticated = state_.authenticated();
   const protocol::ParserLimits limits = {.max_bulk_bytes = static_cast<uint64_t>(bulk_max),
                                          .authenticated = authenticated};

@@ -54,7 +54,7 @@ class Session final : public net::Connection::Handler,
   class OwnBatch final : public Batch {
    public:
     explicit OwnBatch(Session* session)
-        : Batch(&session->state_), session_(*session), executor_(*session->services_.executor) {}
+        : Batch(&session->state_), session_(*session), runner_(*session->services_.runner) {}
 
     bool MayReplicate() const override;
     void Run() override;
@@ -66,7 +66,7 @@ class Session final : public net::Connection::Handler,
 
    private:
     Session& session_;
-    Executor& executor_;
+    BatchRunner& runner_;
   };
 
   void Pump(int64_t now_ns);

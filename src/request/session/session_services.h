@@ -33,14 +33,14 @@ class BlockedClients;
 class Breaker;
 class ClientGate;
 class Dispatcher;
-class Executor;
+class BatchRunner;
 class SessionState;
 class StageStats;
 class Stats;
 struct Backpressure;
 
 struct SessionServices {
-  Executor* executor = nullptr;
+  BatchRunner* runner = nullptr;
   Dispatcher* dispatcher = nullptr;
   const connection::ClientSettings* settings = nullptr;
   const acl::AclUsers* users = nullptr;

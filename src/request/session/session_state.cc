@@ -73,8 +73,9 @@ commands::ReadConsistency SessionState::consistency() const {
 
 bool SessionState::MayUseProtected() const { return services_.settings->DebugAllowed(is_local_); }
 
-bool SessionState::RunsInsideMulti(const commands::Command& command) const {
-  return command.Is(commands::Special::kLeavesMulti);
+bool SessionState::Queues(const commands::Command& command) const {
+  if (!in_multi_ || command.Is(commands::Special::kLeavesMulti)) return false;
+  return !command.Is(commands::kTransaction) || command.Is(commands::Special::kUnwatch);
 }
 
 void SessionState::EndTransaction() {
@@ -89,11 +90,6 @@ Transaction SessionState::TakeTransaction() {
   transaction_ = {};
   EndTransaction();
   return taken;
-}
-
-void SessionState::RestoreTransaction(Transaction transaction) {
-  transaction_ = std::move(transaction);
-  in_multi_ = true;
 }
 
 void SessionState::Reset() {

@@ -62,7 +62,6 @@ class SessionState final : public commands::SessionView {
   bool unrestricted() const { return unrestricted_as_of_ == services_.users->version(); }
   // Looks the user up again if users have changed. False: this one was deleted.
   bool FollowUser();
-  bool RunsInsideMulti(const commands::Command& command) const;
 
   // --- requests ---
   // The level of a request; null: of an unknown command.
@@ -79,12 +78,10 @@ class SessionState final : public commands::SessionView {
   void NoteRefused() { transaction_refused_ = transaction_refused_ || in_multi_; }
   void NoteWrite(uint64_t log_index) { last_write_ = log_index; }
   bool read_only() const { return read_only_; }
-  // The moment of one of its commands, whose reads leave access times alone if it wants that.
-  keyspace::AccessContext AccessFor(const commands::Command& command,
-                                    keyspace::AccessContext access) const {
-    access.notes_access = !record_->Has(connection::ClientRecord::kNoTouch) ||
-                          command.Is(commands::kWrite) || command.Is(commands::Special::kTouch);
-    return access;
+  // Returns false if CLIENT NO-TOUCH keeps the command from updating the access times of keys.
+  bool Touches(const commands::Command& command) const {
+    return !record_->Has(connection::ClientRecord::kNoTouch) || command.Is(commands::kWrite) ||
+           command.Is(commands::Special::kTouch);
   }
 
   // --- messages ---
@@ -96,14 +93,15 @@ class SessionState final : public commands::SessionView {
   QueuedCommands& queue() { return transaction_.queue; }
   const QueuedCommands& queue() const { return transaction_.queue; }
   const Transaction& transaction() const { return transaction_; }
-  bool transaction_refused() const { return transaction_refused_; }
+  // Returns true inside a MULTI in which no command was rejected.
+  bool can_exec() const { return in_multi_ && !transaction_refused_; }
+  // Returns true if the command is queued for EXEC instead of running now.
+  bool Queues(const commands::Command& command) const;
   // Size of all queued commands and watched keys. EXEC writes them as one record.
   size_t transaction_bytes() const { return transaction_.bytes(); }
   void BeginTransaction() { in_multi_ = true; }
   void EndTransaction();  // and unwatches
   Transaction TakeTransaction();
-  // Puts back what was taken and not run: the EXEC will come again.
-  void RestoreTransaction(Transaction transaction);
   void AddWatch(Watch watch) {  // of the present database
     watch.db = db_;
     transaction_.AddWatch(std::move(watch));

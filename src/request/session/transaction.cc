@@ -5,6 +5,7 @@
 
 #include "base/numbers.h"
 #include "base/random.h"
+#include "commands/scripting/script_call.h"
 #include "request/admission/command_kind.h"
 
 namespace kiwi::request {
@@ -18,11 +19,12 @@ namespace {
 // Transactions with more arguments or watched keys than this run on a worker.
 constexpr size_t kFastQueueArguments = 256;
 
-std::vector<std::string_view> Views(const std::vector<std::string>& args) {
-  return {args.begin(), args.end()};
-}
-
 }  // namespace
+
+std::vector<std::string_view> QueuedCommands::Queued::LoggedArgs() const {
+  return logged_script_name.empty() ? Args()
+                                    : commands::LoggedScriptArgs(Args(), logged_script_name);
+}
 
 size_t QueuedCommands::BytesOf(Args args) {
   size_t bytes = 0;
@@ -72,7 +74,7 @@ keyspace::StripeSet QueuedCommands::Stripes() const {
   keyspace::StripeSet stripes;
   for (const Queued& queued : commands_) {
     if (!queued.refusal.empty()) continue;
-    const auto args = Views(queued.args);
+    const auto args = queued.Args();
     stripes.Merge(CommandTable::Stripes(*queued.command, args));
     // Server commands may look at the whole keyspace (INFO, DEBUG DIGEST …).
     if (!queued.command->Is(commands::kWrite | commands::kReadOnly | commands::kFast)) {
@@ -80,24 +82,6 @@ keyspace::StripeSet QueuedCommands::Stripes() const {
     }
   }
   return stripes;
-}
-
-uint64_t QueuedCommands::LargestValue(keyspace::Keyspace& keyspace,
-                                      const keyspace::AccessContext& access) const {
-  uint64_t largest = 0;
-  std::vector<int> positions;
-  for (const Queued& queued : commands_) {
-    positions.clear();
-    if (!CommandTable::KeyPositions(*queued.command, Views(queued.args), &positions)) continue;
-    for (int db = 0; db < keyspace.databases(); ++db) {
-      const keyspace::Db database(keyspace, db, access);
-      for (const int i : positions) {
-        const auto* object = database.FindNoTouch(queued.args[static_cast<size_t>(i)]);
-        if (object != nullptr) largest = std::max<uint64_t>(largest, object->memory_bytes());
-      }
-    }
-  }
-  return largest;
 }
 
 void Transaction::AddWatch(Watch watch) {
@@ -127,7 +111,7 @@ void Transaction::NoteExpired(keyspace::Keyspace& keyspace,
   for (const auto& queued : queue.commands()) {
     if (!queued.command->Is(commands::kReadOnly) || !queued.refusal.empty()) continue;
     const keyspace::Db db(keyspace, queued.db, access);
-    const auto args = Views(queued.args);
+    const auto args = queued.Args();
     if (CommandTable::Stripes(*queued.command, args).bits() == ~uint64_t{0}) db.NoteAllExpired();
     positions.clear();
     if (!CommandTable::KeyPositions(*queued.command, args, &positions)) continue;
@@ -145,7 +129,7 @@ void Transaction::AppendRecord(std::string* out) const {
   raft::AppendTransactionHeader(watched, writes, out);
   for (const auto& queued : queue.commands()) {
     if (!queued.is_write()) continue;
-    raft::AppendCommandBody(static_cast<uint64_t>(queued.db), Views(queued.args), out);
+    raft::AppendCommandBody(static_cast<uint64_t>(queued.db), queued.LoggedArgs(), out);
   }
 }
 

@@ -19,9 +19,15 @@ class QueuedCommands {
   struct Queued {
     const commands::Command* command = nullptr;
     std::vector<std::string> args;
-    int db = 0;           // set by ResolveDatabases
-    std::string refusal;  // the error that EXEC answers instead of running it
+    int db = 0;                      // set by ResolveDatabases
+    std::string refusal;             // the error that EXEC answers instead of running it
+    std::string logged_script_name;  // It is empty unless the command is a script for the log.
 
+    std::vector<std::string_view> Args() const { return {args.begin(), args.end()}; }
+    std::vector<std::string_view> LoggedArgs() const;
+    bool may_add_memory() const {
+      return is_write() && command->Is(commands::kDenyOom | commands::kScript);
+    }
     bool is_write() const { return refusal.empty() && command->Is(commands::kWrite); }
   };
 
@@ -35,10 +41,8 @@ class QueuedCommands {
   void Refuse(size_t index, std::string error);
 
   const std::vector<Queued>& commands() const { return commands_; }
-  // Changes the first two arguments: a call of a script has another form in the log.
-  void Rename(size_t index, std::string_view name, std::string argument) {
-    commands_[index].args[0] = name;
-    commands_[index].args[1] = std::move(argument);
+  void SetLoggedScriptName(size_t index, std::string name) {
+    commands_[index].logged_script_name = std::move(name);
   }
   bool empty() const { return commands_.empty(); }
   size_t size() const { return commands_.size(); }
@@ -48,8 +52,6 @@ class QueuedCommands {
   bool slow() const { return slow_; }
   // All that must be locked, so that the transaction sees one moment.
   keyspace::StripeSet Stripes() const;
-  // Bytes of the largest value under one of its keys, in whichever database. Their stripes are held.
-  uint64_t LargestValue(keyspace::Keyspace& keyspace, const keyspace::AccessContext& access) const;
 
  private:
   std::vector<Queued> commands_;
@@ -84,7 +86,6 @@ struct Transaction {
   QueuedCommands queue;
   std::unordered_set<Watch, Watch::Hash> watches;
   size_t watch_bytes = 0;
-  bool tracked = false;  // as Request::tracked
 
   // The first watch of a key counts: a later one must not forget changes that it has seen.
   void AddWatch(Watch watch);

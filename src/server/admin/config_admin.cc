@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "request/execute/executor.h"
+#include "request/thread_state.h"
 #include "server/settings/settings_users.h"
 
 namespace kiwi::server {
@@ -13,7 +13,7 @@ ConfigAdmin::ConfigAdmin(config::Config* config, request::Engine* engine, acl::A
 std::vector<commands::NameValue> ConfigAdmin::List() const { return config_->List(); }
 
 std::optional<commands::ConfigSetError> ConfigAdmin::Set(commands::NameValueViews options) {
-  auto error = config_->Set(options, request::Executor::ThreadMayBlock());
+  auto error = config_->Set(options, request::ThreadMayBlock());
   if (!error) return std::nullopt;
   return commands::ConfigSetError{.unknown = error->unknown,
                                   .name = std::move(error->name),
@@ -22,7 +22,7 @@ std::optional<commands::ConfigSetError> ConfigAdmin::Set(commands::NameValueView
 
 Status ConfigAdmin::Rewrite() {
   // The rewrite may wait for another thread, which may need the stripes that this thread holds.
-  if (request::Executor::HoldsStripes()) {
+  if (request::HoldsStripes()) {
     return {StatusCode::kAborted, "not allowed inside a transaction"};
   }
   return config_->Rewrite();

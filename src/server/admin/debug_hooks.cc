@@ -4,10 +4,12 @@
 #include <chrono>
 #include <thread>
 
+#include "request/thread_state.h"
+
 namespace kiwi::server {
 
 Status DebugHooks::Reload() {
-  if (request::Executor::HoldsStripes()) {
+  if (request::HoldsStripes()) {
     return {StatusCode::kInvalidArgument, "not allowed inside MULTI"};
   }
   constexpr int kTries = 100;  // A concurrent write makes an attempt fail.

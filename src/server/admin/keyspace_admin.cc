@@ -1,11 +1,12 @@
 #include "server/admin/keyspace_admin.h"
 
 #include "request/execute/internal_write.h"
+#include "request/thread_state.h"
 
 namespace kiwi::server {
 
-KeyspaceAdmin::KeyspaceAdmin(request::Engine* engine, request::Executor* executor)
-    : engine_(engine), executor_(executor) {}
+KeyspaceAdmin::KeyspaceAdmin(request::Engine* engine, request::ReadPath* reads)
+    : engine_(engine), reads_(reads) {}
 
 void KeyspaceAdmin::Read(int db, keyspace::StripeSet stripes,
                          FunctionRef<void(keyspace::Db&)> read) {
@@ -13,16 +14,16 @@ void KeyspaceAdmin::Read(int db, keyspace::StripeSet stripes,
   // This read proposes no deletions. The replicated clock decides which keys have expired.
   keyspace::DueKeys due(&engine_->node().running_clock());
   const auto read_now = [&] {
-    keyspace::Db view(keyspace, db, executor_->ReadAccess(&due));
+    keyspace::Db view(keyspace, db, reads_->Now(&due));
     read(view);
   };
-  if (request::Executor::HoldsStripes()) return read_now();
+  if (request::HoldsStripes()) return read_now();
   const keyspace::StripeLock lock(keyspace, stripes, keyspace::LockMode::kShared);
   read_now();
 }
 
 std::string KeyspaceAdmin::Write(int db, std::span<const std::string_view> args) {
-  if (request::Executor::HoldsStripes()) return {};
+  if (request::HoldsStripes()) return {};
   return request::ExecuteInternalWrite(engine_->node(), db, {args.begin(), args.end()});
 }
 

@@ -7,7 +7,7 @@
 
 #include "commands/views/keyspace_view.h"
 #include "request/apply/engine.h"
-#include "request/execute/executor.h"
+#include "request/execute/read_path.h"
 
 namespace kiwi::server {
 
@@ -15,14 +15,14 @@ namespace kiwi::server {
 class KeyspaceAdmin final : public commands::KeyspaceView {
  public:
   // The collaborators must outlive every call.
-  KeyspaceAdmin(request::Engine* engine, request::Executor* executor);
+  KeyspaceAdmin(request::Engine* engine, request::ReadPath* reads);
 
   void Read(int db, keyspace::StripeSet stripes, FunctionRef<void(keyspace::Db&)> read) override;
   std::string Write(int db, std::span<const std::string_view> args) override;
 
  private:
   request::Engine* const engine_;
-  request::Executor* const executor_;
+  request::ReadPath* const reads_;
 };
 
 }  // namespace kiwi::server

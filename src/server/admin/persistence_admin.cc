@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "request/execute/executor.h"
+#include "request/thread_state.h"
 #include "server/admin/backup.h"
 
 namespace kiwi::server {
@@ -22,7 +22,7 @@ Status PersistenceAdmin::Checkpoint(bool wait) {
   if (node.GetStatus().checkpoint_running) {
     return {StatusCode::kBusy, "a checkpoint is being written"};
   }
-  node.RequestCheckpoint(request::Executor::ThreadMayBlock());
+  node.RequestCheckpoint(request::ThreadMayBlock());
   return {};
 }
 

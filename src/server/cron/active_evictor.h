@@ -2,7 +2,8 @@
 #pragma once
 
 #include "raft/node/node.h"
-#include "request/execute/executor.h"
+#include "request/admission/memory_limiter.h"
+#include "request/stats.h"
 #include "server/unique_task.h"
 
 namespace kiwi::server {
@@ -11,7 +12,8 @@ namespace kiwi::server {
 class ActiveEvictor {
  public:
   // The collaborators must outlive every call.
-  ActiveEvictor(raft::Node* node, request::Executor* executor, runtime::PriorityChannel* channel);
+  ActiveEvictor(raft::Node* node, request::MemoryLimiter* memory, request::Stats* stats,
+                runtime::PriorityChannel* channel);
 
   // Queues an eviction for a worker if the data exceeds maxmemory. Only the leader evicts, because
   // each node would choose different keys.
@@ -21,7 +23,8 @@ class ActiveEvictor {
   void Evict(UniqueTask& task);
 
   raft::Node* const node_;
-  request::Executor* const executor_;
+  request::MemoryLimiter* const memory_;
+  request::Stats* const stats_;
   UniqueTask task_;
 };
 

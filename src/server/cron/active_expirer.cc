@@ -8,6 +8,7 @@
 #include "keyspace/uploads.h"
 #include "request/execute/internal_write.h"
 #include "request/execute/upload.h"
+#include "request/thread_state.h"
 
 namespace kiwi::server {
 
@@ -20,13 +21,13 @@ constexpr int kMaxExpirationsUnderWay = 256;
 
 }  // namespace
 
-ActiveExpirer::ActiveExpirer(request::Engine* engine, request::Executor* executor)
-    : engine_(engine), executor_(executor) {}
+ActiveExpirer::ActiveExpirer(request::Engine* engine, request::ReadPath* reads)
+    : engine_(engine), reads_(reads) {}
 
 void ActiveExpirer::RunCycle() {
   if (!enabled_) return;
   raft::Node& node = engine_->node();
-  if (!node.ReadAllowed() || node.storage_failed()) return executor_->NoneExpiredLeft();
+  if (!node.ReadAllowed() || node.storage_failed()) return reads_->NoneExpiredLeft();
   keyspace::Keyspace& keyspace = engine_->keyspace();
   const int64_t now_ms = node.running_clock().WallMs();  // The applier checks the time again.
   std::vector<keyspace::Keyspace::ExpiredKey> expired;
@@ -54,9 +55,9 @@ void ActiveExpirer::RunCycle() {
     }
     ProposeInBatches(expired);
   }
-  if (none) executor_->NoneExpiredLeft();
+  if (none) reads_->NoneExpiredLeft();
   for (const std::string& id : abandoned) request::Upload::Drop(node, id);
-  node.Kick(request::Executor::ThreadMayBlock());  // All proposals share one sync.
+  node.Kick(request::ThreadMayBlock());  // All proposals share one sync.
 }
 
 void ActiveExpirer::ProposeInBatches(std::span<keyspace::Keyspace::ExpiredKey> expired) {

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "request/apply/engine.h"
-#include "request/execute/executor.h"
+#include "request/execute/read_path.h"
 
 namespace kiwi::server {
 
@@ -16,7 +16,7 @@ namespace kiwi::server {
 class ActiveExpirer {
  public:
   // The collaborators must outlive every call.
-  ActiveExpirer(request::Engine* engine, request::Executor* executor);
+  ActiveExpirer(request::Engine* engine, request::ReadPath* reads);
 
   // Proposes a bounded number of deletions if this node is the leader. It skips locked stripes.
   void RunCycle();
@@ -30,7 +30,7 @@ class ActiveExpirer {
   void Propose(int db, const std::vector<std::string>& args);
 
   request::Engine* const engine_;
-  request::Executor* const executor_;
+  request::ReadPath* const reads_;
   std::atomic<bool> enabled_{true};
   std::atomic<int> expirations_under_way_{0};
   std::atomic<uint64_t> expired_keys_{0};

@@ -21,12 +21,12 @@ std::string ClientAddresses(const raft::Membership& membership, raft::NodeId wit
 }  // namespace
 
 ClusterWatch::ClusterWatch(membership::Roster* roster, request::Dispatcher* dispatcher,
-                           request::Executor* executor, pubsub::Pubsub* pubsub,
+                           request::Admission* admission, pubsub::Pubsub* pubsub,
                            replication::ReplicationFeed* feed, const membership::OwnNode& own,
                            std::string sentinel_name)
     : roster_(roster),
       dispatcher_(dispatcher),
-      executor_(executor),
+      admission_(admission),
       pubsub_(pubsub),
       feed_(feed),
       own_(own),
@@ -72,7 +72,7 @@ void ClusterWatch::CountReplicas() {
     }
     reachable += static_cast<int64_t>(feed_->started());
   }
-  executor_->RefuseWrites(request::Executor::kFewReplicas, reachable < wanted);
+  admission_->RefuseWrites(request::Admission::kFewReplicas, reachable < wanted);
 }
 
 void ClusterWatch::AnnounceLeader(const membership::LeaderChange& change) {

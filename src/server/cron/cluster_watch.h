@@ -10,8 +10,8 @@
 #include "membership/roster.h"
 #include "pubsub/pubsub.h"
 #include "replication/feed.h"
+#include "request/admission/admission.h"
 #include "request/admission/dispatcher.h"
-#include "request/execute/executor.h"
 
 namespace kiwi::server {
 
@@ -20,7 +20,7 @@ class ClusterWatch {
  public:
   // The collaborators must outlive every call.
   ClusterWatch(membership::Roster* roster, request::Dispatcher* dispatcher,
-               request::Executor* executor, pubsub::Pubsub* pubsub,
+               request::Admission* admission, pubsub::Pubsub* pubsub,
                replication::ReplicationFeed* feed, const membership::OwnNode& own,
                std::string sentinel_name);
 
@@ -39,7 +39,7 @@ class ClusterWatch {
 
   membership::Roster* const roster_;
   request::Dispatcher* const dispatcher_;
-  request::Executor* const executor_;
+  request::Admission* const admission_;
   pubsub::Pubsub* const pubsub_;
   replication::ReplicationFeed* const feed_;
   const membership::OwnNode own_;

@@ -3,6 +3,7 @@
 #include <string>
 
 #include "request/execute/internal_write.h"
+#include "request/thread_state.h"
 #include "server/stats/allocator.h"
 
 namespace kiwi::server {
@@ -14,10 +15,12 @@ constexpr int64_t kMemoryMs = 500;
 
 }  // namespace
 
-Cron::Cron(request::Engine* engine, request::Executor* executor, request::Dispatcher* dispatcher,
-           Clock* clock, runtime::PriorityChannel* channel, const Jobs& jobs)
+Cron::Cron(request::Engine* engine, request::ReadPath* reads, request::MemoryLimiter* memory,
+           request::Dispatcher* dispatcher, Clock* clock, runtime::PriorityChannel* channel,
+           const Jobs& jobs)
     : engine_(engine),
-      executor_(executor),
+      reads_(reads),
+      memory_(memory),
       dispatcher_(dispatcher),
       clock_(clock),
       jobs_(jobs),
@@ -29,12 +32,12 @@ void Cron::Attach(net::Loop& loop) {
 }
 
 void Cron::Tick() {
-  executor_->SetAccessSecond(engine_->node().running_clock().WallMs() / 1000);
+  reads_->SetAccessSecond(engine_->node().running_clock().WallMs() / 1000);
   jobs_.stall_watch->Look(clock_->WallMs() / 1000);
-  if (const uint64_t limit = executor_->max_memory(); limit != 0)
-    executor_->memory().Measure(limit);
+  if (const uint64_t limit = memory_->limit_bytes(); limit != 0) memory_->budget().Measure(limit);
   const int64_t now_ms = clock_->MonotonicNs() / 1'000'000;
   dispatcher_->EndPauseInTime(now_ms);
+  if (!dispatcher_->paused()) jobs_.blocked->ResumeAfterPause();
   if (engine_->CheckLogComplete()) log_complete_task_.Schedule();
   jobs_.cluster_watch->Tick();
   jobs_.settings->Maintain();
@@ -66,7 +69,7 @@ void Cron::LogWallClock() {
   request::InternalWrite::Propose(node, runtime::Priority::kHigh, 0,
                                   {std::string(request::kExpireCommand)},
                                   [this](const std::string&) { wall_clock_under_way_ = false; });
-  node.Kick(request::Executor::ThreadMayBlock());
+  node.Kick(request::ThreadMayBlock());
 }
 
 void Cron::PersistLogComplete(UniqueTask& task) {

@@ -8,8 +8,10 @@
 #include "net/loop.h"
 #include "pubsub/tracking.h"
 #include "request/admission/dispatcher.h"
+#include "request/admission/memory_limiter.h"
 #include "request/apply/engine.h"
-#include "request/execute/executor.h"
+#include "request/blocking/blocked_clients.h"
+#include "request/execute/read_path.h"
 #include "server/admin/backup_fetches.h"
 #include "server/cron/active_evictor.h"
 #include "server/cron/active_expirer.h"
@@ -37,13 +39,15 @@ class Cron {
     request::Stats* stats = nullptr;
     MemoryPeak* memory_peak = nullptr;
     pubsub::Tracking* tracking = nullptr;
+    request::BlockedClients* blocked = nullptr;
     ActiveExpirer* expirer = nullptr;
     ActiveEvictor* evictor = nullptr;
   };
 
   // The collaborators must outlive every call.
-  Cron(request::Engine* engine, request::Executor* executor, request::Dispatcher* dispatcher,
-       Clock* clock, runtime::PriorityChannel* channel, const Jobs& jobs);
+  Cron(request::Engine* engine, request::ReadPath* reads, request::MemoryLimiter* memory,
+       request::Dispatcher* dispatcher, Clock* clock, runtime::PriorityChannel* channel,
+       const Jobs& jobs);
 
   // Adds the timer to `loop`. Call it once, before the loop's thread starts.
   void Attach(net::Loop& loop);
@@ -60,7 +64,8 @@ class Cron {
   void PersistLogComplete(UniqueTask& task);
 
   request::Engine* const engine_;
-  request::Executor* const executor_;
+  request::ReadPath* const reads_;
+  request::MemoryLimiter* const memory_;
   request::Dispatcher* const dispatcher_;
   Clock* const clock_;
   const Jobs jobs_;

@@ -9,8 +9,8 @@
 #include "base/log.h"
 #include "commands/admin/settings.h"
 #include "commands/core/feature_level.h"
-#include "request/execute/executor.h"
 #include "request/execute/internal_write.h"
+#include "request/thread_state.h"
 
 namespace kiwi::server {
 namespace {
@@ -111,7 +111,7 @@ void ClusterSettings::ProposeFirst() {
         }
         step_ = Step::kAsk;
       });
-  engine_.node().Kick(request::Executor::ThreadMayBlock());
+  engine_.node().Kick(request::ThreadMayBlock());
 }
 
 void ClusterSettings::TellDifferences() {

@@ -3,8 +3,8 @@
 #include <utility>
 
 #include "base/log.h"
-#include "request/execute/executor.h"
 #include "request/execute/internal_write.h"
+#include "request/thread_state.h"
 #include "server/settings/cluster_settings.h"
 
 namespace kiwi::server {
@@ -104,7 +104,7 @@ void ClusterUsers::ProposeFirst() {
         }
         step_ = Step::kAsk;
       });
-  engine_.node().Kick(request::Executor::ThreadMayBlock());
+  engine_.node().Kick(request::ThreadMayBlock());
 }
 
 }  // namespace kiwi::server

@@ -10,6 +10,7 @@
 #include <filesystem>
 
 #include "base/numbers.h"
+#include "request/thread_state.h"
 #include "script/watch.h"
 #include "server/descriptors.h"
 #include "server/settings/cluster_settings.h"
@@ -162,7 +163,7 @@ void BindClusterSettings(Config* config, Components* parts) {
   });
   for (const keyspace::Setting& setting : keyspace::kSettings) {
     config->OnChange(setting.name, [parts](const Config& changed) {
-      if (request::Executor::HoldsStripes()) {
+      if (request::HoldsStripes()) {
         return Status(StatusCode::kInvalidArgument,
                       "this setting cannot be changed inside a transaction");
       }
@@ -292,7 +293,7 @@ void BindSettings(Config* config, Server* server) {
         static_cast<size_t>(c.Get<"network.reply-backlog-bytes">()));
   });
   bind({"network.read-only"}, [parts](const Config& c) {
-    parts->executor.RefuseWrites(request::Executor::kReadOnly, c.Get<"network.read-only">());
+    parts->admission.RefuseWrites(request::Admission::kReadOnly, c.Get<"network.read-only">());
   });
   bind({"min-replicas-to-write"}, [parts](const Config& c) {
     parts->cluster_watch.SetMinReplicas(c.Get<"min-replicas-to-write">());

@@ -9,6 +9,7 @@
 #include "acl/file.h"
 #include "base/log.h"
 #include "config/rewrite.h"
+#include "request/thread_state.h"
 #include "server/settings/cluster_users.h"
 
 namespace kiwi::server {
@@ -60,7 +61,7 @@ std::string ReadAclFile(const std::string& path, const AclRuleContext& context,
 }
 
 Status ChangePassword(const Config& config, Components* parts) {
-  if (request::Executor::HoldsStripes()) {
+  if (request::HoldsStripes()) {
     return {StatusCode::kInvalidArgument, "this setting cannot be changed inside a transaction"};
   }
   return ChangeUsers(*parts->engine, acl::MakeSetUserCommand(kDefaultUser, ContextOf(config),
@@ -121,7 +122,7 @@ void BindUsers(Config* config, Components* parts) {
 
 Status LoadAclFile(const std::string& path, const acl::AclUsers& current, request::Engine& engine) {
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
-  if (request::Executor::HoldsStripes()) {
+  if (request::HoldsStripes()) {
     return {StatusCode::kAborted, "users cannot be changed inside a transaction"};
   }
   AclUserTable users;

@@ -214,7 +214,7 @@ void InfoCollector::CollectMemory(commands::MemoryStats* memory) {
   struct sysinfo system{};
   sysinfo(&system);
   memory->system_total = uint64_t{system.totalram} * system.mem_unit;
-  memory->maxmemory = parts_->executor.max_memory();
+  memory->maxmemory = parts_->memory.limit_bytes();
   memory->maxmemory_policy = config_->Get<"maxmemory-policy">();
 }
 

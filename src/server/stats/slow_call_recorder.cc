@@ -7,16 +7,16 @@
 
 namespace kiwi::server {
 
-SlowCallRecorder::SlowCallRecorder(request::Executor* executor, Slowlog* slowlog,
+SlowCallRecorder::SlowCallRecorder(request::CommandRecorder* recorder, Slowlog* slowlog,
                                    LatencyMonitor* latency, Clock* clock)
-    : executor_(executor), slowlog_(slowlog), latency_(latency), clock_(clock) {}
+    : recorder_(recorder), slowlog_(slowlog), latency_(latency), clock_(clock) {}
 
 void SlowCallRecorder::SetThresholds(int64_t slowlog_us, int64_t latency_ms) {
   latency_->SetThresholdMs(latency_ms);
   slowlog_->SetThresholdUs(slowlog_us);
   int64_t ns = slowlog_us < 0 ? std::numeric_limits<int64_t>::max() : slowlog_us * 1000;
   if (latency_ms > 0) ns = std::min(ns, latency_ms * 1'000'000);
-  executor_->SetSlowThreshold(ns);
+  recorder_->SetSlowThreshold(ns);
 }
 
 void SlowCallRecorder::Record(const commands::Command& command,

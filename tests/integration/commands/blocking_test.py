@@ -66,25 +66,6 @@ def test_a_push_replies_after_blocked_clients_are_served(node, client):
         assert mover.read() == b"x" and taker.read() == [b"b", b"x"]
 
 
-def test_a_push_and_its_pop_share_one_sync(start_node):
-    """The push and the command of the client that waits for it come into the log together."""
-    node = start_node({"raft.fsync": "always"})
-    client = node.client()
-    waits = node.client()
-
-    def syncs():
-        return int(info(client, "raft")["raft_log_syncs"])
-    before = syncs()
-    for push, pop in (("RPUSH q x", "BLPOP q 0"), ("ZADD z 1 x", "BZPOPMIN z 0"),
-                      ("LPUSH q x", "BLMOVE q r LEFT LEFT 0")):
-        for _ in range(20):
-            waits.send(encode(*pop.split()))
-            wait_blocked(node, 1)
-            client.command(*push.split())
-            assert b"x" in waits.read()
-    assert syncs() - before < 90, "60 handovers"
-
-
 def test_a_value_of_another_type_serves_nobody(node, client):
     client.command("SET", "text", "t")
     with waiting(node, "BLMOVE", "q", "text", "LEFT", "LEFT", 0) as refused:
@@ -103,20 +84,19 @@ def test_a_value_of_another_type_serves_nobody(node, client):
     assert waits[2].read() == [b"q", b"x", b"1"]
 
 
-def test_a_failed_push_affects_at_most_one_blocked_client(start_node):
-    """At most the client whose command was logged with it hears of the failure."""
+def test_a_failed_push_affects_no_blocked_client(start_node):
     options = {"raft.fsync": "always", **FAULTS}
     node = start_node(options)
     client = node.client()
     clients = [waiting(node, "BLPOP", "q", 0) for _ in range(5)]
     client.command("FAULT.DISK", "fail-all-syncs", 1)
     assert isinstance(client.command("RPUSH", "q", "lost"), RespError)
-    assert blocked(node) >= 4
+    assert blocked(node) == 5
     client.command("FAULT.DISK", "clear", "")
     wait_until("writes are taken again", lambda: client.command("SET", "probe", 1) == "OK")
     client.command("RPUSH", "q", *range(5))
     replies = [c.read() for c in clients]
-    assert sum(isinstance(reply, RespError) for reply in replies) <= 1, replies
+    assert not any(isinstance(reply, RespError) for reply in replies), replies
 
 
 THREADS = {"runtime.network-threads-min": 4, "runtime.network-threads-max": 4}

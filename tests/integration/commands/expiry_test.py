@@ -58,7 +58,8 @@ def test_an_expired_key_is_counted_once(client):
     assert client.command("GET", "k") is None
     stats = info(client, "stats")
     assert int(stats["expired_keys"]) == int(before) + 1, stats["expired_keys"]
-    assert stats["keyspace_misses"] == "1" and stats["keyspace_hits"] == "0", stats
+    assert stats["keyspace_misses"] == "1"
+    assert stats["keyspace_hits"] == "1", "only the PEXPIRETIME of make() has found the key"
     assert "calls=1," in info(client, "commandstats")["cmdstat_get"]
 
 

@@ -196,7 +196,7 @@ def test_monitors_see_commands(node, client):
     client.pipeline([("MULTI",), ("GET", "k"), ("INCR", "n"), ("EXEC",), ("CONFIG", "GET", "port")])
     client.command("AUTH", "user", "word")
     lines = [monitor.read().split("] ")[1] for _ in range(5)]
-    assert lines == ['"MULTI"', '"GET" "k"', '"INCR" "n"', '"exec"', '"AUTH" "(redacted)" "(redacted)"'], lines
+    assert lines == ['"MULTI"', '"GET" "k"', '"INCR" "n"', '"EXEC"', '"AUTH" "(redacted)" "(redacted)"'], lines
     assert isinstance(monitor.command("GET", "k"), RespError)
     assert monitor.command("RESET") == "RESET"
     client.command("SET", "k", "v")

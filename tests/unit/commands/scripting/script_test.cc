@@ -1,4 +1,4 @@
-// Scripts and functions as they are applied. What the executor does with them is tested with the server
+// Scripts and functions as they are applied. What the batch runner does with them is tested with the server
 // (tests/integration/commands/scripts_test.py).
 #include <string>
 

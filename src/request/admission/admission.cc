@@ -1,0 +1,232 @@
+#include "request/admission/admission.h"
+
+#include <utility>
+#include <vector>
+
+#include "request/admission/command_kind.h"
+#include "request/admission/errors.h"
+#include "request/thread_state.h"
+#include "script/watch.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::Command;
+using commands::CommandTable;
+
+namespace {
+
+constexpr std::string_view kNoAuthError = "NOAUTH Authentication required.";
+
+// An EXEC that cannot run uses nothing, and has an error of its own.
+bool UsesKeyspace(const SessionState& session, const Request& request) {
+  return request.is_exec() ? session.can_exec() : IsOnKeyspace(*request.command);
+}
+
+bool IsKnownToWrite(const SessionState& session, const Request& request) {
+  if (request.is_exec()) return session.can_exec() && session.queue().has_write();
+  return request.command->Is(commands::kWrite) && !request.command->Is(commands::kScript);
+}
+
+// Returns the error for a command that a subscriber, a monitor or a replica may not send.
+std::string CheckListener(const SessionState& session, const Command& command) {
+  if (session.follows()) {
+    const bool uses_data = command.Is(commands::kWrite | commands::kReadOnly) ||
+                           command.Is(commands::Special::kPublish);
+    return uses_data ? "ERR Replica can't interact with the keyspace" : "";
+  }
+  if (session.resp_version() != 2 || command.Is(commands::kWhileSubscribed)) return {};
+  return "ERR Can't execute '" + command.full_name +
+         "': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this "
+         "context";
+}
+
+std::string DeniedInExecError(const acl::Denied& denied) {
+  const std::string text =
+      "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC "
+      "call. This command is no longer allowed for the following reason: ";
+  switch (denied.kind) {
+    case acl::DeniedKind::kKey:
+      return text + "no permission to touch the specified keys";
+    case acl::DeniedKind::kChannel:
+      return text + "no permission to access one of the channels used as arguments";
+    default:
+      return text + "no permission to execute the command or subcommand";
+  }
+}
+
+}  // namespace
+
+void Admission::AdmitPass(Batch& batch) {
+  Submission& submission = batch.submission;
+  if (!batch.requests.on_keyspace() || submission.refused) return;
+  if (std::exchange(submission.judged, false)) {
+    // A loop's iteration is short compared with any deadline, so its start is precise enough.
+    const net::Loop* const loop = CurrentLoop();
+    const int64_t now_ns = loop != nullptr ? loop->woke_ns() : SystemClock().MonotonicNs();
+    if (now_ns - submission.since_ns > breaker_->queue_deadline_ns(batch.priority())) {
+      batch.outcome.end = BatchEnd::kQueuedTooLong;
+    }
+  }
+  submission.refused =
+      !breaker_->all_closed() && !submission.probe && breaker_->IsOpen(batch.priority());
+}
+
+std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  const Args args = batch.ArgsOf(request);
+  const auto reject = [&](std::string_view error) {
+    return recorder_->Reject(batch, request, error);
+  };
+
+  // Check the request and its connection.
+  if (request.protocol_error) {
+    session.CloseAfterReply();
+    return reject("ERR " + std::string(args[0]));
+  }
+  if (request.command == nullptr) return reject(CommandTable::UnknownCommandError(args));
+  const Command& command = *request.command;
+  if (!CommandTable::ArityOk(command, args.size()))
+    return reject(CommandTable::ArityError(command));
+  if (const std::string error = CheckSession(batch, command, args); !error.empty())
+    return reject(error);
+
+  // Check that this is the right node.
+  if (!gate_->open() && (gate_->Refuses(command) || UsesKeyspace(session, request))) {
+    if (gate_->removed()) session.CloseAfterReply();
+    return reject(gate_->Error());
+  }
+  if (redirect_ != nullptr) {
+    const std::string error = redirect_->Check(session, command, args);
+    if (!error.empty()) return recorder_->RejectVerbatim(batch, request, error);
+  }
+
+  // Check that the node can do the work now.
+  if (batch.NeedsMemory(request) && !memory_->evictor().enabled() && memory_->Exceeded()) {
+    return reject(kOutOfMemoryError);
+  }
+  if (IsKnownToWrite(session, request)) {
+    if (const std::optional<Step> step = AdmitWrite(batch, request)) return step;
+  }
+  // The breaker's verdict on a woken client may be hours old.
+  if (batch.submission.refused && !batch.next_has_blocked() && UsesKeyspace(session, request)) {
+    breaker_->CountRefused(batch.priority());
+    return reject(Breaker::RefusalText(batch.priority()));
+  }
+  return std::nullopt;
+}
+
+std::string Admission::CheckSession(Batch& batch, const Command& command, Args args) {
+  SessionState& session = batch.session();
+  const bool unrestricted = session.unrestricted();
+  if (!unrestricted) {
+    if (!session.FollowUser()) {  // The user was deleted.
+      session.CloseAfterReply();
+      return std::string(kNoAuthError);
+    }
+    if (!session.authenticated() && !command.Is(commands::kNoAuth))
+      return std::string(kNoAuthError);
+  }
+  if (script::ScriptWatch::busy() && !command.Is(commands::kAllowBusy) &&
+      !batch.next_has_blocked()) {
+    return script::ScriptWatch::BusyError();
+  }
+  if (const uint64_t wanted = command.spec->feature_level;
+      wanted > raft::kBaseFeatureLevel && wanted > node_->feature_level()) {
+    return "ERR '" + command.full_name + "' needs feature level " + std::to_string(wanted) +
+           ", and the cluster is at " + std::to_string(node_->feature_level()) +
+           " until all of its nodes run a version that supports it";
+  }
+  if (command.Is(commands::kProtected) && !session.MayUseProtected()) {
+    return "ERR " + (command.parent != nullptr ? command.parent->full_name : command.full_name) +
+           " command not allowed. If the enable-debug-command option is set to \"local\", you can "
+           "run it from a local connection, otherwise you need to set this option in the "
+           "configuration file, and then restart the server.";
+  }
+  if (session.listens()) {
+    if (std::string error = CheckListener(session, command); !error.empty()) return error;
+  }
+  if (session.in_transaction() && command.Is(commands::kNoMulti))
+    return std::string(kNotInTransaction);
+  return unrestricted ? std::string() : CheckPermissions(session, command, args);
+}
+
+std::string Admission::CheckPermissions(SessionState& session, const Command& command, Args args) {
+  const acl::AclPermissions& permissions = session.user().permissions;
+  if (const acl::Denied denied = permissions.Check(command, args)) {
+    recorder_->LogDenied(
+        session, command, denied,
+        session.in_transaction() ? acl::AclContext::kMulti : acl::AclContext::kTopLevel);
+    return DeniedText(denied);
+  }
+  if (command.Is(commands::Special::kExec) && session.can_exec()) RecheckQueued(session);
+  return session.in_transaction() ? "" : permissions.CheckOptions(command, args);
+}
+
+// The user may have lost permissions since MULTI. As in Redis, the commands that are still allowed run.
+void Admission::RecheckQueued(SessionState& session) {
+  const acl::AclPermissions& permissions = session.user().permissions;
+  for (size_t i = 0; i < session.queue().size(); ++i) {
+    const QueuedCommands::Queued& queued = session.queue().commands()[i];
+    if (!queued.refusal.empty()) continue;  // An earlier attempt of this EXEC has refused it.
+    const std::vector<std::string_view> args = queued.Args();
+    if (const acl::Denied denied = permissions.Check(*queued.command, args)) {
+      recorder_->LogDenied(session, *queued.command, denied, acl::AclContext::kMulti);
+      session.queue().Refuse(i, DeniedInExecError(denied));
+    } else if (std::string error = permissions.CheckOptions(*queued.command, args);
+               !error.empty()) {
+      session.queue().Refuse(i, std::move(error));
+    }
+  }
+}
+
+std::optional<Step> Admission::AdmitRead(Batch& batch, Request& request) {
+  // A read behind a write runs at that write's log position, or later.
+  if (batch.has_pending_writes() || IsFreshEnough(batch)) return std::nullopt;
+  if (!batch.pass.reads_refused) return Step::kAwaitRead;
+
+  // No leader has confirmed this node's state in time.
+  batch.outcome.end = BatchEnd::kProvedNothing;
+  std::string_view error = node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError;
+  if (batch.session().consistency().level == commands::ReadLevel::kBounded) {
+    error = kStaleError;
+    recorder_->counters().Add(Counter::kStaleReadsRefused);
+  }
+  return recorder_->RejectVerbatim(batch, request, error);
+}
+
+// All requests of a batch arrived before it began, so one proof of freshness serves them all. A weak
+// grant is checked again, because the connection may change its consistency within the batch.
+bool Admission::IsFreshEnough(Batch& batch) const {
+  if (batch.pass.read_grant >= ReadGrant::kQuorum) return true;
+  if (node_->ReadAllowed()) {
+    batch.pass.read_grant = ReadGrant::kLease;
+    return true;
+  }
+  const commands::ReadConsistency wanted = batch.session().consistency();
+  const bool allowed = wanted.level == commands::ReadLevel::kAny ||
+                       (wanted.level == commands::ReadLevel::kBounded &&
+                        node_->FreshWithin(int64_t{wanted.max_staleness_ms} * 1'000'000));
+  if (allowed) batch.pass.read_grant = ReadGrant::kWeak;
+  return allowed;
+}
+
+std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {
+  if (node_->storage_failed()) {
+    batch.outcome.end = BatchEnd::kProvedNothing;
+    return recorder_->Reject(batch, request, kStorageFailedError);
+  }
+  if (const uint8_t why = no_writes_.load(std::memory_order_relaxed); why != 0) {
+    return recorder_->Reject(batch, request,
+                             (why & kReadOnly) != 0 ? kReadOnlyError : kFewReplicasError);
+  }
+  return std::nullopt;
+}
+
+std::optional<Step> Admission::AdmitSize(Batch& batch, Request& request, size_t used_bytes) {
+  if (used_bytes + QueuedCommands::BytesOf(batch.ArgsOf(request)) <= raft::kRecordBytesMax)
+    return std::nullopt;
+  return recorder_->Reject(batch, request, kTooLargeError);
+}
+
+}  // namespace kiwi::request

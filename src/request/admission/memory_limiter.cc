@@ -1,0 +1,172 @@
+#include "request/admission/memory_limiter.h"
+
+#include <algorithm>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "request/admission/command_kind.h"
+#include "request/thread_state.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::Command;
+using commands::kUnknownGrowth;
+
+namespace {
+
+// A pass reserves at least this many bytes at a time, and its small writes share them.
+constexpr uint64_t kReservationBytesMin = 4096;
+
+uint64_t AddGrowth(uint64_t a, uint64_t b) { return std::min(a, kUnknownGrowth - b) + b; }
+
+// Returns true for RENAME, MOVE, SWAPDB and others that may give a value another name.
+bool MovesValues(const QueuedCommands::Queued& queued) {
+  const commands::CommandSpec& spec = *queued.command->spec;
+  return queued.is_write() && (spec.events.rule == commands::EventRule::kMoves ||
+                               queued.command->Is(commands::kAllStripes));
+}
+
+// Returns the size of the largest value that the commands name, in any database.
+uint64_t LargestValue(const QueuedCommands& queue, keyspace::Keyspace& keyspace,
+                      const keyspace::AccessContext& access) {
+  uint64_t largest = 0;
+  for (const QueuedCommands::Queued& queued : queue.commands()) {
+    if (!queued.is_write()) continue;
+    std::vector<int> positions;
+    commands::CommandTable::KeyPositions(*queued.command, queued.Args(), &positions);
+    for (int index = 0; index < keyspace.databases(); ++index) {
+      const keyspace::Db db(keyspace, index, access);
+      for (const int i : positions) {
+        const keyspace::Object* const object = db.FindNoTouch(queued.args[static_cast<size_t>(i)]);
+        if (object != nullptr) largest = std::max<uint64_t>(largest, object->memory_bytes());
+      }
+    }
+  }
+  return largest;
+}
+
+}  // namespace
+
+std::optional<Step> MemoryLimiter::Reserve(Batch& batch, Request& request) {
+  request.out_of_memory = false;
+  if (limit_bytes() == 0) return std::nullopt;
+  Growth growth = Estimate(batch, request, /*read_keys=*/false);
+  if (TryReserve(batch, growth)) return std::nullopt;
+
+  // The pass's earlier writes may change the keys, and use less than they have reserved.
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  Release(batch);
+  if (growth.depends_on_keys) {
+    const Args args = batch.ArgsOf(request);
+    if (CurrentLoop() != nullptr && (request.is_exec() || !IsFast(*request.command, args))) {
+      return batch.MoveToWorker();
+    }
+    const keyspace::StripeLock lock(*keyspace_,
+                                    request.is_exec()
+                                        ? batch.session().queue().Stripes()
+                                        : commands::CommandTable::Stripes(*request.command, args),
+                                    keyspace::LockMode::kShared, ThreadMayBlock());
+    if (!lock.held()) return batch.MoveToWorker();
+    growth = Estimate(batch, request, /*read_keys=*/true);
+  }
+  if (TryReserve(batch, growth)) return std::nullopt;
+
+  return EvictOrWait(batch, request, growth);
+}
+
+// With `read_keys`, the caller holds the stripes, and the bound is known and tighter.
+MemoryLimiter::Growth MemoryLimiter::Estimate(const Batch& batch, const Request& request,
+                                              bool read_keys) const {
+  const keyspace::AccessContext access{.now_ms = node_->ReadTime().now_ms};
+  const auto estimate = [&](const Command& command, Args args, int db_index) {
+    Growth growth{.input_bytes = commands::GrowthOfArgs(args),
+                  .depends_on_keys = command.spec->growth != nullptr};
+    std::optional<keyspace::Db> db;
+    if (read_keys) db.emplace(*keyspace_, db_index, access);
+    growth.bytes_max = GrowthOf(command, args, db ? &*db : nullptr);
+    return growth;
+  };
+  if (!request.is_exec()) return estimate(*request.command, batch.ArgsOf(request), request.db);
+
+  // The keyspace does not show what earlier commands of the transaction will do. So a command that
+  // copies values may copy all that they add, and the largest value that they copy or move.
+  const QueuedCommands& queue = batch.session().queue();
+  const bool moves = read_keys && std::ranges::any_of(queue.commands(), MovesValues);
+  uint64_t largest_copy = moves ? LargestValue(queue, *keyspace_, access) : 0;
+  uint64_t added = 0;
+  Growth total;
+  for (const QueuedCommands::Queued& queued : queue.commands()) {
+    if (!queued.may_add_memory()) continue;
+    const std::vector<std::string_view> args = queued.Args();
+    uint64_t bytes = GrowthOf(*queued.command, args, nullptr);
+    if (bytes == kUnknownGrowth) {
+      largest_copy = std::max(largest_copy, estimate(*queued.command, args, queued.db).bytes_max);
+      bytes = AddGrowth(largest_copy, added);
+      total.depends_on_keys = true;
+    } else {
+      added = AddGrowth(added, bytes);
+    }
+    total.input_bytes += commands::GrowthOfArgs(args);
+    total.bytes_max = AddGrowth(total.bytes_max, bytes);
+  }
+  return total;
+}
+
+// Returns how much of the growth must fit below the limit. The rest may overshoot.
+uint64_t MemoryLimiter::RequiredBytes(const Growth& growth) const {
+  return evictor_.enabled() ? std::min(growth.input_bytes, growth.bytes_max) : growth.bytes_max;
+}
+
+bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth) {
+  if (growth.bytes_max > GrowthBytesMax()) return false;
+  Pass::Reservation& reservation = batch.pass.reservation;
+  const uint64_t bytes = RequiredBytes(growth);
+  if (const uint64_t overshoot = growth.bytes_max - bytes; overshoot != 0) {
+    if (overshoot_bytes_.fetch_add(overshoot) + overshoot > GrowthBytesMax()) {
+      overshoot_bytes_ -= overshoot;
+      return false;
+    }
+    reservation.overshoot += overshoot;
+  }
+  if (bytes > reservation.left) {
+    const uint64_t taken = std::max(bytes, kReservationBytesMin);
+    if (!budget_.Take(limit_bytes(), taken)) return false;
+    reservation.taken += taken;
+    reservation.left += taken;
+  }
+  reservation.left -= bytes;
+  reservation.growth += bytes;
+  return true;
+}
+
+// Continues Reserve for a growth that does not fit now, and has the same results.
+std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
+                                               const Growth& growth) {
+  Release(batch);
+  request.out_of_memory = !evictor_.enabled() || growth.bytes_max > GrowthBytesMax();
+  if (request.out_of_memory) return std::nullopt;
+  if (ThreadMayBlock() == MayBlock::kNo) return batch.MoveToWorker();
+
+  Evictor::Victims victims = evictor_.Choose(RequiredBytes(growth));
+  if (victims.keys.empty()) {
+    if (TryReserve(batch, growth)) return std::nullopt;
+    // Other writes under way may hold the memory. Their keys can be evicted once they are applied.
+    request.out_of_memory =
+        victims.exhausted && !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth));
+    if (request.out_of_memory) return std::nullopt;
+    Release(batch);
+  }
+  batch.pass.reservation = {.freeing = victims.bytes, .awaited = true};
+  return victims.keys.empty() ? batch.AwaitBarrier() : batch.RemoveFirst(std::move(victims.keys));
+}
+
+void MemoryLimiter::Release(Batch& batch) {
+  const Pass::Reservation reservation = std::exchange(batch.pass.reservation, {});
+  if (reservation.taken != 0) budget_.Return(reservation.taken);
+  if (reservation.freeing != 0) budget_.Freed(reservation.freeing);
+  if (reservation.overshoot != 0) overshoot_bytes_ -= reservation.overshoot;
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,66 @@
+// Applies maxmemory to a command, a script or a transaction before it is logged. Apply never refuses
+// a write for memory, because all nodes and every replay must get the same result.
+//
+// Without eviction, a write reserves the most that it can add. A cache reserves and evicts only for the
+// bytes of the arguments, because the upper bound can be far too high. A write may then overshoot the
+// limit, and eviction catches up. The writes under way never overshoot by more than maxmemory in total.
+#pragma once
+
+#include <algorithm>
+#include <atomic>
+#include <cstdint>
+#include <optional>
+
+#include "keyspace/keyspace.h"
+#include "raft/node/node.h"
+#include "request/admission/evictor.h"
+#include "request/admission/memory_budget.h"
+#include "request/batch.h"
+
+namespace kiwi::request {
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class MemoryLimiter {
+ public:
+  // The collaborators must outlive every call.
+  MemoryLimiter(keyspace::Keyspace* keyspace, const raft::Node* node)
+      : keyspace_(keyspace), node_(node), budget_(keyspace), evictor_(keyspace, node, &budget_) {}
+
+  // Reserves memory for the request, or for the queued commands if it is EXEC. Returns a step if the
+  // request must run again later, for example after an eviction. Otherwise `request.out_of_memory`
+  // says whether the reservation has failed.
+  std::optional<Step> Reserve(Batch& batch, Request& request);
+  // Releases the reservations of a pass that was applied or has failed.
+  void Release(Batch& batch);
+  // Returns true if the data and the reservations exceed the limit.
+  bool Exceeded() { return limit_bytes() != 0 && !budget_.Take(limit_bytes(), 0); }
+
+  // Returns maxmemory, which is 0 if there is no limit.
+  uint64_t limit_bytes() const {
+    return static_cast<uint64_t>(keyspace_->Get(&keyspace::KeyspaceOptions::maxmemory));
+  }
+  MemoryBudget& budget() { return budget_; }
+  Evictor& evictor() { return evictor_; }
+
+ private:
+  struct Growth {
+    uint64_t input_bytes = 0;  // The arguments take this much memory if they are stored.
+    uint64_t bytes_max = 0;    // This is an upper bound, or commands::kUnknownGrowth.
+    bool depends_on_keys = false;
+  };
+
+  Growth Estimate(const Batch& batch, const Request& request, bool read_keys) const;
+  uint64_t RequiredBytes(const Growth& growth) const;
+  // A write that can add more than this would exceed the limit even on an empty server.
+  uint64_t GrowthBytesMax() const { return std::max(limit_bytes(), MemoryBudget::kSmallBytes); }
+  bool TryReserve(Batch& batch, const Growth& growth);
+  std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);
+
+  keyspace::Keyspace* const keyspace_;
+  const raft::Node* const node_;
+  MemoryBudget budget_;
+  Evictor evictor_;
+  std::atomic<uint64_t> overshoot_bytes_{0};
+};
+
+}  // namespace kiwi::request

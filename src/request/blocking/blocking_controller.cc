@@ -1,0 +1,287 @@
+#include "request/blocking/blocking_controller.h"
+
+#include <algorithm>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/numbers.h"
+#include "commands/core/blocking.h"
+#include "request/thread_state.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::Command;
+using commands::Group;
+using protocol::ReplyWriter;
+
+namespace {
+
+constexpr std::string_view kUnblockedError = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+
+std::vector<size_t> KeyPositions(const Command& command, Args args) {
+  std::vector<int> positions;
+  commands::CommandTable::KeyPositions(command, args, &positions);
+  return {positions.begin(), positions.end()};
+}
+
+// Returns true for commands that pop from the first of several keys that has an element.
+bool PopsFromAnyKey(const Request& request) {
+  const commands::Blocking& blocking = *request.command->spec->blocking;
+  return blocking.type != keyspace::Type::kStream && !blocking.first_key_only;
+}
+
+void SwapArgs(Batch& batch, const Request& request, size_t a, size_t b) {
+  const Args args = batch.ArgsOf(request);
+  const std::string_view first = args[a];
+  batch.requests.ReplaceArg(request, a, args[b]);
+  batch.requests.ReplaceArg(request, b, first);
+}
+
+// A woken client is served from the key that got the element. That key moves to the front, because an
+// earlier key may hold a value of another type by now, which would be an error.
+void MoveKeyToFront(Batch& batch, const Request& request, std::string_view key) {
+  if (!PopsFromAnyKey(request)) return;
+  const Args args = batch.ArgsOf(request);
+  const std::vector<size_t> keys = KeyPositions(*request.command, args);
+  size_t& passed = batch.wait.keys_passed;
+  while (passed + 1 < keys.size() && args[keys[passed]] != key) ++passed;
+  for (size_t i = passed; i > 0; --i) SwapArgs(batch, request, keys[i - 1], keys[i]);
+}
+
+void RestoreKeyOrder(Batch& batch, const Request& request) {
+  const size_t passed = std::exchange(batch.wait.keys_passed, 0);
+  if (passed == 0) return;
+  const std::vector<size_t> keys = KeyPositions(*request.command, batch.ArgsOf(request));
+  for (size_t i = 0; i < passed; ++i) SwapArgs(batch, request, keys[i], keys[i + 1]);
+}
+
+// Returns true if the command has a result. Once it has waited, it ignores keys of another type,
+// and the key with the result moves to the front.
+bool FindResult(Batch& batch, const Request& request, const keyspace::Db& db) {
+  const commands::Blocking& blocking = *request.command->spec->blocking;
+  RestoreKeyOrder(batch, request);
+  const Args args = batch.ArgsOf(request);
+  if (!batch.wait.waited() || blocking.type == keyspace::Type::kStream)
+    return blocking.ready(args, db);
+  for (const size_t i : KeyPositions(*request.command, args)) {
+    const keyspace::Object* const object = db.FindNoTouch(args[i]);
+    if (object != nullptr && object->type() == blocking.type) {
+      MoveKeyToFront(batch, request, args[i]);
+      return true;
+    }
+    if (blocking.first_key_only) break;
+  }
+  return false;
+}
+
+// Returns the error for a consumer whose stream or group was deleted, or an empty string.
+std::string_view DeletedGroupError(const Request& request, Args args, const keyspace::Db& db) {
+  const commands::Blocking& blocking = *request.command->spec->blocking;
+  const std::string group = blocking.queue(args);
+  for (const size_t i : KeyPositions(*request.command, args)) {
+    const keyspace::Object* const object = db.FindNoTouch(args[i]);
+    if (object == nullptr || object->type() != blocking.type) {
+      return "UNBLOCKED the stream key no longer exists";
+    }
+    if (blocking.servable(*object, group) == commands::Blocking::kGone) {
+      return "NOGROUP the consumer group this client was blocked on no longer exists";
+    }
+  }
+  return {};
+}
+
+// Returns false for the commands of types that no client can wait for.
+bool MayUseAwaitedTypes(const Command& command) {
+  const Group group = command.spec->group;
+  return group != Group::kString && group != Group::kSet && group != Group::kHash &&
+         group != Group::kHyperloglog && group != Group::kBitmap;
+}
+
+// Returns true for LPUSH, ZADD and similar commands.
+bool IsPush(const Command& command) {
+  return command.Is(commands::kFast) && command.Is(commands::kDenyOom) &&
+         (command.spec->group == Group::kList || command.spec->group == Group::kSortedSet);
+}
+
+struct WaitArgs {
+  AwaitedNodes awaited;
+  int64_t timeout_ms = 0;
+};
+
+// Parses "WAIT replicas timeout" or "WAITAOF local replicas timeout". The handler reports any error.
+std::optional<WaitArgs> ParseWait(Args args, raft::LogIndex index) {
+  const bool synced = args.size() == 4;
+  int64_t local = 0;
+  int64_t replicas = 0;
+  int64_t timeout_ms = 0;
+  if ((synced && !ParseInt64(args[1], &local)) || !ParseInt64(args[args.size() - 2], &replicas) ||
+      !ParseInt64(args.back(), &timeout_ms)) {
+    return std::nullopt;
+  }
+  if (local < 0 || local > 1 || timeout_ms < 0 || (synced && replicas < 0)) return std::nullopt;
+  return WaitArgs{.awaited = {.index = index,
+                              .replicas = static_cast<uint64_t>(std::max<int64_t>(replicas, 0)),
+                              .synced = synced,
+                              .own = local == 1},
+                  .timeout_ms = timeout_ms};
+}
+
+}  // namespace
+
+std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  const commands::Blocking& blocking = *request.command->spec->blocking;
+  const Args args = batch.ArgsOf(request);
+  const std::optional<int64_t> timeout_ms = blocking.timeout_ms(args);
+  if (!timeout_ms) return std::nullopt;
+  // The command gets a pass of its own, so that earlier replies leave however long it waits.
+  if (batch.has_pending_writes() || batch.pass.next != batch.pass.begin) return Step::kEndPass;
+  if (!batch.next_blocks()) {
+    batch.wait = {};
+    batch.wait.request = batch.pass.next;
+    batch.wait.deadline_ns = DeadlineNs(*timeout_ms);
+    session.TakeUnblocked();  // Forget a CLIENT UNBLOCK that came too late for the previous wait.
+  }
+  const WaitEnd end = session.closed() ? WaitEnd::kClosed : batch.wait.end();
+  if (end != WaitEnd::kNone) return AnswerEndedWait(batch, request, end);
+
+  // Look at the keys. The stripes stay locked until the client is queued, so no change is missed.
+  keyspace::DueKeys due = reads_->NewDueKeys();
+  const keyspace::StripeLock lock(*keyspace_,
+                                  commands::CommandTable::Stripes(*request.command, args),
+                                  keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
+  if (!lock.held()) return batch.MoveToWorker();
+  const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
+  const bool has_result = FindResult(batch, request, db);
+  // The dispatcher holds new writes during CLIENT PAUSE. A client that passed it earlier waits on here.
+  batch.wait.paused = has_result && batch.wait.waited() && request.command->Is(commands::kWrite) &&
+                      dispatcher_->paused();
+  const bool ready = has_result && !batch.wait.paused;
+  if (ready ? reads_->MustExpireFirst(batch, request, due)
+            : reads_->MayExpire(batch, request, due)) {
+    return reads_->ExpireFirst(batch, request, due);
+  }
+  request.expiry_proposed = false;
+  session.SetBlocked(!ready);
+  if (ready) {
+    if (!blocking.needs_key || !batch.wait.waited()) return std::nullopt;
+    const std::string_view error = DeletedGroupError(request, args, db);
+    if (error.empty()) return std::nullopt;
+    return AnswerUnserved(batch, request, error);
+  }
+
+  // Arguments such as XREAD's "$" keep the meaning that they have now.
+  if (!batch.wait.waited() && blocking.resolve != nullptr) {
+    size_t i = 0;
+    for (std::string& arg : blocking.resolve(args, db)) {
+      batch.requests.ReplaceArg(request, i++, batch.requests.Keep(std::move(arg)));
+    }
+  }
+  blocked_->Add(batch, &db);
+  return Step::kBlocked;
+}
+
+std::optional<Step> BlockingController::AwaitReplicas(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  const bool unblocked_by_error = session.TakeUnblocked();
+  if (batch.pass.awaited_replicas) {
+    if (unblocked_by_error) return recorder_->Reject(batch, request, kUnblockedError);
+    return std::nullopt;
+  }
+  const std::optional<WaitArgs> wait = ParseWait(batch.ArgsOf(request), session.last_write());
+  if (!wait || replica_waits_->IsOver(wait->awaited)) return std::nullopt;
+  // Earlier replies leave first, because a waiting client may be sent messages.
+  if (!batch.outcome.replies.empty()) return Step::kEndPass;
+  session.SetBlocked(true);
+  batch.pass.awaited_replicas = true;
+  replica_waits_->Add(&batch, wait->awaited, DeadlineNs(wait->timeout_ms));
+  return Step::kBlocked;
+}
+
+// Returns the monotonic time at which a wait ends, or 0 for a wait without a timeout.
+int64_t BlockingController::DeadlineNs(int64_t timeout_ms) const {
+  constexpr int64_t kTimeoutMsMax = int64_t{1} << 40;  // 34 years in nanoseconds do not overflow.
+  return timeout_ms == 0 ? 0
+                         : clock_->MonotonicNs() + std::min(timeout_ms, kTimeoutMsMax) * 1'000'000;
+}
+
+Step BlockingController::AnswerEndedWait(Batch& batch, Request& request, WaitEnd end) {
+  const bool unblocked_by_error = batch.session().TakeUnblocked();
+  if (end == WaitEnd::kClosed || end == WaitEnd::kShutdown) {
+    batch.session().CloseAfterReply();
+    return batch.Answer(request, [](ReplyWriter&) {});
+  }
+  if (unblocked_by_error) return recorder_->Reject(batch, request, kUnblockedError);
+  return AnswerUnserved(batch, request, {});
+}
+
+// Answers and reports a call with `error`, or with the reply for a timeout if that is empty.
+Step BlockingController::AnswerUnserved(Batch& batch, Request& request, std::string_view error) {
+  return batch.Answer(request, [&](ReplyWriter& reply) {
+    CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, request), reply.buffer());
+    error.empty() ? reply.NullArray() : reply.Error(error);
+    scope.Finish();
+  });
+}
+
+void BlockingController::PrepareWoken(Batch& batch) {
+  const Request& request = batch.requests[batch.pass.next];
+  batch.session().SetBlocked(false);
+  RestoreKeyOrder(batch, request);
+  MoveKeyToFront(batch, request, batch.wait.queue()->key);
+}
+
+bool BlockingController::FinishAttempt(Batch& batch, std::string_view reply) {
+  Pass& pass = batch.pass;
+  // An error means that one key has changed its type. Another key may still have an element.
+  pass.retry_keys = reply.starts_with('-') && batch.wait.waited() &&
+                    PopsFromAnyKey(batch.requests[batch.wait.request]);
+  pass.found_nothing = pass.retry_keys || ReplyWriter::IsNull(reply);
+  blocked_->CommandDone(batch, pass.found_nothing ? BlockedClients::Outcome::kFoundNothing
+                                                  : BlockedClients::Outcome::kAnswered);
+  return pass.found_nothing;
+}
+
+void BlockingController::WaitAgain(Batch& batch) {
+  RestoreKeyOrder(batch, batch.requests[batch.pass.next]);
+  batch.session().SetBlocked(true);
+  blocked_->Add(batch);
+}
+
+void BlockingController::EndWait(Batch& batch) {
+  batch.pass.awaited_replicas = false;
+  batch.session().SetBlocked(false);
+  blocked_->CommandDone(batch, BlockedClients::Outcome::kFailed);
+}
+
+// A script counts by the keys that it declares.
+bool BlockingController::MayWake(const Batch& batch, const Request& request) const {
+  if (blocked_->empty()) return false;
+  const auto wakes = [this](const Command& command, Args args) {
+    return command.Is(commands::kWrite) && MayUseAwaitedTypes(command) &&
+           NamesAwaitedKey(command, args);
+  };
+  if (request.state == RequestState::kWrite) return wakes(*request.command, batch.ArgsOf(request));
+  return request.state == RequestState::kExec &&
+         std::ranges::any_of(request.transaction->queue.commands(), [&](const auto& queued) {
+           return wakes(*queued.command, queued.Args());
+         });
+}
+
+// Further pushes stay in the pass, so that a pipeline of them needs only one sync.
+bool BlockingController::MaySeeElements(const Batch& batch, const Request& request) const {
+  if (request.command == nullptr || IsPush(*request.command)) return false;
+  return MayUseAwaitedTypes(*request.command) ||
+         NamesAwaitedKey(*request.command, batch.ArgsOf(request));
+}
+
+// The database does not count, because MOVE and COPY write into another one.
+bool BlockingController::NamesAwaitedKey(const Command& command, Args args) const {
+  return std::ranges::any_of(KeyPositions(command, args),
+                             [&](size_t i) { return blocked_->WaitsFor(args[i]); });
+}
+
+}  // namespace kiwi::request

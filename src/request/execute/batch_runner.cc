@@ -1,0 +1,268 @@
+#include "request/execute/batch_runner.h"
+
+#include <algorithm>
+#include <string>
+#include <utility>
+
+#include "base/check.h"
+#include "base/trace.h"
+#include "request/admission/command_kind.h"
+#include "request/admission/errors.h"
+#include "request/thread_state.h"
+
+namespace kiwi::request {
+
+using commands::Command;
+using raft::ProposalError;
+
+namespace {
+
+// A worker gives other batches a turn after this time.
+constexpr uint64_t kPassNsMax = 10'000'000;
+
+bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
+  return batch.outcome.replies.size() + batch.pass.side.size() > kPassReplyBytesMax ||
+         batch.outcome.deferred.pending() || batch.session().closing() ||
+         (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
+}
+
+// CLIENT CACHING applies to one request, so a repeated attempt must not ask again.
+void DecideTracking(SessionState& session, Request& request) {
+  if (!session.tracking().on() || std::exchange(request.tracking_decided, true)) return;
+  request.tracked = session.tracking().Decide(*request.command);
+}
+
+// A leader change has lost the deletion of the expired keys that the next read met. The read proposes
+// it again under the next leader, because it would show the keys otherwise.
+void RetryExpiry(Batch& batch) {
+  constexpr int kFailuresMax = 5;
+  if (batch.pass.removals.empty()) return;
+  Request& read = batch.requests[batch.pass.next];
+  if (!std::exchange(read.expiry_proposed, false)) return;
+  batch.pass.read_grant = ReadGrant::kNone;
+  if (++read.expiry_failures == kFailuresMax) batch.pass.reads_refused = true;
+}
+
+}  // namespace
+
+void BatchRunner::RunPass(Batch& batch) {
+  parts_.admission->AdmitPass(batch);
+  const uint64_t begin_ticks = batch.BeginPass();
+  TraceScope trace(batch.trace_id);
+  size_t prefetched = batch.pass.next;
+  bool may_wake = false;
+  while (!batch.finished()) {
+    if (batch.pass.next == prefetched) prefetched = parts_.reads->Prefetch(batch, prefetched);
+    Request& request = batch.requests[batch.pass.next];
+    if (may_wake && parts_.blocking->MaySeeElements(batch, request)) break;
+
+    const Step step = Execute(batch, request);
+    if (step == Step::kEndPass) break;
+    if (step == Step::kBlocked) return;
+    if (step == Step::kUpload) return parts_.upload(batch);
+    if (step == Step::kMoveToWorker) return parts_.dispatcher->Resume(batch);
+    if (step == Step::kAwaitRead) {
+      if (batch.trace_id != nullptr)
+        KIWI_TRACE(*batch.trace_id, "waiting until this node's data are fresh enough");
+      return parts_.node->AwaitRead(&batch);
+    }
+
+    Advance(batch);
+    if (batch.finished() || IsPassFull(batch, begin_ticks)) break;
+    may_wake = may_wake || parts_.blocking->MayWake(batch, request);
+  }
+  trace.End();  // The remaining work serves other batches too.
+
+  if (!batch.has_pending_writes()) return Complete(batch);
+  batch.pass.slow |= batch.pass.encoded.size() > kFastBytes;
+  parts_.node->Propose(&batch);
+  // A loop writes the log once, after all batches of its iteration.
+  if (CurrentLoop() != nullptr) return;
+  parts_.dispatcher->workers_have_more() ? parts_.node->WakeLog()
+                                         : parts_.node->Kick(MayBlock::kYes);
+}
+
+Step BatchRunner::Execute(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  request.resp_version = static_cast<uint8_t>(session.resp_version());
+  request.db = session.db();
+
+  // Continue a request that was admitted before. A blocked client is admitted again only when there is
+  // something to take, or when this node has stopped serving.
+  if (batch.IsUploaded(batch.pass.next)) return parts_.writes->FinishUpload(batch, request);
+  if (batch.next_blocks() &&
+      (batch.wait.end() != WaitEnd::kNone || (batch.wait.waited() && parts_.gate->open()))) {
+    if (const auto step = parts_.blocking->AwaitKeys(batch, request)) return *step;
+  }
+
+  if (const auto step = parts_.admission->Admit(batch, request)) return *step;
+  const Command& command = *request.command;
+  if (session.Queues(command)) return parts_.transactions->Enqueue(batch, request);
+  session.NoteCommand(command);
+  if (!command.Is(commands::kTransaction) || request.is_exec()) DecideTracking(session, request);
+
+  // Wait for whatever the command needs.
+  if (command.Is(commands::kReadOnly | commands::kReadsKeyspace | commands::kBlocking)) {
+    if (const auto step = parts_.admission->AdmitRead(batch, request)) return *step;
+  }
+  if (command.Is(commands::kBlocking)) {
+    if (const auto step = parts_.blocking->AwaitKeys(batch, request)) return *step;
+  }
+  if (command.Is(commands::kAwaitsReplicas)) {
+    if (const auto step = parts_.blocking->AwaitReplicas(batch, request)) return *step;
+  }
+
+  // Run it. MIGRATE runs on this node, and logs its deletions itself.
+  if (command.Is(commands::kTransaction)) return parts_.transactions->Execute(batch, request);
+  if (command.Is(commands::kScript)) return parts_.scripts->Execute(batch, request);
+  if (command.Is(commands::kWrite) && !command.Is(commands::Special::kMigrate)) {
+    return parts_.writes->Execute(batch, request);
+  }
+  return parts_.reads->Execute(batch, request);
+}
+
+void BatchRunner::Advance(Batch& batch) {
+  if (batch.next_blocks() || batch.pass.awaited_replicas) parts_.blocking->EndWait(batch);
+  ++batch.pass.next;
+}
+
+void BatchRunner::RunDeferredReply(Batch& batch) {
+  PassOutcome& outcome = batch.outcome;
+  if (batch.session().closed()) {
+    // Dropping the parts takes locks, so the session's loop cannot do it.
+    outcome.deferred = commands::DeferredReply(MayBlock::kYes);
+  } else {
+    KIWI_CHECK(parts_.reads->WriteDeferred(outcome.deferred, &outcome.replies, kPassReplyBytesMax),
+               "a read at a log position cannot be repeated");
+  }
+  Complete(batch);
+}
+
+void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
+  // An ordinary pass ends the wait of a closed connection, or continues it during a pause.
+  if (batch.session().closed() || parts_.dispatcher->paused())
+    return parts_.dispatcher->Resume(batch);
+  batch.BeginPass();
+  BlockingController::PrepareWoken(batch);
+  Request& request = batch.requests[batch.pass.next];
+  if (!parts_.admission->Admit(batch, request)) parts_.writes->Execute(batch, request);
+  if (!batch.has_pending_writes()) {  // The command was rejected.
+    Advance(batch);
+    return Complete(batch);
+  }
+
+  if (cause != nullptr) {
+    if (cause->pass.held_reply == nullptr) {
+      cause->pass.held_reply.reset(cause, [this](Batch* held) { Complete(*held); });
+    }
+    batch.pass.held_reply = cause->pass.held_reply;
+  }
+  net::Loop& home = batch.session().loop();
+  const net::LoopHold hold(home);
+  parts_.node->Propose(&batch);
+  home.Wake();  // Its iteration writes the log.
+}
+
+void BatchRunner::OnApplied(Batch& batch) {
+  if (!batch.pass.found_nothing) return CompleteUnlessHeld(batch);
+  batch.pass.held_reply.reset();
+  parts_.memory->Release(batch);
+  --batch.pass.next;
+  batch.pass.retry_keys ? parts_.dispatcher->Resume(batch) : parts_.blocking->WaitAgain(batch);
+}
+
+void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
+  Pass& pass = batch.pass;
+  if (batch.wait.request == pass.begin &&
+      batch.requests[pass.begin].state != RequestState::kAnswered) {
+    parts_.blocking->EndWait(batch);
+    // The command never reached the log, so a blocked client waits on for the next leader.
+    if (error == ProposalError::kNotLeader && batch.wait.waited()) {
+      pass.held_reply.reset();
+      pass.next = pass.begin;
+      return parts_.dispatcher->Resume(batch);
+    }
+  }
+
+  const bool unknown = error == ProposalError::kUnknown;
+  const bool by_storage =
+      error == ProposalError::kStorage || (unknown && parts_.node->storage_failed());
+  batch.outcome.end = by_storage ? BatchEnd::kStorageError : BatchEnd::kProvedNothing;
+  batch.outcome.times.sampled = false;
+  if (!by_storage && (unknown || error == ProposalError::kNotLeader)) RetryExpiry(batch);
+
+  std::string text(ProposalErrorText(error));
+  if (parts_.gate->removed()) {
+    text = unknown ? text + "; this node was removed from its cluster" : parts_.gate->Error();
+    batch.session().CloseAfterReply();
+  }
+  for (size_t i = pass.begin; i < pass.next; ++i) {
+    const Request& request = batch.requests[i];
+    if (request.state == RequestState::kAnswered) {
+      batch.AppendEarlyReply(request);
+    } else if (!request.suppressed) {
+      protocol::ReplyWriter(&batch.outcome.replies, request.resp_version).Error(text);
+      parts_.recorder->counters().RecordError(text);
+    }
+  }
+  // The request that needed the eviction would fail in the same way. After a leader change it tries again.
+  if (pass.reservation.awaited && !unknown) {
+    pass.encoded.clear();
+    parts_.recorder->RejectVerbatim(batch, batch.requests[pass.next], text);
+    Advance(batch);
+  }
+  CompleteUnlessHeld(batch);
+}
+
+// The held reply is released last, so a woken client is answered before the client that woke it.
+void BatchRunner::CompleteUnlessHeld(Batch& batch) {
+  const std::shared_ptr<Batch> held = std::move(batch.pass.held_reply);
+  if (held.get() != &batch) Complete(batch);
+}
+
+// Returns the batch to its session.
+void BatchRunner::Complete(Batch& batch) {
+  PassOutcome& outcome = batch.outcome;
+  parts_.memory->Release(batch);
+  if (outcome.deferred.pending()) {
+    batch.pass.needs_worker = true;
+    // The session sends a full portion, and then submits the batch again for the next one.
+    const bool portion_full =
+        outcome.deferred.begun() && outcome.replies.size() >= kPassReplyBytesMax;
+    if (!portion_full) return parts_.dispatcher->Resume(batch);
+  }
+  if (outcome.times.sampled) outcome.times.completed = Ticks::Now();
+  net::Loop& home = batch.session().loop();
+  if (&home == CurrentLoop()) {
+    batch.RunOnLoop();
+  } else {
+    home.Post(&batch);
+  }
+}
+
+bool BatchRunner::MayReplicate(const Batch& batch) const {
+  for (size_t i = 0; i < batch.requests.size(); ++i) {
+    const Request& request = batch.requests[i];
+    if (request.command != nullptr &&
+        MayReplicate(*request.command, batch.ArgsOf(request), batch.session().queue())) {
+      return true;
+    }
+  }
+  return false;
+}
+
+bool BatchRunner::MayReplicate(const Command& command, commands::Args args,
+                               const QueuedCommands& queue) const {
+  if (!commands::CommandTable::ArityOk(command, args.size())) return false;
+  if (command.Is(commands::Special::kExec)) {
+    return std::ranges::any_of(queue.commands(), [&](const QueuedCommands::Queued& queued) {
+      return MayReplicate(*queued.command, queued.Args(), queue);
+    });
+  }
+  if (command.Is(commands::kScript)) return parts_.scripts->MayWrite(command, args);
+  // SCRIPT LOAD and similar commands are logged, but Redis does not count them as writes.
+  return command.Is(commands::kMayReplicate) ||
+         (command.Is(commands::kWrite) && !command.Is(commands::kLogged));
+}
+
+}  // namespace kiwi::request

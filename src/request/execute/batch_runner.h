@@ -1,0 +1,69 @@
+// Runs the passes of a batch (batch.h). Each request goes through admission and then to the class for
+// its kind. At the end of the pass, the runner proposes the writes or returns the replies.
+#pragma once
+
+#include <functional>
+#include <memory>
+
+#include "raft/node/node.h"
+#include "request/admission/admission.h"
+#include "request/admission/client_gate.h"
+#include "request/admission/dispatcher.h"
+#include "request/admission/memory_limiter.h"
+#include "request/batch.h"
+#include "request/blocking/blocking_controller.h"
+#include "request/execute/command_recorder.h"
+#include "request/execute/read_path.h"
+#include "request/execute/script_runner.h"
+#include "request/execute/transaction_runner.h"
+#include "request/execute/write_path.h"
+
+namespace kiwi::request {
+
+// The class is thread-safe. Each method with a mutable batch takes ownership of it.
+class BatchRunner {
+ public:
+  // The collaborators must outlive every call.
+  struct Collaborators {
+    raft::Node* node;
+    Dispatcher* dispatcher;
+    const ClientGate* gate;
+    Admission* admission;
+    MemoryLimiter* memory;
+    CommandRecorder* recorder;
+    ReadPath* reads;
+    WritePath* writes;
+    ScriptRunner* scripts;
+    TransactionRunner* transactions;
+    BlockingController* blocking;
+    std::function<void(Batch&)> upload;  // It logs the large arguments and resumes the batch.
+  };
+
+  explicit BatchRunner(Collaborators collaborators) : parts_(std::move(collaborators)) {}
+
+  // Runs the next pass of a batch that was taken from the priority channel.
+  void RunPass(Batch& batch);
+  // Writes the next portion of the last pass's deferred replies.
+  void RunDeferredReply(Batch& batch);
+  // Admits and proposes the command of a client that the applier has woken. The reply to `cause`, which
+  // may be null and stays with the caller, waits for that command.
+  void RunWoken(Batch& batch, Batch* cause);
+  // Continues after the writes of a pass have been applied, or have failed as a whole.
+  void OnApplied(Batch& batch);
+  void OnFailed(Batch& batch, raft::ProposalError error);
+
+  // Returns true if CLIENT PAUSE WRITE holds the batch.
+  bool MayReplicate(const Batch& batch) const;
+
+ private:
+  Step Execute(Batch& batch, Request& request);
+  void Advance(Batch& batch);
+  void Complete(Batch& batch);
+  void CompleteUnlessHeld(Batch& batch);
+  bool MayReplicate(const commands::Command& command, commands::Args args,
+                    const QueuedCommands& queue) const;
+
+  const Collaborators parts_;
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,143 @@
+#include "request/execute/command_recorder.h"
+
+#include <utility>
+
+#include "base/log.h"
+
+namespace kiwi::request {
+
+namespace {
+
+// Scripts also run without a client, on followers and during a replay. Their commands count in the
+// statistics of the newest recorder.
+std::atomic<Stats*> g_script_stats{nullptr};
+thread_local CommandRecorder::Scope* t_script_scope = nullptr;
+
+// Returns the text of an error reply, or an empty string for any other reply.
+std::string_view ErrorOf(std::string_view reply) {
+  return reply.starts_with('-') ? reply.substr(1, reply.find('\r') - 1) : std::string_view();
+}
+
+}  // namespace
+
+CommandRecorder::CommandRecorder(Stats* stats, pubsub::Monitors* monitors, acl::AclLog* acl_log,
+                                 Clock* clock, OnSlow on_slow)
+    : stats_(stats),
+      monitors_(monitors),
+      acl_log_(acl_log),
+      clock_(clock),
+      on_slow_(std::move(on_slow)) {
+  g_script_stats.store(stats);
+  commands::ScriptHost::SetObserver(OnScriptCommand);
+}
+
+CommandRecorder::~CommandRecorder() {
+  Stats* expected = stats_;
+  g_script_stats.compare_exchange_strong(expected, nullptr);
+}
+
+Step CommandRecorder::Reject(Batch& batch, Request& request, std::string_view error) {
+  if (!request.is_exec()) return RejectVerbatim(batch, request, error);
+  if (error.starts_with("ERR ")) error.remove_prefix(4);
+  return RejectVerbatim(batch, request,
+                        "EXECABORT Transaction discarded because of: " + std::string(error));
+}
+
+Step CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string_view error) {
+  if (request.is_exec()) {
+    batch.session().EndTransaction();
+  } else {
+    batch.session().NoteRefused();
+  }
+  if (request.command != nullptr) counters().RecordRejected(request.command->id);
+  counters().RecordError(error);
+  return batch.Answer(request, [&](protocol::ReplyWriter& reply) { reply.Error(error); });
+}
+
+void CommandRecorder::LogDenied(const SessionState& session, const commands::Command& command,
+                                const acl::Denied& denied, acl::AclContext context) {
+  commands::ClientInfo client = session.Describe();
+  client.db = session.db();
+  client.last_command = command.full_name;
+  acl_log_->Add({.denied = denied,
+                 .context = context,
+                 .user = session.user().name,
+                 .unix_ms = clock_->WallMs(),
+                 .client_info = FormatClientInfo(client)});
+}
+
+void CommandRecorder::OnScriptCommand(const commands::ScriptCommand& nested) {
+  if (t_script_scope != nullptr) t_script_scope->AddNested(nested);
+  Stats* const stats = g_script_stats.load();
+  if (stats == nullptr) return;
+  StatsBlock& block = stats->Local();
+  const std::string_view error = ErrorOf(nested.reply);
+  if (!error.empty()) block.RecordError(error);
+  if (nested.refused) return block.RecordRejected(nested.command.id);
+  block.Record(nested.command.id, static_cast<uint64_t>(nested.elapsed_ns));
+  if (!error.empty()) block.RecordFailed(nested.command.id);
+}
+
+void CommandRecorder::Scope::BeginScript() {
+  script_ = std::make_unique<NestedCommands>();
+  script_->outer = std::exchange(t_script_scope, this);
+}
+
+void CommandRecorder::Scope::EndScript() { t_script_scope = script_->outer; }
+
+void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
+  constexpr size_t kDenialsMax = 128;  // A script can cause any number with redis.pcall.
+  if (const std::string_view error = ErrorOf(nested.reply); !error.empty())
+    script_->last_error = error;
+  if (nested.denied && script_->denials.size() < kDenialsMax)
+    script_->denials.push_back(nested.denied);
+  if (nested.refused) return;
+  // As in Redis 7.0, a read in a script tracks the keys that the script declares.
+  script_->has_written |= nested.command.Is(commands::kWrite);
+  if (call_.tracked && nested.command.Is(commands::kReadOnly)) {
+    if (!std::exchange(script_->has_read, true))
+      batch_.session().tracking().NoteRead(call_.command, call_.args);
+    script_->must_track_again = script_->has_written;
+  }
+  if (!recorder_->monitors_->any()) return;
+  if (auto line = recorder_->monitors_->Describe(nested.command, nested.args, nested.db, "lua")) {
+    script_->monitor_lines.push_back(std::move(line));
+  }
+}
+
+void CommandRecorder::Scope::Finish() {
+  const commands::Command& command = call_.command;
+  const SessionState& session = batch_.session();
+  const uint64_t elapsed_ns = batch_.pass.timer.LapNs();
+  KIWI_LOG(kTrace, "command executed command={} us={} client={}", command.full_name,
+           elapsed_ns / 1000, session.address());
+
+  StatsBlock& block = recorder_->counters();
+  block.Record(command.id, elapsed_ns);
+  block.Add(Counter::kCommandsProcessed);
+  if (const auto error = ErrorOf(std::string_view(replies_).substr(begin_)); !error.empty()) {
+    block.RecordFailed(command.id);
+    const bool counted = script_ != nullptr && !script_->last_error.empty() &&
+                         error.starts_with(script_->last_error);
+    if (!counted) block.RecordError(error);
+  }
+
+  if (static_cast<int64_t>(elapsed_ns) >= recorder_->slow_ns_.load(std::memory_order_relaxed)) {
+    recorder_->on_slow_(command, session, call_.args, static_cast<int64_t>(elapsed_ns));
+  }
+  if (recorder_->monitors_->any()) {
+    // MONITOR shows the database after the call, which only commands without keys can change.
+    const int db = command.Is(commands::kWrite | commands::kReadOnly) ? call_.db : session.db();
+    recorder_->monitors_->Tell(command, call_.args, db, session.address());
+  }
+
+  if (script_ == nullptr) return;
+  if (script_->must_track_again) batch_.session().tracking().NoteRead(command, call_.args);
+  for (const connection::PushMessage& line : script_->monitor_lines)
+    recorder_->monitors_->Send(line);
+  for (const acl::Denied& denied : script_->denials) {
+    recorder_->LogDenied(session, command, denied, acl::AclContext::kScript);
+  }
+}
+
+}  // namespace kiwi::request

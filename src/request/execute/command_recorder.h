@@ -1,0 +1,115 @@
+// Reports executed and rejected commands to the statistics, the slow log, MONITOR and ACL LOG.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <limits>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "acl/log.h"
+#include "base/clock.h"
+#include "commands/scripting/script_host.h"
+#include "pubsub/monitors.h"
+#include "request/batch.h"
+#include "request/stats.h"
+
+namespace kiwi::request {
+
+// One command as its client sent it, alone or inside a transaction.
+struct Call {
+  const commands::Command& command;
+  commands::Args args;
+  int db = 0;
+  bool tracked = false;  // CLIENT TRACKING remembers the keys that the call reads.
+
+  static Call Of(const Batch& batch, const Request& request) {
+    return {*request.command, batch.ArgsOf(request), request.db, request.tracked};
+  }
+};
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class CommandRecorder {
+ public:
+  class Scope;
+  using OnSlow = std::function<void(const commands::Command& command, const SessionState& session,
+                                    commands::Args args, int64_t elapsed_ns)>;
+
+  // The collaborators must outlive the recorder. `on_slow` gets the calls that reach the threshold.
+  CommandRecorder(Stats* stats, pubsub::Monitors* monitors, acl::AclLog* acl_log, Clock* clock,
+                  OnSlow on_slow);
+  ~CommandRecorder();
+  CommandRecorder(const CommandRecorder&) = delete;
+  CommandRecorder& operator=(const CommandRecorder&) = delete;
+
+  // Answers a request with an error instead of running it. Inside MULTI, this makes EXEC fail. A
+  // rejected EXEC discards its transaction and wraps the error in EXECABORT.
+  Step Reject(Batch& batch, Request& request, std::string_view error);
+  // Works like Reject, but never wraps the error, because clients route by its code.
+  Step RejectVerbatim(Batch& batch, Request& request, std::string_view error);
+  void LogDenied(const SessionState& session, const commands::Command& command,
+                 const acl::Denied& denied, acl::AclContext context);
+
+  void SetSlowThreshold(int64_t ns) { slow_ns_.store(ns, std::memory_order_relaxed); }
+  // Returns the counters of the calling thread.
+  StatsBlock& counters() { return stats_->Local(); }
+
+ private:
+  static void OnScriptCommand(const commands::ScriptCommand& nested);
+
+  Stats* const stats_;
+  pubsub::Monitors* const monitors_;
+  acl::AclLog* const acl_log_;
+  Clock* const clock_;
+  const OnSlow on_slow_;
+  std::atomic<int64_t> slow_ns_{std::numeric_limits<int64_t>::max()};
+};
+
+// Surrounds one attempt to run a call, in any context. An attempt that ends without Finish is not
+// reported, so it may be repeated.
+class CommandRecorder::Scope {
+ public:
+  // The call will append its reply to `replies`.
+  Scope(CommandRecorder* recorder, Batch& batch, const Call& call, const std::string& replies)
+      : recorder_(recorder), batch_(batch), call_(call), replies_(replies), begin_(replies.size()) {
+    if (call.command.Is(commands::kScript)) BeginScript();
+  }
+  ~Scope() {
+    if (script_ != nullptr) EndScript();
+  }
+  Scope(const Scope&) = delete;
+  Scope& operator=(const Scope&) = delete;
+
+  // Reports the call. Its duration is the time since the batch's previous call finished.
+  void Finish();
+
+ private:
+  friend class CommandRecorder;
+
+  // The commands of a script are reported after the script itself, as in Redis.
+  struct NestedCommands {
+    Scope* outer = nullptr;
+    std::vector<connection::PushMessage> monitor_lines;
+    std::vector<acl::Denied> denials;
+    std::string last_error;  // It is counted already if the script passes it on.
+    bool has_read = false;
+    bool has_written = false;
+    bool must_track_again = false;  // The script read after its own write, which ends tracking.
+  };
+
+  void BeginScript();
+  void EndScript();
+  void AddNested(const commands::ScriptCommand& nested);
+
+  CommandRecorder* const recorder_;
+  Batch& batch_;
+  Call call_;
+  const std::string& replies_;
+  const size_t begin_;
+  std::unique_ptr<NestedCommands> script_;  // It is null unless the call runs a script.
+};
+
+}  // namespace kiwi::request

@@ -1,0 +1,182 @@
+#include "request/execute/script_runner.h"
+
+#include <string>
+#include <unordered_map>
+#include <vector>
+
+#include "request/admission/errors.h"
+#include "request/execute/write_path.h"
+#include "request/thread_state.h"
+#include "script/function.h"
+#include "script/interpreter.h"
+
+namespace kiwi::request {
+
+using commands::Args;
+using commands::ScriptRun;
+using commands::ScriptTarget;
+
+namespace {
+
+bool AllowsWrites(const commands::Command& command, const ScriptTarget& target) {
+  return command.Is(commands::kWrite) && (target.flags & script::kNoWrites) == 0;
+}
+
+// Returns true if the call names a script that the pass's pending writes may store or flush.
+bool DependsOnPendingWrites(const Batch& batch, Args args, const ScriptTarget& target) {
+  if (!batch.has_pending_writes() || target.replicated) return false;
+  const bool brings_text = target.program != nullptr && args[1] == target.program->text;
+  return !brings_text;
+}
+
+}  // namespace
+
+Step ScriptRunner::Execute(Batch& batch, Request& request) {
+  const Args args = batch.ArgsOf(request);
+  const ScriptTarget target = commands::FindScript(args, keyspace_->scripts());
+  const bool may_write = target.program != nullptr && AllowsWrites(*request.command, target);
+  if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
+  if (may_write && target.program->habits.writes.load(std::memory_order_relaxed))
+    return Log(batch, request, target);
+
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
+  // A cache evicts only when the script turns out to write.
+  request.out_of_memory = may_write && !memory_->evictor().enabled() && memory_->Exceeded();
+  if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
+  if (const std::optional<Step> step = AttemptAsRead(batch, request, target)) return *step;
+  target.program->habits.writes.store(true, std::memory_order_relaxed);
+  return Log(batch, request, target);
+}
+
+// A script with a shebang line declares what it does, and is rejected before it runs. Other scripts
+// fail only when they write.
+std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
+                                             const ScriptTarget& target) {
+  if (admission_->cluster_enabled() && (target.flags & script::kNoCluster) != 0) {
+    return recorder_->Reject(batch, request,
+                             "ERR Can not run script on cluster, 'no-cluster' flag is set.");
+  }
+  if (target.program == nullptr ||
+      (target.flags & (script::kUndeclared | script::kNoWrites)) != 0) {
+    return std::nullopt;
+  }
+  if (const std::optional<Step> step = admission_->AdmitWrite(batch, request)) return step;
+  if (request.out_of_memory && (target.flags & script::kAllowOom) == 0) {
+    return recorder_->Reject(batch, request, kOutOfMemoryError);
+  }
+  return std::nullopt;
+}
+
+// Returns nullopt if the script writes.
+std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
+                                                const ScriptTarget& target) {
+  const Call call = Call::Of(batch, request);
+  const MayBlock may_block = ThreadMayBlock();
+  keyspace::StripeSet stripes = commands::NamedStripes(call.args);
+  if (target.program != nullptr) {
+    const keyspace::ProgramHabits& habits = target.program->habits;
+    if (may_block == MayBlock::kNo && habits.slow.load(std::memory_order_relaxed))
+      return batch.MoveToWorker();
+    if (habits.other_keys.load(std::memory_order_relaxed)) stripes.AddAll();
+  }
+  std::string& replies = batch.outcome.replies;
+  const size_t begin = replies.size();
+
+  for (;;) {
+    CommandRecorder::Scope scope(recorder_, batch, call, replies);
+    keyspace::DueKeys due = reads_->NewDueKeys();
+    ScriptRun run{.target = target,
+                  .held = stripes,
+                  .budget = may_block == MayBlock::kNo ? commands::kQuickScriptWork
+                                                       : script::Interpreter::kBudget,
+                  .out_of_memory = request.out_of_memory};
+    ReadPath::Lookups lookups;
+    {
+      const keyspace::StripeLock lock(*keyspace_, stripes, keyspace::LockMode::kShared, may_block);
+      if (!lock.held()) return batch.MoveToWorker();
+      const HoldingStripes holding;
+      protocol::ReplyWriter reply(&replies, request.resp_version);
+      reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
+    }
+    if (run.end == ScriptRun::End::kAnswered && !reads_->MustExpireFirst(batch, request, due)) {
+      reads_->Report(lookups);
+      scope.Finish();
+      batch.MarkAnswered(request, begin);
+      return Step::kDone;
+    }
+    replies.resize(begin);
+    switch (run.end) {
+      case ScriptRun::End::kAnswered:
+        return reads_->ExpireFirst(batch, request, due);
+      case ScriptRun::End::kWrites:
+        return std::nullopt;
+      case ScriptRun::End::kSlow:
+        return batch.MoveToWorker();
+      case ScriptRun::End::kOtherKeys:
+        target.program->habits.other_keys.store(true, std::memory_order_relaxed);
+        stripes.AddAll();
+    }
+  }
+}
+
+Step ScriptRunner::Log(Batch& batch, Request& request, const ScriptTarget& target) {
+  if (const std::optional<Step> step = admission_->AdmitWrite(batch, request)) return *step;
+  if (const std::optional<Step> step = memory_->Reserve(batch, request)) return *step;
+  if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
+  const Args args = batch.ArgsOf(request);
+  const std::string_view name = batch.requests.Keep(
+      commands::LoggedScriptName(args, target, batch.session().user(), request.out_of_memory));
+  if (const std::optional<Step> step = admission_->AdmitSize(batch, request, name.size()))
+    return *step;
+  request.logged_args = commands::LoggedScriptArgs(args, name);
+  batch.pass.slow |= target.program->habits.slow.load(std::memory_order_relaxed);
+  return WritePath::Log(batch, request);
+}
+
+std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
+  // An EVAL may bring a new script for a later EVALSHA of the same transaction. All nodes store a
+  // script whose text is logged twice, unless hundreds of other scripts come in between.
+  struct NewScript {
+    ScriptTarget target;
+    int logged_texts = 0;
+  };
+  constexpr int kTextsNeeded = 2;
+  constexpr size_t kNewScriptsMax = 200;
+  std::unordered_map<std::string, NewScript> by_sha;
+
+  QueuedCommands& queue = batch.session().queue();
+  size_t writes = 0;
+  for (size_t i = 0; i < queue.size(); ++i) {
+    const QueuedCommands::Queued& queued = queue.commands()[i];
+    if (!queued.is_write()) continue;
+    ++writes;
+    if (!queued.command->Is(commands::kScript)) continue;
+    const std::vector<std::string_view> args = queued.Args();
+    ScriptTarget target = commands::FindScript(args, keyspace_->scripts());
+    if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
+    if (target.program == nullptr) {
+      if (const auto found = by_sha.find(queued.args[1]); found != by_sha.end())
+        target = found->second.target;
+    }
+    if (const std::optional<Step> step = AdmitFlags(batch, exec, target)) return step;
+    // A script that failed for memory behind another write would leave the transaction half done.
+    if (exec.out_of_memory && writes > 1 && (target.flags & script::kUndeclared) != 0) {
+      return recorder_->Reject(batch, exec, kOutOfMemoryError);
+    }
+    if (target.script != nullptr && !target.replicated) {
+      NewScript& added = by_sha[target.script->sha];
+      added.target = target;
+      target.replicated = ++added.logged_texts > kTextsNeeded && by_sha.size() < kNewScriptsMax;
+    }
+    queue.SetLoggedScriptName(
+        i, commands::LoggedScriptName(args, target, batch.session().user(), exec.out_of_memory));
+  }
+  return std::nullopt;
+}
+
+bool ScriptRunner::MayWrite(const commands::Command& command, Args args) const {
+  return AllowsWrites(command, commands::FindScript(args, keyspace_->scripts()));
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,51 @@
+// Runs scripts and functions. A call begins as a read on this node. At its first write that attempt is
+// discarded, and the call goes through the log and runs on every node.
+#pragma once
+
+#include <optional>
+
+#include "commands/scripting/script_call.h"
+#include "keyspace/keyspace.h"
+#include "request/admission/admission.h"
+#include "request/admission/memory_limiter.h"
+#include "request/batch.h"
+#include "request/execute/command_recorder.h"
+#include "request/execute/read_path.h"
+
+namespace kiwi::request {
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class ScriptRunner {
+ public:
+  // The collaborators must outlive every call.
+  ScriptRunner(keyspace::Keyspace* keyspace, Admission* admission, MemoryLimiter* memory,
+               ReadPath* reads, CommandRecorder* recorder)
+      : keyspace_(keyspace),
+        admission_(admission),
+        memory_(memory),
+        reads_(reads),
+        recorder_(recorder) {}
+
+  // Runs an admitted EVAL, EVALSHA or FCALL, or a read-only variant.
+  Step Execute(Batch& batch, Request& request);
+  // Gives the scripts that `exec` will run their form for the log, after its memory was reserved.
+  // Returns a step if EXEC must wait or has been rejected.
+  std::optional<Step> PrepareQueued(Batch& batch, Request& exec);
+  // Returns false if the command or the flags of its script forbid writing.
+  bool MayWrite(const commands::Command& command, commands::Args args) const;
+
+ private:
+  std::optional<Step> AdmitFlags(Batch& batch, Request& request,
+                                 const commands::ScriptTarget& target);
+  std::optional<Step> AttemptAsRead(Batch& batch, Request& request,
+                                    const commands::ScriptTarget& target);
+  Step Log(Batch& batch, Request& request, const commands::ScriptTarget& target);
+
+  keyspace::Keyspace* const keyspace_;
+  Admission* const admission_;
+  MemoryLimiter* const memory_;
+  ReadPath* const reads_;
+  CommandRecorder* const recorder_;
+};
+
+}  // namespace kiwi::request

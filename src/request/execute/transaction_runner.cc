@@ -1,0 +1,208 @@
+#include "request/execute/transaction_runner.h"
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+#include <vector>
+
+#include "commands/core/handler_call.h"
+#include "request/admission/errors.h"
+#include "request/thread_state.h"
+
+namespace kiwi::request {
+
+using commands::Special;
+using keyspace::AccessContext;
+using keyspace::LockMode;
+using keyspace::StripeLock;
+using protocol::ReplyWriter;
+
+Step TransactionRunner::Execute(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  const bool open = session.in_transaction();
+  switch (request.command->spec->special) {
+    case Special::kExec:
+      if (session.can_exec()) return ExecuteExec(batch, request);
+      if (!open) return AnswerStatus(batch, request, "ERR EXEC without MULTI");
+      session.EndTransaction();
+      return AnswerStatus(batch, request,
+                          "EXECABORT Transaction discarded because of previous errors.");
+    case Special::kWatch:
+      if (open) return AnswerStatus(batch, request, "ERR WATCH inside MULTI is not allowed");
+      return ExecuteWatch(batch, request);
+    case Special::kMulti:
+      if (open) return AnswerStatus(batch, request, "ERR MULTI calls can not be nested");
+      session.BeginTransaction();
+      break;
+    case Special::kDiscard:
+      if (!open) return AnswerStatus(batch, request, "ERR DISCARD without MULTI");
+      session.EndTransaction();
+      break;
+    default:
+      session.Unwatch();
+  }
+  return AnswerStatus(batch, request);
+}
+
+// Answers and reports a call with `error`, or with OK if that is empty.
+Step TransactionRunner::AnswerStatus(Batch& batch, Request& request, std::string_view error) {
+  return batch.Answer(request, [&](ReplyWriter& reply) {
+    CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, request), reply.buffer());
+    error.empty() ? reply.Ok() : reply.Error(error);
+    scope.Finish();
+  });
+}
+
+Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  // A transaction that will be aborted need not keep its commands.
+  if (session.can_exec()) {
+    if (const auto step = admission_->AdmitSize(batch, request, session.transaction_bytes()))
+      return *step;
+    session.queue().Add(request.command, batch.ArgsOf(request));
+  }
+  return batch.Answer(request, [](ReplyWriter& reply) { reply.Simple("QUEUED"); });
+}
+
+Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  // The watch begins after the connection's own writes.
+  if (batch.has_pending_writes()) return Step::kEndPass;
+  if (const auto step = admission_->AdmitRead(batch, request)) return *step;
+  if (const auto step = admission_->AdmitSize(batch, request, session.transaction_bytes()))
+    return *step;
+
+  const raft::LogIndex index = node_->applied_index();
+  keyspace::DueKeys due = reads_->NewDueKeys();
+  std::vector<Watch> watches;
+  for (const std::string_view key : batch.ArgsOf(request).subspan(1)) {
+    keyspace::StripeSet stripes;
+    stripes.AddKey(key);
+    const StripeLock lock(*keyspace_, stripes, LockMode::kSharedBriefly, ThreadMayBlock());
+    if (!lock.held()) return batch.MoveToWorker();
+    const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
+    watches.push_back(
+        {.index = index, .existed = db.FindNoTouch(key) != nullptr, .key = std::string(key)});
+  }
+  if (reads_->MustExpireFirst(batch, request, due)) return reads_->ExpireFirst(batch, request, due);
+  for (Watch& watch : watches) session.AddWatch(std::move(watch));
+  return AnswerStatus(batch, request);
+}
+
+Step TransactionRunner::ExecuteExec(Batch& batch, Request& request) {
+  SessionState& session = batch.session();
+  QueuedCommands& queue = session.queue();
+  const bool attaches = !queue.has_write() && batch.has_pending_writes();
+  // A long transaction needs a worker. If it only reads, it must not delay the applier either.
+  if (session.transaction().slow() && (ThreadMayBlock() == MayBlock::kNo || attaches)) {
+    return batch.MoveToWorker();
+  }
+  queue.ResolveDatabases(request.db, keyspace_->databases());
+  if (!queue.has_write() && !attaches) return RunReadOnly(batch, request);
+
+  if (std::ranges::any_of(queue.commands(), &QueuedCommands::Queued::may_add_memory)) {
+    if (const std::optional<Step> step = memory_->Reserve(batch, request)) return *step;
+    if (request.out_of_memory && queue.has_deny_oom())
+      return recorder_->Reject(batch, request, kOutOfMemoryError);
+  }
+  if (const std::optional<Step> step = scripts_->PrepareQueued(batch, request)) return *step;
+  return Log(batch, request);
+}
+
+Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
+  if (const std::optional<Step> step = admission_->AdmitRead(batch, request)) return *step;
+  const Transaction& queued = batch.session().transaction();
+  const StripeLock lock(*keyspace_, queued.Stripes(),
+                        queued.slow() ? LockMode::kShared : LockMode::kSharedBriefly,
+                        ThreadMayBlock());
+  if (!lock.held()) return batch.MoveToWorker();
+
+  // Commands such as PUBLISH cannot be repeated, so expired keys are looked for in advance.
+  keyspace::DueKeys due = reads_->NewDueKeys();
+  const AccessContext access = reads_->Now(&due);
+  queued.NoteExpired(*keyspace_, access);
+  if (reads_->MustExpireFirst(batch, request, due)) return reads_->ExpireFirst(batch, request, due);
+
+  request.transaction = std::make_unique<Transaction>(batch.session().TakeTransaction());
+  return batch.Answer(request,
+                      [&](ReplyWriter& reply) { Run(batch, request, access, /*seed=*/0, reply); });
+}
+
+Step TransactionRunner::Log(Batch& batch, Request& request) {
+  request.transaction = std::make_unique<Transaction>(batch.session().TakeTransaction());
+  request.transaction->AppendRecord(&batch.pass.encoded);
+  batch.pass.slow |= request.transaction->slow();
+  batch.LeaveToApplier(request, RequestState::kExec);
+  // Commands such as SELECT change the session, and later requests depend on that.
+  const bool changes_session =
+      std::ranges::any_of(request.transaction->queue.commands(), [](const auto& queued) {
+        return !queued.command->Is(commands::kWrite | commands::kReadOnly);
+      });
+  return changes_session ? batch.EndPassAfterRequest() : Step::kDone;
+}
+
+void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessContext& access,
+                            uint64_t seed, ReplyWriter& reply) {
+  CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, exec), reply.buffer());
+  const auto changed = [&](const Watch& watch) {
+    return WatchedKeyChanged(*keyspace_, access, watch.Record());
+  };
+  if (std::ranges::any_of(exec.transaction->watches, changed)) {
+    reply.NullArray();
+  } else {
+    RunCommands(batch, exec, access, seed, reply);
+  }
+  scope.Finish();
+}
+
+void TransactionRunner::RunCommands(Batch& batch, const Request& exec, const AccessContext& access,
+                                    uint64_t seed, ReplyWriter& reply) {
+  SessionState& session = batch.session();
+  const QueuedCommands& queue = exec.transaction->queue;
+  const HoldingStripes holding;
+  const SessionState::ExecutingTransaction executing(session);
+  const size_t begin = reply.buffer().size();
+  const size_t parts = batch.outcome.deferred.parts();
+  uint64_t writes = 0;
+
+  reply.Array(queue.size());
+  for (const QueuedCommands::Queued& queued : queue.commands()) {
+    const std::vector<std::string_view> args = queued.Args();
+    const Call call{*queued.command, args, queued.db, exec.tracked};
+    // A deferred scan of all keys might have to be repeated, which a transaction cannot do.
+    auto* const deferred =
+        call.command.Is(commands::kAllStripes) ? nullptr : &batch.outcome.deferred;
+    reply.set_resp_version(session.resp_version());
+    if (!queued.refusal.empty()) {
+      recorder_->counters().RecordError(queued.refusal);
+      reply.Error(queued.refusal);
+    } else if (queued.is_write() || call.command.Is(Special::kUnwatch)) {
+      CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
+      if (queued.is_write()) {
+        CallHandler(*keyspace_, call.command,
+                    {.args = queued.LoggedArgs(),
+                     .db = queued.db,
+                     .access = access,
+                     .seed = CommandSeed(seed, writes++),
+                     .client_id = session.id(),
+                     .deferred = deferred},
+                    reply);
+      } else {
+        reply.Ok();  // EXEC has checked and dropped the watches already.
+      }
+      scope.Finish();
+    } else {
+      reads_->Run(batch, call, access, deferred, reply);
+    }
+
+    if (reply.buffer().size() - begin > session.reply_bytes_max()) {
+      // The client is disconnected, but the remaining writes happen, as they do on the other nodes.
+      session.OverflowReplies();
+      batch.outcome.deferred.TakeBack(parts);
+      reply.buffer().resize(begin);
+      if (!queue.has_write()) return;
+    }
+  }
+}
+
+}  // namespace kiwi::request

@@ -1,0 +1,58 @@
+// Implements MULTI, EXEC, DISCARD, WATCH and UNWATCH. A transaction that writes becomes one log record.
+#pragma once
+
+#include <cstdint>
+
+#include "keyspace/keyspace.h"
+#include "raft/node/node.h"
+#include "request/admission/admission.h"
+#include "request/admission/memory_limiter.h"
+#include "request/batch.h"
+#include "request/execute/command_recorder.h"
+#include "request/execute/read_path.h"
+#include "request/execute/script_runner.h"
+
+namespace kiwi::request {
+
+// The class is thread-safe. Only the owner of a batch may pass it in.
+class TransactionRunner {
+ public:
+  // The collaborators must outlive every call.
+  TransactionRunner(keyspace::Keyspace* keyspace, const raft::Node* node, Admission* admission,
+                    MemoryLimiter* memory, ReadPath* reads, ScriptRunner* scripts,
+                    CommandRecorder* recorder)
+      : keyspace_(keyspace),
+        node_(node),
+        admission_(admission),
+        memory_(memory),
+        reads_(reads),
+        scripts_(scripts),
+        recorder_(recorder) {}
+
+  // Runs an admitted transaction command.
+  Step Execute(Batch& batch, Request& request);
+  // Adds an admitted request to the session's open transaction.
+  Step Enqueue(Batch& batch, Request& request);
+  // Runs the transaction of `exec`, whose stripes are held. `seed` is that of its log record.
+  void Run(Batch& batch, const Request& exec, const keyspace::AccessContext& access, uint64_t seed,
+           protocol::ReplyWriter& reply);
+
+ private:
+  Step ExecuteWatch(Batch& batch, Request& request);
+  Step ExecuteExec(Batch& batch, Request& request);
+  Step RunReadOnly(Batch& batch, Request& request);
+  Step Log(Batch& batch, Request& request);
+  void RunCommands(Batch& batch, const Request& exec, const keyspace::AccessContext& access,
+                   uint64_t seed, protocol::ReplyWriter& reply);
+  Step AnswerStatus(Batch& batch, Request& request, std::string_view error = {});
+
+  keyspace::Keyspace* const keyspace_;
+  const raft::Node* const node_;
+  Admission* const admission_;
+  MemoryLimiter* const memory_;
+  ReadPath* const reads_;
+  ScriptRunner* const scripts_;
+  CommandRecorder* const recorder_;
+};
+
+}  // namespace kiwi::request

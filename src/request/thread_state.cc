@@ -1,0 +1,39 @@
+#include "request/thread_state.h"
+
+#include <utility>
+
+#include "base/ticks.h"
+
+namespace kiwi::request {
+
+namespace {
+
+thread_local net::Loop* t_loop = nullptr;
+thread_local uint64_t t_loop_since_ticks = 0;
+thread_local bool t_holds_stripes = false;
+
+}  // namespace
+
+void SetCurrentLoop(net::Loop* loop, uint64_t since_ticks) {
+  t_loop = loop;
+  t_loop_since_ticks = since_ticks;
+}
+
+net::Loop* CurrentLoop() { return t_loop; }
+
+bool LoopIsLate() {
+  constexpr uint64_t kLateNs = 150'000;
+  return Ticks::ToNs(t_loop_since_ticks, Ticks::Now()) > kLateNs;
+}
+
+bool HoldsStripes() { return t_holds_stripes; }
+
+MayBlock ThreadMayBlock() {
+  return t_loop == nullptr && !t_holds_stripes ? MayBlock::kYes : MayBlock::kNo;
+}
+
+HoldingStripes::HoldingStripes() : held_before_(std::exchange(t_holds_stripes, true)) {}
+
+HoldingStripes::~HoldingStripes() { t_holds_stripes = held_before_; }
+
+}  // namespace kiwi::request

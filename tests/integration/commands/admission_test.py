@@ -1,0 +1,182 @@
+"""A command is admitted and reported by the same rules, whichever way it reaches its handler.
+
+The tests that take the fixture `server` also run against Redis, which proves their expectations.
+"""
+import hashlib
+
+import pytest
+
+from testing.contexts import in_every_context, in_multi, in_script
+from testing.resp import as_dict, encode, error_of, info, ok, unanswered
+from testing.wait import wait_until
+
+VALUE = "x" * 1000
+
+
+@pytest.fixture(params=["node", "reference"])
+def server(request):
+    return request.getfixturevalue(request.param)
+
+
+def block(server, client, *command):
+    before = info(server, "clients")["blocked_clients"]
+    client.send(encode(*command))
+    wait_until("the client is blocked", lambda: info(server, "clients")["blocked_clients"] != before)
+    return client
+
+
+@in_every_context
+def test_a_full_cache_takes_the_writes_of_many_clients(start_node, run):
+    node = start_node({"maxmemory": "1mb", "maxmemory-policy": "allkeys-lru", "raft.fsync": "no"})
+    clients = [node.client() for _ in range(20)]
+    for number, client in enumerate(clients):
+        requests = [request for i in range(100) for request in run.requests("SET", f"{number}:{i}", VALUE)]
+        client.send(b"".join(encode(*request) for request in requests))
+    for client in clients:
+        for _ in requests:
+            assert client.read() in ("OK", "QUEUED", ["OK"])
+    assert int(info(node, "stats")["evicted_keys"]) > 0
+
+
+@in_every_context
+def test_a_full_server_refuses_writes(server, run):
+    ok(server.command("CONFIG", "SET", "maxmemory", 1))
+    assert "OOM " in str(server.client().pipeline(run.requests("SET", "key", 1)))
+    assert server.command("DBSIZE") == 0
+
+
+def test_a_cache_evicts_nothing_for_an_upper_bound(start_node):
+    client = start_node({"maxmemory": "20mb", "maxmemory-policy": "allkeys-lru"}).client()
+    client.pipeline([("SETRANGE", f"page{i}", 1_000_000, "x") for i in range(12)])
+    # Each COPY might add a megabyte, but all except the first find their target taken.
+    assert client.pipeline(in_multi(*[("COPY", "page0", "copy")] * 12))[-1] == [1] + [0] * 11
+    assert client.command("DBSIZE") == 13
+
+
+@pytest.mark.parametrize("wrap", [lambda call: [call], in_multi], ids=["alone", "multi"])
+def test_a_script_that_has_written_is_not_refused_halfway(server, wrap):
+    reserve = "return redis.call('ZADD', KEYS[2], 1, redis.call('LPOP', KEYS[1]))"
+    client = server.client()
+    client.command("RPUSH", "jobs", "job")
+    *before, last = wrap(("EVAL", reserve, 2, "jobs", "reserved"))
+    client.pipeline(before)
+    ok(server.command("CONFIG", "SET", "maxmemory", 1))
+    client.command(*last)
+    assert client.command("ZRANGE", "reserved", 0, -1) == [b"job"]
+
+
+def test_a_transaction_is_not_refused_halfway(server):
+    client = server.client()
+    client.command("RPUSH", "jobs", "job")
+    ok(client.command("CONFIG", "SET", "maxmemory", 1))
+    *_, reply = client.pipeline(in_multi(("LPOP", "jobs"), in_script("SADD", "reserved", "job")))
+    assert error_of(reply).startswith("EXECABORT") and client.command("LLEN", "jobs") == 1
+
+
+@pytest.mark.parametrize("prepare", [
+    [("RENAME", "large", "source")],
+    [("COPY", "large", "source"), ("SET", "source", "small", "NX")],
+    [("SETRANGE", "source", 1_000_000, "x")],
+    [("SWAPDB", 0, 1)],
+], ids=lambda commands: commands[0][0])
+def test_copies_of_a_value_from_the_same_transaction_must_fit(start_node, prepare):
+    node = start_node({"maxmemory": "10mb"})
+    node.command("SETRANGE", "large", 1_000_000, "x")
+    node.command("SETRANGE", "source", 1_000_000, "x", db=1)
+    copies = [("COPY", "source", f"copy{i}") for i in range(20)]
+    assert "OOM " in error_of(node.client().pipeline(in_multi(*prepare, *copies))[-1])
+
+
+def test_a_chain_of_small_copies_fits(start_node):
+    client = start_node({"maxmemory": "10mb"}).client()
+    client.pipeline([("SADD", "a", 1), ("SADD", "b", 1)])
+    chain = [("SUNIONSTORE", "a", "a", "b"), ("SINTERSTORE", "b", "a", "b")] * 20
+    assert client.pipeline(in_multi(*chain))[-1] == [1] * 40
+
+
+def test_a_full_cache_without_a_leader_answers(start_cluster):
+    cluster = start_cluster({"maxmemory": "2mb", "maxmemory-policy": "allkeys-lru", "raft.leader-wait-ms": 100})
+    survivor, *others = cluster.servers
+    wait_until("the value is stored", lambda: survivor.command("SET", "old", VALUE * 1200) == "OK")
+    wait_until("the limit is known", lambda: info(survivor, "memory")["maxmemory"] != "0")
+    for node in others:
+        node.kill()
+    assert error_of(survivor.command("SET", "new", VALUE * 1200)).startswith("CLUSTERDOWN")
+
+
+def test_evalsha_finds_the_script_of_the_previous_transaction(server):
+    by_text = in_script("INCR", "count")
+    by_sha = ("EVALSHA", hashlib.sha1(by_text[1].encode()).hexdigest(), *by_text[2:])
+    assert server.client().pipeline(in_multi(by_text) + in_multi(by_sha))[-1] == [2]
+
+
+@in_every_context
+def test_monitor_and_slowlog_show_what_the_client_sent(node, reference, run):
+    def observe(server):
+        monitor, client = server.client(), server.client()
+        ok(client.command("CONFIG", "SET", "slowlog-log-slower-than", 0))
+        ok(monitor.command("MONITOR"))
+        run(client, "SET", "key", 1)
+        client.command("PING")
+        shown = list(iter(lambda: monitor.read().partition("] ")[2], '"PING"'))
+        slow = [entry[3] for entry in client.command("SLOWLOG", "GET")]
+        return shown, [args for args in slow if args[0] in (b"MULTI", b"EVAL", b"EXEC")]
+    assert observe(node) == observe(reference)
+
+
+@in_every_context
+def test_a_read_is_tracked(server, run):
+    reader = server.client()
+    run(reader, "SET", "key", 1)  # The same script has written before.
+    reader.command("HELLO", 3)
+    ok(reader.command("CLIENT", "TRACKING", "ON"))
+    run(reader, "GET", "key")
+    assert info(server, "stats")["tracking_total_keys"] == "1"
+
+
+@in_every_context
+def test_a_denied_command_is_in_the_acl_log(server, run):
+    ok(server.command("ACL", "SETUSER", "app", "on", "nopass", "~*", "+@all", "-incr"))
+    server.client().pipeline([("AUTH", "app", "any"), *run.requests("INCR", "key")])
+    [entry] = map(as_dict, server.command("ACL", "LOG"))
+    assert (entry["object"], entry["count"]) == ("incr", 1)
+
+
+def test_a_rejected_exec_discards_its_transaction(server):
+    *_, rejected, value = server.client().pipeline([("MULTI",), ("SET", "key", 1), ("EXEC", "now"), ("GET", "key")])
+    assert rejected == "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command"
+    assert value is None
+
+
+def test_a_woken_client_needs_its_permission_again(node, client):
+    ok(node.command("ACL", "SETUSER", "app", "on", "nopass", "~*", "+@all"))
+    ok(client.command("AUTH", "app", "any"))
+    block(node, client, "BLPOP", "jobs", 0)
+    ok(node.command("ACL", "SETUSER", "app", "resetkeys"))
+    node.command("RPUSH", "jobs", "job")
+    assert error_of(client.read()).startswith("NOPERM")
+    assert node.command("LLEN", "jobs") == 1
+
+
+def test_a_woken_client_obeys_the_state_of_its_node(cluster):
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    worker = block(follower, follower.client(), "BLPOP", "jobs", 0)
+    impatient = follower.client()
+    impatient_id = impatient.command("CLIENT", "ID")
+    block(follower, impatient, "BLPOP", "other", 0)
+    ok(follower.command("CLIENT", "PAUSE", 600_000, "WRITE"))
+    leader.command("RPUSH", "jobs", "first")
+    leader.command("RPUSH", "other", "job")
+    for _ in range(10):  # A pop would commit within these round trips.
+        leader.command("INCR", "rounds")
+        assert follower.command("LLEN", "jobs") == 1
+    assert unanswered(worker)
+    assert follower.command("CLIENT", "UNBLOCK", impatient_id) == 1 and impatient.read() is None
+    ok(follower.command("CLIENT", "UNPAUSE"))
+    assert worker.read() == [b"jobs", b"first"]
+
+    block(follower, worker, "BLPOP", "jobs", 0)
+    ok(follower.command("CONFIG", "SET", "network.read-only", "yes"))
+    leader.command("RPUSH", "jobs", "second")
+    assert error_of(worker.read()).startswith("READONLY")
+    assert leader.command("LLEN", "jobs") == 1
