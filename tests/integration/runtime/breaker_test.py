@@ -400,6 +400,14 @@ def test_memory_stays_flat(start_node):
     before = node.rss_bytes()
     raw = encode("SET", "k", b"x" * 16384) * 64 + encode("GET", "k") * 64
     floods = [node.client() for _ in range(40)]
+    offsets = dict.fromkeys(floods, 0)
+
+    def send_more(flood):
+        """Continues behind a partial send, so that the stream stays valid and reaches its GETs."""
+        count = flood.sock.send(memoryview(raw)[offsets[flood]:])
+        offsets[flood] = (offsets[flood] + count) % len(raw)
+        return count
+
     sent, blocked = 0, 0
     deadline = time.monotonic() + 60
     for flood in floods:
@@ -408,7 +416,7 @@ def test_memory_stays_flat(start_node):
         assert time.monotonic() < deadline, f"they are never stopped: {sent >> 20} MB"
         for flood in floods:
             try:
-                sent += flood.sock.send(raw)
+                sent += send_more(flood)
             except BlockingIOError:
                 blocked += 1
         time.sleep(0.05)
@@ -420,7 +428,7 @@ def test_memory_stays_flat(start_node):
     def told_apart():
         for flood in floods:  # until the kernel takes no more of their replies
             with contextlib.suppress(BlockingIOError):
-                flood.sock.send(raw)
+                send_more(flood)
         return int(runtime(operator)["unread_replies_clients"]) > 0
     wait_until("those who do not read are told apart", told_apart)
     grown = node.rss_bytes() - before
