@@ -71,16 +71,18 @@ test: build ## test every part of Kiwi (ARGS go to pytest)
 	@$(CTEST) build
 	@$(PYTEST) -m "not slow"
 
-test-slow: npm build ## run the slow tests
+test-slow: npm build ## run the slow tests (SLOW="slow and not exclusive" for fewer)
 	@$(NINJA) build kiwi-sim-mutants
 	@build/tests/sim/kiwi-sim-mutants --seeds 200
-	@$(PYTEST) -m slow
+	@$(PYTEST) -m "$(or $(SLOW),slow)"
 
 test-all: test test-slow ## run both
 
 test-asan: ## run the unit and command tests under AddressSanitizer and UBSan (TESTS=tests/integration/cluster)
 test-tsan: ## run them under ThreadSanitizer
 test-asan test-tsan: export ASAN_OPTIONS = detect_stack_use_after_return=1
+# Objects of the keyspace hold their pointers unaligned, and a stopping server does not free them.
+test-asan: export LSAN_OPTIONS = use_unaligned=1
 test-asan test-tsan: export UBSAN_OPTIONS = print_stacktrace=1
 test-asan test-tsan: export TSAN_OPTIONS = halt_on_error=1 suppressions=$(CURDIR)/utils/tsan.supp
 test-asan test-tsan: test-%: test-deps
