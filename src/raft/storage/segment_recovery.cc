@@ -110,6 +110,8 @@ Status SegmentLog::Recover(LogState* state) {
 
 Status SegmentLog::ReadFolder(LogState* state) {
   pool_.Stop();
+  // An interrupted Create may have left a spare that a power failure would remove with its entries.
+  KIWI_RETURN_IF_ERROR(folder_->Sync());
   KIWI_ASSIGN_OR_RETURN(Found found, FindSegments());
   pool_.Start(std::move(found.free), found.last_file);
   // On a full disk this fails, before much is read in vain.

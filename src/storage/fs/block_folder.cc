@@ -220,9 +220,10 @@ class SystemBlockFolder final : public BlockFolder {
       KIWI_RETURN_IF_ERROR(file.Fill(size, blocks));
       KIWI_RETURN_IF_ERROR(file.Rename(Path(name)));
     }
-    KIWI_RETURN_IF_ERROR(SyncDirectory(path_));
+    KIWI_RETURN_IF_ERROR(Sync());
     return Open(name);
   }
+  Status Sync() override { return SyncDirectory(path_); }
   Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const override {
     auto file = std::make_unique<SystemBlockFile>(Path(name), direct_);
     KIWI_RETURN_IF_ERROR(file->Open());
@@ -292,9 +293,10 @@ class FaultBlockFolder final : public BlockFolder {
       return status;
     }
     KIWI_RETURN_IF_ERROR(fault_fs_.Rename(session_, unfinished, Path(name)));
-    KIWI_RETURN_IF_ERROR(fault_fs_.SyncDirectory(session_, path_));
+    KIWI_RETURN_IF_ERROR(Sync());
     return Open(name);
   }
+  Status Sync() override { return fault_fs_.SyncDirectory(session_, path_); }
   Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const override {
     KIWI_ASSIGN_OR_RETURN(FaultInjectionFs::Handle handle, fault_fs_.Open(session_, Path(name)));
     KIWI_ASSIGN_OR_RETURN(const uint64_t size, fault_fs_.Size(handle));

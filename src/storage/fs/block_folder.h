@@ -64,7 +64,10 @@ class BlockFolder {
 
   virtual ~BlockFolder() = default;
   virtual Result<std::vector<std::string>> List() const = 0;
-  // Creates a file of zeros. It is durable at return, with its name; after an error there is none.
+  // Makes the names of all files durable.
+  virtual Status Sync() = 0;
+  // Creates a file of zeros, which is durable with its name at return. An error or a killed process may
+  // leave a complete file whose name is not durable.
   virtual Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
                                                     Blocks blocks) = 0;
   virtual Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const = 0;

@@ -93,6 +93,20 @@ class SegmentLogTest : public ::testing::Test {
   testing::TempDir dir_;
 };
 
+TEST_F(SegmentLogTest, ReusedSpareWithUnsyncedNameSurvivesPowerFailure) {
+  storage::FaultInjectionFs fault_fs(1);
+  const auto spare = fault_fs.Create(fault_fs.session(), dir_.Child("000001.segment"));
+  ASSERT_TRUE(spare.ok());
+  ASSERT_TRUE(fault_fs.Append(*spare, std::string(kSegmentBytes, '\0')).ok());
+  ASSERT_TRUE(fault_fs.Sync(*spare).ok());
+
+  std::unique_ptr<SegmentLog> log = Open(&fault_fs);
+  ASSERT_NE(log, nullptr);
+  ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(1, 1, 100)).ok());
+  // The real directory holds only what a power failure would leave.
+  EXPECT_EQ(ReadSegment(ReadFile(dir_.Child("000001.segment"))).last, 1u);
+}
+
 // Each sector of the last write is the new one or the old one, in every combination.
 TEST_F(SegmentLogTest, TornLastWriteIsDropped) {
   for (const size_t size : {10, 400, 3000}) {
