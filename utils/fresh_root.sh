@@ -60,7 +60,7 @@ create_system() {
 
 # The client is the host's, so that the new system holds only what the two commands install.
 cli() {
-  timeout 30 .cache/redis/src/redis-cli -p "$port" "$@"
+  timeout 30 .cache/valkey/src/redis-cli -p "$port" "$@"
 }
 
 # Starts `make run` and waits for the first reply to a read. Sets make_pid.

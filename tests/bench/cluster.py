@@ -254,7 +254,7 @@ def tables(figures, gaps, args, load):
            "| three nodes, SET, 50 connections | pipeline | thousand a second | p50 ms | p99 ms | Kiwi's rate : this, "
            "by rounds | wanted | reached |",
            "|---|---:|---:|---:|---:|---:|---:|---|"]
-    label = {"kiwi": "Kiwi, fsync always", "redis": "redis-server 7.0, appendfsync always, WAIT 1", "etcd": "etcd 3.4"}
+    label = {"kiwi": "Kiwi, fsync always", "redis": "valkey-server 8.1, appendfsync always, WAIT 1", "etcd": "etcd 3.4"}
     for depth in DEPTHS:
         for name in figures:
             parts = figures[name][depth]

@@ -2,6 +2,7 @@
 import pathlib
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
+REFERENCE = ROOT / ".cache" / "valkey"  # The source tree of the reference server.
 build_dir = ROOT / "build"  # pytest replaces it with --build-dir.
 
 
@@ -22,8 +23,8 @@ def peer(name):
 
 
 def reference(program):
-    """Returns the path of a program of the pinned Redis, such as redis-cli."""
-    path = ROOT / ".cache" / "redis" / "src" / program
+    """Returns the path of a program of the pinned Valkey, such as valkey-cli or its other name, redis-cli."""
+    path = REFERENCE / "src" / program
     if not path.exists():
         raise FileNotFoundError(f"{path} is missing; deps/reference.sh builds it")
     return path

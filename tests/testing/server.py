@@ -311,11 +311,11 @@ class ConfiguredServer(Server):
 
 
 class Reference(Server):
-    """The pinned redis-server. It stores nothing unless `args` says so."""
+    """The pinned valkey-server. It stores nothing unless `args` says so."""
 
-    def __init__(self, args=None, *, folder=None, tls=False):
-        super().__init__({"save": "", "appendonly": "no", **(args or {})}, binary=paths.reference("redis-server"),
-                         folder=folder, tls=tls)
+    def __init__(self, args=None, *, binary=None, folder=None, tls=False):
+        super().__init__({"save": "", "appendonly": "no", **(args or {})},
+                         binary=binary or paths.reference("valkey-server"), folder=folder, tls=tls)
 
 
 def start_redis_sentinel(primary_port, *lines):

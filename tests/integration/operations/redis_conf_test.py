@@ -23,7 +23,7 @@ def run(*arguments, **options):
 
 def test_the_stock_file_starts_a_durable_server_and_stays_a_redis_conf(tmp_path, start_reference):
     local = {"daemonize": "no", "logfile": "", "pidfile": tmp_path / "pid"}
-    stock = paths.reference("redis-server").parents[1] / "redis.conf"
+    stock = paths.REFERENCE / "valkey.conf"
     server = ConfiguredServer(stock.read_text(), local | {"bind": "localhost"}).start()
     listed, = re.findall(r'have no effect.*raft.fsync=always options="(.*)"', server.log.read_text())
     assert {"appendonly", "hz"} <= set(listed.split()) and "port" not in listed.split()
