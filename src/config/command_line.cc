@@ -102,7 +102,7 @@ Result<CommandLine> ParseCommandLine(std::span<const std::string> args) {
 std::string UsageText() {
   return R"(usage: kiwi-server [FILE] [--OPTION VALUE ...] [-]
 
-Starts a node. Options override FILE (INI or redis.conf) and standard input (-).
+Starts a node from FILE (INI or redis.conf), stdin (-), $KIWI_OPTION and flags.
 
 Common options:
   --port PORT, --bind ADDRESS ...   listen for clients here

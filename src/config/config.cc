@@ -4,8 +4,8 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <iterator>
 
-#include "base/process_list.h"
 #include "config/checks.h"
 #include "config/ini_file.h"
 #include "config/loader.h"
@@ -52,9 +52,12 @@ Result<std::unique_ptr<Config>> Config::Load(const std::string& file,
   if (!file.empty()) {
     KIWI_ASSIGN_OR_RETURN(text, ReadConfigFile(file));
   }
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> config, Read(text, file, overrides));
+  const Environment environment = ReadEnvironment();
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> config,
+                        Read(text, file, overrides, environment.variables));
+  std::ranges::copy(environment.warnings, std::back_inserter(config->warnings_));
   for (size_t option = 0; option < kOptionCount; ++option) {
-    if (kOptions[option].MayBeExternal()) KIWI_RETURN_IF_ERROR(config->ReadExternalSecret(option));
+    if (kOptions[option].MayBeExternal()) KIWI_RETURN_IF_ERROR(config->ReadSecretFile(option));
   }
   KIWI_RETURN_IF_ERROR(config->CheckConflicts());
   return config;
@@ -62,16 +65,18 @@ Result<std::unique_ptr<Config>> Config::Load(const std::string& file,
 
 Result<std::unique_ptr<Config>> Config::Parse(std::string_view text, const std::string& path,
                                               std::span<const Override> overrides) {
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> config, Read(text, path, overrides));
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Config> config, Read(text, path, overrides, {}));
   KIWI_RETURN_IF_ERROR(config->CheckConflicts());
   return config;
 }
 
 Result<std::unique_ptr<Config>> Config::Read(std::string_view text, const std::string& path,
-                                             std::span<const Override> overrides) {
+                                             std::span<const Override> overrides,
+                                             std::span<const Variable> variables) {
   Loader loader;
   KIWI_RETURN_IF_ERROR(loader.ReadText(text, path));
   KIWI_RETURN_IF_ERROR(loader.ReadOverrides(overrides));
+  KIWI_RETURN_IF_ERROR(loader.ReadVariables(variables));
   auto config = std::make_unique<Config>();
   MutexLock lock(config->mu_);
   config->values_ = loader.Values();
@@ -80,6 +85,8 @@ Result<std::unique_ptr<Config>> Config::Read(std::string_view text, const std::s
   config->origin_ = path.empty() ? kCommandLine : std::string_view(path);
   config->places_ = loader.places();
   config->overrides_.assign(overrides.begin(), overrides.end());
+  config->variables_.assign(variables.begin(), variables.end());
+  config->external_ = loader.from_environment();
   if (!path.empty()) {
     std::error_code error;
     const auto absolute = std::filesystem::weakly_canonical(path, error);
@@ -88,22 +95,9 @@ Result<std::unique_ptr<Config>> Config::Read(std::string_view text, const std::s
   return config;
 }
 
-Status Config::ReadExternalSecret(size_t option) {
+Status Config::ReadSecretFile(size_t option) {
   const OptionSpec& row = kOptions[option];
-  const std::string variable(VariableOf(row).view());
-  const std::string from_environment = ReadSecretVariable(variable);
   MutexLock lock(mu_);
-  const auto take = [&row](const std::string& text, const std::string& where) -> Result<Value> {
-    Result<Value> value = ParseSecret(row, text);
-    if (!value.ok()) return Error(fmt::format("{}: {}", where, value.status().message()));
-    return value;
-  };
-  if (!from_environment.empty() && places_[option] != kCommandLine) {
-    places_[option] = "environment variable " + variable;
-    KIWI_ASSIGN_OR_RETURN(values_[option], take(from_environment, places_[option]));
-    external_.push_back(option);
-  }
-
   const std::string& path = values_[FileOptionOf(option)].text;
   if (path.empty()) return {};
   const std::string where = WhereLocked(FileOptionOf(option), std::nullopt);
@@ -113,7 +107,9 @@ Status Config::ReadExternalSecret(size_t option) {
   }
   const Result<std::string> text = ReadConfigFile(path);
   if (!text.ok()) return text.status().WithContext(where);
-  KIWI_ASSIGN_OR_RETURN(values_[option], take(*text, where));
+  Result<Value> value = ParseSecret(row, *text);
+  if (!value.ok()) return Error(fmt::format("{}: {}", where, value.status().message()));
+  values_[option] = std::move(value).value();
   places_[option] = path;
   external_.push_back(option);
   return {};
@@ -309,10 +305,12 @@ void Config::OnChange(std::initializer_list<std::string_view> names, Listener li
   subscriptions_.push_back(std::move(subscription));
 }
 
-// Values that agree now may contradict the command line, which overrides some of them at a start.
+// Values that agree now may contradict the environment or the command line at the next start.
 Status Config::CheckNextStart(std::string_view text) const {
-  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Config> next, Read(text, file_, overrides_));
+  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Config> next,
+                        Read(text, file_, overrides_, variables_));
   for (const size_t option : external_) {
+    if (std::ranges::count(next->external_, option) != 0) continue;  // A variable has set it again.
     Value secret = At(option);
     MutexLock lock(next->mu_);
     next->values_[option] = std::move(secret);

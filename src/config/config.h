@@ -1,4 +1,4 @@
-// The server's configuration: defaults, then a file, then the environment (for secrets), then the
+// The server's configuration: defaults, then a file, then the environment, then the
 // command line; read by type, shown and changed at run time as CONFIG GET, SET and REWRITE do.
 //
 //   auto config = Config::Load(command_line).value();
@@ -22,6 +22,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "config/command_line.h"
+#include "config/environment.h"
 #include "config/option_table.h"
 #include "config/value.h"
 
@@ -57,8 +58,8 @@ class Config {
   static Result<std::unique_ptr<Config>> Load(const CommandLine& line) {
     return Load(line.file, line.overrides);
   }
-  // Works like Load, but takes the text of the file, and reads no secrets from other files or the
-  // environment. `path` is for messages, and for Rewrite.
+  // Works like Load, but takes the text of the file, and reads neither the environment nor the files
+  // of secrets. `path` is for messages, and for Rewrite.
   static Result<std::unique_ptr<Config>> Parse(std::string_view text, const std::string& path,
                                                std::span<const Override> overrides);
 
@@ -106,7 +107,7 @@ class Config {
 
   // CONFIG REWRITE: the file with its form, comments and order kept, and what differs from it changed or
   // added in its section; replaced atomically and synced. kNotFound: the server has no file.
-  // The line of a secret that came from a file or the environment stays as it is.
+  // The line of an option that came from the environment or from the file of a secret stays as it is.
   Status Rewrite();
 
   const std::string& file() const { return file_; }  // absolute; empty: none
@@ -122,11 +123,12 @@ class Config {
     Listener listener;
   };
 
-  // Reads the text and the command line, without checking the values against each other.
+  // Reads all sources but the files of secrets, without checking the values against each other.
   static Result<std::unique_ptr<Config>> Read(std::string_view text, const std::string& path,
-                                              std::span<const Override> overrides);
-  // Takes the secret from its file or from the environment, if it is given there.
-  Status ReadExternalSecret(size_t option);
+                                              std::span<const Override> overrides,
+                                              std::span<const Variable> variables);
+  // Takes the secret from its file, if it has one.
+  Status ReadSecretFile(size_t option);
   Status CheckConflicts() const;
   Status CheckNextStart(std::string_view text) const;
 
@@ -155,7 +157,8 @@ class Config {
   std::string working_directory_;  // See Loader::WorkingDirectory.
   std::vector<std::string> warnings_;
   std::vector<Override> overrides_;  // The command line, which a restart will repeat.
-  std::vector<size_t> external_;     // These secrets came from a file or the environment.
+  std::vector<Variable> variables_;  // The environment, which a restart will repeat.
+  std::vector<size_t> external_;     // These came from the environment or the file of a secret.
   PasswordInForce password_in_force_ = [](const std::string&) { return true; };
   Listener change_password_ = [](const Config&) { return Status(); };
   InForce in_force_;

@@ -6,12 +6,14 @@
 #include <algorithm>
 #include <cerrno>
 #include <filesystem>
+#include <sstream>
 #include <utility>
 
 #include "base/split_args.h"
 #include "base/text.h"
 #include "config/ini_file.h"
 #include "config/option_table.h"
+#include "config/secrets.h"
 
 namespace kiwi::config {
 namespace {
@@ -194,6 +196,34 @@ Status Loader::ReadOverride(const Override& given) {
                                WhyWrong(row, value.status())));
   }
   Store(*option, std::move(value).value(), place, place);
+  return {};
+}
+
+Status Loader::ReadVariables(std::span<const Variable> variables) {
+  for (const auto& [option, text] : variables) {
+    if (kOptions[option].type == OptionType::kLines) {
+      std::istringstream lines(text);
+      for (std::string line; std::getline(lines >> std::ws, line);) {
+        KIWI_RETURN_IF_ERROR(ReadVariable(option, line));
+      }
+    } else if (places_[option] != kCommandLine) {
+      KIWI_RETURN_IF_ERROR(ReadVariable(option, text));
+      from_environment_.push_back(option);
+    }
+  }
+  return {};
+}
+
+Status Loader::ReadVariable(size_t option, const std::string& text) {
+  const OptionSpec& row = kOptions[option];
+  const std::string place = "environment variable " + VariableName(option);
+  auto value = row.MayBeExternal() ? ParseSecret(row, text)
+                                   : ParseArguments(row, std::span(&text, 1), values_[option]);
+  if (!value.ok()) {
+    return Refusal(fmt::format("{}: [{}] {} = {}: {}", place, row.section, row.name,
+                               row.Has(kSecret) ? kHidden : text, WhyWrong(row, value.status())));
+  }
+  Store(option, std::move(value).value(), place, place);
   return {};
 }
 

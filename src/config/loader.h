@@ -1,4 +1,5 @@
-// Collects the values of a start: the defaults, then the files in either form, then the command line.
+// Collects the values of a start: the defaults, the files in either form, the environment and the
+// command line.
 #pragma once
 
 #include <span>
@@ -8,6 +9,7 @@
 
 #include "base/status.h"
 #include "config/command_line.h"
+#include "config/environment.h"
 #include "config/redis_conf.h"
 #include "config/value.h"
 
@@ -31,6 +33,8 @@ class Loader {
   // Reads the text of a file, and the files that it includes. `path` is for messages.
   Status ReadText(std::string_view text, const std::string& path);
   Status ReadOverrides(std::span<const Override> overrides);
+  // Call it last. It leaves alone what the command line has set, but adds to repeatable options.
+  Status ReadVariables(std::span<const Variable> variables);
 
   // Returns the values by index into kOptions. After a file in Redis's form, the paths of Redis's
   // options start from `dir`, because Redis makes that its working directory.
@@ -39,6 +43,8 @@ class Loader {
   std::string WorkingDirectory() const;
   // Returns where each option was set last, or an empty string if it has its default.
   const std::vector<std::string>& places() const { return places_; }
+  // Returns the options whose values the environment has replaced.
+  const std::vector<size_t>& from_environment() const { return from_environment_; }
   // Returns log lines about the settings that act differently than in Redis.
   std::vector<std::string> Warnings() const;
 
@@ -46,6 +52,7 @@ class Loader {
   Status ReadIni(std::string_view text, const std::string& path);
   Status ReadDirective(const Directive& directive, const std::string& path);
   Status ReadOverride(const Override& given);
+  Status ReadVariable(size_t option, const std::string& text);
   Status Include(std::span<const std::string> arguments, const std::string& where);
   Status IncludeFile(const std::string& path);
   // `source` is the file, or the command line.
@@ -54,6 +61,7 @@ class Loader {
 
   std::vector<Value> values_;
   std::vector<std::string> places_;
+  std::vector<size_t> from_environment_;
   std::vector<std::string> user_sources_;  // Holds the source of each `user` line.
   std::vector<std::string> open_files_;    // These files are being read, the outermost first.
   int included_files_ = 0;

@@ -1,0 +1,117 @@
+#include "config/environment.h"
+
+#include <gmock/gmock.h>
+#include <gtest/gtest.h>
+
+#include <cstdlib>
+#include <fstream>
+#include <set>
+
+#include "config/config.h"
+#include "config/ini_file.h"
+#include "testing/temp_dir.h"
+
+namespace kiwi::config {
+namespace {
+
+class Variables : public ::testing::Test {
+ protected:
+  ~Variables() override {
+    for (const char* name : names_) unsetenv(name);
+  }
+
+  void Export(const char* name, const std::string& text) {
+    setenv(name, text.c_str(), 1);
+    names_.push_back(name);
+  }
+  std::string Write(const std::string& name, const std::string& text) const {
+    std::ofstream(folder_.Child(name)) << text;
+    return folder_.Child(name);
+  }
+  Result<std::unique_ptr<Config>> Load(const std::string& text = "",
+                                       const std::vector<Override>& overrides = {}) const {
+    return Config::Load(Write("kiwi.conf", text), overrides);
+  }
+
+ private:
+  const kiwi::testing::TempDir folder_;
+  std::vector<const char*> names_;
+};
+
+TEST_F(Variables, HaveDistinctNames) {
+  // These belong to kiwi-ctl, the systemd unit and the key command.
+  std::set<std::string> names = {"KIWI_KEY_FILE", "KIWI_IMPORT_AUTH", "KIWI_ARGS",
+                                 "KIWI_SHELL_COMMAND"};
+  for (size_t i = 0; i < kOptionCount; ++i) {
+    EXPECT_TRUE(names.insert(VariableName(i)).second || kOptions[i].Has(kNoEffect))
+        << VariableName(i);
+  }
+}
+
+TEST_F(Variables, RankBetweenFileAndCommandLine) {
+  Export("KIWI_PORT", "2");
+  Export("KIWI_RAFT_NODE_ID", "2");
+  Export("KIWI_TIMEOUT", "");
+  const auto config = Load("port 1\nraft.node-id 1\ntimeout 1\n", {{"port", {"3"}}}).value();
+  EXPECT_EQ(config->Get<"port">(), 3);
+  EXPECT_EQ(config->Get<"raft.node-id">(), 2);
+  EXPECT_EQ(config->Get<"timeout">(), 1);
+}
+
+TEST_F(Variables, AreReadLikeOneArgument) {
+  Export("KIWI_BIND", "* -::*");
+  Export("KIWI_DIR", "/my data");
+  Export("KIWI_PROTECTED_MODE", "false");
+  Export("KIWI_REQUIREPASS_FILE", Write("password", "hush\n"));
+  const auto config = Load().value();
+  EXPECT_THAT(config->Get<"bind">(), ::testing::ElementsAre("*", "-::*"));
+  EXPECT_EQ(config->Get<"dir">(), "/my data");
+  EXPECT_FALSE(config->Get<"protected-mode">());
+  EXPECT_EQ(config->Get<"requirepass">(), "hush");
+}
+
+TEST_F(Variables, AddLinesToRepeatableOptions) {
+  Export("KIWI_USER", "bert on\n\ncarl on\n");
+  EXPECT_THAT(Load("", {{"user", {"anna on"}}}).value()->Get<"user">(),
+              ::testing::ElementsAre("anna on", "bert on", "carl on"));
+}
+
+TEST_F(Variables, RefusalNamesTheVariable) {
+  Export("KIWI_RAFT_FSYNC", "sometimes");
+  EXPECT_THAT(
+      std::string(Load().status().message()),
+      ::testing::StartsWith("environment variable KIWI_RAFT_FSYNC: [raft] fsync = sometimes: "));
+}
+
+TEST_F(Variables, OfOtherProgramsAreIgnored) {
+  Export("KIWI_PORT", "tcp://10.0.0.1:6379");
+  Export("KIWI_METRICS_PORT", "tcp://10.0.0.2:9121");
+  for (const char* name : {"KIWI_SERVICE_HOST", "KIWI_SERVICE_PORT", "KIWI_PORT_6379_TCP_PORT",
+                           "KIWI_CTL", "KIWI_ARGS", "KIWI_KEY_FILE", "KIWI_"}) {
+    Export(name, "1");
+  }
+  const Environment environment = ReadEnvironment();
+  EXPECT_TRUE(environment.variables.empty());
+  EXPECT_THAT(environment.warnings, ::testing::IsEmpty());
+}
+
+TEST_F(Variables, MisspelledOneCausesWarning) {
+  Export("KIWI_REQUIRE_PASS", "hush");
+  EXPECT_THAT(
+      Load().value()->warnings(),
+      ::testing::Contains(::testing::EndsWith("name=KIWI_REQUIRE_PASS nearest=KIWI_REQUIREPASS")));
+}
+
+TEST_F(Variables, RewriteDoesNotCopyThem) {
+  Export("KIWI_TIMEOUT", "2");
+  Export("KIWI_MAXCLIENTS", "2");
+  const auto config = Load("[network]\ntimeout = 1\n").value();
+  const std::vector<std::pair<std::string_view, std::string_view>> changes = {
+      {"tcp-keepalive", "3"}};
+  ASSERT_FALSE(config->Set(changes).has_value());
+  ASSERT_TRUE(config->Rewrite().ok());
+  EXPECT_EQ(ReadConfigFile(config->file()).value(), "[network]\ntimeout = 1\ntcp-keepalive = 3\n");
+}
+
+}  // namespace
+}  // namespace kiwi::config
