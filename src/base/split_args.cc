@@ -34,14 +34,14 @@ char Unescape(char c) {
 }
 
 // Reads what stands behind an opening quote at line[*read] and writes it at line[*write]; leaves
-// *read behind the closing quote. False when that is missing, or something sticks to it.
+// *read behind the closing quote. False when that is missing.
 bool ReadQuoted(char* line, size_t size, char quote, size_t* read, size_t* write) {
   size_t r = *read;
   while (r < size && line[r] != '\0') {
     const char c = line[r];
     if (c == quote) {
       *read = r + 1;
-      return r + 1 >= size || line[r + 1] == '\0' || IsSpace(line[r + 1]);
+      return true;
     }
     if (quote == '"' && c == '\\' && r + 3 < size && line[r + 1] == 'x' &&
         HexDigit(line[r + 2]) >= 0 && HexDigit(line[r + 3]) >= 0) {
@@ -75,13 +75,10 @@ bool SplitArgsInPlace(char* line, size_t size, std::vector<std::string_view>* ar
       const char c = line[read++];
       if (c != '"' && c != '\'') {
         line[write++] = c;
-        continue;
-      }
-      if (!ReadQuoted(line, size, c, &read, &write)) {
+      } else if (!ReadQuoted(line, size, c, &read, &write)) {
         args->resize(before);
         return false;
       }
-      break;
     }
     args->emplace_back(line + begin, write - begin);
   }

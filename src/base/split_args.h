@@ -1,6 +1,6 @@
 // Splits a line into words as Redis's inline commands and configuration values do: blanks separate;
-// "…" knows \n \r \t \b \a \xHH and \<any>, '…' knows \' only; a closing quote ends its word. A NUL
-// ends the line.
+// "…" knows \n \r \t \b \a \xHH and \<any>, '…' knows \' only; a word may mix quoted and plain
+// parts. A NUL ends the line.
 #pragma once
 
 #include <string>

@@ -11,6 +11,10 @@ namespace {
 constexpr int64_t kMaxArgsBeforeAuth = 10;
 constexpr int64_t kMaxBulkBeforeAuth = 16384;
 constexpr size_t kSpansKept = 1024;  // an idle connection keeps no more than these
+constexpr std::string_view kInvalidCrlf = "invalid CRLF in request";
+
+// Returns true if the two bytes at p end a line.
+inline bool IsCrlf(const char* p) { return std::memcmp(p, "\r\n", 2) == 0; }
 
 // The number at p when it is written as clients write it: one to nine digits without a leading
 // zero, and CRLF, all of it there. Returns what follows, or null: then the slow way decides what it
@@ -25,7 +29,7 @@ inline const char* FastLength(const char* p, const char* end, int64_t* value) {
     number = number * 10 + digit;
     if (p - first >= kMaxDigits) return nullptr;
   }
-  if (end - p < 2 || *p != '\r' || p == first || (*first == '0' && p - first > 1)) return nullptr;
+  if (end - p < 2 || !IsCrlf(p) || p == first || (*first == '0' && p - first > 1)) return nullptr;
   *value = static_cast<int64_t>(number);
   return p + 2;
 }
@@ -125,6 +129,10 @@ ParseStatus RequestParser::ParseOne(std::string_view input, const ParserLimits& 
       bytes_wanted_ = static_cast<size_t>(p - base) + static_cast<size_t>(length) + 2;
       break;
     }
+    if (!IsCrlf(p + length)) [[unlikely]] {
+      args->resize(before);
+      return Fail(kInvalidCrlf);
+    }
     if (resumed) {
       spans_.push_back({static_cast<size_t>(p - base), static_cast<size_t>(length)});
     } else {
@@ -172,6 +180,7 @@ RequestParser::LengthStatus RequestParser::ReadLengthSlow(std::string_view input
     return LengthStatus::kNeedMore;
   }
   if (line[0] != type) return LengthStatus::kWrongType;
+  if (input[at + cr + 1] != '\n') return LengthStatus::kNoLineFeed;
   int64_t number = 0;
   if (!ParseInt64(line.substr(1, cr - 1), &number)) return LengthStatus::kInvalid;
   if (type == '$' && number < 0) return LengthStatus::kInvalid;
@@ -207,11 +216,13 @@ ParseStatus RequestParser::Fail(std::string_view what) {
 }
 
 ParseStatus RequestParser::FailCount(LengthStatus status) {
+  if (status == LengthStatus::kNoLineFeed) return Fail(kInvalidCrlf);
   return Fail(status == LengthStatus::kTooLong ? "too big mbulk count string"
                                                : "invalid multibulk length");
 }
 
 ParseStatus RequestParser::FailLength(LengthStatus status, char got) {
+  if (status == LengthStatus::kNoLineFeed) return Fail(kInvalidCrlf);
   if (status == LengthStatus::kTooLong) return Fail("too big bulk count string");
   if (status == LengthStatus::kWrongType)
     return Fail(std::string("expected '$', got '") + got + "'");

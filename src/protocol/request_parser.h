@@ -52,7 +52,7 @@ class RequestParser {
     size_t offset;
     size_t length;
   };
-  enum class LengthStatus : uint8_t { kOk, kNeedMore, kTooLong, kWrongType, kInvalid };
+  enum class LengthStatus : uint8_t { kOk, kNeedMore, kTooLong, kWrongType, kNoLineFeed, kInvalid };
 
   ParseStatus ParseOne(std::string_view input, const ParserLimits& limits,
                        std::vector<std::string_view>* args, size_t* used);

@@ -31,12 +31,13 @@ TEST(SplitArgs, QuotesAndEscapes) {
   EXPECT_THAT(Split(R"("\x41\xfF\xg1")"), ElementsAre("A\xffxg1"));
   EXPECT_THAT(Split(R"('\n\'')"), ElementsAre("\\n'"));
   EXPECT_THAT(Split(R"(a"b c" d)"), ElementsAre("ab c", "d"));
+  EXPECT_THAT(Split(R"("a"b'c d'e f)"), ElementsAre("abc de", "f"));
   EXPECT_THAT(Split(R"(a\nb)"), ElementsAre("a\\nb"));
 }
 
 TEST(SplitArgs, UnbalancedQuotesAreRefused) {
   std::vector<std::string> args = {"kept"};
-  for (const char* line : {"\"", "a \"b", "'a", "\"a\"b", "'a'b", "\"a\\\"", "'\\'"}) {
+  for (const char* line : {"\"", "a \"b", "'a", "\"a\"b'", "\"a\\\"", "'\\'"}) {
     EXPECT_FALSE(SplitArgs(line, &args)) << line;
   }
   EXPECT_THAT(args, ElementsAre("kept"));

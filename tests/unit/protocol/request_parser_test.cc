@@ -194,6 +194,9 @@ TEST(RequestParser, SaysWhatIsWrongInRedisWords) {
   EXPECT_EQ(ErrorOf("*1\r\n$9223372036854775807\r\n", {.max_bulk_bytes = UINT64_MAX}), "");
   EXPECT_EQ(ErrorOf("*1\r\n$blabla\r\n"), "Protocol error: invalid bulk length");
   EXPECT_EQ(ErrorOf("*1\r\n$" + digits), "Protocol error: too big bulk count string");
+  for (const char* request : {"*1\rx", "*1\r\n$1\rx", "*1\r\n$1\r\na\rx", "*1\r\n$1\r\nax\n"}) {
+    EXPECT_EQ(ErrorOf(request), "Protocol error: invalid CRLF in request");
+  }
   EXPECT_EQ(ErrorOf("set a \"b\r\n"), "Protocol error: unbalanced quotes in request");
   EXPECT_EQ(ErrorOf(std::string(64 * 1024 + 1, 'A')), "Protocol error: too big inline request");
 }
