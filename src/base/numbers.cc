@@ -1,5 +1,6 @@
 #include "base/numbers.h"
 
+#include <algorithm>
 #include <cerrno>
 #include <cmath>
 #include <cstdlib>
@@ -32,6 +33,31 @@ constexpr Unit kUnits[] = {
     {"m", 1000000}, {"mb", 1ULL << 20}, {"g", 1000000000}, {"gb", 1ULL << 30},
 };
 
+// Writes a positive, finite number with the fewest digits, and chooses the notation as Valkey does.
+char* FormatShortest(char* out, double value) {
+  char text[kMaxDoubleChars];
+  const char* const end =
+      std::to_chars(text, text + sizeof(text), value, std::chars_format::scientific).ptr;
+  const std::string_view all(text, static_cast<size_t>(end - text));
+  const std::string_view mantissa = all.substr(0, all.find('e'));  // "d" or "d.ddd"
+  int exponent = 0;
+  std::from_chars(text + mantissa.size() + 2, end, exponent);
+  if (text[mantissa.size() + 1] == '-') exponent = -exponent;
+  const int decimals = std::max(static_cast<int>(mantissa.size()) - 2, 0) - exponent;
+
+  if (decimals <= 0 && decimals > -8) {
+    out = std::ranges::remove_copy(mantissa, out, '.').out;
+    return std::fill_n(out, -decimals, '0');
+  }
+  if (decimals > 0 && (decimals < 7 || std::abs(exponent) < 4)) {
+    return std::to_chars(out, out + kMaxDoubleChars - 1, value, std::chars_format::fixed).ptr;
+  }
+  out = std::ranges::copy(mantissa, out).out;
+  *out++ = 'e';
+  *out++ = exponent < 0 ? '-' : '+';
+  return std::to_chars(out, out + 3, std::abs(exponent)).ptr;
+}
+
 }  // namespace
 
 bool ParseUint64(std::string_view text, uint64_t* value) {
@@ -54,6 +80,19 @@ bool ParseInt64(std::string_view text, int64_t* value) {
   return true;
 }
 
+bool ParseLenientUint64(std::string_view text, uint64_t* value) {
+  if (ParseUint64(text, value)) return true;
+  int64_t negative = 0;
+  if (ParseInt64(text, &negative)) return false;
+  const std::string number(text);
+  char* end = nullptr;
+  errno = 0;
+  const uint64_t parsed = std::strtoull(number.c_str(), &end, 10);
+  if (errno != 0 || end == number.c_str() || *end != '\0') return false;
+  *value = parsed;
+  return true;
+}
+
 bool ParseDouble(std::string_view text, double* value) {
   // The common forms go without a copy; what from_chars does not take whole is left to strtod, which
   // wants a terminator.
@@ -64,6 +103,7 @@ bool ParseDouble(std::string_view text, double* value) {
     return true;
   }
   if (text.empty() || text.size() >= kMaxNumberText || IsSpace(text[0])) return false;
+  if (text.find_first_of("xX") != std::string_view::npos) return false;  // It is hexadecimal.
   char buffer[kMaxNumberText];
   std::memcpy(buffer, text.data(), text.size());
   buffer[text.size()] = '\0';
@@ -92,16 +132,15 @@ bool ParseMemorySize(std::string_view text, uint64_t* bytes) {
 }
 
 char* FormatDouble(char* out, double value) {
-  if (std::isnan(value)) {
-    std::memcpy(out, "nan", 3);
-    return out + 3;
+  constexpr double kExactIntegerMax = 0x1p62;
+  if (std::isnan(value)) return std::copy_n("nan", 3, out);
+  if (std::signbit(value)) *out++ = '-';
+  value = std::abs(value);
+  if (std::isinf(value)) return std::copy_n("inf", 3, out);
+  if (value <= kExactIntegerMax && value == std::floor(value)) {
+    return FormatInt64(out, static_cast<int64_t>(value));
   }
-  if (std::isinf(value)) {
-    const std::string_view text = value > 0 ? "inf" : "-inf";
-    std::memcpy(out, text.data(), text.size());
-    return out + text.size();
-  }
-  return std::to_chars(out, out + kMaxDoubleChars, value, std::chars_format::general, 17).ptr;
+  return FormatShortest(out, value);
 }
 
 }  // namespace kiwi

@@ -19,6 +19,8 @@ inline constexpr size_t kMaxDoubleChars = 40;
 bool ParseInt64(std::string_view text, int64_t* value);
 // The same without a sign, over the whole 64 bits.
 bool ParseUint64(std::string_view text, uint64_t* value);
+// Also takes what strtoull takes (leading spaces and zeros, a sign), except a plain negative number.
+bool ParseLenientUint64(std::string_view text, uint64_t* value);
 
 // What strtod takes (hexadecimal, "inf", "+1" included) over the whole text, except: empty, a
 // leading space, NaN, and a magnitude that overflows or underflows to nothing.
@@ -32,7 +34,8 @@ bool ParseMemorySize(std::string_view text, uint64_t* bytes);
 inline char* FormatInt64(char* out, int64_t value) {
   return std::to_chars(out, out + kMaxInt64Chars, value).ptr;
 }
-// "%.17g", with "inf", "-inf" and "nan".
+// Writes the shortest text that reads back as `value`, or "inf", "-inf" or "nan". Integers up to 2^62
+// keep all their digits.
 char* FormatDouble(char* out, double value);
 
 }  // namespace kiwi

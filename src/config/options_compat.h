@@ -173,8 +173,6 @@ inline constexpr OptionSpec kCompatOptions[] = {
     Text("syslog-ident", "kiwi", kNoEffect, "See logfile."),
 
     // Encodings
-    Int("set-max-listpack-entries", "128", 0, kNoLimit, kMutable | kNoEffect, kOwnEncodings),
-    Int("set-max-listpack-value", "64", 0, kNoLimit, kMutable | kNoEffect, kOwnEncodings),
     Int("list-max-ziplist-entries", "512", 0, kNoLimit, kMutable | kNoEffect, kOwnEncodings),
     Int("list-max-ziplist-value", "64", 0, kNoLimit, kMutable | kNoEffect, kOwnEncodings),
     Int("array-slice-size", "4096", 0, kNoLimit, kMutable | kNoEffect, "Kiwi has no arrays."),

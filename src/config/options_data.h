@@ -183,6 +183,10 @@ inline constexpr OptionSpec kStorageOptions[] = {
     Int("set-max-intset-entries", "512", 0, kUint32Max, kMutable,
         "Maximum number of members of a set of integers that is stored packed. Equal on all "
         "nodes."),
+    Int("set-max-listpack-entries", "128", 0, kUint32Max, kMutable,
+        "Maximum number of members of any other set that is stored packed. Equal on all nodes."),
+    Bytes("set-max-listpack-value", "64", 0, kUint32Max, kMutable,
+          "Maximum length of a member of a packed set, in bytes. Equal on all nodes."),
     Int("zset-max-listpack-entries", "128", 0, kUint32Max, kMutable,
         "Maximum number of members of a sorted set that is stored packed. Equal on all nodes.",
         "zset-max-ziplist-entries"),

@@ -135,6 +135,7 @@ bool Db::SetExpiry(std::string_view key, int64_t at_ms) {
   Edit edit(*this, key);
   if (edit.object() == nullptr) return false;
   if (at_ms <= access_.now_ms) {
+    ++keyspace_.impl().expired_keys;
     edit.Remove();
     return true;
   }

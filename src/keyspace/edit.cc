@@ -39,7 +39,11 @@ Edit::Edit(Db& db, std::string_view key)
 
 void Edit::RemoveExpired(int64_t now_ms) {
   const bool by_own_time = HasPassed(object_->expire_at_ms(), now_ms);
-  if (!by_own_time) impl_.expired_fields += object_->body()->size();
+  if (by_own_time) {
+    ++impl_.expired_keys;
+  } else {
+    impl_.expired_fields += object_->body()->size();
+  }
   impl_.FreeObject(TakeOut());
   if (impl_.listener == nullptr) return;
   by_own_time ? impl_.listener->OnKeyExpired(db_index_, key_)

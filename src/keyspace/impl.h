@@ -86,6 +86,7 @@ struct Keyspace::Impl {
   CheckpointHook checkpoint;
   ChangeListener* listener = nullptr;  // set before the first command
   std::atomic<bool> commands_followed{false};
+  std::atomic<uint64_t> expired_keys{0};
   std::atomic<uint64_t> expired_fields{0};
   Reaper reaper;
   std::array<StripeState, kStripeCount> stripes;

@@ -301,6 +301,7 @@ uint64_t Keyspace::changes() const {
   return changes;
 }
 
+uint64_t Keyspace::expired_keys() const { return impl_->expired_keys.load(); }
 uint64_t Keyspace::expired_fields() const { return impl_->expired_fields.load(); }
 void Keyspace::CountExpiredFields(uint64_t count) { impl_->expired_fields.fetch_add(count); }
 

@@ -195,7 +195,8 @@ class Keyspace {
   uint64_t memory_bytes() const;
   // Keys that commands have changed or deleted since the start; a key counts once for each command. Any thread.
   uint64_t changes() const;
-  // Returns the number of fields that were removed since the start because they had expired. Any thread.
+  // These return how many keys and fields were removed since the start because they had expired. Any thread.
+  uint64_t expired_keys() const;
   uint64_t expired_fields() const;
   void CountExpiredFields(uint64_t count);
   // Number of flushed or deleted values that the reaper has not freed yet. Any thread.

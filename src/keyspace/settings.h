@@ -47,6 +47,8 @@ struct KeyspaceOptions {
   int64_t hash_max_listpack_entries = 512;
   int64_t hash_max_listpack_value = 64;
   int64_t set_max_intset_entries = 512;
+  int64_t set_max_listpack_entries = 128;
+  int64_t set_max_listpack_value = 64;
   int64_t zset_max_listpack_entries = 128;
   int64_t zset_max_listpack_value = 64;
   int64_t hll_sparse_max_bytes = 3000;
@@ -87,6 +89,10 @@ inline constexpr Setting kSettings[] = {
     {"hash-max-listpack-value", &KeyspaceOptions::hash_max_listpack_value, 0,
      std::numeric_limits<uint32_t>::max()},
     {"set-max-intset-entries", &KeyspaceOptions::set_max_intset_entries, 0,
+     std::numeric_limits<uint32_t>::max()},
+    {"set-max-listpack-entries", &KeyspaceOptions::set_max_listpack_entries, 0,
+     std::numeric_limits<uint32_t>::max()},
+    {"set-max-listpack-value", &KeyspaceOptions::set_max_listpack_value, 0,
      std::numeric_limits<uint32_t>::max()},
     {"zset-max-listpack-entries", &KeyspaceOptions::zset_max_listpack_entries, 0,
      std::numeric_limits<uint32_t>::max()},

@@ -179,7 +179,7 @@ void ReplicationFeed::NoteExpired(int db, std::string_view key) { expired_.empla
 // The deletion keeps its place in a transaction, because an earlier command may have renamed the hash.
 void ReplicationFeed::NoteExpiredFields(int db, std::string_view key,
                                         const keyspace::ExpiredFields& fields) {
-  std::vector<std::string_view> command = {fields.with_key ? "del" : "hdel", key};
+  std::vector<std::string_view> command = {fields.with_key ? "unlink" : "hdel", key};
   command.insert(command.end(), fields.names.begin(), fields.names.end());
   noted_.Add(db, command);
 }
@@ -193,7 +193,7 @@ void ReplicationFeed::NoteCommand(const keyspace::Db& db,
     MutexLock lock(mu_);
     for (const auto& [place, key] : std::exchange(expired_, {})) {
       ReplicatedUnit unit{.index = index, .first_db = place, .last_db = place, .commands = {}};
-      commands::AppendCommand({"del", key}, &unit.commands);
+      commands::AppendCommand({"unlink", key}, &unit.commands);
       Send(unit);
     }
   }

@@ -94,8 +94,8 @@ struct Pass {
   bool slow = false;       // Applying the pass may take long.
   // The applier sets this if the command of a blocked client found nothing to pop.
   bool found_nothing = false;
-  // The applier sets this if the pop failed on one key. The command then tries its other keys
-  // before it blocks again.
+  // The applier sets this if the pop failed on one key. The command then checks its keys
+  // before it fails or blocks again.
   bool retry_keys = false;
   std::string encoded;  // Holds the records for the log.
   std::string side;     // Holds replies that were produced before an earlier write was applied.

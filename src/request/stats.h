@@ -33,7 +33,6 @@ enum class Counter : uint8_t {
   kKeyspaceHits,
   kKeyspaceMisses,
   kErrorReplies,
-  kExpiredKeys,
   kEvictedKeys,
   kStaleReadsRefused,
   kRequests,  // Counts Critical requests. One counter for each further priority follows.

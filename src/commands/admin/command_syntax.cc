@@ -219,7 +219,7 @@ constexpr SyntaxRow kSyntaxRows[] = {
      "[ID client-id...] [TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [USER username] [ADDR ip:port] "
      "[LADDR ip:port] [IP ip] [SKIPME (YES | NO)] [MAXAGE seconds] [IDLE seconds] [FLAGS flags] "
      "[NAME name] [LIB-NAME name] [LIB-VER version] [DB db] [CAPA capabilities]"},
-    {"client|no-evict client|no-touch", "(ON | OFF)"},
+    {"client|import-source client|no-evict client|no-touch", "(ON | OFF)"},
     {"client|pause", "timeout-ms [WRITE | ALL]"},
     {"client|priority", "[HIGH | NORMAL | LOW]"},
     {"client|reply", "(ON | OFF | SKIP)"},

@@ -91,6 +91,8 @@ void WriteClientsSection(const InfoStats& stats, InfoWriter& out) {
   out.Field("client_recent_max_input_buffer", clients.largest_query_bytes);
   out.Field("client_recent_max_output_buffer", clients.largest_output_bytes);
   out.Field("blocked_clients", clients.blocked);
+  out.Field("total_blocking_keys", clients.blocking_keys);
+  out.Field("total_blocking_keys_on_nokey", clients.blocking_keys_on_nokey);
   out.Field("tracking_clients", clients.tracking);
   out.Field("clients_in_timeout_table", 0);
 }

@@ -14,6 +14,10 @@
 
 namespace kiwi::commands {
 
+// Valkey refuses a timeout that overflows when the Unix time is added. This limit needs no clock.
+inline constexpr int64_t kTimeoutMsMax = INT64_MAX - (int64_t{1} << 41);
+inline constexpr std::string_view kTimeoutOutOfRange = "ERR timeout is out of range";
+
 struct Blocking {
   static constexpr size_t kAllClients = SIZE_MAX;
   // With needs_key: all clients are told that the group they wait for is gone.

@@ -256,9 +256,9 @@ enum class Special : uint8_t {
 enum class EventRule : uint8_t {
   kChanges,   // the command's event, and "del" if nothing is left of the value
   kStores,    // its event, or "del" if there was nothing to store
-  kExpires,   // its event, or "del" if the time had passed
-  kSets,      // "expire" as well if it came with a time to live
-  kGetEx,     // "expire" or "persist", or "del"
+  kExpires,   // its event, or "expired" if the time had passed
+  kSets,      // "expire" as well if it came with a time to live, or only "expired"
+  kGetEx,     // "expire" or "persist", or "expired"
   kMoves,     // one event for the source, another one for the target
   kPushes,    // an element goes from one list to another
   kPopsSide,  // the arguments say from which end
@@ -388,7 +388,7 @@ class CommandTable {
   int id_count() const;                       // ids are below it
   const Command& ById(int id) const;
 
-  // The text of the error for args that name no command, exactly as Redis 7.0 words it (unknown
+  // The text of the error for args that name no command, exactly as Valkey words it (unknown
   // command or unknown subcommand).
   static std::string UnknownCommandError(Args args);
   static bool ArityOk(const Command& command, size_t argc);

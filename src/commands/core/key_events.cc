@@ -47,6 +47,11 @@ bool PlacesValue(const KeyEvents& events) {
          (events.rule == EventRule::kMoves || events.rule == EventRule::kStores);
 }
 
+// Returns true for commands that remove a key only by giving it a time that has passed.
+bool SetsTime(EventRule rule) {
+  return rule == EventRule::kExpires || rule == EventRule::kSets || rule == EventRule::kGetEx;
+}
+
 void RaiseByRule(const KeyEvents& events, const ChangedKey& change, const keyspace::Cause& cause,
                  Raise raise) {
   const Args args = cause.args;
@@ -54,6 +59,7 @@ void RaiseByRule(const KeyEvents& events, const ChangedKey& change, const keyspa
   const auto raise_own = [&](std::string_view event) {
     if (!event.empty()) raise(events.event_class, event);
   };
+  if (!exists && SetsTime(events.rule)) return raise('x', "expired");
   switch (events.rule) {
     case EventRule::kChanges:
       raise_own(events.event);
@@ -64,12 +70,12 @@ void RaiseByRule(const KeyEvents& events, const ChangedKey& change, const keyspa
       break;
     case EventRule::kSets:
       raise_own(events.event);
-      if (exists && change.expires && !HasSetOption(args, {"keepttl"})) {
+      if (change.expires && !HasSetOption(args, {"keepttl"})) {
         raise(kGeneric, "expire");
       }
       break;
     case EventRule::kGetEx:
-      if (exists) raise_own(change.expires ? "expire" : "persist");
+      raise_own(change.expires ? "expire" : "persist");
       break;
     case EventRule::kMoves:
       // MOVE has one name in two databases.

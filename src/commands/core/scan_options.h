@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "commands/core/command.h"
+#include "keyspace/object.h"
 
 namespace kiwi::commands {
 
@@ -43,14 +44,13 @@ struct ScanOptions {
   uint64_t cursor = 0;
   size_t count = 10;
   KeyPattern match{"*"};
-  std::optional<std::string> type;  // SCAN only; any case
-  bool names_only = false;          // NOVALUES or NOSCORES is given.
+  std::optional<keyspace::Type> type;  // SCAN only
+  bool names_only = false;             // NOVALUES or NOSCORES is given.
 };
 
 enum class Scanned : uint8_t { kKeys, kHash, kSet, kZset };
 
-// Reads a cursor as leniently as Redis does, which takes what strtoul takes. False: the error is
-// written.
+// Reads a cursor. False: the error is written.
 bool ParseCursor(Context& ctx, std::string_view text, uint64_t* cursor);
 // Reads the options from args[first] on.
 bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* options);

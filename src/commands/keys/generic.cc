@@ -101,13 +101,16 @@ std::string_view CopyInClusterMode(Args args) {
   for (size_t i = 3; i + 1 < args.size(); ++i) {
     int64_t db = 0;
     if (EqualsIgnoreCase(args[i], "db") && ParseInt64(args[i + 1], &db) && db != 0) {
-      return "ERR Copying to another database is not allowed in cluster mode";
+      return kDbOutOfRange;
     }
   }
   return {};
 }
 
-std::string_view MoveInClusterMode(Args) { return "ERR MOVE is not allowed in cluster mode"; }
+std::string_view MoveInClusterMode(Args args) {
+  int64_t db = 0;
+  return ParseInt64(args[2], &db) && db != 0 ? kDbOutOfRange : "";
+}
 
 uint64_t GrowthOfCopy(Args args, const Db* db) {
   if (db == nullptr) return kUnknownGrowth;

@@ -1,12 +1,8 @@
 // OBJECT: what is known of a value besides the value.
 #include "keyspace/object.h"
 
-#include <algorithm>
-#include <limits>
-
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
 namespace {
@@ -50,21 +46,9 @@ void Idletime(Context& ctx) {
   ctx.reply.Integer(object->access().IdleSeconds(NowSeconds(ctx)));
 }
 
-// Redis shares the values 0 to 9999 between all keys and says so with a number that clients know:
-// such a value costs nothing besides its key. So it is here, where it lies inside the key's object.
+// No two keys share a value, as in Valkey.
 void Refcount(Context& ctx) {
-  const Object* object = Find(ctx);
-  if (object == nullptr) return;
-  const bool is_integer = object->encoding_name() == "int";
-  const int64_t value = is_integer ? StringAsInt(*object).value_or(-1) : -1;
-  // Redis shares no values while eviction needs the accesses of each key.
-  using keyspace::EvictionPolicy;
-  const keyspace::KeyspaceOptions& options = ctx.keyspace.options();
-  const EvictionPolicy policy = options.eviction_policy();
-  const bool by_access = CountsAccesses(policy) || policy == EvictionPolicy::kVolatileLru ||
-                         policy == EvictionPolicy::kAllkeysLru;
-  const bool shared = value >= 0 && value < 10000 && !(by_access && options.maxmemory != 0);
-  ctx.reply.Integer(shared ? std::numeric_limits<int32_t>::max() : 1);
+  if (Find(ctx) != nullptr) ctx.reply.Integer(1);
 }
 
 void Help(Context& ctx) {

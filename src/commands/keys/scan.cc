@@ -1,7 +1,5 @@
 // Walks over a database: SCAN, KEYS, RANDOMKEY.
 #include <algorithm>
-#include <cerrno>
-#include <cstdlib>
 #include <memory>
 #include <string>
 
@@ -41,6 +39,15 @@ bool TooManyStars(std::string_view glob) {
   return stars > kMaxStars;
 }
 
+std::optional<keyspace::Type> TypeNamed(std::string_view name) {
+  using keyspace::Type;
+#define KIWI_ROW(type) \
+  if (EqualsIgnoreCase(name, TypeName(Type::k##type))) return Type::k##type;
+  KIWI_TYPES(KIWI_ROW)
+#undef KIWI_ROW
+  return std::nullopt;
+}
+
 }  // namespace
 
 KeyPattern::KeyPattern(std::string_view glob, Budget* budget)
@@ -72,13 +79,7 @@ bool KeyPattern::Matches(std::string_view text) const {
 }
 
 bool ParseCursor(Context& ctx, std::string_view text, uint64_t* cursor) {
-  if (ParseUint64(text, cursor)) return true;
-  const std::string copy(UpToNul(text));
-  const bool leading_space = !copy.empty() && (copy[0] == ' ' || (copy[0] >= 9 && copy[0] <= 13));
-  char* end = nullptr;
-  errno = 0;
-  *cursor = std::strtoull(copy.c_str(), &end, 10);
-  if (!leading_space && *end == '\0' && errno != ERANGE) return true;
+  if (ParseLenientUint64(text, cursor)) return true;
   ctx.reply.Error("ERR invalid cursor");
   return false;
 }
@@ -99,7 +100,9 @@ bool ParseScanOptions(Context& ctx, size_t first, Scanned scanned, ScanOptions* 
     } else if (has_value && EqualsIgnoreCase(option, "match")) {
       options->match = KeyPattern(ctx.args[++i], ctx.budget);
     } else if (has_value && scanned == Scanned::kKeys && EqualsIgnoreCase(option, "type")) {
-      options->type = ctx.args[++i];
+      const std::string_view name = UpToNul(ctx.args[++i]);
+      options->type = TypeNamed(name);
+      if (!options->type) return fail("ERR unknown type name '" + std::string(name) + "'");
     } else if (EqualsIgnoreCase(option, "novalues")) {
       if (scanned != Scanned::kHash) return fail("ERR NOVALUES option can only be used in HSCAN");
       options->names_only = true;
@@ -151,7 +154,7 @@ void SpendOnWalk(Context& ctx, uint64_t keys) {
 }
 
 bool IsOfType(const ScanOptions& options, const Object& object) {
-  return !options.type || EqualsIgnoreCase(*options.type, TypeName(object.type()));
+  return !options.type || options.type == object.type();
 }
 
 // What many calls would answer, all at the first one's time.
@@ -294,7 +297,7 @@ constexpr CommandSpec kScanCommands[] = {
      .since = "2.8.0",
      .complexity = "O(1) for every call, O(N) for a walk over N keys",
      .summary = "Answers the next keys of a walk over the database.",
-     .tips = "nondeterministic_output request_policy:special",
+     .tips = "nondeterministic_output request_policy:special response_policy:special",
      .is_short = AsksForFewKeys},
     {.name = "keys",
      .handler = Keys,
@@ -314,7 +317,7 @@ constexpr CommandSpec kScanCommands[] = {
      .since = "1.0.0",
      .complexity = "O(1)",
      .summary = "Answers a random key.",
-     .tips = "request_policy:all_shards nondeterministic_output",
+     .tips = "request_policy:all_shards response_policy:special nondeterministic_output",
      .cost = NoCost},
 };
 

@@ -1,7 +1,6 @@
 // SORT: the elements of a set, list or sorted set in an order of their own, or in that of other keys, which
 // a pattern names for each element.
 #include <algorithm>
-#include <cerrno>
 #include <cmath>
 #include <cstdlib>
 #include <memory>
@@ -10,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/numbers.h"
 #include "base/thresholds.h"
 #include "commands/core/args.h"
@@ -75,6 +75,14 @@ class Pattern {
   bool is_element() const { return text_ == "#"; }
   bool names_keys() const { return star_ != std::string_view::npos; }
   std::string_view field() const { return field_; }  // empty: a string is wanted
+  // Returns true if all keys that the pattern forms lie in the slot of `key`.
+  bool SharesSlotWith(std::string_view key) const {
+    const std::string_view fixed = text_.substr(0, text_.find_first_of("*?[\\"));
+    const size_t open = fixed.find('{');
+    const size_t close = fixed.find('}', open);
+    const bool tagged = close != std::string_view::npos && close > open + 1;
+    return (tagged || fixed.size() == text_.size()) && KeySlot(fixed) == KeySlot(key);
+  }
 
   // The string or hash; null if there is none.
   const Object* Find(const Db& db, std::string_view element, PatternMeter& meter) {
@@ -155,8 +163,16 @@ SortArgs ParseSortArgs(Args args, bool may_store) {
 
 std::string_view SortInClusterMode(Args args) {
   const SortArgs parsed = ParseSortArgs(args, /*may_store=*/true);
-  if (parsed.by && parsed.by->names_keys()) return "ERR BY option of SORT denied in Cluster mode.";
-  return parsed.gets.empty() ? "" : "ERR GET option of SORT denied in Cluster mode.";
+  const auto strays = [&](const Pattern& pattern) {
+    return !pattern.is_element() && !pattern.SharesSlotWith(args[1]);
+  };
+  if (parsed.by && parsed.by->names_keys() && strays(*parsed.by)) {
+    return "ERR BY option of SORT denied in Cluster mode when keys formed by the pattern may be in "
+           "different slots.";
+  }
+  if (std::ranges::none_of(parsed.gets, strays)) return {};
+  return "ERR GET option of SORT denied in Cluster mode when keys formed by the pattern may be in "
+         "different slots.";
 }
 
 // --- elements ---
@@ -174,16 +190,6 @@ struct Item {
   double number = 0;
   std::optional<std::string> text = {};  // of another key; what has none comes first
 };
-
-// As strtod alone takes it: nothing is 0, a NUL ends it.
-bool ParseWeight(std::string_view text, double* number) {
-  if (ParseDouble(text, number)) return true;
-  const std::string terminated(text);
-  char* end = nullptr;
-  errno = 0;
-  *number = std::strtod(terminated.c_str(), &end);
-  return *end == '\0' && errno != ERANGE && !std::isnan(*number);
-}
 
 // Equal ones are in the order of their bytes, so that the result is the same everywhere.
 bool IsBefore(const Item& a, const Item& b) {
@@ -231,7 +237,7 @@ class Sorter {
       if (meter->exceeded()) return;
     }
     if (!args_.alphabetic) {
-      failed_ = !ParseWeight(*value, &item.number) || failed_;
+      failed_ = !ParseDouble(*value, &item.number) || failed_;
     } else if (args_.by) {
       item.text = *value;
     }

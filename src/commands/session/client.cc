@@ -184,6 +184,11 @@ void Unblock(Context& ctx) {
   ctx.reply.Integer(unblocked ? 1 : 0);
 }
 
+void ImportSource(Context& ctx) {
+  if (EqualsIgnoreCase(ctx.args[2], "off")) return ctx.reply.Ok();
+  ctx.reply.Error("ERR Server is not in import mode");
+}
+
 void ClientHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "CAPA <capability> [<capability> ...]",
@@ -276,6 +281,8 @@ constexpr CommandSpec kClientSubcommands[] = {
                "Answers where the connection's tracking messages go."),
     ClientSpec("help", ClientHelp, 2, kLoading | kStale, "5.0.0", "O(1)", kHelpSummary),
     ClientSpec("id", Id, 2, kOwn | kCheap, "5.0.0", "O(1)", "Answers the id of the connection."),
+    ClientSpec("import-source", ImportSource, 3, kOwn | kCheap, "8.1.0", "O(1)",
+               "Accepts only OFF, because Kiwi has no import mode."),
     ClientSpec("info", Info, 2, kOwn, "6.2.0", "O(1)",
                "Answers the connection's line of CLIENT LIST.", "nondeterministic_output"),
     ClientSpec("kill", ClientKill, -3, kOperator, "2.4.0", kOneForEach, "Closes connections."),
@@ -289,7 +296,7 @@ constexpr CommandSpec kClientSubcommands[] = {
     ClientSpec("priority", Priority, -2, kOwn | kCheap, "7.0.0", "O(1)",
                "Shows or sets the priority of what follows on the connection.", {},
                Special::kEndsBatch),
-    ClientSpec("reply", Reply, 3, kOwn | kCheap, "3.2.0", "O(1)",
+    ClientSpec("reply", Reply, 3, kOwn | kCheap | kNoMulti, "3.2.0", "O(1)",
                "Chooses whether the connection's commands are answered."),
     ClientSpec("setinfo", SetInfo, 4, kOwn | kCheap, "7.2.0", "O(1)",
                "Notes the name or version of the client library."),

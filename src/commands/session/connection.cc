@@ -28,7 +28,7 @@ void Echo(Context& ctx) { ctx.reply.Bulk(ctx.args[1]); }
 
 std::string_view SelectInClusterMode(Args args) {
   int64_t db = 0;
-  return ParseInt64(args[1], &db) && db != 0 ? "ERR SELECT is not allowed in cluster mode" : "";
+  return ParseInt64(args[1], &db) && db != 0 ? kDbOutOfRange : "";
 }
 
 void Select(Context& ctx) {

@@ -107,6 +107,17 @@ bool UnitArg(Context& ctx, std::string_view text, bool* in_bits) {
   return false;
 }
 
+// Reads [start [end [BYTE | BIT]]], and leaves alone what is not given.
+bool RangeArgs(Context& ctx, Args args, int64_t* start, int64_t* end, bool* in_bits) {
+  if (args.size() > 3) {
+    ctx.reply.Error(kSyntaxError);
+    return false;
+  }
+  return (args.empty() || IntArg(ctx, args[0], start)) &&
+         (args.size() < 3 || UnitArg(ctx, args[2], in_bits)) &&
+         (args.size() < 2 || IntArg(ctx, args[1], end));
+}
+
 // Gives the bytes of a range in parts; none behind the last.
 using NextPart = FunctionRef<std::string_view()>;
 
@@ -137,19 +148,13 @@ void ReplyFrom(Context& ctx, const Object& object, const BitRange& range, Read r
 }
 
 void Bitcount(Context& ctx) {
-  const Object* object = nullptr;
-  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
-  if (object == nullptr) return ctx.reply.Integer(0);
   int64_t start = 0;
   int64_t end = -1;
   bool in_bits = false;
-  if (ctx.args.size() > 5) return ctx.reply.Error(kSyntaxError);
-  if (ctx.args.size() > 2 && !IntArg(ctx, ctx.args[2], &start)) return;
-  if (ctx.args.size() > 3) {
-    if (!IntArg(ctx, ctx.args[3], &end)) return;
-    if (start < 0 && end < 0 && start > end) return ctx.reply.Integer(0);
-    if (ctx.args.size() == 5 && !UnitArg(ctx, ctx.args[4], &in_bits)) return;
-  }
+  const Object* object = nullptr;
+  if (!RangeArgs(ctx, ctx.args.subspan(2), &start, &end, &in_bits)) return;
+  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  if (object == nullptr || (start < 0 && end < 0 && start > end)) return ctx.reply.Integer(0);
   StringScratch scratch;
   const std::string_view bytes = StringBytes(*object, scratch);
   const BitRange range = RangeOf(start, end, bytes.size(), in_bits);
@@ -186,21 +191,17 @@ void Bitpos(Context& ctx) {
   int64_t bit = 0;
   if (!IntArg(ctx, ctx.args[2], &bit)) return;
   if (bit != 0 && bit != 1) return ctx.reply.Error("ERR The bit argument must be 1 or 0.");
-  const Object* object = nullptr;
-  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
-  if (object == nullptr) return ctx.reply.Integer(bit == 0 ? 0 : -1);
   int64_t start = 0;
   int64_t end = -1;
   bool in_bits = false;
-  const size_t argc = ctx.args.size();
-  if (argc > 6) return ctx.reply.Error(kSyntaxError);
-  if (argc > 3 && !IntArg(ctx, ctx.args[3], &start)) return;
-  if (argc > 5 && !UnitArg(ctx, ctx.args[5], &in_bits)) return;
-  if (argc > 4 && !IntArg(ctx, ctx.args[4], &end)) return;
+  const Object* object = nullptr;
+  if (!RangeArgs(ctx, ctx.args.subspan(3), &start, &end, &in_bits)) return;
+  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  if (object == nullptr) return ctx.reply.Integer(bit == 0 ? 0 : -1);
   const BitRange range = RangeOf(start, end, StringLength(*object), in_bits);
   if (range.empty()) return ctx.reply.Integer(-1);
   // Without an end, clear bits follow the string.
-  const int64_t otherwise = bit == 0 && argc <= 4 ? static_cast<int64_t>(range.end) : -1;
+  const int64_t otherwise = bit == 0 && ctx.args.size() <= 4 ? static_cast<int64_t>(range.end) : -1;
   ReplyFrom(ctx, *object, range, [range, bit, otherwise, budget = ctx.budget](NextPart next) {
     const int64_t found = FindIn(next, range, bit != 0);
     const size_t last = found >= 0 ? static_cast<size_t>(found) : range.end;

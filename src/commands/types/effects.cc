@@ -25,7 +25,7 @@ void DeleteExpiredKeys(const Command& command, const AppliedCommand& done, Effec
   if (!CommandTable::KeyPositions(command, done.args(), &positions)) return;
   for (const int position : positions) {
     const std::string_view key = done.args()[static_cast<size_t>(position)];
-    if (done.db.HoldsExpired(key)) out.Add({"del", key});
+    if (done.db.HoldsExpired(key)) out.Add({"unlink", key});
   }
 }
 
@@ -45,7 +45,7 @@ void Delete(const AppliedCommand& done, EffectWriter& out) { out.Add({"del", don
 
 void Expiry(const AppliedCommand& done, EffectWriter& out) {
   const Object* const object = done.object();
-  if (object == nullptr) return Delete(done, out);
+  if (object == nullptr) return State(done, out);
   if (!object->has_expiry()) return out.Add({"persist", done.key()});
   out.Add({"pexpireat", done.key(), done.ExpiryOf(*object)});
 }
@@ -55,7 +55,7 @@ void Strings(const AppliedCommand& done, EffectWriter& out) {
     const Object* const object = done.db.FindNoTouch(change.key);
     keyspace::StringScratch scratch;
     if (object == nullptr) {
-      out.Add({"del", change.key});
+      out.Add({"unlink", change.key});
     } else if (object->has_expiry()) {
       out.Add({"set", change.key, StringBytes(*object, scratch), "PXAT", done.ExpiryOf(*object)});
     } else {
@@ -98,7 +98,7 @@ void MoveUnblocked(const AppliedCommand& done, EffectWriter& out) {
 
 void Restore(const AppliedCommand& done, EffectWriter& out) {
   const Object* const object = done.object();
-  if (object == nullptr) return Delete(done, out);
+  if (object == nullptr) return State(done, out);
   // A replica may not know a newer format, or may know only that of another vendor.
   if (rdb::PayloadVersion(done.args()[3]) > rdb::kVersion) return State(done, out);
   std::vector<std::string_view> args(done.args().begin(), done.args().end());
@@ -156,12 +156,13 @@ void State(const AppliedCommand& done, EffectWriter& out) {
   for (const ChangedKey& change : done.changes) {
     const Object* const object = done.db.FindNoTouch(change.key);
     if (object == nullptr) {
-      out.Add({"del", change.key});
+      out.Add({"unlink", change.key});
       continue;
     }
     const std::string expiry = object->has_expiry() ? done.ExpiryOf(*object) : "0";
-    out.Add(
-        {"restore", change.key, expiry, rdb::DumpKey(done.db, change.key), "REPLACE", "ABSTTL"});
+    const std::string payload =
+        rdb::SealPayload(rdb::EncodeValue(*object, done.db.access(), rdb::Audience::kReplica));
+    out.Add({"restore", change.key, expiry, payload, "REPLACE", "ABSTTL"});
   }
 }
 

@@ -192,7 +192,7 @@ bool Query::MemberArg(Context& ctx, std::string_view member) {
   from_ = From::kMember;
   if (source == nullptr) return true;  // nothing will be found
   const auto score = ZsetReader(*source).Score(member);
-  if (!score) return Fail(ctx, "ERR could not decode requested zset member");
+  if (!score) return Fail(ctx, "ERR member " + std::string(UpToNul(member)) + " does not exist");
   center_ = PlaceOf(*score);
   return true;
 }
@@ -312,7 +312,8 @@ bool Query::Check(Context& ctx, Form form) {
     return Fail(ctx, "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for " + name);
   }
   if (!has_area_) {
-    return Fail(ctx, "ERR exactly one of BYRADIUS and BYBOX can be specified for " + name);
+    return Fail(ctx,
+                "ERR exactly one of BYRADIUS, BYBOX and BYPOLYGON can be specified for " + name);
   }
   if (wanted.any && wanted.count == 0) {
     return Fail(ctx, "ERR the ANY argument requires COUNT argument");

@@ -103,7 +103,7 @@ void Ltrim(Context& ctx) {
     ListWriter list(ctx.db, ctx.args[1]);
     const size_t size = list.size();
     const RankRange kept = RanksBetween(first, last, size);
-    list.Touch();  // As in Redis, the list counts as changed even if it keeps every element.
+    if (kept.size() == size) list.TouchUnwatched();
     list.Erase(kept.end, size);
     list.Erase(0, kept.begin);
   }
@@ -124,13 +124,12 @@ bool SpendOnRemoval(Context& ctx, const ListReader& list, size_t limit, bool fro
 
 void Lrem(Context& ctx) {
   int64_t count = 0;
-  if (!IntArg(ctx, ctx.args[2], &count)) return;
+  if (!RangeArg(ctx, ctx.args[2], -INT64_MAX, INT64_MAX, &count)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, ctx.args[1], Type::kList, &object)) return;
   if (object == nullptr) return ctx.reply.Integer(0);
-  const bool all = count == 0 || count == std::numeric_limits<int64_t>::min();
-  const size_t limit =
-      all ? std::numeric_limits<size_t>::max() : static_cast<size_t>(count < 0 ? -count : count);
+  const size_t limit = count == 0 ? std::numeric_limits<size_t>::max()
+                                  : static_cast<size_t>(count < 0 ? -count : count);
   if (ctx.budget != nullptr && !SpendOnRemoval(ctx, ListReader(*object), limit, count < 0))
     return ctx.reply.Integer(0);
   const size_t erased = ListWriter(ctx.db, ctx.args[1]).EraseEqual(ctx.args[3], limit, count < 0);

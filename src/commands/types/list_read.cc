@@ -83,7 +83,7 @@ bool ParseSearch(Context& ctx, PositionSearch* search) {
     const bool has_value = at + 1 < ctx.args.size();
     int64_t value = 0;
     if (EqualsIgnoreCase(option, "rank") && has_value) {
-      if (!IntArg(ctx, ctx.args[at + 1], &value)) return false;
+      if (!RangeArg(ctx, ctx.args[at + 1], -INT64_MAX, INT64_MAX, &value)) return false;
       if (value == 0) {
         ctx.reply.Error(
             "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or "
@@ -91,9 +91,7 @@ bool ParseSearch(Context& ctx, PositionSearch* search) {
         return false;
       }
       search->reverse = value < 0;
-      // Redis's smallest integer has no counterpart, and counts as the last match.
-      const bool smallest = value == std::numeric_limits<int64_t>::min();
-      search->rank = smallest ? 1 : static_cast<uint64_t>(value < 0 ? -value : value);
+      search->rank = static_cast<uint64_t>(value < 0 ? -value : value);
     } else if (EqualsIgnoreCase(option, "count") && has_value) {
       if (!ParseInt64(ctx.args[at + 1], &value) || value < 0) {
         ctx.reply.Error("ERR COUNT can't be negative");

@@ -3,12 +3,12 @@
 #include <algorithm>
 #include <cmath>
 #include <cstdlib>
-#include <limits>
 #include <string>
 
 #include "base/extended.h"
 #include "base/numbers.h"
 #include "commands/core/args.h"
+#include "commands/core/blocking.h"
 
 namespace kiwi::commands {
 namespace {
@@ -33,10 +33,8 @@ std::string_view ParseTimeout(std::string_view text, int64_t* timeout_ms) {
   Extended checked;
   if (!Extended::Parse(text, &checked)) return "ERR timeout is not a float or out of range";
   const double ms = std::ceil(std::strtod(std::string(text).c_str(), nullptr) * 1000);
-  // Redis's integer turns over where a number is too large.
-  if (ms < 0 || ms >= static_cast<double>(std::numeric_limits<int64_t>::max())) {
-    return "ERR timeout is negative";
-  }
+  if (ms < 0) return "ERR timeout is negative";
+  if (ms > static_cast<double>(kTimeoutMsMax)) return kTimeoutOutOfRange;
   *timeout_ms = static_cast<int64_t>(ms);
   return {};
 }

@@ -73,7 +73,7 @@ void SpopMany(Context& ctx) {
   if (wanted == set.size()) {
     set.ForEach([&](std::string_view member) { ctx.reply.Bulk(member); });
     ctx.db.Delete(ctx.args[1]);
-    return NoteEffect(ctx, "del", ctx.args[1]);
+    return NoteEffect(ctx, "unlink", ctx.args[1]);
   }
   Random random(ctx.seed);
   for (size_t i = 0; i < wanted; ++i) ctx.reply.Bulk(PopRandom(ctx, random));

@@ -198,10 +198,6 @@ uint64_t GrowthOfSetStore(Args args, const keyspace::Db* db) {
   return bytes;
 }
 
-constexpr KeySpec kSinterstoreKeys[] = {
-    {.flags = kKeyRW | kKeyUpdate, .begin = 1},
-    {.flags = kKeyRO | kKeyAccess, .begin = 2, .last = -1},
-};
 constexpr KeySpec kSetStoreKeys[] = {
     {.flags = kKeyOW | kKeyUpdate, .begin = 1},
     {.flags = kKeyRO | kKeyAccess, .begin = 2, .last = -1},
@@ -247,7 +243,7 @@ constexpr CommandSpec kSetAlgebraCommands[] = {
      .since = "1.0.0",
      .complexity = "O(N*M) where N is the size of the smallest set and M the number of sets",
      .summary = "Stores the members that all of the sets have.",
-     .key_specs = kSinterstoreKeys,
+     .key_specs = kSetStoreKeys,
      .growth = GrowthOfSetStore,
      .events = {'s', "sinterstore", EventRule::kStores},
      .cost = CostOfIntersection},

@@ -281,6 +281,10 @@ void Xsetid(Context& ctx) {
   if (!FindOfType(ctx, ctx.args[1], Type::kStream, &object)) return;
   if (object == nullptr) return ctx.reply.Error(kNoSuchKey);
   const Stream& old = StreamOf(*object);
+  if (options.id < old.max_deleted_id) {
+    return ctx.reply.Error(
+        "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
+  }
   if (old.size() > 0 && options.id < old.last_entry()) {
     return ctx.reply.Error(
         "ERR The ID specified in XSETID is smaller than the target stream top item");

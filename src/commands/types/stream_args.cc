@@ -1,8 +1,6 @@
 #include "commands/types/stream_args.h"
 
 #include <algorithm>
-#include <cerrno>
-#include <cstdlib>
 #include <memory>
 
 #include "base/numbers.h"
@@ -26,18 +24,6 @@ namespace {
 constexpr size_t kMaxIdChars = 127;
 constexpr std::string_view kNoIdBefore = "ERR invalid end ID for the interval";
 constexpr std::string_view kNoIdBehind = "ERR invalid start ID for the interval";
-
-bool ParseHalf(std::string_view text, uint64_t* value) {
-  if (ParseUint64(text, value)) return true;
-  int64_t negative = 0;
-  if (text.empty() || ParseInt64(text, &negative)) return false;
-  // Redis leaves the rest to strtoull: spaces, signs, leading zeros.
-  const std::string number(text);
-  char* end = nullptr;
-  errno = 0;
-  *value = std::strtoull(number.c_str(), &end, 10);
-  return errno == 0 && end != number.c_str() && *end == '\0';
-}
 
 // Reads one end of an interval. False: the error is written.
 bool EndArg(Context& ctx, std::string_view text, uint64_t missing_seq, StreamId* id,
@@ -65,7 +51,7 @@ bool ParseStreamId(std::string_view text, StreamId* id, StreamIdForm form) {
     return form.may_be_end;
   }
   const size_t dash = text.find('-');
-  if (!ParseHalf(text.substr(0, dash), &id->ms)) return false;
+  if (!ParseLenientUint64(text.substr(0, dash), &id->ms)) return false;
   id->seq = form.missing_seq;
   if (dash == std::string_view::npos) return true;
   const std::string_view seq = text.substr(dash + 1);
@@ -74,7 +60,7 @@ bool ParseStreamId(std::string_view text, StreamId* id, StreamIdForm form) {
     id->seq = 0;
     return true;
   }
-  return ParseHalf(seq, &id->seq);
+  return ParseLenientUint64(seq, &id->seq);
 }
 
 bool StreamIdArg(Context& ctx, std::string_view text, StreamId* id) {

@@ -258,9 +258,10 @@ bool ParseClaim(Context& ctx, ClaimArgs* claim) {
   return true;
 }
 
-// Makes a pending entry the consumer's that claims. A consumer that gets nothing is not created.
-void Claim(Context& ctx, const ClaimArgs& claim, StreamId id, StreamGroup& group) {
-  StreamConsumer& consumer = SeeConsumer(ctx, group, ctx.args[3]);
+// Makes a pending entry that of the consumer that claims.
+void Claim(Context& ctx, const ClaimArgs& claim, StreamId id, StreamGroup& group,
+           StreamConsumer& consumer) {
+  consumer.active_ms = ctx.now_ms();
   const bool forced = group.pending().Find(id) == nullptr;
   Spend(ctx.budget, CostOfPending(ctx.args[3], forced));
   PendingEntry& entry = group.Assign(id, consumer);
@@ -308,6 +309,7 @@ void Xclaim(Context& ctx) {
   StreamWriter stream(ctx.db, ctx.args[1], kGroups);
   StreamLookup entries(*stream);
   stream->ChangeGroup(ctx.args[2], [&](StreamGroup& group) {
+    StreamConsumer& consumer = SeeConsumer(ctx, group, ctx.args[3]);
     if (claim.last_id > group.last_id) {
       group.last_id = claim.last_id;
       NoteGroupPosition(ctx, ctx.args[1], group);
@@ -320,7 +322,7 @@ void Xclaim(Context& ctx) {
       const PendingEntry* const entry = group.pending().Find(id);
       if (entry == nullptr && !claim.force) continue;
       if (entry != nullptr && ctx.now_ms() - entry->delivered_ms < claim.min_idle_ms) continue;
-      Claim(ctx, claim, id, group);
+      Claim(ctx, claim, id, group, consumer);
       claimed.push_back(id);
     }
     NoteClaimed(ctx, group, claimed, gone);
@@ -363,6 +365,7 @@ void Xautoclaim(Context& ctx) {
   StreamWriter stream(ctx.db, ctx.args[1], kGroups);
   StreamLookup entries(*stream);
   stream->ChangeGroup(ctx.args[2], [&](StreamGroup& group) {
+    StreamConsumer& consumer = SeeConsumer(ctx, group, ctx.args[3]);
     const PendingEntry* entry = group.pending().AtOrAfter(next);
     for (int64_t visits = count * kVisitedPerClaim; visits > 0 && count > 0 && entry != nullptr;
          --visits) {
@@ -373,7 +376,7 @@ void Xautoclaim(Context& ctx) {
         gone.push_back(id);
         --count;
       } else if (ctx.now_ms() - entry->delivered_ms >= claim.min_idle_ms) {
-        Claim(ctx, claim, id, group);
+        Claim(ctx, claim, id, group, consumer);
         claimed.push_back(id);
         --count;
       }

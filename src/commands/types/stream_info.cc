@@ -159,10 +159,12 @@ void InfoConsumers(Context& ctx) {
   if (group == nullptr) return ctx.reply.Error(NoSuchGroupError(ctx.args[2], ctx.args[3]));
   ctx.reply.Array(group->consumers().size());
   group->consumers().ForEach([&](const Cow<StreamConsumer>& consumer) {
-    ctx.reply.Map(3);
+    ctx.reply.Map(4);
     ReplyName(ctx.reply, *consumer->name);
     ReplyNumber(ctx.reply, "pending", static_cast<int64_t>(consumer->pending.size()));
     ReplyNumber(ctx.reply, "idle", ShownIdleMs(ctx, consumer->seen_ms));
+    const bool never = consumer->active_ms == StreamConsumer::kNever;
+    ReplyNumber(ctx.reply, "inactive", never ? -1 : ShownIdleMs(ctx, consumer->active_ms));
   });
 }
 
@@ -203,9 +205,11 @@ void ReplyWholeGroup(Context& ctx, const Stream& stream, const StreamGroup& grou
   reply.Bulk("consumers");
   reply.Array(group.consumers().size());
   group.consumers().ForEach([&](const Cow<StreamConsumer>& consumer) {
-    reply.Map(4);
+    reply.Map(5);
     ReplyName(reply, *consumer->name);
     ReplyNumber(reply, "seen-time", ShownUnixMs(ctx, consumer->seen_ms));
+    const bool never = consumer->active_ms == StreamConsumer::kNever;
+    ReplyNumber(reply, "active-time", never ? -1 : ShownUnixMs(ctx, consumer->active_ms));
     ReplyNumber(reply, "pel-count", static_cast<int64_t>(consumer->pending.size()));
     reply.Bulk("pending");
     left = std::min<uint64_t>(limit, consumer->pending.size());

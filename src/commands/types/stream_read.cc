@@ -1,6 +1,8 @@
 // XREAD and XREADGROUP. They never wait themselves.
 #include "commands/types/stream_read.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 
 #include "base/numbers.h"
@@ -27,6 +29,8 @@ using keyspace::StreamWriter;
 namespace {
 
 constexpr StreamId kUndelivered = StreamId::Max();  // ">"
+// A read that finds nothing is logged only if its consumer was last seen so long ago.
+constexpr int64_t kSeenPrecisionMs = 1000;
 
 struct ReadArgs {
   bool grouped = false;  // XREADGROUP
@@ -68,6 +72,7 @@ std::string_view ParseBlock(std::string_view text, ReadArgs* read) {
   int64_t timeout = 0;
   if (!ParseInt64(text, &timeout)) return "ERR timeout is not an integer or out of range";
   if (timeout < 0) return "ERR timeout is negative";
+  if (timeout > kTimeoutMsMax) return kTimeoutOutOfRange;
   read->block_ms = timeout;
   return {};
 }
@@ -75,8 +80,9 @@ std::string_view ParseBlock(std::string_view text, ReadArgs* read) {
 std::string ParseStreams(Args args, size_t at, ReadArgs* read) {
   const Args behind = args.subspan(at);
   if (behind.size() % 2 != 0) {
-    return "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be "
-           "specified.";
+    return fmt::format(
+        "ERR Unbalanced '{}' list of streams: for each stream key an ID or '{}' must be specified.",
+        read->grouped ? "xreadgroup" : "xread", read->grouped ? '>' : '$');
   }
   read->keys_at = at;
   read->keys = behind.first(behind.size() / 2);
@@ -124,11 +130,9 @@ std::string ParseRead(Args args, ReadArgs* read) {
 bool MomentId(std::string_view text, const Stream* stream, StreamId* id) {
   text = UpToNul(text);
   if (text != "$" && text != "+") return false;
-  *id = stream == nullptr ? StreamId() : stream->last_id;
-  if (text == "+" && stream != nullptr && stream->size() > 0) {
-    *id = stream->last_entry();
-    id->Decrement();  // the last entry is to be answered
-  }
+  const bool from_start = stream == nullptr || (text == "+" && stream->size() == 0);
+  *id = from_start ? StreamId() : stream->last_id;
+  if (text == "+" && !from_start) id->Decrement();  // The entry with the last id is answered.
   return true;
 }
 
@@ -142,12 +146,12 @@ std::string ResolveId(const ReadArgs& read, size_t i, const Object* object, Stre
     if (stream == nullptr || stream->FindGroup(read.group) == nullptr) {
       return NoGroupError(read.keys[i], read.group, " in XREADGROUP with GROUP option");
     }
-    if (text == "$") {
-      return "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the "
-             "history "
-             "of this consumer by specifying a proper ID, or use the > ID to get new messages. The "
-             "$ ID "
-             "would just return an empty result set.";
+    if (text == "$" || text == "+") {
+      return fmt::format(
+          "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the "
+          "history of this consumer by specifying a proper ID, or use the > ID to get new "
+          "messages. The {0} ID would just return an empty result set.",
+          text);
     }
     *id = kUndelivered;
     if (text == ">") return {};
@@ -168,6 +172,15 @@ bool HasEntries(const ReadArgs& read, const Stream& stream, StreamId behind) {
   return stream.size() > 0 && stream.last_entry() > stream.FindGroup(read.group)->last_id;
 }
 
+// Returns true if the call must run: to answer entries, to create its consumer, or to note that
+// the consumer is alive.
+bool HasWork(const ReadArgs& read, const Db& db, const Stream& stream, StreamId behind) {
+  if (HasEntries(read, stream, behind)) return true;
+  if (!read.grouped) return false;
+  const StreamConsumer* const consumer = stream.FindGroup(read.group)->FindConsumer(read.consumer);
+  return consumer == nullptr || consumer->seen_ms <= db.display_ms() - kSeenPrecisionMs;
+}
+
 bool IsReady(Args args, const Db& db) {
   ReadArgs read;
   if (!ParseRead(args, &read).empty() || !read.block_ms) return true;
@@ -175,7 +188,7 @@ bool IsReady(Args args, const Db& db) {
     const Object* const object = db.FindNoTouch(read.keys[i]);
     StreamId id;
     if (!ResolveId(read, i, object, &id).empty()) return true;
-    if (object != nullptr && HasEntries(read, StreamOf(*object), id)) return true;
+    if (object != nullptr && HasWork(read, db, StreamOf(*object), id)) return true;
   }
   return false;
 }
@@ -200,6 +213,7 @@ StreamRange Deliver(Context& ctx, const ReadArgs& read, size_t i, const Stream& 
     stream.NoteRead(group, entry.id);
     Spend(ctx.budget, CostOfPending(read.consumer, !read.acknowledged));
     if (read.acknowledged) return;
+    consumer.active_ms = ctx.now_ms();
     if (WantsEffects(ctx)) delivered.push_back(entry.id);
     keyspace::PendingEntry& pending = group.Assign(entry.id, consumer);
     pending.delivered_ms = ctx.now_ms();
@@ -236,11 +250,15 @@ std::vector<StreamId> DeliverAgain(Context& ctx, const ReadArgs& read, size_t i,
 }
 
 StreamResult ReadGroup(Context& ctx, const ReadArgs& read, size_t i, StreamId behind) {
-  if (!HasEntries(read, StreamOf(*ctx.db.FindNoTouch(read.keys[i])), behind)) return {};
-  StreamResult found{.any = true, .range = {}, .history = {}};
+  const Stream& before = StreamOf(*ctx.db.FindNoTouch(read.keys[i]));
+  if (!HasWork(read, ctx.db, before, behind)) return {};
+  StreamResult found{.any = HasEntries(read, before, behind), .range = {}, .history = {}};
   StreamWriter stream(ctx.db, read.keys[i], StreamWriter::Of::kGroups);
   stream->ChangeGroup(read.group, [&](StreamGroup& group) {
-    if (behind == kUndelivered) {
+    if (!found.any) {
+      SeeConsumer(ctx, group, read.consumer);
+      NotePending(ctx, read.keys[i], group, read.consumer, {});
+    } else if (behind == kUndelivered) {
       found.range = Deliver(ctx, read, i, *stream, group);
     } else {
       found.history = DeliverAgain(ctx, read, i, *stream, behind, group);
@@ -284,13 +302,13 @@ bool FindIds(Context& ctx, ReadArgs* read, std::vector<StreamId>* ids) {
   return error.empty();
 }
 
-// A consumer that polls costs nothing on the disk while there are no entries for it.
+// A consumer that polls costs at most one log entry a second while there are no entries for it.
 bool ReadsNothing(Context& ctx) {
   ReadArgs read;
   std::vector<StreamId> ids;
   if (!FindIds(ctx, &read, &ids)) return true;
   for (size_t i = 0; i < ids.size(); ++i) {
-    if (HasEntries(read, StreamOf(*ctx.db.FindNoTouch(read.keys[i])), ids[i])) return false;
+    if (HasWork(read, ctx.db, StreamOf(*ctx.db.FindNoTouch(read.keys[i])), ids[i])) return false;
   }
   ctx.reply.NullArray();
   return true;
@@ -417,7 +435,8 @@ std::vector<std::string> WithConcreteStreamIds(Args args, const Db& db) {
     const Object* const object = db.FindNoTouch(read.keys[i]);
     if (object != nullptr && object->type() != keyspace::Type::kStream) continue;
     StreamId id;
-    if (!MomentId(read.ids[i], object == nullptr ? nullptr : &StreamOf(*object), &id)) continue;
+    if (UpToNul(read.ids[i]) != "$") continue;
+    if (object != nullptr) id = StreamOf(*object).last_id;
     concrete[read.keys_at + read.keys.size() + i] =
         std::to_string(id.ms) + "-" + std::to_string(id.seq);
   }

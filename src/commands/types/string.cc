@@ -31,11 +31,10 @@ bool ReplyGet(Context& ctx, std::string_view key, const Object** object) {
   return ReplyString(ctx, **object, budget);
 }
 
-// A value whose time has already come goes at once. It was there: a WATCH of the key fails.
+// A value whose time has already come is not stored, and the old one expires.
 void SetUntil(Context& ctx, std::string_view key, std::string_view value, int64_t at_ms) {
   if (at_ms != kNoExpiry && at_ms <= ctx.now_ms()) {
-    StringSet(ctx.db, key, {}, kNoExpiry);
-    ctx.db.Delete(key);
+    ctx.db.SetExpiry(key, at_ms);
   } else {
     StringSet(ctx.db, key, value, at_ms);
   }
@@ -291,15 +290,15 @@ void Getex(Context& ctx) {
   const std::string_view key = ctx.args[1];
   ValueOptions options;
   if (!ParseStringOptions(ctx, 2, OptionsOf::kGetex, &options)) return;
+  int64_t at_ms = 0;
+  const bool expires = !options.expire_option.empty();
+  if (expires && !ExpireArg(ctx, options.expire, options.unit, true, "getex", &at_ms)) return;
   const Object* object = nullptr;
   if (!FindOfType(ctx, key, Type::kString, &object)) return;
   if (object == nullptr) {
     ctx.reply.Null();
     return;
   }
-  int64_t at_ms = 0;
-  const bool expires = !options.expire_option.empty();
-  if (expires && !ExpireArg(ctx, options.expire, options.unit, true, "getex", &at_ms)) return;
   CopyBudget budget(ctx);
   if (!ReplyString(ctx, *object, budget)) return;
   if (expires) {
@@ -594,7 +593,6 @@ constexpr CommandSpec kStringCommands[] = {
      .complexity = "O(N) where N is the number of keys",
      .summary = "Stores several strings at once, only if all of their keys are free.",
      .key_flags = kKeyOW | kKeyInsert,
-     .tips = "request_policy:multi_shard response_policy:agg_min",
      .events = {'$', "set"}},
 };
 

@@ -27,6 +27,7 @@ bool RangeSpec::ParseScore(std::string_view text, Bound* bound) {
   bound->exclusive = text.starts_with('(');
   if (bound->exclusive) text.remove_prefix(1);
   // Laxer than a score, as in Redis: nothing is 0, and what is too large is infinite.
+  if (text.find_first_of("xX \t\n\v\f\r") != std::string_view::npos) return false;
   const std::string number(text);
   char* end = nullptr;
   bound->score = std::strtod(number.c_str(), &end);

@@ -55,9 +55,8 @@ void Zmscore(Context& ctx) {
 template <bool kReverse>
 void Zrank(Context& ctx) {
   const bool with_score = ctx.args.size() == 4 && EqualsIgnoreCase(ctx.args[3], "withscore");
-  if (ctx.args.size() > 3 && !with_score) {  // to Redis 7.0 any further argument is one too many
-    return ReplyArityError(ctx, kReverse ? "zrevrank" : "zrank");
-  }
+  if (ctx.args.size() > 4) return ReplyArityError(ctx, kReverse ? "zrevrank" : "zrank");
+  if (ctx.args.size() == 4 && !with_score) return ctx.reply.Error(kSyntaxError);
   const Object* object = nullptr;
   if (!FindZset(ctx, &object)) return;
   std::optional<ZsetReader> set;

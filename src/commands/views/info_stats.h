@@ -91,6 +91,8 @@ struct ClientStats {
   uint64_t connected = 0;
   uint64_t maxclients = 0;
   uint64_t blocked = 0;
+  uint64_t blocking_keys = 0;
+  uint64_t blocking_keys_on_nokey = 0;  // The deletion of these keys ends a wait.
   uint64_t tracking = 0;
   uint64_t largest_query_bytes = 0;   // over recent seconds
   uint64_t largest_output_bytes = 0;  // likewise

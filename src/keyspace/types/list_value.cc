@@ -246,7 +246,9 @@ size_t ListWriter::EraseEqual(std::string_view text, size_t limit, bool from_end
 
 namespace {
 
-std::string_view ListEncodingName(const Object&) { return "quicklist"; }
+std::string_view ListEncodingName(const Object& object) {
+  return object.encoding() == kListPacked ? "listpack" : "quicklist";
+}
 
 bool IsValidInlineList(uint8_t encoding, std::string_view value) {
   return encoding == kListPacked && PackedList(value).Valid();

@@ -1,5 +1,5 @@
-// Lists: small ones packed in one block inside the object, larger ones in a LargeList beside it. Both are a
-// "quicklist" to clients. The object is of Type::kList; mutations need the key's stripe held exclusively.
+// Lists: small ones packed in one block inside the object ("listpack"), larger ones in a LargeList beside it
+// ("quicklist"). The object is of Type::kList; mutations need the key's stripe held exclusively.
 #pragma once
 
 #include <cstdint>
@@ -58,8 +58,11 @@ class ListWriter {
   void Insert(size_t position, std::string_view text);
   void Replace(size_t position, std::string_view text);
   void Erase(size_t begin, size_t end);
-  // Raises the change event without changing anything. The list must exist.
-  void Touch() { edit_.Touch(); }
+  // Raises the change event without changing anything. WATCH does not see it. The list must exist.
+  void TouchUnwatched() {
+    edit_.KeepUnwatched();
+    edit_.Touch();
+  }
   // Erases the first or the last element, and shows it before. The list must exist.
   void Pop(bool last, FunctionRef<void(std::string_view)> show);
   // Erases up to `limit` elements that are equal, the first or the last ones. Returns how many.

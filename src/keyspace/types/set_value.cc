@@ -13,8 +13,11 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Members of a packed block. Redis 7.0 has no such encoding, so that no setting tells.
-constexpr HashWriter::PackedLimits kPackedLimits = {.fields = 128, .bytes = 64};
+HashWriter::PackedLimits PackedLimitsOf(const Db& db) {
+  const KeyspaceOptions& options = db.keyspace().options();
+  return {.fields = static_cast<size_t>(options.set_max_listpack_entries),
+          .bytes = static_cast<size_t>(options.set_max_listpack_value)};
+}
 
 bool HasInts(const Object& object) {
   return object.encoding() == kSetInts || object.encoding() == kSetIntsBlob;
@@ -150,7 +153,7 @@ SetWriter::SetWriter(Db& db, std::string_view key) : db_(db), key_(key) {
   if (object == nullptr || HasInts(*object)) {
     ints_.emplace(db, key);
   } else {
-    fields_.emplace(db, key, Type::kSet, kPackedLimits);
+    fields_.emplace(db, key, Type::kSet, PackedLimitsOf(db));
   }
 }
 
@@ -169,7 +172,7 @@ void SetWriter::ConvertToFields() {
     ints_->PutBlock(Type::kSet, kHashPacked, {empty, sizeof(empty)});
   }
   ints_.reset();
-  fields_.emplace(db_, key_, Type::kSet, kPackedLimits);
+  fields_.emplace(db_, key_, Type::kSet, PackedLimitsOf(db_));
   for (const int64_t value : values) fields_->Set(std::to_string(value), "");
 }
 
@@ -212,7 +215,8 @@ bool SetWriter::Remove(std::string_view member) {
 namespace {
 
 std::string_view SetEncodingName(const Object& object) {
-  return HasInts(object) ? "intset" : "hashtable";
+  if (HasInts(object)) return "intset";
+  return object.encoding() == kHashTable ? "hashtable" : "listpack";
 }
 
 bool IsValidInlineSet(uint8_t encoding, std::string_view value) {

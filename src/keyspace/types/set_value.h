@@ -1,6 +1,6 @@
 // Sets: integers alone are kept sorted in one block ("intset"); other members as the fields of a hash
-// without values ("hashtable"), packed while they are few and short. Their order is part of the state.
-// The object is of Type::kSet; mutations need the key's stripe held exclusively.
+// without values ("hashtable"), packed while they are few and short ("listpack"). Their order is part of the
+// state. The object is of Type::kSet; mutations need the key's stripe held exclusively.
 #pragma once
 
 #include <cstdint>

@@ -73,6 +73,7 @@ void StreamGroup::Save(ValueSink& out) const {
     numbers.emplace(*consumer->name, numbers.size());
     out.AppendString(*consumer->name);
     out.AppendVarint(static_cast<uint64_t>(consumer->seen_ms));
+    out.AppendVarint(static_cast<uint64_t>(consumer->active_ms));
   });
   out.AppendVarint(pending_.size());
   pending_.ForEach([&](const PendingEntry& entry) {
@@ -96,8 +97,10 @@ bool StreamGroup::Load(ValueSource& in) {
   for (; count > 0; --count) {
     if (!in.GetString(&bytes) || (!names.empty() && bytes <= names.back())) return false;
     names.emplace_back(bytes);
-    if (!in.GetVarint(&number)) return false;
-    SeeConsumer(names.back(), static_cast<int64_t>(number));
+    uint64_t active = 0;
+    if (!in.GetVarint(&number) || !in.GetVarint(&active)) return false;
+    SeeConsumer(names.back(), static_cast<int64_t>(number)).active_ms =
+        static_cast<int64_t>(active);
   }
   if (!in.GetVarint(&count)) return false;
   for (; count > 0; --count) {

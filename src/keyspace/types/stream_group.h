@@ -21,8 +21,11 @@ struct StreamIdItself {  // NOLINTNEXTLINE(bugprone-return-const-ref-from-parame
 
 // Times are of the replicated clock.
 struct StreamConsumer {
-  Cow<std::string> name;  // never changes
-  int64_t seen_ms = 0;
+  static constexpr int64_t kNever = -1;
+
+  Cow<std::string> name;       // never changes
+  int64_t seen_ms = 0;         // It last tried to read or to claim at this time.
+  int64_t active_ms = kNever;  // An entry last became pending for it at this time.
   SortedChunks<StreamId, StreamIdItself> pending;
 };
 
@@ -76,7 +79,9 @@ class StreamGroup {
     pending_.ChangeEach(
         [&](PendingEntry& entry) { entry.delivered_ms = convert(entry.delivered_ms); });
     consumers_.ChangeEach([&](Cow<StreamConsumer>& consumer) {
-      consumer.Own().seen_ms = convert(consumer->seen_ms);
+      StreamConsumer& own = consumer.Own();
+      own.seen_ms = convert(own.seen_ms);
+      if (own.active_ms != StreamConsumer::kNever) own.active_ms = convert(own.active_ms);
     });
   }
 

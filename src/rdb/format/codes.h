@@ -8,6 +8,7 @@
 namespace kiwi::rdb {
 
 inline constexpr uint16_t kVersion = 10;            // Kiwi writes the format of Redis 7.0.
+inline constexpr uint16_t kStream3Version = 11;     // This is the format of Redis 7.2.
 inline constexpr uint16_t kPayloadVersionMax = 14;  // RESTORE accepts the format of Redis 8.8.
 // Valkey 9 numbers its format apart. Kiwi reads it, and writes it where a field has a time to live.
 inline constexpr uint16_t kValkeyVersion = 80;

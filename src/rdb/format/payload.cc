@@ -15,6 +15,7 @@ uint16_t VersionFor(std::string_view body) {
   TypeCode code{};
   GetFixed(&body, &code);
   if (code == TypeCode::kHashValkeyExpiry) return kValkeyVersion;
+  if (code == TypeCode::kStream3) return kStream3Version;
   const bool expires = code == TypeCode::kHashExpiry || code == TypeCode::kHashListpackExpiry;
   return expires ? kRedisFieldExpiryVersion : kVersion;
 }

@@ -180,10 +180,10 @@ class ValueParser {
   bool Consumer() {
     std::string name;
     int64_t seen_ms = 0;
-    int64_t active_ms = 0;  // Kiwi does not keep this time.
     if (!String(&name) || !in_.ReadFixed(&seen_ms)) return false;
+    int64_t active_ms = seen_ms;  // Older formats have only one time.
     if (layout_.code >= TypeCode::kStream3 && !in_.ReadFixed(&active_ms)) return false;
-    return visitor_.OnConsumer(name, seen_ms) && Repeat(&ValueParser::Owned);
+    return visitor_.OnConsumer(name, seen_ms, active_ms) && Repeat(&ValueParser::Owned);
   }
 
   bool Owned() {

@@ -71,7 +71,9 @@ class ValueVisitor {
   virtual bool OnPending(EntryId /*id*/, int64_t /*delivered_ms*/, uint64_t /*deliveries*/) {
     return true;
   }
-  virtual bool OnConsumer(std::string_view /*name*/, int64_t /*seen_ms*/) { return true; }
+  virtual bool OnConsumer(std::string_view /*name*/, int64_t /*seen_ms*/, int64_t /*active_ms*/) {
+    return true;
+  }
   virtual bool OnOwned(EntryId /*id*/) { return true; }
   // Follows the consumers, for each pending entry that XNACK has taken from its consumer.
   virtual bool OnReleased(EntryId /*id*/) { return true; }

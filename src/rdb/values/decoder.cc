@@ -171,9 +171,10 @@ class StreamDecoder final : public ValueVisitor {
     return true;
   }
 
-  bool OnConsumer(std::string_view name, int64_t seen_ms) override {
+  bool OnConsumer(std::string_view name, int64_t seen_ms, int64_t active_ms) override {
     if (group_.FindConsumer(name) != nullptr) return false;
     consumer_ = &group_.SeeConsumer(name, seen_ms);
+    consumer_->active_ms = active_ms;
     return true;
   }
 

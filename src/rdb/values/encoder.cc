@@ -50,7 +50,15 @@ void PutLeaf(std::string* out, const StreamLeaf& leaf) {
   PutListpack(out, elements, kCountUnknown);
 }
 
-void PutGroup(std::string* out, const StreamGroup& group, const keyspace::AccessContext& access) {
+bool HasConsumers(const Stream& stream) {
+  bool any = false;
+  stream.groups().ForEach(
+      [&](const Cow<StreamGroup>& group) { any |= !group->consumers().empty(); });
+  return any;
+}
+
+void PutGroup(std::string* out, TypeCode code, const StreamGroup& group,
+              const keyspace::AccessContext& access) {
   PutString(out, group.name);
   PutId(out, group.last_id);
   PutLength(out, static_cast<uint64_t>(group.entries_read));
@@ -64,6 +72,10 @@ void PutGroup(std::string* out, const StreamGroup& group, const keyspace::Access
   group.consumers().ForEach([&](const Cow<StreamConsumer>& consumer) {
     PutString(out, *consumer->name);
     PutFixed(out, access.ToUnixMs(consumer->seen_ms));
+    if (code == TypeCode::kStream3) {
+      const bool never = consumer->active_ms == StreamConsumer::kNever;
+      PutFixed(out, never ? StreamConsumer::kNever : access.ToUnixMs(consumer->active_ms));
+    }
     PutLength(out, consumer->pending.size());
     consumer->pending.ForEach([&](const StreamId& id) { PutRawId(out, id); });
   });
@@ -129,9 +141,12 @@ std::string EncodeString(std::string_view bytes) {
   return out;
 }
 
-std::string EncodeStream(const Stream& stream, const keyspace::AccessContext& access) {
+std::string EncodeStream(const Stream& stream, const keyspace::AccessContext& access,
+                         Audience audience) {
+  const bool newer = audience == Audience::kClient && HasConsumers(stream);
+  const TypeCode code = newer ? TypeCode::kStream3 : TypeCode::kStream2;
   std::string out;
-  PutFixed(&out, TypeCode::kStream2);
+  PutFixed(&out, code);
   PutLength(&out, stream.leaf_count());
   stream.ForEachLeaf([&](const StreamLeaf& leaf) { PutLeaf(&out, leaf); });
   PutLength(&out, stream.size());
@@ -140,7 +155,8 @@ std::string EncodeStream(const Stream& stream, const keyspace::AccessContext& ac
   PutId(&out, stream.max_deleted_id);
   PutLength(&out, stream.entries_added);
   PutLength(&out, stream.groups().size());
-  stream.groups().ForEach([&](const Cow<StreamGroup>& group) { PutGroup(&out, *group, access); });
+  stream.groups().ForEach(
+      [&](const Cow<StreamGroup>& group) { PutGroup(&out, code, *group, access); });
   return out;
 }
 
@@ -166,13 +182,14 @@ std::string EncodeCollection(Type type, const ElementCursor& cursor,
 
 keyspace::ElementRange EncodedRange(Type type) { return {.reverse = type == Type::kZset}; }
 
-std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access) {
+std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access,
+                        Audience audience) {
   const Type type = object.type();
   if (type == Type::kString) {
     keyspace::StringScratch scratch;
     return EncodeString(StringBytes(object, scratch));
   }
-  if (type == Type::kStream) return EncodeStream(StreamOf(object), access);
+  if (type == Type::kStream) return EncodeStream(StreamOf(object), access, audience);
   return EncodeCollection(type, WalkElements(object, EncodedRange(type)), access);
 }
 

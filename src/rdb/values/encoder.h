@@ -2,6 +2,7 @@
 // SealPayload turns it into a DUMP payload.
 #pragma once
 
+#include <cstdint>
 #include <string>
 #include <string_view>
 
@@ -12,12 +13,17 @@
 
 namespace kiwi::rdb {
 
+// A replica may be as old as Redis 7.0, so it does not get the times at which consumers were active.
+enum class Audience : uint8_t { kClient, kReplica };
+
 // Encodes a value whose stripe the caller holds. `access` converts its times to Unix times.
-std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access);
+std::string EncodeValue(const keyspace::Object& object, const keyspace::AccessContext& access,
+                        Audience audience = Audience::kClient);
 
 // These three functions encode data that a caller has kept after releasing the stripe.
 std::string EncodeString(std::string_view bytes);
-std::string EncodeStream(const keyspace::Stream& stream, const keyspace::AccessContext& access);
+std::string EncodeStream(const keyspace::Stream& stream, const keyspace::AccessContext& access,
+                         Audience audience = Audience::kClient);
 // `cursor` must cover EncodedRange(type) of a list, a set, a sorted set or a hash.
 std::string EncodeCollection(keyspace::Type type, const keyspace::ElementCursor& cursor,
                              const keyspace::AccessContext& access);

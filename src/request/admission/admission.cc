@@ -132,7 +132,7 @@ std::string Admission::CheckSession(Batch& batch, const Command& command, Args a
     if (std::string error = CheckListener(session, command); !error.empty()) return error;
   }
   if (session.in_transaction() && command.Is(commands::kNoMulti))
-    return std::string(kNotInTransaction);
+    return "ERR Command '" + command.full_name + "' not allowed inside a transaction";
   if (unrestricted) return {};
   const int db = session.queue().selected().value_or(session.db());
   std::string error =

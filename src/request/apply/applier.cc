@@ -479,9 +479,8 @@ bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
       return false;
     }
     keyspace_->TellRecordApplied();
-    if (discarded_replies_ == ":1\r\n") {
-      path_.recorder->counters().Add(removal.evicts() ? Counter::kEvictedKeys
-                                                      : Counter::kExpiredKeys);
+    if (removal.evicts() && discarded_replies_ == ":1\r\n") {
+      path_.recorder->counters().Add(Counter::kEvictedKeys);
     }
   }
   return true;

@@ -147,6 +147,22 @@ bool BlockedClients::WaitsFor(std::string_view key) {
                      [key](const auto& of_db) { return of_db.second.contains(key); });
 }
 
+BlockedClients::KeyCounts BlockedClients::CountKeys() {
+  const auto awaits = [](const BlockedQueue& queue) { return !queue.clients.empty(); };
+  const auto needs = [&](const BlockedQueue& queue) {
+    return awaits(queue) && queue.blocking->needs_key;
+  };
+  KeyCounts counts;
+  MutexLock lock(mu_);
+  for (const auto& [db, of_db] : queues_) {
+    for (const auto& [key, queues] : of_db) {
+      counts.awaited += std::ranges::any_of(queues, awaits) ? 1 : 0;
+      counts.needed += std::ranges::any_of(queues, needs) ? 1 : 0;
+    }
+  }
+  return counts;
+}
+
 void BlockedClients::ResumeAfterPause() {
   std::map<uint64_t, uint64_t> ids_by_place;
   {

@@ -72,6 +72,12 @@ class BlockedClients final : public keyspace::ChangeListener {
   bool empty() const { return count_.load(std::memory_order_relaxed) == 0; }
   // Returns true if a client waits for this key in any database.
   bool WaitsFor(std::string_view key) KIWI_EXCLUDES(mu_);
+  struct KeyCounts {
+    uint64_t awaited = 0;
+    uint64_t needed = 0;  // The deletion of these keys ends a wait.
+  };
+  // Counts the keys that clients wait for.
+  KeyCounts CountKeys() KIWI_EXCLUDES(mu_);
 
   // --- for the applier, while it holds no stripe ---
   // Returns true if changes since the last TakeServable may serve a client.

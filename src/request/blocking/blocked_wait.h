@@ -20,12 +20,9 @@ class BlockedWait {
   size_t request = kNoRequest;  // This is the index of the blocking request in the batch.
   int64_t deadline_ns = 0;      // This is monotonic time, or 0 for no timeout.
   bool paused = false;          // The command could run, but CLIENT PAUSE holds it.
-  size_t keys_passed = 0;  // The key that serves the command was moved ahead of this many keys.
 
   bool waited() const { return place_ != 0; }
   WaitEnd end() const { return end_; }
-  // Returns the queue in which the client has its turn, or null.
-  const BlockedQueue* queue() const { return queue_; }
 
  private:
   friend class BlockedClients;

@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/numbers.h"
+#include "commands/core/args.h"
 #include "commands/core/blocking.h"
 #include "commands/core/once_call.h"
 #include "request/thread_state.h"
@@ -33,64 +34,24 @@ bool PopsFromAnyKey(const Request& request) {
   return blocking.type != keyspace::Type::kStream && !blocking.first_key_only;
 }
 
-void SwapArgs(Batch& batch, const Request& request, size_t a, size_t b) {
-  const Args args = batch.ArgsOf(request);
-  const std::string_view first = args[a];
-  batch.requests.ReplaceArg(request, a, args[b]);
-  batch.requests.ReplaceArg(request, b, first);
-}
+enum class Found : uint8_t { kNothing, kResult, kWrongTypeFirst };
 
-// A woken client is served from the key that got the element. That key moves to the front, because
-// an earlier key may hold a value of another type by now, which would be an error.
-void MoveKeyToFront(Batch& batch, const Request& request, std::string_view key) {
-  if (!PopsFromAnyKey(request)) return;
-  const Args args = batch.ArgsOf(request);
-  const std::vector<size_t> keys = KeyPositions(*request.command, args);
-  size_t& passed = batch.wait.keys_passed;
-  while (passed + 1 < keys.size() && args[keys[passed]] != key) ++passed;
-  for (size_t i = passed; i > 0; --i) SwapArgs(batch, request, keys[i - 1], keys[i]);
-}
-
-void RestoreKeyOrder(Batch& batch, const Request& request) {
-  const size_t passed = std::exchange(batch.wait.keys_passed, 0);
-  if (passed == 0) return;
-  const std::vector<size_t> keys = KeyPositions(*request.command, batch.ArgsOf(request));
-  for (size_t i = 0; i < passed; ++i) SwapArgs(batch, request, keys[i], keys[i + 1]);
-}
-
-// Returns true if the command has a result. Once it has waited, it ignores keys of another type,
-// and the key with the result moves to the front.
-bool FindResult(Batch& batch, const Request& request, const keyspace::Db& db) {
+// Once a command has waited, only a key of its type ends the wait. As in Valkey, it then fails if an
+// earlier key holds another type.
+Found FindResult(const Batch& batch, const Request& request, const keyspace::Db& db) {
   const commands::Blocking& blocking = *request.command->spec->blocking;
-  RestoreKeyOrder(batch, request);
   const Args args = batch.ArgsOf(request);
   if (!batch.wait.waited() || blocking.type == keyspace::Type::kStream)
-    return blocking.ready(args, db);
+    return blocking.ready(args, db) ? Found::kResult : Found::kNothing;
+  Found found = Found::kResult;
   for (const size_t i : KeyPositions(*request.command, args)) {
-    const keyspace::Object* const object = db.FindNoTouch(args[i]);
-    if (object != nullptr && object->type() == blocking.type) {
-      MoveKeyToFront(batch, request, args[i]);
-      return true;
+    if (const keyspace::Object* const object = db.FindNoTouch(args[i]); object != nullptr) {
+      if (object->type() == blocking.type) return found;
+      found = Found::kWrongTypeFirst;
     }
     if (blocking.first_key_only) break;
   }
-  return false;
-}
-
-// Returns the error for a consumer whose stream or group was deleted, or an empty string.
-std::string_view DeletedGroupError(const Request& request, Args args, const keyspace::Db& db) {
-  const commands::Blocking& blocking = *request.command->spec->blocking;
-  const std::string group = blocking.queue(args);
-  for (const size_t i : KeyPositions(*request.command, args)) {
-    const keyspace::Object* const object = db.FindNoTouch(args[i]);
-    if (object == nullptr || object->type() != blocking.type) {
-      return "UNBLOCKED the stream key no longer exists";
-    }
-    if (blocking.servable(*object, group) == commands::Blocking::kGone) {
-      return "NOGROUP the consumer group this client was blocked on no longer exists";
-    }
-  }
-  return {};
+  return Found::kNothing;
 }
 
 // BlockedClients ends only the waits that it holds. A woken client whose pop was lost with a leader
@@ -168,7 +129,8 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
   if (!lock.held()) return batch.MoveToWorker();
   const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
-  const bool has_result = FindResult(batch, request, db);
+  const Found found = FindResult(batch, request, db);
+  const bool has_result = found != Found::kNothing;
   // The dispatcher holds back new writes during CLIENT PAUSE. A client that blocked before the
   // pause keeps waiting here.
   batch.wait.paused = has_result && batch.wait.waited() && request.command->Is(commands::kWrite) &&
@@ -180,12 +142,9 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   }
   request.expiry_proposed = false;
   session.SetBlocked(!ready);
-  if (ready) {
-    if (!blocking.needs_key || !batch.wait.waited()) return std::nullopt;
-    const std::string_view error = DeletedGroupError(request, args, db);
-    if (error.empty()) return std::nullopt;
-    return AnswerUnserved(batch, request, error);
-  }
+  if (ready && found == Found::kWrongTypeFirst)
+    return AnswerUnserved(batch, request, commands::kWrongType);
+  if (ready) return std::nullopt;
 
   if (!batch.wait.waited()) recorder_->Show(batch, Call::Of(batch, request));
   // Arguments such as XREAD's "$" keep the meaning that they have now.
@@ -243,26 +202,19 @@ Step BlockingController::AnswerUnserved(Batch& batch, Request& request, std::str
   });
 }
 
-void BlockingController::PrepareWoken(Batch& batch) {
-  const Request& request = batch.requests[batch.pass.next];
-  batch.session().SetBlocked(false);
-  RestoreKeyOrder(batch, request);
-  MoveKeyToFront(batch, request, batch.wait.queue()->key);
-}
-
 bool BlockingController::FinishAttempt(Batch& batch, std::string_view reply) {
   Pass& pass = batch.pass;
-  // An error means that one key has changed its type. Another key may still have an element.
+  // A key has changed its type, perhaps the one that woke the client. FindResult decides again.
   pass.retry_keys = reply.starts_with('-') && batch.wait.waited() &&
                     PopsFromAnyKey(batch.requests[batch.wait.request]);
-  pass.found_nothing = pass.retry_keys || ReplyWriter::IsNull(reply);
-  blocked_->CommandDone(batch, pass.found_nothing ? BlockedClients::Outcome::kFoundNothing
-                                                  : BlockedClients::Outcome::kAnswered);
+  const bool null = ReplyWriter::IsNull(reply);
+  pass.found_nothing = pass.retry_keys || null;
+  blocked_->CommandDone(
+      batch, null ? BlockedClients::Outcome::kFoundNothing : BlockedClients::Outcome::kAnswered);
   return pass.found_nothing;
 }
 
 void BlockingController::WaitAgain(Batch& batch) {
-  RestoreKeyOrder(batch, batch.requests[batch.pass.next]);
   batch.session().SetBlocked(true);
   blocked_->Add(batch);
 }

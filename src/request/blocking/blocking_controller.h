@@ -38,8 +38,6 @@ class BlockingController {
   std::optional<Step> AwaitKeys(Batch& batch, Request& request);
   std::optional<Step> AwaitReplicas(Batch& batch, Request& request);
 
-  // Points the command of a woken client at the key that woke it.
-  static void PrepareWoken(Batch& batch);
   // Ends the turn of a blocking command that was applied. Returns true if it must wait again.
   bool FinishAttempt(Batch& batch, std::string_view reply);
   // Blocks a command that found nothing again, at its old position. Transfers ownership of `batch`.

@@ -174,7 +174,7 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
   if (batch.session().closed() || parts_.dispatcher->paused())
     return parts_.dispatcher->Resume(batch);
   batch.BeginPass();
-  BlockingController::PrepareWoken(batch);
+  batch.session().SetBlocked(false);
   Request& request = batch.requests[batch.pass.next];
   if (!parts_.admission->Admit(batch, request)) parts_.writes->Execute(batch, request);
   if (!batch.has_pending_writes()) {  // The command was rejected.

@@ -44,10 +44,8 @@ Step TransactionRunner::Execute(Batch& batch, Request& request) {
       return AnswerStatus(batch, request,
                           "EXECABORT Transaction discarded because of previous errors.");
     case Special::kWatch:
-      if (open) return AnswerStatus(batch, request, "ERR WATCH inside MULTI is not allowed");
       return ExecuteWatch(batch, request);
     case Special::kMulti:
-      if (open) return AnswerStatus(batch, request, "ERR MULTI calls can not be nested");
       session.BeginTransaction();
       break;
     case Special::kDiscard:

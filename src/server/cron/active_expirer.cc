@@ -5,7 +5,6 @@
 #include <unordered_map>
 #include <utility>
 
-#include "base/numbers.h"
 #include "commands/core/expiry_args.h"
 #include "keyspace/uploads.h"
 #include "request/execute/internal_write.h"
@@ -106,13 +105,8 @@ void ActiveExpirer::ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey
 void ActiveExpirer::Propose(int db, const std::vector<std::string>& args) {
   expirations_under_way_.fetch_add(1);
   request::InternalWrite::Propose(
-      engine_->node(), runtime::Priority::kLow, db, args, [this](const std::string& reply) {
-        int64_t gone = 0;  // Only a deletion of keys is answered with ":<n>".
-        if (reply.starts_with(':') &&
-            ParseInt64(std::string_view(reply).substr(1, reply.size() - 3), &gone))
-          expired_keys_.fetch_add(static_cast<uint64_t>(gone));
-        expirations_under_way_.fetch_sub(1);
-      });
+      engine_->node(), runtime::Priority::kLow, db, args,
+      [this](const std::string&) { expirations_under_way_.fetch_sub(1); });
 }
 
 }  // namespace kiwi::server

@@ -22,8 +22,6 @@ class ActiveExpirer {
   // Proposes a bounded number of deletions if this node is the leader. It skips locked stripes.
   void RunCycle();
   void SetEnabled(bool on) { enabled_ = on; }
-  // Returns how many keys the cycles have deleted since startup.
-  uint64_t expired_keys() const { return expired_keys_; }
 
  private:
   // Moves the names out of `expired`, into writes of bounded size for each database.
@@ -36,7 +34,6 @@ class ActiveExpirer {
   request::ReadPath* const reads_;
   std::atomic<bool> enabled_{true};
   std::atomic<int> expirations_under_way_{0};
-  std::atomic<uint64_t> expired_keys_{0};
   int64_t bulk_held_ms_ = 0;  // The log last held back pieces of uploads at this time.
 };
 

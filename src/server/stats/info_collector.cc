@@ -75,6 +75,7 @@ InfoCollector::InfoCollector(Components* parts, config::Config* config,
 void InfoCollector::Reset() {
   parts_->stats.Reset();
   parts_->feed.ResetCounts();
+  expired_keys_before_ = parts_->engine->keyspace().expired_keys();
   expired_fields_before_ = parts_->engine->keyspace().expired_fields();
   frees_before_ = parts_->engine->keyspace().background_frees();
 }
@@ -133,6 +134,9 @@ void InfoCollector::CollectBasics(InfoStats* stats) {
     clients.largest_output_bytes =
         std::max<uint64_t>(clients.largest_output_bytes, client.unsent_bytes);
   });
+  const request::BlockedClients::KeyCounts keys = parts_->blocked_clients.CountKeys();
+  clients.blocking_keys = keys.awaited;
+  clients.blocking_keys_on_nokey = keys.needed;
 
   auto& persistence = stats->persistence;
   const request::ClientGate& gate = parts_->client_gate;
@@ -161,7 +165,8 @@ void InfoCollector::CollectBasics(InfoStats* stats) {
   s.output_bytes = totals.bytes_out;
   s.reads_processed = totals.reads;
   s.writes_processed = totals.flushes;
-  s.expired_keys = parts_->expirer.expired_keys() + counters.Total(request::Counter::kExpiredKeys);
+  const uint64_t keys_before = expired_keys_before_;
+  s.expired_keys = parts_->engine->keyspace().expired_keys() - keys_before;
   const uint64_t fields_before = expired_fields_before_;
   s.expired_fields = parts_->engine->keyspace().expired_fields() - fields_before;
   s.evicted_keys = counters.Total(request::Counter::kEvictedKeys);

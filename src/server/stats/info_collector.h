@@ -40,6 +40,7 @@ class InfoCollector {
   const std::string run_id_;
   std::atomic<uint64_t> memory_at_start_{0};
   std::atomic<uint64_t> frees_before_{0};  // Reset stores the count of background frees here.
+  std::atomic<uint64_t> expired_keys_before_{0};
   std::atomic<uint64_t> expired_fields_before_{0};
 };
 

@@ -62,12 +62,14 @@ def test_the_leader_refuses_cross_slot_commands(cluster):
         assert client.command("MSET", "{a}1", 1, "{a}2", 2) == "OK", "one slot"
         assert client.pipeline([("MULTI",), ("SET", "a", 1), ("SET", "b", 1), ("EXEC",), ("EXEC",)]) == \
             ["OK", "QUEUED", "QUEUED", CROSSSLOT, "ERR EXEC without MULTI"], "MULTI over two slots"
-        assert client.command("SELECT", 1) == "ERR SELECT is not allowed in cluster mode"
+        assert client.command("SELECT", 1) == "ERR DB index is out of range"
         assert client.command("SELECT", 0) == "OK", "SELECT 0"
-        assert client.command("MOVE", "a", 1) == "ERR MOVE is not allowed in cluster mode"
+        assert client.command("MOVE", "a", 1) == "ERR DB index is out of range"
         assert client.command("SWAPDB", 0, 1) == "ERR SWAPDB is not allowed in cluster mode"
-        assert client.command("COPY", "a", "{a}c", "DB", 1) == \
-            "ERR Copying to another database is not allowed in cluster mode", "COPY to a database"
+        assert client.command("COPY", "a", "{a}c", "DB", 1) == "ERR DB index is out of range"
+        assert client.command("SORT", "{a}list", "BY", "{a}weight:*", "GET", "#", "GET", "{a}*->f") == []
+        for pattern in ("*", "{b}*", "{*}", "*{a}", "{}{a}*"):
+            assert "may be in different slots" in client.command("SORT", "{a}list", "GET", pattern), pattern
         assert client.command("SET", "a", 1) == "OK"
         assert client.command("CLUSTER", "COUNTKEYSINSLOT", SLOT_OF_A) == 3, "keys of the slot"
         assert info(client, "cluster")["cluster_enabled"] == "1", "INFO cluster"

@@ -41,9 +41,8 @@ def test_leftover_elements_go_to_the_next_blocked_client(node, client):
     """What a woken client leaves is for the next one; one that comes too late waits no longer than it wanted."""
     first, second = waiting(node, "BLPOP", "k1", "k2", 0), waiting(node, "BLPOP", "k2", 0)
     client.pipeline([("MULTI",), ("RPUSH", "k2", "x"), ("RPUSH", "k1", "y"), ("EXEC",)])
-    assert first.read() == [b"k2", b"x"], "the key that had an element first serves first, as in Redis"
-    client.command("RPUSH", "k2", "z")
-    assert second.read() == [b"k2", b"z"]
+    assert first.read() == [b"k1", b"y"], "the first of its keys serves, as in Valkey"
+    assert second.read() == [b"k2", b"x"]
     client.command("SET", "text", "t")
     refused, served = waiting(node, "BLMOVE", "q", "text", "LEFT", "LEFT", 0), waiting(node, "BLPOP", "q", 0)
     client.command("RPUSH", "q", "x")
@@ -82,6 +81,30 @@ def test_a_value_of_another_type_serves_nobody(node, client):
     assert waits[0].read() == [b"q", b"x"] and waits[1].read() == b"y"
     client.command("ZADD", "q", 1, "x")
     assert waits[2].read() == [b"q", b"x", b"1"]
+
+
+def test_a_woken_client_that_fails_leaves_the_element_to_the_next(node, client):
+    with waiting(node, "BLPOP", "text", "q", 0), waiting(node, "BLPOP", "q", 0) as second:
+        client.command("SET", "text", "t")
+        client.command("RPUSH", "q", "x")
+        assert second.read() == [b"q", b"x"]
+
+
+def test_a_woken_client_moves_its_element_even_if_memory_is_full(node, client):
+    with waiting(node, "BLMOVE", "q", "r", "LEFT", "LEFT", 0) as mover:
+        client.pipeline([("RPUSH", "p", "x"), ("CONFIG", "SET", "maxmemory", 1), ("RENAME", "p", "q"),
+                         ("CONFIG", "SET", "maxmemory", 0)])
+        assert mover.read() == b"x"
+
+
+def test_a_blocked_group_read_creates_its_consumer(node, client):
+    client.command("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
+    with waiting(node, *"XREADGROUP GROUP g c BLOCK 0 STREAMS s >".split()) as reader, waiting(node, "BLPOP", "q", 0):
+        assert client.command("XGROUP", "CREATECONSUMER", "s", "g", "c") == 0
+        counts = ("total_blocking_keys", "total_blocking_keys_on_nokey")
+        wait_until("both keys count", lambda: [info(client, "clients")[name] for name in counts] == ["2", "1"])
+        client.command("XADD", "s", "1-0", "f", "v")
+        assert reader.read() == [[b"s", [[b"1-0", [b"f", b"v"]]]]]
 
 
 def test_a_failed_push_affects_no_blocked_client(start_node):
@@ -200,14 +223,11 @@ def moments(server):
         yield told("BLPOP q 0", "MULTI", "RPUSH q x", "EXEC", "LLEN q")
         yield told("BLPOP q 0", "RPUSH q x", "SETNX q text", "GET q")
         yield told("BLPOP q 0", "SELECT 1", "RPUSH q x", "MOVE q 0", "SELECT 0", "LLEN q")
-        # The key that got the element serves, whatever the others hold.
+        # A woken command looks at its keys in order, and fails at one of another type.
         yield told("BLPOP a b 0", "SET a text", "RPUSH b x")
         yield told("BZPOPMIN a b 0", "RPUSH a x", "ZADD b 1 x")
         yield told("BLMPOP 0 3 a b c LEFT", "SET a text", "RPUSH c x")
         yield told("BLPOP a b 0", "MULTI", "RPUSH b x", "RPUSH a y", "EXEC")
-        # It needs no room: the element is there already.
-        yield told("BLMOVE q r LEFT LEFT 0", "RPUSH p x", "CONFIG SET maxmemory 1", "RENAME p q",
-                   "CONFIG SET maxmemory 0")
         # Streams and groups that go.
         for gone in ("DEL s", "PEXPIRE s 20", "XGROUP DESTROY s g", "SET s text"):
             client.command("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
@@ -279,7 +299,7 @@ def test_a_wait_begins_before_later_commands(start_node):
             sleeper.send(encode("DEBUG", "SLEEP", "0.1"))
             reader.send(encode("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">"))
             client.command(*removal)
-            assert "no longer exists" in str(reader.read()), removal
+            assert "NOGROUP" in str(reader.read()), removal
         assert sleeper.read() == "OK"
 
 

@@ -155,4 +155,4 @@ def test_replicas_get_absolute_times_and_deletions(node, client):
     expire_unremoved(client, "a")
     replica.changes(client)
     run(client, "HDEL h c")
-    assert replica.changes(client) == "del h; HDEL h c"
+    assert replica.changes(client) == "unlink h; HDEL h c"

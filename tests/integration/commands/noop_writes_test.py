@@ -6,13 +6,12 @@ from testing.wait import wait_until
 
 SETUP = (("SADD", "set", "a", "b"), ("SET", "lock", "mine"), ("PFADD", "hll", "a", "b"),
          ("XADD", "stream", "1-0", "f", "v"),
-         ("XGROUP", "CREATE", "stream", "group", "0"), ("XGROUP", "CREATE", "stream", "done", "$"),
+         ("XGROUP", "CREATE", "stream", "group", "0"),
          ("SETBIT", "bits", 9, 1), ("ZADD", "zset", 5, "a"), ("GEOADD", "places", 13, 38, "a"))
 NO_OPS = {("SADD", "set", "b", "a"): 0, ("SREM", "set", "x"): 0, ("SETNX", "lock", "yours"): 0, ("DEL", "none"): 0,
           ("SET", "lock", "yours", "NX", "PX", 1000): None, ("SET", "none", "v", "XX"): None,
           ("UNLINK", "none", "other"): 0,
           ("PFADD", "hll", "b"): 0, ("XACK", "stream", "group", "1-0"): 0, ("XACK", "stream", "none", "1-0"): 0,
-          ("XREADGROUP", "GROUP", "done", "consumer", "STREAMS", "stream", ">"): None,
           ("SETBIT", "bits", 9, 1): 1, ("SETBIT", "bits", 3, 0): 0, ("GEOADD", "places", 13, 38, "a"): 0,
           ("ZADD", "zset", "GT", 4, "a"): 0, ("ZADD", "zset", "XX", "CH", 5, "a", 1, "b"): 0, ("ZREM", "none", "a"): 0,
           ("ZREMRANGEBYSCORE", "zset", 0, 4): 0, ("ZREMRANGEBYRANK", "zset", 1, -1): 0, ("ZPOPMIN", "none"): [],
@@ -35,6 +34,19 @@ def test_noop_writes_are_not_logged(client):
         assert applied(client) == before, f"{command} was logged"
     assert client.command("SADD", "set", "c") == 1 and applied(client) > before
     assert client.command("GET", "lock") == b"mine"
+
+
+def test_a_polling_consumer_is_logged_only_now_and_then(client):
+    client.command("CONFIG", "SET", "raft.checksum-interval-ms", 0)
+    client.command("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
+
+    def poll_is_free():
+        before = applied(client)
+        assert client.command("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">") is None
+        return applied(client) == before
+
+    assert not poll_is_free()
+    wait_until("a poll is not logged", poll_is_free)
 
 
 def test_noop_writes_see_earlier_writes_of_their_pipeline(client):

@@ -162,7 +162,7 @@ def test_cluster_mode_checks_the_receipt_and_the_inner_command(start_node):
     client = start_node({"cluster-enabled": "yes"}).client()
     assert client.command("COMMAND", "GETKEYS", *once("r", "MSET", "a", 1, "b", 2)) == [b"r", b"a", b"b"]
     assert error_of(client.command(*once("r", "INCR", "n"))).startswith("CROSSSLOT")
-    assert "cluster mode" in error_of(client.command(*once("{n}r", "MOVE", "n", 1)))
+    assert "out of range" in error_of(client.command(*once("{n}r", "MOVE", "n", 1)))
     assert "no-cluster" in error_of(client.command(*once("{n}r", "EVAL", "#!lua flags=no-cluster\nreturn 1", 0)))
     assert client.command(*once("{n}r", "INCR", "n")) == 1
 

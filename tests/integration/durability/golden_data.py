@@ -21,6 +21,8 @@ def before_checkpoint():
     yield ("HSET", "hash:wide", "field", b"w" * 300)
     yield ("HSET", "hash:expiring", "f", "v")
     yield ("PEXPIREAT", "hash:expiring", FAR_FUTURE_MS + 1)
+    yield ("HSET", "hash:fields", "kept", "k", "early", "e", "late", "l")
+    yield ("HPEXPIREAT", "hash:fields", FAR_FUTURE_MS + 2, "FIELDS", 1, "early")
     for i in range(600):
         yield ("HSET", "hash:large", f"field:{i}", f"value:{i}")
     yield ("SADD", "set:ints", *range(-5, 300000, 1000))
@@ -36,6 +38,7 @@ def before_checkpoint():
         yield ("XADD", "stream", f"{i}-{i % 3}", "field", f"value:{i}", "number", i)
     yield ("XGROUP", "CREATE", "stream", "group", "5-0")
     yield ("XREADGROUP", "GROUP", "group", "anna", "COUNT", 150, "STREAMS", "stream", ">")
+    yield ("XGROUP", "CREATECONSUMER", "stream", "group", "inactive")
     for i in range(500):
         yield ("SET", f"many:{i}", f"value of {i}")
     yield ("SELECT", 3)
@@ -50,6 +53,7 @@ def behind_checkpoint():
     yield ("DEL", "many:7", "many:8")
     yield ("HDEL", "hash:large", "field:1", "field:2")
     yield ("HINCRBY", "hash:small", "number", 25)
+    yield ("HPEXPIREAT", "hash:fields", FAR_FUTURE_MS + 3, "FIELDS", 1, "late")
     yield ("SPOP", "set:large", 7)
     yield ("ZINCRBY", "zset:large", 1.5, "member:7")
     yield ("ZREMRANGEBYRANK", "zset:large", 10, 20)
@@ -97,4 +101,6 @@ def observe(client):
     for key in ("string:expiring", "hash:expiring", "multi:a", "multi:b"):
         seen[f"PEXPIRETIME {key}"] = client.command("PEXPIRETIME", key)
     seen["HGET hash:small number"] = client.command("HGET", "hash:small", "number").decode()
+    seen["HPEXPIRETIME hash:fields"] = client.command(
+        "HPEXPIRETIME", "hash:fields", "FIELDS", 3, "kept", "early", "late")
     return seen

@@ -94,7 +94,7 @@ def test_a_transaction_waits_for_nothing(node):
             assert client.command("INCR", "y") > 0
     for refused in (("SAVE",), ("RAFT.SNAPSHOT",), ("SHUTDOWN",)):
         replies = client.pipeline([("MULTI",), refused, ("EXEC",)])
-        assert replies[1] == "ERR Command not allowed inside a transaction", replies
+        assert replies[1] == f"ERR Command '{refused[0].lower()}' not allowed inside a transaction", replies
         assert replies[2].startswith("EXECABORT"), replies
 
 

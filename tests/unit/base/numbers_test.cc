@@ -34,7 +34,7 @@ TEST(Numbers, IntegersHaveOneSpelling) {
 
 TEST(Numbers, DoublesFollowStrtodWithoutItsLaxness) {
   double v = 0;
-  for (const char* text : {"1", "-1.5", "+2", "1e3", ".5", "5.", "0x10", "0x1p4", "3.0e-2"}) {
+  for (const char* text : {"1", "-1.5", "+2", "1e3", ".5", "5.", "3.0e-2"}) {
     ASSERT_TRUE(ParseDouble(text, &v)) << text;
     EXPECT_EQ(v, std::strtod(text, nullptr)) << text;
   }
@@ -47,6 +47,7 @@ TEST(Numbers, DoublesFollowStrtodWithoutItsLaxness) {
   for (const char* text : {"", " 1", "1 ", "1x", "nan", "-nan", "1e400", "1e-400", "abc", "--1"}) {
     EXPECT_FALSE(ParseDouble(text, &v)) << text;
   }
+  EXPECT_FALSE(ParseDouble("0x10", &v));
   EXPECT_FALSE(ParseDouble(std::string_view("1\0", 2), &v));
 }
 
@@ -55,11 +56,17 @@ std::string Formatted(double v) {
   return {buffer, FormatDouble(buffer, v)};
 }
 
-TEST(Numbers, DoublesPrintAsPercent17g) {
+TEST(Numbers, DoublesPrintWithTheFewestDigits) {
   EXPECT_EQ(Formatted(3), "3");
   EXPECT_EQ(Formatted(-0.0), "-0");
-  EXPECT_EQ(Formatted(0.1), "0.10000000000000001");
-  EXPECT_EQ(Formatted(1e17), "1e+17");
+  EXPECT_EQ(Formatted(0.1), "0.1");
+  EXPECT_EQ(Formatted(1e17), "100000000000000000");
+  EXPECT_EQ(Formatted(0x1p63), "9223372036854776000");
+  EXPECT_EQ(Formatted(1e19), "1e+19");
+  EXPECT_EQ(Formatted(0.000001), "0.000001");
+  EXPECT_EQ(Formatted(-1e-7), "-1e-7");
+  EXPECT_EQ(Formatted(0.0012345678), "0.0012345678");
+  EXPECT_EQ(Formatted(12345.1234567), "1.23451234567e+4");
   EXPECT_EQ(Formatted(std::numeric_limits<double>::infinity()), "inf");
   EXPECT_EQ(Formatted(-std::numeric_limits<double>::infinity()), "-inf");
   EXPECT_EQ(Formatted(std::numeric_limits<double>::quiet_NaN()), "nan");
@@ -70,9 +77,8 @@ TEST(Numbers, DoublesPrintAsPercent17g) {
     std::memcpy(&v, &bits, sizeof(v));
     if (i % 2 == 0) v = static_cast<double>(static_cast<int64_t>(bits) >> random.Below(63));
     if (std::isnan(v)) continue;
-    char expected[64];
-    std::snprintf(expected, sizeof(expected), "%.17g", v);
-    EXPECT_EQ(Formatted(v), expected);
+    double read = 0;
+    EXPECT_TRUE(ParseDouble(Formatted(v), &read) && read == v) << Formatted(v);
   }
 }
 

@@ -28,7 +28,8 @@ TEST(KeyEventsTest, FollowTheCommandAndWhatIsLeft) {
   EXPECT_EQ(Events({"lpop", "k"}, "k", true), "l:lpop");
   EXPECT_EQ(Events({"lpop", "k"}, "k", false), "l:lpop g:del");
   EXPECT_EQ(Events({"sinterstore", "k", "a"}, "k", false), "g:del");
-  EXPECT_EQ(Events({"expire", "k", "-1"}, "k", false), "g:del");
+  EXPECT_EQ(Events({"expire", "k", "-1"}, "k", false), "x:expired");
+  EXPECT_EQ(Events({"set", "k", "v", "pxat", "1"}, "k", false), "x:expired");
   EXPECT_EQ(Events({"rename", "a", "b"}, "a", false), "g:rename_from");
   EXPECT_EQ(Events({"rename", "a", "b"}, "b", true), "n:new g:rename_to");
   EXPECT_EQ(Events({"rename", "a", "a"}, "a", true), "");

@@ -166,5 +166,16 @@ TEST_F(ExpireTest, TheExpiryCycleRemovesOnlyWhatIsExpired) {
   EXPECT_TRUE(expired.empty()) << "its memory is free";
 }
 
+TEST_F(ExpireTest, ATimeThatHasPassedExpiresTheKey) {
+  for (const char* command : {"expire k -1", "getex k pxat 1", "set k w pxat 1"}) {
+    const uint64_t before = keyspace().expired_keys();
+    Run("set k v");
+    Run(command);
+    Run(command);
+    EXPECT_EQ(Run("exists k"), "0");
+    EXPECT_EQ(keyspace().expired_keys(), before + 1) << command;
+  }
+}
+
 }  // namespace
 }  // namespace kiwi::commands

@@ -59,14 +59,14 @@ TEST_F(EffectsTest, TimesAreAbsolute) {
   EXPECT_EQ(Effects({"EXPIRE k 100"}), "pexpireat k " + at);
   EXPECT_EQ(Effects({"GETEX k PERSIST"}), "persist k");
   EXPECT_EQ(Effects({"GETEX k"}), "") << "nothing";
-  EXPECT_EQ(Effects({"EXPIRE k -1"}), "del k");
+  EXPECT_EQ(Effects({"EXPIRE k -1"}), "unlink k");
   EXPECT_EQ(Effects({"SET k v", "GETDEL k"}), "del k");
   EXPECT_EQ(Effects({"SET k v KEEPTTL"}), "SET k v KEEPTTL");
 }
 
 TEST_F(EffectsTest, ChoicesAreNamed) {
   EXPECT_EQ(Effects({"SADD s a", "SPOP s"}), "srem s a");
-  EXPECT_EQ(Effects({"SADD s a b", "SPOP s 9"}), "del s");
+  EXPECT_EQ(Effects({"SADD s a b", "SPOP s 9"}), "unlink s");
   EXPECT_EQ(Effects({"RPUSH l a b c", "LMPOP 2 none l LEFT COUNT 9"}), "lpop l 3");
   EXPECT_EQ(Effects({"ZADD z 1 a 2 b", "ZMPOP 1 z MAX"}), "zpopmax z 1");
   EXPECT_EQ(Effects({"RPUSH l a", "BLPOP none l 0"}), "lpop l");

@@ -21,7 +21,7 @@ TEST_F(ListTest, PushesAndPopsAtBothEnds) {
   EXPECT_EQ(Run("RPUSH l a 17 -70000"), "3");
   EXPECT_EQ(Run("LPUSH l b c"), "5");
   EXPECT_EQ(Run("LRANGE l 0 -1"), "[\"c\", \"b\", \"a\", \"17\", \"-70000\"]");
-  EXPECT_EQ(Run("OBJECT ENCODING l"), "\"quicklist\"");
+  EXPECT_EQ(Run("OBJECT ENCODING l"), "\"listpack\"");
   EXPECT_EQ(Run("RPOP l 2"), "[\"-70000\", \"17\"]");
   EXPECT_EQ(Run("LPOP l"), "\"c\"");
   EXPECT_EQ(Run("LPOP l 0"), "[]");
@@ -92,6 +92,7 @@ TEST_F(ListTest, DumpTravels) {
 TEST_F(ListTest, WaitsForTheFirstKeyThatExists) {
   EXPECT_EQ(Run("BLPOP a b 0"), "nil");
   EXPECT_EQ(Run("BLPOP a b -1"), "-ERR timeout is negative");
+  EXPECT_EQ(Run("BLPOP a b inf"), "-ERR timeout is out of range");
   EXPECT_FALSE(Ready({"BLPOP", "a", "b", "0"}));
   EXPECT_TRUE(Ready({"BLPOP", "a", "b", "x"}));
   Run("RPUSH b 1 2 3 4");

@@ -12,7 +12,9 @@ TEST_F(SetTest, AddsRemovesAndCounts) {
   EXPECT_EQ(Run("OBJECT ENCODING s"), "\"intset\"");
   EXPECT_EQ(Run("SMEMBERS s"), "[\"1\", \"2\", \"3\"]");
   EXPECT_EQ(Run("SADD s a 1"), "1");
-  EXPECT_EQ(Run("OBJECT ENCODING s"), "\"hashtable\"");
+  EXPECT_EQ(Run("OBJECT ENCODING s"), "\"listpack\"");
+  Run("SADD long " + std::string(65, 'x'));
+  EXPECT_EQ(Run("OBJECT ENCODING long"), "\"hashtable\"");
   EXPECT_EQ(Run("SMISMEMBER s 1 a b 01"), "[1, 1, 0, 0]");
   EXPECT_EQ(Run("SREM s 1 2 x"), "2");
   EXPECT_EQ(Run("SCARD s"), "2");

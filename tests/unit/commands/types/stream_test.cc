@@ -105,6 +105,8 @@ TEST_F(StreamTest, TellsWhetherABlockingReadCanAnswer) {
   EXPECT_TRUE(Ready({"xread", "streams", "s", "5"})) << "it never waits";
   EXPECT_TRUE(Ready({"xreadgroup", "group", "g", "c", "block", "0", "streams", "s", ">"}));
   Run("XGROUP CREATE s g $");
+  EXPECT_TRUE(Ready({"xreadgroup", "group", "g", "c", "block", "0", "streams", "s", ">"}));
+  Run("XGROUP CREATECONSUMER s g c");
   EXPECT_FALSE(Ready({"xreadgroup", "group", "g", "c", "block", "0", "streams", "s", ">"}));
   EXPECT_TRUE(Ready({"xreadgroup", "group", "g", "c", "block", "0", "streams", "s", "0"}));
   Run("XADD s 6 f v");
@@ -114,8 +116,43 @@ TEST_F(StreamTest, TellsWhetherABlockingReadCanAnswer) {
                                               "s",     "t",     "$", "+",       "$"};
   EXPECT_EQ(StreamBlockMs(args), 7);
   EXPECT_EQ(WithConcreteStreamIds(args, db),
-            (std::vector<std::string>{"xread", "block", "7", "streams", "s", "s", "t", "6-0",
-                                      "5-18446744073709551615", "0-0"}));
+            (std::vector<std::string>{"xread", "block", "7", "streams", "s", "s", "t", "6-0", "+",
+                                      "0-0"}));
+}
+
+TEST_F(StreamTest, AnEmptyReadNotesItsConsumerOnceASecond) {
+  const auto expect_times = [&](int pending, int idle_ms, int inactive_ms) {
+    EXPECT_EQ(Run("XINFO CONSUMERS s g"), "[[\"name\", \"c\", \"pending\", " +
+                                              std::to_string(pending) + ", \"idle\", " +
+                                              std::to_string(idle_ms) + ", \"inactive\", " +
+                                              std::to_string(inactive_ms) + "]]");
+  };
+  const auto read_after = [&](int ms) {
+    Sleep(ms);
+    Run("XREADGROUP GROUP g c STREAMS s >");
+  };
+  Run("XGROUP CREATE s g $ MKSTREAM");
+  read_after(0);
+  expect_times(0, 0, -1);
+  Add("s", 1, 1);
+  read_after(5);
+  read_after(999);
+  expect_times(1, 999, 999);
+  read_after(1);
+  expect_times(1, 0, 1000);
+}
+
+TEST_F(StreamTest, DumpKeepsWhenConsumersWereActive) {
+  SetUnixOffset(-70);
+  Add("s", 1, 1);
+  Run("XGROUP CREATE s g 0");
+  Run("XREADGROUP GROUP g active STREAMS s >");
+  Sleep(10);
+  Run("XREADGROUP GROUP g active STREAMS s 0");
+  Run("XAUTOCLAIM s g never 1000 0");
+  EXPECT_EQ(Run("XGROUP CREATECONSUMER s g never"), "0");
+  EXPECT_EQ(RunArgs({"RESTORE", "copy", "0", Bulk("DUMP s")}), "OK");
+  EXPECT_EQ(Run("XINFO CONSUMERS copy g"), Run("XINFO CONSUMERS s g"));
 }
 
 }  // namespace
