@@ -158,10 +158,12 @@ inline constexpr OptionSpec kMetricsOptions[] = {
     Of(OptionType::kPercentiles, "latency-tracking-info-percentiles", "50 99 99.9", kMutable,
        "Percentiles that INFO latencystats shows."),
     Text("bind", "127.0.0.1", kOwn,
-         "IPv4 address of the HTTP endpoint. An address that other machines can reach needs a "
+         "IPv4 or IPv6 address of the HTTP endpoint. An address that other machines can reach "
+         "needs a "
          "password or a token."),
     Int("port", "0", 0, 65535, kOwn,
-        "TCP port of the HTTP endpoint for /metrics (Prometheus) and /health; 0: no endpoint."),
+        "TCP port of the HTTP endpoint for /metrics (Prometheus), /health, /livez and /readyz; 0: "
+        "no endpoint."),
     Enum("tls", "no", "no|yes|mutual", kOwn,
          "yes: the endpoint speaks HTTPS, with tls-cert-file. mutual: its clients must also show a "
          "certificate."),

@@ -13,7 +13,8 @@ namespace {
 
 constexpr int64_t kFreshNs = 1000 * kNsPerMs;  // An answered probe is valid for this long.
 constexpr int64_t kProbeIntervalNs = 250 * kNsPerMs;
-constexpr int64_t kWaitNs = 500 * kNsPerMs;        // Load balancers give up after a second.
+constexpr int64_t kWaitNs = 500 * kNsPerMs;  // Load balancers give up after a second.
+constexpr int64_t kReadyWaitNs = 50 * kNsPerMs;
 constexpr int64_t kPollIntervalNs = 5 * kNsPerMs;  // A renewed lease wakes nobody.
 constexpr int64_t kStuckSyncNs = 2000 * kNsPerMs;
 constexpr int64_t kStuckCommitNs = 2000 * kNsPerMs;
@@ -118,19 +119,52 @@ std::string HealthCheck::FindFault() {
   return "the leader, " + Named(leader) + ", cannot accept writes: " + results.write_fault;
 }
 
-void HealthCheck::SendProbes(int64_t now_ns, raft::NodeId leader) {
+// A learner that is about to be promoted does not count for a majority yet.
+bool HealthCheck::HasFinalRole() const {
+  raft::Node& node = local_.node();
+  if (!node.log_identity().verified() || node.log_identity().maybe_truncated()) return false;
+  const std::vector<raft::NodeId> voters = node.membership().voters;
+  if (std::ranges::binary_search(voters, node.id())) return true;
+  const size_t voters_max = local_.cluster != nullptr ? local_.cluster->voters_max() : 0;
+  return voters_max != 0 && voters.size() >= voters_max;
+}
+
+bool HealthCheck::IsReady() {
+  raft::Node& node = local_.node();
+  const raft::NodeId leader = node.leader();
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  if (leader == raft::kNoNode || !HasFinalRole() || !FindLocalFault().empty()) {
+    unready_ns_ = now_ns;
+    return false;
+  }
+  // A linearizable read since the last fault proves that this node has caught up.
+  ProbeResults& results = *results_;
+  {
+    MutexLock lock(results.mu);
+    if (results.read_ns > unready_ns_) return true;
+  }
+  if (!SendProbes(now_ns, leader)) return false;
+  MutexLock lock(results.mu);
+  while (results.read_ns <= unready_ns_ && local_.clock->MonotonicNs() - now_ns < kReadyWaitNs) {
+    results.changed.WaitFor(results.mu, std::chrono::nanoseconds(kPollIntervalNs));
+  }
+  return results.read_ns > unready_ns_;
+}
+
+bool HealthCheck::SendProbes(int64_t now_ns, raft::NodeId leader) {
   {
     MutexLock lock(mu_);
-    if (asked_ns_ != kNever && now_ns - asked_ns_ < kProbeIntervalNs) return;
+    if (asked_ns_ != kNever && now_ns - asked_ns_ < kProbeIntervalNs) return false;
     asked_ns_ = now_ns;
   }
   raft::Node& node = local_.node();
   ReadProbe::Start(node, results_, now_ns);
-  if (leader == node.id() || local_.cluster == nullptr) return;
+  if (leader == node.id() || local_.cluster == nullptr) return true;
   std::string question;
   PutFixed(&question, now_ns);
   // If the request cannot be sent, FindFault reports the missing answer.
   (void)local_.cluster->transport().SendService(leader, kHealthKind, std::move(question));
+  return true;
 }
 
 std::string HealthCheck::Answer(std::string_view question) const {

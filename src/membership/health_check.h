@@ -8,6 +8,7 @@
 // The check sends messages only on demand, and never writes to the log.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <limits>
 #include <memory>
@@ -31,6 +32,10 @@ class HealthCheck {
   // Describes why this node accepts no writes, as far as it knows without asking others, or returns an
   // empty string. On the leader this includes writes that do not commit. It never waits.
   std::string FindLocalFault() const KIWI_EXCLUDES(mu_);
+  // Returns true if this node knows a leader, has caught up with it, and can do its part for a
+  // majority. /readyz shows the result. Unlike FindFault, it ignores a later lag, because load must not
+  // take all followers out of service. It waits for 50 ms at most, and only four times per second.
+  bool IsReady() KIWI_EXCLUDES(mu_);
   // Measures for how long commits have stalled. Call this a few times per second on the leader.
   void ObserveCommits(const raft::NodeStatus& status) KIWI_EXCLUDES(mu_);
 
@@ -56,10 +61,13 @@ class HealthCheck {
   class ReadProbe;
 
   std::string FindStuckCommit() const KIWI_EXCLUDES(mu_);
-  void SendProbes(int64_t now_ns, raft::NodeId leader);
+  bool HasFinalRole() const;
+  // Returns false if the last probes were sent too recently.
+  bool SendProbes(int64_t now_ns, raft::NodeId leader);
 
   const LocalNode local_;
   const std::shared_ptr<ProbeResults> results_ = std::make_shared<ProbeResults>();
+  std::atomic<int64_t> unready_ns_{kNever};  // IsReady last found a fault at this monotonic time.
   mutable Mutex mu_;
   int64_t asked_ns_ KIWI_GUARDED_BY(mu_) = kNever;
   // Entries after this commit index have been waiting since the given time; 0 means that none wait.

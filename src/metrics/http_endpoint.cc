@@ -9,6 +9,7 @@
 #include <cerrno>
 #include <cstring>
 #include <deque>
+#include <optional>
 #include <utility>
 
 #include "base/mutex.h"
@@ -43,11 +44,25 @@ MHD_Result Send(MHD_Connection* connection, const HttpAnswer& answer) {
   return queued;
 }
 
+// Returns nullopt unless `host` is a numeric address.
+std::optional<sockaddr_storage> ToSocketAddress(const std::string& host, int port) {
+  sockaddr_storage storage{};
+  sockaddr_in v4{.sin_family = AF_INET, .sin_port = htons(static_cast<uint16_t>(port))};
+  sockaddr_in6 v6{.sin6_family = AF_INET6, .sin6_port = v4.sin_port};
+  if (inet_pton(AF_INET, host.c_str(), &v4.sin_addr) == 1) {
+    std::memcpy(&storage, &v4, sizeof v4);
+  } else if (inet_pton(AF_INET6, host.c_str(), &v6.sin6_addr) == 1) {
+    std::memcpy(&storage, &v6, sizeof v6);
+  } else {
+    return std::nullopt;
+  }
+  return storage;
+}
+
 Status CheckBindOf(const std::string& bind, const Credentials& credentials) {
-  in_addr address{};
-  if (inet_pton(AF_INET, bind.c_str(), &address) != 1) {
+  if (!ToSocketAddress(bind, 0)) {
     return {StatusCode::kConfig,
-            "metrics.bind " + bind + " is not an IPv4 address, such as 127.0.0.1"};
+            "metrics.bind " + bind + " is not an IPv4 or IPv6 address, such as 127.0.0.1 or ::1"};
   }
   if (!credentials.empty() || !ReachableFromOutside(bind)) return {};
   return {StatusCode::kConfig,
@@ -57,21 +72,22 @@ Status CheckBindOf(const std::string& bind, const Credentials& credentials) {
 }
 
 Status CannotServe(const HttpOptions& options, const char* reason) {
-  return {StatusCode::kNetwork, "cannot serve metrics on " + options.bind + ":" +
+  return {StatusCode::kNetwork, "cannot serve metrics on " + options.bind + " port " +
                                     std::to_string(options.port) + ": " + reason +
                                     " (metrics.bind, metrics.port)"};
 }
 
 // libmicrohttpd does not tell why it cannot bind, so it gets a listening socket, which it then owns.
 Result<int> ListenForHttp(const HttpOptions& options) {
-  sockaddr_in address{};
-  address.sin_family = AF_INET;
-  address.sin_port = htons(static_cast<uint16_t>(options.port));
-  inet_pton(AF_INET, options.bind.c_str(), &address.sin_addr);
-  const int fd = socket(AF_INET, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+  sockaddr_storage address =
+      ToSocketAddress(options.bind, options.port).value_or(sockaddr_storage{});
+  const bool v6 = address.ss_family == AF_INET6;
+  const int fd = socket(address.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
   const int on = 1;
   if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on)) != 0 ||
-      bind(fd, reinterpret_cast<sockaddr*>(&address), sizeof(address)) != 0 ||
+      (v6 && setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof(on)) != 0) ||
+      bind(fd, reinterpret_cast<sockaddr*>(&address),
+           v6 ? sizeof(sockaddr_in6) : sizeof(sockaddr_in)) != 0 ||
       listen(fd, SOMAXCONN) != 0) {
     const int error = errno;
     if (fd >= 0) close(fd);
@@ -155,13 +171,14 @@ HttpAnswer HttpEndpoint::Impl::AnswerTo(std::string_view method, std::string_vie
   const auto refuse = [](int status, std::string_view why) {
     return HttpAnswer{.status = status, .body = std::string(why) + "\n"};
   };
-  if (const int status = Admit(authorization); status == 429) {
+  const auto route =
+      std::find_if(routes.begin(), routes.end(), [&](const Route& r) { return r.path == path; });
+  const bool open = route != routes.end() && route->open;
+  if (const int status = open ? 200 : Admit(authorization); status == 429) {
     return refuse(status, "too many requests: see metrics.rate-limit");
   } else if (status == 401) {
     return refuse(status, "authentication required");
   }
-  const auto route =
-      std::find_if(routes.begin(), routes.end(), [&](const Route& r) { return r.path == path; });
   const bool allowed = method == "GET" || method == "HEAD";
   {
     MutexLock lock(mu);

@@ -22,7 +22,7 @@
 namespace kiwi::metrics {
 
 struct HttpOptions {
-  std::string bind = "127.0.0.1";    // IPv4, numeric
+  std::string bind = "127.0.0.1";    // numeric IPv4 or IPv6
   int port = 0;                      // 0: a free one, see port()
   Credentials credentials;           // must not be empty if bind is reachable from outside
   int64_t requests_per_second = 50;  // with the right credentials, and as many without; 0: no limit
@@ -56,6 +56,9 @@ class HttpEndpoint {
     std::string path;  // "/metrics"
     // On the endpoint's thread.
     std::function<HttpAnswer()> answer;
+    // An open route needs no credentials and has no rate limit, so that strangers cannot make a probe
+    // fail. Its answer must be cheap and must tell no secret.
+    bool open = false;
   };
 
   // The clock outlives it.

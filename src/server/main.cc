@@ -34,6 +34,7 @@
 #include "server/settings/settings_check.h"
 #include "server/settings/settings_cluster.h"
 #include "server/settings/settings_tls.h"
+#include "server/stats/loading_endpoint.h"
 
 // Read by jemalloc at start: free pages go back to the system after a second, by a thread of its
 // own, so that what a checkpoint used for a moment does not stay.
@@ -167,6 +168,8 @@ int Run(const config::CommandLine& line, std::function<void()> restart_now) {
   if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);
   if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
   if (const Status s = script::ReserveApplyInterpreter(); !s.ok()) return Fail(s);
+  LoadingEndpoint loading;
+  if (const Status s = loading.Start(config, options); !s.ok()) return Fail(s);
   std::unique_ptr<FaultAdmin> faults;
   if (config.Get<"fault.enabled">()) {
     faults = std::make_unique<FaultAdmin>(&SystemClock(),
@@ -202,6 +205,7 @@ int Run(const config::CommandLine& line, std::function<void()> restart_now) {
   Server server(options, std::move(*engine), &config, &clock,
                 {.request_shutdown = [] { kill(getpid(), SIGTERM); },
                  .request_restart = [] { kill(getpid(), SIGUSR1); },
+                 .loaded = [&loading] { loading.Stop(); },
                  .faults = faults.get()});
   Components& parts = server.parts();
   BindSettings(&config, &server);

@@ -23,7 +23,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
       diagnostics_(&info_, &parts_.stats, &parts_.command_logs, &parts_.latency),
       membership_(parts_.local_node(), &parts_.health, hooks.request_restart),
       debug_(parts_.local_node(), &keyspace_, &parts_.cron, &parts_.expirer),
-      request_restart_(hooks.request_restart) {
+      hooks_(hooks) {
   view_ = {.clock = clock,
            .users = &parts_.users,
            .audit = &parts_.audit,
@@ -104,12 +104,13 @@ Status Server::StartComponents() {
     parts_.client_gate.Close(request::ClientGate::kNoData);
   }
   if (parts_.cluster) KIWI_RETURN_IF_ERROR(parts_.cluster->Start());
-  KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(request_restart_));
+  KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(hooks_.request_restart));
   parts_.cluster_watch.UpdateGate();
   parts_.divergence_watch.Tick();
   parts_.cluster_watch.SetMinReplicas(parts_.options.min_replicas);
   parts_.settings.ApplyFileIfAlone();
   KIWI_RETURN_IF_ERROR(parts_.cluster_users.ApplyFileIfAlone());
+  hooks_.loaded();
   KIWI_RETURN_IF_ERROR(parts_.metrics.Start());  // Metrics are up before the first reply.
   KIWI_RETURN_IF_ERROR(parts_.loops.Start(pools.network.min));
   return parts_.autoscaler.Start({.loops = &parts_.loops,

@@ -28,6 +28,8 @@ inline constexpr int64_t kClosingMs = 3000;
 struct ProcessHooks {
   std::function<void()> request_shutdown;
   std::function<void()> request_restart;  // The node restarts to join another cluster.
+  // Start calls it once the data are loaded, before it binds the metrics port. It may wait.
+  std::function<void()> loaded = [] {};
   commands::FaultView* faults = nullptr;  // It is null unless fault injection is enabled.
 };
 
@@ -71,7 +73,7 @@ class Server {
   membership::MembershipAdmin membership_;
   DebugHooks debug_;
 
-  const std::function<void()> request_restart_;
+  const ProcessHooks hooks_;
   std::atomic<int64_t> shutdown_timeout_ms_{10'000};
   bool stopped_ = false;
 };

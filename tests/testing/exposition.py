@@ -19,9 +19,9 @@ class Family:
         return {name for _, labels in self.samples for name, _ in labels} - {"le"}
 
 
-def get(port, path="/metrics", headers=None, method="GET", timeout=20):
+def get(port, path="/metrics", headers=None, method="GET", timeout=20, host="127.0.0.1"):
     """The status and the body."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=timeout)
+    connection = http.client.HTTPConnection(host, port, timeout=timeout)
     try:
         connection.request(method, path, headers=headers or {})
         answer = connection.getresponse()
@@ -110,10 +110,15 @@ def value(families, name, sample="", **labels):
     return family.samples.get((name + sample, tuple(sorted(labels.items()))), 0.0)
 
 
-def health(server):
-    """Returns the status and the text of /health. The status is 0 if the endpoint does not answer."""
+def probe(server, path):
+    """Returns the status and the body. The status is 0 if the endpoint does not answer."""
     try:
-        status, text = get(server.metrics_port, "/health")
-        return status, text.strip()
+        return get(server.metrics_port, path)
     except OSError as error:
         return 0, str(error)
+
+
+def health(server):
+    """Returns the status and the text of /health, as probe() does."""
+    status, text = probe(server, "/health")
+    return status, text.strip()

@@ -21,7 +21,7 @@ MetricsOptions MakeMetricsOptions(const Config& config) {
   options.http.credentials = CredentialsOf(config);
   options.http.requests_per_second = config.Get<"metrics.rate-limit">();
   options.http.behind_gateway = config.Get<"metrics.tls">() != "no";
-  options.mutual_tls = config.Get<"metrics.tls">() == "mutual";
+  if (config.Get<"metrics.tls">() == "mutual") options.client_auth = tls::ClientAuth::kRequired;
   options.interval_ms = config.Get<"metrics.interval-ms">();
   options.retention_s = config.Get<"metrics.retention-seconds">();
   return options;

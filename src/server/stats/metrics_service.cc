@@ -45,6 +45,14 @@ Status CheckMetrics(const MetricsOptions& options) {
   return options.http.port == 0 ? Status() : metrics::CheckBind(options.http);
 }
 
+std::vector<metrics::HttpEndpoint::Route> ProbeRoutes(std::function<bool()> ready) {
+  const auto readiness = [ready = std::move(ready)] {
+    return ready() ? HttpAnswer{.body = "ok\n"} : HttpAnswer{.status = 503, .body = "not ready\n"};
+  };
+  return {{.path = "/livez", .answer = [] { return HttpAnswer{.body = "ok\n"}; }, .open = true},
+          {.path = "/readyz", .answer = readiness, .open = true}};
+}
+
 MetricsService::MetricsService(const MetricsOptions& options, Components* parts, Clock* clock)
     : options_(options), parts_(parts), clock_(clock), interval_ms_(options.interval_ms) {
   history_.SetSize(SamplesFor(options.interval_ms, options.retention_s));
@@ -52,14 +60,15 @@ MetricsService::MetricsService(const MetricsOptions& options, Components* parts,
   const Group runtime(CollectRuntimeMetrics, parts);
   const Group raft(CollectRaftMetrics, parts);
   const Group storage(CollectStorageMetrics, parts);
-  http_ = std::make_unique<metrics::HttpEndpoint>(
-      options.http,
-      std::vector<metrics::HttpEndpoint::Route>{RouteOf("/metrics", {runtime, raft, storage}),
-                                                RouteOf("/metrics/runtime", {runtime}),
-                                                RouteOf("/metrics/raft", {raft}),
-                                                RouteOf("/metrics/storage", {storage}),
-                                                {"/health", [this] { return Health(); }}},
-      clock);
+  std::vector<metrics::HttpEndpoint::Route> routes = {RouteOf("/metrics", {runtime, raft, storage}),
+                                                      RouteOf("/metrics/runtime", {runtime}),
+                                                      RouteOf("/metrics/raft", {raft}),
+                                                      RouteOf("/metrics/storage", {storage}),
+                                                      {"/health", [this] { return Health(); }}};
+  for (auto& probe : ProbeRoutes([parts] { return parts->health.IsReady(); })) {
+    routes.push_back(std::move(probe));
+  }
+  http_ = std::make_unique<metrics::HttpEndpoint>(options.http, std::move(routes), clock);
 }
 
 MetricsService::~MetricsService() { Stop(); }
@@ -67,9 +76,8 @@ MetricsService::~MetricsService() { Stop(); }
 Status MetricsService::Start() {
   if (http_ != nullptr) KIWI_RETURN_IF_ERROR(http_->Start());
   if (http_ != nullptr && options_.http.behind_gateway) {
-    const auto auth = options_.mutual_tls ? tls::ClientAuth::kRequired : tls::ClientAuth::kNo;
-    https_ =
-        std::make_unique<HttpsGateway>(options_.http, auth, parts_->options.tls.get(), http_.get());
+    https_ = std::make_unique<HttpsGateway>(options_.http, options_.client_auth,
+                                            parts_->options.tls.get(), http_.get());
     KIWI_RETURN_IF_ERROR(https_->Start());
   }
   return StartThread("kiwi-metrics", &thread_, [this] { SampleThread(); });

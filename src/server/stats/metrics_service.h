@@ -4,6 +4,7 @@
 
 #include <array>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string_view>
 #include <thread>
@@ -15,6 +16,7 @@
 #include "metrics/history.h"
 #include "metrics/http_endpoint.h"
 #include "metrics/scrape.h"
+#include "tls/store.h"
 
 namespace kiwi::server {
 
@@ -22,14 +24,17 @@ struct Components;
 class HttpsGateway;
 
 struct MetricsOptions {
-  metrics::HttpOptions http;  // port 0: no endpoint
-  bool mutual_tls = false;    // With http.behind_gateway, clients must show a certificate.
+  metrics::HttpOptions http;                           // port 0: no endpoint
+  tls::ClientAuth client_auth = tls::ClientAuth::kNo;  // It applies with http.behind_gateway.
   int64_t interval_ms = 1000;
   int64_t retention_s = 300;
 };
 
 // Whether it would start.
 Status CheckMetrics(const MetricsOptions& options);
+
+// Returns the routes /livez and /readyz, which anybody may request (docs/decisions/069).
+std::vector<metrics::HttpEndpoint::Route> ProbeRoutes(std::function<bool()> ready);
 
 // Thread-safe, except Start and Stop.
 class MetricsService {

@@ -123,12 +123,12 @@ TEST_F(HttpEndpointTest, OffLoopbackItDoesNotStartWithoutCredentials) {
   const auto start = [](HttpOptions options) {
     return HttpEndpoint(std::move(options), {}, &SystemClock()).Start();
   };
-  for (const char* bind : {"0.0.0.0", "192.0.2.1"}) {
+  for (const char* bind : {"0.0.0.0", "192.0.2.1", "::"}) {
     const Status status = start({.bind = bind});
     EXPECT_EQ(status.code(), StatusCode::kConfig) << bind;
     EXPECT_THAT(std::string(status.message()), HasSubstr("metrics.password"));
   }
-  for (const char* bind : {"::1", "localhost", "", "127.0.0.1,0.0.0.0", "127.0.0.1:80,0.0.0.0"}) {
+  for (const char* bind : {"[::1]", "localhost", "", "127.0.0.1,0.0.0.0", "127.0.0.1:80,0.0.0.0"}) {
     const Status status = start({.bind = bind, .credentials = {.tokens = {"t"}}});
     EXPECT_EQ(status.code(), StatusCode::kConfig) << bind;
     EXPECT_THAT(std::string(status.message()), HasSubstr("IPv4")) << bind;
