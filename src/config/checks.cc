@@ -106,6 +106,33 @@ std::optional<Conflict> FindJoinConflict(std::span<const Value> values) {
   return std::nullopt;
 }
 
+std::optional<Conflict> FindPatternConflict(std::span<const Value> values) {
+  constexpr size_t kPattern = IndexOf("raft.host-pattern");
+  constexpr size_t kSizeFile = IndexOf("raft.size-file");
+  const std::string& pattern = values[kPattern].text;
+  if (pattern.empty() != values[kSizeFile].text.empty()) {
+    return Conflict{kSizeFile, "works only together with raft.host-pattern",
+                    "both options or neither", kPattern};
+  }
+  if (pattern.empty()) return std::nullopt;
+  if (!values[kInitialMembers].text.empty() || !values[kJoin].text.empty() ||
+      values[kNodeId].number != 1) {
+    return Conflict{kPattern, "replaces raft.node-id, raft.initial-members and raft.join",
+                    "either this line or those"};
+  }
+  if (values[kRaftPort].number == 0) {
+    return Conflict{kRaftPort, "raft.host-pattern needs it, so that the other nodes can connect",
+                    "1 to 65535", kPattern};
+  }
+  if (const int64_t factor = values[kReplicationFactor].number; factor != 0 && factor < 3) {
+    return Conflict{kReplicationFactor, "the first three nodes of raft.host-pattern all vote",
+                    "0 (every node votes), or at least 3", kPattern};
+  }
+  if (NumberInHost(pattern, values[kAnnounceHost].text)) return std::nullopt;
+  return Conflict{kAnnounceHost, "does not fit raft.host-pattern",
+                  "the pattern with this node's number in place of *", kPattern};
+}
+
 // Whether clients and nodes would be listened to at one and the same place.
 bool PortsCollide(std::span<const Value> values) {
   const Value& clients = values[IndexOf("port")];
@@ -169,6 +196,7 @@ std::optional<Conflict> FindGroupConflict(std::span<const Value> values) {
     return Conflict{kAnnounceHost, "is not an address at which other nodes can reach this node",
                     std::string(kHostAllowed)};
   }
+  if (auto conflict = FindPatternConflict(values)) return conflict;
   if (auto conflict = FindMemberConflict(values)) return conflict;
   if (auto conflict = FindJoinConflict(values)) return conflict;
   if (announced.empty() && IsWildcardAddress(bind) && values[kInitialMembers].text.empty()) {

@@ -112,6 +112,25 @@ std::string FindMembersError(const std::vector<MemberAddress>& members, uint64_t
   return named ? "" : fmt::format("this node, raft.node-id {}, is missing", self);
 }
 
+std::string HostWithNumber(std::string_view pattern, uint64_t number) {
+  std::string host(pattern);
+  if (const size_t at = host.find('*'); at != std::string::npos) {
+    host.replace(at, 1, std::to_string(number));
+  }
+  return host;
+}
+
+std::optional<uint64_t> NumberInHost(std::string_view pattern, std::string_view host) {
+  const size_t at = pattern.find('*');
+  if (at == std::string_view::npos || host.size() < pattern.size()) return std::nullopt;
+  uint64_t number = 0;
+  if (!ParseUint64(host.substr(at, host.size() - pattern.size() + 1), &number) ||
+      HostWithNumber(pattern, number) != host) {
+    return std::nullopt;
+  }
+  return number;
+}
+
 bool IsNumericAddress(const std::string& text) {
   unsigned char bytes[16];
   // A zone ("%eth0") is the system's to know.

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -34,6 +35,11 @@ Result<std::vector<Contact>> ParseContacts(std::string_view text);
 // Why these cannot begin a cluster with node `self` among them; empty if they can. None can: it begins
 // alone.
 std::string FindMembersError(const std::vector<MemberAddress>& members, uint64_t self);
+
+// Returns raft.host-pattern with the number in place of its asterisk.
+std::string HostWithNumber(std::string_view pattern, uint64_t number);
+// Returns the number for which HostWithNumber gives this host, if there is one.
+std::optional<uint64_t> NumberInHost(std::string_view pattern, std::string_view host);
 
 // A numeric IPv4 or IPv6 address.
 bool IsNumericAddress(const std::string& text);

@@ -72,6 +72,15 @@ inline constexpr OptionSpec kRaftOptions[] = {
          "raft.port. The node asks them until one accepts it, and answers clients -LOADING "
          "meanwhile. Its data directory must be empty. Once the node is a member, this line has no "
          "effect."),
+    Text("host-pattern", "", kOwn,
+         "Host of every node, with * for its number, as in kiwi-*.example.com. With it, all nodes "
+         "share one configuration and differ only in raft.announce-host. Nodes 0 to 2 form the "
+         "cluster, and the others join it. It replaces node-id, initial-members and join."),
+    Text(
+        "size-file", "", kOwn,
+        "File with the number of nodes of raft.host-pattern, at least 3. The server reads it every "
+        "second. The leader admits no node with this number or a higher one, and removes such "
+        "members once they have stopped."),
     Bool("accept-invitations", "yes", kOwn | kMutable,
          "yes: while this node is alone and has taken no writes, it joins a cluster that adds it "
          "(RAFT.NODE ADD there). no: it joins only when it receives RAFT.CLUSTER JOIN itself."),

@@ -9,6 +9,7 @@ Bootstrap::Bootstrap(raft::NodeId self, uint64_t incarnation, const raft::Member
 
 void Bootstrap::AddPeer(const raft::PeerIdentity& peer) {
   if (peer.begun && peer.knows != incarnation_) must_rejoin_ = true;
+  if (peer.begun && peer.knows == incarnation_) known_to_cluster_ = true;
   incarnations_[peer.id] = peer.incarnation;
 }
 
@@ -18,6 +19,13 @@ std::vector<raft::NodeId> Bootstrap::Missing() const {
     if (id != self_ && !incarnations_.contains(id)) missing.push_back(id);
   }
   return missing;
+}
+
+std::vector<std::string> Bootstrap::MissingJoiners(std::vector<std::string> hosts) const {
+  std::erase_if(hosts, [this](const std::string& host) {
+    return known_to_cluster_ || joiners_.contains(host);
+  });
+  return hosts;
 }
 
 raft::Membership Bootstrap::FirstMembership() const {

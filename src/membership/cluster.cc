@@ -1,5 +1,7 @@
 #include "membership/cluster.h"
 
+#include <limits>
+
 #include "membership/health_check.h"
 #include "membership/impl.h"
 
@@ -39,11 +41,12 @@ Cluster::Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage*
       snapshot_transfer_(options_.transfer, machine, &router_, &router_, clock),
       addresses_(&options_, node, &transport_, clock),
       removal_(options_.self.id, node, &transport_, &addresses_),
-      verifier_(&options_.self, node, &addresses_, &removal_, clock),
+      verifier_(&options_.self, node, &addresses_, &set_, &removal_, clock),
       manager_(&options_, {.node = node,
                            .log = log,
                            .transport = &transport_,
                            .addresses = &addresses_,
+                           .set = &set_,
                            .gate = &gate_,
                            .admin = &admin_,
                            .clock = clock,
@@ -51,6 +54,8 @@ Cluster::Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage*
       joins_(&options_, {.node = node,
                          .transport = &transport_,
                          .manager = &manager_,
+                         .verifier = &verifier_,
+                         .set = &set_,
                          .gate = &gate_,
                          .admin = &admin_,
                          .clock = clock,
@@ -79,8 +84,21 @@ void Cluster::Stop() {
   transport_.Stop();
 }
 
+void Cluster::RefreshSet() {
+  constexpr int64_t kIntervalNs = 1000 * kNsPerMs;
+  if (!set_.enabled() || SystemClock().MonotonicNs() < refresh_set_ns_) return;
+  refresh_set_ns_ = std::numeric_limits<int64_t>::max();
+  const bool posted = admin_.Post([this] {
+    set_.Refresh();
+    refresh_set_ns_ = SystemClock().MonotonicNs() + kIntervalNs;
+  });
+  if (!posted) refresh_set_ns_ = 0;
+}
+
 void Cluster::Maintain() {
   addresses_.ExpireRemoved();
+  RefreshSet();
+  verifier_.RejoinIfRemoved();
   if (!node_->log_identity().verified()) return verifier_.Maintain();
   const raft::NodeStatus status = node_->GetStatus();
   lag_times_.AddSample(TransportNowMs(), status.last_index);

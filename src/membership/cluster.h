@@ -16,6 +16,7 @@
 #include "membership/lag_times.h"
 #include "membership/log_verifier.h"
 #include "membership/membership_manager.h"
+#include "membership/node_set.h"
 #include "membership/peer_router.h"
 #include "membership/removal_detector.h"
 #include "raft/node/node.h"
@@ -56,10 +57,15 @@ class Cluster {
   bool removed() const { return removal_.removed(); }
 
  private:
+  void RefreshSet();
+
   const ClusterOptions options_;
   raft::Node* const node_;
   HealthCheck* const health_;
   std::atomic<bool> stopping_{false};
+  NodeSet set_{options_.node_set};
+  // This is the monotonic time of the next refresh. It is infinite while a refresh is under way.
+  std::atomic<int64_t> refresh_set_ns_{0};
   AdminThread admin_;
   JoinGate gate_;
   LagTimes lag_times_;

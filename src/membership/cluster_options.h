@@ -4,6 +4,7 @@
 #include <cstddef>
 #include <vector>
 
+#include "membership/node_set.h"
 #include "raft/core/types.h"
 #include "raft/snapshot/transfer.h"
 #include "raft/transport/transport.h"
@@ -18,6 +19,7 @@ struct ClusterOptions {
   std::vector<raft::PeerAddress> addresses;
   // The node received this membership when it joined. The index is 0 if it never joined.
   raft::Membership joined;
+  NodeSetOptions node_set;
   size_t voters_max = 0;  // Automatic promotion stops at this many voters; 0 means no limit.
   bool accept_invitations = true;
 };

@@ -21,6 +21,8 @@ JoinService::JoinService(const ClusterOptions* options, const Collaborators& col
       node_(collaborators.node),
       transport_(collaborators.transport),
       manager_(collaborators.manager),
+      verifier_(collaborators.verifier),
+      set_(collaborators.set),
       gate_(collaborators.gate),
       admin_(collaborators.admin),
       clock_(collaborators.clock),
@@ -55,6 +57,7 @@ JoinAnswer JoinService::AnswerJoinRequest(const std::string& payload) {
   if (!request.ok()) {
     return {.verdict = JoinVerdict::kRefused, .reason = std::string(request.status().message())};
   }
+  verifier_->OnJoinRequest(request->member.raft_host);
   if (!node_->is_leader()) return RedirectToLeader();
   const Result<raft::NodeId> id = Admit(*std::move(request));
   if (id.ok()) {
@@ -92,7 +95,13 @@ Result<raft::NodeId> JoinService::Admit(JoinRequest request) {
       return Readmit(known, member);
     }
   }
-  if (request.rejoins) return Invalid(Named(member.id) + " was removed from this cluster");
+  if (request.rejoins && !set_->enabled()) {
+    return Invalid(Named(member.id) + " was removed from this cluster");
+  }
+  if (set_->IsSurplus(member.raft_host)) {
+    return Status(StatusCode::kBusy, "the leader's raft.size-file allows only " +
+                                         std::to_string(set_->size()) + " nodes");
+  }
   if (const raft::Member* const known = FindByName(membership, member); known != nullptr) {
     member.raft_host = known->raft_host;
     return Readmit(*known, member);

@@ -17,7 +17,9 @@
 #include "membership/cluster_options.h"
 #include "membership/join_gate.h"
 #include "membership/join_wire.h"
+#include "membership/log_verifier.h"
 #include "membership/membership_manager.h"
+#include "membership/node_set.h"
 #include "membership/pending_answers.h"
 #include "raft/node/node.h"
 #include "raft/transport/transport.h"
@@ -34,6 +36,8 @@ class JoinService {
     raft::Node* node;
     raft::Transport* transport;
     MembershipManager* manager;
+    LogVerifier* verifier;
+    const NodeSet* set;
     const JoinGate* gate;
     AdminThread* admin;
     Clock* clock;
@@ -76,6 +80,8 @@ class JoinService {
   raft::Node* const node_;
   raft::Transport* const transport_;
   MembershipManager* const manager_;
+  LogVerifier* const verifier_;
+  const NodeSet* const set_;
   const JoinGate* const gate_;
   AdminThread* const admin_;
   Clock* const clock_;

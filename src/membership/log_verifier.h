@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <functional>
 #include <optional>
+#include <string>
 #include <utility>
 #include <vector>
 
@@ -15,6 +16,7 @@
 #include "commands/views/membership_view.h"
 #include "membership/address_book.h"
 #include "membership/bootstrap.h"
+#include "membership/node_set.h"
 #include "membership/removal_detector.h"
 #include "raft/node/node.h"
 
@@ -27,7 +29,7 @@ class LogVerifier {
 
   // All pointers must outlive the object.
   LogVerifier(const raft::Member* self, raft::Node* node, const AddressBook* addresses,
-              RemovalDetector* removal, Clock* clock);
+              const NodeSet* set, RemovalDetector* removal, Clock* clock);
 
   // Sets the function that makes this node rejoin under its id. It is called at most once, and must
   // not wait. Call this before Start.
@@ -37,9 +39,13 @@ class LogVerifier {
   // Starts to rejoin, or logs which members are missing. Call this a few times per second while the
   // log is not verified, always on the same thread.
   void Maintain() KIWI_EXCLUDES(mu_);
+  // Makes a node of a set join again if the cluster has removed it. Call this on Maintain's thread.
+  void RejoinIfRemoved();
 
   // Handles the identity that a peer sent in its handshake.
   void OnPeerIdentity(const raft::PeerIdentity& peer) KIWI_EXCLUDES(mu_);
+  // Handles a request to join from the node at this host.
+  void OnJoinRequest(const std::string& host) KIWI_EXCLUDES(mu_);
   // Handles the refusal of a peer that expects another log for this node's id.
   void OnLogRefused(raft::NodeId by) KIWI_EXCLUDES(mu_);
   // Forms the cluster without the initial members that are still missing. Returns kInvalidArgument
@@ -47,12 +53,14 @@ class LogVerifier {
   Status FormWithoutMissing() KIWI_EXCLUDES(mu_);
 
  private:
+  void FormIfComplete() KIWI_EXCLUDES(mu_);
   void Rejoin(const commands::HostPort& first_contact);
-  void LogMissing(const std::vector<raft::NodeId>& missing);
+  void LogMissing(const std::vector<std::string>& missing);
 
   const raft::Member& self_;
   raft::Node* const node_;
   const AddressBook* const addresses_;
+  const NodeSet* const set_;
   RemovalDetector* const removal_;
   Clock* const clock_;
   RejoinHandler rejoin_;

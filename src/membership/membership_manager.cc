@@ -85,6 +85,7 @@ MembershipManager::MembershipManager(const ClusterOptions* options,
       log_(collaborators.log),
       transport_(collaborators.transport),
       addresses_(collaborators.addresses),
+      set_(collaborators.set),
       gate_(collaborators.gate),
       admin_(collaborators.admin),
       clock_(collaborators.clock),
@@ -95,6 +96,7 @@ MembershipManager::MembershipManager(const ClusterOptions* options,
 void MembershipManager::Maintain(const raft::NodeStatus& status) {
   CompactForLearners(status);
   UpdateRecords(status.membership);
+  RemoveSurplus(status);
   PromoteCaughtUp(status);
 }
 
@@ -148,6 +150,20 @@ void MembershipManager::PromoteCaughtUp(const raft::NodeStatus& status) {
     const auto proposed =
         node_->driver().ProposeConfChange(OneStep(raft::ConfChangeType::kAddVoter, peer.id));
     if (proposed.ok()) KIWI_LOG(kInfo, "learner caught up, promoting node={}", peer.id);
+    return;  // Raft allows one change at a time.
+  }
+}
+
+// Silence alone is never a reason to remove a member, because it may be restarting. The size alone is
+// none either, because this node's copy of the file may be older than the member. Removing a silent
+// member cannot cost the majority.
+void MembershipManager::RemoveSurplus(const raft::NodeStatus& status) {
+  for (const raft::Member& member : status.membership.members) {
+    if (!set_->IsSurplus(member.raft_host) || IsReachable(status, member.id)) continue;
+    if (node_->driver().ProposeConfChange(OneStep(raft::ConfChangeType::kRemove, member.id)).ok()) {
+      KIWI_LOG(kInfo, "removing a stopped member beyond raft.size-file node={} host={} size={}",
+               member.id, member.raft_host, set_->size());
+    }
     return;  // Raft allows one change at a time.
   }
 }
@@ -273,21 +289,20 @@ bool MembershipManager::HasEnoughVoters(const raft::NodeStatus& status) const {
   return options_.voters_max != 0 && status.membership.voters.size() >= options_.voters_max;
 }
 
+bool MembershipManager::IsReachable(const raft::NodeStatus& status, raft::NodeId id) const {
+  const auto active = [id](const auto& peer) { return peer.id == id && peer.recently_active; };
+  if (id == options_.self.id || std::ranges::any_of(status.peers, active)) return true;
+  const int64_t now_ms = SystemClock().MonotonicNs() / kNsPerMs;  // The transport uses this clock.
+  return std::ranges::any_of(transport_->stats(), [&](const raft::PeerLinkStats& link) {
+    return link.id == id && link.last_contact_ms >= 0 && now_ms - link.last_contact_ms < kContactMs;
+  });
+}
+
 size_t MembershipManager::ReachableVoters(const raft::NodeStatus& status,
                                           raft::NodeId without) const {
-  const int64_t now_ms = SystemClock().MonotonicNs() / kNsPerMs;  // The transport uses this clock.
-  const std::vector<raft::PeerLinkStats> links = transport_->stats();
-  return static_cast<size_t>(std::count_if(
-      status.membership.voters.begin(), status.membership.voters.end(), [&](raft::NodeId id) {
-        if (id == without) return false;
-        if (id == options_.self.id) return true;
-        const bool active = std::any_of(status.peers.begin(), status.peers.end(),
-                                        [id](auto& p) { return p.id == id && p.recently_active; });
-        return active || std::any_of(links.begin(), links.end(), [&](const auto& link) {
-                 return link.id == id && link.last_contact_ms >= 0 &&
-                        now_ms - link.last_contact_ms < kContactMs;
-               });
-      }));
+  return static_cast<size_t>(std::ranges::count_if(status.membership.voters, [&](raft::NodeId id) {
+    return id != without && IsReachable(status, id);
+  }));
 }
 
 // A joining node finds the leader at the address that the membership has.

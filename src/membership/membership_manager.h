@@ -13,6 +13,7 @@
 #include "membership/admin_thread.h"
 #include "membership/cluster_options.h"
 #include "membership/join_gate.h"
+#include "membership/node_set.h"
 #include "raft/node/node.h"
 #include "raft/transport/transport.h"
 
@@ -27,6 +28,7 @@ class MembershipManager {
     raft::Storage* log;
     const raft::Transport* transport;
     AddressBook* addresses;
+    const NodeSet* set;
     JoinGate* gate;
     AdminThread* admin;
     Clock* clock;
@@ -35,8 +37,8 @@ class MembershipManager {
 
   MembershipManager(const ClusterOptions* options, const Collaborators& collaborators);
 
-  // Stores the records that members have reported, prepares a snapshot for new learners, and promotes
-  // learners that have caught up. Call this a few times per second on the leader. It never waits.
+  // Stores the records that members have reported, prepares a snapshot for new learners, promotes
+  // learners that have caught up, and removes members that a set has dropped. Call this a few times per second on the leader. It never waits.
   void Maintain(const raft::NodeStatus& status);
 
   // The following five methods wait until this node has applied the change. They return kNotLeader
@@ -64,8 +66,10 @@ class MembershipManager {
   void CompactForLearners(const raft::NodeStatus& status);
   void UpdateRecords(const raft::Membership& membership);
   void PromoteCaughtUp(const raft::NodeStatus& status);
+  void RemoveSurplus(const raft::NodeStatus& status);
   std::optional<raft::Member> NextUpdate(const raft::Membership& membership) const;
   bool HasEnoughVoters(const raft::NodeStatus& status) const;
+  bool IsReachable(const raft::NodeStatus& status, raft::NodeId id) const;
   size_t ReachableVoters(const raft::NodeStatus& status, raft::NodeId without) const;
   Status RecordOwnAddress(int64_t timeout_ms);
   Status EnsureCompacted(int64_t timeout_ms);
@@ -78,6 +82,7 @@ class MembershipManager {
   raft::Storage* const log_;
   const raft::Transport* const transport_;
   AddressBook* const addresses_;
+  const NodeSet* const set_;
   JoinGate* const gate_;
   AdminThread* const admin_;
   Clock* const clock_;

@@ -23,12 +23,14 @@ void RemovalDetector::OnRemovalNotice(raft::NodeId from, std::string_view payloa
   if (now->cluster_id != transport_->cluster_id()) return;
   // The leader's notice is trusted like its entries. Any other notice counts as one refusal.
   if (from != node_->leader()) return OnRefused(from, Reason::kRemoved);
+  told_removed_ = true;
   Retire(from, Reason::kRemoved);
 }
 
 void RemovalDetector::OnRefused(raft::NodeId by, Reason reason) {
   // If a leader still accepts this node, the refusing peer is out of date.
   if (node_->leader() != raft::kNoNode) return;
+  if (reason == Reason::kRemoved) told_removed_ = true;
   // One peer may have been restored from old data, so its refusal alone proves nothing.
   if (CountRefusal(by) || WasRemoved(node_->membership(), self_)) Retire(by, reason);
 }

@@ -37,6 +37,8 @@ class RemovalDetector {
 
   // Returns true once this node knows that it is no longer a member.
   bool removed() const { return removed_.load(std::memory_order_relaxed); }
+  // Returns true once another member has said that this node was removed.
+  bool told_removed() const { return told_removed_.load(std::memory_order_relaxed); }
 
  private:
   // Records the refusal, and returns true if most of the other members have refused this node.
@@ -48,6 +50,7 @@ class RemovalDetector {
   const raft::Transport* const transport_;
   AddressBook* const addresses_;
   std::atomic<bool> removed_{false};
+  std::atomic<bool> told_removed_{false};
   std::atomic<bool> retired_{false};
 
   Mutex mu_;

@@ -139,6 +139,16 @@ int CheckConfig(const config::CommandLine& line) {
   return 0;
 }
 
+Status CheckRestorable(const config::Config& config) {
+  for (const std::string_view option : {"raft.join", "raft.host-pattern"}) {
+    if (config.Find(option).value_or("").empty()) continue;
+    return {StatusCode::kConfig, config.Where(option) +
+                                     ": a restored node creates a new cluster and cannot join "
+                                     "another; remove this line"};
+  }
+  return {};
+}
+
 int Run(const config::CommandLine& line, std::function<void()> restart_now) {
   // Blocked here, before any thread starts, and waited for below: handlers would run anywhere.
   sigset_t signals;
@@ -182,11 +192,7 @@ int Run(const config::CommandLine& line, std::function<void()> restart_now) {
   options.engine.accepted_loss = line.accept_lost_log;
   options.engine.recover_as_new_cluster = line.recover_as_new_cluster;
   if (!line.restore_from.empty()) {
-    if (!config.Get<"raft.join">().empty()) {
-      return Fail({StatusCode::kConfig, config.Where("raft.join") +
-                                            ": a restored node creates a new cluster and cannot "
-                                            "join another; remove this line"});
-    }
+    if (const Status s = CheckRestorable(config); !s.ok()) return Fail(s);
     if (const Status s = RestoreBackup(options.engine, line.restore_from); !s.ok()) return Fail(s);
   }
   Result<std::unique_ptr<request::Engine>> engine = request::Engine::Open(options.engine, &clock);

@@ -1,6 +1,7 @@
 #include "server/settings/settings_cluster.h"
 
 #include <algorithm>
+#include <optional>
 #include <string>
 
 #include "base/hash.h"
@@ -18,8 +19,63 @@ namespace {
 using config::Config;
 using raft::PeerAddress;
 
+// Returns this node's number in raft.host-pattern, or nullopt without that option.
+std::optional<uint64_t> NumberInSet(const Config& config) {
+  return config::NumberInHost(config.Get<"raft.host-pattern">(),
+                              config.Get<"raft.announce-host">());
+}
+
+bool JoinsSet(const Config& config) { return NumberInSet(config) >= membership::kFounders; }
+
+bool Joins(const Config& config) { return JoinsSet(config) || !config.Get<"raft.join">().empty(); }
+
+raft::NodeId ConfiguredId(const Config& config) {
+  const std::optional<uint64_t> number = NumberInSet(config);
+  return number ? *number + 1 : static_cast<raft::NodeId>(config.Get<"raft.node-id">());
+}
+
+int AnnouncedRaftPort(const Config& config) {
+  const auto announced = static_cast<int>(config.Get<"raft.announce-raft-port">());
+  const auto port = static_cast<int>(config.Get<"raft.port">());
+  return port != 0 && announced != 0 ? announced : port;
+}
+
+std::vector<PeerAddress> FoundersOfSet(const Config& config) {
+  std::vector<PeerAddress> founders;
+  founders.reserve(membership::kFounders);
+  for (uint64_t number = 0; number < membership::kFounders; ++number) {
+    founders.push_back({.id = number + 1,
+                        .host = config::HostWithNumber(config.Get<"raft.host-pattern">(), number),
+                        .port = AnnouncedRaftPort(config)});
+  }
+  return founders;
+}
+
+Result<membership::NodeSetOptions> NodeSetOf(const Config& config) {
+  if (!NumberInSet(config)) return membership::NodeSetOptions();
+  const std::string file = config.Get<"raft.size-file">();
+  const Result<size_t> size = membership::ReadNodeSetSize(file);
+  if (!size.ok()) return size.status().WithContext(config.Where("raft.size-file"));
+  return membership::NodeSetOptions{
+      .host_pattern = config.Get<"raft.host-pattern">(), .size_file = file, .size = *size};
+}
+
+Result<std::vector<commands::HostPort>> ContactsOf(const Config& config) {
+  KIWI_ASSIGN_OR_RETURN(const std::vector<config::Contact> named,
+                        config::ParseContacts(config.Get<"raft.join">()));
+  std::vector<commands::HostPort> contacts;
+  contacts.reserve(named.size());
+  for (const config::Contact& contact : named) contacts.push_back({contact.host, contact.port});
+  if (!JoinsSet(config)) return contacts;
+  for (const PeerAddress& founder : FoundersOfSet(config)) {
+    contacts.push_back({founder.host, founder.port});
+  }
+  return contacts;
+}
+
 // As the configuration's check has found them in order.
 Result<std::vector<PeerAddress>> MembersOf(const Config& config) {
+  if (NumberInSet(config) && !JoinsSet(config)) return FoundersOfSet(config);
   KIWI_ASSIGN_OR_RETURN(const std::vector<config::MemberAddress> named,
                         config::ParseMembers(config.Get<"raft.initial-members">()));
   std::vector<PeerAddress> members;
@@ -46,12 +102,10 @@ raft::Member Self(const Config& config, const std::vector<PeerAddress>& members)
   const std::string host = AnnouncedHost(config, members);
   const auto announced_port = static_cast<int>(config.Get<"raft.announce-port">());
   const auto announced_tls_port = static_cast<int>(config.Get<"raft.announce-tls-port">());
-  const auto announced_raft_port = static_cast<int>(config.Get<"raft.announce-raft-port">());
-  const auto raft_port = static_cast<int>(config.Get<"raft.port">());
   return {
-      .id = static_cast<raft::NodeId>(config.Get<"raft.node-id">()),
+      .id = ConfiguredId(config),
       .raft_host = host,
-      .raft_port = raft_port != 0 && announced_raft_port != 0 ? announced_raft_port : raft_port,
+      .raft_port = AnnouncedRaftPort(config),
       .client_host = host,
       .client_port = announced_port != 0 ? announced_port : static_cast<int>(config.Get<"port">()),
       .feature_level = commands::SupportedFeatureLevel(),
@@ -65,7 +119,7 @@ request::InitialCluster InitialClusterOf(const Config& config, std::vector<PeerA
             [](const PeerAddress& a, const PeerAddress& b) { return a.id < b.id; });
   request::InitialCluster bootstrap;
   raft::Membership& membership = bootstrap.membership;
-  if (members.empty() && !config.Get<"raft.join">().empty()) {
+  if (members.empty() && Joins(config)) {
     membership = {};  // it leads nobody, and belongs to no cluster yet
     return bootstrap;
   }
@@ -124,14 +178,14 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
                                        "connect to this port; allowed: 1 to 65535"};
     }
     self.id = joined->node_id;
-    options->engine.node.core.id = self.id;
-    options->audit.node_id = self.id;
     options->engine.bootstrap.membership = datadir::WithoutRoles(joined->membership);
   } else {
     options->engine.bootstrap = InitialClusterOf(config, members, self);
     // Their files may differ, and they must begin alike.
     if (members.size() > 1) options->engine.keyspace = {.settled = false};
   }
+  options->engine.node.core.id = self.id;
+  options->audit.node_id = self.id;
   options->client_address = membership::ClientAddressOf(self);
   options->cluster_enabled = config.Get<"cluster-enabled">();
   if (self.raft_port == 0) return {};
@@ -148,14 +202,14 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
   cluster.transfer.bytes_per_second =
       static_cast<uint64_t>(config.Get<"raft.snapshot-bytes-per-second">());
   cluster.addresses = members;
+  KIWI_ASSIGN_OR_RETURN(cluster.node_set, NodeSetOf(config));
   options->cluster = std::move(cluster);
   return {};
 }
 
 Result<std::vector<commands::HostPort>> FindContacts(const Config& config,
                                                      request::Engine& engine) {
-  const std::string option = config.Get<"raft.join">();
-  if (option.empty()) return std::vector<commands::HostPort>();
+  if (!Joins(config)) return std::vector<commands::HostPort>();
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState log, engine.log().GetInitialState());
   KIWI_ASSIGN_OR_RETURN(const std::optional<datadir::Identity> joined,
                         datadir::ReadIdentity(engine.dir()));
@@ -163,20 +217,19 @@ Result<std::vector<commands::HostPort>> FindContacts(const Config& config,
   const bool alone =
       members.voters == std::vector<raft::NodeId>{engine.node().id()} && members.learners.empty();
   if (joined || engine.repairing() || !(alone || members.voters.empty())) {
-    KIWI_LOG(kInfo, "raft.join has no effect: this node is already a member of a cluster");
+    if (!JoinsSet(config)) {
+      KIWI_LOG(kInfo, "raft.join has no effect: this node is already a member of a cluster");
+    }
     return std::vector<commands::HostPort>();
   }
   if (const Status unused = membership::CheckNoClientWrites(engine.log()); !unused.ok()) {
     return Status(StatusCode::kConfig,
-                  config.Where("raft.join") + ": " + std::string(unused.message()) +
-                      ", as a cluster of its own in " + engine.dir() +
+                  config.Where(JoinsSet(config) ? "raft.host-pattern" : "raft.join") + ": " +
+                      std::string(unused.message()) + ", as a cluster of its own in " +
+                      engine.dir() +
                       ". To keep its data, remove this line; to join, empty the data directory");
   }
-  KIWI_ASSIGN_OR_RETURN(const std::vector<config::Contact> named, config::ParseContacts(option));
-  std::vector<commands::HostPort> contacts;
-  contacts.reserve(named.size());
-  for (const config::Contact& contact : named) contacts.push_back({contact.host, contact.port});
-  return contacts;
+  return ContactsOf(config);
 }
 
 void BindCluster(Config* config, Components* parts) {

@@ -1,0 +1,152 @@
+"""Nodes that share one configuration (raft.host-pattern) and follow a size, as the pods of a StatefulSet do."""
+import shutil
+
+import pytest
+
+from testing.cluster import STEADY
+from testing.ctl import ctl, succeeded
+from testing.ports import free_port
+from testing.resp import RespError, as_dict
+from testing.server import Server
+from testing.wait import wait_until
+
+PATTERN = "127.0.0.1*"  # Node 0 is at 127.0.0.10.
+
+
+class NodeSet:
+    """Five servers that are not started yet."""
+
+    def __init__(self, folder, size):
+        self.file = folder / "size"
+        self.resize(size)
+        shared = {"raft.host-pattern": PATTERN, "raft.size-file": self.file, "raft.port": free_port(), **STEADY}
+        self.nodes = [Server(shared | {"raft.bind": host, "raft.announce-host": host}, tls=False)
+                      for host in (PATTERN.replace("*", str(number)) for number in range(5))]
+
+    def resize(self, size):
+        self.file.with_suffix(".new").write_text(f"{size}\n")
+        self.file.with_suffix(".new").replace(self.file)
+
+    def start(self, *numbers):
+        for number in numbers:
+            self.nodes[number].start(wait=False)
+
+    def kill(self, *numbers, lose_disk=False):
+        for number in numbers:
+            self.nodes[number].kill()
+            if lose_disk:
+                shutil.rmtree(self.nodes[number].folder)
+
+    def settle(self, size):
+        """Waits until exactly the first `size` nodes vote and serve, and returns their ids."""
+        def settled(node):
+            status = node.check_alive() and node.status()
+            roles = [as_dict(member)["role"] for member in status.get("members", [])]
+            return (status.get("part") == "voter" and len(roles) == size and "learner" not in roles
+                    and node.ask("SET", "serving", 1) == "OK")
+        wait_until(f"{size} nodes vote", lambda: all(map(settled, self.nodes[:size])), 120, 0.1)
+        return [node.status()["node_id"] for node in self.nodes[:size]]
+
+    def write(self):
+        wait_until("a write succeeds", lambda: self.nodes[0].ask("SET", "key", "kept") == "OK")
+
+    def check(self, size):
+        for node in self.nodes[:size]:
+            assert wait_until("a read succeeds", lambda: read(node))[0] == b"kept"
+
+    def wait_log(self, number, text):
+        node = self.nodes[number]
+        wait_until(f"node {number} logs {text!r}", lambda: node.check_alive() and text in node.log.read_text())
+
+
+def read(node):
+    reply = node.ask("MGET", "key")
+    return isinstance(reply, list) and reply
+
+
+def test_a_set_grows_shrinks_and_reuses_old_disks(tmp_path):
+    nodes = NodeSet(tmp_path, 3)
+    nodes.start(0, 1, 2, 3)
+    assert nodes.settle(3) == [1, 2, 3]
+    nodes.write()
+    nodes.wait_log(3, "allows only 3 nodes")
+    nodes.resize(5)
+    nodes.start(4)
+    old_ids = nodes.settle(5)
+
+    nodes.kill(3, 4)
+    nodes.resize(3)
+    nodes.settle(3)
+
+    nodes.resize(5)
+    nodes.start(3, 4)
+    wait_until("both have new ids", lambda: all(n.status().get("node_id", 0) > max(old_ids) for n in nodes.nodes[3:]))
+    nodes.settle(5)
+    nodes.check(5)
+
+
+def test_founders_without_disks_form_no_second_cluster(tmp_path):
+    nodes = NodeSet(tmp_path, 4)
+    nodes.start(0, 1, 2, 3)
+    nodes.settle(4)
+    nodes.write()
+    nodes.kill(3)
+    nodes.kill(0, 1, 2, lose_disk=True)
+    nodes.start(0, 1, 2)
+    for number in range(3):
+        nodes.wait_log(number, "127.0.0.13. ")  # The node waits for this host.
+    nodes.start(3)
+    for number in range(3):
+        nodes.wait_log(number, "this node's log was lost or replaced")
+        assert isinstance(nodes.nodes[number].command("GET", "key"), RespError)
+
+
+@pytest.mark.slow
+def test_stopped_nodes_stay_members_and_lost_disks_are_replaced(tmp_path):
+    nodes = NodeSet(tmp_path, 5)
+    nodes.start(*range(5))
+    ids = nodes.settle(5)
+    nodes.write()
+    nodes.kill(0, 4, lose_disk=True)
+    nodes.resize("no number")
+    nodes.wait_log(1, "keeping the size size=5")
+    nodes.resize(5)
+    nodes.start(0, 4)
+    assert nodes.settle(5) == ids
+    nodes.check(5)
+
+
+@pytest.mark.slow
+def test_a_disk_of_an_earlier_cluster_is_not_deleted(tmp_path):
+    nodes = NodeSet(tmp_path, 4)
+    nodes.start(0, 1, 2, 3)
+    nodes.settle(4)
+    nodes.write()
+    nodes.check(4)
+    nodes.kill(3)
+    nodes.kill(0, 1, 2, lose_disk=True)
+    nodes.resize(3)
+    nodes.start(0, 1, 2)
+    nodes.settle(3)
+    nodes.resize(4)
+    nodes.start(3)
+    nodes.wait_log(3, "expects another log")
+
+    # The data return as docs/guides/kubernetes.md describes.
+    survivor = nodes.nodes[3]
+    survivor.args["recover-as-new-cluster"] = "{node_id}@{cluster_id}".format(**survivor.status())
+    survivor.stop()
+    survivor.start()
+    succeeded(ctl("import", "--flush", f"redis://127.0.0.1:{survivor.port}", node=nodes.nodes[0]))
+    nodes.check(3)
+
+
+@pytest.mark.parametrize("args, size, reason", [
+    ({}, 1, "must hold a number of nodes from 3"),
+    ({"raft.announce-host": "127.0.0.20"}, 3, "does not fit raft.host-pattern"),
+    ({"raft.join": "127.0.0.1:1"}, 3, "replaces raft.node-id"),
+    ({"raft.size-file": ""}, 3, "both options or neither")])
+def test_a_wrong_configuration_is_refused(tmp_path, args, size, reason):
+    node = NodeSet(tmp_path, size).nodes[0]
+    node.args |= args
+    assert reason in node.refused_start()
