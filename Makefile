@@ -96,6 +96,10 @@ test-asan test-tsan: test-%: test-deps
 test-fresh: ## run `make run` and `make test` in minimal Debian roots (RELEASES="bookworm:user trixie" KEEP=1)
 	@utils/fresh_root.sh $(if $(KEEP),--keep) $(or $(RELEASES),bookworm:user trixie)
 
+test-helm: test-deps programs ## run the Helm chart against a real Kubernetes API server (needs root and micromamba)
+	@deps/kubernetes.sh
+	@unshare --net $(SOAK) tests/kubernetes
+
 tcl: test-deps programs ## run Redis's own test suite (UNIT=unit/type/string TLS=1)
 	@$(PYTEST) tcl-compat/tcl_suite_test.py $(addprefix --tcl-unit=,$(UNIT)) $(addprefix --tcl-mode=,$(MODE))
 
@@ -124,6 +128,10 @@ fmt: ## format all C++ files in place
 
 docs: test-deps programs ## generate docs/reference from the command and option tables
 	@$(PYTHON) utils/generate_reference.py --server $(SERVER)
+
+manifests: ## render utils/deploy/kubernetes/kiwi.yaml from the Helm chart (needs micromamba)
+	@deps/kubernetes.sh
+	@$(PYTHON) tests/kubernetes/manifests.py
 
 pictures: test-deps programs ## draw docs/grafana/*.png from a cluster under load and faults (4 minutes)
 	@deps/install.sh docs

@@ -1,0 +1,262 @@
+"""The Helm chart against a real API server and real controllers. kubelet.py runs the pods."""
+import base64
+import contextlib
+import itertools
+import os
+import random
+import ssl
+import subprocess
+import threading
+import time
+
+import pytest
+
+import manifests
+from control_plane import ControlPlane
+from kubelet import DOMAIN, Kubelet, create_network
+from manifests import CHART
+from testing import certificates
+from testing.ctl import succeeded
+from testing.keys import KEY_FILE
+from testing.resp import Client, as_dict, ok
+from testing.server import Server, Supervisor
+from testing.wait import join_all, wait_until
+
+soak = pytest.mark.soak
+SECONDS = 300
+SECRETS = {"password": "p4ss", "raft-secret": "r" * 64, "cluster-name": "name", "metrics-token": "t0ken"}
+EVERYTHING = ("tls.existingSecret=tls,tls.authClients=true,encryption.existingSecret=keys,backup.enabled=true,"
+              "serviceMonitor.enabled=true")
+SERVICE_MONITORS = {
+    "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
+    "spec": {"group": "monitoring.coreos.com", "scope": "Namespaced",
+             "names": {"plural": "servicemonitors", "kind": "ServiceMonitor"},
+             "versions": [{"name": "v1", "served": True, "storage": True, "schema": {
+                 "openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]}}
+
+
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory):
+    create_network()
+    with ControlPlane(tmp_path_factory.mktemp("control-plane")) as running:
+        running.request("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", SERVICE_MONITORS)
+        yield running
+
+
+def helm_set(api, values):
+    return api.helm("upgrade", "--install", "--reuse-values", "kiwi", CHART, "--set", values)
+
+
+def run_backup_job(api, name):
+    spec = api.get("CronJob", "kiwi-backup")["spec"]["jobTemplate"]["spec"]
+    api.create({"kind": "Job", "metadata": {"name": name}, "spec": spec})
+
+
+class Release:
+    """The release "kiwi" with its running pods."""
+
+    def __init__(self, kubelet, tls=None):
+        self.kubelet, self.api, self._tls = kubelet, kubelet.api, tls
+        secret = self.api.get("Secret", "kiwi")
+        self.password = base64.b64decode(secret["data"]["password"]) if secret else SECRETS["password"]
+
+    def ask(self, pod, *command):
+        """Returns None if the pod does not answer."""
+        with contextlib.suppress(OSError), Client(6379, pod.address, timeout=10, tls=self._tls) as client:
+            return client.pipeline([("AUTH", self.password), command])[1]
+        return None
+
+    def members(self, pod):
+        """Returns the roles of the members that this pod knows, by their ids."""
+        members = as_dict(self.ask(pod, "RAFT.STATUS")).get("members", [])
+        return {member["id"]: member["role"] for member in map(as_dict, members)}
+
+    def settle(self, size, without=()):
+        """Waits until `size` pods are ready and up to date, vote, and are none of `without`. Returns them by name."""
+        def settled():
+            stateful_set, pods = self.api.get("StatefulSet", "kiwi"), self.kubelet.servers()
+            status = stateful_set["status"]
+            if (status.get("observedGeneration"), status.get("updatedReplicas"), status.get("readyReplicas"),
+                    len(pods)) != (stateful_set["metadata"]["generation"], size, size, size):
+                return None
+            views = [list(self.members(pod).values()) for pod in pods.values() if pod.ready and pod not in without]
+            return len(views) == size and all(len(v) == size and "learner" not in v for v in views) and pods
+        return wait_until(f"{size} pods are ready and vote", settled, SECONDS, 1)
+
+    def volume(self, claim):
+        return self.kubelet.folder / self.api.get("PersistentVolumeClaim", claim)["metadata"]["uid"]
+
+
+class Load(threading.Thread):
+    """Writes new keys through ready pods during a `with` block, and remembers the acknowledged ones."""
+
+    def __init__(self, release):
+        super().__init__()
+        self._release, self._stopping, self.acknowledged = release, threading.Event(), []
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *unused):
+        self._stopping.set()
+        join_all([self])
+
+    def run(self):
+        for key in itertools.takewhile(lambda _: not self._stopping.wait(0.1), itertools.count()):
+            ready = [pod for pod in self._release.kubelet.servers().values() if pod.ready]
+            if ready and self._release.ask(random.choice(ready), "SET", key, key) == "OK":
+                self.acknowledged.append(key)
+
+    def check(self, pods):
+        """Waits for further writes, and checks that each pod has all that were acknowledged. Returns `pods`."""
+        count = len(self.acknowledged)
+        wait_until("writes are acknowledged", lambda: len(self.acknowledged) > count + 5)
+        keys = list(self.acknowledged)
+        for pod in pods.values():
+            assert self._release.ask(pod, "MGET", *keys) == [b"%d" % key for key in keys], pod.name
+        return pods
+
+
+def kubelet_of(api, folder, ipv6=False):
+    return Kubelet(api, folder, Supervisor.current.folder, ipv6)
+
+
+def test_the_manifests_belong_to_this_chart():
+    text = manifests.FILE.read_text()
+    body = text[text.index("---"):]
+    assert text == manifests.header(body) + body, "run `make manifests`"
+
+
+@soak
+def test_the_chart_passes_lint_and_renders_the_manifests():
+    for values in ("replicas=3", "replicas=1", EVERYTHING):
+        subprocess.run([manifests.TOOLS / "helm", "lint", "--strict", CHART, "--set", values], check=True)
+    assert manifests.FILE.read_text() == manifests.render(), "run `make manifests`"
+
+
+@soak
+@pytest.mark.parametrize("name, values", [
+    ("tls", "tls.existingSecret=tls,backup.enabled=true,serviceMonitor.enabled=true"),
+    ("secrets", "existingSecret=own,backup.enabled=true,backup.existingClaim=own,serviceMonitor.enabled=true"),
+    ("placement", "antiAffinity=preferred,nodeSelector.disk=ssd,tolerations[0].operator=Exists,backup.enabled=true,"
+                  "image.pullSecrets={registry},service.type=LoadBalancer,persistence.storageClass=fast")])
+def test_the_api_server_admits_the_pods_of_a_variant(plane, name, values):
+    api = plane.namespace(name)
+    succeeded(helm_set(api, values))
+    run_backup_job(api, "kiwi-backup-1")
+    wait_until("three servers and a backup are admitted", lambda: len(api.list("Pod")) == 4, SECONDS, 0.5)
+    assert len(api.list("ServiceMonitor")) == ("serviceMonitor" in values)
+
+
+@soak
+def test_unsafe_scaling_is_refused(plane):
+    api = plane.namespace("refusals")
+    succeeded(helm_set(api, "replicas=7"))
+    for values, reason in [("replicas=3", "Scale to 4 first"), ("replicas=1", "between a single node and a cluster"),
+                           ("replicas=2", "schema"), ("replica=5", "schema")]:
+        assert reason in helm_set(api, values).stderr
+    assert api.get("StatefulSet", "kiwi")["spec"]["replicas"] == 7
+
+
+@soak
+def test_a_single_node_serves_and_cannot_grow(plane, tmp_path):
+    api = plane.namespace("single")
+    succeeded(helm_set(api, "replicas=1,config.maxmemory=3000000000,config.latency-tracking=false,"
+                            "extraArgs={--timeout=77}"))
+    with kubelet_of(api, tmp_path) as kubelet:
+        release = Release(kubelet)
+        pod = release.settle(1)["kiwi-0"]
+        assert release.ask(pod, "CONFIG", "GET", "maxmemory") == [b"maxmemory", b"3000000000"]
+        assert release.ask(pod, "CONFIG", "GET", "timeout") == [b"timeout", b"77"]
+        assert "between a single node and a cluster" in helm_set(api, "replicas=3").stderr
+
+
+@soak
+def test_the_plain_manifests_form_a_cluster(plane, tmp_path):
+    import yaml  # `make test` collects this file without the package.
+    api = plane.namespace("kiwi")
+    api.create_secret("kiwi-secrets", SECRETS)
+    for manifest in yaml.safe_load_all(manifests.FILE.read_text()):
+        api.create(manifest)
+    with kubelet_of(api, tmp_path) as kubelet, Load(release := Release(kubelet)) as load:
+        load.check(release.settle(3))
+
+
+@soak
+def test_five_pods_form_a_cluster_over_ipv6(plane, tmp_path):
+    api = plane.namespace("ipv6")
+    succeeded(helm_set(api, "replicas=5,ipv6=true"))
+    with kubelet_of(api, tmp_path, ipv6=True) as kubelet, Load(release := Release(kubelet)) as load:
+        load.check(release.settle(5))
+
+
+def install_everything(api, key_file):
+    """Installs the chart with all features, and returns a context for its clients."""
+    own = certificates.authority().issue("pods", [f"*.kiwi-nodes.{api.name}.{DOMAIN}", f"kiwi.{api.name}.{DOMAIN}"])
+    api.create_secret("tls", {"tls.crt": own.cert.read_text(), "tls.key": own.key.read_text(),
+                              "ca.crt": own.ca.read_text()})
+    key_file.write_text(os.urandom(32).hex() + "\n")
+    api.create_secret("keys", {"keys": key_file.read_text()})
+    succeeded(helm_set(api, EVERYTHING))
+    context = certificates.client().context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_REQUIRED
+    return context
+
+
+def check_backup_job(release, keys, key_file):
+    volume = release.volume("kiwi-backup")
+    volume.mkdir()
+    for name, days in [("kiwi-backup-old.kiwi", 8), ("kiwi-backup-recent.kiwi", 6)]:
+        (volume / name).touch()
+        os.utime(volume / name, (time.time() - days * 86400,) * 2)
+    run_backup_job(release.api, "kiwi-backup-1")
+    wait_until("the job succeeds", lambda: release.api.get("Job", "kiwi-backup-1")["status"].get("succeeded"),
+               SECONDS, 1)
+    backup, recent = sorted(volume.glob("*.kiwi"))
+    assert recent.name == "kiwi-backup-recent.kiwi"
+    restored = Server({"restore-from": backup, KEY_FILE: key_file, "requirepass": "new"}).start(wait=False)
+    wait_until("the backup is restored", lambda: restored.check_alive() and restored.ask("PING"))
+    with restored.client() as client:
+        ok(client.command("AUTH", "new"))
+        assert client.command("EXISTS", *keys) == len(keys)
+
+
+@soak
+def test_a_release_keeps_every_write_through_its_life(plane, tmp_path):
+    api = plane.namespace("life")
+    tls = install_everything(api, tmp_path / "keys")
+    with kubelet_of(api, tmp_path) as kubelet, Load(release := Release(kubelet, tls)) as load:
+        first = load.check(release.settle(3))
+        wait_until("one pod may be evicted",
+                   lambda: api.get("PodDisruptionBudget", "kiwi")["status"]["disruptionsAllowed"] == 1)
+
+        # The second growth finds the volumes that the first one has left.
+        for size in (5, 3, 5):
+            print(f"scaling to {size}")
+            succeeded(helm_set(api, f"replicas={size}"))
+            pods = load.check(release.settle(size))
+            assert pods.items() >= first.items(), "scaling restarts no pod"
+        ids = release.members(pods["kiwi-0"]).keys()
+
+        print("losing the volumes of pods 0 and 4")
+        for name in ("kiwi-0", "kiwi-4"):
+            api.delete("PersistentVolumeClaim", f"data-{name}")
+            api.delete("Pod", name)
+        pods = load.check(release.settle(5, without=[pods["kiwi-0"], pods["kiwi-4"]]))
+        assert "lost or replaced" in pods["kiwi-0"].log.read_text()
+
+        print("rolling out a new configuration")
+        succeeded(helm_set(api, "config.timeout=3600"))
+        pods = load.check(release.settle(5, without=pods.values()))
+        assert release.members(pods["kiwi-0"]).keys() == ids, "no member was removed"
+
+        print("scaling to 3, and restarting all pods with new addresses")
+        succeeded(helm_set(api, "replicas=3"))
+        pods = load.check(release.settle(3))
+        for name in pods:
+            api.delete("Pod", name)
+        load.check(release.settle(3, without=pods.values()))
+
+        print("running the backup job")
+        check_backup_job(release, list(load.acknowledged), tmp_path / "keys")

@@ -1,0 +1,232 @@
+"""Stands in for the kubelet, the scheduler and DNS: it runs the pods of one namespace as local processes.
+
+Each container gets the command, environment, user, mounts and probes of its pod. It runs in a network namespace with
+an address that no earlier pod had, and in a read-only root that holds this machine's /usr in place of the image.
+"""
+import base64
+import contextlib
+import datetime
+import http.client
+import itertools
+import os
+import re
+import shlex
+import ssl
+import subprocess
+import threading
+import time
+
+from testing import paths
+from testing.server import FATAL_REPORT
+from testing.wait import join_all
+
+DOMAIN = "svc.cluster.local"
+_numbers = itertools.count(2)
+
+
+def create_network():
+    """Creates the bridge of the pods. Call it once, in a new network namespace."""
+    links = subprocess.run(["ip", "-oneline", "link"], check=True, capture_output=True, text=True).stdout
+    assert "state UP" not in links, "this test needs a network namespace of its own: run `make test-helm`"
+    subprocess.run(["ip", "-batch", "-"], check=True, text=True, input="""link set lo up
+        link add pods type bridge
+        link set pods address 02:00:00:00:00:01 up
+        address add 10.77.0.1/24 dev pods
+        address add fd77::1/64 dev pods nodad""")
+
+
+class Pod(threading.Thread):
+    """Runs one pod until it is deleted or its kubelet stops."""
+
+    def __init__(self, kubelet, manifest):
+        super().__init__()
+        self._kubelet, self._api, self._spec = kubelet, kubelet.api, manifest["spec"]
+        self.name, self._uid = manifest["metadata"]["name"], manifest["metadata"]["uid"]
+        self._number = next(_numbers)
+        self.address = f"fd77::{self._number}" if kubelet.ipv6 else f"10.77.0.{self._number}"
+        self.host = "subdomain" in self._spec and f"{self.name}.{self._spec['subdomain']}.{self._api.name}.{DOMAIN}"
+        self.ready = False
+        self.deleted = threading.Event()
+        self.log = kubelet.logs / f"{self.name}-{self._number}.log"
+        self._folder = kubelet.folder / self._uid
+        self._volumes = {}
+
+    def run(self):
+        while not self._mount_volumes():
+            if self.deleted.wait(0.5):
+                return
+        self._api.request("POST", "Pod", f"/{self.name}/binding",
+                          {"metadata": {"name": self.name}, "target": {"name": "machine"}})
+        if self._spec["restartPolicy"] == "Never":
+            containers = self._spec.get("initContainers", []) + self._spec["containers"]
+            succeeded = all(self._start(container).wait() == 0 for container in containers)
+            self._report("Succeeded" if succeeded else "Failed")
+        else:
+            self._serve(*self._spec["containers"])
+            self._api.request("DELETE", "Pod", f"/{self.name}?gracePeriodSeconds=0")
+
+    def _mount_volumes(self):
+        """Brings the files of all volumes up to date. Returns false if a claim is not usable yet."""
+        for volume in self._spec["volumes"]:
+            if "persistentVolumeClaim" in volume:
+                claim = self._api.get("PersistentVolumeClaim", volume["persistentVolumeClaim"]["claimName"])
+                if not claim or "deletionTimestamp" in claim["metadata"]:
+                    return False
+                folder = self._volumes[volume["name"]] = self._kubelet.folder / claim["metadata"]["uid"]
+                (folder / "lost+found").mkdir(0o700, parents=True, exist_ok=True)
+                self._share(folder, 0o2770)
+            else:
+                self._project(volume)
+        return True
+
+    def _project(self, volume):
+        source = volume.get("configMap") or volume["secret"]
+        if "configMap" in volume:
+            files = {key: text.encode() for key, text in self._api.get("ConfigMap", source["name"])["data"].items()}
+        else:
+            secret = self._api.get("Secret", source["secretName"])
+            files = {key: base64.b64decode(text) for key, text in secret["data"].items()}
+        if "items" in source:
+            files = {item["path"]: files[item["key"]] for item in source["items"]}
+        folder = self._volumes[volume["name"]] = self._folder / volume["name"]
+        folder.mkdir(parents=True, exist_ok=True)
+        for name, content in files.items():
+            (folder / "..new").write_bytes(content)
+            self._share(folder / "..new", source["defaultMode"])
+            (folder / "..new").replace(folder / name)
+
+    def _share(self, path, mode):
+        os.chown(path, 0, self._spec["securityContext"]["fsGroup"])
+        path.chmod(mode)
+
+    def _environment(self, container):
+        env = {}
+        for variable in container.get("env", []):
+            source = variable.get("valueFrom", {})
+            if "fieldRef" in source:
+                value = {"metadata.name": self.name}[source["fieldRef"]["fieldPath"]]
+            elif reference := source.get("secretKeyRef"):
+                value = base64.b64decode(self._api.get("Secret", reference["name"])["data"][reference["key"]]).decode()
+            else:
+                value = _expand(variable["value"], env)
+            env[variable["name"]] = value
+        return env
+
+    def _start(self, container):
+        env = self._environment(container)
+        user = "{runAsUser}:{runAsGroup}".format(**self._spec["securityContext"])
+        root, link = self._folder / "root", f"pod{next(_numbers)}"
+        root.mkdir(parents=True, exist_ok=True)
+        mounts = [(f"/{name}", f"/{name}", "ro") for name in ("usr", "lib", "lib64") if os.path.exists(f"/{name}")]
+        mounts += [(paths.kiwi_server().parent, "/opt/kiwi", "ro"), ("/dev", "/dev", "rw"), ("/proc", "/proc", "rw")]
+        mounts += [(self._volumes[mount["name"]], mount["mountPath"], "ro" if mount.get("readOnly") else "rw")
+                   for mount in container["volumeMounts"]]
+        mac = f"02:00:00:00:01:{self._number:02x}"
+        script = [f"ip link add eth0 address {mac} type veth peer {link} netns {os.getpid()}",
+                  f"nsenter --target {os.getpid()} --net ip link set {link} master pods up",
+                  f"ip address add {self.address}/{'64 nodad' if self._kubelet.ipv6 else 24} dev eth0",
+                  "ip link set eth0 up", "ip link set lo up", f"mount -t tmpfs -o mode=755 root {root}",
+                  *(f"mount --mkdir --rbind -o {mode} {source} {root}{target}" for source, target, mode in mounts),
+                  f"mkdir -p {root}/etc", f"touch {root}/etc/hosts",
+                  f"mount --bind {self._kubelet.hosts} {root}/etc/hosts", f"mount -o remount,bind,ro {root}",
+                  shlex.join(["exec", "chroot", f"--userspec={user}", str(root), "env", "-i", "PATH=/opt/kiwi:/usr/bin",
+                              *(f"{name}={value}" for name, value in env.items()),
+                              *(_expand(word, env) for word in container["command"] + container.get("args", []))])]
+        with open(self.log, "ab") as log:
+            return subprocess.Popen(["unshare", "--net", "--mount", "sh", "-ec", "\n".join(script)],
+                                    stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def _serve(self, container):
+        """A container that exits or fails its liveness probe fails the test, and is not restarted."""
+        process = self._start(container)
+        try:
+            self._report("Running")
+            failures = {"livenessProbe": 0, "readinessProbe": container["readinessProbe"]["failureThreshold"]}
+            for second in itertools.count():
+                if self.deleted.wait(1):
+                    break
+                assert process.poll() is None, f"{self.name} has exited:\n{self.log.read_text()[-2000:]}"
+                self._project(next(volume for volume in self._spec["volumes"] if "configMap" in volume))
+                for kind in failures:
+                    if second % container[kind]["periodSeconds"] == 0:
+                        failures[kind] = 0 if self._probe(container, container[kind]) else failures[kind] + 1
+                passes = {kind: count < container[kind]["failureThreshold"] for kind, count in failures.items()}
+                assert passes["livenessProbe"], f"{self.name} has failed its liveness probe"
+                if self.ready != passes["readinessProbe"]:
+                    self.ready = passes["readinessProbe"]
+                    self._report("Running")
+            self.ready = False
+            time.sleep(container["lifecycle"]["preStop"]["sleep"]["seconds"])
+            process.terminate()
+            assert process.wait(self._spec["terminationGracePeriodSeconds"]) == 0, f"{self.name} did not stop cleanly"
+            assert not FATAL_REPORT.search(self.log.read_text())
+        finally:
+            process.kill()
+            process.wait()
+
+    def _probe(self, container, probe):
+        request = probe["httpGet"]
+        port = next(port["containerPort"] for port in container["ports"] if port["name"] == request["port"])
+        options = {"host": self.address, "port": port, "timeout": probe["timeoutSeconds"]}
+        connection = (http.client.HTTPSConnection(**options, context=ssl._create_unverified_context())
+                      if request["scheme"] == "HTTPS" else http.client.HTTPConnection(**options))
+        with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
+            connection.request("GET", request["path"])
+            return connection.getresponse().status == 200
+        return False
+
+    def _report(self, phase):
+        now = datetime.datetime.now(datetime.timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
+        status = {"phase": phase,
+                  "conditions": [{"type": "Ready", "status": str(self.ready), "lastTransitionTime": now}]}
+        self._api.request("PATCH", "Pod", f"/{self.name}/status", {"status": status})
+
+
+def _expand(text, env):
+    return re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], text)
+
+
+class Kubelet(threading.Thread):
+    """A `with` block runs the pods of the Namespace `api`. Volumes go into `folder`, and logs into `logs`."""
+
+    def __init__(self, api, folder, logs, ipv6=False):
+        super().__init__()
+        self.api, self.folder, self.logs, self.ipv6 = api, folder, logs, ipv6
+        self.hosts = folder / "hosts"
+        self.hosts.touch()
+        self._pods = {}
+        self._stopping = threading.Event()
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *unused):
+        self._stopping.set()
+        self.join()
+        for pod in self._pods.values():
+            pod.deleted.set()
+        join_all(self._pods.values())
+
+    def servers(self):
+        """Returns the running pods of the StatefulSet by name."""
+        return {pod.name: pod for pod in list(self._pods.values()) if pod.host and pod.is_alive()}
+
+    def run(self):
+        while not self._stopping.wait(0.5):
+            for manifest in self.api.list("Pod"):
+                uid = manifest["metadata"]["uid"]
+                if uid not in self._pods:
+                    self._pods[uid] = Pod(self, manifest)
+                    self._pods[uid].start()
+                if "deletionTimestamp" in manifest["metadata"]:
+                    self._pods[uid].deleted.set()
+            self._publish_names()
+
+    def _publish_names(self):
+        """A pod's name exists only while the pod does. The name of the client Service leads to a ready pod."""
+        pods = self.servers().values()
+        lines = [f"{pod.address} {pod.host}\n" for pod in pods]
+        lines += [f"{pod.address} kiwi.{self.api.name}.{DOMAIN}\n" for pod in pods if pod.ready][:1]
+        if self.hosts.read_text() != "".join(lines):
+            self.hosts.write_text("".join(lines))

@@ -1,0 +1,134 @@
+{{/* The name leaves room for the suffixes of pods and jobs. */}}
+{{- define "kiwi.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-kiwi" .Release.Name) (contains "kiwi" .Release.Name) -}}
+{{- if gt (len $name) 45 }}{{ fail "the release name is too long: use at most 40 characters" }}{{ end -}}
+{{- $name -}}
+{{- end }}
+
+{{/* Each pod has a host name below this domain. */}}
+{{- define "kiwi.nodesDomain" -}}
+{{ include "kiwi.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "kiwi.clientHost" -}}
+{{ include "kiwi.name" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "kiwi.secretName" -}}
+{{ .Values.existingSecret | default (include "kiwi.name" .) }}
+{{- end }}
+
+{{- define "kiwi.labels" -}}
+app.kubernetes.io/name: kiwi
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "kiwi.serverLabels" -}}
+{{ include "kiwi.labels" . }}
+app.kubernetes.io/component: server
+{{- end }}
+
+{{/* These fields of a pod satisfy the Pod Security Standard "restricted". */}}
+{{- define "kiwi.podBasics" -}}
+automountServiceAccountToken: false
+# The variables of a Service named kiwi would look like options of the server.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ . | quote }}
+  {{- end }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- define "kiwi.containerBasics" -}}
+image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end }}
+
+{{/* The argument has the fields size and storageClass. */}}
+{{- define "kiwi.claimSpec" -}}
+accessModes: [ReadWriteOnce]
+{{- with .storageClass }}
+storageClassName: {{ . | quote }}
+{{- end }}
+resources:
+  requests:
+    storage: {{ .size }}
+{{- end }}
+
+{{/* The file must not depend on the number of nodes in a cluster, or scaling would restart the pods. */}}
+{{- define "kiwi.conf" -}}
+{{- $any := ternary "::" "0.0.0.0" .Values.ipv6 -}}
+dir /data/kiwi
+bind {{ $any }}
+requirepass-file /etc/kiwi/secrets/password
+metrics.bind {{ $any }}
+metrics.port 9722
+metrics.token-file /etc/kiwi/secrets/metrics-token
+{{- if gt (int .Values.replicas) 1 }}
+raft.bind {{ $any }}
+raft.port 16379
+raft.secret-file /etc/kiwi/secrets/raft-secret
+raft.host-pattern {{ include "kiwi.name" . }}-*.{{ include "kiwi.nodesDomain" . }}
+raft.size-file /etc/kiwi/config/replicas
+raft.accept-invitations no
+{{- end }}
+{{- if .Values.tls.existingSecret }}
+port 0
+tls-port 6379
+tls-cert-file /etc/kiwi/tls/tls.crt
+tls-key-file /etc/kiwi/tls/tls.key
+tls-ca-cert-file /etc/kiwi/tls/ca.crt
+tls-auth-clients {{ ternary "yes" "no" .Values.tls.authClients }}
+tls-cluster yes
+tls.node-names .{{ include "kiwi.nodesDomain" . }}
+metrics.tls yes
+{{- end }}
+{{- if .Values.encryption.existingSecret }}
+storage.encryption-key-file /etc/kiwi/encryption/keys
+{{- end }}
+{{- range $name, $value := .Values.config }}
+{{- if kindIs "bool" $value }}
+{{ $name }} {{ ternary "yes" "no" $value }}
+{{- else if kindIs "string" $value }}
+{{ $name }} {{ $value | default "\"\"" }}
+{{- else }}
+{{ $name }} {{ int64 $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Refuses a change of replicas that the running cluster cannot follow. */}}
+{{- define "kiwi.checkScaling" -}}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace (include "kiwi.name" .) }}
+{{- $old := int .data.replicas }}
+{{- $new := int $.Values.replicas }}
+{{- if ne (eq $old 1) (eq $new 1) }}
+{{- fail (printf "cannot scale from %d to %d: a release cannot change between a single node and a cluster. Install a second release, and copy the data with kiwi-ctl import" $old $new) }}
+{{- else if le (mul 2 $new) $old }}
+{{- fail (printf "cannot scale from %d to %d in one step: the remaining nodes would be no majority. Scale to %d first" $old $new (add1 (div $old 2))) }}
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,17 @@
+{{- if not .Values.existingSecret }}
+{{- $old := (lookup "v1" "Secret" .Release.Namespace (include "kiwi.name" .)).data | default dict -}}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "kiwi.name" . }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "kiwi.labels" . | nindent 4 }}
+  annotations:
+    # The volumes outlive the release, and their data need the same secrets.
+    helm.sh/resource-policy: keep
+data:
+  {{- range list "password" "raft-secret" "cluster-name" "metrics-token" }}
+  {{ . }}: {{ get $old . | default (randAlphaNum 48 | b64enc) }}
+  {{- end }}
+{{- end }}

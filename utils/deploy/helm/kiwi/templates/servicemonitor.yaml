@@ -1,0 +1,33 @@
+{{- if .Values.serviceMonitor.enabled -}}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "kiwi.name" . }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "kiwi.labels" . | nindent 4 }}
+    {{- with .Values.serviceMonitor.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "kiwi.serverLabels" . | nindent 6 }}
+  endpoints:
+    - port: metrics
+      interval: {{ .Values.serviceMonitor.interval }}
+      authorization:
+        credentials: {name: {{ include "kiwi.secretName" . }}, key: metrics-token}
+      {{- with .Values.tls.existingSecret }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ include "kiwi.clientHost" $ }}
+        ca:
+          secret: {name: {{ . }}, key: ca.crt}
+      {{- end }}
+      relabelings:
+        # The alerts expect one job for each cluster, whose name begins with kiwi.
+        - {targetLabel: job, replacement: kiwi/{{ .Release.Namespace }}/{{ .Release.Name }}}
+        # A pod's address changes, but its name stays.
+        - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
+{{- end }}

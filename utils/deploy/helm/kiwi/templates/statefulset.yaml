@@ -1,0 +1,123 @@
+{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "kiwi.name" . }}
+  namespace: {{ .Release.Namespace }}
+  labels:
+    {{- include "kiwi.labels" . | nindent 4 }}
+spec:
+  # This number must equal the replicas in the ConfigMap.
+  replicas: {{ int .Values.replicas }}
+  serviceName: {{ include "kiwi.name" . }}-nodes
+  # No node becomes ready without a majority, so the pods must start together.
+  podManagementPolicy: Parallel
+  minReadySeconds: 5
+  selector:
+    matchLabels:
+      {{- include "kiwi.serverLabels" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "kiwi.serverLabels" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "kiwi.conf" . | sha256sum }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- include "kiwi.podBasics" . | nindent 6 }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ . | quote }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          {{- if eq .Values.antiAffinity "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: {{ .Values.topologyKey }}
+              labelSelector:
+                matchLabels:
+                  {{- include "kiwi.serverLabels" . | nindent 18 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: {{ .Values.topologyKey }}
+                labelSelector:
+                  matchLabels:
+                    {{- include "kiwi.serverLabels" . | nindent 20 }}
+          {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+      containers:
+        - name: kiwi
+          {{- include "kiwi.containerBasics" . | nindent 10 }}
+          command: [kiwi-server, /etc/kiwi/config/kiwi.conf]
+          {{- with .Values.extraArgs }}
+          args: {{ toJson . }}
+          {{- end }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.name
+            - name: KIWI_RAFT_ANNOUNCE_HOST
+              value: $(POD_NAME).{{ include "kiwi.nodesDomain" . }}
+            - name: KIWI_RAFT_CLUSTER_NAME
+              valueFrom:
+                secretKeyRef:
+                  name: {{ include "kiwi.secretName" . }}
+                  key: cluster-name
+          ports:
+            - {name: redis, containerPort: 6379}
+            - {name: raft, containerPort: 16379}
+            - {name: metrics, containerPort: 9722}
+          # The node answers /livez while it loads, so it needs no startup probe.
+          livenessProbe:
+            httpGet: {path: /livez, port: metrics, scheme: {{ $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          lifecycle:
+            # The node keeps serving until the Service has stopped sending new clients to it.
+            preStop:
+              sleep:
+                seconds: 3
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: config, mountPath: /etc/kiwi/config, readOnly: true}
+            - {name: secrets, mountPath: /etc/kiwi/secrets, readOnly: true}
+            {{- if .Values.tls.existingSecret }}
+            - {name: tls, mountPath: /etc/kiwi/tls, readOnly: true}
+            {{- end }}
+            {{- if .Values.encryption.existingSecret }}
+            - {name: encryption, mountPath: /etc/kiwi/encryption, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap:
+            name: {{ include "kiwi.name" . }}
+        - name: secrets
+          secret: {secretName: {{ include "kiwi.secretName" . }}, defaultMode: 0440}
+        {{- with .Values.tls.existingSecret }}
+        - name: tls
+          secret: {secretName: {{ . }}, defaultMode: 0440}
+        {{- end }}
+        {{- with .Values.encryption.existingSecret }}
+        - name: encryption
+          secret: {secretName: {{ . }}, defaultMode: 0440}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        {{- include "kiwi.claimSpec" .Values.persistence | nindent 8 }}

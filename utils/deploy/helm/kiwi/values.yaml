@@ -1,0 +1,73 @@
+# docs/guides/kubernetes.md explains these values.
+
+# 1 for a single node, or at least 3 for a cluster. A release cannot change between the two.
+replicas: 3
+
+image:
+  repository: kiwi
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Further options of the server, by their full names, such as {maxmemory: 3gb, raft.fsync: always}.
+config: {}
+# Further arguments of the server.
+extraArgs: []
+
+# A Secret with the keys password, raft-secret, cluster-name and metrics-token. Empty: the chart creates one with
+# random values.
+existingSecret: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. It turns TLS on for clients, between nodes and for metrics.
+  existingSecret: ""
+  # Clients must show a certificate.
+  authClients: false
+
+encryption:
+  # A Secret whose key "keys" holds the master keys. It turns on the encryption of data and backups.
+  existingSecret: ""
+
+persistence:
+  size: 10Gi
+  # Empty: the default class.
+  storageClass: ""
+
+# Set it if the pods' primary addresses are IPv6.
+ipv6: false
+clusterDomain: cluster.local
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+# required: no two pods share a value of topologyKey. preferred: they may, as in a test cluster with one machine.
+antiAffinity: required
+topologyKey: kubernetes.io/hostname
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+
+resources:
+  requests:
+    cpu: 500m
+    memory: 1Gi
+
+serviceMonitor:
+  enabled: false
+  interval: 15s
+  labels: {}
+
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  # After a successful backup, the job deletes those that are older than this.
+  keepDays: 7
+  size: 50Gi
+  storageClass: ""
+  # Empty: the chart creates a claim, and keeps it when the release is uninstalled.
+  existingClaim: ""
+  resources: {}
