@@ -63,6 +63,11 @@ def test_an_expired_key_is_counted_once(client):
     assert "calls=1," in info(client, "commandstats")["cmdstat_get"]
 
 
+def test_no_client_can_become_an_import_source(client):
+    assert client.command("CLIENT", "IMPORT-SOURCE", "ON") == "ERR Server is not in import mode"
+    assert client.command("CLIENT", "IMPORT-SOURCE", "OFF") == "OK"
+
+
 def test_keys_scan_and_randomkey_skip_expired_keys(client):
     client.command("SET", "stays", "v")
     for read, answer in ((("KEYS", "*"), [b"stays"]), (("SCAN", "0"), [b"0", [b"stays"]]),

@@ -176,3 +176,11 @@ def test_watch_matches_redis_across_nodes(reference, cluster):
     leader, follower = cluster.leader(), cluster.followers()[0]
     compare(reference, leader, follower)
     compare(reference, follower, leader)
+
+
+def test_a_trim_that_removes_nothing_is_no_change(node, client):
+    client.command("RPUSH", "l", "a", "b")
+    for last, reply in ((1, []), (0, None)):
+        client.command("WATCH", "l")
+        assert node.command("LTRIM", "l", 0, last) == "OK"
+        assert client.pipeline([("MULTI",), ("EXEC",)])[1] == reply

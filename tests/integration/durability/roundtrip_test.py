@@ -210,6 +210,11 @@ def test_many_random_states_are_read_back(check, request, seed, tmp_path):
 
 # --- states that once could not be read ---
 
+def stream_steps(text):
+    """XSETID refuses to go below the greatest deleted id, unless an earlier one has lowered that id."""
+    return [step.split() for step in text.replace("XSETID", "XSETID s 9 MAXDELETEDID 0-1; XSETID").split(";")]
+
+
 @pytest.mark.parametrize("leaf_entries", [2, 100])
 @pytest.mark.parametrize("steps", [
     "XADD s 1 f v; XADD s 9 f v; XDEL s 9; XSETID s 1; XADD s 2 f v; XADD s 3 f v; XADD s 9 f v",
@@ -218,8 +223,8 @@ def test_many_random_states_are_read_back(check, request, seed, tmp_path):
 ], ids=["below a deleted entry", "at the start of an emptied leaf", "before an emptied leaf"])
 def test_xsetid_may_go_back_behind_deleted_entries(client, steps, leaf_entries):
     ok(client.command("CONFIG", "SET", "stream-node-max-entries", leaf_entries))
-    for step in steps.split(";"):
-        ok(client.command(*step.split()))
+    for step in stream_steps(steps):
+        ok(client.command(*step))
     ids = [f"{step.split()[2]}-0".encode() for step in steps.split("XSETID")[1].split(";")[1:]]
     ok(client.command("RESTORE", "copy", 0, client.command("DUMP", "s")))
     ok(client.command("DEBUG", "RELOAD"))
@@ -230,8 +235,8 @@ def test_xsetid_may_go_back_behind_deleted_entries(client, steps, leaf_entries):
 
 
 def test_a_stream_that_redis_wrote_after_xsetid_is_restored(client, reference):
-    for step in "XADD s 1 f v; XADD s 9 f v; XDEL s 9; XSETID s 1; XADD s 2 f v".split(";"):
-        ok(reference.command(*step.split()))
+    for step in stream_steps("XADD s 1 f v; XADD s 9 f v; XDEL s 9; XSETID s 1; XADD s 2 f v"):
+        ok(reference.command(*step))
     ok(client.command("RESTORE", "s", 0, reference.command("DUMP", "s")))
     assert client.command("XRANGE", "s", "-", "+") == reference.command("XRANGE", "s", "-", "+")
 

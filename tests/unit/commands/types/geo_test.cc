@@ -30,8 +30,7 @@ TEST_F(GeoTest, SearchesCirclesAndBoxes) {
             "[[\"Palermo\", \"0.0000\"]]");
   EXPECT_EQ(Run("GEORADIUS sicily 15 37 200 km COUNT 1"), "[\"Catania\"]");
   EXPECT_EQ(Run("GEOSEARCH nosuch FROMMEMBER x BYRADIUS 1 km"), "[]");
-  EXPECT_EQ(Run("GEOSEARCH sicily FROMMEMBER x BYRADIUS 1 km"),
-            "-ERR could not decode requested zset member");
+  EXPECT_EQ(Run("GEOSEARCH sicily FROMMEMBER x BYRADIUS 1 km"), "-ERR member x does not exist");
 }
 
 TEST_F(GeoTest, SearchesAcrossTheDateLine) {

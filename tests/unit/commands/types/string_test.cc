@@ -139,7 +139,8 @@ TEST_F(StringCommandTest, GetexChangesTheTimeToLive) {
   EXPECT_EQ(Run("getex a keepttl"), "-ERR syntax error");
   EXPECT_EQ(Run("getex a ex 0"), "-ERR invalid expire time in 'getex' command");
   EXPECT_EQ(Run("getex a exat 1"), "\"x\"");
-  EXPECT_EQ(Run("getex a ex 0"), "nil") << "a missing key comes before a bad time";
+  EXPECT_EQ(Run("getex a ex 1"), "nil");
+  EXPECT_EQ(Run("getex a ex 0"), "-ERR invalid expire time in 'getex' command");
 }
 
 TEST_F(StringCommandTest, MgetTakesOtherTypesForMissing) {

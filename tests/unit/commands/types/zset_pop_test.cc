@@ -31,7 +31,7 @@ TEST_F(ZsetPopTest, RanksComeWithScores) {
   Run("ZADD z 1 a 2 b");
   EXPECT_EQ(Run("ZRANK z b WITHSCORE"), "[1, \"2\"]");
   EXPECT_EQ(Run("ZREVRANK z b withscore"), "[0, \"2\"]");
-  EXPECT_EQ(Run("ZRANK z b x"), "-ERR wrong number of arguments for 'zrank' command");
+  EXPECT_EQ(Run("ZRANK z b x"), "-ERR syntax error");
 }
 
 }  // namespace
