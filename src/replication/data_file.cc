@@ -76,6 +76,7 @@ Result<commands::DataFile> DataFileMaker::Make(const commands::ReplicaOptions& o
   return commands::DataFile{
       .index = checkpoint.host.meta.index,
       .bytes = reader->size(),
+      .has_expiring_fields = checkpoint.file->meta().has_expiring_fields,
       .read = [reader, store = checkpoint.store](uint64_t position) -> Result<std::string> {
         std::string piece(kRdbPieceBytes, '\0');
         KIWI_ASSIGN_OR_RETURN(const size_t size,

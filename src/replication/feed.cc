@@ -6,6 +6,18 @@
 #include "base/log.h"
 
 namespace kiwi::replication {
+namespace {
+
+// A hash that MOVE or COPY puts into another database had its times before.
+bool LeavesExpiringFields(const keyspace::Db& db, std::span<const commands::ChangedKey> changes) {
+  return std::ranges::any_of(changes, [&db](const commands::ChangedKey& change) {
+    const keyspace::Object* const object =
+        change.db == db.index() ? db.FindNoTouch(change.key) : nullptr;
+    return object != nullptr && object->has_expiring_fields();
+  });
+}
+
+}  // namespace
 
 ReplicationFeed::ReplicationFeed(keyspace::Keyspace* keyspace,
                                  const connection::ClientSettings* settings)
@@ -34,11 +46,12 @@ void ReplicationFeed::Join(Replica replica) {
   sent_ = true;  // it has heard from us just now
 }
 
-void ReplicationFeed::Add(std::shared_ptr<connection::PushQueue> replica) {
+void ReplicationFeed::Add(std::shared_ptr<connection::PushQueue> replica,
+                          const commands::ReplicaOptions& options) {
   MutexLock lock(mu_);
   BeginStream();
   ++counts_.full_syncs;
-  Join({.queue = std::move(replica)});
+  Join({.queue = std::move(replica), .takes_field_expiry = options.takes_field_expiry});
 }
 
 std::optional<commands::StreamPosition> ReplicationFeed::Start(const connection::PushQueue& replica,
@@ -62,10 +75,14 @@ std::optional<commands::StreamPosition> ReplicationFeed::Start(const connection:
 }
 
 bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
-                             const commands::StreamPosition& position) {
+                             const commands::StreamPosition& position,
+                             const commands::ReplicaOptions& options) {
   MutexLock lock(mu_);
   std::optional<std::string> missed;
-  if (stream_ && stream_->id() == position.id) missed = stream_->ReadFrom(position.offset);
+  if (stream_ && stream_->id() == position.id &&
+      (options.takes_field_expiry || position.offset >= stream_->field_expiry_end())) {
+    missed = stream_->ReadFrom(position.offset);
+  }
   // Its queue could not take it, and it would come again and again.
   const size_t limit = settings_.replica_output_limit().hard_bytes;
   if (!missed || (limit != 0 && missed->size() > limit / 2)) {
@@ -76,7 +93,9 @@ bool ReplicationFeed::Resume(std::shared_ptr<connection::PushQueue> replica,
   KIWI_LOG(kInfo, "a Redis replica has come back offset={} missed_bytes={}", position.offset,
            missed->size());
   if (!missed->empty()) replica->Add(std::make_shared<const std::string>(*std::move(missed)));
-  Join({.queue = std::move(replica), .started = true});
+  Join({.queue = std::move(replica),
+        .takes_field_expiry = options.takes_field_expiry,
+        .started = true});
   return true;
 }
 
@@ -97,8 +116,20 @@ void ReplicationFeed::CloseAll() {
   EndStream("all data were replaced, so replicas must begin anew");
 }
 
+void ReplicationFeed::CloseReplicasWithoutFieldExpiry() {
+  std::erase_if(replicas_, [](const Replica& replica) {
+    if (replica.takes_field_expiry) return false;
+    KIWI_LOG(kWarn,
+             "closing a Redis replica, because a hash field has a time to live; only Valkey 9 or "
+             "later can replicate until no such field is left");
+    replica.queue->End();
+    return true;
+  });
+}
+
 void ReplicationFeed::Send(const ReplicatedUnit& unit) {
   if (!stream_) return;
+  if (unit.has_field_expiry) CloseReplicasWithoutFieldExpiry();
   sent_ = true;
   const bool all_started = std::all_of(replicas_.begin(), replicas_.end(),
                                        [](const Replica& replica) { return replica.started; });
@@ -198,6 +229,7 @@ void ReplicationFeed::NoteCommand(const keyspace::Db& db,
     }
   }
   noted_index_ = index;
+  noted_field_expiry_ = noted_field_expiry_ || LeavesExpiringFields(db, changes);
   commands::AddEffects(db, changes, &noted_);
   // A script that overwrites one key in a loop can write gigabytes, which no replica would accept.
   const size_t limit = settings_.replica_output_limit().hard_bytes;
@@ -212,7 +244,8 @@ void ReplicationFeed::EndRecord() {
   const ReplicatedUnit unit{.index = noted_index_,
                             .first_db = noted_.first_db(),
                             .last_db = noted_.last_db(),
-                            .commands = noted_.Encode()};
+                            .commands = noted_.Encode(),
+                            .has_field_expiry = std::exchange(noted_field_expiry_, false)};
   noted_.Clear();
   MutexLock lock(mu_);
   Send(unit);
@@ -220,6 +253,7 @@ void ReplicationFeed::EndRecord() {
 
 void ReplicationFeed::EndEntry() {
   if (noted_.size() != 0) noted_.Clear();
+  noted_field_expiry_ = false;
   expired_.clear();
 }
 

@@ -35,7 +35,9 @@ class ReplicationFeed {
   ReplicationFeed(keyspace::Keyspace* keyspace, const connection::ClientSettings* settings);
 
   // --- any thread ---
-  void Add(std::shared_ptr<connection::PushQueue> replica) KIWI_EXCLUDES(mu_);
+  // A replica without takes_field_expiry is closed as soon as a field of a hash gets a time to live.
+  void Add(std::shared_ptr<connection::PushQueue> replica,
+           const commands::ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
   // The replica has the data as of this log index: what comes behind it follows. Returns where in
   // the stream that is. Nothing: it is no replica any more, because it has exceeded its limit, or
   // the data were replaced meanwhile.
@@ -44,7 +46,8 @@ class ReplicationFeed {
   // Adds a replica that has received the stream up to here before: the rest follows. False: it must
   // begin anew.
   bool Resume(std::shared_ptr<connection::PushQueue> replica,
-              const commands::StreamPosition& position) KIWI_EXCLUDES(mu_);
+              const commands::StreamPosition& position,
+              const commands::ReplicaOptions& options = {}) KIWI_EXCLUDES(mu_);
   void Remove(const connection::PushQueue& replica) KIWI_EXCLUDES(mu_);
   // PushQueue::Wake is to follow, here and below.
   void Publish(bool sharded, std::string_view channel, std::string_view message) KIWI_EXCLUDES(mu_);
@@ -83,6 +86,7 @@ class ReplicationFeed {
   };
   struct Replica {
     std::shared_ptr<connection::PushQueue> queue;
+    bool takes_field_expiry = false;
     bool started = false;
     std::vector<Held> held;  // until it has started
     size_t held_bytes = 0;
@@ -90,6 +94,7 @@ class ReplicationFeed {
 
   void Join(Replica replica) KIWI_REQUIRES(mu_);
   void Send(const ReplicatedUnit& unit) KIWI_REQUIRES(mu_);
+  void CloseReplicasWithoutFieldExpiry() KIWI_REQUIRES(mu_);
   void BeginStream() KIWI_REQUIRES(mu_);
   // Closes all replicas, and frees the backlog.
   void EndStream(std::string_view why) KIWI_REQUIRES(mu_);
@@ -102,6 +107,7 @@ class ReplicationFeed {
   // The applier's.
   commands::EffectList noted_;
   uint64_t noted_index_ = 0;
+  bool noted_field_expiry_ = false;
   std::vector<std::pair<int, std::string>> expired_;
 
   Mutex mu_;

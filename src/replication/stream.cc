@@ -30,6 +30,7 @@ connection::PushMessage ReplicationStream::Add(const ReplicatedUnit& unit) {
   selected_ = unit.last_db != kAnyDb ? unit.last_db : first;
   bytes += unit.commands;
   Keep(bytes);
+  if (unit.has_field_expiry) field_expiry_end_ = end_;
   return std::make_shared<const std::string>(std::move(bytes));
 }
 

@@ -27,6 +27,7 @@ struct ReplicatedUnit {
   int first_db = kAnyDb;      // to be selected before
   int last_db = kAnyDb;       // selected behind
   std::string commands;
+  bool has_field_expiry = false;  // The commands leave a hash with a field that expires.
 };
 
 class ReplicationStream {
@@ -40,6 +41,8 @@ class ReplicationStream {
   uint64_t end() const { return end_; }
   uint64_t backlog_begin() const { return begin_; }
   size_t backlog_bytes() const { return backlog_bytes_; }
+  // Returns the offset behind the last unit with has_field_expiry, or 0.
+  uint64_t field_expiry_end() const { return field_expiry_end_; }
   // Takes effect with what comes next.
   void SetBacklogBytes(size_t bytes);
 
@@ -58,6 +61,7 @@ class ReplicationStream {
   size_t backlog_bytes_;
   int selected_ = ReplicatedUnit::kAnyDb;
   uint64_t end_ = 0;
+  uint64_t field_expiry_end_ = 0;
   uint64_t begin_ = 0;  // of blocks_
   std::deque<std::string>
       blocks_;  // each but the last has kBlockBytes; together at least backlog_bytes_

@@ -15,15 +15,22 @@ class ReplicatedGenerator(Generator):
         return [b"SAT" if word == b"FAIL" else word for word in super().field_operations(may_write)]
 
 
-def without_reads(held):
-    """How many entries a group has read is not known to replicas of Redis either."""
+def without_unreplicated(parts):
+    """Leaves out the fields of XINFO STREAM FULL that differ on replicas of Redis, too."""
+    if not isinstance(parts, list):
+        return parts
+    names = {i for i in range(0, len(parts), 2) if parts[i] in (b"entries-read", b"lag", b"active-time")}
+    return [without_unreplicated(part) for i, part in enumerate(parts) if i - i % 2 not in names]
+
+
+def replicated_part(held):
+    """Returns what a copy must share with its source. Servers print the same score with different digits."""
     kind, *rest = held
-    if kind != "+stream":
-        return held
-    stream = redis_diff.fields(rest[0])
-    groups = [{name: value for name, value in redis_diff.fields(group).items() if name not in (b"entries-read", b"lag")}
-              for group in stream[b"groups"]]
-    return kind, {**stream, b"groups": groups}, *rest[1:]
+    if kind == "+stream":
+        return kind, without_unreplicated(rest[0]), *rest[1:]
+    if kind == "+zset":
+        return kind, (rest[0][::2], [float(score) for score in rest[0][1::2]]), *rest[1:]
+    return held
 
 
 def first_difference(ours, theirs, *path):
@@ -38,7 +45,7 @@ def first_difference(ours, theirs, *path):
 
 def differences(kiwi, redis):
     """What the two servers hold differently; times to live may differ by what a clock may be off."""
-    ours, theirs = ({place: without_reads(held) for place, held in redis_diff.contents(client).items()}
+    ours, theirs = ({place: replicated_part(held) for place, held in redis_diff.contents(client).items()}
                     for client in (kiwi, redis))
     places = [place for place in set(ours) | set(theirs)
               if place not in ours or place not in theirs or ours[place][:2] != theirs[place][:2] or

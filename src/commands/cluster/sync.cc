@@ -1,6 +1,7 @@
 // SYNC, PSYNC and REPLCONF: a redis-server, redis-cli --replica, redis-cli --rdb and tools that
 // follow changes replicate from any node. They get an RDB file first, then each change as a command
 // (effects.h). Whoever comes back soon gets only the changes that it has missed.
+#include <algorithm>
 #include <optional>
 #include <string>
 #include <utility>
@@ -9,6 +10,7 @@
 #include "commands/core/args.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/views/cluster_state.h"
+#include "commands/views/info_stats.h"
 #include "commands/views/replica_view.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
@@ -19,6 +21,21 @@ namespace {
 void Fail(Context& ctx, std::string_view why) {
   ctx.reply.Error("ERR Cannot synchronize: " + std::string(why));
   ctx.session->CloseAfterReply();
+}
+
+// A replica deletes its data before it finds that it cannot load a file, so it must not get one.
+// After this error it logs the text and tries again; after any other it would fall back to SYNC.
+void RefuseOlderReplica(Context& ctx) {
+  ctx.reply.Error(
+      "NOMASTERLINK A hash field has a time to live, so only Valkey 9 or later can replicate");
+  ctx.session->CloseAfterReply();
+}
+
+bool HasExpiringFields(Context& ctx) {
+  InfoStats stats;
+  ctx.server->diagnostics->CollectInfo(kNeedDatabases, &stats);
+  return std::ranges::any_of(stats.databases,
+                             [](const DbStats& db) { return db.expiring_hashes != 0; });
 }
 
 // Leaves the file to be read in pieces, each when the client is about to take it.
@@ -44,10 +61,15 @@ void Synchronize(Context& ctx, bool partial_form) {
     return ctx.reply.Error("NOMASTERLINK Can't SYNC while not connected with my master");
   }
   ReplicaView& replica = ctx.session->replica();
-  const ReplicaOptions options = replica.options();
+  ReplicaOptions& options = replica.options();
+  // Tools that use SYNC or want only the file get everything, as they do from Valkey.
+  if (!partial_form || options.only_data) options.takes_field_expiry = true;
+  // A refused replica returns every second, so this check must not cost a checkpoint.
+  if (!options.takes_field_expiry && HasExpiringFields(ctx)) return RefuseOlderReplica(ctx);
   if (!options.only_data) replica.Follow();
   const Result<DataFile> file = ctx.server->persistence->MakeDataFile(options);
   if (!file.ok()) return Fail(ctx, file.status().message());
+  if (!options.takes_field_expiry && file->has_expiring_fields) return RefuseOlderReplica(ctx);
   StreamPosition start;
   if (options.only_data) {
     start.id = ctx.server->cluster->Describe().replication_id;  // it leads to no stream
@@ -92,6 +114,12 @@ bool FilterArg(Context& ctx, std::string_view value, ReplicaOptions* options) {
   return false;
 }
 
+// Only Valkey names its version.
+bool IsValkey9OrLater(std::string_view version) {
+  int64_t major = 0;
+  return ParseInt64(version.substr(0, version.find('.')), &major) && major >= 9;
+}
+
 void ReplConf(Context& ctx) {
   if (ctx.args.size() % 2 == 0) return ctx.reply.Error(kSyntaxError);
   ReplicaOptions& options = ctx.session->replica().options();
@@ -113,8 +141,9 @@ void ReplConf(Context& ctx) {
       if (!IntArg(ctx, value, &number)) return;
     } else if (EqualsIgnoreCase(ctx.args[i], "capa")) {
       options.names_stream = options.names_stream || EqualsIgnoreCase(value, "psync2");
-    } else if (!EqualsIgnoreCase(ctx.args[i], "ip-address") &&
-               !EqualsIgnoreCase(ctx.args[i], "version")) {
+    } else if (EqualsIgnoreCase(ctx.args[i], "version")) {
+      options.takes_field_expiry = IsValkey9OrLater(value);
+    } else if (!EqualsIgnoreCase(ctx.args[i], "ip-address")) {
       return ctx.reply.Error("ERR Unrecognized REPLCONF option: " +
                              std::string(UpToNul(ctx.args[i])));
     }

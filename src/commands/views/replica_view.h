@@ -16,6 +16,8 @@ struct ReplicaOptions {
   bool keys = true;
   bool functions = true;
   bool names_stream = false;  // it expects the stream's id behind CONTINUE ("capa psync2")
+  // The client may be sent hash fields that expire. Older servers would ignore their commands.
+  bool takes_field_expiry = false;
 };
 
 // A place in the stream of changes that replicas receive (replication/stream.h).
@@ -24,10 +26,11 @@ struct StreamPosition {
   uint64_t offset = 0;  // bytes of it before this place
 };
 
-// The data of one moment as an RDB file of Redis 7.0. Copies share the file.
+// The data of one moment as an RDB file. Copies share the file.
 struct DataFile {
   uint64_t index = 0;  // of the last log entry that it covers
   uint64_t bytes = 0;
+  bool has_expiring_fields = false;  // Only Valkey 9 and later can load such a file.
   // Returns the next bytes from `position` on; any thread that may wait for the disk.
   std::function<Result<std::string>(uint64_t position)> read;
 };

@@ -34,7 +34,7 @@ class ReplicaClient final : public commands::ReplicaView {
   void Follow() override {
     if (follows_) return;
     Begin();
-    feed_.Add(subscriptions_.shared_queue());
+    feed_.Add(subscriptions_.shared_queue(), options_);
   }
   std::optional<commands::StreamPosition> Start(uint64_t index) override {
     auto position = feed_.Start(*subscriptions_.queue(), index);
@@ -43,7 +43,7 @@ class ReplicaClient final : public commands::ReplicaView {
   }
   bool Resume(const commands::StreamPosition& position) override {
     Begin();
-    const bool resumed = feed_.Resume(subscriptions_.shared_queue(), position);
+    const bool resumed = feed_.Resume(subscriptions_.shared_queue(), position, options_);
     record_.SetFlag(connection::ClientRecord::kSynchronized, resumed);
     if (!resumed) End();
     return resumed;

@@ -129,9 +129,9 @@ def test_a_replica_resumes_with_a_partial_sync(node, start_reference, client):
 class Follower(Client):
     """A client that replicates. Behind the answer, and the data if there are any, it reads the stream."""
 
-    def __init__(self, server, stream, offset):
+    def __init__(self, server, stream, offset, version="8.1.1"):
         super().__init__(server.port, timeout=30)
-        self.command("REPLCONF", "capa", "eof", "capa", "psync2")
+        self.command("REPLCONF", "capa", "eof", "capa", "psync2", "version", version)
         self.answer = self.command("PSYNC", stream, offset)
         if self.answer.startswith("FULLRESYNC"):
             self.take(int(self._line()[1:]))
@@ -171,6 +171,44 @@ def test_psync_accepts_every_offset_in_the_backlog(start_node):
         writer.command("SET", "last", 1)
         while first.read() != [b"SET", b"last", b"1"]:  # a SELECT may come before it
             pass
+
+
+def test_an_older_replica_follows_only_while_no_field_has_a_time(node, client, reference):
+    client.command("HSET", "h", "f", 1)
+    follow(reference, node)
+    client.pipeline([("HEXPIRE", "h", 1000, "FIELDS", 1, "f"), ("SET", "later", 1)])
+    wait_until("the replica logs the reason", lambda: "only Valkey 9 or later" in reference.log.read_text())
+    wait_until("Kiwi logs it", lambda: "closing a Redis replica" in node.log.read_text())
+    assert reference.command("KEYS", "*") == [b"h"], "it keeps its data, and gets nothing more"
+    client.command("HPERSIST", "h", "FIELDS", 1, "f")
+    expect_equal(node, reference)
+    assert synchronizations(client)[:2] == (2, 0), "the backlog holds commands that it does not know"
+
+
+def test_valkey_9_gets_the_fields_that_expire(node, client):
+    with Follower(node, "?", -1, version="9.0.0") as first:
+        _, stream, offset = first.answer.split()
+        client.command("HSETEX", "h", "EX", 1000, "FIELDS", 1, "f", 1)
+        while first.read()[0] != b"hsetex":
+            pass
+    for version, answers in (("10.0.1", ["CONTINUE", "FULLRESYNC"]), ("8.1.1", ["NOMASTERLINK"] * 2)):
+        for name, answer in zip((stream, "?"), answers):
+            with Follower(node, name, int(offset) + 1, version) as follower:
+                assert follower.answer.startswith(answer), (version, follower.answer)
+
+
+def test_newer_commands_reach_an_older_replica(node, client, start_reference):
+    replica = start_reference({"propagation-error-behavior": "panic"})
+    follow(replica, node)
+    client.pipeline([line.split() for line in (
+        "MSETEX 4 a 1 b 2 c 3 d 4 EX 1000", "SET a 5 IFNE 0", "DELIFEQ b 2", "DELEX c IFEQ 3",
+        "HSETEX h FIELDS 3 a 1 b 2 c 3", "HGETDEL h FIELDS 1 a", "HEXPIRE h 0 FIELDS 1 b",
+        "XADD s 1-1 f 1", "XADD s 2-1 f 1", "XADD s KEEPREF 3-1 f 1", "XGROUP CREATE s g 0",
+        "XREADGROUP GROUP g c STREAMS s >", "XDELEX s DELREF IDS 1 1-1", "XACKDEL s g ACKED IDS 1 2-1",
+        "XADD s DELREF MAXLEN 1 4-1 f 1")])
+    assert client.pipeline([("DBSIZE",), ("HLEN", "h"), ("XLEN", "s")]) == [4, 1, 1]
+    expect_equal(node, replica)
+    assert synchronizations(client)[0] == 1
 
 
 def test_the_writes_of_a_script_take_no_more_memory_than_a_replica_may(start_node):
