@@ -30,19 +30,24 @@ Status Follower::Follow() {
 }
 
 Status Follower::CatchUp() {
-  const Result<uint64_t> goal = AskOffset();
+  Result<uint64_t> goal = AskOffset();
   int64_t progress_ns = clock_->MonotonicNs();
   while (!source_ended_) {
     const uint64_t before = source_->offset();
     KIWI_RETURN_IF_ERROR(Step(10));
     const int64_t now_ns = clock_->MonotonicNs();
-    if (source_->offset() != before || !pipeline_->idle()) progress_ns = now_ns;
-    const bool complete = goal.ok() ? source_->offset() >= *goal : now_ns - progress_ns > kQuietNs;
+    // Silence proves nothing if the source has told its offset before, and is now out of reach.
+    const bool lost =
+        !goal.ok() && master_offset_ && goal.status().code() != StatusCode::kInvalidArgument;
+    if (!lost && (source_->offset() != before || !pipeline_->idle())) progress_ns = now_ns;
+    const bool complete =
+        goal.ok() ? source_->offset() >= *goal : !lost && now_ns - progress_ns > kQuietNs;
     if (complete && !replayer_->in_transaction()) break;
     if (now_ns - progress_ns > kStalledNs) {
       return {StatusCode::kAborted,
               "the source does not send its last changes, so Kiwi lacks them"};
     }
+    if (lost) goal = AskOffset();
   }
   return pipeline_->Flush();
 }
@@ -128,6 +133,11 @@ Status Follower::Reconnect(const Status& why) {
 }
 
 Status Follower::OnSourceEnded(bool within_command) {
+  if (source_->has_peers()) {
+    return {StatusCode::kAborted,
+            "this node of the source has ended, but the others may take writes: start the import "
+            "again from one of them, with --flush"};
+  }
   if (within_command || replayer_->in_transaction() ||
       source_->offset() < master_offset_.value_or(0)) {
     return {StatusCode::kAborted,

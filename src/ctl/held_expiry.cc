@@ -36,8 +36,8 @@ constexpr char kReleaseKeysLua[] =
 // Releases the fields at the cursor ARGV[3]. Returns their number and the next cursor.
 constexpr char kReleaseFieldsLua[] =
     "if redis.call('TYPE', KEYS[1]).ok ~= 'hash' then return {0, '0'} end "
-    "local page = redis.call('HSCAN', KEYS[1], ARGV[3], 'COUNT', 500) "
-    "for i = 1, #page[2], 2 do "
+    "local page = redis.call('HSCAN', KEYS[1], ARGV[3], 'COUNT', 500, 'NOVALUES') "
+    "for i = 1, #page[2] do "
     "  local at = released(redis.call('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, page[2][i])[1]) "
     "  if at then "
     "    redis.call('HPEXPIREAT', KEYS[1], at, 'FIELDS', 1, page[2][i]) "

@@ -52,7 +52,10 @@ int Import(const ImportOptions& options, Clock* clock) {
   ImportTarget target(options, &stop_requested, &report, clock);
   const Status status = RunImport(options, &target, &report, clock);
   if (target.begun()) target.Summarize();
-  if (status.ok()) return report.missing() == 0 ? 0 : 1;
+  if (status.ok()) {
+    target.CloseJournal();
+    return report.missing() == 0 ? 0 : 1;
+  }
   ImportReport::Say(
       (target.begun() || options.finish ? "the import is not complete: " : "Kiwi is unchanged: ") +
       std::string(status.message()));

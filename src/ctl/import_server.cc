@@ -1,6 +1,8 @@
 #include "ctl/import_server.h"
 
+#include <chrono>
 #include <cstdio>
+#include <thread>
 #include <utility>
 
 #include "ctl/comparison.h"
@@ -31,6 +33,7 @@ ServerImport::ServerImport(const ImportOptions& options, const SourceAddress& ad
       report_(report),
       clock_(clock),
       source_(address),
+      pause_(&source_, report),
       follower_(&source_, &target->pipeline(), &target->replayer(),
                 {.until_stopped = options.until_stopped,
                  .until_close = !options.follow,
@@ -73,23 +76,18 @@ Status ServerImport::Check() {
   const bool as_default = login.user.empty() || login.user == "default";
   const std::string password = as_default ? login.password : "";
   KIWI_RETURN_IF_ERROR(target_->Connect(password));
-  for (const char* id : {"run_id", "master_replid"}) {
-    if (!InfoField(info_, id).empty() && InfoField(info_, id) == InfoField(target_->info(), id)) {
-      return {StatusCode::kInvalidArgument,
-              "the source is this cluster itself, or a replica of it"};
-    }
-  }
+  KIWI_RETURN_IF_ERROR(CheckSource());
   ImportNeeds needs{.memory_bytes = InfoNumber(info_, "used_memory_dataset"), .replays = follows()};
   for (const auto& [db, keys] : KeysByDatabase(info_)) {
     needs.databases.insert(db);
     needs.keys += keys;
   }
   KIWI_RETURN_IF_ERROR(target_->Check(needs));
-  if (InfoField(info_, "cluster_enabled") == "1") {
+  if (SourceIsShard()) {
     report_->Warn("the source belongs to a Redis Cluster; each master needs an import of its own");
   }
   if (!options_.skip_users) {
-    users_.emplace(&source_, &target_->pipeline(),
+    users_.emplace(&source_, &target_->pipeline(), &target_->journal(),
                    UserCopier::Options{.default_password = password,
                                        .channels_are_open = SourceIsBefore(6, 2)},
                    report_);
@@ -97,6 +95,31 @@ Status ServerImport::Check() {
   }
   ImportReport::Say("waiting for the source to send about " + std::to_string(needs.keys) + " keys");
   return {};
+}
+
+Status ServerImport::CheckSource() {
+  const std::string stream = InfoField(info_, "master_replid");
+  bool is_target = !stream.empty() && stream == InfoField(target_->info(), "master_replid");
+  if (!InfoField(info_, "kiwi_version").empty()) {
+    KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source_.RecognizeKiwi());
+    is_target = fingerprint == target_->fingerprint();
+  }
+  if (is_target) {
+    return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
+  }
+  if (options_.cutover && !source_.is_kiwi() && InfoField(info_, "role") == "slave") {
+    return {StatusCode::kInvalidArgument,
+            "the source is a replica, so pausing it would stop no writes; name its master"};
+  }
+  return {};
+}
+
+bool ServerImport::SourceIsShard() const {
+  return InfoField(info_, "cluster_enabled") == "1" && !source_.is_kiwi();
+}
+
+int64_t ServerImport::pause_ms() const {
+  return options_.cutover ? kPauseToCutOverMs : kPauseToCompareMs;
 }
 
 bool ServerImport::SourceIsBefore(int major, int minor) const {
@@ -138,16 +161,20 @@ Status ServerImport::Follow() {
 Status ServerImport::PauseAndCompare() {
   Status possible(StatusCode::kInvalidArgument, "--skip-compare was given");
   if (options_.cutover || !options_.skip_compare) {
-    const Status pause = Pause(options_.cutover ? kPauseToCutOverMs : kPauseToCompareMs);
+    const Status pause = pause_.Begin(pause_ms());
     paused_ = pause.ok();
     if (!options_.skip_compare) possible = pause;
     if (paused_) ImportReport::Say("the source holds back writes now");
+    if (!paused_ && options_.cutover && source_.has_peers()) {
+      pause_.End();
+      return pause.WithContext("not all nodes of the source could be paused");
+    }
     if (!paused_ && options_.cutover) {
       report_->Warn(
           "the source could not be paused, so Kiwi lacks what clients write to it from now on");
     }
   }
-  KIWI_RETURN_IF_ERROR(follower_.CatchUp());
+  KIWI_RETURN_IF_ERROR(CatchUpUnderPause());
   KIWI_RETURN_IF_ERROR(UpdateUsers());
   const uint64_t commands = target_->replayer().commands();
   if (follower_.source_ended()) possible = {StatusCode::kNetwork, "the source has ended"};
@@ -161,6 +188,20 @@ Status ServerImport::PauseAndCompare() {
           "the source took writes during its pause, so the comparison means nothing"};
 }
 
+// Kiwi still commits the writes that it has admitted before its pause. If one takes longer than this
+// waits, PauseAndCompare notices it.
+Status ServerImport::CatchUpUnderPause() {
+  constexpr int kRoundsMax = 20;
+  KIWI_RETURN_IF_ERROR(follower_.CatchUp());
+  for (int round = 0; paused_ && source_.is_kiwi() && round < kRoundsMax; ++round) {
+    const uint64_t commands = target_->replayer().commands();
+    std::this_thread::sleep_for(std::chrono::milliseconds(250));
+    KIWI_RETURN_IF_ERROR(follower_.CatchUp());
+    if (target_->replayer().commands() == commands) break;
+  }
+  return {};
+}
+
 Status ServerImport::Compare() {
   constexpr int64_t kShowNs = 2'000'000'000;
   int64_t shown_ns = clock_->MonotonicNs();
@@ -169,12 +210,11 @@ Status ServerImport::Compare() {
     shown_ns = clock_->MonotonicNs();
     ImportReport::Say(std::to_string(compared) + " keys compared so far");
   };
-  Comparison comparison(
-      &source_, &target_->pipeline(),
-      {.only_source = target_->starts_empty() && InfoField(info_, "cluster_enabled") != "1",
-       .durations = SourceIsBefore(7, 0),
-       .on_page = show},
-      report_, clock_);
+  Comparison comparison(&source_, &target_->pipeline(),
+                        {.only_source = target_->starts_empty() && !SourceIsShard(),
+                         .durations = SourceIsBefore(7, 0),
+                         .on_page = show},
+                        report_, clock_);
   const uint64_t missing = report_->missing();
   KIWI_RETURN_IF_ERROR(comparison.Run());
   std::printf("%s keys compared, %s differences\n", std::to_string(comparison.compared()).c_str(),
@@ -193,24 +233,16 @@ void ServerImport::KeepAlive() {
   if (follower_.source_ended()) return;
   source_.SendNewline();
   // A lapse shows when the import catches up for the last time.
-  if (paused_) (void)Pause(options_.cutover ? kPauseToCutOverMs : kPauseToCompareMs);
-}
-
-Status ServerImport::Pause(int64_t ms) {
-  KIWI_ASSIGN_OR_RETURN(const Value reply,
-                        source_.Ask(0, {"CLIENT", "PAUSE", std::to_string(ms), "WRITE"}));
-  if (!reply.error) return {};
-  return {StatusCode::kInvalidArgument, "the source refuses CLIENT PAUSE: " + reply.text};
+  if (paused_) (void)pause_.Renew(pause_ms());
 }
 
 Status ServerImport::SettlePause(bool arrived) {
   if (follower_.source_ended()) return {};
   if (!arrived) {
-    const Result<Value> reply = source_.Ask(0, {"CLIENT", "UNPAUSE"});
-    if (reply.ok() && !reply->error) ImportReport::Say("no cutover: the source takes writes again");
+    if (pause_.End()) ImportReport::Say("no cutover: the source takes writes again");
     return {};
   }
-  KIWI_RETURN_IF_ERROR(Pause(kPauseAfterCutoverMs));
+  KIWI_RETURN_IF_ERROR(pause_.Renew(kPauseAfterCutoverMs));
   std::puts(
       "The source holds back writes for 24 hours, or until CLIENT UNPAUSE: clients can move to "
       "Kiwi");

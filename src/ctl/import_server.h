@@ -9,6 +9,7 @@
 #include "ctl/follow.h"
 #include "ctl/import_target.h"
 #include "ctl/redis_source.h"
+#include "ctl/source_pause.h"
 #include "ctl/user_copier.h"
 
 namespace kiwi::ctl {
@@ -26,20 +27,24 @@ class ServerImport {
 
  private:
   Status Check();
+  // Refuses a source that cannot be imported in the way that was asked for.
+  Status CheckSource();
   Status CopyData();
   Status Follow();
   Status PauseAndCompare();
+  Status CatchUpUnderPause();
   Status Compare();
   // Runs about once a second while the follower does.
   Status UpdateUsers();
   // Keeps the replication link and the pause alive while the cluster is busy.
   void KeepAlive();
-  // Makes the source hold back writes for at least this long. kInvalidArgument: it refuses.
-  Status Pause(int64_t ms);
   // Leaves the source paused after a cutover, and lets it resume after one that has failed.
   Status SettlePause(bool arrived);
   bool follows() const { return options_.follow || options_.cutover; }
+  int64_t pause_ms() const;
   bool SourceIsBefore(int major, int minor) const;
+  // Returns true if the source has only a part of the keys of a Redis Cluster.
+  bool SourceIsShard() const;
 
   const ImportOptions& options_;
   const SourceAddress address_;
@@ -48,6 +53,7 @@ class ServerImport {
   ImportReport* const report_;
   Clock* const clock_;
   RedisSource source_;
+  SourcePause pause_;
   Follower follower_;
   std::optional<UserCopier> users_;
   std::string info_;  // The source gave this reply to INFO before the import.

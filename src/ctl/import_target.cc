@@ -32,12 +32,13 @@ ImportTarget::ImportTarget(const ImportOptions& options, const std::atomic<bool>
       report_(report),
       clock_(clock),
       begin_ns_(clock->MonotonicNs()),
+      journal_(report),
       pipeline_({.cluster = options.cluster,
                  .on_answer = [this](const Pipeline::Request& request,
                                      const std::string& error) { return OnAnswer(request, error); },
                  .on_second = [this] { OnSecond(); }},
                 clock),
-      loader_(&pipeline_, report, clock),
+      loader_(&pipeline_, &journal_, report, clock),
       replayer_(&pipeline_, report, clock) {}
 
 Status ImportTarget::Connect(const std::string& source_password) {
@@ -49,6 +50,8 @@ Status ImportTarget::Connect(const std::string& source_password) {
   KIWI_RETURN_IF_ERROR(info.status());
   if (info->error) return {StatusCode::kInvalidArgument, "Kiwi refuses INFO: " + info->text};
   info_ = info->text;
+  KIWI_ASSIGN_OR_RETURN(const Value status, pipeline_.Ask(0, {"RAFT.STATUS"}));
+  fingerprint_ = ClusterFingerprint(status);
   return {};
 }
 
@@ -79,6 +82,7 @@ Status ImportTarget::Begin() {
     KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_.Ask(0, {"FLUSHALL"}));
     if (reply.error) return {StatusCode::kInvalidArgument, "Kiwi refuses FLUSHALL: " + reply.text};
   }
+  journal_.Open(fingerprint_, /*resume=*/!starts_empty() && !options_.replace, needs_.keys);
   loader_.Configure({.replace_keys = options_.replace,
                      .replace_libraries = options_.replace || options_.flush,
                      .hold_expiry = needs_.replays});
@@ -139,7 +143,15 @@ Status ImportTarget::ReleaseTimes() {
   return released.status();
 }
 
+void ImportTarget::CloseJournal() {
+  if (!journal_.resumed() || report_->missing() == 0) journal_.Remove();
+}
+
 Status ImportTarget::OnAnswer(const Pipeline::Request& request, const std::string& error) {
+  if (error.empty() || error.starts_with("BUSYKEY")) {
+    for (const ImportJournal::Id id : request.key_ids) journal_.Add(id);
+  }
+  if (pipeline_.idle()) journal_.Flush();
   if (request.is_key) return loader_.OnAnswer(request, error);
   return error.empty() ? Status() : report_->Refuse(CommandNames(request), error);
 }

@@ -9,6 +9,7 @@
 #include <utility>
 
 #include "ctl/import.h"
+#include "ctl/import_journal.h"
 #include "ctl/import_report.h"
 #include "ctl/key_loader.h"
 #include "ctl/pipeline.h"
@@ -46,17 +47,21 @@ class ImportTarget {
   Status End();
   // Releases the held times that an earlier import has left.
   Status ReleaseTimes();
+  // Deletes the journal of an import that has reached its end, unless the next one still needs it.
+  void CloseJournal();
   // Prints what has arrived on standard output.
   void Summarize() const;
 
   // Sets a function that runs about once a second while the cluster is busy. It must not use the cluster.
   void SetKeepAlive(std::function<void()> keep_alive) { keep_alive_ = std::move(keep_alive); }
   const std::string& info() const { return info_; }
+  const std::string& fingerprint() const { return fingerprint_; }
   // Returns true if the cluster holds no keys besides those of this import.
   bool starts_empty() const { return options_.flush || KeysByDatabase(info_).empty(); }
   bool begun() const { return begun_; }
   uint64_t conflicts() const { return loader_.counts().conflicts; }
   Pipeline& pipeline() { return pipeline_; }
+  ImportJournal& journal() { return journal_; }
   Replayer& replayer() { return replayer_; }
 
  private:
@@ -69,11 +74,13 @@ class ImportTarget {
   ImportReport* const report_;
   Clock* const clock_;
   const int64_t begin_ns_;
+  ImportJournal journal_;
   Pipeline pipeline_;
   KeyLoader loader_;
   Replayer replayer_;
   std::function<void()> keep_alive_;
-  std::string info_;  // The leader gave this reply to INFO before the import.
+  std::string info_;         // The leader gave this reply to INFO before the import.
+  std::string fingerprint_;  // See ClusterFingerprint.
   ImportNeeds needs_;
   bool begun_ = false;
   bool copying_ = false;  // Progress is shown meanwhile.

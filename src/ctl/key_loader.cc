@@ -9,6 +9,13 @@
 #include "rdb/format/payload.h"
 
 namespace kiwi::ctl {
+namespace {
+
+// Existing keys are compared in batches of this size. Each key counts as at least kKeyBytesMin.
+constexpr size_t kBatchBytes = size_t{4} << 20;
+constexpr size_t kKeyBytesMin = size_t{8} << 10;
+
+}  // namespace
 
 std::string EntryName(const rdb::FileEntry& entry) {
   return entry.kind == rdb::FileEntry::Kind::kKey ? KeyName(entry.db, entry.key)
@@ -32,6 +39,16 @@ Status KeyLoader::Add(rdb::FileEntry entry) {
     return {};
   }
   entry.value = rdb::SealPayload(std::move(entry.value));
+  if (journal_->MayHaveHad(entry.db, entry.key)) {
+    NoteExisting(entry.db, std::move(entry.key),
+                 {std::move(entry.value), ReleasedTime(entry.expires_at_ms)});
+  } else {
+    KIWI_RETURN_IF_ERROR(Restore(std::move(entry)));
+  }
+  return existing_bytes_ < kBatchBytes ? Status() : Flush();
+}
+
+Status KeyLoader::Restore(rdb::FileEntry entry) {
   if (options_.hold_expiry) HoldFieldExpiries(&entry.value);
   const std::string ttl = std::to_string(entry.expires_at_ms);
   const std::string use = std::to_string(std::max(entry.idle_s, entry.frequency));
@@ -41,11 +58,12 @@ Status KeyLoader::Add(rdb::FileEntry entry) {
   if (entry.idle_s < 0 && entry.frequency >= 0) command.insert(command.end(), {"FREQ", use});
   Pipeline::Request request{.db = entry.db, .db_after = entry.db, .is_key = true};
   AppendCommand(command, &request.bytes);
-  KIWI_RETURN_IF_ERROR(pipeline_->Send(std::move(request)));
-  return existing_.empty() ? Status() : Flush();
+  request.key_ids = {ImportJournal::KeyId(entry.db, entry.key)};
+  return pipeline_->Send(std::move(request));
 }
 
 Status KeyLoader::AddLibrary(const std::string& code) {
+  if (journal_->Had(ImportJournal::LibraryId(code))) return {};
   Command load = {"FUNCTION", "LOAD", "REPLACE", code};
   if (!options_.replace_libraries) {
     KIWI_ASSIGN_OR_RETURN(const auto libraries, FunctionLibraries(pipeline_));
@@ -57,6 +75,8 @@ Status KeyLoader::AddLibrary(const std::string& code) {
   if (reply.error) {
     return report_->Refuse("the library " + code.substr(0, code.find('\n')), reply.text);
   }
+  journal_->Add(ImportJournal::LibraryId(code));
+  journal_->Flush();
   ++counts_.libraries;
   return {};
 }
@@ -70,10 +90,14 @@ Status KeyLoader::OnAnswer(const Pipeline::Request& request, const std::string& 
   if (!error.starts_with("BUSYKEY")) return report_->Refuse(KeyName(request.db, restore[1]), error);
   int64_t at_ms = 0;
   ParseInt64(restore[2], &at_ms);
-  Existing& existing = existing_[request.db];
-  existing.keys.push_back(std::move(restore[1]));
-  existing.wanted.push_back({std::move(restore[3]), ReleasedTime(at_ms)});
+  NoteExisting(request.db, std::move(restore[1]), {std::move(restore[3]), ReleasedTime(at_ms)});
   return {};
+}
+
+void KeyLoader::NoteExisting(uint64_t db, std::string key, KeyState wanted) {
+  existing_bytes_ += std::max(kKeyBytesMin, key.size() + wanted.payload.size());
+  existing_[db].keys.push_back(std::move(key));
+  existing_[db].wanted.push_back(std::move(wanted));
 }
 
 Status KeyLoader::Flush() {
@@ -82,6 +106,7 @@ Status KeyLoader::Flush() {
 }
 
 Status KeyLoader::CompareExisting() {
+  existing_bytes_ = 0;
   for (const auto& [db, existing] : std::exchange(existing_, {})) {
     KIWI_ASSIGN_OR_RETURN(const auto found,
                           ReadKeyStates(pipeline_, db, existing.keys, /*durations=*/false, 0));
@@ -92,8 +117,10 @@ Status KeyLoader::CompareExisting() {
         continue;
       }
       ++counts_.conflicts;
-      report_->Miss(KeyName(db, existing.keys[i]),
-                    difference + "; Kiwi keeps its own, which may be newer (see --replace)");
+      const char* const why = found[i].payload.empty()
+                                  ? "; it had arrived, so a client may have deleted it"
+                                  : "; Kiwi keeps its own, which may be newer";
+      report_->Miss(KeyName(db, existing.keys[i]), difference + why + " (see --replace)");
     }
   }
   return {};

@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "ctl/import_journal.h"
 #include "ctl/import_report.h"
 #include "ctl/key_state.h"
 #include "ctl/pipeline.h"
@@ -17,8 +18,9 @@ namespace kiwi::ctl {
 // Returns the name of an entry for messages.
 std::string EntryName(const rdb::FileEntry& entry);
 
-// Unless told to replace, a KeyLoader never overwrites: what Kiwi has may be newer. Such a key
-// counts as imported if it equals the entry, and is reported otherwise. One thread.
+// Unless told to replace, a KeyLoader never overwrites: what Kiwi has may be newer. Neither does it
+// restore a key again that an earlier import has brought, because a client may have deleted it. Such keys
+// count as imported if they equal the entry, and are reported otherwise. One thread.
 class KeyLoader {
  public:
   struct Options {
@@ -35,8 +37,8 @@ class KeyLoader {
     uint64_t AllKeys() const;
   };
 
-  KeyLoader(Pipeline* pipeline, ImportReport* report, Clock* clock)
-      : pipeline_(pipeline), report_(report), clock_(clock) {}
+  KeyLoader(Pipeline* pipeline, ImportJournal* journal, ImportReport* report, Clock* clock)
+      : pipeline_(pipeline), journal_(journal), report_(report), clock_(clock) {}
 
   // Sets the options for the entries to come.
   void Configure(const Options& options) { options_ = options; }
@@ -49,21 +51,25 @@ class KeyLoader {
   const Counts& counts() const { return counts_; }
 
  private:
-  // These keys of one database existed when their RESTORE arrived.
+  // These keys of one database were in Kiwi before this import.
   struct Existing {
     std::vector<std::string> keys;
     std::vector<KeyState> wanted;
   };
 
+  Status Restore(rdb::FileEntry entry);
   Status AddLibrary(const std::string& code);
+  void NoteExisting(uint64_t db, std::string key, KeyState wanted);
   Status CompareExisting();
 
   Pipeline* const pipeline_;
+  ImportJournal* const journal_;
   ImportReport* const report_;
   Clock* const clock_;
   Options options_;
   Counts counts_;
   std::map<uint64_t, Existing> existing_;
+  size_t existing_bytes_ = 0;
 };
 
 }  // namespace kiwi::ctl

@@ -25,9 +25,10 @@ class Pipeline final : public Queryable {
     std::string bytes;
     int commands = 1;
     uint64_t db = 0;
-    uint64_t db_after = 0;  // where the commands leave the connection
-    bool is_key = false;    // the RESTORE of a KeyLoader
-    uint64_t position = 0;  // the caller's; see position()
+    uint64_t db_after = 0;          // where the commands leave the connection
+    bool is_key = false;            // the RESTORE of a KeyLoader
+    uint64_t position = 0;          // the caller's; see position()
+    std::vector<uint64_t> key_ids;  // The commands name these keys; see ImportJournal.
   };
   struct Options {
     ClusterClientOptions cluster;

@@ -4,6 +4,7 @@
 #include <cstdio>
 #include <utility>
 
+#include "base/hash.h"
 #include "base/numbers.h"
 
 namespace kiwi::ctl {
@@ -62,6 +63,14 @@ std::map<uint64_t, uint64_t> KeysByDatabase(std::string_view info) {
     if (std::sscanf(line.c_str(), "db%" SCNu64 ":keys=%" SCNu64, &db, &keys) == 2) found[db] = keys;
   }
   return found;
+}
+
+std::string ClusterFingerprint(const client::Value& raft_status) {
+  uint64_t sum = Checksum64(raft_status["cluster_id"].text);
+  for (const client::Value& member : raft_status["members"].items) {
+    sum += Checksum64(member["address"].text);
+  }
+  return std::to_string(sum);
 }
 
 Result<std::map<std::string, std::string>> FunctionLibraries(Queryable* server) {

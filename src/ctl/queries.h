@@ -40,6 +40,10 @@ uint64_t InfoNumber(std::string_view info, std::string_view name);
 // Returns the number of keys in each database that INFO lists.
 std::map<uint64_t, uint64_t> KeysByDatabase(std::string_view info);
 
+// Returns a name, fit for a file, for the cluster that has given this reply to RAFT.STATUS. Its id would not
+// do: clusters with equal raft.cluster-name and node ids have the same one.
+std::string ClusterFingerprint(const client::Value& raft_status);
+
 // Returns the source code of the server's function libraries by name. A server without functions
 // has none.
 Result<std::map<std::string, std::string>> FunctionLibraries(Queryable* server);

@@ -6,6 +6,8 @@
 
 #include <algorithm>
 #include <array>
+#include <chrono>
+#include <thread>
 #include <utility>
 
 #include "base/numbers.h"
@@ -19,12 +21,13 @@ using client::Client;
 using client::Value;
 
 constexpr int64_t kReplyMs = 10'000;
-constexpr int kSilenceMs = 60'000;  // a master says something every ten seconds
+constexpr int kSilenceMs = 60'000;         // a master says something every ten seconds
+constexpr int kKiwiSilenceMs = 3'600'000;  // Kiwi says nothing while it writes the file.
 constexpr size_t kMarkBytes = 40;
 constexpr size_t kReadBytes = size_t{256} << 10;
 
 Status Refused(const std::string& what, const std::string& why) {
-  return {StatusCode::kInvalidArgument, "Redis refused " + what + ": " + why};
+  return {StatusCode::kInvalidArgument, "the source refused " + what + ": " + why};
 }
 
 // "%40" is "@".
@@ -133,7 +136,7 @@ Result<std::string> RedisSource::ReadLine() {
     const std::string before = std::exchange(received_, {});
     KIWI_ASSIGN_OR_RETURN(const size_t n, Read(bytes.data(), bytes.size()));
     received_ = before + std::string(bytes.data(), n);
-    if (n == 0) return Status(StatusCode::kNetwork, "Redis closed the connection");
+    if (n == 0) return Status(StatusCode::kNetwork, "the source closed the connection");
   }
 }
 
@@ -185,8 +188,8 @@ Result<size_t> RedisSource::Read(char* out, size_t size) {
     KIWI_ASSIGN_OR_RETURN(const std::optional<size_t> n, client_->ReadSome(out, size));
     if (n) return *n;
     pollfd ready = {fd(), POLLIN, 0};
-    if (poll(&ready, 1, kSilenceMs) == 0) {
-      return Status(StatusCode::kNetwork, "Redis sent nothing for a minute");
+    if (poll(&ready, 1, is_kiwi() ? kKiwiSilenceMs : kSilenceMs) == 0) {
+      return Status(StatusCode::kNetwork, "the source has stopped sending");
     }
   }
 }
@@ -194,7 +197,7 @@ Result<size_t> RedisSource::Read(char* out, size_t size) {
 Status RedisSource::EndFile(uint64_t file_bytes, std::string_view rest) {
   received_.insert(0, rest);
   if (end_mark_.empty() && file_bytes != file_bytes_) {
-    return {StatusCode::kCorruption, "Redis announced " + std::to_string(file_bytes_) +
+    return {StatusCode::kCorruption, "the source announced " + std::to_string(file_bytes_) +
                                          " bytes of data, which ended after " +
                                          std::to_string(file_bytes)};
   }
@@ -202,7 +205,7 @@ Status RedisSource::EndFile(uint64_t file_bytes, std::string_view rest) {
   for (size_t at = 0; at < mark.size();) {
     KIWI_ASSIGN_OR_RETURN(const size_t n, Read(mark.data() + at, mark.size() - at));
     if (n == 0)
-      return {StatusCode::kNetwork, "Redis closed the connection before the end of its data"};
+      return {StatusCode::kNetwork, "the source closed the connection before the end of its data"};
     at += n;
   }
   if (mark != end_mark_) return {StatusCode::kCorruption, "something else follows the data"};
@@ -218,7 +221,7 @@ Result<bool> RedisSource::NextCommand(std::vector<std::string>* args) {
     KIWI_ASSIGN_OR_RETURN(const std::optional<size_t> n,
                           client_->ReadSome(bytes.data(), bytes.size()));
     if (!n) return false;
-    if (*n == 0) return Status(StatusCode::kNetwork, "Redis closed the connection");
+    if (*n == 0) return Status(StatusCode::kNetwork, "the source closed the connection");
     commands_.Feed(std::string_view(bytes).substr(0, *n));
   }
 }
@@ -232,7 +235,8 @@ Status RedisSource::Resume() {
   const std::vector<std::string> words = Words(line);
   if (words[0] != "+CONTINUE") {
     return {StatusCode::kAborted,
-            "Redis no longer has the changes since the connection broke (repl-backlog-size): start "
+            "the source no longer has the changes since the connection broke (repl-backlog-size): "
+            "start "
             "the import again, with --flush"};
   }
   if (words.size() > 1) replication_id_ = words[1];
@@ -256,7 +260,34 @@ void RedisSource::SendNewline() {
   if (!only_data_) (void)Write("\n");
 }
 
+Result<std::string> RedisSource::RecognizeKiwi() {
+  KIWI_ASSIGN_OR_RETURN(const Value status, RaftStatus());
+  members_ = std::max<size_t>(status["members"].items.size(), 1);
+  return ClusterFingerprint(status);
+}
+
+Result<Value> RedisSource::RaftStatus() {
+  KIWI_ASSIGN_OR_RETURN(Value status, Ask(0, {"RAFT.STATUS"}));
+  if (status.error) return Refused("RAFT.STATUS", status.text);
+  return status;
+}
+
 Result<Replies> RedisSource::AskAll(uint64_t db, const std::vector<Command>& commands) {
+  constexpr int kAttempts = 20;  // Before each refusal, the node waits for a leader.
+  for (int attempt = 1;; ++attempt) {
+    KIWI_ASSIGN_OR_RETURN(Replies replies, AskOnce(db, commands));
+    const auto refused = std::ranges::find_if(replies, [](const Value& reply) {
+      return reply.error && reply.text.starts_with("LOADING");
+    });
+    if (!is_kiwi() || refused == replies.end()) return replies;
+    if (attempt == kAttempts) {
+      return Status(StatusCode::kUnavailable, "the source has no leader: " + refused->text);
+    }
+    std::this_thread::sleep_for(std::chrono::milliseconds(200));
+  }
+}
+
+Result<Replies> RedisSource::AskOnce(uint64_t db, const std::vector<Command>& commands) {
   if (asking_ == nullptr) {
     std::unique_ptr<Client> client;
     KIWI_RETURN_IF_ERROR(Connect(&client));
@@ -273,11 +304,13 @@ Result<uint64_t> RedisSource::MasterOffset() {
     return Status(StatusCode::kInvalidArgument,
                   "this version of Redis reports no replication offset");
   }
+  // A read makes a node of Kiwi apply all that its cluster has acknowledged.
+  if (is_kiwi()) KIWI_RETURN_IF_ERROR(Ask(0, {"DBSIZE"}).status());
   KIWI_ASSIGN_OR_RETURN(const Value info, Ask(0, {"INFO", "replication"}));
   uint64_t offset = 0;
   if (!ParseUint64(InfoField(info.text, "master_repl_offset"), &offset)) {
     return Status(StatusCode::kInvalidArgument,
-                  "cannot read the replication offset of Redis: " + info.text.substr(0, 100));
+                  "cannot read the replication offset of the source: " + info.text.substr(0, 100));
   }
   return offset;
 }

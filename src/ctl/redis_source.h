@@ -1,4 +1,4 @@
-// A running Redis, from which all data and then every change come as they do to a replica (PSYNC).
+// A running Redis, Valkey or Kiwi, from which all data and then every change come as they do to a replica (PSYNC).
 #pragma once
 
 #include <cstdint>
@@ -29,8 +29,16 @@ class RedisSource final : public Queryable {
   explicit RedisSource(SourceAddress source) : source_(std::move(source)) {}
 
   // Uses a second connection once Synchronize has taken the first. kNetwork: the source cannot be
-  // reached.
+  // reached. kUnavailable: it is a node of Kiwi, and has had no leader for long.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
+  const SourceAddress& address() const { return source_; }
+
+  // Call this first if the source is a node of Kiwi. Returns its ClusterFingerprint.
+  Result<std::string> RecognizeKiwi();
+  Result<client::Value> RaftStatus();
+  bool is_kiwi() const { return members_ > 0; }
+  // Returns true if other nodes can take writes while the source is down.
+  bool has_peers() const { return members_ > 1; }
 
   // Asks for all data, which Read then returns as an RDB file. only_data: nothing will follow.
   Status Synchronize(bool only_data);
@@ -52,12 +60,13 @@ class RedisSource final : public Queryable {
   void Acknowledge(uint64_t offset);
   // Shows that we live, while the file comes.
   void SendNewline();
-  // How far the master is; kNetwork, or kInvalidArgument if it does not say.
+  // How far the master is; AskAll's errors, or kInvalidArgument if it does not say.
   Result<uint64_t> MasterOffset();
 
  private:
   Status Connect(std::unique_ptr<client::Client>* client) const;
   Status ConnectAsReplica();
+  Result<Replies> AskOnce(uint64_t db, const std::vector<Command>& commands);
   Status Write(std::string_view bytes);
   Result<std::string> ReadLine();
   Result<std::string> AskToSynchronize(const std::string& id, const std::string& offset);
@@ -66,6 +75,7 @@ class RedisSource final : public Queryable {
   std::unique_ptr<client::Client> client_;
   std::unique_ptr<client::Client> asking_;  // for AskAll
   uint64_t asking_db_ = 0;
+  size_t members_ = 0;    // A cluster of Kiwi had this many at the start.
   std::string received_;  // and not yet returned by Read
   std::string end_mark_;  // of the file; empty: its size is known
   uint64_t file_bytes_ = 0;

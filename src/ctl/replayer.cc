@@ -5,7 +5,9 @@
 #include "base/ascii.h"
 #include "base/numbers.h"
 #include "base/text.h"
+#include "commands/core/command.h"
 #include "ctl/held_expiry.h"
+#include "ctl/import_journal.h"
 #include "rdb/format/codes.h"
 
 namespace kiwi::ctl {
@@ -76,6 +78,17 @@ void DropSetCondition(Command* command) {
   }
 }
 
+void AddKeyIds(uint64_t db, commands::Args args, std::vector<uint64_t>* ids) {
+  using commands::CommandTable;
+  const commands::Command* const command = CommandTable::Get().Find(args);
+  if (command == nullptr || !CommandTable::ArityOk(*command, args.size())) return;
+  std::vector<int> positions;
+  if (!CommandTable::KeyPositions(*command, args, &positions)) return;
+  for (const int at : positions) {
+    ids->push_back(ImportJournal::KeyId(db, args[static_cast<size_t>(at)]));
+  }
+}
+
 }  // namespace
 
 bool TranslateCommand(Command* command, ImportReport* report) {
@@ -106,7 +119,9 @@ Status Replayer::Add(Command command, uint64_t position) {
   }
   if (!continues) request_ = {.commands = 0, .db = db_};
   HoldExpiry(clock_->WallMs(), &command);
-  AppendCommand({command.begin(), command.end()}, &request_.bytes);
+  const std::vector<std::string_view> args(command.begin(), command.end());
+  AppendCommand(args, &request_.bytes);
+  AddKeyIds(db_, args, &request_.key_ids);
   ++request_.commands;
   ++commands_;
   if (continues ? !EqualsLower(command[0], "exec") : EqualsLower(command[0], "multi")) return {};

@@ -146,7 +146,9 @@ Status UserCopier::CopyAll() {
 Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   if (IsHandled(name, rules)) return {};
   const bool logs_in_anew = name == login_ && KeepsAccess(name, rules);
-  handled_[name] = rules;
+  const bool is_first = handled_.insert_or_assign(name, rules).second;
+  // Somebody may have changed the user in Kiwi since an earlier import has copied it.
+  if (is_first && journal_->Had(ImportJournal::UserId(name, rules))) return {};
   if (IsKept(name)) {
     ImportReport::Say("Kiwi keeps its user " + name + " and its password");
     return {};
@@ -167,11 +169,13 @@ Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
 }
 
 Status UserCopier::SetUser(const std::string& name, Rules rules) {
+  const ImportJournal::Id id = ImportJournal::UserId(name, rules);
   if (options_.channels_are_open) rules.emplace_back("allchannels");
   KIWI_ASSIGN_OR_RETURN(Command command, WithoutUnknownCommands(kiwi_, std::move(rules), report_));
   command.insert(command.begin(), {"ACL", "SETUSER", name, "reset"});
   KIWI_ASSIGN_OR_RETURN(const Value reply, kiwi_->Ask(0, command));
-  if (reply.error) report_->Miss("the user " + name, reply.text);
+  reply.error ? report_->Miss("the user " + name, reply.text) : journal_->Add(id);
+  journal_->Flush();
   return {};
 }
 

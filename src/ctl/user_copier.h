@@ -6,6 +6,7 @@
 #include <utility>
 #include <vector>
 
+#include "ctl/import_journal.h"
 #include "ctl/import_report.h"
 #include "ctl/pipeline.h"
 
@@ -21,8 +22,13 @@ class UserCopier {
     bool channels_are_open = false;  // Before Redis 6.2, every user may use all channels.
   };
 
-  UserCopier(Queryable* source, Pipeline* kiwi, Options options, ImportReport* report)
-      : source_(source), kiwi_(kiwi), options_(std::move(options)), report_(report) {}
+  UserCopier(Queryable* source, Pipeline* kiwi, ImportJournal* journal, Options options,
+             ImportReport* report)
+      : source_(source),
+        kiwi_(kiwi),
+        journal_(journal),
+        options_(std::move(options)),
+        report_(report) {}
 
   // Reads the users of both sides, and changes nothing. Call this first. If a side refuses, that is
   // reported, and the other methods do nothing.
@@ -48,6 +54,7 @@ class UserCopier {
 
   Queryable* const source_;
   Pipeline* const kiwi_;
+  ImportJournal* const journal_;
   const Options options_;
   ImportReport* const report_;
   bool enabled_ = false;

@@ -1,9 +1,11 @@
 """kiwi-ctl import: the data of a redis-server moves to Kiwi, from its RDB file and while clients go on writing."""
+import contextlib
 import pathlib
 import re
 import shutil
 import signal
 import subprocess
+import threading
 import time
 
 import pytest
@@ -20,6 +22,13 @@ NO_DELAY = {"repl-diskless-sync-delay": 0}
 YEAR_2100_MS = 4102444800000
 
 
+@pytest.fixture(autouse=True)
+def journals(tmp_path, monkeypatch):
+    """The folder in which imports record what has arrived."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    return tmp_path / "kiwi-ctl"
+
+
 def url(redis):
     return f"redis://127.0.0.1:{redis.port}"
 
@@ -30,6 +39,13 @@ def rdb_file(body):
 
 def missing(said):
     return re.findall(r"not imported: (.*?): ", said)
+
+
+def unread_bytes(server):
+    """Returns how many bytes wait in the kernel for the server's connections."""
+    rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    return sum(int(queues.split(":")[1], 16) for _, local, _, state, queues, *_ in rows
+               if local.endswith(f":{server.port:04X}") and state == "01")
 
 
 def write_all_types(redis, seed):
@@ -248,11 +264,10 @@ def test_an_import_stops_when_an_outcome_is_unknown(node, start_reference):
         node.kill()
         node.start()
         client.command("SET", "a", 1)
-        with node.client() as ours:
-            wait_until("it follows again", lambda: ours.command("GET", "a") == b"1")
+        wait_until("Kiwi has answered the write", lambda: client.command("WAIT", 1, 1000) == 1)
         node.pause()  # so that no reply comes
         client.command("INCR", "a")
-        time.sleep(0.5)
+        wait_until("the import has sent it", lambda: unread_bytes(node) > 0)
         node.kill()
         node.start()
         assert run.process.wait(60) == 2, run.said()
@@ -332,17 +347,115 @@ def test_a_source_that_refuses_the_checks_is_imported_with_a_warning(node, start
 @pytest.mark.parametrize("with_source", [False, True])
 def test_a_killed_import_is_finished_without_losing_newer_writes(with_source, node, client, start_reference):
     reference = start_reference(NO_DELAY)
-    keys = ("old", "changed", "lacking")
-    reference.client().pipeline([("SET", key, 1, "PXAT", YEAR_2100_MS) for key in keys])
-    with Import(node, reference):
-        wait_until("the keys have arrived", lambda: client.command("DBSIZE") == len(keys))
-    client.pipeline([("INCR", "changed"), ("DEL", "lacking"), ("SET", "new", 1, "EX", 10 ** 11)])
-    done = ctl("import", url(reference) if with_source else "--finish", node=node)
-    assert (done.returncode, missing(done.stderr)) == ((1, ["the key changed in database 0"]) if with_source
-                                                       else (0, [])), done
-    assert client.command("MGET", *keys) == [b"1", b"2", b"1" if with_source else None]
-    assert all(abs(client.command("PEXPIRETIME", key) - YEAR_2100_MS) < 2000 for key in keys[:2])
+    source = reference.client()
+    source.pipeline([("SET", key, 1, "PXAT", YEAR_2100_MS) for key in ("old", "changed", "deleted")] +
+                    [("ACL", "SETUSER", "left", "on", ">left"), ("FUNCTION", "LOAD", LIBRARY)])
+    with Import(node, reference) as run:
+        run.wait_close()
+        source.command("MSET", "old too", 1, "followed", 1)
+        wait_until("Kiwi has answered the write", lambda: source.command("WAIT", 1, 1000) == 1)
+    source.command("SET", "lacking", 1)
+    client.pipeline([("INCR", "changed"), ("DEL", "deleted", "followed"), ("SET", "new", 1, "EX", 10 ** 11),
+                     ("ACL", "DELUSER", "left"), ("FUNCTION", "FLUSH")])
+    for _ in range(2):
+        done = ctl("import", url(reference) if with_source else "--finish", node=node)
+        listed = sorted(name.split()[2] for name in missing(done.stderr))
+        assert (done.returncode, listed) == ((1, ["changed", "deleted", "followed"]) if with_source else (0, [])), done
+    assert client.command("MGET", "old", "changed", "deleted", "followed") == [b"1", b"2", None, None]
+    assert client.command("EXISTS", "lacking") == with_source
+    assert client.pipeline([("ACL", "USERS"), ("FUNCTION", "LIST")]) == [[b"default"], []]
+    assert all(abs(client.command("PEXPIRETIME", key) - YEAR_2100_MS) < 2000 for key in ("old", "changed"))
     assert client.command("TTL", "new") > 10 ** 10
+
+
+def test_the_times_of_fields_are_held_and_released(node, client, start_node, journals):
+    source = start_node()
+    source.command("HSETEX", "copied", "PXAT", YEAR_2100_MS, "FIELDS", 1, "f", 1)
+    keys = ("copied", "set", "retimed")
+
+    def times():
+        return [client.command("HPEXPIRETIME", key, "FIELDS", 1, "f")[0] for key in keys]
+
+    with Import(node, source) as run:
+        run.wait_close()
+        source.client().pipeline([("HSETEX", "set", "PXAT", YEAR_2100_MS, "FIELDS", 1, "f", 1),
+                                  ("HSET", "retimed", "f", 1),
+                                  ("HPEXPIREAT", "retimed", YEAR_2100_MS, "FIELDS", 1, "f")])
+        wait_until("all times are held", lambda: min(times()) > 10 * YEAR_2100_MS)
+        assert run.stop() == 0 and "3 keys compared, 0 differences" in run.said(), run.said()
+    assert all(abs(at_ms - YEAR_2100_MS) < 2000 for at_ms in times())
+    assert list(journals.iterdir()) == []
+
+
+@pytest.mark.slow
+def test_a_cutover_from_kiwi_outlasts_a_new_leader_and_pauses_all_nodes(node, client, start_cluster):
+    blue = start_cluster()
+    first = blue.leader()
+    source, other = (server for server in blue.servers if server is not first)
+    first.client().pipeline([("FUNCTION", "LOAD", LIBRARY), ("ACL", "SETUSER", "app", "on", ">app", "+ping")])
+    with Import(node, source, "--cutover") as run:
+        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+        first.kill()
+        blue.leader(other_than=first)
+        wait_until("the cluster takes writes", lambda: other.ask("SET", "after", 1) == "OK")
+        assert run.stop() == 0 and "1 keys compared, 0 differences" in run.said(), run.said()
+        assert f"node {first.id} of the source is down" in run.said()
+    assert client.pipeline([("GET", "after"), ("FCALL", "answer", 0), ("AUTH", "app", "app")]) == [b"1", 42, "OK"]
+    for server in source, other:
+        with server.client() as late:
+            late.send(encode("SET", "late", 1))
+            wait_until("the write waits", lambda: info(server, "clients")["blocked_clients"] == "1")
+            server.command("CLIENT", "UNPAUSE")
+
+
+@pytest.mark.slow
+def test_a_node_of_kiwi_is_not_mistaken_for_its_cluster(cluster, start_cluster):
+    """Both clusters have the same id."""
+    source = cluster.followers()[0]
+    with Import(start_cluster().leader(), source) as run:
+        run.wait_close()
+        done = ctl("import", "--flush", url(source), node=source)
+        assert done.returncode == 1 and "this cluster itself" in done.stderr, done
+        source.kill()
+        assert run.process.wait(60) == 2 and "the others may take writes" in run.said(), run.said()
+
+
+@pytest.mark.soak
+def test_a_cutover_from_kiwi_keeps_the_writes_to_every_node(node, client, cluster):
+    acknowledged = dict.fromkeys(cluster.servers, 0)
+
+    def write(server):
+        with contextlib.suppress(OSError), server.client(timeout=300) as writer:
+            while True:
+                acknowledged[server] += isinstance(writer.command("INCR", f"n{server.id}"), int)
+
+    leader = cluster.leader()
+    with Import(node, leader, "--cutover") as run:
+        for server in cluster.servers:
+            threading.Thread(target=write, args=(server,), daemon=True).start()
+        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+        assert leader.command("FAILOVER") == "OK"
+        goal = max(acknowledged.values()) + 50
+        wait_until("all nodes take writes", lambda: min(acknowledged.values()) > goal)
+        assert run.stop() == 0 and "3 keys compared, 0 differences" in run.said(), run.said()
+    assert {server: int(client.command("GET", f"n{server.id}")) for server in cluster.servers} == acknowledged
+
+
+@pytest.mark.soak
+def test_a_source_that_falls_silent_fails_the_import(node, start_reference):
+    reference = start_reference(NO_DELAY)
+    with Import(node, reference) as run:
+        run.wait_close()
+        reference.pause()
+        run.process.send_signal(signal.SIGINT)
+        assert run.process.wait(200) == 2 and "does not send its last changes" in run.said(), run.said()
+        reference.resume()
+
+
+def test_a_replica_cannot_be_cut_over(node, start_reference):
+    replica = start_reference({"replicaof": f"127.0.0.1 {free_port()}"})
+    done = ctl("import", "--cutover", url(replica), node=node)
+    assert done.returncode == 1 and "name its master" in done.stderr, done
 
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
