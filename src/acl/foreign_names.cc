@@ -20,10 +20,9 @@ constexpr std::string_view kForeignNames[] = {
     "arseek", "arset", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks",
     "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
     // Other commands
-    "client|import-source", "clusterscan", "cluster|cancelslotmigrations", "cluster|flushslot",
-    "cluster|getslotmigrations", "cluster|migrateslots", "cluster|migration", "cluster|myshardid",
-    "cluster|slot-stats", "cluster|syncslots", "hotkeys", "hotkeys|", "increx", "trimslots",
-    "xcfgset", "xidmprecord", "xnack"};
+    "cluster|cancelslotmigrations", "cluster|flushslot", "cluster|getslotmigrations",
+    "cluster|migrateslots", "cluster|migration", "cluster|slot-stats", "cluster|syncslots",
+    "hotkeys", "hotkeys|", "increx", "trimslots", "xcfgset", "xidmprecord", "xnack"};
 
 }  // namespace
 

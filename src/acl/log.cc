@@ -23,13 +23,19 @@ void AclLog::Add(AclLogEntry entry) {
   if (entry.denied.object.size() > kObjectBytesMax) entry.denied.object.resize(kObjectBytesMax);
   if (entry.user.size() > kObjectBytesMax) entry.user.resize(kObjectBytesMax);
   MutexLock lock(mu_);
+  ++totals_[entry.denied.kind];
   const auto end =
       entries_.begin() + static_cast<std::ptrdiff_t>(std::min(kComparedEntries, entries_.size()));
   const auto similar = std::find_if(entries_.begin(), end,
                                     [&](const AclLogEntry& old) { return Similar(old, entry); });
   if (similar != end) {
     entry.count += similar->count;
+    entry.id = similar->id;
+    entry.created_unix_ms = similar->created_unix_ms;
     entries_.erase(similar);
+  } else {
+    entry.id = next_id_++;
+    entry.created_unix_ms = entry.unix_ms;
   }
   entries_.push_front(std::move(entry));
   while (entries_.size() > length_max_) entries_.pop_back();
@@ -44,6 +50,17 @@ std::vector<AclLogEntry> AclLog::Newest(size_t count_max) const {
 void AclLog::Reset() {
   MutexLock lock(mu_);
   entries_.clear();
+}
+
+uint64_t AclLog::Total(DeniedKind kind) const {
+  MutexLock lock(mu_);
+  const auto found = totals_.find(kind);
+  return found == totals_.end() ? 0 : found->second;
+}
+
+void AclLog::ResetTotals() {
+  MutexLock lock(mu_);
+  totals_.clear();
 }
 
 void AclLog::SetMaxLength(size_t length) {

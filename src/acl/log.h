@@ -4,6 +4,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <deque>
+#include <map>
 #include <string>
 #include <vector>
 
@@ -21,6 +22,8 @@ struct AclLogEntry {
   std::string user;
   int64_t unix_ms = 0;      // of the last time
   std::string client_info;  // likewise; as CLIENT LIST shows it
+  uint64_t id = 0;          // The log sets this and the time of the first occurrence.
+  int64_t created_unix_ms = 0;
 };
 
 // Thread-safe.
@@ -29,11 +32,16 @@ class AclLog {
   void Add(AclLogEntry entry) KIWI_EXCLUDES(mu_);
   std::vector<AclLogEntry> Newest(size_t count_max) const KIWI_EXCLUDES(mu_);
   void Reset() KIWI_EXCLUDES(mu_);
+  // Returns the number of refusals since the start or ResetTotals. Reset does not change it.
+  uint64_t Total(DeniedKind kind) const KIWI_EXCLUDES(mu_);
+  void ResetTotals() KIWI_EXCLUDES(mu_);
   void SetMaxLength(size_t length) KIWI_EXCLUDES(mu_);  // takes effect with the next entry
 
  private:
   mutable Mutex mu_;
   size_t length_max_ KIWI_GUARDED_BY(mu_) = 128;
+  uint64_t next_id_ KIWI_GUARDED_BY(mu_) = 0;
+  std::map<DeniedKind, uint64_t> totals_ KIWI_GUARDED_BY(mu_);
   std::deque<AclLogEntry> entries_ KIWI_GUARDED_BY(mu_);  // newest first
 };
 

@@ -1,7 +1,7 @@
 #include "acl/permissions.h"
 
 #include <algorithm>
-#include <array>
+#include <map>
 
 #include "base/check.h"
 #include "base/glob.h"
@@ -60,17 +60,17 @@ std::string_view DeniedReason(DeniedKind kind) {
   }
 }
 
-std::string DeniedText(const Denied& denied) {
-  std::string text = "NOPERM this user has no permissions to ";
+std::string DeniedText(const Denied& denied, std::string_view user) {
   switch (denied.kind) {
     case DeniedKind::kDatabase:
-      return "NOPERM No permissions to access database";
+      return "No permissions to access database";
     case DeniedKind::kKey:
-      return text + "access one of the keys used as arguments";
+      return "No permissions to access a key";
     case DeniedKind::kChannel:
-      return text + "access one of the channels used as arguments";
+      return "No permissions to access a channel";
     default:
-      return text + "run the '" + denied.object + "' command";
+      return "User " + std::string(user) + " has no permissions to run the '" + denied.object +
+             "' command";
   }
 }
 
@@ -98,28 +98,20 @@ AclPermissions::CommandSet AclPermissions::SetOf(const commands::Command& comman
   return set;
 }
 
-const std::vector<AclPermissions::CategorySets>& AclPermissions::Categories() {
-  static const std::vector<CategorySets> categories = [] {
-    std::vector<CategorySets> all;
-    for (const std::string_view name : commands::CategoryNames(~uint32_t{0})) {
-      CategorySets& sets = all.emplace_back(CategorySets{.name = name, .members = {}, .ruled = {}});
-      const uint32_t category = *commands::CategoryByName(name);
+AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) {
+  static const auto sets = [] {
+    std::map<uint32_t, CommandSet> all;
+    for (const std::string_view known : commands::CategoryNames(~uint32_t{0})) {
+      const uint32_t category = *commands::CategoryByName(known);
+      CommandSet& set = all[category];
       ForEachPublicCommand([&](const commands::Command& command) {
-        if ((commands::AclCategories(*command.spec) & category) == 0) return;
-        sets.members.set(static_cast<size_t>(command.id));
-        sets.ruled |= SetOf(command);
+        if ((commands::AclCategories(*command.spec) & category) != 0) set |= SetOf(command);
       });
     }
     return all;
   }();
-  return categories;
-}
-
-AclPermissions::CommandSet AclPermissions::SetOfCategory(std::string_view name) {
-  for (const CategorySets& category : Categories()) {
-    if (commands::EqualsIgnoreCase(name, category.name)) return category.ruled;
-  }
-  return {};
+  const std::optional<commands::Category> category = commands::CategoryByName(name);
+  return category ? sets.at(*category) : CommandSet();
 }
 
 // Names that this build does not have are left out: another version may have stored them.
@@ -314,57 +306,6 @@ bool AclPermissions::AllowsReadingAllKeys(const commands::Command& command, comm
     return all &&
            CheckSelector(selector, command, args, db, keys, &position) == DeniedKind::kNothing;
   });
-}
-
-// --- back to rules ---
-
-// Takes the category that says most and leaves least to correct, until none helps; then corrects command
-// by command.
-std::vector<std::string> AclPermissions::CommandRules(size_t selector_index) const {
-  const Selector& selector = selectors_[selector_index];
-  const CommandSet& target = selector.allowed;
-  const bool adds = !selector.future_commands;
-  std::vector<std::string> rules = {adds ? "-@all" : "+@all"};
-  CommandSet told = adds ? CommandSet() : Everything();
-  const auto tell = [&](std::string_view name, const CommandSet& set, bool allow) {
-    rules.push_back((allow ? "+" : "-") + std::string(name));
-    told = allow ? told | set : told & ~set;
-  };
-
-  CommandSet open = adds ? target : Everything() & ~target;  // not told yet
-  std::vector<bool> used(Categories().size());
-  for (;;) {
-    size_t best = used.size();
-    size_t least_wrong = kCommandsMax;
-    size_t most_right = 0;
-    for (size_t i = 0; i < used.size(); ++i) {
-      const CommandSet& members = Categories()[i].members;
-      const size_t right = (members & open).count();
-      const size_t wrong = members.count() - right;
-      if (used[i] || right <= wrong || wrong > least_wrong) continue;
-      if (wrong == least_wrong && right <= most_right) continue;
-      best = i;
-      least_wrong = wrong;
-      most_right = right;
-    }
-    if (best == used.size()) break;
-    const CategorySets& category = Categories()[best];
-    tell("@" + std::string(category.name), category.ruled, adds);
-    open &= ~category.ruled;
-    used[best] = true;
-  }
-  ForEachPublicCommand([&](const commands::Command& command) {
-    const auto id = static_cast<size_t>(command.id);
-    if (target.test(id) != told.test(id)) {
-      tell(command.full_name, SetOf(command), target.test(id));
-    }
-    if (target.test(id)) return;
-    for (const FirstArg& allowed : selector.first_args) {
-      if (allowed.command_id != command.id) continue;
-      rules.push_back("+" + command.full_name + "|" + allowed.arg);
-    }
-  });
-  return rules;
 }
 
 }  // namespace kiwi::acl

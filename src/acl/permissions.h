@@ -27,8 +27,8 @@ struct Denied {
 
 // Returns the reason as ACL LOG and the audit log name it, such as "key".
 std::string_view DeniedReason(DeniedKind kind);
-// "NOPERM this user has no permissions to …", as Redis words it for a command that is refused.
-std::string DeniedText(const Denied& denied);
+// Returns the text of the error without its code. It names no key and no channel.
+std::string DeniedText(const Denied& denied, std::string_view user);
 
 // The errors of AclPermissions::CheckOptions end with this text.
 inline constexpr std::string_view kOptionDenied = " denied due to insufficient ACL permissions.";
@@ -48,10 +48,6 @@ class AclPermissions {
   // Returns the error text if an option may read keys that the user may not (BY and GET of SORT),
   // or empty. Unlike Check, it applies when the command runs, not when it is queued.
   std::string CheckOptions(const commands::Command& command, commands::Args args, int64_t db) const;
-
-  // The command rules of a selector (0: the user's own) as Redis shows them: the categories that fit best, then
-  // single commands.
-  std::vector<std::string> CommandRules(size_t selector) const;
 
  private:
   static constexpr size_t kCommandsMax = 1024;
@@ -73,13 +69,8 @@ class AclPermissions {
   static Selector Compile(const AclSelectorRules& rules);
   static const CommandSet& Everything();
   static CommandSet SetOf(const commands::Command& command);
-  struct CategorySets {
-    std::string_view name;
-    CommandSet members;
-    CommandSet ruled;  // what a rule about the category is about: subcommands of members as well
-  };
-  static const std::vector<CategorySets>& Categories();    // in the order of ACL CAT
-  static CommandSet SetOfCategory(std::string_view name);  // as `ruled`; empty if there is none
+  // Returns the category's commands and their subcommands, or nothing for an unknown name.
+  static CommandSet SetOfCategory(std::string_view name);
   static bool AllowsCommand(const Selector& selector, const commands::Command& command,
                             commands::Args args);
   static bool AllowsKey(const Selector& selector, std::string_view key, uint16_t key_flags);

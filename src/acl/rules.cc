@@ -65,15 +65,11 @@ bool Covers(std::string_view later, std::string_view earlier) {
 // Appends the rule and drops those that it makes meaningless, so that the list stays short however often
 // a user is changed.
 void AddCommandRule(std::string_view rule, std::vector<std::string>* rules) {
-  const size_t bar = rule.find('|');
   const std::string lower = AsciiLower(rule.substr(1));
   std::erase_if(*rules, [&](const std::string& earlier) {
     return earlier != "+@all" && Covers(lower, AsciiLower(std::string_view(earlier).substr(1)));
   });
-  // An argument (select|0) keeps its case.
-  std::string added = AsciiLower(rule.substr(0, bar));
-  if (bar != std::string_view::npos) added += rule.substr(bar);
-  rules->push_back(std::move(added));
+  rules->push_back(AsciiLower(rule));
 }
 
 // --- patterns ---
@@ -220,7 +216,7 @@ AclError ChangePassword(std::string_view rule, AclUserRules* user) {
 
 constexpr uint8_t kRecordFormat = 1;
 
-enum UserFlag : uint8_t { kOn = 1, kNoPass = 2, kSanitize = 4, kSkipSanitize = 8 };
+enum UserFlag : uint8_t { kOn = 1, kNoPass = 2, kSkipSanitize = 8 };
 enum SelectorFlag : uint8_t { kAllKeys = 1, kAllChannels = 2, kListsDatabases = 4 };
 
 void PutStrings(std::string* out, const std::vector<std::string>& strings) {
@@ -315,10 +311,8 @@ AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclU
     user->on = true;
   } else if (is("off")) {
     user->on = false;
-  } else if (is("sanitize-payload")) {
-    user->sanitize = SanitizePayload::kYes;
-  } else if (is("skip-sanitize-payload")) {
-    user->sanitize = SanitizePayload::kNo;
+  } else if (is("sanitize-payload") || is("skip-sanitize-payload")) {
+    user->skips_sanitize = is("skip-sanitize-payload");
   } else if (is("nopass") || is("resetpass")) {
     user->nopass = is("nopass");
     user->passwords.clear();
@@ -330,7 +324,6 @@ AclError ApplyAclRule(std::string_view rule, const AclRuleContext& context, AclU
     user->selectors.resize(1);
   } else if (is("reset")) {
     *user = NewUser(context);
-    user->sanitize = SanitizePayload::kYes;
   } else {
     return ApplyToSelector(rule, context, &user->selectors.front());
   }
@@ -342,7 +335,7 @@ const std::string_view* JoinSelectors(const std::vector<std::string_view>& words
   const std::string_view* open = nullptr;
   std::string selector;
   for (const std::string_view& word : words) {
-    if (word.starts_with('(') && !word.ends_with(')')) {
+    if (open == nullptr && word.starts_with('(') && !word.ends_with(')')) {
       selector = word;
       open = &word;
     } else if (open == nullptr) {
@@ -387,8 +380,7 @@ std::string EncodeUser(const AclUserRules& user) {
   std::string out;
   PutFixed(&out, kRecordFormat);
   uint8_t flags = (user.on ? kOn : 0) | (user.nopass ? kNoPass : 0);
-  if (user.sanitize == SanitizePayload::kYes) flags |= kSanitize;
-  if (user.sanitize == SanitizePayload::kNo) flags |= kSkipSanitize;
+  if (user.skips_sanitize) flags |= kSkipSanitize;
   PutFixed(&out, flags);
   PutStrings(&out, user.passwords);
   PutVarint(&out, user.selectors.size());
@@ -427,9 +419,7 @@ Status DecodeUser(std::string_view in, AclUserRules* user) {
   }
   user->on = (flags & kOn) != 0;
   user->nopass = (flags & kNoPass) != 0;
-  user->sanitize = (flags & kSanitize) != 0       ? SanitizePayload::kYes
-                   : (flags & kSkipSanitize) != 0 ? SanitizePayload::kNo
-                                                  : SanitizePayload::kUnset;
+  user->skips_sanitize = (flags & kSkipSanitize) != 0;
   user->selectors.assign(selectors, {});
   for (AclSelectorRules& selector : user->selectors) {
     if (!GetSelector(&in, &selector)) return malformed;
@@ -456,6 +446,18 @@ std::vector<std::string> ChannelPatternRules(const AclSelectorRules& selector) {
   std::vector<std::string> rules;
   rules.reserve(selector.channels.size());
   for (const std::string& channel : selector.channels) rules.push_back("&" + channel);
+  return rules;
+}
+
+std::vector<std::string> CommandRules(const AclSelectorRules& selector) {
+  std::vector<std::string> rules = {"-@all"};
+  for (const std::string& rule : selector.commands) {
+    if (rule == "+@all") {
+      rules = {rule};
+    } else if (CheckName(rule) == AclError::kNone) {
+      rules.push_back(rule);
+    }
+  }
   return rules;
 }
 

@@ -39,16 +39,10 @@ struct AclSelectorRules {
   bool operator==(const AclSelectorRules&) const = default;
 };
 
-enum class SanitizePayload : uint8_t {
-  kUnset,
-  kYes,
-  kNo
-};  // kept for Redis's tools; without effect
-
 struct AclUserRules {
   bool on = false;
   bool nopass = false;
-  SanitizePayload sanitize = SanitizePayload::kUnset;
+  bool skips_sanitize = false;                  // It is only shown; every payload is checked.
   std::vector<std::string> passwords;           // SHA-256, in 64 hexadecimal digits
   std::vector<AclSelectorRules> selectors{{}};  // the first is the user's own, without parentheses
   bool operator==(const AclUserRules&) const = default;
@@ -106,6 +100,9 @@ enum class AclForm : uint8_t { kShown, kSaved };
 std::vector<std::string> KeyPatternRules(const AclSelectorRules& selector,
                                          AclForm form = AclForm::kShown);
 std::vector<std::string> ChannelPatternRules(const AclSelectorRules& selector);
+// Returns "+@all" or "-@all", and then the rules in the order in which they were given. Names that
+// only another version knows are left out.
+std::vector<std::string> CommandRules(const AclSelectorRules& selector);
 // Returns "alldbs", "resetdbs", or a rule such as "db=0,1".
 std::string DatabaseRule(const AclSelectorRules& selector);
 

@@ -41,7 +41,7 @@ std::vector<std::string> SelectorRules(const AclUser& user, size_t index, AclFor
   if (!selector.all_channels) rules.emplace_back("resetchannels");
   for (std::string& rule : ChannelPatternRules(selector)) rules.push_back(std::move(rule));
   if (selector.databases) rules.push_back(DatabaseRule(selector));
-  for (std::string& rule : user.permissions.CommandRules(index)) rules.push_back(std::move(rule));
+  for (std::string& rule : CommandRules(selector)) rules.push_back(std::move(rule));
   return rules;
 }
 
@@ -56,8 +56,7 @@ bool AclUser::Accepts(std::string_view password_hash) const {
 std::string AclUser::Describe(AclForm form) const {
   std::string text = rules.on ? "on" : "off";
   if (rules.nopass) text += " nopass";
-  if (rules.sanitize == SanitizePayload::kNo) text += " skip-sanitize-payload";
-  if (rules.sanitize == SanitizePayload::kYes) text += " sanitize-payload";
+  text += rules.skips_sanitize ? " skip-sanitize-payload" : " sanitize-payload";
   for (const std::string& hash : rules.passwords) text += " #" + hash;
   for (size_t i = 0; i < rules.selectors.size(); ++i) {
     std::vector<std::string> words = SelectorRules(*this, i, form);

@@ -95,7 +95,9 @@ void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   records.ForEach(kUserRecords, [&](std::string_view record, const keyspace::Records::Text&) {
     if (record != UserRecord(kDefaultUser)) old.emplace_back(record.substr(kUserRecords.size()));
   });
-  for (const std::string& name : old) Delete(records, name);
+  for (const std::string& name : old) {
+    if (!users.contains(name)) Delete(records, name);
+  }
   for (const auto& [name, rules] : users) Store(records, name, rules);
   reply.Ok();
 }

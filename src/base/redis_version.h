@@ -8,6 +8,7 @@ namespace kiwi {
 
 inline constexpr std::string_view kRedisVersion = "7.2.4";
 inline constexpr int kRedisVersionNumber = 0x070204;
+inline constexpr std::string_view kServerName = "valkey";
 inline constexpr std::string_view kValkeyVersion = "9.1.0";
 inline constexpr int kValkeyVersionNumber = 0x090100;
 

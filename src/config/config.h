@@ -175,6 +175,8 @@ auto Config::Get() const {
   } else if constexpr (kType == OptionType::kInt || kType == OptionType::kBytes ||
                        kType == OptionType::kOctal) {
     return At(kIndex).number;
+  } else if constexpr (kType == OptionType::kBytesOrPercent) {
+    return At(kIndex);
   } else if constexpr (kType == OptionType::kOutputLimits) {
     return At(kIndex).limits;
   } else if constexpr (kOptions[kIndex].multi()) {

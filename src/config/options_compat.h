@@ -99,8 +99,6 @@ inline constexpr OptionSpec kCompatOptions[] = {
     Int("list-compress-depth", "0", 0, kIntMax, kMutable | kNoEffect, "Lists are not compressed."),
     Int("list-max-listpack-size", "-2", -kIntMax, kIntMax, kMutable | kNoEffect,
         "Lists are stored in blocks of up to 4 kb.", "list-max-ziplist-size"),
-    Of(OptionType::kBytesOrPercent, "maxmemory-clients", "0", kMutable | kNoEffect,
-       "Buffer limits bound the memory of clients."),
     Text("masterauth", "", kMutable | kNoEffect | kSecret | kShown, kRaftReplicates, "primaryauth"),
     Text("masteruser", "", kMutable | kNoEffect | kSecret | kShown, kRaftReplicates, "primaryuser"),
     Int("maxmemory-eviction-tenacity", "10", 0, 100, kMutable | kNoEffect,
@@ -190,7 +188,6 @@ inline constexpr OptionSpec kCompatOptions[] = {
     Int("active-defrag-cycle-us", "500", 0, kNoLimit, kMutable | kNoEffect, "See activedefrag."),
 
     // Redis Cluster
-    Text("availability-zone", "", kMutable | kNoEffect, kNoRedisCluster),
     Text("cluster-announce-client-ipv4", "", kMutable | kNoEffect, kNoRedisCluster),
     Text("cluster-announce-client-ipv6", "", kMutable | kNoEffect, kNoRedisCluster),
     Int("cluster-announce-client-port", "0", 0, 65535, kMutable | kNoEffect, kNoRedisCluster),

@@ -7,10 +7,13 @@ namespace kiwi::config {
 
 inline constexpr OptionSpec kNetworkOptions[] = {
     // [network]
-    Of(OptionType::kWords, "bind", "127.0.0.1 -::1", 0,
+    Of(OptionType::kWords, "bind", "127.0.0.1 -::1", kMutable,
        "Addresses or host names to listen on. With a leading -, one that this machine lacks is "
        "skipped. * means all addresses."),
     Int("port", "6379", 0, 65535, kMutable, "TCP port for clients; 0: no TCP."),
+    Text("availability-zone", "", kMutable,
+         "Zone that INFO and HELLO report, for clients that prefer to read from a node in their "
+         "own zone."),
     Int("sentinel-port", "0", 0, 65535, kOwn,
         "TCP port that acts as a Redis Sentinel and serves no data, usually 26379; 0: none. It "
         "must "
@@ -66,6 +69,10 @@ inline constexpr OptionSpec kNetworkOptions[] = {
        "'CONFIG b840fc02'; the name \"\" disables the command. One line for each."),
     Bytes("proto-max-bulk-len", "512mb", kMiB, 1024 * kMiB, kMutable,
           "Maximum length of a command's argument and of a string value. Equal on all nodes."),
+    Of(OptionType::kBytesOrPercent, "maxmemory-clients", "0", kMutable,
+       "Close the largest clients while all clients together hold more memory than this size or "
+       "percentage of maxmemory; 0: no limit. Replicas and clients with CLIENT NO-EVICT are "
+       "exempt."),
     Bytes("client-query-buffer-limit", "1gb", kMiB, kNoLimit, kMutable,
           "Close a client whose incomplete request and commands queued for EXEC exceed this size. "
           "It also limits how much is read ahead from a client that does not read its replies."),

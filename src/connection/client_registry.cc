@@ -1,6 +1,7 @@
 #include "connection/client_registry.h"
 
 #include <algorithm>
+#include <unordered_set>
 #include <utility>
 
 #include "commands/core/command.h"
@@ -47,6 +48,15 @@ std::shared_ptr<PushQueue> ClientRecord::push_queue() const {
   return push_queue_;
 }
 
+size_t ClientRecord::MemoryBytes() const {
+  size_t bytes = sizeof(ClientRecord);
+  for (const auto* part : {&query_bytes, &argument_bytes, &query_free_bytes, &queued_bytes,
+                           &reply_buffer_bytes, &unsent_bytes, &subscription_bytes}) {
+    bytes += part->load(std::memory_order_relaxed);
+  }
+  return bytes;
+}
+
 ClientInfo ClientRecord::Describe(int64_t now_ms) const {
   constexpr auto kRelaxed = std::memory_order_relaxed;
   ClientInfo info;
@@ -77,16 +87,18 @@ ClientInfo ClientRecord::Describe(int64_t now_ms) const {
   info.redirect_broken = Has(kRedirectBroken);
   info.tracking_redirect = tracking_redirect.load(kRelaxed);
   info.argument_bytes = argument_bytes.load(kRelaxed);
-  info.query_bytes = query_bytes.load(kRelaxed) + info.argument_bytes;
+  info.query_bytes = query_bytes.load(kRelaxed);
   info.query_free_bytes = query_free_bytes.load(kRelaxed);
   info.queued_bytes = queued_bytes.load(kRelaxed);
   info.reply_buffer_bytes = reply_buffer_bytes.load(kRelaxed);
   info.reply_buffer_peak = reply_buffer_peak.load(kRelaxed);
   info.unsent_bytes = unsent_bytes.load(kRelaxed);
   info.unsent_replies = info.unsent_bytes > 0 ? 1 : 0;
-  info.memory_bytes = sizeof(ClientRecord) + info.query_bytes + info.query_free_bytes +
-                      info.queued_bytes + info.reply_buffer_bytes + info.unsent_bytes +
-                      subscription_bytes.load(kRelaxed);
+  info.memory_bytes = MemoryBytes();
+  info.input_bytes = input_bytes.load(kRelaxed);
+  info.output_bytes = output_bytes.load(kRelaxed);
+  info.commands_run = commands_run.load(kRelaxed);
+  info.read_only = Has(kReadOnly);
   const int command = last_command.load(kRelaxed);
   if (command >= 0) info.last_command = commands::CommandTable::Get().ById(command).full_name;
   info.close_after_reply = Has(kCloseAfterReply);
@@ -183,6 +195,26 @@ size_t ClientRegistry::CloseIf(FunctionRef<bool(const ClientRecord&)> matches) {
     }
   }
   return closed;
+}
+
+size_t ClientRegistry::EvictAbove(uint64_t limit_bytes) {
+  std::vector<std::pair<uint64_t, uint64_t>> clients;  // Each pair holds the bytes and the id.
+  uint64_t total_bytes = 0;
+  ForEach([&](const ClientRecord& record) {
+    if (record.Has(ClientRecord::kNoEvict) || record.Has(ClientRecord::kReplica) ||
+        record.Has(ClientRecord::kCloseSoon)) {
+      return;
+    }
+    total_bytes += clients.emplace_back(record.MemoryBytes(), record.id).first;
+  });
+  if (total_bytes <= limit_bytes) return 0;
+  std::ranges::sort(clients);
+  std::unordered_set<uint64_t> evicted;
+  for (; total_bytes > limit_bytes; clients.pop_back()) {
+    total_bytes -= clients.back().first;
+    evicted.insert(clients.back().second);
+  }
+  return CloseIf([&](const ClientRecord& record) { return evicted.contains(record.id); });
 }
 
 // The entry's stripe is locked.

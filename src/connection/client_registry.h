@@ -54,6 +54,7 @@ class ClientRecord {
     kSynchronized = 1u << 14,       // it has the data, or is being sent them
     kUnconfirmedAccess = 1u << 15,  // It may get messages, although its login is provisional.
     kFollowsRedirects = 1u << 16,
+    kReadOnly = 1u << 17,  // The client has sent READONLY.
   };
 
   ClientRecord(uint64_t id, ClientEndpoint endpoint);
@@ -81,6 +82,16 @@ class ClientRecord {
   std::atomic<size_t> reply_buffer_bytes{0};
   std::atomic<size_t> reply_buffer_peak{0};
   std::atomic<size_t> unsent_bytes{0};
+  std::atomic<uint64_t> input_bytes{0};
+  std::atomic<uint64_t> output_bytes{0};
+  std::atomic<uint64_t> commands_run{0};
+
+  // Adds to one of the totals above. Each has one writer at a time.
+  static void Count(std::atomic<uint64_t>& total, uint64_t amount) {
+    total.store(total.load(std::memory_order_relaxed) + amount, std::memory_order_relaxed);
+  }
+  // Returns the size of all that the connection holds.
+  size_t MemoryBytes() const;
 
   void SetFlag(Flag flag, bool on) {
     if (on) {
@@ -145,6 +156,9 @@ class ClientRegistry {
                  FunctionRef<bool(uint64_t id, const ClientRecord&)> spared, int64_t now_ms);
   // Closes the connections that `matches` accepts, and returns their number. It is called under a lock of the registry.
   size_t CloseIf(FunctionRef<bool(const ClientRecord&)> matches);
+  // Closes the largest clients until the others hold at most `limit_bytes` together, and returns
+  // their number. Replicas and clients with CLIENT NO-EVICT neither count nor close.
+  size_t EvictAbove(uint64_t limit_bytes);
   // False: it does not exist, or waits for nothing.
   bool Unblock(uint64_t id, bool by_error);
   void ForEach(const std::function<void(ClientRecord&)>& visit) const;

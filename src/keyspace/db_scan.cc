@@ -148,7 +148,8 @@ const Object* Db::FirstKey() const {
 }
 
 // A page must not end with a leaf: the shape of a table depends on its history, and differs between nodes.
-uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit) const {
+uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
+                  std::optional<uint16_t> only_slot) const {
   const Database& database = keyspace_.impl().database(index_);
   count = std::max<size_t>(count, 1);
   size_t visited = 0;
@@ -156,8 +157,10 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
   const auto full = [&] { return visited >= count || passed >= kScanPassMax; };
   uint64_t last = 0;  // The key that has filled the page lies here.
   uint64_t next = 0;
+  if (only_slot && CursorSlot(cursor) < *only_slot) cursor = MakeCursor(*only_slot, 0);
+  const uint32_t end = only_slot ? *only_slot + 1U : kSlotCount;
   uint64_t from = CursorHash(cursor);
-  for (uint32_t slot = CursorSlot(cursor); slot < kSlotCount && next == 0; ++slot, from = 0) {
+  for (uint32_t slot = CursorSlot(cursor); slot < end && next == 0; ++slot, from = 0) {
     const DbStripe* stripe = database.stripes[slot / kSlotsPerStripe].get();
     if (stripe == nullptr || stripe->count() == 0) {
       slot |= kSlotsPerStripe - 1;  // the stripe's last

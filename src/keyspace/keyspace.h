@@ -13,6 +13,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -280,7 +281,9 @@ class Db {
   // returns the next cursor (0: the end was reached). Keys and cursor depend only on the set of keys.
   // Each key that stays throughout is visited, exactly once while no key is renamed. Works between
   // any mutations, restarts and on other nodes: the order is by slot, then seeded hash.
-  uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit) const;
+  // With `only_slot`, the walk begins and ends with that slot.
+  uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
+                std::optional<uint16_t> only_slot = std::nullopt) const;
   uint64_t CountInSlot(uint16_t slot) const;
   void ForEachInSlot(uint16_t slot, FunctionRef<bool(const Object&)> visit) const;  // false: stop
 

@@ -147,20 +147,45 @@ void ScriptStore::SetLibraries(std::vector<LibraryRef> libraries) {
 void ScriptStore::ReplaceLibraries(std::vector<LibraryRef> libraries) {
   for (const auto& [name, library] : libraries_) bytes_ -= library->text.size() + kProgramOverhead;
   libraries_.clear();
-  for (LibraryRef& library : libraries) {
-    bytes_ += library->text.size() + kProgramOverhead;
-    libraries_[library->name] = std::move(library);
-  }
-  IndexFunctions();
+  functions_.clear();
+  for (LibraryRef& library : libraries) InsertLibrary(std::move(library));
 }
 
-void ScriptStore::IndexFunctions() {
-  functions_.clear();
-  for (const auto& [name, library] : libraries_) {
-    for (const StoredFunction& function : library->functions) {
-      functions_[AsciiLower(function.name)] = {.library = library, .function = &function};
-    }
+LibraryRef ScriptStore::FindLibrary(std::string_view name) const {
+  ReaderLock lock(mu_);
+  const auto found = libraries_.find(name);
+  return found == libraries_.end() ? nullptr : found->second;
+}
+
+void ScriptStore::PutLibrary(LibraryRef library) {
+  WriterLock lock(mu_);
+  InsertLibrary(std::move(library));
+}
+
+bool ScriptStore::RemoveLibrary(std::string_view name) {
+  WriterLock lock(mu_);
+  return EraseLibrary(name);
+}
+
+void ScriptStore::InsertLibrary(LibraryRef library) {
+  EraseLibrary(library->name);
+  bytes_ += library->text.size() + kProgramOverhead;
+  for (const StoredFunction& function : library->functions) {
+    functions_[AsciiLower(function.name)] = {.library = library, .function = &function};
   }
+  LibraryRef& place = libraries_[library->name];
+  place = std::move(library);
+}
+
+bool ScriptStore::EraseLibrary(std::string_view name) {
+  const auto found = libraries_.find(name);
+  if (found == libraries_.end()) return false;
+  const StoredLibrary& library = *found->second;
+  bytes_ -= library.text.size() + kProgramOverhead;
+  for (const StoredFunction& function : library.functions)
+    functions_.erase(AsciiLower(function.name));
+  libraries_.erase(found);
+  return true;
 }
 
 // --- checkpoints ---

@@ -85,6 +85,7 @@ class ScriptStore {
     const StoredFunction* function = nullptr;
   };
   FoundFunction FindFunction(std::string_view name) const;                          // in any case
+  LibraryRef FindLibrary(std::string_view name) const;                              // null: none
   std::vector<LibraryRef> Libraries() const;                                        // by name
   uint64_t memory_bytes() const { return bytes_.load(std::memory_order_relaxed); }  // of all texts
 
@@ -95,6 +96,10 @@ class ScriptStore {
   // their values into the text, so that it never comes again.
   ScriptRef AddRepeated(const ScriptRef& script);
   void Flush();
+  // Stores a library in the place of one with its name. No other library may have one of its functions.
+  void PutLibrary(LibraryRef library);
+  // Returns false if there is no such library.
+  bool RemoveLibrary(std::string_view name);
   // Puts libraries in the place of all others.
   void SetLibraries(std::vector<LibraryRef> libraries);
 
@@ -126,7 +131,8 @@ class ScriptStore {
   void ClearScripts() KIWI_REQUIRES(mu_);
   void ForgetRemembered() KIWI_REQUIRES(mu_);
   void ReplaceLibraries(std::vector<LibraryRef> libraries) KIWI_REQUIRES(mu_);
-  void IndexFunctions() KIWI_REQUIRES(mu_);
+  void InsertLibrary(LibraryRef library) KIWI_REQUIRES(mu_);
+  bool EraseLibrary(std::string_view name) KIWI_REQUIRES(mu_);
 
   mutable SharedMutex mu_;
   std::unordered_map<std::string, Entry, StringHash, std::equal_to<>> scripts_ KIWI_GUARDED_BY(mu_);

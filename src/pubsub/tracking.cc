@@ -216,7 +216,8 @@ void Tracking::Send(const TrackedClient& client, std::span<const std::string_vie
   const uint64_t redirect = client.options.redirect;
   const std::shared_ptr<connection::ClientRecord> target =
       redirect == 0 ? client.record : registry_.Find(redirect);
-  if (target == nullptr) {
+  if (target == nullptr ||
+      (redirect != 0 && target->Has(connection::ClientRecord::kCloseAfterReply))) {
     client.record->SetFlag(connection::ClientRecord::kRedirectBroken, true);
     const std::shared_ptr<connection::PushQueue> queue = client.record->push_queue();
     if (queue != nullptr && IsResp3(*client.record)) queue->Add(EncodeBroken(redirect));

@@ -24,8 +24,7 @@ void StatsBlock::RecordError(std::string_view reply) {
   MutexLock lock(errors_mu_);
   auto it = errors_.find(code);
   if (it == errors_.end()) {
-    if (errors_.size() >= kErrorCodesMax) return;
-    it = errors_.emplace(std::string(code), 0).first;
+    it = errors_.emplace(errors_.size() < kErrorCodesMax ? code : "ERRORSTATS_OVERFLOW", 0).first;
   }
   ++it->second;
 }

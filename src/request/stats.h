@@ -34,6 +34,9 @@ enum class Counter : uint8_t {
   kKeyspaceMisses,
   kErrorReplies,
   kEvictedKeys,
+  kEvictedClients,
+  kInputLimitCloses,
+  kOutputLimitCloses,
   kStaleReadsRefused,
   kRequests,  // Counts Critical requests. One counter for each further priority follows.
   // This must stay last, because kCounterCount depends on it.
@@ -73,7 +76,7 @@ class StatsBlock {
     metrics::Bump(cells_[static_cast<size_t>(command_id)].rejected, 1);
   }
   // Counts an error reply under its code, which is the first word after an optional "-". After
-  // kErrorCodesMax distinct codes, new ones count only in the total.
+  // kErrorCodesMax distinct codes, new ones count under ERRORSTATS_OVERFLOW.
   void RecordError(std::string_view reply) KIWI_EXCLUDES(errors_mu_);
 
   static constexpr size_t kErrorCodesMax = 128;

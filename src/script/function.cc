@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "base/split_args.h"
+#include "base/text.h"
 
 namespace kiwi::script {
 namespace {
@@ -55,10 +56,9 @@ std::string ParseScriptHead(std::string_view text, uint32_t* flags) {
   const size_t end = text.find('\n');
   if (end == std::string_view::npos) return "ERR Invalid script shebang";
   std::vector<std::string> words;
-  if (!SplitArgs(text.substr(0, end), &words) || words.empty()) {
+  if (!SplitArgs(text.substr(0, end), &words) || words.empty() || words[0].size() < 2) {
     return "ERR Invalid engine in script shebang";
   }
-  if (words[0] != "#!lua") return "ERR Unexpected engine in script shebang: " + words[0];
   *flags = 0;
   for (size_t i = 1; i < words.size(); ++i) {
     constexpr std::string_view kOption = "flags=";
@@ -66,7 +66,8 @@ std::string ParseScriptHead(std::string_view text, uint32_t* flags) {
     std::string error = ParseFlagList(std::string_view(words[i]).substr(kOption.size()), flags);
     if (!error.empty()) return error;
   }
-  return {};
+  const std::string engine = words[0].substr(2);
+  return AsciiLower(engine) == "lua" ? "" : "ERR Could not find scripting engine '" + engine + "'";
 }
 
 std::string ParseLibraryHead(std::string_view text, std::string* name) {
@@ -91,9 +92,7 @@ std::string ParseLibraryHead(std::string_view text, std::string* name) {
     return "ERR Library names can only contain letters, numbers, or underscores(_) and must be at "
            "least one character long";
   }
-  std::string lower = engine;
-  for (char& c : lower) c = static_cast<char>(c >= 'A' && c <= 'Z' ? c + 32 : c);
-  return lower == "lua" ? "" : "ERR Engine '" + engine + "' not found";
+  return AsciiLower(engine) == "lua" ? "" : "ERR Engine '" + engine + "' not found";
 }
 
 bool IsName(std::string_view name) {

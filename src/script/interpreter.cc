@@ -101,9 +101,10 @@ std::string ErrorText(lua_State* L, std::string_view script) {
   return text;
 }
 
-std::string StopText(Stop stop) {
-  return stop == Stop::kBudget ? "ERR Script exceeded the limit of time or memory for one call"
-                               : "ERR Script killed by user with SCRIPT KILL.";
+std::string StopText(Stop stop, bool function) {
+  if (stop == Stop::kBudget) return "ERR Script exceeded the limit of time or memory for one call";
+  return function ? "ERR Script killed by user with FUNCTION KILL."
+                  : "ERR Script killed by user with SCRIPT KILL.";
 }
 
 void PushStrings(lua_State* L, Args strings) {
@@ -325,7 +326,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   if (result.stop != Stop::kNone) {
     reply.buffer().resize(begin);
     if (result.stop != Stop::kAbandoned) {
-      reply.Error(StopText(result.stop) + " script: " + std::string(call.name));
+      reply.Error(StopText(result.stop, program.library) + " script: " + std::string(call.name));
     }
   } else if (status != 0) {
     reply.buffer().resize(begin);

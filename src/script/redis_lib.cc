@@ -2,7 +2,6 @@
 // register their functions.
 #include <array>
 #include <cmath>
-#include <cstdio>
 #include <string>
 #include <vector>
 
@@ -16,8 +15,6 @@
 namespace kiwi::script {
 namespace {
 
-constexpr std::string_view kServerName = "valkey";
-
 constexpr int kNone = 0;
 constexpr int kAof = 1;
 constexpr int kReplica = 2;
@@ -28,17 +25,18 @@ constexpr int kAll = kAof | kReplica;
 // Arguments of a call as strings; numbers get their digits from `digits`.
 struct CallArguments {
   std::vector<std::string_view> args;
-  std::vector<std::array<char, 32>> digits;
+  std::vector<std::array<char, kMaxDoubleChars>> digits;
   std::string reply;
 };
 
-size_t FormatNumber(double number, std::array<char, 32>* digits) {
-  const auto integer = static_cast<int64_t>(number >= -1e15 && number <= 1e15 ? number : 0.5);
-  if (static_cast<double>(integer) == number && (integer != 0 || !std::signbit(number))) {
-    return static_cast<size_t>(FormatInt64(digits->data(), integer) - digits->data());
-  }
-  const int size = std::snprintf(digits->data(), digits->size(), "%.17g", CanonicalNumber(number));
-  return static_cast<size_t>(size);
+// Whole numbers get no exponent, so that commands take them as integers.
+size_t FormatNumber(double number, std::array<char, kMaxDoubleChars>* digits) {
+  constexpr double kIntegerMax = 0x1p62;
+  const auto integer = static_cast<int64_t>(std::abs(number) <= kIntegerMax ? number : 0.5);
+  const char* const end = static_cast<double>(integer) == number
+                              ? FormatInt64(digits->data(), integer)
+                              : FormatDouble(digits->data(), CanonicalNumber(number));
+  return static_cast<size_t>(end - digits->data());
 }
 
 // False: one of them is no string and no number.
@@ -83,12 +81,12 @@ int Fail(lua_State* L, bool raise, std::string_view text) {
 
 int CallCommand(lua_State* L, bool raise) {
   if (lua_gettop(L) == 0) {
-    return Fail(L, raise, "ERR Please specify at least one argument for this redis lib call");
+    return Fail(L, raise, "ERR Please specify at least one argument for this call");
   }
   // Kept, because a call needs many small pieces of memory. Scripts do not nest.
   static thread_local CallArguments t_call;
   if (!TakeArguments(L, &t_call)) {
-    return Fail(L, raise, "ERR Lua redis lib command arguments must be strings or integers");
+    return Fail(L, raise, "ERR Command arguments must be strings or integers");
   }
   Run& run = RunOf(L);
   ChargeArguments(L, t_call.args);
@@ -116,14 +114,14 @@ int RedisPcall(lua_State* L) { return CallCommand(L, /*raise=*/false); }
 int CheckAcl(lua_State* L) {
   CallArguments call;
   if (lua_gettop(L) == 0) {
-    RaiseError(L, "ERR Please specify at least one argument for this redis lib call");
+    RaiseError(L, "ERR Please specify at least one argument for this call");
   }
   if (!TakeArguments(L, &call)) {
-    RaiseError(L, "ERR redis.acl_check_cmd() arguments must be strings or integers");
+    RaiseError(L, "ERR Command arguments must be strings or integers");
   }
   ChargeArguments(L, call.args);
   const std::optional<bool> may = RunOf(L).host->MayCall(call.args);
-  if (!may) RaiseError(L, "ERR Invalid command passed to redis.acl_check_cmd()");
+  if (!may) RaiseError(L, "ERR Invalid command passed to server.acl_check_cmd()");
   lua_pushboolean(L, *may);
   return 1;
 }
@@ -143,6 +141,7 @@ int ErrorReply(lua_State* L) {
   }
   std::string_view text = StringAt(L, 1);
   if (text.starts_with('-')) text.remove_prefix(1);
+  text = text.substr(0, text.find_last_not_of("\r\n") + 1);
   // A text of one word has no code of its own.
   if (text.find(' ') != std::string_view::npos) return ReplyTable(L, "err", text);
   return ReplyTable(L, "err", "ERR " + std::string(text));
@@ -159,10 +158,10 @@ int StatusReply(lua_State* L) {
 
 int Log(lua_State* L) {
   const int count = lua_gettop(L);
-  if (count < 2) RaiseError(L, "ERR redis.log() requires two arguments or more.");
+  if (count < 2) RaiseError(L, "ERR server.log() requires two arguments or more.");
   if (!lua_isnumber(L, 1)) RaiseError(L, "ERR First argument must be a number (log level).");
   const lua_Number level = lua_tonumber(L, 1);
-  if (!(level >= 0 && level <= 3)) RaiseError(L, "ERR Invalid debug level.");
+  if (!(level >= 0 && level <= 3)) RaiseError(L, "ERR Invalid log level.");
   // A line is expensive, so that a loop cannot fill the disk.
   constexpr int64_t kLineWork = 2000;
   constexpr int64_t kByteWork = 16;
@@ -187,7 +186,7 @@ int Sha1(lua_State* L) {
 }
 
 int SetResp(lua_State* L) {
-  if (lua_gettop(L) != 1) RaiseError(L, "ERR redis.setresp() requires one argument.");
+  if (lua_gettop(L) != 1) RaiseError(L, "ERR server.setresp() requires one argument.");
   const lua_Number version = lua_tonumber(L, 1);
   if (version != 2 && version != 3) RaiseError(L, "ERR RESP version must be 2 or 3.");
   RunOf(L).resp_version = static_cast<int>(version);
@@ -196,7 +195,7 @@ int SetResp(lua_State* L) {
 
 // The log holds calls and not effects, so there is nothing to choose.
 int SetReplication(lua_State* L) {
-  if (lua_gettop(L) != 1) RaiseError(L, "ERR redis.set_repl() requires two arguments.");
+  if (lua_gettop(L) != 1) RaiseError(L, "ERR server.set_repl() requires one argument.");
   const lua_Number flags = lua_tonumber(L, 1);
   if (!(flags >= kNone && flags <= kAll)) {
     RaiseError(L,
@@ -259,15 +258,14 @@ constexpr std::string_view kFoundWhileLoading =
 // --- register_function ---
 
 constexpr std::string_view kBadName =
-    "ERR Library names can only contain letters, numbers, or underscores(_) and must be at least "
-    "one "
-    "character long";
+    "ERR Function names can only contain letters, numbers, or underscores(_) and must be at least "
+    "one character long";
 
 uint32_t FlagsAt(lua_State* L, int index) {
   if (!lua_istable(L, index)) {
     RaiseError(
         L,
-        "ERR flags argument to redis.register_function must be a table representing function "
+        "ERR flags argument to server.register_function must be a table representing function "
         "flags");
   }
   uint32_t flags = 0;
@@ -289,7 +287,7 @@ Function NamedFunction(lua_State* L) {
   if (!lua_istable(L, 1)) {
     RaiseError(
         L,
-        "ERR calling redis.register_function with a single argument is only applicable to Lua "
+        "ERR calling server.register_function with a single argument is only applicable to Lua "
         "table (representing named arguments).");
   }
   Function function;
@@ -297,14 +295,14 @@ Function NamedFunction(lua_State* L) {
   lua_pushnil(L);  // in the place of the callback: 2
   for (lua_pushnil(L); lua_next(L, 1) != 0; lua_pop(L, 1)) {
     if (lua_type(L, -2) != LUA_TSTRING) {
-      RaiseError(L, "ERR named argument key given to redis.register_function is not a string");
+      RaiseError(L, "ERR named argument key given to server.register_function is not a string");
     }
     const std::string_view key = StringAt(L, -2);
     const bool is_string = lua_type(L, -1) == LUA_TSTRING || lua_type(L, -1) == LUA_TNUMBER;
     if (key == "function_name") {
       if (!is_string) {
         RaiseError(L,
-                   "ERR function_name argument given to redis.register_function must be a string");
+                   "ERR function_name argument given to server.register_function must be a string");
       }
       lua_pushvalue(L, -1);  // a number would become a string under lua_next
       function.name = StringAt(L, -1);
@@ -312,25 +310,26 @@ Function NamedFunction(lua_State* L) {
       named = true;
     } else if (key == "description") {
       if (!is_string) {
-        RaiseError(L, "ERR description argument given to redis.register_function must be a string");
+        RaiseError(L,
+                   "ERR description argument given to server.register_function must be a string");
       }
       lua_pushvalue(L, -1);
       function.description = StringAt(L, -1);
       lua_pop(L, 1);
     } else if (key == "callback") {
       if (!lua_isfunction(L, -1)) {
-        RaiseError(L, "ERR callback argument given to redis.register_function must be a function");
+        RaiseError(L, "ERR callback argument given to server.register_function must be a function");
       }
       lua_pushvalue(L, -1);
       lua_replace(L, 2);
     } else if (key == "flags") {
       function.flags = FlagsAt(L, lua_gettop(L));
     } else {
-      RaiseError(L, "ERR unknown argument given to redis.register_function");
+      RaiseError(L, "ERR unknown argument given to server.register_function");
     }
   }
-  if (!named) RaiseError(L, "ERR redis.register_function must get a function name argument");
-  if (lua_isnil(L, 2)) RaiseError(L, "ERR redis.register_function must get a callback argument");
+  if (!named) RaiseError(L, "ERR server.register_function must get a function name argument");
+  if (lua_isnil(L, 2)) RaiseError(L, "ERR server.register_function must get a callback argument");
   lua_settop(L, 2);
   return function;
 }
@@ -338,21 +337,21 @@ Function NamedFunction(lua_State* L) {
 int RegisterFunction(lua_State* L) {
   std::vector<Function>* const registered = RunOf(L).registers;
   if (registered == nullptr) {
-    RaiseError(L, "ERR redis.register_function can only be called on FUNCTION LOAD command");
+    RaiseError(L, "ERR server.register_function can only be called on FUNCTION LOAD command");
   }
   const int count = lua_gettop(L);
   if (count < 1 || count > 2) {
-    RaiseError(L, "ERR wrong number of arguments to redis.register_function");
+    RaiseError(L, "ERR wrong number of arguments to server.register_function");
   }
   Function function;
   if (count == 1) {
     function = NamedFunction(L);
   } else {
     if (lua_type(L, 1) != LUA_TSTRING && lua_type(L, 1) != LUA_TNUMBER) {
-      RaiseError(L, "ERR first argument to redis.register_function must be a string");
+      RaiseError(L, "ERR first argument to server.register_function must be a string");
     }
     if (!lua_isfunction(L, 2)) {
-      RaiseError(L, "ERR second argument to redis.register_function must be a function");
+      RaiseError(L, "ERR second argument to server.register_function must be a function");
     }
     function.name = StringAt(L, 1);
   }

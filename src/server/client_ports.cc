@@ -2,7 +2,15 @@
 
 #include <utility>
 
+#include "base/log.h"
+
 namespace kiwi::server {
+namespace {
+
+constexpr PortKind kPortKinds[] = {PortKind::kPlain, PortKind::kTls, PortKind::kSentinel,
+                                   PortKind::kSentinelTls};
+
+}  // namespace
 
 ClientPorts::ClientPorts(net::Loop* loop, net::ListenerOptions options, Accept accept)
     : loop_(loop), options_(std::move(options)), accept_(std::move(accept)) {}
@@ -17,9 +25,17 @@ Result<ClientPorts::Listener> ClientPorts::Listen(PortKind kind,
   return listener;
 }
 
+Result<ClientPorts::Listener> ClientPorts::ListenOnPort(PortKind kind, int port) const {
+  if (closed_) return Status(StatusCode::kAborted, "the server is shutting down");
+  net::ListenerOptions tcp = options_;
+  tcp.unix_socket.clear();
+  tcp.bind = bind_;
+  tcp.port = port;
+  return Listen(kind, tcp);
+}
+
 Status ClientPorts::Start(const PortNumbers& ports) {
-  for (const PortKind kind :
-       {PortKind::kPlain, PortKind::kTls, PortKind::kSentinel, PortKind::kSentinelTls}) {
+  for (const PortKind kind : kPortKinds) {
     KIWI_RETURN_IF_ERROR(MoveTo(kind, ports[kind]));
   }
   if (options_.unix_socket.empty()) return {};
@@ -34,13 +50,41 @@ Status ClientPorts::MoveTo(PortKind kind, int port) {
   Listener old;  // It closes after the lock is released.
   MutexLock lock(mu_);
   if (port == ports_[kind]) return {};
-  if (closed_) return {StatusCode::kAborted, "the server is shutting down"};
-  net::ListenerOptions tcp = options_;
-  tcp.unix_socket.clear();
-  tcp.port = port;
-  KIWI_ASSIGN_OR_RETURN(Listener fresh, Listen(kind, tcp));
+  KIWI_ASSIGN_OR_RETURN(Listener fresh, ListenOnPort(kind, port));
   old = std::exchange(tcp_[kind], std::move(fresh));
   ports_[kind] = port;
+  return {};
+}
+
+Status ClientPorts::Rebind(const std::vector<std::string>& addresses) {
+  std::vector<std::string> before;
+  {
+    MutexLock lock(mu_);
+    before = bind_;
+  }
+  if (addresses == before) return {};
+  Status status = Reopen(addresses);
+  if (status.ok()) return status;
+  if (const Status restored = Reopen(before); !restored.ok())
+    KIWI_LOG(kError, "cannot listen on the old addresses again error=\"{}\"", restored.message());
+  return status;
+}
+
+// The old listeners close first, because the new addresses may overlap with theirs.
+Status ClientPorts::Reopen(const std::vector<std::string>& addresses) {
+  std::map<PortKind, Listener> old;
+  {
+    MutexLock lock(mu_);
+    old.swap(tcp_);
+  }
+  old.clear();
+  MutexLock lock(mu_);
+  bind_ = addresses;
+  for (const PortKind kind : kPortKinds) {
+    if (ports_[kind] == 0) continue;
+    KIWI_ASSIGN_OR_RETURN(Listener fresh, ListenOnPort(kind, ports_[kind]));
+    tcp_[kind] = std::move(fresh);
+  }
   return {};
 }
 

@@ -40,6 +40,9 @@ class ClientPorts {
   // Moves the listener of `kind` to `port`, or closes it if `port` is 0. Connected clients stay.
   // After an error, nothing has changed.
   Status MoveTo(PortKind kind, int port) KIWI_EXCLUDES(mu_);
+  // Moves all TCP listeners to other addresses. New clients are refused for a moment, and connected
+  // ones stay. After an error, the old addresses are bound again. It must not run beside MoveTo.
+  Status Rebind(const std::vector<std::string>& addresses) KIWI_EXCLUDES(mu_);
   // No client is accepted after it returns. Further calls do nothing.
   void Close() KIWI_EXCLUDES(mu_);
 
@@ -50,12 +53,15 @@ class ClientPorts {
  private:
   using Listener = std::unique_ptr<net::Listener>;
   Result<Listener> Listen(PortKind kind, const net::ListenerOptions& options) const;
+  Result<Listener> ListenOnPort(PortKind kind, int port) const KIWI_REQUIRES(mu_);
+  Status Reopen(const std::vector<std::string>& addresses) KIWI_EXCLUDES(mu_);
 
   net::Loop* const loop_;
   const net::ListenerOptions options_;
   const Accept accept_;
 
   mutable Mutex mu_;  // It is not held while a listener closes, which waits for the loop.
+  std::vector<std::string> bind_ KIWI_GUARDED_BY(mu_) = options_.bind;
   PortNumbers ports_ KIWI_GUARDED_BY(mu_);
   std::map<PortKind, Listener> tcp_ KIWI_GUARDED_BY(mu_);
   Listener unix_ KIWI_GUARDED_BY(mu_);

@@ -124,6 +124,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       divergence_watch(local_node(), &admission, &registry, &channel),
       expirer(engine.get(), &reads),
       evictor(&engine->node(), &memory, &stats, &channel),
+      client_evictor(&registry, &memory, &stats),
       cron(engine.get(), &reads, &memory, &dispatcher, clock, &channel,
            {.stall_watch = &stall_watch,
             .cluster_watch = &cluster_watch,
@@ -137,6 +138,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .stats = &stats,
             .memory_peak = &memory_peak,
             .tracking = &tracking,
+            .client_evictor = &client_evictor,
             .blocked = &blocked_clients,
             .expirer = &expirer,
             .evictor = &evictor}) {

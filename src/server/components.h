@@ -122,6 +122,7 @@ struct Components {
   DivergenceWatch divergence_watch;
   ActiveExpirer expirer;
   ActiveEvictor evictor;
+  ClientEvictor client_evictor;
   Cron cron;
 };
 

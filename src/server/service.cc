@@ -40,11 +40,19 @@ bool HasSocketGroup(const config::Config& config) {
   return !config.Get<"unixsocket">().empty() && !config.Get<"unixsocketgroup">().empty();
 }
 
+std::string NotifySocket() {
+  const char* const socket = std::getenv("NOTIFY_SOCKET");
+  return socket != nullptr ? socket : "";
+}
+
 }  // namespace
 
 Service::Service(const config::Config& config) : config_(config) {
-  const char* const socket = std::getenv("NOTIFY_SOCKET");
-  if (socket != nullptr && config.Get<"supervised">() != "no") notify_socket_ = socket;
+  if (IsSupervised(config)) notify_socket_ = NotifySocket();
+}
+
+bool Service::IsSupervised(const config::Config& config) {
+  return !NotifySocket().empty() && config.Get<"supervised">() != "no";
 }
 
 Service::~Service() {

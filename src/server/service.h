@@ -22,6 +22,8 @@ class Service {
   // Forks if the server is to run in the background. Only the child returns; the parent exits with 0
   // once the child is ready, or with 1 if it fails. Call it before any thread starts.
   Status Detach();
+  // Returns true if the server reports its state to systemd.
+  static bool IsSupervised(const config::Config& config);
   // Tells whoever has started the server that it accepts clients.
   Status AnnounceReady();
   void AnnounceStopping() const;

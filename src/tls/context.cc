@@ -4,12 +4,12 @@
 #include <openssl/pem.h>
 #include <openssl/ssl.h>
 #include <openssl/x509v3.h>
+#include <spdlog/fmt/fmt.h>
 #include <strings.h>
 
 #include <algorithm>
 #include <ctime>
 #include <filesystem>
-#include <limits>
 #include <sstream>
 
 #include "tls/openssl.h"
@@ -37,21 +37,28 @@ STACK_OF(X509) * ChainOf(SSL_CTX* context) {
   return chain;
 }
 
-int64_t OwnExpiry(SSL_CTX* context) {
-  int64_t first = NotAfter(SSL_CTX_get0_certificate(context));
+// Makes `first` describe the certificate if it expires earlier.
+void KeepEarlier(const X509* certificate, Expiry* first) {
+  if (certificate == nullptr || NotAfter(certificate) >= first->unix_s) return;
+  first->unix_s = NotAfter(certificate);
+  const ASN1_INTEGER* const serial = X509_get0_serialNumber(certificate);
+  const unsigned char* const bytes = ASN1_STRING_get0_data(serial);
+  first->serial = fmt::format("{:02X}", fmt::join(bytes, bytes + ASN1_STRING_length(serial), ""));
+}
+
+Expiry OwnExpiry(std::string name, SSL_CTX* context) {
+  Expiry first{.certificate = std::move(name)};
+  KeepEarlier(SSL_CTX_get0_certificate(context), &first);
   STACK_OF(X509)* const chain = ChainOf(context);
-  for (int i = 0; i < sk_X509_num(chain); ++i) {
-    first = std::min(first, NotAfter(sk_X509_value(chain, i)));
-  }
+  for (int i = 0; i < sk_X509_num(chain); ++i) KeepEarlier(sk_X509_value(chain, i), &first);
   return first;
 }
 
-int64_t AuthorityExpiry(SSL_CTX* context) {
-  int64_t first = std::numeric_limits<int64_t>::max();
+Expiry AuthorityExpiry(SSL_CTX* context) {
+  Expiry first{.certificate = "ca"};
   STACK_OF(X509_OBJECT)* const all = X509_STORE_get0_objects(SSL_CTX_get_cert_store(context));
   for (int i = 0; i < sk_X509_OBJECT_num(all); ++i) {
-    const X509* const certificate = X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, i));
-    if (certificate != nullptr) first = std::min(first, NotAfter(certificate));
+    KeepEarlier(X509_OBJECT_get0_X509(sk_X509_OBJECT_value(all, i)), &first);
   }
   return first;
 }
@@ -201,14 +208,14 @@ Result<std::shared_ptr<const Context>> Context::Load(const ContextOptions& optio
   const auto context = std::make_shared<Context>();
   if (!options.server.cert_file.empty()) {
     KIWI_ASSIGN_OR_RETURN(context->server_, NewServerContext(options));
-    context->expiries_.push_back({"server", OwnExpiry(context->server_.get())});
+    context->expiries_.push_back(OwnExpiry("server", context->server_.get()));
   }
   KIWI_ASSIGN_OR_RETURN(context->client_, NewClientContext(options));
   if (!options.client.cert_file.empty()) {
-    context->expiries_.push_back({"client", OwnExpiry(context->client_.get())});
+    context->expiries_.push_back(OwnExpiry("client", context->client_.get()));
   }
   if (!options.ca_cert_file.empty()) {
-    context->expiries_.push_back({"ca", AuthorityExpiry(context->client_.get())});
+    context->expiries_.push_back(AuthorityExpiry(context->client_.get()));
   }
   return std::shared_ptr<const Context>(context);
 }

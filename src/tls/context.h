@@ -43,7 +43,9 @@ struct ContextOptions {
 
 struct Expiry {
   std::string certificate;  // It is "server", "client" or "ca".
-  int64_t unix_s = 0;       // This is the earliest expiry among the file's certificates.
+  // These describe the file's certificate that expires first. The serial is hexadecimal.
+  int64_t unix_s = INT64_MAX;
+  std::string serial = {};
 };
 
 // A context is immutable and thread-safe. Sessions may outlive it.

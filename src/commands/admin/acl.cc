@@ -47,7 +47,7 @@ void ReplySelector(Context& ctx, const acl::AclUser& user, size_t index) {
     ctx.reply.Bulk(name);
     ctx.reply.Bulk(fmt::to_string(fmt::join(rules, " ")));
   };
-  reply_rules("commands", user.permissions.CommandRules(index));
+  reply_rules("commands", acl::CommandRules(selector));
   reply_rules("keys", acl::KeyPatternRules(selector));
   reply_rules("channels", acl::ChannelPatternRules(selector));
   const bool none = selector.databases && selector.databases->empty();
@@ -60,8 +60,7 @@ void GetUser(Context& ctx) {
   const acl::AclUserRules& rules = user->rules;
   std::vector<std::string_view> flags = {rules.on ? "on" : "off"};
   if (rules.nopass) flags.emplace_back("nopass");
-  if (rules.sanitize == acl::SanitizePayload::kNo) flags.emplace_back("skip-sanitize-payload");
-  if (rules.sanitize == acl::SanitizePayload::kYes) flags.emplace_back("sanitize-payload");
+  flags.emplace_back(rules.skips_sanitize ? "skip-sanitize-payload" : "sanitize-payload");
   ctx.reply.Map(7);
   ctx.reply.Bulk("flags");
   ctx.reply.Set(flags.size());
@@ -205,15 +204,16 @@ void DryRun(Context& ctx) {
     return ctx.reply.Error(CommandTable::ArityError(*command));
   }
   const acl::Denied denied = user->permissions.Check(*command, args, ctx.db.index());
-  const std::string begin = "This user has no permissions to ";
+  const std::string begin = "User " + user->name + " has no permissions to ";
   switch (denied.kind) {
     case acl::DeniedKind::kKey:
       return ctx.reply.Bulk(begin + "access the '" + denied.object + "' key");
     case acl::DeniedKind::kChannel:
       return ctx.reply.Bulk(begin + "access the '" + denied.object + "' channel");
     case acl::DeniedKind::kDatabase:
-      return ctx.reply.Bulk(begin + "access the database" +
-                            (denied.object == command->full_name ? "" : " " + denied.object));
+      return ctx.reply.Bulk(
+          begin + "access database " +
+          (denied.object == command->full_name ? std::string(args[0]) : denied.object));
     case acl::DeniedKind::kCommand:
       return ctx.reply.Bulk(begin + "run the '" + denied.object + "' command");
     default:
@@ -267,7 +267,7 @@ void AclShowLog(Context& ctx) {
   const auto entries = log.Newest(static_cast<size_t>(std::max<int64_t>(count, 0)));
   ctx.reply.Array(entries.size());
   for (const acl::AclLogEntry& entry : entries) {
-    ctx.reply.Map(7);
+    ctx.reply.Map(10);
     ctx.reply.Bulk("count");
     ctx.reply.Integer(static_cast<int64_t>(entry.count));
     ctx.reply.Bulk("reason");
@@ -282,6 +282,12 @@ void AclShowLog(Context& ctx) {
     ctx.reply.Double(static_cast<double>(now_ms - entry.unix_ms) / 1000);
     ctx.reply.Bulk("client-info");
     ctx.reply.Bulk(entry.client_info);
+    ctx.reply.Bulk("entry-id");
+    ctx.reply.Integer(static_cast<int64_t>(entry.id));
+    ctx.reply.Bulk("timestamp-created");
+    ctx.reply.Integer(entry.created_unix_ms);
+    ctx.reply.Bulk("timestamp-last-updated");
+    ctx.reply.Integer(entry.unix_ms);
   }
 }
 
@@ -331,30 +337,39 @@ constexpr CommandSpec AclSpec(std::string_view name, Handler handler, int arity,
           .summary = summary};
 }
 
+constexpr CommandSpec ForAllNodes(CommandSpec spec) {
+  spec.tips = kTipsForAllNodes;
+  return spec;
+}
+
 constexpr std::string_view kPerUser = "O(N). Where N is the number of configured users.";
 
 constexpr CommandSpec kAclSubcommands[] = {
     AclSpec("cat", Cat, -2, kOpen, "O(1) since the categories and commands are a fixed set.",
             "Answers the categories of commands, or the commands of one."),
-    AclSpec("deluser", DelUser, -3, kAdminOnly, "O(1) amortized time considering the typical user.",
-            "Deletes users and closes their connections."),
+    ForAllNodes(AclSpec("deluser", DelUser, -3, kAdminOnly,
+                        "O(1) amortized time considering the typical user.",
+                        "Deletes users and closes their connections.")
+                    .WithRedact(redact::AclUser)),
     AclSpec("dryrun", DryRun, -4, kAdminOnly | kReadsKeyspace, "O(1).",
             "Answers whether a user may run a command, without running it.", "7.0.0"),
     AclSpec("genpass", GenPass, -2, kOpen, "O(1)", "Answers a random password."),
     AclSpec("getuser", GetUser, 3, kAdminOnly | kReadsKeyspace,
             "O(N). Where N is the number of password, command and pattern rules that the user has.",
-            "Answers what a user may do."),
+            "Answers what a user may do.")
+        .WithRedact(redact::AclUser),
     AclSpec("help", AclHelp, 2, kLoading | kStale, "O(1)", kHelpSummary),
     AclSpec("list", AclList, 2, kAdminOnly | kReadsKeyspace, kPerUser,
             "Answers all users with their rules."),
     AclSpec("load", Load, 2, kAdminOnly, kPerUser, "Replaces all users by those of the ACL file."),
     AclSpec("log", AclShowLog, -2, kAdminOnly, "O(N) with N being the number of entries shown.",
             "Answers what this node has refused lately."),
-    AclSpec("save", AclSave, 2, kAdminOnly | kReadsKeyspace, kPerUser,
-            "Writes all users to the ACL file."),
-    AclSpec("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace,
-            "O(N). Where N is the number of rules provided.", "Creates or changes a user.")
-        .WithRedact(redact::AclSetuser),
+    ForAllNodes(AclSpec("save", AclSave, 2, kAdminOnly | kReadsKeyspace, kPerUser,
+                        "Writes all users to the ACL file.")),
+    ForAllNodes(AclSpec("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace,
+                        "O(N). Where N is the number of rules provided.",
+                        "Creates or changes a user.")
+                    .WithRedact(redact::AclUser)),
     AclSpec("users", Users, 2, kAdminOnly | kReadsKeyspace, kPerUser,
             "Answers the names of the users."),
     AclSpec("whoami", WhoAmI, 2, kOpen, "O(1)", "Answers the user of the connection."),

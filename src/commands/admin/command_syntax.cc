@@ -196,7 +196,7 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"function|list", "[LIBRARYNAME pattern] [WITHCODE]"},
     {"function|load", "[REPLACE] code"},
     {"function|restore", "serialized-value [FLUSH | APPEND | REPLACE]"},
-    {"script|debug", "(YES | SYNC | NO)"},
+    {"script|debug", "(YES | SYNC | NO) [engine]"},
     {"script|exists", "sha1..."},
     {"script|load", "script"},
     {"script|show", "sha1"},
@@ -245,7 +245,7 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"acl|setuser", "username [rule...]"},
     {"bgsave", "[SCHEDULE]"},
     {"command|docs command|info latency|histogram", "[command...]"},
-    {"command|getkeys command|getkeysandflags", "command arg..."},
+    {"command|getkeys command|getkeysandflags", "command [arg...]"},
     {"command|list", "[FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)]"},
     {"commandlog|get", "count (SLOW | LARGE-REQUEST | LARGE-REPLY)"},
     {"commandlog|len commandlog|reset", "(SLOW | LARGE-REQUEST | LARGE-REPLY)"},
@@ -262,6 +262,7 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"slowlog|get", "[count]"},
     {"swapdb", "db1 db2"},
     // The cluster
+    {"clusterscan", "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]"},
     {"cluster|addslots cluster|delslots", "slot..."},
     {"cluster|addslotsrange cluster|delslotsrange", "(start end)..."},
     {"cluster|count-failure-reports cluster|forget cluster|replicas cluster|replicate "

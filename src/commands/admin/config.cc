@@ -39,6 +39,7 @@ void ConfigGet(Context& ctx) {
              return GlobMatch(pattern, option.first, true);
            });
   });
+  std::ranges::sort(options);
   ctx.reply.Map(options.size());
   for (const auto& [name, value] : options) {
     ctx.reply.Bulk(name);
@@ -122,7 +123,8 @@ constexpr CommandSpec kConfigSubcommands[] = {
      .group = Group::kServer,
      .since = "2.0.0",
      .complexity = "O(1)",
-     .summary = "Lets the counters of INFO begin anew."},
+     .summary = "Lets the counters of INFO begin anew.",
+     .tips = kTipsForAllNodes},
     {.name = "rewrite",
      .handler = Rewrite,
      .arity = 2,
@@ -130,7 +132,8 @@ constexpr CommandSpec kConfigSubcommands[] = {
      .group = Group::kServer,
      .since = "2.8.0",
      .complexity = "O(1)",
-     .summary = "Writes the options as they are into the configuration file."},
+     .summary = "Writes the options as they are into the configuration file.",
+     .tips = kTipsForAllNodes},
     {.name = "set",
      .handler = Set,
      .arity = -4,
@@ -139,7 +142,7 @@ constexpr CommandSpec kConfigSubcommands[] = {
      .since = "2.0.0",
      .complexity = kPerOption,
      .summary = "Changes options of the running server.",
-     .tips = "request_policy:all_nodes response_policy:all_succeeded",
+     .tips = kTipsForAllNodes,
      .redact = redact::ConfigSet},
 };
 

@@ -23,8 +23,9 @@ constexpr auto kWithAll = InfoSection::Shown::kWithAll;
 constexpr auto kByName = InfoSection::Shown::kByName;
 
 // In the order of their appearance.
-constexpr std::array<InfoSection, 16> kSections = {{
+constexpr std::array<InfoSection, 17> kSections = {{
     {"server", kNeedBasics, kByDefault, WriteServerSection},
+    {"tls", kNeedBasics, kWithAll, WriteTlsSection},
     {"clients", kNeedBasics, kByDefault, WriteClientsSection},
     {"memory", kNeedBasics, kByDefault, WriteMemorySection},
     {"persistence", kNeedBasics, kByDefault, WritePersistenceSection},

@@ -1,5 +1,6 @@
 #include "commands/admin/info_sections.h"
 
+#include <algorithm>
 #include <variant>
 
 #include "base/redis_version.h"
@@ -55,10 +56,14 @@ void WriteServerSection(const InfoStats& stats, InfoWriter& out) {
   const ServerStats& server = stats.server;
   out.Section("Server");
   out.Field("redis_version", kRedisVersion);
+  out.Field("server_name", kServerName);
+  out.Field("valkey_version", kValkeyVersion);
+  out.Field("valkey_release_stage", "ga");
   out.Field("redis_git_sha1", "00000000");
   out.Field("redis_git_dirty", 0);
   out.Field("redis_build_id", server.build_id);
-  out.Field("redis_mode", stats.cluster.enabled ? "cluster" : "standalone");
+  for (const std::string_view name : {"redis_mode", "server_mode"})
+    out.Field(name, stats.cluster.enabled ? "cluster" : "standalone");
   out.Field("kiwi_version", server.version);
   out.Field("os", server.os);
   out.Field("arch_bits", 8 * sizeof(void*));
@@ -67,7 +72,7 @@ void WriteServerSection(const InfoStats& stats, InfoWriter& out) {
   out.Field("atomicvar_api", "c11-builtin");
   out.Field("gcc_version", kCompilerVersion);
   out.Field("process_id", server.process_id);
-  out.Field("process_supervised", "no");
+  out.Field("process_supervised", server.supervised ? "systemd" : "no");
   out.Field("run_id", server.run_id);
   out.Field("tcp_port", server.tcp_port);
   out.Field("server_time_usec", server.now_us);
@@ -75,11 +80,25 @@ void WriteServerSection(const InfoStats& stats, InfoWriter& out) {
   out.Field("uptime_in_days", server.uptime_s / kSecondsPerDay);
   out.Field("hz", 10);
   out.Field("configured_hz", 10);
+  out.Field("clients_hz", 10);
   out.Field("lru_clock", server.now_us / 1'000'000 % kLruClockMax);
   out.Field("executable", server.executable);
   out.Field("config_file", server.config_file);
   out.Field("io_threads_active", 1);
+  out.Field("availability_zone", server.availability_zone);
   if (server.shutting_down) out.Field("shutdown_in_milliseconds", 0);
+}
+
+void WriteTlsSection(const InfoStats& stats, InfoWriter& out) {
+  const int64_t now_s = stats.server.now_us / 1'000'000;
+  out.Section("TLS");
+  for (const std::string use : {"server", "client", "ca"}) {
+    const auto found = std::ranges::find(stats.certificates, use, &CertificateStats::use);
+    const bool loaded = found != stats.certificates.end();
+    out.Field("tls_" + use + "_cert_serial", loaded ? found->serial : "none");
+    out.Field("tls_" + use + "_cert_expires_in_seconds",
+              loaded ? std::max<int64_t>(found->expiry_unix_s - now_s, 0) : 0);
+  }
 }
 
 void WriteClientsSection(const InfoStats& stats, InfoWriter& out) {
@@ -94,7 +113,13 @@ void WriteClientsSection(const InfoStats& stats, InfoWriter& out) {
   out.Field("total_blocking_keys", clients.blocking_keys);
   out.Field("total_blocking_keys_on_nokey", clients.blocking_keys_on_nokey);
   out.Field("tracking_clients", clients.tracking);
+  out.Field("pubsub_clients", clients.subscribed);
+  out.Field("watching_clients", clients.watching);
   out.Field("clients_in_timeout_table", 0);
+  const std::string_view actions = clients.pause == PauseMode::kAll ? "all" : "write";
+  out.Field("paused_reason", clients.pause ? "client_pause" : "none");
+  out.Field("paused_actions", clients.pause ? actions : "none");
+  out.Field("paused_timeout_milliseconds", clients.pause_left_ms);
 }
 
 void WriteMemorySection(const InfoStats& stats, InfoWriter& out) {
@@ -216,6 +241,9 @@ void WriteStatsSection(const InfoStats& stats, InfoWriter& out) {
   out.Field("total_error_replies", general.error_replies);
   out.Field("total_reads_processed", general.reads_processed);
   out.Field("total_writes_processed", general.writes_processed);
+  out.Field("client_query_buffer_limit_disconnections", general.input_limit_closes);
+  out.Field("client_output_buffer_limit_disconnections", general.output_limit_closes);
+  WriteNamed("acl_access_denied_", general.acl_denials, out);
   out.Decimal("instantaneous_input_repl_kbps", 0, 2);
   out.Decimal("instantaneous_output_repl_kbps", 0, 2);
   WriteZeros(
@@ -224,7 +252,8 @@ void WriteStatsSection(const InfoStats& stats, InfoWriter& out) {
        "slave_expires_tracked_keys", "active_defrag_hits", "active_defrag_misses",
        "active_defrag_key_hits", "active_defrag_key_misses", "total_active_defrag_time",
        "current_active_defrag_time", "dump_payload_sanitizations", "io_threaded_reads_processed",
-       "io_threaded_writes_processed", "reply_buffer_shrinks", "reply_buffer_expands"},
+       "io_threaded_writes_processed", "reply_buffer_shrinks", "reply_buffer_expands",
+       "evicted_scripts"},
       out);
 }
 

@@ -7,6 +7,7 @@
 namespace kiwi::commands {
 
 void WriteServerSection(const InfoStats& stats, InfoWriter& out);
+void WriteTlsSection(const InfoStats& stats, InfoWriter& out);
 void WriteClientsSection(const InfoStats& stats, InfoWriter& out);
 void WriteMemorySection(const InfoStats& stats, InfoWriter& out);
 void WritePersistenceSection(const InfoStats& stats, InfoWriter& out);

@@ -21,11 +21,13 @@ void Latest(Context& ctx) {
   const std::vector<LatencyEvent> events = ctx.server->diagnostics->LatencyEvents();
   ctx.reply.Array(events.size());
   for (const LatencyEvent& event : events) {
-    ctx.reply.Array(4);
+    ctx.reply.Array(6);
     ctx.reply.Bulk(event.name);
     ctx.reply.Integer(event.samples.back().unix_s);
     ctx.reply.Integer(event.samples.back().latency_ms);
     ctx.reply.Integer(event.all_time_max_ms);
+    ctx.reply.Integer(event.total_ms);
+    ctx.reply.Integer(event.count);
   }
 }
 
@@ -211,7 +213,7 @@ constexpr CommandSpec kLatencySubcommands[] = {
     LatencySpec("latest", Latest, 2, "2.8.13", "O(1)", "Answers the last sample of each event.",
                 kLatencyTips),
     LatencySpec("reset", LatencyReset, -2, "2.8.13", "O(1)", "Forgets the samples of events.",
-                "request_policy:all_nodes response_policy:all_succeeded"),
+                "request_policy:all_nodes response_policy:agg_sum"),
 };
 
 constexpr CommandSpec kLatencyCommands[] = {

@@ -40,6 +40,8 @@ bool WaitTimeoutArg(Context& ctx, std::string_view text) {
 void Wait(Context& ctx) {
   int64_t replicas = 0;
   if (!IntArg(ctx, ctx.args[1], &replicas) || !WaitTimeoutArg(ctx, ctx.args[2])) return;
+  // A script must get the same answer on all nodes, so it counts none.
+  if (ctx.script != nullptr) return ctx.reply.Integer(0);
   ctx.reply.Integer(
       static_cast<int64_t>(ctx.server->cluster->ReplicasWith(ctx.session->last_write())));
 }
@@ -52,8 +54,10 @@ void WaitAof(Context& ctx) {
       !WaitTimeoutArg(ctx, ctx.args[3])) {
     return;
   }
-  const SyncedNodes synced = ctx.server->cluster->SyncedWith(ctx.session->last_write());
-  if (own > 0 && !synced.keeps_log) {
+  const bool in_script = ctx.script != nullptr;
+  const SyncedNodes synced =
+      in_script ? SyncedNodes() : ctx.server->cluster->SyncedWith(ctx.session->last_write());
+  if (own > 0 && !synced.keeps_log && !in_script) {
     return ctx.reply.Error(
         "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
   }
@@ -231,7 +235,7 @@ constexpr CommandSpec kServerCommands[] = {
     {.name = "wait",
      .handler = Wait,
      .arity = 3,
-     .flags = kNoScript | kAwaitsReplicas,
+     .flags = kAwaitsReplicas,
      .group = Group::kGeneric,
      .categories = kCatConnection,
      .since = "3.0.0",
@@ -241,7 +245,7 @@ constexpr CommandSpec kServerCommands[] = {
     {.name = "waitaof",
      .handler = WaitAof,
      .arity = 4,
-     .flags = kNoScript | kAwaitsReplicas,
+     .flags = kAwaitsReplicas,
      .group = Group::kGeneric,
      .categories = kCatConnection,
      .since = "7.2.0",

@@ -2,13 +2,16 @@
 // from the Raft membership alone, so that whatever would change it here is refused with the right way.
 #include "commands/cluster/cluster.h"
 
+#include <algorithm>
 #include <string>
+#include <vector>
 
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "commands/cluster/cluster_topology.h"
 #include "commands/core/args.h"
 #include "commands/core/help.h"
+#include "commands/core/scan_options.h"
 #include "commands/scripting/script_call.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
@@ -16,7 +19,7 @@
 namespace kiwi::commands {
 namespace {
 
-// Each handler of this file begins with it: without cluster-enabled there is no cluster.
+// Returns false, with the error written, unless cluster-enabled is set.
 bool Enabled(Context& ctx) {
   // A script that is applied has no server to ask, and follows the node that admitted it.
   if (ctx.server == nullptr ? ctx.script->admission.cluster_mode : ctx.server->cluster->enabled())
@@ -57,6 +60,10 @@ void MyId(Context& ctx) {
   const ClusterNode* const self = cluster.self();
   if (self == nullptr) return ctx.reply.Error("ERR This node is not a member of the cluster");
   ctx.reply.Bulk(self->id);
+}
+
+void MyShardId(Context& ctx) {
+  if (Enabled(ctx)) ctx.reply.Bulk(ctx.server->cluster->Describe().replication_id);
 }
 
 const ClusterNode* NodeArg(Context& ctx, const ClusterState& cluster, std::string_view id) {
@@ -135,6 +142,29 @@ void GetKeysInSlot(Context& ctx) {
   for (const std::string& key : keys) ctx.reply.Bulk(key);
 }
 
+// The cluster has one shard and its cursors hold on all nodes, so this is SCAN with a slot.
+void ClusterScan(Context& ctx) {
+  if (!Enabled(ctx)) return;
+  ScanOptions options;
+  std::vector<std::string_view> others;
+  for (size_t i = 2; i < ctx.args.size(); i += 2) {
+    const Args option = ctx.args.subspan(i, std::min<size_t>(2, ctx.args.size() - i));
+    int64_t slot = 0;
+    if (option.size() < 2 || !EqualsIgnoreCase(option[0], "slot")) {
+      others.insert(others.end(), option.begin(), option.end());
+    } else if (ParseInt64(option[1], &slot) && slot >= 0 && slot < kSlotCount) {
+      options.slot = static_cast<uint16_t>(slot);
+    } else {
+      return ctx.reply.Error("ERR Invalid or out of range slot");
+    }
+  }
+  Context without_slot = ctx;
+  without_slot.args = others;
+  if (!ParseScanOptions(without_slot, 0, Scanned::kKeys, &options)) return;
+  if (!ParseUint64(ctx.args[1], &options.cursor)) return ctx.reply.Error("ERR Invalid cursor");
+  ScanKeys(ctx, options);
+}
+
 // --- what an operator does by other commands ---
 
 void Refuse(Context& ctx, std::string_view instead) {
@@ -167,6 +197,8 @@ constexpr std::string_view kHelp[] = {
     "    Answers this node's links to the others.",
     "MYID",
     "    Answers the node's id.",
+    "MYSHARDID",
+    "    Answers the id of the only shard.",
     "NODES",
     "    Answers the cluster as this node sees it, a line a node:",
     "    <id> <ip:port@bus-port> <flags> <master> <ping> <pong> <epoch> <link> <slot> ...",
@@ -185,13 +217,11 @@ void ClusterHelp(Context& ctx) {
 // --- the connection ---
 
 void ReadOnly(Context& ctx) {
-  if (!Enabled(ctx)) return;
   ctx.session->SetReadOnly(true);
   ctx.reply.Ok();
 }
 
 void ReadWrite(Context& ctx) {
-  if (!Enabled(ctx)) return;
   ctx.session->SetReadOnly(false);
   ctx.reply.Ok();
 }
@@ -309,7 +339,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
     {.name = "info",
      .handler = Info,
      .arity = 2,
-     .flags = kStale,
+     .flags = kLoading | kStale,
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = kPerNode,
@@ -343,15 +373,24 @@ constexpr CommandSpec kClusterSubcommands[] = {
     {.name = "myid",
      .handler = MyId,
      .arity = 2,
-     .flags = kStale,
+     .flags = kLoading | kStale,
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = kConstant,
      .summary = "Answers the node's id."},
+    {.name = "myshardid",
+     .handler = MyShardId,
+     .arity = 2,
+     .flags = kLoading | kStale,
+     .group = Group::kCluster,
+     .since = "7.2.0",
+     .complexity = kConstant,
+     .summary = "Returns the id of the cluster's only shard.",
+     .tips = kVaries},
     {.name = "nodes",
      .handler = Nodes,
      .arity = 2,
-     .flags = kStale,
+     .flags = kLoading | kStale,
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = kPerNode,
@@ -368,7 +407,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .tips = kVaries},
     {.name = "replicate",
      .handler = RefuseRoles,
-     .arity = 3,
+     .arity = -3,
      .flags = kChange,
      .group = Group::kCluster,
      .since = "3.0.0",
@@ -409,7 +448,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
     {.name = "shards",
      .handler = ClusterShards,
      .arity = 2,
-     .flags = kStale,
+     .flags = kLoading | kStale,
      .group = Group::kCluster,
      .since = "7.0.0",
      .complexity = kPerNode,
@@ -427,7 +466,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
     {.name = "slots",
      .handler = Slots,
      .arity = 2,
-     .flags = kStale,
+     .flags = kLoading | kStale,
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = kPerNode,
@@ -443,6 +482,16 @@ constexpr CommandSpec kClusterCommands[] = {
      .complexity = "Depends on the subcommand.",
      .summary = "The cluster as its clients see it.",
      .subcommands = kClusterSubcommands},
+    {.name = "clusterscan",
+     .handler = ClusterScan,
+     .arity = -2,
+     .flags = kReadOnly | kAllStripes,
+     .group = Group::kCluster,
+     .categories = kCatKeyspace,
+     .since = "9.1.0",
+     .complexity = "O(1) for every call, O(N) for a walk over N keys",
+     .summary = "Returns the next keys of a walk over the cluster or one slot.",
+     .tips = "nondeterministic_output request_policy:special response_policy:special"},
     {.name = "asking",
      .handler = Asking,
      .arity = 1,

@@ -280,6 +280,10 @@ struct AppliedCommand;
 class EffectWriter;
 using Effect = void (*)(const AppliedCommand& done, EffectWriter& out);
 
+// These tips make a cluster client send the command to all nodes.
+inline constexpr std::string_view kTipsForAllNodes =
+    "request_policy:all_nodes response_policy:all_succeeded";
+
 struct CommandSpec {
   std::string_view name;      // lower case; a subcommand's is its own part only ("getname")
   Handler handler = nullptr;  // null: a container without a call of its own, or run by the session

@@ -24,7 +24,7 @@ void Auth(std::span<std::string_view> args) {
   for (std::string_view& arg : args.subspan(1)) arg = kRedacted;
 }
 
-void AclSetuser(std::span<std::string_view> args) {
+void AclUser(std::span<std::string_view> args) {
   for (size_t i = 2; i < args.size(); ++i) args[i] = kRedacted;
 }
 

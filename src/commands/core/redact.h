@@ -15,7 +15,7 @@ std::vector<std::string_view> RedactedArgs(const Command& command, Args args);
 // For the specs of these commands.
 namespace redact {
 void Auth(std::span<std::string_view> args);
-void AclSetuser(std::span<std::string_view> args);
+void AclUser(std::span<std::string_view> args);
 void Hello(std::span<std::string_view> args);
 void Migrate(std::span<std::string_view> args);
 void ConfigSet(std::span<std::string_view> args);

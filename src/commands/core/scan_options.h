@@ -46,6 +46,7 @@ struct ScanOptions {
   KeyPattern match{"*"};
   std::optional<keyspace::Type> type;  // SCAN only
   bool names_only = false;             // NOVALUES or NOSCORES is given.
+  std::optional<uint16_t> slot;        // CLUSTERSCAN only
 };
 
 enum class Scanned : uint8_t { kKeys, kHash, kSet, kZset };
@@ -76,6 +77,8 @@ class ScanReply {
   size_t count_ = 0;
 };
 
+// Writes the reply to a SCAN of the database.
+void ScanKeys(Context& ctx, const ScanOptions& options);
 void ReplyScan(Context& ctx, uint64_t cursor, const std::vector<std::string_view>& elements);
 
 }  // namespace kiwi::commands

@@ -407,7 +407,7 @@ uint32_t AclCategories(const CommandSpec& spec) {
   if ((spec.flags & kReadOnly) && !(spec.flags & kScript)) categories |= kCatRead;
   if (spec.flags & kAdmin) categories |= kCatAdmin | kCatDangerous;
   if (spec.flags & kPubsub) categories |= kCatPubsub;
-  if (spec.flags & kBlocking) categories |= kCatBlocking;
+  if (spec.flags & (kBlocking | kAwaitsReplicas)) categories |= kCatBlocking;
   categories |= spec.flags & kFast ? kCatFast : kCatSlow;
   return categories;
 }

@@ -174,10 +174,11 @@ void ScanInSteps(Keyspace& keyspace, int db_index, const AccessContext& access, 
     {
       const keyspace::StripeLock lock(keyspace, all, keyspace::LockMode::kShared);
       const keyspace::Db db(keyspace, db_index, access);
-      cursor = db.Scan(cursor, std::min(left, kMaxStepsAtOnce), [&](const Object& object) {
+      const auto visit = [&](const Object& object) {
         ++visited;
         if (IsOfType(options, object)) keys.Add(object.key());
-      });
+      };
+      cursor = db.Scan(cursor, std::min(left, kMaxStepsAtOnce), visit, options.slot);
     }
     left -= std::min(left, visited);
     keys.ForEach([&](std::string_view key) {
@@ -191,23 +192,7 @@ void Scan(Context& ctx) {
   ScanOptions options;
   if (!ParseCursor(ctx, ctx.args[1], &options.cursor)) return;
   if (!ParseScanOptions(ctx, 2, Scanned::kKeys, &options)) return;
-  SpendOnWalk(ctx, options.count);
-  std::vector<std::string_view> keys;
-  uint64_t next = 0;
-  if (options.count <= kMaxStepsAtOnce || ctx.deferred == nullptr) {
-    next = ctx.db.Scan(options.cursor, options.count, [&](const Object& object) {
-      if ((options.match.slow() && ctx.deferred != nullptr) || !IsOfType(options, object)) return;
-      if (options.match.Matches(object.key())) keys.push_back(object.key());
-    });
-    if (!options.match.slow() || ctx.deferred == nullptr) return ReplyScan(ctx, next, keys);
-  }
-  if (!ctx.deferred->Accepts()) return;
-  ctx.deferred->Add(ctx.reply, 0,
-                    [&keyspace = ctx.keyspace, db = ctx.db.index(), access = ctx.db.access(),
-                     options](ReplyWriter& reply) {
-                      ScanInSteps(keyspace, db, access, options, reply);
-                      return true;
-                    });
+  ScanKeys(ctx, options);
 }
 
 // The keys of one moment, a few under each hold of a stripe.
@@ -322,6 +307,27 @@ constexpr CommandSpec kScanCommands[] = {
 };
 
 }  // namespace
+
+void ScanKeys(Context& ctx, const ScanOptions& options) {
+  SpendOnWalk(ctx, options.count);
+  std::vector<std::string_view> keys;
+  uint64_t next = 0;
+  if (options.count <= kMaxStepsAtOnce || ctx.deferred == nullptr) {
+    const auto visit = [&](const Object& object) {
+      if ((options.match.slow() && ctx.deferred != nullptr) || !IsOfType(options, object)) return;
+      if (options.match.Matches(object.key())) keys.push_back(object.key());
+    };
+    next = ctx.db.Scan(options.cursor, options.count, visit, options.slot);
+    if (!options.match.slow() || ctx.deferred == nullptr) return ReplyScan(ctx, next, keys);
+  }
+  if (!ctx.deferred->Accepts()) return;
+  ctx.deferred->Add(ctx.reply, 0,
+                    [&keyspace = ctx.keyspace, db = ctx.db.index(), access = ctx.db.access(),
+                     options](ReplyWriter& reply) {
+                      ScanInSteps(keyspace, db, access, options, reply);
+                      return true;
+                    });
+}
 
 std::span<const CommandSpec> ScanCommands() { return kScanCommands; }
 

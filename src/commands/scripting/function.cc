@@ -58,7 +58,11 @@ LibraryRef MakeLibrary(std::string_view text, std::string_view name, Cost* cost,
   return library;
 }
 
-// A working copy of the libraries, so that a command that fails changes nothing.
+std::string FunctionExistsError(const StoredFunction& function) {
+  return "ERR Function " + function.name + " already exists";
+}
+
+// A working copy of the libraries, so that a FUNCTION RESTORE that fails changes nothing.
 class LibrarySet {
  public:
   LibrarySet() = default;
@@ -71,23 +75,13 @@ class LibrarySet {
 
   bool Has(std::string_view name) const { return libraries_.contains(name); }
 
-  // Returns false if there is no such library.
-  bool Remove(std::string_view name) {
-    const auto found = libraries_.find(name);
-    if (found == libraries_.end()) return false;
-    for (const StoredFunction& function : found->second->functions)
-      functions_.erase(AsciiLower(function.name));
-    libraries_.erase(found);
-    return true;
-  }
-
   // Adds the library in place of one with its name. Returns false and sets *error if another library
   // has one of its functions.
   bool Add(LibraryRef library, std::string* error) {
     Remove(library->name);
     for (const StoredFunction& function : library->functions) {
       if (!functions_.contains(AsciiLower(function.name))) continue;
-      *error = "ERR Function " + function.name + " already exists";
+      *error = FunctionExistsError(function);
       return false;
     }
     Insert(std::move(library));
@@ -102,6 +96,14 @@ class LibrarySet {
   }
 
  private:
+  void Remove(std::string_view name) {
+    const auto found = libraries_.find(name);
+    if (found == libraries_.end()) return;
+    for (const StoredFunction& function : found->second->functions)
+      functions_.erase(AsciiLower(function.name));
+    libraries_.erase(found);
+  }
+
   void Insert(LibraryRef library) {
     for (const StoredFunction& function : library->functions)
       functions_.insert(AsciiLower(function.name));
@@ -126,26 +128,28 @@ void FunctionLoad(Context& ctx) {
   if (const std::string error = script::ParseLibraryHead(text, &name); !error.empty()) {
     return ctx.reply.Error(error);
   }
-  LibrarySet libraries(ctx);
-  if (!replace && libraries.Has(name)) {
+  keyspace::ScriptStore& scripts = ctx.keyspace.scripts();
+  const LibraryRef replaced = scripts.FindLibrary(name);
+  if (!replace && replaced != nullptr) {
     return ctx.reply.Error("ERR Library '" + name + "' already exists");
   }
   std::string error;
   Cost cost;
   LibraryRef library = MakeLibrary(text, name, &cost, &error);
   Spend(ctx.budget, cost);
-  if (library == nullptr || !libraries.Add(std::move(library), &error)) {
-    return ctx.reply.Error(error);
+  if (library == nullptr) return ctx.reply.Error(error);
+  for (const StoredFunction& function : library->functions) {
+    const LibraryRef owner = scripts.FindFunction(function.name).library;
+    if (owner != nullptr && owner != replaced)
+      return ctx.reply.Error(FunctionExistsError(function));
   }
-  libraries.StoreIn(ctx.keyspace.scripts());
+  scripts.PutLibrary(std::move(library));
   ctx.reply.Bulk(name);
 }
 
 void Delete(Context& ctx) {
-  LibrarySet libraries(ctx);
-  if (!libraries.Remove(ctx.args[2])) return ctx.reply.Error("ERR Library not found");
-  libraries.StoreIn(ctx.keyspace.scripts());
-  ctx.reply.Ok();
+  const bool removed = ctx.keyspace.scripts().RemoveLibrary(ctx.args[2]);
+  removed ? ctx.reply.Ok() : ctx.reply.Error("ERR Library not found");
 }
 
 void FunctionFlush(Context& ctx) {

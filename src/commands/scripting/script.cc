@@ -62,6 +62,11 @@ void ScriptKill(Context& ctx) {
 
 // Scripts run on all nodes and begin anew when they write, so there is none to step through.
 void Debug(Context& ctx) {
+  if (ctx.args.size() > 4) return ReplySubcommandError(ctx, "SCRIPT");
+  if (ctx.args.size() == 4 && !EqualsIgnoreCase(ctx.args[3], "lua")) {
+    return ctx.reply.Error("ERR No scripting engine found with name '" +
+                           std::string(UpToNul(ctx.args[3])) + "' to enable debug");
+  }
   const std::string_view mode = ctx.args[2];
   if (EqualsIgnoreCase(mode, "no")) return ctx.reply.Ok();
   if (EqualsIgnoreCase(mode, "yes") || EqualsIgnoreCase(mode, "sync")) {
@@ -91,7 +96,7 @@ void ScriptHelp(Context& ctx) {
 constexpr CommandSpec kScriptSubcommands[] = {
     {.name = "debug",
      .handler = Debug,
-     .arity = 3,
+     .arity = -3,
      .flags = kNoScript,
      .group = Group::kScripting,
      .categories = kCatScripting,
@@ -101,7 +106,7 @@ constexpr CommandSpec kScriptSubcommands[] = {
     {.name = "exists",
      .handler = Exists,
      .arity = -3,
-     .flags = kNoScript | kReadsKeyspace,
+     .flags = kNoScript | kStale | kReadsKeyspace,
      .group = Group::kScripting,
      .categories = kCatScripting,
      .since = "2.6.0",
@@ -111,13 +116,13 @@ constexpr CommandSpec kScriptSubcommands[] = {
     {.name = "flush",
      .handler = ScriptFlush,
      .arity = -2,
-     .flags = kNoScript | kLogged,
+     .flags = kNoScript | kStale | kLogged,
      .group = Group::kScripting,
      .categories = kCatScripting,
      .since = "2.6.0",
      .complexity = "O(N) where N is the number of stored scripts",
      .summary = "Removes all stored scripts.",
-     .tips = "request_policy:all_nodes response_policy:all_succeeded"},
+     .tips = kTipsForAllNodes},
     {.name = "help",
      .handler = ScriptHelp,
      .arity = 2,
@@ -146,7 +151,7 @@ constexpr CommandSpec kScriptSubcommands[] = {
      .since = "2.6.0",
      .complexity = "O(N) where N is the length of the script",
      .summary = "Stores a script.",
-     .tips = "request_policy:all_nodes response_policy:all_succeeded"},
+     .tips = kTipsForAllNodes},
     {.name = "show",
      .handler = ScriptShow,
      .arity = 3,

@@ -16,7 +16,7 @@
 
 namespace kiwi::commands {
 
-inline constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script. Please use EVAL.";
+inline constexpr std::string_view kUnknownScript = "NOSCRIPT No matching script.";
 
 // A call that does no more than this is quick enough for a net loop; about a quarter of a millisecond.
 inline constexpr int64_t kQuickScriptWork = 50'000;

@@ -29,6 +29,8 @@ constexpr std::string_view kAlike[] = {"ping",
                                        "echo",
                                        "time",
                                        "select",
+                                       "wait",
+                                       "waitaof",
                                        "cluster|keyslot",
                                        "cluster|countkeysinslot",
                                        "cluster|getkeysinslot"};
@@ -43,31 +45,6 @@ bool IsOneOf(const Command& command, const std::string_view (&names)[kCount]) {
 // What every node has to do alike, so that the call must go to the log.
 bool MustBeLogged(const Command& command) {
   return command.Is(kWrite) || command.Is(Special::kPublish);
-}
-
-std::string_view DeniedInScript(acl::DeniedKind kind) {
-  switch (kind) {
-    case acl::DeniedKind::kNothing:
-      return {};
-    case acl::DeniedKind::kDatabase:
-      return "ERR ACL failure in script: No permissions to access database";
-    case acl::DeniedKind::kKey:
-      return "ERR The user executing the script can't access at least one of the keys mentioned in "
-             "the command arguments";
-    case acl::DeniedKind::kChannel:
-      return "ERR The user executing the script can't publish to the channel mentioned in the "
-             "command";
-    default:
-      return "ERR The user executing the script can't run this command or subcommand";
-  }
-}
-
-bool AsksToBlock(Args args) {
-  for (const std::string_view arg : args) {
-    if (EqualsIgnoreCase(arg, "streams")) return false;
-    if (EqualsIgnoreCase(arg, "block")) return true;
-  }
-  return false;
 }
 
 // Redis's suite lets time pass in a script that writes. What is applied has no server to ask.
@@ -112,20 +89,18 @@ void ScriptHost::SetObserver(Observer observer) { g_observer.store(observer); }
 
 std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* denied) {
   if (!CommandTable::ArityOk(command, args.size()) || !command.subcommands.empty()) {
-    return "ERR Wrong number of args calling Redis command from script";
+    return "ERR Wrong number of args calling command from script";
   }
   const bool allow_all = g_allow_all.load(std::memory_order_relaxed) && !command.Is(kScript);
   if ((command.Is(kNoScript) && !allow_all) || command.spec->handler == nullptr) {
-    return "ERR This Redis command is not allowed from script";
+    return "ERR This Valkey command is not allowed from script";
   }
   if (options_.user != nullptr) {
     *denied = options_.user->permissions.Check(command, args, db_);
-    if (*denied) return std::string(DeniedInScript(denied->kind));
+    if (*denied)
+      return "ERR ACL failure in script: " + acl::DeniedText(*denied, options_.user->name);
     std::string refusal = options_.user->permissions.CheckOptions(command, args, db_);
     if (!refusal.empty()) return refusal;
-  }
-  if (command.Is(kBlocking) && AsksToBlock(args)) {
-    return "ERR " + std::string(args[0]) + " command is not allowed with BLOCK option from scripts";
   }
   if (MustBeLogged(command) && options_.read_only) {
     return "ERR Write commands are not allowed from read-only scripts.";
@@ -146,7 +121,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
   if (SleepsForTest(command, args)) return {};
   const bool on_keys = command.Is(kWrite | kReadOnly);
   if (on_keys ? IsOneOf(command, kDifferent) : !IsOneOf(command, kAlike)) {
-    return "ERR This Redis command is not allowed from a script that writes: its answer differs "
+    return "ERR This command is not allowed from a script that writes: its answer differs "
            "between nodes";
   }
   return {};
@@ -189,7 +164,7 @@ const Command* ScriptHost::Find(Args* args) {
 bool ScriptHost::CheckAndRun(Args args, protocol::ReplyWriter& reply) {
   const Command* const command = Find(&args);
   if (command == nullptr || command->Is(kInternal)) {
-    reply.Error("ERR Unknown Redis command called from script");
+    reply.Error("ERR Unknown command called from script");
     return true;
   }
   acl::Denied denied;
@@ -277,8 +252,9 @@ void ScriptHost::Time(protocol::ReplyWriter& reply) {
 
 std::optional<bool> ScriptHost::MayCall(Args args) {
   const Command* const command = Find(&args);
-  if (command == nullptr || command->Is(kInternal)) return std::nullopt;
-  if (options_.user == nullptr || !CommandTable::ArityOk(*command, args.size())) return true;
+  if (command == nullptr || command->Is(kInternal) || !CommandTable::ArityOk(*command, args.size()))
+    return std::nullopt;
+  if (options_.user == nullptr) return true;
   return !options_.user->permissions.Check(*command, args, db_);
 }
 

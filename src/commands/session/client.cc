@@ -246,6 +246,7 @@ void ClientHelp(Context& ctx) {
 }
 
 constexpr uint32_t kOwn = kNoScript | kLoading | kStale;
+constexpr uint32_t kOwnSetting = kOwn | kCheap | kAllowBusy;
 constexpr uint32_t kOperator = kOwn | kAdmin;
 
 constexpr CommandSpec ClientSpec(std::string_view name, Handler handler, int arity, uint32_t flags,
@@ -268,19 +269,19 @@ constexpr CommandSpec ClientSpec(std::string_view name, Handler handler, int ari
 constexpr std::string_view kOneForEach = "O(N) where N is the number of connections";
 
 constexpr CommandSpec kClientSubcommands[] = {
-    ClientSpec("caching", ClientCaching, 3, kOwn | kCheap, "6.0.0", "O(1)",
+    ClientSpec("caching", ClientCaching, 3, kOwnSetting, "6.0.0", "O(1)",
                "Chooses whether the keys of the next command are tracked."),
-    ClientSpec("capa", Capa, -3, kOwn | kCheap | kAllowBusy, "8.0.0", "O(1)",
+    ClientSpec("capa", Capa, -3, kOwnSetting, "8.0.0", "O(1)",
                "Notes the capabilities of the client."),
     ClientSpec(
         "consistency", Consistency, -2, kOwn | kCheap, "7.0.0", "O(1)",
         "Shows or sets what the connection's reads must see of what was acknowledged before them."),
-    ClientSpec("getname", GetName, 2, kOwn | kCheap, "2.6.9", "O(1)",
+    ClientSpec("getname", GetName, 2, kOwnSetting, "2.6.9", "O(1)",
                "Answers the name of the connection."),
-    ClientSpec("getredir", ClientGetRedir, 2, kOwn | kCheap, "6.0.0", "O(1)",
+    ClientSpec("getredir", ClientGetRedir, 2, kOwnSetting, "6.0.0", "O(1)",
                "Answers where the connection's tracking messages go."),
     ClientSpec("help", ClientHelp, 2, kLoading | kStale, "5.0.0", "O(1)", kHelpSummary),
-    ClientSpec("id", Id, 2, kOwn | kCheap, "5.0.0", "O(1)", "Answers the id of the connection."),
+    ClientSpec("id", Id, 2, kOwnSetting, "5.0.0", "O(1)", "Answers the id of the connection."),
     ClientSpec("import-source", ImportSource, 3, kOwn | kCheap, "8.1.0", "O(1)",
                "Accepts only OFF, because Kiwi has no import mode."),
     ClientSpec("info", Info, 2, kOwn, "6.2.0", "O(1)",
@@ -288,20 +289,20 @@ constexpr CommandSpec kClientSubcommands[] = {
     ClientSpec("kill", ClientKill, -3, kOperator, "2.4.0", kOneForEach, "Closes connections."),
     ClientSpec("list", ClientList, -2, kOperator, "2.4.0", kOneForEach, "Lists the connections.",
                "nondeterministic_output"),
-    ClientSpec("no-evict", Switch<&SessionView::SetNoEvict>, 3, kOperator | kCheap, "7.0.0", "O(1)",
-               "Spares the connection when clients are evicted."),
-    ClientSpec("no-touch", Switch<&SessionView::SetNoTouch>, 3, kOwn | kCheap, "7.2.0", "O(1)",
+    ClientSpec("no-evict", Switch<&SessionView::SetNoEvict>, 3, kOwnSetting | kAdmin, "7.0.0",
+               "O(1)", "Spares the connection when clients are evicted."),
+    ClientSpec("no-touch", Switch<&SessionView::SetNoTouch>, 3, kOwnSetting, "7.2.0", "O(1)",
                "Keeps the connection's reads from counting as accesses to keys."),
-    ClientSpec("pause", Pause, -3, kOperator, "2.9.50", "O(1)", "Holds back clients for a time."),
+    ClientSpec("pause", Pause, -3, kOperator, "3.0.0", "O(1)", "Holds back clients for a time."),
     ClientSpec("priority", Priority, -2, kOwn | kCheap, "7.0.0", "O(1)",
                "Shows or sets the priority of what follows on the connection.", {},
                Special::kEndsBatch),
-    ClientSpec("reply", Reply, 3, kOwn | kCheap | kNoMulti, "3.2.0", "O(1)",
+    ClientSpec("reply", Reply, 3, kOwnSetting | kNoMulti, "3.2.0", "O(1)",
                "Chooses whether the connection's commands are answered."),
-    ClientSpec("setinfo", SetInfo, 4, kOwn | kCheap, "7.2.0", "O(1)",
-               "Notes the name or version of the client library."),
-    ClientSpec("setname", SetName, 3, kOwn | kCheap, "2.6.9", "O(1)",
-               "Gives the connection a name."),
+    ClientSpec("setinfo", SetInfo, 4, kOwnSetting, "7.2.0", "O(1)",
+               "Notes the name or version of the client library.", kTipsForAllNodes),
+    ClientSpec("setname", SetName, 3, kOwnSetting, "2.6.9", "O(1)", "Gives the connection a name.",
+               kTipsForAllNodes),
     ClientSpec("trace", Trace, -2, kOwn | kCheap, "7.0.0", "O(1)",
                "Shows or sets the id that marks log lines about the connection's next requests.",
                {}, Special::kEndsBatch),

@@ -92,7 +92,8 @@ bool FilterParser::Parse(ClientFilter* filter) {
 // Leaves *at at the last id.
 bool FilterParser::ParseIds(size_t* at, std::vector<uint64_t>* ids) {
   int64_t id = 0;
-  for (bool valid = ParseInt64(ctx_.args[*at], &id); valid && id > 0; ++*at) {
+  if (!ParseInt64(ctx_.args[*at], &id)) return Fail(kSyntaxError);
+  for (; id > 0; ++*at) {
     ids->push_back(static_cast<uint64_t>(id));
     if (*at + 1 == ctx_.args.size() || !ParseInt64(ctx_.args[*at + 1], &id)) return true;
   }

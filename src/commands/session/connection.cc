@@ -101,7 +101,8 @@ void Hello(Context& ctx) {
   ctx.session->SetRespVersion(ctx.reply.resp3() ? 3 : 2);
   const ClusterState cluster = ctx.server->cluster->Describe();
   WriteHello(ctx.session->id(), cluster.enabled ? "cluster" : "standalone",
-             cluster.leads() ? "master" : "replica", ctx.reply);
+             cluster.leads() ? "master" : "replica", ctx.server->config->AvailabilityZone(),
+             ctx.reply);
 }
 
 constexpr uint32_t kAnyState = kNoScript | kLoading | kStale | kFast | kNoAuth | kAllowBusy;
@@ -173,7 +174,7 @@ constexpr CommandSpec kConnectionCommands[] = {
     {.name = "select",
      .handler = Select,
      .arity = 2,
-     .flags = kLoading | kStale | kFast,
+     .flags = kLoading | kStale | kFast | kAllowBusy,
      .group = Group::kConnection,
      .categories = kCatConnection,
      .since = "1.0.0",

@@ -1,5 +1,6 @@
 #include "commands/session/handshake.h"
 
+#include <optional>
 #include <string>
 
 #include "acl/users.h"
@@ -14,17 +15,21 @@ namespace {
 constexpr std::string_view kWrongPassword =
     "WRONGPASS invalid username-password pair or user is disabled.";
 
-// Each option takes effect at once. Returns the first error, or an empty string.
-std::string ApplyHelloOptions(Args args, Handshake& connection) {
+struct HelloOptions {
+  Args login;  // It holds the user and the password, or nothing.
+  std::optional<std::string_view> name;
+};
+
+// Returns the first error, or an empty string. Of a repeated option the last one counts.
+std::string ParseHelloOptions(Args args, HelloOptions* options) {
   for (size_t i = 2; i < args.size(); ++i) {
     const size_t behind = args.size() - i - 1;
     if (EqualsIgnoreCase(args[i], "auth") && behind >= 2) {
-      if (!connection.LogIn(args[i + 1], args[i + 2])) return std::string(kWrongPassword);
+      options->login = args.subspan(i + 1, 2);
       i += 2;
     } else if (EqualsIgnoreCase(args[i], "setname") && behind >= 1) {
-      if (!ValidClientName(args[i + 1])) return std::string(kInvalidClientName);
-      connection.SetName(args[i + 1]);
-      i += 1;
+      options->name = args[++i];
+      if (!ValidClientName(args[i])) return std::string(kInvalidClientName);
     } else {
       return "ERR Syntax error in HELLO option '" + std::string(UpToNul(args[i])) + "'";
     }
@@ -59,22 +64,28 @@ bool AcceptHello(Args args, int current_version, Handshake& connection,
     return refuse("ERR Protocol version is not an integer or out of range");
   }
   if (version != 2 && version != 3) return refuse("NOPROTO unsupported protocol version");
-  if (const std::string error = ApplyHelloOptions(args, connection); !error.empty()) {
+  HelloOptions options;
+  if (const std::string error = ParseHelloOptions(args, &options); !error.empty()) {
     return refuse(error);
+  }
+  if (!options.login.empty() && !connection.LogIn(options.login[0], options.login[1])) {
+    return refuse(kWrongPassword);
   }
   if (!connection.IsAuthenticated()) {
     return refuse(
         "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO "
-        "AUTH <user> <pass> option can be used to authenticate the client and select the RESP "
+        "<proto> AUTH <user> <pass> option can be used to authenticate the client and select the "
+        "RESP "
         "protocol version at the same time");
   }
+  if (options.name) connection.SetName(*options.name);
   reply.set_resp_version(static_cast<int>(version));
   return true;
 }
 
 void WriteHello(uint64_t client_id, std::string_view mode, std::string_view role,
-                protocol::ReplyWriter& reply) {
-  reply.Map(role.empty() ? 6 : 7);
+                std::string_view zone, protocol::ReplyWriter& reply) {
+  reply.Map(6 + (role.empty() ? 0 : 1) + (zone.empty() ? 0 : 1));
   reply.Bulk("server");
   reply.Bulk("redis");
   reply.Bulk("version");
@@ -91,6 +102,10 @@ void WriteHello(uint64_t client_id, std::string_view mode, std::string_view role
   }
   reply.Bulk("modules");
   reply.Array(0);
+  if (!zone.empty()) {
+    reply.Bulk("availability_zone");
+    reply.Bulk(zone);
+  }
 }
 
 void AnswerPing(Args args, bool subscribed, protocol::ReplyWriter& reply) {

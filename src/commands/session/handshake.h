@@ -29,9 +29,9 @@ void AnswerAuth(Args args, Handshake& connection, protocol::ReplyWriter& reply);
 bool AcceptHello(Args args, int current_version, Handshake& connection,
                  protocol::ReplyWriter& reply);
 
-// Writes the reply to an accepted HELLO. An empty `role` is left out.
+// Writes the reply to an accepted HELLO. An empty `role` or `zone` is left out.
 void WriteHello(uint64_t client_id, std::string_view mode, std::string_view role,
-                protocol::ReplyWriter& reply);
+                std::string_view zone, protocol::ReplyWriter& reply);
 
 // Writes the reply to PING. A RESP2 subscriber gets it in the form of a message.
 void AnswerPing(Args args, bool subscribed, protocol::ReplyWriter& reply);

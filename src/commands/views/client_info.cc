@@ -76,13 +76,14 @@ std::string ClientFlags(const ClientInfo& client) {
   flags += ClientTypeFlag(client);
   if (client.queued_commands >= 0) flags += 'x';
   if (client.blocked) flags += 'b';
+  if (client.tracking) flags += 't';
+  if (client.redirect_broken) flags += 'R';
+  if (client.tracks_prefixes) flags += 'B';
   if (client.transaction_dirty) flags += 'd';
   if (client.close_after_reply) flags += 'c';
   if (client.close_soon) flags += 'A';
   if (client.unix_socket) flags += 'U';
-  if (client.tracking) flags += 't';
-  if (client.redirect_broken) flags += 'R';
-  if (client.tracks_prefixes) flags += 'B';
+  if (client.read_only) flags += 'r';
   if (client.no_evict) flags += 'e';
   if (client.no_touch) flags += 'T';
   if (flags.empty()) flags = "N";
@@ -104,11 +105,13 @@ std::string FormatClientInfo(const ClientInfo& client) {
   out.Number("age", client.age_s);
   out.Number("idle", client.idle_s);
   out.Text("flags", ClientFlags(client));
+  out.Text("capa", client.follows_redirects ? "r" : "");
   out.Number("db", client.db);
   out.Number("sub", client.subscriptions);
   out.Number("psub", client.pattern_subscriptions);
   out.Number("ssub", client.shard_subscriptions);
   out.Number("multi", client.queued_commands);
+  out.Number("watch", client.watched_keys);
   out.Number("qbuf", client.query_bytes);
   out.Number("qbuf-free", client.query_free_bytes);
   out.Number("argv-mem", client.argument_bytes);
@@ -127,8 +130,9 @@ std::string FormatClientInfo(const ClientInfo& client) {
   out.Number("resp", client.resp_version);
   out.Text("lib-name", client.library_name);
   out.Text("lib-ver", client.library_version);
-  out.Text("capa", client.follows_redirects ? "r" : "");
-  out.Number("watch", client.watched_keys);
+  out.Number("tot-net-in", client.input_bytes);
+  out.Number("tot-net-out", client.output_bytes);
+  out.Number("tot-cmds", client.commands_run);
   out.Text("priority", ClientPriorityName(client.priority));
   return line;
 }

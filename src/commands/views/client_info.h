@@ -58,7 +58,7 @@ struct ClientInfo {
   int shard_subscriptions = 0;
   int queued_commands = -1;  // of MULTI; -1 outside of one
   size_t watched_keys = 0;
-  size_t query_bytes = 0;  // received and not yet executed, the executing batch included
+  size_t query_bytes = 0;  // received behind the executing batch
   size_t query_free_bytes = 0;
   size_t argument_bytes = 0;  // of the executing command
   size_t queued_bytes = 0;    // of MULTI
@@ -66,12 +66,16 @@ struct ClientInfo {
   size_t reply_buffer_peak = 0;
   size_t unsent_replies = 0;  // blocks of output behind the reply buffer
   size_t unsent_bytes = 0;
-  size_t memory_bytes = 0;   // all of the above and the connection itself
+  size_t memory_bytes = 0;  // all of the above and the connection itself
+  uint64_t input_bytes = 0;
+  uint64_t output_bytes = 0;
+  uint64_t commands_run = 0;
   std::string last_command;  // full name, "client|list"; empty before the first: shown as NULL
   bool close_after_reply = false;
   bool close_soon = false;
   bool transaction_dirty = false;  // EXEC will fail: a watched key has changed
   bool unix_socket = false;
+  bool read_only = false;  // READONLY has set this.
   bool no_evict = false;
   bool no_touch = false;
   bool follows_redirects = false;  // CLIENT CAPA REDIRECT has announced that.

@@ -28,6 +28,7 @@ class ConfigView {
 
   // Returns all options in table order, with lower-case names. Each alias has its own entry.
   virtual std::vector<NameValue> List() const = 0;
+  virtual std::string AvailabilityZone() const { return {}; }
   // Sets all of the options or none. Names are case-insensitive and must not repeat.
   virtual std::optional<ConfigSetError> Set(NameValueViews options) = 0;
   // Updates the configuration file. Returns kNotFound if the server has none.

@@ -33,6 +33,8 @@ struct LatencyEvent {
   std::string name;                    // "command", "fast-command"
   std::vector<LatencySample> samples;  // oldest first
   int64_t all_time_max_ms = 0;
+  int64_t total_ms = 0;  // This and `count` cover every occurrence, not only the kept samples.
+  int64_t count = 0;
 };
 
 // Counts the calls of one command by duration. A bucket includes all calls of at most `le_us`.

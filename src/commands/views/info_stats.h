@@ -4,6 +4,7 @@
 
 #include <array>
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -11,6 +12,7 @@
 #include <vector>
 
 #include "commands/views/client_info.h"
+#include "commands/views/clients_view.h"
 #include "commands/views/cluster_state.h"
 #include "commands/views/replica_view.h"
 
@@ -85,6 +87,14 @@ struct ServerStats {
   int64_t now_us = 0;
   int64_t uptime_s = 0;
   bool shutting_down = false;
+  bool supervised = false;  // The server reports to systemd.
+  std::string availability_zone;
+};
+
+struct CertificateStats {
+  std::string use;  // It is "server", "client" or "ca".
+  std::string serial;
+  int64_t expiry_unix_s = 0;
 };
 
 struct ClientStats {
@@ -94,6 +104,10 @@ struct ClientStats {
   uint64_t blocking_keys = 0;
   uint64_t blocking_keys_on_nokey = 0;  // The deletion of these keys ends a wait.
   uint64_t tracking = 0;
+  uint64_t subscribed = 0;
+  uint64_t watching = 0;
+  std::optional<PauseMode> pause;
+  int64_t pause_left_ms = 0;
   uint64_t largest_query_bytes = 0;   // over recent seconds
   uint64_t largest_output_bytes = 0;  // likewise
 };
@@ -135,7 +149,10 @@ struct GeneralStats {
   uint64_t tracking_items = 0;  // keys, once for each client
   uint64_t tracking_prefixes = 0;
   uint64_t error_replies = 0;
-  uint64_t reads_processed = 0;  // socket reads and writes
+  uint64_t input_limit_closes = 0;
+  uint64_t output_limit_closes = 0;
+  std::vector<NamedStat> acl_denials;  // Each kind of refusal has one count.
+  uint64_t reads_processed = 0;        // socket reads and writes
   uint64_t writes_processed = 0;
 };
 
@@ -172,6 +189,7 @@ struct ReplicationStats {
 
 struct InfoStats {
   ServerStats server;
+  std::vector<CertificateStats> certificates;
   ClientStats clients;
   MemoryStats memory;
   PersistenceStats persistence;

@@ -26,6 +26,16 @@ bool IsKnownToWrite(const SessionState& session, const Request& request) {
                            : IsDataWrite(*request.command);
 }
 
+// Returns the error for an unknown command or a wrong number of arguments. A client that has not
+// logged in does not learn which commands exist.
+std::string CheckForm(const SessionState& session, const Command* command, Args args) {
+  if (command != nullptr && CommandTable::ArityOk(*command, args.size())) return {};
+  if (!session.authenticated() && (command == nullptr || !command->Is(commands::kNoAuth)))
+    return std::string(kNoAuthError);
+  return command == nullptr ? CommandTable::UnknownCommandError(args)
+                            : CommandTable::ArityError(*command);
+}
+
 // Returns the error for a command that a subscriber, a monitor or a replica may not send.
 std::string CheckListener(const SessionState& session, const Command& command) {
   if (session.follows()) {
@@ -68,10 +78,9 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
     session.CloseAfterReply();
     return reject("ERR " + std::string(args[0]));
   }
-  if (request.command == nullptr) return reject(CommandTable::UnknownCommandError(args));
+  if (const std::string error = CheckForm(session, request.command, args); !error.empty())
+    return reject(error);
   const Command& command = *request.command;
-  if (!CommandTable::ArityOk(command, args.size()))
-    return reject(CommandTable::ArityError(command));
   if (const std::string error = CheckSession(batch, command, args); !error.empty())
     return reject(error);
 

@@ -15,8 +15,6 @@ using commands::Special;
 
 namespace {
 
-constexpr std::string_view kNoAuthError = "NOAUTH Authentication required.";
-
 // Returns true if the command may reveal data or do harm, and is not needed for recovery.
 bool IsSensitive(const Command& command) {
   if (command.Is(Special::kRecovery) || command.Is(Special::kFault)) return false;
@@ -112,8 +110,8 @@ std::string Authorizer::CheckPermissions(SessionState& session, const Command& c
                                          int db, bool in_multi) {
   const acl::AclPermissions& permissions = session.user().permissions;
   if (const acl::Denied denied = permissions.Check(command, args, db)) {
-    recorder_->LogDenied(session, {command, args, db}, denied, in_multi);
-    return DeniedText(denied);
+    recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
+    return "NOPERM " + DeniedText(denied, session.user().name);
   }
   return in_multi ? "" : permissions.CheckOptions(command, args, db);
 }
@@ -131,7 +129,8 @@ void Authorizer::RecheckQueued(const SessionState& session, QueuedCommands& queu
     if (!queued.refusal.empty()) continue;  // An earlier attempt of this EXEC has refused it.
     const std::vector<std::string_view> args = queued.Args();
     if (const acl::Denied denied = permissions.Check(*queued.command, args, db)) {
-      recorder_->LogDenied(session, {*queued.command, args, db}, denied,
+      recorder_->LogDenied(session, *commands::CommandTable::Get().FindByName("exec"),
+                           {*queued.command, args, db}, denied,
                            /*in_multi=*/true);
       queue.Refuse(i, DeniedInExecError(denied));
     } else if (std::string error = permissions.CheckOptions(*queued.command, args, db);

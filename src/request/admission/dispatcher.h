@@ -51,6 +51,11 @@ class Dispatcher {
   void EndPauseInTime(int64_t now_ms);
   // Returns true during a pause. This node then neither deletes expired keys nor evicts keys.
   bool paused() const { return pause_until_ms_.load(std::memory_order_relaxed) != 0; }
+  // These two methods describe the pause, if there is one.
+  int64_t pause_until_ms() const { return pause_until_ms_; }
+  commands::PauseMode pause_mode() const {
+    return pause_all_ ? commands::PauseMode::kAll : commands::PauseMode::kWrites;
+  }
   // Returns true if the batch's next request must wait for the end of a pause. The caller owns the
   // batch.
   bool Holds(const Batch& batch) const;

@@ -8,6 +8,7 @@
 
 namespace kiwi::request {
 
+inline constexpr std::string_view kNoAuthError = "NOAUTH Authentication required.";
 inline constexpr std::string_view kStorageFailedError =
     "MISCONF Errors writing to the Raft log: the disk is full or failing. Writes are refused until "
     "the disk works again; see RAFT.STATUS.";

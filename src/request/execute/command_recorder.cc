@@ -115,9 +115,9 @@ void CommandRecorder::NoteFailedPass(const Batch& batch, std::string_view error,
   }
 }
 
-void CommandRecorder::LogDenied(const SessionState& session, const Call& call,
-                                const acl::Denied& denied, bool in_multi) {
-  AddToAclLog(session, call.command, denied,
+void CommandRecorder::LogDenied(const SessionState& session, const commands::Command& sent,
+                                const Call& call, const acl::Denied& denied, bool in_multi) {
+  AddToAclLog(session, sent, denied,
               in_multi ? acl::AclContext::kMulti : acl::AclContext::kTopLevel);
   if (auditor_.enabled()) auditor_.OnDenied(session, call, denied, in_multi);
 }
@@ -184,12 +184,15 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
                                    .args = {nested.args.begin(), nested.args.end()},
                                    .size = size});
   }
-  // As in Redis 7.0, a read in a script tracks the keys that the script declares.
+  ++script_->commands;
   script_->has_written |= nested.command.Is(commands::kWrite);
   if (call_.tracked && nested.command.Is(commands::kReadOnly)) {
-    if (!std::exchange(script_->has_read, true))
-      batch_.session().tracking().NoteRead(call_.command, call_.args);
-    script_->must_track_again = script_->has_written;
+    batch_.session().tracking().NoteRead(nested.command, nested.args);
+    // Beyond the limit, the client is told of the script's own write and so drops its copy.
+    if (script_->has_written && script_->late_reads.size() < kEntriesMax) {
+      script_->late_reads.push_back(
+          {.command = &nested.command, .args = {nested.args.begin(), nested.args.end()}});
+    }
   }
   if (!recorder_->monitored()) return;
   if (auto line = recorder_->monitors_->Describe(nested.command, nested.args, nested.db, "lua")) {
@@ -200,10 +203,8 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
 // A script ends after its commands, so it is reported after them.
 void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   if (script_ != nullptr) {
-    for (const SlowCall& slow : script_->slow_calls) {
-      const std::vector<std::string_view> args(slow.args.begin(), slow.args.end());
-      recorder_->on_slow_(*slow.command, batch_.session(), args, slow.size);
-    }
+    for (const KeptCall& slow : script_->slow_calls)
+      recorder_->on_slow_(*slow.command, batch_.session(), slow.Args(), slow.size);
   }
   const size_t written = replies_.size() + batch_.outcome.deferred.bytes() + unwritten_bytes_;
   const CallSize size{
@@ -225,6 +226,7 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
   StatsBlock& block = recorder_->counters();
   block.Record(command.id, elapsed_ns);
   block.Add(Counter::kCommandsProcessed);
+  batch_.session().CountCommands(1 + (script_ != nullptr ? script_->commands : 0));
   const std::string_view error = protocol::ErrorOf(std::string_view(replies_).substr(begin_));
   if (!error.empty()) {
     block.RecordFailed(command.id);
@@ -246,7 +248,8 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
   }
 
   if (script_ == nullptr) return;
-  if (script_->must_track_again) batch_.session().tracking().NoteRead(command, call_.args);
+  for (const KeptCall& read : script_->late_reads)
+    batch_.session().tracking().NoteRead(*read.command, read.Args());
   for (const connection::PushMessage& line : script_->monitor_lines)
     recorder_->monitors_->Send(line);
   for (const acl::Denied& denied : script_->denials) {

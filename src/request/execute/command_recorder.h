@@ -47,9 +47,10 @@ class CommandRecorder {
   Step Reject(Batch& batch, Request& request, std::string_view error);
   // Works like Reject, but never wraps the error, because clients route by its code.
   Step RejectVerbatim(Batch& batch, Request& request, std::string_view error);
-  // Reports a missing permission. The caller then rejects the call.
-  void LogDenied(const SessionState& session, const Call& call, const acl::Denied& denied,
-                 bool in_multi);
+  // Reports a missing permission. The caller then rejects the call. `sent` is the client's
+  // present request: the call's own command, or the EXEC of its transaction.
+  void LogDenied(const SessionState& session, const commands::Command& sent, const Call& call,
+                 const acl::Denied& denied, bool in_multi);
   // Reports a queued call that EXEC answers with `error` instead of running it.
   void NoteSkipped(const SessionState& session, const Call& call, std::string_view error);
   // Reports the requests of a pass whose proposal has failed, or has an unknown outcome.
@@ -113,22 +114,25 @@ class CommandRecorder::Scope {
  private:
   friend class CommandRecorder;
 
-  struct SlowCall {
+  struct KeptCall {
     const commands::Command* command;
     std::vector<std::string> args;
-    CallSize size;
+    CallSize size = {};
+
+    std::vector<std::string_view> Args() const { return {args.begin(), args.end()}; }
   };
   // The commands of a script are reported together with the script, whose attempt may be repeated.
   struct NestedCommands {
     Scope* outer = nullptr;
     std::vector<connection::PushMessage> monitor_lines;
     std::vector<acl::Denied> denials;
-    std::vector<SlowCall> slow_calls;
+    std::vector<KeptCall> slow_calls;
+    // These reads follow a write of the script, whose invalidation ends the tracking of its keys.
+    std::vector<KeptCall> late_reads;
     std::vector<acl::AuditCall> audited;
     std::string last_error;  // It is counted already if the script passes it on.
-    bool has_read = false;
+    uint64_t commands = 0;
     bool has_written = false;
-    bool must_track_again = false;  // The script read after its own write, which ends tracking.
   };
 
   void BeginScript();

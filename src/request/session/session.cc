@@ -327,6 +327,7 @@ bool Session::ParseInput() {
       break;
     }
   }
+  connection::ClientRecord::Count(record_->input_bytes, used);
   if (used > 0 || !requests.empty()) requests.TakeInput(*connection_, used);
   if (parse_failed_) AddProtocolError();
   return !requests.empty();
@@ -411,12 +412,12 @@ void Session::OnPassDone() {
     DeleteIfDone();
     return;
   }
-  if (state_.replies_overflow()) return CloseOver("client-output-buffer-limit");
+  if (state_.replies_overflow()) return CloseOver(Limit::kOutput);
   if (batch_.trace_id != nullptr) [[unlikely]]
     KIWI_TRACE(*batch_.trace_id, "replying bytes={}", outcome.replies.size());
   if (!outcome.replies.empty()) {
     reply_peak_ = std::max(reply_peak_, outcome.replies.size());
-    services_.stats->Local().Add(Counter::kOutputBytes, outcome.replies.size());
+    CountOutput(outcome.replies.size());
     if (outcome.replies.size() >= kLargeReplies) {
       connection_->Write(std::move(outcome.replies));
       outcome.replies.clear();
@@ -442,6 +443,11 @@ void Session::OnPassDone() {
     }
   }
   Pump(now_ns);
+}
+
+void Session::CountOutput(size_t bytes) {
+  services_.stats->Local().Add(Counter::kOutputBytes, bytes);
+  connection::ClientRecord::Count(record_->output_bytes, bytes);
 }
 
 void Session::CloseSoon(std::string_view reason) {

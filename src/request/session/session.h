@@ -106,7 +106,9 @@ class Session final : public net::Connection::Handler,
   connection::OutputLimit OutputLimitOfClass() const;
   bool OverOutputLimit(int64_t now_ms);
   bool IsStuck(int64_t now_ms);
-  void CloseOver(std::string_view limit);
+  enum class Limit : uint8_t { kInput, kOutput };
+  void CloseOver(Limit exceeded);
+  void CountOutput(size_t bytes);
   void DeleteIfDone();
   void Publish();
   void PublishUnsent();

@@ -6,6 +6,7 @@
 #include "request/admission/client_gate.h"
 #include "request/session/backpressure.h"
 #include "request/session/session.h"
+#include "request/stats.h"
 
 namespace kiwi::request {
 namespace {
@@ -38,7 +39,7 @@ bool Session::OverInputLimit() {
   const size_t unfinished = batch_.requests.empty() ? connection_->input().size() : 0;
   if (state_.transaction_bytes() + state_.subscriptions().bytes() + unfinished <= InputLimit())
     return false;
-  CloseOver("client-query-buffer-limit");
+  CloseOver(Limit::kInput);
   return true;
 }
 
@@ -75,7 +76,7 @@ void Session::WatchBlocked() {
   if (state_.input_ended()) return CloseSoon("it left while it waited");
   if (connection_->input().size() >
       (paused_ ? InputLimit() : services_.settings->query_buffer_limit())) {
-    return CloseOver("client-query-buffer-limit");
+    return CloseOver(Limit::kInput);
   }
   // Most clients send nothing while they wait, and need no buffer.
   if (connection_->input().size() > 0) connection_->SetReadHint(net::Connection::kReadAhead);
@@ -138,11 +139,14 @@ bool Session::OverOutputLimit(int64_t now_ms) {
   } else {
     over = over || now_ms - over_soft_since_ms_ > limit.soft_seconds * 1000;
   }
-  if (over) CloseOver("client-output-buffer-limit");
+  if (over) CloseOver(Limit::kOutput);
   return over;
 }
 
-void Session::CloseOver(std::string_view limit) {
+void Session::CloseOver(Limit exceeded) {
+  const bool input = exceeded == Limit::kInput;
+  const std::string_view limit = input ? "client-query-buffer-limit" : "client-output-buffer-limit";
+  services_.stats->Local().Add(input ? Counter::kInputLimitCloses : Counter::kOutputLimitCloses);
   KIWI_LOG(kWarn, "client closed: it exceeds {} id={} address={} input={} queued={} unsent={}",
            limit, id(), record_->endpoint.address, connection_->input().size(),
            record_->queued_bytes.load(kRelaxed), UnsentBytes());
@@ -159,7 +163,7 @@ void Session::Tick(int64_t now_ms) {
   PublishUnsent();
   WatchBlocked();
   if (unread_since_ns_ != 0 && !connection_->reading()) AwaitReader(now_ms * 1'000'000);
-  if (IsStuck(now_ms)) return CloseOver("client-query-buffer-limit");
+  if (IsStuck(now_ms)) return CloseOver(Limit::kInput);
   const bool idle = !batch_under_way_ || record_->Has(connection::ClientRecord::kBlocked);
   if (idle && services_.gate->EndsConnection(record_->endpoint.created_ms, now_ms)) {
     connection_->Close({StatusCode::kAborted, "this node was removed from its cluster"});

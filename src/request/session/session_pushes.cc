@@ -1,6 +1,5 @@
 // Sends the push messages that other clients cause, such as Pub/Sub messages and MONITOR output.
 #include "request/session/session.h"
-#include "request/stats.h"
 
 namespace kiwi::request {
 namespace {
@@ -24,7 +23,7 @@ void Session::SendPushes(int64_t now_ms) {
   if (queue == nullptr) [[likely]]
     return;
   std::vector<connection::PushMessage> messages;
-  if (!queue->Take(&messages)) return CloseOver("client-output-buffer-limit");
+  if (!queue->Take(&messages)) return CloseOver(Limit::kOutput);
   const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
   // A transaction that ended all subscriptions may leave messages behind. A RESP2 client would
   // mistake them for replies.
@@ -48,7 +47,7 @@ void Session::SendPushes(int64_t now_ms) {
       connection_->WriteShared(message, bytes);
     }
   }
-  services_.stats->Local().Add(Counter::kOutputBytes, sent);
+  CountOutput(sent);
   (void)OverOutputLimit(now_ms);
 }
 

@@ -103,7 +103,7 @@ void SessionState::Reset() {
   SetNoEvict(false);
   SetNoTouch(false);
   db_ = 0;
-  read_only_ = false;
+  SetReadOnly(false);
   consistency_.reset();
   trace_ = nullptr;
   resp_version_ = 2;

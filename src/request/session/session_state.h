@@ -91,10 +91,13 @@ class SessionState final : public commands::SessionView {
   void NoteCommand(const commands::Command& command) {
     record_->last_command.store(command.id, std::memory_order_relaxed);
   }
+  void CountCommands(uint64_t count) {
+    connection::ClientRecord::Count(record_->commands_run, count);
+  }
   // Records that a request was refused, so that an open transaction will abort at EXEC.
   void NoteRefused() { transaction_refused_ = transaction_refused_ || in_multi_; }
   void NoteWrite(uint64_t log_index) { last_write_ = log_index; }
-  bool read_only() const { return read_only_; }
+  bool read_only() const { return record_->Has(connection::ClientRecord::kReadOnly); }
   // Returns false if CLIENT NO-TOUCH keeps the command from updating the access times of keys.
   bool Touches(const commands::Command& command) const {
     return !record_->Has(connection::ClientRecord::kNoTouch) || command.Is(commands::kWrite) ||
@@ -179,7 +182,7 @@ class SessionState final : public commands::SessionView {
   void NoteFollowsRedirects() override {
     record_->SetFlag(connection::ClientRecord::kFollowsRedirects, true);
   }
-  void SetReadOnly(bool on) override { read_only_ = on; }
+  void SetReadOnly(bool on) override { record_->SetFlag(connection::ClientRecord::kReadOnly, on); }
   commands::ReadConsistency consistency() const override;
   void SetConsistency(commands::ReadConsistency consistency) override {
     consistency_ = consistency;
@@ -229,7 +232,6 @@ class SessionState final : public commands::SessionView {
   uint8_t skip_replies_ = 0;  // Counts the replies still to be dropped, including the current one.
   bool close_after_reply_ = false;
   bool replies_overflow_ = false;
-  bool read_only_ = false;  // READONLY sets this.
   // CLIENT CONSISTENCY sets this to override the server's default.
   std::optional<commands::ReadConsistency> consistency_;
   uint64_t last_write_ = 0;  // This is the log index of the client's last write.

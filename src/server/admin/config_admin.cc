@@ -20,6 +20,8 @@ std::optional<commands::ConfigSetError> ConfigAdmin::Set(commands::NameValueView
                                   .reason = std::move(error->reason)};
 }
 
+std::string ConfigAdmin::AvailabilityZone() const { return config_->Get<"availability-zone">(); }
+
 Status ConfigAdmin::Rewrite() {
   // The rewrite may wait for another thread, which may need the stripes that this thread holds.
   if (request::HoldsStripes()) {

@@ -19,6 +19,7 @@ class ConfigAdmin final : public commands::ConfigView {
 
   std::vector<commands::NameValue> List() const override;
   std::optional<commands::ConfigSetError> Set(commands::NameValueViews options) override;
+  std::string AvailabilityZone() const override;
   Status Rewrite() override;
   Status LoadUsers() override;
   Status SaveUsers() override;

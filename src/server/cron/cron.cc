@@ -58,6 +58,7 @@ void Cron::Housekeeping(int64_t now_ms) {
     jobs_.memory_peak->Record(ReadAllocator().allocated);
   }
   jobs_.tracking->Maintain();
+  jobs_.client_evictor->RunCycle();
   if (dispatcher_->draining() || dispatcher_->paused()) return;
   jobs_.expirer->RunCycle();
   jobs_.evictor->RunCycle();

@@ -15,6 +15,7 @@
 #include "server/admin/backup_fetches.h"
 #include "server/cron/active_evictor.h"
 #include "server/cron/active_expirer.h"
+#include "server/cron/client_evictor.h"
 #include "server/cron/cluster_watch.h"
 #include "server/cron/divergence_watch.h"
 #include "server/cron/isolation_watch.h"
@@ -43,6 +44,7 @@ class Cron {
     request::Stats* stats = nullptr;
     MemoryPeak* memory_peak = nullptr;
     pubsub::Tracking* tracking = nullptr;
+    ClientEvictor* client_evictor = nullptr;
     request::BlockedClients* blocked = nullptr;
     ActiveExpirer* expirer = nullptr;
     ActiveEvictor* evictor = nullptr;

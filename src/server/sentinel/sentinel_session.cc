@@ -230,7 +230,7 @@ void SentinelSession::Remove(std::string_view verb, Names* names, Args args, Rep
 void SentinelSession::Hello(Args args, Reply& reply) {
   if (!commands::AcceptHello(args, resp_version_, *this, reply)) return;
   resp_version_ = reply.resp3() ? 3 : 2;
-  commands::WriteHello(id_, "sentinel", /*role=*/"", reply);
+  commands::WriteHello(id_, "sentinel", /*role=*/"", /*zone=*/"", reply);
 }
 
 void SentinelSession::Ping(Args args, Reply& reply) {

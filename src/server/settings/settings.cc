@@ -329,6 +329,15 @@ void BindSettings(Config* config, Server* server) {
   BindTls(config, &parts->options);  // A new TLS port needs its certificates first.
   config->OnChange({"port", "tls-port"},
                    [parts](const Config& c) { return ChangePorts(c, parts); });
+  config->OnChange("bind", [parts](const Config& c) {
+    return parts->acceptor.ports()
+        .Rebind(c.Get<"bind">())
+        .WithContext("Failed to bind to specified addresses");
+  });
+  bind({"maxmemory-clients"}, [parts](const Config& c) {
+    const config::Value limit = c.Get<"maxmemory-clients">();
+    parts->client_evictor.SetLimit(limit.number, /*percent=*/limit.text.ends_with('%'));
+  });
   bind({"shutdown-timeout"}, [server](const Config& c) {
     server->SetShutdownTimeout(c.Get<"shutdown-timeout">() * 1000);
   });

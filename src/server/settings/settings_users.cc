@@ -23,9 +23,9 @@ using config::Config;
 namespace {
 
 constexpr std::string_view kNoAclFile =
-    "This Redis instance is not configured to use an ACL file. You may want to specify users via "
-    "the ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a Redis "
-    "configuration file set) in order to store users in the Redis configuration.";
+    "This instance is not configured to use an ACL file. You may want to specify users via the "
+    "ACL SETUSER command and then issue a CONFIG REWRITE (assuming you have a configuration file "
+    "set) in order to store users in the configuration.";
 
 AclRuleContext ContextOf(const Config& config) {
   return {.all_channels = config.Get<"acl-pubsub-default">() == "allchannels"};

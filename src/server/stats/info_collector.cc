@@ -12,6 +12,7 @@
 #include "base/build.h"
 #include "base/random_id.h"
 #include "commands/core/feature_level.h"
+#include "server/service.h"
 #include "server/stats/allocator.h"
 #include "server/stats/info_runtime.h"
 #include "server/stats/raft_stats.h"
@@ -21,6 +22,13 @@ namespace kiwi::server {
 using commands::InfoStats;
 
 namespace {
+
+constexpr std::pair<std::string_view, acl::DeniedKind> kAclDenials[] = {
+    {"auth", acl::DeniedKind::kAuth},
+    {"cmd", acl::DeniedKind::kCommand},
+    {"key", acl::DeniedKind::kKey},
+    {"channel", acl::DeniedKind::kChannel},
+    {"db", acl::DeniedKind::kDatabase}};
 
 uint64_t ResidentBytes() {
   std::ifstream statm("/proc/self/statm");
@@ -75,6 +83,7 @@ InfoCollector::InfoCollector(Components* parts, config::Config* config,
 void InfoCollector::Reset() {
   parts_->stats.Reset();
   parts_->feed.ResetCounts();
+  parts_->users.log().ResetTotals();
   expired_keys_before_ = parts_->engine->keyspace().expired_keys();
   expired_fields_before_ = parts_->engine->keyspace().expired_fields();
   frees_before_ = parts_->engine->keyspace().background_frees();
@@ -119,24 +128,12 @@ void InfoCollector::CollectBasics(InfoStats* stats) {
   server.now_us = cluster_->UnixUs();
   server.uptime_s = UptimeSeconds();
   server.shutting_down = parts_->dispatcher.draining();
-
-  auto& clients = stats->clients;
-  clients.connected = parts_->registry.count();
-  clients.maxclients = parts_->acceptor.max_clients();
-  uint64_t client_bytes = 0;
-  parts_->registry.ForEach([&](connection::ClientRecord& record) {
-    const commands::ClientInfo client = record.Describe(0);
-    client_bytes += client.memory_bytes;
-    clients.blocked += client.blocked ? 1 : 0;
-    clients.tracking += client.tracking ? 1 : 0;
-    clients.largest_query_bytes =
-        std::max<uint64_t>(clients.largest_query_bytes, client.query_bytes);
-    clients.largest_output_bytes =
-        std::max<uint64_t>(clients.largest_output_bytes, client.unsent_bytes);
-  });
-  const request::BlockedClients::KeyCounts keys = parts_->blocked_clients.CountKeys();
-  clients.blocking_keys = keys.awaited;
-  clients.blocking_keys_on_nokey = keys.needed;
+  server.supervised = Service::IsSupervised(*config_);
+  server.availability_zone = config_->Get<"availability-zone">();
+  if (const auto context = parts_->options.tls->current()->context) {
+    for (const tls::Expiry& expiry : context->expiries())
+      stats->certificates.push_back({expiry.certificate, expiry.serial, expiry.unix_s});
+  }
 
   auto& persistence = stats->persistence;
   const request::ClientGate& gate = parts_->client_gate;
@@ -191,7 +188,43 @@ void InfoCollector::CollectBasics(InfoStats* stats) {
   stats->cpu.children_system_s = Seconds(children.ru_stime);
   stats->cpu.children_user_s = Seconds(children.ru_utime);
   CollectMemory(&stats->memory);
-  stats->memory.clients = client_bytes;
+  CollectClients(stats);
+}
+
+void InfoCollector::CollectClients(InfoStats* stats) {
+  auto& clients = stats->clients;
+  clients.connected = parts_->registry.count();
+  clients.maxclients = parts_->acceptor.max_clients();
+  parts_->registry.ForEach([&](connection::ClientRecord& record) {
+    const commands::ClientInfo client = record.Describe(0);
+    stats->memory.clients += client.memory_bytes;
+    clients.blocked += client.blocked ? 1 : 0;
+    clients.tracking += client.tracking ? 1 : 0;
+    clients.subscribed += record.subscribed() ? 1 : 0;
+    clients.watching += client.watched_keys > 0 ? 1 : 0;
+    clients.largest_query_bytes =
+        std::max<uint64_t>(clients.largest_query_bytes, client.query_bytes + client.argument_bytes);
+    clients.largest_output_bytes =
+        std::max<uint64_t>(clients.largest_output_bytes, client.unsent_bytes);
+  });
+  const request::BlockedClients::KeyCounts keys = parts_->blocked_clients.CountKeys();
+  clients.blocking_keys = keys.awaited;
+  clients.blocking_keys_on_nokey = keys.needed;
+  const request::Dispatcher& dispatcher = parts_->dispatcher;
+  const int64_t left_ms = dispatcher.pause_until_ms() - parts_->clock->MonotonicNs() / 1'000'000;
+  if (dispatcher.paused()) {
+    clients.pause = dispatcher.pause_mode();
+    clients.pause_left_ms = std::max<int64_t>(left_ms, 0);
+  }
+
+  auto& general = stats->general;
+  general.evicted_clients = parts_->stats.Total(request::Counter::kEvictedClients);
+  general.input_limit_closes = parts_->stats.Total(request::Counter::kInputLimitCloses);
+  general.output_limit_closes = parts_->stats.Total(request::Counter::kOutputLimitCloses);
+  for (const auto& [name, kind] : kAclDenials) {
+    const auto count = static_cast<int64_t>(parts_->users.log().Total(kind));
+    general.acl_denials.push_back({.name = std::string(name), .value = count});
+  }
 }
 
 void InfoCollector::CollectMemory(commands::MemoryStats* memory) {

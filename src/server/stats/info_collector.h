@@ -28,6 +28,7 @@ class InfoCollector {
  private:
   int64_t UptimeSeconds() const;
   void CollectBasics(commands::InfoStats* stats);
+  void CollectClients(commands::InfoStats* stats);
   void CollectMemory(commands::MemoryStats* memory);
   void CollectDatabases(commands::InfoStats* stats);
   void CollectRaft(commands::InfoStats* stats);

@@ -15,6 +15,8 @@ void LatencyMonitor::Record(std::string_view event, int64_t duration_ns, int64_t
   }
   commands::LatencyEvent& series = it->second;
   series.all_time_max_ms = std::max(series.all_time_max_ms, ms);
+  series.total_ms += ms;
+  ++series.count;
   auto& samples = series.samples;
   if (!samples.empty() && samples.back().unix_s == unix_s) {
     samples.back().latency_ms = std::max(samples.back().latency_ms, ms);

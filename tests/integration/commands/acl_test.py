@@ -63,8 +63,8 @@ CALLS = [
 ]
 
 # Redis finds no key in some calls without a number where it wants one, nor in PFMERGE of one key, and so
-# allows them; Kiwi checks the first key. ZRANK takes WITHSCORE, as in Redis 7.2.
-CHECKED_OTHERWISE = {b"pfmerge", b"zdiffstore", b"zinterstore", b"zunionstore", b"zrank", b"zrevrank"}
+# allows them; Kiwi checks the first key. The last two commands take more arguments in Valkey 9.1.
+CHECKED_OTHERWISE = {b"pfmerge", b"zdiffstore", b"zinterstore", b"zunionstore", b"cluster|replicate", b"script|debug"}
 
 NUMBERED = [
     "sort {a} store {b}", "sort {a} limit 0 1 store {b}", "sort_ro {a}", "zunionstore {a} 2 {b} {b}",
@@ -79,21 +79,14 @@ NUMBERED = [
 ]
 
 
-def words(text):
-    return sorted(text.split()) if isinstance(text, bytes) else text
-
-
 def same_user(kiwi, redis):
-    """Replies of ACL GETUSER. Single commands stand in no particular order."""
+    """Compares replies of ACL GETUSER. Valkey 8.1 has no rules for databases."""
     if kiwi is None or redis is None:
         return kiwi == redis
     kiwi, redis = pairs(kiwi), pairs(redis)
-    if kiwi.pop(b"databases") != b"alldbs" or list(kiwi) != list(redis):
-        return False
-    return all(words(kiwi[field]) == words(redis[field]) if field == b"commands"
-               else len(kiwi[field]) == len(redis[field]) and all(map(same_user, kiwi[field], redis[field])) if field ==
-               b"selectors"
-               else kiwi[field] == redis[field] for field in redis)
+    ours, theirs = kiwi.pop(b"selectors", []), redis.pop(b"selectors", [])
+    return (kiwi.pop(b"databases") == b"alldbs" and list(kiwi.items()) == list(redis.items()) and
+            len(ours) == len(theirs) and all(map(same_user, ours, theirs)))
 
 
 def test_replies_match_redis(node, reference):
@@ -120,7 +113,7 @@ def test_replies_match_redis(node, reference):
         expect(same_user(a, b), rules, a, b)
     a, b = both("ACL", "LIST")
     for line, other in zip(a, b):
-        expect(words(line) == words(other), "ACL LIST", line, other)
+        expect(line == other, "ACL LIST", line, other)
     expect(len(a) == len(b), "ACL LIST", len(a), len(b))
     both("ACL", "SETUSER", "keys", "+@all", "%R~r*", "%W~w*", "~rw*")
     shared = set(kiwi.command("COMMAND", "LIST")) & set(redis.command("COMMAND", "LIST")) - CHECKED_OTHERWISE
@@ -167,7 +160,8 @@ def without_moments(reply):
     if not isinstance(reply, list):
         return reply
     if reply[:1] == [b"count"]:
-        return [field for field in reply if field not in (pairs(reply)[b"age-seconds"], pairs(reply)[b"client-info"])]
+        moments = (b"age-seconds", b"client-info", b"timestamp-created", b"timestamp-last-updated")
+        return {name: None if name in moments else value for name, value in pairs(reply).items()}
     return [without_moments(part) for part in reply]
 
 
@@ -276,7 +270,7 @@ def test_scripts_obey_the_permissions_of_a_user_with_an_empty_name(node):
     assert node.command("ACL", "SETUSER", "", "on", ">pw", "~own", "+@all") == "OK"
     assert node.command("SET", "secret", "hidden") == "OK"
     script = "redis.call('SET', 'own', 1) return redis.call('GET', 'secret')"
-    assert "can't access" in error_of(login(node, "", "pw").command("EVAL", script, 0))
+    assert "No permissions to access a key" in error_of(login(node, "", "pw").command("EVAL", script, 0))
 
 
 def test_a_user_with_an_empty_name_stands_for_no_other_user(node):
@@ -327,7 +321,7 @@ def test_an_acl_file_is_loaded_and_saved():
     assert admin.command("ACL", "SAVE") == "OK"
     assert PASSWORD not in file.read_text() and "user eve on nopass" in file.read_text()
     assert admin.command("ACL", "DELUSER", "eve") == 1
-    assert bob.command("ACL", "LOAD") == "OK" and is_closed(bob), "all but the default user begin anew"
+    assert bob.command("ACL", "LOAD") == "OK" and bob.command("PING") == "PONG", "users that stay keep their clients"
     assert admin.command("ACL", "USERS") == [b"bob", b"default", b"eve"]
     file.write_text("user bob +nosuch\nuser bob on\n")
     wrong = admin.command("ACL", "LOAD")

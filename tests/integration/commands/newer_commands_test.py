@@ -151,8 +151,8 @@ def test_databases_of_a_user_survive_a_restart(node):
     ok(node.command("SAVE"))
     node.kill()
     node.start()
-    assert node.command("ACL", "LIST")[1] == (b"user u off resetchannels db=1,3 -@all (resetchannels resetdbs -@all) "
-                                              b"(resetchannels -@all)")
+    assert node.command("ACL", "LIST")[1] == (b"user u off sanitize-payload resetchannels db=1,3 -@all "
+                                              b"(resetchannels resetdbs -@all) (resetchannels -@all)")
 
 
 def test_exec_checks_the_database_in_which_a_command_really_runs(node, client):

@@ -33,7 +33,7 @@ AclError ErrorOf(const std::string& rule, AclUserRules user = NewUser({})) {
 }
 
 std::string Commands(const std::vector<std::string>& rules) {
-  return fmt::to_string(fmt::join(AclPermissions(UserOf(rules)).CommandRules(0), " "));
+  return fmt::to_string(fmt::join(CommandRules(UserOf(rules).selectors[0]), " "));
 }
 
 // "" if the user may run it, else what is refused: "command get", "key a", "channel c".
@@ -92,7 +92,7 @@ TEST(AclRules, NamesOfCommandsAreChecked) {
   // Apply takes what another version may know.
   AclUserRules user = NewUser({});
   EXPECT_EQ(ApplyAclRule("+nosuch", {.check_names = false}, &user), AclError::kNone);
-  EXPECT_EQ(AclPermissions(user).CommandRules(0), std::vector<std::string>{"-@all"});
+  EXPECT_EQ(CommandRules(user.selectors[0]), std::vector<std::string>{"-@all"});
 }
 
 // However often a user is changed, its rules stay as short as what they say.
@@ -178,17 +178,15 @@ TEST(AclPermissions, OnlyAllOfEverythingIsUnrestricted) {
   EXPECT_TRUE(AclPermissions(UserOf({"(+@all ~* &*)"})).unrestricted());
 }
 
-TEST(AclPermissions, DescribedByCategoriesThenCommands) {
+TEST(AclPermissions, DescribedInTheOrderOfTheRules) {
   EXPECT_EQ(Commands({}), "-@all");
   EXPECT_EQ(Commands({"+memory|doctor"}), "-@all +memory|doctor");
   EXPECT_EQ(Commands({"+memory|doctor", "+memory"}), "-@all +memory");
   EXPECT_EQ(Commands({"+@all", "-memory|doctor"}), "+@all -memory|doctor");
-  EXPECT_EQ(Commands({"+@all", "+client|id"}), "+@all");
+  EXPECT_EQ(Commands({"+@all", "+client|id"}), "+@all +client|id");
+  EXPECT_EQ(Commands({"+@all", "-@hash", "+HGET", "-@hash"}), "+@all +hget -@hash");
   EXPECT_EQ(Commands({"+select|0"}), "-@all +select|0");
   for (const std::string_view category : commands::CategoryNames(~uint32_t{0})) {
-    if (AclPermissions(UserOf({"+@" + std::string(category)})).CommandRules(0).size() == 1) {
-      continue;  // no command of it yet
-    }
     EXPECT_EQ(Commands({"+@" + std::string(category)}), "-@all +@" + std::string(category));
     EXPECT_EQ(Commands({"+@all", "-@" + std::string(category)}),
               "+@all -@" + std::string(category));

@@ -41,7 +41,7 @@ TEST(ClientRegistryTest, ShowsWhatTheSessionStored) {
   record->SetFlag(ClientRecord::kNoEvict, true);
   const std::string line = commands::FormatClientInfo(record->Describe(9000));
   EXPECT_NE(line.find("addr=10.0.0.1:1 laddr=127.0.0.1:6379 fd=9 name=worker-1 age=9 idle=5 "
-                      "flags=xe db=3 "),
+                      "flags=xe capa= db=3 "),
             std::string::npos)
       << line;
   EXPECT_NE(line.find(" multi=2 "), std::string::npos) << line;

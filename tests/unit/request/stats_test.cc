@@ -103,7 +103,8 @@ TEST(StatsTest, SinceTheStartAResetIsNotSeen) {
 TEST(StatsTest, DifferentErrorsAreBounded) {
   Stats stats(1);
   for (int i = 0; i < 1000; ++i) stats.Local().RecordError("E" + std::to_string(i) + " text");
-  EXPECT_EQ(stats.Errors().size(), StatsBlock::kErrorCodesMax);
+  EXPECT_EQ(stats.Errors().size(), StatsBlock::kErrorCodesMax + 1);
+  EXPECT_EQ(stats.Errors().back().code, "ERRORSTATS_OVERFLOW");
   EXPECT_EQ(stats.Total(Counter::kErrorReplies), 1000u);
 }
 

@@ -134,9 +134,12 @@ TEST_F(ServerTest, SlowlogAndLatency) {
   EXPECT_EQ(Do("SLOWLOG RESET"), "OK");
   EXPECT_EQ(Do("SLOWLOG GET"), "[]");
 
-  server.diagnostics.events = {
-      {.name = "command", .samples = {{100, 20}, {101, 30}}, .all_time_max_ms = 40}};
-  EXPECT_EQ(Do("LATENCY LATEST"), "[[\"command\", 101, 30, 40]]");
+  server.diagnostics.events = {{.name = "command",
+                                .samples = {{100, 20}, {101, 30}},
+                                .all_time_max_ms = 40,
+                                .total_ms = 90,
+                                .count = 3}};
+  EXPECT_EQ(Do("LATENCY LATEST"), "[[\"command\", 101, 30, 40, 90, 3]]");
   EXPECT_EQ(Do("LATENCY HISTORY command"), "[[100, 20], [101, 30]]");
   EXPECT_EQ(Do("LATENCY HISTORY nosuch"), "[]");
   EXPECT_TRUE(Has(Do("LATENCY DOCTOR"), "mean 25 ms"));

@@ -133,7 +133,7 @@ TEST_F(ConnectionTest, ClientListChooses) {
   EXPECT_EQ(std::count(all.begin(), all.end(), '\n'), 2);
   EXPECT_NE(Do("CLIENT LIST ID 8 9").find("addr=10.0.0.8:8"), std::string::npos);
   EXPECT_EQ(Do("CLIENT LIST TYPE pubsub"), "\"\"");
-  EXPECT_EQ(Do("CLIENT LIST ID x"), "-ERR client-id should be greater than 0");
+  EXPECT_EQ(Do("CLIENT LIST ID x"), "-ERR syntax error");
   EXPECT_EQ(Do("CLIENT LIST foo"), "-ERR syntax error");
 }
 

@@ -1,0 +1,23 @@
+#include "server/cron/client_evictor.h"
+
+#include <algorithm>
+
+#include "base/log.h"
+
+namespace kiwi::server {
+
+void ClientEvictor::RunCycle() {
+  // A tiny limit must leave room for the operator who corrects it.
+  constexpr uint64_t kLimitBytesMin = 256 << 10;
+  const int64_t limit = limit_;
+  const uint64_t bytes = limit >= 0 ? static_cast<uint64_t>(limit)
+                                    : memory_->limit_bytes() / 100 * static_cast<uint64_t>(-limit);
+  if (bytes == 0) return;
+  const size_t evicted = registry_->EvictAbove(std::max(bytes, kLimitBytesMin));
+  if (evicted == 0) return;
+  stats_->Local().Add(request::Counter::kEvictedClients, evicted);
+  KIWI_LOG(kWarn, "closed the largest clients: all clients exceed maxmemory-clients count={}",
+           evicted);
+}
+
+}  // namespace kiwi::server

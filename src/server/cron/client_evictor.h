@@ -1,0 +1,32 @@
+// Enforces maxmemory-clients by closing the clients that hold the most memory.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+
+#include "connection/client_registry.h"
+#include "request/admission/memory_limiter.h"
+#include "request/stats.h"
+
+namespace kiwi::server {
+
+// The class is thread-safe.
+class ClientEvictor {
+ public:
+  // The collaborators must outlive every call.
+  ClientEvictor(connection::ClientRegistry* registry, const request::MemoryLimiter* memory,
+                request::Stats* stats)
+      : registry_(registry), memory_(memory), stats_(stats) {}
+
+  // `amount` is in bytes, or in percent of maxmemory. 0 means no limit.
+  void SetLimit(int64_t amount, bool percent) { limit_ = percent ? -amount : amount; }
+  void RunCycle();
+
+ private:
+  connection::ClientRegistry* const registry_;
+  const request::MemoryLimiter* const memory_;
+  request::Stats* const stats_;
+  std::atomic<int64_t> limit_{0};  // A percentage is stored as a negative number.
+};
+
+}  // namespace kiwi::server
