@@ -67,8 +67,8 @@ def test_a_script_that_has_written_is_not_refused_halfway(server, wrap):
     assert client.command("ZRANGE", "reserved", 0, -1) == [b"job"]
 
 
-def test_a_transaction_is_not_refused_halfway(server):
-    client = server.client()
+def test_a_transaction_is_not_refused_halfway(client):
+    """Valkey runs the LPOP and then refuses the script."""
     client.command("RPUSH", "jobs", "job")
     ok(client.command("CONFIG", "SET", "maxmemory", 1))
     *_, reply = client.pipeline(in_multi(("LPOP", "jobs"), in_script("SADD", "reserved", "job")))
@@ -270,7 +270,7 @@ def test_a_later_reset_lends_no_permissions_to_a_transaction(server):
     ok(client.command("AUTH", "guest", "word"))
     read = ("EVAL_RO", "return redis.call('GET', 'secret')", 0)
     *_, replies, _ = client.pipeline([*in_multi(("SET", "own", 1), read), ("RESET",)])
-    assert "can't access" in error_of(replies[1])
+    assert "No permissions to access a key" in error_of(replies[1])
 
 
 def test_a_subscriber_misses_its_own_earlier_message(server):

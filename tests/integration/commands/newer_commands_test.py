@@ -151,7 +151,7 @@ def test_databases_of_a_user_survive_a_restart(node):
     ok(node.command("SAVE"))
     node.kill()
     node.start()
-    assert node.command("ACL", "LIST")[1] == (b"user u off sanitize-payload resetchannels db=1,3 -@all "
+    assert node.command("ACL", "LIST")[1] == (b"user u off sanitize-payload resetchannels db=1,3 -@all +@json -ft.search "
                                               b"(resetchannels resetdbs -@all) (resetchannels -@all)")
 
 

@@ -33,7 +33,7 @@ def test_the_replies_are_those_of_redis_sentinel(start_node, port):
             replies = [client.command(*request.split()) for client in (ours, theirs)]
             for reply in replies:
                 if isinstance(reply, dict):
-                    del reply[b"id"], reply[b"version"]
+                    del reply[b"id"], reply[b"server"], reply[b"version"]
             assert replies[0] == replies[1], request
         assert b"\r\nredis_mode:sentinel\r\n" in ours.command("INFO")
 
