@@ -19,7 +19,7 @@ die() {
 }
 
 as_root() {
-  if ((EUID == 0)); then "$@"; else sudo --preserve-env=http_proxy,https_proxy,no_proxy "$@"; fi
+  if ((EUID == 0)); then "$@"; else sudo --preserve-env=http_proxy,https_proxy,no_proxy,MIRROR "$@"; fi
 }
 
 # inside USER COMMAND... runs the command in the new system's copy of the tree, with a clean environment.
@@ -42,14 +42,9 @@ inside() {
 create_system() {
   local packages=make
   [[ $user == root ]] || packages+=,sudo
-  [[ $mirror != https:* ]] || packages+=,ca-certificates
   eval "$(apt-config shell http_proxy Acquire::http::Proxy https_proxy Acquire::https::Proxy)"
-  export http_proxy https_proxy
-  debootstrap --variant=minbase --force-check-gpg --include="$packages" "$release" "$root" "$mirror" \
-    >"$work/debootstrap.log" 2>&1 || die "debootstrap failed; see $work/debootstrap.log"
-  apt-config dump Acquire::http Acquire::https Acquire::Check-Date Acquire::Check-Valid-Until \
-    >"$root/etc/apt/apt.conf.d/90host"
-  cp /etc/hosts "$root/etc/hosts"
+  utils/minimal_root.sh "$release" "$root" "$packages" >"$work/debootstrap.log" 2>&1 ||
+    die "debootstrap failed; see $work/debootstrap.log"
   tar -xf "$work/tree.tar" -C "$root"
   if [[ $user != root ]]; then
     inside root useradd --create-home "$user"
@@ -85,7 +80,7 @@ report() {
 
 # Tests one release. It runs as root and as the first process of the private namespaces.
 test_release() {
-  readonly release=$1 user=$2 mirror=$3 work=$4 root=$4/root
+  readonly release=$1 user=$2 work=$3 root=$3/root
   trap 'exit 130' INT TERM
   umask 022
   port=$(tar -xOf "$work/tree.tar" kiwi/conf/kiwi.conf | sed -nE 's/^port *= *([0-9]+).*/\1/p' | sed -n 1p)
@@ -112,13 +107,11 @@ test_release() {
 }
 
 main() {
-  local keep=false status=0 summary="" mirror commit target user work
+  local keep=false status=0 summary="" commit target user work
   if [[ ${1:-} == --keep ]]; then keep=true && shift; fi
   (($#)) || die "usage: utils/fresh_root.sh [--keep] RELEASE[:user]..."
   deps/install.sh fresh
   deps/reference.sh
-  mirror=${MIRROR:-$(deps/mirrors.sh | sed -n 1p)}
-  [[ $mirror =~ ^(https?|ftp): ]] || die "debootstrap cannot use apt's mirror '$mirror'; set MIRROR to a URL"
   commit=$(git rev-parse HEAD)
 
   trap 'exit 130' INT
@@ -129,7 +122,7 @@ main() {
     touch "$work/report"
     git archive --prefix=kiwi/ -o "$work/tree.tar" "$commit"
     if as_root unshare --mount --pid --mount-proc --kill-child \
-      "$self" --test-release "${target%:user}" "$user" "$mirror" "$work"; then
+      "$self" --test-release "${target%:user}" "$user" "$work"; then
       summary+=$(<"$work/report")$'\n'
       $keep || as_root rm -rf --one-file-system "$work"
     else
