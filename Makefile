@@ -63,6 +63,15 @@ programs: configure-server ## build kiwi-server and kiwi-ctl into build/src
 build: configure-tests ## build the programs and the tests
 	@$(NINJA) build
 
+package: programs ## make a Debian package in build/package (REVISION=2 MAINTAINER="Name <address>")
+	@deps/install.sh package
+	@utils/deploy/package.sh build
+
+image: ## build the container image with buildah (IMAGE=kiwi BASE=debian:13-slim ARGS="--isolation chroot")
+	@deps/install.sh image
+	@buildah build --format docker -f utils/deploy/Containerfile -t $(or $(IMAGE),kiwi) \
+	  $(if $(BASE),--build-arg BASE=$(BASE)) $(ARGS) .
+
 clean: ## remove all build directories
 	@rm -rf build build-*/
 
@@ -99,6 +108,15 @@ test-fresh: ## run `make run` and `make test` in minimal Debian roots (RELEASES=
 test-helm: test-deps programs ## run the Helm chart against a real Kubernetes API server (needs root and micromamba)
 	@deps/kubernetes.sh
 	@unshare --net $(SOAK) tests/kubernetes
+
+test-package: test-deps programs ## install, run, upgrade and purge the package under systemd in a minimal Debian (as root)
+	@deps/install.sh package fresh test-package
+	@$(SOAK) tests/deploy/package_test.py
+
+test-image: test-deps $(if $(PREBUILT),programs) ## build the image, and run it and the compose file (as root; needs micromamba; PREBUILT=1)
+	@deps/install.sh package fresh image test-image
+	@test -d .cache/compose || micromamba create -q -y -p $(CURDIR)/.cache/compose -c conda-forge docker-compose
+	@$(SOAK) tests/deploy/image_test.py
 
 tcl: test-deps programs ## run Redis's own test suite (UNIT=unit/type/string TLS=1)
 	@$(PYTEST) tcl-compat/tcl_suite_test.py $(addprefix --tcl-unit=,$(UNIT)) $(addprefix --tcl-mode=,$(MODE))
