@@ -1,5 +1,8 @@
 #!/bin/bash
+# Usage: deps/peers.sh [OLDER_PEER...]
+#
 # Installs current Valkey and Redis from conda-forge into .cache/peers, for `make bench` and `make migration`.
+# An older peer is a name with a version, such as redis-7.0.
 #
 # Without micromamba, or if an installation fails, the benchmark uses an installed server or the reference server.
 # Remove .cache/peers to get newer versions.
@@ -12,11 +15,13 @@ if ! command -v micromamba >/dev/null; then
 fi
 
 # Each peer gets its own folder, because both packages contain a redis-server.
-for peer in valkey redis; do
+for peer in valkey redis "$@"; do
   folder=$PWD/.cache/peers/$peer
-  [[ ! -x $folder/bin/$peer-server ]] || continue
-  echo "Installing $peer-server into .cache/peers/$peer"
+  IFS=- read -r name version <<<"$peer"
+  package=$name-server${version:+=$version}
+  [[ ! -x $folder/bin/$name-server ]] || continue
+  echo "Installing $package into .cache/peers/$peer"
   rm -rf "$folder"
-  micromamba create -q -y -p "$folder" -c conda-forge "$peer-server" ||
-    echo "deps/peers.sh: cannot install $peer-server" >&2
+  micromamba create -q -y -p "$folder" -c conda-forge "$package" ||
+    echo "deps/peers.sh: cannot install $package" >&2
 done

@@ -15,8 +15,8 @@ def kiwi_ctl():
 
 
 def peer(name):
-    """Returns the path of the server of current "redis" or "valkey"."""
-    path = ROOT / ".cache" / "peers" / name / "bin" / f"{name}-server"
+    """Returns the path of the server of current "redis" or "valkey", or of an older one such as "redis-7.0"."""
+    path = ROOT / ".cache" / "peers" / name / "bin" / f"{name.partition('-')[0]}-server"
     if not path.exists():
         raise FileNotFoundError(f"{path} is missing; deps/peers.sh installs it")
     return path

@@ -1,25 +1,44 @@
-"""Migrates from Redis 7.0 and from current Redis and Valkey, under writes of all types and with passwords."""
+"""Migrates from old and current Redis and Valkey, and back, under writes of all types and with passwords."""
 import contextlib
 import os
 import signal
 import subprocess
+import time
 
 import pytest
 
 from testing import paths, redis_diff
 from testing.ctl import ctl_command
-from testing.replication import LIBRARY, ReplicatedGenerator, first_difference, random_commands
-from testing.server import Server
+from testing.replication import LIBRARY, ReplicatedGenerator, first_difference, follow, random_commands, replicated_part
+from testing.resp import info
+from testing.server import ConfiguredServer, Reference
 from testing.wait import wait_until
 
 HOUR_MS = 3600_000
+FIELD_EXPIRY_COMMANDS = ("HPEXPIRE", "HSETEX", "HGETEX")
+
+pytestmark = pytest.mark.soak
+
+
+def start_peer(peer, args=None):
+    server = Reference(args, binary=None if peer == "reference" else paths.peer(peer))
+    command = server.command_line()
+    at = command.index("--enable-debug-command")  # Redis 6 does not know it.
+    return server.start(command=command[:at] + command[at + 2:])
 
 
 class PortableGenerator(ReplicatedGenerator):
+    """Generates only commands that all versions execute alike."""
+
     def command(self):
-        """Leaves out LSET with an index beyond 32 bits, which newer servers cut off instead of refusing it."""
-        command = super().command()
-        return None if command and command[0].lower() == b"lset" and len(b"".join(command[2:3])) > 9 else command
+        # Redis 6 rounds the shortest timeout down to 0, and blocks for ever.
+        command = [b"0.002" if word == b"0.001" else word for word in super().command() or ()]
+        words = [word.lower() for word in command]
+        unportable = (
+            b"zrangestore" in words or  # It can crash Redis 6.2.6.
+            any(word.lstrip(b"(+-").startswith(b"0x") for word in words) or  # Valkey 9 refuses such scores.
+            words[:1] == [b"lset"] and len(b"".join(words[2:3])) > 9)  # Newer servers cut the index to 32 bits.
+        return None if unportable else command
 
 
 def logged_in(server, *login):
@@ -37,6 +56,8 @@ def newer_commands(chance):
         ("HPEXPIRE", hash_key, ms, chance.choice(("NX", "GT", "LT")), "FIELDS", 2, field, "float"),
         ("HSETEX", hash_key, "PX", ms, "FIELDS", 1, field, 1),
         ("HSETEX", f"b:{key}", "PX", 1, "FIELDS", 1, field, 1),
+        ("HSETEX", f"b:{key}", "FNX", "FIELDS", 1, field, 2), ("HSETNX", f"b:{key}", field, 3),
+        ("HSETEX", f"b:{key}", "KEEPTTL", "FIELDS", 1, field, 4), ("HINCRBY", f"b:{key}", field, 10),
         ("HGETEX", hash_key, "EX", ms, "FIELDS", 1, field), ("HGETEX", hash_key, "PERSIST", "FIELDS", 1, field),
         ("HPERSIST", hash_key, "FIELDS", 1, field), ("HGETDEL", hash_key, "FIELDS", 1, field),
         ("COPY", hash_key, f"h:copy:{key}", "REPLACE"), ("MSETEX", 2, key, 1, f"{key}b", 2, "PX", ms),
@@ -59,33 +80,42 @@ def read_stream(client, key):
          [entry[:2] for entry in client.call("XPENDING", key, group[b"name"], "-", "+", 10 ** 6)]) for group in groups]
 
 
-def read_everything(client, fields_expire):
+def read_everything(client):
     """Reads by ordinary commands, which the comparison of kiwi-ctl does not use. Returns values and expiry times."""
     values, times = {}, {}
+    fields_expire = client.call("COMMAND", "INFO", "HPEXPIRETIME") != [None]
     for (db, key), (kind, value, at_ms) in redis_diff.contents(client).items():
         if key.startswith(b"b:"):  # A paused source still shows a hash whose last field has expired.
             continue
         client.call("SELECT", db)
-        values[db, key] = kind, read_stream(client, key) if kind == "+stream" else value
-        if kind == "+zset":  # Servers print the same score with different digits.
-            values[db, key] = kind, value[::2], [float(score) for score in value[1::2]]
+        values[db, key] = read_stream(client, key) if kind == "+stream" else replicated_part((kind, value))
+        if isinstance(at_ms, redis_diff.Error):  # Redis 6 has no PEXPIRETIME.
+            left_ms = client.call("PTTL", key)
+            at_ms = left_ms if left_ms < 0 else time.time_ns() // 10 ** 6 + left_ms
         times[db, key] = at_ms
         for field, _ in value if kind == "+hash" and fields_expire else ():
             times[db, key, field] = client.call("HPEXPIRETIME", key, "FIELDS", 1, field)[0]
     return values, times
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("peer", ["reference", "redis", "valkey"])
+def expect_same_data(copy, source, tolerance_ms=50):
+    (copied_values, copied_times), (values, times) = read_everything(copy), read_everything(source)
+    assert copied_values.keys() == values.keys()
+    assert copied_values == values, first_difference(copied_values, values)
+    assert [place for place in times.keys() & copied_times.keys()
+            if abs(copied_times[place] - times[place]) > tolerance_ms] == []
+
+
+@pytest.mark.parametrize("peer", ["redis-6.2", "redis-7.0", "reference", "redis", "valkey", "kiwi"])
 def test_a_live_migration_loses_nothing(peer, start_cluster, seed, chance, tmp_path):
-    binary = paths.reference("redis-server") if peer == "reference" else paths.peer(peer)
-    source = Server({"save": "", "repl-diskless-sync-delay": 1}, binary=binary).start()
+    source = start_cluster().followers()[0] if peer == "kiwi" else start_peer(peer, {"repl-diskless-sync-delay": 1})
     kiwi = start_cluster().followers()[0]
     source.command("CONFIG", "SET", "requirepass", "theirs")
     kiwi.command("CONFIG", "SET", "requirepass", "ours")
     writer, generator = logged_in(source, "theirs"), PortableGenerator(seed)
-    writer.call("FUNCTION", "LOAD", LIBRARY)
-    writer.call("ACL", "SETUSER", "app", "on", ">app", "~app:*", "&news", "+@read", "-keys", "(~log +set)")
+    has_functions = writer.call("FUNCTION", "LOAD", LIBRARY) == b"lib"
+    writer.call("ACL", "SETUSER", "app", "on", ">app", "~app:*", "&news", "+@read", "-keys")
+    writer.call("ACL", "SETUSER", "app", "(~log +set)")  # Redis 6 has no selectors.
     writer.call("ACL", "SETUSER", "app", "-@search", "+vadd")  # Only Redis 8 may know these.
 
     def write():
@@ -111,15 +141,37 @@ def test_a_live_migration_loses_nothing(peer, start_cluster, seed, chance, tmp_p
         assert run.returncode == 0 and " keys compared, 0 differences" in log.read_text()
 
     ours = logged_in(kiwi, "ours")
-    (our_values, our_times), (values, times) = (read_everything(c, peer != "reference") for c in (ours, writer))
-    assert our_values.keys() == values.keys()
-    assert our_values == values, first_difference(our_values, values)
-    assert [place for place, at_ms in times.items() if abs(our_times[place] - at_ms) > 50] == []
-    assert ours.call("FCALL", "answer", 0) == 42
+    expect_same_data(ours, writer, tolerance_ms=2000 if peer == "redis-6.2" else 50)
+    assert not has_functions or ours.call("FCALL", "answer", 0) == 42
     assert ours.call("ACL", "USERS") == writer.call("ACL", "USERS")
-    for user in ("app", "late"):
-        rights = [redis_diff.fields(client.call("ACL", "GETUSER", user)) for client in (ours, writer)]
-        assert all(rights[0][name] == rights[1][name] for name in (b"passwords", b"keys", b"channels")), rights
-        for command in (("GET", "app:1"), ("GET", "other"), ("KEYS", "*"), ("SET", "log", 1), ("SET", "app:1", 1)):
-            assert len({client.call("ACL", "DRYRUN", user, *command) == "+OK" for client in (ours, writer)}) == 1
     assert "WRONGPASS" in ours.call("AUTH", "theirs")
+    writer.call("CLIENT", "UNPAUSE")
+    for user in ("app", "late"):
+        clients = [logged_in(server, user, user) for server in (kiwi, source)]
+        for command in (("GET", "app:1"), ("GET", "other"), ("KEYS", "none"), ("SET", "log", 1), ("SET", "app:1", 1)):
+            assert len({"NOPERM" in str(client.call(*command)) for client in clients}) == 1, (user, command)
+
+
+@pytest.mark.parametrize("peer", ["redis-7.0", "reference", "redis", "valkey"])
+def test_the_way_back_is_open(peer, node, seed, chance):
+    """Only Valkey 9 gets fields that expire. A replica stops at a command that it cannot execute."""
+    replica = start_peer(peer, {"propagation-error-behavior": "panic"})
+    writer, generator = redis_diff.Client(node.port, 2), PortableGenerator(seed)
+    for round_number in range(400):
+        if round_number == 100:
+            follow(replica, node)
+        random_commands(writer, generator, 20)
+        for command in newer_commands(chance):
+            if peer == "valkey" or command[0] not in FIELD_EXPIRY_COMMANDS:
+                writer.call(*command)
+    node.command("SET", "last", 1)
+    wait_until("the replica has the last write", lambda: replica.command("EXISTS", "last"))
+    expect_same_data(redis_diff.Client(replica.port, 2), writer)
+    assert info(node, "stats")["sync_full"] == "1"
+
+
+@pytest.mark.parametrize("peer", ["redis-6.2", "redis-7.0", "redis"])
+def test_the_stock_file_starts_kiwi(peer, tmp_path):
+    stock = paths.peer(peer).parents[1] / "etc" / "redis.conf"
+    server = ConfiguredServer(stock.read_text(), {"pidfile": tmp_path / "pid"}).start()
+    assert server.command("SET", "a", 1) == "OK"
