@@ -25,6 +25,8 @@ FOLDER = paths.ROOT / "docs" / "grafana"
 INCHES = (0.75, 0.38)  # of one cell of Grafana's grid
 COLOURS = {"green": "#73bf69", "red": "#f2495c", "yellow": "#fade2a", "blue": "#5794f2"}
 STEP = 2
+NOTICE = "Not drawn by Grafana: matplotlib drew this picture from the queries of {}.json and data of a real cluster."
+NOTICE_CELLS = 2  # The notice takes this many rows of the grid.
 OPTIONS = {"fault.enabled": "yes", "runtime.breaker.min-failures": 8, "runtime.breaker.timeout-low-ms": 500,
            "raft.snapshot-entries": 20000, "runtime.priority.queue-low": 16}
 
@@ -149,10 +151,13 @@ def draw_panel(figure, place, panel, series):
 
 def draw(prometheus, name, begin, end):
     dashboard = json.loads((FOLDER / f"{name}.json").read_text())
-    height = max(p["gridPos"]["y"] + p["gridPos"]["h"] for p in dashboard["panels"])
+    height = NOTICE_CELLS + max(p["gridPos"]["y"] + p["gridPos"]["h"] for p in dashboard["panels"])
     figure = plt.figure(figsize=(24 * INCHES[0], height * INCHES[1]), facecolor="white")
+    figure.text(0.5, 1 - NOTICE_CELLS / 2 / height, NOTICE.format(name), fontsize=16, ha="center", va="center",
+                bbox={"boxstyle": "round,pad=0.5", "facecolor": "#fff3c4", "edgecolor": "#d9b200"})
     for panel in dashboard["panels"]:
         x, y, w, h = (panel["gridPos"][k] for k in "xywh")
+        y += NOTICE_CELLS
         if panel["type"] == "row":
             figure.text(0.01, 1 - (y + 0.7) / height, panel["title"], fontsize=12, color="#555555")
             continue
