@@ -38,6 +38,24 @@ function(kiwi_server_executable name)
   endif()
 endfunction()
 
+# Writes the header `name`.inc for `target`, which has a row {"file name", "content"sv} for each further argument.
+function(kiwi_embed_files target name)
+  set(rows "")
+  foreach(file IN LISTS ARGN)
+    cmake_path(ABSOLUTE_PATH file)
+    if(NOT EXISTS ${file})
+      continue()  # kiwi_report_missing_dependencies() names its package.
+    endif()
+    set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${file})
+    cmake_path(GET file FILENAME file_name)
+    file(READ ${file} bytes HEX)
+    string(REGEX REPLACE "(..)" "\\\\x\\1" bytes "${bytes}")
+    string(APPEND rows "{\"${file_name}\", \"${bytes}\"sv},\n")
+  endforeach()
+  file(GENERATE OUTPUT embedded/${name}.inc CONTENT "${rows}")
+  target_include_directories(${target} SYSTEM PRIVATE ${CMAKE_CURRENT_BINARY_DIR}/embedded)
+endfunction()
+
 kiwi_library(base deps::crypto deps::isal deps::json deps::lzf deps::mpfr deps::spdlog deps::xxhash
              Threads::Threads)
 set_source_files_properties(base/build.cc PROPERTIES COMPILE_DEFINITIONS KIWI_VERSION="${PROJECT_VERSION}")
@@ -47,7 +65,9 @@ target_precompile_headers(kiwi_base PRIVATE
   <filesystem> <functional> <limits> <map> <memory> <mutex> <optional> <set> <span> <string>
   <string_view> <thread> <unordered_map> <utility> <vector> <spdlog/fmt/fmt.h>)
 
-kiwi_library(metrics deps::prometheus deps::microhttpd)
+kiwi_library(metrics deps::curl deps::prometheus deps::microhttpd)
+kiwi_embed_files(kiwi_metrics status_page_files metrics/page/index.html metrics/page/icon.svg metrics/page/page.css
+                 metrics/page/page.js metrics/page/samples.js ${chartjs_INCLUDE_DIR}/chart.min.js)
 kiwi_library(fault)
 kiwi_library(protocol)
 kiwi_library(tls deps::ssl)

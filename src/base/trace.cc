@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/random.h"
+#include "base/span.h"
 
 namespace kiwi {
 namespace {
@@ -85,6 +86,7 @@ void TraceScope::Leave() {
 const std::string* TraceScope::Current() { return t_trace; }
 
 void LogTraceStage(size_t module, std::string_view id, std::string line) {
+  if (Spans().enabled() && ParseTraceParent(id)) return;
   KeepTraceLine(id, kLogModules[module], line);
   if (!LogEnabled(module, LogLevel::kInfo) || !Traces().MayLog()) return;
   line.append(" trace=").append(id);

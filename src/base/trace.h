@@ -52,7 +52,8 @@ struct TraceLine {
 };
 
 // A stage of a traced request. The line is always kept, and logged at kInfo; beyond a limit for each
-// second it is only kept, so that clients cannot fill the disk with log lines.
+// second it is only kept, so that clients cannot fill the disk with log lines. Requests that yield
+// spans (base/span.h) have no such lines.
 void LogTraceStage(size_t module, std::string_view id, std::string line);
 void KeepTraceLine(std::string_view id, std::string_view module, std::string_view text);
 // The lines of a request that this node still has, oldest first.

@@ -25,7 +25,8 @@ inline constexpr size_t kListedCount =
     std::size(kTlsOptions) + std::size(kNetworkOptions) + std::size(kRuntimeOptions) +
     std::size(kScalingOptions) + std::size(kPriorityOptions) + std::size(kBreakerOptions) +
     std::size(kRaftOptions) + std::size(kStorageOptions) + std::size(kMetricsOptions) +
-    std::size(kFaultOptions) + std::size(kLogOptions) + std::size(kCompatOptions);
+    std::size(kTracingOptions) + std::size(kFaultOptions) + std::size(kLogOptions) +
+    std::size(kCompatOptions);
 
 constexpr std::array<OptionSpec, kListedCount> JoinSections() {
   std::array<OptionSpec, kListedCount> all = {};
@@ -45,6 +46,7 @@ constexpr std::array<OptionSpec, kListedCount> JoinSections() {
   add("raft", kRaftOptions);
   add("storage", kStorageOptions);
   add("metrics", kMetricsOptions);
+  add("tracing", kTracingOptions);
   add("fault", kFaultOptions);
   add("log", kLogOptions);
   add("compat", kCompatOptions);

@@ -180,8 +180,8 @@ inline constexpr OptionSpec kMetricsOptions[] = {
        "Password of that user, or several while you change it; empty: none. CONFIG GET never shows "
        "it."),
     Of(OptionType::kWords, "token", "", kOwn | kMutable | kSecret,
-       "Bearer token that is accepted instead of the password, or several; empty: none. CONFIG GET "
-       "never shows it."),
+       "Bearer token that is accepted instead of the password, or several; empty: none. A browser "
+       "gives it as the password. CONFIG GET never shows it."),
     Int("rate-limit", "50", 0, 100000, kOwn | kMutable,
         "Maximum number of requests per second to the endpoint. Further ones are answered 429. 0: "
         "no limit."),
@@ -192,6 +192,23 @@ inline constexpr OptionSpec kMetricsOptions[] = {
         "Milliseconds between two samples of the history (INFO history, RAFT.STATUS HISTORY)."),
     Int("retention-seconds", "300", 1, 86400, kOwn | kMutable,
         "Length of the history in seconds; it holds at most 10000 samples."),
+};
+
+inline constexpr OptionSpec kTracingOptions[] = {
+    // [tracing]
+    Text("endpoint", "", kOwn,
+         "URL of an OpenTelemetry collector for OTLP/HTTP, such as http://127.0.0.1:4318. The path "
+         "is /v1/traces unless the URL has one. Empty: the node makes no spans."),
+    Text("headers", "", kOwn | kSecret,
+         "HTTP headers for the collector, as in OTEL_EXPORTER_OTLP_HEADERS: name=value,name=value. "
+         "CONFIG GET never shows them."),
+    Text("ca-cert-file", "", kOwn,
+         "Authorities that may sign the certificate of an https collector; empty: the system's."),
+    Text("service-name", "kiwi", kOwn,
+         "The attribute service.name of the spans. Give each cluster a name of its own."),
+    Int("sample-one-in", "1000", 0, kIntMax, kOwn | kMutable,
+        "Export one in this many requests or pipelines, chosen at random. 0: only those that "
+        "clients ask for with CLIENT TRACE."),
 };
 
 inline constexpr OptionSpec kFaultOptions[] = {

@@ -30,6 +30,7 @@ void Pass::Clear() {
 
 void Batch::Reset() {
   requests.Clear();
+  trace_id = nullptr;
   pass.Clear();
   wait = {};
   large_args.reset();

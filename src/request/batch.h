@@ -41,6 +41,7 @@
 #include "request/admission/removal.h"
 #include "request/apply/local_proposal.h"
 #include "request/blocking/blocked_wait.h"
+#include "request/session/request_span.h"
 #include "request/session/requests.h"
 #include "request/session/session_state.h"
 #include "request/stage_stats.h"
@@ -137,7 +138,7 @@ struct PassOutcome {
   // A worker writes these parts of the replies after the pass, without holding locks.
   commands::DeferredReply deferred{MayBlock::kYes};
   BatchEnd end = BatchEnd::kDone;
-  PassTimes times;  // `dequeued` is set if the pass is timed, the rest if it is sampled.
+  PassTimes times;  // `dequeued` is set if the pass is timed or traced, the rest if it is sampled.
 };
 
 // The channel, the loop and the node call a batch through its virtual functions. The session
@@ -150,8 +151,9 @@ class Batch : public runtime::Task,
   explicit Batch(SessionState* session) : session_(*session) {}
 
   Requests requests;
-  TraceId trace_id;      // This is null unless the client traces its requests.
-  WatchedBatch watched;  // Only the loop uses this field, whoever owns the batch.
+  TraceId trace_id;  // This is null unless the client traces its requests, or the batch has a span.
+  std::unique_ptr<RequestSpan> span;  // This is null unless the batch is sampled for export.
+  WatchedBatch watched;               // Only the loop uses this field, whoever owns the batch.
   Submission submission;
   Pass pass;
   BlockedWait wait;  // Describes the wait of the next request, if it blocks.
@@ -165,6 +167,10 @@ class Batch : public runtime::Task,
   // Discards the state of the last pass and returns the current time in Ticks. The batch runner
   // calls this before the next request runs.
   uint64_t BeginPass();
+  // Reports a failed request to the span of the batch, if there is one.
+  void NoteError(std::string_view error) const {
+    if (span != nullptr) span->NoteError(error);
+  }
   bool has_pending_writes() const { return !pass.encoded.empty(); }
   // Returns the buffer for the pass's next record. The records begin with a guard for the session's user.
   std::string* NextRecord();

@@ -33,6 +33,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                        Clock* node_clock, commands::ServerView* view)
     : options(std::move(server_options)),
       clock(node_clock),
+      server_view(view),
       engine(std::move(open_engine)),
       cluster(MakeCluster(options, *engine, &health, &pubsub, clock)),
       backup_fetches(engine.get(), clock),
@@ -116,6 +117,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       autoscaler(options.autoscaler),
       data_files(&engine->node(), &engine->snapshots()),
       health(local_node()),
+      span_exporter(options.tracing, &Spans()),
       metrics(options.metrics, this, clock),
       apply_dispatcher(&engine->node(), &dispatcher, &loops, &channel),
       cluster_watch(&roster, &dispatcher, &admission, &pubsub, &sentinel, &feed, local_node(),

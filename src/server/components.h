@@ -62,6 +62,7 @@ struct Components {
 
   const ServerOptions options;
   Clock* const clock;
+  const commands::ServerView* const server_view;
   const std::unique_ptr<request::Engine> engine;
   const std::unique_ptr<membership::Cluster> cluster;  // It is null without a raft.port.
   request::ClientGate client_gate;
@@ -114,6 +115,7 @@ struct Components {
   PoolAutoscaler autoscaler;
   replication::DataFileMaker data_files;
   membership::HealthCheck health;
+  metrics::OtlpExporter span_exporter;
   MetricsService metrics;
   ApplyDispatcher apply_dispatcher;
 

@@ -23,6 +23,8 @@ constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
 // Connections to other nodes; those from them are bounded by the transport.
 constexpr int64_t kToPeers = 32;
+// Connections to the collector of spans, name lookups and certificate files.
+constexpr int64_t kForTracing = 12;
 
 // The highest limit that the process may give itself.
 int64_t HardLimit() {
@@ -64,6 +66,7 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
   const int64_t limit = HardLimit();
   int64_t reserved = kOwnFiles + kFilesPerLoop * options->autoscaler.scaler.network.max;
   if (options->metrics.http.port != 0) reserved += 2 * options->metrics.http.connections_max;
+  if (!options->tracing.target.url.empty()) reserved += kForTracing;
   if (options->cluster) {
     reserved += kToPeers + static_cast<int64_t>(options->cluster->transport.incoming_max);
   }

@@ -11,6 +11,7 @@
 #include "connection/client_settings.h"
 #include "membership/cluster.h"
 #include "membership/roster.h"
+#include "metrics/otlp_exporter.h"
 #include "net/listener.h"
 #include "request/admission/breaker.h"
 #include "request/apply/engine.h"
@@ -42,6 +43,7 @@ struct ServerOptions {
   runtime::ChannelOptions channel;
   AutoscalerOptions autoscaler;
   MetricsOptions metrics;
+  metrics::TracingOptions tracing;
   request::BreakerSettings breaker;
   connection::DebugAccess debug_access = connection::DebugAccess::kNo;
   int64_t descriptors_reserved = 0;      // Clients cannot use these descriptors.

@@ -112,6 +112,7 @@ Status Server::StartComponents() {
   KIWI_RETURN_IF_ERROR(parts_.cluster_users.ApplyFileIfAlone());
   hooks_.loaded();
   KIWI_RETURN_IF_ERROR(parts_.metrics.Start());  // Metrics are up before the first reply.
+  KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.engine->node().GetStatus().id));
   KIWI_RETURN_IF_ERROR(parts_.loops.Start(pools.network.min));
   return parts_.autoscaler.Start({.loops = &parts_.loops,
                                   .workers = &parts_.workers,
@@ -146,6 +147,7 @@ void Server::Stop() {
   parts_.workers.Stop();
   parts_.loops.Stop();
   parts_.audit.Close();
+  parts_.span_exporter.Stop();
 }
 
 }  // namespace kiwi::server

@@ -10,6 +10,7 @@
 #include "base/log.h"
 #include "base/ticks.h"
 #include "raft/node/entry_codec.h"
+#include "raft/node/entry_spans.h"
 #include "raft/node/entry_trace.h"
 
 namespace kiwi::raft {
@@ -131,8 +132,10 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
     KIWI_CHECK(false, "a committed entry cannot be applied by this build: refusing to diverge");
   }
   apply_times_.Record(Ticks::ToNs(start, Ticks::Now()));
-  if (!envelope.traces.empty()) [[unlikely]]
+  if (!envelope.traces.empty()) [[unlikely]] {
     LogApplied(envelope, entry.index, options_.core.id);
+    LocalEntrySpans().OnApplied(entry.index, entry.term);
+  }
   return true;
 }
 

@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/ticks.h"
+#include "raft/node/entry_spans.h"
 #include "raft/node/entry_trace.h"
 
 namespace kiwi::raft {
@@ -136,6 +137,10 @@ void RaftDriver::TakeReady() {
   if (!ready.entries.empty() && core_->progress().size() > 1)
     meter_.OnAppended(*core_, parts_.clock->MonotonicNs());
   if (ready.snapshot) parts_.proposer->OnSnapshotAccepted(ready.snapshot->index);
+  for (const Entry& entry : ready.entries) {
+    if (IsTraced(entry)) [[unlikely]]
+      LocalEntrySpans().OnAppended(entry, core_->role() == Role::kLeader);
+  }
   log_work_.Add(&ready, offered_);
   for (Entry& entry : ready.committed_entries) QueueCommitted(std::move(entry));
   parts_.reads->OnAnswers(ready);

@@ -97,6 +97,7 @@ Step CommandRecorder::AnswerRejected(Batch& batch, Request& request, std::string
   }
   if (request.command != nullptr) counters().RecordRejected(request.command->id);
   counters().RecordError(error);
+  batch.NoteError(error);
   return batch.Answer(request, [&](protocol::ReplyWriter& reply) { reply.Error(error); });
 }
 
@@ -108,6 +109,7 @@ void CommandRecorder::NoteSkipped(const SessionState& session, const Call& call,
 
 void CommandRecorder::NoteFailedPass(const Batch& batch, std::string_view error,
                                      bool unknown) const {
+  batch.NoteError(error);
   if (!auditor_.enabled()) return;
   for (size_t i = batch.pass.begin; i < batch.pass.next; ++i) {
     if (batch.requests[i].state != RequestState::kAnswered)
@@ -233,6 +235,8 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
     const bool counted = script_ != nullptr && !script_->last_error.empty() &&
                          error.starts_with(script_->last_error);
     if (!counted) block.RecordError(error);
+    // A script may put data into its error.
+    batch_.NoteError(script_ != nullptr ? "_OTHER" : error);
   }
 
   if (recorder_->auditor_.enabled()) [[unlikely]] {

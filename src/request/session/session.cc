@@ -201,8 +201,8 @@ void Session::Pump(int64_t now_ns) {
       Publish();
       return;
     }
-    if (batch_.trace_id != nullptr) [[unlikely]]
-      TraceReceived();
+    if (state_.trace_id() != nullptr || Spans().Sample()) [[unlikely]]
+      BeginTrace();
     ++batches_;
     if (batch_.requests.size() == 1) {  // Larger batches prefetch their keys when they run.
       home_->upcoming_keys().Add(*services_.keyspace, state_.db(), batch_.requests[0],
@@ -218,20 +218,42 @@ void Session::PickForTiming() {
   picked_ = batches_ % kTimedBatches == 0;
   batch_.outcome.times.sampled = picked_ && services_.stages->enabled();
   if (batch_.outcome.times.sampled) batch_.outcome.times.begun = Ticks::Now();
-  if (batch_.trace_id != state_.trace_id()) [[unlikely]]
-    batch_.trace_id = state_.trace_id();
 }
 
-void Session::TraceReceived() {
+// The client traces the batch, or it was sampled. A traceparent yields spans, and other ids yield log lines.
+void Session::BeginTrace() {
+  const TraceId& given = state_.trace_id();
+  if (given == nullptr)
+    return BeginSpan({.trace_high = RandomSpanId(), .trace_low = RandomSpanId()});
+  if (const auto parent = ParseTraceParent(*given); parent && Spans().enabled())
+    return BeginSpan(*parent);
+  batch_.trace_id = given;
   const Command* const first = batch_.requests[0].command;
   KIWI_TRACE(*batch_.trace_id, "request received command={} commands={} bytes={} client={}",
              first == nullptr ? "unknown" : first->full_name, batch_.requests.size(),
              batch_.requests.bytes_held(), record_->endpoint.address);
 }
 
-// Records the stage times of a sampled pass that has finished, and resets them for the next pass.
-void Session::RecordStages() {
+void Session::BeginSpan(const SpanContext& parent) {
+  batch_.span = RequestSpan::Begin(parent, batch_.requests, state_.db(), record_->endpoint);
+  if (batch_.span == nullptr) return;
+  batch_.trace_id = std::make_shared<const std::string>(FormatTraceParent(batch_.span->context()));
+  batch_.outcome.times.sampled = true;
+}
+
+// Reports the stage times of a sampled pass that has finished, and resets them for the next pass.
+void Session::FinishStages() {
   PassTimes& times = batch_.outcome.times;
+  const StageDurations stages = MeasureStages(times, Ticks::Now());
+  if (batch_.span != nullptr) batch_.span->AddStages(stages);
+  // Clients choose what they trace, so counting those batches would bias the histograms.
+  if (picked_ && services_.stages->enabled()) RecordStages(stages);
+  times.NextPass();
+  if (batch_.outcome.deferred.pending())
+    times.sampled = false;  // The following passes only send replies.
+}
+
+void Session::RecordStages(const StageDurations& stages) {
   constexpr size_t kCommandsMax = 16;  // Further distinct commands of a batch are not recorded.
   std::array<StageBlock::CommandCount, kCommandsMax> counts;
   size_t used = 0;
@@ -246,14 +268,11 @@ void Session::RecordStages() {
     if (at == used) counts[used++] = {.command_id = command->id, .count = 0};
     ++counts[at].count;
   }
-  const StageDurations stages = MeasureStages(times, Ticks::Now());
   StageBlock& block = services_.stages->Local();
   block.Record(batch_.priority(), stages, std::span(counts).first(used));
   const bool granted = batch_.pass.read_grant != ReadGrant::kNone;
-  if (reads && granted && times.log.proposed == 0) block.RecordReads(KindOfReads(), stages);
-  times.NextPass();
-  if (batch_.outcome.deferred.pending())
-    times.sampled = false;  // The following passes only send replies.
+  if (reads && granted && batch_.outcome.times.log.proposed == 0)
+    block.RecordReads(KindOfReads(), stages);
 }
 
 ReadKind Session::KindOfReads() const {
@@ -429,8 +448,10 @@ void Session::OnPassDone() {
   }
   // Push messages wait for the end of the batch. A pass may only have prepared the next request,
   // whose reply must precede the messages that this caused.
-  if (!outcome.deferred.pending() && batch_.finished()) SendPushes(now_ns / 1'000'000);
-  if (outcome.times.sampled) RecordStages();
+  const bool answered = !outcome.deferred.pending() && batch_.finished();
+  if (answered) SendPushes(now_ns / 1'000'000);
+  if (outcome.times.sampled) FinishStages();
+  if (answered) batch_.span.reset();
   if (state_.closing() && !outcome.deferred.pending()) {
     connection_->CloseAfterFlush();
     return;

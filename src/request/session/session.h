@@ -82,8 +82,10 @@ class Session final : public net::Connection::Handler,
   bool ParseBatch();
   bool ParseInput();
   void PickForTiming();
-  void TraceReceived();
-  void RecordStages();
+  void BeginTrace();
+  void BeginSpan(const SpanContext& parent);
+  void FinishStages();
+  void RecordStages(const StageDurations& stages);
   ReadKind KindOfReads() const;
   void Submit(int64_t now_ns, bool again);
   void BeginPass(int64_t now_ns);

@@ -20,6 +20,7 @@ void Session::OwnBatch::Run() {
   }
   if (submission.timed) outcome.times.dequeued = Ticks::Now();
   if (trace_id != nullptr) [[unlikely]] {
+    outcome.times.dequeued = Ticks::Now();
     KIWI_TRACE(*trace_id, "executing the request thread={}",
                CurrentLoop() == nullptr ? "worker" : "net-loop");
   }

@@ -256,6 +256,7 @@ ServerOptions MakeServerOptions(const Config& config) {
   options.breaker = MakeBreakerSettings(config);
   options.autoscaler = MakeAutoscalerOptions(config);
   options.metrics = MakeMetricsOptions(config);
+  options.tracing = MakeTracingOptions(config);
   options.debug_access = DebugAccessOf(config.Get<"enable-debug-command">());
   return options;
 }

@@ -61,6 +61,7 @@ Result<ServerOptions> CheckedServerOptions(const config::Config& config) {
   KIWI_ASSIGN_OR_RETURN(options.listener.bind, ListenAddresses(config));
   KIWI_RETURN_IF_ERROR(Service::Check(config));
   KIWI_RETURN_IF_ERROR(CheckMetrics(options.metrics));
+  KIWI_RETURN_IF_ERROR(metrics::CheckTracing(options.tracing));
   KIWI_RETURN_IF_ERROR(CheckPriorities(config));
   KIWI_RETURN_IF_ERROR(SetUpCluster(config, &options));
   KIWI_ASSIGN_OR_RETURN(options.users, ConfiguredUsers(config));

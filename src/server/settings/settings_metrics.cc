@@ -27,7 +27,20 @@ MetricsOptions MakeMetricsOptions(const Config& config) {
   return options;
 }
 
+metrics::TracingOptions MakeTracingOptions(const Config& config) {
+  return {.target = {.url = config.Get<"tracing.endpoint">(),
+                     .headers = config.Get<"tracing.headers">(),
+                     .ca_cert_file = config.Get<"tracing.ca-cert-file">()},
+          .service_name = config.Get<"tracing.service-name">()};
+}
+
 void BindMetrics(Config* config, Components* parts) {
+  const auto sampling = [](const Config& c) {
+    Spans().SetSampling(static_cast<uint64_t>(c.Get<"tracing.sample-one-in">()));
+    return Status::Ok();
+  };
+  (void)sampling(*config);
+  config->OnChange("tracing.sample-one-in", sampling);
   const auto stages = [parts](const Config& c) {
     parts->stages.SetEnabled(c.Get<"metrics.stages">());
     return Status::Ok();

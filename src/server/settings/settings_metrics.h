@@ -1,4 +1,4 @@
-// The metrics section of the configuration.
+// The metrics and tracing sections of the configuration.
 #pragma once
 
 #include "config/config.h"
@@ -8,6 +8,7 @@
 namespace kiwi::server {
 
 MetricsOptions MakeMetricsOptions(const config::Config& config);
+metrics::TracingOptions MakeTracingOptions(const config::Config& config);
 // As BindSettings.
 void BindMetrics(config::Config* config, Components* parts);
 

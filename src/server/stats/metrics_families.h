@@ -119,6 +119,13 @@ inline constexpr FamilySpec kRuntimeFamilies[] = {
      "Size of the audit lines that wait for the disk."},
     {"kiwi_audit_write_errors_total", Kind::kCounter, "",
      "Failed attempts to write or sync the audit log."},
+    {"kiwi_spans_exported_total", Kind::kCounter, "", "Spans that the collector has accepted."},
+    {"kiwi_spans_dropped_total", Kind::kCounter, "reason",
+     "Spans that were dropped: overflow, the queue was full; export, the collector refused them or "
+     "was not reached."},
+    {"kiwi_spans_queued", Kind::kGauge, "", "Spans that wait for the exporter."},
+    {"kiwi_faults_active", Kind::kGauge, "kind,from,to",
+     "Faults of FAULT.INJECT that are in effect on this node. The ends are node ids; 0: any."},
     {"kiwi_metrics_requests_total", Kind::kCounter, "answer", "HTTP requests to this endpoint."},
 };
 
@@ -186,6 +193,8 @@ inline constexpr FamilySpec kRaftFamilies[] = {
     {"kiwi_raft_scrubs_total", Kind::kCounter, "node",
      "Passes in which the log and the checkpoint were read from the disk and checked."},
 
+    {"kiwi_raft_member", Kind::kGauge, "node,member,role,address",
+     "Always 1 for each member that this node knows: a voter or a learner, with its Raft address."},
     {"kiwi_raft_peer_lag_entries", Kind::kGauge, "node,peer",
      "Entries that a peer still lacks; on the leader."},
     {"kiwi_raft_peer_lag_seconds", Kind::kGauge, "node,peer",

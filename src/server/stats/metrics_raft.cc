@@ -2,6 +2,7 @@
 #include <sys/statvfs.h>
 
 #include <algorithm>
+#include <map>
 #include <string>
 
 #include "server/components.h"
@@ -54,6 +55,23 @@ void AddReads(Components& parts, std::string_view node, Scrape* out) {
   }
   out->Add(RaftFamily("kiwi_reads_stale_refused_total"), {{"node", node}},
            D(parts.stats.SinceStart(request::Counter::kStaleReadsRefused)));
+}
+
+void AddMembers(const raft::Membership& membership, std::string_view node, Scrape* out) {
+  // During a change of the voters, a member may be in both of their lists.
+  std::map<raft::NodeId, std::string_view> roles;
+  for (const raft::NodeId id : membership.learners) roles[id] = "learner";
+  for (const raft::NodeId id : membership.voters_outgoing) roles[id] = "voter";
+  for (const raft::NodeId id : membership.voters) roles[id] = "voter";
+  for (const auto& [id, role] : roles) {
+    const raft::Member* const record = membership.Find(id);
+    const std::string address = record == nullptr || record->raft_port == 0
+                                    ? ""
+                                    : record->raft_host + ":" + std::to_string(record->raft_port);
+    const std::string member = std::to_string(id);
+    out->Add(RaftFamily("kiwi_raft_member"),
+             {{"node", node}, {"member", member}, {"role", role}, {"address", address}}, 1.0);
+  }
 }
 
 // What the leader knows of the others.
@@ -139,6 +157,7 @@ std::vector<prometheus::MetricFamily> CollectRaftMetrics(Components& parts) {
           D(static_cast<int>(parts.divergence_watch.outcome())));
   AddGroup(parts.engine->node().GetStats(), node, &out);
   AddReads(parts, node, &out);
+  AddMembers(status.membership, node, &out);
   AddPeers(parts, status, node, &out);
   if (membership::Cluster* const cluster = parts.cluster.get(); cluster != nullptr) {
     for (const raft::PeerLinkStats& link : cluster->transport().stats()) {

@@ -1,8 +1,13 @@
 // /metrics/runtime.
 #include <sys/resource.h>
 
+#include <array>
+#include <map>
+#include <string>
+
 #include "base/build.h"
 #include "commands/core/command.h"
+#include "commands/views/fault_view.h"
 #include "server/components.h"
 #include "server/stats/allocator.h"
 #include "server/stats/metrics_families.h"
@@ -42,6 +47,26 @@ void AddAudit(const acl::AuditStats& audit, Scrape* out) {
   out->Add(lost, {{"reason", "rate"}}, D(audit.lost_by_rate));
   out->Add(RuntimeFamily("kiwi_audit_queued_bytes"), {}, D(audit.queued_bytes));
   out->Add(RuntimeFamily("kiwi_audit_write_errors_total"), {}, D(audit.write_errors));
+}
+
+void AddSpans(const metrics::OtlpExporter& exporter, Scrape* out) {
+  out->Add(RuntimeFamily("kiwi_spans_exported_total"), {}, D(exporter.exported_spans()));
+  const size_t dropped = RuntimeFamily("kiwi_spans_dropped_total");
+  out->Add(dropped, {{"reason", "overflow"}}, D(Spans().dropped()));
+  out->Add(dropped, {{"reason", "export"}}, D(exporter.failed_spans()));
+  out->Add(RuntimeFamily("kiwi_spans_queued"), {}, D(Spans().size()));
+}
+
+void AddFaults(const commands::FaultView* faults, Scrape* out) {
+  if (faults == nullptr) return;
+  std::map<std::array<std::string, 3>, int> counts;
+  for (const commands::ActiveFault& fault : faults->List()) {
+    ++counts[{fault.order.kind, std::to_string(fault.order.from), std::to_string(fault.order.to)}];
+  }
+  for (const auto& [labels, count] : counts) {
+    out->Add(RuntimeFamily("kiwi_faults_active"),
+             {{"kind", labels[0]}, {"from", labels[1]}, {"to", labels[2]}}, D(count));
+  }
 }
 
 void AddTls(Components& parts, Scrape* out) {
@@ -217,6 +242,8 @@ std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Components& parts) {
   AddCommands(parts, &out);
   AddClients(parts, &out);
   AddAudit(parts.audit.stats(), &out);
+  AddSpans(parts.span_exporter, &out);
+  AddFaults(parts.server_view->faults, &out);
   return out.Take();
 }
 

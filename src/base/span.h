@@ -1,0 +1,94 @@
+// Spans as OpenTelemetry defines them, and the queue in which they wait for the exporter
+// (metrics/otlp_exporter.h). A request yields spans if its trace id (base/trace.h) is a W3C
+// traceparent: https://www.w3.org/TR/trace-context/#traceparent-header
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <variant>
+#include <vector>
+
+#include "base/mutex.h"
+
+namespace kiwi {
+
+// Names a trace, and a span in it.
+struct SpanContext {
+  uint64_t trace_high = 0;
+  uint64_t trace_low = 0;
+  uint64_t span = 0;  // It is 0 for a trace that has no span yet.
+  bool sampled = true;
+};
+
+// Returns nullopt unless `text` is a valid traceparent.
+std::optional<SpanContext> ParseTraceParent(std::string_view text);
+std::string FormatTraceParent(const SpanContext& context);
+// Returns a random id for a span or for half of a trace. It is never 0. Any thread may call it.
+uint64_t RandomSpanId();
+
+struct Span {
+  // The names must be string literals.
+  using Attributes = std::vector<std::pair<std::string_view, std::variant<int64_t, std::string>>>;
+  enum class Kind : uint8_t { kInternal = 1, kServer = 2 };  // These are OpenTelemetry's numbers.
+
+  // Returns an internal span with a random id, which is a child of `parent`.
+  static Span ChildOf(const SpanContext& parent, std::string name, int64_t start_unix_ns);
+
+  SpanContext context;
+  uint64_t parent = 0;  // It is 0 for the root of a trace.
+  std::string name;
+  Kind kind = Kind::kInternal;
+  int64_t start_unix_ns = 0;
+  int64_t end_unix_ns = 0;
+  Attributes attributes;
+  std::string error_type;  // It is empty unless the operation has failed.
+};
+
+// Holds finished spans, and decides which requests are sampled. The class is thread-safe.
+class SpanQueue {
+ public:
+  static constexpr size_t kSpansMax = 8192;
+
+  // Nobody makes spans until an exporter enables the queue.
+  void SetEnabled(bool enabled) { enabled_.store(enabled, std::memory_order_relaxed); }
+  bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
+  void SetSampling(uint64_t one_in) { one_in_.store(one_in, std::memory_order_relaxed); }
+  // Returns true at random for one call in `one_in`, and never if that is 0.
+  bool Sample() const {
+    if (!enabled()) return false;
+    const uint64_t one_in = one_in_.load(std::memory_order_relaxed);
+    return one_in != 0 && RandomSpanId() % one_in == 0;
+  }
+
+  // Drops the span if the queue is full.
+  void Add(Span span) KIWI_EXCLUDES(mu_);
+  // Removes up to `count_max` spans, oldest first.
+  std::vector<Span> Take(size_t count_max) KIWI_EXCLUDES(mu_);
+  size_t size() const KIWI_EXCLUDES(mu_);
+
+  void CountDropped() { dropped_.fetch_add(1, std::memory_order_relaxed); }
+  uint64_t dropped() const { return dropped_.load(std::memory_order_relaxed); }
+
+ private:
+  // Every request reads these two, so they share no cache line with the fields that change.
+  std::atomic<bool> enabled_{false};
+  std::atomic<uint64_t> one_in_{0};
+
+  alignas(64) std::atomic<uint64_t> dropped_{0};
+  mutable Mutex mu_;
+  std::deque<Span> spans_ KIWI_GUARDED_BY(mu_);
+};
+
+// Returns the queue of the process.
+inline SpanQueue& Spans() {
+  static auto* const queue = new SpanQueue;
+  return *queue;
+}
+
+}  // namespace kiwi

@@ -1,0 +1,69 @@
+// Sends the spans of a queue to an OpenTelemetry collector, on a thread of its own. The collector
+// can delay only this thread. Meanwhile the queue fills, and then drops new spans.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <limits>
+#include <memory>
+#include <span>
+#include <string>
+#include <thread>
+
+#include "base/log_limiter.h"
+#include "base/mutex.h"
+#include "base/span.h"
+#include "base/status.h"
+#include "metrics/otlp_client.h"
+
+namespace kiwi::metrics {
+
+struct TracingOptions {
+  OtlpTarget target;  // Without a URL, the node makes no spans.
+  std::string service_name = "kiwi";
+};
+
+// Returns the error with which OtlpExporter::Start would refuse the options.
+Status CheckTracing(const TracingOptions& options);
+
+// Start and Stop belong to one thread. Any thread may read the counters.
+class OtlpExporter {
+ public:
+  // The queue must outlive the exporter.
+  OtlpExporter(TracingOptions options, SpanQueue* queue);
+  ~OtlpExporter() { Stop(); }
+  OtlpExporter(const OtlpExporter&) = delete;
+  OtlpExporter& operator=(const OtlpExporter&) = delete;
+
+  // Enables the queue, if the options name a collector.
+  Status Start(uint64_t node_id);
+  // Sends the remaining spans for at most a quarter of a second.
+  void Stop() KIWI_EXCLUDES(mu_);
+
+  uint64_t exported_spans() const { return exported_.load(); }
+  // Returns the number of spans that the collector has refused, or that did not reach it.
+  uint64_t failed_spans() const { return failed_.load(); }
+
+ private:
+  static constexpr int64_t kNever = std::numeric_limits<int64_t>::max();
+
+  void Run();
+  void Export(std::span<const Span> spans);
+  // Returns false, at once, if the exporter is stopping.
+  bool Pause(int64_t ms) KIWI_EXCLUDES(mu_);
+  bool overdue() const;
+
+  const TracingOptions options_;
+  SpanQueue* const queue_;
+  Span::Attributes resource_;
+  std::unique_ptr<OtlpClient> client_;
+  LogLimiter warnings_{60'000};
+  std::atomic<uint64_t> exported_{0};
+  std::atomic<uint64_t> failed_{0};
+  std::atomic<int64_t> deadline_ns_{kNever};  // Stop sets it while it holds mu_.
+  Mutex mu_;
+  CondVar stopping_;
+  std::thread thread_;
+};
+
+}  // namespace kiwi::metrics
