@@ -203,6 +203,14 @@ hostile: test-deps programs ## watch memory, descriptors and latency under hosti
 alerts: test-deps programs ## break a cluster in nine ways and wait for its alerts (8 minutes; ARGS="-k slow_disk")
 	@$(SOAK) tests/monitoring/alerts_test.py
 
+otlp: test-deps programs ## check the exported spans with OpenTelemetry's own decoder (needs micromamba)
+	@test -x .cache/otlp/bin/python || micromamba create -q -y -p "$(CURDIR)/.cache/otlp" -c conda-forge opentelemetry-proto
+	@$(SOAK) tests/integration/operations/spans_test.py
+
+status-page: test-deps programs ## watch a fault and a leader change in Chromium; writes build/status-page.png
+	@deps/install.sh browser
+	@$(SOAK) tests/monitoring/status_page_test.py
+
 clients: npm test-deps programs ## run BullMQ, Sidekiq, Celery and others through failovers (ROUNDS=2 ARGS="-k bullmq")
 	@deps/install.sh clients
 	@$(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)

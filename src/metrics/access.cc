@@ -62,10 +62,13 @@ bool Authorized(const Credentials& credentials, std::string_view header) {
       right |= SameInConstantTime(*token, secret);
   }
   if (const auto basic = AfterScheme(header, "basic")) {
-    const std::optional<std::string> pair = DecodeBase64(*basic);
-    for (const std::string& password : credentials.passwords) {
-      right |= pair && SameInConstantTime(*pair, credentials.user + ":" + password);
-    }
+    const std::string pair = DecodeBase64(*basic).value_or("");
+    const size_t colon = pair.find(':');
+    if (colon == std::string::npos) return false;
+    for (const std::string& password : credentials.passwords)
+      right |= SameInConstantTime(pair, credentials.user + ":" + password);
+    for (const std::string& token : credentials.tokens)
+      right |= SameInConstantTime(std::string_view(pair).substr(colon + 1), token);
   }
   return right;
 }

@@ -10,6 +10,7 @@ namespace kiwi::metrics {
 
 // What a request must carry in its Authorization header: "Bearer <token>", or "Basic …" with the
 // user and a password. Either is enough if both are set. Nothing set: everybody may ask.
+// A browser cannot send a bearer token, so a token also counts as the password of any user.
 struct Credentials {
   std::string user;
   std::vector<std::string> passwords = {};  // each is right; none: no basic authentication

@@ -18,6 +18,11 @@ namespace kiwi::metrics {
 namespace {
 
 constexpr size_t kRequestBytesMax = 8192;
+// A browser may load nothing but this endpoint's own files, and may not turn strings into markup.
+constexpr const char* kContentSecurityPolicy =
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
+    "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+    "require-trusted-types-for 'script'";
 
 void AddHeader(MHD_Response* response, const char* name, const char* value) {
   MHD_add_response_header(response, name, value);
@@ -30,6 +35,8 @@ MHD_Result Send(MHD_Connection* connection, const HttpAnswer& answer) {
   if (response == nullptr) return MHD_NO;  // closes the connection
   AddHeader(response, MHD_HTTP_HEADER_CONTENT_TYPE, answer.content_type.c_str());
   AddHeader(response, MHD_HTTP_HEADER_CACHE_CONTROL, "no-store");
+  AddHeader(response, "Content-Security-Policy", kContentSecurityPolicy);
+  AddHeader(response, "X-Content-Type-Options", "nosniff");
   AddHeader(response, MHD_HTTP_HEADER_CONNECTION, "close");
   if (answer.status == MHD_HTTP_UNAUTHORIZED) {
     AddHeader(response, MHD_HTTP_HEADER_WWW_AUTHENTICATE, "Basic realm=\"kiwi\"");

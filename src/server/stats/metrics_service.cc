@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/thread.h"
+#include "metrics/status_page.h"
 #include "server/components.h"
 #include "server/stats/https_gateway.h"
 
@@ -68,6 +69,7 @@ MetricsService::MetricsService(const MetricsOptions& options, Components* parts,
   for (auto& probe : ProbeRoutes([parts] { return parts->health.IsReady(); })) {
     routes.push_back(std::move(probe));
   }
+  for (auto& file : metrics::StatusPageRoutes()) routes.push_back(std::move(file));
   http_ = std::make_unique<metrics::HttpEndpoint>(options.http, std::move(routes), clock);
 }
 

@@ -23,6 +23,14 @@ TEST(Authorized, ATokenIsEnough) {
   }
 }
 
+TEST(Authorized, ABrowserSendsTheTokenAsItsPassword) {
+  const Credentials credentials{.user = "kiwi", .tokens = {"s3cret"}};
+  EXPECT_TRUE(Authorized(credentials, "Basic YW5uYTpzM2NyZXQ="));   // anna:s3cret
+  EXPECT_TRUE(Authorized(credentials, "Basic OnMzY3JldA=="));       // :s3cret
+  EXPECT_FALSE(Authorized(credentials, "Basic czNjcmV0"));          // s3cret
+  EXPECT_FALSE(Authorized(credentials, "Basic YW5uYTpzM2NyZQ=="));  // anna:s3cre
+}
+
 TEST(Authorized, UserAndPasswordInBase64) {
   const Credentials credentials{.user = "prometheus", .passwords = {"pass:word"}};
   EXPECT_TRUE(Authorized(credentials, "Basic cHJvbWV0aGV1czpwYXNzOndvcmQ="));

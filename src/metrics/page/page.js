@@ -1,0 +1,217 @@
+// Polls /metrics and shows it. Text enters the document only as text nodes, because peers choose some of it.
+'use strict';
+
+const POLL_MS = 2000;
+const TIMEOUT_MS = 5000;
+const LATENCY_SCRAPES = 6;  // These span ten seconds.
+const CHART_MS = 5 * 60 * 1000;
+const PRIORITIES = ['high', 'normal', 'low'];
+const BREAKER_STATES = [['closed', 'good'], ['open', 'bad'], ['half open', 'warn']];
+const COLOURS = ['#e08a1e', '#5ba32b', '#3b86d1', '#a465c9', '#d4527c', '#25a5a0', '#8a8f3c'];
+
+// --- Formats ---
+
+function withUnit(value, units) {
+  if (!Number.isFinite(value)) return '–';
+  if (value === 0) return '0';
+  const [size, name] = units.findLast(([least]) => value >= least) ?? units[0];
+  return Number((value / size).toPrecision(3)) + name;
+}
+const count = value => withUnit(value, [[1, ''], [1e3, 'k'], [1e6, 'M'], [1e9, 'G']]);
+const bytes = value => withUnit(value, [[1, ' B'], [1e3, ' kB'], [1e6, ' MB'], [1e9, ' GB']]);
+const seconds = value => withUnit(value, [[1e-6, ' µs'], [1e-3, ' ms'], [1, ' s'], [60, ' min'], [3600, ' h'], [86400, ' d']]);
+const clock = ms => new Date(ms).toLocaleTimeString([], {hourCycle: 'h23'});
+
+// --- The document ---
+
+const byId = id => document.getElementById(id);
+
+function element(tag, children, className = '') {
+  const made = Object.assign(document.createElement(tag), {className});
+  made.append(...children);
+  return made;
+}
+const badge = (text, className) => element('span', [text], className);
+
+function setTexts(texts) {
+  for (const [id, text] of Object.entries(texts)) byId(id).textContent = text;
+}
+
+function setRows(id, rows) {
+  const shown = rows.length ? rows : [[badge('none', 'none'), '', '']];
+  byId(id).replaceChildren(...shown.map(cells => element('tr', cells.map(cell => element('td', [cell])))));
+}
+
+function setProblem(text, stale) {
+  Object.assign(byId('problem'), {textContent: text, hidden: !text});
+  document.querySelector('main').classList.toggle('stale', stale);
+}
+
+class TimeChart {
+  constructor(id, format) {
+    const grid = {color: '#8882', drawBorder: false};
+    this.chart = new Chart(byId(id), {
+      type: 'line',
+      options: {
+        animation: false,
+        maintainAspectRatio: false,
+        interaction: {mode: 'nearest', axis: 'x', intersect: false},
+        elements: {point: {radius: 0}, line: {borderWidth: 2, fill: true}},
+        scales: {
+          x: {type: 'linear', grid, ticks: {callback: clock, maxTicksLimit: 6, maxRotation: 0, includeBounds: false}},
+          y: {min: 0, grid, ticks: {callback: format, maxTicksLimit: 5}},
+        },
+        plugins: {
+          legend: {position: 'right', labels: {boxWidth: 10, boxHeight: 10}},
+          tooltip: {callbacks: {
+            title: ([item]) => clock(item.parsed.x),
+            label: item => `${item.dataset.label}: ${format(item.parsed.y)}`,
+          }},
+        },
+      },
+    });
+  }
+
+  // Adds a point to each line. `values` holds pairs of label and value; other lines get a gap.
+  add(values) {
+    const now = Date.now();
+    const byLabel = new Map(values);
+    const lines = this.chart.data.datasets;
+    for (const label of byLabel.keys()) {
+      if (lines.some(line => line.label === label)) continue;
+      const colour = COLOURS[lines.length % COLOURS.length];
+      lines.push({label, data: [], borderColor: colour, backgroundColor: `${colour}18`});
+    }
+    for (const line of lines) {
+      line.data = [...line.data.filter(({x}) => x > now - CHART_MS), {x: now, y: byLabel.get(line.label) ?? NaN}];
+    }
+    const min = Math.min(now - 30000, ...lines.map(line => line.data[0].x));
+    Object.assign(this.chart.options.scales.x, {min, max: now});
+    this.chart.update();
+  }
+}
+
+Chart.defaults.color = getComputedStyle(byId('about')).color;
+const charts = {
+  throughput: new TimeChart('throughput', count),
+  latency: new TimeChart('latency', seconds),
+  lag: new TimeChart('lag', seconds),
+  memory: new TimeChart('memory', bytes),
+};
+
+// --- The parts of the page ---
+
+function problemsOf(now) {
+  return [
+    [now.sum('kiwi_raft_leader') === 0, 'This node knows no leader, so it accepts no writes.'],
+    [now.sum('kiwi_raft_storage_ok') === 0, 'This node cannot write its log.'],
+    [now.sum('kiwi_raft_repairing') === 1, 'This node has lost data or has a damaged file, and is not repaired yet.'],
+    [now.sum('kiwi_raft_divergence') > 0, 'No majority confirms the data of this node.'],
+  ].filter(([applies]) => applies).map(([, text]) => text).join(' ');
+}
+
+function showNode(now) {
+  const {node, role} = now.all('kiwi_raft_role').find(({value}) => value === 1).labels;
+  const leader = now.sum('kiwi_raft_leader');
+  const started = new Date(now.sum('kiwi_start_time_seconds') * 1000);
+  document.title = `Kiwi node ${node}, ${role}`;
+  setTexts({
+    'node': `node ${node}, ${role}`,
+    'about': `version ${now.all('kiwi_info')[0].labels.version}, started ${started.toLocaleString()}`,
+    'leader': leader ? `node ${leader}` : 'none',
+    'term': now.sum('kiwi_raft_term'),
+    'resident': bytes(now.sum('kiwi_memory_bytes', {kind: 'resident'})),
+    'clients': now.sum('kiwi_clients'),
+    'lag-note': leader && role !== 'leader' ? `the page of node ${leader} shows their lag` : '',
+  });
+  charts.memory.add(['resident', 'allocated', 'keyspace'].map(kind => [kind, now.sum('kiwi_memory_bytes', {kind})]));
+}
+
+// A link stays connected for a while after its peer has stopped answering.
+function linkOf(now, peer) {
+  const silence = now.sum('kiwi_raft_link_silence_seconds', {peer});
+  if (now.sum('kiwi_raft_link_up', {peer}) !== 1) return badge('down', 'bad');
+  return silence > 3 ? badge(`silent for ${seconds(Math.round(silence))}`, 'warn') : badge('up', 'good');
+}
+
+function showMembers(now) {
+  const leader = String(now.sum('kiwi_raft_leader'));
+  setRows('members', now.all('kiwi_raft_member').map(({labels: {node, member: peer, role, address}}) => [
+    peer,
+    peer === leader ? badge('leader', 'good') : role,
+    address || '–',
+    peer === node ? 'this node' : linkOf(now, peer),
+    now.sum('kiwi_raft_link_up', {peer}) === 1 ? seconds(now.sum('kiwi_raft_link_rtt_seconds', {peer})) : '–',
+    count(now.sum('kiwi_raft_peer_lag_entries', {peer})),
+    seconds(now.sum('kiwi_raft_peer_lag_seconds', {peer})),
+  ]));
+  charts.lag.add(now.all('kiwi_raft_peer_lag_seconds').map(({labels, value}) => [`node ${labels.peer}`, value]));
+}
+
+function showRequests(now, previous, oldest) {
+  const rate = labels => now.rate(previous, 'kiwi_requests_total', labels);
+  const latency = (share, labels) => now.quantile(oldest, share, 'kiwi_batch_seconds', labels);
+  setTexts({rate: count(rate()), p99: seconds(latency(0.99))});
+  charts.throughput.add(PRIORITIES.map(priority => [priority, rate({priority})]));
+  charts.latency.add([['99 %', latency(0.99)], ['median', latency(0.5)]]);
+  setRows('priorities', PRIORITIES.map(priority => [
+    priority,
+    count(rate({priority})),
+    count(now.sum('kiwi_queue_batches', {priority})),
+    seconds(latency(0.99, {priority})),
+    badge(...BREAKER_STATES[now.sum('kiwi_breaker_state', {priority})]),
+    count(now.sum('kiwi_breaker_refused_total', {priority})),
+  ]));
+}
+
+function showPools(now) {
+  setRows('pools', ['network', 'storage'].map(runtime => {
+    const figure = name => now.sum(`kiwi_runtime_${name}`, {runtime});
+    return [runtime, count(figure('threads')), `${figure('threads_min')} to ${figure('threads_max')}`,
+      seconds(figure('pressure_seconds')), count(figure('growths_total')), count(figure('shrinks_total'))];
+  }));
+}
+
+function showFaults(now) {
+  const end = id => (id === '0' ? 'any' : `node ${id}`);
+  setRows('faults', now.all('kiwi_faults_active').map(({labels: {kind, from, to}}) => [badge(kind, 'bad'), end(from), end(to)]));
+}
+
+// --- Polling ---
+
+let scrapes = [];  // These are the last scrapes of one process of the server, oldest first.
+let answeredMs = Date.now();
+
+async function fetchScrape() {
+  // fetch refuses a relative URL if the address of the page includes a password.
+  const url = new URL('metrics', location.origin + location.pathname);
+  const answer = await fetch(url, {signal: AbortSignal.timeout(TIMEOUT_MS)}).catch(() => null);
+  if (!answer) throw new Error('This node is unreachable.');
+  if (!answer.ok) throw new Error(`This node answers with HTTP status ${answer.status}.`);
+  return new Scrape(await answer.text(), performance.now());
+}
+
+function show(now) {
+  const sameProcess = scrape => scrape.sum('kiwi_start_time_seconds') === now.sum('kiwi_start_time_seconds');
+  scrapes = [...scrapes.filter(sameProcess), now].slice(-LATENCY_SCRAPES);
+  showNode(now);
+  showMembers(now);
+  showRequests(now, scrapes.at(-2) ?? now, scrapes[0]);
+  showPools(now);
+  showFaults(now);
+  setProblem(problemsOf(now), false);
+}
+
+async function poll() {
+  try {
+    show(await fetchScrape());
+    answeredMs = Date.now();
+  } catch (error) {
+    scrapes = [];
+    for (const chart of Object.values(charts)) chart.add([]);
+    setProblem(`${error.message} The figures below are from ${clock(answeredMs)}.`, true);
+  }
+  setTimeout(poll, POLL_MS);
+}
+
+poll();

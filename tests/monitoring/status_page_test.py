@@ -1,0 +1,149 @@
+"""The status page. `make status-page` runs the test that needs a browser, which also takes a screenshot."""
+import base64
+import os
+import re
+import shutil
+import urllib.request
+
+import pytest
+
+from testing import paths
+from testing.cluster import STEADY
+from testing.exposition import get, scrape, value
+from testing.ports import free_port
+from testing.resp import ok
+from testing.server import FAULTS
+from testing.wait import wait_until
+from watched_cluster import Load
+
+TOKEN = "the-token"
+LOGIN = {"Authorization": "Basic " + base64.b64encode(f"anna:{TOKEN}".encode()).decode()}
+CHROMIUM_FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
+                  "--disable-component-update", "--disable-sync", "--no-proxy-server", "--hide-scrollbars"]
+
+
+def test_the_page_and_its_files_need_the_token(start_node):
+    port = start_node({"metrics.port": free_port(), "metrics.token": TOKEN}).metrics_port
+    links = re.findall(r'(?:src|href)="(.*?)"', get(port, "/", LOGIN)[1])
+    assert "page/chart.min.js" in links
+    types = {"": "text/html", "js": "text/javascript", "css": "text/css", "svg": "image/svg+xml"}
+    for link in {"", *links} - {"metrics"}:
+        assert get(port, f"/{link}")[0] == 401, link
+        assert get(port, f"/{link}", LOGIN, "POST")[0] == 405, link
+        with urllib.request.urlopen(urllib.request.Request(f"http://127.0.0.1:{port}/{link}", headers=LOGIN)) as answer:
+            assert answer.read()
+            assert answer.headers.get_content_type() == types[link.rpartition(".")[2]], link
+            policy = answer.headers["Content-Security-Policy"]
+            assert policy.startswith("default-src 'none';") and "unsafe" not in policy
+
+
+def test_the_metrics_have_what_the_page_shows(start_node):
+    node = start_node({"metrics.port": free_port(), **FAULTS})
+    ok(node.command("FAULT.INJECT", "clock-skew", 1))
+    families = scrape(node.metrics_port)
+    script = get(node.metrics_port, "/page/page.js")[1]
+    names = set(re.findall(r"'(kiwi_\w+)'", script))
+    names |= {f"kiwi_runtime_{name}" for name in re.findall(r"figure\('(\w+)'\)", script)}
+    assert len(names) > 20 and names <= families.keys()
+    assert value(families, "kiwi_raft_member", node="1", member="1", role="voter", address="") == 1
+    assert value(families, "kiwi_faults_active", kind="clock-skew", to="1", **{"from": "1"}) == 1
+    ok(node.command("FAULT.CLEAR"))
+    assert not scrape(node.metrics_port)["kiwi_faults_active"].samples
+
+
+class Page:
+    def __init__(self, driver):
+        self.driver = driver
+
+    def open(self, node):
+        self.driver.get(f"http://anna:{TOKEN}@127.0.0.1:{node.metrics_port}/")
+
+    def text(self, element):
+        """Returns the visible text of an element. Tabs separate the cells of a table."""
+        return self.driver.execute_script(
+            "const found = document.getElementById(arguments[0]); return found.hidden ? '' : found.innerText", element)
+
+    def expect(self, element, pattern):
+        wait_until(f"#{element} matches {pattern}", lambda: re.search(pattern, self.text(element), re.M), 120, 0.3)
+
+    def wait_for_points(self, count):
+        points = "return charts.memory.chart.data.datasets[0]?.data.length ?? 0"
+        wanted = self.driver.execute_script(points) + count
+        wait_until("the charts grow", lambda: self.driver.execute_script(points) >= wanted, 120, 0.3)
+
+
+@pytest.fixture
+def page():
+    # Only `make status-page` installs Selenium.
+    from selenium import webdriver
+    from selenium.webdriver.chrome.service import Service
+    options = webdriver.ChromeOptions()
+    options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
+    for flag in CHROMIUM_FLAGS + (["--no-sandbox"] if os.geteuid() == 0 else []):
+        options.add_argument(flag)
+    with webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options) as driver:
+        driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride",
+                               {"width": 1280, "height": 972, "deviceScaleFactor": 1, "mobile": False})
+        yield Page(driver)
+
+
+def check_markup_stays_text(page, node):
+    markup = '<img src=x onerror=alert(1)>"}'
+    text = get(node.metrics_port, headers=LOGIN)[1].replace('address="', 'address="' + markup.replace('"', r'\"'))
+    shown = page.driver.execute_script(
+        "showMembers(new Scrape(arguments[0], 0)); return document.getElementById('members').innerText", text)
+    assert shown.count(markup) == 3
+
+
+def check_median_since_an_empty_histogram(page):
+    def histogram(*buckets):
+        return "".join(f'kiwi_x_bucket{{priority="{name}",le="{le}"}} {count}\n' for name, le, count in buckets)
+    before = histogram(("high", "+Inf", 0), ("low", "+Inf", 0))
+    now = histogram(("high", "+Inf", 0), ("low", 1, 0), ("low", 2, 10), ("low", 4, 10), ("low", "+Inf", 10))
+    median = "return new Scrape(arguments[1], 1).quantile(new Scrape(arguments[0], 0), 0.5, 'kiwi_x')"
+    assert page.driver.execute_script(median, before, now) == 1.5
+
+
+@pytest.mark.soak
+def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
+    cluster = start_cluster(STEADY | FAULTS | {"metrics.token": TOKEN}, metrics=True)
+    old, (new, third) = cluster.leader(), cluster.followers()
+    page.driver.get(f"http://127.0.0.1:{new.metrics_port}/")
+    assert "Members" not in page.driver.page_source
+    page.driver.get_log("browser")
+    page.open(new)
+    with Load(cluster):
+        page.expect("leader", f"^node {old.id}$")
+        page.expect("members", rf"^{old.id}\tleader\t127.0.0.1:{old.raft_port}\tup\t")
+        page.expect("rate", "^[1-9]")
+        page.expect("p99", r"^[\d.]+ [µm]?s$")
+        page.expect("resident", r"^[\d.]+ MB$")
+        page.expect("priorities", r"^normal\t[1-9].*\tclosed\t0$")
+        page.expect("pools", r"^network\t\d+\t\d+ to \d+\t")
+        page.expect("faults", "^none")
+        page.wait_for_points(4)
+
+        ok(old.command("RAFT.TRANSFER_LEADER", new.id))
+        page.expect("node", f"^node {new.id}, leader$")
+        page.wait_for_points(6)
+        ok(new.command("FAULT.INJECT", "partition", "TO", third.id))
+        page.expect("faults", f"^partition\tnode {new.id}\tnode {third.id}$")
+        page.expect("members", rf"^{third.id}\tvoter\t\S+\t(down|silent).*\t[1-9][\d.]* s$")
+        page.wait_for_points(2)
+        assert page.text("problem") == ""
+        page.driver.save_screenshot(str(paths.build_dir / "status-page.png"))
+        ok(new.command("FAULT.CLEAR"))
+    check_markup_stays_text(page, new)
+    check_median_since_an_empty_histogram(page)
+    assert page.driver.get_log("browser") == [], "no script has failed, and the policy has refused nothing"
+
+    old.kill()
+    third.kill()
+    page.expect("problem", "knows no leader")
+    page.expect("leader", "^none$")
+    new.kill()
+    page.expect("problem", "unreachable")
+    for node in cluster.servers:
+        node.start(wait=False)
+    page.expect("problem", r"\A\Z")
+    page.expect("leader", r"^node \d$")
