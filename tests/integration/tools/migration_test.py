@@ -114,7 +114,7 @@ def test_a_live_migration_loses_nothing(peer, start_cluster, seed, chance, tmp_p
     kiwi.command("CONFIG", "SET", "requirepass", "ours")
     writer, generator = logged_in(source, "theirs"), PortableGenerator(seed)
     has_functions = writer.call("FUNCTION", "LOAD", LIBRARY) == b"lib"
-    writer.call("ACL", "SETUSER", "app", "on", ">app", "~app:*", "&news", "+@read", "-keys")
+    writer.call("ACL", "SETUSER", "app", "on", ">app", "~app:*", "resetchannels", "&news", "+@read", "-keys")
     writer.call("ACL", "SETUSER", "app", "(~log +set)")  # Redis 6 has no selectors.
     writer.call("ACL", "SETUSER", "app", "-@search", "+vadd")  # Only Redis 8 may know these.
 
