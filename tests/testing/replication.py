@@ -10,24 +10,29 @@ LIBRARY = "#!lua name=lib\nredis.register_function('answer', function() return 4
 class ReplicatedGenerator(Generator):
     """Generates only commands whose effects Redis sends to its replicas."""
 
+    def command(self):
+        """Leaves out hexadecimal numbers, which only servers before Valkey 9 take as scores."""
+        command = super().command()
+        return None if any(word.lower().lstrip(b"(+-").startswith(b"0x") for word in command or ()) else command
+
     def field_operations(self, may_write):
         """If all writes of a BITFIELD fail, Redis and Valkey lengthen the string but propagate nothing."""
         return [b"SAT" if word == b"FAIL" else word for word in super().field_operations(may_write)]
 
 
-def without_unreplicated(parts):
-    """Leaves out the fields of XINFO STREAM FULL that differ on replicas of Redis, too."""
+def without_fields(parts, *unwanted):
+    """Leaves out these fields at every level of a reply to XINFO STREAM FULL."""
     if not isinstance(parts, list):
         return parts
-    names = {i for i in range(0, len(parts), 2) if parts[i] in (b"entries-read", b"lag", b"active-time")}
-    return [without_unreplicated(part) for i, part in enumerate(parts) if i - i % 2 not in names]
+    names = {i for i in range(0, len(parts), 2) if parts[i] in unwanted}
+    return [without_fields(part, *unwanted) for i, part in enumerate(parts) if i - i % 2 not in names]
 
 
 def replicated_part(held):
     """Returns what a copy must share with its source. Servers print the same score with different digits."""
     kind, *rest = held
     if kind == "+stream":
-        return kind, without_unreplicated(rest[0]), *rest[1:]
+        return kind, without_fields(rest[0], b"entries-read", b"lag", b"active-time"), *rest[1:]
     if kind == "+zset":
         return kind, (rest[0][::2], [float(score) for score in rest[0][1::2]]), *rest[1:]
     return held

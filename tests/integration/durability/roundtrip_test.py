@@ -14,6 +14,7 @@ from testing.cluster import STEADY, Cluster, wait_equal
 from testing.ctl import ctl, succeeded
 from testing.ports import free_port
 from testing.redis_diff import without_signed_zero, without_times
+from testing.replication import without_fields
 from testing.resp import error_of, fetch_backup, ok, pairs
 from testing.server import ConfiguredServer, Server
 
@@ -42,6 +43,8 @@ def describe(client, *reads):
             read = {"stream": ("XINFO", "STREAM", key, "FULL", "COUNT", 0),
                     "zset": ("ZRANGE", key, 0, -1, "WITHSCORES")}.get(kind, ("DEBUG", "DIGEST-VALUE", key))
             value, *others = client.pipeline([read, *((*other, key) for other in reads)])
+            if kind == "stream":  # The RDB file for replicas does not say whether a consumer was ever active.
+                value = without_fields(value, b"active-time")
             state[db, key] = [without_times(without_signed_zero(ok(value))), *others]
             if kind == "hash" and reads:
                 fields = sorted(client.command("HKEYS", key))

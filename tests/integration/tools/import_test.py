@@ -93,7 +93,8 @@ class Import:
         return self.out.read_text()
 
     def wait_close(self):
-        wait_until("it has caught up", lambda: "clients can move" in self.said())
+        wait_until("it has caught up", lambda: "clients can move" in self.said() or self.process.poll() is not None)
+        assert self.process.poll() is None, self.said()
 
     def stop(self):
         self.process.send_signal(signal.SIGINT)

@@ -36,7 +36,6 @@ class PortableGenerator(ReplicatedGenerator):
         words = [word.lower() for word in command]
         unportable = (
             b"zrangestore" in words or  # It can crash Redis 6.2.6.
-            any(word.lstrip(b"(+-").startswith(b"0x") for word in words) or  # Valkey 9 refuses such scores.
             words[:1] == [b"lset"] and len(b"".join(words[2:3])) > 9)  # Newer servers cut the index to 32 bits.
         return None if unportable else command
 
