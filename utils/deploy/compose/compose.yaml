@@ -7,6 +7,8 @@ x-node: &node
   # This is longer than the server's shutdown-timeout.
   stop_grace_period: 30s
   read_only: true
+  # kiwi-ctl needs a scratch folder to check a backup.
+  tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   ulimits: {core: 0}
