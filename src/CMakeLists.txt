@@ -100,9 +100,10 @@ kiwi_library(replication kiwi_connection kiwi_datadir)
 kiwi_library(pubsub kiwi_replication kiwi_raft_snapshot)
 kiwi_library(datadir kiwi_config kiwi_keyspace kiwi_raft_node)
 kiwi_library(request kiwi_pubsub kiwi_datadir)
+kiwi_library(archive kiwi_request)
 kiwi_library(membership kiwi_request)
-kiwi_library(server kiwi_membership)
-kiwi_library(ctl kiwi_client kiwi_rdb_format kiwi_request deps::cli11)
+kiwi_library(server kiwi_archive kiwi_membership)
+kiwi_library(ctl kiwi_archive kiwi_client kiwi_rdb_format kiwi_request deps::cli11)
 
 # Tests, benchmarks and examples replace these sources at link time, so each needs its own object file.
 set_source_files_properties(commands/core/feature_level.cc commands/core/table.cc runtime/priority_channel.cc

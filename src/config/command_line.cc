@@ -26,9 +26,19 @@ Result<std::string> TakeAct(std::string_view name, std::string_view wants, Comma
   return value;
 }
 
-Status TakeActs(CommandLine* line) {
+Status TakeRestore(CommandLine* line) {
   KIWI_ASSIGN_OR_RETURN(line->restore_from,
-                        TakeAct("restore-from", "the path of one backup", line));
+                        TakeAct("restore-from", "the path of one backup or archive", line));
+  KIWI_ASSIGN_OR_RETURN(line->until_index, TakeAct("until-index", "INDEX[:RECORD]", line));
+  KIWI_ASSIGN_OR_RETURN(line->until_time, TakeAct("until-time", "one time in UTC", line));
+  const bool any = !line->until_index.empty() || !line->until_time.empty() || line->keep_ttl;
+  if (!any || !line->restore_from.empty()) return {};
+  return {StatusCode::kConfig,
+          "command line: --until-index, --until-time and --keep-ttl need --restore-from"};
+}
+
+Status TakeActs(CommandLine* line) {
+  KIWI_RETURN_IF_ERROR(TakeRestore(line));
   KIWI_ASSIGN_OR_RETURN(
       line->recover_as_new_cluster,
       TakeAct("recover-as-new-cluster",
@@ -79,6 +89,8 @@ Result<CommandLine> ParseCommandLine(std::span<const std::string> args) {
       line.print_config = true;
     } else if (arg == "--check-config") {
       line.check_config = true;
+    } else if (arg == "--keep-ttl") {
+      line.keep_ttl = true;
     } else if (arg == kStandardInput && (line.overrides.empty() || next + 1 == args.size())) {
       line.reads_stdin = true;
     } else if (arg.starts_with("--") && arg.size() > 2) {
@@ -99,6 +111,17 @@ Result<CommandLine> ParseCommandLine(std::span<const std::string> args) {
   return line;
 }
 
+void RemoveRestoreArgs(std::vector<std::string>* args) {
+  std::erase(*args, "--keep-ttl");
+  for (const std::string_view flag : {"--restore-from", "--until-index", "--until-time"}) {
+    const auto arg = std::ranges::find_if(*args, [flag](std::string_view text) {
+      return text.substr(0, text.find_first_of("= \t")) == flag;
+    });
+    if (arg == args->end()) continue;
+    args->erase(arg, *arg == flag && arg + 1 != args->end() ? arg + 2 : arg + 1);
+  }
+}
+
 std::string UsageText() {
   return R"(usage: kiwi-server [FILE] [--OPTION VALUE ...] [-]
 
@@ -114,7 +137,7 @@ Common options:
   --metrics.port PORT               serve /metrics and /health over HTTP
 
 Recovery, for one start only (see docs/operations.md):
-  --restore-from BACKUP             start a new cluster from a backup
+  --restore-from BACKUP|ARCHIVE     start a new cluster from these data
   --recover-as-new-cluster NODE_ID@CLUSTER_ID
                                     continue alone after losing the majority
   --accept-lost-log ID              give up the writes after the last checkpoint

@@ -29,6 +29,10 @@ struct CommandLine {
   bool reads_stdin = false;  // The caller must put kStandardInput before the other overrides.
   std::string file;          // empty: none
   std::string restore_from;  // --restore-from FILE: a backup to begin with; empty: none
+  // These three need restore_from. The texts are empty if they were not given.
+  std::string until_index;
+  std::string until_time;
+  bool keep_ttl = false;
   // --accept-lost-log ID: go on without this log, of whose loss the last start told; 0: none.
   uint64_t accept_lost_log = 0;
   // --recover-as-new-cluster NODE@CLUSTER: the survivor of a lost majority goes on alone; empty: no.
@@ -38,6 +42,9 @@ struct CommandLine {
 
 // `args` without the program's name. kConfig says what is wrong.
 Result<CommandLine> ParseCommandLine(std::span<const std::string> args);
+
+// Removes --restore-from and its companions from arguments that ParseCommandLine has accepted.
+void RemoveRestoreArgs(std::vector<std::string>* args);
 
 // Returns the text of --help, which fits on a screen of 24 lines and 80 columns.
 std::string UsageText();

@@ -20,16 +20,10 @@ Value Text(std::string text) {
   return value;
 }
 
-}  // namespace
-
-Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
+// Stores `reply`, which is the first piece, and all later ones. `client` may be null if the reply is an error.
+Result<Value> StoreBackup(Result<Value> reply, Client* client, NewFile& file,
+                          const std::string& path,
                           const std::shared_ptr<const storage::Keyring>& keys) {
-  NewFile file(path);
-  KIWI_RETURN_IF_ERROR(file.Create());
-  std::unique_ptr<Client> client;
-  std::vector<std::string> begin = {"RAFT.FETCH_BACKUP", "0"};
-  if (stale) begin.emplace_back("STALE");
-  Result<Value> reply = cluster->TellAny(begin, &client);
   uint64_t bytes = 0;
   while (reply.ok() && !reply->error && !(*reply)["piece"].text.empty()) {
     const std::string& piece = (*reply)["piece"].text;
@@ -48,6 +42,27 @@ Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool 
   report.items = {Text("path"), Text(path),       Text("index"), (*reply)["index"],
                   Text("term"), (*reply)["term"], Text("bytes"), Text(std::to_string(bytes))};
   return report;
+}
+
+}  // namespace
+
+Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
+                          const std::shared_ptr<const storage::Keyring>& keys) {
+  NewFile file(path);
+  KIWI_RETURN_IF_ERROR(file.Create());
+  std::unique_ptr<Client> client;
+  std::vector<std::string> begin = {"RAFT.FETCH_BACKUP", "0"};
+  if (stale) begin.emplace_back("STALE");
+  Result<Value> reply = cluster->TellAny(begin, &client);
+  return StoreBackup(std::move(reply), client.get(), file, path, keys);
+}
+
+Result<Value> FetchBackup(Client* client, const std::string& path,
+                          const std::shared_ptr<const storage::Keyring>& keys) {
+  NewFile file(path);
+  KIWI_RETURN_IF_ERROR(file.Create());
+  client->SetTimeout(kConversationMs);
+  return StoreBackup(client->Command({"RAFT.FETCH_BACKUP", "0"}), client, file, path, keys);
 }
 
 }  // namespace kiwi::ctl

@@ -14,5 +14,8 @@ namespace kiwi::ctl {
 // acknowledged writes, and the node needs no leader.
 Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
                           const std::shared_ptr<const storage::Keyring>& keys);
+// Fetches a backup with all acknowledged writes over this connection, and works like the function above.
+Result<Value> FetchBackup(Client* client, const std::string& path,
+                          const std::shared_ptr<const storage::Keyring>& keys);
 
 }  // namespace kiwi::ctl

@@ -12,7 +12,6 @@ namespace {
 constexpr int64_t kBackoffMinMs = 50;
 constexpr int64_t kBackoffMaxMs = 1000;
 constexpr int64_t kAskMs = 2000;
-constexpr int64_t kConversationMs = 600'000;  // a checkpoint of much data may come first
 constexpr int64_t kTellFromMs = 800;  // of the pauses; by then it has tried for most of a second
 
 bool MayTryAgain(const Value& reply) {

@@ -15,6 +15,9 @@ using client::Client;
 using client::ParseAddress;
 using client::Value;
 
+// A reply may take this long if the node writes a checkpoint first.
+inline constexpr int64_t kConversationMs = 600'000;
+
 struct ClusterClientOptions {
   std::vector<Address> nodes;  // at least one
   client::ConnectOptions connect;

@@ -9,6 +9,7 @@
 #include <cstdlib>
 #include <filesystem>
 #include <functional>
+#include <map>
 #include <span>
 #include <string>
 #include <vector>
@@ -16,6 +17,7 @@
 #include "base/log.h"
 #include "base/process_list.h"
 #include "config/secrets.h"
+#include "ctl/archiver.h"
 #include "ctl/backup.h"
 #include "ctl/cluster_client.h"
 #include "ctl/credentials.h"
@@ -87,6 +89,12 @@ int Restore(const std::string& file, const std::string& dir, const Words& server
   argv.push_back(nullptr);
   execv(argv[0], argv.data());
   return Fail("cannot start " + args[0]);
+}
+
+// An archive is valid at every moment, so a signal ends the archiver at once.
+int Archive(const ArchiverOptions& options) {
+  for (const int number : {SIGINT, SIGTERM}) std::signal(number, [](int) { _exit(0); });
+  return RunOffline([&options] { return RunArchiver(options, &SystemClock()); });
 }
 
 enum class Recipient : uint8_t { kLeader, kGivenNode };
@@ -223,6 +231,7 @@ class CommandLine {
     AddInspection();
     for (const Forwarder& forwarder : kRaftForwarders) AddForwarder(&app_, forwarder);
     AddBackupAndRestore();
+    AddArchive();
     AddRotateKey();
     AddOffline();
     AddImport();
@@ -377,11 +386,45 @@ class CommandLine {
                      "Save what the node has, although it may lack acknowledged writes");
     AddKeyOptions(backup);
 
-    CLI::App* const restore = Add(&app_, "restore", "Start a server from a backup",
+    CLI::App* const restore = Add(&app_, "restore", "Start a server from a backup or an archive",
                                   [this] { return Restore(file_, dir_, local_.server_args); });
-    restore->add_option("file", file_, "The backup")->required();
+    restore->add_option("file", file_, "The backup, or the directory of the archive")->required();
     restore->add_option("dir", dir_, "A new data directory")->required();
-    restore->footer("Further arguments go to kiwi-server.");
+    restore->footer(
+        "Further arguments go to kiwi-server, among them:\n"
+        "  --until-index INDEX[:RECORD]  Stop before this command of the archive\n"
+        "  --until-time TIME             Stop before this time, such as 2026-03-01T12:00:00Z\n"
+        "  --keep-ttl                    Give keys the time to live that they had left then");
+  }
+
+  void AddArchive() {
+    CLI::App* const command =
+        Add(&app_, "archive", "Keep backups and all later writes, to restore any moment", [this] {
+          return WithKeys([this] {
+            archiver_.cluster = connection_;
+            archiver_.keys = source_.keys;
+            return Archive(archiver_);
+          });
+        });
+    command->add_option("dir", archiver_.dir, "The archive, on this machine")->required();
+    const auto add_duration = [command](const char* name, int64_t* seconds, const char* help) {
+      const std::map<std::string, int64_t> units = {
+          {"s", 1}, {"m", 60}, {"h", 3600}, {"d", 86'400}};
+      command->add_option(name, *seconds, help)
+          ->option_text("DURATION")
+          ->transform(CLI::AsNumberWithUnit(units, CLI::AsNumberWithUnit::UNIT_REQUIRED))
+          ->check(CLI::Range(int64_t{1}, int64_t{36'500} * 86'400));
+    };
+    add_duration("--backup-every", &archiver_.backup_every_s,
+                 "Take a backup this often (default 24h)");
+    add_duration("--retain", &archiver_.retain_s, "Keep each moment this long (default 7d)");
+    command
+        ->add_option("--poll-ms", archiver_.poll_ms, "Fetch new entries this often (default 1000)")
+        ->option_text("MS")
+        ->check(CLI::Range(1, 3'600'000));
+    command->add_flag("--once", archiver_.once, "Catch up, take a backup if one is due, and exit");
+    AddKeyOptions(command);
+    command->footer("docs/guides/restore.md describes the whole procedure.");
   }
 
   CLI::App* AddOnFiles(const char* name, const char* description, const char* source,
@@ -398,14 +441,20 @@ class CommandLine {
 
   void AddOffline() {
     constexpr char kEither[] = "The data directory of a stopped node, or a backup";
-    AddOnFiles("check", "Look for damage in a data directory or a backup", kEither,
+    AddOnFiles("check", "Look for damage in a data directory, a backup or an archive",
+               "The data directory of a stopped node, a backup, or an archive",
                [this] { return CheckData(source_); });
 
-    CLI::App* const log =
-        AddOnFiles("log", "List the commands in the log of a stopped node", "Its data directory",
-                   [this] { return ListLog(source_, filter_); });
+    CLI::App* const log = AddOnFiles(
+        "log", "List the commands in an archive or in the log of a stopped node",
+        "The archive or the data directory", [this] { return ListLog(source_, filter_); });
     log->add_option("--from", filter_.from, "Begin with this entry")->option_text("INDEX");
     log->add_option("--to", filter_.to, "End with this entry")->option_text("INDEX");
+    log->add_option("--from-time", filter_.from_time, "Begin at this time in UTC")
+        ->option_text("TIME");
+    log->add_option("--to-time", filter_.to_time, "End at this time in UTC")->option_text("TIME");
+    log->add_option("--match", filter_.match, "Show only commands and scripts with this text")
+        ->option_text("TEXT");
     log->add_option("--command", filter_.command, "Show only this command")->option_text("NAME");
     log->add_flag("--whole", filter_.whole, "Do not shorten arguments");
 
@@ -485,6 +534,7 @@ class CommandLine {
   TlsFlags tls_flags_;
   TlsFlags source_tls_flags_;
   ClusterClientOptions connection_;
+  ArchiverOptions archiver_;
   ImportOptions import_;
   storage::KeySource key_source_;
   OfflineSource source_;

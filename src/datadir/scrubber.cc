@@ -46,9 +46,11 @@ Status VerifyCheckpoint(const storage::Files& files, raft::DurableLog::Pace pace
   return (*file)->ReadContents((*file)->bytes() - keyspace::BlockHeader::kBytes, &contents);
 }
 
-Status RenewLog(raft::Node& node, raft::DurableLog& log, const SnapshotKeeper& snapshots) {
+Status RenewLog(raft::Node& node, raft::DurableLog& log, const SnapshotKeeper& snapshots,
+                raft::LogIndex drop_max) {
   KIWI_ASSIGN_OR_RETURN(const SnapshotKeeper::Checkpoint checkpoint, snapshots.OpenCheckpoint());
-  KIWI_RETURN_IF_ERROR(node.persister().RepairLog([&] { return log.Renew(checkpoint.host.meta); }));
+  KIWI_RETURN_IF_ERROR(
+      node.persister().RepairLog([&] { return log.Renew(checkpoint.host.meta, drop_max); }));
   return log.ReleaseSpace();
 }
 

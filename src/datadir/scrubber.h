@@ -34,7 +34,8 @@ struct ScrubOptions {
 Status VerifyCheckpoint(const storage::Files& files, raft::DurableLog::Pace pace);
 
 // Rewrites the log entries that follow the last checkpoint (DurableLog::Renew). Writes wait meanwhile.
-Status RenewLog(raft::Node& node, raft::DurableLog& log, const SnapshotKeeper& snapshots);
+Status RenewLog(raft::Node& node, raft::DurableLog& log, const SnapshotKeeper& snapshots,
+                raft::LogIndex drop_max = raft::kNoLimit);
 
 // One thread calls Start and Stop.
 class Scrubber {

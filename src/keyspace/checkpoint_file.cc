@@ -213,6 +213,16 @@ Result<std::vector<CheckpointFile::Run>> CheckpointFile::Runs() const {
   return runs;
 }
 
+Result<std::string> CheckpointFile::ReadAll(const Run& run) const {
+  std::string all;
+  std::string contents;
+  for (const uint64_t block : run.blocks) {
+    KIWI_RETURN_IF_ERROR(ReadContents(block, &contents));
+    all.empty() ? all.swap(contents) : void(all.append(contents));
+  }
+  return all;
+}
+
 Status CheckpointFile::ReadContents(uint64_t position, std::string* contents) const {
   KIWI_ASSIGN_OR_RETURN(const BlockHeader header, ReadHeader(position));
   std::string stored(header.stored_bytes, '\0');

@@ -97,6 +97,8 @@ class CheckpointFile {
   // All runs between the meta and the end. kCorruption: the file is not whole.
   Result<std::vector<Run>> Runs() const;
   Status ReadContents(uint64_t position, std::string* contents) const;
+  // Returns the contents of all blocks of the run.
+  Result<std::string> ReadAll(const Run& run) const;
 
  private:
   explicit CheckpointFile(std::unique_ptr<storage::FileReader> file) : file_(std::move(file)) {}

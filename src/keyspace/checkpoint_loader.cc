@@ -89,7 +89,7 @@ Status CheckpointLoader::LoadOther(const CheckpointFile::Run& run) {
   if (run.kind == BlockKind::kCells) return LoadCells(run);
   if (run.kind == BlockKind::kScripts) return LoadScripts(run);
   if (run.kind == BlockKind::kUpload) return LoadUpload(run);
-  KIWI_ASSIGN_OR_RETURN(const std::string records, ReadAll(run));
+  KIWI_ASSIGN_OR_RETURN(const std::string records, file_.ReadAll(run));
   return impl_.records.Load(records).WithContext("checkpoint");
 }
 
@@ -133,18 +133,8 @@ Status CheckpointLoader::LoadInParts(FunctionRef<Status()> visit) {
 
 // --- pages ---
 
-Result<std::string> CheckpointLoader::ReadAll(const CheckpointFile::Run& run) const {
-  std::string all;
-  std::string contents;
-  for (const uint64_t block : run.blocks) {
-    KIWI_RETURN_IF_ERROR(file_.ReadContents(block, &contents));
-    all.empty() ? all.swap(contents) : void(all.append(contents));
-  }
-  return all;
-}
-
 Status CheckpointLoader::LoadCells(const CheckpointFile::Run& run) {
-  KIWI_ASSIGN_OR_RETURN(const std::string cells, ReadAll(run));
+  KIWI_ASSIGN_OR_RETURN(const std::string cells, file_.ReadAll(run));
   std::string_view in = cells;
   for (StripeState& stripe : impl_.stripes) {
     uint64_t count = 0;
@@ -159,7 +149,7 @@ Status CheckpointLoader::LoadCells(const CheckpointFile::Run& run) {
 }
 
 Status CheckpointLoader::LoadScripts(const CheckpointFile::Run& run) {
-  KIWI_ASSIGN_OR_RETURN(const std::string scripts, ReadAll(run));
+  KIWI_ASSIGN_OR_RETURN(const std::string scripts, file_.ReadAll(run));
   ScriptStore::State state;
   KIWI_RETURN_IF_ERROR(ScriptStore::Decode(scripts, &state));
   impl_.scripts.TakeState(std::move(state));
@@ -167,7 +157,7 @@ Status CheckpointLoader::LoadScripts(const CheckpointFile::Run& run) {
 }
 
 Status CheckpointLoader::LoadPages(const CheckpointFile::Run& run) {
-  KIWI_ASSIGN_OR_RETURN(const std::string pages, ReadAll(run));
+  KIWI_ASSIGN_OR_RETURN(const std::string pages, file_.ReadAll(run));
   for (std::string_view in = pages; !in.empty();) KIWI_RETURN_IF_ERROR(LoadPage(&in));
   return {};
 }

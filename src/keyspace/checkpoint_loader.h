@@ -51,7 +51,6 @@ class CheckpointLoader {
   Status LoadScripts(const CheckpointFile::Run& run);
   Status LoadPages(const CheckpointFile::Run& run);
   Status LoadPage(std::string_view* in);
-  Result<std::string> ReadAll(const CheckpointFile::Run& run) const;
   Status LoadUpload(const CheckpointFile::Run& run);
   Status LoadValues(const CheckpointFile::Run& run);
   // Calls `load` for one value after the other.

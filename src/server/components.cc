@@ -37,6 +37,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       engine(std::move(open_engine)),
       cluster(MakeCluster(options, *engine, &health, &pubsub, clock)),
       backup_fetches(engine.get(), clock),
+      archive(engine.get(), clock),
       roster(&engine->node(), options.client_address, options.cluster_enabled, clock),
       settings(engine.get(), options.settings),
       audit(options.audit, clock),

@@ -29,6 +29,7 @@
 #include "runtime/priority_channel.h"
 #include "runtime/worker_pool.h"
 #include "server/acceptor.h"
+#include "server/admin/archive_service.h"
 #include "server/admin/backup_fetches.h"
 #include "server/apply_dispatcher.h"
 #include "server/cron/cron.h"
@@ -67,6 +68,7 @@ struct Components {
   const std::unique_ptr<membership::Cluster> cluster;  // It is null without a raft.port.
   request::ClientGate client_gate;
   BackupFetches backup_fetches;
+  ArchiveService archive;
   membership::Roster roster;
   ClusterSettings settings;
   acl::AclUsers users;

@@ -149,6 +149,17 @@ Status CheckRestorable(const config::Config& config) {
   return {};
 }
 
+Status MaybeRestore(const config::CommandLine& line, const config::Config& config,
+                    const ServerOptions& options, Clock* clock) {
+  if (line.restore_from.empty()) return {};
+  KIWI_RETURN_IF_ERROR(CheckRestorable(config));
+  KIWI_ASSIGN_OR_RETURN(const archive::Target until,
+                        archive::ParseTarget(line.until_index, line.until_time));
+  return RestoreBackup(options.engine,
+                       {.path = line.restore_from, .until = until, .keep_ttl = line.keep_ttl},
+                       clock);
+}
+
 int Run(const config::CommandLine& line, std::function<void()> restart_now) {
   // Blocked here, before any thread starts, and waited for below: handlers would run anywhere.
   sigset_t signals;
@@ -191,10 +202,7 @@ int Run(const config::CommandLine& line, std::function<void()> restart_now) {
   options.engine.restart_now = std::move(restart_now);
   options.engine.accepted_loss = line.accept_lost_log;
   options.engine.recover_as_new_cluster = line.recover_as_new_cluster;
-  if (!line.restore_from.empty()) {
-    if (const Status s = CheckRestorable(config); !s.ok()) return Fail(s);
-    if (const Status s = RestoreBackup(options.engine, line.restore_from); !s.ok()) return Fail(s);
-  }
+  if (const Status s = MaybeRestore(line, config, options, &clock); !s.ok()) return Fail(s);
   Result<std::unique_ptr<request::Engine>> engine = request::Engine::Open(options.engine, &clock);
   if (!engine.ok()) return Fail(engine.status());
   request::Applier& applier = (*engine)->applier();
@@ -252,12 +260,7 @@ int Run(const config::CommandLine& line, std::function<void()> restart_now) {
 // The same process with the same arguments. Nothing of the old life is left, save the signals that
 // are blocked, which the new one wants as well.
 int StartAnew(std::vector<std::string> args) {
-  // The backup has been restored.
-  std::erase_if(args, [](const std::string& arg) { return arg.starts_with("--restore-from="); });
-  if (const auto it = std::find(args.begin(), args.end(), "--restore-from");
-      it != args.end() && it + 1 != args.end()) {
-    args.erase(it, it + 2);
-  }
+  config::RemoveRestoreArgs(&args);  // The backup has been restored.
   std::string name = "kiwi-server";
   std::vector<char*> argv = {name.data()};
   for (std::string& arg : args) argv.push_back(arg.data());

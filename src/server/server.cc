@@ -14,7 +14,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
     : parts_(options, std::move(engine), clock, &view_),
       config_(config, parts_.engine.get(), &parts_.users),
       clients_(&parts_.registry, &parts_.blocked_clients, &parts_.dispatcher, clock),
-      persistence_(parts_.engine.get(), &parts_.backup_fetches, &parts_.data_files,
+      persistence_(parts_.engine.get(), &parts_.backup_fetches, &parts_.archive, &parts_.data_files,
                    options.backup_dir, hooks.request_shutdown),
       keyspace_(parts_.engine.get(), &parts_.reads),
       cluster_(&parts_.roster, parts_.local_node(), options.cluster_enabled,

@@ -284,6 +284,7 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"fault.inject", "fault [amount] [FROM id] [TO id] [PROBABILITY p]"},
     {"fault.log", "[count]"},
     {"psync", "replication-id offset"},
+    {"raft.archive|fetch raft.archive|mark", "cluster-id index"},
     {"raft.backup", "file-name [STALE]"},
     {"raft.cluster|join", "host:port..."},
     {"raft.fetch_backup", "offset [STALE]"},

@@ -340,6 +340,61 @@ void FetchBackup(Context& ctx) {
   pairs.Text("piece", piece->bytes);
 }
 
+// --- the archive ---
+
+bool ArchivePositionArgs(Context& ctx, uint64_t* cluster_id, uint64_t* index) {
+  if (ParseUint64(ctx.args[2], cluster_id) && ParseUint64(ctx.args[3], index)) return true;
+  ctx.reply.Error(kNotInteger);
+  return false;
+}
+
+void ReplyArchiveError(Context& ctx, const kiwi::Status& error) {
+  const char* const code = error.code() == StatusCode::kConfig ? "MISMATCH " : "TRYAGAIN ";
+  ctx.reply.Error(code + std::string(error.message()));
+}
+
+void ArchiveFetch(Context& ctx) {
+  uint64_t cluster_id = 0;
+  uint64_t index = 0;
+  if (!ArchivePositionArgs(ctx, &cluster_id, &index)) return;
+  const Result<ArchivePiece> piece = ctx.server->persistence->FetchEntries(cluster_id, index);
+  if (!piece.ok()) return ReplyArchiveError(ctx, piece.status());
+  const Pairs pairs{ctx.reply};
+  ctx.reply.Map(5);
+  pairs.Number("commit_index", static_cast<int64_t>(piece->commit_index));
+  pairs.Number("leads", piece->leads ? 1 : 0);
+  pairs.Number("compacted", piece->compacted ? 1 : 0);
+  pairs.Text("stamp", piece->stamp);
+  pairs.Text("frame", piece->frame);
+}
+
+void ArchiveMark(Context& ctx) {
+  uint64_t cluster_id = 0;
+  uint64_t index = 0;
+  if (!ArchivePositionArgs(ctx, &cluster_id, &index)) return;
+  const auto marked = ctx.server->persistence->MarkArchived(cluster_id, index);
+  if (!marked.ok()) return ReplyArchiveError(ctx, marked);
+  ctx.reply.Ok();
+}
+
+void ArchiveForget(Context& ctx) { ReplyChange(ctx, ctx.server->persistence->ForgetArchive()); }
+
+void ArchiveHelp(Context& ctx) {
+  static constexpr std::string_view kLines[] = {
+      "FETCH <cluster-id> <index>",
+      "    Record that the archive reaches this entry, and return the next committed ones, "
+      "encrypted",
+      "    with this node's key. kiwi-ctl archive calls it.",
+      "FORGET",
+      "    Stop keeping entries for the archiver and reporting its lag. Run it on each node after "
+      "you",
+      "    have retired the archiver.",
+      "MARK <cluster-id> <index>",
+      "    Record that the archive reaches at least this entry. kiwi-ctl archive calls it.",
+  };
+  ReplyHelp(ctx, "RAFT.ARCHIVE", kLines);
+}
+
 // --- encryption ---
 
 void RotateKey(Context& ctx) {
@@ -397,6 +452,21 @@ constexpr CommandSpec RaftHelp(Handler handler) {
           .summary = kHelpSummary};
 }
 
+constexpr CommandSpec ArchiveCommand(std::string_view name, Handler handler, int arity,
+                                     std::string_view summary) {
+  CommandSpec spec = Operator(name, handler, arity, summary);
+  spec.flags = kWithData;
+  spec.complexity = "O(N) where N is the size of the reply";
+  return spec;
+}
+
+constexpr CommandSpec kArchiveSubcommands[] = {
+    ArchiveCommand("fetch", ArchiveFetch, 4, "Returns the committed entries behind an index."),
+    ArchiveCommand("forget", ArchiveForget, 2, "Makes this node forget its archiver."),
+    RaftHelp(ArchiveHelp),
+    ArchiveCommand("mark", ArchiveMark, 4, "Records how far the archive reaches."),
+};
+
 constexpr CommandSpec kRaftClusterSubcommands[] = {
     RaftHelp(RaftClusterHelp),
     Operator("init", ClusterInit, 2, "Shows the cluster of this node.", Special::kRecovery),
@@ -437,6 +507,7 @@ constexpr CommandSpec kRaftCommands[] = {
     Operator("raft.accept_loss", AcceptLoss, 1,
              "Accepts that acknowledged writes are lost, so that this node takes part again.",
              Special::kRecovery),
+    Container("raft.archive", kArchiveSubcommands, "Serves kiwi-ctl archive."),
     {.name = "raft.backup",
      .handler = Backup,
      .arity = -2,

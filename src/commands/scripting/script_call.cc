@@ -413,6 +413,11 @@ std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& use
   return EncodeLoggedName(name);
 }
 
+std::string_view LoggedProgram(std::string_view logged_name) {
+  LoggedName name;
+  return ParseLoggedName(logged_name, &name) ? name.body : std::string_view();
+}
+
 bool NamesMissingScript(std::string_view logged_name, ScriptStore& scripts) {
   LoggedName name;
   return ParseLoggedName(logged_name, &name) && (name.kind == kBySha || name.kind == kByFunction) &&

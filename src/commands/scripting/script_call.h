@@ -82,6 +82,9 @@ std::string WithLoggedUser(std::string_view logged_name, const acl::AclUser& use
 // the call will not run. Only apply may call this.
 bool NamesMissingScript(std::string_view logged_name, keyspace::ScriptStore& scripts);
 
+// Returns the text, the SHA-1 or the function's name in a result of LoggedScriptName. It is empty if that is malformed.
+std::string_view LoggedProgram(std::string_view logged_name);
+
 // Returns all arguments of the form in the log. They point into `args` and `logged_name`.
 std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name);
 

@@ -32,6 +32,15 @@ struct BackupPiece {
   std::string bytes;
 };
 
+// Holds the next committed entries for an archiver.
+struct ArchivePiece {
+  uint64_t commit_index = 0;
+  bool leads = false;
+  bool compacted = false;  // This node no longer has the next entry.
+  std::string stamp;       // It names the node's build, feature level and key.
+  std::string frame;       // See archive/frame.h. It is empty if there is nothing to send.
+};
+
 // Describes a node's encryption keys by their ids.
 struct KeyReport {
   std::string key;       // The node's data need only this key.
@@ -55,6 +64,11 @@ class PersistenceView {
   // Returns the piece of the client's backup at byte `position`. Position 0 starts a new backup.
   // Returns kBusy if the client should try again later.
   virtual Result<BackupPiece> FetchBackup(uint64_t client_id, uint64_t position) = 0;
+  // Records that the archive of a cluster reaches `index`, so that compaction keeps the later entries for a while.
+  // FetchEntries also returns the first of them. Both return kConfig if this node does not continue that archive.
+  virtual Result<ArchivePiece> FetchEntries(uint64_t cluster_id, uint64_t index) = 0;
+  virtual Status MarkArchived(uint64_t cluster_id, uint64_t index) = 0;
+  virtual Status ForgetArchive() = 0;
   // Writes the current data to a file for a replica. The call may block for minutes.
   virtual Result<DataFile> MakeDataFile(const ReplicaOptions& options) = 0;
   // Reads the encryption keys again, and blocks until the data need only the first one. Returns kBusy if the

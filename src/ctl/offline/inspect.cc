@@ -3,11 +3,15 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 #include <vector>
 
+#include "archive/reader.h"
+#include "archive/target.h"
 #include "ctl/offline/logged_command.h"
 #include "ctl/offline/stored_checkpoint.h"
+#include "ctl/offline/text_search.h"
 #include "datadir/identity.h"
 
 namespace kiwi::ctl {
@@ -85,11 +89,102 @@ Status CheckDirectory(const OfflineSource& source, Faults* faults) {
   return PrintNewest(**log, *checkpoint);
 }
 
+Status CheckArchive(const OfflineSource& source, Faults* faults) {
+  KIWI_ASSIGN_OR_RETURN(const archive::Reader reader,
+                        archive::Reader::Open(source.path, source.keys));
+  const archive::Manifest& manifest = reader.manifest();
+  fmt::print("archive cluster={} last={}\n", manifest.cluster_id, manifest.last_index);
+  if (manifest.backups.empty())
+    faults->Add({StatusCode::kNotFound, "the archive has no backup yet"});
+  for (const archive::Backup& backup : manifest.backups) {
+    fmt::print("backup index={} time={} {}\n", backup.index, archive::FormatUtc(backup.unix_ms),
+               backup.stamp);
+    const Status listed = reader.ReadHost(backup).status();
+    faults->Add(listed);
+    if (listed.ok()) CheckCheckpoint(source, reader.PathOf(backup), faults);
+  }
+  for (const archive::Gap& gap : manifest.Gaps()) faults->Add(gap.ToStatus());
+  for (const archive::LogFile& log : manifest.logs) {
+    faults->Add(reader.ForEachEntry(log.first, log.last, [](const raft::Entry& entry) {
+      return ForEachCommand(entry, [](const LoggedCommand&) { return Status(); });
+    }));
+  }
+  return {};
+}
+
+// Prints the commands that pass a filter.
+class LogPrinter {
+ public:
+  // `filter` must outlive the printer.
+  static Result<LogPrinter> Create(const LogFilter& filter) {
+    LogPrinter printer(filter);
+    if (!filter.from_time.empty()) {
+      KIWI_ASSIGN_OR_RETURN(printer.from_unix_ms_, archive::ParseUtc(filter.from_time));
+    }
+    if (!filter.to_time.empty()) {
+      KIWI_ASSIGN_OR_RETURN(printer.to_unix_ms_, archive::ParseUtc(filter.to_time));
+    }
+    if (!filter.match.empty()) printer.search_.emplace(filter.match);
+    return printer;
+  }
+
+  // A search needs the scripts of a checkpoint, and all entries behind it.
+  bool searches() const { return search_.has_value(); }
+  Status AddPrograms(const std::string& path, const archive::Keys& keys) {
+    KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint checkpoint, OpenCheckpoint(path, keys));
+    return search_->AddPrograms(*checkpoint.file).WithContext(path);
+  }
+
+  Status Print(const raft::Entry& entry) {
+    return ForEachCommand(entry, [this](const LoggedCommand& command) {
+      if (!Passes(command) || std::puts(DescribeCommand(command, filter_.whole).c_str()) >= 0)
+        return Status();
+      return Status(StatusCode::kIo, "cannot write to standard output");
+    });
+  }
+
+ private:
+  explicit LogPrinter(const LogFilter& filter) : filter_(filter) {}
+
+  bool Passes(const LoggedCommand& command) {
+    return (!search_ || search_->Matches(command)) && command.position.index >= filter_.from &&
+           command.unix_ms >= from_unix_ms_ && command.unix_ms <= to_unix_ms_ &&
+           (filter_.command.empty() || HasName(command, filter_.command));
+  }
+
+  const LogFilter& filter_;
+  int64_t from_unix_ms_ = INT64_MIN;
+  int64_t to_unix_ms_ = INT64_MAX;
+  std::optional<TextSearch> search_;
+};
+
+Status ListArchive(const OfflineSource& source, const LogFilter& filter, LogPrinter& printer) {
+  KIWI_ASSIGN_OR_RETURN(const archive::Reader reader,
+                        archive::Reader::Open(source.path, source.keys));
+  const std::vector<archive::Backup>& backups = reader.manifest().backups;
+  raft::LogIndex first = filter.from;
+  for (auto backup = backups.rbegin(); printer.searches() && backup != backups.rend(); ++backup) {
+    KIWI_RETURN_IF_ERROR(printer.AddPrograms(reader.PathOf(*backup), source.keys));
+    if (backup->index >= filter.from) continue;
+    first = backup->index + 1;
+    break;
+  }
+  KIWI_RETURN_IF_ERROR(reader.ForEachEntry(
+      first, filter.to, [&printer](const raft::Entry& entry) { return printer.Print(entry); }));
+  Faults faults;
+  for (const archive::Gap& gap : reader.manifest().Gaps()) {
+    if (gap.last >= filter.from && gap.first <= filter.to) faults.Add(gap.ToStatus());
+  }
+  return faults.ToStatus();
+}
+
 }  // namespace
 
 Status CheckData(const OfflineSource& source) {
   Faults faults;
-  if (source.IsDirectory()) {
+  if (archive::IsArchive(source.path)) {
+    faults.Add(CheckArchive(source, &faults));
+  } else if (source.IsDirectory()) {
     faults.Add(CheckDirectory(source, &faults));
   } else {
     CheckCheckpoint(source, source.path, &faults);
@@ -100,15 +195,14 @@ Status CheckData(const OfflineSource& source) {
 }
 
 Status ListLog(const OfflineSource& source, const LogFilter& filter) {
+  KIWI_ASSIGN_OR_RETURN(LogPrinter printer, LogPrinter::Create(filter));
+  if (archive::IsArchive(source.path)) return ListArchive(source, filter, printer);
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<StoppedNode> node, StoppedNode::Open(source));
   KIWI_ASSIGN_OR_RETURN(const raft::LogReader* const log, node->OpenLog());
-  const auto print = [&filter](const LoggedCommand& command) {
-    if (!filter.command.empty() && !HasName(command, filter.command)) return Status();
-    if (std::puts(DescribeCommand(command, filter.whole).c_str()) >= 0) return Status();
-    return Status(StatusCode::kIo, "cannot write to standard output");
-  };
-  return ForEachEntry(*log, filter.from, filter.to,
-                      [&](const raft::Entry& entry) { return ForEachCommand(entry, print); });
+  if (printer.searches())
+    KIWI_RETURN_IF_ERROR(printer.AddPrograms(node->checkpoint_path(), source.keys));
+  return ForEachEntry(*log, printer.searches() ? 0 : filter.from, filter.to,
+                      [&printer](const raft::Entry& entry) { return printer.Print(entry); });
 }
 
 }  // namespace kiwi::ctl

@@ -3,11 +3,10 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <array>
-#include <ctime>
 #include <vector>
 
 #include "acl/writes.h"
+#include "archive/target.h"
 #include "base/numbers.h"
 #include "base/split_args.h"
 #include "base/text.h"
@@ -46,7 +45,7 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
   LoggedCommand command;
   command.position.index = entry.index;
   command.term = entry.term;
-  command.unix_ms = envelope.time.now_ms + envelope.time.unix_offset_ms;
+  command.unix_ms = archive::UnixMs(envelope.time);
   command.feature_level = envelope.feature_level;
 
   raft::RecordReader reader;
@@ -64,15 +63,6 @@ Status VisitCommands(const raft::Entry& entry, FunctionRef<Status(const LoggedCo
   return reader.status();
 }
 
-std::string FormatUtc(int64_t unix_ms) {
-  const time_t seconds = unix_ms / 1000;
-  std::tm parts{};
-  std::array<char, 64> text{};
-  if (gmtime_r(&seconds, &parts) != nullptr)
-    std::strftime(text.data(), text.size(), "%FT%T", &parts);
-  return fmt::format("{}.{:03}Z", text.data(), unix_ms % 1000);
-}
-
 std::vector<std::string_view> WithoutSecrets(raft::ArgSpan args) {
   // The rules and records of users hold the hashes of their passwords.
   if (args[0].starts_with(acl::kUsersCommandPrefix) && args[0] != acl::kDeleteUsersCommand &&
@@ -84,8 +74,9 @@ std::vector<std::string_view> WithoutSecrets(raft::ArgSpan args) {
   return commands::RedactedArgs(*known, args);
 }
 
-// Returns the call that ONCE or an upload wraps, or else `args`.
-raft::ArgSpan Unwrap(raft::ArgSpan args) {
+}  // namespace
+
+raft::ArgSpan InnerArgs(raft::ArgSpan args) {
   size_t begin = args[0] == commands::kLoggedOnce ? commands::kLoggedOnceArgs : 0;
   if (uint64_t uploads = 0; args[0] == commands::kWithUploadsCommand && args.size() > 1 &&
                             ParseUint64(args[1], &uploads)) {
@@ -93,8 +84,6 @@ raft::ArgSpan Unwrap(raft::ArgSpan args) {
   }
   return begin < args.size() ? args.subspan(begin) : args;
 }
-
-}  // namespace
 
 Status ForEachEntry(const raft::LogReader& log, raft::LogIndex first, raft::LogIndex last,
                     FunctionRef<Status(const raft::Entry&)> visit) {
@@ -115,10 +104,11 @@ Status ForEachCommand(const raft::Entry& entry, FunctionRef<Status(const LoggedC
 }
 
 std::string DescribeCommand(const LoggedCommand& command, bool whole) {
-  std::string line = fmt::format("{}:{} term={} time={} user={} db={}{}", command.position.index,
-                                 command.position.record, command.term, FormatUtc(command.unix_ms),
-                                 command.user.empty() ? "(server)" : QuoteArg(command.user),
-                                 command.db, command.in_transaction ? " (exec)" : "");
+  std::string line =
+      fmt::format("{}:{} term={} time={} user={} db={}{}", command.position.index,
+                  command.position.record, command.term, archive::FormatUtc(command.unix_ms),
+                  command.user.empty() ? "(server)" : QuoteArg(command.user), command.db,
+                  command.in_transaction ? " (exec)" : "");
   const std::vector<std::string_view> args = WithoutSecrets(command.args);
   const size_t count = whole ? args.size() : std::min(args.size(), kShownArgsMax);
   for (const std::string_view arg : std::span(args).first(count)) {
@@ -131,7 +121,7 @@ std::string DescribeCommand(const LoggedCommand& command, bool whole) {
 }
 
 bool HasName(const LoggedCommand& command, std::string_view name) {
-  const std::string_view inner = Unwrap(command.args)[0];
+  const std::string_view inner = InnerArgs(command.args)[0];
   const std::string lower = AsciiLower(name);
   if (AsciiLower(command.args[0]) == lower || AsciiLower(inner) == lower) return true;
   if (inner != commands::kLoggedScript) return false;

@@ -32,6 +32,9 @@ Status ForEachEntry(const raft::LogReader& log, raft::LogIndex first, raft::LogI
 // Visits the entry's commands, until `visit` returns an error. Errors name the entry.
 Status ForEachCommand(const raft::Entry& entry, FunctionRef<Status(const LoggedCommand&)> visit);
 
+// Returns the call that ONCE or an upload wraps, or else `args`.
+raft::ArgSpan InnerArgs(raft::ArgSpan args);
+
 // Returns one line, without passwords or their hashes. Unless `whole` is set, long or many arguments are
 // shortened.
 std::string DescribeCommand(const LoggedCommand& command, bool whole = false);

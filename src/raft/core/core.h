@@ -204,7 +204,7 @@ class Core {
   // True if this node is the only voter and so leads without asking anybody.
   bool votes_alone() const;
   const std::vector<Progress>& progress() const { return progress_; }  // empty unless leader
-  // For tests.
+  // The log includes the entries that are not persisted yet.
   const RaftLog& log() const { return log_; }
 
  private:

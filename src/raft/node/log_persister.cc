@@ -214,11 +214,18 @@ Status LogPersister::CheckpointAndCompact(int64_t timeout_ms, const std::atomic<
   return {};
 }
 
-// Compaction keeps what connected peers still need while the log may grow, because entries cost less than a snapshot.
-LogIndex LogPersister::LastIndexOfAllPeers() const {
-  if (peers_ == nullptr || parts_.log->SizeBytes() > parts_.checkpoints->log_bytes_max() / 2)
-    return kNoLimit;
-  LogIndex last = peers_->WantedLogEnd();
+LogIndex LogPersister::ArchiverHold() const {
+  const LogIndex index = archived();
+  return index == 0 || index < parts_.log->FirstIndex() - 1 ? kNoLimit : index;
+}
+
+// While the log may grow, compaction keeps what connected peers and the archiver still need. Entries cost less than a
+// snapshot, and a gap in the archive is a loss.
+LogIndex LogPersister::LastUnwantedIndex() const {
+  if (parts_.log->SizeBytes() > parts_.checkpoints->log_bytes_max() / 2) return kNoLimit;
+  LogIndex last = ArchiverHold();
+  if (peers_ == nullptr) return last;
+  last = std::min(last, peers_->WantedLogEnd());
   parts_.driver->Inspect([&last](const Core& core, const Membership&) {
     for (const Core::PeerProgress& peer : core.GetProgress()) {
       if (peer.recently_active && peer.match > 0) last = std::min(last, peer.match);
@@ -246,7 +253,7 @@ void LogPersister::Compact() {
     status = last.status();
     if (last.ok()) to = last->index;
   }
-  to = std::min(to, LastIndexOfAllPeers());
+  to = std::min(to, LastUnwantedIndex());
   if (status.ok() && to >= log.FirstIndex()) status = log.Compact(to);
   if (const int64_t ns = NsSince(begin); ns >= kLongCompactionNs)
     KIWI_LOG(kWarn, "writes waited for a slow compaction of the Raft log ms={}", ns / 1'000'000);

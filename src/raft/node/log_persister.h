@@ -66,6 +66,13 @@ class LogPersister {
   // `given_up` is set.
   Status CheckpointAndCompact(int64_t timeout_ms, const std::atomic<bool>& given_up);
 
+  // Makes compaction keep the entries behind `index` for an archiver, within the same bound as for peers. 0 means
+  // that there is no archiver.
+  void SetArchived(LogIndex index) { archived_.store(index); }
+  LogIndex archived() const { return archived_.load(); }
+  // Returns archived(), or kNoLimit if there is no archiver or its next entry is gone already.
+  LogIndex ArchiverHold() const;
+
   // Runs `repair` on this thread as the log's owner. If the log has failed, this then waits until it works again.
   // Returns kBusy if either takes more than a few seconds.
   Status RepairLog(FunctionRef<Status()> repair);
@@ -82,7 +89,7 @@ class LogPersister {
   void OnPersisted(LogWork work);
   void DelayForGroupCommit();
   void Compact() KIWI_EXCLUDES(mu_);
-  LogIndex LastIndexOfAllPeers() const;
+  LogIndex LastUnwantedIndex() const;
   void Recover();
 
   const NodeOptions& options_;
@@ -96,6 +103,8 @@ class LogPersister {
   LogWork failed_work_;
   std::atomic<bool> has_failed_work_{false};
   std::atomic<bool> repair_waits_{false};  // Other owners release the log at once for RepairLog.
+
+  std::atomic<LogIndex> archived_{0};
 
   Mutex mu_;
   std::optional<SnapshotMeta> compact_to_ KIWI_GUARDED_BY(mu_);

@@ -242,7 +242,7 @@ Status DurableLog::Verify(Pace pace) const {
   return {};
 }
 
-Status DurableLog::Renew(const SnapshotMeta& checkpoint) {
+Status DurableLog::Renew(const SnapshotMeta& checkpoint, LogIndex drop_max) {
   LogState renewed(cache_bytes_);
   WithState([&renewed](const LogState& state) { renewed = state; });
   const LogIndex first = renewed.first_index();
@@ -250,7 +250,8 @@ Status DurableLog::Renew(const SnapshotMeta& checkpoint) {
     KIWI_RETURN_IF_ERROR(renewed.CheckCreateSnapshot(checkpoint));
     renewed.SetSnapshot(checkpoint);
   }
-  if (renewed.snapshot().index >= first) renewed.Compact(renewed.snapshot().index);
+  if (const LogIndex to = std::min(renewed.snapshot().index, drop_max); to >= first)
+    renewed.Compact(to);
   KIWI_ASSIGN_OR_RETURN(std::vector<Entry> entries,
                         Entries(renewed.first_index(), renewed.last_index() + 1, kNoLimit));
   KIWI_RETURN_IF_ERROR(sealer_.Seal(renewed.incarnation(), entries));

@@ -63,8 +63,8 @@ class DurableLog : public Storage {
   virtual Status Verify(Pace pace) const;
   // Gets rid of damaged files and old keys: drops the entries that this durable checkpoint covers, and
   // stores the rest anew under the current key. The result is durable at return. The call counts as a
-  // mutation. Returns kCorruption if a later entry is damaged, too.
-  Status Renew(const SnapshotMeta& checkpoint);
+  // mutation. Returns kCorruption if a later entry is damaged, too. Entries behind `drop_max` stay.
+  Status Renew(const SnapshotMeta& checkpoint, LogIndex drop_max = kNoLimit);
 
   virtual storage::Stats GetStats() const = 0;
   virtual std::string_view EngineName() const = 0;

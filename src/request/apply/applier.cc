@@ -46,7 +46,8 @@ std::string ValidateWrite(const Command* command, Args args, uint64_t feature_le
   return CommandTable::ArityOk(*command, args.size()) ? "" : CommandTable::ArityError(*command);
 }
 
-// Returns the number of commands and transactions.
+}  // namespace
+
 uint64_t CountRecords(std::string_view records) {
   uint64_t count = 0;
   for (raft::RecordReader reader; reader.Next(&records);) {
@@ -55,8 +56,6 @@ uint64_t CountRecords(std::string_view records) {
   }
   return count;
 }
-
-}  // namespace
 
 bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records) {
   return acl::UserDigest(records, guard.user) == guard.digest;

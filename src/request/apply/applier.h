@@ -46,6 +46,9 @@ class Batch;
 // Returns true if the guard's user has not changed, so that the records behind it take effect.
 bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records);
 
+// Returns the number of commands and transactions.
+uint64_t CountRecords(std::string_view records);
+
 class Applier final : public raft::StateMachine {
  public:
   // The pointers must outlive the applier. `clock` is the replicated time of the last entry that
@@ -78,6 +81,8 @@ class Applier final : public raft::StateMachine {
   // node would differ from its peers.
   void Skip(std::set<RecordPosition> records) { skipped_ = std::move(records); }
   ApplyWatch& watch() { return watch_; }
+  // Returns the time of the last applied entry. Only the applying thread may call this.
+  const raft::EntryTime& clock() const { return clock_; }
 
   Status Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
                MayBlock may_block) override;

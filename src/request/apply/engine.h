@@ -100,6 +100,7 @@ class Engine {
   // Returns LogSummary::users as of the start, decrypted. Call it before any key rotation.
   Result<std::string> RememberedUsers() const;
   storage::Keyring& keys() { return *keys_; }
+  std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
   // Returns DataLabel::keys. It never waits for the disk.
   std::vector<storage::KeyId> needed_keys() const KIWI_EXCLUDES(needed_keys_mu_);
   // Stores DataLabel::keys durably. Calls must not overlap.

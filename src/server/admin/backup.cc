@@ -1,11 +1,14 @@
 #include "server/admin/backup.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <filesystem>
 #include <memory>
 #include <optional>
 #include <string_view>
 
+#include "archive/replay.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/new_file.h"
@@ -25,48 +28,89 @@ namespace fs = std::filesystem;
 
 constexpr size_t kChunkBytes = size_t{1} << 20;
 
-// A backup is a checkpoint under another name.
-Status CopyBackup(const std::string& path, std::shared_ptr<const storage::Keyring> keys,
-                  keyspace::CheckpointCopy* copy) {
+// Makes the backup the checkpoint of `store`. A backup is a checkpoint under another name.
+Result<keyspace::StoredMeta> CopyBackup(const std::string& path,
+                                        std::shared_ptr<const storage::Keyring> keys,
+                                        datadir::StateStore& store) {
+  keyspace::CheckpointCopy copy(&store.files());
   const fs::path file = fs::absolute(path);
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<storage::Files> stored,
                         storage::OpenFiles(file.parent_path().string(), nullptr));
   const auto files = storage::WithEncryption(std::move(stored), std::move(keys));
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<keyspace::CheckpointFile> backup,
                         keyspace::CheckpointFile::Open(*files, file.filename().string()));
-  while (copy->position() < backup->bytes()) {
-    const Result<std::string> blocks = backup->Read(copy->position(), kChunkBytes);
-    const Status status = blocks.ok() ? copy->Write(*blocks) : blocks.status();
+  while (copy.position() < backup->bytes()) {
+    const Result<std::string> blocks = backup->Read(copy.position(), kChunkBytes);
+    const Status status = blocks.ok() ? copy.Write(*blocks) : blocks.status();
     if (status.code() == StatusCode::kInvalidArgument) {
-      return {StatusCode::kCorruption, "the backup is damaged: " + std::string(status.message())};
+      return Status(StatusCode::kCorruption,
+                    "the backup is damaged: " + std::string(status.message()));
     }
     KIWI_RETURN_IF_ERROR(status);
   }
-  return copy->complete() ? Status() : Status(StatusCode::kCorruption, "the backup is cut short");
+  if (!copy.complete()) return Status(StatusCode::kCorruption, "the backup is cut short");
+  KIWI_RETURN_IF_ERROR(copy.Finish());
+  return copy.meta();
 }
 
-// Fills a new state from the file and proves that it loads. Its cluster is a new one, of which no member
-// of the old one takes notice. Initial members that restore the same backup find the same id for it.
+// Returns nothing if the path names a single backup.
+Result<std::optional<archive::Reader>> OpenArchive(const RestoreOptions& restore,
+                                                   const archive::Keys& keys) {
+  std::error_code ignored;
+  if (restore.until.empty() && !fs::is_directory(restore.path, ignored))
+    return std::optional<archive::Reader>();
+  KIWI_ASSIGN_OR_RETURN(archive::Reader reader, archive::Reader::Open(restore.path, keys));
+  return std::optional(std::move(reader));
+}
+
+// Returns a text that is equal for two restores only if they give the same data. Two restores from an archive may begin
+// with different backups.
+std::string NameOfData(const RestoreOptions& restore, const datadir::CheckpointHost& host,
+                       std::optional<uint64_t> backup_id) {
+  const uint64_t record = restore.until.position ? restore.until.position->record : 0;
+  const std::string name = backup_id ? std::to_string(*backup_id)
+                                     : fmt::format("{} {}:{} {}", host.meta.membership.cluster_id,
+                                                   host.meta.index, record, host.clock.now_ms);
+  return restore.keep_ttl ? name + " keep-ttl" : name;
+}
+
+// Fills a new state from the source and proves that it loads. Its cluster is a new one, of which no member
+// of the old one takes notice. Initial members that restore the same data find the same id for it.
 Result<raft::SnapshotMeta> StageBackup(const request::EngineOptions& options,
-                                       datadir::StateStore& store, const std::string& path) {
-  keyspace::CheckpointCopy copy(&store.files());
-  KIWI_RETURN_IF_ERROR(CopyBackup(path, options.keys, &copy).WithContext(path));
-  const keyspace::StoredMeta& stored = copy.meta();
+                                       datadir::StateStore& store, const RestoreOptions& restore,
+                                       Clock* clock) {
+  keyspace::StoredMeta stored;
+  const auto copy = [&](const std::string& path) {
+    const Result<keyspace::StoredMeta> meta = CopyBackup(path, options.keys, store);
+    if (meta.ok()) stored = *meta;
+    return meta.status().WithContext(path);
+  };
+  KIWI_ASSIGN_OR_RETURN(const std::optional<archive::Reader> source,
+                        OpenArchive(restore, options.keys));
+  KIWI_RETURN_IF_ERROR(source ? archive::ChooseBackup(*source, restore.until, copy)
+                              : copy(restore.path));
   KIWI_ASSIGN_OR_RETURN(datadir::CheckpointHost host,
                         datadir::DecodeCheckpointHost(stored.applied_index, stored.host));
-  host.meta.membership = options.bootstrap.membership;
-  host.meta.membership.cluster_id =
-      Hash64(std::to_string(stored.id), options.bootstrap.membership.cluster_id) | 1;
-  KIWI_RETURN_IF_ERROR(copy.Finish());
   keyspace::Keyspace keyspace(options.keyspace);
   keyspace::Checkpointer checkpointer(&keyspace, &store.files());
   KIWI_RETURN_IF_ERROR(checkpointer.Load(options.load_threads).status());
+  if (source) {
+    KIWI_LOG(kInfo, "replaying the archive path={} backup_index={}", restore.path, host.meta.index);
+    KIWI_RETURN_IF_ERROR(archive::Replay(*source, restore.until, &keyspace, &checkpointer, &host));
+  }
+
+  const std::string name =
+      NameOfData(restore, host, source ? std::nullopt : std::optional(stored.id));
+  host.meta.membership = options.bootstrap.membership;
+  host.meta.membership.cluster_id = Hash64(name, options.bootstrap.membership.cluster_id) | 1;
+  // A start advances the replicated clock to the wall clock minus this offset.
+  if (restore.keep_ttl) host.clock.unix_offset_ms = clock->WallMs() - host.clock.now_ms;
   keyspace::StripeSet all;
   all.AddAll();
   {
     const keyspace::StripeLock lock(keyspace, all, keyspace::LockMode::kExclusive);
     checkpointer.Begin(
-        {.applied_index = stored.applied_index, .host = datadir::EncodeCheckpointHost(host)});
+        {.applied_index = host.meta.index, .host = datadir::EncodeCheckpointHost(host)});
   }
   KIWI_RETURN_IF_ERROR(checkpointer.Run());
   return host.meta;
@@ -91,13 +135,14 @@ Status BeginLog(const request::EngineOptions& options, const raft::SnapshotMeta&
 }
 
 Result<raft::SnapshotMeta> FillDataDir(const request::EngineOptions& options,
-                                       const std::string& path, uint64_t incarnation) {
+                                       const RestoreOptions& restore, uint64_t incarnation,
+                                       Clock* clock) {
   raft::SnapshotMeta meta;
   const std::string state_dir = datadir::NewStateDirName();
   {
     KIWI_ASSIGN_OR_RETURN(const std::shared_ptr<datadir::StateStore> store,
                           datadir::StateStore::Open(request::StateOptionsOf(options), state_dir));
-    KIWI_ASSIGN_OR_RETURN(meta, StageBackup(options, *store, path));
+    KIWI_ASSIGN_OR_RETURN(meta, StageBackup(options, *store, restore, clock));
   }
   KIWI_RETURN_IF_ERROR(SyncDirectory(options.dir));
   KIWI_RETURN_IF_ERROR(BeginLog(options, meta, state_dir, incarnation));
@@ -141,7 +186,8 @@ Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::st
   return info;
 }
 
-Status RestoreBackup(const request::EngineOptions& options, const std::string& path) {
+Status RestoreBackup(const request::EngineOptions& options, const RestoreOptions& restore,
+                     Clock* clock) {
   if (options.log_engine == "memory") {
     return {StatusCode::kConfig, "a restore needs an engine on disk (storage.backend)"};
   }
@@ -161,7 +207,7 @@ Status RestoreBackup(const request::EngineOptions& options, const std::string& p
   }
   label = datadir::NewDataLabel(place, datadir::DataLabel::Phase::kRestoring);
   KIWI_RETURN_IF_ERROR(datadir::WriteDataLabel(options.dir, *label));
-  const Result<raft::SnapshotMeta> meta = FillDataDir(options, path, label->incarnation);
+  const Result<raft::SnapshotMeta> meta = FillDataDir(options, restore, label->incarnation, clock);
   if (!meta.ok()) {
     if (const Status s = datadir::RemoveData(options.dir, place.log_path); !s.ok()) {
       KIWI_LOG(kWarn,
@@ -172,7 +218,8 @@ Status RestoreBackup(const request::EngineOptions& options, const std::string& p
     return meta.status().WithContext("cannot restore");
   }
   KIWI_RETURN_IF_ERROR(datadir::CompleteDataLabel(place, &*label));
-  KIWI_LOG(kInfo, "backup restored path={} index={} term={}", path, meta->index, meta->term);
+  KIWI_LOG(kInfo, "backup restored path={} index={} term={}", restore.path, meta->index,
+           meta->term);
   return {};
 }
 

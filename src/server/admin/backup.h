@@ -4,6 +4,8 @@
 #include <cstdint>
 #include <string>
 
+#include "archive/target.h"
+#include "base/clock.h"
 #include "base/status.h"
 #include "datadir/snapshot_keeper.h"
 #include "raft/core/types.h"
@@ -26,9 +28,16 @@ Result<std::string> BackupPath(const std::string& folder, const std::string& nam
 // path unless it is whole. kInvalidArgument: there is a file already.
 Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path);
 
-// Makes a data directory of a backup, to be opened as a cluster of one node with a log that begins
+struct RestoreOptions {
+  std::string path;       // This is a backup or an archive.
+  archive::Target until;  // It needs an archive.
+  bool keep_ttl = false;  // The time since the restored point does not count against times to live.
+};
+
+// Makes a data directory of a backup or an archive, to be opened as a cluster of one node with a log that begins
 // behind it. kInvalidArgument: the directory is not empty; damage and files cut short are refused,
 // and leave it empty.
-Status RestoreBackup(const request::EngineOptions& options, const std::string& path);
+Status RestoreBackup(const request::EngineOptions& options, const RestoreOptions& restore,
+                     Clock* clock);
 
 }  // namespace kiwi::server

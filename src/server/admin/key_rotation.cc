@@ -8,6 +8,20 @@
 #include "datadir/scrubber.h"
 
 namespace kiwi::server {
+namespace {
+
+// Returns the last entry that a rotation may drop. Writes wait while it copies the later ones, so it keeps only so
+// much for an archiver.
+raft::LogIndex LastDroppableIndex(request::Engine& engine) {
+  constexpr uint64_t kKeptBytesMax = 64 << 20;
+  const raft::LogIndex hold = engine.node().persister().ArchiverHold();
+  const raft::LogIndex last = engine.log().LastIndex();
+  if (hold >= last) return hold;
+  const uint64_t bytes = engine.log().BytesOnDisk(hold + 1, last + 1, raft::kNoLimit);
+  return bytes <= kKeptBytesMax ? hold : raft::kNoLimit;
+}
+
+}  // namespace
 
 Result<commands::KeyReport> KeyRotation::Run() {
   if (running_.exchange(true)) return Status(StatusCode::kBusy, "a key rotation is running");
@@ -55,7 +69,10 @@ Status KeyRotation::RewriteData() {
   if (engine_.snapshots().staging())
     return {StatusCode::kBusy, "this node is receiving a snapshot"};
   Status status = engine_.node().applier().WaitCheckpoint();
-  if (status.ok()) status = datadir::RenewLog(engine_.node(), engine_.log(), engine_.snapshots());
+  if (status.ok()) {
+    status = datadir::RenewLog(engine_.node(), engine_.log(), engine_.snapshots(),
+                               LastDroppableIndex(engine_));
+  }
   if (status.ok()) status = engine_.ResealSummary();
   // A snapshot has replaced the checkpoint, or the log has not yet written all that is applied.
   if (status.code() == StatusCode::kAborted || status.code() == StatusCode::kInvalidArgument)

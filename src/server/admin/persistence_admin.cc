@@ -46,10 +46,11 @@ class ReadBarrier final : private raft::ReadWaiter {
 }  // namespace
 
 PersistenceAdmin::PersistenceAdmin(request::Engine* engine, BackupFetches* backup_fetches,
-                                   replication::DataFileMaker* data_files, std::string backup_dir,
-                                   std::function<void()> request_shutdown)
+                                   ArchiveService* archive, replication::DataFileMaker* data_files,
+                                   std::string backup_dir, std::function<void()> request_shutdown)
     : engine_(engine),
       backup_fetches_(backup_fetches),
+      archive_(archive),
       data_files_(data_files),
       backup_dir_(std::move(backup_dir)),
       request_shutdown_(std::move(request_shutdown)) {}
@@ -78,12 +79,15 @@ Result<commands::BackupReport> PersistenceAdmin::Backup(std::string_view name) {
   KIWI_ASSIGN_OR_RETURN(const std::string target, BackupPath(backup_dir_, std::string(name)));
   KIWI_RETURN_IF_ERROR(engine_->node().applier().WaitCheckpoint());
   KIWI_ASSIGN_OR_RETURN(const BackupInfo info, WriteBackup(engine_->snapshots(), target));
+  archive_->NoteBackup();
   return commands::BackupReport{
       .path = info.path, .index = info.index, .term = info.term, .bytes = info.bytes};
 }
 
 Result<commands::BackupPiece> PersistenceAdmin::FetchBackup(uint64_t client_id, uint64_t position) {
-  return backup_fetches_->Read(client_id, position);
+  KIWI_ASSIGN_OR_RETURN(commands::BackupPiece piece, backup_fetches_->Read(client_id, position));
+  if (piece.bytes.empty()) archive_->NoteBackup();
+  return piece;
 }
 
 Result<commands::DataFile> PersistenceAdmin::MakeDataFile(const commands::ReplicaOptions& options) {

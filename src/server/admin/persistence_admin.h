@@ -9,6 +9,7 @@
 #include "commands/views/persistence_view.h"
 #include "replication/data_file.h"
 #include "request/apply/engine.h"
+#include "server/admin/archive_service.h"
 #include "server/admin/backup_fetches.h"
 #include "server/admin/key_rotation.h"
 
@@ -18,7 +19,7 @@ namespace kiwi::server {
 class PersistenceAdmin final : public commands::PersistenceView {
  public:
   // The collaborators must outlive every call.
-  PersistenceAdmin(request::Engine* engine, BackupFetches* backup_fetches,
+  PersistenceAdmin(request::Engine* engine, BackupFetches* backup_fetches, ArchiveService* archive,
                    replication::DataFileMaker* data_files, std::string backup_dir,
                    std::function<void()> request_shutdown);
 
@@ -26,6 +27,13 @@ class PersistenceAdmin final : public commands::PersistenceView {
   Status Checkpoint(bool wait) override;
   Result<commands::BackupReport> Backup(std::string_view name) override;
   Result<commands::BackupPiece> FetchBackup(uint64_t client_id, uint64_t position) override;
+  Result<commands::ArchivePiece> FetchEntries(uint64_t cluster_id, uint64_t index) override {
+    return archive_->Fetch(cluster_id, index);
+  }
+  Status MarkArchived(uint64_t cluster_id, uint64_t index) override {
+    return archive_->Mark(cluster_id, index);
+  }
+  Status ForgetArchive() override { return archive_->Forget(); }
   Result<commands::DataFile> MakeDataFile(const commands::ReplicaOptions& options) override;
   Result<commands::KeyReport> RotateKey() override { return key_rotation_.Run(); }
   Status RequestShutdown(const commands::ShutdownRequest& request) override;
@@ -33,6 +41,7 @@ class PersistenceAdmin final : public commands::PersistenceView {
  private:
   request::Engine* const engine_;
   BackupFetches* const backup_fetches_;
+  ArchiveService* const archive_;
   replication::DataFileMaker* const data_files_;
   const std::string backup_dir_;
   const std::function<void()> request_shutdown_;

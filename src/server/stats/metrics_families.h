@@ -238,6 +238,10 @@ inline constexpr FamilySpec kStorageFamilies[] = {
     {"kiwi_storage_errors_total", Kind::kCounter, "backend,store", "Writes and syncs that failed."},
     {"kiwi_checkpoint_seconds", Kind::kGauge, "", "Duration of the last checkpoint."},
     {"kiwi_checkpoint_bytes", Kind::kGauge, "", "Size of the last checkpoint on disk."},
+    {"kiwi_last_backup_timestamp_seconds", Kind::kGauge, "",
+     "Unix time of the last complete backup that this node has served; 0: none."},
+    {"kiwi_archive_lag_entries", Kind::kGauge, "",
+     "Committed entries that kiwi-ctl archive has not stored; 0 without an archiver."},
     {"kiwi_encryption_key", Kind::kGauge, "key,current",
      "Always 1 for each master key that the data need; none: unencrypted data. The label current "
      "is yes for the key that encrypts new data."},

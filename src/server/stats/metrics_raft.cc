@@ -181,6 +181,9 @@ std::vector<prometheus::MetricFamily> CollectStorageMetrics(Components& parts) {
   if (const int64_t ms = engine.checkpointer().progress().duration_ms; ms >= 0) {
     out.Add(StorageFamily("kiwi_checkpoint_seconds"), {}, D(ms) / 1000);
   }
+  out.Add(StorageFamily("kiwi_last_backup_timestamp_seconds"), {},
+          D(parts.archive.last_backup_unix_s()));
+  out.Add(StorageFamily("kiwi_archive_lag_entries"), {}, D(parts.archive.lag_entries()));
   for (const storage::KeyId key : engine.needed_keys()) {
     const std::string name = storage::KeyName(key);
     out.Add(StorageFamily("kiwi_encryption_key"),

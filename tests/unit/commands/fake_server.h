@@ -230,6 +230,9 @@ class FakePersistence final : public PersistenceView {
     return BackupPiece{
         .index = 7, .term = 2, .bytes = position == 0 ? "for " + std::to_string(client_id) : ""};
   }
+  Result<ArchivePiece> FetchEntries(uint64_t, uint64_t) override { return ArchivePiece(); }
+  Status MarkArchived(uint64_t, uint64_t) override { return {}; }
+  Status ForgetArchive() override { return {}; }
   Result<DataFile> MakeDataFile(const ReplicaOptions&) override {
     if (!checkpoint_status.ok()) return checkpoint_status;
     return DataFile{.index = 7, .bytes = 4, .read = [](uint64_t at) -> Result<std::string> {

@@ -374,6 +374,15 @@ TEST(CommandLine, MasksSecretsInTheSpellingsOfRedis) {
   EXPECT_THAT(MaskSecrets(args), ElementsAre("--requirepass *", "--primaryauth", "*", "--port 1"));
 }
 
+TEST(CommandLine, RestartLeavesOutTheRestore) {
+  std::vector<std::string> args = {"--restore-from",    "archive",   "--port", "1",
+                                   "--until-index=7:1", "--keep-ttl"};
+  EXPECT_EQ(ParseCommandLine(args).value().until_index, "7:1");
+  EXPECT_FALSE(ParseCommandLine(std::span(args).subspan(2)).ok());
+  RemoveRestoreArgs(&args);
+  EXPECT_THAT(args, ElementsAre("--port", "1"));
+}
+
 TEST(UsageText, FitsOnAScreenWithThePrompt) {
   std::istringstream text(UsageText());
   int lines = 0;

@@ -415,9 +415,10 @@ TEST_P(SnapshotCrash, ABackupBecomesADataDirectoryOfItsOwn) {
   EXPECT_EQ(WriteBackup(sender_->snapshots(), file).status().code(), StatusCode::kInvalidArgument);
 
   const request::EngineOptions options = Options("restored");
-  const Status restored = RestoreBackup(options, file);
+  const Status restored = RestoreBackup(options, {.path = file}, &SystemClock());
   ASSERT_TRUE(restored.ok()) << restored.ToString();
-  EXPECT_EQ(RestoreBackup(options, file).code(), StatusCode::kInvalidArgument);
+  EXPECT_EQ(RestoreBackup(options, {.path = file}, &SystemClock()).code(),
+            StatusCode::kInvalidArgument);
   for (int start = 0; start < 2; ++start) {
     auto engine = Open("restored");
     ASSERT_NE(engine, nullptr);
@@ -443,11 +444,13 @@ TEST_P(SnapshotCrash, ADamagedBackupIsRefusedAndLeavesTheDirectoryEmpty) {
        {flipped, whole.substr(0, whole.size() - 1), whole.substr(0, 20), whole + "x", std::string(),
         std::string("*1\r\n$4\r\nPING\r\n and more bytes than a header has")}) {
     std::ofstream(bad, std::ios::binary) << bytes;
-    EXPECT_EQ(RestoreBackup(Options("restored"), bad).code(), StatusCode::kCorruption);
+    EXPECT_EQ(RestoreBackup(Options("restored"), {.path = bad}, &SystemClock()).code(),
+              StatusCode::kCorruption);
     EXPECT_TRUE(States("restored").empty());
   }
-  EXPECT_EQ(RestoreBackup(Options("restored"), dir_.Child("none")).code(), StatusCode::kNotFound);
-  EXPECT_TRUE(RestoreBackup(Options("restored"), file).ok());
+  EXPECT_EQ(RestoreBackup(Options("restored"), {.path = dir_.Child("none")}, &SystemClock()).code(),
+            StatusCode::kNotFound);
+  EXPECT_TRUE(RestoreBackup(Options("restored"), {.path = file}, &SystemClock()).ok());
 }
 
 TEST(BackupPathTest, IsAPlainNameInTheFolder) {

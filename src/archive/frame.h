@@ -1,0 +1,43 @@
+// A frame holds consecutive committed entries (docs/formats.md). The node that serves it encrypts it with its current
+// key. Its head stays readable, so the archiver checks continuity without a key.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "raft/core/types.h"
+#include "storage/crypt/keyring.h"
+
+namespace kiwi::archive {
+
+using Keys = std::shared_ptr<const storage::Keyring>;
+
+struct FrameHead {
+  uint64_t cluster_id = 0;
+  raft::LogIndex previous_index = 0;  // The frame begins behind this entry.
+  raft::Term previous_term = 0;
+  raft::LogIndex last_index = 0;
+  raft::Term last_term = 0;
+
+  bool operator==(const FrameHead&) const = default;
+};
+
+struct Frame {
+  FrameHead head;
+  std::string_view body;  // It points into the parsed bytes, and may be encrypted.
+};
+
+// `entries` must be consecutive, and not empty.
+Result<std::string> EncodeFrame(uint64_t cluster_id, raft::Term previous_term,
+                                std::span<const raft::Entry> entries, const Keys& keys);
+// Verifies the checksum. Returns kCorruption, or kSerialization for a format of another release.
+Result<Frame> ParseFrame(std::string_view bytes);
+// Returns at least one entry. Returns kConfig if a key is missing, and kCorruption if the frame was altered.
+Result<std::vector<raft::Entry>> DecodeEntries(const Frame& frame, const Keys& keys);
+
+}  // namespace kiwi::archive

@@ -1,0 +1,105 @@
+#include "archive/writer.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <set>
+#include <utility>
+
+#include "archive/frame.h"
+#include "base/coding.h"
+#include "base/new_file.h"
+
+namespace kiwi::archive {
+namespace {
+
+constexpr uint64_t kLogFileBytes = 64 << 20;  // A file of this size takes no further frame.
+constexpr char kNewBackupName[] = "backup.new";
+
+}  // namespace
+
+Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
+  std::unique_ptr<Writer> writer(new Writer(dir));
+  KIWI_ASSIGN_OR_RETURN(writer->files_, storage::OpenFiles(dir, nullptr));
+  KIWI_ASSIGN_OR_RETURN(writer->lock_, storage::DirectoryLock::Take(dir));
+  if (Result<Manifest> manifest = ReadManifest(dir);
+      manifest.status().code() != StatusCode::kNotFound) {
+    KIWI_ASSIGN_OR_RETURN(writer->manifest_, std::move(manifest));
+  }
+  KIWI_RETURN_IF_ERROR(SyncDirectory(dir + "/.."));
+  KIWI_RETURN_IF_ERROR(writer->files_->Remove(kNewBackupName));
+  KIWI_RETURN_IF_ERROR(writer->files_->Remove(NewFile(kNewBackupName).partial_path()));
+  return writer;
+}
+
+Status Writer::ContinueAt(uint64_t cluster_id, raft::LogIndex index) {
+  log_.reset();
+  manifest_.cluster_id = cluster_id;
+  manifest_.last_index = index;
+  manifest_.last_term = 0;
+  return WriteManifest(dir_, manifest_);
+}
+
+Status Writer::Append(std::string_view bytes) {
+  KIWI_ASSIGN_OR_RETURN(const Frame frame, ParseFrame(bytes));
+  const FrameHead& head = frame.head;
+  if (head.cluster_id != manifest_.cluster_id || head.previous_index != manifest_.last_index ||
+      (manifest_.last_term != 0 && head.previous_term != manifest_.last_term)) {
+    return {StatusCode::kConfig,
+            fmt::format("the cluster has another entry {} than the archive, so it has lost "
+                        "committed writes. Keep {}, and archive into a new directory",
+                        manifest_.last_index, dir_)};
+  }
+  if (log_ == nullptr) KIWI_RETURN_IF_ERROR(BeginLogFile());
+  std::string length;
+  PutFixed(&length, static_cast<uint32_t>(bytes.size()));
+  KIWI_RETURN_IF_ERROR(log_->Append(length));
+  KIWI_RETURN_IF_ERROR(log_->Append(bytes));
+  KIWI_RETURN_IF_ERROR(log_->Sync());
+
+  LogFile& file = manifest_.logs.back();
+  file.bytes += length.size() + bytes.size();
+  file.last = manifest_.last_index = head.last_index;
+  manifest_.last_term = head.last_term;
+  if (file.bytes >= kLogFileBytes) log_.reset();
+  return WriteManifest(dir_, manifest_);
+}
+
+Status Writer::BeginLogFile() {
+  manifest_.logs.push_back({.first = manifest_.last_index + 1});
+  KIWI_ASSIGN_OR_RETURN(log_, files_->Create(manifest_.logs.back().FileName()));
+  return SyncDirectory(dir_);
+}
+
+std::string Writer::NewBackupPath() const { return dir_ + "/" + kNewBackupName; }
+
+Status Writer::AddBackup(const Backup& backup) {
+  KIWI_RETURN_IF_ERROR(files_->Replace(kNewBackupName, backup.FileName()));
+  log_.reset();  // Retention removes whole files.
+  manifest_.backups.push_back(backup);
+  return WriteManifest(dir_, manifest_);
+}
+
+Status Writer::ExpireBefore(int64_t unix_ms) {
+  std::vector<Backup>& backups = manifest_.backups;
+  const size_t count = backups.size();
+  while (backups.size() > 1 && backups[1].unix_ms <= unix_ms) backups.erase(backups.begin());
+  if (backups.size() < count) {
+    log_.reset();
+    std::erase_if(manifest_.logs,
+                  [&](const LogFile& log) { return log.last <= backups.front().index; });
+    KIWI_RETURN_IF_ERROR(WriteManifest(dir_, manifest_));
+  }
+  return RemoveUnlistedFiles();
+}
+
+Status Writer::RemoveUnlistedFiles() {
+  std::set<std::string> listed;
+  for (const Backup& backup : manifest_.backups) listed.insert(backup.FileName());
+  for (const LogFile& log : manifest_.logs) listed.insert(log.FileName());
+  for (const std::string& name : ListArchiveFiles(dir_)) {
+    if (!listed.contains(name)) KIWI_RETURN_IF_ERROR(files_->Remove(name));
+  }
+  return {};
+}
+
+}  // namespace kiwi::archive

@@ -1,0 +1,48 @@
+// Changes an archive. Each change is durable at return, and a crash at any moment leaves a valid archive.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+
+#include "archive/manifest.h"
+#include "base/status.h"
+#include "storage/fs/directory_lock.h"
+#include "storage/fs/files.h"
+
+namespace kiwi::archive {
+
+// The class is not thread-safe. After an error it may only be destroyed.
+class Writer {
+ public:
+  // Creates the directory if it is missing, and locks it. Returns kBusy if another writer has the lock.
+  static Result<std::unique_ptr<Writer>> Open(const std::string& dir);
+
+  const Manifest& manifest() const { return manifest_; }
+
+  // Lets the next frame begin behind `index`. Call this for a new archive, and to leave a gap.
+  Status ContinueAt(uint64_t cluster_id, raft::LogIndex index);
+  // Stores a result of EncodeFrame. Returns kConfig unless it continues the history of the archive.
+  Status Append(std::string_view bytes);
+
+  // The caller puts a durable backup here, and then calls AddBackup.
+  std::string NewBackupPath() const;
+  Status AddBackup(const Backup& backup);
+  // Removes the files that no restore to `unix_ms` or a later time needs.
+  Status ExpireBefore(int64_t unix_ms);
+
+ private:
+  explicit Writer(std::string dir) : dir_(std::move(dir)) {}
+  Status BeginLogFile();
+  Status RemoveUnlistedFiles();
+
+  const std::string dir_;
+  std::unique_ptr<storage::Files> files_;
+  std::unique_ptr<storage::DirectoryLock> lock_;
+  Manifest manifest_;
+  // If this is null, the next frame begins a new file. So no frame follows the remains of a crash.
+  std::unique_ptr<storage::FileWriter> log_;
+};
+
+}  // namespace kiwi::archive

@@ -1,0 +1,151 @@
+#include "server/admin/archive_service.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "archive/frame.h"
+#include "base/build.h"
+#include "base/coding.h"
+#include "base/log.h"
+#include "config/rewrite.h"
+#include "datadir/small_file.h"
+
+namespace kiwi::server {
+namespace {
+
+constexpr datadir::SmallFileFormat kBackupMarkFormat = {.name = "backup mark", .magic = "KIWI-BAK"};
+constexpr char kBackupMarkName[] = "/backup-mark";
+constexpr uint64_t kFrameBytes = 4 << 20;  // A single entry may be larger.
+// An older position in the file only keeps more entries after a restart.
+constexpr int64_t kStoreIntervalNs = 10'000'000'000;
+
+}  // namespace
+
+ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
+    : engine_(*engine), node_(engine->node()), clock_(clock) {
+  if (engine_.log_on_disk()) Load();
+}
+
+// A file that is damaged, or is left from another cluster, counts as missing.
+void ArchiveService::Load() {
+  const auto bytes = datadir::ReadSmallFile(engine_.dir() + kBackupMarkName);
+  if (!bytes.ok() || !bytes->has_value()) return;
+  Result<std::string_view> in = kBackupMarkFormat.Unwrap(**bytes);
+  const Result<raft::InitialState> state = engine_.log().GetInitialState();
+  uint64_t cluster_id = 0;
+  int64_t backup_unix_s = 0;
+  raft::LogIndex archived = 0;
+  if (!in.ok() || !state.ok() || !GetFixed(&*in, &cluster_id) || !GetFixed(&*in, &backup_unix_s) ||
+      !GetFixed(&*in, &archived) || cluster_id != state->membership.cluster_id) {
+    return;
+  }
+  last_backup_unix_s_ = backup_unix_s;
+  node_.persister().SetArchived(archived);
+}
+
+Status ArchiveService::Store() {
+  if (!engine_.log_on_disk()) return {};
+  const raft::LogIndex archived = node_.persister().archived();
+  std::string body;
+  PutFixed(&body, node_.membership().cluster_id);
+  PutFixed(&body, last_backup_unix_s_.load());
+  PutFixed(&body, archived);
+  stored_ns_ = clock_->MonotonicNs();
+  const Status status =
+      config::ReplaceFile(engine_.dir() + kBackupMarkName, kBackupMarkFormat.Wrap(body));
+  if (status.ok()) {
+    stored_index_ = archived;
+  } else {
+    KIWI_LOG(kWarn, "cannot record the state of backups error=\"{}\"", status.ToString());
+  }
+  return status;
+}
+
+void ArchiveService::SetArchived(raft::LogIndex index) {
+  const bool first = node_.persister().archived() == 0;
+  node_.persister().SetArchived(index);
+  const bool due = first || !stored_ns_ || clock_->MonotonicNs() - *stored_ns_ >= kStoreIntervalNs;
+  if (due && index != stored_index_) (void)Store();
+}
+
+Status ArchiveService::CheckCluster(uint64_t cluster_id) const {
+  const uint64_t own = node_.membership().cluster_id;
+  if (own == cluster_id) return {};
+  return {StatusCode::kConfig,
+          fmt::format("the archive belongs to another cluster ({}) than this node ({}). Archive "
+                      "into a new directory",
+                      cluster_id, own)};
+}
+
+Result<commands::ArchivePiece> ArchiveService::Fetch(uint64_t cluster_id, raft::LogIndex index) {
+  KIWI_RETURN_IF_ERROR(CheckCluster(cluster_id));
+  const raft::NodeStatus status = node_.GetStatus();
+  if (status.diverged) return Status(StatusCode::kBusy, "the log of this node has diverged");
+  commands::ArchivePiece piece;
+  piece.commit_index = status.commit_index;
+  piece.leads = status.role == raft::Role::kLeader;
+  piece.stamp = fmt::format("build={} level={} key={}", BuildId(), node_.feature_level(),
+                            storage::KeyName(engine_.keys().current()));
+  if (index > status.last_index) {
+    if (!piece.leads || !node_.ReadAllowed()) return piece;  // Another node may have the entry.
+    return Status(StatusCode::kConfig,
+                  fmt::format("the log ends before entry {} of the archive, so the cluster has "
+                              "lost committed writes. Archive into a new directory",
+                              index));
+  }
+  {
+    MutexLock lock(mu_);
+    SetArchived(index);
+  }
+  const raft::LogIndex last = std::min(status.commit_index, engine_.log().LastIndex());
+  if (index >= last) return piece;
+  Result<std::string> frame = ReadFrame(cluster_id, index, last);
+  piece.compacted = frame.status().code() == StatusCode::kCompacted;
+  if (piece.compacted) return piece;
+  KIWI_ASSIGN_OR_RETURN(piece.frame, std::move(frame));
+  return piece;
+}
+
+Result<std::string> ArchiveService::ReadFrame(uint64_t cluster_id, raft::LogIndex index,
+                                              raft::LogIndex last) {
+  KIWI_ASSIGN_OR_RETURN(const raft::Term previous_term, engine_.log().TermAt(index));
+  KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
+                        engine_.log().Entries(index + 1, last + 1, kFrameBytes));
+  // The disk may still hold uncommitted entries of an old leader, which the core has replaced already.
+  bool committed = false;
+  node_.driver().Inspect([&](const raft::Core& core, const raft::Membership&) {
+    committed = core.log().Matches(index, previous_term) &&
+                core.log().Matches(entries.back().index, entries.back().term);
+  });
+  if (!committed) return std::string();
+  return archive::EncodeFrame(cluster_id, previous_term, entries, engine_.shared_keys());
+}
+
+Status ArchiveService::Mark(uint64_t cluster_id, raft::LogIndex index) {
+  KIWI_RETURN_IF_ERROR(CheckCluster(cluster_id));
+  MutexLock lock(mu_);
+  SetArchived(std::max(index, node_.persister().archived()));  // A fetch may have overtaken it.
+  return {};
+}
+
+Status ArchiveService::Forget() {
+  MutexLock lock(mu_);
+  if (node_.persister().archived() == 0 && stored_index_ == 0) return {};
+  node_.persister().SetArchived(0);
+  return Store();
+}
+
+void ArchiveService::NoteBackup() {
+  MutexLock lock(mu_);
+  last_backup_unix_s_ = clock_->WallMs() / 1000;
+  (void)Store();
+}
+
+uint64_t ArchiveService::lag_entries() const {
+  const raft::LogIndex archived = node_.persister().archived();
+  return archived == 0 ? 0 : std::max(node_.GetStatus().commit_index, archived) - archived;
+}
+
+}  // namespace kiwi::server

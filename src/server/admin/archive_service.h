@@ -1,0 +1,56 @@
+// Serves committed entries to `kiwi-ctl archive`, and remembers how far it has come and when this node last served a
+// backup. The file `backup-mark` keeps both across restarts, so that a dead archiver stays visible.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <optional>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "commands/views/persistence_view.h"
+#include "request/apply/engine.h"
+
+namespace kiwi::server {
+
+// The class is thread-safe. Only the two getters may run on a thread that must not wait for the disk.
+class ArchiveService {
+ public:
+  // Both must outlive the service. Create it before the node starts, so that no compaction comes first.
+  ArchiveService(request::Engine* engine, Clock* clock);
+
+  // See commands::PersistenceView.
+  Result<commands::ArchivePiece> Fetch(uint64_t cluster_id, raft::LogIndex index)
+      KIWI_EXCLUDES(mu_);
+  Status Mark(uint64_t cluster_id, raft::LogIndex index) KIWI_EXCLUDES(mu_);
+  Status Forget() KIWI_EXCLUDES(mu_);
+
+  // Call this when a backup is complete.
+  void NoteBackup() KIWI_EXCLUDES(mu_);
+
+  // Returns 0 if this node has served no backup.
+  int64_t last_backup_unix_s() const { return last_backup_unix_s_.load(); }
+  // Returns the number of committed entries that the archiver has not stored, or 0 without an archiver.
+  uint64_t lag_entries() const;
+
+ private:
+  void Load();
+  Status CheckCluster(uint64_t cluster_id) const;
+  // Returns the frame behind `index`, or kCompacted.
+  Result<std::string> ReadFrame(uint64_t cluster_id, raft::LogIndex index, raft::LogIndex last);
+  void SetArchived(raft::LogIndex index) KIWI_REQUIRES(mu_);
+  // Writes the file, and logs a failure.
+  Status Store() KIWI_REQUIRES(mu_);
+
+  request::Engine& engine_;
+  raft::Node& node_;
+  Clock* const clock_;
+  std::atomic<int64_t> last_backup_unix_s_{0};
+
+  Mutex mu_;  // It serialises the changes, and is held while the file is written.
+  raft::LogIndex stored_index_ KIWI_GUARDED_BY(mu_) = 0;
+  std::optional<int64_t> stored_ns_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::server

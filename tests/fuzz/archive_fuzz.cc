@@ -1,0 +1,50 @@
+// Any bytes are a frame or a manifest of an archive, or are refused. What was read is written and read back the same.
+#include <cstdint>
+#include <cstdlib>
+#include <string>
+#include <string_view>
+
+#include "archive/frame.h"
+#include "archive/manifest.h"
+#include "base/coding.h"
+#include "base/crc32c.h"
+
+namespace {
+
+namespace archive = kiwi::archive;
+
+void FuzzManifest(std::string_view bytes) {
+  const auto manifest = archive::DecodeManifest(bytes);
+  if (!manifest.ok()) return;
+  const auto again = archive::DecodeManifest(archive::EncodeManifest(*manifest));
+  if (!again.ok() || *again != *manifest) std::abort();
+  for (const archive::Gap& gap : manifest->Gaps()) {
+    if (gap.first > gap.last) std::abort();
+  }
+}
+
+void FuzzFrame(std::string_view bytes) {
+  const archive::Keys keys = kiwi::storage::Keyring::Plain();
+  const auto frame = archive::ParseFrame(bytes);
+  if (!frame.ok()) return;
+  const auto entries = archive::DecodeEntries(*frame, keys);
+  if (!entries.ok()) return;
+  const archive::FrameHead& head = frame->head;
+  if (entries->size() != head.last_index - head.previous_index) std::abort();
+  const std::string again =
+      archive::EncodeFrame(head.cluster_id, head.previous_term, *entries, keys).value();
+  if (archive::ParseFrame(again).value().head != head) std::abort();
+}
+
+}  // namespace
+
+extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
+  std::string bytes(reinterpret_cast<const char*>(data), size);
+  FuzzManifest(bytes);
+  FuzzFrame(bytes);
+  // The corpus has no checksums, so that mutations reach the decoders.
+  kiwi::PutFixed<uint32_t>(&bytes, kiwi::ExtendCrc32c(0, bytes));
+  FuzzManifest(bytes);
+  FuzzFrame(bytes);
+  return 0;
+}
