@@ -9,6 +9,7 @@
 #include <climits>
 #include <cstring>
 #include <filesystem>
+#include <fstream>
 #include <utility>
 
 namespace kiwi {
@@ -22,6 +23,13 @@ bool IsSameFile(const struct stat& a, const struct stat& b) {
 bool TakesOutput(int fd) {
   pollfd waits{.fd = fd, .events = POLLOUT, .revents = 0};
   return poll(&waits, 1, 0) == 1 && (waits.revents & POLLOUT) != 0;
+}
+
+// Returns true if the file's last line is incomplete, as after a crash.
+bool EndsWithinLine(const std::string& path) {
+  std::ifstream file(path, std::ios::binary);
+  char last = 0;
+  return file.seekg(-1, std::ios::end) && file.get(last) && last != '\n';
 }
 
 }  // namespace
@@ -52,7 +60,7 @@ bool LogFile::FollowPath() {
   if (fd < 0) return false;
   if (fd_ >= 0) close(fd_);
   fd_ = fd;
-  torn_ = false;
+  torn_ = exists && S_ISREG(there.st_mode) && EndsWithinLine(path_);
   return true;
 }
 

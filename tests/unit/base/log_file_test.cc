@@ -39,6 +39,12 @@ TEST_F(LogFileTest, AppendsToWhatIsThere) {
   EXPECT_EQ(ReadAll(path_), "one\ntwo\n");
 }
 
+TEST_F(LogFileTest, EndsALineThatACrashHasCutOff) {
+  EXPECT_TRUE(Open(path_)->Write("one\ntw"));
+  EXPECT_TRUE(Open(path_)->Write("three\n"));
+  EXPECT_EQ(ReadAll(path_), "one\ntw\nthree\n");
+}
+
 TEST_F(LogFileTest, FollowsRotation) {
   const auto file = Open(path_);
   EXPECT_TRUE(file->Write("one\n"));
