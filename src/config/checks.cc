@@ -135,9 +135,12 @@ std::optional<Conflict> FindPatternConflict(std::span<const Value> values) {
 
 // Whether clients and nodes would be listened to at one and the same place.
 bool PortsCollide(std::span<const Value> values) {
-  const Value& clients = values[IndexOf("port")];
+  const int64_t port = values[kRaftPort].number;
+  if (port == 0 ||
+      (port != values[IndexOf("port")].number && port != values[IndexOf("tls-port")].number)) {
+    return false;
+  }
   const std::string& raft = values[kRaftBind].text;
-  if (clients.number == 0 || clients.number != values[kRaftPort].number) return false;
   for (std::string_view address : values[IndexOf("bind")].words) {
     if (address.starts_with('-')) address.remove_prefix(1);
     if (address == raft || IsWildcardAddress(address)) return true;
@@ -189,7 +192,7 @@ std::optional<Conflict> FindGroupConflict(std::span<const Value> values) {
   }
   if (PortsCollide(values)) {
     return Conflict{kRaftPort, "clients connect to this port at the same address",
-                    "a port other than [network] port"};
+                    "a port other than those for clients"};
   }
   const std::string& announced = values[kAnnounceHost].text;
   if (!announced.empty() && (IsWildcardAddress(announced) || !IsHost(announced))) {

@@ -105,6 +105,10 @@ TEST(Members, PortsOfThisNode) {
               HasSubstr("k.conf:2: [raft] port = 7000: clients connect to this port"));
   EXPECT_EQ(MembersRefusal("bind = 10.0.0.1\n[network]\nport = 7000"), "");
   EXPECT_THAT(MembersRefusal("[network]\nport = 7000\nbind = *"), HasSubstr("clients connect"));
+  EXPECT_THAT(
+      MembersRefusal(
+          "[tls]\ntls-port = 7000\ntls-cert-file = c\ntls-key-file = k\ntls-ca-cert-file = a"),
+      HasSubstr("clients connect"));
   const auto no_port =
       Config::Parse("[raft]\ninitial-members = " + std::string(kThree), "k.conf", {});
   EXPECT_THAT(std::string(no_port.status().message()),
