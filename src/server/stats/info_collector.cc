@@ -2,20 +2,18 @@
 
 #include <spdlog/fmt/fmt.h>
 #include <sys/resource.h>
-#include <sys/sysinfo.h>
 #include <sys/utsname.h>
 #include <unistd.h>
 
 #include <algorithm>
-#include <fstream>
 
 #include "base/build.h"
 #include "base/random_id.h"
-#include "commands/core/feature_level.h"
 #include "server/service.h"
 #include "server/stats/allocator.h"
 #include "server/stats/info_runtime.h"
 #include "server/stats/raft_stats.h"
+#include "server/stats/system_memory.h"
 
 namespace kiwi::server {
 
@@ -29,14 +27,6 @@ constexpr std::pair<std::string_view, acl::DeniedKind> kAclDenials[] = {
     {"key", acl::DeniedKind::kKey},
     {"channel", acl::DeniedKind::kChannel},
     {"db", acl::DeniedKind::kDatabase}};
-
-uint64_t ResidentBytes() {
-  std::ifstream statm("/proc/self/statm");
-  uint64_t size = 0;
-  uint64_t resident = 0;
-  statm >> size >> resident;
-  return resident * static_cast<uint64_t>(sysconf(_SC_PAGESIZE));
-}
 
 std::string OsName() {
   utsname name{};
@@ -254,9 +244,7 @@ void InfoCollector::CollectMemory(commands::MemoryStats* memory) {
   memory->at_startup = memory_at_start_.load();
   memory->backends = engine.log().GetStats().memory_bytes;
   memory->resident = ResidentBytes();
-  struct sysinfo system{};
-  sysinfo(&system);
-  memory->system_total = uint64_t{system.totalram} * system.mem_unit;
+  memory->system_total = PhysicalBytes();
   memory->maxmemory = parts_->memory.limit_bytes();
   memory->maxmemory_policy = config_->Get<"maxmemory-policy">();
 }
@@ -291,7 +279,8 @@ void InfoCollector::CollectRaft(InfoStats* stats) {
   add("replication_factor",
       static_cast<int64_t>(factor != 0 ? factor : node.membership.voters.size()));
   add("feature_level", static_cast<int64_t>(node.membership.FeatureLevel()));
-  add("feature_level_supported", static_cast<int64_t>(commands::SupportedFeatureLevel()));
+  add("feature_level_supported",
+      static_cast<int64_t>(parts_->engine->node().options().feature_level));
   add("fsync", std::string(FsyncName(parts_->engine->node().log_writer().mode())));
   add("checkpoint_running", std::string(node.checkpoint_running ? "yes" : "no"));
   add("checkpoint_ok", std::string(node.checkpoint_ok ? "yes" : "no"));

@@ -19,6 +19,11 @@ inline constexpr FamilySpec kRuntimeFamilies[] = {
     {"kiwi_cpu_seconds_total", Kind::kCounter, "mode", "Processor time used by the process."},
     {"kiwi_memory_bytes", Kind::kGauge, "kind",
      "Memory allocated by the program, resident in RAM, and used by the keyspace."},
+    {"kiwi_memory_limit_bytes", Kind::kGauge, "",
+     "Memory that the process may use: the machine's, or the limit of its container or service."},
+    {"kiwi_maxmemory_bytes", Kind::kGauge, "eviction",
+     "The option maxmemory; 0 if there is no limit. The label tells whether keys are evicted at "
+     "the limit."},
 
     {"kiwi_runtime_threads", Kind::kGauge, "runtime", "Number of threads that the pool aims for."},
     {"kiwi_runtime_threads_alive", Kind::kGauge, "runtime", "Running threads."},

@@ -1,6 +1,7 @@
 // /metrics/runtime.
 #include <sys/resource.h>
 
+#include <algorithm>
 #include <array>
 #include <map>
 #include <string>
@@ -13,6 +14,7 @@
 #include "server/stats/metrics_families.h"
 #include "server/stats/metrics_service.h"
 #include "server/stats/runtime_stats.h"
+#include "server/stats/system_memory.h"
 
 namespace kiwi::server {
 namespace {
@@ -32,12 +34,18 @@ void AddProcess(Components& parts, Scrape* out) {
   const size_t cpu = RuntimeFamily("kiwi_cpu_seconds_total");
   out->Add(cpu, {{"mode", "user"}}, Seconds(usage.ru_utime));
   out->Add(cpu, {{"mode", "system"}}, Seconds(usage.ru_stime));
-  const AllocatorStats allocator = ReadAllocator();
+}
+
+void AddMemory(Components& parts, Scrape* out) {
   const size_t memory = RuntimeFamily("kiwi_memory_bytes");
-  out->Add(memory, {{"kind", "allocated"}}, static_cast<double>(allocator.allocated));
-  out->Add(memory, {{"kind", "resident"}}, static_cast<double>(allocator.resident));
-  out->Add(memory, {{"kind", "keyspace"}},
-           static_cast<double>(parts.engine->keyspace().memory_bytes()));
+  out->Add(memory, {{"kind", "allocated"}}, D(ReadAllocator().allocated));
+  out->Add(memory, {{"kind", "resident"}}, D(ResidentBytes()));
+  out->Add(memory, {{"kind", "keyspace"}}, D(parts.engine->keyspace().memory_bytes()));
+  out->Add(RuntimeFamily("kiwi_memory_limit_bytes"), {},
+           D(std::min(PhysicalBytes(), CgroupLimitBytes().value_or(UINT64_MAX))));
+  out->Add(RuntimeFamily("kiwi_maxmemory_bytes"),
+           {{"eviction", parts.memory.evictor().enabled() ? "yes" : "no"}},
+           D(parts.memory.limit_bytes()));
 }
 
 void AddAudit(const acl::AuditStats& audit, Scrape* out) {
@@ -223,6 +231,7 @@ void AddClients(Components& parts, Scrape* out) {
 std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Components& parts) {
   Scrape out(kRuntimeFamilies);
   AddProcess(parts, &out);
+  AddMemory(parts, &out);
   AddTls(parts, &out);
   const RuntimeSnapshot snapshot = TakeRuntimeSnapshot(parts);
   AddToScrape(RuntimeStats(), snapshot, {}, &out);

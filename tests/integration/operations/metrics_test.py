@@ -1,6 +1,7 @@
 """The metrics endpoint reports correct values, and its clients cannot harm the server."""
 import base64
 import contextlib
+import os
 import re
 import socket
 import threading
@@ -141,6 +142,16 @@ def test_priorities_have_series_of_their_own():
 def counted_low(port):
     families = scrape(port)
     return families if value(families, "kiwi_requests_total", priority="low") >= 48 else None
+
+
+def test_memory_limits_are_shown():
+    server, port = metered_node()
+    for policy, eviction in (("noeviction", "no"), ("allkeys-lru", "yes")):
+        assert server.command("CONFIG", "SET", "maxmemory", 1 << 30, "maxmemory-policy", policy) == "OK"
+        families = scrape(port, "/metrics/runtime")
+        assert value(families, "kiwi_maxmemory_bytes", eviction=eviction) == 1 << 30
+    physical = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    assert value(families, "kiwi_memory_bytes", kind="resident") < value(families, "kiwi_memory_limit_bytes") <= physical
 
 
 def test_pipelined_calls_are_counted(node, client):

@@ -1,0 +1,18 @@
+// Reads the operating system's figures of memory. Any thread may call these functions.
+#pragma once
+
+#include <cstdint>
+#include <filesystem>
+#include <optional>
+
+namespace kiwi::server {
+
+// Returns the size of this process's pages in RAM.
+uint64_t ResidentBytes();
+// Returns the size of the machine's RAM.
+uint64_t PhysicalBytes();
+// Returns the lowest memory limit of this process's control group and its ancestors, in bytes, or nullopt if
+// there is none. Containers and systemd units set such limits. /proc and /sys are looked up below `root`.
+std::optional<uint64_t> CgroupLimitBytes(const std::filesystem::path& root = "/");
+
+}  // namespace kiwi::server
