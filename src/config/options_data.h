@@ -84,6 +84,9 @@ inline constexpr OptionSpec kRaftOptions[] = {
     Bool("accept-invitations", "yes", kOwn | kMutable,
          "yes: while this node is alone and has taken no writes, it joins a cluster that adds it "
          "(RAFT.NODE ADD there). no: it joins only when it receives RAFT.CLUSTER JOIN itself."),
+    Int("feature-level-max", "0", 0, kNoLimit, kOwn,
+        "This node acts as a build that supports only this feature level, so that the cluster can "
+        "return to the older version after an upgrade. 0: the level of this build."),
     Int("checksum-interval-ms", "1000", 0, 3'600'000, kOwn | kMutable,
         "While this node leads, it logs its checksum this long after a write, and all nodes "
         "compare it "

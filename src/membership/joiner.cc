@@ -7,9 +7,9 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "base/thread.h"
-#include "commands/core/feature_level.h"
 #include "membership/client_writes.h"
 #include "membership/impl.h"
+#include "raft/core/confchange.h"
 
 namespace kiwi::membership {
 namespace {
@@ -38,13 +38,8 @@ std::string ToText(const std::vector<HostPort>& addresses) {
 
 // Checks that this build can run in the cluster, and that the assigned id is not another member's.
 Status CheckAccepted(const JoinAnswer& answer, const raft::Member& self) {
-  if (const uint64_t level = answer.membership.FeatureLevel();
-      level > commands::SupportedFeatureLevel()) {
-    return {StatusCode::kInvalidArgument,
-            "the cluster is at feature level " + std::to_string(level) +
-                ", but this build supports only " +
-                std::to_string(commands::SupportedFeatureLevel()) + ": install a newer build"};
-  }
+  KIWI_RETURN_IF_ERROR(
+      raft::CheckFeatureLevel(answer.membership.FeatureLevel(), self.feature_level));
   const raft::Member* const there = answer.membership.Find(answer.id);
   // The cluster may know this node by a name. The incarnation then identifies it.
   if (there != nullptr && (SameRaftAddress(*there, self) || there->incarnation == self.incarnation))

@@ -17,7 +17,7 @@ from testing.server import Server
 from testing.wait import wait_until
 
 OPERATIONS = paths.ROOT / "docs" / "operations.md"
-LOOKS = ("curl", "kiwi-ctl status")  # repeated until they show what the page says
+LOOKS = ("curl", "kiwi-ctl status", "redis-cli info")  # repeated until they show what the page says
 SECONDS = 120
 
 
@@ -77,7 +77,8 @@ class Machines:
             server = self.servers[machine] = Server()
         server.port = self.port(host, "6379")
         words = shlex.split(self.translate(machine, self.environment.get(machine, "")))
-        server.start(wait=False, command=[server.binary, folder / "real.conf", *words])
+        server.start(wait=False, command=[server.binary, folder / "real.conf", *words,
+                                          "--enable-debug-command", "yes"])
 
     def systemctl(self, machine, act, what):
         if act == "set-environment":
@@ -95,11 +96,13 @@ class Machines:
         words = shlex.split(self.translate(machine, command))
         if words[0] == "systemctl":
             return self.systemctl(machine, *words[1:]) or ""
-        assert words[0] in ("curl", "kiwi-ctl", "sed", "cp", "mv", "df"), f"an unknown command: {command}"
+        assert words[0] in ("curl", "kiwi-ctl", "redis-cli", "sed", "cp", "mv", "df"), f"an unknown command: {command}"
         if words[0] in ("sed", "cp", "mv"):
             assert all(str(self.root) in path for path in words if path.startswith("/")), words
         if words[0] == "kiwi-ctl":
             words = ctl_command(*words[1:], node=self.servers[machine])
+        elif words[0] == "redis-cli":
+            words = [paths.reference("redis-cli"), "-p", str(self.servers[machine].port), *words[1:]]
         done = subprocess.run(words, capture_output=True, text=True, timeout=SECONDS, check=False)
         return done.stdout + done.stderr
 

@@ -178,13 +178,16 @@ uint64_t Membership::FeatureLevel() const {
   return nobody ? kBaseFeatureLevel : std::max(level, kBaseFeatureLevel);
 }
 
+Status CheckFeatureLevel(uint64_t needed, uint64_t supported) {
+  if (needed <= supported) return {};
+  return Invalid("the cluster is at feature level " + std::to_string(needed) +
+                 ", but the node supports only " + std::to_string(supported) +
+                 ": run a newer build, or raise its raft.feature-level-max");
+}
+
 Result<Membership> NextMembership(const Membership& current, const ConfChange& change) {
   KIWI_ASSIGN_OR_RETURN(Membership next, WithChange(current, change));
-  if (next.FeatureLevel() < current.FeatureLevel()) {
-    return Invalid("the cluster is at feature level " + std::to_string(current.FeatureLevel()) +
-                   ", but the build of this node supports only " +
-                   std::to_string(next.FeatureLevel()) + ": install a newer build");
-  }
+  KIWI_RETURN_IF_ERROR(CheckFeatureLevel(current.FeatureLevel(), next.FeatureLevel()));
   return next;
 }
 

@@ -18,6 +18,10 @@ namespace kiwi::raft {
 // argument's; the caller sets them.
 Result<Membership> NextMembership(const Membership& current, const ConfChange& change);
 
+// Returns kInvalidArgument, with advice for the operator, if a node that supports levels up to `supported` cannot
+// run in a cluster at the level `needed`.
+Status CheckFeatureLevel(uint64_t needed, uint64_t supported);
+
 // Lists ascending and disjoint where they must be, at least one voter unless all is empty.
 Status CheckMembership(const Membership& conf);
 

@@ -9,6 +9,7 @@
 #include "base/check.h"
 #include "base/log.h"
 #include "base/ticks.h"
+#include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/entry_spans.h"
 #include "raft/node/entry_trace.h"
@@ -107,12 +108,7 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
   std::string_view bytes = entry.bytes();
   Envelope envelope;
   Status status = ReadEnvelope(&bytes, &envelope);
-  if (status.ok() && envelope.feature_level > options_.feature_level) {
-    status = {StatusCode::kSerialization,
-              "the entry needs feature level " + std::to_string(envelope.feature_level) +
-                  ", but this build supports only " + std::to_string(options_.feature_level) +
-                  ": start the newer build again"};
-  }
+  if (status.ok()) status = CheckFeatureLevel(envelope.feature_level, options_.feature_level);
   const uint64_t start = Ticks::Now();
   if (status.ok()) {
     parts_.entry_clock->Observe(envelope.time);

@@ -7,10 +7,10 @@
 #include "acl/users.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "commands/core/feature_level.h"
 #include "datadir/checkpoint_host.h"
 #include "datadir/identity.h"
 #include "keyspace/checkpoint_file.h"
+#include "raft/core/confchange.h"
 #include "raft/storage/segment_log.h"
 #include "storage/crypt/sealed_files.h"
 
@@ -209,7 +209,6 @@ void Engine::CreateNode(const EngineOptions& options) {
   node.clock = entry_time_;
   node.incarnation = initial_.incarnation;
   node.log_on_disk = log_on_disk();
-  node.feature_level = commands::SupportedFeatureLevel();
   node.core.random_seed = EntropySeed();
   repairing_ = label_.repairing;
   loss_marked_ = label_.repairing || (shutdown_marker_ && shutdown_marker_->log_maybe_truncated());
@@ -313,13 +312,8 @@ Status Engine::OpenLog(const EngineOptions& options) {
   log_options.must_exist = label_.phase == datadir::DataLabel::Phase::kComplete;
   KIWI_ASSIGN_OR_RETURN(log_, raft::OpenLog(log_options));
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
-  if (const uint64_t level = initial_.membership.FeatureLevel();
-      level > commands::SupportedFeatureLevel()) {
-    return {StatusCode::kConfig, "the cluster of this node is at feature level " +
-                                     std::to_string(level) + ", and this build supports " +
-                                     std::to_string(commands::SupportedFeatureLevel()) +
-                                     ": start the newer version that the node ran before"};
-  }
+  KIWI_RETURN_IF_ERROR(
+      raft::CheckFeatureLevel(initial_.membership.FeatureLevel(), options.node.feature_level));
   if (initial_.incarnation == 0 && label_.phase != datadir::DataLabel::Phase::kComplete) {
     initial_.incarnation = label_.incarnation;
     raft::LogBatch batch;

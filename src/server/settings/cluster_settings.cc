@@ -8,7 +8,6 @@
 
 #include "base/log.h"
 #include "commands/admin/settings.h"
-#include "commands/core/feature_level.h"
 #include "request/execute/internal_write.h"
 #include "request/thread_state.h"
 
@@ -30,8 +29,8 @@ KeyspaceOptions InForce(request::Engine& engine) {
 // each tells its own (membership/address_book.h).
 void RecordFeatureLevel(raft::Node& node) {
   std::optional<raft::Member> own = node.FindMember(node.id());
-  if (!own || own->feature_level == commands::SupportedFeatureLevel()) return;
-  own->feature_level = commands::SupportedFeatureLevel();
+  if (!own || own->feature_level == node.options().feature_level) return;
+  own->feature_level = node.options().feature_level;
   raft::ConfChange change;
   change.steps.push_back({.type = raft::ConfChangeType::kUpdate, .node = own->id});
   change.members.push_back(*own);

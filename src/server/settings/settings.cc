@@ -11,6 +11,7 @@
 
 #include "base/numbers.h"
 #include "commands/core/command_names.h"
+#include "commands/core/feature_level.h"
 #include "request/thread_state.h"
 #include "script/watch.h"
 #include "server/descriptors.h"
@@ -72,6 +73,7 @@ raft::NodeOptions MakeNodeOptions(const Config& config) {
   raft::NodeOptions node;
   const int64_t heartbeat_ms = config.Get<"raft.heartbeat-ms">();
   node.core.id = static_cast<raft::NodeId>(config.Get<"raft.node-id">());
+  node.feature_level = FeatureLevelMax(config);
   // Fine enough that two nodes rarely draw the same election timeout.
   node.tick_ms = std::max<int64_t>(5, heartbeat_ms / 5);
   const int64_t election_ms = config.Get<"raft.election-timeout-min-ms">();
@@ -259,6 +261,12 @@ ServerOptions MakeServerOptions(const Config& config) {
   options.tracing = MakeTracingOptions(config);
   options.debug_access = DebugAccessOf(config.Get<"enable-debug-command">());
   return options;
+}
+
+uint64_t FeatureLevelMax(const Config& config) {
+  const uint64_t supported = commands::SupportedFeatureLevel();
+  const auto configured = static_cast<uint64_t>(config.Get<"raft.feature-level-max">());
+  return configured == 0 ? supported : std::min(configured, supported);
 }
 
 LogOptions MakeLogOptions(const Config& config) {

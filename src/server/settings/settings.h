@@ -11,6 +11,8 @@ namespace kiwi::server {
 
 ServerOptions MakeServerOptions(const config::Config& config);
 LogOptions MakeLogOptions(const config::Config& config);
+// Returns the highest feature level at which this node may run: that of its build, or raft.feature-level-max.
+uint64_t FeatureLevelMax(const config::Config& config);
 // `node`: this one's id in its group.
 FaultOptions MakeFaultOptions(const config::Config& config, raft::NodeId node);
 // Makes the folders that data goes to. kConfig: one of them cannot be written to.

@@ -7,11 +7,11 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "commands/core/feature_level.h"
 #include "config/members.h"
 #include "datadir/identity.h"
 #include "datadir/repair.h"
 #include "membership/client_writes.h"
+#include "server/settings/settings.h"
 
 namespace kiwi::server {
 namespace {
@@ -108,7 +108,7 @@ raft::Member Self(const Config& config, const std::vector<PeerAddress>& members)
       .raft_port = AnnouncedRaftPort(config),
       .client_host = host,
       .client_port = announced_port != 0 ? announced_port : static_cast<int>(config.Get<"port">()),
-      .feature_level = commands::SupportedFeatureLevel(),
+      .feature_level = FeatureLevelMax(config),
       .client_tls_port = announced_tls_port != 0 ? announced_tls_port
                                                  : static_cast<int>(config.Get<"tls-port">())};
 }

@@ -1,52 +1,34 @@
-"""Rolling upgrades with two builds: kiwi-server, and kiwi-server-next, which is one feature level ahead and knows a
-command more (next_build.cc)."""
-import threading
+"""Rolling upgrades and their way back, with two builds that are one feature level apart."""
+import re
+import signal
+import subprocess
 
 from testing import paths
+from testing.cluster import STEADY, wait_equal
+from testing.ctl import ctl_command
+from testing.documents import pattern
+from testing.mixed_load import MixedLoad
 from testing.resp import RespError
+from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.upgrades import next_build, restart_with
 from testing.wait import wait_until
 
+GUIDE = paths.ROOT / "docs" / "guides" / "upgrade.md"
+HOLD = "raft.feature-level-max"
 
-def upgrade(server):
-    server.stop()
-    server.binary = paths.build_dir / "tests" / "integration" / "kiwi-server-next"
-    server.start()
+
+def steps_of(section):
+    return [step for step in Page(GUIDE.read_text()).steps if step[0] == section]
 
 
 def assert_refuses_to_start(server):
-    """An older build than the data need ends with the reason, and leaves them to the newer one."""
-    newer = server.binary
+    """An older build than the data need ends with the reason, and so does a newer one that acts as the older."""
     server.stop()
-    server.binary = paths.kiwi_server()
-    server.start(wait=False)
-    server.expect_exit(1)
-    assert "at feature level 2, and this build supports 1" in server.log_tail()
-    server.binary = newer
+    for binary, limit in ((paths.kiwi_server(), 0), (next_build(), 1)):
+        server.binary, server.args[HOLD] = binary, limit
+        assert "at feature level 2, but the node supports only 1" in server.refused_start()
+    del server.args[HOLD]
     server.start()
-
-
-class Writer(threading.Thread):
-    """Counts through all nodes by turns. What was acknowledged must be there at the end."""
-
-    def __init__(self, servers):
-        super().__init__()
-        self.servers = servers
-        self.ended = threading.Event()
-        self.acknowledged = self.sent = 0
-
-    def run(self):
-        while not self.ended.is_set():
-            server = self.servers[self.sent % len(self.servers)]
-            self.sent += 1
-            try:
-                reply = server.command("INCR", "counter")
-            except OSError:
-                continue  # it is being replaced
-            self.acknowledged += not isinstance(reply, RespError)
-
-    def end(self):
-        self.ended.set()
-        self.join()
 
 
 def assert_not_yet(server):
@@ -58,38 +40,84 @@ def assert_not_yet(server):
         assert "EXECABORT" in client.command("EXEC")
 
 
-def test_a_new_command_waits_for_the_last_node(cluster):
-    writer = Writer(cluster.servers)
-    writer.start()
-    try:
-        # The leader last: newer followers forward to it meanwhile.
-        leader = cluster.leader()
-        order = [s for s in cluster.servers if s is not leader] + [leader]
+def test_a_new_command_waits_for_the_last_node(cluster, seed):
+    # The leader comes last, so that newer followers forward to it meanwhile.
+    order = [*cluster.followers(), cluster.leader()]
+    with MixedLoad(cluster.servers, seed) as load:
         for number, server in enumerate(order):
             for old in order[number:]:
                 assert "unknown command" in old.command("NEXTSET", "k", "v")
             for new in order[:number]:
                 assert_not_yet(new)
-            upgrade(server)
-            cluster.leader()
+            restart_with(server, next_build())
+            cluster.wait_serving()
+            load.await_progress()
         for number, server in enumerate(order):
             wait_until("the new command works on every node",
                        lambda s=server, n=number: s.command("NEXTSET", f"k{n}", "v") == "OK")
-    finally:
-        writer.end()
-    assert writer.acknowledged > 0
     for server in order:
-        assert server.command("GET", "k") is None, "what was refused has no effect"
+        assert server.command("GET", "k") is None, "a refused command has no effect"
         assert [server.command("GET", f"k{n}") for n in range(3)] == [b"v"] * 3
-        assert writer.acknowledged <= int(server.command("GET", "counter")) <= writer.sent
-    wait_until("all nodes have the same data", lambda: len({s.command("DEBUG", "DIGEST") for s in order}) == 1)
+    wait_equal(order)
     assert_refuses_to_start(order[0])
 
 
-def test_a_lone_server_is_upgraded_at_once(node):
+def test_the_guide_rolls_forward_and_back_under_load(tmp_path, seed):
+    machines = Machines(tmp_path, Page(OPERATIONS.read_text()).conf)
+    for machine in (1, 2, 3):
+        machines.start(machine)
+    servers = list(machines.servers.values())
+    for server in servers:
+        server.wait_ready()
+    builds = {"Prepare": paths.kiwi_server(), "Roll forward": next_build(), "Go back": paths.kiwi_server()}
+    with MixedLoad(servers, seed) as load:
+        for section in ("Prepare", "Roll forward", "Go back", "Roll forward", "Finish"):
+            for server in servers:
+                server.binary = builds.get(section, server.binary)
+            for step in steps_of(section):
+                follow(machines, *step)
+                if step[2].startswith("curl"):
+                    load.await_progress()
+            if section == "Roll forward":
+                for server in servers:
+                    assert_not_yet(server)
+                assert servers[0].command("RAFT.SNAPSHOT") == "OK", "the older build must load this checkpoint"
+        assert servers[2].command("NEXTSET", "k", "v") == "OK"
+    wait_equal(servers)
+
+
+def test_the_guide_moves_a_load_from_blue_to_green(start_cluster, seed):
+    blue, green = start_cluster(STEADY), start_cluster(STEADY, binary=next_build())
+    ((_, _, command, (shown,)),) = steps_of("Blue-green")
+    words = command.replace("10.0.0.1:6379", f"127.0.0.1:{blue.followers()[0].port}").split()[1:]
+    assert blue.leader().command("ACL", "SETUSER", "app", "on", ">secret", "+@all", "~*") == "OK"
+    with MixedLoad(blue.servers, seed) as load:
+        load.await_progress()
+        with subprocess.Popen(ctl_command(*words, node=green.servers[0]), stdout=subprocess.PIPE, text=True) as importer:
+            try:
+                wait_until("green has the data", lambda: green.servers[0].command("DBSIZE") > 0)
+                assert blue.leader().command("SET", "later", 1) == "OK"
+                wait_until("green follows", lambda: green.servers[0].command("EXISTS", "later"))
+                load.await_progress()
+            finally:
+                importer.send_signal(signal.SIGINT)
+            output = importer.communicate(timeout=120)[0]
+        assert importer.returncode == 0 and re.search(pattern(shown), output, re.M), output
+        load.await_failures()  # A node of blue that still accepted writes would keep its clients.
+        load.servers = green.servers
+        load.await_progress()
+    assert green.servers[1].command("AUTH", "app", "secret") == "OK"
+
+
+def test_a_lone_server_is_upgraded_at_once_unless_its_level_is_held(node):
     assert node.command("SET", "a", "b") == "OK"
+    node.args[HOLD] = 1
+    restart_with(node, next_build())
+    assert_not_yet(node)
+    restart_with(node, paths.kiwi_server())
     assert "unknown command" in node.command("NEXTSET", "k", "v")
-    upgrade(node)
+    del node.args[HOLD]
+    restart_with(node, next_build())
     assert node.command("NEXTSET", "k", "v") == "OK"
     assert_refuses_to_start(node)
     assert (node.command("GET", "a"), node.command("GET", "k")) == (b"b", b"v")
