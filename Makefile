@@ -191,6 +191,10 @@ chaos: configure-tests programs ## check linearizability under faults (SECONDS=6
 	@$(NINJA) build linearize
 	@$(SOAK) tests/chaos/chaos_test.py --seconds=$(or $(SECONDS),60) --nodes=$(or $(NODES),3)
 
+soak: configure-tests ## run a mixed load through six faults and a rolling upgrade (SECONDS=1800 TLS=1)
+	@$(NINJA) build kiwi-server kiwi-server-next
+	@$(SOAK) tests/chaos/soak_test.py --seconds=$(or $(SECONDS),1800)
+
 failovers: test-deps programs ## change the leader 200 times under load; clients must notice nothing
 	@$(SOAK) tests/chaos/leader_changes_test.py
 
@@ -200,7 +204,7 @@ queues: test-deps programs ## let a thousand workers take jobs while nodes are k
 hostile: test-deps programs ## watch memory, descriptors and latency under hostile clients (SECONDS=1800)
 	@$(SOAK) tests/integration/limits/hostile_load_test.py --seconds=$(or $(SECONDS),1800)
 
-alerts: test-deps programs ## break a cluster in nine ways and wait for its alerts (8 minutes; ARGS="-k slow_disk")
+alerts: test-deps programs ## break a cluster in ten ways and wait for its alerts (12 minutes; ARGS="-k slow_disk")
 	@$(SOAK) tests/monitoring/alerts_test.py
 
 otlp: test-deps programs ## check the exported spans with OpenTelemetry's own decoder (needs micromamba)

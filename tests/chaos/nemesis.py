@@ -9,6 +9,7 @@ from testing.wait import wait_until
 
 COMMANDS = {
     "partition": "FAULT.INJECT partition from {a} to {b}",
+    "isolation": "FAULT.INJECT partition",
     "drop": "FAULT.INJECT drop from {a} to {b} probability {p}",
     "delay": "FAULT.INJECT delay {ms} from {a} to {b}",
     "duplicate": "FAULT.INJECT duplicate from {a} to {b} probability {p}",
