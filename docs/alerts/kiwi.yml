@@ -1,5 +1,6 @@
 # Alerts for Prometheus. The names of the scrape jobs begin with "kiwi", one job for each cluster, and the scrape
-# interval is 15 seconds or less. docs/guides/monitor.md explains the setup.
+# interval is 15 seconds or less. docs/guides/monitor.md explains the setup. Each alert links to its runbook below
+# the external label kiwi_docs, which is the address of Kiwi's docs folder.
 groups:
   - name: kiwi
     rules:
@@ -10,6 +11,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has no leader and accepts no writes"
           description: "Usually a majority of the nodes is down or cannot reach each other. Start the missing nodes."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinoleader'
 
       - alert: KiwiNodeCannotServe
         expr: >
@@ -19,13 +21,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} cannot serve clients"
           description: "The node is down, knows no leader, has diverged from it or cannot write its log. Its /health tells which."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodecannotserve'
 
       - alert: KiwiDivergence
         expr: max by (job, instance) (kiwi_raft_divergence) > 0
         labels: {severity: critical}
         annotations:
           summary: "The data of {{ $labels.instance }} differ from those of other nodes of {{ $labels.job }}"
-          description: "The node refuses clients, or all nodes refuse writes. See docs/guides/divergence.md."
+          description: "The node refuses clients, or all nodes refuse writes."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwidivergence'
 
       - alert: KiwiPartition
         expr: >
@@ -36,6 +40,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} cannot reach node {{ $labels.peer }}"
           description: "Both nodes are running. Check the network between their raft ports."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwipartition'
 
       - alert: KiwiNodeNotRepaired
         expr: kiwi_raft_repairing == 1
@@ -44,6 +49,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} has lost data, and is not repaired yet"
           description: "A repair needs a majority of intact members. The node's log and /health tell what it waits for."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodenotrepaired'
 
       - alert: KiwiDiskDamage
         expr: kiwi_raft_damage_found_total > 0 unless kiwi_raft_damage_found_total == kiwi_raft_damage_found_total offset 1h
@@ -51,6 +57,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} of {{ $labels.job }} has found a damaged file"
           description: "The node repairs itself. Its log names the file. Check the disk."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwidiskdamage'
 
       - alert: KiwiRepeatedElections
         expr: sum by (job) (increase(kiwi_raft_elections_total[10m])) > 4
@@ -58,6 +65,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} held {{ $value | humanize }} elections in 10 minutes"
           description: "Writes pause during each. Look for an unstable network, overloaded machines or a slow disk."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwirepeatedelections'
 
       - alert: KiwiReplicationLag
         expr: max by (job, peer) (kiwi_raft_peer_lag_seconds) > 10
@@ -66,6 +74,7 @@ groups:
         annotations:
           summary: "Node {{ $labels.peer }} of {{ $labels.job }} lags {{ $value | humanizeDuration }} behind the leader"
           description: "The node is down, cut off or slow. Until it catches up, the cluster tolerates one failure less."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwireplicationlag'
 
       - alert: KiwiDiskSpace
         expr: min by (job, instance, folder) (kiwi_disk_free_bytes / kiwi_disk_size_bytes) < 0.1
@@ -73,7 +82,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the {{ $labels.folder }} disk is free"
-          description: "A node with a full disk refuses writes. See \"Full disk\" in docs/operations.md."
+          description: "A node with a full disk refuses writes."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwidiskspace'
 
       - alert: KiwiSlowSyncs
         expr: >
@@ -84,7 +94,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: a sync of the Raft log takes {{ $value | humanizeDuration }}"
-          description: "Writes wait for these syncs. See \"Slow disk\" in docs/operations.md."
+          description: "Writes wait for these syncs."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwislowsyncs'
 
       - alert: KiwiWriteStall
         expr: >
@@ -96,13 +107,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: writes are waiting and none was committed for a minute"
           description: "The disks of a majority hang, the log is full, or the node is cut off from the leader."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiwritestall'
 
       - alert: KiwiCertificateExpiry
         expr: min by (job, instance, certificate) (kiwi_tls_certificate_expiry_time_seconds) - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the {{ $labels.certificate }} certificate expires in {{ $value | humanizeDuration }}"
-          description: "Clients and nodes cannot connect after that. See \"Renew certificates\" in docs/guides/tls.md."
+          description: "Clients and nodes cannot connect after that."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwicertificateexpiry'
 
       - alert: KiwiCertificateNotLoaded
         expr: max by (job, instance) (kiwi_tls_reload_failed) > 0
@@ -111,6 +124,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot load its certificate files"
           description: "The node still uses the old certificates, but would not start again. Its log has the reason."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwicertificatenotloaded'
 
       - alert: KiwiBreakerOpen
         expr: >
@@ -120,3 +134,74 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses requests of priority {{ $labels.priority }}"
           description: "Too many of them failed or timed out. kiwi_breaker_failures_total tells why."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwibreakeropen'
+
+      - alert: KiwiMaxmemoryNearlyReached
+        expr: >
+          max by (job) (
+            kiwi_memory_bytes{kind="keyspace"} / ignoring (kind, eviction) (kiwi_maxmemory_bytes{eviction="no"} > 0)) > 0.9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The data of {{ $labels.job }} take {{ $value | humanizePercentage }} of maxmemory"
+          description: "At the limit, the cluster refuses writes that need memory."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimaxmemorynearlyreached'
+
+      - alert: KiwiOutOfMemory
+        expr: >
+          sum by (job) (
+            kiwi_errors_total{code="OOM"} unless kiwi_errors_total{code="OOM"} == kiwi_errors_total{code="OOM"} offset 2m) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} refuses writes with -OOM"
+          description: "The data have reached maxmemory, and no key may be evicted."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwioutofmemory'
+
+      - alert: KiwiMemoryPressure
+        expr: max by (job, instance) (kiwi_memory_bytes{kind="resident"} / ignoring (kind) kiwi_memory_limit_bytes) > 0.85
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory of its machine or container"
+          description: "At the limit, the kernel kills the node. The other nodes hold the same data, and may be next."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimemorypressure'
+
+      - alert: KiwiCheckpointFailed
+        expr: min by (job, instance) (kiwi_raft_checkpoint_ok) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write a checkpoint"
+          description: "Its log grows until it reaches its limit. The node then accepts no writes."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwicheckpointfailed'
+
+      # A cluster that was never backed up counts from the start of its oldest process.
+      - alert: KiwiBackupTooOld
+        expr: >
+          time() - (max by (job) (kiwi_last_backup_timestamp_seconds != 0) or min by (job) (kiwi_start_time_seconds))
+          > 26 * 3600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has had no backup for {{ $value | humanizeDuration }}"
+          description: "Replication does not undo mistakes. Check the backup job or kiwi-ctl archive."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwibackuptooold'
+
+      - alert: KiwiArchiveBehind
+        expr: max by (job) (kiwi_archive_lag_entries > on (job, instance) delta(kiwi_raft_commit_index[5m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of {{ $labels.job }} lacks {{ $value | humanize }} entries, some older than five minutes"
+          description: "A restore cannot reach these writes. Check kiwi-ctl archive and its disk."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiarchivebehind'
+
+      - alert: KiwiAuditLinesLost
+        expr: >
+          max by (job, instance) (
+            increase(kiwi_audit_lost_lines_total{reason="overflow"}[5m]) > 0 or increase(kiwi_audit_write_errors_total[5m]) > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log"
+          description: "Lines wait in memory, and are dropped when their queue is full. Check the file's disk."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiauditlineslost'

@@ -205,3 +205,71 @@ tests:
           - {labels: '{alertname="KiwiDiskDamage", instance="a"}', value: 1}
           - {labels: '{alertname="KiwiNodeNotRepaired", instance="b"}', value: 1}
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 70m}
+
+  - name: A store and its machine fill up; a cache is always full, and an old -OOM does not count
+    interval: 15s
+    input_series:
+      - {series: 'kiwi_memory_bytes{job="kiwi", instance="a", kind="keyspace"}', values: '50x4 95x20'}
+      - {series: 'kiwi_maxmemory_bytes{job="kiwi", instance="a", eviction="no"}', values: '100x24'}
+      - {series: 'kiwi_memory_bytes{job="kiwi", instance="a", kind="resident"}', values: '80x4 180x20'}
+      - {series: 'kiwi_memory_limit_bytes{job="kiwi", instance="a"}', values: '200x24'}
+      - {series: 'kiwi_errors_total{job="kiwi", instance="a", code="OOM"}', values: '_x10 3x14'}
+      - {series: 'kiwi_memory_bytes{job="kiwi-cache", instance="b", kind="keyspace"}', values: '100x24'}
+      - {series: 'kiwi_maxmemory_bytes{job="kiwi-cache", instance="b", eviction="yes"}', values: '100x24'}
+      - {series: 'kiwi_memory_bytes{job="kiwi-unlimited", instance="c", kind="keyspace"}', values: '100x24'}
+      - {series: 'kiwi_maxmemory_bytes{job="kiwi-unlimited", instance="c", eviction="no"}', values: '0x24'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="KiwiMaxmemoryNearlyReached", job="kiwi"}', value: 1}
+          - {labels: '{alertname="KiwiOutOfMemory", job="kiwi"}', value: 1}
+          - {labels: '{alertname="KiwiMemoryPressure", job="kiwi"}', value: 1}
+      - {expr: 'ALERTS{alertname="KiwiOutOfMemory"}', eval_time: 5m30s}
+
+  # The test's clock starts at 0, so -93600 is 26 hours earlier.
+  - name: One cluster has an old backup, one has none, and one has a new backup from one of its nodes
+    interval: 15s
+    external_labels: {kiwi_docs: 'https://wiki.example/kiwi'}
+    input_series:
+      - {series: 'kiwi_last_backup_timestamp_seconds{job="kiwi-old", instance="a"}', values: '-93300x60'}
+      - {series: 'kiwi_last_backup_timestamp_seconds{job="kiwi-never", instance="b"}', values: '0x60'}
+      - {series: 'kiwi_start_time_seconds{job="kiwi-never", instance="b"}', values: '-93600x60'}
+      - {series: 'kiwi_last_backup_timestamp_seconds{job="kiwi-new", instance="c"}', values: '0x60'}
+      - {series: 'kiwi_last_backup_timestamp_seconds{job="kiwi-new", instance="d"}', values: '-60x60'}
+      - {series: 'kiwi_start_time_seconds{job="kiwi-new", instance="c"}', values: '-99000x60'}
+    alert_rule_test:
+      - {alertname: KiwiBackupTooOld, eval_time: 4m}
+      - alertname: KiwiBackupTooOld
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: kiwi-never, severity: warning}
+            exp_annotations:
+              summary: kiwi-never has had no backup for 1d 2h 8m 0s
+              description: Replication does not undo mistakes. Check the backup job or kiwi-ctl archive.
+              runbook_url: https://wiki.example/kiwi/guides/runbooks.md#kiwibackuptooold
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{job="kiwi-old"}', value: 1}, {labels: '{job="kiwi-never"}', value: 1}]
+
+  - name: A checkpoint, an audit log and an archiver fail; another archiver keeps up with many writes
+    interval: 15s
+    input_series:
+      - {series: 'kiwi_raft_checkpoint_ok{job="kiwi", instance="a", node="1"}', values: '1x4 0x50'}
+      - {series: 'kiwi_audit_lost_lines_total{job="kiwi", instance="a", reason="overflow"}', values: '0x54'}
+      - {series: 'kiwi_audit_write_errors_total{job="kiwi", instance="a"}', values: '0x4 1+1x50'}
+      - {series: 'kiwi_audit_lost_lines_total{job="kiwi-busy", instance="b", reason="rate"}', values: '0+5x54'}
+      - {series: 'kiwi_raft_commit_index{job="kiwi", instance="a", node="1"}', values: '0+1x54'}
+      - {series: 'kiwi_archive_lag_entries{job="kiwi", instance="a"}', values: '0+1x54'}
+      - {series: 'kiwi_raft_commit_index{job="kiwi-busy", instance="b", node="1"}', values: '0+90000x54'}
+      - {series: 'kiwi_archive_lag_entries{job="kiwi-busy", instance="b"}', values: '6000x54'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{alertname="KiwiCheckpointFailed", job="kiwi"}', value: 1}
+          - {labels: '{alertname="KiwiAuditLinesLost", job="kiwi"}', value: 1}
+          - {labels: '{alertname="KiwiArchiveBehind", job="kiwi"}', value: 1}

@@ -4,6 +4,7 @@
 takes minutes, because the unchanged rules wait before they fire.
 """
 import contextlib
+import re
 import subprocess
 import threading
 import time
@@ -17,6 +18,8 @@ from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.wait import join_all, wait_until
 from watched_cluster import Load, Prometheus
 
+DOCS = paths.ROOT / "docs"
+RULES = DOCS / "alerts" / "kiwi.yml"
 SECONDS = 300  # for an alert to begin or to end
 OPTIONS = {"fault.enabled": "yes", "runtime.breaker.min-failures": 8, "runtime.breaker.timeout-low-ms": 500}
 
@@ -80,6 +83,16 @@ def disk_nearly_full(cluster):
 
 
 @contextlib.contextmanager
+def memory_full(cluster):
+    leader = cluster.leader()
+    ok(leader.command("CONFIG", "SET", "maxmemory", 1))
+    try:
+        yield
+    finally:
+        ok(leader.command("CONFIG", "SET", "maxmemory", 0))
+
+
+@contextlib.contextmanager
 def requests_time_out(cluster):
     """Twelve clients of low priority write to a disk that is slower than their time-out."""
     leader, stopping = cluster.leader(), threading.Event()
@@ -121,6 +134,7 @@ DRILLS = [
     (majority_stopped, {"KiwiNoLeader"}),
     (all_stopped, {"KiwiNoLeader", "KiwiNodeCannotServe"}),
     (disk_nearly_full, {"KiwiDiskSpace"}),
+    (memory_full, {"KiwiMaxmemoryNearlyReached", "KiwiOutOfMemory"}),
     (requests_time_out, {"KiwiBreakerOpen"}),
     (leaders_cut_off, {"KiwiRepeatedElections"}),
 ]
@@ -138,8 +152,20 @@ def drill(cluster, prometheus, fault, expected):
         wait_until("all alerts end", lambda: not prometheus.alerts() - {"KiwiRepeatedElections"}, SECONDS, 1)
 
 
+def test_each_alert_links_to_its_runbook():
+    alerts = re.findall(r"- alert: (\w+)", RULES.read_text())
+    assert re.findall(r"runbook_url: .*/guides/runbooks\.md#(\w+)'", RULES.read_text()) == [a.lower() for a in alerts]
+    assert sorted(re.findall(r"^## (\w+)$", (DOCS / "guides" / "runbooks.md").read_text(), re.M)) == sorted(alerts)
+
+
+def test_the_rules_use_only_documented_metrics():
+    documented = re.findall(r"^\| `(kiwi_\w+)`", (DOCS / "metrics.md").read_text(), re.M)
+    used = re.findall(r"\b(kiwi_\w+?)(?:_sum|_count)?\b", RULES.read_text())
+    assert set(used) - set(documented) == {"kiwi_docs"}, "this is a label"
+
+
 def test_the_rules_pass_their_unit_tests():
-    subprocess.run(["promtool", "test", "rules", paths.ROOT / "docs" / "alerts" / "kiwi_test.yml"], check=True)
+    subprocess.run(["promtool", "test", "rules", RULES.with_name("kiwi_test.yml")], check=True)
 
 
 @pytest.mark.soak
