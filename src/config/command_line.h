@@ -1,4 +1,4 @@
-// What stands behind the server's name: kiwi-server [file] [--name value …]… [-]
+// Parses the server's arguments: kiwi-server [file] [--name value …]… [-]
 #pragma once
 
 #include <cstdint>

@@ -105,7 +105,7 @@ class FileImport {
     };
     const Result<bool> whole =
         ReadSourceFile(file, {.on_entry = on_entry, .on_command = on_command});
-    // What precedes damage in the file is imported.
+    // If the file is damaged, the data before the damage are still imported.
     if (whole.ok() || whole.status().code() == StatusCode::kCorruption) {
       KIWI_RETURN_IF_ERROR(target_->Flush());
     }
