@@ -228,6 +228,8 @@ void MemoryLimiter::Release(Batch& batch) {
   if (reservation.taken != 0) budget_.Return(reservation.taken);
   if (reservation.freeing != 0) budget_.Freed(reservation.freeing);
   if (reservation.overshoot != 0) overshoot_bytes_ -= reservation.overshoot;
+  // Growth that was not reserved has not reduced the budget's spare memory.
+  if (reservation.incomplete) budget_.Measure(limit_bytes());
 }
 
 }  // namespace kiwi::request
