@@ -57,11 +57,12 @@ class Source {
   bool Has(std::string_view member) const {
     return set_ ? set_->Contains(member) : sorted_ && sorted_->Score(member).has_value();
   }
-  // Weighted.
+  // Returns the weighted score. As in Redis, infinity times 0 stays NaN here: Put then makes a sum 0,
+  // and leaves a minimum or maximum as it is.
   std::optional<double> Score(std::string_view member) const {
     if (set_) return set_->Contains(member) ? std::optional(weight_) : std::nullopt;
     const auto score = sorted_ ? sorted_->Score(member) : std::nullopt;
-    return score ? std::optional(Weighted(*score)) : std::nullopt;
+    return score ? std::optional(*score * weight_) : std::nullopt;
   }
   void ForEach(FunctionRef<void(std::string_view member, double score)> visit) const {
     if (set_) return set_->ForEach([&](std::string_view member) { visit(member, weight_); });

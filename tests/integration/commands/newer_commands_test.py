@@ -205,3 +205,10 @@ def test_command_logs(client):
                   ("COMMANDLOG LEN x", "ERR type should be one of the following: slow, large-request, large-reply"),
                   ("CONFIG SET slowlog-log-slower-than -1", "OK")])
     assert client.command("SLOWLOG", "GET") == client.command("COMMANDLOG", "GET", 10, "slow") != []
+
+
+def test_an_intersection_takes_infinity_times_zero_as_valkey_does(client):
+    play(client, [("ZADD a 7 m", 1), ("ZADD b inf m 1 n", 2)])
+    for aggregate, weight, score in (("SUM", 1, b"0"), ("MIN", 1, b"7"), ("MAX", -1, b"-7")):
+        command = ("ZINTER", 2, "a", "b", "WEIGHTS", weight, 0, "AGGREGATE", aggregate, "WITHSCORES")
+        assert client.command(*command) == [b"m", score]
