@@ -57,7 +57,7 @@ JoinAnswer JoinService::AnswerJoinRequest(const std::string& payload) {
   if (!request.ok()) {
     return {.verdict = JoinVerdict::kRefused, .reason = std::string(request.status().message())};
   }
-  verifier_->OnJoinRequest(request->member.raft_host);
+  if (!request->rejoins) verifier_->OnJoinRequest(request->member.raft_host);
   if (!node_->is_leader()) return RedirectToLeader();
   const Result<raft::NodeId> id = Admit(*std::move(request));
   if (id.ok()) {
@@ -91,9 +91,10 @@ Result<raft::NodeId> JoinService::Admit(JoinRequest request) {
     if (member.incarnation != 0 && known.incarnation == member.incarnation) return known.id;
   }
   for (const raft::Member& known : membership.members) {
-    if (SameRaftAddress(known, member) || (request.rejoins && known.id == member.id)) {
-      return Readmit(known, member);
-    }
+    // A node of a set may bring its id from an earlier cluster, but it never changes its host.
+    const bool same_id = request.rejoins && known.id == member.id &&
+                         (!set_->enabled() || known.raft_host == member.raft_host);
+    if (same_id || SameRaftAddress(known, member)) return Readmit(known, member);
   }
   if (request.rejoins && !set_->enabled()) {
     return Invalid(Named(member.id) + " was removed from this cluster");

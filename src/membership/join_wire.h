@@ -30,7 +30,7 @@ struct JoinRequest {
   // The cluster keeps the id in this record unless it was used before. The
   // incarnation is that of the log that the node will create.
   raft::Member member;
-  bool rejoins = false;  // The node is the member with this id and has lost its log.
+  bool rejoins = false;  // The node had this id as a member. It has lost its log, or was removed.
   bool operator==(const JoinRequest&) const = default;
 };
 

@@ -49,6 +49,27 @@ Status CheckAccepted(const JoinAnswer& answer, const raft::Member& self) {
                                             ", but has another address for that node"};
 }
 
+// Returns true if the node holds the intact data of a cluster. Such a node asks to join only if it
+// belongs to a set and was removed.
+bool HoldsClusterData(raft::Node& node) {
+  return node.log_identity().verified() && node.log_identity().used() &&
+         node.membership().members.size() > 1;
+}
+
+// Founders that have all lost their logs form a new cluster with the old id, so only a common log
+// proves that the accepting cluster is the one that this node's data came from.
+Status CheckSameCluster(const raft::Membership& own, const raft::Membership& accepting) {
+  for (const raft::Member& member : own.members) {
+    const raft::Member* const there = accepting.Find(member.id);
+    if (there != nullptr && there->incarnation != 0 && there->incarnation == member.incarnation) {
+      return {};
+    }
+  }
+  return Invalid(
+      "the cluster has none of the logs that this node knows, so this node's data may be the only "
+      "copy; to join, empty the data directory");
+}
+
 }  // namespace
 
 Joiner::Joiner(const LocalNode& local, std::function<void()> request_restart)
@@ -281,7 +302,9 @@ Result<JoinAnswer> Joiner::AskLeader(const raft::Member& self, HostPort contact,
                                      int64_t deadline_ns, const Cancelled& cancelled) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
   const raft::Member& own = cluster->self();
-  JoinRequest request{.member = self, .rejoins = !local_.node().log_identity().verified()};
+  raft::Node& node = local_.node();
+  const bool holds_data = HoldsClusterData(node);
+  JoinRequest request{.member = self, .rejoins = holds_data || !node.log_identity().verified()};
   request.member.incarnation = next_incarnation_;
   for (int i = 0; i < kRedirectsMax; ++i) {
     if (contact.host == own.raft_host && contact.port == own.raft_port) {
@@ -297,6 +320,9 @@ Result<JoinAnswer> Joiner::AskLeader(const raft::Member& self, HostPort contact,
     switch (answer->verdict) {
       case JoinVerdict::kAccepted:
         KIWI_RETURN_IF_ERROR(CheckAccepted(*answer, request.member));
+        if (holds_data) {
+          KIWI_RETURN_IF_ERROR(CheckSameCluster(node.membership(), answer->membership));
+        }
         return answer;
       case JoinVerdict::kRedirect:
         contact = {.host = std::move(answer->host), .port = answer->port};

@@ -57,8 +57,9 @@ void LogVerifier::RejoinIfRemoved() {
            "the cluster has removed this node, refusing clients and joining it again node={}",
            self_.id);
   std::vector<commands::HostPort> founders;
-  for (std::string& host : set_->FounderHosts())
+  for (std::string& host : set_->FounderHosts()) {
     founders.push_back({std::move(host), self_.raft_port});
+  }
   rejoin_(std::move(founders));
 }
 

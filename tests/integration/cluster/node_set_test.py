@@ -1,4 +1,5 @@
 """Nodes that share one configuration (raft.host-pattern) and follow a size, as the pods of a StatefulSet do."""
+import re
 import shutil
 
 import pytest
@@ -139,6 +140,37 @@ def test_a_disk_of_an_earlier_cluster_is_not_deleted(tmp_path):
     survivor.start()
     succeeded(ctl("import", "--flush", f"redis://127.0.0.1:{survivor.port}", node=nodes.nodes[0]))
     nodes.check(3)
+
+
+@pytest.mark.slow
+def test_a_removed_node_keeps_its_data_from_a_later_cluster(tmp_path):
+    nodes = NodeSet(tmp_path, 4)
+    nodes.start(0, 1, 2, 3)
+    nodes.settle(4)
+    nodes.kill(3)
+    nodes.resize(3)
+    nodes.settle(3)
+    nodes.start(3)
+    nodes.wait_log(3, "allows only 3 nodes")
+
+    # The node asks to join, but the founders must not take it for an empty one.
+    nodes.kill(0, 1, 2, lose_disk=True)
+    nodes.resize(4)
+    for founder in nodes.nodes[:3]:
+        founder.log.write_text("")
+    nodes.start(0, 1, 2)
+    for founder in nodes.nodes[:3]:
+        wait_until("the founder forms no cluster",
+                   lambda: re.search(r"127.0.0.13\. |lost or replaced", founder.log.read_text()))
+
+    nodes.nodes[3].pause()
+    nodes.kill(0, 1, 2)
+    nodes.resize(3)
+    nodes.start(0, 1, 2)
+    nodes.settle(3)
+    nodes.resize(4)
+    nodes.nodes[3].resume()
+    nodes.wait_log(3, "may be the only copy")
 
 
 @pytest.mark.parametrize("args, size, reason", [
