@@ -12,21 +12,20 @@ import time
 import pytest
 
 import manifests
-from control_plane import ControlPlane
+from control_plane import ApiError, ControlPlane
 from kubelet import DOMAIN, Kubelet, create_network
 from manifests import CHART
 from testing import certificates
 from testing.ctl import succeeded
-from testing.keys import KEY_FILE
-from testing.resp import Client, as_dict, ok
-from testing.server import Server, Supervisor
+from testing.resp import Client, as_dict
+from testing.server import Supervisor
 from testing.wait import join_all, wait_until
 
 soak = pytest.mark.soak
 SECONDS = 300
 SECRETS = {"password": "p4ss", "raft-secret": "r" * 64, "cluster-name": "name", "metrics-token": "t0ken"}
 EVERYTHING = ("tls.existingSecret=tls,tls.authClients=true,encryption.existingSecret=keys,backup.enabled=true,"
-              "serviceMonitor.enabled=true")
+              "serviceMonitor.enabled=true,networkPolicy.enabled=true")
 SERVICE_MONITORS = {
     "metadata": {"name": "servicemonitors.monitoring.coreos.com"},
     "spec": {"group": "monitoring.coreos.com", "scope": "Namespaced",
@@ -47,9 +46,18 @@ def helm_set(api, values):
     return api.helm("upgrade", "--install", "--reuse-values", "kiwi", CHART, "--set", values)
 
 
-def run_backup_job(api, name):
-    spec = api.get("CronJob", "kiwi-backup")["spec"]["jobTemplate"]["spec"]
-    api.create({"kind": "Job", "metadata": {"name": name}, "spec": spec})
+def create_job(api, cron_job):
+    """Does what `kubectl create job --from` does. The job gets the name of the CronJob."""
+    spec = api.get("CronJob", cron_job)["spec"]["jobTemplate"]["spec"]
+    api.create({"kind": "Job", "metadata": {"name": cron_job}, "spec": spec})
+
+
+def run_job(api, cron_job):
+    def outcome():
+        status = api.get("Job", cron_job)["status"]
+        return status.keys() & {"succeeded", "failed"}
+    create_job(api, cron_job)
+    assert wait_until(f"the job {cron_job} ends", outcome, SECONDS, 1) == {"succeeded"}
 
 
 class Release:
@@ -140,12 +148,14 @@ def test_the_chart_passes_lint_and_renders_the_manifests():
     ("tls", "tls.existingSecret=tls,backup.enabled=true,serviceMonitor.enabled=true"),
     ("secrets", "existingSecret=own,backup.enabled=true,backup.existingClaim=own,serviceMonitor.enabled=true"),
     ("placement", "antiAffinity=preferred,nodeSelector.disk=ssd,tolerations[0].operator=Exists,backup.enabled=true,"
-                  "image.pullSecrets={registry},service.type=LoadBalancer,persistence.storageClass=fast")])
+                  "image.pullSecrets={registry},service.type=LoadBalancer,persistence.storageClass=fast,"
+                  "networkPolicy.enabled=true,networkPolicy.monitors[0].podSelector.matchLabels.app=prometheus")])
 def test_the_api_server_admits_the_pods_of_a_variant(plane, name, values):
     api = plane.namespace(name)
     succeeded(helm_set(api, values))
-    run_backup_job(api, "kiwi-backup-1")
-    wait_until("three servers and a backup are admitted", lambda: len(api.list("Pod")) == 4, SECONDS, 0.5)
+    create_job(api, "kiwi-backup")
+    create_job(api, "kiwi-restore")
+    wait_until("three servers and both jobs are admitted", lambda: len(api.list("Pod")) == 5, SECONDS, 0.5)
     assert len(api.list("ServiceMonitor")) == ("serviceMonitor" in values)
 
 
@@ -157,6 +167,15 @@ def test_unsafe_scaling_is_refused(plane):
                            ("replicas=2", "schema"), ("replica=5", "schema")]:
         assert reason in helm_set(api, values).stderr
     assert api.get("StatefulSet", "kiwi")["spec"]["replicas"] == 7
+
+
+@soak
+def test_a_rendered_chart_cannot_replace_the_secrets(plane):
+    api = plane.namespace("rendered")
+    succeeded(helm_set(api, "replicas=3"))
+    succeeded(helm_set(api, "replicas=5"))
+    with pytest.raises(ApiError, match="immutable"):
+        api.request("PATCH", "Secret", "/kiwi", {"stringData": {"raft-secret": "drawn again"}})
 
 
 @soak
@@ -191,41 +210,65 @@ def test_five_pods_form_a_cluster_over_ipv6(plane, tmp_path):
         load.check(release.settle(5))
 
 
-def install_everything(api, key_file):
+def install_everything(api):
     """Installs the chart with all features, and returns a context for its clients."""
     own = certificates.authority().issue("pods", [f"*.kiwi-nodes.{api.name}.{DOMAIN}", f"kiwi.{api.name}.{DOMAIN}"])
     api.create_secret("tls", {"tls.crt": own.cert.read_text(), "tls.key": own.key.read_text(),
                               "ca.crt": own.ca.read_text()})
-    key_file.write_text(os.urandom(32).hex() + "\n")
-    api.create_secret("keys", {"keys": key_file.read_text()})
+    api.create_secret("keys", {"keys": os.urandom(32).hex() + "\n"})
     succeeded(helm_set(api, EVERYTHING))
     context = certificates.client().context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_REQUIRED
     return context
 
 
-def check_backup_job(release, keys, key_file):
-    volume = release.volume("kiwi-backup")
-    volume.mkdir()
-    for name, days in [("kiwi-backup-old.kiwi", 8), ("kiwi-backup-recent.kiwi", 6)]:
-        (volume / name).touch()
-        os.utime(volume / name, (time.time() - days * 86400,) * 2)
-    run_backup_job(release.api, "kiwi-backup-1")
-    wait_until("the job succeeds", lambda: release.api.get("Job", "kiwi-backup-1")["status"].get("succeeded"),
-               SECONDS, 1)
-    backup, recent = sorted(volume.glob("*.kiwi"))
-    assert recent.name == "kiwi-backup-recent.kiwi"
-    restored = Server({"restore-from": backup, KEY_FILE: key_file, "requirepass": "new"}).start(wait=False)
-    wait_until("the backup is restored", lambda: restored.check_alive() and restored.ask("PING"))
-    with restored.client() as client:
-        ok(client.command("AUTH", "new"))
-        assert client.command("EXISTS", *keys) == len(keys)
+@soak
+def test_a_backup_brings_the_data_back_after_the_loss_of_all_volumes(plane, tmp_path):
+    api = plane.namespace("restore")
+    tls = install_everything(api)
+    succeeded(helm_set(api, "backup.keep=2"))
+    with kubelet_of(api, tmp_path) as kubelet:
+        release = Release(kubelet, tls)
+        with Load(release) as load:
+            pods = load.check(release.settle(3))
+        assert release.ask(pods["kiwi-0"], "ACL", "SETUSER", "app", "on", ">app") == "OK"
+
+        volume = release.volume("kiwi-backup")
+        volume.mkdir()
+        for name, days in [("oldest.kiwi", 41), ("old.kiwi", 40), ("killed.kiwi.partial", 1)]:
+            (volume / f"kiwi-backup-{name}").touch()
+            os.utime(volume / f"kiwi-backup-{name}", (time.time() - days * 86400,) * 2)
+        run_job(api, "kiwi-backup")
+        assert [path.name for path in sorted(volume.glob("kiwi-*"))][1:] == ["kiwi-backup-old.kiwi"]
+
+        for name in pods:
+            api.delete("PersistentVolumeClaim", f"data-{name}")
+        for name in pods:
+            api.delete("Pod", name)
+        pod = release.settle(3, without=pods.values())["kiwi-0"]
+        assert release.ask(pod, "DBSIZE") == 0
+        run_job(api, "kiwi-restore")
+        assert release.ask(pod, "EXISTS", *load.acknowledged) == len(load.acknowledged)
+        assert b"app" in release.ask(pod, "ACL", "USERS")
+
+
+@soak
+def test_a_mistake_in_the_configuration_reaches_only_one_pod(plane):
+    api = plane.namespace("mistake")
+    succeeded(helm_set(api, "replicas=3"))
+    wait_until("the pods exist", lambda: len(api.list("Pod")) == 3, SECONDS, 0.5)
+    succeeded(helm_set(api, "config.maxmemory=mistake"))
+
+    def mistaken():
+        return [pod["metadata"]["name"] for pod in api.list("Pod")
+                if "maxmemory mistake" in pod["metadata"]["annotations"]["kiwi.conf"]]
+    assert wait_until("a pod is replaced", mistaken, SECONDS, 0.5) == ["kiwi-2"]
 
 
 @soak
 def test_a_release_keeps_every_write_through_its_life(plane, tmp_path):
     api = plane.namespace("life")
-    tls = install_everything(api, tmp_path / "keys")
+    tls = install_everything(api)
     with kubelet_of(api, tmp_path) as kubelet, Load(release := Release(kubelet, tls)) as load:
         first = load.check(release.settle(3))
         wait_until("one pod may be evicted",
@@ -257,6 +300,3 @@ def test_a_release_keeps_every_write_through_its_life(plane, tmp_path):
         for name in pods:
             api.delete("Pod", name)
         load.check(release.settle(3, without=pods.values()))
-
-        print("running the backup job")
-        check_backup_job(release, list(load.acknowledged), tmp_path / "keys")

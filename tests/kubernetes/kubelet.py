@@ -41,6 +41,7 @@ class Pod(threading.Thread):
     def __init__(self, kubelet, manifest):
         super().__init__()
         self._kubelet, self._api, self._spec = kubelet, kubelet.api, manifest["spec"]
+        self._annotations = manifest["metadata"].get("annotations")
         self.name, self._uid = manifest["metadata"]["name"], manifest["metadata"]["uid"]
         self._number = next(_numbers)
         self.address = f"fd77::{self._number}" if kubelet.ipv6 else f"10.77.0.{self._number}"
@@ -58,9 +59,9 @@ class Pod(threading.Thread):
         self._api.request("POST", "Pod", f"/{self.name}/binding",
                           {"metadata": {"name": self.name}, "target": {"name": "machine"}})
         if self._spec["restartPolicy"] == "Never":
-            containers = self._spec.get("initContainers", []) + self._spec["containers"]
-            succeeded = all(self._start(container).wait() == 0 for container in containers)
-            self._report("Succeeded" if succeeded else "Failed")
+            # As in a container, the end of the first process ends all others.
+            process = self._start(*self._spec["containers"], wrapper=["unshare", "--pid", "--kill-child"])
+            self._report("Succeeded" if process.wait() == 0 else "Failed")
         else:
             self._serve(*self._spec["containers"])
             self._api.request("DELETE", "Pod", f"/{self.name}?gracePeriodSeconds=0")
@@ -75,25 +76,37 @@ class Pod(threading.Thread):
                 folder = self._volumes[volume["name"]] = self._kubelet.folder / claim["metadata"]["uid"]
                 (folder / "lost+found").mkdir(0o700, parents=True, exist_ok=True)
                 self._share(folder, 0o2770)
+            elif "emptyDir" in volume:
+                folder = self._volumes[volume["name"]] = self._folder / volume["name"]
+                folder.mkdir(parents=True, exist_ok=True)
+                self._share(folder, 0o2777)
             else:
                 self._project(volume)
         return True
 
+    def _files_of(self, volume):
+        """Returns the contents of the volume's files by their names."""
+        if source := volume.get("downwardAPI"):
+            fields = {f"metadata.annotations['{key}']": text for key, text in self._annotations.items()}
+            return {item["path"]: fields[item["fieldRef"]["fieldPath"]].encode() for item in source["items"]}
+        if source := volume.get("configMap"):
+            return {key: text.encode() for key, text in self._api.get("ConfigMap", source["name"])["data"].items()}
+        source = volume["secret"]
+        files = {key: base64.b64decode(text)
+                 for key, text in self._api.get("Secret", source["secretName"])["data"].items()}
+        return {item["path"]: files[item["key"]] for item in source["items"]} if "items" in source else files
+
     def _project(self, volume):
-        source = volume.get("configMap") or volume["secret"]
-        if "configMap" in volume:
-            files = {key: text.encode() for key, text in self._api.get("ConfigMap", source["name"])["data"].items()}
-        else:
-            secret = self._api.get("Secret", source["secretName"])
-            files = {key: base64.b64decode(text) for key, text in secret["data"].items()}
-        if "items" in source:
-            files = {item["path"]: files[item["key"]] for item in source["items"]}
+        """Writes the files behind symbolic links, as the kubelet does."""
+        source = volume.get("downwardAPI") or volume.get("configMap") or volume["secret"]
         folder = self._volumes[volume["name"]] = self._folder / volume["name"]
-        folder.mkdir(parents=True, exist_ok=True)
-        for name, content in files.items():
+        (folder / "..data").mkdir(parents=True, exist_ok=True)
+        for name, content in self._files_of(volume).items():
             (folder / "..new").write_bytes(content)
             self._share(folder / "..new", source["defaultMode"])
-            (folder / "..new").replace(folder / name)
+            (folder / "..new").replace(folder / "..data" / name)
+            if not (folder / name).is_symlink():
+                (folder / name).symlink_to(f"..data/{name}")
 
     def _share(self, path, mode):
         os.chown(path, 0, self._spec["securityContext"]["fsGroup"])
@@ -112,7 +125,7 @@ class Pod(threading.Thread):
             env[variable["name"]] = value
         return env
 
-    def _start(self, container):
+    def _start(self, container, wrapper=()):
         env = self._environment(container)
         user = "{runAsUser}:{runAsGroup}".format(**self._spec["securityContext"])
         root, link = self._folder / "root", f"pod{next(_numbers)}"
@@ -129,8 +142,8 @@ class Pod(threading.Thread):
                   *(f"mount --mkdir --rbind -o {mode} {source} {root}{target}" for source, target, mode in mounts),
                   f"mkdir -p {root}/etc", f"touch {root}/etc/hosts",
                   f"mount --bind {self._kubelet.hosts} {root}/etc/hosts", f"mount -o remount,bind,ro {root}",
-                  shlex.join(["exec", "chroot", f"--userspec={user}", str(root), "env", "-i", "PATH=/opt/kiwi:/usr/bin",
-                              *(f"{name}={value}" for name, value in env.items()),
+                  shlex.join(["exec", *wrapper, "chroot", f"--userspec={user}", str(root), "env", "-i",
+                              "PATH=/opt/kiwi:/usr/bin", *(f"{name}={value}" for name, value in env.items()),
                               *(_expand(word, env) for word in container["command"] + container.get("args", []))])]
         with open(self.log, "ab") as log:
             return subprocess.Popen(["unshare", "--net", "--mount", "sh", "-ec", "\n".join(script)],

@@ -42,6 +42,13 @@ service:
   type: ClusterIP
   annotations: {}
 
+networkPolicy:
+  enabled: false
+  # These peers, as in the "from" of a NetworkPolicy, may reach the client port. Empty: all.
+  clients: []
+  # These peers may reach the metrics port. Empty: none.
+  monitors: []
+
 # required: no two pods share a value of topologyKey. preferred: they may, as in a test cluster with one machine.
 antiAffinity: required
 topologyKey: kubernetes.io/hostname
@@ -64,8 +71,11 @@ serviceMonitor:
 backup:
   enabled: false
   schedule: "0 3 * * *"
-  # After a successful backup, the job deletes those that are older than this.
-  keepDays: 7
+  # After a successful backup, the job deletes all but this many.
+  keep: 7
+  timeoutSeconds: 21600
+  # The restore job reads this file of the claim. Empty: the newest backup.
+  restoreFile: ""
   size: 50Gi
   storageClass: ""
   # Empty: the chart creates a claim, and keeps it when the release is uninstalled.

@@ -1,7 +1,7 @@
 {{/* The name leaves room for the suffixes of pods and jobs. */}}
 {{- define "kiwi.name" -}}
 {{- $name := ternary .Release.Name (printf "%s-kiwi" .Release.Name) (contains "kiwi" .Release.Name) -}}
-{{- if gt (len $name) 45 }}{{ fail "the release name is too long: use at most 40 characters" }}{{ end -}}
+{{- if gt (len $name) 44 }}{{ fail "the release name is too long: use at most 39 characters" }}{{ end -}}
 {{- $name -}}
 {{- end }}
 
@@ -67,6 +67,16 @@ securityContext:
     drop: [ALL]
 {{- end }}
 
+{{- define "kiwi.secretMounts" -}}
+- {name: secrets, mountPath: /etc/kiwi/secrets, readOnly: true}
+{{- if .Values.tls.existingSecret }}
+- {name: tls, mountPath: /etc/kiwi/tls, readOnly: true}
+{{- end }}
+{{- if .Values.encryption.existingSecret }}
+- {name: encryption, mountPath: /etc/kiwi/encryption, readOnly: true}
+{{- end }}
+{{- end }}
+
 {{/* The argument has the fields size and storageClass. */}}
 {{- define "kiwi.claimSpec" -}}
 accessModes: [ReadWriteOnce]
@@ -82,7 +92,7 @@ resources:
 {{- define "kiwi.conf" -}}
 {{- $any := ternary "::" "0.0.0.0" .Values.ipv6 -}}
 dir /data/kiwi
-bind {{ $any }}
+bind * -::*
 requirepass-file /etc/kiwi/secrets/password
 metrics.bind {{ $any }}
 metrics.port 9722
@@ -92,7 +102,7 @@ raft.bind {{ $any }}
 raft.port 16379
 raft.secret-file /etc/kiwi/secrets/raft-secret
 raft.host-pattern {{ include "kiwi.name" . }}-*.{{ include "kiwi.nodesDomain" . }}
-raft.size-file /etc/kiwi/config/replicas
+raft.size-file /etc/kiwi/size/replicas
 raft.accept-invitations no
 {{- end }}
 {{- if .Values.tls.existingSecret }}

@@ -9,5 +9,3 @@ metadata:
 data:
   # This number must equal the replicas of the StatefulSet. Running nodes follow its changes.
   replicas: {{ int .Values.replicas | quote }}
-  kiwi.conf: |
-    {{- include "kiwi.conf" . | nindent 4 }}

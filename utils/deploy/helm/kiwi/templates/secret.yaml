@@ -10,6 +10,8 @@ metadata:
   annotations:
     # The volumes outlive the release, and their data need the same secrets.
     helm.sh/resource-policy: keep
+# A tool that only renders the chart draws new values each time. It must fail, and not lock the pods out of their cluster.
+immutable: true
 data:
   {{- range list "password" "raft-secret" "cluster-name" "metrics-token" }}
   {{ . }}: {{ get $old . | default (randAlphaNum 48 | b64enc) }}

@@ -21,7 +21,9 @@ spec:
       labels:
         {{- include "kiwi.serverLabels" . | nindent 8 }}
       annotations:
-        checksum/config: {{ include "kiwi.conf" . | sha256sum }}
+        # The configuration is part of the pod. From a ConfigMap, a mistake would reach all pods at their next start.
+        kiwi.conf: |
+          {{- include "kiwi.conf" . | nindent 10 }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -95,15 +97,16 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: config, mountPath: /etc/kiwi/config, readOnly: true}
-            - {name: secrets, mountPath: /etc/kiwi/secrets, readOnly: true}
-            {{- if .Values.tls.existingSecret }}
-            - {name: tls, mountPath: /etc/kiwi/tls, readOnly: true}
-            {{- end }}
-            {{- if .Values.encryption.existingSecret }}
-            - {name: encryption, mountPath: /etc/kiwi/encryption, readOnly: true}
-            {{- end }}
+            - {name: size, mountPath: /etc/kiwi/size, readOnly: true}
+            {{- include "kiwi.secretMounts" . | nindent 12 }}
       volumes:
         - name: config
+          downwardAPI:
+            items:
+              - path: kiwi.conf
+                fieldRef:
+                  fieldPath: metadata.annotations['kiwi.conf']
+        - name: size
           configMap:
             name: {{ include "kiwi.name" . }}
         - name: secrets

@@ -1,0 +1,82 @@
+{{/* This is the kiwi-ctl command line that reaches the release. */}}
+{{- define "kiwi.ctl" -}}
+kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 --password-file=/etc/kiwi/secrets/password
+{{- if .Values.tls.existingSecret }} --tls --cacert=/etc/kiwi/tls/ca.crt
+{{- if .Values.tls.authClients }} --cert=/etc/kiwi/tls/tls.crt --key=/etc/kiwi/tls/tls.key{{ end }}
+{{- end }}
+{{- end }}
+
+{{/* Renders a pod that runs a shell script in the folder of the backups. The argument has the fields root, name, script
+and resources. */}}
+{{- define "kiwi.jobPod" -}}
+{{- $values := .root.Values -}}
+metadata:
+  labels:
+    {{- include "kiwi.labels" .root | nindent 4 }}
+    app.kubernetes.io/component: {{ .name }}
+spec:
+  {{- include "kiwi.podBasics" .root | nindent 2 }}
+  restartPolicy: Never
+  containers:
+    - name: {{ .name }}
+      {{- include "kiwi.containerBasics" .root | nindent 6 }}
+      command:
+        - sh
+        - -ec
+        - |
+          cd /backups
+          {{- .script | nindent 10 }}
+      resources:
+        {{- toYaml .resources | nindent 8 }}
+      volumeMounts:
+        - {name: data, mountPath: /data}
+        - {name: backups, mountPath: /backups, readOnly: {{ ne .name "backup" }}}
+        {{- include "kiwi.secretMounts" .root | nindent 8 }}
+  volumes:
+    - name: data
+      emptyDir: {}
+    - name: backups
+      persistentVolumeClaim:
+        claimName: {{ $values.backup.existingClaim | default (printf "%s-backup" (include "kiwi.name" .root)) }}
+    - name: secrets
+      secret:
+        secretName: {{ include "kiwi.secretName" .root }}
+        defaultMode: 0440
+        items:
+          - {key: password, path: password}
+    {{- with $values.tls.existingSecret }}
+    - name: tls
+      secret:
+        secretName: {{ . }}
+        defaultMode: 0440
+        {{- if not $values.tls.authClients }}
+        items:
+          - {key: ca.crt, path: ca.crt}
+        {{- end }}
+    {{- end }}
+    {{- with $values.encryption.existingSecret }}
+    - name: encryption
+      secret: {secretName: {{ . }}, defaultMode: 0440}
+    {{- end }}
+{{- end }}
+
+{{/* The script prunes by count. By age, the first backup after a long outage would delete all others. */}}
+{{- define "kiwi.backupScript" -}}
+prefix={{ include "kiwi.name" . }}-backup
+find . -maxdepth 1 -name "$prefix-*.partial" -mmin +60 -print -delete
+{{ include "kiwi.ctl" . }} backup {{ if .Values.encryption.existingSecret }}--key-file=/etc/kiwi/encryption/keys {{ end -}}
+"$prefix-$(date -u +%Y%m%d-%H%M%S).kiwi"
+ls -t "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -v
+{{- end }}
+
+{{/* The script starts a private server from the backup, and imports its data. A new password overrides the one in the
+backup. */}}
+{{- define "kiwi.restoreScript" -}}
+ls -lt
+file={{ with .Values.backup.restoreFile }}{{ . }}{{ else }}$(ls -t {{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
+echo "restoring ${file:?there is no backup}"
+password=$(cat /proc/sys/kernel/random/uuid)
+kiwi-server --restore-from="$file" --dir=/data/kiwi --bind=127.0.0.1 --metrics.port=0 --requirepass="$password" --daemonize=yes
+{{- if .Values.encryption.existingSecret }} --storage.encryption-key-file=/etc/kiwi/encryption/keys{{ end }}
+KIWI_IMPORT_AUTH=$password {{ include "kiwi.ctl" . }} import redis://127.0.0.1:6379
+{{- end }}
