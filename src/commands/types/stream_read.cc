@@ -220,8 +220,8 @@ StreamRange Deliver(Context& ctx, const ReadArgs& read, size_t i, const Stream& 
     pending.deliveries = 1;
   });
   range.to = group.last_id;
-  if (read.acknowledged) NoteGroupPosition(ctx, read.keys[i], group);
   NotePending(ctx, read.keys[i], group, read.consumer, delivered);
+  NoteGroupPosition(ctx, read.keys[i], group);
   return range;
 }
 

@@ -81,7 +81,8 @@ TEST_F(EffectsTest, StreamsKeepTheirIds) {
   EXPECT_EQ(Effects({"XTRIM x MAXLEN 1"}), "xtrim x MAXLEN = 1");
   const std::string now = std::to_string(now_ms());
   EXPECT_EQ(Effects({"XGROUP CREATE x g 0", "XREADGROUP GROUP g c STREAMS x >"}),
-            "xclaim x g c 0 6-1 TIME " + now + " RETRYCOUNT 1 FORCE JUSTID LASTID 6-1");
+            "multi; xclaim x g c 0 6-1 TIME " + now +
+                " RETRYCOUNT 1 FORCE JUSTID LASTID 6-1; xgroup setid x g 6-1 ENTRIESREAD 2; exec");
   EXPECT_EQ(Effects({"XADD x 7-1 f v", "XREADGROUP GROUP g c NOACK STREAMS x >"}),
             "xgroup setid x g 7-1 ENTRIESREAD 3");
 }
