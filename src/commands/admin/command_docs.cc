@@ -155,12 +155,8 @@ void ReplyCommandInfo(ReplyWriter& reply, const Command& command) {
   const std::vector<KeySpec> specs = KeySpecs(spec);
   reply.Set(specs.size());
   for (const KeySpec& key_spec : specs) ReplyKeySpec(reply, key_spec);
-  if (command.subcommands.empty()) {
-    reply.Set(0);
-  } else {
-    reply.Array(command.subcommands.size());
-    for (const Command& subcommand : command.subcommands) ReplyCommandInfo(reply, subcommand);
-  }
+  reply.Array(command.subcommands.size());
+  for (const Command& subcommand : command.subcommands) ReplyCommandInfo(reply, subcommand);
 }
 
 void ReplyCommandDocs(ReplyWriter& reply, const Command& command) {
