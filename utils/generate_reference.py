@@ -31,7 +31,7 @@ ARGUMENTS = {
 
 COMMANDS_INTRO = """# Kiwi's own commands
 
-Kiwi adds these commands to [those of Redis](../compatibility.md). The `FAULT` commands need `fault.enabled yes`;
+Kiwi adds these commands to [those of Valkey](../compatibility.md). The `FAULT` commands need `fault.enabled yes`;
 [Inject faults](../guides/inject-faults.md) lists the faults. The [failover guide](../guides/failover.md)
 explains ONCE."""
 
@@ -58,17 +58,18 @@ def usage(node, name, arity):
     return f"{container} {entry[0]}"
 
 
-def commands_page(node, redis):
+def commands_page(node, reference):
     parts = [NOTICE, COMMANDS_INTRO]
-    for name in map(bytes.decode, sorted(set(node.command("COMMAND", "LIST")) - set(redis.command("COMMAND", "LIST")))):
+    added = set(node.command("COMMAND", "LIST")) - set(reference.command("COMMAND", "LIST"))
+    for name in map(bytes.decode, sorted(added)):
         docs = as_dict(node.command("COMMAND", "DOCS", name)[1])
-        # A command with another version comes from Sentinel or from a later Redis.
+        # A command with another version comes from Sentinel or from a later Valkey or Redis.
         if docs["since"] != "7.0.0" or "subcommands" in docs or name.endswith("|help"):
             continue
         _, arity, _, _, _, _, categories, *_ = node.command("COMMAND", "INFO", name)[0]
         parts += [f"## {name.upper().replace('|', ' ')}", docs["summary"],
                   f"```text\n{usage(node, name, arity)}\n```", f"ACL categories: `{' '.join(categories)}`"]
-    parts += ["## DEBUG", "DEBUG is for tests and needs `enable-debug-command`. Its subcommands differ from Redis's:",
+    parts += ["## DEBUG", "DEBUG is for tests and needs `enable-debug-command`. Its subcommands differ from Valkey's:",
               f"```text\n{help_text(node, 'DEBUG')}```"]
     return "\n\n".join(parts) + "\n"
 
@@ -96,16 +97,16 @@ def options_page(node):
     return "\n".join(lines) + "\n"
 
 
-def pages(node, redis):
+def pages(node, reference):
     """Returns {path: text} for all pages, given a running kiwi-server and a running reference server."""
-    return {FOLDER / "commands.md": commands_page(node, redis), FOLDER / "options.md": options_page(node)}
+    return {FOLDER / "commands.md": commands_page(node, reference), FOLDER / "options.md": options_page(node)}
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--server", type=pathlib.Path, required=True, help="path of kiwi-server")
-    with Server(binary=parser.parse_args().server.resolve()) as node, Reference() as redis:
-        for path, text in pages(node, redis).items():
+    with Server(binary=parser.parse_args().server.resolve()) as node, Reference() as reference:
+        for path, text in pages(node, reference).items():
             path.write_text(text)
 
 

@@ -12,7 +12,7 @@ SET_KEYS = [b"s0", b"s1", b"s2", b"{t}s"]
 ZSET_KEYS = [b"z0", b"z1", b"z2", b"{t}z"]
 LIST_KEYS = [b"q0", b"q1", b"q2", b"{t}q"]
 HLL_KEYS = [b"p0", b"p1", b"{t}p"]
-COUNTED_KEYS = [b"c0", b"c1"]  # HyperLogLogs whose bytes nobody looks at: Redis stores there what PFCOUNT found
+COUNTED_KEYS = [b"c0", b"c1"]  # HyperLogLogs whose bytes nobody looks at: Valkey stores there what PFCOUNT found
 LEX_KEYS = [b"l0", b"l1"]  # sorted sets of one score: only then do ranges of members mean anything
 STREAM_KEYS = [b"x0", b"x0", b"x1", b"{t}x"]
 GROUPS = [b"g0", b"g0", b"g1"]
@@ -24,12 +24,13 @@ KEYS = (STRING_KEYS + HASH_KEYS + SET_KEYS + ZSET_KEYS + LIST_KEYS + HLL_KEYS + 
         [b"k3", b"k6", b"k7", b"key\r\nwith\x00bytes"])
 FIELDS = [b"f%d" % i for i in range(12)] + [b"", b"1", b"-7", b"long field " * 8]
 NUMBERS = [b"0", b"1", b"-1", b"2", b"3", b"5", b"10", b"100", b"-100", b"7", b"-3"]
+# Hexadecimal numbers and leading spaces are left out: Valkey 8.1 takes some of them for floats, but 9.1 does not.
 ODD_NUMBERS = [b"9223372036854775807", b"-9223372036854775808", b"9223372036854775808", b"1.5",
-               b"01", b"+1", b" 1", b"1 ", b"", b"x", b"-0", b"4294967296", b"2147483648",
-               b"-9223372036854775807", b"9223372036854775", b"1e3", b"0x10", b"-"]
+               b"01", b"+1", b"1 ", b"", b"x", b"-0", b"4294967296", b"2147483648",
+               b"-9223372036854775807", b"9223372036854775", b"1e3", b"-"]
 FLOATS = [b"0", b"1.5", b"-2.25", b"3.0e3", b"0.1", b"1e10", b"-0", b"5", b"100", b"1e-5",
           b"3.14159", b"1234567890.5"]
-ODD_FLOATS = [b"inf", b"-inf", b"nan", b"x", b"", b" 1", b"1 ", b"1e400", b"1e5000", b"0x1p3",
+ODD_FLOATS = [b"inf", b"-inf", b"nan", b"x", b"", b"1 ", b"1e400", b"1e5000",
               b"1e-400", b"+1.5", b"infinity", b"1e17", b"123456789012345678901234567890"]
 PAYLOADS = [bytes.fromhex(text) for text in (  # of DUMP: "hello", -12345, two small hashes, a bad one
     "000568656c6c6f0a006372df766534200a", "00c1c7cf0a0067eda236b4db26d0",
@@ -38,7 +39,7 @@ PAYLOADS = [bytes.fromhex(text) for text in (  # of DUMP: "hello", -12345, two s
 FIELD_TYPES = [b"u8", b"i8", b"u1", b"i1", b"i5", b"u13", b"i33", b"u63", b"i64"]
 ODD_FIELD_TYPES = [b"u64", b"i65", b"u0", b"8", b"", b"U8", b"i08", b"u-1"]
 PATTERNS = [b"*", b"k*", b"k[1-3]", b"k?", b"*t*", b"k[^1]", b"\\k1", b"k1", b"", b"[", b"f*",
-            b"*1", b"f[0-4]", b"{t}*"]  # not "**": Redis lets it match everything but ""
+            b"*1", b"f[0-4]", b"{t}*"]  # not "**": Valkey lets it match everything but ""
 
 
 def without_short_lives(args):
@@ -53,7 +54,7 @@ def without_short_lives(args):
 
 
 def without_long_waits(args):
-    """Redis would wait for an element, and the test for Redis."""
+    """Valkey would wait for an element, and the test for Valkey."""
     at = {b"blpop": -1, b"brpop": -1, b"blmove": -1, b"brpoplpush": -1, b"blmpop": 1}.get(args[0].lower())
     if at is not None and len(args) > 1:
         try:
@@ -176,7 +177,7 @@ class Generator:
     def field_operations(self, may_write):
         def offset():
             return b"#%d" % self.random.randrange(20) if self.chance(0.3) else self.bit_offset()
-        # Not near -2^63: SET with OVERFLOW SAT takes that for too large in Redis.
+        # Not near -2^63: SET with OVERFLOW SAT takes that for too large in Valkey.
 
         def value():
             return self.one(self.random.choice(NUMBERS), b"9223372036854775807", b"-4611686018427387904",
@@ -418,7 +419,7 @@ class Generator:
             args += self.one([b"ALPHA"], [b"ALPHA"], [b"ALPHA"], [b"ASC"], [b"DESC"],
                              [b"LIMIT", self.integer(), self.integer()],
                              [b"BY", pattern()], [b"GET", pattern()])
-        # Not by numbers: Redis may take the errno of an earlier command for that of one.
+        # Not by numbers: Valkey may take the errno of an earlier command for that of one.
         stores = b"ALPHA" in args and b"BY" not in args and self.chance(0.5)
         return args + [b"STORE", self.random.choice(LIST_KEYS)] if stores else args
 
@@ -637,24 +638,20 @@ class Generator:
         # A short time may pass on one of the servers alone.
         if args[0].lower() in (b"xclaim", b"xautoclaim") and len(args) > 4 and args[4].isdigit() and len(args[4]) < 9:
             args[4] = b"0"
-        if args[0].lower() == b"xautoclaim":  # Redis allocates for as many as COUNT says
+        if args[0].lower() == b"xautoclaim":  # Valkey allocates for as many as COUNT says
             args = [b"2" if arg[:4] == b"9223" else arg for arg in args]
-        # Kiwi knows the "+" of Redis 7.4.
-        if args[0].lower() == b"xread":
-            args = [b"$" if arg[:1] == b"+" else arg for arg in args]
-        # Kiwi also knows BITCOUNT without an end.
-        if len(args) >= 3 and args[-3].lower() == b"bitcount":
-            args.append(b"-1")
+        if args[0].lower() == b"lset" and len(args) > 2 and len(args[2]) > 9:  # Valkey cuts the index to 32 bits.
+            args[2] = b"999999999"
         # What would fill the machine's memory, or end the test.
         if args[0].lower() in (b"hrandfield", b"srandmember",
                                b"zrandmember") and len(args) > 2 and args[2][:2] == b"-9":
             args[2] = b"-9"
         if args[0].lower() in (b"setbit", b"bitfield"):
             args = [b"7" if arg == b"2147483648" or arg.startswith(b"-92233") else arg for arg in args]
-        # String commands may have spoilt the value: of several elements Redis keeps those before the error.
+        # String commands may have spoilt the value: of several elements Valkey keeps those before the error.
         if args[0].lower() == b"pfadd" and len(args) > 3 and args[1] not in COUNTED_KEYS:
             del args[3:]
-        # With one key Redis stores the answer in the value; with that key twice it does not.
+        # With one key Valkey stores the answer in the value; with that key twice it does not.
         if args[0].lower() == b"pfcount" and len(args) == 2 and args[1] not in COUNTED_KEYS:
             args.append(args[1])
         # Both pop all members, or each would keep others.

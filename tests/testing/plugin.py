@@ -133,7 +133,7 @@ def start_cluster():
 
 @pytest.fixture
 def start_reference():
-    """A function that takes the arguments of Reference and returns a running redis-server."""
+    """A function that takes the arguments of Reference and returns a running valkey-server."""
     return lambda *args, **kwargs: Reference(*args, **kwargs).start()
 
 
@@ -158,7 +158,7 @@ def cluster(start_cluster):
 
 @pytest.fixture
 def reference(start_reference):
-    """The redis-server to compare with."""
+    """The valkey-server to compare with."""
     return start_reference()
 
 

@@ -7,20 +7,23 @@ import re
 import socket
 import time
 
+from testing import valkey_changes
 from testing.command_generator import COUNTED_KEYS, DISTANCES, Generator
 from testing.resp import TIMEOUT_SECONDS, encode
 
 BATCH = 50  # This many commands form one pipeline.
 TIME_SLACK_MS = 3000
-NO_NUMBER = "ERR One or more scores can't be converted into double"
+LONG_FRACTION = re.compile(rb"-?\d+\.\d{6,}(e[+-]\d+)?")
 
 # LOLWUT reads no key: in Kiwi it is no read that would wait for a linearizable point.
-# ZRANK takes WITHSCORE, as in Redis 7.2. FAILOVER waits for other nodes, which it cannot inside MULTI.
-DESCRIBED_OTHERWISE = {b"failover", b"lolwut", b"zrank", b"zrevrank"}
+# FAILOVER waits for other nodes, which it cannot inside MULTI.
+# CLUSTER REPLICATE and SCRIPT DEBUG take more arguments in Valkey 9.1.
+DESCRIBED_OTHERWISE = {b"failover", b"lolwut", b"cluster|replicate", b"script|debug"}
 
 
-# Redis's main thread executes the commands; no thread of Kiwi's is like it.
-INFO_LEFT_OUT = {"used_cpu_sys_main_thread", "used_cpu_user_main_thread"}
+# Valkey's main thread executes the commands; no thread of Kiwi's is like it.
+# The others describe a state of jemalloc's pages, and Valkey's types of connection.
+INFO_LEFT_OUT = {"allocator_muzzy", "listener0", "used_cpu_sys_main_thread", "used_cpu_user_main_thread"}
 
 INFO_FREE_FORM = re.compile("redis_build_id|run_id|master_replid|executable|config_file|os$|mem_allocator|"
                             "(cmdstat|errorstat|latency_percentiles)_")
@@ -90,15 +93,17 @@ def flat_pairs(reply):
     return sorted(zip(reply[::2], reply[1::2]))
 
 
-def without_signed_zero(reply):
-    """Of a sorted set: Redis keeps the sign of a zero in one of its two encodings."""
+def comparable_scores(reply):
+    """Valkey keeps the sign of a zero in one of its two encodings, and now and then prints a needless digit."""
     if isinstance(reply, (list, tuple)):
-        return type(reply)(without_signed_zero(part) for part in reply)
+        return type(reply)(comparable_scores(part) for part in reply)
+    if isinstance(reply, bytes) and LONG_FRACTION.fullmatch(reply):
+        return repr(float(reply)).encode()
     return b"0" if reply == b"-0" else reply
 
 
 def without_count(value):
-    """Of a string: Redis stores in a HyperLogLog what PFCOUNT has found."""
+    """Of a string: Valkey stores in a HyperLogLog what PFCOUNT has found."""
     return value[:8] + value[16:] if value and value.startswith(b"HYLL") else value
 
 
@@ -109,16 +114,7 @@ def without_times(reply, before=None):
     if isinstance(reply, list):
         return [without_times(part, reply[i - 1] if i else None) for i, part in enumerate(reply)]
     is_time = isinstance(reply, int) and reply > 10**12
-    return "any" if is_time or before in (b"idle", b"radix-tree-nodes") else reply
-
-
-def comparable_stream(reply):
-    """Also leaves out the counters of groups, which Redis 7.0 gets wrong once unread entries were removed."""
-    def without_counters(parts):
-        return [without_counters(part) if isinstance(part, list) else
-                "any" if i and parts[i - 1] in (b"entries-read", b"lag") else part for i, part in enumerate(parts)]
-    reply = without_times(reply)
-    return without_counters(reply) if isinstance(reply, list) else reply
+    return "any" if is_time or before in (b"idle", b"inactive", b"active-time", b"radix-tree-nodes") else reply
 
 
 def rounded_scores(reply):
@@ -146,15 +142,15 @@ def close(a, b, slack):
 
 def same(args, kiwi, redis):
     """Whether the replies agree as far as the command promises."""
-    if args[0].lower() in (b"sort", b"sort_ro") and redis == NO_NUMBER and isinstance(kiwi, list):
-        return True  # Redis takes the errno of an earlier command for that of a number
+    if isinstance(kiwi, Error) and valkey_changes.explains(args, kiwi, redis):
+        return True
     if type(kiwi) is not type(redis):
         return False
     if isinstance(kiwi, Error) or kiwi is None:
         return kiwi == redis
     name = args[0].lower()
-    if name.startswith(b"z"):
-        kiwi, redis = without_signed_zero(kiwi), without_signed_zero(redis)
+    if name.startswith((b"z", b"bz", b"geo", b"eval")):
+        kiwi, redis = comparable_scores(kiwi), comparable_scores(redis)
     if name in (b"keys", b"hkeys", b"hvals", b"smembers", b"sinter", b"sunion", b"sdiff", b"spop"):
         return sorted(kiwi) == sorted(redis)
     if name in (b"sort", b"sort_ro") and isinstance(kiwi, list):
@@ -166,17 +162,18 @@ def same(args, kiwi, redis):
         cursor = args[1 if name == b"scan" else 2]
         if cursor.strip(b"-+0") or kiwi[0] != b"0" or redis[0] != b"0":
             return True
-        if name == b"zscan":  # Redis writes 1e+17 in full where a set is packed
+        has_pairs = name in (b"hscan", b"zscan") and not {b"NOVALUES", b"NOSCORES"} & set(args)
+        if has_pairs and name == b"zscan":  # Valkey prints 17 digits unless the set is packed.
             return [(m, float(score)) for m, score in flat_pairs(kiwi[1])] == \
                 [(m, float(score)) for m, score in flat_pairs(redis[1])]
-        whole = flat_pairs if name == b"hscan" else sorted
+        whole = flat_pairs if has_pairs else sorted
         return whole(kiwi[1]) == whole(redis[1])
     if name in (b"randomkey", b"dump"):
         return True
     if name in (b"hrandfield", b"srandmember", b"zrandmember"):
         return not isinstance(kiwi, list) or len(kiwi) == len(redis)
     if name == b"xinfo":
-        return comparable_stream(kiwi) == comparable_stream(redis)
+        return without_times(kiwi) == without_times(redis)
     if name == b"xpending" and kiwi and isinstance(kiwi[0], list):
         return [row[:2] + row[3:] for row in kiwi] == [row[:2] + row[3:] for row in redis]
     if name in (b"ttl", b"expiretime"):
@@ -186,12 +183,14 @@ def same(args, kiwi, redis):
     if name == b"object":
         sub = args[1].lower() if len(args) > 1 else b""
         if sub == b"encoding":
-            # Redis keeps what INCRBYFLOAT and RESTORE wrote as text even where it is an integer.
-            return kiwi == redis or {kiwi, redis} <= {b"int", b"embstr", b"raw"}
+            # Valkey keeps what INCRBYFLOAT and RESTORE wrote as text even where it is an integer.
+            # Kiwi packs shorter lists.
+            return (kiwi == redis or {kiwi, redis} <= {b"int", b"embstr", b"raw"} or
+                    (kiwi, redis) == (b"quicklist", b"listpack"))
         if sub in (b"help", b"refcount", b"idletime", b"freq"):
             return True
     if name == b"dbsize":
-        return True  # Redis counts keys that have expired and were not looked at since
+        return True  # Valkey counts keys that have expired and were not looked at since
     return kiwi == redis
 
 
@@ -225,12 +224,12 @@ def contents(client):
                 if sorted(set(walk(client, ["SSCAN", key], "COUNT", 7))) != value:
                     value = "SSCAN and SMEMBERS differ"
             elif kind == "+zset":
-                value = without_signed_zero(client.call("ZRANGE", key, "0", "-1", "WITHSCORES"))
+                value = comparable_scores(client.call("ZRANGE", key, "0", "-1", "WITHSCORES"))
                 value = rounded_scores(value) if key == DISTANCES else value
                 if len(walk(client, ["ZSCAN", key], "COUNT", 7)) < 2 * client.call("ZCARD", key):
                     value = "ZSCAN and ZRANGE differ"
             elif kind == "+stream":
-                value = comparable_stream(client.call("XINFO", "STREAM", key, "FULL", "COUNT", "0"))
+                value = without_times(client.call("XINFO", "STREAM", key, "FULL", "COUNT", "0"))
             elif kind == "+list":
                 value = client.call("LRANGE", key, "0", "-1")
             else:
@@ -248,7 +247,7 @@ def fields(reply):
     return {key: value for key, value in pairs}
 
 
-def command_info(reply):
+def command_info(reply, added_flags=lambda name: set()):
     """What of a COMMAND INFO entry must agree: {name: (…)}, the subcommands' too."""
     if reply is None:
         return {}
@@ -257,9 +256,10 @@ def command_info(reply):
     for spec in map(fields, specs):
         parts = [fields(spec[part]) for part in (b"begin_search", b"find_keys")]
         keys.append((sorted(spec[b"flags"]), [(p[b"type"], fields(p[b"spec"])) for p in parts]))
+    flags = {flag[1:] for flag in flags} | added_flags(name.decode())
     info = {name: (arity, sorted(flags), first, last, step, sorted(categories), sorted(tips), keys)}
     for sub in subcommands:
-        info.update(command_info(sub))
+        info.update(command_info(sub, added_flags))
     return info
 
 
@@ -347,16 +347,16 @@ class Comparison:
     def compare_command_info(self):
         """Every command that both know is described alike."""
         names = self.kiwi.call("COMMAND", "LIST")
-        for name in sorted(set(names) - DESCRIBED_OTHERWISE):
-            kiwi, redis = (command_info(client.call("COMMAND", "INFO", name)[0])
-                           for client in (self.kiwi, self.redis))
-            for full_name in sorted(set(kiwi) & set(redis)):
+        for name in sorted(names):
+            kiwi = command_info(self.kiwi.call("COMMAND", "INFO", name)[0])
+            redis = command_info(self.redis.call("COMMAND", "INFO", name)[0], valkey_changes.added_flags)
+            for full_name in sorted(set(kiwi) & set(redis) - DESCRIBED_OTHERWISE):
                 if kiwi[full_name] != redis[full_name]:
                     self.report("COMMAND INFO of %s" % full_name.decode(), kiwi[full_name],
                                 redis[full_name])
 
     def compare_info(self):
-        """What Redis tells, Kiwi tells under the same name and in the same form."""
+        """What Valkey tells, Kiwi tells under the same name and in the same form."""
         for client in (self.kiwi, self.redis):
             client.call("SET", "some", "key")
         kiwi, redis = info_shapes(self.kiwi), info_shapes(self.redis)

@@ -1,4 +1,4 @@
-"""ACL users: the replies of redis-server 7.0, on one node and on three, through restarts and snapshots."""
+"""ACL users: the replies of Valkey, on one node and on three, through restarts and snapshots."""
 import hashlib
 
 import pytest

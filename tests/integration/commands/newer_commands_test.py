@@ -1,4 +1,4 @@
-"""Commands and options that Redis 7.0 lacks. The expected replies are those of Valkey 9.1 or Redis 8.8."""
+"""What the reference server lacks or does otherwise. The expected replies are those of Valkey 9.1 or Redis 8.8."""
 import shlex
 
 import pytest
@@ -27,6 +27,12 @@ VALKEY = {
         ("TTL k", -1), ("SET k v NX IFEQ v", SYNTAX), ("SET k v IFEQ v XX", SYNTAX), ("SET k v IFEQ", SYNTAX),
         ("RPUSH l a", 1), ("SET l v IFEQ a", WRONG_TYPE), ("DELIFEQ l a", WRONG_TYPE), ("DELIFEQ k other", 0),
         ("SET gone v", "OK"), ("DELIFEQ gone v", 1), ("DELIFEQ gone v", 0)],
+    "changes": [
+        ("GEOADD g 13 38 a", 1), ("GEOSEARCH g FROMMEMBER b BYRADIUS 1 m", "ERR member b does not exist"),
+        ("GETEX none EX 0", "ERR invalid expire time in 'getex' command"), ("RPUSH l 1 ''", 2),
+        ("SORT l", "ERR One or more scores can't be converted into double"),
+        ("ZADD z 0x10 m", "ERR value is not a valid float"), ("ZCOUNT g ' 1' 2", "ERR min or max is not a float"),
+        ("MULTI", "OK"), ("WATCH l", "ERR Command 'watch' not allowed inside a transaction"), ("DISCARD", "OK")],
     "msetex": [
         ("MSETEX 2 a 1 b 2 PXAT 99999999999999", 1), ("MSETEX 2 b 3 c 4 NX", 0), ("MSETEX 2 b 3 c 4 XX", 0),
         ("MSETEX 2 b 3 c 4 KEEPTTL", 1), ("PEXPIRETIME b", 99999999999999), ("TTL c", -1), ("MSETEX 1 d 5 EX 5000", 1),
@@ -112,7 +118,7 @@ def play(client, dialogue):
 
 
 @pytest.mark.parametrize("name", [*VALKEY, *REDIS])
-def test_replies_and_a_replica_of_redis_7(node, client, reference, name):
+def test_replies_and_an_older_replica(node, client, reference, name):
     replication.follow(reference, node)
     play(client, (VALKEY | REDIS)[name])
     ok(node.command("SET", "end", 1))
@@ -151,8 +157,8 @@ def test_databases_of_a_user_survive_a_restart(node):
     ok(node.command("SAVE"))
     node.kill()
     node.start()
-    assert node.command("ACL", "LIST")[1] == (b"user u off sanitize-payload resetchannels db=1,3 -@all +@json -ft.search "
-                                              b"(resetchannels resetdbs -@all) (resetchannels -@all)")
+    assert node.command("ACL", "LIST")[1] == (b"user u off sanitize-payload resetchannels db=1,3 -@all +@json "
+                                              b"-ft.search (resetchannels resetdbs -@all) (resetchannels -@all)")
 
 
 def test_exec_checks_the_database_in_which_a_command_really_runs(node, client):

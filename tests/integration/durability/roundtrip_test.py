@@ -13,7 +13,7 @@ from testing import paths
 from testing.cluster import STEADY, Cluster, wait_equal
 from testing.ctl import ctl, succeeded
 from testing.ports import free_port
-from testing.redis_diff import without_signed_zero, without_times
+from testing.redis_diff import comparable_scores, without_times
 from testing.replication import without_fields
 from testing.resp import error_of, fetch_backup, ok, pairs
 from testing.server import ConfiguredServer, Server
@@ -45,7 +45,7 @@ def describe(client, *reads):
             value, *others = client.pipeline([read, *((*other, key) for other in reads)])
             if kind == "stream":  # The RDB file for replicas does not say whether a consumer was ever active.
                 value = without_fields(value, b"active-time")
-            state[db, key] = [without_times(without_signed_zero(ok(value))), *others]
+            state[db, key] = [without_times(comparable_scores(ok(value))), *others]
             if kind == "hash" and reads:
                 fields = sorted(client.command("HKEYS", key))
                 state[db, key].append(client.command("HPEXPIRETIME", key, "FIELDS", len(fields), *fields))
@@ -103,7 +103,7 @@ def check_copies(seed, folder):
             ok(client.command("CONFIG", "SET", *limits))
             assert describe(client, ["PEXPIRETIME"]) == before, name
             for write, wanted, reply in zip(writes, replies, client.pipeline(writes)):
-                assert without_signed_zero(reply) == without_signed_zero(wanted), (name, write)
+                assert comparable_scores(reply) == comparable_scores(wanted), (name, write)
             assert describe(client) == after, name
             assert client.command("DEBUG", "RELOAD") == "OK", name
         copy.close()

@@ -135,5 +135,5 @@ class Scenario:
         requests = [*before, request, *behind]
         self.requests = in_multi(*requests) if self.context.multi else requests
         self.position = len(before)
-        late_condition = self.context.multi and not (self.condition.comes_before_multi and chance.random() < 0.5)
+        late_condition = self.context.multi and chance.random() >= 0.5
         self.early = 1 if self.context.woken else len(self.requests) - 1 if late_condition else 0

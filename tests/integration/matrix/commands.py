@@ -50,8 +50,7 @@ EXAMPLES = f"""
     XADD x0 DELREF MAXLEN 2 9000000-1 f VALUE; XADD x1 ACKED MINID 3 9000000-* f v; XTRIM x1 KEEPREF MAXLEN 1
 """
 # The reference has the commands that take these options, but not the options.
-NEWER_OPTIONS = {b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE", b"NOVALUES", b"NOSCORES", b"BYPOLYGON", b"KEEPREF", b"DELREF",
-                 b"ACKED"}
+NEWER_OPTIONS = {b"IFNE", b"IFDEQ", b"IFDNE", b"BYPOLYGON", b"KEEPREF", b"DELREF", b"ACKED"}
 
 
 class Value(bytes):
@@ -208,11 +207,8 @@ class Calls:
         elif size.unit == "elements" and self.command.name.endswith("scan"):
             args += [b"COUNT", b"%d" % (20 * size.amount)]  # Only a whole walk can be compared.
         if blocking and b"STREAMS" in args:
-            # Only one stream gets entries. If it were named twice, Redis 7.0 would serve it once.
-            at = args.index(b"STREAMS")
-            # Without COUNT, Redis 7.0 gives a woken client at most 1000 entries. Valkey and Kiwi have no such limit.
-            count = [b"COUNT", b"%d" % size.amount] if size.of("elements") > 1000 else []
-            args[at:] = [*count, b"BLOCK", b"0", b"STREAMS", args[at + 1], args[(at + 1 + len(args)) // 2]]
+            at = args.index(b"STREAMS")  # Only one stream gets entries.
+            args[at:] = [b"BLOCK", b"0", b"STREAMS", args[at + 1], args[(at + 1 + len(args)) // 2]]
         return [b"0" if blocking and arg == b"0.001" else arg for arg in args]
 
     def _lengthen(self, args, count):

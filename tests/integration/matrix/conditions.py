@@ -20,7 +20,6 @@ class Condition:
     users = ["default"]  # The client of a cell logs in as one of these.
     needs_one_slot = False
     holds_writes = False
-    comes_before_multi = True  # Otherwise the condition is always entered just before EXEC.
 
     def install(self, side):
         """Prepares servers that have just started."""
@@ -62,8 +61,6 @@ class Switched(Condition):
 
 
 class Full(Condition):
-    comes_before_multi = False  # A full Redis 7.0 queues nothing, not even a read. Later versions and Kiwi do.
-
     def enter(self, side, scenario):
         side.control(config("maxmemory", 1))
 
@@ -91,9 +88,8 @@ class ReadOnly(Condition):
 
 
 class Evicting(Full):
-    """Kiwi is just above its limit, and evicts ballast. The command must behave as in a Redis that has room."""
+    """Kiwi is just above its limit, and evicts ballast. The command must behave as in a Valkey that has room."""
 
-    comes_before_multi = True
     options = {"maxmemory-policy": "volatile-ttl", "maxmemory-samples": 64}
 
     def install(self, side):

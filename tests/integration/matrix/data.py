@@ -1,16 +1,16 @@
-"""Reads all data of a server in a form that can be compared between Kiwi and Redis, without parsing large values."""
+"""Reads all data of a server in a form that can be compared between Kiwi and Valkey, without parsing large values."""
 import functools
 
 from matrix.conditions import BALLAST_DB
-from testing import redis_diff, replication
+from testing import redis_diff
 from testing.command_generator import DISTANCES
 from testing.resp import info, ok
 
-HASH_WITH_EXPIRING_FIELDS = 22  # The scratch Redis does not know this type of payload.
+HASH_WITH_EXPIRING_FIELDS = 22  # The scratch Valkey does not know this type of payload.
 
 
 class DataReader:
-    """Restores each dumped value on a scratch Redis, whose digest does not depend on encodings or on order."""
+    """Restores each dumped value on a scratch Valkey, whose digest does not depend on encodings or on order."""
 
     def __init__(self, scratch):
         self._scratch = redis_diff.Client(scratch.port, 2)
@@ -34,11 +34,11 @@ class DataReader:
         assert call("RESTORE", "value", 0, payload, "REPLACE") == "+OK"
         kind = call("TYPE", "value")
         if kind == "+string" and call("GETRANGE", "value", 0, 3) == b"HYLL":
-            call("SETRANGE", "value", 8, bytes(8))  # Only Redis stores the result of PFCOUNT there.
+            call("SETRANGE", "value", 8, bytes(8))  # Only Valkey stores the result of PFCOUNT there.
         if kind == "+zset" and has_distances:
             return kind, redis_diff.rounded_scores(call("ZRANGE", "value", 0, -1, "WITHSCORES")[1::2])
         digest = call("DEBUG", "DIGEST-VALUE", "value")
         if kind == "+stream":  # The digest leaves out the groups.
             stream = redis_diff.without_times(call("XINFO", "STREAM", "value", "FULL", "COUNT", 10))
-            return replication.without_reads((kind, stream, digest))
+            return kind, stream, digest
         return kind, digest

@@ -1,4 +1,4 @@
-"""The intended differences between Kiwi and Redis 7.0. The matrix test fails on every other difference."""
+"""The intended differences between Kiwi and Valkey 8.1. The matrix test fails on every other difference."""
 import re
 import typing
 
@@ -22,13 +22,11 @@ IN_SCRIPT = "/(script|function|script_in_multi)/"
 DIFFERENCES = [
     # Replies
     Difference("These replies describe the server, its clients or its memory.",
-               r"^(\w+\|help|(acl|client|cluster|command|latency|memory|slowlog)\|.*|function\|(dump|list|stats)"
-               "|hello|info|lastsave|lolwut|role|time|wait)/", "reply"),
+               r"^(\w+\|help|(acl|client|cluster|command|commandlog|latency|memory|slowlog)\|.*"
+               r"|function\|(dump|list|stats)|hello|info|lastsave|lolwut|role|time|wait)/", "reply"),
     Difference("Kiwi has neither modules nor a script debugger, and its cluster changes by RAFT commands.",
                r"^(module\||script\|debug|(cluster\||replicaof|slaveof|failover).*/cluster_mode/)", "error", "^.ERR"),
     Difference("SPOP chooses at random. Kiwi's replica must still lose the same members.", "^spop/", "reply data"),
-    Difference("ZRANK takes WITHSCORE, as in Redis 7.2, so too many arguments are found only when it runs.",
-               "^z(rev)?rank/.*_arguments", "error monitor slowlog tracked"),
     Difference("Whatever is in the log runs on all nodes, so it can neither ask one node nor wait for other servers.",
                f"{IN_SCRIPT}|^(migrate|failover)/multi/", "error", "differs between nodes|inside a transaction"),
     Difference("A transaction holds locks, so it can neither wait for a change of users nor for the config file.",
@@ -38,35 +36,33 @@ DIFFERENCES = [
     Difference("SORT and GEORADIUS without STORE are reads, and so is PFCOUNT, which does not store its result.",
                "^(sort|georadius|georadiusbymember|pfcount)/", "error waited tracked invalidations",
                r"<> .(OOM|READONLY|NOREPLICAS|MOVED|EXECABORT|ERR Write)|^(False|\d)|(?s:<>.*c[01]\n)"),
-    Difference("A read-only node is no replica, so it can wait for other nodes.", "^wait/.*/read_only/", "error"),
-    Difference("A script hears first that it may not block, and only then that it may not write.",
-               f"^xreadgroup{IN_SCRIPT}", "error", "BLOCK option.* <> .(READONLY|NOREPLICAS|OOM|ERR Write)"),
+    Difference("A read-only node is no replica, so it can wait for other nodes.", "^wait(aof)?/.*/read_only/", "error"),
     # Events and tracking
     Difference("A command that finds an expired key leaves its removal to the background, unless it creates it anew.",
                "/expired/", "events", erased=r"^(.*) expired\n(?!(.*\n)*\1 new$)"),
     Difference("An expired key is invalidated when it is removed.", "/expired/", "invalidations"),
-    Difference("Kiwi reports all expired targets of a command first. Redis reports some as deleted, or not at all.",
+    Difference("Kiwi reports all expired targets of a command first. Valkey reports some as deleted, or not at all.",
                "^(.*store.*|sort|bitop|georadius.*|mset.*)/.*/expired/", "events", erased=r"^.* (del|expired)\n"),
     Difference("Only valid reads raise keymiss. Whatever is in the log also runs on nodes where nobody missed a key.",
                f" write|{IN_SCRIPT}|^(eval|fcall|sort_ro|xread|zdiff|zinter|zunion)", "events",
                erased=r"^.* keymiss\n"),
-    Difference("Redis 7.0 raises keymiss for each expired key that SCAN with TYPE passes. Valkey does not.",
-               "^scan/.*/expired/", "events", erased=r"^.* keymiss\n"),
     Difference("MSET raises one event for a key that it sets several times in a row.", "^mset", "events",
                erased=r"^(.*)\n(?=\1$)"),
-    Difference("Kiwi reports every change. Redis omits SWAPDB, consumer groups, PFDEBUG and a BITFIELD that only pads.",
+    Difference("Kiwi reports every change. Valkey omits SWAPDB, groups, PFDEBUG and a BITFIELD that only pads.",
                r"^(swapdb|xack|xautoclaim|xclaim|xgroup\|\w+|xreadgroup|xsetid|pfdebug|bitfield)/",
                "invalidations tracked"),
-    Difference("Redis also raises no event for a BITFIELD that only pads its string.", "^bitfield/", "events",
+    Difference("Valkey also raises no event for a BITFIELD that only pads its string.", "^bitfield/", "events",
                erased=r"^.* setbit\n"),
     # Logs
+    Difference("Valkey 8.1 forgets to escape most quotes and backslashes. Valkey 9.1 escapes them.", "", "monitor",
+               erased=r"\\"),
+    Difference("Valkey 8.1 omits the command that had to wait for the end of a pause. Valkey 9.1 shows it.",
+               "/paused/", "monitor"),
     Difference("An uploaded argument has left the client's buffer, except for its first 256 bytes.",
                "_argument_bytes", "monitor slowlog", r"<256 A>|\(128 more bytes"),
     Difference("Kiwi hides the value of an unknown option, because the name may be a mistyped secret's.",
                r"^config\|set/", "monitor slowlog", r"(?s)\(redacted\).* <> "),
-    Difference("Redis 7.0 logs a command that may block late, rewritten, or not at all.", " blocking", "slowlog"),
-    Difference("Kiwi tracks XREAD BLOCK when it is served, and refuses it in a script before it runs.",
-               f"^xread.*({IN_SCRIPT}|/woken/)", "tracked monitor"),
+    Difference("Kiwi tracks XREAD BLOCK when it is served.", "^xread.*/woken/", "tracked monitor"),
     Difference("Cluster mode is a setting of one node, so its errors come before the log and not from the command.",
                "^(move|swapdb|copy|select|sort|sort_ro)/.*/cluster_mode/", "error monitor slowlog tracked",
                "(?i)in cluster mode|move|swapdb|copy|select|sort|^0"),

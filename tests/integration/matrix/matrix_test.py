@@ -1,4 +1,4 @@
-"""Every command does what it does in Redis: in every context, under every condition, at every size. See README.md."""
+"""Every command does what it does in Valkey: in every context, under every condition, at every size. See README.md."""
 import os
 import re
 import shlex

@@ -50,7 +50,7 @@ def start_reference(condition, follower, reader):
 
 
 class Side:
-    """A `node` that gets the requests, the `leader` that loads its data, and a Redis `replica` if the node is Kiwi."""
+    """A `node` that gets the requests, the `leader` that loads its data, and a Valkey `replica` if the node is Kiwi."""
 
     def __init__(self, leader, node, condition, reader, replica=None):
         self.is_kiwi = replica is not None
@@ -113,7 +113,7 @@ class Side:
 
     def _load_scripts(self):
         self.write(("FUNCTION", "LOAD", "REPLACE", LIBRARY), ("EVAL", SCRIPT, 1, SENTINEL, "DEL", SENTINEL))
-        (self.write if self.is_kiwi else self.control)(("SCRIPT", "LOAD", ECHO_SCRIPT))  # Redis does not replicate it.
+        (self.write if self.is_kiwi else self.control)(("SCRIPT", "LOAD", ECHO_SCRIPT))  # Valkey does not replicate it.
 
     def _prepare(self, scenario):
         self.write(("FLUSHALL",), *[("RESTORE", key, *value, "ABSTTL") for key, value in scenario.stored.items()])

@@ -47,7 +47,7 @@ def build(kind, variant, count, long_bytes):
 
 
 class Values:
-    """Makes each value once, on a scratch Redis, as a payload for RESTORE."""
+    """Makes each value once, on a scratch Valkey, as a payload for RESTORE."""
 
     def __init__(self, scratch):
         self.port = scratch.port
