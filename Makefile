@@ -12,6 +12,7 @@ NINJA = ninja -j$(JOBS) -C
 CTEST = ctest --output-on-failure --no-tests=error --timeout 900 -j$(TEST_JOBS) --test-dir
 PYTEST = $(PYTHON) -m pytest -q -n $(TEST_JOBS) $(if $(TLS),--tls) $(ARGS)
 SOAK = $(PYTHON) -m pytest --soak -sv $(if $(SEED),--seed=$(SEED)) $(if $(TLS),--tls) $(ARGS)
+TCL = $(PYTEST) tcl-compat/tcl_suite_test.py $(addprefix --tcl-unit=,$(UNIT))
 CHECK = $(PYTHON) utils/check.py --jobs $(JOBS)
 SERVER = build/src/kiwi-server
 # The benchmarks import tests/testing.
@@ -118,11 +119,12 @@ test-image: test-deps $(if $(PREBUILT),programs) ## build the image, and run it 
 	@test -d .cache/compose || micromamba create -q -y -p $(CURDIR)/.cache/compose -c conda-forge docker-compose
 	@$(SOAK) tests/deploy/image_test.py
 
-tcl: test-deps programs ## run Redis's own test suite (UNIT=unit/type/string TLS=1)
-	@$(PYTEST) tcl-compat/tcl_suite_test.py $(addprefix --tcl-unit=,$(UNIT)) $(addprefix --tcl-mode=,$(MODE))
+tcl: test-deps programs ## run Valkey 8.1's own test suite (UNIT=unit/type/string MODE=follower TLS=1)
+	@$(TCL) $(addprefix --tcl-mode=,$(MODE))
 
-tcl-valkey: test-deps programs ## count passes in Valkey's suite (VALKEY_SRC=, VALKEY_BIN=, UNIT=unit/geo)
-	@PYTHONPATH=tests $(PYTHON) tcl-compat/valkey_suite.py "$(VALKEY_SRC)" "$(VALKEY_BIN)" $(UNIT)
+tcl-valkey: test-deps programs ## run Valkey 9.1's suite and count the passes (UNIT=unit/geo MODE=follower)
+	@deps/reference.sh 9.1
+	@$(TCL) --tcl-suite=9.1 --tcl-mode=$(or $(MODE),standalone)
 
 coverage: test-deps ## measure the coverage of the unit tests and the simulator (ONLY=raft/core)
 	@$(CONFIGURE) coverage
@@ -157,10 +159,10 @@ pictures: test-deps programs ## draw docs/grafana/*.png from a cluster under loa
 
 ### Long runs
 
-model: test-deps programs ## compare random commands with Redis and between nodes (SECONDS=3600 SEED=7; default: no end)
+model: test-deps programs ## compare random commands with Valkey and between nodes (SECONDS=3600 SEED=7; default: no end)
 	@$(SOAK) tests/integration/commands/model_test.py --seconds=$(or $(SECONDS),inf)
 
-matrix: test-deps programs ## compare every command with Redis in all pairs of context, condition and size (SEED=7)
+matrix: test-deps programs ## compare every command with Valkey in all pairs of context, condition and size (SEED=7)
 	@$(PYTEST) --soak --seed=$(or $(SEED),$$RANDOM) tests/integration/matrix
 
 roundtrip: test-deps programs ## save and load random data, users and options in every format (SECONDS=600 SEED=7)

@@ -3,4 +3,4 @@ import pytest
 
 pytest.register_assert_rewrite("testing")
 # pytest 7.2 would read a conftest.py in a subfolder too late for its options.
-pytest_plugins = ["testing.plugin", "chaos_options", "tcl_options"]
+pytest_plugins = ["testing.plugin", "chaos_options", "tcl_plugin"]

@@ -1,4 +1,4 @@
-"""Runs each unit of Redis's own Tcl suite against a fresh server. See docs/compatibility.md."""
+"""Runs each unit of Valkey's own Tcl suite against a fresh server. See docs/compatibility.md."""
 import contextlib
 import os
 import pathlib
@@ -11,13 +11,18 @@ import tempfile
 
 import pytest
 
-from tcl_verdict import ATTEMPTS_MAX, judge, load_expectations
+from tcl_verdict import ATTEMPTS_MAX, REFERENCE_SUITE, count_passes, judge, load_expectations
 from testing import certificates, paths
 from testing.cluster import STEADY, Cluster
 from testing.ports import free_port
 from testing.server import FATAL_REPORT, PROCESS_SECONDS, Reference, Server
 
 UNIT_SECONDS = 280
+# Each suite has a source tree, with its programs in src/, and options that choose its tests.
+SUITES = {
+    REFERENCE_SUITE: (paths.REFERENCE, ["--tags", "-slow"]),
+    "9.1": (paths.ROOT / ".cache" / "valkey-9.1", ["--tags", "-slow -needs:repl", "--ignore-encoding"]),
+}
 # A run without options also sends these units through a follower, to show that a client sees no difference.
 FOLLOWER_UNITS = ("unit/keyspace", "unit/type/incr")
 SLOW_FOLLOWER_UNITS = ("unit/type/hash", "unit/type/string")
@@ -28,34 +33,46 @@ OPTIONS = {
     # Some tests hang unless the server reads the requests of different connections in the order they were sent.
     "runtime.network-threads-max": 1,
 }
+# These replacements apply to the units that start their own servers.
+ADAPTATIONS = (
+    # The tests derive maxmemory from the figure that it limits, which is the size of the data in Kiwi.
+    ("maxmemory.tcl", "[s used_memory]", "[s used_memory_dataset]"),
+    # They leave 100 or 400 KB for keys, but the tables of a database take 400 KB.
+    ("maxmemory.tcl", "$used+400*1024", "$used+440*1024"),
+    ("maxmemory.tcl", "$used+100*1024", "$used+440*1024"),
+    # This line prepares a test that is skipped, and its error would end the unit.
+    ("acl.tcl", "$replica replicaof $primary_host $primary_port", ""),
+)
 
 
 def pytest_generate_tests(metafunc):
-    mode, units = metafunc.config.option.tcl_mode, metafunc.config.option.tcl_unit
-    params = cases(mode or "standalone", units)
+    option = metafunc.config.option
+    suite, mode, units = option.tcl_suite, option.tcl_mode, option.tcl_unit
+    params = cases(suite, mode or "standalone", units)
     if not mode and not units:
-        params += cases("follower", FOLLOWER_UNITS) + cases("follower", SLOW_FOLLOWER_UNITS, slow=True)
-        params += cases("cluster-enabled", SLOW_CLUSTER_ENABLED_UNITS, slow=True)
-    metafunc.parametrize("mode, unit, expected", params)
+        params += cases(suite, "follower", FOLLOWER_UNITS) + cases(suite, "follower", SLOW_FOLLOWER_UNITS, slow=True)
+        params += cases(suite, "cluster-enabled", SLOW_CLUSTER_ENABLED_UNITS, slow=True)
+    metafunc.parametrize("suite, mode, unit, expected", params)
 
 
-def cases(mode, units, slow=False):
+def cases(suite, mode, units, slow=False):
     """Returns the parameters of test_unit for `units`, or for all units if it is empty."""
-    known = load_expectations(mode)
+    known = load_expectations(suite, mode)
     if unknown := set(units) - set(known):
         pytest.fail(f"unknown unit {', '.join(sorted(unknown))}; the units are: {', '.join(known)}", pytrace=False)
-    return [pytest.param(mode, unit, known[unit], id=f"{mode}-{unit}",
+    return [pytest.param(suite, mode, unit, known[unit], id=f"{mode}-{unit}",
                          marks=pytest.mark.slow if slow or known[unit].slow else ()) for unit in units or known]
 
 
 @contextlib.contextmanager
-def fresh_server(mode):
+def fresh_server(mode, tree):
     """Yields the server that the suite talks to. Raises ServerFailure at the end if any node has crashed."""
     if mode in ("leader", "follower"):
         with Cluster(OPTIONS | STEADY) as cluster:
             yield cluster.leader() if mode == "leader" else cluster.followers()[0]
-    elif mode == "redis":
-        with Reference({"enable-protected-configs": "yes"}, tls=Server.tls_by_default) as server:
+    elif mode == "valkey":
+        with Reference({"enable-protected-configs": "yes"}, binary=tree / "src" / "valkey-server",
+                       tls=Server.tls_by_default) as server:
             yield server
     else:
         with Server(OPTIONS | {"cluster-enabled": "yes" if mode == "cluster-enabled" else "no"}) as server:
@@ -65,7 +82,7 @@ def fresh_server(mode):
 @contextlib.contextmanager
 def external_server(mode, tree):
     """Yields the suite's options for a unit that talks to a running server."""
-    with fresh_server(mode) as server:
+    with fresh_server(mode, tree) as server:
         # The suite's own coordinator listens 32 ports below the base port.
         yield ["--host", "127.0.0.1", "--port", str(server.port), "--baseport", str(free_port() + 32),
                *(["--cluster-mode"] if mode == "cluster-enabled" else [])]
@@ -74,24 +91,25 @@ def external_server(mode, tree):
 @contextlib.contextmanager
 def own_servers(mode, tree):
     """Yields the suite's options for a unit that starts servers itself. Fails the test if one of them has crashed."""
-    if mode != "redis":
-        command = [sys.executable, pathlib.Path(__file__).with_name("redis_server.py"), paths.kiwi_server()]
-        program = tree / "src" / "redis-server"
+    if mode != "valkey":
+        command = [sys.executable, pathlib.Path(__file__).with_name("own_server.py"), paths.kiwi_server()]
+        program = tree / "src" / "valkey-server"
         program.unlink()
         program.write_text(f'#!/bin/sh\nexec {shlex.join(map(str, command))} "$@"\n')
         program.chmod(0o755)
-        # The tests derive maxmemory from the figure that it limits, which is the size of the data in Kiwi.
-        # They leave 100 KB for keys, but the tables of a database take 400 KB.
-        limits = tree / "tests" / "unit" / "maxmemory.tcl"
-        limits.write_text(limits.read_text().replace("[s used_memory]", "[s used_memory_dataset]")
-                          .replace("$used+100*1024", "$used+440*1024"))
+        for name, old, new in ADAPTATIONS:
+            file = tree / "tests" / "unit" / name
+            file.write_text(file.read_text().replace(old, new))
     # The suite would take ports that other tests have reserved. The coordinator gets one, and the servers take turns.
-    coordinator, *ports = (free_port() for _ in range(5))
+    coordinator, *ports = (free_port() for _ in range(9))
     with open(tree / "tests" / "support" / "util.tcl", "a") as helpers:
         helpers.write(f"""
             proc find_available_port {{start count}} {{
                 if {{!$::client}} {{ return {coordinator} }}
-                lindex {{{' '.join(map(str, ports))}}} [expr {{[incr ::servers_started] % {len(ports)}}}]
+                while 1 {{
+                    set port [lindex {{{' '.join(map(str, ports))}}} [expr {{[incr ::ports_taken] % {len(ports)}}}]]
+                    if {{![catch {{close [socket -server unused -myaddr 127.0.0.1 $port]}}]}} {{ return $port }}
+                }}
             }}
         """)
     yield ["--dont-clean", "--clients", "1"]
@@ -103,19 +121,21 @@ def write_certificates(folder):
     """Writes the files that the suite expects for TLS. Its tests of ciphers need an RSA key."""
     folder.mkdir()
     server = certificates.authority().issue("server", usages=[certificates.SERVER], use_rsa=True)
-    for file in (server.ca, server.cert, server.key, certificates.client().cert, certificates.client().key):
+    both = certificates.authority().issue("valkey")
+    client = certificates.client()
+    for file in (server.ca, server.cert, server.key, both.cert, both.key, client.cert, client.key):
         shutil.copy(file, folder)
     subprocess.run(["openssl", "genpkey", "-genparam", "-algorithm", "DH", "-pkeyopt", "group:ffdhe2048",
-                    "-out", folder / "redis.dh"], check=True)
+                    "-out", folder / "valkey.dh"], check=True)
 
 
-def run_unit(mode, unit, expected, folder):
-    """Runs a unit in a copy of the suite below `folder`, and returns its output. A timeout fails the test."""
+def run_unit(suite, mode, unit, expected, folder):
+    """Runs a unit in a copy of the suite below `folder`, and returns its output, which ends at a timeout."""
     tree = pathlib.Path(tempfile.mkdtemp(prefix="suite-", dir=folder))
-    programs = paths.reference("redis-cli").parent
-    shutil.copytree(programs.parent / "tests", tree / "tests")
+    source, selection = SUITES[suite]
+    shutil.copytree(source / "tests", tree / "tests")
     (tree / "src").mkdir()
-    for program in programs.glob("redis-*"):
+    for program in source.glob("src/valkey-*"):
         (tree / "src" / program.name).symlink_to(program)
     log = tree.with_suffix(".log")
     tls = Server.tls_by_default or unit == "unit/tls"
@@ -124,21 +144,31 @@ def run_unit(mode, unit, expected, folder):
 
     servers = own_servers if expected.own_servers else external_server
     with servers(mode, tree) as options, open(log, "wb") as output:
-        command = ["tclsh", "tests/test_helper.tcl", *options, "--durable", "--tags", "-slow", "--single", unit]
+        command = ["tclsh", "tests/test_helper.tcl", *options, "--durable", *selection, "--single", unit]
         command += ["--tls"] if tls else []
+        command += ["--ignore-encoding"] if expected.ignore_encoding else []
         command += [word for name in expected.skipped for word in ("--skiptest", name)]
-        suite = subprocess.Popen(command, cwd=tree, env=os.environ | {"TERM": "dumb"}, stdin=subprocess.DEVNULL,
-                                 stdout=output, stderr=output, start_new_session=True)
+        runner = subprocess.Popen(command, cwd=tree, env=os.environ | {"TERM": "dumb"}, stdin=subprocess.DEVNULL,
+                                  stdout=output, stderr=output, start_new_session=True)
         try:
-            suite.wait(UNIT_SECONDS)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                runner.wait(UNIT_SECONDS)
         finally:
             with contextlib.suppress(ProcessLookupError):
-                os.killpg(suite.pid, signal.SIGKILL)
-            suite.wait()
+                os.killpg(runner.pid, signal.SIGKILL)
+            runner.wait()
     return log.read_text(errors="replace")
 
 
 @pytest.mark.timeout(ATTEMPTS_MAX * (UNIT_SECONDS + PROCESS_SECONDS))
-def test_unit(mode, unit, expected, tmp_path):
-    if problems := judge(lambda: run_unit(mode, unit, expected, tmp_path), expected):
+def test_unit(suite, mode, unit, expected, tmp_path, record_property):
+    outputs = []
+
+    def run():
+        outputs.append(run_unit(suite, mode, unit, expected, tmp_path))
+        return outputs[-1]
+
+    problems = judge(run, expected)
+    record_property("tcl_score", (unit, count_passes(outputs[-1]), expected.tests))
+    if problems:
         pytest.fail("\n".join(problems), pytrace=False)

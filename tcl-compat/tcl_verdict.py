@@ -1,15 +1,17 @@
-"""Holds the output of Redis's Tcl suite against expectations.toml. Nothing here starts a process."""
+"""Holds the output of Valkey's Tcl suite against expectations.toml. Nothing here starts a process."""
 import dataclasses
 import pathlib
 import re
 import tomllib
 import warnings
 
+REFERENCE_SUITE = "8.1"
+SUITES = (REFERENCE_SUITE, "9.1")
 KIWI_MODES = ("standalone", "cluster-enabled", "leader", "follower")
-MODES = (*KIWI_MODES, "redis")
-OWN_SERVER_MODES = ("standalone", "redis")
+MODES = (*KIWI_MODES, "valkey")
+OWN_SERVER_MODES = ("standalone", "valkey")
 ATTEMPTS_MAX = 3
-LISTS = ("fails", "skipped", "timing")
+LISTS = ("fails", "skipped", "unreached", "timing")
 
 # The output of a test may lack its newline, so a result can begin in the middle of a line.
 RESULT = re.compile(r"\[(ok|err|skip)\]: (.*?)(?: \(\d+ ms\)| in tests/\S+\.tcl)?$", re.MULTILINE)
@@ -24,32 +26,45 @@ class Expectation:
     slow: bool = False
     fails: set[str] = dataclasses.field(default_factory=set)
     skipped: set[str] = dataclasses.field(default_factory=set)
+    unreached: set[str] = dataclasses.field(default_factory=set)
     timing: set[str] = dataclasses.field(default_factory=set)
     own_servers: bool = False
+    ignore_encoding: bool = False
 
 
-def load_expectations(mode, path=pathlib.Path(__file__).with_name("expectations.toml")):
+def load_expectations(suite, mode, path=pathlib.Path(__file__).with_name("expectations.toml")):
     """Returns the Expectation of each unit by its name. Raises ValueError if the file is malformed."""
     lists = tomllib.loads(path.read_text())
-    units = {}
-    for name, unit in lists.pop("units").items():
-        excluded = unit.get("cluster_skip", 0) if mode == "cluster-enabled" else 0
-        units[name] = Expectation(unit["tests"] - excluded, unit.get("slow", False),
-                                  own_servers=unit.get("own_servers", False))
+    tables, units = lists.pop("units"), {}
+    for name, unit in tables[suite].items():
+        cluster_skip = unit.pop("cluster_skip", 0)
+        units[name] = Expectation(**unit)
+        units[name].tests -= cluster_skip if mode == "cluster-enabled" else 0
     for kind, entries in lists.items():
         for entry in entries:
             modes = entry.get("modes", MODES if kind == "timing" else KIWI_MODES)
-            if kind not in LISTS or entry["unit"] not in units or set(modes) - set(MODES) or not entry.get("reason"):
-                raise ValueError(f"{path}: unknown list, unit or mode, or no reason in [[{kind}]] {entry}")
-            if mode in modes:
+            with_unit = {name for name, table in tables.items() if entry["unit"] in table}
+            suites = {entry["suite"]} & with_unit if "suite" in entry else with_unit
+            if kind not in LISTS or not suites or set(modes) - set(MODES) or not entry.get("reason"):
+                raise ValueError(f"{path}: unknown list, suite, unit or mode, or no reason in [[{kind}]] {entry}")
+            if suite in suites and mode in modes:
                 getattr(units[entry["unit"]], kind).update(entry["tests"])
     return {name: unit for name, unit in units.items() if mode in OWN_SERVER_MODES or not unit.own_servers}
 
 
+def read_results(output):
+    """Returns the status and the name of each test in a run, and whether the run has reached its end."""
+    end = END.search(output)
+    return RESULT.findall(output[:end.end()] if end else output), bool(end)  # The summary repeats the failures.
+
+
+def count_passes(output):
+    return sum(status == "ok" for status, _ in read_results(output)[0])
+
+
 def compare(output, expected):
     """Judges one run. Returns two sets of messages: the final problems, and those of tests that depend on timing."""
-    end = END.search(output)
-    results = RESULT.findall(output[:end.end()] if end else output)  # The summary repeats the failures.
+    results, ended = read_results(output)
     final, timing = set(), set()
     for status, name in results:
         if status == "ok" and name in expected.fails & expected.timing:
@@ -58,10 +73,10 @@ def compare(output, expected):
         if status != wanted:
             outcome = {"ok": "pass", "err": "failure", "skip": "skip"}[status]
             (timing if name in expected.timing else final).add(f"unexpected {outcome}: {name}")
-    if not end:
+    if not ended:
         return final | {f"the unit ended early, after {len(results)} of {expected.tests} tests"}, timing
-    if len(results) != expected.tests:
-        final.add(f"the unit reported {len(results)} tests instead of {expected.tests}")
+    if len(results) != (reachable := expected.tests - len(expected.unreached)):
+        final.add(f"the unit reported {len(results)} tests instead of {reachable}")
     absent = (expected.fails | expected.skipped | expected.timing) - {name for _, name in results}
     return final | {f"listed, but not in the unit: {name}" for name in absent}, timing
 

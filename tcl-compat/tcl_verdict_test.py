@@ -1,7 +1,7 @@
 """Tests the verdict on the output of the Tcl suite."""
 import pytest
 
-from tcl_verdict import Expectation, judge, load_expectations
+from tcl_verdict import SUITES, Expectation, count_passes, judge, load_expectations
 from testing import paths
 
 pytestmark = pytest.mark.filterwarnings("ignore:retrying tests")
@@ -52,6 +52,10 @@ def test_listed_test_must_exist(kind):
     assert verdict(Expectation(1, **{kind: {"b"}}), output(a=OK)) == ["listed, but not in the unit: b"]
 
 
+def test_unreached_test_is_not_reported():
+    assert verdict(Expectation(2, skipped={"a"}, unreached={"b"}), output(a=SKIP)) == []
+
+
 def test_dropped_tests_fail():
     assert verdict(Expectation(3), output(a=OK, b=OK)) == ["the unit reported 2 tests instead of 3"]
 
@@ -83,10 +87,14 @@ def test_other_failure_during_a_retry_counts():
     assert verdict(Expectation(2, timing={"a"}), output(a=ERR, b=OK), output(a=OK, b=ERR)) == ["unexpected failure: b"]
 
 
-def load_entry(folder, mode, entry):
+def test_only_passes_are_counted():
+    assert count_passes(output(a=OK, b=SKIP, c=ERR)) == 1
+
+
+def load_entry(folder, mode, entry, suite="8.1"):
     path = folder / "expectations.toml"
-    path.write_text(f"units.x.tests = 1\nfails = [{{ tests = ['a'], {entry} }}]")
-    return load_expectations(mode, path)["x"]
+    path.write_text(f"units.'8.1'.x.tests = 1\nunits.'9.1'.x.tests = 1\nfails = [{{ tests = ['a'], {entry} }}]")
+    return load_expectations(suite, mode, path)["x"]
 
 
 def test_entry_applies_only_in_its_modes(tmp_path):
@@ -95,15 +103,23 @@ def test_entry_applies_only_in_its_modes(tmp_path):
     assert load_entry(tmp_path, "standalone", entry).fails == set()
 
 
-@pytest.mark.parametrize("entry", ["unit = 'x'", "unit = 'y', reason = 'r'", "unit = 'x', reason = 'r', modes = ['m']"])
+def test_entry_applies_only_to_its_suite(tmp_path):
+    entry = "unit = 'x', reason = 'r', suite = '9.1'"
+    assert load_entry(tmp_path, "standalone", entry, "9.1").fails == {"a"}
+    assert load_entry(tmp_path, "standalone", entry, "8.1").fails == set()
+
+
+@pytest.mark.parametrize("entry", ["unit = 'x'", "unit = 'y', reason = 'r'", "unit = 'x', reason = 'r', modes = ['m']",
+                                   "unit = 'x', reason = 'r', suite = '7.0'"])
 def test_malformed_entry_is_refused(tmp_path, entry):
-    with pytest.raises(ValueError, match="unknown list, unit or mode, or no reason"):
+    with pytest.raises(ValueError, match="unknown list, suite, unit or mode, or no reason"):
         load_entry(tmp_path, "standalone", entry)
 
 
-def test_document_states_the_expected_totals():
-    units = load_expectations("standalone").values()
+@pytest.mark.parametrize("suite", SUITES)
+def test_document_states_the_expected_totals(suite):
+    units = load_expectations(suite, "standalone").values()
     total = sum(unit.tests for unit in units)
-    passed = total - sum(len(unit.fails | unit.skipped) for unit in units)
+    passed = total - sum(len(unit.fails | unit.skipped | unit.unreached) for unit in units)
     document = " ".join((paths.ROOT / "docs" / "compatibility.md").read_text().split())
-    assert f"{passed} of the {total} tests" in document
+    assert f"| Valkey {suite} | {total} | {passed} " in document

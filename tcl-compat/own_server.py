@@ -1,6 +1,6 @@
-"""Stands in for redis-server in the units that start their own servers.
+"""Stands in for valkey-server in the units that start their own servers.
 
-Usage: redis_server.py KIWI_SERVER [CONFIG_FILE] [OPTION ...]. The process becomes kiwi-server, with the options that
+Usage: own_server.py KIWI_SERVER [CONFIG_FILE] [OPTION ...]. The process becomes kiwi-server, with the options that
 the unit has chosen in the suite's configuration file.
 """
 import os
@@ -21,7 +21,7 @@ def announce_when_listening(pid, port):
     while os.getppid() == pid:
         with socket.socket() as probe:
             if probe.connect_ex(("127.0.0.1", port)) == 0:
-                print(f"Kiwi PID: {pid}\nReady to accept connections", flush=True)
+                print(f"Kiwi PID: {pid}\nServer initialized\nReady to accept connections", flush=True)
                 return
         time.sleep(0.02)
 
@@ -29,12 +29,14 @@ def announce_when_listening(pid, port):
 def main(server, *arguments):
     if arguments[0].startswith("--"):
         os.execv(server, [server, "--dir", tempfile.mkdtemp(dir="tests/tmp"), *arguments])
-    config = dict(line.partition(" ")[::2] for line in pathlib.Path(arguments[0]).read_text().splitlines())
+    lines = [line.partition(" ")[::2] for line in pathlib.Path(arguments[0]).read_text().splitlines()]
+    config = dict(lines)
     os.chdir(config["dir"])
     pid = os.getpid()
     if os.fork() == 0:
         return announce_when_listening(pid, int(config.get("tls-port", config["port"])))
     options = [word for name in KEPT if name in config for word in (f"--{name}", config[name])]
+    options += [word for name, value in lines if name == "rename-command" for word in (f"--{name}", *value.split())]
     # Some units use a folder again, and expect that its users are gone.
     os.execv(server, [server, "--dir", tempfile.mkdtemp(dir="."), "--raft.fsync", "everysec",
                       "--runtime.network-threads-max", "1", *options, *arguments[1:]])
