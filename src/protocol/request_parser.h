@@ -1,5 +1,5 @@
 // Reads RESP requests (arrays of bulk strings, and inline commands) out of a byte stream that may
-// be cut anywhere. Limits and error texts are Redis 7.0's; where Redis's answer depends on how the
+// be cut anywhere. Limits and error texts are Valkey 9.1's; where its answer depends on how the
 // stream was cut (a header line of over 64 KiB), ours is the same for every cut.
 #pragma once
 
@@ -13,7 +13,7 @@ namespace kiwi::protocol {
 
 struct ParserLimits {
   uint64_t max_bulk_bytes = 512ULL << 20;  // proto-max-bulk-len
-  uint64_t max_multibulk = 2147483647;     // arguments of one request, as Redis 7.0
+  uint64_t max_multibulk = 2147483647;     // arguments of one request, as in Valkey
   size_t max_inline_bytes = 64 << 10;      // of an inline command, and of any header line
   bool authenticated = true;               // before AUTH: at most 10 arguments of 16 KiB each
 };

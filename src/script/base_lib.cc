@@ -1,4 +1,4 @@
-// The global functions of the sandbox: those of Redis 7.0. Nothing here loads files or compiled chunks,
+// The global functions of the sandbox: those of Valkey. Nothing here loads files or compiled chunks,
 // changes environments, tells addresses or catches the end of a script.
 #include <cstdio>
 #include <string>

@@ -1,5 +1,5 @@
 // Replies of commands as values of Lua, and values of Lua as replies to clients: the conversions of
-// Redis 7.0, for both versions of the protocol.
+// Valkey, for both versions of the protocol.
 #pragma once
 
 #include <lua5.1/lua.hpp>

@@ -163,7 +163,7 @@ keyspace::StreamConsumer& SeeConsumer(Context& ctx, keyspace::StreamGroup& group
 
 void NoteGroupPosition(const Context& ctx, std::string_view key,
                        const keyspace::StreamGroup& group) {
-  NoteEffect(ctx, "xgroup", "setid", key, group.name, StreamIdText(group.last_id), "ENTRIESREAD",
+  NoteEffect(ctx, "xgroup", "SETID", key, group.name, StreamIdText(group.last_id), "ENTRIESREAD",
              std::to_string(group.entries_read));
 }
 

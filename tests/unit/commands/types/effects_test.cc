@@ -82,9 +82,9 @@ TEST_F(EffectsTest, StreamsKeepTheirIds) {
   const std::string now = std::to_string(now_ms());
   EXPECT_EQ(Effects({"XGROUP CREATE x g 0", "XREADGROUP GROUP g c STREAMS x >"}),
             "multi; xclaim x g c 0 6-1 TIME " + now +
-                " RETRYCOUNT 1 FORCE JUSTID LASTID 6-1; xgroup setid x g 6-1 ENTRIESREAD 2; exec");
+                " RETRYCOUNT 1 FORCE JUSTID LASTID 6-1; xgroup SETID x g 6-1 ENTRIESREAD 2; exec");
   EXPECT_EQ(Effects({"XADD x 7-1 f v", "XREADGROUP GROUP g c NOACK STREAMS x >"}),
-            "xgroup setid x g 7-1 ENTRIESREAD 3");
+            "xgroup SETID x g 7-1 ENTRIESREAD 3");
 }
 
 TEST_F(EffectsTest, NothingThatChangesNothing) {
