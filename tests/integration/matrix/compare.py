@@ -70,7 +70,7 @@ def with_reference(scenario, got, expected):
 
 def with_plain(scenario, got, plain):
     """Yields the mismatches of a call that the reference lacks: with Kiwi's replica, and with the call on its own."""
-    if scenario.command.group != "hash":  # Valkey 8.1 cannot hold fields that expire.
+    if "replica" in got:
         yield from data_mismatches("replica", got["replica"], got["data"], redis_diff.TIME_SLACK_MS)
     context, flags = scenario.context, scenario.command.flags
     replies = got["replies"][-1] if context.multi else got["replies"]

@@ -54,7 +54,7 @@ class Side:
 
     def __init__(self, leader, node, condition, reader, replica=None):
         self.is_kiwi = replica is not None
-        self._nodes, self._condition, self._reader = {leader, node}, condition, reader
+        self._node, self._nodes, self._condition, self._reader = node, {leader, node}, condition, reader
         self._loader, self.admin, self._listener, self._monitor = leader.client(), *(node.client() for _ in range(3))
         self._replica = replica and replica.client()
         self._actor, self._waker = redis_diff.Client(node.port, 2), redis_diff.Client(node.port, 2)
@@ -97,11 +97,13 @@ class Side:
         seen["acl_log"] = sorted([entry[field] for field in ACL_LOG_FIELDS] for entry in map(as_dict, denied))
         seen["tracked"] = [info(self.admin, "stats")["tracking_total_keys"]]
         seen["monitor"] = self._monitored() if scenario.monitored else []
-        self._catch_up(self._replica)
+        # Valkey 8.1 cannot hold fields that expire, so Kiwi may have disconnected the replica.
+        replica = self._replica if scenario.in_reference or scenario.command.group != "hash" else None
+        self._catch_up(replica)
         seen["events"], seen["invalidations"] = self._pushes()
         seen["data"] = self._reader.read(self.admin, SENTINEL)
-        if self._replica:
-            seen["replica"] = self._reader.read(self._replica, SENTINEL)
+        if replica:
+            seen["replica"] = self._reader.read(replica, SENTINEL)
         for client in (self._listener, self._monitor):
             client.send(encode("RESET"))
             while client.read() != "RESET":
@@ -109,7 +111,15 @@ class Side:
         assert self._actor.call("RESET") == "+RESET", "there are more replies than requests"
         if scenario.command.group == "scripting":
             self._load_scripts()
+        if self._replica and not replica:
+            self._reconnect_replica()
         return seen
+
+    def _reconnect_replica(self):
+        self.write(("FLUSHALL",))
+        self._catch_up()
+        ok(self._replica.command("REPLICAOF", "NO", "ONE"))
+        replication.follow(self._replica, self._node)
 
     def _load_scripts(self):
         self.write(("FUNCTION", "LOAD", "REPLACE", LIBRARY), ("EVAL", SCRIPT, 1, SENTINEL, "DEL", SENTINEL))
