@@ -21,9 +21,9 @@ LONG_FRACTION = re.compile(rb"-?\d+\.\d{6,}(e[+-]\d+)?")
 DESCRIBED_OTHERWISE = {b"failover", b"lolwut", b"cluster|replicate", b"script|debug"}
 
 
-# Valkey's main thread executes the commands; no thread of Kiwi's is like it.
-# The others describe a state of jemalloc's pages, and Valkey's types of connection.
-INFO_LEFT_OUT = {"allocator_muzzy", "listener0", "used_cpu_sys_main_thread", "used_cpu_user_main_thread"}
+# Kiwi lacks these fields. Most describe Valkey's threads, its event loop or its hash tables.
+INFO_LEFT_OUT = re.compile("main_thread|eventloop_|io_threaded_|hashtable_rehashing|allocator_muzzy|listener0|"
+                           "replicas_waiting_psync|total_watched_keys")
 
 INFO_FREE_FORM = re.compile("redis_build_id|run_id|master_replid|executable|config_file|os$|mem_allocator|"
                             "(cmdstat|errorstat|latency_percentiles)_")
@@ -360,7 +360,7 @@ class Comparison:
         for client in (self.kiwi, self.redis):
             client.call("SET", "some", "key")
         kiwi, redis = info_shapes(self.kiwi), info_shapes(self.redis)
-        for name in sorted(set(redis) - INFO_LEFT_OUT):
+        for name in sorted(name for name in redis if not INFO_LEFT_OUT.search(name)):
             if name not in kiwi:
                 self.report("INFO", "no field " + name, redis[name])
             elif kiwi[name] != redis[name] and not INFO_FREE_FORM.match(name):

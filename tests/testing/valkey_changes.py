@@ -23,6 +23,12 @@ def added_flags(command):
     return {flag for flag, commands in ADDED_FLAGS.items() if command in commands.split()}
 
 
+def with_cluster_databases(text):
+    """Rewords the errors of 8.1 about databases in cluster mode. For 9.1, such a server has one database."""
+    return re.sub("(SELECT|MOVE|Copying to another database) is not allowed in cluster mode",
+                  "DB index is out of range", text)
+
+
 def explains(args, error, reference):
     """Returns true if 9.1 answers `args` with `error` where 8.1 gives the reply `reference`."""
     if args[0].lower() == b"getex" and re.search("not an integer|invalid expire time", error):

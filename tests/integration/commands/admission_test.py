@@ -7,6 +7,7 @@ import hashlib
 
 import pytest
 
+from testing import valkey_changes
 from testing.contexts import in_every_context, in_multi, in_script
 from testing.ports import free_port
 from testing.resp import as_dict, encode, error_of, info, ok, unanswered
@@ -157,12 +158,12 @@ def test_a_script_that_has_written_may_ping(server):
 
 
 @pytest.mark.parametrize("length", [2, 2000])
-@pytest.mark.parametrize("command, aborts", [(("LREM", "list", 0, "absent"), False), (("LTRIM", "list", 0, -1), True)])
-def test_a_list_that_keeps_its_elements_is_watched_alike_at_any_size(server, length, command, aborts):
-    client = server.client()
+@pytest.mark.parametrize("command", [("LREM", "list", 0, "absent"), ("LTRIM", "list", 0, -1)])
+def test_a_list_that_keeps_its_elements_is_watched_alike_at_any_size(node, client, length, command):
+    """Valkey 9.1 runs the transaction in both cases. Valkey 8.1 aborts it after LTRIM."""
     client.pipeline([("RPUSH", "list", *range(length)), ("WATCH", "list")])
-    ok(server.command(*command))
-    assert client.pipeline(in_multi())[-1] == (None if aborts else [])
+    ok(node.command(*command))
+    assert client.pipeline(in_multi())[-1] == []
 
 
 @in_every_context
@@ -248,7 +249,8 @@ def test_the_rules_of_cluster_mode_hold_in_scripts_and_transactions(start_node, 
         for requests in ([command], in_multi(command, ("INCR", "a")),
                          *([("EVAL", head + call, 1, "a", *command)] for head in heads)):
             requests = [*requests, ("GET", "a")]
-            assert node.pipeline(requests) == reference.pipeline(requests), requests
+            expected = valkey_changes.with_cluster_databases(repr(reference.pipeline(requests)))
+            assert repr(node.pipeline(requests)) == expected, requests
 
 
 def test_a_follower_in_cluster_mode_runs_scripts_that_only_read(start_cluster):

@@ -51,6 +51,8 @@ DIFFERENCES = [
     Difference("Kiwi reports every change. Valkey omits SWAPDB, groups, PFDEBUG and a BITFIELD that only pads.",
                r"^(swapdb|xack|xautoclaim|xclaim|xgroup\|\w+|xreadgroup|xsetid|pfdebug|bitfield)/",
                "invalidations tracked"),
+    Difference("Valkey 8.1 reports an LTRIM that removes nothing. Valkey 9.1 does not.", "^ltrim/",
+               "invalidations tracked"),
     Difference("Valkey also raises no event for a BITFIELD that only pads its string.", "^bitfield/", "events",
                erased=r"^.* setbit\n"),
     # Logs
