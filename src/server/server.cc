@@ -99,6 +99,8 @@ Status Server::StartComponents() {
     return {StatusCode::kUnavailable, "cannot start any worker thread (see ulimit -u)"};
   }
   KIWI_RETURN_IF_ERROR(parts_.cluster_users.PresumeNewest());
+  // Without a running exporter, the replay would write log lines about each sampled request.
+  KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
   KIWI_RETURN_IF_ERROR(parts_.engine->node().Start());
   if (parts_.engine->node().GetStatus().membership.voters.empty()) {
     parts_.client_gate.Close(request::ClientGate::kNoData);
@@ -112,7 +114,6 @@ Status Server::StartComponents() {
   KIWI_RETURN_IF_ERROR(parts_.cluster_users.ApplyFileIfAlone());
   hooks_.loaded();
   KIWI_RETURN_IF_ERROR(parts_.metrics.Start());  // Metrics are up before the first reply.
-  KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.engine->node().GetStatus().id));
   KIWI_RETURN_IF_ERROR(parts_.loops.Start(pools.network.min));
   return parts_.autoscaler.Start({.loops = &parts_.loops,
                                   .workers = &parts_.workers,

@@ -92,7 +92,8 @@ def test_the_caller_or_the_node_decides_what_is_sampled(collector, start_node):
     roots = collector.find(kind=SERVER)
     assert [(span.name, span.parent) for span in roots] == [("GET", None), ("PIPELINE INCR", None)]
     assert roots[0].trace != roots[1].trace
-    log = node.log.read_text()
+    node.kill()
+    log = node.start().log.read_text()  # The replay includes sampled writes.
     assert "trace=order-17" in log and "trace=00-" not in log
 
 
