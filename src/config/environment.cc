@@ -23,8 +23,9 @@ bool IsServiceLink(std::string_view name, std::string_view text) {
   return text.starts_with("tcp://") || text.starts_with("udp://") || text.starts_with("sctp://");
 }
 
+// Docker's --link sets the same variables, and KIWI_NAME.
 bool IsServiceDetail(std::string_view name) {
-  return name.find("_SERVICE_") != std::string_view::npos ||
+  return name == "KIWI_NAME" || name.find("_SERVICE_") != std::string_view::npos ||
          name.find("_PORT_") != std::string_view::npos;
 }
 
@@ -48,6 +49,10 @@ std::optional<size_t> OptionMeantBy(const std::string& name) {
   std::string words = name.substr(kVariablePrefix.size());
   if (words.size() < kLettersMin || IsServiceDetail(name)) return std::nullopt;
   std::ranges::replace(words, '_', '-');
+  // A flag may name the section of one of Redis's options, but a variable may not.
+  if (const size_t dash = words.find('-'); dash != std::string::npos) {
+    if (const auto option = FindOption(std::string(words).replace(dash, 1, "."))) return option;
+  }
   const std::string nearest = NearestOption(words);
   return nearest.empty() ? std::nullopt : FindOption(nearest);
 }

@@ -87,7 +87,8 @@ TEST_F(Variables, OfOtherProgramsAreIgnored) {
   Export("KIWI_PORT", "tcp://10.0.0.1:6379");
   Export("KIWI_METRICS_PORT", "tcp://10.0.0.2:9121");
   for (const char* name : {"KIWI_SERVICE_HOST", "KIWI_SERVICE_PORT", "KIWI_PORT_6379_TCP_PORT",
-                           "KIWI_CTL", "KIWI_ARGS", "KIWI_KEY_FILE", "KIWI_"}) {
+                           "KIWI_NAME", "KIWI_ENV_KIWI_PORT", "KIWI_IMPORT_AUTH", "KIWI_CTL",
+                           "KIWI_ARGS", "KIWI_KEY_FILE", "KIWI_"}) {
     Export(name, "1");
   }
   const Environment environment = ReadEnvironment();
@@ -100,6 +101,12 @@ TEST_F(Variables, MisspelledOneCausesWarning) {
   EXPECT_THAT(
       Load().value()->warnings(),
       ::testing::Contains(::testing::EndsWith("name=KIWI_REQUIRE_PASS nearest=KIWI_REQUIREPASS")));
+}
+
+TEST_F(Variables, WarningDoesNotSuggestTheFileOfASecret) {
+  Export("KIWI_NETWORK_REQUIREPASS", "hush");
+  EXPECT_THAT(ReadEnvironment().warnings,
+              ::testing::ElementsAre(::testing::EndsWith("nearest=KIWI_REQUIREPASS")));
 }
 
 TEST_F(Variables, RewriteDoesNotCopyThem) {
