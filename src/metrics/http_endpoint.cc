@@ -115,7 +115,8 @@ struct HttpEndpoint::Impl {
         routes(std::move(r)),
         clock(c),
         credentials(options.credentials),
-        known(options.requests_per_second),
+        tools(options.requests_per_second),
+        browsers(options.requests_per_second),
         strangers(options.requests_per_second) {}
 
   static MHD_Result OnRequest(void* self, MHD_Connection* connection, const char* path,
@@ -125,7 +126,7 @@ struct HttpEndpoint::Impl {
                            MHD_ConnectionNotificationCode what);
   HttpAnswer AnswerTo(std::string_view method, std::string_view path,
                       std::string_view authorization) KIWI_EXCLUDES(mu);
-  int Admit(std::string_view authorization) KIWI_EXCLUDES(mu);
+  int Admit(Audience audience, std::string_view authorization) KIWI_EXCLUDES(mu);
 
   const HttpOptions options;
   const std::vector<Route> routes;
@@ -135,7 +136,8 @@ struct HttpEndpoint::Impl {
 
   Mutex mu;
   Credentials credentials KIWI_GUARDED_BY(mu);
-  RateLimit known KIWI_GUARDED_BY(mu);
+  RateLimit tools KIWI_GUARDED_BY(mu);
+  RateLimit browsers KIWI_GUARDED_BY(mu);
   RateLimit strangers KIWI_GUARDED_BY(mu);
   HttpStats stats KIWI_GUARDED_BY(mu);
 };
@@ -158,11 +160,12 @@ void HttpEndpoint::Impl::OnConnection(void* self, MHD_Connection* connection, vo
 
 // 200, or what the request is refused with. Strangers have a limit of their own, so that they
 // cannot use up the share of those who may ask.
-int HttpEndpoint::Impl::Admit(std::string_view authorization) {
+int HttpEndpoint::Impl::Admit(Audience audience, std::string_view authorization) {
+  if (audience == Audience::kAnybody) return 200;
   MutexLock lock(mu);
   const bool authorized = Authorized(credentials, authorization);
-  const int64_t now_ns = clock->MonotonicNs();
-  if (!(authorized ? known : strangers).Take(now_ns)) {
+  RateLimit& known = audience == Audience::kBrowsers ? browsers : tools;
+  if (!(authorized ? known : strangers).Take(clock->MonotonicNs())) {
     ++stats.limited;
     return 429;
   }
@@ -180,8 +183,8 @@ HttpAnswer HttpEndpoint::Impl::AnswerTo(std::string_view method, std::string_vie
   };
   const auto route =
       std::find_if(routes.begin(), routes.end(), [&](const Route& r) { return r.path == path; });
-  const bool open = route != routes.end() && route->open;
-  if (const int status = open ? 200 : Admit(authorization); status == 429) {
+  const Audience audience = route != routes.end() ? route->audience : Audience::kTools;
+  if (const int status = Admit(audience, authorization); status == 429) {
     return refuse(status, "too many requests: see metrics.rate-limit");
   } else if (status == 401) {
     return refuse(status, "authentication required");
@@ -256,7 +259,8 @@ void HttpEndpoint::AddClient(int fd) {
 
 void HttpEndpoint::SetRate(int64_t requests_per_second) {
   MutexLock lock(impl_->mu);
-  impl_->known.SetRate(requests_per_second);
+  impl_->tools.SetRate(requests_per_second);
+  impl_->browsers.SetRate(requests_per_second);
   impl_->strangers.SetRate(requests_per_second);
 }
 

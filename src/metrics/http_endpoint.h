@@ -52,13 +52,19 @@ struct HttpStats {
 // Thread-safe, except Start and Stop.
 class HttpEndpoint {
  public:
-  struct Route {
-    std::string path;  // "/metrics"
-    // On the endpoint's thread.
-    std::function<HttpAnswer()> answer;
-    // An open route needs no credentials and has no rate limit, so that strangers cannot make a probe
+  enum class Audience : uint8_t {
+    kTools,
+    // Browsers have a rate limit of their own, so that open pages cannot make a scrape fail.
+    kBrowsers,
+    // Such a route needs no credentials and has no rate limit, so that strangers cannot make a probe
     // fail. Its answer must be cheap and must tell no secret.
-    bool open = false;
+    kAnybody,
+  };
+
+  struct Route {
+    std::string path;                    // "/metrics"
+    std::function<HttpAnswer()> answer;  // The endpoint's thread calls it.
+    Audience audience = Audience::kTools;
   };
 
   // The clock outlives it.

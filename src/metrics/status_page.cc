@@ -2,6 +2,7 @@
 
 #include <string>
 #include <string_view>
+#include <utility>
 
 namespace kiwi::metrics {
 namespace {
@@ -26,14 +27,16 @@ std::string ContentTypeOf(std::string_view name) {
 
 }  // namespace
 
-std::vector<HttpEndpoint::Route> StatusPageRoutes() {
-  std::vector<HttpEndpoint::Route> routes;
+std::vector<HttpEndpoint::Route> StatusPageRoutes(std::function<HttpAnswer()> scrape) {
+  constexpr auto kBrowsers = HttpEndpoint::Audience::kBrowsers;
+  std::vector<HttpEndpoint::Route> routes = {{"/page/metrics", std::move(scrape), kBrowsers}};
   for (const PageFile& file : kPageFiles) {
     const auto answer = [file] {
       return HttpAnswer{.content_type = ContentTypeOf(file.name),
                         .body = std::string(file.content)};
     };
-    routes.push_back({file.name == "index.html" ? "/" : "/page/" + std::string(file.name), answer});
+    std::string path = file.name == "index.html" ? "/" : "/page/" + std::string(file.name);
+    routes.push_back({std::move(path), answer, kBrowsers});
   }
   return routes;
 }

@@ -37,6 +37,15 @@ def test_the_page_and_its_files_need_the_token(start_node):
             assert policy.startswith("default-src 'none';") and "unsafe" not in policy
 
 
+def test_open_pages_do_not_use_up_the_rate_limit_of_prometheus(start_node):
+    port = start_node({"metrics.port": free_port(), "metrics.token": TOKEN, "metrics.rate-limit": 1}).metrics_port
+    assert get(port, "/page/metrics")[0] == 401
+    assert "kiwi_raft_member" in get(port, "/page/metrics", LOGIN)[1]
+    for path in ("/page/metrics", "/"):
+        wait_until(f"{path} is limited", lambda: get(port, path, LOGIN)[0] == 429, pause=0)
+    assert get(port, "/metrics", LOGIN)[0] == 200
+
+
 def test_the_metrics_have_what_the_page_shows(start_node):
     node = start_node({"metrics.port": free_port(), **FAULTS})
     ok(node.command("FAULT.INJECT", "clock-skew", 1))

@@ -1,4 +1,4 @@
-// Polls /metrics and shows it. Text enters the document only as text nodes, because peers choose some of it.
+// Polls the metrics and shows them. Text enters the document only as text nodes, because peers choose some of it.
 'use strict';
 
 const POLL_MS = 2000;
@@ -184,11 +184,12 @@ let answeredMs = Date.now();
 
 async function fetchScrape() {
   // fetch refuses a relative URL if the address of the page includes a password.
-  const url = new URL('metrics', location.origin + location.pathname);
+  const url = new URL('page/metrics', location.origin + location.pathname);
   const answer = await fetch(url, {signal: AbortSignal.timeout(TIMEOUT_MS)}).catch(() => null);
   if (!answer) throw new Error('This node is unreachable.');
-  if (!answer.ok) throw new Error(`This node answers with HTTP status ${answer.status}.`);
-  return new Scrape(await answer.text(), performance.now());
+  const text = await answer.text();
+  if (!answer.ok) throw new Error(`This node answers with HTTP status ${answer.status} (${text.trim().slice(0, 100)}).`);
+  return new Scrape(text, performance.now());
 }
 
 function show(now) {

@@ -3,6 +3,7 @@
 #include <utility>
 #include <vector>
 
+#include "metrics/status_page.h"
 #include "server/settings/settings_tls.h"
 #include "server/stats/https_gateway.h"
 
@@ -16,10 +17,11 @@ Status LoadingEndpoint::Start(const config::Config& config, const ServerOptions&
   const MetricsOptions& metrics = options.metrics;
   if (metrics.http.port == 0) return {};
   std::vector<metrics::HttpEndpoint::Route> routes = ProbeRoutes([] { return false; });
-  for (const char* path : {"/health", "/metrics"}) {
-    routes.push_back(
-        {path, [] { return metrics::HttpAnswer{.status = 503, .body = "loading the data\n"}; }});
-  }
+  const auto loading = [] {
+    return metrics::HttpAnswer{.status = 503, .body = "loading the data\n"};
+  };
+  for (const char* path : {"/health", "/metrics"}) routes.push_back({path, loading});
+  for (auto& file : metrics::StatusPageRoutes(loading)) routes.push_back(std::move(file));
   http_ = std::make_unique<metrics::HttpEndpoint>(metrics.http, std::move(routes), &SystemClock());
   KIWI_RETURN_IF_ERROR(http_->Start());
   if (!metrics.http.behind_gateway) return {};

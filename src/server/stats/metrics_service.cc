@@ -50,8 +50,9 @@ std::vector<metrics::HttpEndpoint::Route> ProbeRoutes(std::function<bool()> read
   const auto readiness = [ready = std::move(ready)] {
     return ready() ? HttpAnswer{.body = "ok\n"} : HttpAnswer{.status = 503, .body = "not ready\n"};
   };
-  return {{.path = "/livez", .answer = [] { return HttpAnswer{.body = "ok\n"}; }, .open = true},
-          {.path = "/readyz", .answer = readiness, .open = true}};
+  constexpr auto kAnybody = metrics::HttpEndpoint::Audience::kAnybody;
+  return {{"/livez", [] { return HttpAnswer{.body = "ok\n"}; }, kAnybody},
+          {"/readyz", readiness, kAnybody}};
 }
 
 MetricsService::MetricsService(const MetricsOptions& options, Components* parts, Clock* clock)
@@ -61,7 +62,8 @@ MetricsService::MetricsService(const MetricsOptions& options, Components* parts,
   const Group runtime(CollectRuntimeMetrics, parts);
   const Group raft(CollectRaftMetrics, parts);
   const Group storage(CollectStorageMetrics, parts);
-  std::vector<metrics::HttpEndpoint::Route> routes = {RouteOf("/metrics", {runtime, raft, storage}),
+  const metrics::HttpEndpoint::Route all = RouteOf("/metrics", {runtime, raft, storage});
+  std::vector<metrics::HttpEndpoint::Route> routes = {all,
                                                       RouteOf("/metrics/runtime", {runtime}),
                                                       RouteOf("/metrics/raft", {raft}),
                                                       RouteOf("/metrics/storage", {storage}),
@@ -69,7 +71,7 @@ MetricsService::MetricsService(const MetricsOptions& options, Components* parts,
   for (auto& probe : ProbeRoutes([parts] { return parts->health.IsReady(); })) {
     routes.push_back(std::move(probe));
   }
-  for (auto& file : metrics::StatusPageRoutes()) routes.push_back(std::move(file));
+  for (auto& file : metrics::StatusPageRoutes(all.answer)) routes.push_back(std::move(file));
   http_ = std::make_unique<metrics::HttpEndpoint>(options.http, std::move(routes), clock);
 }
 
