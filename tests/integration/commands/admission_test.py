@@ -250,6 +250,10 @@ def test_the_rules_of_cluster_mode_hold_in_scripts_and_transactions(start_node, 
                          *([("EVAL", head + call, 1, "a", *command)] for head in heads)):
             requests = [*requests, ("GET", "a")]
             expected = valkey_changes.with_cluster_databases(repr(reference.pipeline(requests)))
+            # Kiwi words this error of scripts as Redis 7.0 does.
+            expected = expected.replace(
+                "\"ERR Command 'mget' in script attempted to access keys that don't hash to the same slot\"",
+                "'ERR Script attempted to access a non local key in a cluster node'")
             assert repr(node.pipeline(requests)) == expected, requests
 
 

@@ -151,7 +151,8 @@ def test_the_user_needs_the_receipt_and_the_inner_command(node, client):
         assert error_of(app.command(*call)).startswith("NOPERM"), call
         assert b"no permissions" in client.command("ACL", "DRYRUN", "app", *call)
     assert "denied" in error_of(app.command(*once("app:r", "SORT", "app:l", "BY", "*", "STORE", "app:s")))
-    assert "No permissions to access a key" in error_of(app.command(*once("app:r1", "EVAL", "redis.call('INCR', 'n')", 0)))
+    refusal = error_of(app.command(*once("app:r1", "EVAL", "redis.call('INCR', 'n')", 0)))
+    assert "No permissions to access a key" in refusal
     assert as_dict(client.command("ACL", "LOG", 1)[0])["context"] == "lua"
     assert app.command(*once("app:r2", "COPY", "seen:n", "app:n")) == 0
     ok(client.command("ACL", "SETUSER", "app", "-once"))
