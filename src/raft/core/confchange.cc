@@ -179,7 +179,7 @@ uint64_t Membership::FeatureLevel() const {
 }
 
 Status CheckFeatureLevel(uint64_t needed, uint64_t supported) {
-  if (needed <= supported) return {};
+  if (needed <= std::max(supported, kBaseFeatureLevel)) return {};
   return Invalid("the cluster is at feature level " + std::to_string(needed) +
                  ", but the node supports only " + std::to_string(supported) +
                  ": run a newer build, or raise its raft.feature-level-max");
