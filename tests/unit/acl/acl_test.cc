@@ -298,9 +298,10 @@ TEST_F(AclCommandTest, SetUserLogsNoPassword) {
   for (const std::string& arg : server.keyspace.written[0]) {
     EXPECT_EQ(arg.find("secret"), std::string::npos);
   }
-  EXPECT_EQ(Do("ACL LIST"), "[\"user bob on #" + std::string(kHashOfSecret) +
-                                " ~a* resetchannels -@all +get\", \"user default on nopass ~* &* "
-                                "+@all\"]");
+  EXPECT_EQ(Do("ACL LIST"),
+            "[\"user bob on sanitize-payload #" + std::string(kHashOfSecret) +
+                " ~a* resetchannels -@all +get\", \"user default on nopass sanitize-payload ~* &* "
+                "+@all\"]");
   EXPECT_EQ(Do("ACL USERS"), "[\"bob\", \"default\"]");
   EXPECT_EQ(Do("AUTH bob secret"), "OK");
   EXPECT_EQ(Do("ACL WHOAMI"), "\"bob\"");
