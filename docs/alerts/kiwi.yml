@@ -147,10 +147,12 @@ groups:
           description: "At the limit, the cluster refuses writes that need memory."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimaxmemorynearlyreached'
 
+      # The series appears with the first error, which increase() would miss. A failed scrape must not look like that.
       - alert: KiwiOutOfMemory
         expr: >
           sum by (job) (
-            kiwi_errors_total{code="OOM"} unless kiwi_errors_total{code="OOM"} == kiwi_errors_total{code="OOM"} offset 2m) > 0
+            kiwi_errors_total{code="OOM"}
+            unless kiwi_errors_total{code="OOM"} == last_over_time(kiwi_errors_total{code="OOM"}[1h] offset 2m)) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} refuses writes with -OOM"

@@ -213,7 +213,7 @@ tests:
       - {series: 'kiwi_maxmemory_bytes{job="kiwi", instance="a", eviction="no"}', values: '100x24'}
       - {series: 'kiwi_memory_bytes{job="kiwi", instance="a", kind="resident"}', values: '80x4 180x20'}
       - {series: 'kiwi_memory_limit_bytes{job="kiwi", instance="a"}', values: '200x24'}
-      - {series: 'kiwi_errors_total{job="kiwi", instance="a", code="OOM"}', values: '_x10 3x14'}
+      - {series: 'kiwi_errors_total{job="kiwi", instance="a", code="OOM"}', values: '_x10 3x3 stale 3x9'}
       - {series: 'kiwi_memory_bytes{job="kiwi-cache", instance="b", kind="keyspace"}', values: '100x24'}
       - {series: 'kiwi_maxmemory_bytes{job="kiwi-cache", instance="b", eviction="yes"}', values: '100x24'}
       - {series: 'kiwi_memory_bytes{job="kiwi-unlimited", instance="c", kind="keyspace"}', values: '100x24'}
@@ -226,7 +226,7 @@ tests:
           - {labels: '{alertname="KiwiMaxmemoryNearlyReached", job="kiwi"}', value: 1}
           - {labels: '{alertname="KiwiOutOfMemory", job="kiwi"}', value: 1}
           - {labels: '{alertname="KiwiMemoryPressure", job="kiwi"}', value: 1}
-      - {expr: 'ALERTS{alertname="KiwiOutOfMemory"}', eval_time: 5m30s}
+      - {expr: 'ALERTS{alertname="KiwiOutOfMemory"}', eval_time: 5m30s}  # The failed scrape was two minutes ago.
 
   # The test's clock starts at 0, so -93600 is 26 hours earlier.
   - name: One cluster has an old backup, one has none, and one has a new backup from one of its nodes
