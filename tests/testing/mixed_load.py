@@ -16,7 +16,7 @@ from testing.wait import join_all, wait_until
 DEADLINE_SECONDS = 1
 SESSIONS = 1000
 REQUESTS_PER_CONNECTION = 200
-TEMPORARY_ERRORS = ("LOADING", "MISCONF", "TRYAGAIN", "EXECABORT")
+TEMPORARY_ERRORS = ("LOADING", "MISCONF", "TRYAGAIN", "EXECABORT", "UNKNOWN", "BUSY")
 LIBRARY = "#!lua name=load\nredis.register_function('count', function(keys) return redis.call('INCR', keys[1]) end)"
 # Every node runs this script, so nodes whose builds compute it differently raise a divergence alarm.
 COUNT = """redis.call('SET', KEYS[2], cjson.encode({math.random(), math.log(ARGV[1]), redis.call('TIME')}))
@@ -101,7 +101,10 @@ class _Client(threading.Thread):
         self.check_session(key, self.send(("GET", key)))
 
     def check_session(self, key, value):
-        assert value == self.sessions.get(key) or value in self.doubtful_sessions.get(key, ()), f"{key} lost a write"
+        if value in self.doubtful_sessions.get(key, ()):  # The write has taken effect, and cannot do so again.
+            self.doubtful_sessions[key].remove(value)
+            self.sessions[key] = value
+        assert value == self.sessions.get(key), f"{key} lost a write"
 
     def queue(self):
         key = f"{self.name}:jobs"
@@ -159,9 +162,11 @@ class MixedLoad:
         return self
 
     def __exit__(self, error_type, *unused):
+        failed = [client.name for client in self._clients if not client.is_alive()]
         self.done.set()
         join_all(self._clients)
         if not error_type:
+            assert not failed, f"the checks of {failed} have failed"
             with self.servers[0].client() as connection:
                 for client in self._clients:
                     client.check(connection)
