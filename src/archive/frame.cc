@@ -4,6 +4,7 @@
 
 #include "base/coding.h"
 #include "datadir/small_file.h"
+#include "raft/node/entry_codec.h"
 #include "storage/crypt/sealed_files.h"
 
 namespace kiwi::archive {
@@ -14,8 +15,8 @@ constexpr datadir::SmallFileFormat kFrameFormat = {.name = "archive frame", .mag
 std::string EncodeHead(const FrameHead& head) {
   std::string out;
   PutFixed(&out, head.cluster_id);
-  for (const uint64_t n :
-       {head.previous_index, head.previous_term, head.last_index, head.last_term}) {
+  for (const uint64_t n : {head.previous_index, head.previous_term, head.previous_fingerprint,
+                           head.last_index, head.last_term, head.last_fingerprint}) {
     PutVarint(&out, n);
   }
   return out;
@@ -23,8 +24,9 @@ std::string EncodeHead(const FrameHead& head) {
 
 bool GetHead(std::string_view* in, FrameHead* head) {
   return GetFixed(in, &head->cluster_id) && GetVarint(in, &head->previous_index) &&
-         GetVarint(in, &head->previous_term) && GetVarint(in, &head->last_index) &&
-         GetVarint(in, &head->last_term) && head->previous_index < head->last_index;
+         GetVarint(in, &head->previous_term) && GetVarint(in, &head->previous_fingerprint) &&
+         GetVarint(in, &head->last_index) && GetVarint(in, &head->last_term) &&
+         GetVarint(in, &head->last_fingerprint) && head->previous_index < head->last_index;
 }
 
 bool GetEntry(std::string_view* in, raft::Entry* entry) {
@@ -39,13 +41,25 @@ bool GetEntry(std::string_view* in, raft::Entry* entry) {
 
 }  // namespace
 
+uint64_t Fingerprint(const raft::Entry& entry) {
+  constexpr uint64_t kWithoutTime = 1;  // Membership changes and empty entries have none.
+  std::string_view in = entry.bytes();
+  raft::Envelope envelope;
+  if (entry.type != raft::EntryType::kNormal || !raft::ReadEnvelope(&in, &envelope).ok())
+    return kWithoutTime;
+  return static_cast<uint64_t>(envelope.time.now_ms);
+}
+
 Result<std::string> EncodeFrame(uint64_t cluster_id, raft::Term previous_term,
-                                std::span<const raft::Entry> entries, const Keys& keys) {
+                                uint64_t previous_fingerprint, std::span<const raft::Entry> entries,
+                                const Keys& keys) {
   const std::string head = EncodeHead({.cluster_id = cluster_id,
                                        .previous_index = entries.front().index - 1,
                                        .previous_term = previous_term,
+                                       .previous_fingerprint = previous_fingerprint,
                                        .last_index = entries.back().index,
-                                       .last_term = entries.back().term});
+                                       .last_term = entries.back().term,
+                                       .last_fingerprint = Fingerprint(entries.back())});
   std::string body = head;  // This copy authenticates the readable one.
   for (const raft::Entry& entry : entries) {
     PutVarint(&body, entry.term);
@@ -74,7 +88,10 @@ Result<std::vector<raft::Entry>> DecodeEntries(const Frame& frame, const Keys& k
     entry.index = ++index;
     if (!GetEntry(&in, &entry)) return kFrameFormat.Damaged();
   }
-  if (!in.empty() || entries.back().term != head.last_term) return kFrameFormat.Damaged();
+  if (!in.empty() || entries.back().term != head.last_term ||
+      Fingerprint(entries.back()) != head.last_fingerprint) {
+    return kFrameFormat.Damaged();
+  }
   return entries;
 }
 

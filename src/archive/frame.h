@@ -17,12 +17,19 @@ namespace kiwi::archive {
 
 using Keys = std::shared_ptr<const storage::Keyring>;
 
+// Index and term identify an entry only within one history, and a cluster that is set up anew from the same
+// configuration has the same id. The fingerprint tells their entries apart. It is the entry's time, and reveals no data.
+uint64_t Fingerprint(const raft::Entry& entry);
+inline constexpr uint64_t kUnknownFingerprint = 0;
+
 struct FrameHead {
   uint64_t cluster_id = 0;
   raft::LogIndex previous_index = 0;  // The frame begins behind this entry.
   raft::Term previous_term = 0;
+  uint64_t previous_fingerprint = kUnknownFingerprint;  // The node may have compacted that entry.
   raft::LogIndex last_index = 0;
   raft::Term last_term = 0;
+  uint64_t last_fingerprint = kUnknownFingerprint;
 
   bool operator==(const FrameHead&) const = default;
 };
@@ -34,7 +41,8 @@ struct Frame {
 
 // `entries` must be consecutive, and not empty.
 Result<std::string> EncodeFrame(uint64_t cluster_id, raft::Term previous_term,
-                                std::span<const raft::Entry> entries, const Keys& keys);
+                                uint64_t previous_fingerprint, std::span<const raft::Entry> entries,
+                                const Keys& keys);
 // Verifies the checksum. Returns kCorruption, or kSerialization for a format of another release.
 Result<Frame> ParseFrame(std::string_view bytes);
 // Returns at least one entry. Returns kConfig if a key is missing, and kCorruption if the frame was altered.

@@ -90,6 +90,7 @@ std::string EncodeManifest(const Manifest& manifest) {
   PutFixed(&body, manifest.cluster_id);
   PutVarint(&body, manifest.last_index);
   PutVarint(&body, manifest.last_term);
+  PutVarint(&body, manifest.last_fingerprint);
   PutVarint(&body, manifest.backups.size());
   for (const Backup& backup : manifest.backups) {
     PutVarint(&body, backup.index);
@@ -107,8 +108,8 @@ Result<Manifest> DecodeManifest(std::string_view bytes) {
   KIWI_ASSIGN_OR_RETURN(std::string_view in, kManifestFormat.Unwrap(bytes));
   Manifest manifest;
   if (!GetFixed(&in, &manifest.cluster_id) || !GetVarint(&in, &manifest.last_index) ||
-      !GetVarint(&in, &manifest.last_term) || !GetBackups(&in, &manifest.backups) ||
-      !GetLogs(&in, &manifest)) {
+      !GetVarint(&in, &manifest.last_term) || !GetVarint(&in, &manifest.last_fingerprint) ||
+      !GetBackups(&in, &manifest.backups) || !GetLogs(&in, &manifest)) {
     return kManifestFormat.Damaged();
   }
   return manifest;

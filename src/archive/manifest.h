@@ -43,6 +43,7 @@ struct Manifest {
   uint64_t cluster_id = 0;        // It is 0 in a new archive.
   raft::LogIndex last_index = 0;  // The archiver continues behind this entry.
   raft::Term last_term = 0;       // It is 0 if the archive does not hold that entry.
+  uint64_t last_fingerprint = 0;  // It is valid if last_term is. See frame.h.
   std::vector<Backup> backups;    // Both lists begin with the oldest file.
   std::vector<LogFile> logs;
 

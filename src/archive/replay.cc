@@ -8,8 +8,8 @@
 #include <utility>
 
 #include "base/log.h"
-#include "commands/core/feature_level.h"
 #include "keyspace/write_checksum.h"
+#include "raft/core/confchange.h"
 #include "request/apply/applier.h"
 
 namespace kiwi::archive {
@@ -31,9 +31,12 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
 
 class Replayer {
  public:
-  Replayer(const Reader& archive, const Target& target, keyspace::Keyspace* keyspace,
-           keyspace::Checkpointer* checkpointer, datadir::CheckpointHost* host)
+  Replayer(const Reader& archive, const Target& target, uint64_t feature_level,
+           keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
+           datadir::CheckpointHost* host)
       : target_(target),
+        feature_level_(feature_level),
+        end_min_(archive.manifest().backups.back().index),
         keyspace_(*keyspace),
         host_(*host),
         cursor_(&archive, host->meta.index, host->meta.term),
@@ -47,7 +50,8 @@ class Replayer {
         KIWI_RETURN_IF_ERROR(Step(*entry));
         continue;
       }
-      const bool at_end = entry.status().code() == StatusCode::kNotFound;
+      const bool at_end =
+          entry.status().code() == StatusCode::kNotFound && host_.meta.index >= end_min_;
       if (target_.position == next || (at_end && target_.empty())) return {};
       return {entry.status().code(),
               fmt::format("{}; --until-index {} restores the data as of {}",
@@ -94,11 +98,8 @@ class Replayer {
   }
 
   Status Apply(const raft::Entry& entry, const raft::Envelope& envelope) {
-    if (envelope.feature_level > commands::SupportedFeatureLevel()) {
-      return {StatusCode::kSerialization,
-              fmt::format("entry {} needs feature level {}: restore with a newer build",
-                          entry.index, envelope.feature_level)};
-    }
+    if (const Status s = raft::CheckFeatureLevel(envelope.feature_level, feature_level_); !s.ok())
+      return s.WithContext(fmt::format("entry {}", entry.index));
     KIWI_RETURN_IF_ERROR(applier_.Apply(entry, {}, MayBlock::kYes));
     host_.clock = applier_.clock();
     if (!keyspace_.checksum().history().differs_from_log) return {};
@@ -109,6 +110,9 @@ class Replayer {
   }
 
   const Target& target_;
+  const uint64_t feature_level_;
+  // The newest backup may be ahead of the stored entries. They must not pass for it if it is unusable.
+  const raft::LogIndex end_min_;
   keyspace::Keyspace& keyspace_;
   datadir::CheckpointHost& host_;
   EntryCursor cursor_;
@@ -137,9 +141,10 @@ Status ChooseBackup(const Reader& archive, const Target& target,
                                      : "the archive has no backup from before that point"};
 }
 
-Status Replay(const Reader& archive, const Target& target, keyspace::Keyspace* keyspace,
-              keyspace::Checkpointer* checkpointer, datadir::CheckpointHost* host) {
-  return Replayer(archive, target, keyspace, checkpointer, host).Run();
+Status Replay(const Reader& archive, const Target& target, uint64_t feature_level,
+              keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
+              datadir::CheckpointHost* host) {
+  return Replayer(archive, target, feature_level, keyspace, checkpointer, host).Run();
 }
 
 }  // namespace kiwi::archive

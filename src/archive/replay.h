@@ -17,9 +17,10 @@ Status ChooseBackup(const Reader& archive, const Target& target,
                     FunctionRef<Status(const std::string& path)> take);
 
 // Applies the entries behind `host` up to the target, and advances `host` to that point. It fails unless it reaches the
-// target, and all checksums of writes in the entries match. The caller must have called
-// script::ReserveApplyInterpreter.
-Status Replay(const Reader& archive, const Target& target, keyspace::Keyspace* keyspace,
-              keyspace::Checkpointer* checkpointer, datadir::CheckpointHost* host);
+// target, no entry needs more than `feature_level`, and all checksums of writes in the entries match. The caller must
+// have called script::ReserveApplyInterpreter.
+Status Replay(const Reader& archive, const Target& target, uint64_t feature_level,
+              keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
+              datadir::CheckpointHost* host);
 
 }  // namespace kiwi::archive

@@ -15,6 +15,15 @@ namespace {
 constexpr uint64_t kLogFileBytes = 64 << 20;  // A file of this size takes no further frame.
 constexpr char kNewBackupName[] = "backup.new";
 
+bool Continues(const FrameHead& head, const Manifest& manifest) {
+  if (head.cluster_id != manifest.cluster_id || head.previous_index != manifest.last_index)
+    return false;
+  if (manifest.last_term == 0) return true;
+  return head.previous_term == manifest.last_term &&
+         (head.previous_fingerprint == kUnknownFingerprint ||
+          head.previous_fingerprint == manifest.last_fingerprint);
+}
+
 }  // namespace
 
 Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
@@ -42,12 +51,12 @@ Status Writer::ContinueAt(uint64_t cluster_id, raft::LogIndex index) {
 Status Writer::Append(std::string_view bytes) {
   KIWI_ASSIGN_OR_RETURN(const Frame frame, ParseFrame(bytes));
   const FrameHead& head = frame.head;
-  if (head.cluster_id != manifest_.cluster_id || head.previous_index != manifest_.last_index ||
-      (manifest_.last_term != 0 && head.previous_term != manifest_.last_term)) {
+  if (!Continues(head, manifest_)) {
     return {StatusCode::kConfig,
-            fmt::format("the cluster has another entry {} than the archive, so it has lost "
-                        "committed writes. Keep {}, and archive into a new directory",
-                        manifest_.last_index, dir_)};
+            fmt::format(
+                "the cluster has another entry {} than the archive, so it has lost "
+                "committed writes or was set up anew. Keep {}, and archive into a new directory",
+                manifest_.last_index, dir_)};
   }
   if (log_ == nullptr) KIWI_RETURN_IF_ERROR(BeginLogFile());
   std::string length;
@@ -60,6 +69,7 @@ Status Writer::Append(std::string_view bytes) {
   file.bytes += length.size() + bytes.size();
   file.last = manifest_.last_index = head.last_index;
   manifest_.last_term = head.last_term;
+  manifest_.last_fingerprint = head.last_fingerprint;
   if (file.bytes >= kLogFileBytes) log_.reset();
   return WriteManifest(dir_, manifest_);
 }

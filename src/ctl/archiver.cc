@@ -96,9 +96,11 @@ class Archiver {
     const uint64_t before = manifest_.last_index;
     const uint64_t committed = UnsignedField(*reply, "commit_index");
     if ((*reply)["compacted"].number() != 0) {
-      TellArchiverEvent(fmt::format(
-          "warning: gap in the archive, the nodes have compacted these entries first={} last={}",
-          before + 1, committed));
+      if (!manifest_.backups.empty() || backup_.valid()) {
+        TellArchiverEvent(fmt::format(
+            "warning: gap in the archive, the nodes have compacted these entries first={} last={}",
+            before + 1, committed));
+      }
       KIWI_RETURN_IF_ERROR(writer_.ContinueAt(manifest_.cluster_id, committed));
       return Poll();  // The leader must hold the next entries before a backup compacts its log.
     }
@@ -113,8 +115,9 @@ class Archiver {
   Status OnConnected(const Value& status) {
     goal_ = UnsignedField(status, "last_index");
     if (manifest_.cluster_id == 0) {
+      // The archive begins with one entry, by which it recognises its cluster later.
       KIWI_RETURN_IF_ERROR(writer_.ContinueAt(UnsignedField(status, "cluster_id"),
-                                              UnsignedField(status, "commit_index")));
+                                              UnsignedField(status, "commit_index") - 1));
     }
     TellArchiverEvent(
         fmt::format("following node={} index={}", status["node_id"].text, manifest_.last_index));

@@ -31,8 +31,9 @@ void FuzzFrame(std::string_view bytes) {
   if (!entries.ok()) return;
   const archive::FrameHead& head = frame->head;
   if (entries->size() != head.last_index - head.previous_index) std::abort();
-  const std::string again =
-      archive::EncodeFrame(head.cluster_id, head.previous_term, *entries, keys).value();
+  const std::string again = archive::EncodeFrame(head.cluster_id, head.previous_term,
+                                                 head.previous_fingerprint, *entries, keys)
+                                .value();
   if (archive::ParseFrame(again).value().head != head) std::abort();
 }
 

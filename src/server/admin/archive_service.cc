@@ -21,6 +21,13 @@ constexpr uint64_t kFrameBytes = 4 << 20;  // A single entry may be larger.
 // An older position in the file only keeps more entries after a restart.
 constexpr int64_t kStoreIntervalNs = 10'000'000'000;
 
+Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex index) {
+  const Result<std::vector<raft::Entry>> entries = log.Entries(index, index + 1, raft::kNoLimit);
+  if (entries.ok()) return archive::Fingerprint(entries->front());
+  if (entries.status().code() == StatusCode::kCompacted) return archive::kUnknownFingerprint;
+  return entries.status();
+}
+
 }  // namespace
 
 ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
@@ -111,6 +118,7 @@ Result<commands::ArchivePiece> ArchiveService::Fetch(uint64_t cluster_id, raft::
 Result<std::string> ArchiveService::ReadFrame(uint64_t cluster_id, raft::LogIndex index,
                                               raft::LogIndex last) {
   KIWI_ASSIGN_OR_RETURN(const raft::Term previous_term, engine_.log().TermAt(index));
+  KIWI_ASSIGN_OR_RETURN(const uint64_t previous_fingerprint, ReadFingerprint(engine_.log(), index));
   KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
                         engine_.log().Entries(index + 1, last + 1, kFrameBytes));
   // The disk may still hold uncommitted entries of an old leader, which the core has replaced already.
@@ -120,7 +128,8 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t cluster_id, raft::LogInde
                 core.log().Matches(entries.back().index, entries.back().term);
   });
   if (!committed) return std::string();
-  return archive::EncodeFrame(cluster_id, previous_term, entries, engine_.shared_keys());
+  return archive::EncodeFrame(cluster_id, previous_term, previous_fingerprint, entries,
+                              engine_.shared_keys());
 }
 
 Status ArchiveService::Mark(uint64_t cluster_id, raft::LogIndex index) {

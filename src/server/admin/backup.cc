@@ -17,6 +17,7 @@
 #include "datadir/state_store.h"
 #include "keyspace/checkpoint.h"
 #include "keyspace/checkpoint_file.h"
+#include "raft/core/confchange.h"
 #include "raft/storage/open_log.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/files.h"
@@ -91,12 +92,15 @@ Result<raft::SnapshotMeta> StageBackup(const request::EngineOptions& options,
                               : copy(restore.path));
   KIWI_ASSIGN_OR_RETURN(datadir::CheckpointHost host,
                         datadir::DecodeCheckpointHost(stored.applied_index, stored.host));
+  const uint64_t feature_level = options.node.feature_level;
+  KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(host.meta.membership.FeatureLevel(), feature_level));
   keyspace::Keyspace keyspace(options.keyspace);
   keyspace::Checkpointer checkpointer(&keyspace, &store.files());
   KIWI_RETURN_IF_ERROR(checkpointer.Load(options.load_threads).status());
   if (source) {
     KIWI_LOG(kInfo, "replaying the archive path={} backup_index={}", restore.path, host.meta.index);
-    KIWI_RETURN_IF_ERROR(archive::Replay(*source, restore.until, &keyspace, &checkpointer, &host));
+    KIWI_RETURN_IF_ERROR(
+        archive::Replay(*source, restore.until, feature_level, &keyspace, &checkpointer, &host));
   }
 
   const std::string name =

@@ -34,9 +34,9 @@ struct RestoreOptions {
   bool keep_ttl = false;  // The time since the restored point does not count against times to live.
 };
 
-// Makes a data directory of a backup or an archive, to be opened as a cluster of one node with a log that begins
-// behind it. kInvalidArgument: the directory is not empty; damage and files cut short are refused,
-// and leave it empty.
+// Makes a data directory of a backup or an archive, to be opened as a new cluster with a log that begins
+// behind it. Returns kInvalidArgument if the directory is not empty. It refuses damaged files, and data
+// above options.node.feature_level, and then leaves the directory empty.
 Status RestoreBackup(const request::EngineOptions& options, const RestoreOptions& restore,
                      Clock* clock);
 

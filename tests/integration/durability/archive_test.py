@@ -3,12 +3,14 @@ import contextlib
 import os
 import re
 import shutil
+import struct
 import subprocess
 
 import pytest
 
 from testing import paths
 from testing.cluster import STEADY, Cluster
+from testing.crc32c import crc32c
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.exposition import scrape, value
 from testing.keys import KEY_FILE, key_id, new_key, write_keys
@@ -16,6 +18,7 @@ from testing.ports import free_port
 from testing.resp import encode, error_of, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FAULTS, PROCESS_SECONDS, Server
+from testing.upgrades import next_build
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "restore.md"
@@ -87,6 +90,7 @@ def run_pipeline(node, *commands):
 def test_a_restore_stops_before_a_flush_in_any_context(start_node, archive):
     node = start_node({"raft.checksum-interval-ms": 10})
     sha = ok(node.command("SCRIPT", "LOAD", FLUSH))
+    ok(node.command("SET", "first", 1))
     catch_up(node, archive)  # Only the backup has the text of this script.
     ok(node.command("FUNCTION", "LOAD", f"#!lua name=lib\nredis.register_function('wipe', function() {FLUSH} end)"))
     large = os.urandom(5 << 20)
@@ -220,6 +224,54 @@ def test_a_cluster_that_has_lost_writes_does_not_continue_the_archive(start_node
     for _ in range(20):
         ok(rolled_back.command("INCR", "other"))
     assert "lost committed writes" in ctl("archive", archive, node=rolled_back).stderr
+
+
+def test_a_cluster_that_is_set_up_anew_does_not_continue_the_archive(archive):
+    port = free_port()
+    same = NO_CHECKS | {"raft.node-id": 1, "raft.port": port, "raft.initial-members": f"1@127.0.0.1:{port}"}
+
+    def write(node, count):
+        for _ in range(count):
+            wait_until("the node takes a write", lambda: node.ask("SET", "key", 1) == "OK")
+    with Server(same) as old:
+        write(old, 1)
+        catch_up(old, archive)
+        cluster_id = old.status()["cluster_id"]
+    with Server(same) as new:
+        write(new, 20)
+        assert new.status()["cluster_id"] == cluster_id
+        refused = ctl("archive", archive, "--once", node=new)
+        assert refused.returncode == 1 and "set up anew" in refused.stderr
+
+
+def test_a_restore_refuses_data_of_a_higher_feature_level(archive, tmp_path):
+    held = {"raft.feature-level-max": 1}
+    with Server(held, binary=next_build()) as node:
+        catch_up(node, archive)
+        node.stop()
+        node.args = {}
+        ok(node.start().command("NEXTSET", "key", 1))
+        catch_up(node, archive)
+    newest = max(archive.glob("backup-*"))
+    for source in (newest, archive):
+        assert "at feature level 2" in refusal(source)
+    newest.unlink()  # The restore now meets the level in an entry.
+    assert "at feature level 2" in Server(held | {"restore-from": archive}, binary=next_build()).refused_start()
+    with Server({"restore-from": archive}, binary=next_build()) as server:
+        assert server.command("GET", "key") == b"1"
+
+
+def test_an_older_backup_does_not_pass_for_a_lost_one_that_was_ahead_of_the_entries(start_node, archive):
+    node = start_node(NO_CHECKS)
+    catch_up(node, archive)
+    manifest = (archive / "manifest").read_bytes()[:-4]
+    (backup,) = archive.glob("backup-*")
+    at = manifest.index(struct.pack("<q", int(backup.name.split("-")[2]))) - 2  # Index and term precede the time.
+    end = at + 11 + manifest[at + 10]
+    lost = b"\x7f" + manifest[at + 1:end]  # This lists a second backup at index 127, without a file.
+    manifest = manifest[:at - 1] + b"\x02" + manifest[at:end] + lost + manifest[end:]
+    (archive / "manifest").write_bytes(manifest + struct.pack("<I", crc32c(0, manifest)))
+    assert "the archive ends with entry" in refusal(archive)
 
 
 def test_a_dead_archiver_holds_the_log_only_within_a_bound(start_node, archive):

@@ -9,6 +9,7 @@ import pytest
 
 from testing import paths
 from testing.cluster import STEADY, Cluster, wait_equal
+from testing.crc32c import crc32c
 from testing.ctl import ctl, succeeded
 from testing.disk_damage import damage_file, find_file
 from testing.keys import KEY_FILE, NONE, key_id, new_key, write_keys
@@ -63,15 +64,6 @@ def rotate(node, *keys):
 def needed_keys(node):
     with node.client() as client:
         return info(client, "raft")["raft_encryption_keys_needed"].split(",")
-
-
-def crc32c(crc, data):
-    crc ^= 0xffffffff
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ 0x82f63b78 * (crc & 1)
-    return crc ^ 0xffffffff
 
 
 def tamper(path):
