@@ -105,7 +105,7 @@ def test_a_cluster_serves_for_a_long_time(start_cluster, seed, pytestconfig):
     success = 1 - load.failures / load.requests
     print(f"\n{success:.4%} of the requests succeeded, and no acknowledged write was lost")
     assert success >= SUCCESS_MIN
-    # In the first period, the data grow to their full size.
+    # In the first period, the data grow to their full size, as do the log files that the fault layer keeps in memory.
     for (memory_before, descriptors_before), (memory, descriptors_now) in zip(usage[1], usage[-1]):
         assert memory <= memory_before * MEMORY_GROWTH_MAX
         assert descriptors_now <= descriptors_before + DESCRIPTOR_GROWTH_MAX

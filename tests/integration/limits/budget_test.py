@@ -65,7 +65,7 @@ EXPENSIVE_CALLS = [
     "ZUNIONSTORE target 1 zset", "ZRANGESTORE target zset 0 -1", "GEOSEARCH zset FROMMEMBER m1 BYRADIUS 1 m COUNT 1",
     "BITCOUNT string", "BITPOS string 1", "BITOP NOT target string", "GET string", "DUMP list",
     "COPY hash target REPLACE", "SORT list ALPHA LIMIT 0 1", "LCS text text LEN", "PFMERGE hll hll", "KEYS missing*",
-    "SCAN 0 COUNT 100000 TYPE none", "HSCAN hash 0 COUNT 100000 MATCH *missing", "SWAPDB 1 2",
+    "SCAN 0 COUNT 100000 TYPE stream", "HSCAN hash 0 COUNT 100000 MATCH *missing", "SWAPDB 1 2",
     "HSCAN hash 0 COUNT 100000 MATCH missing", "SSCAN set 0 COUNT 100000 MATCH missing",
     "ZSCAN zset 0 COUNT 100000 MATCH missing",
     "XPENDING stream g IDLE 99999999 - + 1", "XAUTOCLAIM stream g c 99999999 0 COUNT 1000"]

@@ -131,7 +131,7 @@ def test_logins_are_recorded_on_both_ports():
     ok(node.command("CONFIG", "SET", "requirepass", SECRET))
     for client in (node.client(), Client(port)):
         client.pipeline([("SUBSCRIBE", SECRET), (SECRET,), ("AUTH", "no" + SECRET), ("AUTH", SECRET, "default"),
-                         ("HELLO", 2, "AUTH", "default", SECRET, "SETNAME", "bad name"), ("AUTH", SECRET)])
+                         ("HELLO", 2, "AUTH", "default", SECRET, "SETNAME", "name"), ("AUTH", SECRET)])
 
     lines = [line for line in all_lines(node) if line["event"] == "login" or line.get("command") == "subscribe"]
     assert [(line.get("port"), line["event"], line["user"], line["result"]) for line in lines] == [
