@@ -197,16 +197,15 @@ Listener::Listener(Loop* loop, const ListenerOptions& options, std::function<voi
 Listener::~Listener() { Close(); }
 
 Status Listener::Start() {
-  if (Status status = impl_->Open(); !status.ok()) {
-    impl_->CloseSockets();
-    impl_->addresses.clear();
-    return status;
-  }
-  if (!impl_->loop->PostFunction([impl = impl_] { impl->BeginPolling(); })) {
-    impl_->CloseSockets();
-    return Status(StatusCode::kAborted, "cannot listen: the loop has stopped");
-  }
-  return Status::Ok();
+  Status status = impl_->Open();
+  if (status.ok() && !impl_->loop->PostFunction([impl = impl_] { impl->BeginPolling(); }))
+    status = Status(StatusCode::kAborted, "cannot listen: the loop has stopped");
+  if (status.ok()) return status;
+  // The loop has never seen this listener, so Close must not wait for it. The caller may hold a
+  // lock that the loop needs.
+  impl_->addresses.clear();
+  impl_->EndPolling();
+  return status;
 }
 
 void Listener::Close() {

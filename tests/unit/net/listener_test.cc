@@ -8,8 +8,10 @@
 #include <sys/un.h>
 
 #include <atomic>
+#include <chrono>
 #include <deque>
 #include <filesystem>
+#include <future>
 #include <string>
 
 #include "base/log.h"
@@ -113,6 +115,18 @@ TEST_F(ListenerTest, AddressInUseLeavesNothingOpen) {
   EXPECT_EQ(Listener(&loop_, options, Greet()).Start().code(), StatusCode::kInvalidArgument);
   options.bind = {"-2001:db8::1"};
   EXPECT_EQ(Listener(&loop_, options, Greet()).Start().code(), StatusCode::kNetwork);
+}
+
+TEST_F(ListenerTest, FailedListenerClosesWhileTheLoopIsBusy) {
+  std::promise<void> closed;
+  ASSERT_TRUE(loop_.PostFunction([done = closed.get_future().share()] {
+    EXPECT_EQ(done.wait_for(std::chrono::seconds(30)), std::future_status::ready);
+  }));
+  ListenerOptions options;
+  options.bind = {"-2001:db8::1"};
+  EXPECT_FALSE(Listener(&loop_, options, Greet()).Start().ok());
+  closed.set_value();
+  OnLoop(loop_, [] {});
 }
 
 TEST_F(ListenerTest, ReplacesOnlyStaleSocketFile) {
