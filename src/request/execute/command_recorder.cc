@@ -187,15 +187,8 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
                                    .size = size});
   }
   ++script_->commands;
-  script_->has_written |= nested.command.Is(commands::kWrite);
-  if (call_.tracked && nested.command.Is(commands::kReadOnly)) {
+  if (call_.tracked && nested.command.Is(commands::kReadOnly))
     batch_.session().tracking().NoteRead(nested.command, nested.args);
-    // Beyond the limit, the client is told of the script's own write and so drops its copy.
-    if (script_->has_written && script_->late_reads.size() < kEntriesMax) {
-      script_->late_reads.push_back(
-          {.command = &nested.command, .args = {nested.args.begin(), nested.args.end()}});
-    }
-  }
   if (!recorder_->monitored()) return;
   if (auto line = recorder_->monitors_->Describe(nested.command, nested.args, nested.db, "lua")) {
     script_->monitor_lines.push_back(std::move(line));
@@ -205,8 +198,10 @@ void CommandRecorder::Scope::AddNested(const commands::ScriptCommand& nested) {
 // A script ends after its commands, so it is reported after them.
 void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   if (script_ != nullptr) {
-    for (const KeptCall& slow : script_->slow_calls)
-      recorder_->on_slow_(*slow.command, batch_.session(), slow.Args(), slow.size);
+    for (const SlowCall& slow : script_->slow_calls) {
+      const std::vector<std::string_view> args(slow.args.begin(), slow.args.end());
+      recorder_->on_slow_(*slow.command, batch_.session(), args, slow.size);
+    }
   }
   const size_t written = replies_.size() + batch_.outcome.deferred.bytes() + unwritten_bytes_;
   const CallSize size{
@@ -252,8 +247,6 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
   }
 
   if (script_ == nullptr) return;
-  for (const KeptCall& read : script_->late_reads)
-    batch_.session().tracking().NoteRead(*read.command, read.Args());
   for (const connection::PushMessage& line : script_->monitor_lines)
     recorder_->monitors_->Send(line);
   for (const acl::Denied& denied : script_->denials) {

@@ -114,25 +114,20 @@ class CommandRecorder::Scope {
  private:
   friend class CommandRecorder;
 
-  struct KeptCall {
+  struct SlowCall {
     const commands::Command* command;
     std::vector<std::string> args;
-    CallSize size = {};
-
-    std::vector<std::string_view> Args() const { return {args.begin(), args.end()}; }
+    CallSize size;
   };
   // The commands of a script are reported together with the script, whose attempt may be repeated.
   struct NestedCommands {
     Scope* outer = nullptr;
     std::vector<connection::PushMessage> monitor_lines;
     std::vector<acl::Denied> denials;
-    std::vector<KeptCall> slow_calls;
-    // These reads follow a write of the script, whose invalidation ends the tracking of its keys.
-    std::vector<KeptCall> late_reads;
+    std::vector<SlowCall> slow_calls;
     std::vector<acl::AuditCall> audited;
     std::string last_error;  // It is counted already if the script passes it on.
     uint64_t commands = 0;
-    bool has_written = false;
   };
 
   void BeginScript();

@@ -54,6 +54,13 @@ def test_a_blocked_client_gets_pending_invalidations(node):
     assert sorted([client.read(), client.read()], key=str) == [1, [b"invalidate", [b"a"]]]
 
 
+def test_a_script_tracks_what_it_reads_after_its_own_write(node):
+    client = tracking(node, "NOLOOP")
+    client.command("EVAL", "redis.call('SET', 'a', 1) redis.call('GET', 'a')", 0)
+    node.command("SET", "a", 2)
+    assert invalidated(client) == [b"a"]
+
+
 def test_optin_optout_and_bcast_select_keys(node):
     other = node.client()
     client = tracking(node, "OPTIN")
