@@ -22,6 +22,11 @@ constexpr int64_t kStuckMs = 10'000;
 // CLIENT LIST shows the peak reply size over this period, as Redis does.
 constexpr int64_t kReplyPeakMs = 5'000;
 
+void PublishInput(const net::InputBuffer& input, connection::ClientRecord& record) {
+  record.query_bytes.store(input.size(), kRelaxed);
+  record.query_free_bytes.store(input.capacity() - input.size(), kRelaxed);
+}
+
 }  // namespace
 
 // --- input ---
@@ -78,6 +83,7 @@ void Session::WatchBlocked() {
       (paused_ ? InputLimit() : services_.settings->query_buffer_limit())) {
     return CloseOver(Limit::kInput);
   }
+  PublishInput(connection_->input(), *record_);  // maxmemory-clients must see it grow.
   // Most clients send nothing while they wait, and need no buffer.
   if (connection_->input().size() > 0) connection_->SetReadHint(net::Connection::kReadAhead);
   connection_->ResumeReading();
@@ -180,7 +186,6 @@ void Session::Tick(int64_t now_ms) {
 
 // Updates the values that CLIENT LIST shows. Call this on the loop, while no batch is in flight.
 void Session::Publish() {
-  const net::InputBuffer& input = connection_->input();
   record_->active_ms.store(last_active_ms_, kRelaxed);
   record_->db.store(state_.db(), kRelaxed);
   record_->resp_version.store(state_.resp_version(), kRelaxed);
@@ -189,8 +194,7 @@ void Session::Publish() {
       state_.in_transaction() ? static_cast<int>(state_.queue().size()) : -1, kRelaxed);
   record_->queued_bytes.store(state_.transaction_bytes(), kRelaxed);
   record_->watched_keys.store(state_.transaction().watches.size(), kRelaxed);
-  record_->query_bytes.store(input.size(), kRelaxed);
-  record_->query_free_bytes.store(input.capacity() - input.size(), kRelaxed);
+  PublishInput(connection_->input(), *record_);
   record_->argument_bytes.store(batch_.requests.bytes_held(), kRelaxed);
   record_->reply_buffer_bytes.store(batch_.outcome.replies.capacity(), kRelaxed);
   record_->reply_buffer_peak.store(reply_peak_, kRelaxed);

@@ -1,4 +1,5 @@
 """The server reports on its clients, users and keys as Valkey does, and enforces its limits on clients."""
+import contextlib
 import socket
 
 from testing.resp import Client, as_dict, encode, error_of, info, ok
@@ -62,6 +63,16 @@ def test_the_largest_client_is_evicted(start_node):
     assert node.command("CLIENT", "LIST", "ID", small_id, spared_id).count(b"\n") == 2
 
 
+def test_the_input_of_a_blocked_client_counts_for_eviction(start_node):
+    node = start_node({"maxmemory-clients": "3mb"})
+    blocked = node.client()
+    blocked.send(encode("BLPOP", "none", 0))
+    wait_until("the client blocks", lambda: info(node, "clients")["blocked_clients"] == "1")
+    with contextlib.suppress(ConnectionError):  # The eviction may come before the last byte.
+        blocked.send(encode("ECHO", "x" * 4_000_000))
+    wait_until("the client is evicted", lambda: info(node, "stats")["evicted_clients"] == "1")
+
+
 def test_bind_changes_while_the_server_runs(node):
     client = node.client()
     ok(client.command("CONFIG", "SET", "bind", "127.0.0.1 127.0.0.2"))
@@ -90,6 +101,19 @@ def test_clusterscan_walks_over_all_slots_or_one(start_node):
     assert walk("SLOT", slot + 1) == []
     assert error_of(client.command("CLUSTERSCAN", 0, "SLOT", 16384)) == "ERR Invalid or out of range slot"
     assert len(client.command("CLUSTER", "MYSHARDID")) == 40
+
+
+def test_clusterscan_in_a_script_is_replayed_alike(start_node):
+    node = start_node({"cluster-enabled": "yes"})
+    node.client().pipeline([("SET", f"{{{tag}}}{i}", 1) for tag in "abc" for i in range(20)] + [("SAVE",)])
+    store = "redis.call('SET', KEYS[1], cjson.encode(redis.call('CLUSTERSCAN', 0, 'COUNT', 5, 'SLOT', ARGV[1])))"
+    node.command("EVAL", store, 1, "page", node.command("CLUSTER", "KEYSLOT", "c"))
+    page = node.command("GET", "page")
+    assert page.count(b"{c}") == 5
+    node.kill()
+    node.args["cluster-enabled"] = "no"
+    node.start()
+    assert node.command("GET", "page") == page
 
 
 def test_a_script_that_writes_never_waits(node):

@@ -12,6 +12,7 @@ TOP = 2 ** 64 - 1
 LIMITS = {"hash-max-listpack-entries": (0, 2, 512), "hash-max-listpack-value": (0, 8, 64, 100_000),
           "set-max-intset-entries": (0, 2, 512, 100_000), "zset-max-listpack-entries": (0, 2, 128, 100_000),
           "zset-max-listpack-value": (0, 8, 64, 100_000), "hll-sparse-max-bytes": (0, 30, 3000),
+          "set-max-listpack-entries": (0, 2, 128, 100_000), "set-max-listpack-value": (0, 8, 64, 100_000),
           "stream-node-max-entries": (0, 1, 2, 3, 100), "stream-node-max-bytes": (0, 1, 60, 4096)}
 # These commands would end the state, or talk to another server.
 LEFT_OUT = {"flushall", "flushdb", "migrate"}
