@@ -5,11 +5,12 @@ import subprocess
 
 from testing import paths
 from testing.cluster import STEADY, wait_equal
-from testing.ctl import ctl_command
+from testing.ctl import ctl, ctl_command, succeeded
 from testing.documents import pattern
 from testing.mixed_load import MixedLoad
 from testing.resp import RespError
 from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.server import Server
 from testing.upgrades import next_build, restart_with
 from testing.wait import wait_until
 
@@ -93,7 +94,8 @@ def test_the_guide_moves_a_load_from_blue_to_green(start_cluster, seed):
     assert blue.leader().command("ACL", "SETUSER", "app", "on", ">secret", "+@all", "~*") == "OK"
     with MixedLoad(blue.servers, seed) as load:
         load.await_progress()
-        with subprocess.Popen(ctl_command(*words, node=green.servers[0]), stdout=subprocess.PIPE, text=True) as importer:
+        arguments = ctl_command(*words, node=green.servers[0])
+        with subprocess.Popen(arguments, stdout=subprocess.PIPE, text=True) as importer:
             try:
                 wait_until("green has the data", lambda: green.servers[0].command("DBSIZE") > 0)
                 assert blue.leader().command("SET", "later", 1) == "OK"
@@ -121,3 +123,11 @@ def test_a_lone_server_is_upgraded_at_once_unless_its_level_is_held(node):
     assert node.command("NEXTSET", "k", "v") == "OK"
     assert_refuses_to_start(node)
     assert (node.command("GET", "a"), node.command("GET", "k")) == (b"b", b"v")
+
+
+def test_an_older_build_refuses_a_backup_of_a_higher_level(node, tmp_path):
+    restart_with(node, next_build())
+    assert node.command("NEXTSET", "k", "v") == "OK"
+    succeeded(ctl("backup", tmp_path / "backup", node=node))
+    older = Server({"restore-from": tmp_path / "backup"})
+    assert "at feature level 2, but the node supports only 1" in older.refused_start()
