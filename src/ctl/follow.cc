@@ -18,6 +18,12 @@ constexpr int64_t kStalledNs = 30 * kSecondNs;    // A source that owes changes 
 constexpr int64_t kReconnectNs = 60 * kSecondNs;  // An unreachable source is then lost.
 constexpr int kRefusedConnections = 3;            // The source has then ended.
 
+// Returns true if the silence of a source proves nothing, after it has failed to tell its offset.
+bool IsOutOfService(const Status& why, bool told_before) {
+  return why.code() == StatusCode::kUnavailable ||
+         (told_before && why.code() != StatusCode::kInvalidArgument);
+}
+
 }  // namespace
 
 Status Follower::Follow() {
@@ -36,9 +42,7 @@ Status Follower::CatchUp() {
     const uint64_t before = source_->offset();
     KIWI_RETURN_IF_ERROR(Step(10));
     const int64_t now_ns = clock_->MonotonicNs();
-    // Silence proves nothing if the source has told its offset before, and is now out of reach.
-    const bool lost =
-        !goal.ok() && master_offset_ && goal.status().code() != StatusCode::kInvalidArgument;
+    const bool lost = !goal.ok() && IsOutOfService(goal.status(), master_offset_.has_value());
     if (!lost && (source_->offset() != before || !pipeline_->idle())) progress_ns = now_ns;
     const bool complete =
         goal.ok() ? source_->offset() >= *goal : !lost && now_ns - progress_ns > kQuietNs;

@@ -54,12 +54,12 @@ Status ServerImport::Run() {
         "nothing was compared, and later writes to the source are missing (see --cutover)");
   }
   if (const Status ended = target_->End(); status.ok()) status = ended;
+  const bool cuts_over = paused_ && options_.cutover;
+  if (status.ok() && cuts_over && Arrived()) status = ProlongPause();
   if (status.ok() && users_) status = users_->CopyAll();
   target_->SetKeepAlive({});
-  if (!paused_ || !options_.cutover) return status;
-  const Status settled =
-      SettlePause(status.ok() && (report_->missing() == 0 || options_.keep_going));
-  return status.ok() ? settled : status;
+  if (cuts_over) SettlePause(status.ok() && Arrived());
+  return status;
 }
 
 Status ServerImport::Check() {
@@ -107,7 +107,12 @@ Status ServerImport::CheckSource() {
   if (is_target) {
     return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
   }
-  if (options_.cutover && !source_.is_kiwi() && InfoField(info_, "role") == "slave") {
+  if (source_.is_kiwi() && follows()) KIWI_RETURN_IF_ERROR(source_.MasterOffset().status());
+  return CheckIsMaster(info_);
+}
+
+Status ServerImport::CheckIsMaster(const std::string& info) const {
+  if (options_.cutover && !source_.is_kiwi() && InfoField(info, "role") == "slave") {
     return {StatusCode::kInvalidArgument,
             "the source is a replica, so pausing it would stop no writes; name its master"};
   }
@@ -165,31 +170,56 @@ Status ServerImport::PauseAndCompare() {
     paused_ = pause.ok();
     if (!options_.skip_compare) possible = pause;
     if (paused_) ImportReport::Say("the source holds back writes now");
-    if (!paused_ && options_.cutover && source_.has_peers()) {
-      pause_.End();
-      return pause.WithContext("not all nodes of the source could be paused");
-    }
-    if (!paused_ && options_.cutover) {
-      report_->Warn(
-          "the source could not be paused, so Kiwi lacks what clients write to it from now on");
-    }
+    if (!paused_) KIWI_RETURN_IF_ERROR(TolerateNoPause(pause));
   }
   KIWI_RETURN_IF_ERROR(CatchUpUnderPause());
   KIWI_RETURN_IF_ERROR(UpdateUsers());
-  const uint64_t commands = target_->replayer().commands();
+  commands_at_pause_ = target_->replayer().commands();
   if (follower_.source_ended()) possible = {StatusCode::kNetwork, "the source has ended"};
   if (possible.ok()) possible = Compare();
   if (possible.code() == StatusCode::kUnavailable) return possible;
   if (!possible.ok()) report_->Warn("nothing was compared: " + std::string(possible.message()));
-  if (!paused_) return {};
+  return paused_ ? CheckPauseHeld() : Status();
+}
+
+// Only a source that refuses the command, or has ended, may go without a pause.
+Status ServerImport::TolerateNoPause(const Status& why) {
+  if (!options_.cutover) return {};
+  if (why.code() == StatusCode::kNetwork && !source_.has_peers()) {
+    KIWI_RETURN_IF_ERROR(follower_.CatchUp());
+  }
+  if (follower_.source_ended()) return {};
+  if (source_.has_peers() || why.code() != StatusCode::kInvalidArgument) {
+    pause_.End();
+    return why.WithContext("the source could not be paused");
+  }
+  report_->Warn(
+      "the source could not be paused, so Kiwi lacks what clients write to it from now on");
+  return {};
+}
+
+Status ServerImport::CheckPauseHeld() {
   KIWI_RETURN_IF_ERROR(follower_.CatchUp());
-  if (target_->replayer().commands() == commands) return {};
-  return {StatusCode::kAborted,
-          "the source took writes during its pause, so the comparison means nothing"};
+  if (target_->replayer().commands() == commands_at_pause_) return {};
+  return {StatusCode::kAborted, "the source took writes during its pause, so it may take more"};
+}
+
+// Releasing the expiry times can take minutes. A member of the source may have started meanwhile.
+Status ServerImport::ProlongPause() {
+  if (follower_.source_ended()) return {};
+  const Status prolonged = pause_.Begin(kPauseAfterCutoverMs);
+  if (const Status held = CheckPauseHeld(); !held.ok()) {
+    (void)target_->End();  // The late writes may have brought held times.
+    return held;
+  }
+  if (follower_.source_ended()) return {};
+  KIWI_RETURN_IF_ERROR(prolonged);
+  KIWI_ASSIGN_OR_RETURN(const Value info, source_.Ask(0, {"INFO", "replication"}));
+  return CheckIsMaster(info.text);  // A failover may have demoted the source.
 }
 
 // Kiwi still commits the writes that it has admitted before its pause. If one takes longer than this
-// waits, PauseAndCompare notices it.
+// waits, CheckPauseHeld notices it.
 Status ServerImport::CatchUpUnderPause() {
   constexpr int kRoundsMax = 20;
   KIWI_RETURN_IF_ERROR(follower_.CatchUp());
@@ -236,17 +266,17 @@ void ServerImport::KeepAlive() {
   if (paused_) (void)pause_.Renew(pause_ms());
 }
 
-Status ServerImport::SettlePause(bool arrived) {
-  if (follower_.source_ended()) return {};
-  if (!arrived) {
-    if (pause_.End()) ImportReport::Say("no cutover: the source takes writes again");
-    return {};
+void ServerImport::SettlePause(bool arrived) {
+  if (follower_.source_ended()) return;
+  if (arrived) {
+    std::puts(
+        "The source holds back writes for 24 hours, or until CLIENT UNPAUSE: clients can move to "
+        "Kiwi");
+  } else if (pause_.End()) {
+    ImportReport::Say("no cutover: the source takes writes again");
+  } else {
+    ImportReport::Say("no cutover, but the source may still be paused: run CLIENT UNPAUSE there");
   }
-  KIWI_RETURN_IF_ERROR(pause_.Renew(kPauseAfterCutoverMs));
-  std::puts(
-      "The source holds back writes for 24 hours, or until CLIENT UNPAUSE: clients can move to "
-      "Kiwi");
-  return {};
 }
 
 }  // namespace kiwi::ctl

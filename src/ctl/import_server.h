@@ -29,17 +29,26 @@ class ServerImport {
   Status Check();
   // Refuses a source that cannot be imported in the way that was asked for.
   Status CheckSource();
+  // Refuses a cutover from a server whose reply to INFO shows a replica.
+  Status CheckIsMaster(const std::string& info) const;
   Status CopyData();
   Status Follow();
   Status PauseAndCompare();
+  // Returns an error only if a cutover must fail for this reason.
+  Status TolerateNoPause(const Status& why);
   Status CatchUpUnderPause();
+  // Fails if the source has sent a write since the comparison began.
+  Status CheckPauseHeld();
+  // Begins the long pause of a cutover, and proves that the short ones had no gap.
+  Status ProlongPause();
   Status Compare();
   // Runs about once a second while the follower does.
   Status UpdateUsers();
   // Keeps the replication link and the pause alive while the cluster is busy.
   void KeepAlive();
-  // Leaves the source paused after a cutover, and lets it resume after one that has failed.
-  Status SettlePause(bool arrived);
+  // Lets the source resume after a cutover that has failed, and tells the operator its state.
+  void SettlePause(bool arrived);
+  bool Arrived() const { return report_->missing() == 0 || options_.keep_going; }
   bool follows() const { return options_.follow || options_.cutover; }
   int64_t pause_ms() const;
   bool SourceIsBefore(int major, int minor) const;
@@ -58,6 +67,7 @@ class ServerImport {
   std::optional<UserCopier> users_;
   std::string info_;  // The source gave this reply to INFO before the import.
   bool paused_ = false;
+  uint64_t commands_at_pause_ = 0;  // Kiwi had executed this many when the source fell silent.
 };
 
 }  // namespace kiwi::ctl

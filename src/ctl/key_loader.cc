@@ -63,7 +63,12 @@ Status KeyLoader::Restore(rdb::FileEntry entry) {
 }
 
 Status KeyLoader::AddLibrary(const std::string& code) {
-  if (journal_->Had(ImportJournal::LibraryId(code))) return {};
+  const std::string name = "the library " + code.substr(0, code.find('\n'));
+  if (journal_->Had(ImportJournal::LibraryId(code))) {
+    report_->Warn("an earlier import has copied " + name +
+                  ", so Kiwi keeps what it has now (see --replace)");
+    return {};
+  }
   Command load = {"FUNCTION", "LOAD", "REPLACE", code};
   if (!options_.replace_libraries) {
     KIWI_ASSIGN_OR_RETURN(const auto libraries, FunctionLibraries(pipeline_));
@@ -72,9 +77,7 @@ Status KeyLoader::AddLibrary(const std::string& code) {
     }
   }
   KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_->Ask(0, load));
-  if (reply.error) {
-    return report_->Refuse("the library " + code.substr(0, code.find('\n')), reply.text);
-  }
+  if (reply.error) return report_->Refuse(name, reply.text);
   journal_->Add(ImportJournal::LibraryId(code));
   journal_->Flush();
   ++counts_.libraries;

@@ -273,15 +273,15 @@ Result<Value> RedisSource::RaftStatus() {
 }
 
 Result<Replies> RedisSource::AskAll(uint64_t db, const std::vector<Command>& commands) {
-  constexpr int kAttempts = 20;  // Before each refusal, the node waits for a leader.
+  constexpr int kAttempts = 20;  // Before each refusal, a node of Kiwi waits for a leader.
   for (int attempt = 1;; ++attempt) {
     KIWI_ASSIGN_OR_RETURN(Replies replies, AskOnce(db, commands));
     const auto refused = std::ranges::find_if(replies, [](const Value& reply) {
-      return reply.error && reply.text.starts_with("LOADING");
+      return reply.error && (reply.text.starts_with("LOADING") || reply.text.starts_with("BUSY "));
     });
-    if (!is_kiwi() || refused == replies.end()) return replies;
+    if (refused == replies.end()) return replies;
     if (attempt == kAttempts) {
-      return Status(StatusCode::kUnavailable, "the source has no leader: " + refused->text);
+      return Status(StatusCode::kUnavailable, "the source does not serve: " + refused->text);
     }
     std::this_thread::sleep_for(std::chrono::milliseconds(200));
   }
@@ -299,13 +299,21 @@ Result<Replies> RedisSource::AskOnce(uint64_t db, const std::vector<Command>& co
   return replies;
 }
 
+// The connection keeps its consistency, so the comparison does not read stale data either.
+Status RedisSource::AwaitCluster() {
+  KIWI_ASSIGN_OR_RETURN(const Replies replies,
+                        AskAll(0, {{"CLIENT", "CONSISTENCY", "LINEARIZABLE"}, {"DBSIZE"}}));
+  const auto refused = std::ranges::find_if(replies, &Value::error);
+  if (refused == replies.end()) return {};
+  return {StatusCode::kUnavailable, "the source refuses a linearizable read: " + refused->text};
+}
+
 Result<uint64_t> RedisSource::MasterOffset() {
   if (!acknowledges_) {
     return Status(StatusCode::kInvalidArgument,
                   "this version of Redis reports no replication offset");
   }
-  // A read makes a node of Kiwi apply all that its cluster has acknowledged.
-  if (is_kiwi()) KIWI_RETURN_IF_ERROR(Ask(0, {"DBSIZE"}).status());
+  if (is_kiwi()) KIWI_RETURN_IF_ERROR(AwaitCluster());
   KIWI_ASSIGN_OR_RETURN(const Value info, Ask(0, {"INFO", "replication"}));
   uint64_t offset = 0;
   if (!ParseUint64(InfoField(info.text, "master_repl_offset"), &offset)) {

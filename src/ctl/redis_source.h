@@ -29,7 +29,7 @@ class RedisSource final : public Queryable {
   explicit RedisSource(SourceAddress source) : source_(std::move(source)) {}
 
   // Uses a second connection once Synchronize has taken the first. kNetwork: the source cannot be
-  // reached. kUnavailable: it is a node of Kiwi, and has had no leader for long.
+  // reached. kUnavailable: it has been loading, busy with a script or without a leader for long.
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
   const SourceAddress& address() const { return source_; }
 
@@ -66,6 +66,8 @@ class RedisSource final : public Queryable {
  private:
   Status Connect(std::unique_ptr<client::Client>* client) const;
   Status ConnectAsReplica();
+  // Makes a node of Kiwi apply all that its cluster has acknowledged. kUnavailable: it cannot.
+  Status AwaitCluster();
   Result<Replies> AskOnce(uint64_t db, const std::vector<Command>& commands);
   Status Write(std::string_view bytes);
   Result<std::string> ReadLine();

@@ -1,5 +1,7 @@
 #include "ctl/replayer.h"
 
+#include <array>
+#include <cstdlib>
 #include <utility>
 
 #include "base/ascii.h"
@@ -78,6 +80,20 @@ void DropSetCondition(Command* command) {
   }
 }
 
+// Servers before Valkey 9 take hexadecimal scores, and send them on. In ZADD and ZINCRBY, every second
+// argument from the end is a score or an option.
+void MakeScoresDecimal(Command* command) {
+  for (size_t behind = command->size(); behind >= 4; behind -= 2) {
+    std::string& text = (*command)[behind - 2];
+    if (text.find_first_of("xX") == std::string::npos) continue;
+    char* end = nullptr;
+    const double score = std::strtod(text.c_str(), &end);
+    if (end != text.c_str() + text.size()) continue;
+    std::array<char, kMaxDoubleChars> digits;
+    text.assign(digits.data(), FormatDouble(digits.data(), score));
+  }
+}
+
 void AddKeyIds(uint64_t db, commands::Args args, std::vector<uint64_t>* ids) {
   using commands::CommandTable;
   const commands::Command* const command = CommandTable::Get().Find(args);
@@ -100,6 +116,8 @@ bool TranslateCommand(Command* command, ImportReport* report) {
   }
   if (EqualsLower(args[0], "set")) {
     DropSetCondition(command);
+  } else if (EqualsLower(args[0], "zadd") || EqualsLower(args[0], "zincrby")) {
+    MakeScoresDecimal(command);
   } else if (EqualsLower(args[0], "xnack")) {
     args[0] = "1";
     args.insert(args.begin(), {"EVAL", kXnackLua});

@@ -12,6 +12,11 @@ Status Tell(RedisSource* server, const Command& command) {
           "the source refuses CLIENT " + command[1] + ": " + reply.text};
 }
 
+bool Runs(RedisSource* server) {
+  const Status status = server->Ask(0, {"PING"}).status();
+  return status.ok() || status.code() == StatusCode::kUnavailable;
+}
+
 }  // namespace
 
 Status SourcePause::Begin(int64_t ms) {
@@ -27,13 +32,14 @@ bool SourcePause::End() { return TellAll({"CLIENT", "UNPAUSE"}).ok(); }
 
 Status SourcePause::FindPeers() {
   KIWI_ASSIGN_OR_RETURN(const client::Value status, source_->RaftStatus());
+  peers_.clear();
   for (const client::Value& member : status["members"].items) {
     if (member["id"].text == status["node_id"].text) continue;
     SourceAddress peer = source_->address();
     KIWI_ASSIGN_OR_RETURN(peer.address, client::ParseAddress(member["client_address"].text));
     auto server = std::make_unique<RedisSource>(std::move(peer));
     // A member that its cluster can reach takes writes, even if the import cannot reach it.
-    if (member["connected"].text == "yes" || server->Ask(0, {"PING"}).ok()) {
+    if (member["connected"].text == "yes" || Runs(server.get())) {
       peers_.push_back(std::move(server));
     } else {
       report_->Warn("node " + member["id"].text +

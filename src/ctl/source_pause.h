@@ -16,7 +16,8 @@ class SourcePause {
  public:
   SourcePause(RedisSource* source, ImportReport* report) : source_(source), report_(report) {}
 
-  // Holds back writes for at least this long. After an error, some servers may be paused.
+  // Holds back writes for at least this long. Each call looks for the members anew. After an error, some
+  // servers may be paused.
   Status Begin(int64_t ms);
   // Extends a pause that has begun.
   Status Renew(int64_t ms);

@@ -143,16 +143,28 @@ Status UserCopier::CopyAll() {
   return own == wanted_.end() ? Status() : CopyUser(own->first, own->second);
 }
 
+bool UserCopier::YieldsToKiwi(const std::string& name, const Rules& rules, bool is_first) {
+  // The journal may be older than the cluster, so it never keeps a password from `default`.
+  if (name == kDefaultUser) {
+    if (!NeedsNoPassword(rules) || MayDoEverything(before_[name])) return false;
+    report_->Warn("Kiwi keeps its restricted user default, because the source's has no password");
+    return true;
+  }
+  if (!is_first || !journal_->Had(ImportJournal::UserId(name, rules))) return false;
+  report_->Warn("an earlier import has copied the user " + name +
+                ", so Kiwi keeps what it has now (see --replace)");
+  return true;
+}
+
 Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   if (IsHandled(name, rules)) return {};
   const bool logs_in_anew = name == login_ && KeepsAccess(name, rules);
   const bool is_first = handled_.insert_or_assign(name, rules).second;
-  // Somebody may have changed the user in Kiwi since an earlier import has copied it.
-  if (is_first && journal_->Had(ImportJournal::UserId(name, rules))) return {};
   if (IsKept(name)) {
     ImportReport::Say("Kiwi keeps its user " + name + " and its password");
     return {};
   }
+  if (YieldsToKiwi(name, rules, is_first)) return {};
   if (HadPassword(name) && NeedsNoPassword(rules)) {
     report_->Miss("the user " + name, "Kiwi keeps its own, because the source's has no password");
     return {};

@@ -48,6 +48,8 @@ class UserCopier {
   bool KeepsAccess(const std::string& name, const Rules& rules) const;
   bool HadPassword(const std::string& name) const;
   bool IsKept(const std::string& name) const;
+  // Returns true, after a warning, if the copy would undo what somebody has chosen in Kiwi.
+  bool YieldsToKiwi(const std::string& name, const Rules& rules, bool is_first);
   bool IsHandled(const std::string& name, const Rules& rules) const;
   Status CopyUser(const std::string& name, const Rules& rules);
   Status SetUser(const std::string& name, Rules rules);

@@ -310,6 +310,25 @@ def test_an_import_takes_no_password_away(node, client, start_reference):
     assert client.command("ACL", "LIST") == before
 
 
+def test_an_import_gives_anonymous_clients_no_more_rights(node, client, reference):
+    client.pipeline([("ACL", "SETUSER", "admin", "on", ">admin", "~*", "&*", "+@all"), ("AUTH", "admin", "admin"),
+                     ("ACL", "SETUSER", "default", "-@write")])
+    assert reference.command("CONFIG", "SET", "repl-diskless-sync-delay", 0) == "OK"
+    done = ctl("--user", "admin", "import", url(reference), env={"REDISCLI_AUTH": "admin"}, node=node)
+    assert done.returncode == 0 and "NOPERM" in node.command("SET", "k", 1), done
+
+
+def test_an_old_journal_does_not_keep_the_password_away(node, client, start_reference):
+    reference = start_reference(NO_DELAY)
+    reference.client().pipeline([("SET", "k", 1), ("CONFIG", "SET", "requirepass", "theirs")])
+    source = url(reference).replace("//", "//:theirs@")
+    client.command("SET", "k", 2)
+    assert ctl("import", "--cutover", source, node=node).returncode == 1
+    assert client.pipeline([("CONFIG", "SET", "requirepass", ""), ("SET", "k", 1)]) == ["OK", "OK"]
+    done = ctl("import", source, node=node)
+    assert done.returncode == 0 and "NOAUTH" in str(node.command("GET", "k")), done
+
+
 def test_the_comparison_lists_what_differs_and_ends_the_pause(node, client, start_reference):
     reference = start_reference(NO_DELAY)
     reference.client().pipeline([("MSET", "same", 1, "value", 1, "time", 1, "lost", 1), ("XADD", "s", "1-1", "a", 1)])
@@ -457,6 +476,58 @@ def test_a_replica_cannot_be_cut_over(node, start_reference):
     replica = start_reference({"replicaof": f"127.0.0.1 {free_port()}"})
     done = ctl("import", "--cutover", url(replica), node=node)
     assert done.returncode == 1 and "name its master" in done.stderr, done
+
+
+def test_a_write_after_the_comparison_fails_the_cutover(node, client, start_reference):
+    reference = start_reference(NO_DELAY)
+    reference.command("SET", "k", 1)
+    with Import(node, reference, "--cutover") as run:
+        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+        client.command("CLIENT", "PAUSE", 600000, "WRITE")
+        run.process.send_signal(signal.SIGINT)
+        wait_until("it releases the expiry times", lambda: info(node, "clients")["blocked_clients"] == "1")
+        assert reference.client().pipeline([("CLIENT", "UNPAUSE"), ("SET", "late", 1, "EX", 600)]) == ["OK", "OK"]
+        client.command("CLIENT", "UNPAUSE")
+        assert run.process.wait(60) == 2 and "took writes during its pause" in run.said(), run.said()
+    assert client.command("TTL", "late") <= 600 and reference.command("SET", "again", 1) == "OK"
+
+
+def test_a_source_that_a_failover_has_demoted_is_not_cut_over(node, start_reference):
+    reference, successor = start_reference(NO_DELAY), start_reference(NO_DELAY)
+    follow(successor, reference)
+    with Import(node, reference, "--cutover") as run:
+        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+        assert reference.command("FAILOVER", "TO", "127.0.0.1", successor.port) == "OK"
+        wait_until("the source is a replica", lambda: info(reference, "replication").get("master_link_status") == "up")
+        assert run.stop() != 0, run.said()
+
+
+@pytest.mark.soak
+def test_a_cutover_waits_for_a_busy_source(node, start_reference):
+    reference = start_reference({**NO_DELAY, "busy-reply-threshold": 10})
+    with Import(node, reference, "--cutover") as run, reference.client() as busy:
+        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+        busy.send(encode("EVAL", "while true do end", 0))
+        wait_until("the source is busy", lambda: "BUSY" in reference.command("PING"))
+        run.process.send_signal(signal.SIGINT)
+        wait_until("the import notices it", lambda: "does not serve" in run.said() or run.process.poll() is not None)
+        assert reference.command("SCRIPT", "KILL") == "OK"
+        assert run.process.wait(60) == 0 and "holds back writes for 24 hours" in run.said(), run.said()
+    reference.command("CLIENT", "UNPAUSE")
+
+
+def test_a_node_of_kiwi_must_prove_that_it_has_all_writes(node, start_node):
+    source = start_node({"raft.read-consistency": "any"})
+    assert source.command("ACL", "SETUSER", "default", "-client|consistency") == "OK"
+    done = ctl("import", "--cutover", url(source), node=node)
+    assert done.returncode == 1 and "Kiwi is unchanged: the source refuses a linearizable read" in done.stderr, done
+
+
+def test_hexadecimal_scores_are_converted(node, client, tmp_path):
+    path = tmp_path / "appendonly.aof"
+    path.write_bytes(encode("ZADD", "0x1", "NX", "0x10", "0x2", "-0X.8", "b") + encode("ZINCRBY", "0x1", "0xa", "0x2"))
+    assert ctl("import", path, node=node).returncode == 0
+    assert client.command("ZRANGE", "0x1", 0, -1, "WITHSCORES") == [b"b", b"-0.5", b"0x2", b"26"]
 
 
 @pytest.mark.parametrize("preamble", ["yes", "no"])
