@@ -91,9 +91,11 @@ Status Writer::AddBackup(const Backup& backup) {
 
 Status Writer::ExpireBefore(int64_t unix_ms) {
   std::vector<Backup>& backups = manifest_.backups;
-  const size_t count = backups.size();
-  while (backups.size() > 1 && backups[1].unix_ms <= unix_ms) backups.erase(backups.begin());
-  if (backups.size() < count) {
+  // The search begins at the end, so that a backup with a time in the future does not stop retention.
+  size_t expired = backups.empty() ? 0 : backups.size() - 1;
+  while (expired > 0 && backups[expired].unix_ms > unix_ms) --expired;
+  if (expired > 0) {
+    backups.erase(backups.begin(), backups.begin() + static_cast<ptrdiff_t>(expired));
     log_.reset();
     std::erase_if(manifest_.logs,
                   [&](const LogFile& log) { return log.last <= backups.front().index; });

@@ -9,6 +9,7 @@
 #include <future>
 #include <thread>
 #include <utility>
+#include <vector>
 
 #include "archive/writer.h"
 #include "base/numbers.h"
@@ -50,6 +51,23 @@ Result<archive::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint6
   backup.index = UnsignedField(report, "index");
   backup.term = UnsignedField(report, "term");
   return backup;
+}
+
+// Returns the time from which the archive must stay restorable. The clock may have jumped, so the span between two
+// backups counts only up to a limit. A backup with a wrong time never makes an earlier one look expired.
+int64_t RetainedSinceMs(const std::vector<archive::Backup>& backups, const ArchiverOptions& options,
+                        int64_t now_ms) {
+  int64_t left_ms = options.retain_s * 1000;
+  const int64_t span_max_ms = std::max(options.backup_every_s * 1000, left_ms / 4);
+  int64_t since_ms = now_ms - left_ms;
+  int64_t later_ms = now_ms;
+  for (auto backup = backups.rbegin(); backup != backups.rend(); ++backup) {
+    left_ms -= std::clamp<int64_t>(later_ms - backup->unix_ms, 0, span_max_ms);
+    if (left_ms <= 0) return std::min(since_ms, backup->unix_ms);
+    since_ms = std::min(since_ms, backup->unix_ms - 1);
+    later_ms = backup->unix_ms;
+  }
+  return since_ms;
 }
 
 // Entries keep flowing while a backup is fetched. Otherwise each long backup could cause a gap.
@@ -171,7 +189,9 @@ class Archiver {
     return {};
   }
 
-  Status Expire() { return writer_.ExpireBefore(clock_->WallMs() - options_.retain_s * 1000); }
+  Status Expire() {
+    return writer_.ExpireBefore(RetainedSinceMs(manifest_.backups, options_, clock_->WallMs()));
+  }
 
   const ArchiverOptions& options_;
   archive::Writer& writer_;

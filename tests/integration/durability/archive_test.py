@@ -327,6 +327,28 @@ def test_retention_keeps_what_its_period_needs(start_node, archive):
         assert digest(server) == digest(node)
 
 
+def test_retention_outlasts_jumps_of_the_clock(start_node, archive):
+    node = start_node(NO_CHECKS)
+    year_ms = 365 * 86_400_000
+
+    def backups_after_jump(jump_ms):
+        """Moves the times of the stored backups instead of the archiver's clock."""
+        manifest = (archive / "manifest").read_bytes()[:-4]
+        for backup in list(archive.glob("backup-*")):
+            name, time = backup.name.rsplit("-", 1)
+            manifest = manifest.replace(struct.pack("<q", int(time)), struct.pack("<q", int(time) - jump_ms))
+            backup.rename(archive / f"{name}-{int(time) - jump_ms}")
+        (archive / "manifest").write_bytes(manifest + struct.pack("<I", crc32c(0, manifest)))
+        ok(node.command("INCR", "counter"))
+        catch_up(node, archive, "--retain", "2d")
+        return len(list(archive.glob("backup-*")))
+    catch_up(node, archive)
+    assert [backups_after_jump(year_ms) for _ in range(3)] == [2, 3, 3]
+    backups_after_jump(-20 * year_ms)
+    assert [backups_after_jump(year_ms) for _ in range(3)][-1] == 3
+    succeeded(ctl("check", archive))
+
+
 def test_an_archiver_needs_rights_and_the_listing_hides_passwords(node, archive):
     ok(node.command("ACL", "SETUSER", "app", "on", ">secret", "~*", "+@all", "-@admin", "+raft.status"))
     assert "NOPERM" in ctl("--user", "app", "--password", "secret", "archive", archive, node=node).stderr
