@@ -103,6 +103,8 @@ Status ServerImport::CheckSource() {
   if (!InfoField(info_, "kiwi_version").empty()) {
     KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source_.RecognizeKiwi());
     is_target = fingerprint == target_->fingerprint();
+  } else if (!is_target && InfoField(info_, "role") == "slave") {
+    is_target = target_->FollowerHasStream(stream);
   }
   if (is_target) {
     return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
@@ -158,6 +160,7 @@ Status ServerImport::Follow() {
         "yet, start again with --flush"};
   }
   target_->Summarize();
+  if (!OwnsAllKeys()) target_->replayer().ProtectDatabases();
   KIWI_RETURN_IF_ERROR(follower_.Follow());
   if (*stop_ && !options_.follow) return {StatusCode::kAborted, "stopped before the cutover"};
   return follower_.CatchUp();  // This keeps the pause short.
@@ -240,11 +243,10 @@ Status ServerImport::Compare() {
     shown_ns = clock_->MonotonicNs();
     ImportReport::Say(std::to_string(compared) + " keys compared so far");
   };
-  Comparison comparison(&source_, &target_->pipeline(),
-                        {.only_source = target_->starts_empty() && !SourceIsShard(),
-                         .durations = SourceIsBefore(7, 0),
-                         .on_page = show},
-                        report_, clock_);
+  Comparison comparison(
+      &source_, &target_->pipeline(),
+      {.only_source = OwnsAllKeys(), .durations = SourceIsBefore(7, 0), .on_page = show}, report_,
+      clock_);
   const uint64_t missing = report_->missing();
   KIWI_RETURN_IF_ERROR(comparison.Run());
   std::printf("%s keys compared, %s differences\n", std::to_string(comparison.compared()).c_str(),

@@ -54,6 +54,8 @@ class ServerImport {
   bool SourceIsBefore(int major, int minor) const;
   // Returns true if the source has only a part of the keys of a Redis Cluster.
   bool SourceIsShard() const;
+  // Returns true if all keys in Kiwi come from this import.
+  bool OwnsAllKeys() const { return target_->starts_empty() && !SourceIsShard(); }
 
   const ImportOptions& options_;
   const SourceAddress address_;

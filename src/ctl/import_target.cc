@@ -11,6 +11,7 @@ namespace kiwi::ctl {
 namespace {
 
 constexpr int64_t kProgressNs = 2'000'000'000;
+constexpr int64_t kFollowerReplyMs = 10'000;
 
 // Returns the name and the first argument of each command.
 std::string CommandNames(const Pipeline::Request& request) {
@@ -52,7 +53,20 @@ Status ImportTarget::Connect(const std::string& source_password) {
   info_ = info->text;
   KIWI_ASSIGN_OR_RETURN(const Value status, pipeline_.Ask(0, {"RAFT.STATUS"}));
   fingerprint_ = ClusterFingerprint(status);
+  for (const Value& member : status["members"].items) {
+    const Result<Address> address = ParseAddress(member["client_address"].text);
+    if (address.ok() && member["id"].text != status["node_id"].text) followers_.push_back(*address);
+  }
   return {};
+}
+
+bool ImportTarget::FollowerHasStream(const std::string& id) const {
+  return std::ranges::any_of(followers_, [&](const Address& follower) {
+    const auto connection = Client::Connect(follower, options_.cluster.connect, kFollowerReplyMs);
+    if (!connection.ok()) return false;
+    const Result<Value> info = (*connection)->Command({"INFO", "replication"});
+    return info.ok() && !id.empty() && InfoField(info->text, "master_replid") == id;
+  });
 }
 
 Status ImportTarget::Check(const ImportNeeds& needs) {

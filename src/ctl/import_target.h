@@ -7,6 +7,7 @@
 #include <set>
 #include <string>
 #include <utility>
+#include <vector>
 
 #include "ctl/import.h"
 #include "ctl/import_journal.h"
@@ -35,6 +36,9 @@ class ImportTarget {
   // Connects and reads INFO. If the cluster demands a password and none was given, an earlier import
   // may have copied it, so `source_password` is tried.
   Status Connect(const std::string& source_password);
+  // Returns true if a follower has this master_replid, which differs between the nodes. A follower that does not
+  // answer is passed over. Call this after Connect.
+  bool FollowerHasStream(const std::string& id) const;
   // Checks that the cluster can take the data, and changes nothing.
   Status Check(const ImportNeeds& needs);
   // Flushes the cluster if that was asked for. Call this after Check.
@@ -81,6 +85,7 @@ class ImportTarget {
   std::function<void()> keep_alive_;
   std::string info_;         // The leader gave this reply to INFO before the import.
   std::string fingerprint_;  // See ClusterFingerprint.
+  std::vector<Address> followers_;
   ImportNeeds needs_;
   bool begun_ = false;
   bool copying_ = false;  // Progress is shown meanwhile.

@@ -94,6 +94,11 @@ void MakeScoresDecimal(Command* command) {
   }
 }
 
+bool ChangesWholeDatabases(const std::string& name) {
+  return EqualsLower(name, "flushall") || EqualsLower(name, "flushdb") ||
+         EqualsLower(name, "swapdb");
+}
+
 void AddKeyIds(uint64_t db, commands::Args args, std::vector<uint64_t>* ids) {
   using commands::CommandTable;
   const commands::Command* const command = CommandTable::Get().Find(args);
@@ -127,6 +132,10 @@ bool TranslateCommand(Command* command, ImportReport* report) {
 
 Status Replayer::Add(Command command, uint64_t position) {
   if (!TranslateCommand(&command, report_)) return {};
+  if (protects_databases_ && ChangesWholeDatabases(command[0])) {
+    return {StatusCode::kInvalidArgument,
+            "the source has run " + command[0] + ", which would also affect Kiwi's other keys"};
+  }
   const bool continues = in_transaction();
   if (EqualsLower(command[0], "select") && command.size() == 2) {
     if (!ParseUint64(command[1], &db_)) {

@@ -22,6 +22,8 @@ class Replayer {
   // Sends a command, or keeps it until its transaction is complete. `position` is where the command
   // ends; see Pipeline::position.
   Status Add(Command command, uint64_t position = 0);
+  // Makes Add fail at a command that empties or swaps databases, because they hold keys of others.
+  void ProtectDatabases() { protects_databases_ = true; }
   // Starts again in database 0, and drops an incomplete transaction.
   void Reset();
 
@@ -35,6 +37,7 @@ class Replayer {
   uint64_t db_ = 0;                           // The source has selected this database.
   Pipeline::Request request_{.commands = 0};  // This holds an incomplete transaction.
   uint64_t commands_ = 0;
+  bool protects_databases_ = false;
 };
 
 }  // namespace kiwi::ctl

@@ -472,6 +472,23 @@ def test_a_source_that_falls_silent_fails_the_import(node, start_reference):
         reference.resume()
 
 
+def test_a_replica_of_a_follower_is_not_imported_into_its_own_cluster(cluster, start_reference):
+    replica = start_reference(NO_DELAY)
+    follow(replica, cluster.followers()[0])
+    done = ctl("import", "--flush", url(replica), node=cluster.leader())
+    assert done.returncode == 1 and "or a replica of it" in done.stderr, done
+
+
+def test_a_flush_in_the_source_spares_the_keys_that_kiwi_had(node, client, start_reference):
+    reference = start_reference(NO_DELAY)
+    client.command("SET", "own", 1)
+    with Import(node, reference) as run:
+        run.wait_close()
+        reference.client().pipeline([("SET", "theirs", 1), ("FLUSHALL",)])
+        assert run.stop() == 1 and "Kiwi's other keys" in run.said(), run.said()
+    assert client.command("GET", "own") == b"1"
+
+
 def test_a_replica_cannot_be_cut_over(node, start_reference):
     replica = start_reference({"replicaof": f"127.0.0.1 {free_port()}"})
     done = ctl("import", "--cutover", url(replica), node=node)
