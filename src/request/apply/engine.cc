@@ -360,12 +360,14 @@ Status Engine::MaybeRecover(const EngineOptions& options) {
              options.recover_as_new_cluster, own);
     return {};
   }
-  if (old.voters.empty()) {
-    return {StatusCode::kConfig,
-            "there is nothing to recover: this node has joined a cluster, but "
-            "has not received any data"};
-  }
+  // Initial members derive the cluster's id from their configuration, so the old id returns when
+  // they lose their data. An option that was left in place would then split the cluster.
   const raft::LogIndex last = log_->LastIndex();
+  if (old.voters.empty() || last == 0) {
+    return {StatusCode::kConfig,
+            "there is nothing to recover: this node has not received any data from its cluster; "
+            "remove --recover-as-new-cluster"};
+  }
   raft::Membership alone;
   alone.voters = {self};
   alone.index = last;
@@ -545,6 +547,7 @@ Status Engine::Load(const EngineOptions& options) {
   }
   if (fresh_log && applied_index_ == 0) {
     KIWI_RETURN_IF_ERROR(BeginLog(host.meta.membership, state_dir));
+    KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
     return MaybeRecover(options);
   }
   KIWI_RETURN_IF_ERROR(AlignLog(host.meta, options.node.core.id, state_dir));

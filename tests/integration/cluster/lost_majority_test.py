@@ -59,3 +59,17 @@ def test_the_survivor_recovers_as_a_new_cluster(start_cluster):
 
     wait_until("it has joined",
                lambda: back.ask("GET", "never committed") == b"yes" and back.status().get("part") == "voter")
+
+
+def test_a_node_without_data_refuses_to_recover(start_cluster):
+    """The emptied node has the old cluster's id again, and would serve as a second, empty cluster."""
+    node = start_cluster().servers[0]
+    old = name_of(node)
+    node.kill()
+    shutil.rmtree(node.folder)
+    node.args["recover-as-new-cluster"] = old
+    for _ in range(2):  # The second start finds the files of the first.
+        assert "nothing to recover" in node.refused_start()
+    del node.args["recover-as-new-cluster"]
+    node.start(wait=False)
+    wait_until("it has rejoined", lambda: node.ask("SET", "key", 1) == "OK")
