@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "membership/impl.h"
 #include "membership/join_wire.h"
+#include "raft/core/confchange.h"
 
 namespace kiwi::membership {
 namespace {
@@ -137,6 +138,8 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
     if (known == nullptr) continue;
     // A member with another log must rejoin as a learner first.
     if (known->incarnation != 0 && known->incarnation != record.incarnation) continue;
+    // Raft would refuse the record of a node that was rolled back too late, and it would block the others.
+    if (!raft::CheckFeatureLevel(membership.FeatureLevel(), record.feature_level).ok()) continue;
     if (const raft::Member merged = Merged(*known, record); merged != *known) return merged;
   }
   return std::nullopt;
