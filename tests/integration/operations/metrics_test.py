@@ -151,7 +151,8 @@ def test_memory_limits_are_shown():
         families = scrape(port, "/metrics/runtime")
         assert value(families, "kiwi_maxmemory_bytes", eviction=eviction) == 1 << 30
     physical = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
-    assert value(families, "kiwi_memory_bytes", kind="resident") < value(families, "kiwi_memory_limit_bytes") <= physical
+    resident = value(families, "kiwi_memory_bytes", kind="resident")
+    assert resident < value(families, "kiwi_memory_limit_bytes") <= physical
 
 
 def test_pipelined_calls_are_counted(node, client):

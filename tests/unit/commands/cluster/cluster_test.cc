@@ -57,9 +57,8 @@ class ClusterTest : public ServerCommandTest {
 TEST_F(ClusterTest, WithoutClusterEnabledThereIsNone) {
   server.cluster.state.enabled = false;
   const std::string disabled = "-ERR This instance has cluster support disabled";
-  for (const char* line :
-       {"CLUSTER SLOTS", "CLUSTER INFO", "CLUSTER HELP", "CLUSTER KEYSLOT a", "CLUSTER RESET",
-        "CLUSTER MEET a 1", "CLUSTERSCAN 0", "ASKING"}) {
+  for (const char* line : {"CLUSTER SLOTS", "CLUSTER INFO", "CLUSTER HELP", "CLUSTER KEYSLOT a",
+                           "CLUSTER RESET", "CLUSTER MEET a 1", "CLUSTERSCAN 0", "ASKING"}) {
     EXPECT_EQ(Do(line), disabled) << line;
   }
   EXPECT_EQ(Do("SELECT 1"), "OK");
