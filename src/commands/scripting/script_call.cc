@@ -36,6 +36,7 @@ enum LoggedFlag : uint8_t {
   kLoggedClusterMode = 2,
   kLoggedRestricted = 4,
   kLoggedRenames = 8,
+  kLoggedAllowAll = 16,
 };
 
 struct LoggedName {
@@ -56,6 +57,7 @@ std::string EncodeLoggedName(const LoggedName& name) {
   PutFixed(&out, name.kind);
   PutFixed(&out, static_cast<uint8_t>((admission.out_of_memory ? kLoggedOutOfMemory : 0) |
                                       (admission.cluster_mode ? kLoggedClusterMode : 0) |
+                                      (admission.allow_all ? kLoggedAllowAll : 0) |
                                       (name.user ? kLoggedRestricted : 0) |
                                       (admission.renames.empty() ? 0 : kLoggedRenames)));
   PutLengthPrefixed(&out, admission.write_error);
@@ -78,6 +80,7 @@ bool ParseLoggedName(std::string_view in, LoggedName* name) {
   if ((flags & kLoggedRenames) != 0 && !GetLengthPrefixed(&in, &admission.renames)) return false;
   admission.out_of_memory = (flags & kLoggedOutOfMemory) != 0;
   admission.cluster_mode = (flags & kLoggedClusterMode) != 0;
+  admission.allow_all = (flags & kLoggedAllowAll) != 0;
   if ((flags & kLoggedRestricted) != 0) name->user = user;
   name->body = in;
   return true;

@@ -40,6 +40,7 @@ ScriptTarget FindScript(Args args, keyspace::ScriptStore& scripts);
 struct ScriptAdmission {
   bool out_of_memory = false;    // Commands that may add memory fail until the script has written.
   bool cluster_mode = false;     // The rules of cluster_mode.h apply.
+  bool allow_all = false;        // DEBUG SET-DISABLE-DENY-SCRIPTS has lifted the flag noscript.
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
   std::string_view receivers;    // This is the result of ReceiverCounts::Encode.
   std::string_view renames;      // This is the result of Renames::Encode.

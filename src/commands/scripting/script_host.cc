@@ -49,8 +49,7 @@ bool MustBeLogged(const Command& command) {
 
 // Redis's suite lets time pass in a script that writes. What is applied has no server to ask.
 bool SleepsForTest(const Command& command, Args args) {
-  return g_allow_all.load(std::memory_order_relaxed) && command.full_name == "debug" &&
-         args.size() == 3 && EqualsIgnoreCase(args[1], "sleep");
+  return command.full_name == "debug" && args.size() == 3 && EqualsIgnoreCase(args[1], "sleep");
 }
 void SleepForTest(Args args, protocol::ReplyWriter& reply) {
   double seconds = 0;
@@ -84,6 +83,7 @@ int64_t ClaimUniqueTime(keyspace::Records& records, int64_t unix_us) {
 }  // namespace
 
 void ScriptHost::AllowAll(bool on) { g_allow_all.store(on); }
+bool ScriptHost::AllowsAll() { return g_allow_all.load(std::memory_order_relaxed); }
 
 void ScriptHost::SetObserver(Observer observer) { g_observer.store(observer); }
 
@@ -91,7 +91,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
   if (!CommandTable::ArityOk(command, args.size()) || !command.subcommands.empty()) {
     return "ERR Wrong number of args calling command from script";
   }
-  const bool allow_all = g_allow_all.load(std::memory_order_relaxed) && !command.Is(kScript);
+  const bool allow_all = options_.admission.allow_all && !command.Is(kScript);
   if ((command.Is(kNoScript) && !allow_all) || command.spec->handler == nullptr) {
     return "ERR This Valkey command is not allowed from script";
   }

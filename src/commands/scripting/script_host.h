@@ -63,6 +63,8 @@ class ScriptHost final : public script::Host {
 
   // DEBUG SET-DISABLE-DENY-SCRIPTS, for tests: commands that scripts may not call are allowed.
   static void AllowAll(bool on);
+  // Returns this node's setting. Only admission may read it, since other nodes have their own.
+  static bool AllowsAll();
 
   // Told of each command that a script has called, or was refused to. Before the first script.
   using Observer = void (*)(const ScriptCommand& call);

@@ -7,6 +7,7 @@
 
 #include "commands/core/renames.h"
 #include "commands/scripting/receiver_counts.h"
+#include "commands/scripting/script_host.h"
 #include "commands/session/pubsub.h"
 #include "request/admission/errors.h"
 #include "request/execute/write_path.h"
@@ -146,6 +147,7 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
 ScriptAdmission ScriptRunner::AdmissionOf(const Request& request) const {
   return {.out_of_memory = request.out_of_memory,
           .cluster_mode = admission_->cluster_enabled(),
+          .allow_all = commands::ScriptHost::AllowsAll(),
           .write_error = admission_->WriteError(),
           .renames = commands::Renames::Local().encoded()};
 }

@@ -10,6 +10,15 @@ def setting(server, name):
     return server.command("CONFIG", "GET", name)[1].decode()
 
 
+def test_all_nodes_allow_a_script_the_commands_that_its_own_node_allows(cluster):
+    follower = cluster.followers()[0]
+    script = "redis.call('SET', 'a', 1) redis.call('DEBUG', 'SLEEP', 0) return redis.call('INCR', 'a')"
+    assert follower.command("DEBUG", "SET-DISABLE-DENY-SCRIPTS", 1) == "OK"
+    assert "not allowed from script" in error_of(cluster.leader().command("EVAL", script, 0))
+    assert follower.command("EVAL", script, 0) == 2
+    assert [server.command("GET", "a") for server in cluster.servers] == [b"2"] * 3
+
+
 def test_a_standalone_node_applies_its_options_at_each_start(start_node):
     node = start_node({"databases": 20, "hash-max-listpack-entries": 7})
     assert setting(node, "databases") == "20"
