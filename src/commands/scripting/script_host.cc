@@ -17,6 +17,7 @@
 #include "keyspace/change.h"
 #include "keyspace/records.h"
 #include "keyspace/write_checksum.h"
+#include "script/function.h"
 
 namespace kiwi::commands {
 namespace {
