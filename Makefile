@@ -206,7 +206,7 @@ queues: test-deps programs ## let a thousand workers take jobs while nodes are k
 hostile: test-deps programs ## watch memory, descriptors and latency under hostile clients (SECONDS=1800)
 	@$(SOAK) tests/integration/limits/hostile_load_test.py --seconds=$(or $(SECONDS),1800)
 
-alerts: test-deps programs ## break a cluster in ten ways and wait for its alerts (12 minutes; ARGS="-k slow_disk")
+alerts: test-deps programs ## break a cluster in ten ways and wait for its alerts (ARGS="-k slow_disk")
 	@$(SOAK) tests/monitoring/alerts_test.py
 
 otlp: test-deps programs ## check the exported spans with OpenTelemetry's own decoder (needs micromamba)
