@@ -84,6 +84,7 @@ kiwi_library(raft/storage kiwi_raft_core kiwi_storage)
 kiwi_library(raft/transport kiwi_raft_core kiwi_net deps::lz4)
 kiwi_library(raft/node kiwi_raft_storage kiwi_raft_transport)
 kiwi_library(raft/snapshot kiwi_raft_node)
+kiwi_library(shard/core)
 kiwi_library(script kiwi_keyspace kiwi_protocol deps::lua)
 # script/overrides.cc replaces these functions, which the Lua library calls.
 foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack
@@ -94,7 +95,7 @@ foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack
 endforeach()
 # These two link each other: ACL rules name commands, and the command table lists the ACL command.
 kiwi_library(acl kiwi_commands)
-kiwi_library(commands kiwi_acl kiwi_config kiwi_rdb_values kiwi_script kiwi_client)
+kiwi_library(commands kiwi_acl kiwi_config kiwi_rdb_values kiwi_script kiwi_client kiwi_shard_core)
 kiwi_library(connection kiwi_commands kiwi_net)
 kiwi_library(replication kiwi_connection kiwi_datadir)
 kiwi_library(pubsub kiwi_replication kiwi_raft_snapshot)
@@ -102,7 +103,9 @@ kiwi_library(datadir kiwi_config kiwi_keyspace kiwi_raft_node)
 kiwi_library(request kiwi_pubsub kiwi_datadir)
 kiwi_library(archive kiwi_request)
 kiwi_library(membership kiwi_request)
-kiwi_library(server kiwi_archive kiwi_membership)
+kiwi_library(shard/node kiwi_membership)
+kiwi_library(server kiwi_archive
+             kiwi_shard_node)
 kiwi_library(ctl kiwi_archive kiwi_client kiwi_rdb_format kiwi_request deps::cli11)
 
 # Tests, benchmarks and examples replace these sources at link time, so each needs its own object file.

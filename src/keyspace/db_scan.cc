@@ -2,6 +2,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/numbers.h"
 #include "base/thresholds.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/impl.h"
@@ -9,6 +10,8 @@
 
 namespace kiwi::keyspace {
 namespace {
+
+constexpr std::string_view kLastFlushRecord = "shard:last-flush";
 
 // A step of Scan ends after this many keys that are not live.
 constexpr size_t kScanPassMax = 4096;
@@ -87,7 +90,15 @@ void Db::Clear() {
   }
   auto dropped = std::exchange(place, std::make_shared<Database>(impl.next_database_id++));
   impl.reaper.Discard(std::move(dropped));
+  impl.slot_watch.GiveUp();
+  if (impl.slots.sharded()) impl.records.Set(kLastFlushRecord, std::to_string(access_.log_index));
   impl.RaiseDatabaseChange(index_);
+}
+
+uint64_t Db::last_flush() const {
+  const Records::Text text = keyspace_.records().Find(kLastFlushRecord);
+  uint64_t index = 0;
+  return text != nullptr && ParseUint64(*text, &index) ? index : 0;
 }
 
 void Keyspace::SwapDatabases(int a, int b, const AccessContext& access) {
@@ -189,6 +200,11 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
 uint64_t Db::CountInSlot(uint16_t slot) const {
   const DbStripe* stripe = keyspace_.impl().FindStripe(index_, StripeOf(slot));
   return stripe == nullptr ? 0 : stripe->table(slot).count();
+}
+
+uint64_t Db::BytesInSlot(uint16_t slot) const {
+  const DbStripe* stripe = keyspace_.impl().FindStripe(index_, StripeOf(slot));
+  return stripe == nullptr ? 0 : static_cast<uint64_t>(stripe->bytes(slot));
 }
 
 void Db::ForEachInSlot(uint16_t slot, FunctionRef<bool(const Object&)> visit) const {

@@ -12,6 +12,11 @@ DbStripe::DbStripe(const Shared& shared, uint32_t db) : shared_(shared), db_(db)
   AddBytes(static_cast<int64_t>(AllocationSize(sizeof(DbStripe))));
 }
 
+void DbStripe::AddBytes(uint16_t slot, int64_t delta) {
+  slot_bytes_[slot % kSlotsPerStripe] += delta;
+  AddBytes(delta);
+}
+
 void DbStripe::AddBytes(int64_t delta) {
   bytes_ += delta;
   // One writer at a time, by the stripe's lock; read by anyone.
@@ -44,8 +49,8 @@ void DbStripe::Insert(uint16_t slot, uint64_t hash, Object* object) {
     grown += bytes_of(slot_table.LeafFor(hash ^ bit));
   }
   leaf = slot_table.Insert(hash, object);
-  AddBytes(grown + bytes_of(leaf) +
-           static_cast<int64_t>(slot_table.directory_bytes() + object->memory_bytes()));
+  AddBytes(slot, grown + bytes_of(leaf) +
+                     static_cast<int64_t>(slot_table.directory_bytes() + object->memory_bytes()));
   ++count_;
   if (object->has_expiry()) ExpiryChanged(*leaf, slot, kNoExpiry, object->expire_at_ms());
   TrackFields(*leaf, slot, *object);
@@ -59,8 +64,8 @@ Object* DbStripe::RemoveAt(uint16_t slot, uint64_t hash, size_t i) {
   UntrackFields(*object);
   const auto before = static_cast<int64_t>(leaf->memory_bytes());
   leaf = table(slot).RemoveAt(hash, i);
-  AddBytes(static_cast<int64_t>(leaf->memory_bytes()) - before -
-           static_cast<int64_t>(object->memory_bytes()));
+  AddBytes(slot, static_cast<int64_t>(leaf->memory_bytes()) - before -
+                     static_cast<int64_t>(object->memory_bytes()));
   --count_;
   return object;
 }
@@ -116,7 +121,7 @@ bool DbStripe::Install(uint16_t slot, uint64_t first_hash, Leaf* leaf) {
     if (object.has_expiry()) ExpiryChanged(*leaf, slot, kNoExpiry, object.expire_at_ms());
   }
   count_ += leaf->count();
-  AddBytes(bytes);
+  AddBytes(slot, bytes);
   return true;
 }
 

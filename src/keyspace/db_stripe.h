@@ -47,7 +47,7 @@ class DbStripe {
   // These two enclose a change in place to the times of an object's fields.
   void UntrackFields(const Object& object) { expiring_hashes_ -= object.has_expiring_fields(); }
   void TrackFields(Leaf& leaf, uint16_t slot, const Object& object);
-  void AddBytes(int64_t delta);
+  void AddBytes(uint16_t slot, int64_t delta);
   // Loading: a leaf as it was stored. False: it overlaps another.
   bool Install(uint16_t slot, uint64_t first_hash, Leaf* leaf);
 
@@ -61,6 +61,8 @@ class DbStripe {
   // Sum of the expiry times, for averages.
   __int128 expiry_sum() const { return expiry_sum_; }
   int64_t bytes() const { return bytes_; }
+  int64_t bytes(uint16_t slot) const { return slot_bytes_[slot % kSlotsPerStripe]; }
+  uint64_t expiring(uint16_t slot) const { return slot_expiring_[slot % kSlotsPerStripe]; }
   // Visits the leaf's objects of hashes from `from` on, in the order of hash, then key. False from
   // visit stops, and is returned; so below.
   bool VisitInOrder(const Leaf& leaf, uint64_t from, FunctionRef<bool(const Object&)> visit) const;
@@ -75,6 +77,7 @@ class DbStripe {
               FunctionRef<void(const Object&)> visit) const;
 
  private:
+  void AddBytes(int64_t delta);
   void LowerDue(Leaf& leaf, uint16_t slot, int64_t at_ms);
 
   Shared shared_;
@@ -85,6 +88,7 @@ class DbStripe {
   std::array<uint32_t, kSlotsPerStripe> slot_expiring_{};  // These add up to expiring_.
   __int128 expiry_sum_ = 0;
   int64_t bytes_ = 0;
+  std::array<int64_t, kSlotsPerStripe> slot_bytes_{};  // With this object, these add up to bytes_.
   std::unique_ptr<std::atomic<uint32_t>[]> slot_due_;  // as Leaf::min_due; null: none expires
   std::array<SlotTable, kSlotsPerStripe> tables_;
 };

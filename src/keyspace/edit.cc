@@ -67,6 +67,7 @@ void Edit::RaiseChange() {
   const bool again = cause_ != nullptr && std::exchange(cause_->last_key, hash_) == hash_;
   if (!again) state.CountChanges(1);
   impl_.checksum.AddChange(log_index_, db_index_, hash_, object_);
+  impl_.slot_watch.NoteChange(slot_, key_);
   if (impl_.listener == nullptr) return;
   impl_.listener->OnKeyChanged({.db = db_index_,
                                 .key = key_,
@@ -93,7 +94,7 @@ void Edit::Swap(Object* fresh) {
   const size_t i = leaf.Find(hash_, key_);
   KIWI_CHECK(i != Leaf::kNotFound && leaf.at(i) == object_, "the key was changed behind the edit");
   stripe_->ReplaceAt(leaf, slot_, i, fresh);
-  stripe_->AddBytes(Signed(fresh->memory_bytes()) - Signed(object_->memory_bytes()));
+  stripe_->AddBytes(slot_, Signed(fresh->memory_bytes()) - Signed(object_->memory_bytes()));
   object_ = fresh;
 }
 

@@ -32,7 +32,7 @@ class Edit {
   // WATCH does not see the change, unless the key is created.
   void KeepUnwatched() { watched_ = false; }
   // After one: the value's memory has changed by so much.
-  void AddBytes(int64_t delta) { stripe_->AddBytes(delta); }
+  void AddBytes(int64_t delta) { stripe_->AddBytes(slot_, delta); }
   // Call this right after a change in place to the times of the value's fields.
   void FieldExpiriesChanged();
   // Counts the fields, and tells the listener of them.

@@ -16,6 +16,8 @@
 #include "keyspace/modified_cells.h"
 #include "keyspace/reaper.h"
 #include "keyspace/records.h"
+#include "keyspace/slot_states.h"
+#include "keyspace/slot_watch.h"
 #include "keyspace/uploads.h"
 #include "keyspace/write_checksum.h"
 
@@ -82,6 +84,8 @@ struct Keyspace::Impl {
   ScriptStore scripts;
   KeyspaceOptions options;  // settings are stored atomically, and read so without a stripe's lock
   Records records;          // changed with all stripes held exclusively
+  SlotStates slots{&records};
+  SlotWatch slot_watch;
   Uploads uploads{*this};
   CheckpointHook checkpoint;
   ChangeListener* listener = nullptr;  // set before the first command

@@ -161,6 +161,9 @@ Status Keyspace::ChangeSettings(const KeyspaceOptions& wanted) {
   return {};
 }
 
+SlotStates& Keyspace::slots() { return impl_->slots; }
+const SlotStates& Keyspace::slots() const { return impl_->slots; }
+SlotWatch& Keyspace::slot_watch() { return impl_->slot_watch; }
 Records& Keyspace::records() { return impl_->records; }
 const Records& Keyspace::records() const { return impl_->records; }
 Uploads& Keyspace::uploads() { return impl_->uploads; }
@@ -204,6 +207,7 @@ void Keyspace::TakeContents(Keyspace& loaded) {
     impl_->stripes[stripe].bytes.store(from.stripes[stripe].bytes.load());
     impl_->stripes[stripe].cells = std::move(from.stripes[stripe].cells);
   }
+  impl_->slot_watch.GiveUp();
   impl_->records.TakeFrom(from.records);
   impl_->uploads.TakeFrom(from.uploads);
   if (impl_->listener != nullptr) impl_->listener->OnContentsReplaced();

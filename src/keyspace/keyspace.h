@@ -49,6 +49,8 @@ class StripeSet {
 
 class DueKeys;         // due_keys.h
 class Records;         // records.h
+class SlotStates;      // slot_states.h
+class SlotWatch;       // slot_watch.h
 class Uploads;         // uploads.h
 class WriteChecksum;   // write_checksum.h
 class ChangeListener;  // change.h
@@ -139,6 +141,12 @@ class Keyspace {
   // Named texts that are equal on all nodes, such as the ACL users.
   Records& records();
   const Records& records() const;
+
+  // Says which slots are served here.
+  SlotStates& slots();
+  const SlotStates& slots() const;
+  // Collects the changed keys of slots that migrate.
+  SlotWatch& slot_watch();
 
   // Large arguments that come through the log in pieces.
   Uploads& uploads();
@@ -272,6 +280,8 @@ class Db {
   uint64_t expiring_hashes() const;  // hashes in which a field has one
   int64_t average_ttl_ms() const;
   void Clear();
+  // Returns the log index of the last Clear of any database in a shard, or 0.
+  uint64_t last_flush() const;
   // Visits every live key in cursor order.
   void ForEach(FunctionRef<void(const Object&)> visit) const;
   // Uniform enough; null when empty, or when no draw met a live key.
@@ -284,7 +294,9 @@ class Db {
   // With `only_slot`, the walk begins and ends with that slot.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                 std::optional<uint16_t> only_slot = std::nullopt) const;
+  // The following functions need only the slot's stripe, and also see hidden slots (slot_states.h).
   uint64_t CountInSlot(uint16_t slot) const;
+  uint64_t BytesInSlot(uint16_t slot) const;
   void ForEachInSlot(uint16_t slot, FunctionRef<bool(const Object&)> visit) const;  // false: stop
 
  private:

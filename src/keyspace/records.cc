@@ -53,6 +53,7 @@ Status Records::Load(std::string_view encoded) {
     }
     added.first->second = std::make_shared<const std::string>(text);
   }
+  for (RecordListener* listener : listeners_) listener->OnRecordsReplaced();
   return {};
 }
 

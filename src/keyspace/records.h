@@ -24,7 +24,7 @@ class RecordListener {
   virtual ~RecordListener() = default;
   // text: null if the record was removed.
   virtual void OnRecordChanged(std::string_view name, const std::string* text) = 0;
-  // A snapshot has replaced all records.
+  // A checkpoint or a snapshot has replaced all records.
   virtual void OnRecordsReplaced() = 0;
 };
 

@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "server/sharding.h"
 
 namespace kiwi::server {
 
@@ -39,6 +40,8 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
            .debug = &debug_,
            .tls = parts_.options.tls.get(),
            .faults = hooks.faults};
+  if (options.cluster_enabled && parts_.cluster)
+    sharding_ = std::make_unique<Sharding>(&parts_, &view_);
   FollowUsers();
 }
 
@@ -106,6 +109,7 @@ Status Server::StartComponents() {
     parts_.client_gate.Close(request::ClientGate::kNoData);
   }
   if (parts_.cluster) KIWI_RETURN_IF_ERROR(parts_.cluster->Start());
+  if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
   KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(hooks_.request_restart));
   parts_.cluster_watch.UpdateGate();
   parts_.divergence_watch.Tick();
@@ -132,6 +136,7 @@ void Server::Stop() {
   parts_.engine->node().handover().StepDown(parts_.options.step_down_timeout_ms);
   parts_.dispatcher.Drain();
   if (parts_.cluster) parts_.cluster->Interrupt();
+  if (sharding_) sharding_->Stop();
   parts_.engine->snapshots().CancelStaging();
   parts_.metrics.Stop();
   parts_.autoscaler.Stop();

@@ -21,6 +21,8 @@
 
 namespace kiwi::server {
 
+class Sharding;
+
 // This much of the shutdown timeout is reserved for syncing the log and joining the threads.
 inline constexpr int64_t kClosingMs = 3000;
 
@@ -72,6 +74,7 @@ class Server {
   Diagnostics diagnostics_;
   membership::MembershipAdmin membership_;
   DebugHooks debug_;
+  std::unique_ptr<Sharding> sharding_;  // It may be null.
 
   const ProcessHooks hooks_;
   std::atomic<int64_t> shutdown_timeout_ms_{10'000};

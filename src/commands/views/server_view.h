@@ -21,10 +21,14 @@ class Store;
 
 namespace kiwi::commands {
 
+class BalancerView;    // commands/views/balancer_view.h
 class DivergenceView;  // commands/views/divergence_view.h
 class FaultView;       // commands/views/fault_view.h
 class MembershipView;  // commands/views/membership_view.h
+class MigrationView;   // commands/views/migration_view.h
 class PubsubView;      // commands/views/pubsub_view.h
+class ShardsView;      // commands/views/shards_view.h
+class SharedView;      // commands/views/shared_view.h
 
 // The objects are thread-safe and outlive every command. The view does not own them.
 struct ServerView {
@@ -43,6 +47,11 @@ struct ServerView {
   DebugView* debug = nullptr;
   const tls::Store* tls = nullptr;
   FaultView* faults = nullptr;  // It is null unless fault.enabled was set at startup.
+  // The following views are null on a node that cannot be part of a shard (server/sharding.h).
+  ShardsView* shards = nullptr;
+  MigrationView* migration = nullptr;
+  SharedView* shared = nullptr;
+  BalancerView* balancer = nullptr;
 };
 
 }  // namespace kiwi::commands

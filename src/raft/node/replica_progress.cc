@@ -66,6 +66,25 @@ LogIndex ReplicaProgress::OwnSyncedIndex(LogIndex wanted) {
   return index;
 }
 
+bool ReplicaProgress::MajoritySynced(LogIndex index) {
+  Membership membership;
+  driver_->Inspect([&](const Core&, const Membership& now) { membership = now; });
+  std::map<NodeId, LogIndex> synced;
+  {
+    MutexLock lock(mu_);
+    synced = synced_;
+  }
+  synced[options_.core.id] = OwnSyncedIndex(index);
+  const auto is_majority = [&](const std::vector<NodeId>& voters) {
+    const auto count =
+        std::ranges::count_if(voters, [&](NodeId id) { return synced[id] >= index; });
+    return voters.empty() || static_cast<size_t>(count) > voters.size() / 2;
+  };
+  if (is_majority(membership.voters) && is_majority(membership.voters_outgoing)) return true;
+  AskSynced(index);
+  return false;
+}
+
 void ReplicaProgress::OnSyncedTold(NodeId from, LogIndex index) {
   MutexLock lock(mu_);
   synced_[from] = index;

@@ -46,6 +46,8 @@ class ReplicaProgress {
   // Returns the last committed entry on this node's disk. If it is before `wanted`, a sync follows within a second in
   // every fsync mode.
   LogIndex OwnSyncedIndex(LogIndex wanted);
+  // Returns true if a majority of the voters is known to have synced the log up to `index`. Otherwise it asks them.
+  bool MajoritySynced(LogIndex index) KIWI_EXCLUDES(mu_);
   bool log_on_disk() const { return options_.log_on_disk; }
 
   void OnSyncedTold(NodeId from, LogIndex index) KIWI_EXCLUDES(mu_);

@@ -109,6 +109,14 @@ bool IsUnknownOutcome(std::string_view reply) {
          reply.substr(1).starts_with(ProposalErrorText(raft::ProposalError::kUnknown));
 }
 
+bool IsFailedProposal(std::string_view reply) {
+  if (!reply.starts_with('-')) return false;
+  for (auto i = uint8_t{0}; i <= static_cast<uint8_t>(raft::ProposalError::kOutOfMemory); ++i) {
+    if (reply.substr(1).starts_with(ProposalErrorText(raft::ProposalError{i}))) return true;
+  }
+  return false;
+}
+
 std::string ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args) {
   if (HoldsStripes()) return "-" + std::string(kNotInTransaction) + "\r\n";
   ClientWriteScope* const client = ClientWriteScope::Current();

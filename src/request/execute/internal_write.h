@@ -64,6 +64,9 @@ class InternalWrite final : public LocalProposal {
 // Returns true if the reply of an InternalWrite says that the write may or may not have taken effect.
 bool IsUnknownOutcome(std::string_view reply);
 
+// Returns true if the reply comes from a proposal that failed, and not from the command.
+bool IsFailedProposal(std::string_view reply);
+
 // Proposes a write and blocks until it can return the RESP2 reply. Do not call this on a net loop.
 // A thread that holds stripe locks gets an error reply.
 std::string ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args);

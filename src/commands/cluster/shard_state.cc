@@ -1,0 +1,43 @@
+#include "commands/cluster/shard_state.h"
+
+#include "keyspace/slot_states.h"
+#include "shard/core/codec.h"
+
+namespace kiwi::commands {
+
+shard::ShardState LoadShardState(const keyspace::Records& records) {
+  const keyspace::Records::Text text = records.Find(kShardRecord);
+  if (text == nullptr) return {};
+  return shard::Decode<shard::ShardState>(*text).value_or(shard::ShardState());
+}
+
+void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& state) {
+  using keyspace::SlotState;
+  if (!state.sharded()) return;
+  keyspace::SlotStates::Table table;
+  table.fill(SlotState::kForeign);
+  const auto mark = [&table](const shard::SlotSet& slots, SlotState as) {
+    for (const auto [first, last] : slots.ranges()) std::fill(&table[first], &table[last] + 1, as);
+  };
+  mark(state.Arriving(), SlotState::kArriving);
+  mark(state.owned, SlotState::kServed);
+  mark(state.Frozen(), SlotState::kFrozen);
+  // Commands that the new slot states wake are redirected by the new directory.
+  keyspace.records().Set(kShardRecord, shard::Encode(state));
+  keyspace.slots().Set(table);
+}
+
+void ChangeShardState(Context& ctx, FunctionRef<Status(shard::ShardState&)> change) {
+  shard::ShardState state = LoadShardState(ctx.keyspace.records());
+  const Status status = change(state);
+  if (status.ok()) StoreShardState(ctx.keyspace, state);
+  ReplyShardStatus(ctx.reply, status);
+}
+
+void ReplyShardStatus(protocol::ReplyWriter& reply, const Status& status) {
+  if (status.ok()) return reply.Ok();
+  const bool busy = status.code() == StatusCode::kBusy;
+  reply.Error((busy ? "TRYAGAIN " : "ERR ") + std::string(status.message()));
+}
+
+}  // namespace kiwi::commands

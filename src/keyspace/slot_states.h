@@ -1,0 +1,63 @@
+// Says which hash slots this keyspace serves. Without shards it serves all of them. The states are
+// kept in a record (records.h), so all nodes have the same ones at one log index.
+//
+// Any thread may read the states. They change only while all stripes are held exclusively, so they
+// stand still for a thread that holds a stripe.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <vector>
+
+#include "base/hash.h"
+#include "keyspace/records.h"
+
+namespace kiwi::keyspace {
+
+enum class SlotState : uint8_t {
+  kServed,
+  kFrozen,    // The slot may be about to leave. Its commands wait, and its keys are visible.
+  kArriving,  // The slot may be about to arrive. Its commands wait, and its keys are hidden.
+  kForeign,   // Another shard serves the slot. Keys that are stored for it are hidden.
+};
+
+class SlotStates final : public RecordListener {
+ public:
+  using Table = std::array<SlotState, kSlotCount>;
+
+  // Follows `records`, which must outlive this object.
+  explicit SlotStates(Records* records);
+
+  // Returns a number that rises with each change of a state. It is 0 without shards.
+  uint64_t version() const { return version_.load(std::memory_order_acquire); }
+  bool sharded() const { return version() != 0; }
+  SlotState of(uint16_t slot) const { return states_[slot].load(std::memory_order_relaxed); }
+  bool serves(uint16_t slot) const { return of(slot) == SlotState::kServed; }
+  bool hides(uint16_t slot) const { return of(slot) >= SlotState::kArriving; }
+  // Returns true if a slot is frozen or arriving.
+  bool handing_over() const { return handing_over_.load(std::memory_order_relaxed); }
+
+  // Replaces the states. Only the applier calls this, and it holds all stripes exclusively.
+  void Set(const Table& table);
+
+  // Adds a function that is called after each change, with all stripes held. It must be quick and take
+  // no stripe lock. Call this before the first command.
+  void Subscribe(std::function<void(const Table& before)> on_change) {
+    subscribers_.push_back(std::move(on_change));
+  }
+
+ private:
+  void OnRecordChanged(std::string_view name, const std::string* text) override;
+  void OnRecordsReplaced() override;
+  Table Copy() const;
+
+  Records& records_;
+  std::atomic<uint64_t> version_{0};
+  std::atomic<bool> handing_over_{false};
+  std::array<std::atomic<SlotState>, kSlotCount> states_{};
+  std::vector<std::function<void(const Table&)>> subscribers_;
+};
+
+}  // namespace kiwi::keyspace

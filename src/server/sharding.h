@@ -1,0 +1,34 @@
+// Creates, connects, starts and stops the services of a shard (shard/README.md). A node has them if
+// cluster-enabled and raft.port are set, so that it can become part of a shard while it runs.
+#pragma once
+
+#include <memory>
+
+#include "base/status.h"
+#include "commands/views/server_view.h"
+#include "shard/node/service.h"
+
+namespace kiwi::server {
+
+struct Components;
+
+class Sharding {
+ public:
+  // Fills in the views of shards. Both pointers must outlive this object.
+  Sharding(Components* parts, commands::ServerView* view);
+
+  // Call this after the cluster has started.
+  Status Start();
+  // Ends the threads, and makes all waiting calls return. Call this before the cluster stops.
+  void Stop();
+
+ private:
+  shard::LocalShard local();
+
+  Components& parts_;
+  shard::Store store_;
+  const std::unique_ptr<shard::Bus> bus_;
+  shard::Router router_;
+};
+
+}  // namespace kiwi::server

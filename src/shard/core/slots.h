@@ -1,0 +1,94 @@
+// Sets of hash slots, and the map from slots to the shards that own them. Both are plain values.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <tuple>
+#include <vector>
+
+#include "base/function_ref.h"
+#include "base/hash.h"
+
+namespace kiwi::shard {
+
+// The directory numbers the shards from 1 on, and never uses a number again.
+using ShardId = uint32_t;
+inline constexpr ShardId kNoShard = 0;
+inline constexpr ShardId kFirstShard = 1;  // It keeps the directory, and cannot be removed.
+
+struct SlotRange {
+  uint16_t first = 0;
+  uint16_t last = 0;  // The range includes it.
+
+  bool Valid() const { return first <= last && last < kSlotCount; }
+  static auto Fields(auto& r) { return std::tie(r.first, r.last); }
+  bool operator==(const SlotRange&) const = default;
+};
+
+class SlotSet {
+ public:
+  SlotSet() = default;
+  // The range must be valid.
+  explicit SlotSet(SlotRange range) : ranges_{range} {}
+  static SlotSet All() { return SlotSet({0, kSlotCount - 1}); }
+
+  // Returns the ranges in ascending order. No two of them touch.
+  const std::vector<SlotRange>& ranges() const { return ranges_; }
+  bool empty() const { return ranges_.empty(); }
+  size_t size() const;
+  bool Contains(uint16_t slot) const;
+  bool Contains(const SlotSet& other) const { return (other - *this).empty(); }
+  bool Overlaps(const SlotSet& other) const { return !(*this & other).empty(); }
+  void ForEach(FunctionRef<void(uint16_t slot)> visit) const;
+  std::string ToString() const;  // For example, "0-99 200-200".
+
+  SlotSet operator|(const SlotSet& other) const;
+  SlotSet operator&(const SlotSet& other) const { return *this - other.Complement(); }
+  SlotSet operator-(const SlotSet& other) const { return (Complement() | other).Complement(); }
+
+  bool Valid() const;
+  static auto Fields(auto& s) { return std::tie(s.ranges_); }
+  bool operator==(const SlotSet&) const = default;
+
+ private:
+  SlotSet Complement() const;
+
+  std::vector<SlotRange> ranges_;
+};
+
+// Each slot has an owner and an epoch. Only a slot's owner raises its epoch, when it gives the slot away.
+// So of two statements about a slot, the one with the higher epoch is the newer one.
+class SlotMap {
+ public:
+  struct Run {
+    SlotRange range;
+    ShardId owner = kNoShard;
+    uint64_t epoch = 0;
+
+    static auto Fields(auto& r) { return std::tie(r.range, r.owner, r.epoch); }
+    bool operator==(const Run&) const = default;
+  };
+
+  // Returns ascending runs that cover all slots, or none if nothing was assigned yet. Neighbours differ in
+  // their owner or their epoch.
+  const std::vector<Run>& runs() const { return runs_; }
+  const Run& At(uint16_t slot) const;
+  SlotSet SlotsOf(ShardId owner) const;
+  uint64_t HighestEpoch() const;
+
+  // Gives `owner` those of `slots` whose epoch is lower than `epoch`.
+  void Assign(const SlotSet& slots, ShardId owner, uint64_t epoch);
+  // Takes over all statements of `other` that are newer.
+  void Merge(const SlotMap& other);
+
+  bool Valid() const;
+  static auto Fields(auto& m) { return std::tie(m.runs_); }
+  bool operator==(const SlotMap&) const = default;
+
+ private:
+  void Assign(const Run& newer);
+
+  std::vector<Run> runs_;
+};
+
+}  // namespace kiwi::shard

@@ -1,0 +1,74 @@
+// The replicated state of one shard. It changes only through the shard's log.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <tuple>
+#include <vector>
+
+#include "shard/core/directory.h"
+#include "shard/core/slots.h"
+
+namespace kiwi::shard {
+
+// migration.h explains the phases.
+enum class Phase : uint8_t {
+  kQueued,
+  kCopying,
+  kFrozen,
+  kCommitted,
+  kAborting,
+  kReady,
+  kSucceeded,
+  kFailed,
+};
+
+// The source and the target of a migration each keep this record of it.
+struct Migration {
+  ShardId source = kNoShard;
+  uint64_t number = 0;  // It rises with each migration of the source.
+  ShardId target = kNoShard;
+  SlotSet slots;
+  Phase phase = Phase::kQueued;
+  uint64_t epoch = 0;           // The commit gives the slots this epoch.
+  uint64_t chunks = 0;          // The target has applied so many chunks.
+  uint64_t begun_index = 0;     // The copy began at this index of the keeper's own log.
+  int64_t created_unix_ms = 0;  // Both times follow the keeper's own clock.
+  int64_t updated_unix_ms = 0;
+  std::string error;       // It says why the migration was aborted.
+  bool cancelled = false;  // An operator has aborted it.
+
+  bool ended() const { return phase >= Phase::kSucceeded; }
+  static auto Fields(auto& m) {
+    return std::tie(m.source, m.number, m.target, m.slots, m.phase, m.epoch, m.chunks,
+                    m.begun_index, m.created_unix_ms, m.updated_unix_ms, m.error, m.cancelled);
+  }
+  bool operator==(const Migration&) const = default;
+};
+
+struct ShardState {
+  ShardId id = kNoShard;  // It is kNoShard in a cluster without shards.
+  Directory directory;
+  SlotSet owned;
+  SlotSet garbage;  // These slots are not owned, and their keys are being deleted.
+  // Both lists ascend by age, and keep some migrations that have ended.
+  std::vector<Migration> exports;
+  std::vector<Migration> imports;
+
+  bool sharded() const { return id != kNoShard; }
+  // Returns true if a migration from or to this shard has not ended.
+  bool migrating() const;
+  SlotSet Frozen() const;
+  SlotSet Arriving() const;
+
+  // Takes over what `map` knows better. The shard gives up slots that have a newer owner, which happens only
+  // if it has lost a part of its log. It keeps their keys, hidden. It never gains slots in this way.
+  void MergeSlots(const SlotMap& map);
+
+  static auto Fields(auto& s) {
+    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports);
+  }
+  bool operator==(const ShardState&) const = default;
+};
+
+}  // namespace kiwi::shard

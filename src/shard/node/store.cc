@@ -1,0 +1,80 @@
+#include "shard/node/store.h"
+
+#include <thread>
+
+#include "commands/cluster/shard_state.h"
+#include "request/execute/internal_write.h"
+
+namespace kiwi::shard {
+namespace {
+
+Status StatusOfReply(std::string_view reply) {
+  if (!reply.starts_with('-')) return {};
+  const StatusCode code = request::IsFailedProposal(reply)  ? StatusCode::kUnavailable
+                          : reply.starts_with("-TRYAGAIN ") ? StatusCode::kBusy
+                                                            : StatusCode::kInvalidArgument;
+  reply.remove_suffix(2);
+  return {code, std::string(reply.substr(reply.find(' ') + 1))};
+}
+
+}  // namespace
+
+Store::Store(keyspace::Records* records, raft::Node* node, Clock* clock)
+    : records_(*records),
+      node_(*node),
+      clock_(*clock),
+      state_(std::make_shared<const ShardState>(commands::LoadShardState(*records))) {
+  records->AddListener(this);
+}
+
+std::shared_ptr<const ShardState> Store::state() const {
+  MutexLock lock(mu_);
+  return state_;
+}
+
+void Store::Propose(std::vector<std::string> args, Done done, uint64_t growth) {
+  auto on_reply = [done = std::move(done)](const std::string& reply) {
+    done(StatusOfReply(reply));
+  };
+  if (growth == 0) {
+    request::InternalWrite::Propose(node_, runtime::Priority::kHigh, 0, args, std::move(on_reply));
+  } else {
+    request::InternalWrite::ProposeBulk(node_, runtime::Priority::kNormal, growth, std::move(args),
+                                        std::move(on_reply));
+  }
+  node_.WakeLog();
+}
+
+Status Store::Execute(const std::vector<std::string>& args) {
+  return StatusOfReply(request::ExecuteInternalWrite(node_, 0, args));
+}
+
+bool Store::IsSynced(raft::LogIndex index) {
+  return !node_.replicas().log_on_disk() || node_.replicas().MajoritySynced(index);
+}
+
+Status Store::AwaitSynced(int64_t timeout_ms) {
+  const raft::LogIndex index = node_.GetStatus().commit_index;
+  const int64_t deadline_ns = clock_.MonotonicNs() + timeout_ms * 1'000'000;
+  while (!IsSynced(index)) {
+    if (clock_.MonotonicNs() > deadline_ns)
+      return {StatusCode::kUnavailable, "no majority of the shard has synced its log"};
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+  return {};
+}
+
+void Store::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
+  if (name == commands::kShardRecord) OnRecordsReplaced();
+}
+
+void Store::OnRecordsReplaced() {
+  auto loaded = std::make_shared<const ShardState>(commands::LoadShardState(records_));
+  {
+    MutexLock lock(mu_);
+    state_.swap(loaded);
+  }
+  for (const auto& on_change : subscribers_) on_change();
+}
+
+}  // namespace kiwi::shard

@@ -1,0 +1,59 @@
+// Gives the parts of this node the state of its shard, and changes that state through the log.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "base/status.h"
+#include "keyspace/records.h"
+#include "raft/node/node.h"
+#include "shard/core/state.h"
+
+namespace kiwi::shard {
+
+// The class is thread-safe.
+class Store final : public keyspace::RecordListener {
+ public:
+  using Done = std::function<void(Status)>;
+
+  // Create the store before the node starts. The pointers must outlive it.
+  Store(keyspace::Records* records, raft::Node* node, Clock* clock);
+
+  // Returns the state that this node has applied, which may lag behind the log. It is never null.
+  std::shared_ptr<const ShardState> state() const;
+  // Adds a function that is called after each change, with all stripes held. It must be quick and take no
+  // stripe lock. Call this before the node starts.
+  void Subscribe(std::function<void()> on_change) { subscribers_.push_back(std::move(on_change)); }
+
+  // Proposes an internal command, and calls `done` once, on any thread. `done` must not wait. It gets:
+  // - ok, if this node has applied the command and the reply is no error;
+  // - kBusy or kInvalidArgument, if the command has replied with TRYAGAIN or ERR;
+  // - kUnavailable, if the proposal has failed. It may take effect all the same.
+  // A command that adds `growth` bytes of keys yields to the writes of clients.
+  void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
+  // Proposes a command and waits for the same results. The caller must hold no stripe, and be no net loop.
+  Status Execute(const std::vector<std::string>& args);
+
+  // Returns true if a majority has the log up to `index` on its disks. Otherwise it asks the members to sync,
+  // so that a later call succeeds. Call this before another shard may act on a change.
+  bool IsSynced(raft::LogIndex index);
+  // Waits until IsSynced holds for all that this node has applied. Returns kUnavailable after the timeout.
+  Status AwaitSynced(int64_t timeout_ms);
+
+ private:
+  void OnRecordChanged(std::string_view name, const std::string* text) override;
+  void OnRecordsReplaced() override;
+
+  const keyspace::Records& records_;
+  raft::Node& node_;
+  Clock& clock_;
+  std::vector<std::function<void()>> subscribers_;
+  mutable Mutex mu_;
+  std::shared_ptr<const ShardState> state_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::shard
