@@ -16,6 +16,7 @@ from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.keys import rotating_keys
 from testing.server import Reference, Server, Supervisor, tail
+from testing.shards import Shards
 
 SUPERVISOR = pytest.StashKey[Supervisor]()
 FAILED = pytest.StashKey[bool]()
@@ -129,6 +130,12 @@ def start_node():
 def start_cluster():
     """A function that takes the arguments of Cluster and returns a running cluster."""
     return lambda *args, **kwargs: Cluster(*args, **kwargs).start()
+
+
+@pytest.fixture
+def start_shards():
+    """A function that takes the arguments of Shards and returns a running sharded cluster."""
+    return lambda *args, **kwargs: Shards(*args, **kwargs).start()
 
 
 @pytest.fixture

@@ -1,0 +1,181 @@
+"""Runs a sharded cluster on loopback."""
+import binascii
+import itertools
+
+from testing.cluster import Cluster
+from testing.ports import free_port
+from testing.resp import RespError, as_dict, ok
+from testing.server import close_all
+from testing.wait import wait_until
+
+SLOTS = 16384
+
+
+def key_slot(key):
+    key = key if isinstance(key, bytes) else str(key).encode()
+    tag, closed, _ = key.partition(b"{")[2].partition(b"}")
+    return binascii.crc_hqx(tag if tag and closed else key, 0) % SLOTS
+
+
+def shard_status(server):
+    """Returns SHARD STATUS with dicts for the shards and their nodes. It is empty if the server does not answer."""
+    status = as_dict(server.ask("SHARD", "STATUS"))
+    if status:
+        status["shards"] = [as_dict(shard) for shard in status["shards"]]
+        for shard in status["shards"]:
+            shard["nodes"] = [as_dict(node) for node in shard["nodes"]]
+    return status
+
+
+def raft_address(server):
+    return f"127.0.0.1:{server.raft_port}"
+
+
+class Shards:
+    """`shards` clusters of `nodes` servers each. A `with` block starts and closes them.
+
+    Methods name a shard by its index in `clusters`, so index 0 is shard 1. With `balanced`, the shards get equal
+    ranges of slots in their order; otherwise the first one has all. The balancer is off. `args` and `options` are
+    those of Cluster.
+    """
+
+    def __init__(self, shards=2, nodes=1, balanced=True, args=None, **options):
+        self._count, self._nodes, self._balanced = shards, nodes, balanced
+        self._args, self._options = {"cluster-enabled": "yes", **(args or {})}, options
+        self._created = []
+        self.clusters = []
+
+    def __enter__(self):
+        try:
+            return self.start()
+        except BaseException:
+            self.close()
+            raise
+
+    def __exit__(self, *unused):
+        self.close()
+
+    @property
+    def servers(self):
+        return [server for cluster in self.clusters for server in cluster.servers]
+
+    def new_cluster(self, nodes=None, args=None):
+        """Returns a cluster with the options of the shards, which is neither started nor a shard."""
+        options = dict(self._options)
+        if options.get("folder"):
+            options["folder"] /= f"shard{len(self._created) + 1}"
+        cluster = Cluster(self._args | (args or {}), nodes or self._nodes, **options)
+        for server in cluster.servers:
+            server.args.setdefault("raft.port", free_port())
+        self._created.append(cluster)
+        return cluster
+
+    def start(self):
+        """Starts the shards, waits until all nodes agree on the slots, and returns self."""
+        self.clusters.append(self.new_cluster().start())
+        ok(self.admin("SHARD", "INIT"))
+        reply = self.admin("SHARD", "BALANCER", "OFF")
+        assert reply == "OK" or "unknown subcommand" in reply, reply
+        for _ in range(1, self._count):
+            self.add_shard()
+        if self._balanced:
+            for i in range(1, self._count):
+                self.migrate(0, i, SLOTS * i // self._count, SLOTS * (i + 1) // self._count - 1)
+        return self
+
+    def close(self):
+        close_all(self._created)
+
+    def leader(self, index):
+        return self.clusters[index].leader()
+
+    def admin(self, *command, index=0):
+        """Sends a command to a shard's leader, repeats it while the reply is TRYAGAIN, and returns the reply."""
+        def attempt():
+            reply = self.leader(index).command(*command)
+            return not (isinstance(reply, RespError) and reply.startswith("TRYAGAIN")) and [reply]
+        return wait_until(f"{command} is accepted", attempt, pause=0.05)[0]
+
+    def add_shard(self, cluster=None):
+        """Adds a running cluster, or else a new one, as a shard without slots. Returns the cluster."""
+        cluster = cluster or self.new_cluster().start()
+        number = self.admin("SHARD", "ADD", raft_address(cluster.servers[0]))
+        assert isinstance(number, int), number
+        self.clusters.append(cluster)
+        self.await_agreement()
+        return cluster
+
+    def migrate(self, source, target, first, last):
+        """Moves the slots from `first` to `last`, and waits until all nodes know their new owner."""
+        def migrations(index):
+            return [as_dict(entry) for entry in self.leader(index).command("CLUSTER", "GETSLOTMIGRATIONS")]
+
+        def ended(index):
+            return all(entry["state"] in ("success", "failed", "cancelled") for entry in migrations(index))
+
+        wait_until("earlier migrations have ended", lambda: ended(source) and ended(target))
+        name = self.leader(target).command("CLUSTER", "MYID")
+        ok(self.admin("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", name, index=source))
+        wait_until("the migration has ended", lambda: ended(source))
+        newest = next(entry for entry in migrations(source) if entry["operation"] == "EXPORT")
+        assert newest["state"] == "success", newest
+        self.await_agreement()
+
+    def await_agreement(self, seconds=60):
+        """Waits until all running nodes name the same shards, members and slots, and each shard's leader.
+
+        A shard without a running majority needs no leader.
+        """
+        def running(cluster):
+            return [server for server in cluster.alive() if not server.paused]
+
+        def agreed():
+            views = {server: shard_status(server) for cluster in self.clusters for server in running(cluster)}
+            if not all(view.get("shard") for view in views.values()):
+                return False
+            layouts = {str([(shard["id"], shard["slots"], [node["id"] for node in shard["nodes"]])
+                            for shard in view["shards"]]) for view in views.values()}
+            return len(layouts) == 1 and all(leader_is_known(cluster, views) for cluster in self.clusters)
+
+        def leader_is_known(cluster, views):
+            if 2 * len(running(cluster)) <= len(cluster.servers):
+                return True
+            leader = cluster.claimed_leader()
+            return leader and all(any((shard["id"], shard["leader"]) == (views[leader]["shard"], leader.id)
+                                      for shard in view["shards"]) for view in views.values())
+
+        wait_until("all nodes agree on the shards", agreed, seconds, 0.03)
+
+    def owners(self):
+        """Returns the ranges of slots as (first, last, index), as the first running node knows them."""
+        indexes = {server.port: i for i, cluster in enumerate(self.clusters) for server in cluster.servers}
+        return [(first, last, indexes[master[1]])
+                for first, last, master, *_ in self._any_server().command("CLUSTER", "SLOTS")]
+
+    def owner(self, key):
+        """Returns the index of the shard that owns the key."""
+        return next(index for first, last, index in self.owners() if first <= key_slot(key) <= last)
+
+    def key_on(self, index, prefix="key"):
+        """Returns a key that begins with `prefix` and belongs to the shard."""
+        ranges = [(first, last) for first, last, owner in self.owners() if owner == index]
+        assert ranges, f"the shard at index {index} has no slots"
+        keys = (f"{prefix}{number}" for number in itertools.count())
+        return next(key for key in keys if any(first <= key_slot(key) <= last for first, last in ranges))
+
+    def command(self, *command):
+        """Sends a command to the first running node, follows MOVED, and returns the reply."""
+        server = self._any_server()
+
+        def attempt():
+            nonlocal server
+            reply = server.command(*command)
+            if not (isinstance(reply, RespError) and reply.startswith("MOVED")):
+                return [reply]
+            port = int(reply.rpartition(":")[2])
+            server = next((other for other in self.servers if other.port == port and other.alive()), server)
+            return None
+        return wait_until(f"{command} reaches its shard", attempt)[0]
+
+    def _any_server(self):
+        return next(server for server in self.servers if server.alive() and not server.paused)
