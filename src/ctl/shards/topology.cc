@@ -1,0 +1,105 @@
+#include "ctl/shards/topology.h"
+
+#include <algorithm>
+#include <sstream>
+#include <utility>
+
+namespace kiwi::ctl {
+namespace {
+
+ShardNode ParseNode(const Value& map, bool tls) {
+  return {.id = static_cast<uint64_t>(map["id"].number()),
+          .name = map["name"].text,
+          .address = {.host = map["host"].text,
+                      .port = static_cast<int>(map[tls ? "tls-port" : "port"].number())},
+          .raft_address = map["raft-address"].text,
+          .voter = map["voter"].number() != 0,
+          .failed = map["failed"].number() != 0};
+}
+
+Result<Shard> ParseShard(const Value& map, bool tls) {
+  Shard parsed;
+  parsed.id = static_cast<shard::ShardId>(map["id"].number());
+  parsed.name = map["name"].text;
+  KIWI_ASSIGN_OR_RETURN(parsed.slots, ParseSlots(map["slots"].text));
+  parsed.draining = map["draining"].number() != 0;
+  parsed.ok = map["state"].text == "ok";
+  parsed.migrating = map["migrating"].number() != 0;
+  parsed.leader = static_cast<uint64_t>(map["leader"].number());
+  parsed.keys = map["keys"].number();
+  parsed.bytes = map["bytes"].number();
+  for (const Value& node : map["nodes"].items) parsed.nodes.push_back(ParseNode(node, tls));
+  if (parsed.nodes.empty()) {
+    return Status(StatusCode::kInvalidArgument, "SHARD STATUS lists no node of " + parsed.Label());
+  }
+  return parsed;
+}
+
+}  // namespace
+
+const Shard* Topology::Find(shard::ShardId id) const {
+  const auto found = std::ranges::find(shards, id, &Shard::id);
+  return found == shards.end() ? nullptr : &*found;
+}
+
+const Shard* Topology::Owner(uint16_t slot) const {
+  const auto found =
+      std::ranges::find_if(shards, [slot](const Shard& s) { return s.slots.Contains(slot); });
+  return found == shards.end() ? nullptr : &*found;
+}
+
+Result<shard::SlotSet> ParseSlots(std::string_view text) {
+  shard::SlotSet slots;
+  std::istringstream input{std::string(text)};
+  while (!(input >> std::ws).eof()) {
+    shard::SlotRange range;
+    char dash = 0;
+    if (!(input >> range.first >> dash >> range.last) || dash != '-' || !range.Valid()) {
+      return Status(StatusCode::kInvalidArgument, "invalid slot ranges: " + std::string(text));
+    }
+    slots = slots | shard::SlotSet(range);
+  }
+  return slots;
+}
+
+Result<Topology> ParseTopology(const Value& reply, bool tls) {
+  Topology topology;
+  if (reply.error) {
+    if (reply.text.starts_with("ERR")) return topology;
+    return Status(StatusCode::kInvalidArgument, reply.text);
+  }
+  topology.deployment = reply["deployment"].text;
+  topology.version = reply["version"].number();
+  topology.own = static_cast<shard::ShardId>(reply["shard"].number());
+  topology.balancing = reply["balancing"].number() != 0;
+  for (const Value& map : reply["shards"].items) {
+    KIWI_ASSIGN_OR_RETURN(Shard parsed, ParseShard(map, tls));
+    topology.shards.push_back(std::move(parsed));
+  }
+  return topology;
+}
+
+Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock) {
+  std::unique_ptr<Client> client;  // With this, a broken connection is reported as just that.
+  KIWI_ASSIGN_OR_RETURN(const Value reply,
+                        ClusterClient(options, clock).TellAny({"SHARD", "STATUS"}, &client));
+  return ParseTopology(reply, options.connect.tls != nullptr);
+}
+
+ClusterClientOptions OptionsFor(const Shard& shard, ClusterClientOptions options) {
+  options.nodes.clear();
+  for (const ShardNode& node : shard.nodes) {
+    const auto place = node.id == shard.leader ? options.nodes.begin() : options.nodes.end();
+    options.nodes.insert(place, node.address);
+  }
+  return options;
+}
+
+Result<std::unique_ptr<Client>> ConnectToLeader(const Shard& shard,
+                                                const ClusterClientOptions& options, Clock* clock) {
+  auto leader = ClusterClient(OptionsFor(shard, options), clock).ConnectToLeader();
+  if (!leader.ok()) return leader.status().WithContext(shard.Label());
+  return leader;
+}
+
+}  // namespace kiwi::ctl

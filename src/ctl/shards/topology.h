@@ -1,0 +1,73 @@
+// Reads the shards of a deployment, their slots and their nodes from SHARD STATUS, and finds their leaders.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/status.h"
+#include "ctl/cluster_client.h"
+#include "shard/core/slots.h"
+
+namespace kiwi::ctl {
+
+struct ShardNode {
+  uint64_t id = 0;   // It is unique only within the shard.
+  std::string name;  // These are the 40 hexadecimal digits of CLUSTER MYID.
+  Address address;   // It has the TLS port if kiwi-ctl uses TLS.
+  std::string raft_address;
+  bool voter = true;
+  bool failed = false;
+};
+
+struct Shard {
+  shard::ShardId id = shard::kNoShard;
+  std::string name;  // These are the 40 hexadecimal digits of CLUSTER MYSHARDID.
+  shard::SlotSet slots;
+  bool draining = false;
+  bool ok = false;
+  bool migrating = false;
+  uint64_t leader = 0;  // This is the id of a node, or 0 if no leader is known.
+  int64_t keys = 0;
+  int64_t bytes = 0;
+  std::vector<ShardNode> nodes;
+
+  std::string Label() const { return "shard " + std::to_string(id); }
+};
+
+// A Topology is a plain value. It holds what one node knew at one moment, so it may be out of date.
+struct Topology {
+  std::string deployment;
+  int64_t version = 0;
+  shard::ShardId own = shard::kNoShard;  // The node that answered belongs to this shard.
+  bool balancing = false;
+  std::vector<Shard> shards;  // They ascend by id. A cluster without shards has none.
+
+  bool sharded() const { return !shards.empty(); }
+  // Both return null if there is no such shard.
+  const Shard* Find(shard::ShardId id) const;
+  const Shard* Owner(uint16_t slot) const;
+};
+
+// Parses text such as "0-99 200-200". Returns kInvalidArgument for anything else.
+Result<shard::SlotSet> ParseSlots(std::string_view text);
+
+// Parses a reply to SHARD STATUS. A server that cannot have shards, or does not know the command, yields a
+// topology without shards. Other errors, such as a missing permission, become kInvalidArgument.
+Result<Topology> ParseTopology(const Value& reply, bool tls);
+
+// Asks the first of `options.nodes` that answers. This needs no leader.
+Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock);
+
+// Returns `options` with the nodes of `shard` in place of its own, the leader first. A ClusterClient with
+// these options acts on that shard.
+ClusterClientOptions OptionsFor(const Shard& shard, ClusterClientOptions options);
+
+// Connects to the present leader of `shard`. Waits for an election for up to `options.timeout_ms`.
+Result<std::unique_ptr<Client>> ConnectToLeader(const Shard& shard,
+                                                const ClusterClientOptions& options, Clock* clock);
+
+}  // namespace kiwi::ctl
