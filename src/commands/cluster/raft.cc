@@ -121,7 +121,7 @@ void ReplyText(Context& ctx) {
   ctx.reply.Verbatim(text);
 }
 
-void Status(Context& ctx) {
+void RaftStatus(Context& ctx) {
   if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "history")) return ReplyHistory(ctx);
   if (ctx.args.size() == 2 && EqualsIgnoreCase(ctx.args[1], "text")) return ReplyText(ctx);
   if (ctx.args.size() > 1) return ctx.reply.Error(kSyntaxError);
@@ -348,7 +348,7 @@ bool ArchivePositionArgs(Context& ctx, uint64_t* cluster_id, uint64_t* index) {
   return false;
 }
 
-void ReplyArchiveError(Context& ctx, const kiwi::Status& error) {
+void ReplyArchiveError(Context& ctx, const Status& error) {
   const char* const code = error.code() == StatusCode::kConfig ? "MISMATCH " : "TRYAGAIN ";
   ctx.reply.Error(code + std::string(error.message()));
 }
@@ -553,7 +553,7 @@ constexpr CommandSpec kRaftCommands[] = {
      .summary = "Writes a checkpoint, behind which the log is compacted; answers once it is "
                 "durable."},
     {.name = "raft.status",
-     .handler = Status,
+     .handler = RaftStatus,
      .arity = -1,
      .flags = kLoading | kStale | kNoScript,
      .group = Group::kRaft,
