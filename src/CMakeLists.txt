@@ -85,6 +85,7 @@ kiwi_library(raft/transport kiwi_raft_core kiwi_net deps::lz4)
 kiwi_library(raft/node kiwi_raft_storage kiwi_raft_transport)
 kiwi_library(raft/snapshot kiwi_raft_node)
 kiwi_library(shard/core)
+kiwi_library(shard/plan kiwi_shard_core)
 kiwi_library(script kiwi_keyspace kiwi_protocol deps::lua)
 # script/overrides.cc replaces these functions, which the Lua library calls.
 foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack

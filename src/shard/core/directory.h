@@ -59,6 +59,17 @@ struct ShardInfo {
   bool operator==(const ShardInfo&) const = default;
 };
 
+// A spare is a running, empty node that may take the place of a member.
+struct Spare {
+  Address address;
+  // The spare is reserved to replace this node of this shard. Both are 0 while it is free.
+  ShardId shard = kNoShard;
+  uint64_t replaces = 0;
+
+  static auto Fields(auto& s) { return std::tie(s.address, s.shard, s.replaces); }
+  bool operator==(const Spare&) const = default;
+};
+
 struct Directory {
   uint64_t deployment = 0;  // This random id is drawn when a cluster becomes the first shard.
   uint64_t version = 0;     // The first shard raises it with each change.
@@ -67,13 +78,14 @@ struct Directory {
   SlotMap
       slots;  // A copy may be ahead of its version, because shards learn of their own migrations first.
   bool balancing = true;  // The balancer carries out its plans.
+  std::vector<Spare> spares;
 
   const ShardInfo* Find(ShardId id) const {
     const auto shard = std::ranges::find(shards, id, &ShardInfo::id);
     return shard == shards.end() ? nullptr : &*shard;
   }
   static auto Fields(auto& d) {
-    return std::tie(d.deployment, d.version, d.last_id, d.shards, d.slots, d.balancing);
+    return std::tie(d.deployment, d.version, d.last_id, d.shards, d.slots, d.balancing, d.spares);
   }
   bool operator==(const Directory&) const = default;
 };

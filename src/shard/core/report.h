@@ -4,6 +4,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <tuple>
 #include <vector>
 
@@ -12,9 +13,44 @@
 
 namespace kiwi::shard {
 
-// The facts from which a node's health is judged.
+// The size of a node's memory or disk. Both numbers are 0 if it is unknown.
+struct Space {
+  uint64_t total_bytes = 0;
+  uint64_t free_bytes = 0;
+
+  static auto Fields(auto& s) { return std::tie(s.total_bytes, s.free_bytes); }
+};
+
+// A leader says this about each other member of its shard.
+struct FollowerVitals {
+  uint64_t node = 0;
+  bool heard = false;  // The follower has answered within the last seconds.
+  bool caught_up = false;
+  uint64_t lag_ms = 0;  // This is the age of the oldest entry that it lacks.
+
+  static auto Fields(auto& f) { return std::tie(f.node, f.heard, f.caught_up, f.lag_ms); }
+};
+
+// The facts from which a node's health is judged, and by which the data are balanced.
 struct Vitals {
-  static auto Fields(auto& /*v*/) { return std::tie(); }
+  std::string host;      // It names the machine.
+  std::string zone;      // It may be empty.
+  std::string fault;     // It says why the node accepts no writes, or is empty.
+  uint64_t sync_us = 0;  // This is the mean of the log's recent syncs, or 0 if there were none.
+  uint64_t load_percent = 0;  // This is the machine's load average for each core.
+  Space memory;
+  Space disk;
+  Space maxmemory;
+  // Only a leader sends the following fields. The last three cover the slots that its shard owns.
+  std::vector<FollowerVitals> followers;
+  uint64_t slots = 0;
+  uint64_t data_bytes = 0;
+  uint64_t largest_slot_bytes = 0;
+
+  static auto Fields(auto& v) {
+    return std::tie(v.host, v.zone, v.fault, v.sync_us, v.load_percent, v.memory, v.disk,
+                    v.maxmemory, v.followers, v.slots, v.data_bytes, v.largest_slot_bytes);
+  }
 };
 
 struct Report {

@@ -1,0 +1,67 @@
+// Scores the health of nodes from 0 to 100. The score is the worst of these parts:
+//
+// - A fault gives 0, and so does silence.
+// - The time of syncs and the lag are compared with those of the node's peers, so that load alone makes no
+//   node ill. Twice their median still gives 100, and four times gives 50.
+// - The machine's load is compared in the same way, but never gives less than 60.
+// - Free memory and disk space give 100 down to a reserve, and 0 when nothing is left.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "shard/core/directory.h"
+#include "shard/core/report.h"
+#include "shard/plan/snapshot.h"
+
+namespace kiwi::shard {
+
+inline constexpr int kIllBelow = 50;
+inline constexpr int kWellAbove = 80;
+inline constexpr int64_t kSilentMs = 5000;  // An older report says nothing about its node.
+
+struct Health {
+  int score = 100;
+  std::string reason = "healthy";
+
+  bool ill() const { return score < kIllBelow; }
+  bool well() const { return score > kWellAbove; }
+};
+
+struct NodeSurvey {
+  const NodeInfo* info = nullptr;
+  const Report* report = nullptr;  // It is null if the node has never reported, and may be old.
+  int64_t report_age_ms = 0;
+  const FollowerVitals* seen = nullptr;  // Its leader says this about it. It may be null.
+  Health health;
+
+  bool reports() const { return report != nullptr && report_age_ms < kSilentMs; }
+  bool heard() const { return reports() || (seen != nullptr && seen->heard); }
+};
+
+struct ShardSurvey {
+  const ShardInfo* info = nullptr;
+  std::vector<NodeSurvey> nodes;
+
+  const NodeSurvey* Find(uint64_t node) const;
+  // Returns the node that reports to lead in the highest term, or null.
+  const NodeSurvey* Leader() const;
+};
+
+// Matches the reports with the nodes of the directory, and scores each node. The result has the directory's
+// order, and points into `snapshot`.
+std::vector<ShardSurvey> Survey(const Snapshot& snapshot);
+
+// Scores the parts that need no comparison with peers.
+Health ScoreAlone(const Vitals& vitals);
+
+// Returns how many more bytes of data fit into a node's machine, beside the reserves.
+uint64_t RoomOnMachine(const Vitals& vitals);
+// Returns how many more bytes of data fit into each reporting node of a shard, and under its maxmemory.
+uint64_t RoomInShard(const ShardSurvey& shard);
+
+// Returns a size for people to read, such as "1.5 GB".
+std::string DescribeBytes(uint64_t bytes);
+
+}  // namespace kiwi::shard
