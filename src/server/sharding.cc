@@ -14,15 +14,26 @@ class NoBus final : public shard::Bus {
 
 }  // namespace
 
-Sharding::Sharding(Components* parts, commands::ServerView* /*view*/)
+Sharding::Sharding(Components* parts, commands::ServerView* view)
     : parts_(*parts),
       store_(&parts->engine->keyspace().records(), &parts->engine->node(), parts->clock),
       bus_(std::make_unique<NoBus>()),
-      router_(&store_, &parts->engine->node(), bus_.get()) {}
+      router_(&store_, &parts->engine->node(), bus_.get()),
+      migrator_(local()),
+      step_server_(local(), &parts->memory.budget()) {
+  view->migration = &migrator_;
+}
 
-Status Sharding::Start() { return {}; }
+Status Sharding::Start() {
+  KIWI_RETURN_IF_ERROR(migrator_.Start());
+  KIWI_RETURN_IF_ERROR(step_server_.Start());
+  return {};
+}
 
-void Sharding::Stop() {}
+void Sharding::Stop() {
+  migrator_.Stop();
+  step_server_.Stop();
+}
 
 shard::LocalShard Sharding::local() {
   return {.node = &parts_.engine->node(),

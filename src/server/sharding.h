@@ -6,6 +6,8 @@
 
 #include "base/status.h"
 #include "commands/views/server_view.h"
+#include "shard/migration/migrator.h"
+#include "shard/migration/step_server.h"
 #include "shard/node/service.h"
 
 namespace kiwi::server {
@@ -29,6 +31,8 @@ class Sharding {
   shard::Store store_;
   const std::unique_ptr<shard::Bus> bus_;
   shard::Router router_;
+  shard::Migrator migrator_;
+  shard::StepServer step_server_;
 };
 
 }  // namespace kiwi::server

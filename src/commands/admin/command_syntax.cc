@@ -273,6 +273,7 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"cluster|getkeysinslot", "slot count"},
     {"cluster|keyslot", "name"},
     {"cluster|meet", "ip port [bus-port]"},
+    {"cluster|migrateslots", "(SLOTSRANGE (start end)... NODE node-id)..."},
     {"cluster|reset", "[HARD | SOFT]"},
     {"cluster|set-config-epoch", "epoch"},
     {"cluster|setslot", "slot (IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE)"},

@@ -12,6 +12,7 @@
 
 #include "base/log.h"
 #include "base/numbers.h"
+#include "commands/cluster/migration.h"
 #include "commands/core/args.h"
 #include "commands/core/help.h"
 #include "commands/scripting/script_host.h"
@@ -270,6 +271,8 @@ void DebugHelp(Context& ctx) {
       "    Turn the removal of expired keys in the background on or off.",
       "SET-DISABLE-DENY-SCRIPTS <0|1>",
       "    Allow or refuse commands in scripts that are not allowed there.",
+      "SLOTMIGRATION <PAUSE COPYING|PAUSE FROZEN|RESUME>",
+      "    Hold the migrations from this shard in a phase, or let them go on.",
       "STRIPE-HOLDERS",
       "    Return the number of running HOLD-STRIPES.",
       "SLEEP <seconds>",
@@ -307,6 +310,7 @@ constexpr DebugCommand kDebugSubcommands[] = {
     {"set-disable-deny-scripts", 3, 3, AllowInScripts},
     {"stripe-holders", 2, 2, StripeHolders},
     {"sleep", 3, 3, Sleep},
+    {"slotmigration", 3, 4, PauseSlotMigrations},
 };
 
 void Debug(Context& ctx) {

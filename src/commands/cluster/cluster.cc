@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "commands/cluster/cluster_topology.h"
+#include "commands/cluster/migration.h"
 #include "commands/core/args.h"
 #include "commands/core/help.h"
 #include "commands/core/scan_options.h"
@@ -183,18 +184,24 @@ void SaveConfig(Context& ctx) {
 }
 
 constexpr std::string_view kHelp[] = {
+    "CANCELSLOTMIGRATIONS",
+    "    Abort the migrations from this shard that are not committed.",
     "COUNT-FAILURE-REPORTS <node-id>",
     "    Return 1 if this node considers <node-id> failed.",
     "COUNTKEYSINSLOT <slot>",
     "    Answers the number of keys in <slot>.",
     "GETKEYSINSLOT <slot> <count>",
     "    Answers at most <count> keys of <slot>.",
+    "GETSLOTMIGRATIONS",
+    "    Return the running and the recent migrations of this shard.",
     "INFO",
     "    Answers the state of the cluster.",
     "KEYSLOT <key>",
     "    Answers the hash slot of <key>.",
     "LINKS",
     "    Answers this node's links to the others.",
+    "MIGRATESLOTS SLOTSRANGE <start> <end> [<start> <end> ...] NODE <node-id> [SLOTSRANGE ...]",
+    "    Start to migrate the slots to the shard of <node-id>.",
     "MYID",
     "    Answers the node's id.",
     "MYSHARDID",
@@ -262,6 +269,14 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .complexity = kConstant,
      .summary = "Refused: epochs are Raft's terms.",
      .tips = kVaries},
+    {.name = "cancelslotmigrations",
+     .handler = CancelSlotMigrations,
+     .arity = 2,
+     .flags = kChange | kNoScript,
+     .group = Group::kCluster,
+     .since = "9.0.0",
+     .complexity = "O(N) where N is the number of migrations",
+     .summary = "Aborts the migrations from this shard that are not committed."},
     {.name = "count-failure-reports",
      .handler = CountFailureReports,
      .arity = 3,
@@ -328,6 +343,14 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .complexity = "O(N) where N is the number of keys asked for",
      .summary = "Answers keys of a slot.",
      .tips = kVaries},
+    {.name = "getslotmigrations",
+     .handler = GetSlotMigrations,
+     .arity = 2,
+     .flags = kChange | kNoScript,
+     .group = Group::kCluster,
+     .since = "9.0.0",
+     .complexity = "O(N) where N is the number of migrations",
+     .summary = "Returns the running and the recent migrations of this shard."},
     {.name = "help",
      .handler = ClusterHelp,
      .arity = 2,
@@ -370,6 +393,14 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .since = "3.0.0",
      .complexity = kConstant,
      .summary = "Refused: RAFT.CLUSTER JOIN adds a node."},
+    {.name = "migrateslots",
+     .handler = MigrateSlots,
+     .arity = -4,
+     .flags = kChange | kNoScript,
+     .group = Group::kCluster,
+     .since = "9.0.0",
+     .complexity = "O(N) where N is the number of ranges",
+     .summary = "Starts to migrate slots of this shard to other shards."},
     {.name = "myid",
      .handler = MyId,
      .arity = 2,

@@ -70,6 +70,7 @@ namespace kiwi::commands {
   ROW(Checksum)            \
   ROW(Upload)              \
   ROW(Once)                \
+  ROW(MigrationLog)        \
   ROW(Cluster)             \
   ROW(Acl)                 \
   ROW(AclWrite)            \

@@ -1,0 +1,131 @@
+#include "commands/keys/value_transfer.h"
+
+#include <algorithm>
+#include <memory>
+#include <utility>
+
+#include "base/thresholds.h"
+#include "commands/core/large_reply.h"
+#include "keyspace/types/element_cursor.h"
+#include "keyspace/types/hash_value.h"
+#include "keyspace/types/list_value.h"
+#include "keyspace/types/set_value.h"
+#include "keyspace/types/stream_value.h"
+#include "keyspace/types/string_value.h"
+#include "keyspace/types/zset_value.h"
+#include "rdb/values/encoder.h"
+
+namespace kiwi::commands {
+namespace {
+
+using keyspace::Db;
+using keyspace::kNoExpiry;
+using keyspace::Object;
+
+// Only a string is written together with its time of expiry; Store sets that of the others.
+void StoreString(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
+  StringSet(db, key, value.elements.front(), at_ms);
+}
+
+void StoreList(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  keyspace::ListWriter list(db, key);
+  for (const std::string& element : value.elements) list.Insert(list.size(), element);
+}
+
+void StoreSet(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  keyspace::SetWriter set(db, key);
+  for (const std::string& member : value.elements) set.Add(member);
+}
+
+void StoreZset(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  keyspace::ZsetWriter set(db, key);
+  for (const auto& [member, score] : value.scores) set.Set(member, score);
+}
+
+int64_t ExpiryOfField(const Db& db, const rdb::DecodedValue& value, size_t i) {
+  const int64_t unix_ms = i < value.field_expiries.size() ? value.field_expiries[i] : kNoExpiry;
+  return unix_ms == kNoExpiry ? kNoExpiry : db.access().FromUnixMs(unix_ms);
+}
+
+// Returns true for a hash whose fields have all expired.
+bool HasNoLiveField(const Db& db, const rdb::DecodedValue& value) {
+  for (size_t i = 0; i < value.fields.size(); ++i) {
+    if (!keyspace::HasPassed(ExpiryOfField(db, value, i), db.access().now_ms)) return false;
+  }
+  return !value.fields.empty();
+}
+
+void StoreHash(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  keyspace::HashWriter hash(db, key);
+  for (size_t i = 0; i < value.fields.size(); ++i) {
+    hash.Set(value.fields[i].first, value.fields[i].second, ExpiryOfField(db, value, i));
+  }
+}
+
+void StoreStream(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  // Within this bound, the distance from now cannot overflow.
+  static constexpr int64_t kTimeMaxMs = int64_t{1} << 62;
+  value.stream.ConvertTimes([&](int64_t unix_ms) {
+    return db.access().FromUnixMs(std::clamp(unix_ms, -kTimeMaxMs, kTimeMaxMs));
+  });
+  const keyspace::StreamWriter stored(db, key, std::move(value.stream));
+}
+
+void Store(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
+  // By type: StoreString and so on.
+  constexpr void (*kStore[])(Db&, std::string_view, rdb::DecodedValue&, int64_t) = {
+#define KIWI_ROW(name) Store##name,
+      KIWI_TYPES(KIWI_ROW)
+#undef KIWI_ROW
+  };
+  kStore[static_cast<size_t>(value.type)](db, key, value, at_ms);
+  if (at_ms != kNoExpiry && !db.FindNoTouch(key)->has_expiry()) db.SetExpiry(key, at_ms);
+}
+
+// Keeps for eviction what is known of the key's use. A key that was idle for longer than there is
+// time counts as used at the beginning of it.
+void NoteUse(Db& db, std::string_view key, const KeyUsage& use) {
+  if (use.idle_s < 0 && use.frequency < 0) return;
+  const int64_t now_s = db.access().now_ms / 1000;
+  const int64_t used_s = std::clamp<int64_t>(now_s - std::max<int64_t>(use.idle_s, 0), 1, now_s);
+  const uint8_t frequency =
+      use.frequency < 0 ? keyspace::Access::kNewFrequency : static_cast<uint8_t>(use.frequency);
+  db.FindNoTouch(key)->NoteAccess(keyspace::Access(static_cast<uint32_t>(used_s), frequency));
+}
+
+}  // namespace
+
+bool IsSlowToDump(const Object& object) {
+  if (object.memory_bytes() > kMaxBytesAtOnce) return true;
+  const keyspace::Type type = object.type();
+  if (type == keyspace::Type::kString || type == keyspace::Type::kStream) return false;
+  return WalkElements(object).size > kMaxStepsAtOnce;
+}
+
+std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
+  const keyspace::Type type = object.type();
+  if (type == keyspace::Type::kString) {
+    keyspace::StringScratch scratch;
+    const auto held =
+        std::make_shared<HeldString>(db.keyspace(), &object, StringBytes(object, scratch));
+    return [held] { return rdb::EncodeString(held->Bytes()); };
+  }
+  if (type == keyspace::Type::kStream) {
+    // The copy of a stream shares its data.
+    return [stream = StreamOf(object), access = db.access()] {
+      return rdb::EncodeStream(stream, access);
+    };
+  }
+  return [type, cursor = HoldElements(db.keyspace(), object, rdb::EncodedRange(type)),
+          access = db.access()] { return rdb::EncodeCollection(type, cursor, access); };
+}
+
+void RestoreValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
+                  const KeyUsage& use) {
+  db.Delete(key);
+  if (keyspace::HasPassed(at_ms, db.access().now_ms) || HasNoLiveField(db, value)) return;
+  Store(db, key, value, at_ms);
+  NoteUse(db, key, use);
+}
+
+}  // namespace kiwi::commands

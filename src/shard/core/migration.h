@@ -1,0 +1,115 @@
+// Moves slots from a source shard to a target shard. This file has all rules, without I/O, threads or a clock.
+//
+//   source                                   target
+//   kQueued
+//   kCopying     -- kBegin -------------->   kCopying    stores the keys, hidden from clients
+//                -- kChunk, kChunk, ... ->
+//   kFrozen      -- kChunk, ..., kReady ->   kReady      may no longer give up by itself
+//   kCommitted   -- kActivate ----------->   kSucceeded  serves the slots
+//   kSucceeded
+//
+// The source's commit is the only decision. Until then the source can abort instead, and the first of the two
+// in its log counts:
+//
+//   kAborting    -- kDrop --------------->   kFailed     deletes its copy
+//   kFailed
+//
+// Every step is a log command that checks the present phase, so repeated and late steps do nothing. A shard
+// acts on a step of the other one only after a majority has that step on its disks.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <tuple>
+
+#include "base/status.h"
+#include "shard/core/state.h"
+
+namespace kiwi::shard {
+
+// The numbers are part of the log's format.
+enum class StepKind : uint8_t {
+  // These steps go into the source's log.
+  kEnqueue = 1,
+  kStart = 2,
+  kFreeze = 3,
+  kCommit = 4,
+  kAbort = 5,
+  kFinish = 6,   // The target has learned the outcome.
+  kCancel = 7,   // It aborts all undecided migrations.
+  kInquire = 8,  // A ready target asks for the outcome, in case the source has lost its log.
+  // These steps go into the target's log.
+  kBegin = 16,
+  kChunk = 17,
+  kReady = 18,
+  kActivate = 19,
+  kDrop = 20,
+  kGiveUp = 21,  // The target ends a copy by itself.
+};
+
+struct Step {
+  StepKind kind = StepKind::kEnqueue;
+  // Names the migration. Some steps read further fields:
+  // - `chunks` is the number of chunks before a kChunk or a kReady;
+  // - `epoch` and `updated_unix_ms` tell kActivate about the commit;
+  // - `error` gives the reason of kAbort, kDrop and kGiveUp, or says at kFinish that the target has refused.
+  Migration migration;
+
+  static auto Fields(auto& s) { return std::tie(s.kind, s.migration); }
+};
+
+// Describes the place in the log at which a step is applied.
+struct Moment {
+  uint64_t index = 0;
+  int64_t unix_ms = 0;
+  uint64_t last_flush = 0;  // All keys were last deleted at this index.
+};
+
+// Applies a step. Returns kBusy if it may succeed later, and kInvalidArgument if it never will. After an error
+// the caller must discard the state. The keys of a kChunk are to be stored only if IsNextChunk was true before.
+Status ApplyStep(ShardState& state, const Step& step, const Moment& moment);
+bool IsNextChunk(const ShardState& state, const Step& step);
+
+// Returns the record of the migration in `list`, or null.
+const Migration* FindMigration(const std::vector<Migration>& list, const Migration& wanted);
+// Returns the export that the source works on or starts next, or null.
+const Migration* CurrentExport(const ShardState& state);
+// Returns the import that has not ended, or null.
+const Migration* CurrentImport(const ShardState& state);
+
+// Tells the source's leader what to do next for one migration. The driver lives in that leader's memory. A
+// driver that finds a migration which it has not started aborts it, because only its starter knows the changed keys.
+class ExportDriver {
+ public:
+  enum class Verb : uint8_t {
+    kLog,       // Apply the step through the source's log.
+    kSend,      // Have the target apply the step and sync it.
+    kCopy,      // Send all keys, and then the changed ones until few are left.
+    kCopyRest,  // Send the keys that have changed since.
+    kSync,      // Wait until a majority of the source has synced all that this node has applied.
+  };
+  struct Action {
+    Verb verb = Verb::kSync;
+    Step step = {};
+  };
+
+  // `migration` is the record that this node has applied. Returns nullopt once it has ended.
+  std::optional<Action> Next(const Migration& migration) const;
+  // Takes the result of the last action. kInvalidArgument means a refusal; after other errors the action may have
+  // taken effect. `chunks` is the number of chunks that the target has acknowledged so far.
+  void OnDone(const Action& action, const Status& status, uint64_t chunks);
+
+ private:
+  Action NextUndecided(const Migration& migration) const;
+  Action NextDecided(const Migration& migration) const;
+
+  size_t done_ = 0;  // This many actions from kStart to kCommit have succeeded.
+  uint64_t chunks_ = 0;
+  std::string error_;
+  bool synced_ = false;
+  std::optional<std::string>
+      answer_;  // The target knows the outcome. The text is its refusal, if any.
+};
+
+}  // namespace kiwi::shard

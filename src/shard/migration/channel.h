@@ -1,0 +1,56 @@
+// Makes the blocking calls of a migration's threads: to the own log, and to the leader of another shard.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <future>
+#include <string>
+#include <tuple>
+
+#include "base/status.h"
+#include "shard/core/migration.h"
+#include "shard/node/service.h"
+
+namespace kiwi::shard {
+
+// A request for another shard to apply a step. The keys of a chunk follow it on the wire.
+struct StepRequest {
+  Step step;
+  uint64_t growth_bytes =
+      0;  // The slots of a kBegin, or the keys of a kChunk, take this much memory.
+  uint64_t feature_level = 0;   // The target must have reached the source's level,
+  uint64_t shared_version = 0;  // and its version of the users, functions and settings.
+  bool urgent = false;          // The slots are frozen, so the chunk does not yield to clients.
+
+  static auto Fields(auto& r) {
+    return std::tie(r.step, r.growth_bytes, r.feature_level, r.shared_version, r.urgent);
+  }
+};
+
+// A channel belongs to one thread. Its calls return kAborted soon after that thread is told to stop.
+class Channel {
+ public:
+  // The reply to a StepRequest is the encoded Unix time of the other shard, in milliseconds.
+  using Pending = std::future<Result<std::string>>;
+
+  // The pointer must outlive the channel.
+  Channel(const LocalShard& local, const ServiceThread* thread) : local_(local), thread_(*thread) {}
+
+  // Applies a step through this shard's log. The errors are those of Store::Propose.
+  Status Log(const Step& step) const;
+  // Waits until a majority has synced all that this node has applied.
+  Status Sync() const;
+
+  // Sends the request to the shard in whose log the step belongs.
+  Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
+  Result<std::string> Await(Pending& pending) const;
+
+  int64_t NowMs() const { return local_.clock->MonotonicNs() / 1'000'000; }
+  int64_t UnixMs() const { return local_.node->running_clock().UnixUs() / 1000; }
+
+ private:
+  const LocalShard local_;
+  const ServiceThread& thread_;
+};
+
+}  // namespace kiwi::shard

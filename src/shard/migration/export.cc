@@ -1,0 +1,197 @@
+#include "shard/migration/export.h"
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+#include <utility>
+
+#include "base/log.h"
+#include "commands/cluster/shared_state.h"
+#include "raft/node/proposal.h"
+#include "shard/core/codec.h"
+
+namespace kiwi::shard {
+namespace {
+
+constexpr size_t kChunksInFlight = 8;
+// With raft.fsync everysec, the target alone may need a second to sync.
+constexpr int64_t kFreezeMsMax = 3000;
+// A target that does not reply for so long is unreachable. It is enough for an election.
+constexpr int64_t kSilenceMsMax = 10'000;
+// A target may be busy for so long, for example with another import.
+constexpr int64_t kBusyMsMax = 300'000;
+constexpr int64_t kClockSkewMsMax = 250;
+
+Status GiveUp(std::string why) { return {StatusCode::kAborted, std::move(why)}; }
+
+void SleepMs(int64_t ms) { std::this_thread::sleep_for(std::chrono::milliseconds(ms)); }
+
+}  // namespace
+
+Export::Export(const LocalShard& local, const ServiceThread* thread, Migration migration,
+               ExportControls* controls)
+    : local_(local),
+      thread_(*thread),
+      channel_(local, thread),
+      migration_(std::move(migration)),
+      controls_(*controls),
+      reader_(local, migration_.slots),
+      heard_ms_(channel_.NowMs()),
+      advanced_ms_(heard_ms_) {}
+
+void Export::Run() {
+  ExportDriver driver;
+  while (const std::optional<Migration> migration = Undecided()) {
+    const ExportDriver::Action action = *driver.Next(*migration);
+    const Status status = Perform(action);
+    driver.OnDone(action, status, acknowledged_);
+    if (!status.ok() && action.step.kind == StepKind::kAbort) SleepMs(20);
+  }
+}
+
+std::optional<Migration> Export::Undecided() const {
+  if (thread_.stopping() || !local_.node->is_leader()) return std::nullopt;
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  const Migration* const current = CurrentExport(*state);
+  if (current == nullptr || current->number != migration_.number) return std::nullopt;
+  return *current;
+}
+
+Status Export::Perform(const ExportDriver::Action& action) {
+  switch (action.verb) {
+    case ExportDriver::Verb::kLog:
+      if (action.step.kind == StepKind::kFreeze)
+        controls_.frozen_at_ns = local_.clock->MonotonicNs();
+      return channel_.Log(action.step);
+    case ExportDriver::Verb::kSend:
+      return SendStep(action.step);
+    case ExportDriver::Verb::kCopy:
+      return Copy();
+    case ExportDriver::Verb::kCopyRest:
+      AwaitResume(Phase::kFrozen);
+      thaw_ms_ = channel_.NowMs() + kFreezeMsMax;
+      KIWI_RETURN_IF_ERROR(reader_.BeginRound());
+      return SendRound();
+    case ExportDriver::Verb::kSync:
+      break;
+  }
+  return channel_.Sync();
+}
+
+void Export::AwaitResume(Phase phase) const {
+  while (controls_.pause == phase && Undecided()) SleepMs(5);
+}
+
+// The last round before the freeze shows how long the freeze will take.
+Status Export::Copy() {
+  constexpr int kRoundsMax = 10;
+  constexpr int64_t kShortRoundMs = 20;
+  KIWI_LOG(kInfo, "migrating slots target={} slots=\"{}\"", migration_.target,
+           migration_.slots.ToString());
+  KIWI_RETURN_IF_ERROR(SendRound());
+  AwaitResume(Phase::kCopying);
+  int64_t last_ms = INT64_MAX;
+  for (int round = 0; round < kRoundsMax; ++round) {
+    const int64_t begin_ms = channel_.NowMs();
+    KIWI_RETURN_IF_ERROR(reader_.BeginRound());
+    KIWI_RETURN_IF_ERROR(SendRound());
+    const int64_t took_ms = channel_.NowMs() - begin_ms;
+    // Further rounds do not help once they have stopped getting shorter.
+    const bool settled = took_ms >= std::exchange(last_ms, took_ms) && took_ms < kShortRoundMs * 5;
+    if (took_ms <= kShortRoundMs || settled) return {};
+  }
+  if (last_ms <= kFreezeMsMax / 3) return {};
+  return GiveUp(
+      "the keys change faster than they can be copied; look for a huge key that is written all the "
+      "time");
+}
+
+Status Export::SendRound() {
+  heard_ms_ = advanced_ms_ = channel_.NowMs();
+  for (Chunk chunk = reader_.Next(); !chunk.keys.empty(); chunk = reader_.Next()) {
+    if (!Undecided()) return GiveUp("the leader of the source has changed");
+    if (chunk.keys.size() > raft::kRecordBytesMax)
+      return GiveUp("a key is too large to migrate; the limit is 1 GB");
+    controls_.keys_sent += chunk.count;
+    controls_.bytes_sent += chunk.keys.size();
+    Channel::Pending reply = SendChunk(chunk, acknowledged_ + in_flight_.size());
+    const bool large = chunk.keys.size() > (size_t{8} << 20);
+    in_flight_.push_back({std::move(chunk), std::move(reply)});
+    while (in_flight_.size() >= (large ? 1 : kChunksInFlight)) KIWI_RETURN_IF_ERROR(AwaitOldest());
+  }
+  while (!in_flight_.empty()) KIWI_RETURN_IF_ERROR(AwaitOldest());
+  return {};
+}
+
+Status Export::AwaitOldest() {
+  const Result<std::string> reply = channel_.Await(in_flight_.front().reply);
+  if (reply.ok()) {
+    in_flight_.pop_front();
+    ++acknowledged_;
+    heard_ms_ = advanced_ms_ = channel_.NowMs();
+    return {};
+  }
+  KIWI_RETURN_IF_ERROR(MayRetry(reply.status()));
+  for (size_t i = 1; i < in_flight_.size(); ++i) (void)channel_.Await(in_flight_[i].reply);
+  for (size_t i = 0; i < in_flight_.size(); ++i)
+    in_flight_[i].reply = SendChunk(in_flight_[i].chunk, acknowledged_ + i);
+  return {};
+}
+
+Channel::Pending Export::SendChunk(const Chunk& chunk, uint64_t number) {
+  const Migration named = {.source = migration_.source,
+                           .number = migration_.number,
+                           .target = migration_.target,
+                           .chunks = number};
+  return channel_.Send({.step = {StepKind::kChunk, named},
+                        .growth_bytes = chunk.growth_bytes,
+                        .urgent = thaw_ms_ != 0},
+                       chunk.keys, TimeoutMs(chunk.keys.size()));
+}
+
+Status Export::SendStep(const Step& step) {
+  StepRequest request{
+      .step = step, .growth_bytes = reader_.Bytes(), .feature_level = local_.node->feature_level()};
+  {
+    keyspace::StripeSet any;
+    any.AddSlot(0);
+    const keyspace::StripeLock lock(*local_.keyspace, any, keyspace::LockMode::kShared);
+    request.shared_version = commands::SharedVersion(local_.keyspace->records());
+  }
+  for (;;) {
+    const int64_t sent_unix_ms = channel_.UnixMs();
+    Channel::Pending pending = channel_.Send(request, {}, TimeoutMs(0));
+    const Result<std::string> reply = channel_.Await(pending);
+    if (!reply.ok()) {
+      KIWI_RETURN_IF_ERROR(MayRetry(reply.status()));
+      continue;
+    }
+    // Times to live travel as Unix times.
+    const int64_t target_ms = Decode<int64_t>(*reply).value_or(0);
+    if (target_ms >= sent_unix_ms - kClockSkewMsMax &&
+        target_ms <= channel_.UnixMs() + kClockSkewMsMax)
+      return {};
+    return GiveUp("the clocks of the two shards differ by more than 250 ms; synchronise them");
+  }
+}
+
+Status Export::MayRetry(const Status& error) {
+  if (error.code() == StatusCode::kInvalidArgument) return error;
+  if (!Undecided()) return GiveUp("the leader of the source has changed");
+  const int64_t now_ms = channel_.NowMs();
+  if (error.code() == StatusCode::kBusy) heard_ms_ = now_ms;
+  if (thaw_ms_ != 0 && now_ms >= thaw_ms_)
+    return error.WithContext("the target was not ready in time");
+  if (now_ms - heard_ms_ > kSilenceMsMax) return error.WithContext("the target is unreachable");
+  if (now_ms - advanced_ms_ > kBusyMsMax) return error.WithContext("the target stays busy");
+  SleepMs(thaw_ms_ != 0 ? 5 : 50);
+  return {};
+}
+
+int64_t Export::TimeoutMs(size_t bytes) const {
+  constexpr size_t kBytesPerMsMin = 5000;
+  if (thaw_ms_ != 0) return std::max<int64_t>(thaw_ms_ - channel_.NowMs(), 1);
+  return kSilenceMsMax / 2 + static_cast<int64_t>(bytes / kBytesPerMsMin);
+}
+
+}  // namespace kiwi::shard

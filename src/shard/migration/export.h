@@ -1,0 +1,68 @@
+// Carries out what an ExportDriver asks of the source's leader, from the start of a migration to its decision.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <deque>
+#include <optional>
+
+#include "base/status.h"
+#include "shard/core/migration.h"
+#include "shard/migration/channel.h"
+#include "shard/migration/key_reader.h"
+
+namespace kiwi::shard {
+
+// Exports share these values with other threads.
+struct ExportControls {
+  std::atomic<Phase> pause{Phase::kQueued};  // kQueued pauses nothing.
+  std::atomic<uint64_t> keys_sent{0};
+  std::atomic<uint64_t> bytes_sent{0};
+  std::atomic<int64_t> frozen_at_ns{0};  // This is the monotonic time of the last freeze.
+};
+
+// An export belongs to one thread. The pointers must outlive it.
+class Export {
+ public:
+  Export(const LocalShard& local, const ServiceThread* thread, Migration migration,
+         ExportControls* controls);
+
+  // Returns when the migration is decided, this node no longer leads, or the thread is to stop.
+  void Run();
+
+ private:
+  struct SentChunk {
+    Chunk chunk;
+    Channel::Pending reply;
+  };
+
+  // Returns the migration's record, or nullopt if there is nothing to do any more.
+  std::optional<Migration> Undecided() const;
+  Status Perform(const ExportDriver::Action& action);
+  void AwaitResume(Phase phase) const;
+
+  Status Copy();
+  Status SendRound();
+  // Waits for the reply to the oldest chunk in flight. After an error that may pass, it sends them all again.
+  Status AwaitOldest();
+  Channel::Pending SendChunk(const Chunk& chunk, uint64_t number);
+  Status SendStep(const Step& step);
+  // Returns ok after a pause if a request that has failed with `error` should be sent again.
+  Status MayRetry(const Status& error);
+  int64_t TimeoutMs(size_t bytes) const;
+
+  const LocalShard local_;
+  const ServiceThread& thread_;
+  const Channel channel_;
+  const Migration migration_;
+  ExportControls& controls_;
+  KeyReader reader_;
+  std::deque<SentChunk> in_flight_;
+  uint64_t acknowledged_ = 0;  // The target has applied this many chunks.
+  // These times are monotonic.
+  int64_t heard_ms_ = 0;     // The target has last replied.
+  int64_t advanced_ms_ = 0;  // The target has last applied a step.
+  int64_t thaw_ms_ = 0;      // The freeze must end. It is 0 before the freeze.
+};
+
+}  // namespace kiwi::shard

@@ -1,0 +1,54 @@
+// Reads the keys of migrating slots for the target: first all of them, and then those that change.
+#pragma once
+
+#include <cstdint>
+#include <deque>
+#include <functional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/status.h"
+#include "commands/cluster/migration_log.h"
+#include "shard/node/service.h"
+
+namespace kiwi::shard {
+
+struct Chunk {
+  std::string keys;  // commands::AppendToChunk has written them.
+  uint64_t count = 0;
+  uint64_t growth_bytes = 0;
+};
+
+// A reader belongs to one thread, which holds no stripe. Only one reader may exist for a keyspace at a time.
+class KeyReader {
+ public:
+  KeyReader(const LocalShard& local, const SlotSet& slots);
+  ~KeyReader();
+  KeyReader(const KeyReader&) = delete;
+  KeyReader& operator=(const KeyReader&) = delete;
+
+  // Returns the memory that the slots take.
+  uint64_t Bytes() const;
+  // Returns the next keys of the round, or an empty chunk at its end. The first round has all keys.
+  Chunk Next();
+  // Begins a round with the keys that have changed since they were read. Call it at the end of a round.
+  Status BeginRound();
+
+ private:
+  // A large value is encoded after its stripe is released.
+  using HeldValue = std::pair<commands::KeyHeader, std::function<std::string()>>;
+
+  void Read(uint16_t slot, FunctionRef<void(const keyspace::Db&)> read) const;
+  void ReadPage(Chunk* chunk);
+  void ReadChanged(Chunk* chunk);
+  void Add(const keyspace::Db& db, const keyspace::Object& object, Chunk* chunk);
+
+  const LocalShard local_;
+  std::deque<uint16_t> unread_;  // These slots are left of the first round.
+  uint64_t cursor_ = 0;          // It lies in the first of them.
+  std::vector<std::string> changed_;
+  std::deque<HeldValue> held_;
+};
+
+}  // namespace kiwi::shard

@@ -1,0 +1,51 @@
+// Runs the migrations from this node's shard while the node leads it.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <map>
+
+#include "commands/views/migration_view.h"
+#include "shard/migration/channel.h"
+#include "shard/migration/export.h"
+
+namespace kiwi::shard {
+
+// One thread starts and stops the migrator. It copies on one thread of its own, and tells the targets the
+// outcomes on another, so that a long copy does not delay them.
+class Migrator final : public commands::MigrationView {
+ public:
+  // Create it before the node starts.
+  explicit Migrator(const LocalShard& local);
+
+  Status Start();
+  void Stop();
+
+  Status Begin(ShardId target, const SlotSet& slots) override;
+  Status Cancel() override;
+  std::shared_ptr<const ShardState> state() const override { return local_.store->state(); }
+  std::string LeaderName(ShardId id) const override;
+  commands::MigrationStats stats() const override;
+  void Pause(std::optional<Phase> phase) override {
+    controls_.pause = phase.value_or(Phase::kQueued);
+  }
+
+ private:
+  void RunCurrentExport();
+  void FinishDecided();
+  Status Finish(const Migration& migration);
+  Status TellTarget(const Step& step);
+
+  const LocalShard local_;
+  const Channel channel_{local_, &finisher_};
+  ExportControls controls_;
+  std::atomic<uint64_t> committed_{0};
+  std::atomic<uint64_t> aborted_{0};
+  std::atomic<int64_t> last_wait_us_{0};
+  // These are the monotonic times at which targets that have not answered are told of aborts again.
+  std::map<ShardId, int64_t> retry_ms_;
+  ServiceThread exporter_;
+  ServiceThread finisher_;
+};
+
+}  // namespace kiwi::shard

@@ -1,0 +1,123 @@
+#include "shard/migration/step_server.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "commands/cluster/migration_log.h"
+#include "commands/cluster/shared_state.h"
+#include "shard/core/codec.h"
+
+namespace kiwi::shard {
+namespace {
+
+Status TargetIsFull() {
+  return {StatusCode::kInvalidArgument,
+          "the target is full; raise maxmemory or migrate fewer slots"};
+}
+
+}  // namespace
+
+StepServer::StepServer(const LocalShard& local, request::MemoryBudget* memory)
+    : local_(local), memory_(*memory) {
+  const auto post = [this](std::string bytes, const Bus::Reply& reply) {
+    if (!thread_.Post([this, request = std::move(bytes), reply]() mutable {
+          Serve(std::move(request), reply);
+        }))
+      reply(Status(StatusCode::kUnavailable, "the node takes no requests now"));
+  };
+  local.router->HandleOnLeader(Method::kMigrationStep, post);
+  local.router->HandleOnLeader(Method::kMigrationChunk, post);
+  local.store->Subscribe([this] { thread_.Wake(); });
+}
+
+Status StepServer::Start() {
+  return thread_.Start("kiwi-import", /*period_ms=*/250, [this] { Tick(); });
+}
+
+void StepServer::Serve(std::string bytes, const Bus::Reply& reply) {
+  std::string_view rest = bytes;
+  StepRequest request;
+  if (!Get(&rest, &request) || request.step.kind < StepKind::kInquire)
+    return reply(Status(StatusCode::kInvalidArgument, "the request is malformed"));
+  if (request.step.kind == StepKind::kChunk) {
+    bytes.erase(0, bytes.size() - rest.size());
+    return StoreChunk(request, std::move(bytes), reply);
+  }
+  const Status status = ApplyAndSync(request);
+  reply(status.ok() ? Result<std::string>(Encode(channel_.UnixMs())) : status);
+}
+
+Status StepServer::ApplyAndSync(const StepRequest& request) {
+  const StepKind kind = request.step.kind;
+  if (kind == StepKind::kBegin || kind == StepKind::kReady)
+    KIWI_RETURN_IF_ERROR(CheckOffer(request));
+  KIWI_RETURN_IF_ERROR(channel_.Log(request.step));
+  // A lost beginning only makes the migration fail.
+  return kind == StepKind::kBegin ? Status() : channel_.Sync();
+}
+
+// Chunks need no sync of their own, because the sync of kReady covers them.
+void StepServer::StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply) {
+  if (!request.urgent && local_.node->proposer().holds_bulk())
+    return reply(Status(StatusCode::kBusy, "the target is waiting for a checkpoint"));
+  const uint64_t bytes = std::max<uint64_t>(request.growth_bytes, 1);
+  if (!memory_.Take(MemoryLimit(), bytes)) return reply(TargetIsFull());
+  const auto done = [this, bytes, reply](const Status& status) {
+    memory_.Return(bytes);
+    reply(status.ok() ? Result<std::string>(std::string()) : status);
+  };
+  local_.store->Propose(commands::MakeStepCommand(request.step, std::move(keys)), done,
+                        request.urgent ? 0 : bytes);
+}
+
+Status StepServer::CheckOffer(const StepRequest& request) const {
+  if (local_.node->feature_level() < request.feature_level)
+    return {StatusCode::kInvalidArgument, "the target runs an older version; upgrade it first"};
+  if (request.step.kind == StepKind::kBegin &&
+      !memory_.FitsAlone(MemoryLimit(), request.growth_bytes)) {
+    const bool frees = !local_.store->state()->garbage.empty();
+    return frees ? Status(StatusCode::kBusy, "the target is deleting old keys") : TargetIsFull();
+  }
+  keyspace::StripeSet any;
+  any.AddSlot(0);
+  const keyspace::StripeLock lock(*local_.keyspace, any, keyspace::LockMode::kShared);
+  if (commands::SharedVersion(local_.keyspace->records()) <
+      std::max<uint64_t>(request.shared_version, 1))
+    return {StatusCode::kBusy, "the target lacks the latest users, functions or settings"};
+  return {};
+}
+
+uint64_t StepServer::MemoryLimit() const {
+  return static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
+}
+
+void StepServer::Tick() {
+  if (!local_.node->is_leader()) return;
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  if (!state->garbage.empty()) Purge();
+  if (const Migration* const import = CurrentImport(*state)) WatchImport(*import);
+}
+
+void StepServer::Purge() {
+  if (purging_.exchange(true)) return;
+  local_.store->Propose(commands::MakePurgeCommand(), [this](const Status& status) {
+    purging_ = false;
+    if (status.ok()) thread_.Wake();
+  });
+}
+
+// The source ends each migration that it remembers. This covers a source that is gone or has lost its log.
+void StepServer::WatchImport(const Migration& import) {
+  constexpr int64_t kInquireMs = 5000;
+  constexpr int64_t kAbandonMs = 600'000;
+  const int64_t idle_ms = channel_.UnixMs() - import.updated_unix_ms;
+  if (std::abs(idle_ms) < kInquireMs || channel_.NowMs() - inquired_ms_ < kInquireMs) return;
+  inquired_ms_ = channel_.NowMs();
+  (void)channel_.Send({.step = {StepKind::kInquire, import}}, {}, kInquireMs);
+  if (import.phase != Phase::kCopying || idle_ms < kAbandonMs) return;
+  Step step{StepKind::kGiveUp, import};
+  step.migration.error = "the source has sent nothing for ten minutes";
+  (void)channel_.Log(step);
+}
+
+}  // namespace kiwi::shard

@@ -1,0 +1,43 @@
+// Applies the steps that other shards send to this shard's leader, and looks after what migrations leave behind.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <string>
+
+#include "base/status.h"
+#include "request/admission/memory_budget.h"
+#include "shard/migration/channel.h"
+
+namespace kiwi::shard {
+
+// One thread starts and stops the server. Its work runs on a thread of its own.
+class StepServer {
+ public:
+  // Create it before the node starts. `memory` must outlive the Raft node's threads, and so must this object.
+  StepServer(const LocalShard& local, request::MemoryBudget* memory);
+
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+ private:
+  void Serve(std::string bytes, const Bus::Reply& reply);
+  Status ApplyAndSync(const StepRequest& request);
+  void StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply);
+  // Returns an error if this shard cannot take the slots now.
+  Status CheckOffer(const StepRequest& request) const;
+  uint64_t MemoryLimit() const;
+
+  void Tick();
+  void Purge();
+  void WatchImport(const Migration& import);
+
+  const LocalShard local_;
+  request::MemoryBudget& memory_;
+  const Channel channel_{local_, &thread_};
+  std::atomic<bool> purging_{false};  // A purge is in the log.
+  int64_t inquired_ms_ = 0;           // This time is monotonic.
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::shard
