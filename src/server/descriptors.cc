@@ -23,6 +23,8 @@ constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
 // Connections to other nodes; those from them are bounded by the transport.
 constexpr int64_t kToPeers = 32;
+// A node may connect to one node of another shard, and accept one, for every so many files that may be open.
+constexpr int64_t kFilesPerCallLink = 32;
 // Connections to the collector of spans, name lookups and certificate files.
 constexpr int64_t kForTracing = 12;
 
@@ -69,6 +71,11 @@ Status ReserveDescriptors(config::Config* config, ServerOptions* options) {
   if (!options->tracing.target.url.empty()) reserved += kForTracing;
   if (options->cluster) {
     reserved += kToPeers + static_cast<int64_t>(options->cluster->transport.incoming_max);
+  }
+  if (options->cluster && options->cluster_enabled) {
+    size_t& links = options->cluster->transport.call_links_max;
+    links = std::min(links, static_cast<size_t>(limit / kFilesPerCallLink));
+    reserved += 2 * static_cast<int64_t>(links);
   }
   if (!config->Get<"tls-cert-file">().empty()) reserved += TlsDescriptors(*options);
   if (options->engine.log_engine != "memory") {

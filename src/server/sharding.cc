@@ -3,22 +3,13 @@
 #include "server/components.h"
 
 namespace kiwi::server {
-namespace {
-
-class NoBus final : public shard::Bus {
-  void Handle(shard::Method, Handler) override {}
-  void Call(const shard::Address&, shard::Method, std::string, int64_t, Reply done) override {
-    done(Status(StatusCode::kNetwork, "this build cannot reach other shards"));
-  }
-};
-
-}  // namespace
 
 Sharding::Sharding(Components* parts, commands::ServerView* view)
     : parts_(*parts),
       store_(&parts->engine->keyspace().records(), &parts->engine->node(), parts->clock),
-      bus_(std::make_unique<NoBus>()),
-      router_(&store_, &parts->engine->node(), bus_.get()),
+      self_(&store_, &parts->engine->node()),
+      bus_(&parts->cluster->transport().calls(), &self_),
+      router_(&self_, &bus_, parts->clock),
       migrator_(local()),
       step_server_(local(), &parts->memory.budget()) {
   view->migration = &migrator_;
@@ -40,7 +31,7 @@ shard::LocalShard Sharding::local() {
           .keyspace = &parts_.engine->keyspace(),
           .clock = parts_.clock,
           .store = &store_,
-          .bus = bus_.get(),
+          .bus = &bus_,
           .router = &router_};
 }
 

@@ -29,7 +29,8 @@ class Sharding {
 
   Components& parts_;
   shard::Store store_;
-  const std::unique_ptr<shard::Bus> bus_;
+  const shard::RaftSelf self_;
+  shard::Bus bus_;
   shard::Router router_;
   shard::Migrator migrator_;
   shard::StepServer step_server_;

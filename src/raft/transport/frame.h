@@ -74,7 +74,7 @@ Result<std::string_view> FramePayload(const Frame& frame, std::string* scratch);
 // Returns false if compression saves less than an eighth.
 bool CompressPayload(std::string_view raw, std::string* out);
 
-enum class StreamKind : uint8_t { kMessages = 1, kService = 2 };
+enum class StreamKind : uint8_t { kMessages = 1, kService = 2, kCalls = 3 };
 
 // Maximum payload until the handshake is finished.
 inline constexpr size_t kHandshakeBytesMax = 512;

@@ -257,7 +257,7 @@ Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
   }
   if (!dialed_) {
     stream_ = static_cast<StreamKind>(frame.kind);
-    if (stream_ != StreamKind::kMessages && stream_ != StreamKind::kService) {
+    if (stream_ < StreamKind::kMessages || stream_ > StreamKind::kCalls) {
       return Unexpected("a handshake for an unknown kind of stream");
     }
   }
@@ -348,7 +348,7 @@ void Link::Deliver(Message&& message) {
 }
 
 Status Link::OnServiceFrame(const Frame& frame, Assembly& lane) {
-  if (stream() != StreamKind::kService) return Unexpected("a service message on another stream");
+  if (stream() == StreamKind::kMessages) return Unexpected("a service message on another stream");
   const bool reply = (frame.kind & kServiceReply) != 0;
   const bool bulk = (frame.kind & kServiceBulk) != 0;
   if (reply != dialed_ || bulk != ((frame.flags & kFrameLow) != 0)) {

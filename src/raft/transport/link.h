@@ -82,9 +82,15 @@ class Link final : public net::Connection::Handler {
   // Call from OnIntroduced before returning an error: the reason that the peer is told.
   void SetRefusal(Refusal refusal) { refusal_ = refusal; }
   // Call from OnEstablished.
+  void SetOwner(LinkOwner* owner) { owner_ = owner; }
   void SetQueue(std::shared_ptr<SendQueue> queue) { queue_ = std::move(queue); }
   const std::shared_ptr<SendQueue>& queue() const { return queue_; }
   void SetCounters(std::shared_ptr<PeerCounters> counters) { counters_ = std::move(counters); }
+
+  // Makes room for the lane's next service message, so that it is not copied while it grows.
+  void ExpectService(Lane lane, size_t bytes) {
+    lanes_[static_cast<size_t>(lane)].payload.reserve(bytes);
+  }
 
   void Close(LinkError error, const Status& reason);
   // Closes the link at once, even if a refusal is still being sent.
@@ -140,7 +146,7 @@ class Link final : public net::Connection::Handler {
   void CloseFor(const Status& reason);
   void Down(LinkError error, const Status& reason);
 
-  LinkOwner* const owner_;
+  LinkOwner* owner_;
   const TransportOptions& options_;
   net::Connection* connection_;  // null once it is gone
   const bool dialed_;

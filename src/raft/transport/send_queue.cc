@@ -42,10 +42,15 @@ Status SendQueue::Push(Message message, const fault::LinkVerdict& verdict) {
 }
 
 Status SendQueue::Push(ServiceKind kind, std::string payload, const fault::LinkVerdict& verdict) {
+  return Push(kind, std::make_shared<const std::string>(std::move(payload)), verdict);
+}
+
+Status SendQueue::Push(ServiceKind kind, std::shared_ptr<const std::string> payload,
+                       const fault::LinkVerdict& verdict) {
   Item item;
   item.lane = (kind & kServiceBulk) != 0 ? Lane::kLow : Lane::kHigh;
   item.kind = kind;
-  item.bytes = kItemOverhead + payload.size();
+  item.bytes = kItemOverhead + payload->size();
   item.payload = std::move(payload);
   return Add(std::move(item), verdict);
 }
@@ -112,8 +117,8 @@ void SendQueue::Begin(Cursor& cursor, Item item) {
   if (!item.is_message) {
     cursor.kind = item.kind;
     cursor.compress = options_.body.compress_min_bytes > 0 &&
-                      item.payload.size() >= options_.body.compress_min_bytes;
-    cursor.payload = std::make_shared<const std::string>(std::move(item.payload));
+                      item.payload->size() >= options_.body.compress_min_bytes;
+    cursor.payload = std::move(item.payload);
     return;
   }
   if (!item.message.entries.empty()) cursor.body = bodies_->Get(item.message.entries);

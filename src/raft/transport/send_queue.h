@@ -35,7 +35,7 @@ struct SendQueueOptions {
 
 class SendQueue {
  public:
-  // The cache belongs to the loop and must outlive the queue.
+  // The cache belongs to the loop and must outlive the queue. Only Raft messages need it.
   SendQueue(const SendQueueOptions& options, BodyCache* bodies)
       : options_(options), bodies_(bodies) {}
 
@@ -43,6 +43,8 @@ class SendQueue {
   // kBusy: a limit is exceeded. kNetwork: the connection is closed.
   Status Push(Message message, const fault::LinkVerdict& verdict);
   Status Push(ServiceKind kind, std::string payload, const fault::LinkVerdict& verdict);
+  Status Push(ServiceKind kind, std::shared_ptr<const std::string> payload,
+              const fault::LinkVerdict& verdict);
   size_t unsent(Lane lane) const;  // bytes not given to the socket yet
   bool join_only() const { return options_.join_only; }
   void Close();  // drops all items and accepts no more
@@ -59,7 +61,7 @@ class SendQueue {
     bool is_message = false;
     ServiceKind kind = 0;
     Message message;
-    std::string payload;
+    std::shared_ptr<const std::string> payload;
     size_t bytes = 0;  // as counted in the limits
   };
   struct LaneState {

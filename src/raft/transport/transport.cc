@@ -92,8 +92,10 @@ void Transport::Impl::Stop() {
   if (std::exchange(stopped_, true)) return;
   stopping_.store(true, std::memory_order_release);
   if (listener_ != nullptr) listener_->Close();
+  calls_.StopTaking();
   security_.Stop();
   loop_.Stop();
+  calls_.FailRemaining();
 }
 
 int Transport::Impl::port() const { return listener_ != nullptr ? listener_->port() : 0; }
@@ -289,6 +291,7 @@ void Transport::AskToJoin(const std::string& host, int port, ServiceKind kind, s
                           int64_t timeout_ms, std::function<void(Result<std::string>)> done) {
   impl_->AskToJoin(host, port, kind, std::move(payload), timeout_ms, std::move(done));
 }
+Calls& Transport::calls() { return impl_->calls(); }
 std::vector<PeerLinkStats> Transport::stats() const { return impl_->stats(); }
 std::array<uint64_t, kLinkErrors> Transport::refused() const { return impl_->refused(); }
 

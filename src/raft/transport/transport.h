@@ -10,6 +10,7 @@
 //   the peer, and its replies on the same connection. Nothing is lost or reordered while it is
 //   connected. When it breaks, both ends get one OnServiceDown, before anything from a later
 //   connection. The results of unfinished requests are then unknown, and nothing is sent again.
+// Nodes of other clusters use connections of a third kind (calls.h).
 //
 // Every queue has a limit: beyond it, Send drops the message and reports the peer unreachable, and
 // SendService refuses. Data handed to the socket but not sent yet stay below socket_backlog_bytes,
@@ -35,6 +36,8 @@ class Store;
 }  // namespace kiwi::tls
 
 namespace kiwi::raft {
+
+class Calls;
 
 struct PeerAddress {
   NodeId id = kNoNode;
@@ -114,7 +117,10 @@ struct TransportOptions {
   int64_t link_timeout_ms = 5000;  // a connection without any progress for this long is broken
   // accepted connections at a time; unknown nodes give way to newer connections
   size_t incoming_max = 64;
-  int64_t spin_us = 0;  // LoopOptions::spin_us
+  // Calls (calls.h) have at most this many connections in each direction, beside those of members.
+  size_t call_links_max = 1024;
+  int64_t call_idle_ms = 30'000;  // The caller closes a connection that is unused for this long.
+  int64_t spin_us = 0;            // LoopOptions::spin_us
 
   const tls::Store* tls = nullptr;      // It must outlive the transport. Null turns TLS off.
   fault::LinkFaults* faults = nullptr;  // not owned; null: none
@@ -227,6 +233,8 @@ class Transport {
   // and replies with kind | kServiceReply.
   void AskToJoin(const std::string& host, int port, ServiceKind kind, std::string payload,
                  int64_t timeout_ms, std::function<void(Result<std::string>)> done);
+  // Returns the way to nodes of other clusters.
+  Calls& calls();
 
   std::vector<PeerLinkStats> stats() const;  // ascending by id
   // Incoming connections that were refused or failed, by LinkError.

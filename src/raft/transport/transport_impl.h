@@ -18,6 +18,7 @@
 #include "net/connector.h"
 #include "net/listener.h"
 #include "net/loop.h"
+#include "raft/transport/call_hub.h"
 #include "raft/transport/delay_line.h"
 #include "raft/transport/link.h"
 #include "raft/transport/link_security.h"
@@ -44,6 +45,7 @@ class Transport::Impl final : public LinkOwner {
   size_t service_unsent(NodeId to, ServiceKind kind) const;
   void AskToJoin(const std::string& host, int port, ServiceKind kind, std::string payload,
                  int64_t timeout_ms, std::function<void(Result<std::string>)> done);
+  Calls& calls() { return calls_; }
   std::vector<PeerLinkStats> stats() const;
   std::array<uint64_t, kLinkErrors> refused() const;
 
@@ -164,6 +166,7 @@ class Transport::Impl final : public LinkOwner {
   net::Loop loop_;
   net::Resolver resolver_;  // It posts to the loop, so it must be destroyed first.
   LinkSecurity security_;
+  CallHub calls_{options_, &faults_, &loop_, &security_};
   std::unique_ptr<net::Listener> listener_;
 };
 

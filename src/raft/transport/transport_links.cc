@@ -242,6 +242,10 @@ void Transport::Impl::Refused(LinkError error, const std::string& line) {
 
 void Transport::Impl::OnEstablished(Link& link) {
   Record& record = RecordOf(link);
+  if (link.stream() == StreamKind::kCalls) {
+    calls_.Adopt(std::move(record.link));
+    return OnLinkGone(link);
+  }
   if (link.stream() == StreamKind::kMessages && link.join_only()) {
     return link.Close(LinkError::kHandshake,
                       Status(StatusCode::kInvalidArgument, "the peer belongs to another cluster"));

@@ -21,6 +21,7 @@ bool Transport::Impl::EndIteration() {
   const int64_t now_ms = MonotonicMs();
   if (held_count_ > 0) ReleaseHeld(now_ms);
   for (auto& [key, record] : links_) record.link->Pump(now_ms);
+  calls_.Pump(now_ms);
   TellUnreachable();
   // A socket that takes all at once calls nobody back.
   loop_.AfterOutput([this] { AfterOutput(); });
@@ -31,6 +32,7 @@ void Transport::Impl::AfterOutput() {
   for (auto& [key, record] : links_) {
     if (record.link->WantsPump()) return loop_.Wake();
   }
+  if (calls_.WantsPump()) loop_.Wake();
 }
 
 void Transport::Impl::Tick() {
@@ -54,6 +56,7 @@ void Transport::Impl::Tick() {
     MaybeDial(peer, StreamKind::kMessages, now_ms);
     MaybeDial(peer, StreamKind::kService, now_ms);
   }
+  calls_.Tick(now_ms);
 }
 
 void Transport::Impl::ReconcilePeers() {

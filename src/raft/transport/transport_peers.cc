@@ -1,6 +1,7 @@
 // Who may connect to this node: what the two sides of a new connection tell each other, and what
 // follows from it. All of it comes from nodes that know the secret.
 #include <string>
+#include <utility>
 
 #include "raft/transport/transport_impl.h"
 
@@ -15,6 +16,9 @@ std::string Named(NodeId id) { return "node " + std::to_string(id); }
 
 std::vector<std::string> Transport::Impl::MemberHosts() const {
   std::vector<std::string> hosts = {options_.announced_host};
+  if (const Callee* const callee = calls_.callee()) {
+    for (std::string& host : callee->CallerHosts()) hosts.push_back(std::move(host));
+  }
   MutexLock lock(mu_);
   for (const auto& [id, peer] : peers_) {
     hosts.push_back(peer->address.host);
@@ -24,6 +28,7 @@ std::vector<std::string> Transport::Impl::MemberHosts() const {
 }
 
 PeerIdentity Transport::Impl::Introduce(const Link& link) {
+  if (link.stream() == StreamKind::kCalls) return {.id = CallHub::kStranger};
   // Who asks to join has no id yet that means anything there: answers need one that nobody else
   // has.
   if (RecordOf(link).ask != nullptr) return {.id = random_.Next() | (uint64_t{1} << 63)};
@@ -47,6 +52,10 @@ Status Transport::Impl::OnIntroduced(Link& link, const PeerIdentity& peer) {
 }
 
 Status Transport::Impl::CheckDialer(Link& link, const PeerIdentity& peer) {
+  if (link.stream() == StreamKind::kCalls) {
+    if (calls_.callee() != nullptr) return {};
+    return Deny("this node takes no calls of other clusters, because cluster-enabled is off");
+  }
   const uint64_t cluster_id = this->cluster_id();
   if (peer.id == options_.self) return Deny(Named(peer.id) + " is this node itself");
   if (link.wanted() == kNoNode && peer.cluster_id != 0) {

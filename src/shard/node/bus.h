@@ -4,17 +4,22 @@
 
 #include <cstdint>
 #include <functional>
+#include <map>
+#include <memory>
 #include <string>
+#include <vector>
 
 #include "base/status.h"
+#include "raft/transport/calls.h"
 #include "shard/core/directory.h"
+#include "shard/node/self.h"
 
 namespace kiwi::shard {
 
 // The numbers are part of the wire format.
 enum class Method : uint8_t {
   // shard/directory uses 1 to 9.
-  kInvite = 1,  // It is the only request that a node accepts from another deployment.
+  kInvite = 1,  // A node accepts it from another deployment.
   // shard/migration uses 10 to 19.
   kMigrationStep = 10,
   kMigrationChunk = 11,  // It travels in the lane for bulk data.
@@ -24,25 +29,56 @@ enum class Method : uint8_t {
   kBalance = 30,
 };
 
-// Implementations are thread-safe. Handlers and callbacks run on the transport's thread or within Call, so
-// they must not wait.
-class Bus {
+// The class is thread-safe. Handlers and callbacks run on the transport's thread or within Call, so they must
+// not wait.
+class Bus final : private raft::Callee {
  public:
   // An error reaches the caller with its code and its message.
   using Reply = std::function<void(Result<std::string>)>;
-  // A handler calls `reply` at most once, on any thread, at once or later.
+  // A handler calls `reply` at most once, on any thread, at once or later, even after the bus is gone.
   using Handler = std::function<void(std::string request, Reply reply)>;
+  // If `maybe_handled` is false, no handler has got the request, and none ever will.
+  using Outcome = std::function<void(Result<std::string>, bool maybe_handled)>;
 
-  virtual ~Bus() = default;
+  enum class Access : uint8_t {
+    kDeployment,  // Both nodes must belong to the same deployment.
+    kOpen,        // Any node that knows raft.secret may call.
+  };
 
-  // Call this before the server starts.
-  virtual void Handle(Method method, Handler handler) = 0;
+  // Create the bus before the transport starts, and destroy it after that has stopped. The pointers must
+  // outlive it.
+  Bus(raft::Calls* calls, const Self* self);
+
+  // Call this before the server starts. Method::kInvite is always open.
+  void Handle(Method method, Handler handler, Access access = Access::kDeployment);
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of one method
   // to one address arrive in order. The bus's own errors are kBusy if too much is queued for the address,
   // kConfig if the node refuses this one or belongs to another deployment, and kNetwork if no reply has come
-  // in time. After kNetwork, the request may have arrived.
-  virtual void Call(const Address& to, Method method, std::string request, int64_t timeout_ms,
-                    Reply done) = 0;
+  // in time or the connection has failed. After kNetwork, the request may have arrived.
+  void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
+  // Works like Call for callers that try several nodes. The request is not copied. A node that does not
+  // belong to `shard` refuses it with kConfig, unless that is kNoShard.
+  void Try(const Address& to, ShardId shard, Method method,
+           std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
+
+ private:
+  struct Service {
+    Handler handler;
+    Access access = Access::kDeployment;
+  };
+  struct RequestHead;
+
+  // Returns the service that may handle the request, or the reason for refusing it.
+  Result<const Service*> Admit(const RequestHead& head) const;
+  void OnCall(raft::CallMessage request, raft::Callee::Reply reply) override;
+  std::vector<std::string> CallerHosts() const override;
+
+  raft::Calls& calls_;
+  const Self& self_;
+  std::map<Method, Service> services_;  // It is constant once the transport runs.
 };
+
+// Returns the error with a code that came from another node, which may be out of range.
+Status RemoteError(StatusCode code, std::string message);
 
 }  // namespace kiwi::shard

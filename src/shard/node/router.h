@@ -3,49 +3,69 @@
 
 #include <cstdint>
 #include <map>
+#include <memory>
 #include <optional>
 #include <string>
 
+#include "base/clock.h"
 #include "base/mutex.h"
-#include "raft/node/node.h"
+#include "base/status.h"
+#include "shard/core/directory.h"
 #include "shard/node/bus.h"
-#include "shard/node/store.h"
+#include "shard/node/self.h"
 
 namespace kiwi::shard {
 
 // The class is thread-safe.
 class Router {
  public:
-  // The pointers must outlive the router.
-  Router(const Store* store, const raft::Node* node, Bus* bus)
-      : store_(*store), node_(*node), bus_(*bus) {}
+  // A term that nobody has confirmed for this long yields to a lower one. A shard that was restored from a
+  // backup may have lower terms than before.
+  static constexpr int64_t kTermTrustedMs = 3000;
 
-  // Notes the leader of a term, unless that of a later one is known.
+  // The pointers must outlive the router, and the router must exist until the transport has stopped.
+  Router(const Self* self, Bus* bus, Clock* clock) : self_(*self), bus_(*bus), clock_(*clock) {}
+
+  // Notes the leader of a term, unless that of a later one is known. It ignores node 0.
   void NoteLeader(ShardId shard, uint64_t node, uint64_t term);
   // Returns the shard's last known leader, or else any of its nodes. Returns nullopt for an unknown shard.
   std::optional<NodeInfo> LeaderOf(ShardId shard) const;
   // Returns LeaderOf the shard that owns the slot.
   std::optional<NodeInfo> OwnerOf(uint16_t slot) const;
 
-  // Registers a handler that runs only on the leader of the shard that the request is meant for.
+  // Registers a handler that runs only on the leader of the shard that the request is meant for. That node
+  // may have lost its leadership without knowing it.
   void HandleOnLeader(Method method, Bus::Handler handler);
   // Calls such a handler, like Bus::Call. The shard may be this node's own. The router follows the hints of
-  // nodes that do not lead, and fails with kNotLeader if none does. After kNetwork it does not send the request
-  // again, but begins the next call with another node.
+  // nodes that do not lead, and fails with kNotLeader if none does, or with kNotFound for an unknown shard.
+  // It tries another node only if the request has surely not been handled. After any other kNetwork, it begins
+  // the next call with another node. Requests keep their order only while their first node is the leader.
   void CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
                   Bus::Reply done);
 
  private:
-  struct Leader {
-    uint64_t node = 0;
-    uint64_t term = 0;
+  struct Route {
+    Leadership leader;
+    int64_t noted_ms = 0;
+    std::optional<Address> silent;  // This node has failed, and none has answered since.
   };
+  struct Search;
 
-  const Store& store_;
-  const raft::Node& node_;
+  void Note(ShardId shard, const Leadership& leader);
+  // Returns the node with which a call begins. Its port is 0 if any node will do.
+  Address FirstChoice(const ShardInfo& shard, bool own) const;
+  // Sends the request to `choice`, or else to any node that has not been tried.
+  void TryNext(const std::shared_ptr<Search>& search, Address choice);
+  void OnOutcome(const std::shared_ptr<Search>& search, Result<std::string> result,
+                 bool maybe_handled);
+  void SetSilent(ShardId shard, std::optional<Address> node);
+  int64_t NowMs() const { return clock_.MonotonicNs() / 1'000'000; }
+
+  const Self& self_;
   Bus& bus_;
+  Clock& clock_;
   mutable Mutex mu_;
-  std::map<ShardId, Leader> leaders_ KIWI_GUARDED_BY(mu_);
+  std::map<ShardId, Route> routes_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::shard

@@ -1,0 +1,313 @@
+#include "raft/transport/call_hub.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <limits>
+#include <string_view>
+#include <utility>
+
+#include "base/coding.h"
+#include "net/connection.h"
+#include "raft/transport/send_queue.h"
+
+namespace kiwi::raft {
+namespace {
+
+// A request or a reply travels as two service messages of one lane.
+constexpr ServiceKind kCallHead = 1;
+constexpr ServiceKind kCallBody = 2;
+
+constexpr size_t kOpenCallsMax = 4096;  // This limit holds for each address.
+// A lane of a connection takes nothing more while this much is unsent.
+constexpr size_t kCallLaneBytes = size_t{64} << 20;
+
+size_t UnsentIn(const Link* link, bool bulk) {
+  if (link == nullptr || link->queue() == nullptr) return 0;
+  return link->queue()->unsent(bulk ? Lane::kLow : Lane::kHigh);
+}
+
+Status CutByFault() { return {StatusCode::kNetwork, "cut by an injected fault"}; }
+Status NodeStops() { return {StatusCode::kNetwork, "this node is shutting down"}; }
+
+}  // namespace
+
+bool CallHub::Mailbox::Post(std::function<void()> task) {
+  MutexLock lock(mu_);
+  return loop_ != nullptr && loop_->PostFunction(std::move(task));
+}
+
+void CallHub::Mailbox::Close() {
+  MutexLock lock(mu_);
+  loop_ = nullptr;
+}
+
+bool CallHub::Mailbox::open() const {
+  MutexLock lock(mu_);
+  return loop_ != nullptr;
+}
+
+CallHub::CallHub(const TransportOptions& options, fault::LinkFaults* faults, net::Loop* loop,
+                 LinkSecurity* security)
+    : options_(options),
+      faults_(*faults),
+      loop_(*loop),
+      security_(*security),
+      mailbox_(std::make_shared<Mailbox>(loop)) {}
+
+void CallHub::StopTaking() { mailbox_->Close(); }
+
+void CallHub::FailRemaining() {
+  while (!dialed_.empty()) Fail(*ChannelPtr(dialed_.begin()->second), NodeStops());
+}
+
+// --- calling ---
+
+void CallHub::Call(CallRequest request, Done done) {
+  const int64_t deadline_ms = MonotonicMs() + request.timeout_ms;
+  const auto call =
+      std::make_shared<OpenCall>(OpenCall{std::move(request), deadline_ms, std::move(done)});
+  if (!mailbox_->Post([this, call] { Begin(std::move(*call)); })) call->done(NodeStops(), false);
+}
+
+void CallHub::Begin(OpenCall call) {
+  const size_t bytes = call.request.body->size();
+  const bool bulk = call.request.bulk;
+  if (bytes > options_.max_message_bytes) {
+    return call.done(Status(StatusCode::kInvalidArgument,
+                            "a request of " + std::to_string(bytes) + " bytes is too long"),
+                     false);
+  }
+  const Result<ChannelPtr> found = ChannelTo(call.request.host, call.request.port);
+  if (!found.ok()) return call.done(found.status(), false);
+  Channel& channel = **found;
+  if (channel.calls.size() >= kOpenCallsMax ||
+      channel.waiting_bytes[bulk] + UnsentIn(channel.link.get(), bulk) >= kCallLaneBytes) {
+    return call.done(Status(StatusCode::kBusy, "too much is queued for " + channel.address), false);
+  }
+  channel.used_ms = MonotonicMs();
+  channel.waiting_bytes[bulk] += bytes;
+  OpenCall& open = channel.calls[++last_id_] = std::move(call);
+  if (channel.local || (channel.link != nullptr && channel.link->established()))
+    SendRequest(*found, last_id_, open.request);
+}
+
+Result<CallHub::ChannelPtr> CallHub::ChannelTo(const std::string& host, int port) {
+  const bool local =
+      callee_ != nullptr && host == options_.announced_host && port == options_.announced_port;
+  if (!mailbox_->open()) return NodeStops();
+  if (!local && Isolated()) return CutByFault();
+  const std::string address = host + ":" + std::to_string(port);
+  if (const auto known = dialed_.find(address); known != dialed_.end()) return known->second;
+  if (dialed_.size() >= options_.call_links_max && !CloseIdlest(/*dialed=*/true)) {
+    return Status(StatusCode::kBusy,
+                  "too many connections to other clusters are in use; raise 'ulimit -n'");
+  }
+  const ChannelPtr channel = dialed_[address] = std::make_shared<Channel>();
+  channel->address = address;
+  channel->local = local;
+  if (!local) {
+    security_.Connect(
+        host, port, options_.connect_timeout_ms,
+        [this, channel](const net::ConnectResult& result) { OnConnected(channel, result); });
+  }
+  return channel;
+}
+
+void CallHub::OnConnected(const ChannelPtr& channel, const net::ConnectResult& result) {
+  if (result.failure != net::ConnectFailure::kNone) {
+    const bool tls = result.failure == net::ConnectFailure::kTls;
+    return Fail(*channel, Status(tls ? StatusCode::kConfig : StatusCode::kNetwork,
+                                 std::string(result.status.message())));
+  }
+  if (!mailbox_->open()) {
+    ::close(result.fd);
+    return Fail(*channel, NodeStops());
+  }
+  net::Connection* const connection = net::AdoptDescriptor(loop_, result.fd, result.tls);
+  if (connection == nullptr)
+    return Fail(*channel, Status(StatusCode::kNetwork, "cannot watch the socket for events"));
+  LinkOwner* const owner = this;
+  channel->link = std::make_unique<Link>(owner, options_, connection, StreamKind::kCalls, kNoNode);
+  linked_[channel->link.get()] = channel;
+}
+
+void CallHub::SendRequest(const ChannelPtr& channel, uint64_t id, CallRequest& request) {
+  std::shared_ptr<const std::string> body = std::exchange(request.body, nullptr);
+  channel->waiting_bytes[request.bulk] -= body->size();
+  if (channel->local) return Serve(channel, id, request.bulk, {request.head, *body});
+  Write(*channel->link, request.bulk ? kServiceBulk : 0, id, request.head, std::move(body));
+}
+
+void CallHub::Finish(Channel& channel, uint64_t id, Result<CallMessage> reply) {
+  const auto found = channel.calls.extract(id);
+  if (found.empty()) return;  // The call has timed out.
+  const CallRequest& request = found.mapped().request;
+  const bool sent = request.body == nullptr;
+  if (!sent) channel.waiting_bytes[request.bulk] -= request.body->size();
+  found.mapped().done(std::move(reply), sent);
+}
+
+void CallHub::Fail(Channel& channel, const Status& reason) {
+  dialed_.erase(channel.address);
+  const Status error = reason.WithContext("node " + channel.address);
+  while (!channel.calls.empty()) Finish(channel, channel.calls.begin()->first, error);
+}
+
+// --- serving ---
+
+void CallHub::Adopt(std::unique_ptr<Link> link) {
+  if (accepted_count_ >= options_.call_links_max) CloseIdlest(/*dialed=*/false);
+  ++accepted_count_;
+  link->SetOwner(this);
+  const ChannelPtr channel = linked_[link.get()] = std::make_shared<Channel>();
+  channel->link = std::move(link);
+  channel->used_ms = MonotonicMs();
+  OnEstablished(*channel->link);
+}
+
+void CallHub::Serve(const ChannelPtr& channel, uint64_t id, bool bulk, CallMessage request) {
+  auto reply = [this, mailbox = mailbox_, weak = std::weak_ptr(channel), id,
+                bulk](CallMessage message) {
+    mailbox->Post([this, weak, id, bulk, message = std::move(message)]() mutable {
+      if (const ChannelPtr alive = weak.lock()) SendReply(*alive, id, bulk, std::move(message));
+    });
+  };
+  callee_->OnCall(std::move(request), std::move(reply));
+}
+
+void CallHub::SendReply(Channel& channel, uint64_t id, bool bulk, CallMessage reply) {
+  if (channel.local) return Finish(channel, id, std::move(reply));
+  Link& link = *channel.link;
+  if (!link.established()) return;
+  if (UnsentIn(&link, bulk) >= kCallLaneBytes)
+    return link.Close(LinkError::kReset, Status(StatusCode::kBusy, "the caller reads too slowly"));
+  Write(link, bulk ? kServiceReply | kServiceBulk : kServiceReply, id, reply.head,
+        std::make_shared<const std::string>(std::move(reply.body)));
+}
+
+// --- connections ---
+
+void CallHub::OnEstablished(Link& link) {
+  // The hub keeps the limits itself, so that a head is never queued without its body. Bodies are not
+  // compressed, because that would take the time of the thread that also sends heartbeats.
+  constexpr size_t kUnlimited = std::numeric_limits<size_t>::max();
+  const SendQueueOptions queue = {.bytes_max = {kUnlimited, kUnlimited},
+                                  .count_max = {kUnlimited, kUnlimited},
+                                  .body = {options_.frame_bytes, /*compress_min_bytes=*/0}};
+  link.SetQueue(std::make_shared<SendQueue>(queue, /*bodies=*/nullptr));
+  const ChannelPtr& channel = linked_.at(&link);
+  for (auto& [id, call] : channel->calls) SendRequest(channel, id, call.request);
+}
+
+void CallHub::Write(Link& link, ServiceKind bits, uint64_t id, const std::string& head,
+                    std::shared_ptr<const std::string> body) {
+  std::string first;
+  PutVarint(&first, id);
+  PutVarint(&first, body->size());
+  first += head;
+  const fault::LinkVerdict verdict{.delay_ms = faults_.ServiceDelayMs(options_.self, kStranger)};
+  SendQueue& queue = *link.queue();
+  const bool queued = queue.Push(bits | kCallHead, std::move(first), verdict).ok() &&
+                      queue.Push(bits | kCallBody, std::move(body), verdict).ok();
+  KIWI_CHECK(queued, "an open queue without limits refused a call");
+  sending_.insert(&link);
+}
+
+void CallHub::OnLinkService(Link& link, ServiceKind kind, std::string&& payload) {
+  if (Isolated()) return link.Close(LinkError::kReset, CutByFault());
+  const ChannelPtr& channel = linked_.at(&link);
+  channel->used_ms = MonotonicMs();
+  const bool bulk = (kind & kServiceBulk) != 0;
+  const int part = kind & ~(kServiceReply | kServiceBulk);
+  std::optional<Announced>& announced = channel->announced[bulk];
+  if (part == kCallBody && announced) {
+    const uint64_t id = announced->id;
+    CallMessage message = {std::move(announced->head), std::move(payload)};
+    announced.reset();
+    if (link.dialed()) return Finish(*channel, id, std::move(message));
+    return Serve(channel, id, bulk, std::move(message));
+  }
+  std::string_view in = payload;
+  uint64_t id = 0;
+  uint64_t bytes = 0;
+  if (part != kCallHead || announced || !GetVarint(&in, &id) || !GetVarint(&in, &bytes) ||
+      bytes > options_.max_message_bytes) {
+    return link.Close(LinkError::kCorrupt, Status(StatusCode::kCorruption, "a call is malformed"));
+  }
+  announced = Announced{id, std::string(in)};
+  link.ExpectService(bulk ? Lane::kLow : Lane::kHigh, bytes);
+}
+
+void CallHub::OnLinkDown(Link& link, LinkError error, const Status& reason) {
+  if (!link.dialed()) {
+    --accepted_count_;
+    return;
+  }
+  std::string message(reason.message());
+  if (!link.was_established() && error == LinkError::kReset)
+    message += " during the handshake; check tls-cluster and tls.node-names on both nodes";
+  const StatusCode code =
+      error == LinkError::kHandshake ? StatusCode::kConfig : StatusCode::kNetwork;
+  Fail(*linked_.at(&link), Status(code, std::move(message)));
+}
+
+void CallHub::OnLinkGone(Link& link) {
+  sending_.erase(&link);
+  linked_.erase(&link);
+}
+
+bool CallHub::CloseIdlest(bool dialed) {
+  const Channel* idlest = nullptr;
+  for (const auto& [link, channel] : linked_) {
+    if (link->dialed() != dialed || !link->established() || !channel->calls.empty()) continue;
+    if (idlest == nullptr || channel->used_ms < idlest->used_ms) idlest = channel.get();
+  }
+  if (idlest == nullptr) return false;
+  idlest->link->Close(LinkError::kReset, Status(StatusCode::kBusy, "too many are open"));
+  return true;
+}
+
+void CallHub::Pump(int64_t now_ms) {
+  std::erase_if(sending_, [now_ms](Link* link) {
+    link->Pump(now_ms);
+    return UnsentIn(link, false) + UnsentIn(link, true) == 0;
+  });
+}
+
+bool CallHub::WantsPump() const { return std::ranges::any_of(sending_, &Link::WantsPump); }
+
+void CallHub::Tick(int64_t now_ms) {
+  for (const auto& [address, channel] : dialed_) {
+    for (auto next = channel->calls.begin(); next != channel->calls.end();) {
+      const auto& [id, call] = *next++;
+      if (now_ms <= call.deadline_ms) continue;
+      Finish(*channel, id,
+             Status(StatusCode::kNetwork, "node " + address + " did not answer in time"));
+    }
+  }
+  // There may be a thousand links, so they are looked at, and ping, less often than those of members.
+  if (faults_.active() || now_ms - links_ticked_ms_ >= 2 * options_.ping_interval_ms)
+    TickLinks(now_ms);
+}
+
+void CallHub::TickLinks(int64_t now_ms) {
+  links_ticked_ms_ = now_ms;
+  const bool isolated = Isolated();
+  for (const auto& [key, channel] : linked_) {
+    Link& link = *channel->link;
+    link.Tick(now_ms);
+    if (isolated) {
+      link.Close(LinkError::kReset, CutByFault());
+    } else if (!security_.Permits(link.dialed(), link.encrypted())) {
+      link.Close(LinkError::kReset,
+                 Status(StatusCode::kAborted, "TLS between nodes was turned on or off"));
+    } else if (link.dialed() && channel->calls.empty() &&
+               now_ms - channel->used_ms > options_.call_idle_ms) {
+      // Only the caller closes an idle connection, so no request can be on its way.
+      link.Close(LinkError::kReset, Status(StatusCode::kAborted, "the connection is idle"));
+    }
+  }
+}
+
+}  // namespace kiwi::raft

@@ -1,0 +1,127 @@
+// Implements calls (calls.h), and owns their connections. These are kept apart from the links of members, so
+// they neither count against incoming_max nor cost time in an iteration in which they are idle.
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <memory>
+#include <optional>
+#include <string>
+#include <unordered_map>
+#include <unordered_set>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "fault/link_faults.h"
+#include "net/connector.h"
+#include "net/loop.h"
+#include "raft/transport/calls.h"
+#include "raft/transport/link.h"
+#include "raft/transport/link_security.h"
+#include "raft/transport/transport.h"
+
+namespace kiwi::raft {
+
+// Only the transport's loop calls the methods, except those of Calls and those that stop the hub.
+class CallHub final : public Calls, private LinkOwner {
+ public:
+  // Both ends of a connection for calls give this identity, which no member has.
+  static constexpr NodeId kStranger = ~NodeId{0};
+
+  // The arguments must outlive the hub.
+  CallHub(const TransportOptions& options, fault::LinkFaults* faults, net::Loop* loop,
+          LinkSecurity* security);
+
+  void SetCallee(Callee* callee) override { callee_ = callee; }
+  void Call(CallRequest request, Done done) override;
+  const Callee* callee() const { return callee_; }
+
+  // Takes over an accepted link whose handshake has just ended. It needs a callee.
+  void Adopt(std::unique_ptr<Link> link);
+  void Pump(int64_t now_ms);
+  bool WantsPump() const;
+  void Tick(int64_t now_ms);
+  // Call the first method before the loop stops, and the second one afterwards.
+  void StopTaking();
+  void FailRemaining();
+
+ private:
+  // Passes work to the loop for as long as that exists. Replies share it, because they may outlive the hub.
+  class Mailbox {
+   public:
+    explicit Mailbox(net::Loop* loop) : loop_(loop) {}
+    bool Post(std::function<void()> task);
+    void Close();
+    bool open() const;
+
+   private:
+    mutable Mutex mu_;
+    net::Loop* loop_ KIWI_GUARDED_BY(mu_);
+  };
+  struct OpenCall {
+    CallRequest request;  // Its body is null once it was sent.
+    int64_t deadline_ms = 0;
+    Done done;
+  };
+  // The head of a message whose body comes next in its lane.
+  struct Announced {
+    uint64_t id = 0;
+    std::string head;
+  };
+  // A connection, from the first attempt to open it. Calls of this node to itself have one without a link.
+  struct Channel {
+    std::string address;  // It is empty if the other node has opened the connection.
+    bool local = false;
+    std::unique_ptr<Link> link;
+    std::map<uint64_t, OpenCall> calls;  // The ids ascend in the order of the calls.
+    size_t waiting_bytes[2] = {};        // These bodies wait for the connection, by lane.
+    std::optional<Announced> announced[2];
+    int64_t used_ms = 0;
+  };
+  using ChannelPtr = std::shared_ptr<Channel>;
+
+  // The caller's side.
+  void Begin(OpenCall call);
+  Result<ChannelPtr> ChannelTo(const std::string& host, int port);
+  void OnConnected(const ChannelPtr& channel, const net::ConnectResult& result);
+  void SendRequest(const ChannelPtr& channel, uint64_t id, CallRequest& request);
+  static void Finish(Channel& channel, uint64_t id, Result<CallMessage> reply);
+  void Fail(Channel& channel, const Status& reason);
+
+  // The callee's side.
+  void Serve(const ChannelPtr& channel, uint64_t id, bool bulk, CallMessage request);
+  void SendReply(Channel& channel, uint64_t id, bool bulk, CallMessage reply);
+
+  void Write(Link& link, ServiceKind bits, uint64_t id, const std::string& head,
+             std::shared_ptr<const std::string> body);
+  // Closes the least recently used connection without open calls. Returns false if there is none.
+  bool CloseIdlest(bool dialed);
+  void TickLinks(int64_t now_ms);
+  bool Isolated() const { return faults_.Separated(options_.self, kStranger); }
+
+  PeerIdentity Introduce(const Link& /*link*/) override { return {.id = kStranger}; }
+  Status OnIntroduced(Link& /*link*/, const PeerIdentity& /*peer*/) override { return {}; }
+  void OnEstablished(Link& link) override;
+  void OnLinkMessage(Link& /*link*/, Message&& /*message*/) override {}
+  void OnLinkService(Link& link, ServiceKind kind, std::string&& payload) override;
+  void OnLinkDown(Link& link, LinkError error, const Status& reason) override;
+  void OnLinkGone(Link& link) override;
+
+  const TransportOptions& options_;
+  fault::LinkFaults& faults_;
+  net::Loop& loop_;
+  LinkSecurity& security_;
+  const std::shared_ptr<Mailbox> mailbox_;
+  Callee* callee_ = nullptr;
+
+  std::map<std::string, ChannelPtr> dialed_;  // The keys are the addresses.
+  std::unordered_map<const Link*, ChannelPtr> linked_;
+  std::unordered_set<Link*> sending_;  // These links have something in their queues.
+  size_t accepted_count_ = 0;
+  uint64_t last_id_ = 0;
+  int64_t links_ticked_ms_ = 0;
+};
+
+}  // namespace kiwi::raft

@@ -1,0 +1,58 @@
+// Tells the parts that talk to other shards what this node is.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <tuple>
+#include <vector>
+
+#include "shard/core/directory.h"
+#include "shard/core/state.h"
+
+namespace kiwi::raft {
+class Node;
+}  // namespace kiwi::raft
+
+namespace kiwi::shard {
+
+class Store;
+
+struct Leadership {
+  uint64_t node = 0;  // It is 0 if no leader is known.
+  uint64_t term = 0;
+  Address address;  // Its port is 0 if it is not known.
+
+  static auto Fields(auto& l) { return std::tie(l.node, l.term, l.address); }
+};
+
+// Implementations are thread-safe, and never wait for a disk.
+class Self {
+ public:
+  virtual ~Self() = default;
+
+  virtual std::shared_ptr<const ShardState> state() const = 0;
+  virtual uint64_t id() const = 0;
+  // Returns the id of the shard's leader, or 0. It takes no lock.
+  virtual uint64_t leader() const = 0;
+  // These two take the lock of the Raft core.
+  virtual Leadership leadership() const = 0;
+  virtual std::vector<Address> peers() const = 0;  // Returns the other members of the shard.
+};
+
+class RaftSelf final : public Self {
+ public:
+  // The pointers must outlive this object.
+  RaftSelf(const Store* store, raft::Node* node) : store_(*store), node_(*node) {}
+
+  std::shared_ptr<const ShardState> state() const override;
+  uint64_t id() const override;
+  uint64_t leader() const override;
+  Leadership leadership() const override;
+  std::vector<Address> peers() const override;
+
+ private:
+  const Store& store_;
+  raft::Node& node_;
+};
+
+}  // namespace kiwi::shard
