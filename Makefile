@@ -54,8 +54,9 @@ run: configure-server ## start a server in the foreground (CONF=conf/kiwi.conf A
 	@$(NINJA) build kiwi-server
 	@exec $(SERVER) $(CONF) $(ARGS)
 
-cluster: programs ## start three nodes on ports 7001 to 7003, until Ctrl-C (DIR=kiwi-cluster PORTS=a,b,c TLS=1)
+cluster: programs ## start three nodes on ports 7001 to 7003, until Ctrl-C (DIR=kiwi-cluster PORTS=a,b,c TLS=1 SHARDS=3 NODES=3 EXTRA=1)
 	@exec build/src/kiwi-ctl cluster create --dir $(or $(DIR),kiwi-cluster) $(if $(PORTS),--ports $(PORTS)) \
+	  $(if $(SHARDS),--shards $(SHARDS)) $(if $(NODES),--nodes $(NODES)) $(if $(filter-out 0,$(EXTRA)),--extra) \
 	  $(if $(filter-out 0,$(TLS)),--tls) $(if $(ARGS),-- $(ARGS))
 
 programs: configure-server ## build kiwi-server and kiwi-ctl into build/src
@@ -88,6 +89,9 @@ test-slow: npm build ## run the slow tests (SLOW="slow and not exclusive" for fe
 	@$(PYTEST) -m "$(or $(SLOW),slow)"
 
 test-all: test test-slow ## run both
+
+test-shards: build ## run all tests of shards, including the long ones (SEED=7 TLS=1)
+	@$(SOAK) tests/integration/shards
 
 test-asan: ## run the unit and command tests and a slice of the matrix under AddressSanitizer and UBSan (TESTS=tests/integration/cluster)
 test-tsan: ## run the unit and command tests under ThreadSanitizer

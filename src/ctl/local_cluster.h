@@ -1,6 +1,7 @@
-// Three nodes on this machine's loopback, for a try-out: started together, stopped together.
+// Runs a cluster on this machine's loopback, for trying Kiwi out. Its nodes start and stop together.
 #pragma once
 
+#include <cstddef>
 #include <string>
 #include <vector>
 
@@ -13,8 +14,14 @@ namespace kiwi::ctl {
 struct LocalClusterOptions {
   std::string server;  // the kiwi-server program
   std::string dir = "kiwi-cluster";
-  std::vector<int> ports = {7001, 7002, 7003};  // for clients; raft is 10000 above, metrics 9000
-  std::vector<std::string> server_args;         // for each of them
+  size_t shards = 0;  // With 0, the cluster has no shards.
+  size_t nodes = 0;   // Each shard has so many. With 0, `ports` decides, or else there are three.
+  // The cluster is empty, and can become a further shard of the one that runs in `dir`.
+  bool extra = false;
+  // These are the client ports of all nodes, or the first of consecutive ones. Raft ports lie 10000 above them,
+  // and metrics ports 9000.
+  std::vector<int> ports;
+  std::vector<std::string> server_args;  // They go to each node.
   // Without a user, kiwi-ctl logs in with the nodes' requirepass.
   client::ConnectOptions connect;
   bool tls = false;  // The nodes use only TLS, with test certificates in `dir`/tls.

@@ -9,8 +9,11 @@
 #include <cstdlib>
 #include <filesystem>
 #include <functional>
+#include <iterator>
 #include <map>
+#include <set>
 #include <span>
+#include <sstream>
 #include <string>
 #include <vector>
 
@@ -26,6 +29,10 @@
 #include "ctl/offline/inspect.h"
 #include "ctl/offline/salvage.h"
 #include "ctl/redis_source.h"
+#include "ctl/shards/deployment_client.h"
+#include "ctl/shards/overview.h"
+#include "ctl/shards/resharding.h"
+#include "ctl/shards/topology.h"
 #include "ctl/status.h"
 #include "ctl/trace.h"
 
@@ -42,6 +49,8 @@ int Fail(const std::string& message) {
   std::fprintf(stderr, "kiwi-ctl: %s\n", message.c_str());
   return 1;
 }
+
+int ExitCode(const Status& status) { return status.ok() ? 0 : Fail(std::string(status.message())); }
 
 int Print(const Result<Value>& reply, bool maps = false) {
   if (!reply.ok()) {
@@ -77,8 +86,7 @@ std::string Beside(const std::string& name) {
 int CreateCluster(LocalClusterOptions options, const client::ConnectOptions& connect) {
   options.connect = connect;
   options.tls |= connect.tls != nullptr;
-  const Status status = RunLocalCluster(options, &SystemClock());
-  return status.ok() ? 0 : Fail(std::string(status.message()));
+  return ExitCode(RunLocalCluster(options, &SystemClock()));
 }
 
 int Restore(const std::string& file, const std::string& dir, const Words& server_args) {
@@ -97,7 +105,11 @@ int Archive(const ArchiverOptions& options) {
   return RunOffline([&options] { return RunArchiver(options, &SystemClock()); });
 }
 
-enum class Recipient : uint8_t { kLeader, kGivenNode };
+enum class Recipient : uint8_t {
+  kLeader,  // This is the leader of --node's own cluster or shard.
+  kGivenNode,
+  kAllShards,  // The server passes the command to the first shard, which decides for all.
+};
 
 // A Forwarder is a subcommand that appends its arguments to a server command and prints the reply.
 struct Forwarder {
@@ -138,31 +150,92 @@ constexpr Forwarder kFaultForwarders[] = {
     {"log", "Show the history of faults", "FAULT.LOG", Recipient::kGivenNode, "[COUNT]", 0, 1,
      true},
 };
+constexpr Forwarder kShardForwarders[] = {
+    {"init", "Make the cluster of --node the first shard", "SHARD INIT", Recipient::kAllShards},
+    {"drain", "Mark a shard that is to give up its slots, or take that back", "SHARD DRAIN",
+     Recipient::kAllShards, "ID [cancel]", 1, 2},
+};
+constexpr Forwarder kBalancerForwarders[] = {
+    {"on", "Let the balancer carry out its plans", "SHARD BALANCER ON", Recipient::kAllShards},
+    {"off", "Stop the balancer; a running migration goes on", "SHARD BALANCER OFF",
+     Recipient::kAllShards},
+    {"plan", "Show what the balancer would do next", "SHARD PLAN", Recipient::kAllShards, "", 0, 0,
+     true},
+};
+constexpr Forwarder kSpareForwarders[] = {
+    {"add", "Offer a running, empty node as a spare", "SHARD SPARE ADD", Recipient::kAllShards,
+     "RAFT-HOST:PORT", 1, 1},
+    {"remove", "Withdraw a spare", "SHARD SPARE REMOVE", Recipient::kAllShards, "RAFT-HOST:PORT", 1,
+     1},
+    {"list", "Show the spares", "SHARD SPARE LIST", Recipient::kAllShards, "", 0, 0, true},
+};
+
+// Tells the user that a command acts on one shard only. Node ids repeat between shards, so this fails if the
+// given nodes leave it open which shard that is.
+Status AnnounceShard(const ClusterClientOptions& options) {
+  std::set<shard::ShardId> shards;
+  for (const Address& node : options.nodes) {
+    const Result<Topology> topology = PeekTopology(node, options);
+    if (topology.ok() && topology->sharded()) shards.insert(topology->own);
+  }
+  if (shards.size() > 1) {
+    return {StatusCode::kInvalidArgument, "this command acts on one shard: name only its nodes"};
+  }
+  for (const shard::ShardId id : shards) {
+    std::fprintf(stderr, "kiwi-ctl: acting only on shard %u, to which --node belongs\n", id);
+  }
+  return {};
+}
 
 int Forward(const ClusterClientOptions& options, const Forwarder& forwarder, const Words& args) {
-  const std::string text = forwarder.command;
-  const size_t space = text.find(' ');
-  Words command = {text.substr(0, space)};
-  if (space != std::string::npos) command.push_back(text.substr(space + 1));
+  if (forwarder.recipient == Recipient::kLeader) {
+    if (const Status status = AnnounceShard(options); !status.ok()) return ExitCode(status);
+  }
+  std::istringstream text(forwarder.command);
+  Words command(std::istream_iterator<std::string>(text), {});
   command.insert(command.end(), args.begin(), args.end());
   ClusterClient cluster(options, &SystemClock());
   const bool to_leader = forwarder.recipient == Recipient::kLeader;
   return Print(to_leader ? cluster.TellLeader(command) : cluster.TellAny(command), forwarder.maps);
 }
 
+// Returns the topology as the first of `nodes` that answers knows it. If none does, it warns that the output
+// may cover only one shard, and returns a topology without shards.
+Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClientOptions& options) {
+  Status last;
+  for (const Address& node : nodes) {
+    Result<Topology> topology = PeekTopology(node, options);
+    if (topology.ok()) return std::move(*topology);
+    last = topology.status();
+  }
+  Fail("if there are other shards, they are left out: " + std::string(last.message()));
+  return {};
+}
+
+int ShowShards(Topology topology, const ClusterClientOptions& options, bool json) {
+  const Overview overview = Overview::Collect(std::move(topology), options, &SystemClock());
+  std::fputs((json ? overview.Json() + "\n" : overview.Text()).c_str(), stdout);
+  std::fflush(stdout);
+  int code = 0;
+  for (const std::string& fault : overview.Faults()) code = Fail(fault);
+  return code;
+}
+
 // Scripts and probes rely on the exit code, which is 1 while writes cannot commit.
-int ShowStatus(const ClusterClientOptions& options, bool json) {
+int ShowStatus(const ClusterClientOptions& options, bool json, bool local) {
   const Result<Value> status = ClusterClient(options, &SystemClock()).Status(true);
   if (!status.ok() || status->error) return Print(status);
-  std::fputs((json ? JsonOfMap(*status) + "\n" : DescribeGroup(*status)).c_str(), stdout);
-  const std::string node = "node " + (*status)["node_id"].text;
-  if ((*status)["part"].text == "removed") return Fail(node + " was removed from its cluster");
-  if ((*status)["leader_id"].text == "0") {
-    return Fail("no leader is known to " + node +
-                ": writes wait until a majority of the members can elect one");
+  if (!local) {
+    // The leader knows best, and a node that is still loading knows nothing.
+    std::vector<Address> nodes = options.nodes;
+    const Result<Address> leader = ParseAddress((*status)["leader_address"].text);
+    if (leader.ok() && (*status)["role"].text == "leader") nodes.insert(nodes.begin(), *leader);
+    Topology topology = TopologyOrWarning(nodes, options);
+    if (topology.sharded()) return ShowShards(std::move(topology), options, json);
   }
-  const std::string fault = (*status)["write_fault"].text;
-  return fault.empty() ? 0 : Fail(node + " cannot commit writes: " + fault);
+  std::fputs((json ? JsonOfMap(*status) + "\n" : DescribeGroup(*status)).c_str(), stdout);
+  const std::string fault = WriteFault(*status);
+  return fault.empty() ? 0 : Fail(fault);
 }
 
 int RotateKey(const ClusterClientOptions& options) {
@@ -180,7 +253,7 @@ int RotateKey(const ClusterClientOptions& options) {
 }
 
 int ShowTrace(const ClusterClientOptions& options, const std::string& id) {
-  const auto nodes = CollectTrace(options, id);
+  const auto nodes = CollectTrace(options, TopologyOrWarning(options.nodes, options), id);
   if (!nodes.ok()) return Fail(std::string(nodes.status().message()));
   if (std::all_of(nodes->begin(), nodes->end(), [](const auto& n) { return n.events.empty(); })) {
     return Fail("no node has lines about " + id +
@@ -230,6 +303,7 @@ class CommandLine {
     AddConnectionOptions();
     AddInspection();
     for (const Forwarder& forwarder : kRaftForwarders) AddForwarder(&app_, forwarder);
+    AddShards();
     AddBackupAndRestore();
     AddArchive();
     AddRotateKey();
@@ -332,8 +406,9 @@ class CommandLine {
   void AddInspection() {
     CLI::App* const status =
         Add(&app_, "status", "Show members and their lag; exit with 1 while writes cannot commit",
-            [this] { return ShowStatus(connection_, json_); });
+            [this] { return ShowStatus(connection_, json_, only_own_shard_); });
     status->add_flag("--json", json_, "Print JSON instead of a table");
+    status->add_flag("--local", only_own_shard_, "Show and judge only the shard of --node");
 
     CLI::App* const trace = Add(&app_, "trace", "Show the steps of traced requests on all nodes",
                                 [this] { return ShowTrace(connection_, trace_id_); });
@@ -349,6 +424,45 @@ class CommandLine {
         ->option_text(forwarder.args_syntax)
         ->expected(std::max(forwarder.args_min, 1), forwarder.args_max)
         ->required(forwarder.args_min > 0);
+  }
+
+  void AddForwarders(CLI::App* parent, const char* name, const char* description,
+                     std::span<const Forwarder> forwarders) {
+    CLI::App* const group = parent->add_subcommand(name, description);
+    for (const Forwarder& forwarder : forwarders) AddForwarder(group, forwarder);
+    group->require_subcommand(1);
+  }
+
+  CLI::App* AddResharding(CLI::App* parent, const char* name, const char* description,
+                          std::function<Status(DeploymentClient*)> run) {
+    CLI::App* const command = Add(parent, name, description, [this, reshard = std::move(run)] {
+      DeploymentClient deployment(connection_, &SystemClock());
+      return ExitCode(reshard(&deployment));
+    });
+    command->add_flag("--dry-run", dry_run_, "Show the plan, and change nothing");
+    command->footer("You may interrupt this command, and run it again.");
+    return command;
+  }
+
+  void AddShards() {
+    CLI::App* const group = app_.add_subcommand("shard", "Add, remove and balance shards");
+    group->require_subcommand(1);
+    AddResharding(group, "add", "Make an empty cluster a shard, and move slots there",
+                  [this](DeploymentClient* deployment) -> Status {
+                    KIWI_ASSIGN_OR_RETURN(const Address node, ParseAddress(new_node_));
+                    return AddShard(deployment, node, dry_run_);
+                  })
+        ->add_option("node", new_node_, "The client address of any node of that cluster")
+        ->required();
+    AddResharding(group, "remove", "Move all slots away from a shard, and remove it",
+                  [this](DeploymentClient* d) { return RemoveShard(d, shard_id_, dry_run_); })
+        ->add_option("id", shard_id_, "The number of the shard")
+        ->required();
+    for (const Forwarder& forwarder : kShardForwarders) AddForwarder(group, forwarder);
+    AddForwarders(group, "balancer", "Control the balancer", kBalancerForwarders);
+    AddForwarders(group, "spare", "Manage the nodes that replace dead members", kSpareForwarders);
+    AddResharding(&app_, "rebalance", "Move slots until the shards hold equal amounts of data",
+                  [this](DeploymentClient* d) { return Rebalance(d, dry_run_); });
   }
 
   void AddKeyOptions(CLI::App* command) {
@@ -501,19 +615,31 @@ class CommandLine {
   }
 
   void AddFault() {
-    CLI::App* const fault =
-        app_.add_subcommand("fault", "Inject faults into --node (needs fault.enabled yes)");
-    for (const Forwarder& forwarder : kFaultForwarders) AddForwarder(fault, forwarder);
-    fault->require_subcommand(1);
+    AddForwarders(&app_, "fault", "Inject faults into --node (needs fault.enabled yes)",
+                  kFaultForwarders);
   }
 
   void AddLocalCluster() {
     CLI::App* const cluster = app_.add_subcommand("cluster", "Run a cluster on this machine");
     cluster->require_subcommand(1);
-    CLI::App* const create = Add(cluster, "create", "Run three nodes until Ctrl-C",
-                                 [this] { return CreateCluster(local_, connection_.connect); });
+    CLI::App* const create =
+        Add(cluster, "create", "Run three nodes, or several shards, until Ctrl-C",
+            [this] { return CreateCluster(local_, connection_.connect); });
     create->add_option("--dir", local_.dir, "Directory for data and logs")->capture_default_str();
-    create->add_option("--ports", local_.ports, "Client ports (default 7001,7002,7003)")
+    CLI::Option* const shards =
+        create->add_option("--shards", local_.shards, "Spread the keys over so many shards")
+            ->option_text("COUNT")
+            ->check(CLI::Range(1, 32));
+    create->add_option("--nodes", local_.nodes, "Nodes in the cluster or in each shard (default 3)")
+        ->option_text("COUNT")
+        ->check(CLI::Range(1, 9));
+    create
+        ->add_flag("--extra", local_.extra,
+                   "Run an empty cluster from port 7101 on, to add to the shards in --dir")
+        ->excludes(shards);
+    create
+        ->add_option("--ports", local_.ports,
+                     "All client ports, or the first with --shards, --nodes or --extra (7001)")
         ->option_text("A,B,C")
         ->delimiter(',')
         ->check(CLI::Range(1, 55'535));
@@ -547,6 +673,10 @@ class CommandLine {
   std::string dir_;
   std::string trace_id_;
   bool json_ = false;
+  bool only_own_shard_ = false;
+  std::string new_node_;
+  shard::ShardId shard_id_ = shard::kNoShard;
+  bool dry_run_ = false;
 };
 
 }  // namespace

@@ -1,5 +1,7 @@
 #include "ctl/status.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <nlohmann/json.hpp>
 #include <vector>
@@ -8,27 +10,9 @@ namespace kiwi::ctl {
 namespace {
 
 using Json = nlohmann::ordered_json;
-using Row = std::vector<std::string>;
-
-std::string Table(const std::vector<Row>& rows) {
-  std::vector<size_t> widths(rows[0].size());
-  for (const Row& row : rows) {
-    for (size_t i = 0; i < row.size(); ++i) widths[i] = std::max(widths[i], row[i].size());
-  }
-  std::string text;
-  for (const Row& row : rows) {
-    std::string line;
-    for (size_t i = 0; i < row.size(); ++i) {
-      line += row[i] + std::string(widths[i] - row[i].size() + 2, ' ');
-    }
-    line.erase(line.find_last_not_of(' ') + 1);
-    text += line + "\n";
-  }
-  return text;
-}
 
 std::string Pairs(const Value& map) {
-  std::vector<Row> rows;
+  std::vector<TableRow> rows;
   for (size_t i = 0; i + 1 < map.items.size(); i += 2) {
     rows.push_back({map.items[i].text, map.items[i + 1].text});
   }
@@ -51,7 +35,7 @@ std::string DescribeSnapshot(const Value& snapshot) {
   return std::string(sending ? "sending" : "receiving") + " a snapshot " +
          (sending ? "to" : "from") + " node " + snapshot["peer"].text + ": " +
          Megabytes(snapshot["bytes_done"]) +
-         (passed ? " so far" : " of about " + Megabytes(snapshot["bytes_estimated"])) + "\n";
+         (passed ? " so far" : " of about " + Megabytes(snapshot["bytes_estimated"]));
 }
 
 Json ToJsonObject(const Value& map) {
@@ -71,6 +55,52 @@ Json ToJsonObject(const Value& map) {
 
 }  // namespace
 
+std::string Table(const std::vector<TableRow>& rows) {
+  std::vector<size_t> widths(rows[0].size());
+  for (const TableRow& row : rows) {
+    for (size_t i = 0; i < row.size(); ++i) widths[i] = std::max(widths[i], row[i].size());
+  }
+  std::string text;
+  for (const TableRow& row : rows) {
+    std::string line;
+    for (size_t i = 0; i < row.size(); ++i) {
+      line += row[i] + std::string(widths[i] - row[i].size() + 2, ' ');
+    }
+    line.erase(line.find_last_not_of(' ') + 1);
+    text += line + "\n";
+  }
+  return text;
+}
+
+std::string DescribeSize(int64_t bytes) {
+  const auto amount = static_cast<double>(bytes);
+  if (amount < 1e6) return fmt::format("{:.0f} kB", amount / 1e3);
+  if (amount < 1e9) return fmt::format("{:.1f} MB", amount / 1e6);
+  return fmt::format("{:.1f} GB", amount / 1e9);
+}
+
+std::string WriteFault(const Value& status) {
+  const std::string node = "node " + status["node_id"].text;
+  if (status["part"].text == "removed") return node + " was removed from its cluster";
+  if (status["leader_id"].text == "0") {
+    return "no leader is known to " + node +
+           ": writes wait until a majority of the members can elect one";
+  }
+  const std::string& fault = status["write_fault"].text;
+  return fault.empty() ? "" : node + " cannot commit writes: " + fault;
+}
+
+std::vector<std::string> DescribeStorage(const Value& status) {
+  std::vector<std::string> lines;
+  for (const Value& snapshot : status["snapshots"].items) {
+    lines.push_back(DescribeSnapshot(snapshot));
+  }
+  if (const std::string& error = status["storage_error"].text; !error.empty()) {
+    lines.push_back("storage error: " + error);
+  }
+  return lines;
+}
+
 std::string JsonOfMap(const Value& map) {
   return ToJsonObject(map).dump(-1, ' ', false, Json::error_handler_t::replace);
 }
@@ -81,7 +111,7 @@ std::string DescribeGroup(const Value& status) {
                      ", " + (leader == "0" ? "no leader" : "leader " + leader) + ", committed " +
                      status["commit_index"].text + "; seen by node " + status["node_id"].text +
                      "\n";
-  std::vector<Row> rows = {
+  std::vector<TableRow> rows = {
       {"node", "role", "raft", "clients", "state", "match", "lag", "lag ms", "contact ms"}};
   for (const Value& member : status["members"].items) {
     rows.push_back({member["id"].text, member["role"].text, OrDash(member["address"]),
@@ -90,12 +120,7 @@ std::string DescribeGroup(const Value& status) {
                     Known(member["last_contact_ms"])});
   }
   text += Table(rows);
-  for (const Value& snapshot : status["snapshots"].items) {
-    text += DescribeSnapshot(snapshot);
-  }
-  if (const std::string error = status["storage_error"].text; !error.empty()) {
-    text += "storage error: " + error + "\n";
-  }
+  for (const std::string& line : DescribeStorage(status)) text += line + "\n";
   return text;
 }
 

@@ -1,7 +1,9 @@
 // `kiwi-ctl status`: the cluster in a table, or for programs.
 #pragma once
 
+#include <cstdint>
 #include <string>
+#include <vector>
 
 #include "client/client.h"
 
@@ -9,6 +11,17 @@ namespace kiwi::ctl {
 
 using client::Value;
 
+using TableRow = std::vector<std::string>;
+
+// Aligns the columns. The first row is the heading, and no other row is longer.
+std::string Table(const std::vector<TableRow>& rows);
+// Formats a number of bytes, such as "340 kB" or "12.5 GB".
+std::string DescribeSize(int64_t bytes);
+
+// Returns why the cluster that has given this reply to RAFT.STATUS cannot commit writes, or an empty string.
+std::string WriteFault(const Value& status);
+// Returns a line for each snapshot transfer and storage error in a reply to RAFT.STATUS.
+std::vector<std::string> DescribeStorage(const Value& status);
 // Formats a reply of RAFT.STATUS as a table.
 std::string DescribeGroup(const Value& status);
 // Formats a map of strings, integers and lists of such maps as JSON. Invalid UTF-8 becomes U+FFFD.

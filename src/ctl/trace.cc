@@ -52,10 +52,10 @@ bool Contains(const std::vector<NodeTrace>& nodes, const std::string& id) {
   return std::any_of(nodes.begin(), nodes.end(), [&id](const auto& n) { return n.node == id; });
 }
 
-}  // namespace
-
-Result<std::vector<NodeTrace>> CollectTrace(const ClusterClientOptions& options,
-                                            const std::string& id) {
+// Appends `suffix` to the ids of nodes.
+Result<std::vector<NodeTrace>> CollectFromCluster(const ClusterClientOptions& options,
+                                                  const std::string& id,
+                                                  const std::string& suffix) {
   std::vector<Address> addresses = options.nodes;
   std::vector<NodeTrace> nodes;
   Value members;
@@ -83,8 +83,30 @@ Result<std::vector<NodeTrace>> CollectTrace(const ClusterClientOptions& options,
     const std::string& node = member["id"].text;
     if (Contains(nodes, node)) continue;
     std::fprintf(stderr, "kiwi-ctl: node %s does not answer, so its lines are missing\n",
-                 node.c_str());
+                 (node + suffix).c_str());
   }
+  for (NodeTrace& node : nodes) node.node += suffix;
+  return nodes;
+}
+
+}  // namespace
+
+Result<std::vector<NodeTrace>> CollectTrace(const ClusterClientOptions& options,
+                                            const Topology& topology, const std::string& id) {
+  if (!topology.sharded()) return CollectFromCluster(options, id, "");
+  std::vector<NodeTrace> nodes;
+  Status last;
+  for (const Shard& shard : topology.shards) {
+    const auto found = CollectFromCluster(OptionsFor(shard, options), id, " of " + shard.Label());
+    if (found.ok()) {
+      nodes.insert(nodes.end(), found->begin(), found->end());
+    } else {
+      last = found.status();
+      std::fprintf(stderr, "kiwi-ctl: %s does not answer, so its lines are missing\n",
+                   shard.Label().c_str());
+    }
+  }
+  if (nodes.empty()) return last;
   return nodes;
 }
 

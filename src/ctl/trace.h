@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "ctl/cluster_client.h"
+#include "ctl/shards/topology.h"
 
 namespace kiwi::ctl {
 
@@ -16,15 +17,15 @@ struct TraceEvent {
 };
 
 struct NodeTrace {
-  std::string node;     // its id
+  std::string node;     // This is its id, followed by its shard if there are shards.
   std::string address;  // for clients
   std::vector<TraceEvent> events;
 };
 
-// Asks the nodes given, and all members that they name. Members that do not answer are named on
-// standard error. Fails if no node answers.
+// Asks the nodes given and all members that they name, or all shards if `topology` has any. Members that do
+// not answer are named on standard error. Fails if no node answers.
 Result<std::vector<NodeTrace>> CollectTrace(const ClusterClientOptions& options,
-                                            const std::string& id);
+                                            const Topology& topology, const std::string& id);
 
 // A branch for each node that has lines, the one that received the request first. Each line shows when
 // it was written, and how long after the line before it.

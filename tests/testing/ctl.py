@@ -32,22 +32,29 @@ def succeeded(result):
 
 
 class LocalCluster:
-    """`kiwi-ctl cluster create` on free ports, with the logs in `folder`. Nodes are numbered from 0."""
+    """`kiwi-ctl cluster create` on free ports, with the logs in `folder`. Nodes are numbered from 0.
 
-    def __init__(self, folder, *server_args, tls=False):
-        self.folder = folder
+    `flags` go to kiwi-ctl, and `size` is the number of all nodes. `ports` starts an earlier cluster again.
+    """
+
+    def __init__(self, folder, *server_args, tls=False, flags=(), size=3, ports=None):
         self.killed = set()
         free = [p for p in CTL_PORTS if all(is_free(p + above) for above in (0, 9_000, 10_000))]  # metrics, raft
-        self.ports = random.SystemRandom().sample(free, 3)
+        self.ports = ports or random.SystemRandom().sample(free, size)
+        self.folder = folder / f"extra{self.ports[0]}" if "--extra" in flags else folder
+        self.folder.mkdir(exist_ok=True)
         self.out = self.folder / "kiwi-ctl.log"
         with open(self.out, "wb") as out:
             self.process = subprocess.Popen(
-                [paths.kiwi_ctl(), "cluster", "create", "--dir", self.folder, *["--tls"] * tls,
+                [paths.kiwi_ctl(), "cluster", "create", "--dir", folder, *["--tls"] * tls, *map(str, flags),
                  "--ports", ",".join(map(str, self.ports)), "--", *server_args], stdout=out, stderr=out)
 
     def __enter__(self):
+        def serving():
+            assert self.process.poll() is None, self.said()
+            return f"{len(self.ports)} nodes are running" in self.said()
         try:
-            wait_until(f"it says in {self.out} that they serve", lambda: "3 nodes are running" in self.said())
+            wait_until(f"it says in {self.out} that they serve", serving)
         except BaseException:
             self.close()
             raise
@@ -56,7 +63,7 @@ class LocalCluster:
     def __exit__(self, *unused):
         """Stops the nodes one by one, because only then does kiwi-ctl report their exit codes."""
         try:
-            for node in {0, 1, 2} - self.killed:
+            for node in set(range(len(self.ports))) - self.killed:
                 self._end(node, signal.SIGTERM, "exit code 0")
         finally:
             self.close()
@@ -72,7 +79,7 @@ class LocalCluster:
     def _end(self, node, signal_number, outcome):
         exited = f"node {node + 1} has exited"
         assert exited not in self.said()
-        os.kill(int(re.search(r" pid=(\d+)", self.log(node))[1]), signal_number)
+        os.kill(int(re.findall(r" pid=(\d+)", self.log(node))[-1]), signal_number)
         wait_until(exited, lambda: exited in self.said())
         assert f"{exited} ({outcome})" in self.said()
 

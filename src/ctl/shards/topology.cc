@@ -7,6 +7,9 @@
 namespace kiwi::ctl {
 namespace {
 
+constexpr size_t kRangesShownMax = 4;
+constexpr int64_t kPeekMs = 2000;
+
 ShardNode ParseNode(const Value& map, bool tls) {
   return {.id = static_cast<uint64_t>(map["id"].number()),
           .name = map["name"].text,
@@ -62,6 +65,13 @@ Result<shard::SlotSet> ParseSlots(std::string_view text) {
   return slots;
 }
 
+std::string DescribeSlots(const shard::SlotSet& slots) {
+  const std::vector<shard::SlotRange>& ranges = slots.ranges();
+  if (ranges.size() <= kRangesShownMax) return ranges.empty() ? "-" : slots.ToString();
+  const shard::SlotSet shown = slots & shard::SlotSet({0, ranges[kRangesShownMax - 1].last});
+  return shown.ToString() + " and " + std::to_string(ranges.size() - kRangesShownMax) + " more";
+}
+
 Result<Topology> ParseTopology(const Value& reply, bool tls) {
   Topology topology;
   if (reply.error) {
@@ -83,6 +93,14 @@ Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock)
   std::unique_ptr<Client> client;  // With this, a broken connection is reported as just that.
   KIWI_ASSIGN_OR_RETURN(const Value reply,
                         ClusterClient(options, clock).TellAny({"SHARD", "STATUS"}, &client));
+  return ParseTopology(reply, options.connect.tls != nullptr);
+}
+
+Result<Topology> PeekTopology(const Address& node, const ClusterClientOptions& options) {
+  KIWI_ASSIGN_OR_RETURN(
+      const std::unique_ptr<Client> client,
+      Client::Connect(node, options.connect, std::min(options.timeout_ms, kPeekMs)));
+  KIWI_ASSIGN_OR_RETURN(const Value reply, client->Command({"SHARD", "STATUS"}));
   return ParseTopology(reply, options.connect.tls != nullptr);
 }
 

@@ -55,12 +55,18 @@ struct Topology {
 // Parses text such as "0-99 200-200". Returns kInvalidArgument for anything else.
 Result<shard::SlotSet> ParseSlots(std::string_view text);
 
+// Formats slots for people: a long list of ranges is cut short.
+std::string DescribeSlots(const shard::SlotSet& slots);
+
 // Parses a reply to SHARD STATUS. A server that cannot have shards, or does not know the command, yields a
 // topology without shards. Other errors, such as a missing permission, become kInvalidArgument.
 Result<Topology> ParseTopology(const Value& reply, bool tls);
 
 // Asks the first of `options.nodes` that answers. This needs no leader.
 Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock);
+
+// Asks `node` once, and waits only briefly for it.
+Result<Topology> PeekTopology(const Address& node, const ClusterClientOptions& options);
 
 // Returns `options` with the nodes of `shard` in place of its own, the leader first. A ClusterClient with
 // these options acts on that shard.

@@ -1,0 +1,147 @@
+#include "ctl/shards/slot_mover.h"
+
+#include <algorithm>
+#include <cstdint>
+#include <set>
+#include <utility>
+
+namespace kiwi::ctl {
+namespace {
+
+constexpr int kMigrationAttemptsMax = 10;
+
+bool IsExport(const Value& migration) { return migration["operation"].text == "EXPORT"; }
+
+bool HasEnded(const Value& migration) {
+  const std::string& state = migration["state"].text;
+  return state == "success" || state == "failed" || state == "cancelled";
+}
+
+// An Attempt asks the source for one migration, and follows it to its end.
+class Attempt {
+ public:
+  Attempt(DeploymentClient* deployment, Shard source, Shard target, shard::SlotSet slots)
+      : deployment_(*deployment),
+        source_(std::move(source)),
+        target_(std::move(target)),
+        slots_(std::move(slots)) {}
+
+  // Returns kNotLeader if the migration has failed and the source has had an election meanwhile.
+  Status Run(FunctionRef<void(const std::string&)> report) {
+    KIWI_ASSIGN_OR_RETURN(const int64_t term, Term());
+    KIWI_ASSIGN_OR_RETURN(const Value before, Migrations());
+    for (const Value& migration : before.items) earlier_.insert(migration["name"].text);
+
+    // A request whose reply was lost is sent again and then refused, so only the list tells the outcome.
+    const Status asked = deployment_.Tell(source_, Request()).status();
+    if (!asked.ok() && asked.code() != StatusCode::kInvalidArgument) return asked;
+    KIWI_ASSIGN_OR_RETURN(const Value migration, AwaitEnd(report));
+    if (migration["state"].text == "success") return {};
+    if (migration["state"].text == "cancelled") {
+      return {StatusCode::kAborted, "somebody has cancelled the migration"};
+    }
+    if (contended_) return {StatusCode::kBusy, "another migration has come first"};
+
+    KIWI_ASSIGN_OR_RETURN(const int64_t term_now, Term());
+    return {term_now == term ? StatusCode::kUnavailable : StatusCode::kNotLeader,
+            asked.ok() ? "the migration has failed: " + migration["message"].text
+                       : std::string(asked.message())};
+  }
+
+ private:
+  Result<int64_t> Term() {
+    KIWI_ASSIGN_OR_RETURN(const Value status, deployment_.Tell(source_, {"RAFT.STATUS"}));
+    return status["term"].number();
+  }
+
+  Result<Value> Migrations() { return deployment_.Tell(source_, {"CLUSTER", "GETSLOTMIGRATIONS"}); }
+
+  std::vector<std::string> Request() const {
+    std::vector<std::string> words = {"CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"};
+    for (const shard::SlotRange& range : slots_.ranges()) {
+      words.insert(words.end(), {std::to_string(range.first), std::to_string(range.last)});
+    }
+    words.insert(words.end(), {"NODE", target_.nodes.front().name});
+    return words;
+  }
+
+  // Returns this attempt's entry in the source's list, or an empty value. Notes the entries of others.
+  Result<Value> Look() {
+    KIWI_ASSIGN_OR_RETURN(const Value migrations, Migrations());
+    Value own;
+    for (const Value& migration : migrations.items) {
+      const bool is_new = !earlier_.contains(migration["name"].text);
+      if (is_new && !own.list && IsOwn(migration)) {
+        own = migration;
+      } else if (is_new || !HasEnded(migration)) {
+        contended_ = true;
+      }
+    }
+    return own;
+  }
+
+  bool IsOwn(const Value& migration) const {
+    const Result<shard::SlotSet> slots = ParseSlots(migration["slot_ranges"].text);
+    return IsExport(migration) && slots.ok() && *slots == slots_;
+  }
+
+  Result<Value> AwaitEnd(FunctionRef<void(const std::string&)> report) {
+    Result<Value> own = Value();
+    std::string reported;
+    const auto ended = [&](const Topology&) {
+      own = Look();
+      if (!own.ok() || !own->list || HasEnded(*own)) return true;
+      const std::string& state = (*own)["state"].text;
+      if (std::exchange(reported, state) != state) report(state);
+      return false;
+    };
+    KIWI_RETURN_IF_ERROR(deployment_.Await(ended).status());
+    return own;
+  }
+
+  DeploymentClient& deployment_;
+  const Shard source_;
+  const Shard target_;
+  const shard::SlotSet slots_;
+  std::set<std::string> earlier_;  // These migrations were listed before the request.
+  bool contended_ = false;
+};
+
+bool HasArrived(const Topology& topology, const SlotMove& move) {
+  const Shard* const source = topology.Find(move.source);
+  return source == nullptr || !source->slots.Overlaps(move.slots);
+}
+
+}  // namespace
+
+std::vector<Value> RunningExports(const Value& migrations) {
+  std::vector<Value> running = migrations.items;
+  std::erase_if(running, [](const Value& entry) { return !IsExport(entry) || HasEnded(entry); });
+  return running;
+}
+
+Result<Topology> AwaitNoMigration(DeploymentClient* deployment) {
+  return deployment->Await([](const Topology& topology) {
+    return std::ranges::none_of(topology.shards, &Shard::migrating);
+  });
+}
+
+Status MoveSlots(DeploymentClient* deployment, const SlotMove& move,
+                 FunctionRef<void(const std::string&)> report) {
+  for (int attempt = 1;; ++attempt) {
+    KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(deployment));
+    const Shard* const source = topology.Find(move.source);
+    const Shard* const target = topology.Find(move.target);
+    if (target != nullptr && target->slots.Contains(move.slots)) return {};
+    if (source == nullptr || target == nullptr || !source->slots.Contains(move.slots)) {
+      return {StatusCode::kBusy, "the slots have moved meanwhile"};
+    }
+    Status status = Attempt(deployment, *source, *target, move.slots).Run(report);
+    if (status.ok()) break;
+    if (status.code() != StatusCode::kNotLeader || attempt == kMigrationAttemptsMax) return status;
+    report(std::string(status.message()) + "; trying again");
+  }
+  return deployment->Await([&move](const Topology& now) { return HasArrived(now, move); }).status();
+}
+
+}  // namespace kiwi::ctl
