@@ -23,7 +23,8 @@ void Pass::Clear() {
   ClearBounded(&encoded);
   ClearBounded(&side);
   removals.clear();
-  needs_worker = reads_refused = awaited_replicas = false;
+  needs_worker = reads_refused = awaited_replicas = met_handover = false;
+  given_up_slots_version = 0;
   read_grant = ReadGrant::kNone;
   login_wait = LoginWait::kNone;
 }
@@ -38,8 +39,10 @@ void Batch::Reset() {
   outcome.times = {};
 }
 
-uint64_t Batch::BeginPass() {
+uint64_t Batch::BeginPass(uint64_t slots_version) {
   pass.Begin();
+  // An uploaded request is not admitted again, so its guard must demand the states of its admission.
+  if (!IsUploaded(pass.next)) pass.slots_version = slots_version;
   outcome.deferred.copies_left() = kMaxBytesAtOnce;
   return pass.timer.Restart();
 }
@@ -52,7 +55,9 @@ std::string* Batch::NextRecord() {
 void Batch::BeginRecords(uint64_t user_digest) {
   pass.user_digest = user_digest;
   pass.encoded.clear();
-  raft::AppendGuard({.user = session_.user().name, .digest = user_digest}, &pass.encoded);
+  raft::AppendGuard(
+      {.user = session_.user().name, .digest = GuardDigest(user_digest, pass.slots_version)},
+      &pass.encoded);
 }
 
 void Batch::AppendRemovals() {

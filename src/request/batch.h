@@ -8,7 +8,8 @@
 //   - The batch runner owns it on that thread for one pass.
 //   - The node owns it from Propose until the writes of the pass are committed or have failed.
 //   - The applier owns it while it applies those writes.
-//   - Node::AwaitRead, BlockedClients or ReplicaWaits owns it while a request waits, until Resume.
+//   - Node::AwaitRead, BlockedClients, ReplicaWaits or SlotWaits owns it while a request waits,
+//     until Resume.
 //
 // An owner must not touch the batch after handing it on, because another thread may own it already.
 //
@@ -52,12 +53,18 @@ namespace kiwi::request {
 class Batch;
 struct LargeArgs;  // request/execute/large_args.h
 
+// Returns the digest of a guard (raft::Guard). A `slots_version` of 0 demands no particular version.
+inline uint64_t GuardDigest(uint64_t user_digest, uint64_t slots_version) {
+  return user_digest + slots_version;
+}
+
 // Tells the batch runner how to continue. After any step but kDone, the request that `Pass::next`
 // names runs from its start later.
 enum class Step : uint8_t {
   kDone,          // The request is answered, or the applier will answer it.
   kEndPass,       // The pass's writes must be applied and its replies sent first.
   kAwaitRead,     // This node's data must become fresh enough first.
+  kAwaitSlots,    // The slot states must change first.
   kMoveToWorker,  // The request needs a thread that may block.
   kUpload,        // The request's large arguments must be logged first.
   kBlocked,       // The client waits, and another thread may own the batch already.
@@ -101,6 +108,9 @@ struct Pass {
   std::string encoded;  // Holds the records for the log.
   std::string side;     // Holds replies that were produced before an earlier write was applied.
   uint64_t user_digest = 0;  // The guard at the start of `encoded` demands it.
+  // The slot states had this version before the first request was admitted. The guard demands it too.
+  uint64_t slots_version = 0;
+  bool skipped = false;  // All nodes have skipped the records, which wait to be proposed again.
   // The last records of the pass remove these keys before the next request runs. The keys have
   // expired, or are evicted to free memory for that request.
   std::vector<Removal> removals;
@@ -127,7 +137,10 @@ struct Pass {
   LoginWait login_wait = LoginWait::kNone;
   bool reads_refused = false;     // The freshness of this node's data was not confirmed in time.
   bool awaited_replicas = false;  // The next request is a WAIT that has finished waiting.
+  bool met_handover = false;      // A request has had to wait for its slot.
+  uint64_t given_up_slots_version = 0;  // The batch has waited in vain for these states to change.
 
+  bool gave_up_on_slots() const { return given_up_slots_version == slots_version; }
   void Begin();  // Resets the state for the next pass.
   void Clear();  // Resets the state for the next batch.
 };
@@ -165,8 +178,8 @@ class Batch : public runtime::Task,
   // Empties the batch. The session calls this before it parses the next requests.
   void Reset();
   // Discards the state of the last pass and returns the current time in Ticks. The batch runner
-  // calls this before the next request runs.
-  uint64_t BeginPass();
+  // calls this before the next request runs, with the present version of the slot states.
+  uint64_t BeginPass(uint64_t slots_version);
   // Reports a failed request to the span of the batch, if there is one.
   void NoteError(std::string_view error) const {
     if (span != nullptr) span->NoteError(error);
@@ -174,7 +187,8 @@ class Batch : public runtime::Task,
   bool has_pending_writes() const { return !pass.encoded.empty(); }
   // Returns the buffer for the pass's next record. The records begin with a guard for the session's user.
   std::string* NextRecord();
-  // Starts the records anew, with a guard that demands this digest of the session's user.
+  // Starts the records anew, with a guard that demands this digest of the session's user, and the
+  // pass's version of the slot states.
   void BeginRecords(uint64_t user_digest);
   // Appends the records for `pass.removals`.
   void AppendRemovals();

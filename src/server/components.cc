@@ -42,7 +42,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       settings(engine.get(), options.settings),
       audit(options.audit, clock),
       cluster_users(engine.get(), &users),
-      redirect(&engine->node()),
+      redirect(&engine->node(), &engine->keyspace().slots()),
       stats(commands::CommandTable::Get().id_count()),
       stages(commands::CommandTable::Get().id_count()),
       stall_watch(&engine->node(), &latency, request::PlaceOf(options.engine).log_path,
@@ -53,7 +53,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                [this](const auto&... call) { slow_calls.Record(call...); }),
       memory(&engine->keyspace(), &engine->node()),
       authorizer(&engine->node(), &engine->keyspace(), &users, &client_gate, &recorder),
-      admission(&engine->node(), &authorizer, &client_gate,
+      admission(&engine->node(), &authorizer, &client_gate, &engine->keyspace().slots(),
                 options.cluster_enabled ? &redirect : nullptr, &breaker, &memory, &recorder),
       reads(&engine->keyspace(), &engine->node(), view, &dispatcher, &keyspace_events, &recorder),
       writes(&admission, &memory, &reads, &recorder),
@@ -76,12 +76,19 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
               .once = &once,
               .transactions = &transactions,
               .blocking = &blocking,
+              .slot_waits = &slot_waits,
               .upload =
                   [this](request::Batch& batch) {
                     request::Upload::Begin(engine->node(), memory.budget(), dispatcher, batch);
+                  },
+              .drop_uploads =
+                  [this](const request::LargeArgs& args) {
+                    request::Upload::DropAll(engine->node(), args);
                   }}),
       slow_calls(&recorder, &command_logs, &latency, clock),
       replica_waits(&engine->node(), clock, [this](request::Batch& b) { dispatcher.Resume(b); }),
+      slot_waits(&engine->keyspace().slots(), clock,
+                 [this](request::Batch& b) { dispatcher.Resume(b); }),
       blocked_clients(clock, [this](request::Batch& b) { dispatcher.Resume(b); }),
       pubsub(/*counts_all_nodes=*/!options.cluster_enabled, clock,
              [this] { return engine->node().applied_index(); }),
@@ -143,11 +150,15 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .tracking = &tracking,
             .client_evictor = &client_evictor,
             .blocked = &blocked_clients,
+            .slot_waits = &slot_waits,
             .expirer = &expirer,
             .evictor = &evictor}) {
   if (cluster) pubsub.SetWire(&cluster->router());
   pubsub.SetFeed(&feed);
   engine->keyspace().SetBetweenHolds([this] { request::RunMoreUrgent(channel); });
+  engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
+    blocked_clients.OnSlotsChanged(before, engine->keyspace().slots());
+  });
   engine->applier().Connect({.runner = &runner,
                              .reads = &reads,
                              .transactions = &transactions,

@@ -23,6 +23,7 @@
 #include "request/apply/engine.h"
 #include "request/blocking/blocked_clients.h"
 #include "request/blocking/replica_waits.h"
+#include "request/blocking/slot_waits.h"
 #include "request/execute/batch_runner.h"
 #include "request/stage_stats.h"
 #include "request/stats.h"
@@ -74,7 +75,7 @@ struct Components {
   acl::AclUsers users;
   acl::AuditLog audit;
   ClusterUsers cluster_users;
-  const request::Redirect redirect;
+  request::Redirect redirect;
   int64_t started_unix_ms = 0;
   int64_t started_ns = 0;  // Server::Start sets both times. This one is monotonic.
 
@@ -100,6 +101,7 @@ struct Components {
   request::BatchRunner runner;
   SlowCallRecorder slow_calls;
   request::ReplicaWaits replica_waits;
+  request::SlotWaits slot_waits;
   request::BlockedClients blocked_clients;
   pubsub::Pubsub pubsub;
   pubsub::Tracking tracking;

@@ -105,6 +105,10 @@ Status Server::StartComponents() {
   // Without a running exporter, the replay would write log lines about each sampled request.
   KIWI_RETURN_IF_ERROR(parts_.span_exporter.Start(parts_.options.engine.node.core.id));
   KIWI_RETURN_IF_ERROR(parts_.engine->node().Start());
+  if (parts_.admission.lacks_shard_options()) {
+    return {StatusCode::kInvalidArgument,
+            "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
+  }
   if (parts_.engine->node().GetStatus().membership.voters.empty()) {
     parts_.client_gate.Close(request::ClientGate::kNoData);
   }
@@ -142,6 +146,7 @@ void Server::Stop() {
   parts_.autoscaler.Stop();
   parts_.acceptor.Close();
   parts_.replica_waits.Stop();
+  parts_.slot_waits.Stop();
   parts_.blocked_clients.Stop();
   while (parts_.dispatcher.under_way() > 0 && parts_.clock->MonotonicNs() < deadline_ns) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));

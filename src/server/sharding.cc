@@ -1,5 +1,7 @@
 #include "server/sharding.h"
 
+#include <optional>
+
 #include "server/components.h"
 
 namespace kiwi::server {
@@ -13,6 +15,8 @@ Sharding::Sharding(Components* parts, commands::ServerView* view)
       migrator_(local()),
       step_server_(local(), &parts->memory.budget()) {
   view->migration = &migrator_;
+  parts->redirect.SetOwnerLookup(
+      [this](uint16_t slot, bool tls) { return OwnerAddress(slot, tls); });
 }
 
 Status Sharding::Start() {
@@ -24,6 +28,15 @@ Status Sharding::Start() {
 void Sharding::Stop() {
   migrator_.Stop();
   step_server_.Stop();
+}
+
+std::string Sharding::OwnerAddress(uint16_t slot, bool tls) const {
+  // A redirect to this shard itself would send the client in a circle.
+  const std::shared_ptr<const shard::ShardState> state = store_.state();
+  if (state->directory.slots.At(slot).owner == state->id) return {};
+  const std::optional<shard::NodeInfo> owner = router_.OwnerOf(slot);
+  const int port = owner ? owner->ClientPort(tls) : 0;
+  return port == 0 ? std::string() : owner->client_host + ":" + std::to_string(port);
 }
 
 shard::LocalShard Sharding::local() {

@@ -2,7 +2,9 @@
 // cluster-enabled and raft.port are set, so that it can become part of a shard while it runs.
 #pragma once
 
+#include <cstdint>
 #include <memory>
+#include <string>
 
 #include "base/status.h"
 #include "commands/views/server_view.h"
@@ -26,6 +28,8 @@ class Sharding {
 
  private:
   shard::LocalShard local();
+  // Implements request::Redirect::OwnerLookup.
+  std::string OwnerAddress(uint16_t slot, bool tls) const;
 
   Components& parts_;
   shard::Store store_;

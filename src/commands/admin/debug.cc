@@ -10,6 +10,7 @@
 #include <cmath>
 #include <string>
 
+#include "base/hash.h"
 #include "base/log.h"
 #include "base/numbers.h"
 #include "commands/cluster/migration.h"
@@ -18,6 +19,7 @@
 #include "commands/scripting/script_host.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
+#include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
 namespace {
@@ -163,7 +165,7 @@ struct Population {
   int64_t value_bytes = -1;  // -1: as long as "value:<n>"
 };
 
-// Writes keys [begin, end) that do not exist yet. False: it cannot be done here.
+// Writes keys [begin, end) that do not exist yet, in served slots. False: it cannot be done here.
 bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, int64_t end) {
   std::vector<std::string> strings;
   strings.reserve(static_cast<size_t>(end - begin) * 2);
@@ -180,6 +182,7 @@ bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, in
   std::vector<std::string_view> mset = {"MSET"};
   ctx.server->keyspace->Read(ctx.db.index(), all, [&](Db& db) {
     for (size_t i = 0; i < strings.size(); i += 2) {
+      if (!ctx.keyspace.slots().serves(KeySlot(strings[i]))) continue;
       if (db.FindNoTouch(strings[i]) != nullptr) continue;
       mset.push_back(strings[i]);
       mset.push_back(strings[i + 1]);

@@ -1,8 +1,10 @@
 #include "commands/core/cluster_mode.h"
 
+#include <algorithm>
 #include <vector>
 
 #include "base/hash.h"
+#include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
 
@@ -17,6 +19,20 @@ bool MergeSlots(const Command& command, Args args, int* slot) {
     *slot = key_slot;
   }
   return true;
+}
+
+bool ServesKeys(const keyspace::Keyspace& keyspace, const Command& command, Args args) {
+  const keyspace::SlotStates& slots = keyspace.slots();
+  if (!slots.sharded()) return true;
+  const auto served = [&](int i) { return slots.serves(KeySlot(args[static_cast<size_t>(i)])); };
+  const CommandSpec& spec = *command.spec;
+  if (spec.find_keys == nullptr && spec.keys.first == 1 && spec.keys.last == 1 && args.size() > 1)
+    return served(1);
+  thread_local std::vector<int> positions;
+  positions.clear();
+  // The handler reports a syntax error.
+  return !CommandTable::KeyPositions(command, args, &positions) ||
+         std::ranges::all_of(positions, served);
 }
 
 }  // namespace kiwi::commands

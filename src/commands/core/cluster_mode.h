@@ -13,6 +13,19 @@ inline constexpr int kNoSlot = -1;
 // another one than `*slot`, which may be kNoSlot.
 bool MergeSlots(const Command& command, Args args, int* slot);
 
+// This error answers a command whose slot is being handed over, if the command cannot wait any longer.
+inline constexpr std::string_view kSlotMovingError =
+    "TRYAGAIN A hash slot is being moved between shards";
+
+// Returns true for FLUSHALL and the other commands that change whole databases.
+inline bool ChangesAllSlots(const Command& command) {
+  return command.Is(kAllStripes) && command.Is(kWrite) && !command.Is(kInternal) &&
+         command.spec->group == Group::kServer && (command.spec->categories & kCatKeyspace) != 0;
+}
+
+// Returns true if this shard serves the slots of all keys of the call. The caller holds a stripe.
+bool ServesKeys(const keyspace::Keyspace& keyspace, const Command& command, Args args);
+
 // Returns the error of a call that uses a second database or keys that it does not name, or an empty string.
 // The number of arguments must be right.
 inline std::string_view ClusterModeError(const Command& command, Args args) {

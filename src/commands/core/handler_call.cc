@@ -2,9 +2,11 @@
 
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/cluster_mode.h"
 #include "commands/core/key_access.h"
 #include "keyspace/change.h"
 #include "keyspace/declared_keys.h"
+#include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
 
@@ -58,6 +60,14 @@ Context ContextOf(keyspace::Keyspace& keyspace, keyspace::Db& db, const HandlerC
           .budget = call.budget};
 }
 
+// Returns false if the call would use a slot that this shard does not serve. The request path lets
+// clients wait or redirects them before it comes to that. Internal commands check for themselves.
+bool MayUseSlots(const keyspace::Keyspace& keyspace, const Command& command, Args args) {
+  const keyspace::SlotStates& slots = keyspace.slots();
+  if (!slots.sharded() || !command.Is(kWrite | kReadOnly) || command.Is(kInternal)) return true;
+  return ChangesAllSlots(command) ? !slots.handing_over() : ServesKeys(keyspace, command, args);
+}
+
 }  // namespace
 
 bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index) {
@@ -68,6 +78,8 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
                  protocol::ReplyWriter& reply) {
   if (!HasDatabase(keyspace, static_cast<uint64_t>(call.db))) [[unlikely]]
     return reply.Error(kDbOutOfRange);
+  if (!MayUseSlots(keyspace, command, call.args)) [[unlikely]]
+    return reply.Error(kSlotMovingError);
   const int index = static_cast<int>(call.db);
   const auto run = [&](keyspace::Db& db) {
     Context context = ContextOf(keyspace, db, call, reply);
@@ -88,6 +100,7 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
 bool AnswerNoOp(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                 protocol::ReplyWriter& reply) {
   if (!HasDatabase(keyspace, static_cast<uint64_t>(call.db))) return false;
+  if (!MayUseSlots(keyspace, command, call.args)) return false;
   keyspace::Db db(keyspace, static_cast<int>(call.db), call.access);
   Context context = ContextOf(keyspace, db, call, reply);
   return WithCheckedKeys(command, context, command.spec->no_op.answer);

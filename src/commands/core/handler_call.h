@@ -27,7 +27,7 @@ struct HandlerCall {
 };
 
 // The caller holds the stripes of the command, exclusively if it writes. A call that exceeds its
-// budget is answered with an error instead.
+// budget, or uses a slot that is not served, is answered with an error instead.
 void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,
                  protocol::ReplyWriter& reply);
 

@@ -1,11 +1,14 @@
 // Times to live: the EXPIRE family, the TTL family, PERSIST, and the server's own expiry.
 #include <string>
 
+#include "base/hash.h"
 #include "base/numbers.h"
 #include "commands/core/args.h"
+#include "commands/core/cluster_mode.h"
 #include "commands/core/expiry_args.h"
 #include "commands/types/effects.h"
 #include "keyspace/object.h"
+#include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
 namespace {
@@ -58,6 +61,12 @@ void Evict(Context& ctx) {
                       !ctx.db.ChangedSince(ctx.args[1], chosen_at, /*existed=*/true) &&
                       ctx.db.Delete(ctx.args[1]);
   ctx.reply.Integer(evicts);
+}
+
+// The slot may have begun to leave this shard since MIGRATE was admitted.
+void RemoveMigrated(Context& ctx) {
+  if (!ctx.keyspace.slots().serves(KeySlot(ctx.args[1]))) return ctx.reply.Error(kSlotMovingError);
+  Evict(ctx);
 }
 
 constexpr CommandSpec kExpireCommands[] = {
@@ -177,7 +186,7 @@ constexpr CommandSpec kExpireCommands[] = {
      .key_flags = kKeyRM | kKeyDelete,
      .events = {'e', "evicted", EventRule::kEvicts}},
     {.name = "_migrated",
-     .handler = Evict,
+     .handler = RemoveMigrated,
      .arity = 3,
      .flags = kWrite | kFast | kInternal,
      .keys = {1, 1, 1},

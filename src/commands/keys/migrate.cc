@@ -3,12 +3,15 @@
 #include <string>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/numbers.h"
 #include "client/client.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/cluster_mode.h"
 #include "commands/core/redact.h"
 #include "commands/views/server_view.h"
+#include "keyspace/slot_states.h"
 #include "rdb/values/encoder.h"
 #include "tls/store.h"
 
@@ -164,6 +167,9 @@ void Migrate(Context& ctx) {
   for (int tries = 0; tries < kTries; ++tries) {
     const std::string since = std::to_string(ctx.server->cluster->AppliedIndex());
     std::vector<DumpedKey> keys = DumpKeys(ctx, migration.keys);
+    // The slot may have begun to leave this shard since the command was admitted.
+    if (!keys.empty() && !ctx.keyspace.slots().serves(KeySlot(keys.front().key)))
+      return ctx.reply.Error(kSlotMovingError);
     // One that was sent before, and deleted here since, is deleted there as well.
     if (tries == 0) std::erase_if(keys, [](const DumpedKey& key) { return key.payload.empty(); });
     if (keys.empty()) return ctx.reply.Simple("NOKEY");

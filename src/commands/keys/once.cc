@@ -4,6 +4,7 @@
 #include <optional>
 
 #include "base/coding.h"
+#include "base/hash.h"
 #include "base/sha1.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
@@ -12,6 +13,7 @@
 #include "commands/core/once_call.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/change.h"
+#include "keyspace/slot_states.h"
 #include "keyspace/types/string_value.h"
 #include "protocol/reply_check.h"
 
@@ -113,6 +115,7 @@ void StoreReceipt(Context& ctx, std::string_view fingerprint, std::string_view r
 }
 
 void RunOnce(Context& ctx) {
+  if (!ctx.keyspace.slots().serves(KeySlot(ctx.args[1]))) return ctx.reply.Error(kSlotMovingError);
   const LoggedOnce logged{.resp_version = ctx.args[3] == "3" ? 3 : 2,
                           .fingerprint = ctx.args[4],
                           .refusal = ctx.args[5]};

@@ -25,6 +25,9 @@ namespace {
 std::atomic<bool> g_allow_all{false};
 std::atomic<ScriptHost::Observer> g_observer{nullptr};
 
+constexpr std::string_view kNonLocalKey =
+    "ERR Script attempted to access a non local key in a cluster node";
+
 // Commands on no key that are alike on all nodes; a script that is applied may call no others.
 constexpr std::string_view kAlike[] = {"ping",
                                        "echo",
@@ -114,6 +117,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
       (inner_.target.flags & script::kAllowOom) == 0) {
     return "OOM command not allowed when used memory > 'maxmemory'.";
   }
+  if (!ServesKeys(ctx_.keyspace, command, args)) return std::string(kNonLocalKey);
   if (admission.cluster_mode) {
     if (const std::string_view error = CheckClusterMode(command, args); !error.empty())
       return std::string(error);
@@ -130,8 +134,7 @@ std::string ScriptHost::Refusal(const Command& command, Args args, acl::Denied* 
 
 std::string_view ScriptHost::CheckClusterMode(const Command& command, Args args) {
   int slot = kNoSlot;
-  if (!MergeSlots(command, args, &slot))
-    return "ERR Script attempted to access a non local key in a cluster node";
+  if (!MergeSlots(command, args, &slot)) return kNonLocalKey;
   if (slot != kNoSlot &&
       (inner_.target.flags & (script::kUndeclared | script::kAllowCrossSlotKeys)) == 0) {
     if (slot_ == kNoSlot) slot_ = options_.keys.empty() ? slot : KeySlot(options_.keys[0]);

@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "commands/core/cluster_mode.h"
 #include "commands/core/once_call.h"
 #include "request/admission/command_kind.h"
 #include "request/admission/errors.h"
@@ -89,9 +90,11 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
     if (gate_->removed() || gate_->Has(ClientGate::kDiverged)) session.CloseAfterReply();
     return reject(gate_->Error());
   }
+  if (lacks_shard_options() && UsesKeyspace(session, request)) return reject(kNotAShardError);
   if (redirect_ != nullptr) {
-    const std::string error = redirect_->Check(session, command, args);
-    if (!error.empty()) return recorder_->RejectVerbatim(batch, request, error);
+    const Placement placement = redirect_->Check(session, command, args);
+    if (!placement.error.empty()) return recorder_->RejectVerbatim(batch, request, placement.error);
+    if (placement.waits) return AwaitSlots(batch, request);
   }
   if (session.provisional() || !IsOnKeyspace(command)) {
     if (const std::optional<Step> step = authorizer_->AwaitCurrentUsers(batch, request))
@@ -112,6 +115,30 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
     return reject(Breaker::RefusalText(batch.priority()));
   }
   return std::nullopt;
+}
+
+Step Admission::AwaitSlots(Batch& batch, Request& request) {
+  Pass& pass = batch.pass;
+  // A blocked client goes on waiting for its keys, where its own timeout applies.
+  if (batch.next_has_blocked()) return Step::kEndPass;
+  if (pass.gave_up_on_slots())
+    return recorder_->RejectVerbatim(batch, request, commands::kSlotMovingError);
+  // The wait gets a pass of its own, which the circuit breaker does not judge. Earlier replies are
+  // sent first.
+  const bool judged = !std::exchange(pass.met_handover, true);
+  if (judged || pass.next != pass.begin || !batch.outcome.replies.empty()) return Step::kEndPass;
+  return Step::kAwaitSlots;
+}
+
+Placement Admission::RecheckSlots(const Batch& batch, const Request& request) const {
+  if (lacks_shard_options()) return {.error = std::string(kNotAShardError)};
+  if (!slots_.sharded()) return {};
+  const Placement placement =
+      redirect_->Recheck(batch.session(), *request.command, batch.ArgsOf(request),
+                         request.is_exec() ? &request.transaction->queue : nullptr);
+  if (placement.waits && batch.pass.gave_up_on_slots())
+    return {.error = std::string(commands::kSlotMovingError)};
+  return placement;
 }
 
 std::string Admission::CheckSession(Batch& batch, const Command& command, Args args) {

@@ -8,6 +8,7 @@
 #include <string>
 #include <string_view>
 
+#include "keyspace/slot_states.h"
 #include "raft/node/node.h"
 #include "request/admission/authorizer.h"
 #include "request/admission/breaker.h"
@@ -30,11 +31,12 @@ class Admission {
 
   // The collaborators must outlive every call. `redirect` is null unless cluster-enabled is set.
   Admission(raft::Node* node, Authorizer* authorizer, const ClientGate* gate,
-            const Redirect* redirect, Breaker* breaker, MemoryLimiter* memory,
-            CommandRecorder* recorder)
+            const keyspace::SlotStates* slots, const Redirect* redirect, Breaker* breaker,
+            MemoryLimiter* memory, CommandRecorder* recorder)
       : node_(node),
         authorizer_(authorizer),
         gate_(gate),
+        slots_(*slots),
         redirect_(redirect),
         breaker_(breaker),
         memory_(memory),
@@ -53,7 +55,14 @@ class Admission {
   std::string_view WriteError() const;
   // Checks that the request fits into one log record after `used_bytes`, so that all nodes accept it.
   std::optional<Step> AdmitSize(Batch& batch, Request& request, size_t used_bytes);
+  // Checks a request of a skipped pass against the present slot states.
+  Placement RecheckSlots(const Batch& batch, const Request& request) const;
 
+  uint64_t slots_version() const { return slots_.version(); }
+  // Returns true if this node has the data of a shard, but lacks the options to serve them.
+  bool lacks_shard_options() const {
+    return slots_.sharded() && (redirect_ == nullptr || !redirect_->knows_shards());
+  }
   void RefuseWrites(NoWrites why, bool on) {
     on ? no_writes_.fetch_or(why) : no_writes_.fetch_and(static_cast<uint8_t>(~why));
   }
@@ -62,11 +71,13 @@ class Admission {
  private:
   // Returns the text of an error, or an empty string.
   std::string CheckSession(Batch& batch, const commands::Command& command, commands::Args args);
+  Step AwaitSlots(Batch& batch, Request& request);
   bool IsFreshEnough(Batch& batch) const;
 
   raft::Node* const node_;
   Authorizer* const authorizer_;
   const ClientGate* const gate_;
+  const keyspace::SlotStates& slots_;
   const Redirect* const redirect_;
   Breaker* const breaker_;
   MemoryLimiter* const memory_;

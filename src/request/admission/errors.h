@@ -35,6 +35,9 @@ inline constexpr std::string_view kStaleError =
     "another node, or see CLIENT CONSISTENCY";
 inline constexpr std::string_view kReadOnlyError =
     "READONLY You can't write against a read only replica.";
+inline constexpr std::string_view kNotAShardError =
+    "MISCONF This node holds the data of a shard; restart it with cluster-enabled yes and a "
+    "raft.port";
 inline constexpr std::string_view kTooLargeError =
     "ERR A command, or a transaction with the keys it watches, may take at most 1 GB";
 static_assert(raft::kRecordBytesMax == size_t{1} << 30);

@@ -11,6 +11,7 @@
 #include "datadir/snapshot_keeper.h"
 #include "fault/poison.h"
 #include "keyspace/prefetch.h"
+#include "keyspace/slot_states.h"
 #include "keyspace/write_checksum.h"
 #include "pubsub/pubsub.h"
 #include "request/admission/command_kind.h"
@@ -57,8 +58,11 @@ uint64_t CountRecords(std::string_view records) {
   return count;
 }
 
-bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records) {
-  return acl::UserDigest(records, guard.user) == guard.digest;
+bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records,
+                uint64_t slots_version) {
+  const uint64_t user_digest = acl::UserDigest(records, guard.user);
+  return guard.digest == GuardDigest(user_digest, slots_version) ||
+         guard.digest == GuardDigest(user_digest, 0);
 }
 
 Applier::Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
@@ -141,7 +145,7 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
     if (!reader_.Next(&records)) return reader_.status();
     if (reader_.kind() == raft::RecordKind::kGuard) {
       const raft::Guard& guard = reader_.guard();
-      if (GuardHolds(guard, keyspace_->records())) continue;
+      if (GuardHolds(guard, keyspace_->records(), keyspace_->slots().version())) continue;
       position.ordinal += CountRecords(records.substr(0, guard.length));
       records.remove_prefix(guard.length);
       continue;
@@ -334,9 +338,11 @@ bool Applier::ApplyBatch(ApplyPosition& position, Batch& batch) {
   SessionState& session = batch.session();
   Pass& pass = batch.pass;
   const std::string& user = session.user().name;
-  if (!GuardHolds({.user = user, .digest = pass.user_digest}, records())) [[unlikely]] {
+  const raft::Guard guard{.user = user,
+                          .digest = GuardDigest(pass.user_digest, pass.slots_version)};
+  if (!GuardHolds(guard, records(), keyspace_->slots().version())) [[unlikely]] {
     position.ordinal += CountRecords(batch.records());
-    path_.runner->OnUserChanged(batch, acl::UserDigest(records(), user));
+    path_.runner->OnSkipped(batch, acl::UserDigest(records(), user));
     return true;
   }
   if (session.provisional() && session.FollowUser()) session.ConfirmLogin();

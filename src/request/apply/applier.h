@@ -43,8 +43,9 @@ class TransactionRunner;
 struct Request;
 class Batch;
 
-// Returns true if the guard's user has not changed, so that the records behind it take effect.
-bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records);
+// Returns true if the records behind the guard take effect: its user has not changed, and neither
+// have the slot states, if it demands a version of them. `slots_version` is their present version.
+bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records, uint64_t slots_version);
 
 // Returns the number of commands and transactions.
 uint64_t CountRecords(std::string_view records);

@@ -4,6 +4,7 @@
 #include <chrono>
 
 #include "base/check.h"
+#include "base/hash.h"
 #include "base/thread.h"
 #include "request/batch.h"
 #include "request/session/session_state.h"
@@ -253,6 +254,20 @@ void BlockedClients::OnDatabaseChanged(int db) {
     for (BlockedQueue& queue : queues) {
       queue.look_again = true;
       Wake(queue);
+    }
+  }
+}
+
+void BlockedClients::OnSlotsChanged(const keyspace::SlotStates::Table& before,
+                                    const keyspace::SlotStates& now) {
+  MutexLock lock(mu_);
+  for (auto& [db, of_db] : queues_) {
+    for (auto& [key, queues] : of_db) {
+      if (const uint16_t slot = KeySlot(key); now.of(slot) == before[slot]) continue;
+      for (BlockedQueue& queue : queues) {
+        queue.look_again = true;
+        Wake(queue);
+      }
     }
   }
 }

@@ -26,6 +26,7 @@
 #include "base/string_hash.h"
 #include "commands/core/blocking.h"
 #include "keyspace/change.h"
+#include "keyspace/slot_states.h"
 #include "request/blocking/blocked_wait.h"
 #include "runtime/priority.h"
 
@@ -94,6 +95,11 @@ class BlockedClients final : public keyspace::ChangeListener {
   // Ends the batch's turn, if it has one. Unless the outcome is kFailed, the applier must call
   // TakeServable next.
   void CommandDone(Batch& batch, Outcome outcome) KIWI_EXCLUDES(mu_);
+
+  // Makes the clients whose slots have changed their state check their keys again. The caller holds
+  // all stripes.
+  void OnSlotsChanged(const keyspace::SlotStates::Table& before, const keyspace::SlotStates& now)
+      KIWI_EXCLUDES(mu_);
 
   // --- keyspace::ChangeListener ---
   void OnKeyChanged(const keyspace::KeyChange& change) override KIWI_EXCLUDES(mu_);

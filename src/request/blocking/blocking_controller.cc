@@ -8,7 +8,9 @@
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/blocking.h"
+#include "commands/core/cluster_mode.h"
 #include "commands/core/once_call.h"
+#include "keyspace/slot_states.h"
 #include "request/thread_state.h"
 
 namespace kiwi::request {
@@ -26,6 +28,14 @@ std::vector<size_t> KeyPositions(const Command& command, Args args) {
   std::vector<int> positions;
   commands::CommandTable::KeyPositions(command, args, &positions);
   return {positions.begin(), positions.end()};
+}
+
+keyspace::SlotState StateOfSlot(const keyspace::SlotStates& slots, const Command& command,
+                                Args args) {
+  int slot = commands::kNoSlot;
+  if (slots.sharded()) commands::MergeSlots(command, args, &slot);
+  return slot == commands::kNoSlot ? keyspace::SlotState::kServed
+                                   : slots.of(static_cast<uint16_t>(slot));
 }
 
 // Returns true for commands that pop from the first of several keys that has an element.
@@ -128,8 +138,13 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
                                   commands::CommandTable::Stripes(*request.command, args),
                                   keyspace::LockMode::kSharedBriefly, ThreadMayBlock());
   if (!lock.held()) return batch.MoveToWorker();
+  if (reads_->SlotsChanged(batch)) return Step::kEndPass;
+  // A client that has waited comes here before admission, which redirects it if its slot has left.
+  const keyspace::SlotState slot = StateOfSlot(keyspace_->slots(), *request.command, args);
+  if (slot == keyspace::SlotState::kForeign) return std::nullopt;
   const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
-  const Found found = FindResult(batch, request, db);
+  const Found found =
+      slot == keyspace::SlotState::kServed ? FindResult(batch, request, db) : Found::kNothing;
   const bool has_result = found != Found::kNothing;
   // The dispatcher holds back new writes during CLIENT PAUSE. A client that blocked before the
   // pause keeps waiting here.

@@ -1,6 +1,7 @@
 #include "request/execute/batch_runner.h"
 
 #include <algorithm>
+#include <optional>
 #include <string>
 #include <utility>
 
@@ -29,6 +30,12 @@ bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
          (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
 }
 
+// Returns true if the pass's records belong to a blocking command, which is then alone in its pass.
+bool LogsBlockingCommand(const Batch& batch) {
+  return batch.wait.request == batch.pass.begin &&
+         batch.requests[batch.pass.begin].state != RequestState::kAnswered;
+}
+
 // CLIENT CACHING applies to one request, so a repeated attempt must not ask again.
 void DecideTracking(SessionState& session, Request& request) {
   if (!session.tracking().on() || std::exchange(request.tracking_decided, true)) return;
@@ -49,8 +56,10 @@ void RetryExpiry(Batch& batch) {
 }  // namespace
 
 void BatchRunner::RunPass(Batch& batch) {
+  if (batch.pass.skipped) [[unlikely]]
+    return ProposeAgain(batch);
   parts_.admission->AdmitPass(batch);
-  const uint64_t begin_ticks = batch.BeginPass();
+  const uint64_t begin_ticks = batch.BeginPass(parts_.admission->slots_version());
   TraceScope trace(batch.trace_id);
   size_t prefetched = batch.pass.next;
   auto wakes = BlockingController::Wakes::kNobody;
@@ -63,6 +72,7 @@ void BatchRunner::RunPass(Batch& batch) {
     const Step step = Execute(batch, request);
     if (step == Step::kEndPass) break;
     if (step == Step::kBlocked) return;
+    if (step == Step::kAwaitSlots) return parts_.slot_waits->Add(batch);
     if (step == Step::kUpload) return parts_.upload(batch);
     if (step == Step::kMoveToWorker) return parts_.dispatcher->Resume(batch);
     if (step == Step::kAwaitRead) {
@@ -173,10 +183,13 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
   // An ordinary pass ends the wait of a closed connection, or continues it during a pause.
   if (batch.session().closed() || parts_.dispatcher->paused())
     return parts_.dispatcher->Resume(batch);
-  batch.BeginPass();
+  batch.BeginPass(parts_.admission->slots_version());
   batch.session().SetBlocked(false);
   Request& request = batch.requests[batch.pass.next];
-  if (!parts_.admission->Admit(batch, request)) parts_.writes->Execute(batch, request);
+  const std::optional<Step> step = parts_.admission->Admit(batch, request);
+  // The client's slot is frozen. An ordinary pass blocks it again.
+  if (step == Step::kEndPass) return parts_.dispatcher->Resume(batch);
+  if (!step) parts_.writes->Execute(batch, request);
   if (!batch.has_pending_writes()) {  // The command was rejected.
     Advance(batch);
     return Complete(batch);
@@ -211,23 +224,72 @@ void BatchRunner::OnApplied(Batch& batch) {
   batch.pass.retry_keys ? parts_.dispatcher->Resume(batch) : parts_.blocking->WaitAgain(batch);
 }
 
-void BatchRunner::OnUserChanged(Batch& batch, uint64_t user_digest) {
+void BatchRunner::OnSkipped(Batch& batch, uint64_t user_digest) {
+  batch.pass.user_digest = user_digest;
+  ProposeAgain(batch);
+}
+
+// The requests of a pass stay together, because some have changed the session already. If one must
+// wait for its slot, all do.
+void BatchRunner::ProposeAgain(Batch& batch) {
+  Pass& pass = batch.pass;
+  pass.slots_version = parts_.admission->slots_version();
+  pass.skipped = false;
+  if (MustAwaitSlots(batch)) {
+    // A woken client must not make the client that woke it wait too.
+    if (LogsBlockingCommand(batch)) return RunAgain(batch);
+    pass.skipped = true;
+    return parts_.slot_waits->Add(batch);
+  }
+
   // The guard is proposed even if no record remains, so that the applier answers in order.
-  batch.BeginRecords(user_digest);
-  for (size_t i = batch.pass.begin; i < batch.pass.next; ++i) {
+  batch.BeginRecords(pass.user_digest);
+  for (size_t i = pass.begin; i < pass.next; ++i) {
     Request& request = batch.requests[i];
     if (request.state == RequestState::kAnswered) continue;
-    const std::string error = parts_.authorizer->Recheck(batch.session(), *request.command,
-                                                         batch.ArgsOf(request), request.db);
-    if (error.empty()) {
+    if (!RejectIfRevoked(batch, request)) {
       LogAgain(batch, request);
-      continue;
+    } else if (batch.wait.request == i) {
+      parts_.blocking->EndWait(batch);
+    } else if (batch.IsUploaded(i)) {
+      parts_.drop_uploads(*batch.large_args);
     }
-    parts_.recorder->Reject(batch, request, error);
-    if (batch.wait.request == i) parts_.blocking->EndWait(batch);
   }
   batch.AppendRemovals();
   ProposeFromApplier(batch);
+}
+
+bool BatchRunner::MustAwaitSlots(const Batch& batch) const {
+  for (size_t i = batch.pass.begin; i < batch.pass.next; ++i) {
+    const Request& request = batch.requests[i];
+    if (request.state != RequestState::kAnswered &&
+        parts_.admission->RecheckSlots(batch, request).waits) {
+      return true;
+    }
+  }
+  return false;
+}
+
+// Rejects a request of a skipped pass and returns true if it has lost its permission or its slot. If
+// the slot has only just been frozen, the new guard fails too.
+bool BatchRunner::RejectIfRevoked(Batch& batch, Request& request) {
+  const std::string denied = parts_.authorizer->Recheck(batch.session(), *request.command,
+                                                        batch.ArgsOf(request), request.db);
+  if (!denied.empty()) {
+    parts_.recorder->Reject(batch, request, denied);
+    return true;
+  }
+  const std::string moved = parts_.admission->RecheckSlots(batch, request).error;
+  if (!moved.empty()) parts_.recorder->RejectVerbatim(batch, request, moved);
+  return !moved.empty();
+}
+
+// Repeats the pass of a blocking command whose record has had no effect.
+void BatchRunner::RunAgain(Batch& batch) {
+  batch.pass.held_reply.reset();
+  parts_.memory->Release(batch);
+  batch.pass.next = batch.pass.begin;
+  parts_.dispatcher->Resume(batch);
 }
 
 void BatchRunner::LogAgain(Batch& batch, Request& request) {
@@ -248,15 +310,10 @@ void BatchRunner::LogAgain(Batch& batch, Request& request) {
 
 void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   Pass& pass = batch.pass;
-  if (batch.wait.request == pass.begin &&
-      batch.requests[pass.begin].state != RequestState::kAnswered) {
+  if (LogsBlockingCommand(batch)) {
     parts_.blocking->EndWait(batch);
     // The command never reached the log, so a blocked client waits on for the next leader.
-    if (error == ProposalError::kNotLeader && batch.wait.waited()) {
-      pass.held_reply.reset();
-      pass.next = pass.begin;
-      return parts_.dispatcher->Resume(batch);
-    }
+    if (error == ProposalError::kNotLeader && batch.wait.waited()) return RunAgain(batch);
   }
 
   const bool unknown = error == ProposalError::kUnknown;

@@ -12,6 +12,7 @@
 #include "request/admission/memory_limiter.h"
 #include "request/batch.h"
 #include "request/blocking/blocking_controller.h"
+#include "request/blocking/slot_waits.h"
 #include "request/execute/command_recorder.h"
 #include "request/execute/once_runner.h"
 #include "request/execute/read_path.h"
@@ -39,7 +40,10 @@ class BatchRunner {
     OnceRunner* once;
     TransactionRunner* transactions;
     BlockingController* blocking;
+    SlotWaits* slot_waits;
     std::function<void(Batch&)> upload;  // It logs the large arguments and resumes the batch.
+    // It drops the uploads of a command that will not run.
+    std::function<void(const LargeArgs&)> drop_uploads;
   };
 
   explicit BatchRunner(Collaborators collaborators) : parts_(std::move(collaborators)) {}
@@ -54,10 +58,10 @@ class BatchRunner {
   // Continues after the writes of a pass have been applied, or have failed as a whole.
   void OnApplied(Batch& batch);
   void OnFailed(Batch& batch, raft::ProposalError error);
-  // Continues after all nodes have skipped the pass's records, because its user has changed. It
-  // rejects the requests that the user may no longer run, and proposes the others again.
+  // Continues after all nodes have skipped the pass's records, because its user or the slot states
+  // have changed. It rejects the requests that may no longer run, and proposes the others again.
   // `user_digest` belongs to the user's present record.
-  void OnUserChanged(Batch& batch, uint64_t user_digest);
+  void OnSkipped(Batch& batch, uint64_t user_digest);
 
   // Returns true if CLIENT PAUSE WRITE holds the batch's next request.
   bool MayReplicate(const Batch& batch) const;
@@ -65,6 +69,10 @@ class BatchRunner {
  private:
   Step Execute(Batch& batch, Request& request);
   Step ExecuteLocally(Batch& batch, Request& request);
+  void ProposeAgain(Batch& batch);
+  bool MustAwaitSlots(const Batch& batch) const;
+  bool RejectIfRevoked(Batch& batch, Request& request);
+  void RunAgain(Batch& batch);
   void LogAgain(Batch& batch, Request& request);
   void Propose(Batch& batch);
   void ProposeFromApplier(Batch& batch);

@@ -79,8 +79,8 @@ void InternalWrite::ProposeGuarded(raft::Node& node, int db, const std::vector<s
 }
 
 bool InternalWrite::ApplyLocal(Applier& applier, ApplyPosition& position) {
-  if (client_ != nullptr &&
-      !GuardHolds({.user = client_->user().name, .digest = *user_digest_}, applier.records())) {
+  if (client_ != nullptr && !GuardHolds({.user = client_->user().name, .digest = *user_digest_},
+                                        applier.records(), /*slots_version=*/0)) {
     *user_digest_ = acl::UserDigest(applier.records(), client_->user().name);
     ++position.ordinal;
     Finish({});

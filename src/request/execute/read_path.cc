@@ -2,6 +2,7 @@
 
 #include <utility>
 
+#include "base/hash.h"
 #include "base/random.h"
 #include "base/thresholds.h"
 #include "commands/core/handler_call.h"
@@ -80,6 +81,7 @@ Step ReadPath::AnswerRead(Batch& batch, Request& request) {
       const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
                             SharedModeFor(call), may_block);
       if (!lock.held()) return batch.MoveToWorker();
+      if (SlotsChanged(batch)) return Step::kEndPass;
       const HoldingStripes holding;
       Attempt(batch.session(), call, Now(&due), &lookups,
               attempt < kDeferredAttemptsMax ? &deferred : nullptr, reply);
@@ -115,7 +117,7 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
   {
     const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
                           SharedModeFor(call), ThreadMayBlock());
-    if (!lock.held()) return std::nullopt;
+    if (!lock.held() || SlotsChanged(batch)) return std::nullopt;
     keyspace::DueKeys due = NewDueKeys();
     ReplyWriter reply(&replies, request.resp_version);
     const bool answered = commands::AnswerNoOp(
@@ -198,6 +200,12 @@ void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext ac
       !session.unrestricted() &&
       (!session.FollowUser() ||
        session.user().permissions.Check(call.command, call.args, call.db))) {
+    session.subscriptions().queue()->End();
+  }
+  // A slot that leaves ends the subscriptions to its channels, and can miss one in the same way.
+  if (call.command.Is(commands::Special::kSubscribe) && session.subscriptions().any() &&
+      call.command.spec->keys.first != 0 && call.args.size() > 1 &&
+      keyspace_->slots().hides(KeySlot(call.args[1]))) {
     session.subscriptions().queue()->End();
   }
   // The recorder tracks a script when the script reads.

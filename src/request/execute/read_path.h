@@ -10,6 +10,7 @@
 #include "commands/views/server_view.h"
 #include "keyspace/due_keys.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/slot_states.h"
 #include "pubsub/keyspace_events.h"
 #include "raft/node/node.h"
 #include "request/admission/dispatcher.h"
@@ -69,6 +70,11 @@ class ReadPath {
     access_s_.store(static_cast<uint32_t>(second), std::memory_order_relaxed);
   }
 
+  // Returns true if the slot states have changed since the pass began. The next pass must then admit
+  // the request again. The result stays valid while the caller holds a stripe.
+  bool SlotsChanged(const Batch& batch) const {
+    return keyspace_->slots().version() != batch.pass.slots_version;
+  }
   // Returns true if the log must delete keys of `due` before the request is answered.
   bool MustExpireFirst(const Batch& batch, const Request& request,
                        const keyspace::DueKeys& due) const;

@@ -123,6 +123,11 @@ std::optional<Step> ScriptRunner::AttemptAsRead(Batch& batch, Request& request,
       protocol::ReplyWriter reply(&replies, request.resp_version);
       reads_->Attempt(batch.session(), call, reads_->Now(&due), &lookups, nullptr, reply, &run);
     }
+    // This comes after the run, because a script without keys holds no stripe.
+    if (reads_->SlotsChanged(batch)) {
+      replies.resize(begin);
+      return Step::kEndPass;
+    }
     if (run.end == ScriptRun::End::kAnswered && !reads_->MustExpireFirst(batch, request, due)) {
       reads_->Report(lookups);
       scope.Finish();

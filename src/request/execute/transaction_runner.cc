@@ -100,6 +100,7 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
     stripes.AddKey(key);
     const StripeLock lock(*keyspace_, stripes, LockMode::kSharedBriefly, ThreadMayBlock());
     if (!lock.held()) return batch.MoveToWorker();
+    if (reads_->SlotsChanged(batch)) return Step::kEndPass;
     const keyspace::Db db(*keyspace_, request.db, reads_->Now(&due));
     watches.push_back(
         {.index = index, .existed = db.FindNoTouch(key) != nullptr, .key = std::string(key)});
@@ -136,6 +137,7 @@ Step TransactionRunner::RunReadOnly(Batch& batch, Request& request) {
                         queued.slow() ? LockMode::kShared : LockMode::kSharedBriefly,
                         ThreadMayBlock());
   if (!lock.held()) return batch.MoveToWorker();
+  if (reads_->SlotsChanged(batch)) return Step::kEndPass;
 
   // Commands such as PUBLISH cannot be repeated, so expired keys are looked for in advance.
   keyspace::DueKeys due = reads_->NewDueKeys();

@@ -43,6 +43,10 @@ void Upload::Drop(raft::Node& node, const std::string& id) {
                          [](const std::string&) {});
 }
 
+void Upload::DropAll(raft::Node& node, const LargeArgs& args) {
+  for (const LargeArgs::Argument& argument : args.arguments) Drop(node, argument.id);
+}
+
 void Upload::Advance() {
   if (proposing_) return mu_.Unlock();  // The proposing thread will check again.
   proposing_ = true;
@@ -143,7 +147,7 @@ void Upload::GiveBackInput() {
 void Upload::Finish() {
   const std::unique_ptr<Upload> self(this);
   if (!args_.error.empty()) {
-    for (const LargeArgs::Argument& argument : args_.arguments) Drop(node_, argument.id);
+    DropAll(node_, args_);
     node_.WakeLog();
   }
   dispatcher_.Resume(batch_);

@@ -24,6 +24,8 @@ class Upload {
   // Drops an upload whose command will never be logged. Call Node::WakeLog once after a series of
   // calls.
   static void Drop(raft::Node& node, const std::string& id);
+  // Drops the uploads of all large arguments in the same way.
+  static void DropAll(raft::Node& node, const LargeArgs& args);
 
  private:
   struct Piece {

@@ -380,7 +380,8 @@ void Session::BeginPass(int64_t now_ns) {
   batch_.submission = {
       .since_ns = now_ns,
       .timed = (batch_.needs_worker() || picked_) && !batch_.outcome.deferred.pending(),
-      .judged = executes && !batch_.requests.own_pace() && services_.breaker->enabled()};
+      .judged = executes && !batch_.requests.own_pace() && !batch_.pass.met_handover &&
+                services_.breaker->enabled()};
   batch_.outcome.end = BatchEnd::kDone;
   if (!batch_.submission.judged) return;
   batch_.watched.since_ns = now_ns;

@@ -3,9 +3,11 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/hash.h"
 #include "base/numbers.h"
 #include "base/random.h"
 #include "base/thresholds.h"
+#include "keyspace/slot_states.h"
 #include "request/admission/command_kind.h"
 
 namespace kiwi::request {
@@ -133,6 +135,8 @@ bool WatchedKeyChanged(keyspace::Keyspace& keyspace, const keyspace::AccessConte
                        const raft::WatchedKey& watch) {
   // The number of databases may have shrunk since WATCH.
   if (watch.db >= static_cast<uint64_t>(keyspace.databases())) return true;
+  // Another shard may have changed the key.
+  if (keyspace.slots().hides(KeySlot(watch.key))) return true;
   const keyspace::Db db(keyspace, static_cast<int>(watch.db), access);
   return db.ChangedSince(watch.key, watch.index, watch.existed);
 }

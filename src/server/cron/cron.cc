@@ -38,6 +38,7 @@ void Cron::Tick() {
   const int64_t now_ms = clock_->MonotonicNs() / 1'000'000;
   dispatcher_->EndPauseInTime(now_ms);
   if (!dispatcher_->paused()) jobs_.blocked->ResumeAfterPause();
+  jobs_.slot_waits->EndOverdue();
   if (engine_->CheckLossMark()) loss_mark_task_.Schedule();
   jobs_.cluster_watch->Tick();
   jobs_.isolation_watch->Tick();

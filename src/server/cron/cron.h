@@ -11,6 +11,7 @@
 #include "request/admission/memory_limiter.h"
 #include "request/apply/engine.h"
 #include "request/blocking/blocked_clients.h"
+#include "request/blocking/slot_waits.h"
 #include "request/execute/read_path.h"
 #include "server/admin/backup_fetches.h"
 #include "server/cron/active_evictor.h"
@@ -46,6 +47,7 @@ class Cron {
     pubsub::Tracking* tracking = nullptr;
     ClientEvictor* client_evictor = nullptr;
     request::BlockedClients* blocked = nullptr;
+    request::SlotWaits* slot_waits = nullptr;
     ActiveExpirer* expirer = nullptr;
     ActiveEvictor* evictor = nullptr;
   };

@@ -29,8 +29,9 @@ Status ApplyUserChanges(const raft::Entry& entry, keyspace::Records& records) {
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
   raft::RecordReader reader;
   while (reader.Next(&in)) {
+    // The guard of a change of users demands no version of the slot states.
     if (reader.kind() == raft::RecordKind::kGuard &&
-        !request::GuardHolds(reader.guard(), records)) {
+        !request::GuardHolds(reader.guard(), records, /*slots_version=*/0)) {
       in.remove_prefix(reader.guard().length);
     } else if (reader.kind() == raft::RecordKind::kCommand &&
                reader.command().args[0].starts_with(acl::kUsersCommandPrefix)) {
