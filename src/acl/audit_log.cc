@@ -30,7 +30,8 @@ constexpr NamingArgs kNamingArgs[] = {
     {"fcall_ro", 1},          {"function|delete", 2},
     {"raft.backup", 1},       {"raft.transfer_leader", 1},
     {"raft.node|add", 2},     {"raft.node|remove", 2},
-    {"raft.node|promote", 2},
+    {"raft.node|promote", 2}, {"shard|add", 2},
+    {"shard|drain", 2},       {"shard|remove", 2},
 };
 
 // Returns printable ASCII from which the bytes can be recovered, unless it ends with "\...".

@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "base/thread.h"
+#include "keyspace/slot_states.h"
 #include "membership/client_writes.h"
 #include "membership/impl.h"
 #include "raft/core/confchange.h"
@@ -108,6 +109,10 @@ Status Joiner::CheckPrecondition(Precondition precondition) {
   }
   if (status.applied_index < status.last_index || status.proposals_waiting > 0) {
     return {StatusCode::kBusy, "this node is still applying writes"};
+  }
+  if (local_.engine->keyspace().slots().sharded()) {
+    return {StatusCode::kInvalidArgument,
+            "this node is a shard, whose slots joining would lose: join with a new data folder"};
   }
   if (local_.engine->HoldsKeys()) {
     return {StatusCode::kInvalidArgument,

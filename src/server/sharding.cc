@@ -12,14 +12,17 @@ Sharding::Sharding(Components* parts, commands::ServerView* view)
       self_(&store_, &parts->engine->node()),
       bus_(&parts->cluster->transport().calls(), &self_),
       router_(&self_, &bus_, parts->clock),
+      directory_(local(), view->cluster),
       migrator_(local()),
       step_server_(local(), &parts->memory.budget()) {
+  view->shards = &directory_;
   view->migration = &migrator_;
   parts->redirect.SetOwnerLookup(
       [this](uint16_t slot, bool tls) { return OwnerAddress(slot, tls); });
 }
 
 Status Sharding::Start() {
+  KIWI_RETURN_IF_ERROR(directory_.Start());
   KIWI_RETURN_IF_ERROR(migrator_.Start());
   KIWI_RETURN_IF_ERROR(step_server_.Start());
   return {};
@@ -28,6 +31,7 @@ Status Sharding::Start() {
 void Sharding::Stop() {
   migrator_.Stop();
   step_server_.Stop();
+  directory_.Stop();
 }
 
 std::string Sharding::OwnerAddress(uint16_t slot, bool tls) const {

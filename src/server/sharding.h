@@ -8,6 +8,7 @@
 
 #include "base/status.h"
 #include "commands/views/server_view.h"
+#include "shard/directory/directory_service.h"
 #include "shard/migration/migrator.h"
 #include "shard/migration/step_server.h"
 #include "shard/node/service.h"
@@ -36,6 +37,7 @@ class Sharding {
   const shard::RaftSelf self_;
   shard::Bus bus_;
   shard::Router router_;
+  shard::DirectoryService directory_;
   shard::Migrator migrator_;
   shard::StepServer step_server_;
 };

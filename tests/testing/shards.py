@@ -118,7 +118,7 @@ class Shards:
         ok(self.admin("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", name, index=source))
         wait_until("the migration has ended", lambda: ended(source))
         newest = next(entry for entry in migrations(source) if entry["operation"] == "EXPORT")
-        assert newest["state"] == "success", newest
+        assert newest["state"] == "success", newest["message"]
         self.await_agreement()
 
     def await_agreement(self, seconds=60):

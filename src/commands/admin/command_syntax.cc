@@ -299,6 +299,9 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"replicaof slaveof", "(host port | NO ONE)"},
     {"sentinel|ckquorum sentinel|get-master-addr-by-name sentinel|master", "master-name"},
     {"sentinel|replicas sentinel|sentinels sentinel|slaves", "master-name"},
+    {"shard|add", "host:port"},
+    {"shard|drain", "id [CANCEL]"},
+    {"shard|remove", "id [FORCE]"},
 };
 
 // The name of a value decides its type. All other names are strings.

@@ -1,5 +1,5 @@
-// CLUSTER and its kin: a Kiwi cluster looks like a Redis Cluster of one shard. Its shape follows
-// from the Raft membership alone, so that whatever would change it here is refused with the right way.
+// CLUSTER and its kin: each Raft cluster looks like one shard of a Redis Cluster. The shape follows from the
+// Raft memberships and the directory of shards, so commands that would change it name the right way instead.
 #include "commands/cluster/cluster.h"
 
 #include <algorithm>
@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "commands/cluster/cluster_topology.h"
+#include "commands/cluster/deployment.h"
 #include "commands/cluster/migration.h"
 #include "commands/core/args.h"
 #include "commands/core/help.h"
@@ -16,6 +17,7 @@
 #include "commands/scripting/script_call.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
+#include "commands/views/shards_view.h"
 
 namespace kiwi::commands {
 namespace {
@@ -31,23 +33,30 @@ bool Enabled(Context& ctx) {
 
 // --- the shape ---
 
-void Slots(Context& ctx) {
-  if (Enabled(ctx))
-    WriteClusterSlots(ctx.server->cluster->Describe().For(UsesTls(ctx.session)), ctx.reply);
+Deployment DeploymentFor(Context& ctx, bool tls) {
+  const ClusterState own = ctx.server->cluster->Describe();
+  if (ctx.server->shards == nullptr) return DescribeDeployment(own, nullptr, tls);
+  const KnownShards known = ctx.server->shards->Describe();
+  return DescribeDeployment(own, &known, tls);
 }
 
+Deployment DeploymentFor(Context& ctx) { return DeploymentFor(ctx, UsesTls(ctx.session)); }
+
+void Slots(Context& ctx) {
+  if (Enabled(ctx)) WriteClusterSlots(DeploymentFor(ctx), ctx.reply);
+}
+
+// The reply names both ports of each node.
 void ClusterShards(Context& ctx) {
-  if (Enabled(ctx)) WriteClusterShards(ctx.server->cluster->Describe(), ctx.reply);
+  if (Enabled(ctx)) WriteClusterShards(DeploymentFor(ctx, /*tls=*/false), ctx.reply);
 }
 
 void Nodes(Context& ctx) {
-  if (Enabled(ctx))
-    ctx.reply.Verbatim(ClusterNodesText(ctx.server->cluster->Describe().For(UsesTls(ctx.session))));
+  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterNodesText(DeploymentFor(ctx)));
 }
 
 void Info(Context& ctx) {
-  if (Enabled(ctx))
-    ctx.reply.Verbatim(ClusterInfoText(ctx.server->cluster->Describe().For(UsesTls(ctx.session))));
+  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterInfoText(DeploymentFor(ctx)));
 }
 
 void Links(Context& ctx) {
@@ -67,31 +76,33 @@ void MyShardId(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Bulk(ctx.server->cluster->Describe().replication_id);
 }
 
-const ClusterNode* NodeArg(Context& ctx, const ClusterState& cluster, std::string_view id) {
-  for (const ClusterNode& node : cluster.nodes) {
-    if (node.id == id) return &node;
+// Calls `reply` with the node that the first argument names, or replies with an error.
+void WithNamedNode(Context& ctx,
+                   FunctionRef<void(const DeployedShard&, const ClusterNode&)> reply) {
+  if (!Enabled(ctx)) return;
+  const Deployment deployment = DeploymentFor(ctx);
+  for (const DeployedShard& deployed : deployment.shards) {
+    for (const ClusterNode& node : deployed.cluster.nodes) {
+      if (node.id == ctx.args[2]) return reply(deployed, node);
+    }
   }
-  ctx.reply.Error("ERR Unknown node " + std::string(UpToNul(id)));
-  return nullptr;
+  ctx.reply.Error("ERR Unknown node " + std::string(UpToNul(ctx.args[2])));
 }
 
 void Replicas(Context& ctx) {
-  if (!Enabled(ctx)) return;
-  const ClusterState cluster = ctx.server->cluster->Describe().For(UsesTls(ctx.session));
-  const ClusterNode* const of = NodeArg(ctx, cluster, ctx.args[2]);
-  if (of == nullptr) return;
-  if (!of->leader) return ctx.reply.Error("ERR The specified node is not a master");
-  ctx.reply.Array(cluster.nodes.size() - 1);
-  for (const ClusterNode& node : cluster.nodes) {
-    if (!node.leader) ctx.reply.Bulk(ClusterNodeLine(cluster, node));
-  }
+  WithNamedNode(ctx, [&ctx](const DeployedShard& deployed, const ClusterNode& master) {
+    if (!master.leader) return ctx.reply.Error("ERR The specified node is not a master");
+    ctx.reply.Array(deployed.cluster.nodes.size() - 1);
+    for (const ClusterNode& node : deployed.cluster.nodes) {
+      if (!node.leader) ctx.reply.Bulk(ClusterNodeLine(deployed, node));
+    }
+  });
 }
 
 void CountFailureReports(Context& ctx) {
-  if (!Enabled(ctx)) return;
-  const ClusterState cluster = ctx.server->cluster->Describe().For(UsesTls(ctx.session));
-  const ClusterNode* const node = NodeArg(ctx, cluster, ctx.args[2]);
-  if (node != nullptr) ctx.reply.Integer(node->failed ? 1 : 0);
+  WithNamedNode(ctx, [&ctx](const DeployedShard&, const ClusterNode& node) {
+    ctx.reply.Integer(node.failed ? 1 : 0);
+  });
 }
 
 // --- slots ---
@@ -172,9 +183,13 @@ void Refuse(Context& ctx, std::string_view instead) {
   if (Enabled(ctx)) ctx.reply.Error("ERR " + std::string(instead));
 }
 
-void RefuseSlots(Context& ctx) { Refuse(ctx, "The leader has all slots; they cannot be assigned"); }
+void RefuseSlots(Context& ctx) {
+  Refuse(ctx, "To move slots, use CLUSTER MIGRATESLOTS; to add a shard, use SHARD ADD");
+}
 void RefuseMembers(Context& ctx) {
-  Refuse(ctx, "To change the members, use RAFT.CLUSTER JOIN and RAFT.NODE REMOVE");
+  Refuse(ctx,
+         "To change the members, use RAFT.CLUSTER JOIN and RAFT.NODE REMOVE; to change the "
+         "shards, use SHARD ADD and SHARD REMOVE");
 }
 void RefuseRoles(Context& ctx) { Refuse(ctx, "To change the leader, use RAFT.TRANSFER_LEADER"); }
 void RefuseEpochs(Context& ctx) { Refuse(ctx, "Epochs are Raft terms and cannot be set"); }
@@ -205,7 +220,7 @@ constexpr std::string_view kHelp[] = {
     "MYID",
     "    Answers the node's id.",
     "MYSHARDID",
-    "    Answers the id of the only shard.",
+    "    Answers the id of this node's shard.",
     "NODES",
     "    Answers the cluster as this node sees it, a line a node:",
     "    <id> <ip:port@bus-port> <flags> <master> <ping> <pong> <epoch> <link> <slot> ...",
@@ -233,7 +248,7 @@ void ReadWrite(Context& ctx) {
   ctx.reply.Ok();
 }
 
-// Slots are never on the move here: there is nothing to ask for.
+// Slots move atomically, so no client is ever told to ask.
 void Asking(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Ok();
 }
@@ -251,7 +266,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = kConstant,
-     .summary = "Refused: the leader has all slots."},
+     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
     {.name = "addslotsrange",
      .handler = RefuseSlots,
      .arity = -4,
@@ -259,7 +274,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .group = Group::kCluster,
      .since = "7.0.0",
      .complexity = kConstant,
-     .summary = "Refused: the leader has all slots."},
+     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
     {.name = "bumpepoch",
      .handler = RefuseEpochs,
      .arity = 2,
@@ -301,7 +316,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = kConstant,
-     .summary = "Refused: the leader has all slots."},
+     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
     {.name = "delslotsrange",
      .handler = RefuseSlots,
      .arity = -4,
@@ -309,7 +324,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .group = Group::kCluster,
      .since = "7.0.0",
      .complexity = kConstant,
-     .summary = "Refused: the leader has all slots."},
+     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
     {.name = "failover",
      .handler = RefuseRoles,
      .arity = -2,
@@ -325,7 +340,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = kConstant,
-     .summary = "Refused: the leader has all slots."},
+     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
     {.name = "forget",
      .handler = RefuseMembers,
      .arity = 3,
@@ -392,7 +407,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = kConstant,
-     .summary = "Refused: RAFT.CLUSTER JOIN adds a node."},
+     .summary = "Refused: RAFT.CLUSTER JOIN adds a node, and SHARD ADD a shard."},
     {.name = "migrateslots",
      .handler = MigrateSlots,
      .arity = -4,
@@ -416,7 +431,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .group = Group::kCluster,
      .since = "7.2.0",
      .complexity = kConstant,
-     .summary = "Returns the id of the cluster's only shard.",
+     .summary = "Returns the id of this node's shard.",
      .tips = kVaries},
     {.name = "nodes",
      .handler = Nodes,
@@ -475,7 +490,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .group = Group::kCluster,
      .since = "3.0.0",
      .complexity = kConstant,
-     .summary = "Refused: the leader has all slots."},
+     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
     {.name = "shards",
      .handler = ClusterShards,
      .arity = 2,
@@ -531,7 +546,7 @@ constexpr CommandSpec kClusterCommands[] = {
      .categories = kCatConnection,
      .since = "3.0.0",
      .complexity = kConstant,
-     .summary = "Accepted: no slot is ever on the move."},
+     .summary = "Accepted: slots move atomically, without ASK."},
     {.name = "readonly",
      .handler = ReadOnly,
      .arity = 1,

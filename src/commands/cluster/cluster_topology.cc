@@ -1,16 +1,13 @@
 #include "commands/cluster/cluster_topology.h"
 
 #include <algorithm>
-
-#include "base/hash.h"
+#include <vector>
 
 namespace kiwi::commands {
 
 using protocol::ReplyWriter;
 
 namespace {
-
-constexpr int kLastSlot = kSlotCount - 1;
 
 bool Shown(const ClusterNode& node) { return node.reachable() && (node.leader || !node.failed); }
 
@@ -66,34 +63,46 @@ std::string Line(std::string_view name, uint64_t value) {
 
 }  // namespace
 
-void WriteClusterSlots(const ClusterState& cluster, ReplyWriter& reply) {
-  const ClusterNode* const leader = cluster.leader();
-  if (leader == nullptr || !Shown(*leader)) return reply.Array(0);
-  std::vector<const ClusterNode*> nodes = ByRole(cluster);
-  std::erase_if(nodes, [](const ClusterNode* node) { return !Shown(*node); });
-  reply.Array(1);
-  reply.Array(2 + nodes.size());
-  reply.Integer(0);
-  reply.Integer(kLastSlot);
-  for (const ClusterNode* node : nodes) WriteSlotNode(*node, reply);
+void WriteClusterSlots(const Deployment& deployment, ReplyWriter& reply) {
+  struct Served {
+    shard::SlotRange range;
+    size_t shard_index = 0;
+  };
+  std::vector<std::vector<const ClusterNode*>> shown;
+  std::vector<Served> served;
+  for (const DeployedShard& deployed : deployment.shards) {
+    std::vector<const ClusterNode*>& nodes = shown.emplace_back(ByRole(deployed.cluster));
+    std::erase_if(nodes, [](const ClusterNode* node) { return !Shown(*node); });
+    if (nodes.empty() || !nodes.front()->leader) continue;
+    for (const shard::SlotRange& range : deployed.slots)
+      served.push_back({range, shown.size() - 1});
+  }
+  std::ranges::sort(served, {}, [](const Served& s) { return s.range.first; });
+  reply.Array(served.size());
+  for (const auto& [range, shard_index] : served) {
+    reply.Array(2 + shown[shard_index].size());
+    reply.Integer(range.first);
+    reply.Integer(range.last);
+    for (const ClusterNode* node : shown[shard_index]) WriteSlotNode(*node, reply);
+  }
 }
 
-void WriteClusterShards(const ClusterState& cluster, ReplyWriter& reply) {
-  std::vector<const ClusterNode*> nodes = ByRole(cluster);
-  std::erase_if(nodes, [](const ClusterNode* node) { return !node->reachable(); });
-  reply.Array(1);
-  reply.Map(2);
-  reply.Bulk("slots");
-  if (cluster.leader() != nullptr) {
-    reply.Array(2);
-    reply.Integer(0);
-    reply.Integer(kLastSlot);
-  } else {
-    reply.Array(0);
+void WriteClusterShards(const Deployment& deployment, ReplyWriter& reply) {
+  reply.Array(deployment.shards.size());
+  for (const DeployedShard& deployed : deployment.shards) {
+    std::vector<const ClusterNode*> nodes = ByRole(deployed.cluster);
+    std::erase_if(nodes, [](const ClusterNode* node) { return !node->reachable(); });
+    reply.Map(2);
+    reply.Bulk("slots");
+    reply.Array(2 * deployed.slots.size());
+    for (const shard::SlotRange& range : deployed.slots) {
+      reply.Integer(range.first);
+      reply.Integer(range.last);
+    }
+    reply.Bulk("nodes");
+    reply.Array(nodes.size());
+    for (const ClusterNode* node : nodes) WriteShardNode(*node, reply);
   }
-  reply.Bulk("nodes");
-  reply.Array(nodes.size());
-  for (const ClusterNode* node : nodes) WriteShardNode(*node, reply);
 }
 
 void WriteClusterLinks(const ClusterState& cluster, ReplyWriter& reply) {
@@ -119,7 +128,8 @@ void WriteClusterLinks(const ClusterState& cluster, ReplyWriter& reply) {
   }
 }
 
-std::string ClusterNodeLine(const ClusterState& cluster, const ClusterNode& node) {
+std::string ClusterNodeLine(const DeployedShard& shard, const ClusterNode& node) {
+  const ClusterState& cluster = shard.cluster;
   const ClusterNode* const leader = cluster.leader();
   std::string line = node.id + " " + node.host + ":" + std::to_string(node.port) + "@" +
                      std::to_string(node.bus_port) + " ";
@@ -127,29 +137,48 @@ std::string ClusterNodeLine(const ClusterState& cluster, const ClusterNode& node
   line += node.leader ? "master" : "slave";
   if (node.failed) line += ",fail";
   line += " " + (node.leader || leader == nullptr ? "-" : leader->id);
-  // Replicas show their master's epoch, and here there is but one.
-  line += " 0 " + std::to_string(node.heard_ms) + " " + std::to_string(cluster.term);
+  // Replicas show their master's epoch.
+  line += " 0 " + std::to_string(node.heard_ms) + " " + std::to_string(shard.epoch);
   line += node.linked ? " connected" : " disconnected";
-  if (node.leader) line += " 0-" + std::to_string(kLastSlot);
+  if (!node.leader) return line;
+  for (const auto [first, last] : shard.slots) {
+    line += " " + std::to_string(first);
+    if (last != first) line += "-" + std::to_string(last);
+  }
   return line;
 }
 
-std::string ClusterNodesText(const ClusterState& cluster) {
+std::string ClusterNodesText(const Deployment& deployment) {
   std::string text;
-  for (const ClusterNode& node : cluster.nodes) text += ClusterNodeLine(cluster, node) + "\n";
+  for (const DeployedShard& deployed : deployment.shards) {
+    for (const ClusterNode& node : deployed.cluster.nodes)
+      text += ClusterNodeLine(deployed, node) + "\n";
+  }
   return text;
 }
 
-std::string ClusterInfoText(const ClusterState& cluster) {
-  const uint64_t slots = cluster.leader() != nullptr ? kSlotCount : 0;
-  const uint64_t served = cluster.ok ? slots : 0;
-  return Line("cluster_state", cluster.ok ? "ok" : "fail") + Line("cluster_slots_assigned", slots) +
+std::string ClusterInfoText(const Deployment& deployment) {
+  uint64_t slots = 0;
+  uint64_t served = 0;
+  uint64_t nodes = 0;
+  uint64_t size = 0;
+  uint64_t epoch = 0;
+  for (const DeployedShard& deployed : deployment.shards) {
+    slots += deployed.slot_count();
+    if (deployed.cluster.ok) served += deployed.slot_count();
+    nodes += deployed.cluster.nodes.size();
+    size += !deployed.slots.empty();
+    epoch = std::max(epoch, deployed.epoch);
+  }
+  // The state is that of the own shard, as with cluster-require-full-coverage no.
+  const ClusterState& own = deployment.own().cluster;
+  return Line("cluster_state", own.ok ? "ok" : "fail") + Line("cluster_slots_assigned", slots) +
          Line("cluster_slots_ok", served) + Line("cluster_slots_pfail", 0) +
-         Line("cluster_slots_fail", slots - served) +
-         Line("cluster_known_nodes", cluster.nodes.size()) + Line("cluster_size", slots > 0) +
-         Line("cluster_current_epoch", cluster.term) + Line("cluster_my_epoch", cluster.term) +
-         Line("cluster_stats_messages_sent", cluster.messages_sent) +
-         Line("cluster_stats_messages_received", cluster.messages_received) +
+         Line("cluster_slots_fail", slots - served) + Line("cluster_known_nodes", nodes) +
+         Line("cluster_size", size) + Line("cluster_current_epoch", epoch) +
+         Line("cluster_my_epoch", deployment.own().epoch) +
+         Line("cluster_stats_messages_sent", own.messages_sent) +
+         Line("cluster_stats_messages_received", own.messages_received) +
          Line("total_cluster_links_buffer_limit_exceeded", 0);
 }
 

@@ -4,18 +4,21 @@
 
 #include <string>
 
+#include "commands/cluster/deployment.h"
 #include "commands/views/cluster_state.h"
 #include "protocol/reply_writer.h"
 
 namespace kiwi::commands {
 
-// The leader first, then those replicas that are there: clients take every address for usable.
-void WriteClusterSlots(const ClusterState& cluster, protocol::ReplyWriter& reply);
-void WriteClusterShards(const ClusterState& cluster, protocol::ReplyWriter& reply);
+// Lists the leader first, and then only replicas that work: clients take every address for usable.
+void WriteClusterSlots(const Deployment& deployment, protocol::ReplyWriter& reply);
+void WriteClusterShards(const Deployment& deployment, protocol::ReplyWriter& reply);
+std::string ClusterNodesText(const Deployment& deployment);
+std::string ClusterNodeLine(const DeployedShard& shard, const ClusterNode& node);
+std::string ClusterInfoText(const Deployment& deployment);
+
+// These describe only this node's own cluster.
 void WriteClusterLinks(const ClusterState& cluster, protocol::ReplyWriter& reply);
-std::string ClusterNodesText(const ClusterState& cluster);
-std::string ClusterNodeLine(const ClusterState& cluster, const ClusterNode& node);
-std::string ClusterInfoText(const ClusterState& cluster);
 void WriteRole(const ClusterState& cluster, protocol::ReplyWriter& reply);
 
 }  // namespace kiwi::commands

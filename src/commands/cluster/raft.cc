@@ -4,6 +4,7 @@
 #include "base/numbers.h"
 #include "base/trace.h"
 #include "commands/admin/info_writer.h"
+#include "commands/cluster/address_arg.h"
 #include "commands/cluster/change_reply.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
@@ -152,23 +153,6 @@ bool NodeIdArg(Context& ctx, std::string_view text, uint64_t* id) {
   int64_t value = 0;
   if (!RangeArg(ctx, text, 1, INT64_MAX, &value)) return false;
   *id = static_cast<uint64_t>(value);
-  return true;
-}
-
-// host:port, or [::1]:port.
-bool AddressArg(Context& ctx, std::string_view text, HostPort* address) {
-  const size_t colon = text.rfind(':');
-  int64_t port = 0;
-  if (colon == std::string_view::npos || colon == 0 || text.size() > 512 ||
-      !ParseInt64(text.substr(colon + 1), &port) || port < 1 || port > 65535) {
-    ctx.reply.Error("ERR an address must have the form host:port");
-    return false;
-  }
-  std::string_view host = text.substr(0, colon);
-  if (host.size() > 2 && host.front() == '[' && host.back() == ']') {
-    host = host.substr(1, host.size() - 2);
-  }
-  *address = {.host = std::string(host), .port = static_cast<int>(port)};
   return true;
 }
 

@@ -72,6 +72,7 @@ namespace kiwi::commands {
   ROW(Once)                \
   ROW(MigrationLog)        \
   ROW(Cluster)             \
+  ROW(Shard)               \
   ROW(Acl)                 \
   ROW(AclWrite)            \
   ROW(Sentinel)            \

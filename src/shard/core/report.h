@@ -1,5 +1,6 @@
 // Each node reports to the first shard's leader once a second, and at once after a change. Reports keep the
-// directory up to date, tell who leads each shard, and give the balancer its facts.
+// directory up to date, tell who leads each shard, and give the balancer its facts. report_exchange.h has
+// the rules.
 #pragma once
 
 #include <cstdint>
@@ -60,21 +61,48 @@ struct Report {
   uint64_t term = 0;
   uint64_t leader = 0;  // It is 0 if the node knows no leader of this term.
   uint64_t directory_version = 0;
-  std::vector<uint64_t> failed;  // These members of the shard look failed to the node.
+  uint64_t directory_digest = 0;  // It covers the slots too, which can be ahead of the version.
+  uint64_t table_digest = 0;      // The reply leaves out a table that has this digest.
+  std::vector<uint64_t> failed;   // These members of the shard look failed to the node.
   uint64_t keys = 0;
   uint64_t bytes = 0;
   bool migrating = false;
   // A leader lists its shard's members while they differ from those in its directory.
   std::optional<ShardInfo> members;
-  // A leader sends its slot map while the first shard may lack some of its epochs.
-  std::optional<SlotMap> slots;
+  // A leader sends its directory, with its slot map, while the receiver has a different one.
+  std::optional<Directory> directory;
   Vitals vitals;
 
   bool leads() const { return leader != 0 && leader == node; }
   static auto Fields(auto& r) {
-    return std::tie(r.shard, r.cluster_id, r.node, r.term, r.leader, r.directory_version, r.failed,
-                    r.keys, r.bytes, r.migrating, r.members, r.slots, r.vitals);
+    return std::tie(r.shard, r.cluster_id, r.node, r.term, r.leader, r.directory_version,
+                    r.directory_digest, r.table_digest, r.failed, r.keys, r.bytes, r.migrating,
+                    r.members, r.directory, r.vitals);
   }
+};
+
+// Sums up the last report of a shard's leader.
+struct ShardSummary {
+  ShardId id = kNoShard;
+  uint64_t term = 0;
+  uint64_t leader = 0;  // It is 0 if no leader has reported yet.
+  bool ok = false;      // The leader has reported recently.
+  std::vector<uint64_t> failed;
+  bool migrating = false;
+  uint64_t keys = 0;
+  uint64_t bytes = 0;
+
+  static auto Fields(auto& s) {
+    return std::tie(s.id, s.term, s.leader, s.ok, s.failed, s.migrating, s.keys, s.bytes);
+  }
+};
+
+struct ReportReply {
+  uint64_t directory_digest = 0;
+  std::optional<Directory> directory;  // Only a leader gets it, and only if it may learn from it.
+  std::vector<ShardSummary> table;     // It is empty if the reporting node has the same table.
+
+  static auto Fields(auto& r) { return std::tie(r.directory_digest, r.directory, r.table); }
 };
 
 // The first shard's leader keeps the last report of each node in memory.

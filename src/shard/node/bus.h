@@ -20,6 +20,10 @@ namespace kiwi::shard {
 enum class Method : uint8_t {
   // shard/directory uses 1 to 9.
   kInvite = 1,  // A node accepts it from another deployment.
+  kReport = 2,
+  kAnnounce = 3,
+  kAdminister = 4,
+  kForget = 5,
   // shard/migration uses 10 to 19.
   kMigrationStep = 10,
   kMigrationChunk = 11,  // It travels in the lane for bulk data.

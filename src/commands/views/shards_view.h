@@ -1,0 +1,43 @@
+// Lets commands describe the shards of a deployment, and change its directory.
+#pragma once
+
+#include <memory>
+#include <vector>
+
+#include "base/status.h"
+#include "shard/core/directory.h"
+#include "shard/core/report.h"
+#include "shard/core/slots.h"
+#include "shard/core/state.h"
+
+namespace kiwi::commands {
+
+// Holds what one node knows of its deployment.
+struct KnownShards {
+  std::shared_ptr<const shard::ShardState> state;  // It is never null.
+  // There is one for each shard of the state's directory, in the same order.
+  std::vector<shard::ShardSummary> summaries;
+};
+
+// Implementations are thread-safe.
+class ShardsView {
+ public:
+  virtual ~ShardsView() = default;
+
+  // Answers from memory, and never waits.
+  virtual KnownShards Describe() = 0;
+
+  // The following calls wait for the first shard's leader, so a net loop must not make them. Each may be
+  // repeated. After kBusy, a call may have taken effect and should be repeated; other errors are final.
+
+  // Makes this cluster the first shard, unless it is a shard already.
+  virtual Status Init() = 0;
+  // Adds the empty cluster of the node at `address` as a shard without slots, and returns its number.
+  virtual Result<shard::ShardId> Add(const shard::Address& address) = 0;
+  virtual Status SetDraining(shard::ShardId id, bool on) = 0;
+  // With `force`, all other shards are asked instead of this one, which may be dead.
+  virtual Status Remove(shard::ShardId id, bool force) = 0;
+  virtual Status SetBalancing(bool on) = 0;
+};
+
+}  // namespace kiwi::commands

@@ -1,0 +1,43 @@
+// Keeps this node's knowledge of the deployment up to date, and serves the SHARD command (README.md).
+#pragma once
+
+#include "base/status.h"
+#include "commands/views/cluster_view.h"
+#include "commands/views/shards_view.h"
+#include "shard/directory/blocking_calls.h"
+#include "shard/directory/keeper.h"
+#include "shard/directory/reporter.h"
+#include "shard/node/service.h"
+
+namespace kiwi::shard {
+
+// The class is thread-safe.
+class DirectoryService final : public commands::ShardsView {
+ public:
+  // Create the service before the server starts. `cluster` must outlive it.
+  DirectoryService(const LocalShard& local, commands::ClusterView* cluster);
+
+  Status Start();
+  // Ends the threads, and makes all waiting calls return.
+  void Stop();
+
+  // The balancer adds vitals to the reports, and reads the reports, through this object.
+  Reporter& reporter() { return reporter_; }
+
+  commands::KnownShards Describe() override;
+  Status Init() override;
+  Result<ShardId> Add(const Address& address) override;
+  Status SetDraining(ShardId id, bool on) override;
+  Status Remove(ShardId id, bool force) override;
+  Status SetBalancing(bool on) override;
+
+ private:
+  Result<ShardId> AskFirstShard(const AdminRequest& request);
+
+  const Store& store_;
+  BlockingCalls calls_;
+  Reporter reporter_;
+  Keeper keeper_;
+};
+
+}  // namespace kiwi::shard

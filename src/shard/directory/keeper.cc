@@ -1,0 +1,212 @@
+#include "shard/directory/keeper.h"
+
+#include <algorithm>
+#include <memory>
+#include <optional>
+#include <utility>
+
+#include "base/log.h"
+#include "commands/cluster/shard.h"
+#include "keyspace/keyspace.h"
+#include "shard/core/codec.h"
+#include "shard/directory/own_shard.h"
+
+namespace kiwi::shard {
+namespace {
+
+using Change = DirectoryChange::Kind;
+
+constexpr int64_t kKeeperTickMs = 60'000;  // The reporter wakes the keeper.
+constexpr int64_t kForgetTimeoutMs = 5000;
+
+Status MalformedRequest() { return {StatusCode::kInvalidArgument, "the request is malformed"}; }
+
+Status TooManyRequests() { return {StatusCode::kBusy, "too many requests wait for the directory"}; }
+
+}  // namespace
+
+Keeper::Keeper(const LocalShard& local, commands::ClusterView* cluster, BlockingCalls* calls,
+               Reporter* reporter)
+    : local_(local), cluster_(*cluster), calls_(*calls), reporter_(*reporter) {
+  local_.bus->Handle(Method::kInvite, [this](const std::string& request, const Bus::Reply& reply) {
+    OnInvitation(request, reply);
+  });
+  local_.router->HandleOnLeader(Method::kForget,
+                                [this](const std::string& request, const Bus::Reply& reply) {
+                                  Enqueue([this, request] { return Forget(request); }, reply);
+                                });
+  local_.router->HandleOnLeader(Method::kAdminister,
+                                [this](const std::string& request, const Bus::Reply& reply) {
+                                  Enqueue([this, request] { return Administer(request); }, reply);
+                                });
+}
+
+Status Keeper::Start() {
+  return thread_.Start("shard-keeper", kKeeperTickMs, [this] { LogReportedChanges(); });
+}
+
+ShardInfo Keeper::OwnShard() const {
+  return DescribeOwnShard(local_.store->state()->id, local_.node->membership(),
+                          cluster_.Describe());
+}
+
+void Keeper::LogReportedChanges() {
+  for (const DirectoryChange& change : reporter_.TakeChanges()) {
+    if (!local_.node->is_leader()) return;
+    const std::shared_ptr<const ShardState> before = local_.store->state();
+    ShardState after = *before;
+    if (!ApplyDirectoryChange(after, change).ok() || after == *before) continue;
+    if (!calls_.Log(change).ok() || after.owned == before->owned) continue;
+    KIWI_LOG(
+        kWarn,
+        "gave up slots that have a newer owner, so this shard must have lost a part of its log "
+        "slots=\"{}\"",
+        (before->owned - after.owned).ToString());
+  }
+}
+
+// --- requests of other nodes ---
+
+void Keeper::Enqueue(std::function<Result<std::string>()> work, const Bus::Reply& reply) {
+  if (!thread_.Post([work = std::move(work), reply] { reply(work()); })) reply(TooManyRequests());
+}
+
+void Keeper::OnInvitation(const std::string& request, const Bus::Reply& reply) {
+  const std::optional<Invitation> invitation = Decode<Invitation>(request);
+  if (!invitation) return reply(MalformedRequest());
+  if (invitation->join) return Enqueue([this, invitation] { return Join(*invitation); }, reply);
+  // The keeper's own thread may be the one that asks.
+  if (!reporter_.Post([this, reply] { reply(Encode(DescribeCandidate())); }))
+    reply(TooManyRequests());
+}
+
+Candidate Keeper::DescribeCandidate() const {
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  Candidate own = {.node = local_.node->id(),
+                   .leader = local_.node->leader(),
+                   .deployment = state->directory.deployment,
+                   .shard = OwnShard()};
+  own.shard.id = state->id;
+  if (state->sharded()) return own;
+  keyspace::StripeSet all;
+  all.AddAll();
+  const keyspace::StripeLock lock(*local_.keyspace, all, keyspace::LockMode::kShared);
+  const StoredKeys keys = commands::FindStoredKeys(*local_.keyspace);
+  own.has_keys = keys.in_first_database || keys.in_other_databases;
+  return own;
+}
+
+Result<std::string> Keeper::Join(const Invitation& invitation) {
+  if (invitation.join->kind != Change::kJoin) return MalformedRequest();
+  if (invitation.cluster_id != local_.node->membership().cluster_id || !local_.node->is_leader())
+    return Status(StatusCode::kBusy, "the leader of the cluster has changed");
+  const bool joins = !local_.store->state()->sharded();
+  KIWI_RETURN_IF_ERROR(calls_.LogDurably(*invitation.join));
+  const Candidate own = DescribeCandidate();
+  if (joins) KIWI_LOG(kInfo, "became a shard shard={} deployment={}", own.shard.id, own.deployment);
+  return Encode(own);
+}
+
+Result<std::string> Keeper::Forget(const std::string& request) {
+  const std::optional<DirectoryChange> change = Decode<DirectoryChange>(request);
+  if (!change || change->kind != Change::kForget) return MalformedRequest();
+  KIWI_RETURN_IF_ERROR(calls_.LogDurably(*change));
+  return std::string();
+}
+
+Result<std::string> Keeper::Administer(const std::string& request) {
+  const std::optional<AdminRequest> admin = Decode<AdminRequest>(request);
+  if (!admin || local_.store->state()->id != kFirstShard) return MalformedRequest();
+  if (!local_.node->is_leader()) return Status(StatusCode::kBusy, "shard 1 has changed its leader");
+  const auto done = [&admin](const Status& status) -> Result<std::string> {
+    if (!status.ok()) return status;
+    return Encode(admin->shard);
+  };
+  switch (admin->kind) {
+    case AdminRequest::Kind::kAdd: {
+      KIWI_ASSIGN_OR_RETURN(const ShardId id, Add(admin->address));
+      return Encode(id);
+    }
+    case AdminRequest::Kind::kDrain:
+      return done(
+          calls_.LogDurably({.kind = Change::kDrain, .shard = admin->shard, .on = admin->on}));
+    case AdminRequest::Kind::kRemove:
+      return done(Remove(admin->shard, admin->on));
+    case AdminRequest::Kind::kBalance:
+      return done(calls_.LogDurably({.kind = Change::kBalance, .on = admin->on}));
+  }
+  return MalformedRequest();
+}
+
+// --- requests of operators ---
+
+Result<ShardId> Keeper::Add(const Address& address) {
+  const auto directory = [this] { return local_.store->state()->directory; };
+  KIWI_ASSIGN_OR_RETURN(Candidate candidate, ExamineCandidate(calls_, address, directory()));
+  const Address leader = candidate.shard.FindNode(candidate.leader)->address;
+  // The invitation carries a directory that a majority has on its disks.
+  const auto invite = [&](ShardId id, const DirectoryChange& change) -> Result<Candidate> {
+    KIWI_RETURN_IF_ERROR(calls_.Log(change));
+    const DirectoryChange join = {.kind = Change::kJoin, .shard = id, .directory = directory()};
+    KIWI_RETURN_IF_ERROR(calls_.AwaitSynced());
+    return Invite(calls_, leader, {.cluster_id = candidate.shard.cluster_id, .join = join});
+  };
+
+  if (candidate.deployment == 0) {
+    const ShardId next = directory().last_id + 1;
+    KIWI_ASSIGN_OR_RETURN(candidate, invite(next, {.kind = Change::kReserve, .shard = next}));
+  }
+  const ShardInfo& shard = candidate.shard;
+  KIWI_RETURN_IF_ERROR(CheckReplaceable(shard, directory()));
+  // The second invitation tells the shard that it is listed, so that it accepts slots at once.
+  KIWI_RETURN_IF_ERROR(invite(shard.id, {.kind = Change::kList, .members = shard}).status());
+  KIWI_LOG(kInfo, "added a shard shard={} address={}", shard.id, address.ToString());
+  return shard.id;
+}
+
+Status Keeper::CheckReplaceable(const ShardInfo& shard, const Directory& directory) const {
+  const ShardInfo* const listed = directory.Find(shard.id);
+  const auto runs = [&shard](const ShardSummary& other) {
+    return other.id == shard.id && other.ok;
+  };
+  if (shard.id != kFirstShard && (listed == nullptr || listed->cluster_id == shard.cluster_id ||
+                                  std::ranges::none_of(reporter_.Summaries(directory), runs))) {
+    return {};
+  }
+  return {StatusCode::kInvalidArgument,
+          fmt::format("the cluster is a copy of shard {}, which is still running", shard.id)};
+}
+
+Status Keeper::Remove(ShardId id, bool force) {
+  ShardState state = *local_.store->state();
+  const DirectoryChange forget = {
+      .kind = Change::kForget, .shard = id, .directory = state.directory};
+  const DirectoryChange unlist = {
+      .kind = Change::kUnlist, .shard = id, .number = state.directory.version};
+  KIWI_RETURN_IF_ERROR(ApplyDirectoryChange(state, unlist));
+  KIWI_RETURN_IF_ERROR(calls_.AwaitSynced());
+  if (forget.directory.Find(id) == nullptr) return {};
+
+  for (const ShardInfo& shard : forget.directory.shards) {
+    if (shard.id != kFirstShard && (shard.id == id) != force)
+      KIWI_RETURN_IF_ERROR(AskToForget(shard.id, forget));
+  }
+  KIWI_RETURN_IF_ERROR(calls_.LogDurably(unlist));
+  KIWI_LOG(kInfo, "removed a shard shard={} force={}", id, force);
+  return {};
+}
+
+Status Keeper::AskToForget(ShardId asked, const DirectoryChange& change) {
+  Status status =
+      calls_.CallLeader(asked, Method::kForget, Encode(change), kForgetTimeoutMs).status();
+  if (status.ok() || status.code() == StatusCode::kBusy ||
+      status.code() == StatusCode::kInvalidArgument) {
+    return status;
+  }
+  return {StatusCode::kInvalidArgument,
+          fmt::format("shard {} cannot confirm that shard {} has no slots ({}){}", asked,
+                      change.shard, status.message(),
+                      asked == change.shard ? "; if it is lost for good, add FORCE" : "")};
+}
+
+}  // namespace kiwi::shard

@@ -1,0 +1,76 @@
+// Runs this node's ReportExchange: collects the node's facts, carries the reports, and tells the router
+// who leads.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "commands/views/cluster_view.h"
+#include "keyspace/keyspace.h"
+#include "shard/core/directory_change.h"
+#include "shard/core/report.h"
+#include "shard/core/report_exchange.h"
+#include "shard/node/service.h"
+
+namespace kiwi::shard {
+
+// The class is thread-safe.
+class Reporter {
+ public:
+  // `cluster` must outlive the reporter. `on_changes` is called on the reporter's thread when TakeChanges has
+  // something to return.
+  Reporter(const LocalShard& local, commands::ClusterView* cluster,
+           std::function<void()> on_changes);
+
+  // Sets the source of the vitals in this node's reports. It is called about twice a second on the reporter's
+  // thread, and must not wait. Call this before Start.
+  void SetVitals(std::function<Vitals()> vitals) { vitals_ = std::move(vitals); }
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+  // Returns a summary for each shard of the directory, in its order.
+  std::vector<ShardSummary> Summaries(const Directory& directory) const KIWI_EXCLUDES(mu_);
+  // Returns the last report of each listed node, this one included, that has reported in this leader's term.
+  // A new leader of the first shard has all of them after a few periods. A follower has none.
+  std::vector<ReceivedReport> Reports() const KIWI_EXCLUDES(mu_);
+  std::vector<DirectoryChange> TakeChanges() KIWI_EXCLUDES(mu_);
+  // Runs a short task on the reporter's thread, which never waits for another shard. Returns false if too many
+  // tasks are queued.
+  bool Post(std::function<void()> task) { return thread_.Post(std::move(task)); }
+
+ private:
+  int64_t NowMs() const { return local_.clock->MonotonicNs() / 1'000'000; }
+  void Tick() KIWI_EXCLUDES(mu_);
+  void RefreshOwn(std::shared_ptr<const ShardState> state) KIWI_EXCLUDES(mu_);
+  uint64_t CountKeys();
+  void TellRouter(const Directory& directory) KIWI_EXCLUDES(mu_);
+  void Announce(const Report& report, const Directory& directory);
+  void Send(const ReportExchange::Outgoing& outgoing) KIWI_EXCLUDES(mu_);
+  Result<std::string> OnReport(const std::string& request) KIWI_EXCLUDES(mu_);
+  Result<std::string> OnAnnouncement(const std::string& request) KIWI_EXCLUDES(mu_);
+
+  const LocalShard local_;
+  commands::ClusterView& cluster_;
+  const std::function<void()> on_changes_;
+  std::function<Vitals()> vitals_;
+
+  // Only the thread uses these.
+  std::shared_ptr<const ShardState> reported_;  // The exchange knows this state.
+  std::shared_ptr<const ShardState> synced_;  // A majority has this state's directory on its disks.
+  uint64_t reported_leader_ = 0;
+  int64_t refreshed_ms_ = 0;
+  std::array<uint64_t, keyspace::kStripeCount> stripe_keys_{};
+
+  mutable Mutex mu_;
+  ReportExchange exchange_ KIWI_GUARDED_BY(mu_);
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::shard
