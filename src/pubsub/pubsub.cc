@@ -43,6 +43,7 @@ Pubsub::Pubsub(bool counts_all_nodes, Clock* clock, std::function<raft::LogIndex
 uint64_t Pubsub::Publish(SubscriptionKind kind, std::string_view channel,
                          std::string_view message) {
   const uint64_t here = Deliver(kind, channel, message);
+  if (relay_ != nullptr && kind == SubscriptionKind::kChannel) relay_->Pass(channel, message);
   if (!any_peer_.load(std::memory_order_relaxed)) return here;
   SendToPeers(kind, channel, message);
   return here + (counts_all_nodes_ ? ReceiversElsewhere(kind, channel) : 0);
@@ -52,6 +53,8 @@ void Pubsub::PublishLogged(SubscriptionKind kind, std::string_view channel,
                            std::string_view message, raft::LogIndex index) {
   last_logged_.store(index, std::memory_order_relaxed);
   Deliver(kind, channel, message);
+  if (relay_ != nullptr && kind == SubscriptionKind::kChannel)
+    relay_->PassLogged(channel, message, applying_term_);
 }
 
 uint64_t Pubsub::Receivers(SubscriptionKind kind, std::string_view channel) const {
@@ -130,6 +133,7 @@ void Pubsub::SendToPeers(SubscriptionKind kind, std::string_view channel,
   for (const raft::NodeId peer : up_) {
     const bool takes_more = wire_->Unsent(peer, kPublishKind) <= kUnsentMax;
     if (takes_more && wire_->Send(peer, kPublishKind, payload).ok()) continue;
+    CountDropped(1);
     static LogLimiter limiter(10'000);
     if (limiter.Due()) {
       KIWI_LOG(kWarn, "dropped published messages for a node that receives too slowly node={}",

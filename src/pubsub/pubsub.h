@@ -31,6 +31,16 @@ namespace kiwi::pubsub {
 inline constexpr raft::ServiceKind kPublishKind = 9;
 inline constexpr raft::ServiceKind kSubscribersKind = 10;
 
+// Takes the messages of PUBLISH to other shards. The methods must not wait.
+class Relay {
+ public:
+  virtual ~Relay() = default;
+  // Any thread calls this for a message of this node's clients.
+  virtual void Pass(std::string_view channel, std::string_view message) = 0;
+  // The applier of every node calls this for a message in an entry of `term`, even in a replay.
+  virtual void PassLogged(std::string_view channel, std::string_view message, raft::Term term) = 0;
+};
+
 // Thread-safe.
 class Pubsub final : public commands::PubsubView {
  public:
@@ -41,6 +51,15 @@ class Pubsub final : public commands::PubsubView {
   Channels& channels() { return channels_; }
   // Before clients; it outlives their use. It gets all messages.
   void SetFeed(replication::ReplicationFeed* feed) { feed_ = feed; }
+  // Call this before the node starts. The relay must exist until the node has stopped.
+  void SetRelay(Relay* relay) { relay_ = relay; }
+  // Delivers a message of another shard to this node's clients. PushQueue::Wake must follow.
+  void DeliverRelayed(std::string_view channel, std::string_view message) {
+    Deliver(SubscriptionKind::kChannel, channel, message);
+  }
+  // A message counts once for each node or shard that it could not be sent to.
+  void CountDropped(uint64_t messages) { dropped_.fetch_add(messages, std::memory_order_relaxed); }
+  uint64_t dropped() const { return dropped_.load(std::memory_order_relaxed); }
 
   // --- commands::PubsubView ---
   uint64_t Publish(SubscriptionKind kind, std::string_view channel,
@@ -54,7 +73,10 @@ class Pubsub final : public commands::PubsubView {
   // Delivers a message of the entry at `index` to this node's clients.
   void PublishLogged(SubscriptionKind kind, std::string_view channel, std::string_view message,
                      raft::LogIndex index);
-  void OnEntryBegun(raft::LogIndex index) { applying_ = index; }
+  void OnEntryBegun(raft::LogIndex index, raft::Term term) {
+    applying_ = index;
+    applying_term_ = term;
+  }
   // Makes later messages wait for the present entry on other nodes, because it may close subscribers there.
   void OnUserChanged() { last_logged_.store(applying_, std::memory_order_relaxed); }
   void OnEntryApplied(raft::LogIndex index) { holdback_.Advance(index); }
@@ -96,10 +118,13 @@ class Pubsub final : public commands::PubsubView {
   const bool counts_all_nodes_;
   raft::SnapshotWire* wire_ = nullptr;
   replication::ReplicationFeed* feed_ = nullptr;
+  Relay* relay_ = nullptr;
   const std::function<raft::LogIndex()> applied_index_;
   Channels channels_;
   HoldbackQueue holdback_;
-  raft::LogIndex applying_ = 0;  // Only the applier uses this index.
+  raft::LogIndex applying_ = 0;  // Only the applier uses this index and its term.
+  raft::Term applying_term_ = 0;
+  std::atomic<uint64_t> dropped_{0};
   // This is the last entry that published a message or changed a user.
   std::atomic<raft::LogIndex> last_logged_{0};
   std::atomic<bool> any_peer_{false};    // in up_

@@ -13,6 +13,8 @@ Sharding::Sharding(Components* parts, commands::ServerView* view)
       bus_(&parts->cluster->transport().calls(), &self_),
       router_(&self_, &bus_, parts->clock),
       directory_(local(), view->cluster),
+      publish_sender_(local(), &self_, &parts->pubsub),
+      publish_receiver_(local(), &self_, &parts->pubsub),
       migrator_(local()),
       step_server_(local(), &parts->memory.budget()) {
   view->shards = &directory_;
@@ -23,12 +25,14 @@ Sharding::Sharding(Components* parts, commands::ServerView* view)
 
 Status Sharding::Start() {
   KIWI_RETURN_IF_ERROR(directory_.Start());
+  KIWI_RETURN_IF_ERROR(publish_sender_.Start());
   KIWI_RETURN_IF_ERROR(migrator_.Start());
   KIWI_RETURN_IF_ERROR(step_server_.Start());
   return {};
 }
 
 void Sharding::Stop() {
+  publish_sender_.Stop();
   migrator_.Stop();
   step_server_.Stop();
   directory_.Stop();

@@ -12,6 +12,8 @@
 #include "shard/migration/migrator.h"
 #include "shard/migration/step_server.h"
 #include "shard/node/service.h"
+#include "shard/publish/receiver.h"
+#include "shard/publish/sender.h"
 
 namespace kiwi::server {
 
@@ -38,6 +40,8 @@ class Sharding {
   shard::Bus bus_;
   shard::Router router_;
   shard::DirectoryService directory_;
+  shard::PublishSender publish_sender_;
+  shard::PublishReceiver publish_receiver_;
   shard::Migrator migrator_;
   shard::StepServer step_server_;
 };

@@ -116,6 +116,8 @@ inline constexpr FamilySpec kRuntimeFamilies[] = {
      "Key lookups by reads: found or not found."},
     {"kiwi_expired_keys_total", Kind::kCounter, "", "Keys deleted because they expired."},
     {"kiwi_evicted_keys_total", Kind::kCounter, "", "Keys deleted to stay below maxmemory."},
+    {"kiwi_pubsub_dropped_messages_total", Kind::kCounter, "",
+     "Published messages that were not sent to a slow or unreachable node or shard."},
     {"kiwi_audit_lines_total", Kind::kCounter, "", "Lines written to the audit log."},
     {"kiwi_audit_lost_lines_total", Kind::kCounter, "reason",
      "Audit lines that were dropped: overflow, the queue was full; rate, clients without a login "

@@ -149,6 +149,9 @@ constexpr Stat<RuntimeSnapshot> kRuntimeRows[] = {
     {.family = RuntimeFamily("kiwi_socket_calls_total"),
      .labels = {{{"direction", "out"}}},
      .get = [](const RuntimeSnapshot& s) { return D(s.loops.totals.flushes); }},
+    {.info = "pubsub_dropped_messages",
+     .family = RuntimeFamily("kiwi_pubsub_dropped_messages_total"),
+     .get = [](const RuntimeSnapshot& s) { return D(s.pubsub_dropped_messages); }},
 };
 
 }  // namespace
@@ -182,6 +185,7 @@ RuntimeSnapshot TakeRuntimeSnapshot(Components& parts) {
       static_cast<uint64_t>(backpressure.full.ended_us()) * uint64_t{1000};
   snapshot.backpressure_clients = backpressure.full.now();
   snapshot.backpressure_requests = backpressure.waiting_requests.load();
+  snapshot.pubsub_dropped_messages = parts.pubsub.dropped();
   return snapshot;
 }
 

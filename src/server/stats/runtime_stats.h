@@ -22,6 +22,7 @@ struct RuntimeSnapshot {
   uint64_t backpressure_waited_ns = 0;
   size_t backpressure_clients = 0;
   size_t backpressure_requests = 0;
+  uint64_t pubsub_dropped_messages = 0;
 };
 
 // Any thread; takes no lock that a request waits for.

@@ -1,0 +1,139 @@
+#include "shard/publish/sender.h"
+
+#include <algorithm>
+#include <memory>
+#include <string>
+#include <utility>
+
+#include "base/coding.h"
+#include "base/log.h"
+#include "base/log_limiter.h"
+#include "base/random.h"
+
+namespace kiwi::shard {
+namespace {
+
+// After all nodes of a shard have failed, the sender waits this long before each further attempt.
+constexpr int64_t kPublishRetryMs = 100;
+
+}  // namespace
+
+PublishSender::PublishSender(const LocalShard& local, const Self* self, pubsub::Pubsub* pubsub)
+    : local_(local),
+      self_(*self),
+      pubsub_(*pubsub),
+      head_{.node = self->id(), .run = EntropySeed()} {
+  NoteState();
+  local_.store->Subscribe([this] { NoteState(); });
+  pubsub_.SetRelay(this);
+}
+
+Status PublishSender::Start() {
+  return thread_.Start("kiwi-publish", kPublishRetryMs, [this] { Tick(); });
+}
+
+void PublishSender::NoteState() {
+  const std::shared_ptr<const ShardState> state = self_.state();
+  active_ = std::ranges::any_of(state->directory.shards,
+                                [&](const ShardInfo& shard) { return shard.id != state->id; });
+}
+
+void PublishSender::Pass(std::string_view channel, std::string_view message) {
+  if (!active_.load(std::memory_order_relaxed)) return;
+  {
+    MutexLock lock(mu_);
+    if (fresh_bytes_ >= Outbox::kBytesMax) return pubsub_.CountDropped(1);
+    const bool first = fresh_.empty();
+    if (first || fresh_.back().bytes.size() >= kPublishBatchBytes)
+      fresh_.push_back({.born_ms = NowMs()});
+    Parcel& parcel = fresh_.back();
+    const size_t before = parcel.bytes.size();
+    PutLengthPrefixed(&parcel.bytes, channel);
+    PutLengthPrefixed(&parcel.bytes, message);
+    ++parcel.count;
+    fresh_bytes_ += parcel.bytes.size() - before;
+    if (!first) return;
+  }
+  thread_.Wake();
+}
+
+// Only the process that wrote an entry sends its messages. A later leader or a replay would repeat them.
+void PublishSender::PassLogged(std::string_view channel, std::string_view message,
+                               raft::Term term) {
+  if (!active_.load(std::memory_order_relaxed)) return;
+  if (term > led_term_ && self_.leader() == self_.id()) {
+    const Leadership leadership = self_.leadership();
+    if (leadership.node == self_.id()) led_term_ = leadership.term;
+  }
+  if (term == led_term_) Pass(channel, message);
+}
+
+void PublishSender::Tick() {
+  std::vector<Parcel> fresh;
+  {
+    MutexLock lock(mu_);
+    fresh.swap(fresh_);
+    fresh_bytes_ = 0;
+  }
+  std::vector<std::shared_ptr<const Parcel>> parcels;
+  parcels.reserve(fresh.size());
+  for (Parcel& parcel : fresh) parcels.push_back(std::make_shared<const Parcel>(std::move(parcel)));
+
+  const std::shared_ptr<const ShardState> state = self_.state();
+  head_.shard = state->id;
+  std::erase_if(targets_, [&](const auto& target) {
+    return !target.second.sending && state->directory.Find(target.first) == nullptr;
+  });
+  for (const ShardInfo& shard : state->directory.shards) {
+    if (shard.id == state->id || shard.nodes.empty()) continue;
+    Target& target = targets_[shard.id];
+    for (const std::shared_ptr<const Parcel>& parcel : parcels) {
+      if (!target.outbox.Add(parcel)) CountDropped(parcel->count, shard.id);
+    }
+    Send(shard, target);
+  }
+}
+
+void PublishSender::Send(const ShardInfo& shard, Target& target) {
+  if (target.sending || target.outbox.empty() || shard.nodes.empty()) return;
+  const int64_t now_ms = NowMs();
+  CountDropped(target.outbox.Expire(now_ms), shard.id);
+  if (target.outbox.empty() || now_ms < target.retry_ms) return;
+
+  // Senders begin with different nodes, which spreads the work of passing batches on.
+  auto node = std::ranges::find(shard.nodes, target.node, &NodeInfo::id);
+  if (node == shard.nodes.end()) {
+    node = shard.nodes.begin() + static_cast<ptrdiff_t>((head_.node - 1) % shard.nodes.size());
+  } else if (target.failures > 0 && ++node == shard.nodes.end()) {
+    node = shard.nodes.begin();
+  }
+  target.node = node->id;
+  target.sending = true;
+  const std::shared_ptr<const std::string> batch = target.outbox.Batch(&head_);
+  local_.bus->Try(node->address, shard.id, Method::kPublish, batch, PublishTimeoutMs(batch->size()),
+                  [this, id = shard.id](const Result<std::string>& answer, bool /*maybe_handled*/) {
+                    thread_.Post([this, id, confirmed = answer.ok()] { OnAnswer(id, confirmed); });
+                  });
+}
+
+void PublishSender::OnAnswer(ShardId id, bool confirmed) {
+  Target& target = targets_.at(id);
+  target.sending = false;
+  if (confirmed) target.outbox.PopBatch();
+  target.failures = confirmed ? 0 : target.failures + 1;
+  const std::shared_ptr<const ShardState> state = self_.state();
+  const ShardInfo* const shard = state->directory.Find(id);
+  if (shard == nullptr) return;
+  if (target.failures >= shard->nodes.size()) target.retry_ms = NowMs() + kPublishRetryMs;
+  Send(*shard, target);
+}
+
+void PublishSender::CountDropped(uint64_t count, ShardId shard) {
+  if (count == 0) return;
+  pubsub_.CountDropped(count);
+  static LogLimiter limiter(10'000);
+  if (limiter.Due())
+    KIWI_LOG(kWarn, "dropped published messages for a slow or unreachable shard shard={}", shard);
+}
+
+}  // namespace kiwi::shard

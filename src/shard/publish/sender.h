@@ -1,0 +1,68 @@
+// Sends the messages that are published on this node to one node of each other shard.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <string_view>
+#include <vector>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "pubsub/pubsub.h"
+#include "shard/core/directory.h"
+#include "shard/node/self.h"
+#include "shard/node/service.h"
+#include "shard/publish/batch.h"
+#include "shard/publish/outbox.h"
+
+namespace kiwi::shard {
+
+// The class is thread-safe.
+class PublishSender final : private pubsub::Relay {
+ public:
+  // Create the sender before the node starts. The pointers must outlive it.
+  PublishSender(const LocalShard& local, const Self* self, pubsub::Pubsub* pubsub);
+
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+ private:
+  struct Target {
+    Outbox outbox;
+    uint64_t node = 0;  // Batches go to this node for as long as it confirms them.
+    bool sending = false;
+    size_t failures = 0;   // These attempts have failed in a row.
+    int64_t retry_ms = 0;  // The next attempt waits until then.
+  };
+
+  void Pass(std::string_view channel, std::string_view message) override;
+  void PassLogged(std::string_view channel, std::string_view message, raft::Term term) override;
+  void NoteState();
+  int64_t NowMs() const { return local_.clock->MonotonicNs() / 1'000'000; }
+
+  // These run on the sender's thread.
+  void Tick();
+  void Send(const ShardInfo& shard, Target& target);
+  void OnAnswer(ShardId id, bool confirmed);
+  void CountDropped(uint64_t count, ShardId shard);
+
+  const LocalShard local_;
+  const Self& self_;
+  pubsub::Pubsub& pubsub_;
+  std::atomic<bool> active_{false};  // It is true if there are other shards.
+  raft::Term led_term_ = 0;          // This process has led in this term. Only the applier uses it.
+
+  Mutex mu_;
+  std::vector<Parcel> fresh_ KIWI_GUARDED_BY(mu_);
+  size_t fresh_bytes_ KIWI_GUARDED_BY(mu_) = 0;
+
+  // Only the sender's thread uses these.
+  PublishHead head_;
+  std::map<ShardId, Target> targets_;
+
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::shard
