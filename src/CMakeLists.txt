@@ -108,10 +108,12 @@ kiwi_library(shard/node kiwi_membership)
 kiwi_library(shard/directory kiwi_shard_node)
 kiwi_library(shard/publish kiwi_shard_node)
 kiwi_library(shard/migration kiwi_shard_node)
+kiwi_library(shard/shared kiwi_shard_node)
 kiwi_library(server kiwi_archive
              kiwi_shard_directory
              kiwi_shard_publish
              kiwi_shard_migration
+             kiwi_shard_shared
              kiwi_shard_node)
 kiwi_library(ctl kiwi_archive kiwi_client kiwi_rdb_format kiwi_request deps::cli11)
 

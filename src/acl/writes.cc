@@ -33,16 +33,6 @@ void Store(keyspace::Records& records, const std::string& name, const AclUserRul
   if (present == nullptr || *present != text) records.Set(UserRecord(name), std::move(text));
 }
 
-// Returns false if there is no such user.
-bool Delete(keyspace::Records& records, std::string_view name) {
-  if (!records.Remove(UserRecord(name))) return false;
-  uint64_t count = 0;
-  const keyspace::Records::Text text = records.Find(kDeletedUsersRecord);
-  if (text != nullptr && !ParseUint64(*text, &count)) count = 0;
-  records.Set(kDeletedUsersRecord, std::to_string(count + 1));
-  return true;
-}
-
 // Reads the pairs of a name and a record. False: the error is written.
 bool UserTableArgs(Args args, ReplyWriter& reply, AclUserTable* users) {
   if (args.size() % 2 == 0) {
@@ -82,7 +72,7 @@ void SetUser(keyspace::Records& records, Args args, ReplyWriter& reply) {
 void DeleteUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   int64_t deleted = 0;
   for (const std::string_view name : args.subspan(1)) {
-    if (name != kDefaultUser) deleted += Delete(records, name);
+    if (name != kDefaultUser) deleted += DeleteUser(records, name);
   }
   reply.Integer(deleted);
 }
@@ -96,7 +86,7 @@ void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
     if (record != UserRecord(kDefaultUser)) old.emplace_back(record.substr(kUserRecords.size()));
   });
   for (const std::string& name : old) {
-    if (!users.contains(name)) Delete(records, name);
+    if (!users.contains(name)) DeleteUser(records, name);
   }
   for (const auto& [name, rules] : users) Store(records, name, rules);
   reply.Ok();
@@ -116,7 +106,7 @@ void FileUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
     if (name == kDefaultUser) {
       Store(records, std::string(name), OpenUser());
     } else {
-      Delete(records, name);
+      DeleteUser(records, name);
     }
   }
   for (const auto& [name, rules] : users) Store(records, name, rules);
@@ -129,31 +119,16 @@ void FirstUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   UsersAreSettled(records) ? reply.Ok() : FileUsers(records, args, reply);
 }
 
-void WriteUsers(commands::Context& ctx) {
-  ApplyUsersCommand(ctx.keyspace.records(), ctx.args, ctx.reply);
-}
-
-constexpr commands::CommandSpec WriteSpec(std::string_view name, int arity,
-                                          std::string_view summary) {
-  return {.name = name,
-          .handler = WriteUsers,
-          .arity = arity,
-          .flags = commands::kWrite | commands::kInternal | commands::kAllStripes,
-          .group = commands::Group::kServer,
-          .since = "7.0.0",
-          .complexity = "O(N) where N is the size of the users' rules",
-          .summary = summary};
-}
-
-constexpr commands::CommandSpec kAclWriteCommands[] = {
-    WriteSpec(kSetUserCommand, -3, "Changes or creates an ACL user."),
-    WriteSpec(kDeleteUsersCommand, -2, "Deletes ACL users."),
-    WriteSpec(kReplaceUsersCommand, -1, "Replaces all ACL users."),
-    WriteSpec(kFileUsersCommand, -1, "Applies the ACL users of a node's configuration."),
-    WriteSpec(kFirstUsersCommand, -1, "Gives a new cluster the users of its first leader."),
-};
-
 }  // namespace
+
+bool DeleteUser(keyspace::Records& records, std::string_view name) {
+  if (!records.Remove(UserRecord(name))) return false;
+  uint64_t count = 0;
+  const keyspace::Records::Text text = records.Find(kDeletedUsersRecord);
+  if (text != nullptr && !ParseUint64(*text, &count)) count = 0;
+  records.Set(kDeletedUsersRecord, std::to_string(count + 1));
+  return true;
+}
 
 void ApplyUsersCommand(keyspace::Records& records, Args args, ReplyWriter& reply) {
   const auto is = [&](std::string_view name) { return commands::EqualsIgnoreCase(args[0], name); };
@@ -197,9 +172,3 @@ bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& user
 }
 
 }  // namespace kiwi::acl
-
-namespace kiwi::commands {
-
-std::span<const CommandSpec> AclWriteCommands() { return acl::kAclWriteCommands; }
-
-}  // namespace kiwi::commands

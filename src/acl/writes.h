@@ -33,6 +33,9 @@ inline constexpr std::string_view kUsersCommandPrefix = "_user";
 void ApplyUsersCommand(keyspace::Records& records, commands::Args args,
                        protocol::ReplyWriter& reply);
 
+// Deletes a user other than the default one. Returns false if there is no such user.
+bool DeleteUser(keyspace::Records& records, std::string_view name);
+
 using AclUserTable = std::map<std::string, AclUserRules, std::less<>>;
 
 std::vector<std::string> MakeSetUserCommand(std::string_view user, const AclRuleContext& context,

@@ -64,6 +64,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       blocking(&engine->keyspace(), &blocked_clients, &replica_waits, &dispatcher, &reads,
                &recorder, &engine->node().running_clock()),
       runner({.node = &engine->node(),
+              .server = view,
               .dispatcher = &dispatcher,
               .gate = &client_gate,
               .admission = &admission,

@@ -5,6 +5,16 @@
 #include "server/components.h"
 
 namespace kiwi::server {
+namespace {
+
+void CloseDefaultUser(Components& parts) {
+  parts.registry.CloseUser(
+      std::string(acl::kDefaultUser),
+      [](uint64_t, const connection::ClientRecord&) { return false; },
+      parts.clock->MonotonicNs() / 1'000'000);
+}
+
+}  // namespace
 
 Sharding::Sharding(Components* parts, commands::ServerView* view)
     : parts_(*parts),
@@ -16,8 +26,12 @@ Sharding::Sharding(Components* parts, commands::ServerView* view)
       publish_sender_(local(), &self_, &parts->pubsub),
       publish_receiver_(local(), &self_, &parts->pubsub),
       migrator_(local()),
-      step_server_(local(), &parts->memory.budget()) {
+      step_server_(local(), &parts->memory.budget()),
+      shared_copy_(local(), [parts] { CloseDefaultUser(*parts); }),
+      distributor_(local(), &shared_copy_),
+      change_forwarder_(local(), &shared_copy_) {
   view->shards = &directory_;
+  view->shared = &change_forwarder_;
   view->migration = &migrator_;
   parts->redirect.SetOwnerLookup(
       [this](uint16_t slot, bool tls) { return OwnerAddress(slot, tls); });
@@ -28,6 +42,7 @@ Status Sharding::Start() {
   KIWI_RETURN_IF_ERROR(publish_sender_.Start());
   KIWI_RETURN_IF_ERROR(migrator_.Start());
   KIWI_RETURN_IF_ERROR(step_server_.Start());
+  KIWI_RETURN_IF_ERROR(distributor_.Start());
   return {};
 }
 
@@ -36,6 +51,8 @@ void Sharding::Stop() {
   migrator_.Stop();
   step_server_.Stop();
   directory_.Stop();
+  change_forwarder_.Stop();
+  distributor_.Stop();
 }
 
 std::string Sharding::OwnerAddress(uint16_t slot, bool tls) const {

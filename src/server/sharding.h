@@ -14,6 +14,9 @@
 #include "shard/node/service.h"
 #include "shard/publish/receiver.h"
 #include "shard/publish/sender.h"
+#include "shard/shared/change_forwarder.h"
+#include "shard/shared/distributor.h"
+#include "shard/shared/local_copy.h"
 
 namespace kiwi::server {
 
@@ -44,6 +47,9 @@ class Sharding {
   shard::PublishReceiver publish_receiver_;
   shard::Migrator migrator_;
   shard::StepServer step_server_;
+  shard::LocalCopy shared_copy_;
+  shard::Distributor distributor_;
+  shard::ChangeForwarder change_forwarder_;
 };
 
 }  // namespace kiwi::server

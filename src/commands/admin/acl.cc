@@ -11,6 +11,7 @@
 #include "base/check.h"
 #include "base/numbers.h"
 #include "commands/admin/command_docs.h"
+#include "commands/cluster/shared_state.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/command.h"
@@ -385,8 +386,29 @@ constexpr CommandSpec kAclCommands[] = {
      .subcommands = kAclSubcommands},
 };
 
+// --- the internal writes ---
+
+void WriteUsers(Context& ctx) {
+  ChangeSharedState(
+      ctx, [](Context& c) { acl::ApplyUsersCommand(c.keyspace.records(), c.args, c.reply); });
+}
+
+constexpr CommandSpec AclWriteSpec(std::string_view name, int arity, std::string_view summary) {
+  return AclSpec(name, WriteUsers, arity, kWrite | kInternal | kAllStripes,
+                 "O(N) where N is the size of the users' rules", summary, "7.0.0");
+}
+
+constexpr CommandSpec kAclWriteCommands[] = {
+    AclWriteSpec(acl::kSetUserCommand, -3, "Changes or creates an ACL user."),
+    AclWriteSpec(acl::kDeleteUsersCommand, -2, "Deletes ACL users."),
+    AclWriteSpec(acl::kReplaceUsersCommand, -1, "Replaces all ACL users."),
+    AclWriteSpec(acl::kFileUsersCommand, -1, "Applies the ACL users of a node's configuration."),
+    AclWriteSpec(acl::kFirstUsersCommand, -1, "Gives a new cluster the users of its first leader."),
+};
+
 }  // namespace
 
 std::span<const CommandSpec> AclCommands() { return kAclCommands; }
+std::span<const CommandSpec> AclWriteCommands() { return kAclWriteCommands; }
 
 }  // namespace kiwi::commands

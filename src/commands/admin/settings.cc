@@ -1,6 +1,7 @@
 #include "commands/admin/settings.h"
 
 #include "base/numbers.h"
+#include "commands/cluster/shared_state.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
 
@@ -10,7 +11,9 @@ namespace {
 using keyspace::KeyspaceOptions;
 using keyspace::Setting;
 
-void ChangeSettings(Context& ctx, KeyspaceOptions wanted) {
+void ChangeSettings(Context& ctx) {
+  KeyspaceOptions wanted = ctx.keyspace.options();
+  wanted.settled = true;
   if (ctx.args.size() % 2 == 0) return ctx.reply.Error(kSyntaxError);
   for (size_t i = 1; i < ctx.args.size(); i += 2) {
     const Setting* const setting = keyspace::FindSetting(ctx.args[i]);
@@ -24,11 +27,7 @@ void ChangeSettings(Context& ctx, KeyspaceOptions wanted) {
   ctx.reply.Ok();
 }
 
-void Config(Context& ctx) {
-  KeyspaceOptions wanted = ctx.keyspace.options();
-  wanted.settled = true;
-  ChangeSettings(ctx, wanted);
-}
+void Config(Context& ctx) { ChangeSharedState(ctx, ChangeSettings); }
 
 void FirstConfig(Context& ctx) {
   if (ctx.keyspace.options().settled) return ctx.reply.Ok();

@@ -1,23 +1,246 @@
 #include "commands/cluster/shared_state.h"
 
-#include <string_view>
+#include <algorithm>
+#include <optional>
+#include <set>
+#include <tuple>
+#include <utility>
 
+#include "acl/rules.h"
+#include "acl/users.h"
+#include "acl/writes.h"
+#include "base/hash.h"
 #include "base/numbers.h"
+#include "commands/admin/settings.h"
 #include "commands/cluster/shard_state.h"
+#include "commands/core/args.h"
+#include "commands/core/redact.h"
+#include "commands/scripting/function.h"
+#include "commands/types/effects.h"
+#include "keyspace/scripts.h"
+#include "keyspace/settings.h"
+#include "keyspace/slot_states.h"
+#include "shard/core/codec.h"
 
 namespace kiwi::commands {
 namespace {
 
-// The record holds a decimal number. The first shard has none until its first change.
-constexpr std::string_view kSharedVersionRecord = "shard:shared";
+using keyspace::Records;
+
+constexpr std::string_view kSharedChecksumRecord = "shard:shared-checksum";
+// A record with this prefix holds the version that created a user. It tells a shard that has missed some
+// versions whether the user was deleted and created again. Users from before version 1 have none.
+constexpr std::string_view kUserSinceRecords = "shard:user-since:";
+
+struct SharedUser {
+  std::string name;
+  std::string record;
+  uint64_t since = 0;
+
+  bool Valid() const {
+    acl::AclUserRules rules;
+    return acl::DecodeUser(record, &rules).ok();
+  }
+  static auto Fields(auto& u) { return std::tie(u.name, u.record, u.since); }
+  bool operator==(const SharedUser&) const = default;
+};
+
+struct SharedSetting {
+  std::string name;
+  int64_t value = 0;
+
+  static auto Fields(auto& s) { return std::tie(s.name, s.value); }
+  bool operator==(const SharedSetting&) const = default;
+};
+
+struct SharedState {
+  std::vector<SharedUser> users;       // They ascend by name.
+  std::vector<std::string> libraries;  // These are their texts.
+  std::vector<SharedSetting> settings;
+
+  static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings); }
+  bool operator==(const SharedState&) const = default;
+};
+
+// Returns 0 if there is no such record.
+uint64_t NumberInRecord(const Records& records, std::string_view name) {
+  uint64_t number = 0;
+  const Records::Text text = records.Find(name);
+  return text != nullptr && ParseUint64(*text, &number) ? number : 0;
+}
+
+std::string SinceRecord(std::string_view user) {
+  return std::string(kUserSinceRecords).append(user);
+}
+
+std::vector<SharedUser> CaptureUsers(const Records& records) {
+  std::vector<SharedUser> users;
+  records.ForEach(acl::kUserRecords, [&](std::string_view record, const Records::Text& text) {
+    const std::string_view name = record.substr(acl::kUserRecords.size());
+    users.push_back({std::string(name), *text, NumberInRecord(records, SinceRecord(name))});
+  });
+  return users;
+}
+
+// Returns null if there is no such user.
+const SharedUser* FindSharedUser(const std::vector<SharedUser>& users, const std::string& name) {
+  const auto user = std::ranges::lower_bound(users, name, {}, &SharedUser::name);
+  return user != users.end() && user->name == name ? &*user : nullptr;
+}
+
+SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
+  SharedState state;
+  state.users = CaptureUsers(keyspace.records());
+  for (const keyspace::LibraryRef& library : keyspace.scripts().Libraries())
+    state.libraries.push_back(library->text);
+  for (const keyspace::Setting& setting : keyspace::kSettings)
+    state.settings.push_back({std::string(setting.name), keyspace.Get(setting.value)});
+  return state;
+}
+
+// Stores the users and the version. It touches only users that differ, so the others keep their connections.
+void InstallUsers(Records& records, const std::vector<SharedUser>& users, uint64_t version) {
+  // A user of a cluster that joins is not the first shard's user of that name, unless their rules are equal.
+  const bool joins = SharedVersion(records) == 0;
+  for (const SharedUser& present : CaptureUsers(records)) {
+    const SharedUser* const wanted = FindSharedUser(users, present.name);
+    if (wanted != nullptr &&
+        (joins ? wanted->record == present.record : wanted->since == present.since)) {
+      continue;
+    }
+    if (present.name != acl::kDefaultUser) acl::DeleteUser(records, present.name);
+    records.Remove(SinceRecord(present.name));
+  }
+  for (const SharedUser& user : users) {
+    const std::string name = std::string(acl::kUserRecords) + user.name;
+    const Records::Text present = records.Find(name);
+    if (present == nullptr || *present != user.record) records.Set(name, user.record);
+    if (user.since != 0) records.Set(SinceRecord(user.name), std::to_string(user.since));
+  }
+  records.Set(kSharedVersionRecord, std::to_string(version));
+}
+
+Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSetting>& settings) {
+  keyspace::KeyspaceOptions wanted = keyspace.options();
+  wanted.settled = true;
+  for (const auto& [name, value] : settings) {
+    if (const keyspace::Setting* const setting = keyspace::FindSetting(name))
+      wanted.*setting->value = value;
+  }
+  if (keyspace.ChangeSettings(wanted).ok()) return {};
+  // Keys in a database that would vanish must not keep a new password from this shard.
+  wanted.databases = keyspace.databases();
+  return keyspace.ChangeSettings(wanted);
+}
+
+void SharedCopy(Context& ctx) {
+  Records& records = ctx.keyspace.records();
+  if (LoadShardState(records).id <= shard::kFirstShard)
+    return ctx.reply.Error("ERR this cluster takes no copy of users, functions and settings");
+  uint64_t version = 0;
+  const std::optional<SharedState> state = shard::Decode<SharedState>(ctx.args[2]);
+  if (!ParseUint64(ctx.args[1], &version) || !state) return ctx.reply.Error(kSyntaxError);
+  if (version <= SharedVersion(records)) return ctx.reply.Ok();
+
+  // The steps that can fail come first.
+  Result<std::vector<keyspace::LibraryRef>> libraries =
+      CompileLibraries(ctx.keyspace.scripts(), state->libraries);
+  const Status status =
+      libraries.ok() ? InstallSettings(ctx.keyspace, state->settings) : libraries.status();
+  if (status.ok()) {
+    ctx.keyspace.scripts().SetLibraries(std::move(*libraries));
+    records.Set(kSharedChecksumRecord, std::to_string(Checksum64(ctx.args[2])));
+    InstallUsers(records, state->users, version);
+  }
+  ReplyShardStatus(ctx.reply, status);
+}
+
+void SharedRaise(Context& ctx) {
+  Records& records = ctx.keyspace.records();
+  int64_t seen = 0;
+  if (!IntArg(ctx, ctx.args[1], &seen)) return;
+  if (LoadShardState(records).id == shard::kFirstShard &&
+      std::cmp_greater_equal(seen, SharedVersion(records))) {
+    records.Set(kSharedVersionRecord, std::to_string(static_cast<uint64_t>(seen) + 1));
+  }
+  ctx.reply.Ok();
+}
+
+constexpr CommandSpec kSharedStateCommands[] = {
+    {.name = kSharedCopyCommand,
+     .handler = SharedCopy,
+     .arity = 3,
+     .flags = kShardWriteFlags,
+     .group = Group::kCluster,
+     .since = "7.0.0",
+     .complexity = "O(N) where N is the size of all users and libraries",
+     .summary = "Gives a shard the users, functions and settings of the first shard.",
+     .effect = effects::Functions,
+     .redact = redact::AclUser},
+    {.name = kSharedRaiseCommand,
+     .handler = SharedRaise,
+     .arity = 2,
+     .flags = kShardWriteFlags,
+     .group = Group::kCluster,
+     .since = "7.0.0",
+     .complexity = "O(1)",
+     .summary = "Makes the first shard's users, functions and settings newer than a copy."},
+};
 
 }  // namespace
 
-uint64_t SharedVersion(const keyspace::Records& records) {
-  uint64_t version = 0;
-  const keyspace::Records::Text text = records.Find(kSharedVersionRecord);
-  if (text != nullptr && ParseUint64(*text, &version)) return version;
+uint64_t SharedVersion(const Records& records) {
+  if (const uint64_t version = NumberInRecord(records, kSharedVersionRecord)) return version;
   return LoadShardState(records).id == shard::kFirstShard ? 1 : 0;
 }
+
+uint64_t SharedChecksum(const Records& records) {
+  return NumberInRecord(records, kSharedChecksumRecord);
+}
+
+std::string EncodeSharedState(keyspace::Keyspace& keyspace) {
+  return shard::Encode(CaptureSharedState(keyspace));
+}
+
+bool IsSharedChange(const std::vector<std::string>& args) {
+  static constexpr std::string_view kChanges[] = {acl::kSetUserCommand, acl::kDeleteUsersCommand,
+                                                  acl::kReplaceUsersCommand, kConfigCommand,
+                                                  kFunctionCommand};
+  return !args.empty() && std::ranges::count(kChanges, std::string_view(args[0])) != 0 &&
+         CommandTable::ArityOk(*CommandTable::Get().FindByName(args[0]), args.size());
+}
+
+void ChangeSharedState(Context& ctx, Handler change) {
+  if (!ctx.keyspace.slots().sharded()) return change(ctx);
+  Records& records = ctx.keyspace.records();
+  if (LoadShardState(records).id != shard::kFirstShard)
+    return ctx.reply.Error("ERR only the first shard can change users, functions and settings");
+
+  // Cluster clients repeat a change on every node. The repetitions need no new version.
+  const SharedState before = CaptureSharedState(ctx.keyspace);
+  change(ctx);
+  const SharedState after = CaptureSharedState(ctx.keyspace);
+  if (after == before) return;
+
+  const std::string version = std::to_string(SharedVersion(records) + 1);
+  for (const SharedUser& user : before.users) {
+    if (FindSharedUser(after.users, user.name) == nullptr) records.Remove(SinceRecord(user.name));
+  }
+  for (const SharedUser& user : after.users) {
+    if (FindSharedUser(before.users, user.name) == nullptr)
+      records.Set(SinceRecord(user.name), version);
+  }
+  records.Set(kSharedVersionRecord, version);
+}
+
+void CopySharedUsers(Records& records, Args args) {
+  uint64_t version = 0;
+  if (args.size() != 3 || !ParseUint64(args[1], &version) || version <= SharedVersion(records))
+    return;
+  if (const auto state = shard::Decode<SharedState>(args[2]))
+    InstallUsers(records, state->users, version);
+}
+
+std::span<const CommandSpec> SharedStateCommands() { return kSharedStateCommands; }
 
 }  // namespace kiwi::commands

@@ -75,6 +75,7 @@ namespace kiwi::commands {
   ROW(Shard)               \
   ROW(Acl)                 \
   ROW(AclWrite)            \
+  ROW(SharedState)         \
   ROW(Sentinel)            \
   ROW(Replication)         \
   ROW(Sync)                \

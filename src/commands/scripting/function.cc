@@ -1,23 +1,31 @@
 // FUNCTION: libraries of functions, which FCALL calls.
+#include "commands/scripting/function.h"
+
+#include <algorithm>
 #include <map>
 #include <set>
 #include <string>
 #include <vector>
 
 #include "base/glob.h"
+#include "base/hash.h"
 #include "base/text.h"
+#include "commands/cluster/shared_state.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/command.h"
 #include "commands/core/help.h"
 #include "commands/types/effects.h"
+#include "commands/views/server_view.h"
 #include "keyspace/scripts.h"
+#include "keyspace/slot_states.h"
 #include "rdb/format/codes.h"
 #include "rdb/format/input.h"
 #include "rdb/format/payload.h"
 #include "rdb/values/encoder.h"
 #include "script/pool.h"
 #include "script/watch.h"
+#include "shard/core/codec.h"
 
 namespace kiwi::commands {
 namespace {
@@ -73,7 +81,11 @@ class LibrarySet {
     }
   }
 
-  bool Has(std::string_view name) const { return libraries_.contains(name); }
+  // Returns null if there is no such library.
+  LibraryRef Find(std::string_view name) const {
+    const auto found = libraries_.find(name);
+    return found == libraries_.end() ? nullptr : found->second;
+  }
 
   // Adds the library in place of one with its name. Returns false and sets *error if another library
   // has one of its functions.
@@ -88,11 +100,11 @@ class LibrarySet {
     return true;
   }
 
-  void StoreIn(keyspace::ScriptStore& scripts) const {
+  std::vector<LibraryRef> All() const {
     std::vector<LibraryRef> all;
     all.reserve(libraries_.size());
     for (const auto& [name, library] : libraries_) all.push_back(library);
-    scripts.SetLibraries(std::move(all));
+    return all;
   }
 
  private:
@@ -115,6 +127,15 @@ class LibrarySet {
   std::set<std::string> functions_;                   // The names are in lower case.
 };
 
+// Cluster clients send each change to every shard, and expect all of them to succeed. The shards share their
+// libraries, so a change that repeats the previous one must not fail.
+bool ToleratesRepeats(const Context& ctx) { return ctx.keyspace.slots().sharded(); }
+
+// Returns true if a library with this text may not be added without REPLACE. `present` may be null.
+bool IsNameTaken(const Context& ctx, const LibraryRef& present, std::string_view text) {
+  return present != nullptr && !(ToleratesRepeats(ctx) && present->text == text);
+}
+
 void FunctionLoad(Context& ctx) {
   bool replace = false;
   for (const std::string_view option : ctx.args.subspan(2, ctx.args.size() - 3)) {
@@ -130,7 +151,7 @@ void FunctionLoad(Context& ctx) {
   }
   keyspace::ScriptStore& scripts = ctx.keyspace.scripts();
   const LibraryRef replaced = scripts.FindLibrary(name);
-  if (!replace && replaced != nullptr) {
+  if (!replace && IsNameTaken(ctx, replaced, text)) {
     return ctx.reply.Error("ERR Library '" + name + "' already exists");
   }
   std::string error;
@@ -147,8 +168,23 @@ void FunctionLoad(Context& ctx) {
   ctx.reply.Bulk(name);
 }
 
+// Remembers the names of the last libraries that were deleted. Returns true if `name` is one of them.
+bool TrackDeletion(keyspace::Records& records, std::string_view name, bool removed) {
+  constexpr std::string_view kRecord = "shard:deleted-libraries";
+  constexpr size_t kNamesMax = 256;
+  using Checksums = std::vector<uint64_t>;
+  const keyspace::Records::Text text = records.Find(kRecord);
+  Checksums names = text ? shard::Decode<Checksums>(*text).value_or(Checksums()) : Checksums();
+  if (!removed) return std::ranges::count(names, Checksum64(name)) != 0;
+  if (names.size() >= kNamesMax) names.erase(names.begin());
+  names.push_back(Checksum64(name));
+  records.Set(kRecord, shard::Encode(names));
+  return true;
+}
+
 void Delete(Context& ctx) {
-  const bool removed = ctx.keyspace.scripts().RemoveLibrary(ctx.args[2]);
+  bool removed = ctx.keyspace.scripts().RemoveLibrary(ctx.args[2]);
+  if (ToleratesRepeats(ctx)) removed = TrackDeletion(ctx.keyspace.records(), ctx.args[2], removed);
   removed ? ctx.reply.Ok() : ctx.reply.Error("ERR Library not found");
 }
 
@@ -218,15 +254,38 @@ void Restore(Context& ctx) {
   LibrarySet libraries = flush ? LibrarySet() : LibrarySet(ctx);
   if (!replace) {
     for (const LibraryRef& library : restored) {
-      if (!libraries.Has(library->name)) continue;
+      if (!IsNameTaken(ctx, libraries.Find(library->name), library->text)) continue;
       return ctx.reply.Error("ERR Library " + library->name + " already exists");
     }
   }
   for (LibraryRef& library : restored) {
     if (!libraries.Add(std::move(library), &error)) return ctx.reply.Error(error);
   }
-  libraries.StoreIn(ctx.keyspace.scripts());
+  ctx.keyspace.scripts().SetLibraries(libraries.All());
   ctx.reply.Ok();
+}
+
+// --- changes in a sharded cluster ---
+
+// Runs a write of FUNCTION. In a sharded cluster, the client's node turns it into kFunctionCommand.
+template <Handler kChange>
+void ChangeFunctions(Context& ctx) {
+  if (!ctx.keyspace.slots().sharded()) return kChange(ctx);
+  if (ctx.session == nullptr)
+    return ctx.reply.Error(
+        "ERR functions of a sharded cluster cannot be changed inside a transaction");
+  std::vector<std::string_view> args(ctx.args.begin(), ctx.args.end());
+  args[0] = kFunctionCommand;
+  ctx.reply.buffer() += ctx.server->keyspace->Write(0, args);
+}
+
+void ChangeSharedFunctions(Context& ctx) {
+  const auto is = [&](std::string_view name) { return EqualsIgnoreCase(ctx.args[1], name); };
+  if (is("load") && ctx.args.size() >= 3) return ChangeSharedState(ctx, FunctionLoad);
+  if (is("delete") && ctx.args.size() == 3) return ChangeSharedState(ctx, Delete);
+  if (is("flush")) return ChangeSharedState(ctx, FunctionFlush);
+  if (is("restore") && ctx.args.size() >= 3) return ChangeSharedState(ctx, Restore);
+  ctx.reply.Error(kSyntaxError);
 }
 
 // --- what there is, and what runs ---
@@ -354,12 +413,12 @@ constexpr CommandSpec FunctionSpec(std::string_view name, Handler handler, int a
 constexpr std::string_view kPerFunction = "O(N) where N is the number of functions";
 
 constexpr CommandSpec kFunctionSubcommands[] = {
-    FunctionSpec("delete", Delete, 3, kWrite | kNoScript, "O(1)", "Removes a library of functions.",
-                 kToAllShards)
+    FunctionSpec("delete", ChangeFunctions<Delete>, 3, kWrite | kNoScript, "O(1)",
+                 "Removes a library of functions.", kToAllShards)
         .WithEffect(effects::Functions),
     FunctionSpec("dump", Dump, 2, kNoScript | kReadsKeyspace, kPerFunction,
                  "Answers all libraries as one payload.", {}),
-    FunctionSpec("flush", FunctionFlush, -2, kWrite | kNoScript, kPerFunction,
+    FunctionSpec("flush", ChangeFunctions<FunctionFlush>, -2, kWrite | kNoScript, kPerFunction,
                  "Removes all libraries of functions.", kToAllShards)
         .WithEffect(effects::Functions),
     FunctionSpec("help", FunctionHelp, 2, kLoading | kStale, "O(1)", kHelpSummary, {}),
@@ -369,11 +428,11 @@ constexpr CommandSpec kFunctionSubcommands[] = {
                  "request_policy:all_shards response_policy:one_succeeded"),
     FunctionSpec("list", List, -2, kNoScript | kReadsKeyspace, kPerFunction,
                  "Lists the libraries of functions.", "nondeterministic_output_order"),
-    FunctionSpec("load", FunctionLoad, -3, kWrite | kDenyOom | kNoScript, "O(1)",
+    FunctionSpec("load", ChangeFunctions<FunctionLoad>, -3, kWrite | kDenyOom | kNoScript, "O(1)",
                  "Stores a library of functions.", kToAllShards)
         .WithEffect(effects::Functions),
-    FunctionSpec("restore", Restore, -3, kWrite | kDenyOom | kNoScript, kPerFunction,
-                 "Stores the libraries of a payload.", kToAllShards)
+    FunctionSpec("restore", ChangeFunctions<Restore>, -3, kWrite | kDenyOom | kNoScript,
+                 kPerFunction, "Stores the libraries of a payload.", kToAllShards)
         .WithEffect(effects::Functions),
     FunctionSpec("stats", Stats, 2, kNoScript | kAllowBusy | kCheap, "O(1)",
                  "Answers which function runs and which engines there are.",
@@ -388,9 +447,27 @@ constexpr CommandSpec kFunctionCommands[] = {
      .complexity = "Depends on subcommand.",
      .summary = "Manages libraries of functions.",
      .subcommands = kFunctionSubcommands},
+    FunctionSpec(kFunctionCommand, ChangeSharedFunctions, -2, kWrite | kInternal | kAllStripes,
+                 kPerFunction, "Changes the libraries of a sharded cluster.", {})
+        .WithEffect(effects::Functions),
 };
 
 }  // namespace
+
+Result<std::vector<LibraryRef>> CompileLibraries(const keyspace::ScriptStore& present,
+                                                 const std::vector<std::string>& texts) {
+  LibrarySet libraries;
+  for (const std::string& text : texts) {
+    std::string name;
+    std::string error = script::ParseLibraryHead(text, &name);
+    LibraryRef library = present.FindLibrary(name);
+    if (Cost cost; error.empty() && (library == nullptr || library->text != text))
+      library = MakeLibrary(text, name, &cost, &error);
+    if (!error.empty() || !libraries.Add(std::move(library), &error))
+      return Status(StatusCode::kInvalidArgument, "cannot load the library " + name + ": " + error);
+  }
+  return libraries.All();
+}
 
 std::span<const CommandSpec> FunctionCommands() { return kFunctionCommands; }
 

@@ -9,6 +9,7 @@
 #include "base/thresholds.h"
 #include "base/trace.h"
 #include "commands/keys/once.h"
+#include "commands/scripting/function.h"
 #include "request/admission/command_kind.h"
 #include "request/admission/errors.h"
 #include "request/execute/client_write_scope.h"
@@ -51,6 +52,15 @@ void RetryExpiry(Batch& batch) {
   if (!std::exchange(read.expiry_proposed, false)) return;
   batch.pass.read_grant = ReadGrant::kNone;
   if (++read.expiry_failures == kFailuresMax) batch.pass.reads_refused = true;
+}
+
+// Replaces the request's reply, which starts at `begin`, by `error`, unless that is empty or the command has failed.
+void ReportIncompleteChange(Batch& batch, const Request& request, size_t begin,
+                            std::string_view error) {
+  std::string& replies = batch.outcome.replies;
+  if (error.empty() || replies.size() == begin || replies[begin] == '-') return;
+  replies.resize(begin);
+  protocol::ReplyWriter(&replies, request.resp_version).Error(error);
 }
 
 }  // namespace
@@ -138,6 +148,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   if (command.Is(commands::kTransaction)) return parts_.transactions->Execute(batch, request);
   if (command.Is(commands::kScript)) return parts_.scripts->Execute(batch, request);
   if (command.Is(commands::Special::kOnce)) return parts_.once->Execute(batch, request);
+  if (commands::ChangesFunctions(command) && IsSharded()) [[unlikely]]
+    return CurrentLoop() != nullptr ? batch.MoveToWorker() : ExecuteLocally(batch, request);
   if (command.Is(commands::kWrite) && !command.Is(commands::Special::kMigrate)) {
     return parts_.writes->Execute(batch, request);
   }
@@ -151,15 +163,21 @@ Step BatchRunner::ExecuteLocally(Batch& batch, Request& request) {
   const auto recheck = [&] {
     return parts_.authorizer->Recheck(session, *request.command, batch.ArgsOf(request), request.db);
   };
-  ClientWriteScope client(session, recheck);
+  ClientWriteScope client(session, recheck, parts_.server->shared);
   const size_t begin = batch.outcome.replies.size();
   const Step step = parts_.reads->Execute(batch, request);
   if (client.outcome_unknown() && !session.reports_unknown()) {
     batch.outcome.replies.resize(begin);
     session.CloseAfterReply();
+  } else if (client.made_shared_change()) [[unlikely]] {
+    ReportIncompleteChange(batch, request, begin, client.incomplete());
   }
   if (step == Step::kDone && session.provisional()) parts_.authorizer->ConfirmLogin(batch);
   return step;
+}
+
+bool BatchRunner::IsSharded() const {
+  return parts_.server->shared != nullptr && parts_.server->shared->active();
 }
 
 void BatchRunner::Advance(Batch& batch) {

@@ -5,6 +5,7 @@
 #include <functional>
 #include <memory>
 
+#include "commands/views/server_view.h"
 #include "raft/node/node.h"
 #include "request/admission/admission.h"
 #include "request/admission/client_gate.h"
@@ -28,6 +29,7 @@ class BatchRunner {
   // The collaborators must outlive every call.
   struct Collaborators {
     raft::Node* node;
+    const commands::ServerView* server;
     Dispatcher* dispatcher;
     const ClientGate* gate;
     Admission* admission;
@@ -73,6 +75,7 @@ class BatchRunner {
   bool MustAwaitSlots(const Batch& batch) const;
   bool RejectIfRevoked(Batch& batch, Request& request);
   void RunAgain(Batch& batch);
+  bool IsSharded() const;
   void LogAgain(Batch& batch, Request& request);
   void Propose(Batch& batch);
   void ProposeFromApplier(Batch& batch);

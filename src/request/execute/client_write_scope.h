@@ -2,11 +2,13 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <utility>
 
 #include "base/function_ref.h"
 #include "commands/views/session_view.h"
+#include "commands/views/shared_view.h"
 
 namespace kiwi::request {
 
@@ -15,9 +17,13 @@ namespace kiwi::request {
 class ClientWriteScope {
  public:
   // `recheck` is called if the user has changed. It returns an error if the command must not go
-  // on, or an empty string. Both arguments must outlive the object.
-  ClientWriteScope(const commands::SessionView& session, FunctionRef<std::string()> recheck)
-      : session_(session), recheck_(recheck), outer_(std::exchange(current_, this)) {}
+  // on, or an empty string. `shared` may be null. All arguments must outlive the object.
+  ClientWriteScope(const commands::SessionView& session, FunctionRef<std::string()> recheck,
+                   commands::SharedView* shared)
+      : session_(session),
+        recheck_(recheck),
+        shared_(shared),
+        outer_(std::exchange(current_, this)) {}
   ~ClientWriteScope() { current_ = outer_; }
   ClientWriteScope(const ClientWriteScope&) = delete;
   ClientWriteScope& operator=(const ClientWriteScope&) = delete;
@@ -34,14 +40,26 @@ class ClientWriteScope {
   void NoteUnknownOutcome() { outcome_unknown_ = true; }
   bool outcome_unknown() const { return outcome_unknown_; }
 
+  // Returns the view that takes changes of users, functions and settings, or null without shards.
+  commands::SharedView* shared() const {
+    return shared_ != nullptr && shared_->active() ? shared_ : nullptr;
+  }
+  void NoteSharedChange(std::string incomplete) { incomplete_ = std::move(incomplete); }
+  bool made_shared_change() const { return incomplete_.has_value(); }
+  // Returns SharedOutcome::incomplete of the last such change. The handler sees that change succeed, so that
+  // it undoes nothing, and its reply is replaced afterwards.
+  std::string incomplete() const { return incomplete_.value_or(""); }
+
  private:
   static inline thread_local ClientWriteScope* current_ = nullptr;
 
   const commands::SessionView& session_;
   const FunctionRef<std::string()> recheck_;
+  commands::SharedView* const shared_;
   ClientWriteScope* const outer_;
   uint64_t log_index_ = 0;
   bool outcome_unknown_ = false;
+  std::optional<std::string> incomplete_;
 };
 
 }  // namespace kiwi::request

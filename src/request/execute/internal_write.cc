@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/mutex.h"
+#include "commands/cluster/shared_state.h"
 #include "request/admission/errors.h"
 #include "request/thread_state.h"
 
@@ -38,6 +39,20 @@ std::string AwaitReply(raft::Node& node, FunctionRef<void(InternalWrite::Done)> 
   }
 }
 
+// Passes a change of the shared state to the first shard, and returns its reply.
+std::string ExecuteSharedChange(ClientWriteScope& client, const std::vector<std::string>& args) {
+  constexpr int kAttemptsMax = 10;
+  for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
+    commands::SharedOutcome outcome = client.shared()->Change(
+        {.args = args, .user = client.user().name, .user_digest = client.user().digest});
+    client.NoteSharedChange(std::move(outcome.incomplete));
+    if (IsUnknownOutcome(outcome.reply)) client.NoteUnknownOutcome();
+    if (!outcome.reply.empty()) return outcome.reply;
+    if (const std::string error = client.Recheck(); !error.empty()) return "-" + error + "\r\n";
+  }
+  return "-ERR nothing was changed, because this node's users are out of date\r\n";
+}
+
 }  // namespace
 
 InternalWrite::InternalWrite(runtime::Priority priority, int db, std::vector<std::string> args,
@@ -69,19 +84,33 @@ void InternalWrite::ProposeGuarded(raft::Node& node, int db, const std::vector<s
                                    ClientWriteScope* client, uint64_t* user_digest, Done done) {
   auto write = std::unique_ptr<InternalWrite>(
       new InternalWrite(runtime::Priority::kNormal, db, args, std::move(done)));
-  write->retries_ = true;
   write->client_ = client;
   write->user_digest_ = user_digest;
-  std::string guard;
-  raft::AppendGuard({.user = client->user().name, .digest = *user_digest}, &guard);
-  raft::SealGuard(&write->record_.insert(0, guard));
+  write->Guard(client->user().name, *user_digest);
   node.Propose(write.release());
 }
 
+void InternalWrite::ProposeForUser(raft::Node& node, const std::vector<std::string>& args,
+                                   const std::string& user, uint64_t user_digest, Done done) {
+  auto write = std::unique_ptr<InternalWrite>(
+      new InternalWrite(runtime::Priority::kNormal, 0, args, std::move(done)));
+  write->Guard(user, user_digest);
+  node.Propose(write.release());
+}
+
+void InternalWrite::Guard(const std::string& user, uint64_t digest) {
+  retries_ = true;
+  guard_user_ = user;
+  guard_digest_ = digest;
+  std::string guard;
+  raft::AppendGuard({.user = user, .digest = digest}, &guard);
+  raft::SealGuard(&record_.insert(0, guard));
+}
+
 bool InternalWrite::ApplyLocal(Applier& applier, ApplyPosition& position) {
-  if (client_ != nullptr && !GuardHolds({.user = client_->user().name, .digest = *user_digest_},
-                                        applier.records(), /*slots_version=*/0)) {
-    *user_digest_ = acl::UserDigest(applier.records(), client_->user().name);
+  if (guard_user_ && !GuardHolds({.user = *guard_user_, .digest = guard_digest_}, applier.records(),
+                                 /*slots_version=*/0)) {
+    if (client_ != nullptr) *user_digest_ = acl::UserDigest(applier.records(), *guard_user_);
     ++position.ordinal;
     Finish({});
     return true;
@@ -125,6 +154,8 @@ std::string ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std
       InternalWrite::Propose(node, runtime::Priority::kNormal, db, args, std::move(done));
     });
   }
+  if (client->shared() != nullptr && commands::IsSharedChange(args))
+    return ExecuteSharedChange(*client, args);
   for (uint64_t digest = client->user().digest;;) {
     std::string reply = AwaitReply(node, [&](InternalWrite::Done done) {
       InternalWrite::ProposeGuarded(node, db, args, client, &digest, std::move(done));

@@ -3,6 +3,7 @@
 
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -34,6 +35,10 @@ class InternalWrite final : public LocalProposal {
   // Otherwise the write reports its log index to `client`, which must also live until then.
   static void ProposeGuarded(raft::Node& node, int db, const std::vector<std::string>& args,
                              ClientWriteScope* client, uint64_t* user_digest, Done done);
+  // Proposes a write for the client of another node. If the user's record has another digest, the write has
+  // no effect and the reply is empty.
+  static void ProposeForUser(raft::Node& node, const std::vector<std::string>& args,
+                             const std::string& user, uint64_t user_digest, Done done);
 
   std::string_view records() const override { return record_; }
   runtime::Priority priority() const override { return priority_; }
@@ -47,6 +52,7 @@ class InternalWrite final : public LocalProposal {
 
  private:
   InternalWrite(runtime::Priority priority, int db, std::vector<std::string> args, Done done);
+  void Guard(const std::string& user, uint64_t digest);
   void Finish(std::string reply);
 
   const runtime::Priority priority_;
@@ -54,7 +60,10 @@ class InternalWrite final : public LocalProposal {
   const std::vector<std::string> args_;
   std::string record_;
   Done done_;
-  ClientWriteScope* client_ = nullptr;  // Both pointers are null if the write has no guard.
+  std::optional<std::string> guard_user_;
+  uint64_t guard_digest_ = 0;
+  ClientWriteScope* client_ =
+      nullptr;  // Both pointers are null unless ProposeGuarded has set them.
   uint64_t* user_digest_ = nullptr;
   bool retries_ = false;
   bool bulk_ = false;
@@ -68,7 +77,8 @@ bool IsUnknownOutcome(std::string_view reply);
 bool IsFailedProposal(std::string_view reply);
 
 // Proposes a write and blocks until it can return the RESP2 reply. Do not call this on a net loop.
-// A thread that holds stripe locks gets an error reply.
+// A thread that holds stripe locks gets an error reply. In a sharded cluster, a client's change of users,
+// functions or settings goes to the first shard instead (commands/views/shared_view.h).
 std::string ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args);
 
 }  // namespace kiwi::request

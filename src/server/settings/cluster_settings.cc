@@ -8,6 +8,8 @@
 
 #include "base/log.h"
 #include "commands/admin/settings.h"
+#include "keyspace/slot_states.h"
+#include "request/execute/client_write_scope.h"
 #include "request/execute/internal_write.h"
 #include "request/thread_state.h"
 
@@ -53,9 +55,15 @@ bool IsAlone(const raft::NodeStatus& status) {
          status.membership.learners.empty() && !status.log_maybe_truncated;
 }
 
-Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted) {
+Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,
+                      const Setting& named) {
+  KeyspaceOptions present = InForce(engine);
+  // This shard's copy may be out of date, or other shards may still lack the value.
+  const request::ClientWriteScope* const client = request::ClientWriteScope::Current();
+  if (client != nullptr && client->shared() != nullptr && !client->made_shared_change())
+    present.*named.value = named.min - 1;
   const std::vector<std::string> args =
-      commands::MakeConfigCommand(commands::kConfigCommand, InForce(engine), wanted);
+      commands::MakeConfigCommand(commands::kConfigCommand, present, wanted);
   if (args.size() == 1) return {};
   const std::string reply = request::ExecuteInternalWrite(engine.node(), 0, args);
   if (!reply.starts_with('-')) return {};
@@ -66,13 +74,14 @@ Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted) {
 
 void ClusterSettings::ApplyFileIfAlone() {
   if (!IsAlone(engine_.node().GetStatus())) return;
-  step_ = Step::kDone;
   RecordFeatureLevel(engine_.node());
+  if (engine_.keyspace().slots().sharded()) return;
+  step_ = Step::kDone;
   // Each by itself: one that is refused keeps none of the others back.
   for (const Setting& setting : keyspace::kSettings) {
     KeyspaceOptions wanted = InForce(engine_);
     wanted.*setting.value = configured_.*setting.value;
-    if (const Status changed = ChangeSettings(engine_, wanted); !changed.ok()) {
+    if (const Status changed = ChangeSettings(engine_, wanted, setting); !changed.ok()) {
       KIWI_LOG(kWarn,
                "cannot apply a setting of the configuration, keeping the previous value name={} "
                "configured={} in_force={} error=\"{}\"",

@@ -1,7 +1,7 @@
 // Brings the settings that are equal on all nodes (keyspace/settings.h) from this node's configuration
 // into the log. A node without peers applies its file at every start. A new cluster takes the file of
 // its first leader; from then on only CONFIG SET changes its settings, and a node whose file differs
-// says so once.
+// says so once. The only node of a shard is not without peers.
 #pragma once
 
 #include <atomic>
@@ -43,7 +43,8 @@ class ClusterSettings final : private raft::ReadWaiter {
 bool IsAlone(const raft::NodeStatus& status);
 
 // Changes settings through the log and waits for it: all of them, or none with an error. Not on a net
-// loop, nor while stripe locks are held.
-Status ChangeSettings(request::Engine& engine, const keyspace::KeyspaceOptions& wanted);
+// loop, nor while stripe locks are held. `named` is a setting that the caller was asked to set.
+Status ChangeSettings(request::Engine& engine, const keyspace::KeyspaceOptions& wanted,
+                      const keyspace::Setting& named);
 
 }  // namespace kiwi::server

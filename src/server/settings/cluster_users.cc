@@ -3,6 +3,8 @@
 #include <utility>
 
 #include "base/log.h"
+#include "commands/cluster/shared_state.h"
+#include "keyspace/slot_states.h"
 #include "request/execute/internal_write.h"
 #include "request/thread_state.h"
 #include "server/settings/cluster_settings.h"
@@ -36,6 +38,9 @@ Status ApplyUserChanges(const raft::Entry& entry, keyspace::Records& records) {
     } else if (reader.kind() == raft::RecordKind::kCommand &&
                reader.command().args[0].starts_with(acl::kUsersCommandPrefix)) {
       ApplyUsersCommand(records, reader.command().args);
+    } else if (reader.kind() == raft::RecordKind::kCommand &&
+               reader.command().args[0] == commands::kSharedCopyCommand) {
+      commands::CopySharedUsers(records, reader.command().args);
     }
   }
   return reader.status();
@@ -95,13 +100,14 @@ Status ClusterUsers::PresumeNewest() {
 }
 
 Status ClusterUsers::ApplyFileIfAlone() {
-  if (!IsAlone(engine_.node().GetStatus())) {
+  const bool alone = IsAlone(engine_.node().GetStatus());
+  if (alone) users_.NoteCaughtUp();
+  if (!alone || engine_.keyspace().slots().sharded()) {
     // Until it is known whether the cluster has one.
     if (DemandsPassword()) users_.HoldDefault(configured_.find(acl::kDefaultUser)->second);
     return {};
   }
   step_ = Step::kDone;
-  users_.NoteCaughtUp();
   if (acl::FileUsersInForce(engine_.keyspace().records(), configured_)) return {};
   const Status changed =
       ChangeUsers(engine_, acl::MakeUsersCommand(acl::kFileUsersCommand, configured_));

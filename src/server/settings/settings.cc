@@ -187,12 +187,12 @@ void BindClusterSettings(Config* config, Components* parts) {
     return values;
   });
   for (const keyspace::Setting& setting : keyspace::kSettings) {
-    config->OnChange(setting.name, [parts](const Config& changed) {
+    config->OnChange(setting.name, [parts, &setting](const Config& changed) {
       if (request::HoldsStripes()) {
         return Status(StatusCode::kInvalidArgument,
                       "this setting cannot be changed inside a transaction");
       }
-      return ChangeSettings(*parts->engine, SettingsOf(changed));
+      return ChangeSettings(*parts->engine, SettingsOf(changed), setting);
     });
   }
 }

@@ -29,6 +29,9 @@ enum class Method : uint8_t {
   kMigrationChunk = 11,  // It travels in the lane for bulk data.
   // shard/shared uses 20 to 29.
   kPublish = 20,
+  kSharedChange = 21,
+  kSharedLacking = 22,
+  kSharedCopy = 23,
   // shard/balancer uses 30 to 39.
   kBalance = 30,
 };

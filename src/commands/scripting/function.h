@@ -1,0 +1,28 @@
+// The parts of FUNCTION that a sharded cluster needs.
+#pragma once
+
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+#include "commands/core/command.h"
+#include "keyspace/scripts.h"
+
+namespace kiwi::commands {
+
+// <subcommand> [arg …]: runs a write of FUNCTION as a change of the shared state (cluster/shared_state.h).
+inline constexpr std::string_view kFunctionCommand = "_function";
+
+// Returns true for FUNCTION LOAD, DELETE, FLUSH and RESTORE. In a sharded cluster, their handlers must run on
+// the client's node like that of ACL SETUSER, with a session and on a thread that may block.
+inline bool ChangesFunctions(const Command& command) {
+  return command.spec->group == Group::kScripting && command.parent != nullptr &&
+         command.Is(kWrite) && !command.Is(kLogged);
+}
+
+// Returns the libraries with these texts. It reuses those that `present` has. Only the applier calls this.
+Result<std::vector<keyspace::LibraryRef>> CompileLibraries(const keyspace::ScriptStore& present,
+                                                           const std::vector<std::string>& texts);
+
+}  // namespace kiwi::commands
