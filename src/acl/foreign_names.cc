@@ -21,8 +21,8 @@ constexpr std::string_view kForeignNames[] = {
     "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
     // Other commands
     "cluster|cancelslotmigrations", "cluster|flushslot", "cluster|getslotmigrations",
-    "cluster|migrateslots", "cluster|migration", "cluster|slot-stats", "cluster|syncslots",
-    "hotkeys", "hotkeys|", "increx", "trimslots", "xcfgset", "xidmprecord", "xnack"};
+    "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",
+    "increx", "trimslots", "xcfgset", "xidmprecord", "xnack"};
 
 }  // namespace
 

@@ -34,6 +34,12 @@ void PushQueue::End() {
   Tell();
 }
 
+void PushQueue::Alert() {
+  MutexLock lock(mu_);
+  alerted_ = true;
+  Tell();
+}
+
 void PushQueue::ServeReplica() {
   MutexLock lock(mu_);
   replica_ = true;
@@ -80,7 +86,7 @@ void PushQueue::Remind() {
 }
 
 void PushQueue::PostIfAny() {
-  if (!told_ && (overflow_ || !messages_.empty())) Post();
+  if (!told_ && (overflow_ || alerted_ || !messages_.empty())) Post();
 }
 
 void PushQueue::Close() {

@@ -2,6 +2,7 @@
 // never waits for the client. They are sent behind the replies of the batch in progress.
 #pragma once
 
+#include <atomic>
 #include <cstddef>
 #include <memory>
 #include <string>
@@ -41,6 +42,8 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   void Add(const PushMessage& message) KIWI_EXCLUDES(mu_);
   // Closes the client, as if it had exceeded its limit. Wake is to follow as well.
   void End() KIWI_EXCLUDES(mu_);
+  // Calls the receiver although there may be no message. Wake is to follow as well.
+  void Alert() KIWI_EXCLUDES(mu_);
   static void Wake();
 
   // The client replicates: the output limit of replicas applies from now on. Whoever executes its batch.
@@ -56,6 +59,8 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   // Moves all messages to `messages`, which is empty. False: there were more than
   // client-output-buffer-limit allows, and the client is to be closed.
   bool Take(std::vector<PushMessage>* messages) KIWI_EXCLUDES(mu_);
+  // Returns true if Alert was called since the last call.
+  bool TakeAlert() { return alerted_.load() && alerted_.exchange(false); }
 
  private:
   void Drop() KIWI_REQUIRES(mu_);
@@ -67,6 +72,7 @@ class PushQueue final : public std::enable_shared_from_this<PushQueue>, private 
   Receiver* const receiver_;
   const ClientSettings& settings_;
   const bool uses_tls_;
+  std::atomic<bool> alerted_{false};
 
   Mutex mu_;
   std::vector<PushMessage> messages_ KIWI_GUARDED_BY(mu_);

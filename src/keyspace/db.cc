@@ -106,10 +106,13 @@ bool Db::ChangedSince(std::string_view key, uint64_t since, bool existed) const 
   Keyspace::Impl& impl = keyspace_.impl();
   const ModifiedFloors& floors = impl.floors[static_cast<size_t>(index_)];
   if (floors.swapped > since || (existed && floors.flushed > since)) return true;
+  const uint16_t slot = KeySlot(key);
+  // Another shard may have changed the key while it had the slot.
+  if (impl.slots.moved_at(slot) > since) return true;
   // Its time alone may have ended it: no entry need have told that.
   if (existed && FindNoTouch(key) == nullptr) return true;
   const uint64_t hash = Hash64(key, impl.options.hash_seed);
-  return impl.stripe(StripeOf(KeySlot(key))).cells.at(ModifiedCells::CellOf(hash, index_)) > since;
+  return impl.stripe(StripeOf(slot)).cells.at(ModifiedCells::CellOf(hash, index_)) > since;
 }
 
 bool Db::Delete(std::string_view key) {

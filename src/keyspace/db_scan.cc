@@ -28,16 +28,30 @@ auto SumOverStripes(const Database& database, Field field) {
   return sum;
 }
 
-}  // namespace
-
-uint64_t Db::size() const {
-  return SumOverStripes(keyspace_.impl().database(index_),
-                        [](const DbStripe& s) { return s.count(); });
+// Visits the stripes that have keys, each with its hidden slots, until `visit` returns false.
+template <typename Visit>
+void ForEachStripe(Keyspace::Impl& impl, int db, Visit visit) {
+  for (int i = 0; i < kStripeCount; ++i) {
+    const DbStripe* const stripe = impl.FindStripe(db, i);
+    if (stripe != nullptr && stripe->count() != 0 && !visit(*stripe, impl.slots.hidden(i))) return;
+  }
 }
 
+uint64_t CountVisible(Keyspace::Impl& impl, int db, bool expiring) {
+  uint64_t keys = 0;
+  ForEachStripe(impl, db, [&](const DbStripe& stripe, const SlotMask& hidden) {
+    keys += stripe.Count(expiring, hidden);
+    return true;
+  });
+  return keys;
+}
+
+}  // namespace
+
+uint64_t Db::size() const { return CountVisible(keyspace_.impl(), index_, /*expiring=*/false); }
+
 uint64_t Db::expiring_size() const {
-  return SumOverStripes(keyspace_.impl().database(index_),
-                        [](const DbStripe& s) { return s.expiring(); });
+  return CountVisible(keyspace_.impl(), index_, /*expiring=*/true);
 }
 
 uint64_t Db::expiring_hashes() const {
@@ -45,9 +59,11 @@ uint64_t Db::expiring_hashes() const {
                         [](const DbStripe& s) { return s.expiring_hashes(); });
 }
 
+// The average includes hidden keys, because the times are not summed by slot.
 int64_t Db::average_ttl_ms() const {
-  const uint64_t n = expiring_size();
-  if (n == 0) return 0;
+  if (expiring_size() == 0) return 0;
+  const uint64_t n = SumOverStripes(keyspace_.impl().database(index_),
+                                    [](const DbStripe& s) { return s.expiring(); });
   const auto sum = SumOverStripes(keyspace_.impl().database(index_),
                                   [](const DbStripe& s) { return s.expiry_sum(); });
   return std::max<int64_t>(static_cast<int64_t>(sum / static_cast<__int128>(n)) - display_ms(), 0);
@@ -116,13 +132,13 @@ void Keyspace::SwapDatabases(int a, int b, const AccessContext& access) {
 }
 
 void Db::ForEach(FunctionRef<void(const Object&)> visit) const {
-  for (const auto& stripe : keyspace_.impl().database(index_).stripes) {
-    if (stripe == nullptr || stripe->count() == 0) continue;
-    stripe->ForEachInOrder([&](const Object& object) {
+  ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
+    stripe.ForEachInOrder(hidden, [&](const Object& object) {
       if (IsLive(object)) visit(object);
       return true;
     });
-  }
+    return true;
+  });
 }
 
 const Object* Db::DrawKey(Random& random) const {
@@ -130,31 +146,32 @@ const Object* Db::DrawKey(Random& random) const {
   if (n == 0) return nullptr;
   for (int i = 0; i < kRandomTries; ++i) {
     uint64_t rank = random.Below(n);
-    for (const auto& stripe : keyspace_.impl().database(index_).stripes) {
-      const uint64_t count = stripe == nullptr ? 0 : stripe->count();
-      if (rank >= count) {
-        rank -= count;
-        continue;
+    const Object* object = nullptr;
+    ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
+      const uint64_t count = stripe.Count(/*expiring=*/false, hidden);
+      if (rank < count) {
+        object = stripe.Nth(rank, hidden);
+        return false;
       }
-      const Object* object = stripe->Nth(rank);
-      // One whose time has come since the last entry is about to be deleted: others may be, too.
-      const bool due = access_.due != nullptr && object->ExpiredAt(access_.due->now_ms());
-      if (IsLive(*object) && !due) return object;
-      break;
-    }
+      rank -= count;
+      return true;
+    });
+    // One whose time has come since the last entry is about to be deleted: others may be, too.
+    const bool due = access_.due != nullptr && object->ExpiredAt(access_.due->now_ms());
+    if (IsLive(*object) && !due) return object;
   }
   return nullptr;
 }
 
 const Object* Db::FirstKey() const {
   const Object* first = nullptr;
-  for (const auto& stripe : keyspace_.impl().database(index_).stripes) {
-    if (stripe == nullptr || first != nullptr) continue;
-    stripe->ForEachInOrder([&](const Object& object) {
+  ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
+    stripe.ForEachInOrder(hidden, [&](const Object& object) {
       if (IsLive(object)) first = &object;
       return first == nullptr;
     });
-  }
+    return first == nullptr;
+  });
   return first;
 }
 
@@ -162,6 +179,7 @@ const Object* Db::FirstKey() const {
 uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                   std::optional<uint16_t> only_slot) const {
   const Database& database = keyspace_.impl().database(index_);
+  const SlotStates& slots = keyspace_.impl().slots;
   count = std::max<size_t>(count, 1);
   size_t visited = 0;
   size_t passed = 0;
@@ -177,6 +195,7 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
       slot |= kSlotsPerStripe - 1;  // the stripe's last
       continue;
     }
+    if (!only_slot && slots.hides(static_cast<uint16_t>(slot))) continue;
     stripe->ForEachInSlot(static_cast<uint16_t>(slot), from, [&](const Object& object) {
       const auto position = [&] { return MakeCursor(slot, stripe->Hash(object.key())); };
       // A cursor cannot separate keys at the same position.

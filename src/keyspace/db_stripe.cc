@@ -113,8 +113,10 @@ void DbStripe::ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t
 }
 
 bool DbStripe::Install(uint16_t slot, uint64_t first_hash, Leaf* leaf) {
+  const size_t directory_before = table(slot).directory_bytes();
   if (!table(slot).Install(first_hash, leaf)) return false;
-  int64_t bytes = static_cast<int64_t>(leaf->memory_bytes());
+  auto bytes =
+      static_cast<int64_t>(leaf->memory_bytes() + table(slot).directory_bytes() - directory_before);
   for (size_t i = 0; i < leaf->count(); ++i) {
     const Object& object = *leaf->at(i);
     bytes += static_cast<int64_t>(object.memory_bytes());
@@ -128,6 +130,16 @@ bool DbStripe::Install(uint16_t slot, uint64_t first_hash, Leaf* leaf) {
 void DbStripe::MoveTo(const Shared& shared) {
   KIWI_CHECK(shared.hash_seed == shared_.hash_seed, "its order depends on the seed");
   shared_ = shared;
+}
+
+uint64_t DbStripe::Count(bool expiring, const SlotMask& without) const {
+  if (without.none()) return expiring ? expiring_ : count_;
+  if (without.all()) return 0;
+  uint64_t keys = 0;
+  for (size_t slot = 0; slot < tables_.size(); ++slot) {
+    if (!without[slot]) keys += KeysIn(slot, expiring);
+  }
+  return keys;
 }
 
 bool DbStripe::VisitInOrder(const Leaf& leaf, uint64_t from,
@@ -159,15 +171,18 @@ bool DbStripe::ForEachInSlot(uint16_t slot, uint64_t from,
   return go_on;
 }
 
-void DbStripe::ForEachInOrder(FunctionRef<bool(const Object&)> visit) const {
+void DbStripe::ForEachInOrder(const SlotMask& without,
+                              FunctionRef<bool(const Object&)> visit) const {
   for (uint16_t slot = 0; slot < kSlotsPerStripe; ++slot) {
-    if (!ForEachInSlot(slot, 0, visit)) return;
+    if (!without[slot] && !ForEachInSlot(slot, 0, visit)) return;
   }
 }
 
-const Object* DbStripe::Nth(uint64_t n) const {
+const Object* DbStripe::Nth(uint64_t n, const SlotMask& without) const {
   const Object* found = nullptr;
-  for (const SlotTable& slot_table : tables_) {
+  for (size_t slot = 0; slot < tables_.size(); ++slot) {
+    if (without[slot]) continue;
+    const SlotTable& slot_table = tables_[slot];
     if (n >= slot_table.count()) {
       n -= slot_table.count();
       continue;
@@ -213,13 +228,11 @@ void DbStripe::CollectDue(int64_t now_ms, size_t limit, std::vector<const Object
   }
 }
 
-void DbStripe::Sample(size_t count, bool expiring, Random& random,
+void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Random& random,
                       FunctionRef<void(const Object&)> visit) const {
-  const auto keys = [&](size_t slot) -> uint64_t {
-    return expiring ? slot_expiring_[slot] : tables_[slot].count();
-  };
+  const auto keys = [&](size_t slot) { return without[slot] ? 0 : KeysIn(slot, expiring); };
   // A hash tag can put most keys into one slot, so a slot is drawn by its number of keys.
-  uint64_t rank = random.Below(expiring ? expiring_ : count_);
+  uint64_t rank = random.Below(Count(expiring, without));
   size_t begin = 0;
   while (rank >= keys(begin)) rank -= keys(begin++);
   for (size_t passed = 0; passed < kSlotsPerStripe && count > 0; ++passed) {

@@ -13,6 +13,7 @@
 #include "base/hash.h"
 #include "keyspace/checkpoint_hook.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/slot_states.h"
 #include "keyspace/slot_table.h"
 
 namespace kiwi::keyspace {
@@ -63,20 +64,25 @@ class DbStripe {
   int64_t bytes() const { return bytes_; }
   int64_t bytes(uint16_t slot) const { return slot_bytes_[slot % kSlotsPerStripe]; }
   uint64_t expiring(uint16_t slot) const { return slot_expiring_[slot % kSlotsPerStripe]; }
+  // Counts all keys, or those with a time to live. Here and below, the slots in `without` are left out.
+  uint64_t Count(bool expiring, const SlotMask& without) const;
   // Visits the leaf's objects of hashes from `from` on, in the order of hash, then key. False from
   // visit stops, and is returned; so below.
   bool VisitInOrder(const Leaf& leaf, uint64_t from, FunctionRef<bool(const Object&)> visit) const;
   bool ForEachInSlot(uint16_t slot, uint64_t from, FunctionRef<bool(const Object&)> visit) const;
-  void ForEachInOrder(FunctionRef<bool(const Object&)> visit) const;
-  // The n-th object in that order; n < count().
-  const Object* Nth(uint64_t n) const;
+  void ForEachInOrder(const SlotMask& without, FunctionRef<bool(const Object&)> visit) const;
+  // Returns the n-th object in that order; n < Count(false, without).
+  const Object* Nth(uint64_t n, const SlotMask& without) const;
   // Appends up to `limit` objects that have expired, or have a field that has.
   void CollectDue(int64_t now_ms, size_t limit, std::vector<const Object*>* out) const;
   // Implements Keyspace::SampleKeys. At least one key must qualify.
-  void Sample(size_t count, bool expiring, Random& random,
+  void Sample(size_t count, bool expiring, const SlotMask& without, Random& random,
               FunctionRef<void(const Object&)> visit) const;
 
  private:
+  uint64_t KeysIn(size_t slot, bool expiring) const {
+    return expiring ? slot_expiring_[slot] : tables_[slot].count();
+  }
   void AddBytes(int64_t delta);
   void LowerDue(Leaf& leaf, uint16_t slot, int64_t at_ms);
 

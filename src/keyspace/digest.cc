@@ -37,14 +37,20 @@ std::array<uint8_t, 20> Keyspace::Digest(int64_t now_ms) const {
   class Digest all;
   std::string bytes;
   for (int db = 0; db < databases(); ++db) {
-    Db(const_cast<Keyspace&>(*this), db, {.now_ms = now_ms}).ForEach([&](const Object& object) {
+    const auto add = [&](const Object& object) {
+      if (object.ExpiredAt(now_ms)) return true;
       bytes.clear();
       PutVarint(&bytes, static_cast<uint64_t>(db));
       PutVarint(&bytes, ZigZag(object.expire_at_ms()));
       PutLengthPrefixed(&bytes, object.key());
       bytes.append(DigestOfValue(object, /*with_times=*/true).Raw());
       all.Add(bytes);
-    });
+      return true;
+    };
+    // Hidden keys count: the nodes of a shard must agree on them as well.
+    for (const auto& stripe : impl_->database(db).stripes) {
+      if (stripe != nullptr) stripe->ForEachInOrder(/*without=*/{}, add);
+    }
   }
   return all.Bytes();
 }

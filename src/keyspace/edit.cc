@@ -16,6 +16,10 @@ namespace {
 
 int64_t Signed(size_t n) { return static_cast<int64_t>(n); }
 
+bool IsHiddenSlot(const Keyspace::Impl& impl, uint16_t slot) {
+  return impl.slots.sharded() && impl.slots.hides(slot);
+}
+
 }  // namespace
 
 Edit::Edit(Db& db, std::string_view key)
@@ -45,7 +49,7 @@ void Edit::RemoveExpired(int64_t now_ms) {
     impl_.expired_fields += object_->body()->size();
   }
   impl_.FreeObject(TakeOut());
-  if (impl_.listener == nullptr) return;
+  if (impl_.listener == nullptr || IsHiddenSlot(impl_, slot_)) return;
   by_own_time ? impl_.listener->OnKeyExpired(db_index_, key_)
               : impl_.listener->OnHashExpired(db_index_, key_);
 }
@@ -58,16 +62,20 @@ void Edit::FieldExpiriesChanged() {
 
 void Edit::ReportExpired(const ExpiredFields& fields) {
   impl_.expired_fields += fields.count;
-  if (impl_.listener != nullptr) impl_.listener->OnFieldsExpired(db_index_, key_, fields);
+  if (impl_.listener == nullptr || IsHiddenSlot(impl_, slot_)) return;
+  impl_.listener->OnFieldsExpired(db_index_, key_, fields);
 }
 
 void Edit::RaiseChange() {
   StripeState& state = impl_.stripe(home());
-  if (watched_ || created_) state.cells.Note(ModifiedCells::CellOf(hash_, db_index_), log_index_);
   const bool again = cause_ != nullptr && std::exchange(cause_->last_key, hash_) == hash_;
   if (!again) state.CountChanges(1);
   impl_.checksum.AddChange(log_index_, db_index_, hash_, object_);
   impl_.slot_watch.NoteChange(slot_, key_);
+  // WATCH sees the move of the whole slot instead (Db::ChangedSince).
+  if (IsHiddenSlot(impl_, slot_)) [[unlikely]]
+    return;
+  if (watched_ || created_) state.cells.Note(ModifiedCells::CellOf(hash_, db_index_), log_index_);
   if (impl_.listener == nullptr) return;
   impl_.listener->OnKeyChanged({.db = db_index_,
                                 .key = key_,

@@ -38,6 +38,9 @@ KeyCursor::KeyCursor(const Db& db, const KeyCursorLimits& limits)
       access_(db.access()),
       limits_(limits),
       database_(keyspace_.impl().databases[static_cast<size_t>(db_index_)]) {
+  for (int stripe = 0; stripe < kStripeCount; ++stripe) {
+    parts_[static_cast<size_t>(stripe)].hidden = keyspace_.slots().hidden(stripe);
+  }
   // Read the time now, not when the cursor meets the first key that expires.
   if (access_.due != nullptr && db.expiring_size() + db.expiring_hashes() > 0)
     access_.due->now_ms();
@@ -101,6 +104,7 @@ bool KeyCursor::Visit(Part& part, KeyList* keys) {
   uint64_t from = CursorHash(begin);
   const uint32_t end = static_cast<uint32_t>(stripe_ + 1) * kSlotsPerStripe;
   for (uint32_t slot = CursorSlot(begin); slot < end; ++slot, from = 0) {
+    if (part.hidden[slot % kSlotsPerStripe]) continue;
     if (spent()) {
       part.frontier = MakeCursor(slot, from);
       return false;
@@ -128,7 +132,7 @@ bool KeyCursor::Visit(Part& part, KeyList* keys) {
 void KeyCursor::Remember(uint16_t slot, uint64_t hash, std::string_view key, const Note& note) {
   if (overflowed_.load(std::memory_order_relaxed)) return;
   Part& part = parts_[static_cast<size_t>(StripeOf(slot))];
-  if (MakeCursor(slot, hash) < part.frontier) return;
+  if (MakeCursor(slot, hash) < part.frontier || part.hidden[slot % kSlotsPerStripe]) return;
   if (part.notes.contains(key)) return;
   noted_bytes_ += key.size();
   if (++noted_keys_ > limits_.noted_keys || noted_bytes_ > limits_.noted_bytes) {

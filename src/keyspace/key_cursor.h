@@ -21,6 +21,7 @@
 #include "base/function_ref.h"
 #include "base/string_hash.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/slot_states.h"
 
 namespace kiwi::keyspace {
 
@@ -82,6 +83,7 @@ class KeyCursor {
   struct Part {             // guarded by the lock of its stripe
     uint64_t frontier = 0;  // a cursor: keys before it were visited; kPassed: all of the stripe
     std::unordered_map<std::string, Note, StringHash, std::equal_to<>> notes;  // at or behind it
+    SlotMask hidden;  // These slots were hidden when the cursor began.
   };
   static constexpr uint64_t kPassed = ~uint64_t{0};
 

@@ -149,7 +149,11 @@ Status Keyspace::ChangeSettings(const KeyspaceOptions& wanted) {
     }
   }
   for (size_t i = impl_->databases.size(); i-- > static_cast<size_t>(wanted.databases);) {
-    if (const uint64_t keys = Db(*this, static_cast<int>(i), {}).size(); keys != 0) {
+    uint64_t keys = 0;  // Hidden keys count, too.
+    for (const auto& stripe : impl_->databases[i]->stripes) {
+      if (stripe != nullptr) keys += stripe->count();
+    }
+    if (keys != 0) {
       return {StatusCode::kInvalidArgument,
               "database " + std::to_string(i) + " holds " + std::to_string(keys) +
                   " keys, so databases stays at " + std::to_string(databases())};
@@ -263,9 +267,10 @@ void Keyspace::CollectExpired(int stripe, int64_t now_ms, size_t limit,
 
 namespace {
 
-uint64_t KeysIn(const DbStripe* stripe, bool expiring) {
-  if (stripe == nullptr) return 0;
-  return expiring ? stripe->expiring() : stripe->count();
+// Keys of slots that are not served belong to a migration, so they are never evicted.
+uint64_t EvictableKeys(Keyspace::Impl& impl, int db, int stripe, bool expiring) {
+  const DbStripe* const keys = impl.FindStripe(db, stripe);
+  return keys == nullptr ? 0 : keys->Count(expiring, impl.slots.unserved(stripe));
 }
 
 }  // namespace
@@ -273,20 +278,20 @@ uint64_t KeysIn(const DbStripe* stripe, bool expiring) {
 uint64_t Keyspace::CountKeys(int stripe, bool expiring) const {
   uint64_t total = 0;
   const int count = databases();
-  for (int db = 0; db < count; ++db) total += KeysIn(impl_->FindStripe(db, stripe), expiring);
+  for (int db = 0; db < count; ++db) total += EvictableKeys(*impl_, db, stripe, expiring);
   return total;
 }
 
 void Keyspace::SampleKeys(int stripe, size_t count, bool expiring, Random& random,
                           FunctionRef<void(int db, const Object&)> visit) const {
-  const auto keys = [&](int db) { return KeysIn(impl_->FindStripe(db, stripe), expiring); };
+  const auto keys = [&](int db) { return EvictableKeys(*impl_, db, stripe, expiring); };
   const uint64_t total = CountKeys(stripe, expiring);
   if (total == 0) return;
   int db = 0;
   for (uint64_t rank = random.Below(total); rank >= keys(db); ++db) rank -= keys(db);
-  impl_->FindStripe(db, stripe)->Sample(count, expiring, random, [&](const Object& object) {
-    visit(db, object);
-  });
+  impl_->FindStripe(db, stripe)
+      ->Sample(count, expiring, impl_->slots.unserved(stripe), random,
+               [&](const Object& object) { visit(db, object); });
 }
 
 uint64_t Keyspace::memory_bytes() const {

@@ -7,30 +7,36 @@
 namespace kiwi::keyspace {
 namespace {
 
-// The record holds the version, and then a state and a length for each run of equal states.
+// The record holds the version, and then the state, the index of the last move and the length of each
+// run of equal slots.
 constexpr std::string_view kSlotStatesRecord = "shard:slots";
 
-std::string EncodeSlotStates(uint64_t version, const SlotStates::Table& table) {
+std::string EncodeSlotStates(uint64_t version, const SlotStates::Table& table,
+                             const std::vector<uint64_t>& moved_at) {
   std::string text;
   PutVarint(&text, version);
-  for (auto run = table.begin(); run != table.end();) {
-    const auto end = std::find_if(run, table.end(), [&](SlotState s) { return s != *run; });
-    PutVarint(&text, static_cast<uint64_t>(*run));
-    PutVarint(&text, static_cast<uint64_t>(end - run));
-    run = end;
+  for (size_t run = 0, end = 0; run < table.size(); run = end) {
+    while (end < table.size() && table[end] == table[run] && moved_at[end] == moved_at[run]) ++end;
+    PutVarint(&text, static_cast<uint64_t>(table[run]));
+    PutVarint(&text, moved_at[run]);
+    PutVarint(&text, end - run);
   }
   return text;
 }
 
 // Returns the version. Slots that a malformed record does not describe count as foreign.
-uint64_t DecodeSlotStates(std::string_view text, SlotStates::Table* table) {
+uint64_t DecodeSlotStates(std::string_view text, SlotStates::Table* table,
+                          std::vector<uint64_t>* moved_at) {
   table->fill(SlotState::kForeign);
+  moved_at->assign(kSlotCount, 0);
   uint64_t version = 0;
   if (!GetVarint(&text, &version)) return 1;
-  for (uint64_t slot = 0, state = 0, length = 0;
-       GetVarint(&text, &state) && GetVarint(&text, &length); slot += length) {
+  for (uint64_t slot = 0, state = 0, index = 0, length = 0;
+       GetVarint(&text, &state) && GetVarint(&text, &index) && GetVarint(&text, &length);
+       slot += length) {
     if (state > static_cast<uint64_t>(SlotState::kForeign) || length > kSlotCount - slot) break;
-    std::fill_n(table->begin() + slot, length, static_cast<SlotState>(state));
+    std::fill_n(table->data() + slot, length, static_cast<SlotState>(state));
+    std::fill_n(moved_at->data() + slot, length, index);
   }
   return std::max<uint64_t>(version, 1);
 }
@@ -39,18 +45,25 @@ uint64_t DecodeSlotStates(std::string_view text, SlotStates::Table* table) {
 
 SlotStates::SlotStates(Records* records) : records_(*records) { records->AddListener(this); }
 
-void SlotStates::Set(const Table& table) {
+void SlotStates::Set(const Table& table, uint64_t log_index) {
   if (sharded() && table == Copy()) return;
-  records_.Set(kSlotStatesRecord, EncodeSlotStates(version() + 1, table));
+  std::vector<uint64_t> moves(kSlotCount);
+  for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
+    moves[slot] = hides(slot) == IsHidden(table[slot]) ? moved_at(slot) : log_index;
+  }
+  records_.Set(kSlotStatesRecord, EncodeSlotStates(version() + 1, table, moves));
 }
 
 void SlotStates::OnRecordChanged(std::string_view name, const std::string* text) {
   if (name != kSlotStatesRecord || (text == nullptr && !sharded())) return;
   const Table before = Copy();
   Table table{};
-  const uint64_t version = text == nullptr ? 0 : DecodeSlotStates(*text, &table);
+  moved_at_.clear();
+  const uint64_t version = text == nullptr ? 0 : DecodeSlotStates(*text, &table, &moved_at_);
   for (size_t slot = 0; slot < table.size(); ++slot) {
     states_[slot].store(table[slot], std::memory_order_relaxed);
+    hidden_[slot / kSlotsPerStripe][slot % kSlotsPerStripe] = IsHidden(table[slot]);
+    unserved_[slot / kSlotsPerStripe][slot % kSlotsPerStripe] = table[slot] != SlotState::kServed;
   }
   handing_over_ = std::ranges::any_of(table, [](SlotState state) {
     return state == SlotState::kFrozen || state == SlotState::kArriving;

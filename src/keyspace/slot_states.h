@@ -1,17 +1,23 @@
 // Says which hash slots this keyspace serves. Without shards it serves all of them. The states are
 // kept in a record (records.h), so all nodes have the same ones at one log index.
 //
+// The keys of a hidden slot are stored, checkpointed, digested and counted as memory like all others.
+// But Db does not count, list or draw them, except by its functions for one slot, and no ChangeListener
+// hears of them.
+//
 // Any thread may read the states. They change only while all stripes are held exclusively, so they
 // stand still for a thread that holds a stripe.
 #pragma once
 
 #include <array>
 #include <atomic>
+#include <bitset>
 #include <cstdint>
 #include <functional>
 #include <vector>
 
 #include "base/hash.h"
+#include "keyspace/keyspace.h"
 #include "keyspace/records.h"
 
 namespace kiwi::keyspace {
@@ -22,6 +28,11 @@ enum class SlotState : uint8_t {
   kArriving,  // The slot may be about to arrive. Its commands wait, and its keys are hidden.
   kForeign,   // Another shard serves the slot. Keys that are stored for it are hidden.
 };
+
+constexpr bool IsHidden(SlotState state) { return state >= SlotState::kArriving; }
+
+// A mask has a bit for each slot of one stripe.
+using SlotMask = std::bitset<kSlotsPerStripe>;
 
 class SlotStates final : public RecordListener {
  public:
@@ -35,12 +46,19 @@ class SlotStates final : public RecordListener {
   bool sharded() const { return version() != 0; }
   SlotState of(uint16_t slot) const { return states_[slot].load(std::memory_order_relaxed); }
   bool serves(uint16_t slot) const { return of(slot) == SlotState::kServed; }
-  bool hides(uint16_t slot) const { return of(slot) >= SlotState::kArriving; }
+  bool hides(uint16_t slot) const { return IsHidden(of(slot)); }
   // Returns true if a slot is frozen or arriving.
   bool handing_over() const { return handing_over_.load(std::memory_order_relaxed); }
 
-  // Replaces the states. Only the applier calls this, and it holds all stripes exclusively.
-  void Set(const Table& table);
+  // The callers of the following three functions hold a stripe.
+  const SlotMask& hidden(int stripe) const { return hidden_[static_cast<size_t>(stripe)]; }
+  const SlotMask& unserved(int stripe) const { return unserved_[static_cast<size_t>(stripe)]; }
+  // Returns the log index at which the slot last left or arrived, or 0.
+  uint64_t moved_at(uint16_t slot) const { return moved_at_.empty() ? 0 : moved_at_[slot]; }
+
+  // Replaces the states by the entry at `log_index`. Only the applier calls this, and it holds all
+  // stripes exclusively.
+  void Set(const Table& table, uint64_t log_index = 0);
 
   // Adds a function that is called after each change, with all stripes held. It must be quick and take
   // no stripe lock. Call this before the first command.
@@ -57,6 +75,9 @@ class SlotStates final : public RecordListener {
   std::atomic<uint64_t> version_{0};
   std::atomic<bool> handing_over_{false};
   std::array<std::atomic<SlotState>, kSlotCount> states_{};
+  std::array<SlotMask, kStripeCount> hidden_;
+  std::array<SlotMask, kStripeCount> unserved_;
+  std::vector<uint64_t> moved_at_;  // It is empty without shards.
   std::vector<std::function<void(const Table&)>> subscribers_;
 };
 

@@ -3,6 +3,8 @@
 #include <utility>
 
 #include "base/glob.h"
+#include "base/hash.h"
+#include "keyspace/slot_states.h"
 #include "protocol/reply_writer.h"
 
 namespace kiwi::pubsub {
@@ -47,7 +49,11 @@ std::string_view Channels::Add(SubscriptionKind kind, std::string_view name,
   subscription->channel = &channel;
   subscription->place = channel.subscribers.size();
   channel.subscribers.push_back(subscription);
-  if (kind != SubscriptionKind::kShardChannel) ++listeners_;
+  if (kind == SubscriptionKind::kShardChannel) {
+    RevokeIfForeign(channel);  // The slot may have left since the command was admitted.
+  } else {
+    ++listeners_;
+  }
   NoteChange(kind, name);
   return channel.name;
 }
@@ -64,6 +70,24 @@ void Channels::Remove(SubscriptionKind kind, Subscription* subscription) {
   if (!channel.subscribers.empty()) return;
   Table& names = tables_[static_cast<size_t>(kind)];
   names.erase(names.find(channel.name));
+}
+
+void Channels::FollowSlots(keyspace::SlotStates* slots) {
+  slots_ = slots;
+  slots->Subscribe([this](const keyspace::SlotStates::Table& /*before*/) {
+    ReaderLock lock(mu_);
+    for (const auto& [name, channel] : table(SubscriptionKind::kShardChannel)) {
+      RevokeIfForeign(channel);
+    }
+  });
+}
+
+void Channels::RevokeIfForeign(const Channel& channel) const {
+  if (slots_ == nullptr || slots_->of(KeySlot(channel.name)) != keyspace::SlotState::kForeign)
+    return;
+  for (Subscription* const subscription : channel.subscribers) {
+    if (!subscription->revoked.exchange(true)) subscription->queue->Alert();
+  }
 }
 
 uint64_t Channels::Deliver(SubscriptionKind kind, std::string_view channel,

@@ -19,6 +19,10 @@
 #include "commands/views/pubsub_view.h"
 #include "connection/push_queue.h"
 
+namespace kiwi::keyspace {
+class SlotStates;
+}
+
 namespace kiwi::pubsub {
 
 using commands::SubscriptionKind;
@@ -32,6 +36,8 @@ struct Subscription {
   const std::shared_ptr<connection::PushQueue> queue;
   Channel* channel = nullptr;
   size_t place = 0;  // among the channel's subscribers
+  std::atomic<bool> revoked{
+      false};  // Another shard has the channel's slot, so the client must end this.
 };
 
 struct Channel {
@@ -53,6 +59,10 @@ class Channels {
   std::string_view Add(SubscriptionKind kind, std::string_view name, Subscription* subscription)
       KIWI_EXCLUDES(mu_);
   void Remove(SubscriptionKind kind, Subscription* subscription) KIWI_EXCLUDES(mu_);
+
+  // Revokes the subscriptions to shard channels of foreign slots from now on, and alerts their queues.
+  // Call this before the first command. Both objects must exist as long as commands run.
+  void FollowSlots(keyspace::SlotStates* slots);
 
   // Sends a message to the subscribers on this node and returns their number. PushQueue::Wake is to
   // follow. kind: as PubsubView::Publish. If `tls` has a value, only clients whose use of TLS equals
@@ -91,7 +101,9 @@ class Channels {
   uint64_t VisitReceivers(SubscriptionKind kind, std::string_view channel, Visitor visit) const
       KIWI_EXCLUDES(mu_);
   void NoteChange(SubscriptionKind kind, std::string_view name) KIWI_REQUIRES(mu_);
+  void RevokeIfForeign(const Channel& channel) const KIWI_REQUIRES_SHARED(mu_);
 
+  const keyspace::SlotStates* slots_ = nullptr;
   std::atomic<size_t> listeners_{0};  // to channels and patterns
   std::atomic<bool> notes_changes_{false};
   std::atomic<bool> changed_{false};

@@ -3,6 +3,8 @@
 #include <string>
 #include <utility>
 
+#include "base/hash.h"
+
 namespace kiwi::pubsub {
 
 using keyspace::EventClass;
@@ -53,6 +55,17 @@ void KeyspaceEvents::OnFieldsExpired(int db, std::string_view key,
   if (fields.followed && feed_.any()) feed_.NoteExpiredFields(db, key, fields);
   const char event_class = fields.overwritten ? 'h' : 'x';
   if (Wanted(EventClass(event_class))) Publish(event_class, "hexpired", db, key);
+}
+
+void KeyspaceEvents::OnSlotsChanged(const keyspace::SlotStates::Table& before) {
+  bool left = false;
+  bool arrived = false;
+  for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
+    const bool hidden = keyspace_.slots().hides(slot);
+    if (hidden != keyspace::IsHidden(before[slot])) (hidden ? left : arrived) = true;
+  }
+  if (left || arrived) feed_.CloseAll();
+  if (left) next_.OnDatabaseChanged(0);  // Shards have only this database.
 }
 
 void KeyspaceEvents::OnKeysMissed(const std::vector<keyspace::MissedKey>& missed) {

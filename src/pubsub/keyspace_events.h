@@ -8,6 +8,7 @@
 #include "commands/core/key_events.h"
 #include "keyspace/change.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/slot_states.h"
 #include "pubsub/pubsub.h"
 #include "replication/feed.h"
 
@@ -47,6 +48,10 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
     feed_.EndEntry();
     next_.OnEntryApplied();
   }
+
+  // Makes replicas sync anew if slots have left or arrived, and tells the next listener if some have left.
+  // The applier calls this after each change of the slot states.
+  void OnSlotsChanged(const keyspace::SlotStates::Table& before);
 
   // Returns true if somebody may want to know which keys reads do not find.
   bool wants_misses() const { return Wanted(keyspace::EventClass('m')); }

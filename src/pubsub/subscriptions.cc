@@ -71,6 +71,23 @@ void Subscriptions::Clear() {
   Show();
 }
 
+void Subscriptions::EndRevoked(protocol::ReplyWriter& reply) {
+  constexpr SubscriptionKind kKind = SubscriptionKind::kShardChannel;
+  if (names_ == nullptr) return;
+  std::vector<std::string> revoked;
+  for (const auto& [name, subscription] : (*names_)[static_cast<size_t>(kKind)]) {
+    if (subscription->revoked) revoked.emplace_back(name);
+  }
+  for (const std::string& name : revoked) {
+    Unsubscribe(kKind, name);
+    WriteArrived(reply);
+    reply.Push(3);
+    reply.Bulk("sunsubscribe");
+    reply.Bulk(name);
+    reply.Integer(static_cast<int64_t>(Count(kKind)));
+  }
+}
+
 void Subscriptions::WriteArrived(protocol::ReplyWriter& reply) {
   if (queue_ == nullptr) return;
   std::vector<connection::PushMessage> messages;

@@ -40,6 +40,9 @@ class Subscriptions final : public commands::SubscriptionsView {
   size_t bytes() const { return bytes_; }
   // Ends all of them. Messages that have arrived stay in the queue.
   void Clear();
+  // Ends the subscriptions that Channels has revoked. Writes the messages that have arrived, and then
+  // `sunsubscribe` for each of them.
+  void EndRevoked(protocol::ReplyWriter& reply);
 
   // --- commands::SubscriptionsView ---
   void Subscribe(SubscriptionKind kind, std::string_view name) override;

@@ -156,6 +156,10 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .evictor = &evictor}) {
   if (cluster) pubsub.SetWire(&cluster->router());
   pubsub.SetFeed(&feed);
+  pubsub.channels().FollowSlots(&engine->keyspace().slots());
+  engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
+    keyspace_events.OnSlotsChanged(before);
+  });
   engine->keyspace().SetBetweenHolds([this] { request::RunMoreUrgent(channel); });
   engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
     blocked_clients.OnSlotsChanged(before, engine->keyspace().slots());

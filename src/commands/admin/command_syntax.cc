@@ -276,6 +276,8 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"cluster|migrateslots", "(SLOTSRANGE (start end)... NODE node-id)..."},
     {"cluster|reset", "[HARD | SOFT]"},
     {"cluster|set-config-epoch", "epoch"},
+    {"cluster|slot-stats",
+     "(SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC])"},
     {"cluster|setslot", "slot (IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE)"},
     {"failover", "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]"},
     {"fault.clear", "[id | ALL]"},

@@ -8,16 +8,18 @@
 
 #include "base/hash.h"
 #include "base/numbers.h"
+#include "commands/cluster/cluster_scan.h"
 #include "commands/cluster/cluster_topology.h"
 #include "commands/cluster/deployment.h"
 #include "commands/cluster/migration.h"
+#include "commands/cluster/slot_stats.h"
 #include "commands/core/args.h"
 #include "commands/core/help.h"
-#include "commands/core/scan_options.h"
 #include "commands/scripting/script_call.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
 #include "commands/views/shards_view.h"
+#include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
 namespace {
@@ -111,15 +113,19 @@ void KeySlotOf(Context& ctx) {
   if (Enabled(ctx)) ctx.reply.Integer(KeySlot(ctx.args[2]));
 }
 
-// Calls `read` with database 0 while the stripe of the slot is held. An applied script holds all stripes.
+// Calls `read` with database 0 while the stripe of the slot is held, unless the slot is hidden. An applied
+// script holds all stripes.
 void ReadSlot(Context& ctx, uint16_t slot, FunctionRef<void(keyspace::Db&)> read) {
+  const auto read_visible = [&](keyspace::Db& db) {
+    if (!ctx.keyspace.slots().hides(slot)) read(db);
+  };
   if (ctx.server == nullptr) {
     keyspace::Db db(ctx.keyspace, 0, ctx.db.access());
-    return read(db);
+    return read_visible(db);
   }
   keyspace::StripeSet stripes;
   stripes.AddSlot(slot);
-  ctx.server->keyspace->Read(0, stripes, read);
+  ctx.server->keyspace->Read(0, stripes, read_visible);
 }
 
 void CountKeysInSlot(Context& ctx) {
@@ -154,27 +160,12 @@ void GetKeysInSlot(Context& ctx) {
   for (const std::string& key : keys) ctx.reply.Bulk(key);
 }
 
-// The cluster has one shard and its cursors hold on all nodes, so this is SCAN with a slot.
+void SlotStats(Context& ctx) {
+  if (Enabled(ctx)) ReplySlotStats(ctx);
+}
+
 void ClusterScan(Context& ctx) {
-  if (!Enabled(ctx)) return;
-  ScanOptions options;
-  std::vector<std::string_view> others;
-  for (size_t i = 2; i < ctx.args.size(); i += 2) {
-    const Args option = ctx.args.subspan(i, std::min<size_t>(2, ctx.args.size() - i));
-    int64_t slot = 0;
-    if (option.size() < 2 || !EqualsIgnoreCase(option[0], "slot")) {
-      others.insert(others.end(), option.begin(), option.end());
-    } else if (ParseInt64(option[1], &slot) && slot >= 0 && slot < kSlotCount) {
-      options.slot = static_cast<uint16_t>(slot);
-    } else {
-      return ctx.reply.Error("ERR Invalid or out of range slot");
-    }
-  }
-  Context without_slot = ctx;
-  without_slot.args = others;
-  if (!ParseScanOptions(without_slot, 0, Scanned::kKeys, &options)) return;
-  if (!ParseUint64(ctx.args[1], &options.cursor)) return ctx.reply.Error("ERR Invalid cursor");
-  ScanKeys(ctx, options);
+  if (Enabled(ctx)) ReplyClusterScan(ctx);
 }
 
 // --- what an operator does by other commands ---
@@ -228,6 +219,8 @@ constexpr std::string_view kHelp[] = {
     "    Answers the replicas of <node-id>.",
     "SHARDS",
     "    Answers the ranges of slots with their nodes.",
+    "SLOT-STATS SLOTSRANGE <first> <last> | ORDERBY <metric> [LIMIT <count>] [ASC|DESC]",
+    "    Return the key-count and memory-bytes of this shard's slots.",
     "SLOTS",
     "    Answers the ranges of slots with addresses and ids of master and replicas.",
 };
@@ -509,6 +502,15 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .complexity = kPerNode,
      .summary = "The older name of CLUSTER REPLICAS.",
      .tips = kVaries},
+    {.name = "slot-stats",
+     .handler = SlotStats,
+     .arity = -4,
+     .flags = kLoading | kStale,
+     .group = Group::kCluster,
+     .since = "8.0.0",
+     .complexity = "O(N) where N is the number of slots, O(N log N) with ORDERBY",
+     .summary = "Returns the number of keys and the memory of this shard's slots.",
+     .tips = "nondeterministic_output request_policy:all_shards"},
     {.name = "slots",
      .handler = Slots,
      .arity = 2,
@@ -532,11 +534,13 @@ constexpr CommandSpec kClusterCommands[] = {
      .handler = ClusterScan,
      .arity = -2,
      .flags = kReadOnly | kAllStripes,
+     .keys = {1, 1, 1},
      .group = Group::kCluster,
      .categories = kCatKeyspace,
      .since = "9.1.0",
      .complexity = "O(1) for every call, O(N) for a walk over N keys",
      .summary = "Returns the next keys of a walk over the cluster or one slot.",
+     .key_flags = kKeyNotKey,
      .tips = "nondeterministic_output request_policy:special response_policy:special"},
     {.name = "asking",
      .handler = Asking,

@@ -11,7 +11,8 @@ shard::ShardState LoadShardState(const keyspace::Records& records) {
   return shard::Decode<shard::ShardState>(*text).value_or(shard::ShardState());
 }
 
-void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& state) {
+void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& state,
+                     uint64_t log_index) {
   using keyspace::SlotState;
   if (!state.sharded()) return;
   keyspace::SlotStates::Table table;
@@ -24,13 +25,13 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& stat
   mark(state.Frozen(), SlotState::kFrozen);
   // Commands that the new slot states wake are redirected by the new directory.
   keyspace.records().Set(kShardRecord, shard::Encode(state));
-  keyspace.slots().Set(table);
+  keyspace.slots().Set(table, log_index);
 }
 
 void ChangeShardState(Context& ctx, FunctionRef<Status(shard::ShardState&)> change) {
   shard::ShardState state = LoadShardState(ctx.keyspace.records());
   const Status status = change(state);
-  if (status.ok()) StoreShardState(ctx.keyspace, state);
+  if (status.ok()) StoreShardState(ctx.keyspace, state, ctx.db.access().log_index);
   ReplyShardStatus(ctx.reply, status);
 }
 

@@ -1,6 +1,7 @@
 // Keeps a shard's state (shard/core/state.h) in a record of the keyspace.
 #pragma once
 
+#include <cstdint>
 #include <string_view>
 
 #include "base/function_ref.h"
@@ -17,8 +18,10 @@ inline constexpr uint32_t kShardWriteFlags = kWrite | kInternal | kAllStripes;
 
 // Returns the state, or an empty one without shards. The caller holds a stripe.
 shard::ShardState LoadShardState(const keyspace::Records& records);
-// Stores the state, and the slot states that follow from it. The caller holds all stripes exclusively.
-void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& state);
+// Stores the state, and the slot states that follow from it, for the entry at `log_index`. The caller
+// holds all stripes exclusively.
+void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& state,
+                     uint64_t log_index);
 
 // Implements an internal command: calls `change`, stores the state if it succeeds, and replies. `change`
 // must be deterministic.

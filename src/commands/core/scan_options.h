@@ -77,6 +77,8 @@ class ScanReply {
   size_t count_ = 0;
 };
 
+// Charges a walk over at most `keys` keys, and over the empty slots between them.
+void SpendOnWalk(Context& ctx, uint64_t keys);
 // Writes the reply to a SCAN of the database.
 void ScanKeys(Context& ctx, const ScanOptions& options);
 void ReplyScan(Context& ctx, uint64_t cursor, const std::vector<std::string_view>& elements);

@@ -54,12 +54,13 @@ void RemoveExpired(Context& ctx) {
   ctx.reply.Integer(gone);
 }
 
-// The evictor proposes this write. A key that changed since it was chosen stays.
+// The evictor proposes this write. A key stays if it has changed since it was chosen, or if its slot is
+// not served any more.
 void Evict(Context& ctx) {
   uint64_t chosen_at = 0;
-  const bool evicts = ParseUint64(ctx.args[2], &chosen_at) &&
-                      !ctx.db.ChangedSince(ctx.args[1], chosen_at, /*existed=*/true) &&
-                      ctx.db.Delete(ctx.args[1]);
+  const bool evicts =
+      ParseUint64(ctx.args[2], &chosen_at) && ctx.keyspace.slots().serves(KeySlot(ctx.args[1])) &&
+      !ctx.db.ChangedSince(ctx.args[1], chosen_at, /*existed=*/true) && ctx.db.Delete(ctx.args[1]);
   ctx.reply.Integer(evicts);
 }
 

@@ -144,15 +144,6 @@ using protocol::ReplyWriter;
 constexpr std::string_view kPatternTooComplex =
     "ERR the pattern is too complex for this many keys; use SCAN";
 
-// Charges a walk over at most `keys` keys, and over the empty slots between them.
-void SpendOnWalk(Context& ctx, uint64_t keys) {
-  constexpr int64_t kSlotsWork = 2000;
-  constexpr int64_t kKeyWork = 20;
-  if (ctx.budget == nullptr) return;
-  ctx.budget->Spend(
-      {.work = kSlotsWork + kKeyWork * static_cast<int64_t>(std::min(keys, ctx.db.size()))});
-}
-
 bool IsOfType(const ScanOptions& options, const Object& object) {
   return !options.type || options.type == object.type();
 }
@@ -307,6 +298,14 @@ constexpr CommandSpec kScanCommands[] = {
 };
 
 }  // namespace
+
+void SpendOnWalk(Context& ctx, uint64_t keys) {
+  constexpr int64_t kSlotsWork = 2000;
+  constexpr int64_t kKeyWork = 20;
+  if (ctx.budget == nullptr) return;
+  ctx.budget->Spend(
+      {.work = kSlotsWork + kKeyWork * static_cast<int64_t>(std::min(keys, ctx.db.size()))});
+}
 
 void ScanKeys(Context& ctx, const ScanOptions& options) {
   SpendOnWalk(ctx, options.count);

@@ -296,7 +296,11 @@ bool Engine::HoldsKeys() {
   all.AddAll();
   const keyspace::StripeLock lock(*keyspace_, all, keyspace::LockMode::kShared);
   for (int i = 0; i < keyspace_->databases(); ++i) {
-    if (keyspace::Db(*keyspace_, i, {}).size() != 0) return true;
+    const keyspace::Db db(*keyspace_, i, {});
+    // Db::size would miss hidden keys.
+    for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
+      if (db.CountInSlot(slot) != 0) return true;
+    }
   }
   return false;
 }

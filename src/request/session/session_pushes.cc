@@ -1,4 +1,8 @@
 // Sends the push messages that other clients cause, such as Pub/Sub messages and MONITOR output.
+#include <string>
+#include <vector>
+
+#include "protocol/reply_writer.h"
 #include "request/session/session.h"
 
 namespace kiwi::request {
@@ -22,9 +26,18 @@ void Session::SendPushes(int64_t now_ms) {
   connection::PushQueue* const queue = state_.subscriptions().queue();
   if (queue == nullptr) [[likely]]
     return;
+  const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
+  // The subscriptions belong to a batch that waits, so the alert stays until that has ended.
+  if (!batch_under_way_ && !record_->Has(connection::ClientRecord::kCloseSoon) &&
+      queue->TakeAlert()) {
+    std::string notices;
+    protocol::ReplyWriter writer(&notices, resp3 ? 3 : 2);
+    state_.subscriptions().EndRevoked(writer);
+    CountOutput(notices.size());
+    if (!notices.empty()) connection_->Write(std::string_view(notices));
+  }
   std::vector<connection::PushMessage> messages;
   if (!queue->Take(&messages)) return CloseOver(Limit::kOutput);
-  const bool resp3 = record_->resp_version.load(std::memory_order_relaxed) == 3;
   // A transaction that ended all subscriptions may leave messages behind. A RESP2 client would
   // mistake them for replies.
   const bool unexpected = !resp3 && !record_->subscribed() &&

@@ -1,0 +1,126 @@
+#include "commands/cluster/slot_stats.h"
+
+#include <algorithm>
+#include <cstdint>
+#include <iterator>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/hash.h"
+#include "base/numbers.h"
+#include "commands/cluster/cluster_scan.h"
+#include "commands/core/args.h"
+#include "commands/core/help.h"
+#include "commands/views/server_view.h"
+#include "keyspace/slot_states.h"
+
+namespace kiwi::commands {
+namespace {
+
+struct SlotUsage {
+  uint16_t slot = 0;
+  uint64_t keys = 0;
+  uint64_t bytes = 0;
+};
+
+struct SlotMetric {
+  std::string_view name;
+  uint64_t SlotUsage::* value;
+};
+
+constexpr SlotMetric kSlotMetrics[] = {{"key-count", &SlotUsage::keys},
+                                       {"memory-bytes", &SlotUsage::bytes}};
+
+// Returns the owned slots from `first` to `last`, in ascending order.
+std::vector<SlotUsage> MeasureSlots(Context& ctx, uint16_t first, uint16_t last) {
+  std::vector<SlotUsage> usages;
+  for (uint16_t slot = first; slot <= last;) {
+    const int stripe_last = std::min<int>(last, slot | (keyspace::kSlotsPerStripe - 1));
+    keyspace::StripeSet stripe;
+    stripe.AddSlot(slot);
+    ctx.server->keyspace->Read(0, stripe, [&](keyspace::Db& db) {
+      for (uint16_t each = slot; each <= stripe_last; ++each) {
+        if (ctx.keyspace.slots().hides(each)) continue;
+        usages.push_back(
+            {.slot = each, .keys = db.CountInSlot(each), .bytes = db.BytesInSlot(each)});
+      }
+    });
+    slot = static_cast<uint16_t>(stripe_last + 1);
+  }
+  return usages;
+}
+
+void WriteSlotUsages(const std::vector<SlotUsage>& usages, protocol::ReplyWriter& reply) {
+  reply.Array(usages.size());
+  for (const SlotUsage& usage : usages) {
+    reply.Array(2);
+    reply.Integer(usage.slot);
+    reply.Map(std::size(kSlotMetrics));
+    for (const SlotMetric& metric : kSlotMetrics) {
+      reply.Bulk(metric.name);
+      reply.Integer(static_cast<int64_t>(usage.*metric.value));
+    }
+  }
+}
+
+// CLUSTER SLOT-STATS SLOTSRANGE <first> <last>
+void ReplyStatsOfRange(Context& ctx) {
+  uint16_t first = 0;
+  uint16_t last = 0;
+  if (!HashSlotArg(ctx, ctx.args[3], &first) || !HashSlotArg(ctx, ctx.args[4], &last)) return;
+  if (first > last) {
+    return ctx.reply.Error("ERR Start slot number " + std::to_string(first) +
+                           " is greater than end slot number " + std::to_string(last));
+  }
+  WriteSlotUsages(MeasureSlots(ctx, first, last), ctx.reply);
+}
+
+// CLUSTER SLOT-STATS ORDERBY <metric> [LIMIT <count>] [ASC|DESC]
+void ReplyOrderedStats(Context& ctx) {
+  const SlotMetric* const metric = std::ranges::find_if(
+      kSlotMetrics, [&](const SlotMetric& m) { return EqualsIgnoreCase(ctx.args[3], m.name); });
+  if (metric == std::end(kSlotMetrics)) {
+    return ctx.reply.Error("ERR Unrecognized sort metric for ORDERBY.");
+  }
+  int64_t limit = kSlotCount;
+  bool ascending = false;
+  int limits = 0;
+  int orders = 0;
+  for (size_t i = 4; i < ctx.args.size(); ++i) {
+    const std::string_view option = ctx.args[i];
+    if (EqualsIgnoreCase(option, "limit") && i + 1 < ctx.args.size()) {
+      if (!ParseInt64(ctx.args[++i], &limit) || limit < 1 || limit > kSlotCount) {
+        return ctx.reply.Error(
+            "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).");
+      }
+      ++limits;
+    } else if (EqualsIgnoreCase(option, "asc") || EqualsIgnoreCase(option, "desc")) {
+      ascending = EqualsIgnoreCase(option, "asc");
+      ++orders;
+    } else {
+      return ctx.reply.Error(kSyntaxError);
+    }
+    if (limits > 1 || orders > 1) {
+      return ctx.reply.Error("ERR Multiple filters of the same type are disallowed.");
+    }
+  }
+  std::vector<SlotUsage> usages = MeasureSlots(ctx, 0, kSlotCount - 1);
+  std::ranges::stable_sort(
+      usages, [ascending](uint64_t a, uint64_t b) { return ascending ? a < b : a > b; },
+      metric->value);
+  usages.resize(std::min(usages.size(), static_cast<size_t>(limit)));
+  WriteSlotUsages(usages, ctx.reply);
+}
+
+}  // namespace
+
+void ReplySlotStats(Context& ctx) {
+  if (EqualsIgnoreCase(ctx.args[2], "orderby")) return ReplyOrderedStats(ctx);
+  if (EqualsIgnoreCase(ctx.args[2], "slotsrange") && ctx.args.size() == 5) {
+    return ReplyStatsOfRange(ctx);
+  }
+  ReplySubcommandError(ctx, "CLUSTER");
+}
+
+}  // namespace kiwi::commands
