@@ -2,7 +2,6 @@
 
 #include <utility>
 
-#include "base/hash.h"
 #include "base/random.h"
 #include "base/thresholds.h"
 #include "commands/core/handler_call.h"
@@ -200,12 +199,6 @@ void ReadPath::Attempt(SessionState& session, const Call& call, AccessContext ac
       !session.unrestricted() &&
       (!session.FollowUser() ||
        session.user().permissions.Check(call.command, call.args, call.db))) {
-    session.subscriptions().queue()->End();
-  }
-  // A slot that leaves ends the subscriptions to its channels, and can miss one in the same way.
-  if (call.command.Is(commands::Special::kSubscribe) && session.subscriptions().any() &&
-      call.command.spec->keys.first != 0 && call.args.size() > 1 &&
-      keyspace_->slots().hides(KeySlot(call.args[1]))) {
     session.subscriptions().queue()->End();
   }
   // The recorder tracks a script when the script reads.
