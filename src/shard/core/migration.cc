@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "shard/core/mutants.h"
+
 namespace kiwi::shard {
 namespace {
 
@@ -90,7 +92,8 @@ Status Cancel(ShardState& state, const Moment& moment) {
 
 Status Commit(ShardState& state, Migration& migration, const Moment& moment) {
   if (!state.owned.Contains(migration.slots)) return Refuse("the source no longer owns the slots");
-  migration.epoch = state.directory.slots.HighestEpoch() + 1;
+  migration.epoch =
+      state.directory.slots.HighestEpoch() + (KIWI_SHARD_MUTANT(kEpochNotRaised) ? 0 : 1);
   state.directory.slots.Assign(migration.slots, migration.target, migration.epoch);
   state.owned = state.owned - migration.slots;
   state.garbage = state.garbage | migration.slots;
@@ -119,6 +122,12 @@ Status ApplyToExport(ShardState& state, const Step& step, const Moment& moment) 
     return {};
   }
   if (migration == nullptr) return Refuse("the migration has ended");
+  if ((KIWI_SHARD_MUTANT(kCommitAfterAbort) && step.kind == StepKind::kCommit &&
+       migration->phase == Phase::kAborting) ||
+      (KIWI_SHARD_MUTANT(kAbortAfterCommit) && step.kind == StepKind::kAbort &&
+       migration->phase == Phase::kCommitted)) {
+    migration->phase = Phase::kFrozen;
+  }
   const Phase phase = migration->phase;
   if (step.kind == StepKind::kStart && phase == Phase::kQueued &&
       migration == CurrentExport(state)) {
@@ -157,9 +166,12 @@ Status Receive(ShardState& state, Migration& migration, const Step& step, const 
   const uint64_t before = step.migration.chunks;
   if (migration.phase == Phase::kFailed) return Refuse(migration.error);
   if (migration.phase != Phase::kCopying) return {};
-  if (moment.last_flush >= migration.begun_index) return Refuse("the target was flushed");
+  if (moment.last_flush >= migration.begun_index && !KIWI_SHARD_MUTANT(kFlushIgnored))
+    return Refuse("the target was flushed");
   if (step.kind == StepKind::kChunk && before < migration.chunks) return {};
-  if (before != migration.chunks) return Later("an earlier chunk is missing");
+  if (before != migration.chunks && !KIWI_SHARD_MUTANT(kChunksInAnyOrder))
+    return Later("an earlier chunk is missing");
+  if (KIWI_SHARD_MUTANT(kOldKeysKept)) state.garbage = state.garbage - migration.slots;
   if (state.garbage.Overlaps(migration.slots)) return Later("the target is deleting old keys");
   if (step.kind == StepKind::kChunk) ++migration.chunks;
   Enter(migration, step.kind == StepKind::kChunk ? Phase::kCopying : Phase::kReady, moment);
@@ -193,8 +205,8 @@ void Drop(ShardState& state, Migration& migration, const std::string& error, con
 Status ApplyToUnknownImport(ShardState& state, const Step& step, const Moment& moment) {
   const bool is_new = step.migration.number > HighestNumber(state.imports, step.migration.source);
   if (step.kind == StepKind::kBegin && is_new) return Begin(state, step.migration, moment);
-  if (step.kind == StepKind::kDrop &&
-      is_new) {  // The record refuses a kBegin that is still on its way.
+  // The record refuses a kBegin that is still on its way.
+  if (step.kind == StepKind::kDrop && is_new && !KIWI_SHARD_MUTANT(kLateBeginAccepted)) {
     Migration& migration = AddRecord(state.imports, step.migration, moment);
     migration.phase = Phase::kFailed;
     migration.error = step.migration.error;
@@ -220,7 +232,8 @@ Status ApplyToImport(ShardState& state, const Step& step, const Moment& moment) 
       if (!migration->ended()) Drop(state, *migration, step.migration.error, moment);
       return {};
     case StepKind::kGiveUp:
-      if (migration->phase == Phase::kCopying)
+      if (migration->phase == Phase::kCopying ||
+          (KIWI_SHARD_MUTANT(kReadyTargetGivesUp) && !migration->ended()))
         Drop(state, *migration, step.migration.error, moment);
       return {};
     default:
@@ -286,14 +299,19 @@ ExportDriver::Action ExportDriver::NextUndecided(const Migration& migration) con
     step.migration.error = "the leader of the source has changed";
   } else {
     step.kind = kPlan[done_].second;
-    return {kPlan[done_].first, std::move(step)};
+    const Verb verb = kPlan[done_].first;
+    if (KIWI_SHARD_MUTANT(kStartNotSynced) && verb == Verb::kSync)
+      return {Verb::kSend, {StepKind::kBegin, migration}};
+    if (KIWI_SHARD_MUTANT(kChangesNotSent) && verb == Verb::kCopyRest)
+      return {Verb::kSync, std::move(step)};
+    return {verb, std::move(step)};
   }
   return {Verb::kLog, std::move(step)};
 }
 
 ExportDriver::Action ExportDriver::NextDecided(const Migration& migration) const {
   Step step{.kind = StepKind::kFinish, .migration = migration};
-  if (!synced_) return {Verb::kSync, std::move(step)};
+  if (!synced_ && !KIWI_SHARD_MUTANT(kOutcomeNotSynced)) return {Verb::kSync, std::move(step)};
   if (answer_) {
     step.migration.error = *answer_;
     return {Verb::kLog, std::move(step)};
