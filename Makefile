@@ -193,9 +193,10 @@ damage: configure-tests ## damage each kind of file in each way, on members and 
 	@$(NINJA) build kiwi-server
 	@$(SOAK) tests/integration/durability/repair_test.py
 
-chaos: configure-tests programs ## check linearizability under faults (SECONDS=600 SEED=7 NODES=5 TLS=1 ARGS=--readindex)
+chaos: configure-tests programs ## check linearizability under faults (SECONDS=600 SEED=7 NODES=5 SHARDS=3 TLS=1 ARGS=--readindex)
 	@$(NINJA) build linearize
-	@$(SOAK) tests/chaos/chaos_test.py --seconds=$(or $(SECONDS),60) --nodes=$(or $(NODES),3)
+	@$(SOAK) $(if $(SHARDS),tests/chaos/sharded_chaos_test.py --shards=$(SHARDS),tests/chaos/chaos_test.py) \
+	  --seconds=$(or $(SECONDS),60) --nodes=$(or $(NODES),3)
 
 soak: configure-tests ## run a mixed load through six faults and a rolling upgrade (SECONDS=1800 TLS=1)
 	@$(NINJA) build kiwi-server kiwi-server-next

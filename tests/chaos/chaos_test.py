@@ -22,7 +22,7 @@ from testing.wait import wait_until
 
 PROCESSES = 4
 CLIENTS_PER_PROCESS = 5
-MOST_NODES = 16
+MOST_NODES = 32
 
 
 class NotLinearizable(AssertionError):
@@ -32,12 +32,12 @@ class NotLinearizable(AssertionError):
 class Run:
     """One chaos run, whose histories go into `folder`. `faults` and `without` hold names of nemesis.FAULTS."""
 
-    def __init__(self, folder, seed, nodes, *, faults=(), without=(), readindex=False, options=None):
+    def __init__(self, folder, seed, nodes, *, faults=(), without=(), readindex=False, options=None, cluster=None):
         self.folder = folder
         args = {**FAULTS, "raft.snapshot-entries": 1500}  # A node that lags then needs a snapshot.
         if readindex:
             args["raft.read-mode"] = "readindex"
-        self.cluster = Cluster(args | (options or {}), nodes)
+        self.cluster = cluster or Cluster(args | (options or {}), nodes)
         self.ports = SPAWN.Array("i", MOST_NODES)
         skew_ms = 3_600_000 if nodes > 1 else 200
         self.settings = {
@@ -50,6 +50,9 @@ class Run:
         self.nemesis = Nemesis(self.cluster, random.Random(f"{seed}-nemesis"),
                                {**self.settings, "members_changed": self.publish_ports}, faults, without)
         self.first_term = self.begin = self.ran = 0
+
+    def servers(self):
+        return self.cluster.servers
 
     def check(self, seconds):
         """Injects faults for `seconds`, and then checks the nodes and the history."""
@@ -101,7 +104,7 @@ class Run:
         print(f"{time.monotonic() - self.begin:7.1f} s  {text}", flush=True)
 
     def publish_ports(self):
-        ports = [node.port for node in self.cluster.servers]
+        ports = [node.port for node in self.servers()]
         with self.ports.get_lock():
             self.ports[:] = ports + [0] * (MOST_NODES - len(ports))
 
@@ -125,6 +128,12 @@ class Run:
         faults = ", ".join(f"{n} {c}" for n, c in sorted(self.nemesis.count.items()))
         print(f"faults: {faults or 'none'}; slowest healing {self.nemesis.slowest_heal:.1f} s; "
               f"elections: term {self.first_term} → {self.term()}")
+
+
+def chosen_faults(option):
+    """Returns the arguments of a run that the command line has given."""
+    faults, without = (names.replace(",", " ").split() for names in (option.faults, option.without))
+    return {"faults": faults, "without": without, "options": dict(pair.split("=", 1) for pair in option.server_option)}
 
 
 @pytest.mark.slow
@@ -154,6 +163,4 @@ def test_writes_lost_by_a_lying_disk_are_noticed(tmp_path, seed):
 @pytest.mark.soak
 def test_a_long_run_is_linearizable(tmp_path, seed, pytestconfig):
     option = pytestconfig.option
-    faults, without = (names.replace(",", " ").split() for names in (option.faults, option.without))
-    Run(tmp_path, seed, option.nodes, faults=faults, without=without, readindex=option.readindex,
-        options=dict(pair.split("=", 1) for pair in option.server_option)).check(option.seconds)
+    Run(tmp_path, seed, option.nodes, readindex=option.readindex, **chosen_faults(option)).check(option.seconds)

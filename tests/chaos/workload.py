@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from testing.certificates import context_of
 from testing.resp import Client, RespError, encode
+from testing.shards import key_slot
 from testing.wait import wait_until
 
 EPOCH_SECONDS = 5
@@ -112,16 +113,21 @@ class ChaosClient:
 
     # ---- the connection
 
-    def connect(self):
-        """A connection to some node; raises OSError."""
+    def connect(self, key):
+        """Connects to a node that takes commands for `key`; raises OSError."""
         if self.connection and self.uses_left > 0:
             self.uses_left -= 1
             return
+        self.open(self.chance.choice(self.ports()), self.chance.random() < self.settings["follower_reads"])
+
+    def client_of(self, port):
+        return Client(port, timeout=TIMEOUT_SECONDS, tls=context_of(self.settings.get("certificate")))
+
+    def open(self, port, read_only):
         self.disconnect()
-        self.connection = Client(self.chance.choice(self.ports()), timeout=TIMEOUT_SECONDS,
-                                 tls=context_of(self.settings.get("certificate")))
+        self.connection = self.client_of(port)
         self.uses_left = self.chance.randint(20, 300)
-        if self.chance.random() < self.settings["follower_reads"]:
+        if read_only:
             reply = self.connection.command("READONLY")  # reads where it is connected to, by ReadIndex
             if isinstance(reply, RespError):
                 self.recorder.error(f"READONLY: {reply.split(' ', 1)[0]}")
@@ -187,7 +193,7 @@ class ChaosClient:
         _, keys, operations = FAMILIES[family]
         key = f"{family}:{epoch}:{self.chance.randrange(keys)}"
         operation = pick(self.chance, operations)
-        self.connect()
+        self.connect(key)
         self.serial += 1
         fresh = f"{self.recorder.client_id}.{self.serial}"
         if family == "bank":
@@ -316,13 +322,46 @@ class ChaosClient:
         self.disconnect()
 
 
+class ClusterClient(ChaosClient):
+    """Sends each operation to the shard that owned its key when the client last looked, as cluster clients do."""
+
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.ranges = []  # This is the reply to CLUSTER SLOTS.
+        self.idle = {}  # It maps ports to (connection, oldest_us).
+        self.port = None
+
+    def connect(self, key):
+        if self.connection:
+            self.idle[self.port], self.connection = (self.connection, self.oldest_us), None
+        if not self.ranges:
+            with self.client_of(self.chance.choice(self.ports())) as client:
+                reply = client.command("CLUSTER", "SLOTS")
+            self.ranges = reply if isinstance(reply, list) else []
+        ranges, self.ranges = self.ranges, []  # The map is kept only if connecting succeeds.
+        nodes = next((nodes for first, last, *nodes in ranges if first <= key_slot(key) <= last), None)
+        if not nodes:
+            raise ConnectionError("no node has the slot")
+        self.port = (self.chance.choice(nodes) if self.chance.random() < self.settings["follower_reads"] else nodes[0])[1]
+        self.connection, self.oldest_us = self.idle.pop(self.port, (None, 0))
+        if not self.connection or self.chance.random() < 0.01:
+            self.open(self.port, read_only=True)
+        self.ranges = ranges
+
+    def result(self, reply, show):
+        if isinstance(reply, RespError):
+            self.ranges = []
+        return super().result(reply, show)
+
+
 def run_threads(process, threads, ports, settings, stop):
     """The threads of one client process, until stop.is_set(); their histories and figures lie in settings["folder"]."""
     def live(thread):
         client_id = process * threads + thread + 1
         recorder = Recorder(f"{settings['folder']}/history.{client_id}", client_id)
         chance = random.Random(f"{settings['seed']}-{client_id}")
-        client = ChaosClient(lambda: [port for port in ports[:] if port], recorder, chance, settings)
+        kind = ClusterClient if settings.get("sharded") else ChaosClient
+        client = kind(lambda: [port for port in ports[:] if port], recorder, chance, settings)
         while not stop.is_set():
             try:
                 client.step()
@@ -352,7 +391,7 @@ def run_threads(process, threads, ports, settings, stop):
 def read_back(nodes, keys, path):
     """The final reads: every key through every node, as one more client each."""
     for node in nodes:
-        recorder = Recorder(f"{path}.{node.id}", 100000 + node.id)
+        recorder = Recorder(f"{path}.{node.port}", 100000 + node.port)
         for start in range(0, len(keys), 200):
             part = keys[start:start + 200]
 
@@ -373,6 +412,7 @@ def read_back(nodes, keys, path):
 def read_keys(node, all_names):
     """(when asked, the replies), or None where a leader was missing."""
     with node.client(timeout=30) as client:
+        client.command("READONLY")
         asked = now_us()
         client.send(b"".join(encode("MGET", *names) if len(names) > 1 else encode("GET", *names)
                              for names in all_names))

@@ -103,10 +103,18 @@ class Cluster:
         return {int(i) for i in re.findall(r"\d+", str(leader.status().get("voters", "")))} if leader else set()
 
     def wait_serving(self, seconds=60):
-        """Waits until every member knows the leader and accepts a write to the key "serving". Returns the leader."""
+        """Waits until every member knows the leader and accepts a write to the key "serving". Returns the leader.
+
+        In cluster mode, the members must answer a linearizable read instead.
+        """
+        def serves(node):
+            if self._args.get("cluster-enabled") == "yes":
+                return isinstance(node.ask("DBSIZE"), int)
+            return node.ask("SET", "serving", node.id) == "OK"
+
         def serving():
             leader = all(node.check_alive() for node in self.servers) and self.agreed_leader()
-            return leader and all(node.ask("SET", "serving", node.id) == "OK" for node in self.servers) and leader
+            return leader and all(map(serves, self.servers)) and leader
         return self._wait("every node knows the leader and accepts writes", serving, seconds)
 
     def compact_logs(self):

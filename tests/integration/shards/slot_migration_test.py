@@ -2,7 +2,7 @@
 import threading
 
 from testing.cluster import wait_equal
-from testing.resp import RespError, as_dict, ok
+from testing.resp import RespError, as_dict, info, ok
 from testing.shards import key_slot
 from testing.wait import join_all, wait_until
 
@@ -32,7 +32,8 @@ def begin_paused(source, target, phase):
 
 
 def used_memory(server):
-    return int(server.info("memory")["used_memory_dataset"])
+    with server.client() as client:
+        return int(info(client, "memory")["used_memory_dataset"])
 
 
 def resume(source):
