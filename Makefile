@@ -244,6 +244,10 @@ bench-cluster: configure-bench ## compare three nodes with etcd, and with Redis 
 	@$(NINJA) build kiwi-server cluster_load
 	@$(PYTHON) tests/bench/cluster.py --kiwi-binary $(SERVER) --load-client build/tests/bench/cluster_load $(ARGS)
 
+bench-shards: test-deps programs ## migrate 1 GB beside Valkey, and measure the cost of a write on three shards (ARGS=--quick)
+	@deps/peers.sh
+	@$(PYTHON) tests/bench/shards.py $(ARGS)
+
 bench-runtime: configure-bench ## measure priorities, thread pools and 10,000 connections (ARGS="--quick --only steps")
 	@deps/install.sh bench-extra
 	@$(NINJA) build kiwi-server kiwi-server-plain-queue runtime_load priority_channel_bench

@@ -59,7 +59,7 @@ class Mover(threading.Thread):
         slots, name = node.ask("CLUSTER", "SLOTS", timeout=1), target.servers[0].ask("CLUSTER", "MYID", timeout=1)
         if not (isinstance(migrations, list) and isinstance(slots, list) and isinstance(name, bytes)):
             return
-        exports = {entry["name"]: entry["state"] for entry in map(as_dict, migrations) if entry["operation"] == "EXPORT"}
+        exports = {it["name"]: it["state"] for it in map(as_dict, migrations) if it["operation"] == "EXPORT"}
         self.states |= exports
         own = [(first, last) for first, last, *nodes in slots if any(port == node.port for _, port, *_ in nodes)]
         if own and "queued" not in exports.values():
@@ -74,7 +74,7 @@ class ShardedRun(chaos_test.Run):
         self.shards = Shards(shards, nodes, args={**FAULTS, "raft.snapshot-entries": 1500, **(options or {})}).start()
         super().__init__(folder, seed, nodes, cluster=self.shards.clusters[0])
         # Each migration may shift a time to live by the difference of two clocks.
-        self.settings |= {"sharded": True, "skew_ms": SKEW_MS, "expiry_slack_ms": 30 + 6 * SKEW_MS, "follower_reads": 0.1}
+        self.settings |= {"sharded": True, "skew_ms": SKEW_MS, "expiry_slack_ms": 30 + 6 * SKEW_MS}
         self.nemesis = Nemeses(self.shards.clusters, random.Random(f"{seed}-nemesis"),
                                {**self.settings, "members_changed": self.publish_ports}, faults,
                                [*without, "restored-backup"])

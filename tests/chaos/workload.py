@@ -342,7 +342,8 @@ class ClusterClient(ChaosClient):
         nodes = next((nodes for first, last, *nodes in ranges if first <= key_slot(key) <= last), None)
         if not nodes:
             raise ConnectionError("no node has the slot")
-        self.port = (self.chance.choice(nodes) if self.chance.random() < self.settings["follower_reads"] else nodes[0])[1]
+        any_node = self.chance.random() < self.settings["follower_reads"]
+        self.port = (self.chance.choice(nodes) if any_node else nodes[0])[1]
         self.connection, self.oldest_us = self.idle.pop(self.port, (None, 0))
         if not self.connection or self.chance.random() < 0.01:
             self.open(self.port, read_only=True)

@@ -29,7 +29,9 @@ class Jobs {
 
   async make(Class, args, options) {
     const connection = await this.context.connect({ maxRetriesPerRequest: null, commandTimeout: undefined });
-    const made = new Class(...args, { ...options, connection });
+    // In a cluster, all keys of a queue need one hash tag. This one lies in the middle third of the slots.
+    const prefix = this.context.mode === 'cluster' ? { prefix: '{jobs}' } : {};
+    const made = new Class(...args, { ...options, ...prefix, connection });
     made.on('error', (error) => {
       this.context.log.note(error);
       if (error.message.startsWith('Failed to add repeatable job')) this.schedule(); // BullMQ has given it up

@@ -1,5 +1,6 @@
 """Runs programs that are written for Redis while their server, or the leader of three, is killed with
 kill -9 and comes back. Each program judges its own outcome; see README.md."""
+import contextlib
 import json
 import os
 import pathlib
@@ -12,8 +13,11 @@ from dataclasses import dataclass
 import pytest
 
 from testing import certificates, full_cache, npm, paths
-from testing.cluster import Cluster
+from testing.cluster import STEADY, Cluster
 from testing.relay import Relay
+from testing.resp import ok
+from testing.shards import SLOTS, shard_status
+from testing.wait import wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
 
@@ -100,10 +104,11 @@ class Script:
             raise RuntimeError(answer["failed"])
 
     def finish(self):
-        """Ends the program and checks its verdict."""
+        """Ends the program, checks its verdict, and returns the errors that it has survived."""
         verdict = self.ask("end")
         print(json.dumps(verdict)[:1500])
         assert not (verdict.get("failed") or verdict["faults"] or verdict["unexpected"])
+        return verdict["errors"]
 
     def __enter__(self):
         return self
@@ -149,6 +154,62 @@ def test_bullmq_loses_no_job_beside_a_full_cache(start_cluster, node_modules, no
                                                         ports) as script:
         script.work()
         script.finish()
+
+
+class ClusterCli:
+    """Counts with one `redis-cli -c`, and has the methods of a Script."""
+
+    def __init__(self, port):
+        self.process = subprocess.Popen([paths.reference("redis-cli"), "-c", "--raw", "-p", str(port)],
+                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
+        self.replies, self.ended = [], False
+        self.thread = threading.Thread(target=self.count)
+        self.thread.start()
+
+    def count(self):
+        while not self.ended:
+            self.process.stdin.write(f"INCR counter:{len(self.replies) % 16}\n")
+            self.replies.append(next(line for line in self.process.stdout if not line.startswith("-> Redirected")))
+
+    def work(self):
+        wanted = len(self.replies) + 32
+        wait_until("redis-cli counts on", lambda: len(self.replies) >= wanted)
+
+    def finish(self):
+        self.close()
+        return [reply for i, reply in enumerate(self.replies) if reply != f"{i // 16 + 1}\n"]
+
+    def close(self):
+        self.ended = True
+        self.thread.join(ANSWER_SECONDS)
+        self.process.kill()
+        self.process.wait()
+
+
+@pytest.mark.parametrize("nodes", [pytest.param(1, marks=pytest.mark.slow), pytest.param(3, marks=pytest.mark.soak)])
+def test_programs_see_no_error_from_one_to_three_to_two_shards(start_shards, node_modules, nodes):
+    shards = start_shards(1, nodes, args=STEADY if nodes > 1 else {})
+    ports = [shards.leader(0).port]
+    with contextlib.ExitStack() as stack:
+        scripts = [stack.enter_context(Script(Program(script, library, "cluster"), node_modules, ports))
+                   for script, library in [("redis_py.py", "redis"), ("writers.js", "ioredis"), ("writers.js", "redis"),
+                                           ("bullmq.js", "ioredis")]]
+        scripts.append(stack.enter_context(contextlib.closing(ClusterCli(ports[0]))))
+
+        def work():
+            for script in scripts:
+                script.work()
+
+        work()
+        for index in (1, 2):
+            shards.add_shard()
+            shards.migrate(0, index, SLOTS * index // 3, SLOTS * (index + 1) // 3 - 1)
+            work()
+        shards.migrate(1, 2, SLOTS // 3, SLOTS * 2 // 3 - 1)
+        ok(shards.admin("SHARD", "REMOVE", 2))
+        work()
+        assert [shard["id"] for shard in shard_status(shards.leader(0))["shards"]] == [1, 3]
+        assert not any([script.finish() for script in scripts])
 
 
 class LosingRelay(Relay):

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
-"""redis-py in Sentinel mode (Debian's python3-redis): writes through the master and reads each back from a
-replica, which is as new. Speaks with clients_test.py as program.js does."""
+"""redis-py (Debian's python3-redis) writes fields and reads each back. In Sentinel mode it reads from a replica, which
+is as new as the master. Speaks with clients_test.py as program.js does."""
 import json
 import os
 import sys
@@ -9,24 +9,28 @@ import time
 from collections import Counter
 
 import redis
+from redis.cluster import RedisCluster
 from redis.sentinel import Sentinel
 
 REPEATS = 250
 GIVE_UP_SECONDS = 60
-KEY = "writer"
+KEYS = [f"writer:{i}" for i in range(16)]
 RETRYABLE = (redis.ConnectionError, redis.TimeoutError, redis.ReadOnlyError)  # Sentinel's errors are of these
 RETRYABLE_REPLIES = ("LOADING",)
 
 
 class Writer:
-    def __init__(self, ports):
+    def __init__(self, mode, ports):
         options = {"socket_timeout": 3}
         if "TLS_CA" in os.environ:
             options |= {"ssl": True, "ssl_ca_certs": os.environ["TLS_CA"], "ssl_certfile": os.environ["TLS_CERT"],
                         "ssl_keyfile": os.environ["TLS_KEY"]}
-        sentinel = Sentinel([("127.0.0.1", port) for port in ports], sentinel_kwargs=options)
-        self.master = sentinel.master_for("mymaster", **options)
-        self.replica = sentinel.slave_for("mymaster", **options)
+        if mode == "cluster":
+            self.master = self.replica = RedisCluster("127.0.0.1", ports[0], **options)
+        else:
+            sentinel = Sentinel([("127.0.0.1", port) for port in ports], sentinel_kwargs=options)
+            self.master = sentinel.master_for("mymaster", **options)
+            self.replica = sentinel.slave_for("mymaster", **options)
         self.acknowledged, self.faults, self.unexpected = [], [], []
         self.errors = Counter()
         self.pause_seconds = 0.0
@@ -53,12 +57,12 @@ class Writer:
     def write(self):
         n = 0
         while not self.ended:
-            field = str(n)
+            key, field = KEYS[n % len(KEYS)], str(n)
             begin = time.monotonic()
-            self.persist(lambda: self.master.hset(KEY, field, 1))  # harmless twice
+            self.persist(lambda: self.master.hset(key, field, 1))  # harmless twice
             self.acknowledged.append(field)
             self.pause_seconds = max(self.pause_seconds, time.monotonic() - begin)
-            if not self.persist(lambda: self.replica.hexists(KEY, field)):
+            if not self.persist(lambda: self.replica.hexists(key, field)):
                 self.faults.append(f"stale read of {field}")
             n += 1
 
@@ -73,14 +77,14 @@ class Writer:
     def verdict(self):
         self.ended = True
         self.thread.join()
-        found = {field.decode() for field in self.persist(lambda: self.master.hkeys(KEY))}
+        found = {field.decode() for key in KEYS for field in self.persist(lambda: self.master.hkeys(key))}
         self.faults += [f"lost {field}" for field in self.acknowledged if field not in found]
         return {"done": {"write": len(self.acknowledged)}, "pauseMs": round(self.pause_seconds * 1000),
                 "faults": self.faults[:20], "unexpected": self.unexpected[:20], "errors": self.errors}
 
 
 def main():
-    writer = Writer([int(port) for port in sys.argv[3].split(",")])
+    writer = Writer(sys.argv[2], [int(port) for port in sys.argv[3].split(",")])
     writer.thread.daemon = True
     writer.thread.start()
     for line in sys.stdin:

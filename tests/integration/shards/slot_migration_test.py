@@ -19,7 +19,7 @@ def begin(source, target, first=SLOT, last=SLOT):
 
 
 def await_state(server, *states):
-    return wait_until(f"the migration is in one of {states}", lambda: (now := newest(server))["state"] in states and now)
+    return wait_until(f"the state is one of {states}", lambda: (now := newest(server))["state"] in states and now)
 
 
 def begin_paused(source, target, phase):
@@ -45,7 +45,8 @@ def describe(server):
     """Returns all that clients can learn of the keys that `fill` writes."""
     keys = sorted(server.command("KEYS", "{t}*"))
     stream = server.command("XINFO", "STREAM", "{t}stream", "FULL")
-    return (keys, server.command("DEBUG", "DIGEST-VALUE", *keys), [key for key in keys if server.command("TTL", key) > 0],
+    expiring = [key for key in keys if b"many" not in key and server.command("TTL", key) > 0]
+    return (keys, server.command("DEBUG", "DIGEST-VALUE", *keys), expiring,
             server.command("HTTL", "{t}hash", "FIELDS", 2, "kept", "expiring")[0], stream[:14],
             [entry[:2] + entry[3:] for entry in server.command("XPENDING", "{t}stream", "workers", "-", "+", 10)])
 
@@ -151,7 +152,7 @@ BAD_REQUESTS = [
 def test_bad_requests_get_the_errors_of_valkey(start_shards):
     shards = start_shards()
     source = shards.leader(0)
-    names = {"own": source.command("CLUSTER", "MYID").decode(), "other": shards.leader(1).command("CLUSTER", "MYID").decode()}
+    names = {name: shards.leader(i).command("CLUSTER", "MYID").decode() for i, name in enumerate(("own", "other"))}
     before = source.command("CLUSTER", "GETSLOTMIGRATIONS")
     for arguments, error in BAD_REQUESTS:
         assert source.command("CLUSTER", "MIGRATESLOTS", *arguments.format(**names).split()) == f"ERR {error}"

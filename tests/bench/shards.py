@@ -1,0 +1,186 @@
+#!/usr/bin/env python3
+"""`make bench-shards`: the migration of slots beside Valkey's atomic migration, and the processor time of a write.
+
+Every shard has one node, and both systems sync each write. The systems take turns. The table in
+docs/performance-details.md is rewritten.
+"""
+import argparse
+import concurrent.futures
+import os
+import pathlib
+import random
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+import report
+from runtime import server_cpu
+from testing import paths
+from testing.ports import free_port
+from testing.resp import RespError, as_dict, ok
+from testing.server import Reference, Server, close_all
+from testing.shards import Shards, key_slot
+from testing.wait import join_all, wait_until
+
+VALUE_BYTES = 1000
+LAST_SLOT = 16382  # A Valkey primary that gives up its last slot becomes a replica.
+LOAD_BATCH, LOAD_BATCHES_A_SECOND = 25, 200
+BEGIN, END = "<!-- shard figures begin -->", "<!-- shard figures end -->"
+
+
+def start_valkey_pair(folder):
+    args = {"cluster-enabled": "yes", "appendonly": "yes", "appendfsync": "always"}
+    pair = [Reference(args | {"cluster-port": free_port()}, binary=paths.peer("valkey"),
+                      folder=folder / f"valkey{i}").start() for i in range(2)]
+    ok(pair[0].command("CLUSTER", "ADDSLOTSRANGE", 0, LAST_SLOT))
+    ok(pair[1].command("CLUSTER", "ADDSLOTS", LAST_SLOT + 1))
+    ok(pair[0].command("CLUSTER", "MEET", "127.0.0.1", pair[1].port, pair[1].args["cluster-port"]))
+    wait_until("Valkey's cluster is up", lambda: all(b"cluster_state:ok" in s.command("CLUSTER", "INFO") for s in pair))
+    return pair
+
+
+def fill(server, keys):
+    with server.client(timeout=300) as client:
+        for first in range(0, len(keys), 1000):
+            replies = client.pipeline([("SET", key, os.urandom(VALUE_BYTES)) for key in keys[first:first + 1000]])
+            assert set(replies) == {"OK"}, set(replies)
+
+
+class Load(threading.Thread):
+    """Overwrites random keys at a steady rate, follows MOVED, and notes the longest wait for a batch."""
+
+    def __init__(self, pair, keys):
+        super().__init__()
+        self.pair, self.keys = pair, keys
+        self.stop = threading.Event()
+        self.longest = 0.0
+
+    def run(self):
+        with self.pair[0].client() as here, self.pair[1].client() as there:
+            while not self.stop.is_set():
+                begin = time.monotonic()
+                batch = [("SET", key, os.urandom(VALUE_BYTES)) for key in random.choices(self.keys, k=LOAD_BATCH)]
+                while errors := [reply for reply in here.pipeline(batch) if isinstance(reply, RespError)]:
+                    assert errors[0].startswith("MOVED"), errors[0]
+                    here, there = there, here
+                self.longest = max(self.longest, time.monotonic() - begin)
+                time.sleep(max(0, begin + 1 / LOAD_BATCHES_A_SECOND - time.monotonic()))
+
+
+def migrate(pair, keys):
+    """Moves the keys from the first server to the second. Returns the seconds that it took, and the longest wait."""
+    source, target = pair
+
+    def succeeded():
+        newest = as_dict(source.command("CLUSTER", "GETSLOTMIGRATIONS")[0])
+        assert newest["state"] not in ("failed", "cancelled"), newest
+        return newest["state"] == "success"
+
+    load = Load(pair, keys)
+    load.start()
+    try:
+        begin = time.monotonic()
+        name = target.command("CLUSTER", "MYID")
+        ok(source.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, LAST_SLOT, "NODE", name))
+        wait_until("the migration succeeds", succeeded, 600, 0.02)
+        seconds = time.monotonic() - begin
+        time.sleep(0.5)
+    finally:
+        load.stop.set()
+        join_all([load])
+    assert target.command("DBSIZE") == len(keys)
+    return seconds, load.longest
+
+
+def await_idle(servers):
+    """Waits until the servers have finished their checkpoints, rewrites and deletions."""
+    def idle():
+        before = sum(map(server_cpu, servers))
+        time.sleep(1)
+        return sum(map(server_cpu, servers)) - before < 0.1
+    wait_until("the servers are idle", idle, 300)
+    os.sync()
+
+
+def migrations(args, folder):
+    """Returns the (seconds, longest wait) of all rounds for each system."""
+    keys = [key for i in range(args.megabytes * 10**6 // VALUE_BYTES) if key_slot(key := f"key:{i}") <= LAST_SLOT]
+    with Shards(balanced=False, folder=folder / "kiwi") as shards:
+        pairs = {"Kiwi": [shards.leader(0), shards.leader(1)], "Valkey": start_valkey_pair(folder)}
+        try:
+            figures = {name: [] for name in pairs}
+            for pair in pairs.values():
+                fill(pair[0], keys)
+            for _ in range(args.rounds):
+                for name, pair in pairs.items():
+                    await_idle([*pairs["Kiwi"], *pairs["Valkey"]])
+                    figures[name].append(migrate(pair, keys))
+                    print(name, figures[name][-1], flush=True)
+                    pair.reverse()
+            return figures
+        finally:
+            close_all(pairs["Valkey"])
+
+
+def microseconds_per_write(servers, tags, writes):
+    """Sends the same load to each server, all at once."""
+    def load(server, tag):
+        subprocess.run([paths.reference("valkey-benchmark"), "-p", str(server.port), "-c", "50", "-P", "16",
+                        "-r", "100000", "-n", str(writes), "-q", "SET", f"{{{tag}}}:__rand_int__", "x" * 64],
+                       check=True, stdout=subprocess.DEVNULL)
+    before = sum(map(server_cpu, servers))
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        list(pool.map(load, servers, tags))
+    return (sum(map(server_cpu, servers)) - before) * 1e6 / (writes * len(servers))
+
+
+def processor_times(args, folder):
+    """Returns the microseconds per write of all rounds, without shards and on three."""
+    options = {"cluster-enabled": "yes", "raft.port": free_port()}
+    with Server(options, folder=folder / "one") as one, Shards(3, folder=folder / "three") as shards:
+        tags = [shards.key_on(i) for i in range(3)]
+        rounds = [(microseconds_per_write([one], tags, args.writes),
+                   microseconds_per_write(shards.servers, tags, args.writes)) for _ in range(args.rounds)]
+    return zip(*rounds)
+
+
+def table(args, figures, one, three):
+    (kiwi_seconds, kiwi_waits), (valkey_seconds, valkey_waits) = (zip(*figures[name]) for name in ("Kiwi", "Valkey"))
+    slower = [kiwi / valkey for kiwi, valkey in zip(kiwi_seconds, valkey_seconds)]
+    dearer = [sharded / plain for sharded, plain in zip(three, one)]
+    version = subprocess.check_output([paths.peer("valkey"), "--version"], text=True).split("v=")[1].split()[0]
+    return f"""\
+Medians and ranges of {args.rounds} rounds on {report.machine()}.
+
+| | Kiwi | compared with | ratio | target |
+|---|---|---|---|---|
+| seconds to migrate {args.megabytes} MB under {LOAD_BATCH * LOAD_BATCHES_A_SECOND} writes/s \
+| {report.cell(kiwi_seconds)} | Valkey {version}: {report.cell(valkey_seconds)} \
+| {report.cell(slower, digits=2)} | at most 2 |
+| longest wait of a client meanwhile, ms | {report.cell(kiwi_waits, 0.001, 0)} \
+| Valkey {version}: {report.cell(valkey_waits, 0.001, 0)} | | at most 200 ms |
+| processor time per write on three shards, µs | {report.cell(three, digits=2)} \
+| no shards: {report.cell(one, digits=2)} | {report.cell(dearer, digits=2)} | at most 1.1 |
+"""
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("--build", type=pathlib.Path, default=paths.build_dir)
+    parser.add_argument("--quick", action="store_true", help="one small round; writes no document")
+    args = parser.parse_args()
+    paths.build_dir = args.build.resolve()
+    args.rounds, args.megabytes, args.writes = (1, 50, 100_000) if args.quick else (3, 1000, 2_000_000)
+    with tempfile.TemporaryDirectory(prefix="kiwi-bench-shards-") as folder:
+        text = table(args, migrations(args, pathlib.Path(folder)), *processor_times(args, pathlib.Path(folder)))
+    print("\n" + text)
+    if not args.quick:
+        document = paths.ROOT / "docs" / "performance-details.md"
+        head, rest = document.read_text().split(BEGIN)
+        document.write_text(f"{head}{BEGIN}\n{text}{END}{rest.split(END)[1]}")
+
+
+if __name__ == "__main__":
+    sys.exit(main())
