@@ -64,7 +64,8 @@ class Shards:
         options = dict(self._options)
         if options.get("folder"):
             options["folder"] /= f"shard{len(self._created) + 1}"
-        cluster = Cluster(self._args | (args or {}), nodes or self._nodes, **options)
+        name = {"raft.cluster-name": f"shard{len(self._created) + 1}"}
+        cluster = Cluster(name | self._args | (args or {}), nodes or self._nodes, **options)
         for server in cluster.servers:
             server.args.setdefault("raft.port", free_port())
         self._created.append(cluster)

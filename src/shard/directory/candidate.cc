@@ -55,7 +55,7 @@ Status CheckNewcomer(const ShardInfo& shard, const Directory& directory) {
     if (listed.cluster_id == shard.cluster_id) {
       return Unfit(fmt::format(
           "the cluster has the same cluster id as shard {}, so their nodes would have the same "
-          "names: create it with other raft.initial-members",
+          "names: create it with another raft.cluster-name",
           listed.id));
     }
     if (AnnouncesLoopback(listed) != AnnouncesLoopback(shard)) {

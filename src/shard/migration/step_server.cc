@@ -73,7 +73,7 @@ void StepServer::StoreChunk(const StepRequest& request, std::string keys, const 
 Status StepServer::CheckOffer(const StepRequest& request) const {
   if (local_.node->feature_level() < request.feature_level)
     return {StatusCode::kInvalidArgument, "the target runs an older version; upgrade it first"};
-  if (request.step.kind == StepKind::kBegin &&
+  if (request.step.kind == StepKind::kBegin && MemoryLimit() != 0 &&
       !memory_.FitsAlone(MemoryLimit(), request.growth_bytes)) {
     const bool frees = !local_.store->state()->garbage.empty();
     return frees ? Status(StatusCode::kBusy, "the target is deleting old keys") : TargetIsFull();
