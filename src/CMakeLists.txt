@@ -107,9 +107,11 @@ kiwi_library(membership kiwi_request)
 kiwi_library(shard/node kiwi_membership)
 kiwi_library(shard/directory kiwi_shard_node)
 kiwi_library(shard/publish kiwi_shard_node)
+kiwi_library(shard/balancer kiwi_shard_directory kiwi_shard_plan)
 kiwi_library(shard/migration kiwi_shard_node)
 kiwi_library(shard/shared kiwi_shard_node)
 kiwi_library(server kiwi_archive
+             kiwi_shard_balancer
              kiwi_shard_directory
              kiwi_shard_publish
              kiwi_shard_migration

@@ -24,9 +24,9 @@ namespace kiwi::config {
 inline constexpr size_t kListedCount =
     std::size(kTlsOptions) + std::size(kNetworkOptions) + std::size(kRuntimeOptions) +
     std::size(kScalingOptions) + std::size(kPriorityOptions) + std::size(kBreakerOptions) +
-    std::size(kRaftOptions) + std::size(kStorageOptions) + std::size(kMetricsOptions) +
-    std::size(kTracingOptions) + std::size(kFaultOptions) + std::size(kLogOptions) +
-    std::size(kCompatOptions);
+    std::size(kRaftOptions) + std::size(kShardOptions) + std::size(kStorageOptions) +
+    std::size(kMetricsOptions) + std::size(kTracingOptions) + std::size(kFaultOptions) +
+    std::size(kLogOptions) + std::size(kCompatOptions);
 
 constexpr std::array<OptionSpec, kListedCount> JoinSections() {
   std::array<OptionSpec, kListedCount> all = {};
@@ -44,6 +44,7 @@ constexpr std::array<OptionSpec, kListedCount> JoinSections() {
   add("runtime.priority", kPriorityOptions);
   add("runtime.breaker", kBreakerOptions);
   add("raft", kRaftOptions);
+  add("shard", kShardOptions);
   add("storage", kStorageOptions);
   add("metrics", kMetricsOptions);
   add("tracing", kTracingOptions);

@@ -132,6 +132,25 @@ inline constexpr OptionSpec kRaftOptions[] = {
          "accepts every command, and there are 16 databases."),
 };
 
+inline constexpr OptionSpec kShardOptions[] = {
+    // [shard]
+    Text("host", "", kOwn | kMutable,
+         "Name of the machine that this node runs on; empty: its host name. The balancer spreads "
+         "replicas and leaders over machines, and replicas over each node's availability-zone."),
+    Int("replace-after-ms", "600000", 1000, 2592000000, kOwn | kMutable,
+        "Milliseconds for which a member must be dead before the balancer replaces it by a spare. "
+        "Only the value on the first shard's leader counts."),
+    Int("ill-after-ms", "30000", 100, 86400000, kOwn | kMutable,
+        "Milliseconds for which a leader's health score must be below 50 before the balancer moves "
+        "its leadership. Only the value on the first shard's leader counts."),
+    Int("rest-ms", "10000", 100, 86400000, kOwn | kMutable,
+        "Milliseconds for which the balancer leaves a shard alone after an action. Each failure "
+        "doubles it, up to 64 times. Only the value on the first shard's leader counts."),
+    Bytes("migration-bytes", "1gb", 64 * kKiB, kNoLimit, kOwn | kMutable,
+          "Maximum size of a migration that the balancer plans, unless it has only one slot. Only "
+          "the value on the first shard's leader counts."),
+};
+
 inline constexpr OptionSpec kStorageOptions[] = {
     // [storage]
     Text("dir", "./data", 0,

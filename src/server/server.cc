@@ -41,7 +41,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
            .tls = parts_.options.tls.get(),
            .faults = hooks.faults};
   if (options.cluster_enabled && parts_.cluster)
-    sharding_ = std::make_unique<Sharding>(&parts_, &view_);
+    sharding_ = std::make_unique<Sharding>(&parts_, config, &view_);
   FollowUsers();
 }
 

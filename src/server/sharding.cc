@@ -3,6 +3,7 @@
 #include <optional>
 
 #include "server/components.h"
+#include "server/shard_vitals.h"
 
 namespace kiwi::server {
 namespace {
@@ -16,7 +17,7 @@ void CloseDefaultUser(Components& parts) {
 
 }  // namespace
 
-Sharding::Sharding(Components* parts, commands::ServerView* view)
+Sharding::Sharding(Components* parts, const config::Config* config, commands::ServerView* view)
     : parts_(*parts),
       store_(&parts->engine->keyspace().records(), &parts->engine->node(), parts->clock),
       self_(&store_, &parts->engine->node()),
@@ -29,7 +30,16 @@ Sharding::Sharding(Components* parts, commands::ServerView* view)
       step_server_(local(), &parts->memory.budget()),
       shared_copy_(local(), [parts] { CloseDefaultUser(*parts); }),
       distributor_(local(), &shared_copy_),
-      change_forwarder_(local(), &shared_copy_) {
+      change_forwarder_(local(), &shared_copy_),
+      balancer_(local(),
+                {.membership = view->membership,
+                 .migration = &migrator_,
+                 .measure_machine = [config] { return MeasureMachine(*config); },
+                 .check_invitable = [parts] { return CheckInvitable(*parts); }},
+                {.reports = [this] { return directory_.reporter().Reports(); },
+                 .policy = [config] { return BalancerPolicyOf(*config); }}) {
+  directory_.reporter().SetVitals([this] { return balancer_.vitals(); });
+  view->balancer = &balancer_;
   view->shards = &directory_;
   view->shared = &change_forwarder_;
   view->migration = &migrator_;
@@ -38,6 +48,7 @@ Sharding::Sharding(Components* parts, commands::ServerView* view)
 }
 
 Status Sharding::Start() {
+  KIWI_RETURN_IF_ERROR(balancer_.Start());
   KIWI_RETURN_IF_ERROR(directory_.Start());
   KIWI_RETURN_IF_ERROR(publish_sender_.Start());
   KIWI_RETURN_IF_ERROR(migrator_.Start());
@@ -50,6 +61,7 @@ void Sharding::Stop() {
   publish_sender_.Stop();
   migrator_.Stop();
   step_server_.Stop();
+  balancer_.Stop();
   directory_.Stop();
   change_forwarder_.Stop();
   distributor_.Stop();

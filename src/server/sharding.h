@@ -8,6 +8,8 @@
 
 #include "base/status.h"
 #include "commands/views/server_view.h"
+#include "config/config.h"
+#include "shard/balancer/balancer_service.h"
 #include "shard/directory/directory_service.h"
 #include "shard/migration/migrator.h"
 #include "shard/migration/step_server.h"
@@ -24,8 +26,8 @@ struct Components;
 
 class Sharding {
  public:
-  // Fills in the views of shards. Both pointers must outlive this object.
-  Sharding(Components* parts, commands::ServerView* view);
+  // Fills in the views of shards. The pointers must outlive this object.
+  Sharding(Components* parts, const config::Config* config, commands::ServerView* view);
 
   // Call this after the cluster has started.
   Status Start();
@@ -50,6 +52,7 @@ class Sharding {
   shard::LocalCopy shared_copy_;
   shard::Distributor distributor_;
   shard::ChangeForwarder change_forwarder_;
+  shard::BalancerService balancer_;
 };
 
 }  // namespace kiwi::server

@@ -75,8 +75,7 @@ class Shards:
         """Starts the shards, waits until all nodes agree on the slots, and returns self."""
         self.clusters.append(self.new_cluster().start())
         ok(self.admin("SHARD", "INIT"))
-        reply = self.admin("SHARD", "BALANCER", "OFF")
-        assert reply == "OK" or "unknown subcommand" in reply, reply
+        ok(self.admin("SHARD", "BALANCER", "OFF"))
         for _ in range(1, self._count):
             self.add_shard()
         if self._balanced:

@@ -302,8 +302,11 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"sentinel|ckquorum sentinel|get-master-addr-by-name sentinel|master", "master-name"},
     {"sentinel|replicas sentinel|sentinels sentinel|slaves", "master-name"},
     {"shard|add", "host:port"},
+    {"shard|balancer", "(ON | OFF)"},
     {"shard|drain", "id [CANCEL]"},
+    {"shard|plan", "[SLOTS]"},
     {"shard|remove", "id [FORCE]"},
+    {"shard|spare", "(ADD host:port | REMOVE host:port | LIST)"},
 };
 
 // The name of a value decides its type. All other names are strings.

@@ -7,6 +7,7 @@
 #include <string>
 
 #include "commands/cluster/address_arg.h"
+#include "commands/cluster/shard_balancer.h"
 #include "commands/cluster/shard_state.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
@@ -17,13 +18,6 @@
 
 namespace kiwi::commands {
 namespace {
-
-// Returns null, with the error written, on a node that cannot be part of a shard.
-ShardsView* ShardsOf(Context& ctx) {
-  if (ctx.server->shards == nullptr)
-    ctx.reply.Error("ERR This node cannot be part of a shard: set cluster-enabled and raft.port");
-  return ctx.server->shards;
-}
 
 bool ShardIdArg(Context& ctx, std::string_view text, shard::ShardId* id) {
   int64_t value = 0;
@@ -85,16 +79,6 @@ void ChangeDirectory(Context& ctx) {
 
 // --- SHARD STATUS ---
 
-void ShardText(Context& ctx, std::string_view name, std::string_view value) {
-  ctx.reply.Bulk(name);
-  ctx.reply.Bulk(value);
-}
-
-void ShardNumber(Context& ctx, std::string_view name, uint64_t value) {
-  ctx.reply.Bulk(name);
-  ctx.reply.Integer(static_cast<int64_t>(value));
-}
-
 void ReplyListedNode(Context& ctx, const shard::NodeInfo& node,
                      const shard::ShardSummary& summary) {
   const bool failed =
@@ -151,12 +135,20 @@ void ShardHelp(Context& ctx) {
       "ADD <host:port>",
       "    Add the empty cluster of the node with this raft address as a shard without slots, and",
       "    return its number. A cluster without shards becomes shard 1 first.",
+      "BALANCER <ON|OFF>",
+      "    Let the balancer carry out its plans, or keep it from beginning further actions.",
       "DRAIN <id> [CANCEL]",
       "    Mark a shard that is to give up its slots, or remove the mark.",
+      "HEALTH",
+      "    Show the health score of each node, from 0 to 100, with its reason.",
       "INIT",
       "    Make this cluster shard 1, with all slots and its data in place.",
+      "PLAN [SLOTS]",
+      "    Show the balancer's next action, or all migrations that would even out the data.",
       "REMOVE <id> [FORCE]",
       "    Remove a shard that has no slots. With FORCE it may be dead, if all others answer.",
+      "SPARE <ADD <host:port>|REMOVE <host:port>|LIST>",
+      "    Manage the running, empty nodes that may replace members, by their raft addresses.",
       "STATUS",
       "    Show the shards, their slots and their nodes, as this node knows them.",
   };
@@ -177,9 +169,19 @@ constexpr CommandSpec ShardOperation(std::string_view name, Handler handler, int
           .summary = summary};
 }
 
+constexpr CommandSpec ShardQuestion(std::string_view name, Handler handler, int arity,
+                                    std::string_view summary) {
+  CommandSpec spec = ShardOperation(name, handler, arity, summary);
+  spec.complexity = "Waits for the first shard's leader";
+  spec.tips = "nondeterministic_output";
+  return spec;
+}
+
 constexpr CommandSpec kShardSubcommands[] = {
     ShardOperation("add", ShardAdd, 3, "Adds an empty cluster as a shard without slots."),
+    ShardOperation("balancer", ShardBalancer, 3, "Turns the balancer on or off."),
     ShardOperation("drain", ShardDrain, -3, "Marks a shard that is to give up its slots."),
+    ShardQuestion("health", ShardHealth, 2, "Returns the health score of each node."),
     {.name = "help",
      .handler = ShardHelp,
      .arity = 2,
@@ -190,7 +192,10 @@ constexpr CommandSpec kShardSubcommands[] = {
      .complexity = "O(1)",
      .summary = kHelpSummary},
     ShardOperation("init", ShardInit, 2, "Makes this cluster the first shard."),
+    ShardQuestion("plan", ShardPlan, -2, "Returns what the balancer would do, without doing it."),
     ShardOperation("remove", ShardRemove, -3, "Removes a shard that has no slots."),
+    ShardOperation("spare", ShardSpare, -3,
+                   "Adds, removes or lists the nodes that may replace members."),
     {.name = "status",
      .handler = ShardStatus,
      .arity = 2,
@@ -223,6 +228,22 @@ constexpr CommandSpec kShardCommands[] = {
 };
 
 }  // namespace
+
+ShardsView* ShardsOf(Context& ctx) {
+  if (ctx.server->shards == nullptr)
+    ctx.reply.Error("ERR This node cannot be part of a shard: set cluster-enabled and raft.port");
+  return ctx.server->shards;
+}
+
+void ShardText(Context& ctx, std::string_view name, std::string_view value) {
+  ctx.reply.Bulk(name);
+  ctx.reply.Bulk(value);
+}
+
+void ShardNumber(Context& ctx, std::string_view name, uint64_t value) {
+  ctx.reply.Bulk(name);
+  ctx.reply.Integer(static_cast<int64_t>(value));
+}
 
 shard::StoredKeys FindStoredKeys(keyspace::Keyspace& keyspace) {
   shard::StoredKeys keys;

@@ -37,6 +37,14 @@ uint64_t PhysicalBytes() {
   return uint64_t{system.totalram} * system.mem_unit;
 }
 
+std::optional<uint64_t> AvailableBytes() {
+  std::ifstream meminfo("/proc/meminfo");
+  for (std::string word; meminfo >> word;) {
+    if (uint64_t kib = 0; word == "MemAvailable:" && meminfo >> kib) return kib * 1024;
+  }
+  return std::nullopt;
+}
+
 std::optional<uint64_t> CgroupLimitBytes(const std::filesystem::path& root) {
   std::optional<uint64_t> limit;
   // Each line is "number:controllers:path". The hierarchy of cgroup v2 names no controllers.

@@ -3,11 +3,14 @@
 #include <algorithm>
 #include <string>
 #include <utility>
+#include <vector>
 
 namespace kiwi::shard {
 namespace {
 
 using ChangeKind = DirectoryChange::Kind;
+
+constexpr size_t kSparesMax = 256;
 
 Status Refusal(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
@@ -76,7 +79,8 @@ void LearnFromCopy(ShardState& state, const Directory& copy) {
   }
   own.last_id = std::max(own.last_id, copy.last_id);
   // Only a higher version replaces a copy that differs.
-  const bool differs = copy.shards != own.shards || copy.balancing != own.balancing;
+  const bool differs =
+      copy.shards != own.shards || copy.balancing != own.balancing || copy.spares != own.spares;
   if (own != before || copy.version > own.version || (copy.version == own.version && differs))
     own.version = std::max(own.version, copy.version) + 1;
 }
@@ -157,6 +161,24 @@ Status DrainShard(Directory& directory, const DirectoryChange& change) {
   return {};
 }
 
+Status ChangeSpares(std::vector<Spare>& spares, const DirectoryChange& change) {
+  const Address& address = change.spare.address;
+  const auto listed = std::ranges::find(spares, address, &Spare::address);
+  if (change.kind == ChangeKind::kAddSpare) {
+    if (listed != spares.end()) return {};
+    if (spares.size() >= kSparesMax)
+      return Refusal("there are " + std::to_string(kSparesMax) + " spares, which is the limit");
+    spares.push_back({.address = address});
+  } else if (listed == spares.end()) {
+    return Refusal(address.ToString() + " is no spare: SHARD SPARE LIST shows their addresses");
+  } else if (change.kind == ChangeKind::kRemoveSpare) {
+    spares.erase(listed);
+  } else {
+    *listed = change.spare;
+  }
+  return {};
+}
+
 Status EditDirectory(ShardState& state, const DirectoryChange& change) {
   Directory& directory = state.directory;
   switch (change.kind) {
@@ -175,6 +197,10 @@ Status EditDirectory(ShardState& state, const DirectoryChange& change) {
     case ChangeKind::kBalance:
       directory.balancing = change.on;
       return {};
+    case ChangeKind::kAddSpare:
+    case ChangeKind::kUpdateSpare:
+    case ChangeKind::kRemoveSpare:
+      return ChangeSpares(directory.spares, change);
     default:
       return Refusal("this build does not know the change of the directory");
   }

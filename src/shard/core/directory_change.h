@@ -33,7 +33,10 @@ struct DirectoryChange {
     kUpdate = 7,  // The directory replaces the entry `members` if it has one.
     kUnlist = 8,  // The directory drops `shard` if its version is `number`.
     kDrain = 9,   // `shard` is to give up its slots if `on` is set.
-    kBalance = 10,  // The balancer is `on`.
+    kBalance = 10,      // The balancer is `on`.
+    kAddSpare = 11,     // The directory lists `spare` as free, unless it has it.
+    kUpdateSpare = 12,  // `spare` is reserved or freed.
+    kRemoveSpare = 13,  // The directory drops `spare`.
   };
 
   Kind kind = Kind::kMerge;
@@ -42,9 +45,10 @@ struct DirectoryChange {
   bool on = false;
   ShardInfo members = {};
   Directory directory = {};
+  Spare spare = {};
 
   static auto Fields(auto& c) {
-    return std::tie(c.kind, c.shard, c.number, c.on, c.members, c.directory);
+    return std::tie(c.kind, c.shard, c.number, c.on, c.members, c.directory, c.spare);
   }
 };
 

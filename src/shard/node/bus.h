@@ -33,7 +33,11 @@ enum class Method : uint8_t {
   kSharedLacking = 22,
   kSharedCopy = 23,
   // shard/balancer uses 30 to 39.
-  kBalance = 30,
+  kBalancerRequest = 30,
+  kBalancerAction = 31,
+  kSlotSizes = 32,
+  kSpareState = 33,  // A node accepts it from outside its deployment.
+  kScore = 34,
 };
 
 // The class is thread-safe. Handlers and callbacks run on the transport's thread or within Call, so they must

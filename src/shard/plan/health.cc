@@ -176,6 +176,11 @@ Health ScoreAlone(const Vitals& vitals) {
   return health;
 }
 
+std::string ProblemOf(const SpareState& spare) {
+  const Health health = ScoreAlone(spare.vitals);
+  return !spare.refusal.empty() || health.well() ? spare.refusal : health.reason;
+}
+
 uint64_t RoomOnMachine(const Vitals& vitals) {
   return std::min(RoomIn(vitals.memory, kMemoryReserveMax),
                   RoomIn(vitals.disk, kDiskReserveMax) / kCopiesOnDisk);

@@ -56,6 +56,9 @@ std::vector<ShardSurvey> Survey(const Snapshot& snapshot);
 // Scores the parts that need no comparison with peers.
 Health ScoreAlone(const Vitals& vitals);
 
+// Returns why a spare should not be used now, or an empty string.
+std::string ProblemOf(const SpareState& spare);
+
 // Returns how many more bytes of data fit into a node's machine, beside the reserves.
 uint64_t RoomOnMachine(const Vitals& vitals);
 // Returns how many more bytes of data fit into each reporting node of a shard, and under its maxmemory.

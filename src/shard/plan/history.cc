@@ -8,7 +8,7 @@ namespace {
 
 constexpr int kDoublingsMax = 6;
 // A report that arrives this soon after an action may have been written before it.
-constexpr int64_t kReportTravelMs = 500;
+constexpr int64_t kReportTravelMs = 1000;
 
 // Returns the report of the shard's leader if it was written after `since_ms`, or else null.
 const Report* ReportSince(const std::vector<ShardSurvey>& shards, ShardId id, int64_t since_ms,
@@ -59,13 +59,15 @@ std::vector<History::Outcome> History::Observe(const Snapshot& snapshot,
 }
 
 void History::ObserveShard(const ShardSurvey& shard, int64_t now_ms, int64_t elapsed_ms) {
-  const auto [entry, added] = shards_.try_emplace(shard.info->id);
-  ShardHistory& history = entry->second;
+  ShardHistory& history = shards_[shard.info->id];
   const NodeSurvey* const leader = shard.Leader();
-  // A new shard rests as well, so that an operator can add several before slots begin to move.
-  if (added || (leader != nullptr && leader->report->migrating))
-    history.migrations.last_ms = now_ms;
-  if (leader != nullptr) history.slots = leader->report->vitals.slots;
+  if (leader != nullptr) {
+    // A new leader may still be applying its log, so its sizes cannot be trusted at once. The rest also lets
+    // an operator add several shards before slots begin to move.
+    const bool elected = std::exchange(history.term, leader->report->term) != leader->report->term;
+    if (elected || leader->report->migrating) history.migrations.last_ms = now_ms;
+    history.slots = leader->report->vitals.slots;
+  }
 
   std::erase_if(history.nodes, [&](const auto& node) { return shard.Find(node.first) == nullptr; });
   for (const NodeSurvey& node : shard.nodes) {

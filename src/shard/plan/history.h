@@ -36,9 +36,11 @@ struct ShardHistory {
   Attempts transfers;
   Attempts migrations;  // It also covers the migrations that operators begin.
   bool awaited =
-      false;           // The end of a planned migration from or to the shard has not been seen yet.
-  SlotSet refused;     // The shard's last failed migration had these slots.
-  uint64_t slots = 0;  // Its leader has last reported so many slots.
+      false;        // The end of a planned migration from or to the shard has not been seen yet.
+  SlotSet refused;  // The shard's last failed migration had these slots.
+  // The last report of its leader had this term and this number of slots.
+  uint64_t term = 0;
+  uint64_t slots = 0;
 };
 
 // The class is a pure state machine, and is not thread-safe. Times are those of the snapshots.

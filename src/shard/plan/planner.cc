@@ -13,6 +13,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr double kUnevenTolerance = 0.2;
+constexpr int64_t kJoinMs = 60'000;  // A spare gets at least this long to restart as a member.
 
 std::string NameOf(const ShardSurvey& shard, const NodeSurvey& node) {
   return fmt::format("node {} of shard {}", node.info->id, shard.info->id);
@@ -191,7 +192,7 @@ Planner::Next Planner::SwapMembers(const ShardSurvey& shard, const NodeSurvey& o
         .successor = successor.info->id,
         .description = fmt::format("{} {}, because {}", verb, NameOf(shard, node), reason)};
   };
-  if (Dead(shard, fresh)) {
+  if (Dead(shard, fresh) && history_.Of(shard.info->id, fresh.info->id).dead_ms >= kJoinMs) {
     return step(ActionKind::kRemove, fresh, old, "remove", "this spare does not answer");
   }
   if (&fresh != shard.Leader() && (fresh.seen == nullptr || !fresh.seen->caught_up)) {
@@ -217,7 +218,7 @@ std::optional<Planner::Candidate> Planner::BestSpare(const ShardSurvey& shard,
     const auto state = snapshot_.spares.find(spare.address);
     if (spare.shard != kNoShard || state == snapshot_.spares.end()) continue;
     const Vitals& vitals = state->second.vitals;
-    if (!state->second.refusal.empty() || !ScoreAlone(vitals).well()) continue;
+    if (!ProblemOf(state->second).empty()) continue;
     if (RoomOnMachine(vitals) < shard.Leader()->report->vitals.data_bytes) continue;
     const Crowding crowding = CrowdingOf(vitals, shard, old);
     if (!best || crowding < best->crowding) best = {spare.address, crowding};

@@ -1,0 +1,81 @@
+#include "server/shard_vitals.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <array>
+#include <cstdlib>
+#include <filesystem>
+#include <optional>
+#include <string>
+#include <system_error>
+#include <thread>
+
+#include "membership/client_writes.h"
+#include "server/components.h"
+#include "server/stats/system_memory.h"
+
+namespace kiwi::server {
+namespace {
+
+std::string MachineName(const config::Config& config) {
+  if (std::string host = config.Get<"shard.host">(); !host.empty()) return host;
+  std::array<char, 256> name{};
+  (void)gethostname(name.data(), name.size() - 1);
+  return name.data();
+}
+
+uint64_t MachineLoadPercent() {
+  double load = 0;
+  if (getloadavg(&load, 1) != 1) return 0;
+  return static_cast<uint64_t>(100 * load / std::max(1U, std::thread::hardware_concurrency()));
+}
+
+shard::Space MachineMemory() {
+  const uint64_t physical = PhysicalBytes();
+  const shard::Space machine{physical, AvailableBytes().value_or(physical)};
+  const std::optional<uint64_t> limit = CgroupLimitBytes();
+  if (!limit) return machine;
+  const shard::Space group{*limit, *limit - std::min(*limit, ResidentBytes())};
+  return group.free_bytes < machine.free_bytes ? group : machine;
+}
+
+shard::Space FullestDisk(const config::Config& config) {
+  shard::Space fullest;
+  for (const std::string& folder : {config.Get<"dir">(), config.Get<"raft.log-dir">()}) {
+    std::error_code error;
+    const std::filesystem::space_info disk = std::filesystem::space(folder, error);
+    if (error || (fullest.total_bytes != 0 && fullest.free_bytes <= disk.available)) continue;
+    fullest = {disk.capacity, disk.available};
+  }
+  return fullest;
+}
+
+}  // namespace
+
+shard::Policy BalancerPolicyOf(const config::Config& config) {
+  return {.dead_ms = config.Get<"shard.replace-after-ms">(),
+          .ill_ms = config.Get<"shard.ill-after-ms">(),
+          .rest_ms = config.Get<"shard.rest-ms">(),
+          .migration_bytes = static_cast<uint64_t>(config.Get<"shard.migration-bytes">())};
+}
+
+shard::Vitals MeasureMachine(const config::Config& config) {
+  return {.host = MachineName(config),
+          .zone = config.Get<"availability-zone">(),
+          .load_percent = MachineLoadPercent(),
+          .memory = MachineMemory(),
+          .disk = FullestDisk(config)};
+}
+
+Status CheckInvitable(Components& parts) {
+  if (parts.engine->node().membership().members.size() != 1) {
+    return {StatusCode::kInvalidArgument, "this node is a member of a cluster, or is joining one"};
+  }
+  if (!parts.cluster->joins().accept_invitations()) {
+    return {StatusCode::kInvalidArgument, "raft.accept-invitations is no on this node"};
+  }
+  return membership::CheckNoClientWrites(parts.engine->log());
+}
+
+}  // namespace kiwi::server

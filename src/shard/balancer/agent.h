@@ -1,0 +1,62 @@
+// Does on each node what the balancer asks of it. A shard's leader carries out actions and lists the sizes of its
+// slots, and a node outside the deployment says whether it could be a spare.
+//
+// Plans rest on reports, which may be old. So the agent checks each action against the shard's real members.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <string>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "commands/views/membership_view.h"
+#include "commands/views/migration_view.h"
+#include "shard/balancer/vitals_meter.h"
+#include "shard/node/service.h"
+#include "shard/plan/snapshot.h"
+
+namespace kiwi::shard {
+
+// The class is thread-safe.
+class BalancerAgent {
+ public:
+  // The pointers must outlive the agent. Its thread calls the functions, which may wait.
+  struct Collaborators {
+    commands::MembershipView* membership = nullptr;
+    commands::MigrationView* migration = nullptr;
+    std::function<Vitals()> measure_machine;  // See VitalsMeter.
+    std::function<Status()>
+        check_invitable;  // Returns ok if this node would join a cluster that adds it.
+  };
+
+  // Registers the agent's methods with the bus.
+  BalancerAgent(const LocalShard& local, Collaborators collaborators);
+
+  Status Start();
+  void Stop() { thread_.Stop(); }
+
+  // These methods never wait.
+  Vitals vitals() const { return meter_.Read(); }
+  int score() const KIWI_EXCLUDES(mu_);
+
+ private:
+  // Returns a handler that runs `answer` on the agent's thread.
+  Bus::Handler OnThread(Result<std::string> (BalancerAgent::*answer)(const std::string&));
+  Result<std::string> AnswerAction(const std::string& request);
+  Result<std::string> AnswerSizes(const std::string& request);
+  Result<std::string> AnswerSpare(const std::string& request);
+  void NoteScore(const std::string& request) KIWI_EXCLUDES(mu_);
+  Status CarryOut(const Action& action);
+
+  const LocalShard local_;
+  const Collaborators parts_;
+  VitalsMeter meter_;
+  mutable Mutex mu_;
+  // The balancer sends a score each second while it is below 100. It holds until this monotonic time.
+  int told_score_ KIWI_GUARDED_BY(mu_) = 100;
+  int64_t told_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::shard

@@ -1,0 +1,317 @@
+#include "shard/balancer/balancer.h"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+#include "base/log.h"
+#include "shard/balancer/decode_reply.h"
+#include "shard/core/codec.h"
+#include "shard/core/directory_change.h"
+
+namespace kiwi::shard {
+namespace {
+
+constexpr int64_t kBalancerTickMs = 250;
+constexpr int64_t kRoundMs = 1000;  // Rounds are more frequent if the rest is shorter.
+constexpr int64_t kQuestionMs = 2000;
+constexpr int64_t kActionMs = 30'000;
+constexpr int64_t kSizesHoldMs = 10'000;
+// A leader acts only on a directory that was current this recently.
+constexpr int64_t kDirectoryFreshNs = 3'000'000'000;
+
+commands::PlanStep StepOf(const Action& action) {
+  commands::PlanStep step{.action = std::string(action.name()), .description = action.description};
+  if (action.kind != ActionKind::kMigrate) return step;
+  step.source = action.shard;
+  step.target = action.target;
+  step.slots = action.slots;
+  step.bytes = action.bytes;
+  return step;
+}
+
+std::optional<DirectoryChange> DirectoryChangeOf(const Action& action) {
+  using Kind = DirectoryChange::Kind;
+  switch (action.kind) {
+    case ActionKind::kReserveSpare:
+      return DirectoryChange{.kind = Kind::kUpdateSpare,
+                             .spare = {action.spare, action.shard, action.node}};
+    case ActionKind::kReleaseSpare:
+      return DirectoryChange{.kind = Kind::kUpdateSpare, .spare = {action.spare}};
+    case ActionKind::kForgetSpare:
+      return DirectoryChange{.kind = Kind::kRemoveSpare, .spare = {action.spare}};
+    default:
+      return std::nullopt;
+  }
+}
+
+SpareState SpareStateOf(const Result<std::string>& reply) {
+  Result<SpareState> state = DecodeReply<SpareState>(reply);
+  if (state.ok()) return *std::move(state);
+  return {.refusal = "it cannot be asked: " + std::string(state.status().message())};
+}
+
+}  // namespace
+
+Balancer::Balancer(const LocalShard& local, BlockingCalls* calls, Sources sources)
+    : local_(local), calls_(*calls), sources_(std::move(sources)) {
+  local_.router->HandleOnLeader(Method::kBalancerRequest, [this](std::string request,
+                                                                 const Bus::Reply& reply) {
+    if (!thread_.Post([this, request = std::move(request), reply] { reply(Answer(request)); })) {
+      reply(Status(StatusCode::kBusy, "the balancer is overloaded or shutting down"));
+    }
+  });
+}
+
+Status Balancer::Start() {
+  return thread_.Start("kiwi-balancer", kBalancerTickMs, [this] { Tick(); });
+}
+
+std::vector<commands::ActionCount> Balancer::action_counts() const {
+  std::vector<commands::ActionCount> counts;
+  counts.reserve(counts_.size());
+  for (size_t i = 0; i < counts_.size(); ++i) {
+    counts.push_back({kActionNames[i], counts_[i].succeeded.load(), counts_[i].failed.load()});
+  }
+  return counts;
+}
+
+// --- rounds ---
+
+void Balancer::Tick() {
+  if (!Leads()) return;
+  const Policy policy = sources_.policy();
+  const int64_t now_ms = local_.clock->MonotonicNs() / 1'000'000;
+  if (now_ms - tenure_.planned_ms < std::min(kRoundMs, policy.rest_ms)) return;
+  tenure_.planned_ms = now_ms;
+
+  const bool fresh = local_.node->FreshWithin(kDirectoryFreshNs);
+  Snapshot snapshot = TakeSnapshot();
+  const std::vector<ShardSurvey> shards = Survey(snapshot);
+  for (const auto& [action, ok] : tenure_.history.Observe(snapshot, shards)) {
+    Count(action, ok ? Status()
+                     : Status(StatusCode::kAborted,
+                              "CLUSTER GETSLOTMIGRATIONS on the source shows the reason"));
+  }
+  if (now_ms - tenure_.polled_ms >= kRoundMs) Poll(snapshot, shards);
+  if (fresh && snapshot.directory.balancing && !tenure_.acting) Balance(&snapshot, shards, policy);
+}
+
+bool Balancer::Leads() {
+  const bool leads = local_.store->state()->id == kFirstShard && local_.node->is_leader();
+  const uint64_t term = leads ? local_.node->GetStatus().term : 0;
+  if (term != tenure_.term) tenure_ = {.term = term};
+  return leads;
+}
+
+Snapshot Balancer::TakeSnapshot() const {
+  return {.now_ms = local_.clock->MonotonicNs() / 1'000'000,
+          .directory = local_.store->state()->directory,
+          .reports = sources_.reports(),
+          .spares = tenure_.spares};
+}
+
+Bus::Reply Balancer::InTenure(std::function<void(const Result<std::string>&)> task) {
+  return [this, term = tenure_.term, task = std::move(task)](Result<std::string> reply) {
+    thread_.Post([this, term, task, reply = std::move(reply)] {
+      if (term == tenure_.term) task(reply);
+    });
+  };
+}
+
+// Asks the spares how they are, and tells nodes their scores for their metrics.
+void Balancer::Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards) {
+  tenure_.polled_ms = snapshot.now_ms;
+  const std::vector<Spare>& spares = snapshot.directory.spares;
+  std::erase_if(tenure_.spares, [&](const auto& known) {
+    return std::ranges::count(spares, known.first, &Spare::address) == 0;
+  });
+  for (const Spare& spare : spares) {
+    local_.bus->Call(spare.address, Method::kSpareState, {}, kQuestionMs,
+                     InTenure([this, address = spare.address](const Result<std::string>& reply) {
+                       tenure_.spares[address] = SpareStateOf(reply);
+                     }));
+  }
+  for (const ShardSurvey& shard : shards) {
+    for (const NodeSurvey& node : shard.nodes) {
+      if (!node.reports() || node.health.score == 100) continue;
+      local_.bus->Call(node.info->address, Method::kScore, Encode(node.health.score), kQuestionMs,
+                       [](const Result<std::string>&) {});
+    }
+  }
+}
+
+void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
+                       const Policy& policy) {
+  // Sizes are kept for a while, because data that must stay uneven make each round ask for them.
+  if (snapshot->now_ms - tenure_.sizes_ms > kSizesHoldMs) {
+    tenure_.sizes.clear();
+    tenure_.sizes_ms = snapshot->now_ms;
+  }
+  std::erase_if(tenure_.sizes, [snapshot](const auto& sizes) {
+    return sizes.second.slots != snapshot->directory.slots.SlotsOf(sizes.first);
+  });
+  snapshot->sizes.swap(tenure_.sizes);
+  const Decision decision = Decide(snapshot, shards, policy);
+  snapshot->sizes.swap(tenure_.sizes);
+
+  if (decision.balanced) tenure_.history.NoteBalanced();
+  if (std::exchange(tenure_.obstacle, decision.obstacle) != decision.obstacle &&
+      !decision.obstacle.empty()) {
+    KIWI_LOG(kInfo, "the balancer waits reason=\"{}\"", decision.obstacle);
+  }
+  // An operator may have turned the balancer off while it waited for sizes.
+  if (decision.action && local_.store->state()->directory.balancing) Begin(*decision.action);
+}
+
+// Each fetch adds a shard to the sizes, so the loop ends.
+Decision Balancer::Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
+                          const Policy& policy) {
+  while (true) {
+    Decision decision = PlanNext(*snapshot, shards, tenure_.history, policy);
+    if (decision.needs_sizes == kNoShard) return decision;
+    const Status fetched = FetchSizes(decision.needs_sizes, snapshot);
+    if (!fetched.ok()) return {.obstacle = std::string(fetched.message())};
+  }
+}
+
+Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
+  Result<SlotSizes> sizes =
+      DecodeReply<SlotSizes>(calls_.CallLeader(shard, Method::kSlotSizes, {}, kQuestionMs));
+  if (!sizes.ok()) {
+    return {StatusCode::kBusy, fmt::format("cannot get the sizes of the slots of shard {}: {}",
+                                           shard, sizes.status().message())};
+  }
+  snapshot->sizes[shard] = *std::move(sizes);
+  return {};
+}
+
+// --- actions ---
+
+// An action on the directory goes to the shard's leader as well, which confirms the members.
+void Balancer::Begin(const Action& action) {
+  KIWI_LOG(kInfo, "the balancer acts action={} description=\"{}\"", action.name(),
+           action.description);
+  if (local_.store->state()->directory.Find(action.shard) == nullptr) return Finish(action, {});
+  tenure_.acting = true;
+  local_.router->CallLeader(action.shard, Method::kBalancerAction, Encode(action), kActionMs,
+                            InTenure([this, action](const Result<std::string>& reply) {
+                              Finish(action, reply.status());
+                            }));
+}
+
+void Balancer::Finish(const Action& action, Status status) {
+  tenure_.acting = false;
+  const std::optional<DirectoryChange> change = DirectoryChangeOf(action);
+  if (status.ok() && change) status = calls_.LogDurably(*change);
+  tenure_.history.Note(action, status.ok(), local_.clock->MonotonicNs() / 1'000'000);
+  // A migration that has begun counts when it ends.
+  if (!status.ok() || action.kind != ActionKind::kMigrate) Count(action, status);
+}
+
+void Balancer::Count(const Action& action, const Status& status) {
+  Counts& counts = counts_[static_cast<size_t>(action.kind)];
+  ++(status.ok() ? counts.succeeded : counts.failed);
+  if (status.ok()) return;
+  KIWI_LOG(kWarn, "an action of the balancer has failed action={} description=\"{}\" error=\"{}\"",
+           action.name(), action.description, status.message());
+}
+
+// --- requests of operators ---
+
+Result<std::string> Balancer::Answer(const std::string& bytes) {
+  if (!Leads()) return Status(StatusCode::kBusy, "the first shard is changing its leader");
+  const std::optional<BalancerRequest> request = Decode<BalancerRequest>(bytes);
+  if (!request) return Status(StatusCode::kInvalidArgument, "the request is malformed");
+  switch (request->kind) {
+    case BalancerRequest::Kind::kListHealth:
+      return Encode(ListHealth());
+    case BalancerRequest::Kind::kPlan:
+      return Encode(Plan());
+    case BalancerRequest::Kind::kPlanMigrations: {
+      KIWI_ASSIGN_OR_RETURN(const std::vector<commands::PlanStep> steps, PlanMigrations());
+      return Encode(steps);
+    }
+    case BalancerRequest::Kind::kListSpares:
+      return Encode(ListSpares());
+    case BalancerRequest::Kind::kAddSpare:
+      KIWI_RETURN_IF_ERROR(AddSpare(request->spare));
+      return std::string();
+    case BalancerRequest::Kind::kRemoveSpare:
+      KIWI_RETURN_IF_ERROR(calls_.LogDurably(
+          {.kind = DirectoryChange::Kind::kRemoveSpare, .spare = {request->spare}}));
+      return std::string();
+  }
+  return Status(StatusCode::kInvalidArgument, "the first shard's leader does not know the request");
+}
+
+std::vector<commands::NodeHealth> Balancer::ListHealth() const {
+  const Snapshot snapshot = TakeSnapshot();
+  std::vector<commands::NodeHealth> nodes;
+  for (const ShardSurvey& shard : Survey(snapshot)) {
+    for (const NodeSurvey& node : shard.nodes) {
+      nodes.push_back({.shard = shard.info->id,
+                       .node = node.info->id,
+                       .address = node.info->address,
+                       .host = node.report != nullptr ? node.report->vitals.host : "",
+                       .zone = node.report != nullptr ? node.report->vitals.zone : "",
+                       .score = node.health.score,
+                       .reason = node.health.reason});
+    }
+  }
+  return nodes;
+}
+
+std::vector<commands::PlanStep> Balancer::Plan() {
+  Snapshot snapshot = TakeSnapshot();
+  Policy policy = sources_.policy();
+  policy.rest_ms = 0;
+  const Decision decision = Decide(&snapshot, Survey(snapshot), policy);
+  std::vector<commands::PlanStep> steps;
+  if (!decision.obstacle.empty()) steps.push_back({"wait", decision.obstacle});
+  if (decision.action) steps.insert(steps.begin(), StepOf(*decision.action));
+  return steps;
+}
+
+Result<std::vector<commands::PlanStep>> Balancer::PlanMigrations() {
+  Snapshot snapshot = TakeSnapshot();
+  for (const ShardInfo& shard : snapshot.directory.shards) {
+    KIWI_RETURN_IF_ERROR(FetchSizes(shard.id, &snapshot));
+  }
+  KIWI_ASSIGN_OR_RETURN(const std::vector<Action> actions, PlanSlots(snapshot, sources_.policy()));
+  std::vector<commands::PlanStep> steps(actions.size());
+  std::ranges::transform(actions, steps.begin(), StepOf);
+  return steps;
+}
+
+std::vector<commands::SpareStatus> Balancer::ListSpares() const {
+  const auto state = local_.store->state();
+  std::vector<commands::SpareStatus> spares;
+  for (const Spare& spare : state->directory.spares) {
+    const auto known = tenure_.spares.find(spare.address);
+    const SpareState answer = known != tenure_.spares.end()
+                                  ? known->second
+                                  : SpareState{.refusal = "it has not been asked yet"};
+    spares.push_back({.spare = spare,
+                      .host = answer.vitals.host,
+                      .zone = answer.vitals.zone,
+                      .problem = spare.shard == kNoShard ? ProblemOf(answer) : ""});
+  }
+  return spares;
+}
+
+// The shard's members will know the spare by the address that it announces, and the planner looks for it there.
+Status Balancer::AddSpare(Address address) {
+  const SpareState state = SpareStateOf(calls_.Call(address, Method::kSpareState, {}, kQuestionMs));
+  if (!state.refusal.empty()) {
+    return {StatusCode::kInvalidArgument,
+            address.ToString() + " cannot be a spare: " + state.refusal};
+  }
+  if (!state.address.host.empty()) address = state.address;
+  KIWI_RETURN_IF_ERROR(
+      calls_.LogDurably({.kind = DirectoryChange::Kind::kAddSpare, .spare = {address}}));
+  tenure_.spares[address] = state;
+  return {};
+}
+
+}  // namespace kiwi::shard

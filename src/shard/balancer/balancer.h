@@ -1,0 +1,107 @@
+// Runs the planner (shard/plan/planner.h) on the first shard's leader, and has the agents carry out its actions,
+// one at a time. It also answers the SHARD commands that other nodes pass on. On all other nodes it is idle.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <map>
+#include <string>
+#include <tuple>
+#include <vector>
+
+#include "base/status.h"
+#include "commands/views/balancer_view.h"
+#include "shard/core/directory.h"
+#include "shard/directory/blocking_calls.h"
+#include "shard/node/service.h"
+#include "shard/plan/planner.h"
+
+namespace kiwi::shard {
+
+// Method::kBalancerRequest carries this. The reply is the encoded result of the method of commands::BalancerView.
+struct BalancerRequest {
+  // The numbers are part of the wire format.
+  enum class Kind : uint8_t {
+    kListHealth,
+    kPlan,
+    kPlanMigrations,
+    kListSpares,
+    kAddSpare,
+    kRemoveSpare
+  };
+
+  Kind kind = Kind::kListHealth;
+  Address spare;
+
+  static auto Fields(auto& r) { return std::tie(r.kind, r.spare); }
+};
+
+// The class is thread-safe.
+class Balancer {
+ public:
+  // The balancer's thread calls these functions.
+  struct Sources {
+    std::function<std::vector<ReceivedReport>()> reports;
+    std::function<Policy()> policy;
+  };
+
+  // Registers the balancer's method with the bus. `calls` must outlive the balancer.
+  Balancer(const LocalShard& local, BlockingCalls* calls, Sources sources);
+
+  Status Start();
+  // Interrupt the calls first.
+  void Stop() { thread_.Stop(); }
+
+  std::vector<commands::ActionCount> action_counts() const;
+
+ private:
+  // Holds what the balancer has learned while this node has led.
+  struct Tenure {
+    uint64_t term = 0;
+    History history;
+    std::map<Address, SpareState> spares;
+    std::map<ShardId, SlotSizes> sizes;
+    int64_t sizes_ms = 0;  // The sizes are newer than this time.
+    int64_t planned_ms = kLongAgoMs;
+    int64_t polled_ms = kLongAgoMs;
+    bool acting = false;
+    std::string obstacle;  // This one was logged last.
+  };
+  struct Counts {
+    std::atomic<uint64_t> succeeded{0};
+    std::atomic<uint64_t> failed{0};
+  };
+
+  // Only the balancer's thread calls the following methods.
+  void Tick();
+  // Returns true if this node leads the first shard. Begins a new tenure in a new term.
+  bool Leads();
+  Snapshot TakeSnapshot() const;
+  void Poll(const Snapshot& snapshot, const std::vector<ShardSurvey>& shards);
+  void Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shards, const Policy& policy);
+  Decision Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& shards, const Policy& policy);
+  Status FetchSizes(ShardId shard, Snapshot* snapshot);
+  void Begin(const Action& action);
+  void Finish(const Action& action, Status status);
+  void Count(const Action& action, const Status& status);
+  // Returns a callback that runs `task` on the balancer's thread, unless the tenure has ended.
+  Bus::Reply InTenure(std::function<void(const Result<std::string>&)> task);
+
+  Result<std::string> Answer(const std::string& bytes);
+  std::vector<commands::NodeHealth> ListHealth() const;
+  std::vector<commands::PlanStep> Plan();
+  Result<std::vector<commands::PlanStep>> PlanMigrations();
+  std::vector<commands::SpareStatus> ListSpares() const;
+  Status AddSpare(Address address);
+
+  const LocalShard local_;
+  BlockingCalls& calls_;
+  const Sources sources_;
+  Tenure tenure_;  // Only the balancer's thread uses it.
+  std::array<Counts, std::size(kActionNames)> counts_;
+  ServiceThread thread_;
+};
+
+}  // namespace kiwi::shard
