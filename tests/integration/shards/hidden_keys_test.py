@@ -61,7 +61,7 @@ def test_imported_keys_are_hidden_until_their_slot_arrives(start_shards):
     assert b"{a}own" in late_replica.data and b"moving" not in late_replica.data
     ok(target.command("SET", "{a}own", "last"))
     assert events.read()[-1] == b"{a}own"
-    assert early_replica.next_command()[1:] == [b"{a}own", b"last"]
+    assert early_replica.next_command()[1:] == late_replica.next_command()[1:] == [b"{a}own", b"last"]
     while "last" not in (line := monitor.read()):
         assert "_shard" not in line
 
@@ -72,6 +72,27 @@ def test_imported_keys_are_hidden_until_their_slot_arrives(start_shards):
     for replica in (early_replica, late_replica, source_replica):
         replica.assert_closed()
     assert b"moving" in Replica(target).data and b"moving" not in Replica(source).data
+
+
+def test_a_full_cache_evicts_no_key_of_a_moving_slot(start_shards):
+    shards = start_shards(balanced=False, args={"maxmemory-policy": "allkeys-lru"})
+    shards.migrate(0, 1, key_slot("a"), key_slot("a"))
+    source, target = shards.leader(0), shards.leader(1)
+    source.client().pipeline([("SET", f"{{f}}{i}", i) for i in range(100)] + [("SET", "b", 1)])
+    ok(target.command("SET", "a", 1))
+    ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
+    name = target.command("CLUSTER", "MYID")
+    ok(shards.admin("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", MOVING, MOVING, "NODE", name))
+    wait_until("the slot is frozen",
+               lambda: as_dict(source.command("CLUSTER", "GETSLOTMIGRATIONS")[0])["state"] == "frozen")
+
+    ok(source.command("CONFIG", "SET", "maxmemory", 1))
+    for server, key, left in ((source, "b", 100), (target, "a", 0)):
+        wait_until("the other key is evicted", lambda: server.command("DBSIZE") == left)
+        assert error_of(server.command("SET", key, 1)).startswith("OOM")
+    ok(source.command("CONFIG", "SET", "maxmemory", 0))
+    ok(source.command("DEBUG", "SLOTMIGRATION", "RESUME"))
+    assert shards.command("MGET", *(f"{{f}}{i}" for i in range(100))) == [b"%d" % i for i in range(100)]
 
 
 def test_watches_tracking_and_shard_channels_follow_a_slot(start_shards):
