@@ -1,0 +1,197 @@
+"""The directory of shards: adding and removing shards, and how every node describes them."""
+import subprocess
+
+import pytest
+
+from testing import paths
+from testing.cluster import STEADY
+from testing.ports import free_port
+from testing.resp import as_dict, error_of, ok
+from testing.shards import SLOTS, Shards, key_slot, raft_address, shard_status
+from testing.wait import wait_until
+
+
+def cluster_info(server):
+    return dict(line.split(":") for line in server.command("CLUSTER", "INFO").decode().split())
+
+
+def masters(server):
+    """Returns CLUSTER SLOTS as (first, last, the master's port)."""
+    return [(first, last, master[1]) for first, last, master, *_ in server.command("CLUSTER", "SLOTS")]
+
+
+def listed(server, field="id"):
+    return [shard[field] for shard in shard_status(server)["shards"]]
+
+
+def check_with_valkey_cli(server):
+    if server.tls:
+        return
+    done = subprocess.run([paths.reference("valkey-cli"), "--cluster", "check", f"127.0.0.1:{server.port}"],
+                          capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0 and "All 16384 slots covered" in done.stdout, done.stdout + done.stderr
+
+
+def test_running_cluster_becomes_the_first_shard():
+    shards = Shards()
+    first, second = shards.new_cluster().start(), shards.new_cluster().start()
+    one, two = first.leader(), second.leader()
+    shards.clusters.append(first)
+    ok(one.command("SET", "old", "data"))
+    ok(two.command("SET", "stray", "key"))
+
+    assert "has keys" in error_of(shards.admin("SHARD", "ADD", raft_address(two)))
+    assert "itself" in error_of(shards.admin("SHARD", "ADD", raft_address(one)))
+    assert "cannot talk to" in error_of(shards.admin("SHARD", "ADD", f"127.0.0.1:{free_port()}"))
+    assert "no shards" in error_of(one.command("SHARD", "DRAIN", 1))
+    assert (shard_status(one)["shard"], listed(one)) == (0, []), "a refused ADD must change nothing"
+
+    ok(two.command("FLUSHALL"))
+    shards.add_shard(second)
+    assert one.command("GET", "old") == b"data"
+    assert two.command("GET", "old") == f"MOVED {key_slot('old')} 127.0.0.1:{one.port}"
+    assert shards.admin("SHARD", "ADD", raft_address(two), index=1) == 2, "any node takes it, and again"
+    assert listed(two, "slots") == ["0-16383", ""]
+    wait_until("the sizes are known", lambda: listed(two, "keys") == [1, 0])
+    check_with_valkey_cli(two)
+    assert "is a shard" in error_of(two.command("RAFT.CLUSTER", "JOIN", raft_address(one)))
+
+
+def test_unfit_clusters_are_refused(start_shards):
+    shards = start_shards(shards=1, args={"raft.secret": "the secret of the shards"})
+    other = start_shards(shards=1, args={"raft.secret": "the secret of the shards"})
+    assert "another sharded cluster" in error_of(shards.admin("SHARD", "ADD", raft_address(other.leader(0))))
+    for args in ({"raft.secret": "quite another secret"}, {"cluster-enabled": "no"}):
+        stranger = shards.new_cluster(args=args).start().leader()
+        assert "cannot talk to" in error_of(shards.admin("SHARD", "ADD", raft_address(stranger)))
+    assert listed(shards.leader(0)) == [1]
+
+    ok(stranger.command("SET", "key", "value", db=1))
+    assert "set cluster-enabled" in error_of(stranger.command("SHARD", "INIT"))
+    stranger.stop()
+    stranger.args["cluster-enabled"] = "yes"
+    assert "database 0" in error_of(stranger.start().command("SHARD", "INIT"))
+
+
+def test_every_node_describes_all_shards(start_shards):
+    shards = start_shards(shards=3)
+    shards.migrate(0, 2, 7, 7)
+    one, two, three = shards.servers
+    names = [server.command("CLUSTER", "MYID").decode() for server in shards.servers]
+    assert len({server.command("CLUSTER", "MYSHARDID") for server in shards.servers}) == 3
+    for own, server in enumerate(shards.servers):
+        assert masters(server) == [(0, 6, one.port), (7, 7, three.port), (8, 5460, one.port),
+                                   (5461, 10921, two.port), (10922, 16383, three.port)]
+        lines = [line.split() for line in server.command("CLUSTER", "NODES").decode().splitlines()]
+        assert [line[0] for line in lines] == names
+        assert [line[2] for line in lines] == ["myself,master" if i == own else "master" for i in range(3)]
+        assert len({line[6] for line in lines}) == 3, "the epochs must differ"
+        assert [line[8:] for line in lines] == [["0-6", "8-5460"], ["5461-10921"], ["7", "10922-16383"]]
+        assert [as_dict(shard)["slots"] for shard in server.command("CLUSTER", "SHARDS")] == [
+            [0, 6, 8, 5460], [5461, 10921], [7, 7, 10922, 16383]]
+        info = cluster_info(server)
+        assert [info[f"cluster_{name}"] for name in ("state", "slots_ok", "known_nodes", "size")] == [
+            "ok", str(SLOTS), "3", "3"]
+        assert server.command("CLUSTER", "REPLICAS", names[1]) == []
+    check_with_valkey_cli(two)
+
+    key = shards.key_on(1)
+    ok(shards.command("SET", key, "kept"))
+    before = masters(one)
+    for server in shards.servers:
+        server.kill()
+    for server in shards.servers:
+        server.start()
+    shards.await_agreement()
+    assert [masters(server) for server in shards.servers] == [before] * 3
+    assert shards.command("GET", key) == b"kept"
+
+
+def test_only_a_shard_without_slots_is_removed(start_shards):
+    shards = start_shards(shards=3, balanced=False)
+    one, two, three = shards.servers
+    shards.migrate(0, 1, 0, 9)
+    assert "cannot be removed" in error_of(shards.admin("SHARD", "REMOVE", 1))
+    assert "no shard 9" in error_of(shards.admin("SHARD", "REMOVE", 9))
+    for force in ((), ("FORCE",)):
+        assert "still has 10 slots" in error_of(shards.admin("SHARD", "REMOVE", 2, *force))
+    ok(shards.admin("SHARD", "DRAIN", 2, index=2))
+    wait_until("the mark is known", lambda: listed(two, "draining") == [0, 1, 0])
+    ok(shards.admin("SHARD", "DRAIN", 2, "CANCEL"))
+    assert listed(one, "draining") == [0, 0, 0]
+
+    shards.migrate(1, 0, 0, 9)
+    ok(shards.admin("SHARD", "REMOVE", 2))
+    wait_until("all know of the removal", lambda: all(listed(server) == [1, 3] for server in shards.servers))
+    assert two.command("GET", "key") == f"MOVED {key_slot('key')} 127.0.0.1:{one.port}"
+    assert shards.admin("SHARD", "ADD", raft_address(two)) == 2, "a removed shard can come back"
+    shards.await_agreement()
+
+    three.kill()
+    assert "add FORCE" in error_of(shards.admin("SHARD", "REMOVE", 3))
+    ok(shards.admin("SHARD", "REMOVE", 3, "FORCE"))
+    assert listed(one) == listed(two) == [1, 2]
+
+
+def test_other_shards_go_on_without_the_first():
+    shards = Shards(shards=2, args=STEADY).start()
+    large = shards.add_shard(shards.new_cluster(nodes=3).start())
+    shards.migrate(1, 2, 12000, SLOTS - 1)
+    one, two = shards.leader(0), shards.leader(1)
+    keys = [shards.key_on(i) for i in range(3)]
+    one.kill()
+
+    old = large.leader()
+    old.stop()
+    new = large.leader(other_than=old)
+    wait_until("shard 2 knows the new leader", lambda: masters(two)[-1] == (12000, SLOTS - 1, new.port))
+    assert two.command("GET", keys[2]) == f"MOVED {key_slot(keys[2])} 127.0.0.1:{new.port}"
+    for server in (two, *large.alive()):
+        wait_until("only shard 1 has failed", lambda: listed(server, "state") == ["fail", "ok", "ok"])
+        assert (cluster_info(server)["cluster_state"], cluster_info(server)["cluster_slots_fail"]) == ("ok", "8192")
+        assert masters(server)[0] == (0, 8191, one.port), "clients refuse a map that lacks slots"
+    assert two.command("CLUSTER", "COUNT-FAILURE-REPORTS", shard_status(two)["shards"][0]["nodes"][0]["name"]) == 1
+    for key in keys[1:]:
+        ok(shards.command("SET", key, "served"))
+    assert error_of(two.command("SHARD", "DRAIN", 2)).startswith("TRYAGAIN")
+
+    shards.migrate(1, 2, 11000, 11999)
+    one.start()
+    shards.await_agreement()
+    assert masters(one)[-1] == (11000, SLOTS - 1, new.port)
+
+
+@pytest.mark.soak
+def test_shard_without_a_majority_takes_down_only_its_slots(start_shards):
+    shards = start_shards(nodes=3, args=STEADY)
+    keys = [shards.key_on(i) for i in range(2)]
+    for down, up in ((1, 0), (0, 1)):
+        lost = shards.clusters[down].followers()
+        for server in lost:
+            server.kill()
+        for server in shards.clusters[up].servers:
+            wait_until("the slots count as failed", lambda: cluster_info(server)["cluster_slots_fail"] == "8192")
+            assert cluster_info(server)["cluster_state"] == "ok"
+        survivor, = shards.clusters[down].alive()
+        assert cluster_info(survivor)["cluster_state"] == "fail"
+        assert [(first, last) for first, last, _ in masters(survivor)] == [(0, 8191), (8192, SLOTS - 1)]
+        ok(shards.leader(up).command("SET", keys[up], "served"))
+        for server in lost:
+            server.start()
+        shards.await_agreement()
+
+
+@pytest.mark.soak
+def test_directory_follows_members_and_addresses(start_shards):
+    shards = start_shards(tls=True)
+    one, two = shards.servers
+    for moved, other, index in ((two, one, 1), (one, two, 0)):
+        moved.stop()
+        moved.args["raft.port"] = free_port()
+        moved.start()
+        wait_until("the new address is known",
+                   lambda: listed(other, "nodes")[index][0]["raft-address"] == raft_address(moved))
+    member = shards.clusters[1].new_node().start()
+    ok(member.command("RAFT.CLUSTER", "JOIN", raft_address(two)))
+    wait_until("the new member is listed", lambda: len(one.command("CLUSTER", "SLOTS")[1]) == 4)
+    wait_until("the new member knows the shards", lambda: shard_status(member).get("shard") == 2)

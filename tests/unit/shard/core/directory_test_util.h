@@ -1,0 +1,59 @@
+// Builds the states of shards for the tests of the directory.
+#pragma once
+
+#include <gtest/gtest.h>
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "shard/core/directory_change.h"
+#include "shard/core/state.h"
+
+namespace kiwi::shard {
+
+// Returns the entry of a shard of three nodes, with names and addresses of the usual lengths.
+inline ShardInfo ThreeMembers(ShardId id) {
+  ShardInfo shard;
+  shard.id = id;
+  shard.name = std::string(40, 'a');
+  shard.cluster_id = 0x9e3779b97f4a7c15ULL * id;
+  for (uint64_t node = 1; node <= 3; ++node) {
+    const std::string host = "10.0." + std::to_string(id) + "." + std::to_string(node);
+    shard.nodes.push_back({.id = node,
+                           .name = std::string(40, 'b'),
+                           .address = {host, 16379},
+                           .client_host = host,
+                           .client_port = 6379});
+  }
+  return shard;
+}
+
+// Returns shards that all have the same directory. The first one has all slots.
+inline std::vector<ShardState> ListedShards(ShardId count) {
+  using Kind = DirectoryChange::Kind;
+  std::vector<ShardState> shards(count);
+  const auto apply = [](ShardState& state, const DirectoryChange& change) {
+    EXPECT_EQ(ApplyDirectoryChange(state, change).message(), "");
+  };
+  apply(shards[0], {.kind = Kind::kFound, .number = 77, .members = ThreeMembers(1)});
+  for (ShardId id = 2; id <= count; ++id) {
+    apply(shards[0], {.kind = Kind::kReserve, .shard = id});
+    apply(shards[0], {.kind = Kind::kList, .members = ThreeMembers(id)});
+  }
+  for (ShardId id = 2; id <= count; ++id)
+    apply(shards[id - 1], {.kind = Kind::kJoin, .shard = id, .directory = shards[0].directory});
+  return shards;
+}
+
+// Leaves the two states as a migration does.
+inline void HandOver(ShardState& source, ShardState& target, SlotRange range) {
+  const SlotSet slots(range);
+  const uint64_t epoch = source.directory.slots.HighestEpoch() + 1;
+  source.directory.slots.Assign(slots, target.id, epoch);
+  target.directory.slots.Assign(slots, target.id, epoch);
+  source.owned = source.owned - slots;
+  target.owned = target.owned | slots;
+}
+
+}  // namespace kiwi::shard
