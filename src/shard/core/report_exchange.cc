@@ -157,7 +157,11 @@ void ReportExchange::Learn(Report report, int64_t now_ms) {
   if (!Believes(report, now_ms)) return;
   // All unknown shards share one place, which bounds the map.
   const ShardId sender = report.shard <= directory_.last_id ? report.shard : kNoShard;
-  if (report.directory) directories_[sender] = *std::exchange(report.directory, std::nullopt);
+  if (report.directory) {
+    directories_[sender] = *std::exchange(report.directory, std::nullopt);
+    // A report that left before the change is logged would carry the old directory back.
+    links_[sender].sent_ms = now_ms;
+  }
   if (sender == kNoShard) return;
 
   const ShardInfo* const listed = directory_.Find(sender);

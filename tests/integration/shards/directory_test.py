@@ -182,6 +182,17 @@ def test_shard_without_a_majority_takes_down_only_its_slots(start_shards):
 
 
 @pytest.mark.soak
+def test_all_members_must_be_cluster_enabled(start_shards):
+    shards = start_shards(shards=1, args=STEADY)
+    mixed = shards.new_cluster(nodes=3)
+    mixed.nodes[3].args["cluster-enabled"] = "no"
+    mixed.start()
+    refusal = f"cannot talk to the node at {raft_address(mixed.nodes[3])}"
+    assert refusal in error_of(shards.admin("SHARD", "ADD", raft_address(mixed.nodes[1])))
+    assert refusal in error_of(mixed.nodes[1].command("SHARD", "INIT"))
+
+
+@pytest.mark.soak
 def test_directory_follows_members_and_addresses(start_shards):
     shards = start_shards(tls=True)
     one, two = shards.servers
