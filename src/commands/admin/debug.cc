@@ -125,7 +125,7 @@ void DescribeObject(Context& ctx) {
   std::string text;
   ctx.server->keyspace->Read(ctx.db.index(), StripesOf(ctx.args.subspan(2)), [&](Db& db) {
     const Object* object = db.FindNoTouch(ctx.args[2]);
-    if (object == nullptr) return;
+    if (object == nullptr || ctx.keyspace.slots().hides(KeySlot(ctx.args[2]))) return;
     const uint32_t idle_s =
         object->access().IdleSeconds(static_cast<uint32_t>(db.display_ms() / 1000));
     text = fmt::format("Value at:{} refcount:1 encoding:{} memory:{} lru:{} lru_seconds_idle:{}",
