@@ -22,6 +22,7 @@ LEFT_OUT = {
     "monitor", "psync", "quit", "sync",  # These end the exchange of one reply for each request.
     "bgrewriteaof", "pfselftest", "raft.backup", "raft.snapshot", "save",  # These take long and have their own tests.
     "raft.rotate_key",  # It needs a node with keys.
+    "shard|init",  # It would turn the cluster into a shard for all later cells.
 }
 # These calls add to those of the generator. VALUE is the argument that can be large, and PORT is another server's.
 EXAMPLES = f"""

@@ -73,7 +73,7 @@ TEST(CommandTable, OnlyWhatWaitsForNothingRunsInsideMulti) {
       "lastsave",  "lolwut",      "ping",         "quit",         "raft.status", "readonly",
       "readwrite", "reset",       "role",         "select",       "time",        "wait",
       "subscribe", "unsubscribe", "psubscribe",   "punsubscribe", "ssubscribe",  "sunsubscribe",
-      "publish",   "spublish",    "monitor",      "raft.trace",   "waitaof"};
+      "publish",   "spublish",    "monitor",      "raft.trace",   "waitaof",     "shard|status"};
   for (const Command& command : CommandTable::Get().commands()) {
     const auto check = [&](const Command& c) {
       if (c.Is(kWrite | kReadOnly | kLogged | kNoMulti | kTransaction) ||
