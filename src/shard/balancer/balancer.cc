@@ -17,8 +17,6 @@ constexpr int64_t kRoundMs = 1000;  // Rounds are more frequent if the rest is s
 constexpr int64_t kQuestionMs = 2000;
 constexpr int64_t kActionMs = 30'000;
 constexpr int64_t kSizesHoldMs = 10'000;
-// A leader acts only on a directory that was current this recently.
-constexpr int64_t kDirectoryFreshNs = 3'000'000'000;
 
 commands::PlanStep StepOf(const Action& action) {
   commands::PlanStep step{.action = std::string(action.name()), .description = action.description};
@@ -85,7 +83,7 @@ void Balancer::Tick() {
   if (now_ms - tenure_.planned_ms < std::min(kRoundMs, policy.rest_ms)) return;
   tenure_.planned_ms = now_ms;
 
-  const bool fresh = local_.node->FreshWithin(kDirectoryFreshNs);
+  const bool fresh = local_.node->applied_index() >= tenure_.first_index;
   Snapshot snapshot = TakeSnapshot();
   const std::vector<ShardSurvey> shards = Survey(snapshot);
   for (const auto& [action, ok] : tenure_.history.Observe(snapshot, shards)) {
@@ -99,8 +97,9 @@ void Balancer::Tick() {
 
 bool Balancer::Leads() {
   const bool leads = local_.store->state()->id == kFirstShard && local_.node->is_leader();
-  const uint64_t term = leads ? local_.node->GetStatus().term : 0;
-  if (term != tenure_.term) tenure_ = {.term = term};
+  const raft::NodeStatus status = leads ? local_.node->GetStatus() : raft::NodeStatus();
+  if (status.term != tenure_.term)
+    tenure_ = {.term = status.term, .first_index = status.last_index};
   return leads;
 }
 

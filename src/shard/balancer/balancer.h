@@ -60,6 +60,7 @@ class Balancer {
   // Holds what the balancer has learned while this node has led.
   struct Tenure {
     uint64_t term = 0;
+    uint64_t first_index = 0;  // The directory is current once this entry is applied.
     History history;
     std::map<Address, SpareState> spares;
     std::map<ShardId, SlotSizes> sizes;

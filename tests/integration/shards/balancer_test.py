@@ -109,3 +109,18 @@ def test_replicas_and_leaders_spread_over_hosts(start_shards):
     wait_until("the second shard has three hosts", lambda: sorted(hosts(2).values()) == list("abc"), 90, 0.1)
     wait_until("the leaders have different hosts", lambda: len(leader_hosts() - {None}) == 2, 60, 0.1)
     wait_until("nothing is left to do", lambda: rows(shards, "PLAN") == [])
+
+
+@pytest.mark.soak
+def test_next_first_leader_replaces_the_dead_one_by_a_restarted_spare(start_shards):
+    shards = start_shards(shards=1, nodes=3, args=QUICK)
+    spare = add_spare(shards)
+    spare.kill()
+    wait_until("the spare is missed", lambda: rows(shards, "SPARE", "LIST")[0]["state"] == "unusable")
+    ok(shards.admin("SHARD", "BALANCER", "ON"))
+    victim = shards.leader(0)
+    victim.kill()
+    wait_until("the plan names the obstacle", lambda: "is dead, and no spare" in str(rows(shards, "PLAN")), pause=0.1)
+    spare.start()
+    expected = {node: 1 for node in {1, 2, 3, 4} - {victim.id}}
+    wait_until("the spare has replaced the dead node", lambda: members(shards) == expected, 90, 0.1)
