@@ -26,7 +26,7 @@ class Attempt {
         target_(std::move(target)),
         slots_(std::move(slots)) {}
 
-  // Returns kNotLeader if the migration has failed and the source has had an election meanwhile.
+  // Returns kNotLeader if the migration has failed and either shard has had an election meanwhile.
   Status Run(FunctionRef<void(const std::string&)> report) {
     KIWI_ASSIGN_OR_RETURN(const int64_t term, Term());
     KIWI_ASSIGN_OR_RETURN(const Value before, Migrations());
@@ -42,8 +42,8 @@ class Attempt {
     }
     if (contended_) return {StatusCode::kBusy, "another migration has come first"};
 
-    KIWI_ASSIGN_OR_RETURN(const int64_t term_now, Term());
-    return {term_now == term ? StatusCode::kUnavailable : StatusCode::kNotLeader,
+    KIWI_ASSIGN_OR_RETURN(const bool elected, HasElected(term));
+    return {elected ? StatusCode::kNotLeader : StatusCode::kUnavailable,
             asked.ok() ? "the migration has failed: " + migration["message"].text
                        : std::string(asked.message())};
   }
@@ -52,6 +52,15 @@ class Attempt {
   Result<int64_t> Term() {
     KIWI_ASSIGN_OR_RETURN(const Value status, deployment_.Tell(source_, {"RAFT.STATUS"}));
     return status["term"].number();
+  }
+
+  // The target may be unreachable, so only the first shard is asked about it.
+  Result<bool> HasElected(int64_t source_term) {
+    KIWI_ASSIGN_OR_RETURN(const int64_t term, Term());
+    KIWI_ASSIGN_OR_RETURN(const Topology topology, deployment_.Read());
+    const Shard* const target = topology.Find(target_.id);
+    return term != source_term ||
+           (target != nullptr && target->ok && target->leader != target_.leader);
   }
 
   Result<Value> Migrations() { return deployment_.Tell(source_, {"CLUSTER", "GETSLOTMIGRATIONS"}); }

@@ -24,7 +24,7 @@ std::vector<Value> RunningExports(const Value& migrations);
 // Waits until no shard takes part in a migration, and returns the topology of that moment.
 Result<Topology> AwaitNoMigration(DeploymentClient* deployment);
 
-// Returns once the directory shows the new owner. A migration that fails because the source's leader has
+// Returns once the directory shows the new owner. A migration that fails because a leader has
 // changed is repeated. Returns kBusy if somebody else moves slots of the two shards or has moved these slots
 // elsewhere, and the server's message for any other failure. `report` receives lines about the progress.
 Status MoveSlots(DeploymentClient* deployment, const SlotMove& move,

@@ -1,7 +1,7 @@
 """Runs the commands of README.md and docs/guides, and compares what they print. `…` stands for any text.
 
 Ports 7001 to 7003 of the pages are three nodes, 9722 is the first one's endpoint for metrics, and 6379 is a
-redis-server. The first node writes audit.log.
+redis-server. The first node writes audit.log. The guide to shards has clusters of its own.
 """
 import contextlib
 import itertools
@@ -58,8 +58,8 @@ class Reader:
         self.shells = []
 
     def run(self, command):
-        translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123])\b",
-                            lambda m: m[1] + str(self.ports[int(m[2])]), command)
+        translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123]|7101)\b",
+                            lambda m: m[1] + str(self.ports.get(int(m[2]), m[2])), command)
         if command.endswith("&"):
             self.shells.append(subprocess.Popen(["bash", "-c", f"exec {translated[:-1]}"], cwd=self.folder,
                                                 env=self.environment))
@@ -103,7 +103,8 @@ class Reader:
             shell.wait(10)
 
 
-@pytest.mark.parametrize("page", [path.name for path in sorted(GUIDES.glob("*.md")) if steps(path.read_text())])
+@pytest.mark.parametrize("page", [path.name for path in sorted(GUIDES.glob("*.md"))
+                                  if steps(path.read_text()) and path.name != "shards.md"])
 def test_a_guide_shows_what_its_commands_print(tmp_path, reference, page):
     cluster = Cluster(FAULTS | STEADY, metrics=True)
     cluster.servers[0].args["log.audit-file"] = tmp_path / "audit.log"
@@ -115,6 +116,16 @@ def test_a_guide_shows_what_its_commands_print(tmp_path, reference, page):
             reader.prepare(page, section)
             for step in its_steps:
                 reader.follow(page, *step)
+
+
+@pytest.mark.slow
+def test_the_guide_to_shards_shows_what_its_commands_print(tmp_path):
+    options = [f"--{name}={value}" for name, value in STEADY.items()]
+    with (LocalCluster(tmp_path, *options, flags=["--shards", 3], size=9) as cluster,
+          LocalCluster(tmp_path, *options, flags=["--extra"]) as extra):
+        reader = Reader(tmp_path, {7001: cluster.ports[0], 7101: extra.ports[0]})
+        for step in steps((GUIDES / "shards.md").read_text()):
+            reader.follow("shards.md", *step)
 
 
 def test_the_tour_of_the_readme_works_and_kills_only_the_leader(tmp_path):
