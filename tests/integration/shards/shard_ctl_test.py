@@ -154,11 +154,10 @@ def test_a_migration_is_repeated_after_a_failover_and_ends_if_its_target_is_unre
     old.start()
     check(shards, 2)
 
-    source = shards.leader(1)
-    ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "COPYING"))
     third = shards.add_shard(shards.new_cluster(1).start()).leader()
-    ok(shards.leader(0).command("DEBUG", "SLOTMIGRATION", "PAUSE", "COPYING"))
-    command = ctl_command("rebalance", node=source)
+    for index in 0, 1:
+        ok(shards.leader(index).command("DEBUG", "SLOTMIGRATION", "PAUSE", "COPYING"))
+    command = ctl_command("rebalance", node=third)
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as tool:
         assert any("copying" in line for line in tool.stdout)
         third.kill()
