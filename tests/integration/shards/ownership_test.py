@@ -74,14 +74,18 @@ def unapplied_freeze(server):
     def logged_steps():
         return sum(path.read_bytes().count(b"_shard-step") for path in (server.folder / "log").iterdir())
 
+    # A new connection might have to wait for the applier before it may send DEBUG.
+    control = server.client()
+    assert control.command("DEBUG", "STRIPE-HOLDERS") == 0
     holder = send(server, ("DEBUG", "HOLD-STRIPES", 60, "{s}"))
-    wait_until("the stripe is held", lambda: server.command("DEBUG", "STRIPE-HOLDERS") == 1)
+    wait_until("the stripe is held", lambda: control.command("DEBUG", "STRIPE-HOLDERS") == 1)
     stalled = send_behind(server, ("SET", "{s}stalled", 1))
     steps = logged_steps()
-    ok(server.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
+    ok(control.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
     wait_until("the freeze is logged", lambda: logged_steps() > steps)
     yield
-    ok(server.command("DEBUG", "RELEASE-STRIPES"))
+    with control:
+        ok(control.command("DEBUG", "RELEASE-STRIPES"))
     assert replies(holder, 1) == replies(stalled, 1) == ["OK"]
 
 
