@@ -5,11 +5,14 @@
 namespace kiwi::ctl {
 
 Status Comparison::Run() {
-  KIWI_RETURN_IF_ERROR(ForEachPage(source_, &Comparison::CompareKeys));
+  KIWI_RETURN_IF_ERROR(source_->ForEachPart(
+      [this](Queryable* part) { return ForEachPage(part, &Comparison::CompareKeys); }));
   if (options_.only_source) {
-    KIWI_RETURN_IF_ERROR(ForEachPage(kiwi_, &Comparison::CompareKeysThatSourceLacks));
+    KIWI_RETURN_IF_ERROR(kiwi_->ForEachPart([this](Queryable* part) {
+      return ForEachPage(part, &Comparison::CompareKeysThatSourceLacks);
+    }));
   }
-  return CompareLibraries();
+  return source_->ForEachPart([this](Queryable* part) { return CompareLibraries(part); });
 }
 
 Status Comparison::ForEachPage(Queryable* server,
@@ -71,8 +74,8 @@ Status Comparison::CorrectExpiries(uint64_t db, const Keys& keys,
   return {};
 }
 
-Status Comparison::CompareLibraries() {
-  KIWI_ASSIGN_OR_RETURN(const auto theirs, FunctionLibraries(source_));
+Status Comparison::CompareLibraries(Queryable* source) {
+  KIWI_ASSIGN_OR_RETURN(const auto theirs, FunctionLibraries(source));
   KIWI_ASSIGN_OR_RETURN(auto ours, FunctionLibraries(kiwi_));
   for (const auto& [name, code] : theirs) {
     if (ours[name] != code) report_->Miss("the library " + name, "Kiwi lacks this version of it");

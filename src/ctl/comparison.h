@@ -46,7 +46,7 @@ class Comparison {
   Status CompareKeysThatSourceLacks(uint64_t db, const Keys& keys);
   Status CorrectExpiries(uint64_t db, const Keys& keys, const std::vector<KeyState>& theirs,
                          std::vector<KeyState>* ours);
-  Status CompareLibraries();
+  Status CompareLibraries(Queryable* source);
 
   Queryable* const source_;
   Queryable* const kiwi_;

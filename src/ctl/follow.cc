@@ -26,13 +26,9 @@ bool IsOutOfService(const Status& why, bool told_before) {
 
 }  // namespace
 
-Status Follower::Follow() {
-  pipeline_->SetRepeatable(false);
-  while (!Stopping() && !source_ended_) {
-    KIWI_RETURN_IF_ERROR(Step(200));
-    if (options_.until_close && (master_offset_ ? close_ : pipeline_->idle())) break;
-  }
-  return {};
+uint64_t Follower::Position() {
+  if (pipeline_->idle() && !replayer_->in_transaction()) return settled_ = source_->offset();
+  return InOrder() ? pipeline_->position() : settled_;
 }
 
 Status Follower::CatchUp() {
@@ -66,6 +62,7 @@ Status Follower::Step(int64_t wait_ms) {
   if (const int64_t now_ns = clock_->MonotonicNs(); now_ns - second_ns_ >= kSecondNs) {
     second_ns_ = now_ns;
     KIWI_RETURN_IF_ERROR(options_.on_second());
+    if (!InOrder()) KIWI_RETURN_IF_ERROR(pipeline_->Flush());
     Report();
   }
   return pipeline_->Pump(wait_ms, pipeline_->full() ? -1 : source_->fd());
@@ -101,7 +98,7 @@ void Follower::Report() {
   const Result<uint64_t> offset = AskOffset();
   if (close_ == was_close && second_ns_ - reported_ns_ < kReportNs) return;
   reported_ns_ = second_ns_;
-  std::string line = std::to_string(replayer_->commands()) + " commands followed";
+  std::string line = options_.label + std::to_string(replayer_->commands()) + " commands followed";
   if (!offset.ok()) {
     line += "; how many are left is unknown: " + std::string(offset.status().message());
   } else {

@@ -5,10 +5,11 @@
 #include <cstdint>
 #include <functional>
 #include <optional>
+#include <string>
 #include <utility>
 
 #include "base/clock.h"
-#include "ctl/pipeline.h"
+#include "ctl/dispatcher.h"
 #include "ctl/redis_source.h"
 #include "ctl/replayer.h"
 
@@ -18,13 +19,14 @@ namespace kiwi::ctl {
 class Follower {
  public:
   struct Options {
-    bool until_stopped = false;   // Waits for a source that is away, however long.
-    bool until_close = false;     // Follow returns once the cluster is less than a second behind.
+    bool until_stopped = false;  // Waits for a source that is away, however long.
+    // It is empty for an only source. Other followers share the pipeline otherwise, and it begins each line.
+    std::string label;
     const char* when_close = "";  // The line that reports this state ends with this advice.
     const std::atomic<bool>* stop = nullptr;
     std::function<Status()> on_second;  // This may use the source and the pipeline.
   };
-  Follower(RedisSource* source, Pipeline* pipeline, Replayer* replayer, Options options,
+  Follower(RedisSource* source, Dispatcher* pipeline, Replayer* replayer, Options options,
            Clock* clock)
       : source_(source),
         pipeline_(pipeline),
@@ -32,16 +34,16 @@ class Follower {
         options_(std::move(options)),
         clock_(clock) {}
 
-  // Forwards changes until it is told to stop, or the source has ended.
-  Status Follow();
+  // Forwards what has arrived, and then waits up to wait_ms for more.
+  Status Step(int64_t wait_ms);
+  // Returns true if the cluster is less than a second behind, as far as the source lets us know.
+  bool close() const { return master_offset_ ? close_ : pipeline_->idle(); }
   // Forwards all that the source has now, and waits until the cluster has executed it.
   Status CatchUp();
   // Returns true if the source has ended, and the cluster has all that it is known to have sent.
   bool source_ended() const { return source_ended_; }
 
  private:
-  // Forwards what has arrived, and then waits up to wait_ms for more.
-  Status Step(int64_t wait_ms);
   // Forwards what has arrived, as far as the pipeline takes it.
   Status ForwardAll();
   // Tells the source how far the cluster is, and people what is left.
@@ -52,19 +54,19 @@ class Follower {
   Result<uint64_t> AskOffset();
   bool Stopping() const { return options_.stop->load(std::memory_order_relaxed); }
   // Returns how far the cluster is, as the source counts.
-  uint64_t Position() const {
-    const bool all = pipeline_->idle() && !replayer_->in_transaction();
-    return all ? source_->offset() : pipeline_->position();
-  }
+  uint64_t Position();
+  // Returns true if the pipeline's position tells how far this source's commands are executed.
+  bool InOrder() const { return options_.label.empty() && !pipeline_->sharded(); }
 
   RedisSource* const source_;
-  Pipeline* const pipeline_;
+  Dispatcher* const pipeline_;
   Replayer* const replayer_;
   const Options options_;
   Clock* const clock_;
   std::optional<uint64_t> master_offset_;  // The source has last named this offset.
   bool close_ = false;                     // The cluster is less than a second behind.
   bool source_ended_ = false;
+  uint64_t settled_ = 0;  // The pipeline was last idle at this offset.
   int64_t reported_ns_ = 0;
   int64_t second_ns_ = 0;
 };

@@ -193,6 +193,21 @@ class Releaser {
   uint64_t released_ = 0;
 };
 
+Status ReleasePart(Queryable* kiwi, Queryable* part, uint64_t* released) {
+  KIWI_ASSIGN_OR_RETURN(const client::Value info, part->Ask(0, {"INFO", "keyspace"}));
+  if (info.error) return {StatusCode::kInvalidArgument, "INFO was refused: " + info.text};
+  for (const auto& [db, count] : KeysByDatabase(info.text)) {
+    const std::string line = InfoField(info.text, "db" + std::to_string(db));
+    const bool fields = line.find("keys_with_volatile_items=") != std::string::npos &&
+                        line.find("keys_with_volatile_items=0") == std::string::npos;
+    Releaser releaser(kiwi, db, fields);
+    KIWI_RETURN_IF_ERROR(
+        part->Scan(db, [&releaser](const auto& keys) { return releaser.ReleaseKeys(keys); }));
+    *released += releaser.released();
+  }
+  return {};
+}
+
 }  // namespace
 
 int64_t HeldTime(int64_t at_ms) {
@@ -226,18 +241,9 @@ void HoldExpiry(int64_t now_ms, Command* command) {
 void HoldFieldExpiries(std::string* payload) { ConvertFieldExpiries(HeldTime, payload); }
 
 Result<uint64_t> ReleaseExpiries(Queryable* kiwi) {
-  KIWI_ASSIGN_OR_RETURN(const client::Value info, kiwi->Ask(0, {"INFO", "keyspace"}));
-  if (info.error) return Status(StatusCode::kInvalidArgument, "INFO was refused: " + info.text);
   uint64_t released = 0;
-  for (const auto& [db, count] : KeysByDatabase(info.text)) {
-    const std::string line = InfoField(info.text, "db" + std::to_string(db));
-    const bool fields = line.find("keys_with_volatile_items=") != std::string::npos &&
-                        line.find("keys_with_volatile_items=0") == std::string::npos;
-    Releaser releaser(kiwi, db, fields);
-    KIWI_RETURN_IF_ERROR(
-        kiwi->Scan(db, [&releaser](const auto& keys) { return releaser.ReleaseKeys(keys); }));
-    released += releaser.released();
-  }
+  KIWI_RETURN_IF_ERROR(
+      kiwi->ForEachPart([&](Queryable* part) { return ReleasePart(kiwi, part, &released); }));
   return released;
 }
 

@@ -27,7 +27,10 @@ void StopOnSignals() {
 
 Status RunImport(const ImportOptions& options, ImportTarget* target, ImportReport* report,
                  Clock* clock) {
-  if (options.finish) return target->ReleaseTimes();
+  if (options.finish) {
+    KIWI_RETURN_IF_ERROR(target->Connect(""));
+    return target->ReleaseTimes();
+  }
   if (options.source.empty())
     return {StatusCode::kInvalidArgument, "name a source; see kiwi-ctl import --help"};
   if (options.source.find("://") != std::string::npos) {

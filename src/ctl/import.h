@@ -17,7 +17,8 @@ struct ImportOptions {
   bool keep_going = false;                // Leaves out what the cluster refuses.
   bool follow = false;                    // Forwards changes until a signal comes.
   bool until_stopped = false;             // Follows also while the source is away.
-  bool cutover = false;  // Forwards changes, and leaves the source paused at the end.
+  bool cutover = false;         // Forwards changes, and leaves the source paused at the end.
+  bool only_this_node = false;  // Leaves out the other masters of the source's cluster.
   bool skip_users = false;
   bool skip_compare = false;
   bool finish = false;  // Imports nothing, and releases the expiry times of a killed import.

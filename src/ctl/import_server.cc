@@ -1,7 +1,9 @@
 #include "ctl/import_server.h"
 
+#include <algorithm>
 #include <chrono>
 #include <cstdio>
+#include <set>
 #include <thread>
 #include <utility>
 
@@ -32,23 +34,18 @@ ServerImport::ServerImport(const ImportOptions& options, const SourceAddress& ad
       target_(target),
       report_(report),
       clock_(clock),
-      source_(address),
-      pause_(&source_, report),
-      follower_(&source_, &target->pipeline(), &target->replayer(),
-                {.until_stopped = options.until_stopped,
-                 .until_close = !options.follow,
-                 .when_close = AdviceWhenClose(options),
-                 .stop = stop,
-                 .on_second = [this] { return UpdateUsers(); }},
-                clock) {}
+      source_(address) {}
 
 Status ServerImport::Run() {
   KIWI_RETURN_IF_ERROR(Check());
-  KIWI_RETURN_IF_ERROR(source_.Synchronize(/*only_data=*/!follows()));
   target_->SetKeepAlive([this] { KeepAlive(); });
-  Status status = CopyData();
+  Status status;
+  for (const Link& link : links_) {
+    if (status.ok()) status = CopyData(link.source);
+  }
   if (status.ok() && follows()) status = Follow();
   if (status.ok() && follows()) status = PauseAndCompare();
+  if (status.ok()) status = source_.CheckUnchanged();
   if (status.ok() && !follows()) {
     report_->Warn(
         "nothing was compared, and later writes to the source are missing (see --cutover)");
@@ -76,15 +73,21 @@ Status ServerImport::Check() {
   const bool as_default = login.user.empty() || login.user == "default";
   const std::string password = as_default ? login.password : "";
   KIWI_RETURN_IF_ERROR(target_->Connect(password));
-  KIWI_RETURN_IF_ERROR(CheckSource());
-  ImportNeeds needs{.memory_bytes = InfoNumber(info_, "used_memory_dataset"), .replays = follows()};
-  for (const auto& [db, keys] : KeysByDatabase(info_)) {
-    needs.databases.insert(db);
-    needs.keys += keys;
+  KIWI_RETURN_IF_ERROR(LinkSources());
+  ImportNeeds needs{.replays = follows()};
+  for (const Link& link : links_) {
+    KIWI_ASSIGN_OR_RETURN(
+        const Value own, SourceIsInCluster() ? link.source->Ask(0, {"INFO"}) : Result<Value>(info));
+    KIWI_RETURN_IF_ERROR(CheckSource(link.source, own.text));
+    needs.memory_bytes += InfoNumber(own.text, "used_memory_dataset");
+    for (const auto& [db, keys] : KeysByDatabase(own.text)) {
+      needs.databases.insert(db);
+      needs.keys += keys;
+    }
   }
   KIWI_RETURN_IF_ERROR(target_->Check(needs));
   if (SourceIsShard()) {
-    report_->Warn("the source belongs to a Redis Cluster; each master needs an import of its own");
+    report_->Warn("the source belongs to a cluster; each master needs an import of its own");
   }
   if (!options_.skip_users) {
     users_.emplace(&source_, &target_->pipeline(), &target_->journal(),
@@ -92,37 +95,72 @@ Status ServerImport::Check() {
                                        .channels_are_open = SourceIsBefore(6, 2)},
                    report_);
     KIWI_RETURN_IF_ERROR(users_->Check());
+    if (source_.several()) KIWI_RETURN_IF_ERROR(CheckOtherUsers());
   }
   ImportReport::Say("waiting for the source to send about " + std::to_string(needs.keys) + " keys");
   return {};
 }
 
-Status ServerImport::CheckSource() {
-  const std::string stream = InfoField(info_, "master_replid");
-  bool is_target = !stream.empty() && stream == InfoField(target_->info(), "master_replid");
-  if (!InfoField(info_, "kiwi_version").empty()) {
-    KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source_.RecognizeKiwi());
+Status ServerImport::LinkSources() {
+  if (SourceIsInCluster() && !SourceIsShard())
+    KIWI_RETURN_IF_ERROR(source_.FindMasters(SourceIsKiwi()));
+  for (RedisSource& server : source_.servers()) {
+    Replayer* const replayer = links_.empty() ? &target_->replayer() : target_->AddReplayer();
+    if (!links_.empty()) replayer->SkipFunctions();
+    Follower::Options following{.until_stopped = options_.until_stopped, .stop = stop_};
+    following.on_second = [this, first = links_.empty()] {
+      return first ? UpdateUsers() : Status();
+    };
+    if (source_.several()) {
+      following.label = server.address().address.ToString() + ": ";
+      server.SetOnWait([this] { KeepAlive(); });
+    } else {
+      following.when_close = AdviceWhenClose(options_);
+    }
+    links_.push_back(
+        {&server, replayer, SourcePause(&server, report_),
+         Follower(&server, &target_->pipeline(), replayer, std::move(following), clock_)});
+  }
+  return {};
+}
+
+Status ServerImport::CheckSource(RedisSource* source, const std::string& info) {
+  const std::string stream = InfoField(info, "master_replid");
+  bool is_target = target_->LeaderHasStream(stream);
+  if (SourceIsKiwi()) {
+    KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source->RecognizeKiwi());
     is_target = fingerprint == target_->fingerprint();
-  } else if (!is_target && InfoField(info_, "role") == "slave") {
+  } else if (!is_target && InfoField(info, "role") == "slave") {
     is_target = target_->FollowerHasStream(stream);
   }
   if (is_target) {
     return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
   }
-  if (source_.is_kiwi() && follows()) KIWI_RETURN_IF_ERROR(source_.MasterOffset().status());
-  return CheckIsMaster(info_);
+  if (SourceIsKiwi() && follows()) KIWI_RETURN_IF_ERROR(source->MasterOffset().status());
+  return CheckIsMaster(info);
 }
 
-Status ServerImport::CheckIsMaster(const std::string& info) const {
-  if (options_.cutover && !source_.is_kiwi() && InfoField(info, "role") == "slave") {
-    return {StatusCode::kInvalidArgument,
-            "the source is a replica, so pausing it would stop no writes; name its master"};
+Status ServerImport::CheckOtherUsers() {
+  std::set<std::string> known;
+  for (const Link& link : links_) {
+    KIWI_ASSIGN_OR_RETURN(const Value users, link.source->Ask(0, {"ACL", "LIST"}));
+    for (const Value& line : users.items) {
+      const std::string user = line.text.substr(0, line.text.find(' ', line.text.find(' ') + 1));
+      if (!known.insert(user).second || &link == &links_.front()) continue;
+      KIWI_RETURN_IF_ERROR(report_->Refuse(
+          "the " + user, "users are copied from " + source_.first().address().address.ToString() +
+                             ", which lacks it (see --skip-users)"));
+    }
   }
   return {};
 }
 
-bool ServerImport::SourceIsShard() const {
-  return InfoField(info_, "cluster_enabled") == "1" && !source_.is_kiwi();
+Status ServerImport::CheckIsMaster(const std::string& info) const {
+  if (options_.cutover && !SourceIsKiwi() && InfoField(info, "role") == "slave") {
+    return {StatusCode::kInvalidArgument,
+            "the source is a replica, so pausing it would stop no writes; name its master"};
+  }
+  return {};
 }
 
 int64_t ServerImport::pause_ms() const {
@@ -136,11 +174,12 @@ bool ServerImport::SourceIsBefore(int major, int minor) const {
          version < std::pair(major, minor);
 }
 
-Status ServerImport::CopyData() {
-  rdb::FileReader reader([this](char* out, size_t size) { return source_.Read(out, size); });
+Status ServerImport::CopyData(RedisSource* source) {
+  KIWI_RETURN_IF_ERROR(source->Synchronize(/*only_data=*/!follows()));
+  rdb::FileReader reader([source](char* out, size_t size) { return source->Read(out, size); });
   rdb::FileEntry entry;
   Result<bool> more = reader.Next(&entry);
-  if (more.ok()) {  // Nothing changes before there is something to import.
+  if (more.ok() && !target_->begun()) {  // Nothing changes before there is something to import.
     KIWI_RETURN_IF_ERROR(target_->Begin());
     if (users_) KIWI_RETURN_IF_ERROR(users_->Copy());
   }
@@ -149,7 +188,7 @@ Status ServerImport::CopyData() {
   }
   KIWI_RETURN_IF_ERROR(target_->Flush());
   KIWI_RETURN_IF_ERROR(more.status().WithContext("the data of the source"));
-  return source_.EndFile(reader.offset(), reader.rest());
+  return source->EndFile(reader.offset(), reader.rest());
 }
 
 Status ServerImport::Follow() {
@@ -160,16 +199,46 @@ Status ServerImport::Follow() {
         "yet, start again with --flush"};
   }
   target_->Summarize();
-  if (!OwnsAllKeys()) target_->replayer().ProtectDatabases();
-  KIWI_RETURN_IF_ERROR(follower_.Follow());
+  for (const Link& link : links_) {
+    if (!OwnsAllKeys() || source_.several()) link.replayer->ProtectDatabases();
+  }
+  target_->pipeline().SetRepeatable(false);
+  // A follower waits only for its own source, so several must take turns quickly.
+  const int64_t wait_ms = source_.several() ? 2 : 200;
+  for (bool was_close = false; !*stop_ && !SourceEnded() && (options_.follow || !was_close);) {
+    for (Link& link : links_) KIWI_RETURN_IF_ERROR(link.follower.Step(wait_ms));
+    const bool close =
+        std::ranges::all_of(links_, [](const Link& link) { return link.follower.close(); });
+    if (close && !was_close && source_.several()) {
+      std::printf("all masters are followed within a second%s\n", AdviceWhenClose(options_));
+      std::fflush(stdout);
+    }
+    was_close = close;
+  }
   if (*stop_ && !options_.follow) return {StatusCode::kAborted, "stopped before the cutover"};
-  return follower_.CatchUp();  // This keeps the pause short.
+  return CatchUp();  // This keeps the pause short.
+}
+
+Status ServerImport::CatchUp() {
+  for (Link& link : links_) KIWI_RETURN_IF_ERROR(link.follower.CatchUp());
+  return {};
+}
+
+Status ServerImport::BeginPause(int64_t ms) {
+  for (Link& link : links_) KIWI_RETURN_IF_ERROR(link.pause.Begin(ms));
+  return {};
+}
+
+bool ServerImport::EndPause() {
+  bool ended = true;
+  for (Link& link : links_) ended &= link.pause.End();
+  return ended;
 }
 
 Status ServerImport::PauseAndCompare() {
   Status possible(StatusCode::kInvalidArgument, "--skip-compare was given");
   if (options_.cutover || !options_.skip_compare) {
-    const Status pause = pause_.Begin(pause_ms());
+    const Status pause = BeginPause(pause_ms());
     paused_ = pause.ok();
     if (!options_.skip_compare) possible = pause;
     if (paused_) ImportReport::Say("the source holds back writes now");
@@ -177,8 +246,8 @@ Status ServerImport::PauseAndCompare() {
   }
   KIWI_RETURN_IF_ERROR(CatchUpUnderPause());
   KIWI_RETURN_IF_ERROR(UpdateUsers());
-  commands_at_pause_ = target_->replayer().commands();
-  if (follower_.source_ended()) possible = {StatusCode::kNetwork, "the source has ended"};
+  commands_at_pause_ = target_->commands();
+  if (SourceEnded()) possible = {StatusCode::kNetwork, "the source has ended"};
   if (possible.ok()) possible = Compare();
   if (possible.code() == StatusCode::kUnavailable) return possible;
   if (!possible.ok()) report_->Warn("nothing was compared: " + std::string(possible.message()));
@@ -188,12 +257,12 @@ Status ServerImport::PauseAndCompare() {
 // Only a source that refuses the command, or has ended, may go without a pause.
 Status ServerImport::TolerateNoPause(const Status& why) {
   if (!options_.cutover) return {};
-  if (why.code() == StatusCode::kNetwork && !source_.has_peers()) {
-    KIWI_RETURN_IF_ERROR(follower_.CatchUp());
+  if (why.code() == StatusCode::kNetwork && !source_.first().has_peers()) {
+    KIWI_RETURN_IF_ERROR(CatchUp());
   }
-  if (follower_.source_ended()) return {};
-  if (source_.has_peers() || why.code() != StatusCode::kInvalidArgument) {
-    pause_.End();
+  if (SourceEnded()) return {};
+  if (source_.first().has_peers() || why.code() != StatusCode::kInvalidArgument) {
+    EndPause();
     return why.WithContext("the source could not be paused");
   }
   report_->Warn(
@@ -202,21 +271,22 @@ Status ServerImport::TolerateNoPause(const Status& why) {
 }
 
 Status ServerImport::CheckPauseHeld() {
-  KIWI_RETURN_IF_ERROR(follower_.CatchUp());
-  if (target_->replayer().commands() == commands_at_pause_) return {};
+  KIWI_RETURN_IF_ERROR(CatchUp());
+  if (target_->commands() == commands_at_pause_) return {};
   return {StatusCode::kAborted, "the source took writes during its pause, so it may take more"};
 }
 
 // Releasing the expiry times can take minutes. A member of the source may have started meanwhile.
 Status ServerImport::ProlongPause() {
-  if (follower_.source_ended()) return {};
-  const Status prolonged = pause_.Begin(kPauseAfterCutoverMs);
+  if (SourceEnded()) return {};
+  const Status prolonged = BeginPause(kPauseAfterCutoverMs);
   if (const Status held = CheckPauseHeld(); !held.ok()) {
     (void)target_->End();  // The late writes may have brought held times.
     return held;
   }
-  if (follower_.source_ended()) return {};
+  if (SourceEnded()) return {};
   KIWI_RETURN_IF_ERROR(prolonged);
+  KIWI_RETURN_IF_ERROR(source_.CheckUnchanged());
   KIWI_ASSIGN_OR_RETURN(const Value info, source_.Ask(0, {"INFO", "replication"}));
   return CheckIsMaster(info.text);  // A failover may have demoted the source.
 }
@@ -225,12 +295,12 @@ Status ServerImport::ProlongPause() {
 // waits, CheckPauseHeld notices it.
 Status ServerImport::CatchUpUnderPause() {
   constexpr int kRoundsMax = 20;
-  KIWI_RETURN_IF_ERROR(follower_.CatchUp());
-  for (int round = 0; paused_ && source_.is_kiwi() && round < kRoundsMax; ++round) {
-    const uint64_t commands = target_->replayer().commands();
+  KIWI_RETURN_IF_ERROR(CatchUp());
+  for (int round = 0; paused_ && SourceIsKiwi() && round < kRoundsMax; ++round) {
+    const uint64_t commands = target_->commands();
     std::this_thread::sleep_for(std::chrono::milliseconds(250));
-    KIWI_RETURN_IF_ERROR(follower_.CatchUp());
-    if (target_->replayer().commands() == commands) break;
+    KIWI_RETURN_IF_ERROR(CatchUp());
+    if (target_->commands() == commands) break;
   }
   return {};
 }
@@ -262,19 +332,21 @@ Status ServerImport::UpdateUsers() {
 }
 
 void ServerImport::KeepAlive() {
-  if (follower_.source_ended()) return;
-  source_.SendNewline();
-  // A lapse shows when the import catches up for the last time.
-  if (paused_) (void)pause_.Renew(pause_ms());
+  if (SourceEnded()) return;
+  for (Link& link : links_) {
+    link.source->SendNewline();
+    // A lapse shows when the import catches up for the last time.
+    if (paused_) (void)link.pause.Renew(pause_ms());
+  }
 }
 
 void ServerImport::SettlePause(bool arrived) {
-  if (follower_.source_ended()) return;
+  if (SourceEnded()) return;
   if (arrived) {
     std::puts(
         "The source holds back writes for 24 hours, or until CLIENT UNPAUSE: clients can move to "
         "Kiwi");
-  } else if (pause_.End()) {
+  } else if (EndPause()) {
     ImportReport::Say("no cutover: the source takes writes again");
   } else {
     ImportReport::Say("no cutover, but the source may still be paused: run CLIENT UNPAUSE there");

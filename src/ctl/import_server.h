@@ -1,14 +1,16 @@
-// Imports a running server: its users and data, then its changes, and at last compares both sides.
+// Imports a running server, or all masters of a cluster: its users and data, then its changes, and at last compares both sides.
 #pragma once
 
 #include <atomic>
 #include <cstdint>
+#include <deque>
 #include <optional>
 #include <string>
 
 #include "ctl/follow.h"
 #include "ctl/import_target.h"
 #include "ctl/redis_source.h"
+#include "ctl/source_cluster.h"
 #include "ctl/source_pause.h"
 #include "ctl/user_copier.h"
 
@@ -26,13 +28,29 @@ class ServerImport {
   Status Run();
 
  private:
+  // The import has a link to each server of the source.
+  struct Link {
+    RedisSource* source;
+    Replayer* replayer;
+    SourcePause pause;
+    Follower follower;
+  };
+
   Status Check();
+  // Finds the servers of the source, and links them.
+  Status LinkSources();
   // Refuses a source that cannot be imported in the way that was asked for.
-  Status CheckSource();
+  Status CheckSource(RedisSource* source, const std::string& info);
   // Refuses a cutover from a server whose reply to INFO shows a replica.
   Status CheckIsMaster(const std::string& info) const;
-  Status CopyData();
+  // Lists the users that only other masters than the first one have.
+  Status CheckOtherUsers();
+  Status CopyData(RedisSource* source);
   Status Follow();
+  Status CatchUp();
+  Status BeginPause(int64_t ms);
+  // Returns true if the whole source takes writes again.
+  bool EndPause();
   Status PauseAndCompare();
   // Returns an error only if a cutover must fail for this reason.
   Status TolerateNoPause(const Status& why);
@@ -52,8 +70,12 @@ class ServerImport {
   bool follows() const { return options_.follow || options_.cutover; }
   int64_t pause_ms() const;
   bool SourceIsBefore(int major, int minor) const;
-  // Returns true if the source has only a part of the keys of a Redis Cluster.
-  bool SourceIsShard() const;
+  bool SourceIsKiwi() const { return !InfoField(info_, "kiwi_version").empty(); }
+  bool SourceIsInCluster() const { return InfoField(info_, "cluster_enabled") == "1"; }
+  // Returns true if the import leaves out other masters of the source.
+  bool SourceIsShard() const { return SourceIsInCluster() && options_.only_this_node; }
+  // The end of one of several masters is an error, so only a single source can have ended.
+  bool SourceEnded() const { return links_.front().follower.source_ended(); }
   // Returns true if all keys in Kiwi come from this import.
   bool OwnsAllKeys() const { return target_->starts_empty() && !SourceIsShard(); }
 
@@ -63,9 +85,8 @@ class ServerImport {
   ImportTarget* const target_;
   ImportReport* const report_;
   Clock* const clock_;
-  RedisSource source_;
-  SourcePause pause_;
-  Follower follower_;
+  SourceCluster source_;
+  std::deque<Link> links_;
   std::optional<UserCopier> users_;
   std::string info_;  // The source gave this reply to INFO before the import.
   bool paused_ = false;

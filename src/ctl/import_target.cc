@@ -24,6 +24,12 @@ std::string CommandNames(const Pipeline::Request& request) {
   return text + " in database " + std::to_string(request.db);
 }
 
+uint64_t SumOfInfos(const std::vector<std::string>& infos, std::string_view name) {
+  uint64_t sum = 0;
+  for (const std::string& info : infos) sum += InfoNumber(info, name);
+  return sum;
+}
+
 }  // namespace
 
 ImportTarget::ImportTarget(const ImportOptions& options, const std::atomic<bool>* stop,
@@ -39,8 +45,9 @@ ImportTarget::ImportTarget(const ImportOptions& options, const std::atomic<bool>
                                      const std::string& error) { return OnAnswer(request, error); },
                  .on_second = [this] { OnSecond(); }},
                 clock),
-      loader_(&pipeline_, &journal_, report, clock),
-      replayer_(&pipeline_, report, clock) {}
+      loader_(&pipeline_, &journal_, report, clock) {
+  AddReplayer();
+}
 
 Status ImportTarget::Connect(const std::string& source_password) {
   Result<Value> info = pipeline_.Ask(0, {"INFO"});
@@ -50,7 +57,11 @@ Status ImportTarget::Connect(const std::string& source_password) {
   }
   KIWI_RETURN_IF_ERROR(info.status());
   if (info->error) return {StatusCode::kInvalidArgument, "Kiwi refuses INFO: " + info->text};
-  info_ = info->text;
+  infos_ = {info->text};
+  if (InfoField(info->text, "cluster_enabled") == "1") KIWI_RETURN_IF_ERROR(pipeline_.FindShards());
+  if (pipeline_.sharded()) {
+    KIWI_ASSIGN_OR_RETURN(infos_, ReadInfos());
+  }
   KIWI_ASSIGN_OR_RETURN(const Value status, pipeline_.Ask(0, {"RAFT.STATUS"}));
   fingerprint_ = ClusterFingerprint(status);
   for (const Value& member : status["members"].items) {
@@ -58,6 +69,36 @@ Status ImportTarget::Connect(const std::string& source_password) {
     if (address.ok() && member["id"].text != status["node_id"].text) followers_.push_back(*address);
   }
   return {};
+}
+
+Result<std::vector<std::string>> ImportTarget::ReadInfos() {
+  std::map<Queryable*, std::string> latest;  // A shard may be visited twice.
+  KIWI_RETURN_IF_ERROR(pipeline_.ForEachPart([&latest](Queryable* part) -> Status {
+    KIWI_ASSIGN_OR_RETURN(const Value info, part->Ask(0, {"INFO"}));
+    latest[part] = info.text;
+    return {};
+  }));
+  std::vector<std::string> infos;
+  for (auto& [part, info] : latest) infos.push_back(std::move(info));
+  return infos;
+}
+
+bool ImportTarget::starts_empty() const {
+  return options_.flush || std::ranges::all_of(infos_, [](const std::string& info) {
+           return KeysByDatabase(info).empty();
+         });
+}
+
+uint64_t ImportTarget::commands() const {
+  uint64_t sum = 0;
+  for (const Replayer& replayer : replayers_) sum += replayer.commands();
+  return sum;
+}
+
+bool ImportTarget::LeaderHasStream(const std::string& id) const {
+  return !id.empty() && std::ranges::any_of(infos_, [&id](const std::string& info) {
+    return InfoField(info, "master_replid") == id;
+  });
 }
 
 bool ImportTarget::FollowerHasStream(const std::string& id) const {
@@ -78,7 +119,7 @@ Status ImportTarget::Check(const ImportNeeds& needs) {
       return {StatusCode::kInvalidArgument, "the import needs EVAL in Kiwi: " + reply.text};
     }
   }
-  const uint64_t limit = InfoNumber(info_, "maxmemory");
+  const uint64_t limit = SumOfInfos(infos_, "maxmemory");
   if (limit != 0 && needs.memory_bytes > limit) {
     ImportReport::Say("the data take " + std::to_string(needs.memory_bytes) +
                       " bytes in the source, and maxmemory is " + std::to_string(limit) +
@@ -92,10 +133,7 @@ Status ImportTarget::Check(const ImportNeeds& needs) {
 
 Status ImportTarget::Begin() {
   KIWI_RETURN_IF_ERROR(CheckStop());
-  if (options_.flush) {
-    KIWI_ASSIGN_OR_RETURN(const Value reply, pipeline_.Ask(0, {"FLUSHALL"}));
-    if (reply.error) return {StatusCode::kInvalidArgument, "Kiwi refuses FLUSHALL: " + reply.text};
-  }
+  if (options_.flush) KIWI_RETURN_IF_ERROR(pipeline_.TellEachPart({"FLUSHALL"}));
   journal_.Open(fingerprint_, /*resume=*/!starts_empty() && !options_.replace, needs_.keys);
   loader_.Configure({.replace_keys = options_.replace,
                      .replace_libraries = options_.replace || options_.flush,
@@ -118,12 +156,12 @@ Status ImportTarget::Add(rdb::FileEntry entry) {
 
 Status ImportTarget::Add(Command command) {
   KIWI_RETURN_IF_ERROR(CheckStop());
-  if (replayer_.commands() == 0) {
+  if (commands() == 0) {
     KIWI_RETURN_IF_ERROR(loader_.Flush());
     pipeline_.SetRepeatable(false);
   }
   copying_ = true;
-  return replayer_.Add(std::move(command));
+  return replayer().Add(std::move(command));
 }
 
 Status ImportTarget::Flush() {
@@ -138,9 +176,9 @@ Status ImportTarget::End() {
   pipeline_.Abandon();
   // Keys that were there before may come from an import that was killed.
   if (needs_.replays || !starts_empty()) KIWI_RETURN_IF_ERROR(ReleaseTimes());
-  KIWI_ASSIGN_OR_RETURN(const Value info, pipeline_.Ask(0, {"INFO", "stats"}));
-  const uint64_t before = InfoNumber(info_, "evicted_keys");
-  if (const uint64_t after = InfoNumber(info.text, "evicted_keys"); after > before) {
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> infos, ReadInfos());
+  const uint64_t before = SumOfInfos(infos_, "evicted_keys");
+  if (const uint64_t after = SumOfInfos(infos, "evicted_keys"); after > before) {
     report_->Miss(std::to_string(after - before) + " keys",
                   "Kiwi has evicted them (see maxmemory)");
   }
@@ -180,7 +218,7 @@ void ImportTarget::OnSecond() {
   if (needs_.keys > 0)
     line += " (" + std::to_string(std::min<uint64_t>(100, keys * 100 / needs_.keys)) + " %)";
   line += ", " + std::to_string(bytes_ >> 20) + " MB";
-  if (replayer_.commands() > 0) line += ", " + std::to_string(replayer_.commands()) + " commands";
+  if (commands() > 0) line += ", " + std::to_string(commands()) + " commands";
   ImportReport::Say(line);
 }
 
@@ -196,8 +234,7 @@ void ImportTarget::Summarize() const {
     details += " and " + std::to_string(counts.libraries) + " function libraries";
   std::string more;
   if (counts.expired > 0) more += "; " + std::to_string(counts.expired) + " had expired";
-  if (replayer_.commands() > 0)
-    more += "; " + std::to_string(replayer_.commands()) + " commands followed";
+  if (commands() > 0) more += "; " + std::to_string(commands()) + " commands followed";
   if (report_->missing() > 0) more += "; " + std::to_string(report_->missing()) + " not imported";
   std::printf("%s keys%s imported in %.1f s%s\n", std::to_string(counts.AllKeys()).c_str(),
               details.c_str(), static_cast<double>(clock_->MonotonicNs() - begin_ns_) / 1e9,

@@ -3,17 +3,19 @@
 
 #include <atomic>
 #include <cstdint>
+#include <deque>
 #include <functional>
+#include <map>
 #include <set>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "ctl/dispatcher.h"
 #include "ctl/import.h"
 #include "ctl/import_journal.h"
 #include "ctl/import_report.h"
 #include "ctl/key_loader.h"
-#include "ctl/pipeline.h"
 #include "ctl/replayer.h"
 
 namespace kiwi::ctl {
@@ -36,6 +38,8 @@ class ImportTarget {
   // Connects and reads INFO. If the cluster demands a password and none was given, an earlier import
   // may have copied it, so `source_password` is tried.
   Status Connect(const std::string& source_password);
+  // Returns true if the leader of a shard, or of the cluster, has this master_replid.
+  bool LeaderHasStream(const std::string& id) const;
   // Returns true if a follower has this master_replid, which differs between the nodes. A follower that does not
   // answer is passed over. Call this after Connect.
   bool FollowerHasStream(const std::string& id) const;
@@ -58,20 +62,25 @@ class ImportTarget {
 
   // Sets a function that runs about once a second while the cluster is busy. It must not use the cluster.
   void SetKeepAlive(std::function<void()> keep_alive) { keep_alive_ = std::move(keep_alive); }
-  const std::string& info() const { return info_; }
   const std::string& fingerprint() const { return fingerprint_; }
   // Returns true if the cluster holds no keys besides those of this import.
-  bool starts_empty() const { return options_.flush || KeysByDatabase(info_).empty(); }
+  bool starts_empty() const;
   bool begun() const { return begun_; }
   uint64_t conflicts() const { return loader_.counts().conflicts; }
-  Pipeline& pipeline() { return pipeline_; }
+  Dispatcher& pipeline() { return pipeline_; }
   ImportJournal& journal() { return journal_; }
-  Replayer& replayer() { return replayer_; }
+  Replayer& replayer() { return replayers_.front(); }
+  // Returns a replayer for one more stream of commands.
+  Replayer* AddReplayer() { return &replayers_.emplace_back(&pipeline_, report_, clock_); }
+  // Returns how many commands all replayers have sent.
+  uint64_t commands() const;
 
  private:
   Status OnAnswer(const Pipeline::Request& request, const std::string& error);
   void OnSecond();
   Status CheckStop() const;
+  // Returns the replies of all shards to INFO.
+  Result<std::vector<std::string>> ReadInfos();
 
   const ImportOptions& options_;
   const std::atomic<bool>* const stop_;
@@ -79,12 +88,12 @@ class ImportTarget {
   Clock* const clock_;
   const int64_t begin_ns_;
   ImportJournal journal_;
-  Pipeline pipeline_;
+  Dispatcher pipeline_;
   KeyLoader loader_;
-  Replayer replayer_;
+  std::deque<Replayer> replayers_;
   std::function<void()> keep_alive_;
-  std::string info_;         // The leader gave this reply to INFO before the import.
-  std::string fingerprint_;  // See ClusterFingerprint.
+  std::vector<std::string> infos_;  // The leaders gave these replies to INFO before the import.
+  std::string fingerprint_;         // See ClusterFingerprint.
   std::vector<Address> followers_;
   ImportNeeds needs_;
   bool begun_ = false;

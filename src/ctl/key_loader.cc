@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/hash.h"
 #include "base/numbers.h"
 #include "ctl/command_reader.h"
 #include "ctl/held_expiry.h"
@@ -56,13 +57,15 @@ Status KeyLoader::Restore(rdb::FileEntry entry) {
   if (options_.replace_keys) command.emplace_back("REPLACE");
   if (entry.idle_s >= 0) command.insert(command.end(), {"IDLETIME", use});
   if (entry.idle_s < 0 && entry.frequency >= 0) command.insert(command.end(), {"FREQ", use});
-  Pipeline::Request request{.db = entry.db, .db_after = entry.db, .is_key = true};
+  Pipeline::Request request{
+      .db = entry.db, .db_after = entry.db, .slot = KeySlot(entry.key), .is_key = true};
   AppendCommand(command, &request.bytes);
   request.key_ids = {ImportJournal::KeyId(entry.db, entry.key)};
   return pipeline_->Send(std::move(request));
 }
 
 Status KeyLoader::AddLibrary(const std::string& code) {
+  if (!libraries_.insert(ImportJournal::LibraryId(code)).second) return {};
   const std::string name = "the library " + code.substr(0, code.find('\n'));
   if (journal_->Had(ImportJournal::LibraryId(code))) {
     report_->Warn("an earlier import has copied " + name +

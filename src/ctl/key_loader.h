@@ -3,14 +3,15 @@
 
 #include <cstdint>
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
 #include "base/clock.h"
+#include "ctl/dispatcher.h"
 #include "ctl/import_journal.h"
 #include "ctl/import_report.h"
 #include "ctl/key_state.h"
-#include "ctl/pipeline.h"
 #include "rdb/format/file_reader.h"
 
 namespace kiwi::ctl {
@@ -37,7 +38,7 @@ class KeyLoader {
     uint64_t AllKeys() const;
   };
 
-  KeyLoader(Pipeline* pipeline, ImportJournal* journal, ImportReport* report, Clock* clock)
+  KeyLoader(Dispatcher* pipeline, ImportJournal* journal, ImportReport* report, Clock* clock)
       : pipeline_(pipeline), journal_(journal), report_(report), clock_(clock) {}
 
   // Sets the options for the entries to come.
@@ -62,12 +63,13 @@ class KeyLoader {
   void NoteExisting(uint64_t db, std::string key, KeyState wanted);
   Status CompareExisting();
 
-  Pipeline* const pipeline_;
+  Dispatcher* const pipeline_;
   ImportJournal* const journal_;
   ImportReport* const report_;
   Clock* const clock_;
   Options options_;
   Counts counts_;
+  std::set<ImportJournal::Id> libraries_;  // Each master of a cluster sends them.
   std::map<uint64_t, Existing> existing_;
   size_t existing_bytes_ = 0;
 };

@@ -602,6 +602,8 @@ class CommandLine {
     command->add_flag("--flush", import_.flush, "Delete the keys in Kiwi first");
     command->add_flag("--replace", import_.replace, "Overwrite keys that Kiwi has already");
     command->add_flag("--keep-going", import_.keep_going, "List and skip what cannot be imported");
+    command->add_flag("--only-this-node", import_.only_this_node,
+                      "Leave out the other masters of a Redis Cluster");
     command->add_flag("--skip-users", import_.skip_users, "Do not copy ACL users");
     command->add_flag("--skip-compare", import_.skip_compare, "Do not compare the two sides");
     command

@@ -13,7 +13,6 @@
 namespace kiwi::ctl {
 namespace {
 
-constexpr size_t kWrittenTogether = size_t{64} << 10;
 constexpr int64_t kNsPerSecond = 1'000'000'000;
 constexpr int64_t kPauseMs = 200;  // before what failed is sent again
 
@@ -66,8 +65,14 @@ Result<Replies> Pipeline::AskAll(uint64_t db, const std::vector<Command>& comman
     const auto failed = std::ranges::find_if(*replies, [](const Value& reply) {
       return reply.error && (HadNoEffect(reply.text) || reply.text.starts_with("UNKNOWN"));
     });
-    if (failed == replies->end()) return replies;
+    if (failed == replies->end()) {
+      failing_since_ns_ = 0;
+      return replies;
+    }
     KIWI_RETURN_IF_ERROR(Recover({StatusCode::kUnavailable, failed->text}));
+    if (options_.reroute && failed->text.starts_with("MOVED")) {
+      return Status(StatusCode::kBusy, failed->text);
+    }
   }
 }
 
@@ -80,6 +85,7 @@ void Pipeline::Abandon() {
   if (!requests_.empty()) client_ = nullptr;
   requests_.clear();
   again_.clear();
+  again_slots_.clear();
   written_ = written_bytes_ = bytes_ = 0;
   failing_since_ns_ = 0;
 }
@@ -115,17 +121,15 @@ void Pipeline::Push(Request request) {
   requests_.push_back({.request = std::move(request)});
 }
 
-Status Pipeline::Send(Request request) {
-  KIWI_RETURN_IF_ERROR(CheckDatabase(request.db));
-  Push(std::move(request));
-  // Small commands are written together.
-  if (requests_.size() % 256 == 0 || bytes_ >= kWrittenTogether) KIWI_RETURN_IF_ERROR(Pump(0));
-  while (full()) KIWI_RETURN_IF_ERROR(Pump(1000));
-  return {};
+pollfd Pipeline::Interest() const {
+  if (client_ == nullptr) return {-1, 0, 0};
+  const bool unsent = client_->has_unsent() ||
+                      (written_ < requests_.size() && (again_.empty() || written_bytes_ > 0));
+  return {client_->fd(), static_cast<short>(unsent ? POLLIN | POLLOUT : POLLIN), 0};
 }
 
 Status Pipeline::Flush() {
-  while (!idle() || !again_.empty()) KIWI_RETURN_IF_ERROR(Pump(1000));
+  while (!idle()) KIWI_RETURN_IF_ERROR(Pump(1000));
   return {};
 }
 
@@ -133,11 +137,7 @@ Status Pipeline::Pump(int64_t wait_ms, int other_fd) {
   if (client_ == nullptr) KIWI_RETURN_IF_ERROR(Recover({}));
   Status status = Write();
   if (status.ok()) {
-    const bool unsent = client_->has_unsent() ||
-                        (written_ < requests_.size() && (again_.empty() || written_bytes_ > 0));
-    std::array<pollfd, 2> fds = {
-        pollfd{client_->fd(), static_cast<short>(unsent ? POLLIN | POLLOUT : POLLIN), 0},
-        pollfd{other_fd, POLLIN, 0}};
+    std::array<pollfd, 2> fds = {Interest(), pollfd{other_fd, POLLIN, 0}};
     poll(fds.data(), fds.size(), static_cast<int>(std::min<int64_t>(wait_ms, 1000)));
     if (fds[0].revents & ~POLLOUT) status = Read();
   }
@@ -201,13 +201,19 @@ Status Pipeline::Settle(Pending pending) {
   if (unknown && !repeatable_) return Unclear(error);
   if (unknown || HadNoEffect(error)) {
     why_again_ = error;
+    again_slots_.insert(pending.request.slot);
     again_.push_back(std::move(pending.request));
     return {};
   }
-  if (!repeatable_ && !again_.empty()) return Unclear(why_again_);
+  if (!repeatable_ && HasOvertaken(pending.request)) return Unclear(why_again_);
   failing_since_ns_ = 0;
   position_ = pending.request.position;
   return options_.on_answer(pending.request, error);
+}
+
+// A shard refuses single slots, and the order of commands matters only within a slot.
+bool Pipeline::HasOvertaken(const Request& request) const {
+  return options_.reroute ? again_slots_.contains(request.slot) : !again_.empty();
 }
 
 Status Pipeline::Recover(const Status& why) {
@@ -236,6 +242,8 @@ Status Pipeline::Recover(const Status& why) {
   requests_.clear();
   written_ = written_bytes_ = bytes_ = 0;
   db_ = 0;
+  again_slots_.clear();
+  if (options_.reroute) options_.reroute(client_.get(), &requests);
   for (Request& request : requests) Push(std::move(request));
   return {};
 }

@@ -14,6 +14,14 @@ Result<client::Value> Queryable::Ask(uint64_t db, const Command& command) {
   return std::move(replies.front());
 }
 
+Status Queryable::TellEachPart(const Command& command) {
+  return ForEachPart([&command](Queryable* part) -> Status {
+    KIWI_ASSIGN_OR_RETURN(const client::Value reply, part->Ask(0, command));
+    if (!reply.error) return {};
+    return {StatusCode::kInvalidArgument, "Kiwi refuses " + command[0] + ": " + reply.text};
+  });
+}
+
 Status Queryable::Scan(uint64_t db,
                        const std::function<Status(const std::vector<std::string>&)>& visit) {
   std::string cursor = "0";

@@ -24,6 +24,12 @@ class Queryable {
   virtual Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) = 0;
   Result<client::Value> Ask(uint64_t db, const Command& command);
 
+  // Calls `visit` with each server that holds a part of the keys. INFO and SCAN cover only such a part.
+  using PartVisitor = std::function<Status(Queryable* part)>;
+  virtual Status ForEachPart(const PartVisitor& visit) { return visit(this); }
+  // Sends a command without keys to each part. An error reply becomes kInvalidArgument.
+  Status TellEachPart(const Command& command);
+
   // Calls `visit` with the keys of a database, a page at a time. A key may appear twice.
   Status Scan(uint64_t db, const std::function<Status(const std::vector<std::string>&)>& visit);
 };

@@ -130,6 +130,7 @@ Result<std::string> RedisSource::ReadLine() {
       received_.erase(0, end + 1);
       if (line.ends_with('\r')) line.pop_back();
       if (!line.empty()) return line;
+      if (on_wait_) on_wait_();
       continue;
     }
     std::array<char, 1024> bytes;
@@ -257,7 +258,7 @@ void RedisSource::Acknowledge(uint64_t offset) {
 // A master that sends only data closes the connection behind them. What we wrote then would reset it, and the data
 // that we have not read yet would be lost.
 void RedisSource::SendNewline() {
-  if (!only_data_) (void)Write("\n");
+  if (client_ != nullptr && !only_data_) (void)Write("\n");
 }
 
 Result<std::string> RedisSource::RecognizeKiwi() {

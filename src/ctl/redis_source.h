@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
@@ -38,7 +39,10 @@ class RedisSource final : public Queryable {
   Result<client::Value> RaftStatus();
   bool is_kiwi() const { return members_ > 0; }
   // Returns true if other nodes can take writes while the source is down.
-  bool has_peers() const { return members_ > 1; }
+  bool has_peers() const { return members_ > 1 || assumes_peers_; }
+  void AssumePeers() { assumes_peers_ = true; }
+  // Sets a function that runs about once a second while the source prepares its data.
+  void SetOnWait(std::function<void()> on_wait) { on_wait_ = std::move(on_wait); }
 
   // Asks for all data, which Read then returns as an RDB file. only_data: nothing will follow.
   Status Synchronize(bool only_data);
@@ -77,7 +81,9 @@ class RedisSource final : public Queryable {
   std::unique_ptr<client::Client> client_;
   std::unique_ptr<client::Client> asking_;  // for AskAll
   uint64_t asking_db_ = 0;
-  size_t members_ = 0;    // A cluster of Kiwi had this many at the start.
+  size_t members_ = 0;  // A cluster of Kiwi had this many at the start.
+  bool assumes_peers_ = false;
+  std::function<void()> on_wait_;
   std::string received_;  // and not yet returned by Read
   std::string end_mark_;  // of the file; empty: its size is known
   uint64_t file_bytes_ = 0;

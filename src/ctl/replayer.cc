@@ -8,8 +8,10 @@
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/command.h"
+#include "ctl/command_reader.h"
 #include "ctl/held_expiry.h"
 #include "ctl/import_journal.h"
+#include "ctl/slot_routing.h"
 #include "rdb/format/codes.h"
 
 namespace kiwi::ctl {
@@ -99,6 +101,10 @@ bool ChangesWholeDatabases(const std::string& name) {
          EqualsLower(name, "swapdb");
 }
 
+bool FramesCommands(const std::string& name) {
+  return EqualsLower(name, "multi") || EqualsLower(name, "exec") || EqualsLower(name, "select");
+}
+
 void AddKeyIds(uint64_t db, commands::Args args, std::vector<uint64_t>* ids) {
   using commands::CommandTable;
   const commands::Command* const command = CommandTable::Get().Find(args);
@@ -132,6 +138,7 @@ bool TranslateCommand(Command* command, ImportReport* report) {
 
 Status Replayer::Add(Command command, uint64_t position) {
   if (!TranslateCommand(&command, report_)) return {};
+  if (skips_functions_ && EqualsLower(command[0], "function")) return {};
   if (protects_databases_ && ChangesWholeDatabases(command[0])) {
     return {StatusCode::kInvalidArgument,
             "the source has run " + command[0] + ", which would also affect Kiwi's other keys"};
@@ -144,17 +151,48 @@ Status Replayer::Add(Command command, uint64_t position) {
     KIWI_RETURN_IF_ERROR(pipeline_->CheckDatabase(db_));
     if (!continues) return {};
   }
-  if (!continues) request_ = {.commands = 0, .db = db_};
+  if (!continues) {
+    request_ = {.commands = 0, .db = db_};
+    scattered_ = false;
+  }
   HoldExpiry(clock_->WallMs(), &command);
   const std::vector<std::string_view> args(command.begin(), command.end());
   AppendCommand(args, &request_.bytes);
   AddKeyIds(db_, args, &request_.key_ids);
+  if (pipeline_->sharded()) NoteSlot(command);
   ++request_.commands;
   ++commands_;
   if (continues ? !EqualsLower(command[0], "exec") : EqualsLower(command[0], "multi")) return {};
   request_.db_after = db_;
   request_.position = position;
-  return pipeline_->Send(std::exchange(request_, {.commands = 0}));
+  Pipeline::Request request = std::exchange(request_, {.commands = 0});
+  return scattered_ ? SendApart(request) : pipeline_->Send(std::move(request));
+}
+
+void Replayer::NoteSlot(const Command& command) {
+  if (FramesCommands(command[0])) return;
+  const int slot = SlotOf(command);
+  if (slot < 0 || (request_.slot != kWithoutSlot && request_.slot != slot)) scattered_ = true;
+  request_.slot = slot;
+}
+
+// A cluster with shards has only database 0.
+Status Replayer::SendApart(const Pipeline::Request& request) {
+  for (Command& command : DecodeCommands(request.bytes)) {
+    if (FramesCommands(command[0])) continue;
+    if (ChangesWholeDatabases(command[0]) || EqualsLower(command[0], "script")) {
+      KIWI_RETURN_IF_ERROR(pipeline_->TellEachPart(command));
+      continue;
+    }
+    for (const Command& part : SplitBySlot(std::move(command))) {
+      Pipeline::Request single{.slot = SlotOf(part)};
+      const std::vector<std::string_view> args(part.begin(), part.end());
+      AppendCommand(args, &single.bytes);
+      AddKeyIds(0, args, &single.key_ids);
+      KIWI_RETURN_IF_ERROR(pipeline_->Send(std::move(single)));
+    }
+  }
+  return {};
 }
 
 void Replayer::Reset() {

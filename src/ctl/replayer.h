@@ -4,8 +4,8 @@
 #include <cstdint>
 
 #include "base/clock.h"
+#include "ctl/dispatcher.h"
 #include "ctl/import_report.h"
-#include "ctl/pipeline.h"
 
 namespace kiwi::ctl {
 
@@ -16,7 +16,7 @@ bool TranslateCommand(Command* command, ImportReport* report);
 // One thread.
 class Replayer {
  public:
-  Replayer(Pipeline* pipeline, ImportReport* report, Clock* clock)
+  Replayer(Dispatcher* pipeline, ImportReport* report, Clock* clock)
       : pipeline_(pipeline), report_(report), clock_(clock) {}
 
   // Sends a command, or keeps it until its transaction is complete. `position` is where the command
@@ -24,6 +24,8 @@ class Replayer {
   Status Add(Command command, uint64_t position = 0);
   // Makes Add fail at a command that empties or swaps databases, because they hold keys of others.
   void ProtectDatabases() { protects_databases_ = true; }
+  // Makes Add leave out FUNCTION commands, because they come from another master of the same cluster.
+  void SkipFunctions() { skips_functions_ = true; }
   // Starts again in database 0, and drops an incomplete transaction.
   void Reset();
 
@@ -31,13 +33,20 @@ class Replayer {
   uint64_t commands() const { return commands_; }
 
  private:
-  Pipeline* const pipeline_;
+  // Notes the slot of a command of request_.
+  void NoteSlot(const Command& command);
+  // Sends the commands of a request that no single shard can execute.
+  Status SendApart(const Pipeline::Request& request);
+
+  Dispatcher* const pipeline_;
   ImportReport* const report_;
   Clock* const clock_;
   uint64_t db_ = 0;                           // The source has selected this database.
   Pipeline::Request request_{.commands = 0};  // This holds an incomplete transaction.
+  bool scattered_ = false;                    // request_ needs SendApart.
   uint64_t commands_ = 0;
   bool protects_databases_ = false;
+  bool skips_functions_ = false;
 };
 
 }  // namespace kiwi::ctl

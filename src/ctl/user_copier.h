@@ -6,9 +6,9 @@
 #include <utility>
 #include <vector>
 
+#include "ctl/dispatcher.h"
 #include "ctl/import_journal.h"
 #include "ctl/import_report.h"
-#include "ctl/pipeline.h"
 
 namespace kiwi::ctl {
 
@@ -22,7 +22,7 @@ class UserCopier {
     bool channels_are_open = false;  // Before Redis 6.2, every user may use all channels.
   };
 
-  UserCopier(Queryable* source, Pipeline* kiwi, ImportJournal* journal, Options options,
+  UserCopier(Queryable* source, Dispatcher* kiwi, ImportJournal* journal, Options options,
              ImportReport* report)
       : source_(source),
         kiwi_(kiwi),
@@ -55,7 +55,7 @@ class UserCopier {
   Status SetUser(const std::string& name, Rules rules);
 
   Queryable* const source_;
-  Pipeline* const kiwi_;
+  Dispatcher* const kiwi_;
   ImportJournal* const journal_;
   const Options options_;
   ImportReport* const report_;

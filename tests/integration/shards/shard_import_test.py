@@ -1,0 +1,199 @@
+"""Imports a Valkey cluster, a single server and a sharded Kiwi into a sharded cluster."""
+import collections
+import contextlib
+import itertools
+import signal
+import subprocess
+import threading
+
+import pytest
+
+from testing.ctl import ctl, ctl_command, succeeded
+from testing.ports import free_port
+from testing.resp import RespError, info, ok, unanswered
+from testing.shards import SLOTS, key_slot
+from testing.wait import wait_until
+
+LIBRARY = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
+LATE_LIBRARY = LIBRARY.replace("lib", "late").replace("echo", "e")
+NO_DELAY = {"repl-diskless-sync-delay": 0}
+HOUR_S = 3600
+
+
+@pytest.fixture(autouse=True)
+def journal_folder(monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+
+
+def url(server):
+    return f"redis://127.0.0.1:{server.port}"
+
+
+def count_keys(shards):
+    return sum(cluster.leader().command("DBSIZE") for cluster in shards.clusters)
+
+
+@pytest.fixture
+def masters(start_reference):
+    """Three masters of a Valkey cluster, with a third of the slots each."""
+    servers = [start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY}) for _ in range(3)]
+    for i, server in enumerate(servers):
+        ok(server.command("CLUSTER", "ADDSLOTSRANGE", SLOTS * i // 3, SLOTS * (i + 1) // 3 - 1))
+        for other in servers[:i]:
+            ok(server.command("CLUSTER", "MEET", "127.0.0.1", other.port, other.args["cluster-port"]))
+    wait_until("the cluster serves", lambda: all(b"state:ok" in s.command("CLUSTER", "INFO") for s in servers))
+    return servers
+
+
+def master_of(masters, key):
+    return next(server for i, server in enumerate(masters) if key_slot(key) < SLOTS * (i + 1) // 3)
+
+
+class Import:
+    """A running `kiwi-ctl import`."""
+
+    def __init__(self, tmp_path, node, *words):
+        self.log = tmp_path / "import.log"
+        with open(self.log, "wb") as out:
+            self.process = subprocess.Popen(ctl_command("import", *words, node=node), stdout=out, stderr=out)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *unused):
+        self.process.kill()
+        self.process.wait()
+        print(self.log.read_text())
+
+    def await_line(self, text):
+        wait_until(f"the import says {text}", lambda: text in self.log.read_text() or self.process.poll() is not None)
+        assert text in self.log.read_text()
+
+    def finish(self):
+        """Presses Ctrl-C, and returns the exit code."""
+        self.process.send_signal(signal.SIGINT)
+        return self.process.wait(60)
+
+
+@contextlib.contextmanager
+def counting(server_of):
+    """Increments counters until the block ends, and yields their values. A repeated or lost INCR would show."""
+    counts, stop = collections.Counter(), threading.Event()
+
+    def run():
+        clients = {}
+        for key in itertools.cycle(f"counter{i}" for i in range(50)):
+            if stop.wait(0.001):
+                return
+            server = server_of(key)
+            if server not in clients:
+                clients[server] = server.client()
+            counts[key] = clients[server].command("INCR", key)
+
+    thread = threading.Thread(target=run)
+    thread.start()
+    try:
+        yield counts
+    finally:
+        stop.set()
+        thread.join()
+
+
+def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_path):
+    shards = start_shards(2)
+    keys = [f"key{i}" for i in range(100)]
+    for key in keys:
+        ok(master_of(masters, key).command("SET", key, key, "EX", HOUR_S))
+    for server in masters:
+        ok(server.command("ACL", "SETUSER", "reports", "on", ">secret", "~*", "+@read"))
+        assert server.command("FUNCTION", "LOAD", LIBRARY) == b"lib"
+    with Import(tmp_path, shards.leader(1), "--follow", "--cutover", url(masters[1])) as running:
+        with counting(lambda key: master_of(masters, key)) as counts:
+            running.await_line("all masters are followed")
+            for server in masters:
+                assert server.command("FUNCTION", "LOAD", LATE_LIBRARY) == b"late"
+            shards.migrate(0, 1, 0, 6000)
+            shards.migrate(1, 0, 3000, 5000)
+            running.await_line("MOVED")
+        assert running.finish() == 0
+        running.await_line(f"{len(keys) + len(counts)} keys compared, 0 differences")
+    assert {key: int(shards.command("GET", key)) for key in counts} == counts
+    assert all(0 < shards.command("TTL", key) <= HOUR_S for key in keys)
+    assert count_keys(shards) == len(keys) + len(counts)
+    for index in (0, 1):
+        ok(shards.leader(index).command("AUTH", "reports", "secret"))
+        assert shards.command("FCALL", "e", 1, shards.key_on(index)) == shards.key_on(index).encode()
+    for server in masters:
+        with server.client() as client:
+            client.send(b"SET %s 1\r\n" % next(key for key in keys if master_of(masters, key) is server).encode())
+            wait_until("the write waits", lambda: int(info(server.client())["blocked_clients"]) == 1)
+            assert unanswered(client)
+        ok(server.command("CLIENT", "UNPAUSE"))
+
+    # A source that moves a slot is refused, before anything is deleted.
+    ok(masters[0].command("CLUSTER", "SETSLOT", 5, "MIGRATING", masters[1].command("CLUSTER", "MYID")))
+    refused = ctl("import", "--flush", url(masters[2]), node=shards.leader(0))
+    assert refused.returncode == 1 and "Kiwi is unchanged: the source moves slots" in refused.stderr
+
+
+def test_single_server_is_spread_over_the_shards(start_shards, start_reference, start_node, tmp_path):
+    shards, source = start_shards(2), start_reference(NO_DELAY)
+    here, there = shards.key_on(0), shards.key_on(1)
+    ok(source.command("MSET", here, 0, there, 0))
+    ok(source.command("SET", "elsewhere", 1, db=3))
+    refused = ctl("import", url(source), node=shards.leader(0))
+    assert refused.returncode == 1 and "Kiwi is unchanged: Kiwi has no database 3" in refused.stderr
+    assert count_keys(shards) == 0
+    ok(source.command("FLUSHDB", db=3))
+
+    ok(shards.command("SET", shards.key_on(1, "old"), 1))
+    many = [f"many{i}" for i in range(20)]
+    with Import(tmp_path, shards.leader(0), "--flush", "--follow", url(source)) as running, source.client() as client:
+        running.await_line("less than a second")
+        assert count_keys(shards) == 2
+        replies = client.pipeline([
+            ("MSET", *(word for key in many for word in ("gone" + key, 1))), ("FLUSHALL",),
+            ("MSET", *(word for key in many for word in (key, 1))), ("DEL", *many[:10]),
+            ("MULTI",), ("INCR", here), ("INCRBY", there, 2), ("EXPIRE", there, HOUR_S), ("EXEC",)])
+        assert not any(isinstance(reply, RespError) for reply in replies)
+        assert running.finish() == 0
+        running.await_line("12 keys compared, 0 differences")
+    assert (shards.command("GET", here), shards.command("GET", there), count_keys(shards)) == (b"1", b"2", 12)
+
+    # All shards of Kiwi serve as a source, too.
+    single = start_node()
+    succeeded(ctl("import", url(shards.leader(1)), node=single))
+    assert single.command("DBSIZE") == 12
+
+    with Import(tmp_path, shards.leader(0), "--flush", "--follow", url(source)) as running:
+        running.await_line("commands followed")
+        ok(source.command("RENAME", here, there))
+        running.await_line("CROSSSLOT")
+        assert running.process.wait(60) == 1
+
+
+@pytest.mark.soak
+def test_change_of_leader_repeats_no_write(start_shards, masters, tmp_path):
+    shards = start_shards(2, nodes=3)
+    with Import(tmp_path, shards.leader(0), "--follow", url(masters[0])) as running:
+        with counting(lambda key: master_of(masters, key)) as counts:
+            running.await_line("all masters are followed")
+            for index in (1, 0):
+                leader = shards.leader(index)
+                ok(leader.command("RAFT.TRANSFER_LEADER"))
+                shards.clusters[index].leader(other_than=leader)
+                shards.await_agreement()
+        if running.finish() != 0:  # The import must then admit that it does not know.
+            assert "it is not known which of the last commands" in running.log.read_text()
+            return
+    assert {key: int(shards.command("GET", key)) for key in counts} == counts
+
+
+@pytest.mark.soak
+def test_end_of_one_master_fails_the_import(start_shards, masters, tmp_path):
+    shards = start_shards(2)
+    with Import(tmp_path, shards.leader(0), "--follow", url(masters[0])) as running:
+        running.await_line("all masters are followed")
+        masters[2].stop()
+        assert running.process.wait(60) == 2
+        running.await_line("the others may take writes")
