@@ -23,7 +23,8 @@ Value Text(std::string text) {
 // Stores `reply`, which is the first piece, and all later ones. `client` may be null if the reply is an error.
 Result<Value> StoreBackup(Result<Value> reply, Client* client, NewFile& file,
                           const std::string& path,
-                          const std::shared_ptr<const storage::Keyring>& keys) {
+                          const std::shared_ptr<const storage::Keyring>& keys,
+                          const BackupCheck& check) {
   uint64_t bytes = 0;
   while (reply.ok() && !reply->error && !(*reply)["piece"].text.empty()) {
     const std::string& piece = (*reply)["piece"].text;
@@ -34,8 +35,10 @@ Result<Value> StoreBackup(Result<Value> reply, Client* client, NewFile& file,
   if (!reply.ok()) return Incomplete(reply.status());
   if (reply->error) return reply;
   if (bytes == 0) return Incomplete({StatusCode::kNetwork, "the node sent no data"});
-  KIWI_RETURN_IF_ERROR(VerifyBackup(file.partial_path(), keys)
-                           .WithContext("the backup does not load, and no file was left"));
+  const Result<std::optional<CheckpointReport>> contents = VerifyBackup(file.partial_path(), keys);
+  KIWI_RETURN_IF_ERROR(
+      contents.status().WithContext("the backup does not load, and no file was left"));
+  if (check) KIWI_RETURN_IF_ERROR(check(*contents));
   KIWI_RETURN_IF_ERROR(file.Commit());
   Value report;
   report.list = true;
@@ -47,14 +50,15 @@ Result<Value> StoreBackup(Result<Value> reply, Client* client, NewFile& file,
 }  // namespace
 
 Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
-                          const std::shared_ptr<const storage::Keyring>& keys) {
+                          const std::shared_ptr<const storage::Keyring>& keys,
+                          const BackupCheck& check) {
   NewFile file(path);
   KIWI_RETURN_IF_ERROR(file.Create());
   std::unique_ptr<Client> client;
   std::vector<std::string> begin = {"RAFT.FETCH_BACKUP", "0"};
   if (stale) begin.emplace_back("STALE");
   Result<Value> reply = cluster->TellAny(begin, &client);
-  return StoreBackup(std::move(reply), client.get(), file, path, keys);
+  return StoreBackup(std::move(reply), client.get(), file, path, keys, check);
 }
 
 Result<Value> FetchBackup(Client* client, const std::string& path,
@@ -62,7 +66,8 @@ Result<Value> FetchBackup(Client* client, const std::string& path,
   NewFile file(path);
   KIWI_RETURN_IF_ERROR(file.Create());
   client->SetTimeout(kConversationMs);
-  return StoreBackup(client->Command({"RAFT.FETCH_BACKUP", "0"}), client, file, path, keys);
+  return StoreBackup(client->Command({"RAFT.FETCH_BACKUP", "0"}), client, file, path, keys,
+                     nullptr);
 }
 
 }  // namespace kiwi::ctl

@@ -1,19 +1,26 @@
 // `kiwi-ctl backup`: fetches a backup of a node into a new file on this machine.
 #pragma once
 
+#include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "ctl/cluster_client.h"
+#include "ctl/offline/stored_checkpoint.h"
 #include "storage/crypt/keyring.h"
 
 namespace kiwi::ctl {
 
-// The file appears only if it passes VerifyBackup, and replaces none. Returns a map for people: path, index of the
+// Gets the result of VerifyBackup, and may reject the file.
+using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&)>;
+
+// The file appears only if it passes VerifyBackup and `check`, and replaces none. Returns a map for people: path, index of the
 // last log entry that it covers, term, bytes; or the server's error. With `stale`, the backup may lack
 // acknowledged writes, and the node needs no leader.
 Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
-                          const std::shared_ptr<const storage::Keyring>& keys);
+                          const std::shared_ptr<const storage::Keyring>& keys,
+                          const BackupCheck& check = nullptr);
 // Fetches a backup with all acknowledged writes over this connection, and works like the function above.
 Result<Value> FetchBackup(Client* client, const std::string& path,
                           const std::shared_ptr<const storage::Keyring>& keys);

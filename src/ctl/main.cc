@@ -11,6 +11,7 @@
 #include <functional>
 #include <iterator>
 #include <map>
+#include <optional>
 #include <set>
 #include <span>
 #include <sstream>
@@ -29,8 +30,10 @@
 #include "ctl/offline/inspect.h"
 #include "ctl/offline/salvage.h"
 #include "ctl/redis_source.h"
+#include "ctl/shards/backup_folder.h"
 #include "ctl/shards/deployment_client.h"
 #include "ctl/shards/overview.h"
+#include "ctl/shards/reconnect.h"
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
@@ -236,6 +239,31 @@ int ShowStatus(const ClusterClientOptions& options, bool json, bool local) {
   std::fputs((json ? JsonOfMap(*status) + "\n" : DescribeGroup(*status)).c_str(), stdout);
   const std::string fault = WriteFault(*status);
   return fault.empty() ? 0 : Fail(fault);
+}
+
+// With `local` or `stale`, it saves only the shard of --node.
+int Backup(const ClusterClientOptions& options, const std::string& path, bool local, bool stale,
+           const std::shared_ptr<const storage::Keyring>& keys) {
+  const bool whole = !local && !stale;
+  Status why(StatusCode::kUnavailable, "the node knew no other shards");
+  if (whole) {
+    const Result<Topology> topology = ReadTopology(options, &SystemClock());
+    if (!topology.ok()) why = topology.status();
+    if (topology.ok() && topology->sharded()) {
+      return ExitCode(FetchBackupFolder(options, path, keys, &SystemClock()));
+    }
+    // Without shards, a user needs no permission for SHARD STATUS.
+    if (!topology.ok() && why.code() != StatusCode::kInvalidArgument) return ExitCode(why);
+  }
+  const auto check = [&](const std::optional<CheckpointReport>& contents) -> Status {
+    if (!contents || !contents->shard.sharded()) return {};
+    const std::string part = "the backup holds only shard " + std::to_string(contents->shard.id);
+    if (whole) return why.WithContext(part);
+    Fail(part);
+    return {};
+  };
+  ClusterClient cluster(options, &SystemClock());
+  return Print(FetchBackup(&cluster, path, stale, keys, check), /*maps=*/true);
 }
 
 int RotateKey(const ClusterClientOptions& options) {
@@ -444,6 +472,21 @@ class CommandLine {
     return command;
   }
 
+  void AddReconnect(CLI::App* parent) {
+    CLI::App* const command =
+        Add(parent, "reconnect", "Join restored or recovered shards with the others", [this] {
+          reconnect_.cluster = connection_;
+          return ExitCode(ReconnectShards(reconnect_, &SystemClock()));
+        });
+    command->add_option("node", reconnect_.others,
+                        "The client address of a node of each restored shard, besides --node");
+    command->add_flag("--accept-loss", reconnect_.accept_loss,
+                      "Go on although no shard has the newest keys of some slots");
+    command->add_flag("--forget-missing", reconnect_.forget_missing,
+                      "Remove the shards that are neither named nor reachable");
+    command->footer("docs/guides/restore.md describes the whole procedure.");
+  }
+
   void AddShards() {
     CLI::App* const group = app_.add_subcommand("shard", "Add, remove and balance shards");
     group->require_subcommand(1);
@@ -458,6 +501,7 @@ class CommandLine {
                   [this](DeploymentClient* d) { return RemoveShard(d, shard_id_, dry_run_); })
         ->add_option("id", shard_id_, "The number of the shard")
         ->required();
+    AddReconnect(group);
     for (const Forwarder& forwarder : kShardForwarders) AddForwarder(group, forwarder);
     AddForwarders(group, "balancer", "Control the balancer", kBalancerForwarders);
     AddForwarders(group, "spare", "Manage the nodes that replace dead members", kSpareForwarders);
@@ -490,12 +534,13 @@ class CommandLine {
   }
 
   void AddBackupAndRestore() {
-    CLI::App* const backup = Add(&app_, "backup", "Save a backup of --node", [this] {
-      ClusterClient cluster(connection_, &SystemClock());
+    CLI::App* const backup = Add(&app_, "backup", "Save a backup of the cluster", [this] {
       return WithKeys(
-          [&] { return Print(FetchBackup(&cluster, file_, stale_, source_.keys), /*maps=*/true); });
+          [this] { return Backup(connection_, file_, only_own_shard_, stale_, source_.keys); });
     });
-    backup->add_option("file", file_, "A new file on this machine")->required();
+    backup->add_option("file", file_, "A new file on this machine, or a new folder for shards")
+        ->required();
+    backup->add_flag("--local", only_own_shard_, "Save only the shard of --node, into a file");
     backup->add_flag("--stale", stale_,
                      "Save what the node has, although it may lack acknowledged writes");
     AddKeyOptions(backup);
@@ -515,6 +560,7 @@ class CommandLine {
     CLI::App* const command =
         Add(&app_, "archive", "Keep backups and all later writes, to restore any moment", [this] {
           return WithKeys([this] {
+            if (const Status one = AnnounceShard(connection_); !one.ok()) return ExitCode(one);
             archiver_.cluster = connection_;
             archiver_.keys = source_.keys;
             return Archive(archiver_);
@@ -556,8 +602,10 @@ class CommandLine {
   void AddOffline() {
     constexpr char kEither[] = "The data directory of a stopped node, or a backup";
     AddOnFiles("check", "Look for damage in a data directory, a backup or an archive",
-               "The data directory of a stopped node, a backup, or an archive",
-               [this] { return CheckData(source_); });
+               "The data directory of a stopped node, a backup, or an archive", [this] {
+                 return IsBackupFolder(source_.path) ? CheckBackupFolder(source_.path, source_.keys)
+                                                     : CheckData(source_);
+               });
 
     CLI::App* const log = AddOnFiles(
         "log", "List the commands in an archive or in the log of a stopped node",
@@ -664,6 +712,7 @@ class CommandLine {
   ClusterClientOptions connection_;
   ArchiverOptions archiver_;
   ImportOptions import_;
+  ReconnectOptions reconnect_;
   storage::KeySource key_source_;
   OfflineSource source_;
   LogFilter filter_;

@@ -156,7 +156,10 @@ Status MaybeRestore(const config::CommandLine& line, const config::Config& confi
   KIWI_ASSIGN_OR_RETURN(const archive::Target until,
                         archive::ParseTarget(line.until_index, line.until_time));
   return RestoreBackup(options.engine,
-                       {.path = line.restore_from, .until = until, .keep_ttl = line.keep_ttl},
+                       {.path = line.restore_from,
+                        .until = until,
+                        .keep_ttl = line.keep_ttl,
+                        .may_be_shard = options.cluster_enabled && options.cluster.has_value()},
                        clock);
 }
 

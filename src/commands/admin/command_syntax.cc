@@ -304,7 +304,9 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"shard|add", "host:port"},
     {"shard|balancer", "(ON | OFF)"},
     {"shard|drain", "id [CANCEL]"},
+    {"shard|isolate", "id"},
     {"shard|plan", "[SLOTS]"},
+    {"shard|reconnect", "plan"},
     {"shard|remove", "id [FORCE]"},
     {"shard|spare", "(ADD host:port | REMOVE host:port | LIST)"},
 };

@@ -77,6 +77,27 @@ void ChangeDirectory(Context& ctx) {
   });
 }
 
+// --- the steps of kiwi-ctl shard reconnect ---
+
+void DumpShard(Context& ctx) {
+  if (ShardsView* const shards = ShardsOf(ctx)) ctx.reply.Bulk(shard::Encode(shards->Dump()));
+}
+
+void ShardIsolate(Context& ctx) {
+  int64_t deployment = 0;
+  ShardsView* const shards = ShardsOf(ctx);
+  if (shards == nullptr || !RangeArg(ctx, ctx.args[2], 1, INT64_MAX, &deployment)) return;
+  ReplyShardStatus(ctx.reply, shards->Isolate(static_cast<uint64_t>(deployment)));
+}
+
+void ShardReconnect(Context& ctx) {
+  ShardsView* const shards = ShardsOf(ctx);
+  if (shards == nullptr) return;
+  const std::optional plan = shard::Decode<shard::Reconnection>(ctx.args[2]);
+  if (!plan || plan->directory.deployment == 0) return ctx.reply.Error("ERR the plan is malformed");
+  ReplyShardStatus(ctx.reply, shards->Reconnect(*plan));
+}
+
 // --- SHARD STATUS ---
 
 void ReplyListedNode(Context& ctx, const shard::NodeInfo& node,
@@ -117,11 +138,12 @@ void ShardStatus(Context& ctx) {
                                 ? ctx.server->shards->Describe()
                                 : KnownShards{std::make_shared<const shard::ShardState>(), {}};
   const shard::Directory& directory = known.state->directory;
-  ctx.reply.Map(5);
+  ctx.reply.Map(6);
   ShardText(ctx, "deployment", std::to_string(directory.deployment));
   ShardNumber(ctx, "version", directory.version);
   ShardNumber(ctx, "shard", known.state->id);
   ShardNumber(ctx, "balancing", known.state->sharded() && directory.balancing);
+  ShardNumber(ctx, "detached", known.state->detached());
   ctx.reply.Bulk("shards");
   ctx.reply.Array(directory.shards.size());
   for (size_t i = 0; i < directory.shards.size(); ++i) {
@@ -139,6 +161,8 @@ void ShardHelp(Context& ctx) {
       "    Let the balancer carry out its plans, or keep it from beginning further actions.",
       "DRAIN <id> [CANCEL]",
       "    Mark a shard that is to give up its slots, or remove the mark.",
+      "DUMP, ISOLATE <id>, RECONNECT <plan>",
+      "    These are the steps of `kiwi-ctl shard reconnect`. Use that command instead.",
       "HEALTH",
       "    Show the health score of each node, from 0 to 100, with its reason.",
       "INIT",
@@ -181,6 +205,7 @@ constexpr CommandSpec kShardSubcommands[] = {
     ShardOperation("add", ShardAdd, 3, "Adds an empty cluster as a shard without slots."),
     ShardOperation("balancer", ShardBalancer, 3, "Turns the balancer on or off."),
     ShardOperation("drain", ShardDrain, -3, "Marks a shard that is to give up its slots."),
+    ShardOperation("dump", DumpShard, 2, "Returns the encoded state of this shard."),
     ShardQuestion("health", ShardHealth, 2, "Returns the health score of each node."),
     {.name = "help",
      .handler = ShardHelp,
@@ -192,7 +217,9 @@ constexpr CommandSpec kShardSubcommands[] = {
      .complexity = "O(1)",
      .summary = kHelpSummary},
     ShardOperation("init", ShardInit, 2, "Makes this cluster the first shard."),
+    ShardOperation("isolate", ShardIsolate, 3, "Cuts this shard off, to reconnect it."),
     ShardQuestion("plan", ShardPlan, -2, "Returns what the balancer would do, without doing it."),
+    ShardOperation("reconnect", ShardReconnect, 3, "Gives an isolated shard a new directory."),
     ShardOperation("remove", ShardRemove, -3, "Removes a shard that has no slots."),
     ShardOperation("spare", ShardSpare, -3,
                    "Adds, removes or lists the nodes that may replace members."),

@@ -71,6 +71,7 @@ namespace kiwi::commands {
   ROW(Upload)              \
   ROW(Once)                \
   ROW(MigrationLog)        \
+  ROW(ReconnectLog)        \
   ROW(Cluster)             \
   ROW(Shard)               \
   ROW(Acl)                 \

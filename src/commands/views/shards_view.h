@@ -1,11 +1,13 @@
 // Lets commands describe the shards of a deployment, and change its directory.
 #pragma once
 
+#include <cstdint>
 #include <memory>
 #include <vector>
 
 #include "base/status.h"
 #include "shard/core/directory.h"
+#include "shard/core/reconnect.h"
 #include "shard/core/report.h"
 #include "shard/core/slots.h"
 #include "shard/core/state.h"
@@ -38,6 +40,12 @@ class ShardsView {
   // With `force`, all other shards are asked instead of this one, which may be dead.
   virtual Status Remove(shard::ShardId id, bool force) = 0;
   virtual Status SetBalancing(bool on) = 0;
+
+  // These calls concern only this node's own shard (shard/core/reconnect.h). The changes wait until a majority
+  // has synced them, and have the errors of the calls above.
+  virtual shard::ShardDump Dump() = 0;
+  virtual Status Isolate(uint64_t deployment) = 0;
+  virtual Status Reconnect(const shard::Reconnection& plan) = 0;
 };
 
 }  // namespace kiwi::commands

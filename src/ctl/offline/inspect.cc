@@ -39,6 +39,9 @@ std::optional<raft::SnapshotMeta> CheckCheckpoint(const OfflineSource& source,
   if (!report.ok()) return std::nullopt;
   fmt::print("checkpoint {} index={} keys={}\n{}", path, report->meta.index, report->keys,
              report->salvage_record);
+  if (report->shard.sharded()) {
+    fmt::print("these are the data of shard {} alone\n", report->shard.id);
+  }
   return report->meta;
 }
 

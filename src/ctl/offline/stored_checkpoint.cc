@@ -3,7 +3,10 @@
 #include <filesystem>
 #include <utility>
 
+#include "base/hash.h"
+#include "commands/cluster/shard_state.h"
 #include "keyspace/keyspace.h"
+#include "keyspace/slot_states.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/files.h"
 #include "storage/kv/backend_files.h"
@@ -52,6 +55,16 @@ Result<StoredCheckpoint> ReadEnds(const std::filesystem::path& path,
   return checkpoint;
 }
 
+uint64_t CountHiddenKeys(keyspace::Keyspace& part) {
+  if (!part.slots().sharded()) return 0;
+  const keyspace::Db db(part, 0, {});
+  uint64_t keys = 0;
+  for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
+    if (part.slots().hides(slot)) keys += db.CountInSlot(slot);
+  }
+  return keys;
+}
+
 }  // namespace
 
 Result<StoredCheckpoint> OpenCheckpoint(const std::string& path,
@@ -78,21 +91,28 @@ Result<CheckpointReport> InspectCheckpoint(const std::string& path,
   keyspace::Keyspace part(checkpoint.file->meta().options);
   keyspace::CheckpointLoader loader(&part, checkpoint.file.get());
   loader.DropUnloadable(&report.unloadable);
-  KIWI_RETURN_IF_ERROR(loader.LoadInParts([] { return Status(); }).WithContext(path));
+  const auto count = [&] {
+    report.keys -= CountHiddenKeys(part);
+    return Status();
+  };
+  KIWI_RETURN_IF_ERROR(loader.LoadInParts(count).WithContext(path));
+  report.shard = commands::LoadShardState(part.records());
   if (const auto text = part.records().Find(kSalvageRecord)) report.salvage_record = *text;
   return report;
 }
 
-Status VerifyBackup(const std::string& path, const std::shared_ptr<const storage::Keyring>& keys) {
+Result<std::optional<CheckpointReport>> VerifyBackup(
+    const std::string& path, const std::shared_ptr<const storage::Keyring>& keys) {
   if (keys->source().empty()) {
     KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(FolderOf(path), nullptr));
     KIWI_ASSIGN_OR_RETURN(const auto file,
                           files->Open(std::filesystem::path(path).filename().string()));
     KIWI_ASSIGN_OR_RETURN(const storage::KeyId key, storage::VerifySealedFile(*file));
-    if (key != storage::kNoKey) return {};
+    if (key != storage::kNoKey) return std::optional<CheckpointReport>();
   }
-  KIWI_ASSIGN_OR_RETURN(const CheckpointReport contents, InspectCheckpoint(path, keys));
-  return contents.Loads();
+  KIWI_ASSIGN_OR_RETURN(CheckpointReport contents, InspectCheckpoint(path, keys));
+  KIWI_RETURN_IF_ERROR(contents.Loads());
+  return std::optional(std::move(contents));
 }
 
 }  // namespace kiwi::ctl

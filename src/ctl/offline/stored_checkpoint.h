@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -12,6 +13,7 @@
 #include "datadir/checkpoint_host.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/checkpoint_loader.h"
+#include "shard/core/state.h"
 #include "storage/crypt/keyring.h"
 
 namespace kiwi::ctl {
@@ -30,9 +32,10 @@ Result<StoredCheckpoint> OpenCheckpoint(const std::string& path,
 
 struct CheckpointReport {
   raft::SnapshotMeta meta;
-  uint64_t keys = 0;  // This includes the unloadable ones.
+  uint64_t keys = 0;  // This includes the unloadable ones, but not those of hidden slots.
   std::vector<keyspace::UnloadableKey> unloadable;
   std::string salvage_record;
+  shard::ShardState shard;
 
   // Returns kCorruption, with a line for each key, if a server would not load the file.
   Status Loads() const;
@@ -42,7 +45,9 @@ struct CheckpointReport {
 Result<CheckpointReport> InspectCheckpoint(const std::string& path,
                                            const std::shared_ptr<const storage::Keyring>& keys);
 
-// Checks a backup as far as `keys` allow. If it is encrypted and no keys were given, this verifies only its checksums.
-Status VerifyBackup(const std::string& path, const std::shared_ptr<const storage::Keyring>& keys);
+// Checks a backup as far as `keys` allow. If it is encrypted and no keys were given, this verifies only its checksums,
+// and returns no report.
+Result<std::optional<CheckpointReport>> VerifyBackup(
+    const std::string& path, const std::shared_ptr<const storage::Keyring>& keys);
 
 }  // namespace kiwi::ctl

@@ -78,6 +78,10 @@ Result<Topology> ParseTopology(const Value& reply, bool tls) {
     if (reply.text.starts_with("ERR")) return topology;
     return Status(StatusCode::kInvalidArgument, reply.text);
   }
+  if (reply["detached"].number() != 0) {
+    return Status(StatusCode::kInvalidArgument,
+                  "shard " + reply["shard"].text + " is detached: run kiwi-ctl shard reconnect");
+  }
   topology.deployment = reply["deployment"].text;
   topology.version = reply["version"].number();
   topology.own = static_cast<shard::ShardId>(reply["shard"].number());

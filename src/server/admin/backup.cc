@@ -12,6 +12,7 @@
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/new_file.h"
+#include "commands/cluster/shard_state.h"
 #include "datadir/checkpoint_host.h"
 #include "datadir/data_label.h"
 #include "datadir/state_store.h"
@@ -19,6 +20,7 @@
 #include "keyspace/checkpoint_file.h"
 #include "raft/core/confchange.h"
 #include "raft/storage/open_log.h"
+#include "shard/core/reconnect.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/files.h"
 
@@ -60,6 +62,12 @@ Result<std::optional<archive::Reader>> OpenArchive(const RestoreOptions& restore
   std::error_code ignored;
   if (restore.until.empty() && !fs::is_directory(restore.path, ignored))
     return std::optional<archive::Reader>();
+  if (fs::exists(restore.path + "/shard-1", ignored)) {
+    return Status(StatusCode::kInvalidArgument,
+                  restore.path +
+                      " is a backup of several shards: restore each of its files into a "
+                      "cluster of its own, and then run kiwi-ctl shard reconnect");
+  }
   KIWI_ASSIGN_OR_RETURN(archive::Reader reader, archive::Reader::Open(restore.path, keys));
   return std::optional(std::move(reader));
 }
@@ -73,6 +81,26 @@ std::string NameOfData(const RestoreOptions& restore, const datadir::CheckpointH
                                      : fmt::format("{} {}:{} {}", host.meta.membership.cluster_id,
                                                    host.meta.index, record, host.clock.now_ms);
   return restore.keep_ttl ? name + " keep-ttl" : name;
+}
+
+// The restored shard must neither reach its former deployment, nor serve slots that have migrated since. The
+// caller holds all stripes.
+Status DetachRestoredShard(keyspace::Keyspace& keyspace, const RestoreOptions& restore,
+                           const raft::SnapshotMeta& meta) {
+  shard::ShardState state = commands::LoadShardState(keyspace.records());
+  if (!state.sharded()) return {};
+  if (!restore.may_be_shard) {
+    return {StatusCode::kConfig,
+            fmt::format("the data are those of shard {} of a sharded cluster: set cluster-enabled "
+                        "and raft.port",
+                        state.id)};
+  }
+  Detach(state, meta.membership.cluster_id);
+  commands::StoreShardState(keyspace, state, meta.index);
+  KIWI_LOG(kWarn,
+           "restoring one shard, which serves nothing until kiwi-ctl shard reconnect shard={}",
+           state.id);
+  return {};
 }
 
 // Fills a new state from the source and proves that it loads. Its cluster is a new one, of which no member
@@ -113,6 +141,7 @@ Result<raft::SnapshotMeta> StageBackup(const request::EngineOptions& options,
   all.AddAll();
   {
     const keyspace::StripeLock lock(keyspace, all, keyspace::LockMode::kExclusive);
+    KIWI_RETURN_IF_ERROR(DetachRestoredShard(keyspace, restore, host.meta));
     checkpointer.Begin(
         {.applied_index = host.meta.index, .host = datadir::EncodeCheckpointHost(host)});
   }

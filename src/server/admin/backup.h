@@ -32,11 +32,13 @@ struct RestoreOptions {
   std::string path;       // This is a backup or an archive.
   archive::Target until;  // It needs an archive.
   bool keep_ttl = false;  // The time since the restored point does not count against times to live.
+  bool may_be_shard = false;  // The node has cluster-enabled and raft.port.
 };
 
 // Makes a data directory of a backup or an archive, to be opened as a new cluster with a log that begins
 // behind it. Returns kInvalidArgument if the directory is not empty. It refuses damaged files, and data
-// above options.node.feature_level, and then leaves the directory empty.
+// above options.node.feature_level, and then leaves the directory empty. A shard comes back detached
+// (shard/core/reconnect.h).
 Status RestoreBackup(const request::EngineOptions& options, const RestoreOptions& restore,
                      Clock* clock);
 

@@ -78,14 +78,17 @@ struct Directory {
   SlotMap
       slots;  // A copy may be ahead of its version, because shards learn of their own migrations first.
   bool balancing = true;  // The balancer carries out its plans.
+  uint64_t origin = 0;  // It is the first deployment id, once there has been another (reconnect.h).
   std::vector<Spare> spares;
 
+  uint64_t Origin() const { return origin != 0 ? origin : deployment; }
   const ShardInfo* Find(ShardId id) const {
     const auto shard = std::ranges::find(shards, id, &ShardInfo::id);
     return shard == shards.end() ? nullptr : &*shard;
   }
   static auto Fields(auto& d) {
-    return std::tie(d.deployment, d.version, d.last_id, d.shards, d.slots, d.balancing, d.spares);
+    return std::tie(d.deployment, d.version, d.last_id, d.shards, d.slots, d.balancing, d.spares,
+                    d.origin);
   }
   bool operator==(const Directory&) const = default;
 };

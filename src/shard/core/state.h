@@ -54,8 +54,13 @@ struct ShardState {
   // Both lists ascend by age, and keep some migrations that have ended.
   std::vector<Migration> exports;
   std::vector<Migration> imports;
+  // It names the Raft group and its last accepted loss, or is 0 until the leader has noted them.
+  uint64_t history = 0;
+  std::string
+      detached_from;  // A detached shard keeps its former state here, encoded (reconnect.h).
 
   bool sharded() const { return id != kNoShard; }
+  bool detached() const { return !detached_from.empty(); }
   // Returns true if a migration from or to this shard has not ended.
   bool migrating() const;
   SlotSet Frozen() const;
@@ -66,7 +71,8 @@ struct ShardState {
   void MergeSlots(const SlotMap& map);
 
   static auto Fields(auto& s) {
-    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports);
+    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports, s.history,
+                    s.detached_from);
   }
   bool operator==(const ShardState&) const = default;
 };

@@ -36,11 +36,14 @@ Result<std::string> BlockingCalls::CallLeader(ShardId shard, Method method, std:
 }
 
 Status BlockingCalls::Log(const DirectoryChange& change) {
+  return Execute({std::string(commands::kDirectoryCommand), Encode(change)});
+}
+
+Status BlockingCalls::Execute(std::vector<std::string> command) {
   const Result<std::string> logged = Await([&](Bus::Reply done) {
-    local_.store->Propose({std::string(commands::kDirectoryCommand), Encode(change)},
-                          [done = std::move(done)](const Status& status) {
-                            status.ok() ? done(std::string()) : done(status);
-                          });
+    local_.store->Propose(std::move(command), [done = std::move(done)](const Status& status) {
+      status.ok() ? done(std::string()) : done(status);
+    });
   });
   return AsRepeatable(logged.status());
 }

@@ -4,6 +4,7 @@
 #include <atomic>
 #include <cstdint>
 #include <string>
+#include <vector>
 
 #include "base/function_ref.h"
 #include "base/status.h"
@@ -26,6 +27,8 @@ class BlockingCalls {
                            int64_t timeout_ms);
   Result<std::string> CallLeader(ShardId shard, Method method, std::string request,
                                  int64_t timeout_ms);
+  // Returns once this node has applied the internal command. After kBusy it may take effect all the same.
+  Status Execute(std::vector<std::string> command);
   // Returns once this node has applied the change. The errors are those of ApplyDirectoryChange.
   Status Log(const DirectoryChange& change);
   // Waits until a majority has all that this leader has applied on its disks, or returns kBusy.

@@ -5,6 +5,7 @@
 
 #include "base/log.h"
 #include "base/random.h"
+#include "commands/cluster/reconnect_log.h"
 #include "shard/core/codec.h"
 #include "shard/directory/candidate.h"
 
@@ -18,16 +19,19 @@ constexpr int64_t kAdminTimeoutMs = 20'000;
 DirectoryService::DirectoryService(const LocalShard& local, commands::ClusterView* cluster)
     : store_(*local.store),
       calls_(local),
+      loss_guard_(local, &calls_),
       reporter_(local, cluster, [this] { keeper_.Wake(); }),
       keeper_(local, cluster, &calls_, &reporter_) {}
 
 Status DirectoryService::Start() {
+  KIWI_RETURN_IF_ERROR(loss_guard_.Start());
   KIWI_RETURN_IF_ERROR(keeper_.Start());
   return reporter_.Start();
 }
 
 void DirectoryService::Stop() {
   calls_.Interrupt();
+  loss_guard_.Stop();
   reporter_.Stop();
   keeper_.Stop();
 }
@@ -76,7 +80,30 @@ Status DirectoryService::SetBalancing(bool on) {
   return AskFirstShard({.kind = AdminRequest::Kind::kBalance, .on = on}).status();
 }
 
+ShardDump DirectoryService::Dump() {
+  return {.state = *store_.state(), .self = keeper_.OwnShard()};
+}
+
+Status DirectoryService::Isolate(uint64_t deployment) {
+  KIWI_RETURN_IF_ERROR(
+      calls_.Execute({std::string(commands::kShardIsolateCommand), std::to_string(deployment)}));
+  return calls_.AwaitSynced();
+}
+
+Status DirectoryService::Reconnect(const Reconnection& plan) {
+  if (store_.state()->directory.deployment != plan.directory.deployment) {
+    KIWI_RETURN_IF_ERROR(
+        calls_.Execute({std::string(commands::kShardReconnectCommand), Encode(plan)}));
+    KIWI_LOG(kInfo, "reconnected shard={} deployment={}", plan.id, plan.directory.deployment);
+  }
+  return calls_.AwaitSynced();
+}
+
 Result<ShardId> DirectoryService::AskFirstShard(const AdminRequest& request) {
+  if (store_.state()->detached()) {
+    return Status(StatusCode::kInvalidArgument,
+                  "this shard is detached: run kiwi-ctl shard reconnect first");
+  }
   if (!store_.state()->sharded()) {
     return Status(StatusCode::kInvalidArgument,
                   "this cluster has no shards: run SHARD INIT or SHARD ADD first");

@@ -6,6 +6,7 @@
 #include "commands/views/shards_view.h"
 #include "shard/directory/blocking_calls.h"
 #include "shard/directory/keeper.h"
+#include "shard/directory/loss_guard.h"
 #include "shard/directory/reporter.h"
 #include "shard/node/service.h"
 
@@ -30,12 +31,16 @@ class DirectoryService final : public commands::ShardsView {
   Status SetDraining(ShardId id, bool on) override;
   Status Remove(ShardId id, bool force) override;
   Status SetBalancing(bool on) override;
+  ShardDump Dump() override;
+  Status Isolate(uint64_t deployment) override;
+  Status Reconnect(const Reconnection& plan) override;
 
  private:
   Result<ShardId> AskFirstShard(const AdminRequest& request);
 
   const Store& store_;
   BlockingCalls calls_;
+  LossGuard loss_guard_;
   Reporter reporter_;
   Keeper keeper_;
 };

@@ -144,7 +144,8 @@ def test_backup_leaves_no_file_that_does_not_load(node, tmp_path):
 
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(TIMEOUT_SECONDS)
-        command = ctl_command("--node", f"127.0.0.1:{server.getsockname()[1]}", "backup", tmp_path / "backup")
+        command = ctl_command("--node", f"127.0.0.1:{server.getsockname()[1]}",
+                              "backup", "--local", tmp_path / "backup")
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process, server.accept()[0] as connection:
             for piece in (sent.read_bytes(), b""):
                 assert b"RAFT.FETCH_BACKUP" in connection.recv(1000)

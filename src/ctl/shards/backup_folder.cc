@@ -1,0 +1,228 @@
+#include "ctl/shards/backup_folder.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <chrono>
+#include <cinttypes>
+#include <cstdio>
+#include <filesystem>
+#include <fstream>
+#include <future>
+#include <map>
+#include <optional>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "base/new_file.h"
+#include "ctl/backup.h"
+#include "ctl/offline/stored_checkpoint.h"
+#include "ctl/shards/shard_dump.h"
+#include "ctl/shards/topology.h"
+#include "shard/core/reconnect.h"
+
+namespace kiwi::ctl {
+namespace {
+
+using BackupKeys = std::shared_ptr<const storage::Keyring>;
+
+constexpr char kFolderManifest[] = "/shards";
+constexpr char kFolderHeading[] = "kiwi backup of shards 1";
+
+std::string ShardFile(const std::string& folder, shard::ShardId id) {
+  return fmt::format("{}/shard-{}", folder, id);
+}
+
+struct ShardBackup {
+  shard::ShardState state;
+  uint64_t index = 0;
+  uint64_t bytes = 0;
+};
+
+// Returns the state, but without the slots and the copies that `before` lacks. The checkpoint of a moment
+// between the two has at least the rest.
+shard::ShardState HeldThroughout(const shard::ShardState& before, shard::ShardState after) {
+  shard::SlotSet unchanged;
+  for (const shard::SlotMap::Run& run : after.directory.slots.runs()) {
+    for (const shard::SlotMap::Run& old : before.directory.slots.runs()) {
+      if (old.epoch == run.epoch)
+        unchanged = unchanged | (shard::SlotSet(old.range) & shard::SlotSet(run.range));
+    }
+  }
+  after.owned = after.owned & before.owned & unchanged;
+  after.imports.clear();
+  after.exports.clear();
+  return after;
+}
+
+Result<ShardBackup> FetchShard(const Shard& wanted, const ClusterClientOptions& options,
+                               const std::string& path, const BackupKeys& keys, Clock* clock) {
+  const ClusterClientOptions access = OptionsFor(wanted, options);
+  KIWI_ASSIGN_OR_RETURN(const shard::ShardDump before, DumpShard(access, clock));
+  ClusterClient cluster(access, clock);
+  std::optional<shard::ShardState> inside;
+  const auto keep = [&inside](const std::optional<CheckpointReport>& contents) {
+    if (contents) inside = contents->shard;
+    return Status();
+  };
+  KIWI_ASSIGN_OR_RETURN(const Value report,
+                        FetchBackup(&cluster, path, /*stale=*/false, keys, keep));
+  if (report.error) return Status(StatusCode::kUnavailable, report.text);
+  if (!inside) {  // The file is encrypted with a key that was not given.
+    KIWI_ASSIGN_OR_RETURN(const shard::ShardDump after, DumpShard(access, clock));
+    inside = HeldThroughout(before.state, after.state);
+  }
+  if (inside->id != wanted.id || inside->detached()) {
+    return Status(StatusCode::kUnavailable,
+                  "it is not connected to the others; see kiwi-ctl shard reconnect");
+  }
+  return ShardBackup{.state = *std::move(inside),
+                     .index = static_cast<uint64_t>(report["index"].number()),
+                     .bytes = static_cast<uint64_t>(report["bytes"].number())};
+}
+
+// Returns the slots whose newest copy is in none of the files.
+shard::SlotSet Uncovered(const shard::SlotSurvey& survey) { return survey.lost | survey.outdated; }
+
+class FolderFetcher {
+ public:
+  FolderFetcher(const ClusterClientOptions& options, std::string folder, BackupKeys keys,
+                Clock* clock)
+      : options_(options), folder_(std::move(folder)), keys_(std::move(keys)), clock_(clock) {}
+
+  Status Run() {
+    constexpr int kRoundsMax = 8;
+    for (int round = 0; round < kRoundsMax; ++round) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(100 * round));
+      KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadTopology(options_, clock_));
+      if (!topology.sharded()) return {StatusCode::kUnavailable, "the node knows no shards"};
+      KIWI_RETURN_IF_ERROR(FetchLacking(topology));
+      std::vector<shard::ShardState> states;
+      for (const auto& [id, backup] : backups_) states.push_back(backup.state);
+      const shard::SlotSurvey survey = SurveySlots(states);
+      if (survey.whole() && MissingShards(states).empty()) return WriteManifest(survey.slots);
+      // These slots have reached their owner only after its checkpoint.
+      for (const shard::ShardState& state : states) {
+        if (survey.announced.SlotsOf(state.id).Overlaps(Uncovered(survey))) Discard(state.id);
+      }
+    }
+    return {StatusCode::kUnavailable,
+            "some slots are in no shard's backup, because they keep migrating or have no owner; "
+            "see kiwi-ctl status, and turn the balancer off"};
+  }
+
+ private:
+  void Discard(shard::ShardId id) {
+    std::remove(ShardFile(folder_, id).c_str());
+    backups_.erase(id);
+  }
+
+  // Fetches several shards at once, so that their moments lie close together.
+  Status FetchLacking(const Topology& topology) {
+    constexpr size_t kParallelMax = 16;
+    for (auto next = topology.shards.begin(); next != topology.shards.end();) {
+      std::vector<std::pair<const Shard*, std::future<Result<ShardBackup>>>> fetches;
+      for (; next != topology.shards.end() && fetches.size() < kParallelMax; ++next) {
+        if (backups_.contains(next->id)) continue;
+        fetches.emplace_back(&*next, std::async(std::launch::async, [this, wanted = &*next] {
+          return FetchShard(*wanted, options_, ShardFile(folder_, wanted->id), keys_, clock_);
+        }));
+      }
+      for (auto& [wanted, fetch] : fetches) {
+        Result<ShardBackup> backup = fetch.get();
+        KIWI_RETURN_IF_ERROR(backup.status().WithContext(wanted->Label()));
+        backups_[wanted->id] = *std::move(backup);
+      }
+    }
+    return {};
+  }
+
+  Status WriteManifest(const shard::SlotMap& slots) const {
+    std::string lines;
+    for (const auto& [id, backup] : backups_) {
+      lines += fmt::format("shard {} index={} bytes={} slots={}\n", id, backup.index, backup.bytes,
+                           slots.SlotsOf(id).ToString());
+    }
+    NewFile file(folder_ + kFolderManifest);
+    KIWI_RETURN_IF_ERROR(file.Create());
+    KIWI_RETURN_IF_ERROR(file.Append(fmt::format("{}\n{}", kFolderHeading, lines)));
+    KIWI_RETURN_IF_ERROR(file.Commit());
+    fmt::print("{}", lines);
+    return {};
+  }
+
+  const ClusterClientOptions& options_;
+  const std::string folder_;
+  const BackupKeys keys_;
+  Clock* const clock_;
+  std::map<shard::ShardId, ShardBackup> backups_;
+};
+
+// Returns the state in the file that a line of the manifest describes.
+Result<shard::ShardState> CheckListedShard(const std::string& folder, const std::string& line,
+                                           const BackupKeys& keys) {
+  shard::ShardId id = shard::kNoShard;
+  uint64_t index = 0;
+  if (std::sscanf(line.c_str(), "shard %" SCNu32 " index=%" SCNu64, &id, &index) != 2) {
+    return Status(StatusCode::kCorruption, folder + kFolderManifest + " is damaged");
+  }
+  const std::string path = ShardFile(folder, id);
+  KIWI_ASSIGN_OR_RETURN(CheckpointReport report, InspectCheckpoint(path, keys));
+  KIWI_RETURN_IF_ERROR(report.Loads().WithContext(path));
+  if (report.shard.id != id || report.meta.index != index) {
+    return Status(StatusCode::kCorruption, path + " belongs to another backup");
+  }
+  fmt::print("checkpoint {} index={} keys={}\n", path, index, report.keys);
+  return std::move(report.shard);
+}
+
+}  // namespace
+
+Status FetchBackupFolder(const ClusterClientOptions& options, const std::string& path,
+                         const BackupKeys& keys, Clock* clock) {
+  namespace fs = std::filesystem;
+  std::error_code error;
+  const fs::path whole = fs::absolute(path.substr(0, path.find_last_not_of('/') + 1), error);
+  const std::string partial = whole.string() + ".partial";
+  if (fs::exists(whole, error)) return {StatusCode::kInvalidArgument, path + " exists already"};
+  if (!fs::create_directory(partial, error)) {
+    return {StatusCode::kIo,
+            "cannot create " + partial + ": " + (error ? error.message() : "it exists already")};
+  }
+  Status status = FolderFetcher(options, partial, keys, clock).Run();
+  if (status.ok()) fs::rename(partial, whole, error);
+  if (error) status = {StatusCode::kIo, "cannot create " + path + ": " + error.message()};
+  if (status.ok()) return SyncDirectory(whole.parent_path().string());
+  fs::remove_all(partial, error);
+  return status.WithContext("no backup was made");
+}
+
+bool IsBackupFolder(const std::string& path) {
+  std::error_code ignored;
+  return std::filesystem::exists(path + kFolderManifest, ignored) ||
+         std::filesystem::exists(ShardFile(path, shard::kFirstShard), ignored);
+}
+
+Status CheckBackupFolder(const std::string& path, const BackupKeys& keys) {
+  std::ifstream manifest(path + kFolderManifest);
+  std::string line;
+  std::vector<shard::ShardState> states;
+  if (std::getline(manifest, line) && line == kFolderHeading) {
+    while (std::getline(manifest, line)) {
+      KIWI_ASSIGN_OR_RETURN(shard::ShardState state, CheckListedShard(path, line, keys));
+      states.push_back(std::move(state));
+    }
+  }
+  if (states.empty() || !MissingShards(states).empty()) {
+    return {StatusCode::kCorruption,
+            path + kFolderManifest + " is missing, damaged or lacks a shard"};
+  }
+  if (const shard::SlotSet slots = Uncovered(SurveySlots(states)); !slots.empty()) {
+    return {StatusCode::kCorruption, "the backup lacks the slots " + slots.ToString()};
+  }
+  fmt::print("no damage found\n");
+  return {};
+}
+
+}  // namespace kiwi::ctl

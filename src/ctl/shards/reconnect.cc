@@ -1,0 +1,181 @@
+#include "ctl/shards/reconnect.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <map>
+#include <optional>
+#include <random>
+#include <utility>
+
+#include "ctl/shards/shard_dump.h"
+#include "shard/core/codec.h"
+#include "shard/core/reconnect.h"
+
+namespace kiwi::ctl {
+namespace {
+
+uint64_t NewDeploymentId() {
+  std::random_device entropy;
+  return std::uniform_int_distribution<uint64_t>(1, INT64_MAX)(entropy);
+}
+
+std::string ShardName(shard::ShardId id) { return "shard " + std::to_string(id); }
+
+class Reconnector {
+ public:
+  Reconnector(const ReconnectOptions& options, Clock* clock) : options_(options), clock_(clock) {}
+
+  Status Run() {
+    KIWI_RETURN_IF_ERROR(AddNamed(options_.cluster));
+    for (const std::string& text : options_.others) {
+      KIWI_ASSIGN_OR_RETURN(const Address address, ParseAddress(text));
+      ClusterClientOptions named = options_.cluster;
+      named.nodes = {address};
+      KIWI_RETURN_IF_ERROR(AddNamed(named));
+    }
+    KIWI_RETURN_IF_ERROR(AddKnown());
+    KIWI_RETURN_IF_ERROR(CheckLosses().status());
+    return Change().WithContext(
+        "the shards are cut off from each other until you repeat this command");
+  }
+
+ private:
+  struct Member {
+    ClusterClientOptions access;
+    shard::ShardDump dump;
+  };
+
+  static uint64_t OriginOf(const shard::ShardDump& dump) {
+    return Undetached(dump.state).directory.Origin();
+  }
+
+  Status AddNamed(const ClusterClientOptions& access) {
+    const std::string address = access.nodes.front().ToString();
+    Result<shard::ShardDump> dump = DumpShard(access, clock_);
+    KIWI_RETURN_IF_ERROR(dump.status().WithContext(address));
+    if (!members_.empty() && OriginOf(*dump) != OriginOf(members_.begin()->second.dump)) {
+      return {StatusCode::kInvalidArgument, address + " is a shard of another cluster"};
+    }
+    const auto [member, is_new] = members_.try_emplace(dump->state.id, Member{access, *dump});
+    if (is_new || member->second.dump.self.cluster_id == dump->self.cluster_id) return {};
+    return {StatusCode::kInvalidArgument,
+            ShardName(dump->state.id) + " is named twice, also as " + address};
+  }
+
+  // Returns the shard if it still runs where a directory lists it.
+  std::optional<Member> Probe(const shard::ShardInfo& listed) const {
+    constexpr int64_t kProbeMs = 3000;
+    ClusterClientOptions access = options_.cluster;
+    access.nodes.clear();
+    for (const shard::NodeInfo& node : listed.nodes) {
+      access.nodes.push_back({node.client_host, node.ClientPort(access.connect.tls != nullptr)});
+    }
+    const auto answers = [&](const Address& node) {
+      return Client::Connect(node, access.connect, kProbeMs).ok();
+    };
+    if (std::ranges::none_of(access.nodes, answers)) return std::nullopt;
+    ClusterClientOptions brief = access;
+    brief.timeout_ms = std::min(access.timeout_ms, kProbeMs);
+    Result<shard::ShardDump> dump = DumpShard(brief, clock_);
+    const bool same = dump.ok() && dump->state.id == listed.id &&
+                      OriginOf(*dump) == OriginOf(members_.begin()->second.dump);
+    return same ? std::optional(Member{access, *std::move(dump)}) : std::nullopt;
+  }
+
+  // Adds the shards that serving ones know. The addresses in a detached shard's former directory are not used,
+  // because they may belong to the cluster whose backup was restored.
+  Status AddKnown() {
+    shard::Directory newest;
+    for (const auto& [id, member] : members_) {
+      const shard::ShardState& state = member.dump.state;
+      if (!state.detached() && state.directory.version >= newest.version) newest = state.directory;
+    }
+    for (const shard::ShardInfo& listed : newest.shards) {
+      const auto named = members_.find(listed.id);
+      const auto is_named = [&](uint64_t cluster_id) {
+        return named != members_.end() && named->second.dump.self.cluster_id == cluster_id;
+      };
+      if (is_named(listed.cluster_id)) continue;
+      std::optional<Member> found = Probe(listed);
+      if (!found || is_named(found->dump.self.cluster_id)) continue;
+      if (named != members_.end()) {
+        return {StatusCode::kInvalidArgument,
+                fmt::format("the former {} still runs at {}; stop it before you replace it",
+                            ShardName(listed.id), found->access.nodes.front().ToString())};
+      }
+      members_.emplace(listed.id, *std::move(found));
+    }
+    return {};
+  }
+
+  // Returns a line for each loss, or an error if the operator has not accepted it.
+  Result<std::string> CheckLosses() const {
+    std::vector<shard::ShardState> states;
+    for (const auto& [id, member] : members_) states.push_back(Undetached(member.dump.state));
+    std::string lines;
+    for (const shard::ShardId id : MissingShards(states)) lines += ShardName(id) + " is missing\n";
+    if (!lines.empty() && !options_.forget_missing) {
+      return Status(StatusCode::kInvalidArgument,
+                    lines + "name a node of each shard, or give these up with --forget-missing");
+    }
+    const shard::SlotSurvey survey = SurveySlots(states);
+    if (!survey.lost.empty()) {
+      lines += "no shard has the keys of the slots " + survey.lost.ToString() + "\n";
+    }
+    if (!survey.outdated.empty()) {
+      lines += "the slots " + survey.outdated.ToString() + " lack the writes since they migrated\n";
+    }
+    if (survey.whole() || options_.accept_loss) return lines;
+    return Status(StatusCode::kInvalidArgument,
+                  lines + "restore newer data, or go on with --accept-loss");
+  }
+
+  Status Tell(const Member& member, const char* subcommand, const std::string& argument) const {
+    const Result<Value> reply =
+        ClusterClient(member.access, clock_).TellLeader({"SHARD", subcommand, argument});
+    const Status status =
+        reply.ok() && reply->error ? Status(StatusCode::kUnavailable, reply->text) : reply.status();
+    return status.WithContext(ShardName(member.dump.state.id));
+  }
+
+  Status Change() {
+    std::map<shard::ShardId, uint64_t> isolated_as;
+    for (const auto& [id, member] : members_) {
+      isolated_as[id] = NewDeploymentId();
+      KIWI_RETURN_IF_ERROR(Tell(member, "ISOLATE", std::to_string(isolated_as[id])));
+    }
+    std::vector<shard::ShardDump> dumps;
+    for (auto& [id, member] : members_) {
+      KIWI_ASSIGN_OR_RETURN(member.dump, DumpShard(member.access, clock_));
+      if (member.dump.state.directory.deployment != isolated_as[id]) {
+        return {StatusCode::kBusy, ShardName(id) + " has changed meanwhile"};
+      }
+      dumps.push_back(member.dump);
+    }
+    KIWI_ASSIGN_OR_RETURN(const std::string losses, CheckLosses());
+    fmt::print("{}", losses);
+    const std::vector<shard::Reconnection> plans = PlanReconnection(dumps, NewDeploymentId());
+    auto plan = plans.begin();
+    for (const auto& [id, member] : members_) {
+      KIWI_RETURN_IF_ERROR(Tell(member, "RECONNECT", Encode(*plan)));
+      const shard::SlotSet slots = plan->directory.slots.SlotsOf(plan->id);
+      fmt::print("{}{} serves {}\n", ShardName(id), plan->id == id ? "" : " is now shard 1, and",
+                 slots.empty() ? "no slots" : "the slots " + slots.ToString());
+      ++plan;
+    }
+    return {};
+  }
+
+  const ReconnectOptions& options_;
+  Clock* const clock_;
+  std::map<shard::ShardId, Member> members_;
+};
+
+}  // namespace
+
+Status ReconnectShards(const ReconnectOptions& options, Clock* clock) {
+  return Reconnector(options, clock).Run();
+}
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,208 @@
+"""Backs up a sharded cluster, restores all of its shards or one, and reconnects them."""
+import concurrent.futures
+import contextlib
+import shutil
+
+import pytest
+
+from testing.ctl import ctl, succeeded
+from testing.keys import KEY_FILE
+from testing.resp import RespError, ok
+from testing.shards import Shards, key_slot, shard_status
+from testing.wait import wait_until
+
+KEYS = {f"key{i}": f"value{i}".encode() for i in range(200)}
+LIBRARY = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
+
+
+def address(cluster):
+    return f"127.0.0.1:{cluster.servers[0].port}"
+
+
+def fill(shards):
+    for key, value in KEYS.items():
+        ok(shards.command("SET", key, value))
+
+
+def contents(shards):
+    values = {key: shards.command("GET", key) for key in KEYS}
+    return {key: value for key, value in values.items() if value is not None}
+
+
+def count_keys(shards):
+    return sum(cluster.leader().command("DBSIZE") for cluster in shards.clusters)
+
+
+def without(first, last):
+    return {key: value for key, value in KEYS.items() if not first <= key_slot(key) <= last}
+
+
+def restore(shards, source, nodes=None):
+    cluster = shards.new_cluster(nodes, {"restore-from": source}).start()
+    for server in cluster.servers:
+        del server.args["restore-from"]
+    return cluster
+
+
+def serves_nothing(cluster):
+    replies = cluster.leader().client().pipeline([("GET", key) for key in KEYS])
+    return all(isinstance(reply, RespError) and reply.startswith("CLUSTERDOWN") for reply in replies)
+
+
+def refusal(result):
+    assert result.returncode == 1, result
+    return result.stderr
+
+
+def test_restore_of_all_shards_leaves_the_original_alone(start_shards, tmp_path):
+    shards, folder = start_shards(2), tmp_path / "backup"
+    fill(shards)
+    ok(shards.admin("ACL", "SETUSER", "reports", "on", ">secret", "~*", "+@read"))
+    assert shards.admin("FUNCTION", "LOAD", LIBRARY) == b"lib"
+    succeeded(ctl("backup", folder, node=shards.leader(1)))
+    assert "exists already" in refusal(ctl("backup", folder, node=shards.leader(0)))
+    assert "no damage found" in succeeded(ctl("check", folder))
+    ok(shards.command("SET", "later", 1))
+    before = shard_status(shards.leader(0))
+
+    clone = Shards()
+    clone.clusters = first, second = [restore(clone, folder / f"shard-{number}") for number in (1, 2)]
+    assert serves_nothing(first) and serves_nothing(second)
+    assert "shard 2 is missing" in refusal(ctl("shard", "reconnect", node=first.leader()))
+    assert "still runs" in refusal(ctl("shard", "reconnect", address(second), node=shards.leader(0)))
+    succeeded(ctl("shard", "reconnect", address(second), node=first.leader()))
+    clone.await_agreement()
+    assert contents(clone) == KEYS and count_keys(clone) == len(KEYS)
+    assert clone.command("FCALL", "echo", 1, clone.key_on(1)) == clone.key_on(1).encode()
+    ok(second.leader().command("AUTH", "reports", "secret"))
+    clone.migrate(1, 0, 9000, 12000)
+    assert contents(clone) == KEYS
+
+    after = shard_status(shards.leader(0))
+    assert (after["deployment"], after["version"]) == (before["deployment"], before["version"])
+    assert contents(shards) == KEYS and shards.command("GET", "later") == b"1"
+
+    lone = clone.new_cluster(args={"restore-from": folder}).servers[0]
+    assert "backup of several shards" in lone.refused_start()
+    lone.args |= {"restore-from": folder / "shard-2", "cluster-enabled": "no"}
+    assert "set cluster-enabled" in lone.refused_start()
+
+    assert "only shard 2" in ctl("backup", "--local", tmp_path / "part", node=shards.leader(1)).stderr
+    shutil.copy(tmp_path / "part", folder / "shard-1")
+    assert "another backup" in refusal(ctl("check", folder))
+    shards.leader(1).stop()
+    assert "shard 2" in refusal(ctl("--timeout", 1, "backup", tmp_path / "failed", node=shards.leader(0)))
+    assert not list(tmp_path.glob("failed*"))
+
+
+@pytest.mark.parametrize("lost", [pytest.param(0, marks=pytest.mark.soak), 1])
+def test_one_restored_shard_gives_up_slots_that_have_left(start_shards, tmp_path, lost):
+    shards, other = start_shards(2), 1 - lost
+    fill(shards)
+    succeeded(ctl("backup", tmp_path / "backup", node=shards.leader(0)))
+    left, gained = (8192 * lost, 8192 * lost + 2000), (8192 * other, 8192 * other + 2000)
+    shards.migrate(lost, other, *left)
+    shards.migrate(other, lost, *gained)
+    moved = next(key for key in KEYS if left[0] <= key_slot(key) <= left[1])
+    ok(shards.command("SET", moved, "newer"))
+    former = shards.leader(lost)
+    former.kill()
+
+    restored = shards.clusters[lost] = restore(shards, tmp_path / "backup" / f"shard-{lost + 1}")
+    assert serves_nothing(restored)
+    reconnect = ("shard", "reconnect", address(restored))
+    assert "no shard has the keys of the slots %d-%d" % gained in refusal(ctl(*reconnect, node=shards.leader(other)))
+    succeeded(ctl(*reconnect, "--accept-loss", node=shards.leader(other)))
+    shards.await_agreement()
+    assert contents(shards) == without(*gained) | {moved: b"newer"}
+    assert count_keys(shards) == len(without(*gained))
+    fill(shards)
+
+    # The replaced shard has no access to the others if it returns.
+    former.start()
+    shards.migrate(lost, other, *gained)
+    assert contents(shards) == KEYS
+    assert shard_status(former)["deployment"] != shard_status(restored.leader())["deployment"]
+
+
+def test_recovered_shard_waits_and_lost_first_shard_can_be_forgotten(start_shards):
+    shards = start_shards(2)
+    fill(shards)
+    survivor = shards.leader(1)
+    name = f"{survivor.id}@{survivor.status()['cluster_id']}"
+    survivor.stop()
+    survivor.args["recover-as-new-cluster"] = name
+    survivor.start()
+    assert serves_nothing(shards.clusters[1])
+    succeeded(ctl("shard", "reconnect", node=shards.leader(0)))
+    shards.await_agreement()
+    assert contents(shards) == KEYS
+
+    shards.clusters.pop(0).leader().kill()
+    assert "--accept-loss" in refusal(ctl("shard", "reconnect", "--forget-missing", node=survivor))
+    assert "is now shard 1" in succeeded(ctl("shard", "reconnect", "--forget-missing", "--accept-loss", node=survivor))
+    assert contents(shards) == without(0, 8191)
+    shards.add_shard()
+    shards.migrate(0, 1, 10000, 12000)
+    assert contents(shards) == without(0, 8191)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_backups_during_migrations_have_every_key(start_shards, tmp_path, encrypted):
+    (tmp_path / "key").write_text("ab" * 32 + "\n")
+    (tmp_path / "key").chmod(0o600)
+    shards = start_shards(3, args={KEY_FILE: tmp_path / "key"} if encrypted else {})
+    fill(shards)
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        backups = pool.submit(lambda: [ctl("backup", tmp_path / f"b{i}", node=shards.leader(2)) for i in range(8)])
+        owner = 0
+        while not backups.done():
+            shards.migrate(owner, (owner + 1) % 3, 0, 3000)
+            owner = (owner + 1) % 3
+    for i, result in enumerate(backups.result()):
+        succeeded(result)
+        succeeded(ctl("check", tmp_path / f"b{i}", *["--key-file", tmp_path / "key"] * encrypted))
+    with contextlib.closing(Shards(args={KEY_FILE: tmp_path / "key"} if encrypted else {})) as clone:
+        clone.clusters = [restore(clone, tmp_path / "b7" / f"shard-{n}", 3 if n == 1 else 1) for n in (1, 2, 3)]
+        succeeded(ctl("shard", "reconnect", *map(address, clone.clusters), node=clone.leader(0)))
+        clone.await_agreement()
+        assert contents(clone) == KEYS and count_keys(clone) == len(KEYS)
+
+
+@pytest.mark.soak
+def test_archive_restores_one_shard_to_a_point(start_shards, tmp_path):
+    shards = start_shards(2)
+    fill(shards)
+    archive = ("archive", tmp_path / "archive", "--once")
+    assert "only on shard 2" in ctl(*archive, node=shards.leader(1)).stderr
+    shards.migrate(0, 1, 0, 2000)
+    ok(shards.leader(1).command("FLUSHALL"))
+    succeeded(ctl(*archive, node=shards.leader(1)))
+    position = succeeded(ctl("log", tmp_path / "archive", "--command", "flushall")).split()[0]
+    shards.leader(1).stop()
+    args = {"restore-from": tmp_path / "archive", "until-index": position}
+    shards.clusters[1] = shards.new_cluster(args=args).start()
+    succeeded(ctl("shard", "reconnect", address(shards.clusters[1]), node=shards.leader(0)))
+    shards.await_agreement()
+    assert contents(shards) == KEYS
+
+
+@pytest.mark.soak
+def test_accepted_loss_detaches_the_shard(start_shards):
+    shards = start_shards(2, nodes=3)
+    fill(shards)
+    cluster = shards.clusters[1]
+    for server in cluster.servers:
+        server.kill()
+    for server in cluster.servers[1:]:
+        shutil.rmtree(server.folder)
+        server.folder.mkdir()
+    for server in cluster.servers:
+        server.start(wait=False)
+    wait_until("the shard has a leader", lambda: [
+        server.ask("RAFT.ACCEPT_LOSS") for server in cluster.servers] and cluster.agreed_leader(), pause=0.5)
+    wait_until("the shard is detached", lambda: serves_nothing(cluster))
+    succeeded(ctl("shard", "reconnect", node=shards.leader(0)))
+    shards.await_agreement()
+    assert contents(shards) == KEYS
