@@ -1,5 +1,5 @@
-# Alerts for Prometheus. The names of the scrape jobs begin with "kiwi", one job for each cluster, and the scrape
-# interval is 15 seconds or less. docs/guides/monitor.md explains the setup. Each alert links to its runbook below
+# Alerts for Prometheus. The names of the scrape jobs begin with "kiwi", one job for each cluster or shard, and the
+# scrape interval is 15 seconds or less. docs/guides/monitor.md explains the setup. Each alert links to its runbook below
 # the external label kiwi_docs, which is the address of Kiwi's docs folder.
 groups:
   - name: kiwi
@@ -207,3 +207,62 @@ groups:
           summary: "{{ $labels.instance }} cannot write its audit log"
           description: "Lines wait in memory, and are dropped when their queue is full. Check the file's disk."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiauditlineslost'
+
+      # Half of all nodes must agree, because a node that is cut off sees all other shards as failed.
+      - alert: KiwiShardDown
+        expr: >
+          count by (deployment, failed) (kiwi_shard_failed)
+          >= on (deployment) group_left () count by (deployment) (kiwi_shard_info) / 2
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} nodes hear of no leader of shard {{ $labels.failed }}"
+          description: "The shard has no leader, or is cut off from the other shards. Its slots may be down."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwisharddown'
+
+      - alert: KiwiFirstShardUnreachable
+        expr: min by (job, shard) (kiwi_shard_directory_silence_seconds{shard!="1"}) > 30
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "Shard {{ $labels.shard }} ({{ $labels.job }}) has not reached shard 1 for {{ $value | humanizeDuration }}"
+          description: "It serves its slots, but users, functions, settings and the list of shards cannot change."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwifirstshardunreachable'
+
+      - alert: KiwiMigrationStuck
+        expr: max by (job, shard, phase) (kiwi_shard_migrations_running{phase=~"committed|ready"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A migration of shard {{ $labels.shard }} ({{ $labels.job }}) stays {{ $labels.phase }}"
+          description: "Its slots may be down until source and target have leaders that reach each other."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimigrationstuck'
+
+      - alert: KiwiMigrationsFailing
+        expr: sum by (job, shard) (increase(kiwi_shard_migrations_total{result="aborted"}[30m])) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "Migrations from shard {{ $labels.shard }} ({{ $labels.job }}) fail repeatedly"
+          description: "The slots stay where they are. CLUSTER GETSLOTMIGRATIONS on that shard tells why."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwimigrationsfailing'
+
+      # The offset keeps frequent changes from looking like a lag.
+      - alert: KiwiSharedStateBehind
+        expr: >
+          max by (deployment, job, shard) (kiwi_shard_shared_version)
+          < on (deployment) group_left () max by (deployment) (kiwi_shard_shared_version{shard="1"} offset 1m)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Shard {{ $labels.shard }} ({{ $labels.job }}) lacks a change of users, functions or settings"
+          description: "A revoked password may still work there. The log of the leader of shard 1 has the reason."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwisharedstatebehind'
+
+      - alert: KiwiShardsInOneJob
+        expr: count by (job) (count by (job, shard) (kiwi_shard_info)) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The job {{ $labels.job }} scrapes {{ $value }} shards"
+          description: "The other alerts and the dashboards take a job for one Raft group. Give each shard its own job."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwishardsinonejob'

@@ -4,7 +4,8 @@
 To change a panel, edit its line below and run this script. With --check it writes nothing and fails if a file
 differs from its description.
 
-Queries name metrics only: `complete` adds the filter for the cluster and the nodes that the user has chosen.
+Queries name metrics only: `complete` adds the filter for the cluster and the nodes that the user has chosen. Each
+shard of a sharded cluster is a job of its own, so only the dashboard "shards" spans jobs.
 """
 import argparse
 import json
@@ -14,15 +15,17 @@ import sys
 
 FOLDER = pathlib.Path(__file__).resolve().parent
 FILTER = 'job="$job",instance=~"$instance"'
+SHARDS_FILTER = 'deployment="$deployment"'
 WINDOW = "[$__rate_interval]"
 
 
 # --- queries: each returns (legend, PromQL) ---
 
 def complete(query):
-    """Adds FILTER to every metric of a query."""
-    return re.sub(r"\b(kiwi_\w+)(?:\{(.*?)\})?",
-                  lambda m: f"{m[1]}{{{FILTER}{',' + m[2] if m[2] else ''}}}", query)
+    """Adds FILTER to every metric of a query. A query about shards gets SHARDS_FILTER on their metrics instead."""
+    prefix, chosen = ("kiwi_shard_", SHARDS_FILTER) if "kiwi_shard_" in query else ("kiwi_", FILTER)
+    return re.sub(rf"\b({prefix}\w+)(?:\{{(.*?)\}})?",
+                  lambda m: f"{m[1]}{{{chosen}{',' + m[2] if m[2] else ''}}}", query)
 
 
 def legend(by):
@@ -55,6 +58,16 @@ def quantile(share, histogram, by):
 def called(name, query):
     """The same query with another legend."""
     return name, query[1] if isinstance(query, tuple) else query
+
+
+def per_shard(metric, function="max"):
+    return called("shard {{shard}}", total(metric, "shard", function))
+
+
+def shard_rate(counter):
+    """The rate of a counter without the label shard, summed over the nodes of each shard."""
+    nodes = rate(counter, "job instance")[1]
+    return per_shard(f"{nodes} * on (job, instance) group_left (shard) kiwi_shard_info", "sum")
 
 
 # --- panels ---
@@ -206,6 +219,34 @@ DASHBOARDS = {
             graph("Buffers and caches", "bytes", total("kiwi_storage_memory_bytes", "instance")),
         ],
     }),
+    "shards": ("Kiwi: shards", {
+        "Shards": [
+            graph("Slots", "none", per_shard("kiwi_shard_slots")),
+            graph("Keys", "short", per_shard("kiwi_shard_keys")),
+            graph("Size", "bytes", per_shard("kiwi_shard_bytes")),
+            graph("Requests", "reqps", shard_rate("kiwi_requests_total")),
+            graph("Lowest health score", "none", per_shard("kiwi_shard_health_score", "min"),
+                  about="From 0 to 100. SHARD HEALTH names the node and the reason."),
+            graph("Failed shards", "none",
+                  called("seen from shard {{shard}}", per_shard("kiwi_shard_failed_shards"))),
+        ],
+        "Migrations": [
+            graph("Running", "none", per_shard(total("kiwi_shard_migrations_running", "shard instance")[1]),
+                  about="A migration counts on its source and on its target."),
+            graph("Decided", "short", increase("kiwi_shard_migrations_total", "result")),
+            graph("Sent", "Bps", called("shard {{shard}}", rate("kiwi_shard_migration_bytes_total", "shard"))),
+            graph("Last wait", "s", per_shard("kiwi_shard_migration_wait_seconds"),
+                  about="Commands for the moving slots wait so long at the handover."),
+            graph("Slots being deleted", "none", per_shard("kiwi_shard_garbage_slots")),
+        ],
+        "Balancer and directory": [
+            states("Balancer", {0: ("off", "yellow"), 1: ("on", "green")},
+                   called("balancer", 'max(kiwi_shard_balancer_enabled{shard="1"})')),
+            graph("Actions", "short", increase("kiwi_shard_balancer_actions_total", "action result")),
+            graph("Silence of shard 1", "s", per_shard("kiwi_shard_directory_silence_seconds"),
+                  about="Each node reports to the leader of shard 1 once a second."),
+        ],
+    }),
 }
 
 
@@ -262,6 +303,15 @@ def variable(name, label, **more):
     return {"name": name, "label": label, "type": "query", "datasource": SOURCE, "refresh": 2, "sort": 1} | more
 
 
+def choices(name):
+    """The variables by which the user chooses what a dashboard shows."""
+    if name == "shards":
+        return [variable("deployment", "Sharded cluster", query="label_values(kiwi_shard_info, deployment)")]
+    return [variable("job", "Cluster", query="label_values(kiwi_info, job)"),
+            variable("instance", "Node", query='label_values(kiwi_info{job="$job"}, instance)', multi=True,
+                     includeAll=True, allValue=".*", current={"text": "All", "value": "$__all"})]
+
+
 def dashboard_json(name, title, rows):
     return {
         "uid": f"kiwi-{name}", "title": title, "tags": ["kiwi"], "schemaVersion": 38, "editable": True,
@@ -270,9 +320,7 @@ def dashboard_json(name, title, rows):
                    "asDropdown": False, "targetBlank": False, "includeVars": True, "keepTime": True}],
         "templating": {"list": [
             {"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus"},
-            variable("job", "Cluster", query="label_values(kiwi_info, job)"),
-            variable("instance", "Node", query='label_values(kiwi_info{job="$job"}, instance)', multi=True,
-                     includeAll=True, allValue=".*", current={"text": "All", "value": "$__all"}),
+            *choices(name),
         ]},
         "panels": layout(rows),
     }

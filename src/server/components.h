@@ -50,6 +50,8 @@
 
 namespace kiwi::server {
 
+class Sharding;
+
 // Only code that spans all components takes this struct: the settings, INFO and the metrics. Every
 // other class gets just its own collaborators.
 //
@@ -67,6 +69,7 @@ struct Components {
   const commands::ServerView* const server_view;
   const std::unique_ptr<request::Engine> engine;
   const std::unique_ptr<membership::Cluster> cluster;  // It is null without a raft.port.
+  Sharding* sharding = nullptr;  // It is set before the start if the node can be part of a shard.
   request::ClientGate client_gate;
   BackupFetches backup_fetches;
   ArchiveService archive;

@@ -31,6 +31,7 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
       shared_copy_(local(), [parts] { CloseDefaultUser(*parts); }),
       distributor_(local(), &shared_copy_),
       change_forwarder_(local(), &shared_copy_),
+      health_cache_(local()),
       balancer_(local(),
                 {.membership = view->membership,
                  .migration = &migrator_,
@@ -39,6 +40,7 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
                 {.reports = [this] { return directory_.reporter().Reports(); },
                  .policy = [config] { return BalancerPolicyOf(*config); }}) {
   directory_.reporter().SetVitals([this] { return balancer_.vitals(); });
+  parts->sharding = this;
   view->balancer = &balancer_;
   view->shards = &directory_;
   view->shared = &change_forwarder_;
@@ -65,6 +67,15 @@ void Sharding::Stop() {
   directory_.Stop();
   change_forwarder_.Stop();
   distributor_.Stop();
+}
+
+ShardFigures Sharding::ReadFigures() {
+  return {.known = directory_.Describe(),
+          .migrations = migrator_.stats(),
+          .actions = balancer_.action_counts(),
+          .shared_version = shared_copy_.stamp().version,
+          .first_shard_silence_ms = directory_.reporter().FirstShardSilenceMs(),
+          .score = balancer_.score()};
 }
 
 std::string Sharding::OwnerAddress(uint16_t slot, bool tls) const {

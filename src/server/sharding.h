@@ -5,11 +5,14 @@
 #include <cstdint>
 #include <memory>
 #include <string>
+#include <vector>
 
 #include "base/status.h"
 #include "commands/views/server_view.h"
 #include "config/config.h"
+#include "server/stats/shard_stats.h"
 #include "shard/balancer/balancer_service.h"
+#include "shard/balancer/health_cache.h"
 #include "shard/directory/directory_service.h"
 #include "shard/migration/migrator.h"
 #include "shard/migration/step_server.h"
@@ -34,6 +37,11 @@ class Sharding {
   // Ends the threads, and makes all waiting calls return. Call this before the cluster stops.
   void Stop();
 
+  // Any thread may call the following methods, which never wait.
+  bool sharded() const { return store_.state()->sharded(); }
+  ShardFigures ReadFigures();
+  std::vector<commands::NodeHealth> RecentHealth() { return health_cache_.Read(); }
+
  private:
   shard::LocalShard local();
   // Implements request::Redirect::OwnerLookup.
@@ -52,6 +60,7 @@ class Sharding {
   shard::LocalCopy shared_copy_;
   shard::Distributor distributor_;
   shard::ChangeForwarder change_forwarder_;
+  shard::HealthCache health_cache_;
   shard::BalancerService balancer_;
 };
 

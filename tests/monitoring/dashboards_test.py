@@ -1,4 +1,4 @@
-"""Runs the query of every panel of docs/grafana against three nodes with load: each must return data."""
+"""Runs the query of every panel of docs/grafana against a cluster with load: each must return data."""
 import json
 import math
 import re
@@ -9,6 +9,7 @@ import pytest
 
 from testing import paths
 from testing.cluster import STEADY
+from testing.shards import shard_status
 from testing.wait import wait_until
 from watched_cluster import Load, Prometheus
 
@@ -17,13 +18,15 @@ SECONDS = 60
 VARIABLES = {"$job": "kiwi", "$instance": ".*", "$__rate_interval": "10s", "$__range": "1m"}
 
 
-def queries():
-    """(panel, legend, query) of all dashboards."""
+def queries(of_shards=False, deployment=""):
+    """(panel, legend, query) of the dashboard for shards, or of all others."""
     for path in sorted((paths.ROOT / "docs" / "grafana").glob("*.json")):
+        if (path.stem == "shards") != of_shards:
+            continue
         dashboard = json.loads(path.read_text())
         for panel in dashboard["panels"]:
             for target in panel.get("targets", []):
-                query = target["expr"]
+                query = target["expr"].replace("$deployment", str(deployment))
                 for name, value in VARIABLES.items():
                     query = query.replace(name, value)
                 assert "$" not in query, query
@@ -39,6 +42,17 @@ def problem(prometheus, legend, query):
     return f"the legend names {missing}, which the series lack" if missing else ""
 
 
+def wait_for_data(prometheus, left):
+    def all_show_data():
+        left[:] = [q for q in left if problem(prometheus, *q[1:])]
+        return not left
+    try:
+        wait_until("", all_show_data, SECONDS, 1)
+    except TimeoutError:
+        pytest.fail("\n".join(f"{panel}: {problem(prometheus, legend, query)}: {query}"
+                              for panel, legend, query in left))
+
+
 def test_the_json_files_match_their_generator():
     subprocess.run([sys.executable, paths.ROOT / "docs" / "grafana" / "dashboards.py", "--check"], check=True)
 
@@ -50,14 +64,17 @@ def test_every_panel_shows_data(start_cluster):
 
     cluster = start_cluster(STEADY, metrics=True)
     with Load(cluster), Prometheus(cluster) as prometheus:
-        def all_show_data():
-            left[:] = [q for q in left if problem(prometheus, *q[1:])]
-            return not left
-        try:
-            wait_until("", all_show_data, SECONDS, 1)
-        except TimeoutError:
-            pytest.fail("\n".join(f"{panel}: {problem(prometheus, legend, query)}: {query}"
-                                  for panel, legend, query in left))
+        wait_for_data(prometheus, left)
         clusters = prometheus.get("label/job/values", **{"match[]": "kiwi_info"})
         assert clusters == ["kiwi"], clusters  # the dashboards' variable
+        assert not prometheus.alerts(), f"alerts of a healthy cluster: {prometheus.alerts()}"
+
+
+@pytest.mark.slow
+def test_every_panel_of_the_shards_shows_data(start_shards):
+    shards = start_shards(metrics=True)
+    left = list(queries(of_shards=True, deployment=shard_status(shards.leader(0))["deployment"]))
+    assert len(left) > 10, "the dashboard is gone"
+    with Prometheus(shards) as prometheus:
+        wait_for_data(prometheus, left)
         assert not prometheus.alerts(), f"alerts of a healthy cluster: {prometheus.alerts()}"

@@ -49,7 +49,7 @@ def test_open_pages_do_not_use_up_the_rate_limit_of_prometheus(start_node):
 def test_the_metrics_have_what_the_page_shows(start_node):
     node = start_node({"metrics.port": free_port(), **FAULTS})
     ok(node.command("FAULT.INJECT", "clock-skew", 1))
-    families = scrape(node.metrics_port)
+    families = scrape(node.metrics_port, "/page/metrics")
     script = get(node.metrics_port, "/page/page.js")[1]
     names = set(re.findall(r"'(kiwi_\w+)'", script))
     names |= {f"kiwi_runtime_{name}" for name in re.findall(r"figure\('(\w+)'\)", script)}
@@ -130,6 +130,7 @@ def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
         page.expect("priorities", r"^normal\t[1-9].*\tclosed\t0$")
         page.expect("pools", r"^network\t\d+\t\d+ to \d+\t")
         page.expect("faults", "^none")
+        assert page.text("sharded") == ""
         page.wait_for_points(4)
 
         ok(old.command("RAFT.TRANSFER_LEADER", new.id))
@@ -156,3 +157,26 @@ def test_a_browser_follows_a_fault_and_a_leader_change(page, start_cluster):
         node.start(wait=False)
     page.expect("problem", r"\A\Z")
     page.expect("leader", r"^node \d$")
+
+
+@pytest.mark.soak
+def test_a_browser_shows_all_shards(page, start_shards):
+    shards = start_shards(shards=3, nodes=3, args=STEADY | {"metrics.token": TOKEN}, metrics=True)
+    source, target = shards.leader(1), shards.leader(2)
+    ok(shards.command("SET", shards.key_on(0), "value"))
+    page.open(source)
+    page.expect("node", f"^shard 2, node {source.id}, leader$")
+    page.expect("shards", r"^1\tok\t5461\s*0-5460\t1\t")
+    page.expect("shards", rf"^node {target.id}\s*127.0.0.1:{target.raft_port} leader \d+")
+
+    ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "copying"))
+    ok(source.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 6000, 6099, "NODE", target.command("CLUSTER", "MYID")))
+    page.expect("shards", "^100 slots to shard 3 copying")
+    assert page.text("problem") == ""
+    page.driver.save_screenshot(str(paths.build_dir / "status-page-shards.png"))
+
+    for node in shards.clusters[0].servers:
+        node.kill()
+    page.expect("shards", r"^1\tfailed\t")
+    page.expect("problem", "no leader of some shards")
+    assert page.driver.get_log("browser") == []

@@ -12,22 +12,30 @@ import urllib.request
 
 from testing import paths
 from testing.ports import free_port
+from testing.shards import Shards
 from testing.wait import join_all, wait_until
 
 RULES = paths.ROOT / "docs" / "alerts" / "kiwi.yml"
 
 
 class Prometheus:
-    """Scrapes the nodes of `cluster` as the job `kiwi` and evaluates docs/alerts/kiwi.yml."""
+    """Scrapes the nodes of `cluster` as the job `kiwi` and evaluates docs/alerts/kiwi.yml.
+
+    The shards of a sharded cluster are the jobs `kiwi-1`, `kiwi-2` and so on.
+    """
 
     def __init__(self, cluster, interval="1s"):
-        targets = [f"127.0.0.1:{node.metrics_port}" for node in cluster.servers]
+        jobs = {"kiwi": cluster}
+        if isinstance(cluster, Shards):
+            jobs = {f"kiwi-{number}": shard for number, shard in enumerate(cluster.clusters, 1)}
+        groups = [{"targets": [f"127.0.0.1:{node.metrics_port}" for node in group.servers], "labels": {"job": job}}
+                  for job, group in jobs.items()]
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="kiwi-prometheus-"))
         self.port = free_port()
         config = {
             "global": {"scrape_interval": interval, "evaluation_interval": interval},
             "rule_files": [str(RULES)],
-            "scrape_configs": [{"job_name": "kiwi", "static_configs": [{"targets": targets}]}],
+            "scrape_configs": [{"job_name": "kiwi", "static_configs": groups}],
         }
         (self.folder / "prometheus.yml").write_text(json.dumps(config))  # JSON is YAML
         self.log = self.folder / "log"

@@ -7,6 +7,8 @@ const LATENCY_SCRAPES = 6;  // These span ten seconds.
 const CHART_MS = 5 * 60 * 1000;
 const PRIORITIES = ['high', 'normal', 'low'];
 const BREAKER_STATES = [['closed', 'good'], ['open', 'bad'], ['half open', 'warn']];
+const STATE_CLASSES = {ok: 'good', leader: 'good', draining: 'warn', failed: 'bad'};
+const RANGES_SHOWN = 3;
 const COLOURS = ['#e08a1e', '#5ba32b', '#3b86d1', '#a465c9', '#d4527c', '#25a5a0', '#8a8f3c'];
 
 // --- Formats ---
@@ -107,6 +109,7 @@ function problemsOf(now) {
     [now.sum('kiwi_raft_storage_ok') === 0, 'This node cannot write its log.'],
     [now.sum('kiwi_raft_repairing') === 1, 'This node has lost data or has a damaged file, and is not repaired yet.'],
     [now.sum('kiwi_raft_divergence') > 0, 'No majority confirms the data of this node.'],
+    [now.sum('kiwi_shard_failed_shards') > 0, 'This node hears of no leader of some shards, whose slots may be down.'],
   ].filter(([applies]) => applies).map(([, text]) => text).join(' ');
 }
 
@@ -114,9 +117,11 @@ function showNode(now) {
   const {node, role} = now.all('kiwi_raft_role').find(({value}) => value === 1).labels;
   const leader = now.sum('kiwi_raft_leader');
   const started = new Date(now.sum('kiwi_start_time_seconds') * 1000);
-  document.title = `Kiwi node ${node}, ${role}`;
+  const shard = now.all('kiwi_shard_info')[0]?.labels.shard;
+  const name = `${shard ? `shard ${shard}, ` : ''}node ${node}, ${role}`;
+  document.title = `Kiwi ${name}`;
   setTexts({
-    'node': `node ${node}, ${role}`,
+    'node': name,
     'about': `version ${now.all('kiwi_info')[0].labels.version}, started ${started.toLocaleString()}`,
     'leader': leader ? `node ${leader}` : 'none',
     'term': now.sum('kiwi_raft_term'),
@@ -146,6 +151,49 @@ function showMembers(now) {
     seconds(now.sum('kiwi_raft_peer_lag_seconds', {peer})),
   ]));
   charts.lag.add(now.all('kiwi_raft_peer_lag_seconds').map(({labels, value}) => [`node ${labels.peer}`, value]));
+}
+
+function slotsOf(slots, ranges) {
+  const all = ranges.split(' ');
+  const shown = all.slice(0, RANGES_SHOWN).join(' ') + (all.length > RANGES_SHOWN ? ' …' : '');
+  return element('span', [String(slots), element('small', [shown])]);
+}
+
+function nodesOf(now, shard) {
+  return now.all('kiwi_overview_node', {shard}).map(({labels: {node, role, address}}) => {
+    const parts = [`node ${node}`, element('small', [address]), ' ', badge(role, STATE_CLASSES[role])];
+    const [health] = now.all('kiwi_overview_health_score', {shard, node});
+    if (health) {
+      const {value, labels: {reason}} = health;
+      parts.push(' ', badge(String(value), value > 80 ? 'good' : value < 50 ? 'bad' : 'warn'));
+      if (value < 100) parts.push(element('small', [reason]));
+    }
+    return element('div', parts);
+  });
+}
+
+// A node knows the details of the migrations of its own shard only.
+function migrationsOf(now, shard) {
+  const known = now.all('kiwi_overview_migration_slots')
+    .filter(({labels: {source, target}}) => shard === source || shard === target)
+    .map(({labels: {source, target, phase}, value}) =>
+      element('div', [`${value} slots ${shard === source ? `to shard ${target}` : `from shard ${source}`} `, badge(phase, 'warn')]));
+  return known.length ? known : [now.sum('kiwi_overview_migrating', {shard}) ? badge('running', 'warn') : '–'];
+}
+
+function showShards(now) {
+  const shards = now.all('kiwi_overview_slots');
+  byId('sharded').hidden = shards.length === 0;
+  setTexts({'shards-note': `as this node sees them; the balancer is ${now.sum('kiwi_shard_balancer_enabled') ? 'on' : 'off'}`});
+  setRows('shards', shards.map(({labels: {shard, state, ranges}, value}) => [
+    shard,
+    badge(state, STATE_CLASSES[state]),
+    slotsOf(value, ranges),
+    count(now.sum('kiwi_overview_keys', {shard})),
+    bytes(now.sum('kiwi_overview_bytes', {shard})),
+    element('div', nodesOf(now, shard)),
+    element('div', migrationsOf(now, shard)),
+  ]));
 }
 
 function showRequests(now, previous, oldest) {
@@ -197,6 +245,7 @@ function show(now) {
   scrapes = [...scrapes.filter(sameProcess), now].slice(-LATENCY_SCRAPES);
   showNode(now);
   showMembers(now);
+  showShards(now);
   showRequests(now, scrapes.at(-2) ?? now, scrapes[0]);
   showPools(now);
   showFaults(now);

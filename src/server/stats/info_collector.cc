@@ -13,6 +13,7 @@
 #include "server/stats/allocator.h"
 #include "server/stats/info_runtime.h"
 #include "server/stats/raft_stats.h"
+#include "server/stats/shard_stats.h"
 #include "server/stats/system_memory.h"
 
 namespace kiwi::server {
@@ -304,6 +305,7 @@ void InfoCollector::CollectRaft(InfoStats* stats) {
   }
   add("reads_stale_refused",
       static_cast<int64_t>(parts_->stats.Total(request::Counter::kStaleReadsRefused)));
+  AddShardInfo(*parts_, &stats->raft);
 }
 
 }  // namespace kiwi::server

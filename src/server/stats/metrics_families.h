@@ -257,8 +257,66 @@ inline constexpr FamilySpec kStorageFamilies[] = {
     {"kiwi_disk_size_bytes", Kind::kGauge, "folder", "Size of the disk of a folder."},
 };
 
+// /metrics/shard has samples only on the nodes of a sharded cluster.
+inline constexpr FamilySpec kShardFamilies[] = {
+    {"kiwi_shard_info", Kind::kGauge, "deployment,shard",
+     "Always 1; the labels name the sharded cluster and this node's shard."},
+    {"kiwi_shard_slots", Kind::kGauge, "deployment,shard", "Slots that the shard owns."},
+    {"kiwi_shard_garbage_slots", Kind::kGauge, "deployment,shard",
+     "Slots that the shard does not own, and whose keys it is deleting."},
+    {"kiwi_shard_keys", Kind::kGauge, "deployment,shard",
+     "Keys of the shard, as its leader last reported them."},
+    {"kiwi_shard_bytes", Kind::kGauge, "deployment,shard",
+     "Memory of the shard's keyspace, as its leader last reported it."},
+    {"kiwi_shard_health_score", Kind::kGauge, "deployment,shard",
+     "Health of this node, from 0 to 100; SHARD HEALTH gives the reason."},
+    {"kiwi_shard_known_shards", Kind::kGauge, "deployment,shard",
+     "Shards in this node's copy of the directory."},
+    {"kiwi_shard_failed_shards", Kind::kGauge, "deployment,shard",
+     "Shards of whose leader this node has had no news for some seconds."},
+    {"kiwi_shard_failed", Kind::kGauge, "deployment,shard,failed",
+     "Always 1 for each shard that counts as failed on this node."},
+    {"kiwi_shard_directory_version", Kind::kGauge, "deployment,shard",
+     "Version of this node's copy of the directory."},
+    {"kiwi_shard_directory_silence_seconds", Kind::kGauge, "deployment,shard",
+     "Time since the leader of shard 1 last answered this node."},
+    {"kiwi_shard_shared_version", Kind::kGauge, "deployment,shard",
+     "Version of the users, functions and settings on this node; shard 1 has the newest."},
+    {"kiwi_shard_migrations_running", Kind::kGauge, "deployment,shard,phase",
+     "Migrations from or to the shard that are queued, copying, frozen, ready, committed or "
+     "aborting."},
+    {"kiwi_shard_migrations_total", Kind::kCounter, "deployment,shard,result",
+     "Migrations that this node has committed or aborted as the source's leader."},
+    {"kiwi_shard_migration_keys_total", Kind::kCounter, "deployment,shard",
+     "Keys that this node has sent to other shards, including repeats."},
+    {"kiwi_shard_migration_bytes_total", Kind::kCounter, "deployment,shard",
+     "Bytes of keys and values that this node has sent to other shards."},
+    {"kiwi_shard_migration_wait_seconds", Kind::kGauge, "deployment,shard",
+     "Time for which this node's last migration held the commands for its slots."},
+    {"kiwi_shard_balancer_enabled", Kind::kGauge, "deployment,shard",
+     "1 while the balancer carries out its plans."},
+    {"kiwi_shard_balancer_actions_total", Kind::kCounter, "deployment,shard,action,result",
+     "Actions of the balancer that succeeded or failed while this node led shard 1."},
+};
+
+// Only the status page gets these families, so docs/metrics.md does not list them.
+inline constexpr FamilySpec kOverviewFamilies[] = {
+    {"kiwi_overview_slots", Kind::kGauge, "shard,state,ranges", "Slots of each shard."},
+    {"kiwi_overview_keys", Kind::kGauge, "shard", "Keys of each shard."},
+    {"kiwi_overview_bytes", Kind::kGauge, "shard", "Memory of each shard's keyspace."},
+    {"kiwi_overview_migrating", Kind::kGauge, "shard",
+     "1 while a shard takes part in a migration."},
+    {"kiwi_overview_migration_slots", Kind::kGauge, "source,number,target,phase",
+     "Slots of each running migration from or to this node's shard."},
+    {"kiwi_overview_node", Kind::kGauge, "shard,node,role,address", "Always 1 for each node."},
+    {"kiwi_overview_health_score", Kind::kGauge, "shard,node,reason",
+     "Health of each node, while the leader of shard 1 answers."},
+};
+
 consteval size_t RuntimeFamily(std::string_view name) { return FamilyIn(kRuntimeFamilies, name); }
 consteval size_t RaftFamily(std::string_view name) { return FamilyIn(kRaftFamilies, name); }
 consteval size_t StorageFamily(std::string_view name) { return FamilyIn(kStorageFamilies, name); }
+consteval size_t ShardFamily(std::string_view name) { return FamilyIn(kShardFamilies, name); }
+consteval size_t OverviewFamily(std::string_view name) { return FamilyIn(kOverviewFamilies, name); }
 
 }  // namespace kiwi::server

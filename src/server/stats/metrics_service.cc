@@ -10,6 +10,7 @@
 #include "metrics/status_page.h"
 #include "server/components.h"
 #include "server/stats/https_gateway.h"
+#include "server/stats/shard_stats.h"
 
 namespace kiwi::server {
 namespace {
@@ -28,12 +29,12 @@ class Group final : public prometheus::Collectable {
   Components* const parts_;
 };
 
-metrics::HttpEndpoint::Route RouteOf(std::string path, std::vector<Group> groups) {
-  return {std::move(path), [groups = std::move(groups)] {
-            HttpAnswer answer{.content_type = "text/plain; version=0.0.4; charset=utf-8"};
-            for (const Group& group : groups) answer.body += metrics::Render(group.Collect());
-            return answer;
-          }};
+std::function<HttpAnswer()> AnswerOf(std::vector<Group> groups) {
+  return [groups = std::move(groups)] {
+    HttpAnswer answer{.content_type = "text/plain; version=0.0.4; charset=utf-8"};
+    for (const Group& group : groups) answer.body += metrics::Render(group.Collect());
+    return answer;
+  };
 }
 
 size_t SamplesFor(int64_t interval_ms, int64_t retention_s) {
@@ -62,16 +63,22 @@ MetricsService::MetricsService(const MetricsOptions& options, Components* parts,
   const Group runtime(CollectRuntimeMetrics, parts);
   const Group raft(CollectRaftMetrics, parts);
   const Group storage(CollectStorageMetrics, parts);
-  const metrics::HttpEndpoint::Route all = RouteOf("/metrics", {runtime, raft, storage});
-  std::vector<metrics::HttpEndpoint::Route> routes = {all,
-                                                      RouteOf("/metrics/runtime", {runtime}),
-                                                      RouteOf("/metrics/raft", {raft}),
-                                                      RouteOf("/metrics/storage", {storage}),
-                                                      {"/health", [this] { return Health(); }}};
+  const Group shard(CollectShardMetrics, parts);
+  const Group overview(CollectShardOverview, parts);
+  std::vector<metrics::HttpEndpoint::Route> routes = {
+      {"/metrics", AnswerOf({runtime, raft, storage, shard})},
+      {"/metrics/runtime", AnswerOf({runtime})},
+      {"/metrics/raft", AnswerOf({raft})},
+      {"/metrics/storage", AnswerOf({storage})},
+      {"/metrics/shard", AnswerOf({shard})},
+      {"/health", [this] { return Health(); }}};
   for (auto& probe : ProbeRoutes([parts] { return parts->health.IsReady(); })) {
     routes.push_back(std::move(probe));
   }
-  for (auto& file : metrics::StatusPageRoutes(all.answer)) routes.push_back(std::move(file));
+  for (auto& file :
+       metrics::StatusPageRoutes(AnswerOf({runtime, raft, storage, shard, overview}))) {
+    routes.push_back(std::move(file));
+  }
   http_ = std::make_unique<metrics::HttpEndpoint>(options.http, std::move(routes), clock);
 }
 

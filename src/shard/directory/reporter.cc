@@ -43,6 +43,11 @@ std::vector<ReceivedReport> Reporter::Reports() const {
   return exchange_.Reports(NowMs());
 }
 
+int64_t Reporter::FirstShardSilenceMs() const {
+  MutexLock lock(mu_);
+  return first_shard_heard_ms_ ? NowMs() - *first_shard_heard_ms_ : 0;
+}
+
 std::vector<DirectoryChange> Reporter::TakeChanges() {
   MutexLock lock(mu_);
   return exchange_.TakeChanges();
@@ -62,8 +67,10 @@ void Reporter::Tick() {
   std::optional<Report> announcement;
   std::vector<ReportExchange::Outgoing> due;
   bool has_changes = false;
+  const bool keeps_directory = state->id == kFirstShard && local_.node->is_leader();
   {
     MutexLock lock(mu_);
+    if (keeps_directory || !first_shard_heard_ms_) first_shard_heard_ms_ = NowMs();
     announcement = exchange_.TakeAnnouncement();
     due = exchange_.TakeDue(NowMs());
     has_changes = exchange_.has_changes();
@@ -140,6 +147,7 @@ void Reporter::Send(const ReportExchange::Outgoing& outgoing) {
   auto on_reply = [this, to = outgoing.to](const Result<std::string>& bytes) {
     std::optional<ReportReply> reply = bytes.ok() ? Decode<ReportReply>(*bytes) : std::nullopt;
     MutexLock lock(mu_);
+    if (reply && to == kFirstShard) first_shard_heard_ms_ = NowMs();
     exchange_.OnReply(to, std::move(reply), NowMs());
     thread_.Wake();
   };

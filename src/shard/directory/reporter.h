@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <functional>
 #include <memory>
+#include <optional>
 #include <string>
 #include <utility>
 #include <vector>
@@ -40,6 +41,9 @@ class Reporter {
   // Returns the last report of each listed node, this one included, that has reported in this leader's term.
   // A new leader of the first shard has all of them after a few periods. A follower has none.
   std::vector<ReceivedReport> Reports() const KIWI_EXCLUDES(mu_);
+  // Returns the time since the first shard's leader last answered a report, or else since the first report.
+  // That leader itself returns nearly 0.
+  int64_t FirstShardSilenceMs() const KIWI_EXCLUDES(mu_);
   std::vector<DirectoryChange> TakeChanges() KIWI_EXCLUDES(mu_);
   // Runs a short task on the reporter's thread, which never waits for another shard. Returns false if too many
   // tasks are queued.
@@ -70,6 +74,7 @@ class Reporter {
 
   mutable Mutex mu_;
   ReportExchange exchange_ KIWI_GUARDED_BY(mu_);
+  std::optional<int64_t> first_shard_heard_ms_ KIWI_GUARDED_BY(mu_);
   ServiceThread thread_;
 };
 

@@ -18,7 +18,7 @@ from testing.server import FAULTS, Server
 from testing.wait import wait_until
 
 STAGES = ["parse", "queue", "propose", "fsync", "commit", "apply", "reply"]
-PATHS = ["/metrics/runtime", "/metrics/raft", "/metrics/storage"]
+PATHS = ["/metrics/runtime", "/metrics/raft", "/metrics/storage", "/metrics/shard"]
 DOCUMENT = paths.ROOT / "docs" / "metrics.md"
 
 

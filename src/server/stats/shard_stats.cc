@@ -1,0 +1,201 @@
+#include "server/stats/shard_stats.h"
+
+#include <algorithm>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "metrics/scrape.h"
+#include "server/components.h"
+#include "server/sharding.h"
+#include "server/stats/metrics_families.h"
+#include "server/stats/stat_table.h"
+#include "shard/core/report.h"
+#include "shard/core/state.h"
+
+namespace kiwi::server {
+namespace {
+
+constexpr std::pair<shard::Phase, std::string_view> kRunningPhases[] = {
+    {shard::Phase::kQueued, "queued"},       {shard::Phase::kCopying, "copying"},
+    {shard::Phase::kFrozen, "frozen"},       {shard::Phase::kReady, "ready"},
+    {shard::Phase::kCommitted, "committed"}, {shard::Phase::kAborting, "aborting"},
+};
+
+bool IsSharded(const Components& parts) {
+  return parts.sharding != nullptr && parts.sharding->sharded();
+}
+
+// A shard that was removed has an empty summary.
+shard::ShardSummary OwnSummary(const commands::KnownShards& known) {
+  const auto own = std::ranges::find(known.summaries, known.state->id, &shard::ShardSummary::id);
+  return own == known.summaries.end() ? shard::ShardSummary() : *own;
+}
+
+std::vector<const shard::Migration*> MigrationsIn(const shard::ShardState& state,
+                                                  shard::Phase phase) {
+  std::vector<const shard::Migration*> found;
+  for (const auto* list : {&state.exports, &state.imports}) {
+    for (const shard::Migration& migration : *list) {
+      if (migration.phase == phase) found.push_back(&migration);
+    }
+  }
+  return found;
+}
+
+double CountRunningMigrations(const ShardFigures& figures) {
+  size_t count = 0;
+  for (const auto& [phase, name] : kRunningPhases)
+    count += MigrationsIn(*figures.known.state, phase).size();
+  return D(count);
+}
+
+constexpr Stat<ShardFigures> kShardRows[] = {
+    {.info = "shard_id", .get = [](const ShardFigures& f) { return D(f.known.state->id); }},
+    {.family = ShardFamily("kiwi_shard_info"), .get = [](const ShardFigures&) { return 1.0; }},
+    {.info = "shard_slots",
+     .family = ShardFamily("kiwi_shard_slots"),
+     .get = [](const ShardFigures& f) { return D(f.known.state->owned.size()); }},
+    {.info = "shard_garbage_slots",
+     .family = ShardFamily("kiwi_shard_garbage_slots"),
+     .get = [](const ShardFigures& f) { return D(f.known.state->garbage.size()); }},
+    {.family = ShardFamily("kiwi_shard_keys"),
+     .get = [](const ShardFigures& f) { return D(OwnSummary(f.known).keys); }},
+    {.family = ShardFamily("kiwi_shard_bytes"),
+     .get = [](const ShardFigures& f) { return D(OwnSummary(f.known).bytes); }},
+    {.info = "shard_health_score",
+     .family = ShardFamily("kiwi_shard_health_score"),
+     .get = [](const ShardFigures& f) { return D(f.score); }},
+    {.info = "shard_known_shards",
+     .family = ShardFamily("kiwi_shard_known_shards"),
+     .get = [](const ShardFigures& f) { return D(f.known.summaries.size()); }},
+    {.info = "shard_failed_shards",
+     .family = ShardFamily("kiwi_shard_failed_shards"),
+     .get =
+         [](const ShardFigures& f) {
+           return D(std::ranges::count(f.known.summaries, false, &shard::ShardSummary::ok));
+         }},
+    {.info = "shard_directory_version",
+     .family = ShardFamily("kiwi_shard_directory_version"),
+     .get = [](const ShardFigures& f) { return D(f.known.state->directory.version); }},
+    {.info = "shard_directory_silence_ms",
+     .family = ShardFamily("kiwi_shard_directory_silence_seconds"),
+     .get = [](const ShardFigures& f) { return D(f.first_shard_silence_ms); },
+     .unit = 1e-3},
+    {.info = "shard_shared_version",
+     .family = ShardFamily("kiwi_shard_shared_version"),
+     .get = [](const ShardFigures& f) { return D(f.shared_version); }},
+    {.info = "shard_migrations_running", .get = CountRunningMigrations},
+    {.info = "shard_migrations_committed",
+     .family = ShardFamily("kiwi_shard_migrations_total"),
+     .labels = {{{"result", "committed"}}},
+     .get = [](const ShardFigures& f) { return D(f.migrations.committed); }},
+    {.info = "shard_migrations_aborted",
+     .family = ShardFamily("kiwi_shard_migrations_total"),
+     .labels = {{{"result", "aborted"}}},
+     .get = [](const ShardFigures& f) { return D(f.migrations.aborted); }},
+    {.info = "shard_migration_keys",
+     .family = ShardFamily("kiwi_shard_migration_keys_total"),
+     .get = [](const ShardFigures& f) { return D(f.migrations.keys_sent); }},
+    {.info = "shard_migration_bytes",
+     .family = ShardFamily("kiwi_shard_migration_bytes_total"),
+     .get = [](const ShardFigures& f) { return D(f.migrations.bytes_sent); }},
+    {.info = "shard_migration_wait_us",
+     .family = ShardFamily("kiwi_shard_migration_wait_seconds"),
+     .get = [](const ShardFigures& f) { return D(f.migrations.last_wait_us); },
+     .unit = 1e-6},
+    {.info = "shard_balancer_enabled",
+     .family = ShardFamily("kiwi_shard_balancer_enabled"),
+     .get = [](const ShardFigures& f) { return D(f.known.state->directory.balancing); }},
+};
+
+void AddOverviewOfShard(const shard::ShardInfo& info, const shard::ShardSummary& summary,
+                        const shard::SlotSet& slots, metrics::Scrape* out) {
+  const std::string id = std::to_string(info.id);
+  const std::string ranges = slots.ToString();
+  const std::string_view state = !summary.ok ? "failed" : info.draining ? "draining" : "ok";
+  out->Add(OverviewFamily("kiwi_overview_slots"),
+           {{"shard", id}, {"state", state}, {"ranges", ranges}}, D(slots.size()));
+  out->Add(OverviewFamily("kiwi_overview_keys"), {{"shard", id}}, D(summary.keys));
+  out->Add(OverviewFamily("kiwi_overview_bytes"), {{"shard", id}}, D(summary.bytes));
+  out->Add(OverviewFamily("kiwi_overview_migrating"), {{"shard", id}}, D(summary.migrating));
+  for (const shard::NodeInfo& member : info.nodes) {
+    const std::string node = std::to_string(member.id);
+    const std::string address = member.address.ToString();
+    std::string_view role = member.voter ? "voter" : "learner";
+    if (summary.ok && summary.leader == member.id) role = "leader";
+    if (std::ranges::count(summary.failed, member.id) != 0) role = "failed";
+    out->Add(OverviewFamily("kiwi_overview_node"),
+             {{"shard", id}, {"node", node}, {"role", role}, {"address", address}}, 1.0);
+  }
+}
+
+void AddOverviewOfMigrations(const shard::ShardState& state, metrics::Scrape* out) {
+  for (const auto& [phase, name] : kRunningPhases) {
+    for (const shard::Migration* migration : MigrationsIn(state, phase)) {
+      const std::string source = std::to_string(migration->source);
+      const std::string number = std::to_string(migration->number);
+      const std::string target = std::to_string(migration->target);
+      out->Add(OverviewFamily("kiwi_overview_migration_slots"),
+               {{"source", source}, {"number", number}, {"target", target}, {"phase", name}},
+               D(migration->slots.size()));
+    }
+  }
+}
+
+}  // namespace
+
+void AddShardInfo(Components& parts, std::vector<commands::NamedStat>* out) {
+  if (IsSharded(parts)) AddToInfo<ShardFigures>(kShardRows, parts.sharding->ReadFigures(), out);
+}
+
+std::vector<prometheus::MetricFamily> CollectShardMetrics(Components& parts) {
+  metrics::Scrape out(kShardFamilies);
+  if (!IsSharded(parts)) return out.Take();
+  const ShardFigures figures = parts.sharding->ReadFigures();
+  const shard::ShardState& state = *figures.known.state;
+  const std::string deployment_id = std::to_string(state.directory.deployment);
+  const std::string shard_id = std::to_string(state.id);
+  const metrics::Label deployment("deployment", deployment_id);
+  const metrics::Label own("shard", shard_id);
+
+  const metrics::Label common[] = {deployment, own};
+  AddToScrape<ShardFigures>(kShardRows, figures, common, &out);
+  for (const shard::ShardSummary& summary : figures.known.summaries) {
+    if (summary.ok) continue;
+    const std::string failed = std::to_string(summary.id);
+    out.Add(ShardFamily("kiwi_shard_failed"), {deployment, own, {"failed", failed}}, 1.0);
+  }
+  for (const auto& [phase, name] : kRunningPhases) {
+    out.Add(ShardFamily("kiwi_shard_migrations_running"), {deployment, own, {"phase", name}},
+            D(MigrationsIn(state, phase).size()));
+  }
+  const size_t actions = ShardFamily("kiwi_shard_balancer_actions_total");
+  for (const commands::ActionCount& count : figures.actions) {
+    const metrics::Label action("action", count.action);
+    out.Add(actions, {deployment, own, action, {"result", "succeeded"}}, D(count.succeeded));
+    out.Add(actions, {deployment, own, action, {"result", "failed"}}, D(count.failed));
+  }
+  return out.Take();
+}
+
+std::vector<prometheus::MetricFamily> CollectShardOverview(Components& parts) {
+  metrics::Scrape out(kOverviewFamilies);
+  if (!IsSharded(parts)) return out.Take();
+  const commands::KnownShards known = parts.server_view->shards->Describe();
+  const shard::Directory& directory = known.state->directory;
+  for (size_t i = 0; i < directory.shards.size(); ++i) {
+    const shard::ShardInfo& info = directory.shards[i];
+    AddOverviewOfShard(info, known.summaries[i], directory.slots.SlotsOf(info.id), &out);
+  }
+  AddOverviewOfMigrations(*known.state, &out);
+  for (const commands::NodeHealth& health : parts.sharding->RecentHealth()) {
+    const std::string id = std::to_string(health.shard);
+    const std::string node = std::to_string(health.node);
+    out.Add(OverviewFamily("kiwi_overview_health_score"),
+            {{"shard", id}, {"node", node}, {"reason", health.reason}}, D(health.score));
+  }
+  return out.Take();
+}
+
+}  // namespace kiwi::server
