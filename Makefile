@@ -91,6 +91,7 @@ test-slow: npm build ## run the slow tests (SLOW="slow and not exclusive" for fe
 test-all: test test-slow ## run both
 
 test-shards: build ## run all tests of shards, including the long ones (SEED=7 TLS=1)
+	@deps/peers.sh
 	@$(SOAK) tests/integration/shards
 
 test-asan: ## run the unit and command tests and a slice of the matrix under AddressSanitizer and UBSan (TESTS=tests/integration/cluster)
