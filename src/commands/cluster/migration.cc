@@ -38,7 +38,8 @@ Result<uint16_t> ParseSlotNumber(std::string_view text) {
 
 // Takes `SLOTSRANGE first last [first last ...]` from the start of `*args`.
 Result<SlotSet> TakeSlotRanges(Args* args) {
-  if (!EqualsIgnoreCase(args->front(), "slotsrange")) return BadArgument("syntax error");
+  // valkey-cli 9.1 sends the keyword with its terminating NUL.
+  if (!EqualsIgnoreCase(UpToNul(args->front()), "slotsrange")) return BadArgument("syntax error");
   SlotSet slots;
   for (*args = args->subspan(1); !args->empty() && !EqualsIgnoreCase(args->front(), "node");
        *args = args->subspan(2)) {
