@@ -89,7 +89,8 @@ void LogPersister::Run() {
       if (const Status status = check_storage_(); !status.ok()) driver.SetStorageStatus(status);
     }
     const int64_t now_ns = parts_.clock->MonotonicNs();
-    if (now_ns >= next_sync_ns && (writer.mode() == FsyncMode::kEverysec || writer.sync_wanted())) {
+    const bool wanted = writer.mode() == FsyncMode::kEverysec || writer.sync_wanted();
+    if (writer.TakeUrgentSync() || (wanted && now_ns >= next_sync_ns)) {
       next_sync_ns = now_ns + kSyncIntervalNs;
       if (const Status status = writer.SyncWritten(); !status.ok()) driver.SetStorageStatus(status);
     }

@@ -50,6 +50,12 @@ class LogWriter {
   // Makes the log thread call SyncWritten within a second, in every fsync mode.
   void WantSync() { sync_wanted_ = true; }
   bool sync_wanted() const { return sync_wanted_.load(); }
+  // Makes the log thread call SyncWritten at once.
+  void SyncNow() KIWI_EXCLUDES(mu_) {
+    sync_urgent_ = true;
+    Wake();
+  }
+  bool TakeUrgentSync() { return sync_urgent_.exchange(false); }
   // Returns the index up to which the log is on the disk.
   LogIndex synced() const { return mark_.index(); }
   // Notes that opening or resuming the log has synced all entries up to `last`.
@@ -75,6 +81,7 @@ class LogWriter {
   std::atomic<bool> owned_{false};
   std::atomic<bool> dirty_{false};  // Some write has not been synced yet.
   std::atomic<bool> sync_wanted_{false};
+  std::atomic<bool> sync_urgent_{false};
   SyncedMark mark_;
   std::atomic<uint64_t> writes_{0};
   std::atomic<uint64_t> syncs_{0};

@@ -14,7 +14,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr size_t kChunksInFlight = 8;
-// With raft.fsync everysec, the target alone may need a second to sync.
+// Clients wait during a freeze. This is enough for an election in the target.
 constexpr int64_t kFreezeMsMax = 3000;
 // A target that does not reply for so long is unreachable. It is enough for an election.
 constexpr int64_t kSilenceMsMax = 10'000;

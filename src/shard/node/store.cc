@@ -1,5 +1,6 @@
 #include "shard/node/store.h"
 
+#include <algorithm>
 #include <thread>
 
 #include "commands/cluster/shard_state.h"
@@ -15,6 +16,15 @@ Status StatusOfReply(std::string_view reply) {
                                                             : StatusCode::kInvalidArgument;
   reply.remove_suffix(2);
   return {code, std::string(reply.substr(reply.find(' ') + 1))};
+}
+
+// Returns true if another shard may be waiting until the change is on the disks.
+bool IsAwaited(const ShardState& before, const ShardState& after) {
+  const auto same_phases = [](const std::vector<Migration>& a, const std::vector<Migration>& b) {
+    return std::ranges::equal(a, b, {}, &Migration::phase, &Migration::phase);
+  };
+  return before.directory != after.directory || !same_phases(before.exports, after.exports) ||
+         !same_phases(before.imports, after.imports);
 }
 
 }  // namespace
@@ -70,6 +80,7 @@ void Store::OnRecordChanged(std::string_view name, const std::string* /*text*/) 
 
 void Store::OnRecordsReplaced() {
   auto loaded = std::make_shared<const ShardState>(commands::LoadShardState(records_));
+  if (IsAwaited(*state(), *loaded)) node_.log_writer().SyncNow();
   {
     MutexLock lock(mu_);
     state_.swap(loaded);
