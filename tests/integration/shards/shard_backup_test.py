@@ -190,15 +190,16 @@ def test_archive_restores_one_shard_to_a_point(start_shards, tmp_path):
 
 @pytest.mark.soak
 def test_accepted_loss_detaches_the_shard(start_shards):
-    shards = start_shards(2, nodes=3)
+    shards = start_shards(2, nodes=3, args={"raft.fsync": "everysec", "fault.enabled": "yes", "fault.boot-id": "one"})
     fill(shards)
     cluster = shards.clusters[1]
+    with cluster.leader().client() as client:
+        ok(client.command("SET", shards.key_on(1), KEYS[shards.key_on(1)]))
+        assert client.command("WAITAOF", 1, 2, 0) == [1, 2]
     for server in cluster.servers:
         server.kill()
-    for server in cluster.servers[1:]:
-        shutil.rmtree(server.folder)
-        server.folder.mkdir()
     for server in cluster.servers:
+        server.args["fault.boot-id"] = "two"
         server.start(wait=False)
     wait_until("the shard has a leader", lambda: [
         server.ask("RAFT.ACCEPT_LOSS") for server in cluster.servers] and cluster.agreed_leader(), pause=0.5)

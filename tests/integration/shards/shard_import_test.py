@@ -197,3 +197,19 @@ def test_end_of_one_master_fails_the_import(start_shards, masters, tmp_path):
         masters[2].stop()
         assert running.process.wait(60) == 2
         running.await_line("the others may take writes")
+
+
+@pytest.mark.soak
+def test_large_file_arrives_while_slots_migrate(start_shards, reference, tmp_path):
+    shards, keys = start_shards(2), 200_000
+    ok(reference.command("DEBUG", "POPULATE", keys))
+    ok(reference.command("SAVE"))
+    with Import(tmp_path, shards.leader(0), reference.folder / "dump.rdb") as running:
+        wait_until("keys arrive", lambda: count_keys(shards) > 0)
+        shards.add_shard()
+        shards.migrate(0, 2, 0, 1000)
+        shards.migrate(1, 0, 9000, 10000)
+        assert running.process.wait(240) == 0
+        running.await_line("MOVED")
+        running.await_line(f"{keys} keys (")
+    assert count_keys(shards) == keys
