@@ -40,22 +40,23 @@ bool StoreChunk(keyspace::Db& db, const shard::SlotSet& slots, std::string_view 
     std::string_view key;
     std::string_view encoded;
     KeyHeader header;
+    uint8_t continues = 0;
     if (!GetLengthPrefixed(&keys, &key) || !GetVarint(&keys, &header.expire_unix_ms) ||
         !GetVarint(&keys, &header.idle_s) || !GetFixed(&keys, &header.frequency) ||
-        !GetLengthPrefixed(&keys, &encoded) || !slots.Contains(KeySlot(key))) {
+        !GetFixed(&keys, &continues) || !GetLengthPrefixed(&keys, &encoded) ||
+        !slots.Contains(KeySlot(key))) {
       return false;
     }
-    if (encoded.empty()) {
-      db.Delete(key);
-      continue;
-    }
+    if (continues == 0) db.Delete(key);
+    if (encoded.empty()) continue;
     rdb::DecodedValue value;
     if (!rdb::DecodeValue(encoded, &value) || !std::in_range<int64_t>(header.expire_unix_ms))
       return false;
     const auto unix_ms = static_cast<int64_t>(header.expire_unix_ms);
-    RestoreValue(db, key, value,
-                 unix_ms == 0 ? keyspace::kNoExpiry : db.access().FromUnixMs(unix_ms),
-                 {.idle_s = static_cast<int64_t>(header.idle_s), .frequency = header.frequency});
+    const int64_t at_ms = unix_ms == 0 ? keyspace::kNoExpiry : db.access().FromUnixMs(unix_ms);
+    const KeyUsage use = {.idle_s = static_cast<int64_t>(header.idle_s),
+                          .frequency = header.frequency};
+    if (!ExtendValue(db, key, value, at_ms, use)) return false;
   }
   return true;
 }
@@ -132,6 +133,7 @@ void AppendToChunk(const KeyHeader& header, std::string_view value, std::string*
   PutVarint(keys, header.expire_unix_ms);
   PutVarint(keys, header.idle_s);
   PutFixed(keys, header.frequency);
+  PutFixed(keys, static_cast<uint8_t>(header.continues));
   PutLengthPrefixed(keys, value);
 }
 

@@ -25,6 +25,7 @@ struct KeyHeader {
   uint64_t expire_unix_ms = 0;  // It is 0 if the key does not expire.
   uint64_t idle_s = 0;
   uint8_t frequency = 0;
+  bool continues = false;  // The value is a further piece of the previous one.
 };
 
 // Appends a key to the keys of a chunk. `value` comes from rdb::EncodeValue, or is empty to delete the key.

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <memory>
 #include <utility>
+#include <vector>
 
 #include "base/thresholds.h"
 #include "commands/core/large_reply.h"
@@ -93,6 +94,41 @@ void NoteUse(Db& db, std::string_view key, const KeyUsage& use) {
   db.FindNoTouch(key)->NoteAccess(keyspace::Access(static_cast<uint32_t>(used_s), frequency));
 }
 
+// Encodes the elements as consecutive collections. The name of the key travels with each, so a long one makes
+// them larger.
+std::deque<std::string> EncodeInPieces(keyspace::Type type, const keyspace::ElementCursor& whole,
+                                       const keyspace::AccessContext& access, size_t key_bytes) {
+  struct CopiedElement {
+    std::string text;
+    std::string value;
+    double score;
+    int64_t expire_at_ms;
+  };
+  const size_t bytes_max = std::max<size_t>(256 << 10, key_bytes);
+  std::deque<std::string> pieces;
+  std::vector<CopiedElement> copies;
+  size_t bytes = 0;
+  const auto visit_copies = [&](FunctionRef<void(const keyspace::Element&)> visit) {
+    for (const auto& [text, value, score, at_ms] : copies) visit({text, value, score, at_ms});
+  };
+  const auto finish_piece = [&] {
+    const keyspace::ElementCursor piece = {.size = copies.size(),
+                                           .for_each = visit_copies,
+                                           .has_expiring_fields = whole.has_expiring_fields};
+    pieces.push_back(rdb::EncodeCollection(type, piece, access));
+    copies.clear();
+    bytes = 0;
+  };
+  whole.for_each([&](const keyspace::Element& element) {
+    if (bytes >= bytes_max) finish_piece();
+    copies.push_back({std::string(element.text), std::string(element.value), element.score,
+                      element.expire_at_ms});
+    bytes += sizeof(CopiedElement) + element.text.size() + element.value.size();
+  });
+  finish_piece();
+  return pieces;
+}
+
 }  // namespace
 
 bool IsSlowToDump(const Object& object) {
@@ -120,12 +156,35 @@ std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
           access = db.access()] { return rdb::EncodeCollection(type, cursor, access); };
 }
 
+std::function<std::deque<std::string>()> HoldForDumpInPieces(const Db& db, const Object& object) {
+  const keyspace::Type type = object.type();
+  if (type == keyspace::Type::kString || type == keyspace::Type::kStream) {
+    return [encode = HoldForDump(db, object)] {
+      std::deque<std::string> pieces;
+      pieces.push_back(encode());
+      return pieces;
+    };
+  }
+  return [type, cursor = HoldElements(db.keyspace(), object, rdb::EncodedRange(type)),
+          access = db.access(), key_bytes = object.key().size()] {
+    return EncodeInPieces(type, cursor, access, key_bytes);
+  };
+}
+
 void RestoreValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                   const KeyUsage& use) {
   db.Delete(key);
-  if (keyspace::HasPassed(at_ms, db.access().now_ms) || HasNoLiveField(db, value)) return;
+  ExtendValue(db, key, value, at_ms, use);
+}
+
+bool ExtendValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
+                 const KeyUsage& use) {
+  const Object* const present = db.FindNoTouch(key);
+  if (present != nullptr && present->type() != value.type) return false;
+  if (keyspace::HasPassed(at_ms, db.access().now_ms) || HasNoLiveField(db, value)) return true;
   Store(db, key, value, at_ms);
   NoteUse(db, key, use);
+  return true;
 }
 
 }  // namespace kiwi::commands

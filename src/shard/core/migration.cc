@@ -9,7 +9,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr size_t kEndedKept = 16;
-constexpr size_t kExportsMax = 1024;
+constexpr ptrdiff_t kOpenExportsMax = 1024;
 
 Status Refuse(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 Status Later(std::string why) { return {StatusCode::kBusy, std::move(why)}; }
@@ -65,7 +65,8 @@ Status Enqueue(ShardState& state, Migration wanted, const Moment& moment) {
     if (IsUndecided(other) && other.slots.Overlaps(wanted.slots))
       return Refuse("I am already migrating slots " + other.slots.ToString() + ".");
   }
-  if (state.exports.size() >= kExportsMax) return Refuse("Too many migrations are waiting.");
+  if (std::ranges::count(state.exports, false, &Migration::ended) >= kOpenExportsMax)
+    return Refuse("Too many migrations are waiting.");
   // The time keeps the numbers rising after a restore from a backup.
   wanted.source = state.id;
   wanted.number = std::max(HighestNumber(state.exports, state.id) + 1,
@@ -118,7 +119,12 @@ Status ApplyToExport(ShardState& state, const Step& step, const Moment& moment) 
   if (step.migration.source != state.id) return Refuse("the step is meant for another shard");
   Migration* const migration = FindRecord(state.exports, step.migration);
   if (step.kind == StepKind::kInquire) {
-    if (migration == nullptr) Recall(state, step.migration, moment);
+    if (migration == nullptr) {
+      Recall(state, step.migration, moment);
+    } else if (migration->ended() && step.migration.phase == Phase::kReady) {
+      // The target has forgotten the outcome, so it is told again.
+      migration->phase = migration->epoch != 0 ? Phase::kCommitted : Phase::kAborting;
+    }
     return {};
   }
   if (migration == nullptr) return Refuse("the migration has ended");
@@ -168,6 +174,7 @@ Status Receive(ShardState& state, Migration& migration, const Step& step, const 
   if (migration.phase != Phase::kCopying) return {};
   if (moment.last_flush >= migration.begun_index && !KIWI_SHARD_MUTANT(kFlushIgnored))
     return Refuse("the target was flushed");
+  if (migration.chunks < step.acknowledged) return Refuse("the target has lost a part of its copy");
   if (step.kind == StepKind::kChunk && before < migration.chunks) return {};
   if (before != migration.chunks && !KIWI_SHARD_MUTANT(kChunksInAnyOrder))
     return Later("an earlier chunk is missing");

@@ -38,7 +38,7 @@ enum class StepKind : uint8_t {
   kAbort = 5,
   kFinish = 6,   // The target has learned the outcome.
   kCancel = 7,   // It aborts all undecided migrations.
-  kInquire = 8,  // A ready target asks for the outcome, in case the source has lost its log.
+  kInquire = 8,  // A ready target asks for the outcome, in case either has lost a part of its log.
   // These steps go into the target's log.
   kBegin = 16,
   kChunk = 17,
@@ -55,8 +55,10 @@ struct Step {
   // - `epoch` and `updated_unix_ms` tell kActivate about the commit;
   // - `error` gives the reason of kAbort, kDrop and kGiveUp, or says at kFinish that the target has refused.
   Migration migration;
+  // The target had acknowledged this many chunks when a kChunk or a kReady was sent.
+  uint64_t acknowledged = 0;
 
-  static auto Fields(auto& s) { return std::tie(s.kind, s.migration); }
+  static auto Fields(auto& s) { return std::tie(s.kind, s.migration, s.acknowledged); }
 };
 
 // Describes the place in the log at which a step is applied.

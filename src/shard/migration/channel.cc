@@ -6,6 +6,7 @@
 #include <utility>
 
 #include "commands/cluster/migration_log.h"
+#include "commands/cluster/shared_state.h"
 #include "shard/core/codec.h"
 
 namespace kiwi::shard {
@@ -61,6 +62,13 @@ Result<std::string> Channel::Await(Pending& pending) const {
     if (thread_.stopping()) return ShuttingDown();
   }
   return pending.get();
+}
+
+uint64_t Channel::SharedVersion() const {
+  keyspace::StripeSet any;
+  any.AddSlot(0);
+  const keyspace::StripeLock lock(*local_.keyspace, any, keyspace::LockMode::kShared);
+  return commands::SharedVersion(local_.keyspace->records());
 }
 
 }  // namespace kiwi::shard

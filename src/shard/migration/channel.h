@@ -45,6 +45,8 @@ class Channel {
   Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
   Result<std::string> Await(Pending& pending) const;
 
+  // Returns the version of the users, functions and settings that this node has applied.
+  uint64_t SharedVersion() const;
   int64_t NowMs() const { return local_.clock->MonotonicNs() / 1'000'000; }
   int64_t UnixMs() const { return local_.node->running_clock().UnixUs() / 1000; }
 

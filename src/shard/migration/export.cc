@@ -2,11 +2,11 @@
 
 #include <algorithm>
 #include <chrono>
+#include <cstdlib>
 #include <thread>
 #include <utility>
 
 #include "base/log.h"
-#include "commands/cluster/shared_state.h"
 #include "raft/node/proposal.h"
 #include "shard/core/codec.h"
 
@@ -35,6 +35,7 @@ Export::Export(const LocalShard& local, const ServiceThread* thread, Migration m
       channel_(local, thread),
       migration_(std::move(migration)),
       controls_(*controls),
+      unix_offset_ms_(local.node->ReadTime().unix_offset_ms),
       reader_(local, migration_.slots),
       heard_ms_(channel_.NowMs()),
       advanced_ms_(heard_ms_) {}
@@ -111,12 +112,13 @@ Status Export::SendRound() {
   for (Chunk chunk = reader_.Next(); !chunk.keys.empty(); chunk = reader_.Next()) {
     if (!Undecided()) return GiveUp("the leader of the source has changed");
     if (chunk.keys.size() > raft::kRecordBytesMax)
-      return GiveUp("a key is too large to migrate; the limit is 1 GB");
+      return GiveUp("a stream is too large to migrate; the limit is 1 GB");
     controls_.keys_sent += chunk.count;
     controls_.bytes_sent += chunk.keys.size();
+    const int64_t sent_unix_ms = channel_.UnixMs();
     Channel::Pending reply = SendChunk(chunk, acknowledged_ + in_flight_.size());
     const bool large = chunk.keys.size() > (size_t{8} << 20);
-    in_flight_.push_back({std::move(chunk), std::move(reply)});
+    in_flight_.push_back({std::move(chunk), sent_unix_ms, std::move(reply)});
     while (in_flight_.size() >= (large ? 1 : kChunksInFlight)) KIWI_RETURN_IF_ERROR(AwaitOldest());
   }
   while (!in_flight_.empty()) KIWI_RETURN_IF_ERROR(AwaitOldest());
@@ -126,6 +128,7 @@ Status Export::SendRound() {
 Status Export::AwaitOldest() {
   const Result<std::string> reply = channel_.Await(in_flight_.front().reply);
   if (reply.ok()) {
+    KIWI_RETURN_IF_ERROR(CheckClocks(in_flight_.front().sent_unix_ms, *reply));
     in_flight_.pop_front();
     ++acknowledged_;
     heard_ms_ = advanced_ms_ = channel_.NowMs();
@@ -143,36 +146,34 @@ Channel::Pending Export::SendChunk(const Chunk& chunk, uint64_t number) {
                            .number = migration_.number,
                            .target = migration_.target,
                            .chunks = number};
-  return channel_.Send({.step = {StepKind::kChunk, named},
+  return channel_.Send({.step = {StepKind::kChunk, named, acknowledged_},
                         .growth_bytes = chunk.growth_bytes,
                         .urgent = thaw_ms_ != 0},
                        chunk.keys, TimeoutMs(chunk.keys.size()));
 }
 
 Status Export::SendStep(const Step& step) {
-  StepRequest request{
-      .step = step, .growth_bytes = reader_.Bytes(), .feature_level = local_.node->feature_level()};
-  {
-    keyspace::StripeSet any;
-    any.AddSlot(0);
-    const keyspace::StripeLock lock(*local_.keyspace, any, keyspace::LockMode::kShared);
-    request.shared_version = commands::SharedVersion(local_.keyspace->records());
-  }
+  const StepRequest request{.step = {step.kind, step.migration, acknowledged_},
+                            .growth_bytes = reader_.Bytes(),
+                            .feature_level = local_.node->feature_level(),
+                            .shared_version = channel_.SharedVersion()};
   for (;;) {
     const int64_t sent_unix_ms = channel_.UnixMs();
     Channel::Pending pending = channel_.Send(request, {}, TimeoutMs(0));
     const Result<std::string> reply = channel_.Await(pending);
-    if (!reply.ok()) {
-      KIWI_RETURN_IF_ERROR(MayRetry(reply.status()));
-      continue;
-    }
-    // Times to live travel as Unix times.
-    const int64_t target_ms = Decode<int64_t>(*reply).value_or(0);
-    if (target_ms >= sent_unix_ms - kClockSkewMsMax &&
-        target_ms <= channel_.UnixMs() + kClockSkewMsMax)
-      return {};
-    return GiveUp("the clocks of the two shards differ by more than 250 ms; synchronise them");
+    if (reply.ok()) return CheckClocks(sent_unix_ms, *reply);
+    KIWI_RETURN_IF_ERROR(MayRetry(reply.status()));
   }
+}
+
+// Times to live travel as Unix times, so a clock that is wrong for a single chunk can make keys vanish.
+Status Export::CheckClocks(int64_t sent_unix_ms, std::string_view reply) const {
+  if (std::abs(local_.node->ReadTime().unix_offset_ms - unix_offset_ms_) > kClockSkewMsMax)
+    return GiveUp("the clock of the source was set");
+  const int64_t target_ms = Decode<int64_t>(reply).value_or(0);
+  if (target_ms < sent_unix_ms - kClockSkewMsMax || target_ms > channel_.UnixMs() + kClockSkewMsMax)
+    return GiveUp("the clocks of the two shards differ by more than 250 ms; synchronise them");
+  return {};
 }
 
 Status Export::MayRetry(const Status& error) {

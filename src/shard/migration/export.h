@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <deque>
 #include <optional>
+#include <string_view>
 
 #include "base/status.h"
 #include "shard/core/migration.h"
@@ -33,6 +34,7 @@ class Export {
  private:
   struct SentChunk {
     Chunk chunk;
+    int64_t sent_unix_ms = 0;  // It was first sent at this time.
     Channel::Pending reply;
   };
 
@@ -47,6 +49,8 @@ class Export {
   Status AwaitOldest();
   Channel::Pending SendChunk(const Chunk& chunk, uint64_t number);
   Status SendStep(const Step& step);
+  // Returns an error unless the target's clock, as shown by `reply`, agrees with this shard's, and that was not set.
+  Status CheckClocks(int64_t sent_unix_ms, std::string_view reply) const;
   // Returns ok after a pause if a request that has failed with `error` should be sent again.
   Status MayRetry(const Status& error);
   int64_t TimeoutMs(size_t bytes) const;
@@ -56,6 +60,7 @@ class Export {
   const Channel channel_;
   const Migration migration_;
   ExportControls& controls_;
+  const int64_t unix_offset_ms_;  // The shard's clock had this offset at the start.
   KeyReader reader_;
   std::deque<SentChunk> in_flight_;
   uint64_t acknowledged_ = 0;  // The target has applied this many chunks.

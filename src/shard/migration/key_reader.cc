@@ -1,5 +1,7 @@
 #include "shard/migration/key_reader.h"
 
+#include <utility>
+
 #include "commands/keys/value_transfer.h"
 #include "keyspace/slot_watch.h"
 #include "rdb/values/encoder.h"
@@ -26,8 +28,9 @@ Chunk KeyReader::Next() {
   Chunk chunk;
   while (chunk.keys.size() < kBytesMax && chunk.count < kKeysMax) {
     if (!held_.empty()) {
-      commands::AppendToChunk(held_.front().first, held_.front().second(), &chunk.keys);
-      held_.pop_front();
+      // A piece may have thousands of elements, so it ends the chunk.
+      TakeHeldPiece(&chunk);
+      break;
     } else if (!unread_.empty()) {
       ReadPage(&chunk);
     } else if (!changed_.empty()) {
@@ -57,6 +60,15 @@ void KeyReader::Read(uint16_t slot, FunctionRef<void(const keyspace::Db&)> read)
       {.now_ms = time.now_ms, .unix_offset_ms = time.unix_offset_ms, .notes_access = false}));
 }
 
+void KeyReader::TakeHeldPiece(Chunk* chunk) {
+  HeldValue& held = held_.front();
+  if (held.encode) held.pieces = std::exchange(held.encode, nullptr)();
+  commands::AppendToChunk(held.header, held.pieces.front(), &chunk->keys);
+  held.header.continues = true;
+  held.pieces.pop_front();
+  if (held.pieces.empty()) held_.pop_front();
+}
+
 void KeyReader::ReadPage(Chunk* chunk) {
   constexpr size_t kPageKeys = 32;
   const uint16_t slot = unread_.front();
@@ -83,7 +95,7 @@ void KeyReader::Add(const keyspace::Db& db, const keyspace::Object& object, Chun
   chunk->growth_bytes += object.memory_bytes();
   commands::KeyHeader header = commands::KeyHeader::Of(db, object);
   if (commands::IsSlowToDump(object)) {
-    held_.emplace_back(std::move(header), commands::HoldForDump(db, object));
+    held_.push_back({std::move(header), commands::HoldForDumpInPieces(db, object)});
   } else {
     commands::AppendToChunk(header, rdb::EncodeValue(object, db.access()), &chunk->keys);
   }

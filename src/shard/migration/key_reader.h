@@ -5,7 +5,6 @@
 #include <deque>
 #include <functional>
 #include <string>
-#include <utility>
 #include <vector>
 
 #include "base/status.h"
@@ -36,10 +35,16 @@ class KeyReader {
   Status BeginRound();
 
  private:
-  // A large value is encoded after its stripe is released.
-  using HeldValue = std::pair<commands::KeyHeader, std::function<std::string()>>;
+  // A large value is encoded after its stripe is released. A collection travels in pieces, so that no entry of the
+  // target's log takes long.
+  struct HeldValue {
+    commands::KeyHeader header;
+    std::function<std::deque<std::string>()> encode;  // It is null once it has run.
+    std::deque<std::string> pieces = {};              // These are left to send.
+  };
 
   void Read(uint16_t slot, FunctionRef<void(const keyspace::Db&)> read) const;
+  void TakeHeldPiece(Chunk* chunk);
   void ReadPage(Chunk* chunk);
   void ReadChanged(Chunk* chunk);
   void Add(const keyspace::Db& db, const keyspace::Object& object, Chunk* chunk);

@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "commands/cluster/migration_log.h"
-#include "commands/cluster/shared_state.h"
 #include "shard/core/codec.h"
 
 namespace kiwi::shard {
@@ -14,6 +13,8 @@ Status TargetIsFull() {
   return {StatusCode::kInvalidArgument,
           "the target is full; raise maxmemory or migrate fewer slots"};
 }
+
+Status TargetIsPurging() { return {StatusCode::kBusy, "the target is deleting old keys"}; }
 
 }  // namespace
 
@@ -43,8 +44,7 @@ void StepServer::Serve(std::string bytes, const Bus::Reply& reply) {
     bytes.erase(0, bytes.size() - rest.size());
     return StoreChunk(request, std::move(bytes), reply);
   }
-  const Status status = ApplyAndSync(request);
-  reply(status.ok() ? Result<std::string>(Encode(channel_.UnixMs())) : status);
+  reply(MakeReply(ApplyAndSync(request)));
 }
 
 Status StepServer::ApplyAndSync(const StepRequest& request) {
@@ -60,14 +60,24 @@ Status StepServer::ApplyAndSync(const StepRequest& request) {
 void StepServer::StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply) {
   if (!request.urgent && local_.node->proposer().holds_bulk())
     return reply(Status(StatusCode::kBusy, "the target is waiting for a checkpoint"));
+  // Applying would refuse the chunk too, but each attempt would fill the log.
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  if (const Migration* const import = CurrentImport(*state);
+      import != nullptr && state->garbage.Overlaps(import->slots))
+    return reply(TargetIsPurging());
   const uint64_t bytes = std::max<uint64_t>(request.growth_bytes, 1);
   if (!memory_.Take(MemoryLimit(), bytes)) return reply(TargetIsFull());
   const auto done = [this, bytes, reply](const Status& status) {
     memory_.Return(bytes);
-    reply(status.ok() ? Result<std::string>(std::string()) : status);
+    reply(MakeReply(status));
   };
   local_.store->Propose(commands::MakeStepCommand(request.step, std::move(keys)), done,
                         request.urgent ? 0 : bytes);
+}
+
+Result<std::string> StepServer::MakeReply(const Status& status) const {
+  if (!status.ok()) return status;
+  return Encode(channel_.UnixMs());
 }
 
 Status StepServer::CheckOffer(const StepRequest& request) const {
@@ -76,13 +86,9 @@ Status StepServer::CheckOffer(const StepRequest& request) const {
   if (request.step.kind == StepKind::kBegin && MemoryLimit() != 0 &&
       !memory_.FitsAlone(MemoryLimit(), request.growth_bytes)) {
     const bool frees = !local_.store->state()->garbage.empty();
-    return frees ? Status(StatusCode::kBusy, "the target is deleting old keys") : TargetIsFull();
+    return frees ? TargetIsPurging() : TargetIsFull();
   }
-  keyspace::StripeSet any;
-  any.AddSlot(0);
-  const keyspace::StripeLock lock(*local_.keyspace, any, keyspace::LockMode::kShared);
-  if (commands::SharedVersion(local_.keyspace->records()) <
-      std::max<uint64_t>(request.shared_version, 1))
+  if (channel_.SharedVersion() < std::max<uint64_t>(request.shared_version, 1))
     return {StatusCode::kBusy, "the target lacks the latest users, functions or settings"};
   return {};
 }
@@ -106,7 +112,7 @@ void StepServer::Purge() {
   });
 }
 
-// The source ends each migration that it remembers. This covers a source that is gone or has lost its log.
+// The source ends each migration that it remembers. This covers a source that is gone, and lost logs.
 void StepServer::WatchImport(const Migration& import) {
   constexpr int64_t kInquireMs = 5000;
   constexpr int64_t kAbandonMs = 600'000;

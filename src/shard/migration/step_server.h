@@ -24,6 +24,7 @@ class StepServer {
   void Serve(std::string bytes, const Bus::Reply& reply);
   Status ApplyAndSync(const StepRequest& request);
   void StoreChunk(const StepRequest& request, std::string keys, const Bus::Reply& reply);
+  Result<std::string> MakeReply(const Status& status) const;
   // Returns an error if this shard cannot take the slots now.
   Status CheckOffer(const StepRequest& request) const;
   uint64_t MemoryLimit() const;

@@ -56,6 +56,9 @@ def fill(server, chance):
                 ("SET", "{t}doomed", 1), ("SET", "{t}persisted", 1, "EX", 1000), ("SADD", "{t}set", *range(5000)),
                 ("RPUSH", "{t}list", *range(100)), ("ZADD", "{t}zset", 1.5, "a", "inf", "b"),
                 ("HSET", "{t}hash", "kept", 1, "expiring", 2), ("HEXPIRE", "{t}hash", 1000, "FIELDS", 1, "expiring"),
+                # These travel in several pieces.
+                ("RPUSH", "{t}long-list", *range(8000)), ("EXPIRE", "{t}long-list", 1000),
+                ("ZADD", "{t}long-zset", *range(10000)), ("HSET", "{t}hash", *range(10000)),
                 *(("XADD", "{t}stream", f"{i}-1", "job", i) for i in range(1, 4)),
                 ("XGROUP", "CREATE", "{t}stream", "workers", 0),
                 ("XREADGROUP", "GROUP", "workers", "anna", "COUNT", 1, "STREAMS", "{t}stream", ">"),
@@ -96,7 +99,7 @@ def test_all_types_arrive_with_their_latest_changes(start_shards, chance):
 
 
 def test_a_migration_that_cannot_finish_says_why_and_loses_nothing(start_shards):
-    shards = start_shards(balanced=False)
+    shards = start_shards(balanced=False, args={"fault.enabled": "yes"})
     source, target = shards.leader(0), shards.leader(1)
     ok(source.command("SET", "{t}key", "x" * (2 << 20)))
 
@@ -122,6 +125,17 @@ def test_a_migration_that_cannot_finish_says_why_and_loses_nothing(start_shards)
     assert source.command("STRLEN", "{t}key") == 2 << 20
     target.start()
     fails("failed", "not ready in time")
+
+    # A clock that is wrong for a moment would make this key expire on the target.
+    for server, skew_ms, words in [(target, 3600_000, "clocks of the two shards"), (source, -3600_000, "was set")]:
+        begin_paused(source, target, "copying")
+        server.command("FAULT.INJECT", "clock-skew", skew_ms)
+        ok(source.command("SET", "{t}expiring", 1, "EX", 1000))
+        ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
+        assert await_state(source, "frozen", "failed")["state"] == "failed"
+        server.command("FAULT.CLEAR", "ALL")
+        fails("failed", words)
+        assert source.command("DEL", "{t}expiring") == 1
 
     ok(source.command("CONFIG", "SET", "maxmemory", 1 << 20))
     begin(source, target)

@@ -1,0 +1,68 @@
+// Tests rules that the simulator (tests/shard_sim) does not reach.
+#include "shard/core/migration.h"
+
+#include <gtest/gtest.h>
+
+#include <cstdint>
+#include <vector>
+
+#include "unit/shard/core/directory_test_util.h"
+
+namespace kiwi::shard {
+namespace {
+
+class MigrationTest : public ::testing::Test {
+ protected:
+  static constexpr Moment kMoment = {.index = 1, .unix_ms = 1000};
+
+  Status Enqueue(uint16_t slot) {
+    return ApplyStep(source_, {StepKind::kEnqueue, {.target = 2, .slots = SlotSet({slot, slot})}},
+                     kMoment);
+  }
+
+  // Applies steps of the newest migration, each on its shard.
+  void Take(const std::vector<StepKind>& kinds) {
+    for (const StepKind kind : kinds) {
+      ShardState& state = kind < StepKind::kBegin ? source_ : target_;
+      ASSERT_EQ(ApplyStep(state, {kind, source_.exports.back()}, kMoment).message(), "");
+      state.garbage = {};
+    }
+  }
+
+  std::vector<ShardState> shards_ = ListedShards(2);
+  ShardState& source_ = shards_[0];
+  ShardState& target_ = shards_[1];
+};
+
+TEST_F(MigrationTest, AFullQueueTakesMigrationsAgainOnceTheyHaveEnded) {
+  uint16_t slot = 0;
+  while (Enqueue(slot).ok()) ++slot;
+  EXPECT_EQ(slot, 1024);
+  Take({StepKind::kCancel});
+  EXPECT_EQ(Enqueue(slot).message(), "");
+}
+
+TEST_F(MigrationTest, ATargetWaitsForAnOvertakenChunkButNotForALostOne) {
+  ASSERT_TRUE(Enqueue(0).ok());
+  Take({StepKind::kStart, StepKind::kBegin});
+  Step second{StepKind::kChunk, source_.exports.back()};
+  second.migration.chunks = 1;
+  EXPECT_EQ(ApplyStep(target_, second, kMoment).code(), StatusCode::kBusy);
+  second.acknowledged = 1;
+  EXPECT_EQ(ApplyStep(target_, second, kMoment).code(), StatusCode::kInvalidArgument);
+}
+
+TEST_F(MigrationTest, ATargetThatHasForgottenTheOutcomeIsToldAgain) {
+  for (const bool commits : {false, true}) {
+    ASSERT_TRUE(Enqueue(0).ok());
+    Take({StepKind::kStart, StepKind::kBegin, StepKind::kFreeze, StepKind::kReady});
+    Take({commits ? StepKind::kCommit : StepKind::kAbort, StepKind::kFinish});
+    ASSERT_TRUE(ApplyStep(source_, {StepKind::kInquire, target_.imports.back()}, kMoment).ok());
+    EXPECT_EQ(source_.exports.back().phase, commits ? Phase::kCommitted : Phase::kAborting);
+    Take({commits ? StepKind::kActivate : StepKind::kDrop, StepKind::kFinish});
+    EXPECT_EQ(target_.owned.empty(), !commits);
+  }
+}
+
+}  // namespace
+}  // namespace kiwi::shard
