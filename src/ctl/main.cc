@@ -487,20 +487,42 @@ class CommandLine {
     command->footer("docs/guides/restore.md describes the whole procedure.");
   }
 
+  void AddShardAdd(CLI::App* group) {
+    CLI::App* const add =
+        AddResharding(group, "add", "Make an empty cluster a shard, and move slots there",
+                      [this](DeploymentClient* d) -> Status {
+                        KIWI_ASSIGN_OR_RETURN(const Address node, ParseAddress(shard_node_));
+                        return no_rebalance_ ? EnlistShard(d, node) : AddShard(d, node, dry_run_);
+                      });
+    add->add_option("node", shard_node_, "The client address of any node of that cluster")
+        ->required();
+    add->add_flag("--no-rebalance", no_rebalance_, "Leave it to the balancer to move slots")
+        ->excludes("--dry-run");
+  }
+
+  void AddShardRemove(CLI::App* group) {
+    CLI::App* const remove =
+        AddResharding(group, "remove", "Move all slots away from a shard, and remove it",
+                      [this](DeploymentClient* d) -> Status {
+                        if (shard_id_ != shard::kNoShard)
+                          return RemoveShard(d, shard_id_, dry_run_);
+                        if (shard_node_.empty()) {
+                          return {StatusCode::kInvalidArgument, "name a shard, or give --at"};
+                        }
+                        KIWI_ASSIGN_OR_RETURN(const Address node, ParseAddress(shard_node_));
+                        return RemoveShardAt(d, node, dry_run_);
+                      });
+    CLI::Option* const id = remove->add_option("id", shard_id_, "The number of the shard");
+    remove->add_option("--at", shard_node_, "Remove the shard that has this node, if there is one")
+        ->option_text("RAFT-HOST:PORT")
+        ->excludes(id);
+  }
+
   void AddShards() {
     CLI::App* const group = app_.add_subcommand("shard", "Add, remove and balance shards");
     group->require_subcommand(1);
-    AddResharding(group, "add", "Make an empty cluster a shard, and move slots there",
-                  [this](DeploymentClient* deployment) -> Status {
-                    KIWI_ASSIGN_OR_RETURN(const Address node, ParseAddress(new_node_));
-                    return AddShard(deployment, node, dry_run_);
-                  })
-        ->add_option("node", new_node_, "The client address of any node of that cluster")
-        ->required();
-    AddResharding(group, "remove", "Move all slots away from a shard, and remove it",
-                  [this](DeploymentClient* d) { return RemoveShard(d, shard_id_, dry_run_); })
-        ->add_option("id", shard_id_, "The number of the shard")
-        ->required();
+    AddShardAdd(group);
+    AddShardRemove(group);
     AddReconnect(group);
     for (const Forwarder& forwarder : kShardForwarders) AddForwarder(group, forwarder);
     AddForwarders(group, "balancer", "Control the balancer", kBalancerForwarders);
@@ -725,7 +747,8 @@ class CommandLine {
   std::string trace_id_;
   bool json_ = false;
   bool only_own_shard_ = false;
-  std::string new_node_;
+  std::string shard_node_;
+  bool no_rebalance_ = false;
   shard::ShardId shard_id_ = shard::kNoShard;
   bool dry_run_ = false;
 };

@@ -12,7 +12,7 @@ from testing.wait import wait_until
 PORT = 6443
 TOKEN = "administrator"
 CONTROLLERS = ("statefulset-controller", "job-controller", "disruption-controller",
-               "persistentvolumeclaim-protection-controller")
+               "persistentvolumeclaim-protection-controller", "garbage-collector-controller")
 
 
 class ApiError(Exception):

@@ -138,7 +138,7 @@ def test_the_manifests_belong_to_this_chart():
 
 @soak
 def test_the_chart_passes_lint_and_renders_the_manifests():
-    for values in ("replicas=3", "replicas=1", EVERYTHING):
+    for values in ("replicas=3", "replicas=1", EVERYTHING, f"shards=3,{EVERYTHING}"):
         subprocess.run([manifests.TOOLS / "helm", "lint", "--strict", CHART, "--set", values], check=True)
     assert manifests.FILE.read_text() == manifests.render(), "run `make manifests`"
 
@@ -210,13 +210,14 @@ def test_five_pods_form_a_cluster_over_ipv6(plane, tmp_path):
         load.check(release.settle(5))
 
 
-def install_everything(api):
+def install_everything(api, *values):
     """Installs the chart with all features, and returns a context for its clients."""
-    own = certificates.authority().issue("pods", [f"*.kiwi-nodes.{api.name}.{DOMAIN}", f"kiwi.{api.name}.{DOMAIN}"])
+    names = [f"{name}.{api.name}.{DOMAIN}" for name in ("*.kiwi-nodes", "*.kiwi-shard2-nodes", "kiwi")]
+    own = certificates.authority().issue("pods", names)
     api.create_secret("tls", {"tls.crt": own.cert.read_text(), "tls.key": own.key.read_text(),
                               "ca.crt": own.ca.read_text()})
     api.create_secret("keys", {"keys": os.urandom(32).hex() + "\n"})
-    succeeded(helm_set(api, EVERYTHING))
+    succeeded(helm_set(api, ",".join([EVERYTHING, *values])))
     context = certificates.client().context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_REQUIRED
     return context
@@ -300,3 +301,88 @@ def test_a_release_keeps_every_write_through_its_life(plane, tmp_path):
         for name in pods:
             api.delete("Pod", name)
         load.check(release.settle(3, without=pods.values()))
+
+
+@soak
+def test_unsafe_sharding_is_refused(plane):
+    api = plane.namespace("unsharded")
+    succeeded(helm_set(api, "replicas=3"))
+    assert "config.cluster-enabled=true first" in helm_set(api, "shards=2").stderr
+    api = plane.namespace("sharded")
+    succeeded(api.helm("install", "--no-hooks", "kiwi", CHART, "--set", "shards=2"))
+    assert "set shards=1" in helm_set(api, "shards=0").stderr
+    assert "remove config.cluster-enabled" in helm_set(api, "config.cluster-enabled=false").stderr
+
+
+class ShardedRelease(Release):
+    def follow(self, *command):
+        """Starts at the first shard, and follows MOVED by the pods' host names. Returns None without an answer."""
+        pods = self.kubelet.servers()
+        pod = pods.get("kiwi-0")
+        for _ in range(4):
+            reply = pod and self.ask(pod, *command)
+            if not str(reply).startswith("MOVED"):
+                return reply
+            pod = next((pod for pod in pods.values() if str(reply).endswith(f" {pod.host}:6379")), None)
+        return None
+
+    def await_shards(self, ids, pods):
+        """Waits until exactly the shards `ids` hold keys, no slots move, and so many pods are ready."""
+        def settled():
+            status = self.follow("SHARD", "STATUS")
+            shards = [as_dict(shard) for shard in as_dict(status).get("shards", [])]
+            sets = self.api.list("StatefulSet")
+            return ([shard["id"] for shard in shards] == ids
+                    and all(shard["keys"] and not shard["migrating"] for shard in shards)
+                    and all(s["status"].get("updatedReplicas") == s["spec"]["replicas"] for s in sets)
+                    and [pod.ready for pod in self.kubelet.servers().values()] == [True] * pods)
+        wait_until(f"the shards {ids} hold the keys", settled, SECONDS, 1)
+
+
+@soak
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_a_release_gains_and_loses_a_shard(plane, tmp_path, replicas):
+    api = plane.namespace(f"shards-of-{replicas}")
+    tls = install_everything(api, f"replicas={replicas},config.cluster-enabled=true,config.shard\\.rest-ms=500")
+    with kubelet_of(api, tmp_path) as kubelet:
+        release = ShardedRelease(kubelet, tls)
+        release.settle(replicas)
+        keys = range(100)
+        for key in keys:
+            wait_until("a key is written", lambda: release.follow("SET", key, key) == "OK")
+
+        def check(ids):
+            release.await_shards(ids, len(ids) * replicas)
+            for key in keys:
+                wait_until(f"the key {key} is read", lambda: release.follow("GET", key) == b"%d" % key)
+
+        def scale(ids):
+            print(f"scaling to the shards {ids}")
+            succeeded(helm_set(api, f"shards={len(ids)}"))
+            check(ids)
+
+        scale([1])
+        first = kubelet.servers()
+        scale([1, 2])
+        run_job(api, "kiwi-backup")
+        assert sorted(path.name for path in release.volume("kiwi-backup").glob("*.kiwi/shard-*")) == [
+            "shard-1", "shard-2"]
+        scale([1])
+
+        print("growing on the volumes of the removed shard")
+        scale([1, 2])
+        succeeded(api.helm("rollback", "kiwi"))
+        check([1])
+
+        print("growing on new volumes, which gives the second StatefulSet the number 3")
+        for number in range(replicas):
+            api.delete("PersistentVolumeClaim", f"data-kiwi-shard2-{number}")
+        scale([1, 3])
+
+        print("failing to remove a shard")
+        assert release.follow("ACL", "SETUSER", "default", "-shard|drain") == "OK"
+        assert "remove-shards" in helm_set(api, "shards=1").stderr
+        check([1, 3])
+        assert release.follow("ACL", "SETUSER", "default", "+@all") == "OK"
+        scale([1])
+        assert kubelet.servers() == first, "scaling restarts no pod of the first shard"

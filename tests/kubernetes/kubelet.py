@@ -21,6 +21,7 @@ from testing.server import FATAL_REPORT
 from testing.wait import join_all
 
 DOMAIN = "svc.cluster.local"
+MACHINE = "machine"
 _numbers = itertools.count(2)
 
 
@@ -42,6 +43,7 @@ class Pod(threading.Thread):
         super().__init__()
         self._kubelet, self._api, self._spec = kubelet, kubelet.api, manifest["spec"]
         self._annotations = manifest["metadata"].get("annotations")
+        self.labels = manifest["metadata"]["labels"]
         self.name, self._uid = manifest["metadata"]["name"], manifest["metadata"]["uid"]
         self._number = next(_numbers)
         self.address = f"fd77::{self._number}" if kubelet.ipv6 else f"10.77.0.{self._number}"
@@ -57,7 +59,7 @@ class Pod(threading.Thread):
             if self.deleted.wait(0.5):
                 return
         self._api.request("POST", "Pod", f"/{self.name}/binding",
-                          {"metadata": {"name": self.name}, "target": {"name": "machine"}})
+                          {"metadata": {"name": self.name}, "target": {"name": MACHINE}})
         if self._spec["restartPolicy"] == "Never":
             # As in a container, the end of the first process ends all others.
             process = self._start(*self._spec["containers"], wrapper=["unshare", "--pid", "--kill-child"])
@@ -117,7 +119,13 @@ class Pod(threading.Thread):
         for variable in container.get("env", []):
             source = variable.get("valueFrom", {})
             if "fieldRef" in source:
-                value = {"metadata.name": self.name}[source["fieldRef"]["fieldPath"]]
+                value = {"metadata.name": self.name, "spec.nodeName": MACHINE,
+                         "metadata.labels['topology.kubernetes.io/zone']": ""}[source["fieldRef"]["fieldPath"]]
+            elif reference := source.get("configMapKeyRef"):
+                value = self._api.get("ConfigMap", reference["name"])["data"].get(reference["key"])
+                if value is None:
+                    assert reference["optional"]
+                    continue
             elif reference := source.get("secretKeyRef"):
                 value = base64.b64decode(self._api.get("Secret", reference["name"])["data"][reference["key"]]).decode()
             else:
@@ -196,7 +204,7 @@ class Pod(threading.Thread):
 
 
 def _expand(text, env):
-    return re.sub(r"\$\((\w+)\)", lambda match: env[match[1]], text)
+    return re.sub(r"\$\((\w+)\)", lambda match: env.get(match[1], match[0]), text)
 
 
 class Kubelet(threading.Thread):
@@ -222,7 +230,7 @@ class Kubelet(threading.Thread):
         join_all(self._pods.values())
 
     def servers(self):
-        """Returns the running pods of the StatefulSet by name."""
+        """Returns the running pods of all StatefulSets by name."""
         return {pod.name: pod for pod in list(self._pods.values()) if pod.host and pod.is_alive()}
 
     def run(self):
@@ -240,6 +248,9 @@ class Kubelet(threading.Thread):
         """A pod's name exists only while the pod does. The name of the client Service leads to a ready pod."""
         pods = self.servers().values()
         lines = [f"{pod.address} {pod.host}\n" for pod in pods]
-        lines += [f"{pod.address} kiwi.{self.api.name}.{DOMAIN}\n" for pod in pods if pod.ready][:1]
+        service = self.api.get("Service", "kiwi")
+        selector = service["spec"]["selector"] if service else {}
+        lines += [f"{pod.address} kiwi.{self.api.name}.{DOMAIN}\n"
+                  for pod in pods if pod.ready and pod.labels.items() >= selector.items()][:1]
         if self.hosts.read_text() != "".join(lines):
             self.hosts.write_text("".join(lines))

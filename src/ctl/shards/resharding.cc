@@ -180,16 +180,24 @@ Status EvenOut(DeploymentClient* deployment) {
   return {};
 }
 
+Result<shard::ShardId> Enlist(DeploymentClient* deployment, const Address& node) {
+  KIWI_ASSIGN_OR_RETURN(const std::string raft_address, RaftAddressOf(node, *deployment));
+  KIWI_ASSIGN_OR_RETURN(const Value reply, deployment->Tell({"SHARD", "ADD", raft_address}));
+  const auto id = static_cast<shard::ShardId>(reply.number());
+  Say(fmt::format("The cluster of {} is shard {}.", node.ToString(), id));
+  return id;
+}
+
 constexpr char kRunAgain[] = "No data are lost. Run the same command again to continue.";
 
 }  // namespace
 
 Status AddShard(DeploymentClient* deployment, const Address& node, bool dry_run) {
-  KIWI_ASSIGN_OR_RETURN(const std::string raft_address, RaftAddressOf(node, *deployment));
-  if (dry_run) return PreviewAddition(deployment, raft_address);
-  KIWI_ASSIGN_OR_RETURN(const Value reply, deployment->Tell({"SHARD", "ADD", raft_address}));
-  const auto id = static_cast<shard::ShardId>(reply.number());
-  Say(fmt::format("The cluster of {} is shard {}.", node.ToString(), id));
+  if (dry_run) {
+    KIWI_ASSIGN_OR_RETURN(const std::string raft_address, RaftAddressOf(node, *deployment));
+    return PreviewAddition(deployment, raft_address);
+  }
+  KIWI_ASSIGN_OR_RETURN(const shard::ShardId id, Enlist(deployment, node));
   const auto is_up = [id](const Topology& topology) {
     const Shard* const added = topology.Find(id);
     return added == nullptr || added->ok;
@@ -198,6 +206,10 @@ Status AddShard(DeploymentClient* deployment, const Address& node, bool dry_run)
   KIWI_RETURN_IF_ERROR(WithAdvice(EvenOut(deployment), kRunAgain));
   Say(fmt::format("Shard {} is in service.", id));
   return {};
+}
+
+Status EnlistShard(DeploymentClient* deployment, const Address& node) {
+  return Enlist(deployment, node).status();
 }
 
 Status RemoveShard(DeploymentClient* deployment, shard::ShardId id, bool dry_run) {
@@ -219,6 +231,16 @@ Status RemoveShard(DeploymentClient* deployment, shard::ShardId id, bool dry_run
       fmt::format("{} To keep the shard instead: kiwi-ctl shard drain {} cancel", kRunAgain, id)));
   Say(fmt::format("Shard {} is removed. Stop its nodes once no client has only their addresses.",
                   id));
+  return {};
+}
+
+Status RemoveShardAt(DeploymentClient* deployment, const Address& raft_address, bool dry_run) {
+  const std::string address = raft_address.ToString();
+  KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadSharded(deployment));
+  for (const Shard& shard : topology.shards) {
+    if (HasNodeAt(shard, address)) return RemoveShard(deployment, shard.id, dry_run);
+  }
+  Say(fmt::format("No shard has a node with the raft address {}.", address));
   return {};
 }
 

@@ -10,7 +10,7 @@ from testing import certificates, paths
 from testing.cluster import STEADY
 from testing.ctl import LocalCluster, ctl, ctl_command, succeeded
 from testing.resp import as_dict, ok
-from testing.shards import SLOTS, shard_status
+from testing.shards import SLOTS, raft_address, shard_status
 from testing.wait import wait_until
 
 KEYS = [f"key{i}" for i in range(200)]
@@ -63,6 +63,7 @@ def test_a_cluster_grows_to_three_shards_and_shrinks_to_two(start_shards):
     assert slot_counts(first) == {1: SLOTS}
 
     # A full target stops the command, which continues once there is room.
+    succeeded(ctl("shard", "add", "--no-rebalance", address(second.leader()), node=first))
     shards.add_shard(second)
     ok(shards.admin("CONFIG", "SET", "maxmemory", 1))
     full = ctl("shard", "add", address(second.leader()), node=first)
@@ -87,8 +88,11 @@ def test_a_cluster_grows_to_three_shards_and_shrinks_to_two(start_shards):
     for refused in (1, 9):
         assert ctl("shard", "remove", refused, node=first).returncode == 1
     assert "Would move" in succeeded(ctl("shard", "remove", 2, "--dry-run", node=first))
+    at = ("shard", "remove", "--at", raft_address(second.leader()))
+    assert "slots of shard 2" in succeeded(ctl(*at, "--dry-run", node=first))
     assert not any(shard["draining"] for shard in shard_status(first)["shards"])
     assert "Shard 2 is removed" in succeeded(ctl("shard", "remove", 2, node=second.leader()))
+    assert "No shard has" in succeeded(ctl(*at, node=first))
     shards.clusters.remove(second)
     check(shards, 2)
 

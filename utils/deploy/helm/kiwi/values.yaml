@@ -3,6 +3,9 @@
 # 1 for a single node, or at least 3 for a cluster. A release cannot change between the two.
 replicas: 3
 
+# The number of shards, each with `replicas` pods. Shards need clients in cluster mode. 0: no shards.
+shards: 0
+
 image:
   repository: kiwi
   # Empty: the chart's appVersion.

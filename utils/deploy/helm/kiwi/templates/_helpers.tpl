@@ -5,9 +5,9 @@
 {{- $name -}}
 {{- end }}
 
-{{/* Each pod has a host name below this domain. */}}
+{{/* Each pod of a shard has a host name below this domain. */}}
 {{- define "kiwi.nodesDomain" -}}
-{{ include "kiwi.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{ include "kiwi.shardName" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}
 
 {{- define "kiwi.clientHost" -}}
@@ -23,9 +23,10 @@ app.kubernetes.io/name: kiwi
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{/* A selector cannot change, so further shards need a component that the first one's selector does not match. */}}
 {{- define "kiwi.serverLabels" -}}
 {{ include "kiwi.labels" . }}
-app.kubernetes.io/component: server
+app.kubernetes.io/component: server{{ include "kiwi.shardSuffix" . }}
 {{- end }}
 
 {{/* These fields of a pod satisfy the Pod Security Standard "restricted". */}}
@@ -88,7 +89,7 @@ resources:
     storage: {{ .size }}
 {{- end }}
 
-{{/* The file must not depend on the number of nodes in a cluster, or scaling would restart the pods. */}}
+{{/* The file must not depend on the number of nodes or shards, or scaling would restart the pods. */}}
 {{- define "kiwi.conf" -}}
 {{- $any := ternary "::" "0.0.0.0" .Values.ipv6 -}}
 dir /data/kiwi
@@ -97,12 +98,17 @@ requirepass-file /etc/kiwi/secrets/password
 metrics.bind {{ $any }}
 metrics.port 9722
 metrics.token-file /etc/kiwi/secrets/metrics-token
-{{- if gt (int .Values.replicas) 1 }}
+{{- if .Values.shards }}
+cluster-enabled yes
+{{- end }}
+{{- if or .Values.shards (gt (int .Values.replicas) 1) }}
 raft.bind {{ $any }}
 raft.port 16379
 raft.secret-file /etc/kiwi/secrets/raft-secret
-raft.host-pattern {{ include "kiwi.name" . }}-*.{{ include "kiwi.nodesDomain" . }}
+{{- if gt (int .Values.replicas) 1 }}
+raft.host-pattern {{ include "kiwi.shardName" . }}-*.{{ include "kiwi.nodesDomain" . }}
 raft.size-file /etc/kiwi/size/replicas
+{{- end }}
 raft.accept-invitations no
 {{- end }}
 {{- if .Values.tls.existingSecret }}
@@ -113,7 +119,8 @@ tls-key-file /etc/kiwi/tls/tls.key
 tls-ca-cert-file /etc/kiwi/tls/ca.crt
 tls-auth-clients {{ ternary "yes" "no" .Values.tls.authClients }}
 tls-cluster yes
-tls.node-names .{{ include "kiwi.nodesDomain" . }}
+{{- /* All shards share one certificate, so the first shard's name marks all of their nodes. */}}
+tls.node-names .{{ include "kiwi.nodesDomain" (omit . "Ordinal") }}
 metrics.tls yes
 {{- end }}
 {{- if .Values.encryption.existingSecret }}

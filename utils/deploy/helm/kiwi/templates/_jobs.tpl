@@ -6,6 +6,26 @@ kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 --password-file=/etc/kiwi
 {{- end }}
 {{- end }}
 
+{{/* These volumes hold the credentials of kiwi.ctl. */}}
+{{- define "kiwi.ctlVolumes" -}}
+- name: secrets
+  secret:
+    secretName: {{ include "kiwi.secretName" . }}
+    defaultMode: 0440
+    items:
+      - {key: password, path: password}
+{{- with .Values.tls.existingSecret }}
+- name: tls
+  secret:
+    secretName: {{ . }}
+    defaultMode: 0440
+    {{- if not $.Values.tls.authClients }}
+    items:
+      - {key: ca.crt, path: ca.crt}
+    {{- end }}
+{{- end }}
+{{- end }}
+
 {{/* Renders a pod that runs a shell script in the folder of the backups. The argument has the fields root, name, script
 and resources. */}}
 {{- define "kiwi.jobPod" -}}
@@ -38,43 +58,35 @@ spec:
     - name: backups
       persistentVolumeClaim:
         claimName: {{ $values.backup.existingClaim | default (printf "%s-backup" (include "kiwi.name" .root)) }}
-    - name: secrets
-      secret:
-        secretName: {{ include "kiwi.secretName" .root }}
-        defaultMode: 0440
-        items:
-          - {key: password, path: password}
-    {{- with $values.tls.existingSecret }}
-    - name: tls
-      secret:
-        secretName: {{ . }}
-        defaultMode: 0440
-        {{- if not $values.tls.authClients }}
-        items:
-          - {key: ca.crt, path: ca.crt}
-        {{- end }}
-    {{- end }}
+    {{- include "kiwi.ctlVolumes" .root | nindent 4 }}
     {{- with $values.encryption.existingSecret }}
     - name: encryption
       secret: {secretName: {{ . }}, defaultMode: 0440}
     {{- end }}
 {{- end }}
 
-{{/* The script prunes by count. By age, the first backup after a long outage would delete all others. */}}
+{{/* The script prunes by count. By age, the first backup after a long outage would delete all others. A backup of
+shards is a folder. */}}
 {{- define "kiwi.backupScript" -}}
 prefix={{ include "kiwi.name" . }}-backup
-find . -maxdepth 1 -name "$prefix-*.partial" -mmin +60 -print -delete
+find . -maxdepth 1 -name "$prefix-*.partial" -mmin +60 -print {{ if .Values.shards }}-exec rm -r {} +{{ else }}-delete{{ end }}
 {{ include "kiwi.ctl" . }} backup {{ if .Values.encryption.existingSecret }}--key-file=/etc/kiwi/encryption/keys {{ end -}}
 "$prefix-$(date -u +%Y%m%d-%H%M%S).kiwi"
-ls -t "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -v
+ls -t{{ if .Values.shards }}d{{ end }} "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -v{{ if .Values.shards }}r{{ end }}
 {{- end }}
 
 {{/* The script starts a private server from the backup, and imports its data. A new password overrides the one in the
 backup. */}}
 {{- define "kiwi.restoreScript" -}}
 ls -lt
-file={{ with .Values.backup.restoreFile }}{{ . }}{{ else }}$(ls -t {{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
+file={{ with .Values.backup.restoreFile }}{{ . }}{{ else }}$(ls -t{{ if .Values.shards }}d{{ end }} {{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
 echo "restoring ${file:?there is no backup}"
+{{- if .Values.shards }}
+if [ -d "$file" ]; then
+  echo "this job cannot restore a backup of shards: see Shards in docs/guides/kubernetes.md" >&2
+  exit 1
+fi
+{{- end }}
 password=$(cat /proc/sys/kernel/random/uuid)
 kiwi-server --restore-from="$file" --dir=/data/kiwi --bind=127.0.0.1 --metrics.port=0 --requirepass="$password" --daemonize=yes
 {{- if .Values.encryption.existingSecret }} --storage.encryption-key-file=/etc/kiwi/encryption/keys{{ end }}

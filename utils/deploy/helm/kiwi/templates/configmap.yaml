@@ -1,4 +1,5 @@
 {{- include "kiwi.checkScaling" . -}}
+{{- include "kiwi.checkShards" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -9,3 +10,7 @@ metadata:
 data:
   # This number must equal the replicas of the StatefulSet. Running nodes follow its changes.
   replicas: {{ int .Values.replicas | quote }}
+  {{- with .Values.shards }}
+  # The next upgrade removes the shards between its own number and this one.
+  shards: {{ int . | quote }}
+  {{- end }}

@@ -1,8 +1,8 @@
-{{- if gt (int .Values.replicas) 1 -}}
+{{- define "kiwi.disruptionBudget" -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "kiwi.name" . }}
+  name: {{ include "kiwi.shardName" . }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "kiwi.labels" . | nindent 4 }}
@@ -11,4 +11,8 @@ spec:
   selector:
     matchLabels:
       {{- include "kiwi.serverLabels" . | nindent 6 }}
+{{- end }}
+
+{{- if gt (int .Values.replicas) 1 }}
+{{- include "kiwi.forEachShard" (list . "kiwi.disruptionBudget") }}
 {{- end }}

@@ -1,9 +1,9 @@
-{{- if .Values.networkPolicy.enabled -}}
+{{- define "kiwi.networkPolicy" -}}
 # The kubelet's probes pass any policy.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ include "kiwi.name" . }}
+  name: {{ include "kiwi.shardName" . }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "kiwi.labels" . | nindent 4 }}
@@ -24,4 +24,8 @@ spec:
     - ports: [{port: 9722}]
       from: {{ toJson . }}
     {{- end }}
+{{- end }}
+
+{{- if .Values.networkPolicy.enabled }}
+{{- include "kiwi.forEachShard" (list . "kiwi.networkPolicy") }}
 {{- end }}

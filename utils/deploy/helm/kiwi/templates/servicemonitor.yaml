@@ -1,8 +1,8 @@
-{{- if .Values.serviceMonitor.enabled -}}
+{{- define "kiwi.serviceMonitor" -}}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ include "kiwi.name" . }}
+  name: {{ include "kiwi.shardName" . }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "kiwi.labels" . | nindent 4 }}
@@ -27,7 +27,11 @@ spec:
       {{- end }}
       relabelings:
         # The alerts expect one job for each cluster, whose name begins with kiwi.
-        - {targetLabel: job, replacement: kiwi/{{ .Release.Namespace }}/{{ .Release.Name }}}
+        - {targetLabel: job, replacement: kiwi/{{ .Release.Namespace }}/{{ .Release.Name }}{{ include "kiwi.shardSuffix" . }}}
         # A pod's address changes, but its name stays.
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
+{{- end }}
+
+{{- if .Values.serviceMonitor.enabled }}
+{{- include "kiwi.forEachShard" (list . "kiwi.serviceMonitor") }}
 {{- end }}

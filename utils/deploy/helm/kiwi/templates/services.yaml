@@ -1,4 +1,5 @@
 # Clients connect to this Service. Any ready node takes any command.
+{{- /* It selects only the first shard. Another one would accept all keys until it has been added. */}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,12 +17,14 @@ spec:
     {{- include "kiwi.serverLabels" . | nindent 4 }}
   ports:
     - {name: redis, port: 6379, targetPort: redis}
----
+{{- include "kiwi.forEachShard" (list . "kiwi.nodesService") }}
+
+{{- define "kiwi.nodesService" -}}
 # This Service gives each pod its host name. Nodes must find each other before they can become ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "kiwi.name" . }}-nodes
+  name: {{ include "kiwi.shardName" . }}-nodes
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "kiwi.serverLabels" . | nindent 4 }}
@@ -34,3 +37,4 @@ spec:
     - {name: redis, port: 6379, targetPort: redis}
     - {name: raft, port: 16379, targetPort: raft}
     - {name: metrics, port: 9722, targetPort: metrics}
+{{- end }}

@@ -1,15 +1,17 @@
+{{- define "kiwi.statefulSet" -}}
+{{- $suffix := include "kiwi.shardSuffix" . -}}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "kiwi.name" . }}
+  name: {{ include "kiwi.shardName" . }}
   namespace: {{ .Release.Namespace }}
   labels:
     {{- include "kiwi.labels" . | nindent 4 }}
 spec:
   # This number must equal the replicas in the ConfigMap.
   replicas: {{ int .Values.replicas }}
-  serviceName: {{ include "kiwi.name" . }}-nodes
+  serviceName: {{ include "kiwi.shardName" . }}-nodes
   # No node becomes ready without a majority, so the pods must start together.
   podManagementPolicy: Parallel
   minReadySeconds: 5
@@ -67,11 +69,28 @@ spec:
                   fieldPath: metadata.name
             - name: KIWI_RAFT_ANNOUNCE_HOST
               value: $(POD_NAME).{{ include "kiwi.nodesDomain" . }}
-            - name: KIWI_RAFT_CLUSTER_NAME
+            - name: {{ if $suffix }}CLUSTER_NAME{{ else }}KIWI_RAFT_CLUSTER_NAME{{ end }}
               valueFrom:
                 secretKeyRef:
                   name: {{ include "kiwi.secretName" . }}
                   key: cluster-name
+            {{- if $suffix }}
+            - name: KIWI_RAFT_CLUSTER_NAME
+              value: $(CLUSTER_NAME){{ $suffix }}
+            {{- end }}
+            {{- if .Values.shards }}
+            - name: KIWI_SHARD_HOST
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            {{- if not (hasKey .Values.config "availability-zone") }}
+            # The variable is empty, and has no effect, unless Kubernetes copies this label from the machine to the pod.
+            - name: KIWI_AVAILABILITY_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            {{- end }}
+            {{- end }}
           ports:
             - {name: redis, containerPort: 6379}
             - {name: raft, containerPort: 16379}
@@ -124,3 +143,6 @@ spec:
         name: data
       spec:
         {{- include "kiwi.claimSpec" .Values.persistence | nindent 8 }}
+{{- end }}
+
+{{- include "kiwi.forEachShard" (list . "kiwi.statefulSet") }}
