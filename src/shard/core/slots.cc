@@ -1,6 +1,7 @@
 #include "shard/core/slots.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace kiwi::shard {
 namespace {
@@ -39,18 +40,20 @@ std::string SlotSet::ToString() const {
   return text;
 }
 
+void SlotSet::Append(SlotRange range) {
+  if (empty() || ranges_.back().last + 1 < range.first) {
+    ranges_.push_back(range);
+  } else {
+    ranges_.back().last = std::max(ranges_.back().last, range.last);
+  }
+}
+
 SlotSet SlotSet::operator|(const SlotSet& other) const {
   std::vector<SlotRange> all;
   std::ranges::merge(ranges_, other.ranges_, std::back_inserter(all), {}, &SlotRange::first,
                      &SlotRange::first);
   SlotSet both;
-  for (const SlotRange& range : all) {
-    if (both.empty() || both.ranges_.back().last + 1 < range.first) {
-      both.ranges_.push_back(range);
-    } else {
-      both.ranges_.back().last = std::max(both.ranges_.back().last, range.last);
-    }
-  }
+  for (const SlotRange& range : all) both.Append(range);
   return both;
 }
 
@@ -78,7 +81,7 @@ const SlotMap::Run& SlotMap::At(uint16_t slot) const {
 SlotSet SlotMap::SlotsOf(ShardId owner) const {
   SlotSet slots;
   for (const Run& run : runs_) {
-    if (run.owner == owner) slots = slots | SlotSet(run.range);
+    if (run.owner == owner) slots.Append(run.range);
   }
   return slots;
 }
@@ -88,37 +91,42 @@ uint64_t SlotMap::HighestEpoch() const {
 }
 
 void SlotMap::Assign(const SlotSet& slots, ShardId owner, uint64_t epoch) {
-  for (const SlotRange& range : slots.ranges()) Assign({range, owner, epoch});
-}
-
-void SlotMap::Merge(const SlotMap& other) {
-  if (other == *this) return;
-  for (const Run& run : other.runs_) Assign(run);
-}
-
-void SlotMap::Assign(const Run& newer) {
-  if (runs_.empty()) runs_.push_back(kUnassigned);
-  std::vector<Run> runs;
-  const auto append = [&runs](int first, int last, const Run& as) {
-    if (first > last) return;
-    if (!runs.empty() && runs.back().owner == as.owner && runs.back().epoch == as.epoch) {
-      runs.back().range.last = static_cast<uint16_t>(last);
-    } else {
-      runs.push_back({RangeOf(first, last), as.owner, as.epoch});
-    }
-  };
-  for (const Run& run : runs_) {
-    const int first = std::max(run.range.first, newer.range.first);
-    const int last = std::min(run.range.last, newer.range.last);
-    if (first > last || run.epoch >= newer.epoch) {
-      append(run.range.first, run.range.last, run);
-      continue;
-    }
-    append(run.range.first, first - 1, run);
-    append(first, last, newer);
-    append(last + 1, run.range.last, run);
+  if (slots.empty()) return;
+  SlotMap statement;
+  int next = 0;
+  for (const SlotRange& range : slots.ranges()) {
+    if (next < range.first) statement.Append({RangeOf(next, range.first - 1)});
+    statement.Append({range, owner, epoch});
+    next = range.last + 1;
   }
-  runs_ = std::move(runs);
+  if (next < kSlotCount) statement.Append({RangeOf(next, kSlotCount - 1)});
+  Merge(statement);
+}
+
+// A map may have a run for each slot, and the transport's thread merges maps, so this takes one pass.
+void SlotMap::Merge(const SlotMap& other) {
+  if (other.runs_.empty() || other == *this) return;
+  if (runs_.empty()) runs_.push_back(kUnassigned);
+  SlotMap merged;
+  auto ours = runs_.cbegin();
+  auto theirs = other.runs_.cbegin();
+  for (int next = 0; next < kSlotCount;) {
+    const int last = std::min(ours->range.last, theirs->range.last);
+    const Run& newer = theirs->epoch > ours->epoch ? *theirs : *ours;
+    merged.Append({RangeOf(next, last), newer.owner, newer.epoch});
+    if (ours->range.last == last) ++ours;
+    if (theirs->range.last == last) ++theirs;
+    next = last + 1;
+  }
+  *this = std::move(merged);
+}
+
+void SlotMap::Append(const Run& run) {
+  if (!runs_.empty() && runs_.back().owner == run.owner && runs_.back().epoch == run.epoch) {
+    runs_.back().range.last = run.range.last;
+  } else {
+    runs_.push_back(run);
+  }
 }
 
 bool SlotMap::Valid() const {

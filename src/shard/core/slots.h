@@ -42,6 +42,9 @@ class SlotSet {
   void ForEach(FunctionRef<void(uint16_t slot)> visit) const;
   std::string ToString() const;  // For example, "0-99 200-200".
 
+  // Adds a valid range, which must not begin before the last one does.
+  void Append(SlotRange range);
+
   SlotSet operator|(const SlotSet& other) const;
   SlotSet operator&(const SlotSet& other) const { return *this - other.Complement(); }
   SlotSet operator-(const SlotSet& other) const { return (Complement() | other).Complement(); }
@@ -86,7 +89,8 @@ class SlotMap {
   bool operator==(const SlotMap&) const = default;
 
  private:
-  void Assign(const Run& newer);
+  // Adds a run that begins where the last one ends.
+  void Append(const Run& run);
 
   std::vector<Run> runs_;
 };

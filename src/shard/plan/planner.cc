@@ -365,7 +365,7 @@ ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
 Planner::Next Planner::MigrateSlots() {
   std::map<ShardId, SlotSet> owned;
   for (const SlotMap::Run& run : snapshot_.directory.slots.runs()) {
-    owned[run.owner] = owned[run.owner] | SlotSet(run.range);
+    owned[run.owner].Append(run.range);
   }
   std::vector<ShardLoad> loads;
   loads.reserve(shards_.size());

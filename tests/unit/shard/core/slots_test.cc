@@ -65,6 +65,18 @@ TEST(SlotMap, KeepsTheHigherEpoch) {
   EXPECT_EQ(map.HighestEpoch(), 3U);
 }
 
+TEST(SlotMap, MergesARunForEachSlot) {
+  SlotSet even;
+  for (uint16_t slot = 0; slot < kSlotCount; slot += 2) even.Append({slot, slot});
+  SlotMap older;
+  older.Assign(SlotSet::All(), 1, 1);
+  SlotMap newer = older;
+  newer.Assign(even, 2, 2);
+  older.Merge(newer);
+  EXPECT_EQ(older.runs().size(), size_t{kSlotCount});
+  EXPECT_TRUE(older.SlotsOf(2) == even && older.SlotsOf(1) == SlotSet::All() - even);
+}
+
 TEST(SlotMap, OrderOfMergesDoesNotMatter) {
   Random random(2);
   std::vector<SlotMap> statements(30);
