@@ -39,15 +39,23 @@ struct WorkerPool::Impl {
 
   void Work(Worker* self);
   bool ShouldLeave(Worker* self);
+  Status StartWorker() KIWI_REQUIRES(mu);
+  bool AddSubstitute();
+  void DropSubstitute();
   void Reap();
   void WorkInReserve(Worker* self);
   bool ReserveShouldLeave(Worker* self);
   void StartReserve() KIWI_REQUIRES(resize_mu);
   void JoinReserve() KIWI_REQUIRES(resize_mu);
 
+  // These describe the calling thread. `current` is null unless it is a worker.
+  static inline thread_local Impl* current = nullptr;
+  static inline thread_local bool has_substitute = false;
+
   PriorityChannel* const channel;
   const std::string name;
   std::atomic<int> wanted{0};
+  std::atomic<int> substitutes{0};  // They add to `wanted`. Changes hold `mu`.
   std::atomic<int> alive{0};
   std::atomic<bool> stopped{false};
 
@@ -66,6 +74,7 @@ struct WorkerPool::Impl {
 };
 
 void WorkerPool::Impl::Work(Worker* self) {
+  current = this;
   while (!ShouldLeave(self)) {
     Task* task = channel->TryPopForWorker();
     if (task == nullptr) {
@@ -79,6 +88,7 @@ void WorkerPool::Impl::Work(Worker* self) {
 }
 
 void WorkerPool::Impl::WorkInReserve(Worker* self) {
+  current = this;
   while (!ReserveShouldLeave(self)) {
     Task* task = channel->TryPopUrgent();
     if (task == nullptr) {
@@ -108,13 +118,57 @@ bool WorkerPool::Impl::ShouldLeave(Worker* self) {
     return false;
   }
   MutexLock lock(mu);
-  if (alive <= wanted) return false;
+  if (alive <= wanted + substitutes) return false;
   alive.fetch_sub(1);
   gone_ns += SystemClock().MonotonicNs() - self->started_ns;
   gone_tasks += self->tasks.load(std::memory_order_relaxed);
   self->finished = true;
   left.NotifyAll();
   return true;
+}
+
+Status WorkerPool::Impl::StartWorker() {
+  Worker& worker = workers.emplace_back();
+  worker.started_ns = SystemClock().MonotonicNs();
+  Status started = StartThread(name + "-" + std::to_string(started_count), &worker.thread,
+                               [this, &worker] { Work(&worker); });
+  if (!started.ok()) {
+    workers.pop_back();
+    return started;
+  }
+  ++started_count;
+  alive.fetch_add(1);
+  return {};
+}
+
+bool WorkerPool::Impl::AddSubstitute() {
+  Reap();
+  MutexLock lock(mu);
+  if (stopped || substitutes >= LongWait::kSubstitutesMax) return false;
+  // A thread that has yet to leave stays instead.
+  if (alive <= wanted + substitutes && !StartWorker().ok()) return false;
+  ++substitutes;
+  return true;
+}
+
+// The surplus thread leaves after its task or its next look around, unless another wait needs it by then.
+void WorkerPool::Impl::DropSubstitute() {
+  MutexLock lock(mu);
+  --substitutes;
+}
+
+WorkerPool::LongWait::LongWait() {
+  if (lacks_substitute()) added_ = Impl::has_substitute = Impl::current->AddSubstitute();
+}
+
+WorkerPool::LongWait::~LongWait() {
+  if (!added_) return;
+  Impl::has_substitute = false;
+  Impl::current->DropSubstitute();
+}
+
+bool WorkerPool::LongWait::lacks_substitute() const {
+  return Impl::current != nullptr && !Impl::has_substitute;
 }
 
 // Joins the threads that have left.
@@ -145,23 +199,15 @@ void WorkerPool::Resize(int threads) {
   impl_->wanted = threads;
   if (threads < before) impl_->channel->WakeWorkers(before - threads);
   MutexLock lock(impl_->mu);
-  while (impl_->alive < threads) {
-    Worker& worker = impl_->workers.emplace_back();
-    worker.started_ns = SystemClock().MonotonicNs();
-    const std::string thread_name = impl_->name + "-" + std::to_string(impl_->started_count);
-    const Status started = StartThread(thread_name, &worker.thread,
-                                       [impl = impl_.get(), &worker] { impl->Work(&worker); });
-    if (!started.ok()) {
-      impl_->workers.pop_back();
-      impl_->wanted = impl_->alive.load();
+  while (impl_->alive < threads + impl_->substitutes) {
+    if (const Status started = impl_->StartWorker(); !started.ok()) {
+      impl_->wanted = std::max(0, impl_->alive - impl_->substitutes);
       KIWI_LOG(kError,
                "cannot start a worker thread, the pool stays smaller pool={} wanted={} threads={} "
                "error=\"{}\"",
                impl_->name, threads, impl_->alive.load(), started.message());
       return;
     }
-    ++impl_->started_count;
-    impl_->alive.fetch_add(1);
   }
 }
 

@@ -27,6 +27,24 @@ struct WorkerPoolStats {
 // Thread-safe.
 class WorkerPool {
  public:
+  // Marks a scope in which the calling thread waits for another machine. If that thread is a worker, its pool
+  // has one more thread meanwhile. Scopes may nest.
+  class LongWait {
+   public:
+    static constexpr int kSubstitutesMax = 64;  // This limit holds for each pool.
+
+    LongWait();
+    ~LongWait();
+    LongWait(const LongWait&) = delete;
+    LongWait& operator=(const LongWait&) = delete;
+
+    // Returns true if the thread is a worker whose place no other thread takes.
+    bool lacks_substitute() const;
+
+   private:
+    bool added_ = false;
+  };
+
   // The channel must outlive the pool. Threads are named "<name>-<n>", with n counting up from 0.
   WorkerPool(PriorityChannel* channel, std::string name);
   ~WorkerPool();  // Stop()

@@ -5,6 +5,7 @@
 #include <atomic>
 #include <deque>
 #include <functional>
+#include <latch>
 #include <thread>
 
 #include "testing/wait.h"
@@ -36,6 +37,31 @@ TEST(WorkerPool, RunsTasksOnNamedThreads) {
   }
   EXPECT_TRUE(Eventually([&] { return runs == 1000 && pool.tasks_run() == 1000; }));
   EXPECT_EQ(pool.busy(), 0);
+}
+
+TEST(WorkerPool, WaitingWorkersGetABoundedNumberOfSubstitutes) {
+  constexpr int kThreadsMax = 1 + WorkerPool::LongWait::kSubstitutesMax;
+  PriorityChannel channel{{}};
+  WorkerPool pool(&channel, "pool");
+  pool.Resize(1);
+  std::atomic<int> waiting{0}, alone{0};
+  std::latch go_on(1);
+  Call task([&] {
+    const WorkerPool::LongWait outer;
+    const WorkerPool::LongWait inner;
+    alone += inner.lacks_substitute();
+    ++waiting;
+    go_on.wait();
+  });
+  for (int i = 0; i < kThreadsMax; ++i)
+    EXPECT_TRUE(channel.TryPush(&task, Priority::kNormal, Affinity::kWorkerOnly));
+  EXPECT_TRUE(Eventually([&] { return waiting == kThreadsMax; }));
+  EXPECT_EQ(alone, 1);
+  EXPECT_EQ(pool.alive(), kThreadsMax);
+  go_on.count_down();
+  EXPECT_TRUE(Eventually([&] { return pool.alive() == 1; }));
+  EXPECT_FALSE(WorkerPool::LongWait().lacks_substitute());
+  pool.Stop();
 }
 
 TEST(WorkerPool, LeavingThreadFinishesItsTask) {
