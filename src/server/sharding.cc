@@ -15,15 +15,24 @@ void CloseDefaultUser(Components& parts) {
       parts.clock->MonotonicNs() / 1'000'000);
 }
 
+void RefuseClients(request::ClientGate& gate, bool refuse) {
+  constexpr auto kReason = request::ClientGate::kNoShardData;
+  refuse ? gate.Close(kReason) : gate.Open(kReason);
+}
+
 }  // namespace
 
 Sharding::Sharding(Components* parts, const config::Config* config, commands::ServerView* view)
     : parts_(*parts),
-      store_(&parts->engine->keyspace().records(), &parts->engine->node(), parts->clock),
+      store_(&parts->engine->keyspace().records(), &parts->engine->node()),
       self_(&store_, &parts->engine->node()),
       bus_(&parts->cluster->transport().calls(), &self_),
       router_(&self_, &bus_, parts->clock),
-      directory_(local(), view->cluster),
+      waiter_(&parts->engine->node(), parts->clock, &store_, &bus_, &router_),
+      directory_(
+          local(), view->cluster,
+          {.accepts_invitations = [parts] { return parts->cluster->joins().accept_invitations(); },
+           .refuse_clients = [parts](bool refuse) { RefuseClients(parts->client_gate, refuse); }}),
       publish_sender_(local(), &self_, &parts->pubsub),
       publish_receiver_(local(), &self_, &parts->pubsub),
       migrator_(local()),
@@ -60,12 +69,12 @@ Status Sharding::Start() {
 }
 
 void Sharding::Stop() {
+  waiter_.Interrupt();
   publish_sender_.Stop();
   migrator_.Stop();
   step_server_.Stop();
   balancer_.Stop();
   directory_.Stop();
-  change_forwarder_.Stop();
   distributor_.Stop();
 }
 
@@ -93,7 +102,8 @@ shard::LocalShard Sharding::local() {
           .clock = parts_.clock,
           .store = &store_,
           .bus = &bus_,
-          .router = &router_};
+          .router = &router_,
+          .waiter = &waiter_};
 }
 
 }  // namespace kiwi::server

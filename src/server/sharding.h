@@ -52,6 +52,7 @@ class Sharding {
   const shard::RaftSelf self_;
   shard::Bus bus_;
   shard::Router router_;
+  shard::Waiter waiter_;
   shard::DirectoryService directory_;
   shard::PublishSender publish_sender_;
   shard::PublishReceiver publish_receiver_;

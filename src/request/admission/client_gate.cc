@@ -6,6 +6,7 @@ namespace kiwi::request {
 // also closes the connection, which makes them look for another node.
 std::string ClientGate::Error() const {
   if (Has(kDiverged)) return "LOADING This node's data differ from its cluster's; use another node";
+  if (!removed() && Has(kNoShardData)) return "LOADING This node lacks the data of its shard";
   if (!removed()) return "LOADING Kiwi is joining a cluster and has not received its data yet";
   std::string error = "LOADING This node was removed from its cluster";
   MutexLock lock(mu_);
@@ -16,6 +17,8 @@ std::string ClientGate::Error() const {
 std::string ClientGate::Explain() const {
   if (Has(kDiverged)) return "this node's data differ from those of its cluster";
   if (removed()) return "this node was removed from its cluster";
+  if (Has(kNoShardData))
+    return "a sharded cluster expects a shard here, whose data this node lacks";
   if (!Has(kMustJoin) && !Has(kJoining)) return "this node waits for its cluster's data";
   MutexLock lock(mu_);
   return "this node is joining a cluster" + (waits_for_.empty() ? "" : ": " + waits_for_);

@@ -23,6 +23,8 @@ class ClientGate {
     kJoining = 1u << 1,   // An operator started a join, or the node restarts to finish one.
     kNoData = 1u << 2,    // The node is a member but waits for its first snapshot.
     kRemoved = 1u << 3,   // The node was removed from its cluster. This is permanent.
+    kNoShardData =
+        1u << 4,  // Other nodes take this one for a member of a shard, but it has no such data.
     kDiverged = 1u << 7,  // The node's data differ from those of its cluster.
   };
 

@@ -5,9 +5,9 @@
 #include <utility>
 
 #include "base/log.h"
-#include "shard/balancer/decode_reply.h"
 #include "shard/core/codec.h"
 #include "shard/core/directory_change.h"
+#include "shard/directory/log_change.h"
 
 namespace kiwi::shard {
 namespace {
@@ -44,15 +44,15 @@ std::optional<DirectoryChange> DirectoryChangeOf(const Action& action) {
 }
 
 SpareState SpareStateOf(const Result<std::string>& reply) {
-  Result<SpareState> state = DecodeReply<SpareState>(reply);
+  Result<SpareState> state = DecodeMessage<SpareState>(reply);
   if (state.ok()) return *std::move(state);
   return {.refusal = "it cannot be asked: " + std::string(state.status().message())};
 }
 
 }  // namespace
 
-Balancer::Balancer(const LocalShard& local, BlockingCalls* calls, Sources sources)
-    : local_(local), calls_(*calls), sources_(std::move(sources)) {
+Balancer::Balancer(const LocalShard& local, Sources sources)
+    : local_(local), waiter_(*local.waiter), sources_(std::move(sources)) {
   local_.router->HandleOnLeader(Method::kBalancerRequest, [this](std::string request,
                                                                  const Bus::Reply& reply) {
     if (!thread_.Post([this, request = std::move(request), reply] { reply(Answer(request)); })) {
@@ -176,7 +176,7 @@ Decision Balancer::Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& sh
 
 Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
   Result<SlotSizes> sizes =
-      DecodeReply<SlotSizes>(calls_.CallLeader(shard, Method::kSlotSizes, {}, kQuestionMs));
+      DecodeMessage<SlotSizes>(waiter_.CallLeader(shard, Method::kSlotSizes, {}, kQuestionMs));
   if (!sizes.ok()) {
     return {StatusCode::kBusy, fmt::format("cannot get the sizes of the slots of shard {}: {}",
                                            shard, sizes.status().message())};
@@ -202,7 +202,7 @@ void Balancer::Begin(const Action& action) {
 void Balancer::Finish(const Action& action, Status status) {
   tenure_.acting = false;
   const std::optional<DirectoryChange> change = DirectoryChangeOf(action);
-  if (status.ok() && change) status = calls_.LogDurably(*change);
+  if (status.ok() && change) status = LogChangeDurably(waiter_, *change);
   tenure_.history.Note(action, status.ok(), local_.clock->MonotonicNs() / 1'000'000);
   // A migration that has begun counts when it ends.
   if (!status.ok() || action.kind != ActionKind::kMigrate) Count(action, status);
@@ -237,8 +237,8 @@ Result<std::string> Balancer::Answer(const std::string& bytes) {
       KIWI_RETURN_IF_ERROR(AddSpare(request->spare));
       return std::string();
     case BalancerRequest::Kind::kRemoveSpare:
-      KIWI_RETURN_IF_ERROR(calls_.LogDurably(
-          {.kind = DirectoryChange::Kind::kRemoveSpare, .spare = {request->spare}}));
+      KIWI_RETURN_IF_ERROR(LogChangeDurably(
+          waiter_, {.kind = DirectoryChange::Kind::kRemoveSpare, .spare = {request->spare}}));
       return std::string();
   }
   return Status(StatusCode::kInvalidArgument, "the first shard's leader does not know the request");
@@ -301,14 +301,15 @@ std::vector<commands::SpareStatus> Balancer::ListSpares() const {
 
 // The shard's members will know the spare by the address that it announces, and the planner looks for it there.
 Status Balancer::AddSpare(Address address) {
-  const SpareState state = SpareStateOf(calls_.Call(address, Method::kSpareState, {}, kQuestionMs));
+  const SpareState state =
+      SpareStateOf(waiter_.Call(address, Method::kSpareState, {}, kQuestionMs));
   if (!state.refusal.empty()) {
     return {StatusCode::kInvalidArgument,
             address.ToString() + " cannot be a spare: " + state.refusal};
   }
   if (!state.address.host.empty()) address = state.address;
   KIWI_RETURN_IF_ERROR(
-      calls_.LogDurably({.kind = DirectoryChange::Kind::kAddSpare, .spare = {address}}));
+      LogChangeDurably(waiter_, {.kind = DirectoryChange::Kind::kAddSpare, .spare = {address}}));
   tenure_.spares[address] = state;
   return {};
 }

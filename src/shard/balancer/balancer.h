@@ -14,7 +14,6 @@
 #include "base/status.h"
 #include "commands/views/balancer_view.h"
 #include "shard/core/directory.h"
-#include "shard/directory/blocking_calls.h"
 #include "shard/node/service.h"
 #include "shard/plan/planner.h"
 
@@ -47,11 +46,10 @@ class Balancer {
     std::function<Policy()> policy;
   };
 
-  // Registers the balancer's method with the bus. `calls` must outlive the balancer.
-  Balancer(const LocalShard& local, BlockingCalls* calls, Sources sources);
+  // Registers the balancer's method with the bus.
+  Balancer(const LocalShard& local, Sources sources);
 
   Status Start();
-  // Interrupt the calls first.
   void Stop() { thread_.Stop(); }
 
   std::vector<commands::ActionCount> action_counts() const;
@@ -98,7 +96,7 @@ class Balancer {
   Status AddSpare(Address address);
 
   const LocalShard local_;
-  BlockingCalls& calls_;
+  Waiter& waiter_;
   const Sources sources_;
   Tenure tenure_;  // Only the balancer's thread uses it.
   std::array<Counts, std::size(kActionNames)> counts_;

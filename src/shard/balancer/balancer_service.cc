@@ -1,7 +1,7 @@
 #include "shard/balancer/balancer_service.h"
 
-#include "shard/balancer/decode_reply.h"
 #include "shard/core/codec.h"
+#include "shard/directory/own_shard.h"
 
 namespace kiwi::shard {
 namespace {
@@ -16,33 +16,36 @@ Status BalancerService::Start() {
 }
 
 void BalancerService::Stop() {
-  calls_.Interrupt();
   balancer_.Stop();
   agent_.Stop();
 }
 
 Result<std::vector<commands::NodeHealth>> BalancerService::ListHealth() {
-  return DecodeReply<std::vector<commands::NodeHealth>>(Ask({BalancerRequest::Kind::kListHealth}));
+  return DecodeMessage<std::vector<commands::NodeHealth>>(
+      Ask({BalancerRequest::Kind::kListHealth}));
 }
 
 Result<std::vector<commands::PlanStep>> BalancerService::Plan() {
-  return DecodeReply<std::vector<commands::PlanStep>>(Ask({BalancerRequest::Kind::kPlan}));
+  return DecodeMessage<std::vector<commands::PlanStep>>(Ask({BalancerRequest::Kind::kPlan}));
 }
 
 Result<std::vector<commands::PlanStep>> BalancerService::PlanMigrations() {
-  return DecodeReply<std::vector<commands::PlanStep>>(
+  return DecodeMessage<std::vector<commands::PlanStep>>(
       Ask({BalancerRequest::Kind::kPlanMigrations}));
 }
 
 Result<std::vector<commands::SpareStatus>> BalancerService::ListSpares() {
-  return DecodeReply<std::vector<commands::SpareStatus>>(Ask({BalancerRequest::Kind::kListSpares}));
+  return DecodeMessage<std::vector<commands::SpareStatus>>(
+      Ask({BalancerRequest::Kind::kListSpares}));
 }
 
 Status BalancerService::AddSpare(const Address& address) {
+  KIWI_RETURN_IF_ERROR(CheckListed(*store_.state()));
   return Ask({BalancerRequest::Kind::kAddSpare, address}).status();
 }
 
 Status BalancerService::RemoveSpare(const Address& address) {
+  KIWI_RETURN_IF_ERROR(CheckListed(*store_.state()));
   return Ask({BalancerRequest::Kind::kRemoveSpare, address}).status();
 }
 
@@ -51,8 +54,8 @@ Result<std::string> BalancerService::Ask(const BalancerRequest& request) {
   if (!store_.state()->sharded()) {
     return Status(StatusCode::kInvalidArgument, "this cluster has no shards; run SHARD INIT first");
   }
-  Result<std::string> reply =
-      calls_.CallLeader(kFirstShard, Method::kBalancerRequest, Encode(request), kBalancerRequestMs);
+  Result<std::string> reply = waiter_.CallLeader(kFirstShard, Method::kBalancerRequest,
+                                                 Encode(request), kBalancerRequestMs);
   const StatusCode code = reply.status().code();
   if (code != StatusCode::kNotLeader && code != StatusCode::kNetwork &&
       code != StatusCode::kUnavailable) {

@@ -9,7 +9,6 @@
 #include "commands/views/balancer_view.h"
 #include "shard/balancer/agent.h"
 #include "shard/balancer/balancer.h"
-#include "shard/directory/blocking_calls.h"
 #include "shard/node/service.h"
 
 namespace kiwi::shard {
@@ -20,12 +19,11 @@ class BalancerService final : public commands::BalancerView {
   BalancerService(const LocalShard& local, BalancerAgent::Collaborators collaborators,
                   Balancer::Sources sources)
       : store_(*local.store),
-        calls_(local),
+        waiter_(*local.waiter),
         agent_(local, std::move(collaborators)),
-        balancer_(local, &calls_, std::move(sources)) {}
+        balancer_(local, std::move(sources)) {}
 
   Status Start();
-  // Ends the threads, and makes all waiting calls return.
   void Stop();
   // Returns the vitals for this node's next report. It never waits.
   Vitals vitals() const { return agent_.vitals(); }
@@ -45,7 +43,7 @@ class BalancerService final : public commands::BalancerView {
   Result<std::string> Ask(const BalancerRequest& request);
 
   const Store& store_;
-  BlockingCalls calls_;
+  Waiter& waiter_;
   BalancerAgent agent_;
   Balancer balancer_;
 };

@@ -5,7 +5,6 @@
 
 #include "base/status.h"
 #include "shard/balancer/balancer.h"
-#include "shard/balancer/decode_reply.h"
 #include "shard/core/codec.h"
 
 namespace kiwi::shard {
@@ -31,7 +30,7 @@ std::vector<commands::NodeHealth> HealthCache::Read() {
 
 void HealthCache::Ask() {
   auto on_reply = [this](const Result<std::string>& reply) {
-    auto nodes = DecodeReply<std::vector<commands::NodeHealth>>(reply);
+    auto nodes = DecodeMessage<std::vector<commands::NodeHealth>>(reply);
     if (!nodes.ok()) return;
     MutexLock lock(mu_);
     nodes_ = std::move(*nodes);

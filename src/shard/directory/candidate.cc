@@ -17,10 +17,10 @@ constexpr int64_t kJoinTimeoutMs = 8000;
 
 Status Unfit(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
 
-Result<std::string> SendInvitation(BlockingCalls& calls, const Address& address,
+Result<std::string> SendInvitation(Waiter& waiter, const Address& address,
                                    const Invitation& invitation) {
-  return calls.Call(address, Method::kInvite, Encode(invitation),
-                    invitation.join ? kJoinTimeoutMs : kQuestionTimeoutMs);
+  return waiter.Call(address, Method::kInvite, Encode(invitation),
+                     invitation.join ? kJoinTimeoutMs : kQuestionTimeoutMs);
 }
 
 Status ExplainFailedCall(const Address& address, const Status& error) {
@@ -67,23 +67,24 @@ Status CheckNewcomer(const ShardInfo& shard, const Directory& directory) {
   return {};
 }
 
-Status CheckMembersAnswer(BlockingCalls& calls, const ShardInfo& shard) {
+Status CheckMembersAnswer(Waiter& waiter, const ShardInfo& shard) {
   for (const NodeInfo& node : shard.nodes) {
-    KIWI_ASSIGN_OR_RETURN(const Candidate member, Invite(calls, node.address, {}));
+    KIWI_ASSIGN_OR_RETURN(const Candidate member, Invite(waiter, node.address, {}));
     if (member.node != node.id || member.shard.cluster_id != shard.cluster_id) {
       return Unfit(fmt::format(
           "node {} announces {}, where another node answers: set its raft.announce-host", node.id,
           node.address.ToString()));
     }
+    if (!member.accepts_invitations)
+      return Unfit(fmt::format("raft.accept-invitations is no on node {} of the cluster", node.id));
   }
   return {};
 }
 
 }  // namespace
 
-Result<Candidate> Invite(BlockingCalls& calls, const Address& address,
-                         const Invitation& invitation) {
-  const Result<std::string> reply = SendInvitation(calls, address, invitation);
+Result<Candidate> Invite(Waiter& waiter, const Address& address, const Invitation& invitation) {
+  const Result<std::string> reply = SendInvitation(waiter, address, invitation);
   if (invitation.join && reply.status().code() == StatusCode::kNetwork)
     return Status(StatusCode::kBusy, "the cluster has not answered its invitation");
   if (!reply.ok()) return ExplainFailedCall(address, reply.status());
@@ -92,9 +93,9 @@ Result<Candidate> Invite(BlockingCalls& calls, const Address& address,
   return *std::move(candidate);
 }
 
-Result<Candidate> ExamineCandidate(BlockingCalls& calls, const Address& address,
+Result<Candidate> ExamineCandidate(Waiter& waiter, const Address& address,
                                    const Directory& directory) {
-  KIWI_ASSIGN_OR_RETURN(Candidate candidate, Invite(calls, address, {}));
+  KIWI_ASSIGN_OR_RETURN(Candidate candidate, Invite(waiter, address, {}));
   const ShardInfo& shard = candidate.shard;
   const ShardInfo* const first = directory.Find(kFirstShard);
   const NodeInfo* const asked = shard.FindNode(candidate.node);
@@ -112,14 +113,14 @@ Result<Candidate> ExamineCandidate(BlockingCalls& calls, const Address& address,
   KIWI_RETURN_IF_ERROR(CheckNewcomer(shard, directory));
   if (candidate.has_keys)
     return Unfit("the cluster has keys, and only an empty one can become a further shard");
-  KIWI_RETURN_IF_ERROR(CheckMembersAnswer(calls, shard));
+  KIWI_RETURN_IF_ERROR(CheckMembersAnswer(waiter, shard));
   return candidate;
 }
 
-Status ExamineFounder(BlockingCalls& calls, const ShardInfo& own) {
+Status ExamineFounder(Waiter& waiter, const ShardInfo& own) {
   KIWI_RETURN_IF_ERROR(CheckAddresses(own));
   for (const NodeInfo& node : own.nodes) {
-    const Status answer = SendInvitation(calls, node.address, {}).status();
+    const Status answer = SendInvitation(waiter, node.address, {}).status();
     if (!answer.ok() && answer.code() != StatusCode::kNetwork)
       return ExplainFailedCall(node.address, answer);
   }

@@ -9,7 +9,7 @@
 #include "base/status.h"
 #include "shard/core/directory.h"
 #include "shard/core/directory_change.h"
-#include "shard/directory/blocking_calls.h"
+#include "shard/node/waiter.h"
 
 namespace kiwi::shard {
 
@@ -28,24 +28,24 @@ struct Candidate {
   uint64_t deployment = 0;  // It is 0 unless the cluster is a shard.
   bool has_keys = false;    // It is known only of a cluster that is no shard.
   ShardInfo shard;
+  bool accepts_invitations = true;
 
   static auto Fields(auto& c) {
-    return std::tie(c.node, c.leader, c.deployment, c.has_keys, c.shard);
+    return std::tie(c.node, c.leader, c.deployment, c.has_keys, c.shard, c.accepts_invitations);
   }
 };
 
 // The functions return kBusy if a later attempt may succeed, and otherwise kInvalidArgument.
 
 // Sends an invitation to a node, and returns its reply.
-Result<Candidate> Invite(BlockingCalls& calls, const Address& address,
-                         const Invitation& invitation);
+Result<Candidate> Invite(Waiter& waiter, const Address& address, const Invitation& invitation);
 
 // Returns the cluster of the node at `address`, if it can be a shard beside those of `directory`. The result
 // has a leader among its nodes.
-Result<Candidate> ExamineCandidate(BlockingCalls& calls, const Address& address,
+Result<Candidate> ExamineCandidate(Waiter& waiter, const Address& address,
                                    const Directory& directory);
 
 // Checks that this node's own cluster can become the first shard. Members that are down do not count.
-Status ExamineFounder(BlockingCalls& calls, const ShardInfo& own);
+Status ExamineFounder(Waiter& waiter, const ShardInfo& own);
 
 }  // namespace kiwi::shard

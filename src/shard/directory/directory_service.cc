@@ -1,13 +1,15 @@
 #include "shard/directory/directory_service.h"
 
-#include <optional>
 #include <string>
+#include <utility>
 
 #include "base/log.h"
 #include "base/random.h"
 #include "commands/cluster/reconnect_log.h"
 #include "shard/core/codec.h"
 #include "shard/directory/candidate.h"
+#include "shard/directory/log_change.h"
+#include "shard/directory/own_shard.h"
 
 namespace kiwi::shard {
 namespace {
@@ -16,12 +18,13 @@ constexpr int64_t kAdminTimeoutMs = 20'000;
 
 }  // namespace
 
-DirectoryService::DirectoryService(const LocalShard& local, commands::ClusterView* cluster)
+DirectoryService::DirectoryService(const LocalShard& local, commands::ClusterView* cluster,
+                                   Host host)
     : store_(*local.store),
-      calls_(local),
-      loss_guard_(local, &calls_),
+      waiter_(*local.waiter),
+      loss_guard_(local, std::move(host.refuse_clients)),
       reporter_(local, cluster, [this] { keeper_.Wake(); }),
-      keeper_(local, cluster, &calls_, &reporter_) {}
+      keeper_(local, cluster, &reporter_, std::move(host.accepts_invitations)) {}
 
 Status DirectoryService::Start() {
   KIWI_RETURN_IF_ERROR(loss_guard_.Start());
@@ -30,7 +33,6 @@ Status DirectoryService::Start() {
 }
 
 void DirectoryService::Stop() {
-  calls_.Interrupt();
   loss_guard_.Stop();
   reporter_.Stop();
   keeper_.Stop();
@@ -46,11 +48,11 @@ commands::KnownShards DirectoryService::Describe() {
 Status DirectoryService::Init() {
   if (store_.state()->sharded()) return {};
   const ShardInfo own = keeper_.OwnShard();
-  KIWI_RETURN_IF_ERROR(ExamineFounder(calls_, own));
+  KIWI_RETURN_IF_ERROR(ExamineFounder(waiter_, own));
   // The id fits a signed integer of the protocol.
   const uint64_t deployment = (EntropySeed() >> 1) | 1;
-  KIWI_RETURN_IF_ERROR(
-      calls_.Log({.kind = DirectoryChange::Kind::kFound, .number = deployment, .members = own}));
+  KIWI_RETURN_IF_ERROR(LogChange(
+      waiter_, {.kind = DirectoryChange::Kind::kFound, .number = deployment, .members = own}));
   KIWI_LOG(kInfo, "became a shard shard={} deployment={}", store_.state()->id,
            store_.state()->directory.deployment);
   return {};
@@ -62,7 +64,7 @@ Result<ShardId> DirectoryService::Add(const Address& address) {
     Directory alone;
     alone.shards = {keeper_.OwnShard()};
     alone.shards.front().id = kFirstShard;
-    KIWI_RETURN_IF_ERROR(ExamineCandidate(calls_, address, alone).status());
+    KIWI_RETURN_IF_ERROR(ExamineCandidate(waiter_, address, alone).status());
     KIWI_RETURN_IF_ERROR(Init());
   }
   return AskFirstShard({.kind = AdminRequest::Kind::kAdd, .address = address});
@@ -85,18 +87,18 @@ ShardDump DirectoryService::Dump() {
 }
 
 Status DirectoryService::Isolate(uint64_t deployment) {
-  KIWI_RETURN_IF_ERROR(
-      calls_.Execute({std::string(commands::kShardIsolateCommand), std::to_string(deployment)}));
-  return calls_.AwaitSynced();
+  KIWI_RETURN_IF_ERROR(LogCommand(
+      waiter_, {std::string(commands::kShardIsolateCommand), std::to_string(deployment)}));
+  return SyncChanges(waiter_);
 }
 
 Status DirectoryService::Reconnect(const Reconnection& plan) {
   if (store_.state()->directory.deployment != plan.directory.deployment) {
     KIWI_RETURN_IF_ERROR(
-        calls_.Execute({std::string(commands::kShardReconnectCommand), Encode(plan)}));
+        LogCommand(waiter_, {std::string(commands::kShardReconnectCommand), Encode(plan)}));
     KIWI_LOG(kInfo, "reconnected shard={} deployment={}", plan.id, plan.directory.deployment);
   }
-  return calls_.AwaitSynced();
+  return SyncChanges(waiter_);
 }
 
 Result<ShardId> DirectoryService::AskFirstShard(const AdminRequest& request) {
@@ -108,8 +110,11 @@ Result<ShardId> DirectoryService::AskFirstShard(const AdminRequest& request) {
     return Status(StatusCode::kInvalidArgument,
                   "this cluster has no shards: run SHARD INIT or SHARD ADD first");
   }
+  // A removal may be repeated through the shard that it removes.
+  if (request.kind != AdminRequest::Kind::kRemove || request.shard != store_.state()->id)
+    KIWI_RETURN_IF_ERROR(CheckListed(*store_.state()));
   const Result<std::string> reply =
-      calls_.CallLeader(kFirstShard, Method::kAdminister, Encode(request), kAdminTimeoutMs);
+      waiter_.CallLeader(kFirstShard, Method::kAdminister, Encode(request), kAdminTimeoutMs);
   const Status& error = reply.status();
   if (error.code() == StatusCode::kBusy || error.code() == StatusCode::kInvalidArgument)
     return error;
@@ -119,9 +124,7 @@ Result<ShardId> DirectoryService::AskFirstShard(const AdminRequest& request) {
                   "answer: " +
                       std::string(error.message()));
   }
-  const std::optional<ShardId> id = Decode<ShardId>(*reply);
-  if (!id) return Status(StatusCode::kSerialization, "the reply of shard 1 is malformed");
-  return *id;
+  return DecodeMessage<ShardId>(reply);
 }
 
 }  // namespace kiwi::shard

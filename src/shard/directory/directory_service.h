@@ -1,10 +1,11 @@
 // Keeps this node's knowledge of the deployment up to date, and serves the SHARD command (README.md).
 #pragma once
 
+#include <functional>
+
 #include "base/status.h"
 #include "commands/views/cluster_view.h"
 #include "commands/views/shards_view.h"
-#include "shard/directory/blocking_calls.h"
 #include "shard/directory/keeper.h"
 #include "shard/directory/loss_guard.h"
 #include "shard/directory/reporter.h"
@@ -15,11 +16,16 @@ namespace kiwi::shard {
 // The class is thread-safe.
 class DirectoryService final : public commands::ShardsView {
  public:
+  // The service's threads call these functions of the server.
+  struct Host {
+    std::function<bool()> accepts_invitations;
+    std::function<void(bool)> refuse_clients;  // See LossGuard.
+  };
+
   // Create the service before the server starts. `cluster` must outlive it.
-  DirectoryService(const LocalShard& local, commands::ClusterView* cluster);
+  DirectoryService(const LocalShard& local, commands::ClusterView* cluster, Host host);
 
   Status Start();
-  // Ends the threads, and makes all waiting calls return.
   void Stop();
 
   // The balancer adds vitals to the reports, and reads the reports, through this object.
@@ -39,7 +45,7 @@ class DirectoryService final : public commands::ShardsView {
   Result<ShardId> AskFirstShard(const AdminRequest& request);
 
   const Store& store_;
-  BlockingCalls calls_;
+  Waiter& waiter_;
   LossGuard loss_guard_;
   Reporter reporter_;
   Keeper keeper_;

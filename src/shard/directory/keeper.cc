@@ -9,6 +9,7 @@
 #include "commands/cluster/shard.h"
 #include "keyspace/keyspace.h"
 #include "shard/core/codec.h"
+#include "shard/directory/log_change.h"
 #include "shard/directory/own_shard.h"
 
 namespace kiwi::shard {
@@ -25,9 +26,13 @@ Status TooManyRequests() { return {StatusCode::kBusy, "too many requests wait fo
 
 }  // namespace
 
-Keeper::Keeper(const LocalShard& local, commands::ClusterView* cluster, BlockingCalls* calls,
-               Reporter* reporter)
-    : local_(local), cluster_(*cluster), calls_(*calls), reporter_(*reporter) {
+Keeper::Keeper(const LocalShard& local, commands::ClusterView* cluster, Reporter* reporter,
+               std::function<bool()> accepts_invitations)
+    : local_(local),
+      cluster_(*cluster),
+      waiter_(*local.waiter),
+      reporter_(*reporter),
+      accepts_invitations_(std::move(accepts_invitations)) {
   local_.bus->Handle(Method::kInvite, [this](const std::string& request, const Bus::Reply& reply) {
     OnInvitation(request, reply);
   });
@@ -42,7 +47,7 @@ Keeper::Keeper(const LocalShard& local, commands::ClusterView* cluster, Blocking
 }
 
 Status Keeper::Start() {
-  return thread_.Start("shard-keeper", kKeeperTickMs, [this] { LogReportedChanges(); });
+  return thread_.Start("kiwi-directory", kKeeperTickMs, [this] { LogReportedChanges(); });
 }
 
 ShardInfo Keeper::OwnShard() const {
@@ -56,7 +61,7 @@ void Keeper::LogReportedChanges() {
     const std::shared_ptr<const ShardState> before = local_.store->state();
     ShardState after = *before;
     if (!ApplyDirectoryChange(after, change).ok() || after == *before) continue;
-    if (!calls_.Log(change).ok() || after.owned == before->owned) continue;
+    if (!LogChange(waiter_, change).ok() || after.owned == before->owned) continue;
     KIWI_LOG(
         kWarn,
         "gave up slots that have a newer owner, so this shard must have lost a part of its log "
@@ -85,7 +90,8 @@ Candidate Keeper::DescribeCandidate() const {
   Candidate own = {.node = local_.node->id(),
                    .leader = local_.node->leader(),
                    .deployment = state->directory.deployment,
-                   .shard = OwnShard()};
+                   .shard = OwnShard(),
+                   .accepts_invitations = accepts_invitations_()};
   own.shard.id = state->id;
   if (state->sharded()) return own;
   keyspace::StripeSet all;
@@ -101,7 +107,9 @@ Result<std::string> Keeper::Join(const Invitation& invitation) {
   if (invitation.cluster_id != local_.node->membership().cluster_id || !local_.node->is_leader())
     return Status(StatusCode::kBusy, "the leader of the cluster has changed");
   const bool joins = !local_.store->state()->sharded();
-  KIWI_RETURN_IF_ERROR(calls_.LogDurably(*invitation.join));
+  if (joins && !accepts_invitations_())
+    return Status(StatusCode::kInvalidArgument, "raft.accept-invitations is no on its leader");
+  KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, *invitation.join));
   const Candidate own = DescribeCandidate();
   if (joins) KIWI_LOG(kInfo, "became a shard shard={} deployment={}", own.shard.id, own.deployment);
   return Encode(own);
@@ -110,7 +118,7 @@ Result<std::string> Keeper::Join(const Invitation& invitation) {
 Result<std::string> Keeper::Forget(const std::string& request) {
   const std::optional<DirectoryChange> change = Decode<DirectoryChange>(request);
   if (!change || change->kind != Change::kForget) return MalformedRequest();
-  KIWI_RETURN_IF_ERROR(calls_.LogDurably(*change));
+  KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, *change));
   return std::string();
 }
 
@@ -128,12 +136,12 @@ Result<std::string> Keeper::Administer(const std::string& request) {
       return Encode(id);
     }
     case AdminRequest::Kind::kDrain:
-      return done(
-          calls_.LogDurably({.kind = Change::kDrain, .shard = admin->shard, .on = admin->on}));
+      return done(LogChangeDurably(
+          waiter_, {.kind = Change::kDrain, .shard = admin->shard, .on = admin->on}));
     case AdminRequest::Kind::kRemove:
       return done(Remove(admin->shard, admin->on));
     case AdminRequest::Kind::kBalance:
-      return done(calls_.LogDurably({.kind = Change::kBalance, .on = admin->on}));
+      return done(LogChangeDurably(waiter_, {.kind = Change::kBalance, .on = admin->on}));
   }
   return MalformedRequest();
 }
@@ -142,14 +150,14 @@ Result<std::string> Keeper::Administer(const std::string& request) {
 
 Result<ShardId> Keeper::Add(const Address& address) {
   const auto directory = [this] { return local_.store->state()->directory; };
-  KIWI_ASSIGN_OR_RETURN(Candidate candidate, ExamineCandidate(calls_, address, directory()));
+  KIWI_ASSIGN_OR_RETURN(Candidate candidate, ExamineCandidate(waiter_, address, directory()));
   const Address leader = candidate.shard.FindNode(candidate.leader)->address;
   // The invitation carries a directory that a majority has on its disks.
   const auto invite = [&](ShardId id, const DirectoryChange& change) -> Result<Candidate> {
-    KIWI_RETURN_IF_ERROR(calls_.Log(change));
+    KIWI_RETURN_IF_ERROR(LogChange(waiter_, change));
     const DirectoryChange join = {.kind = Change::kJoin, .shard = id, .directory = directory()};
-    KIWI_RETURN_IF_ERROR(calls_.AwaitSynced());
-    return Invite(calls_, leader, {.cluster_id = candidate.shard.cluster_id, .join = join});
+    KIWI_RETURN_IF_ERROR(SyncChanges(waiter_));
+    return Invite(waiter_, leader, {.cluster_id = candidate.shard.cluster_id, .join = join});
   };
 
   if (candidate.deployment == 0) {
@@ -184,21 +192,21 @@ Status Keeper::Remove(ShardId id, bool force) {
   const DirectoryChange unlist = {
       .kind = Change::kUnlist, .shard = id, .number = state.directory.version};
   KIWI_RETURN_IF_ERROR(ApplyDirectoryChange(state, unlist));
-  KIWI_RETURN_IF_ERROR(calls_.AwaitSynced());
+  KIWI_RETURN_IF_ERROR(SyncChanges(waiter_));
   if (forget.directory.Find(id) == nullptr) return {};
 
   for (const ShardInfo& shard : forget.directory.shards) {
     if (shard.id != kFirstShard && (shard.id == id) != force)
       KIWI_RETURN_IF_ERROR(AskToForget(shard.id, forget));
   }
-  KIWI_RETURN_IF_ERROR(calls_.LogDurably(unlist));
+  KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, unlist));
   KIWI_LOG(kInfo, "removed a shard shard={} force={}", id, force);
   return {};
 }
 
 Status Keeper::AskToForget(ShardId asked, const DirectoryChange& change) {
   Status status =
-      calls_.CallLeader(asked, Method::kForget, Encode(change), kForgetTimeoutMs).status();
+      waiter_.CallLeader(asked, Method::kForget, Encode(change), kForgetTimeoutMs).status();
   if (status.ok() || status.code() == StatusCode::kBusy ||
       status.code() == StatusCode::kInvalidArgument) {
     return status;

@@ -11,7 +11,6 @@
 #include "commands/views/cluster_view.h"
 #include "shard/core/directory.h"
 #include "shard/core/directory_change.h"
-#include "shard/directory/blocking_calls.h"
 #include "shard/directory/candidate.h"
 #include "shard/directory/reporter.h"
 #include "shard/node/service.h"
@@ -34,11 +33,10 @@ struct AdminRequest {
 class Keeper {
  public:
   // The pointers must outlive the keeper.
-  Keeper(const LocalShard& local, commands::ClusterView* cluster, BlockingCalls* calls,
-         Reporter* reporter);
+  Keeper(const LocalShard& local, commands::ClusterView* cluster, Reporter* reporter,
+         std::function<bool()> accepts_invitations);
 
   Status Start();
-  // Interrupt the calls first.
   void Stop() { thread_.Stop(); }
   // Makes the keeper log the reporter's changes soon.
   void Wake() { thread_.Wake(); }
@@ -64,8 +62,9 @@ class Keeper {
 
   const LocalShard local_;
   commands::ClusterView& cluster_;
-  BlockingCalls& calls_;
+  Waiter& waiter_;
   Reporter& reporter_;
+  const std::function<bool()> accepts_invitations_;
   ServiceThread thread_;
 };
 

@@ -11,11 +11,13 @@ namespace kiwi::shard {
 namespace {
 
 constexpr int64_t kLossGuardTickMs = 100;
+// Other shards call far more often while they list this node.
+constexpr int64_t kMistakenHoldsNs = 5'000'000'000;
 
 }  // namespace
 
-LossGuard::LossGuard(const LocalShard& local, BlockingCalls* calls)
-    : local_(local), calls_(*calls) {
+LossGuard::LossGuard(const LocalShard& local, std::function<void(bool)> refuse_clients)
+    : local_(local), refuse_clients_(std::move(refuse_clients)) {
   local_.store->Subscribe([this] { thread_.Wake(); });
 }
 
@@ -23,10 +25,11 @@ Status LossGuard::Start() {
   if (const std::vector<std::string> command = DueCommand(); !command.empty()) {
     KIWI_RETURN_IF_ERROR(local_.store->Execute(command));
   }
-  return thread_.Start("shard-loss", kLossGuardTickMs, [this] {
+  return thread_.Start("kiwi-loss", kLossGuardTickMs, [this] {
+    WatchForLostState();
     // After a failure, the next tick tries again.
     if (std::vector<std::string> command = DueCommand(); !command.empty()) {
-      (void)calls_.Execute(std::move(command));
+      (void)local_.waiter->Log(std::move(command));
     }
   });
 }
@@ -46,6 +49,19 @@ std::vector<std::string> LossGuard::DueCommand() const {
   }
   return {std::string(commands::kShardHistoryCommand), std::to_string(history),
           std::to_string(membership.cluster_id)};
+}
+
+void LossGuard::WatchForLostState() {
+  const int64_t now_ns = local_.clock->MonotonicNs();
+  if (local_.bus->TakeMistaken()) mistaken_until_ns_ = now_ns + kMistakenHoldsNs;
+  const bool refuse = now_ns < mistaken_until_ns_ && !local_.store->state()->sharded();
+  if (std::exchange(refusing_, refuse) == refuse) return;
+  refuse_clients_(refuse);
+  if (refuse) {
+    KIWI_LOG(kWarn,
+             "refusing clients, because a sharded cluster expects a shard at this address and this "
+             "node has no data of it");
+  }
 }
 
 }  // namespace kiwi::shard

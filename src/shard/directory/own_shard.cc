@@ -25,4 +25,10 @@ ShardInfo DescribeOwnShard(ShardId id, const raft::Membership& membership,
   return shard;
 }
 
+Status CheckListed(const ShardState& state) {
+  if (!state.sharded() || state.directory.Find(state.id) != nullptr) return {};
+  return {StatusCode::kInvalidArgument,
+          "this shard is no longer part of the sharded cluster: use a node of another shard"};
+}
+
 }  // namespace kiwi::shard

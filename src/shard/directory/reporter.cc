@@ -30,7 +30,7 @@ Reporter::Reporter(const LocalShard& local, commands::ClusterView* cluster,
 }
 
 Status Reporter::Start() {
-  return thread_.Start("shard-report", kReporterTickMs, [this] { Tick(); });
+  return thread_.Start("kiwi-report", kReporterTickMs, [this] { Tick(); });
 }
 
 std::vector<ShardSummary> Reporter::Summaries(const Directory& directory) const {
@@ -85,7 +85,7 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
   if (status.leader == status.id) {
     // Other shards act on a leader's directory, so a power cut must not take it back.
     if ((synced_ != nullptr && synced_->directory == state->directory) ||
-        local_.store->AwaitSynced(kReportTimeoutMs).ok()) {
+        local_.waiter->AwaitSynced(kReportTimeoutMs).ok()) {
       synced_ = state;
     }
     if (synced_ == nullptr) return;

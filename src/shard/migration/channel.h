@@ -2,8 +2,6 @@
 #pragma once
 
 #include <cstdint>
-#include <functional>
-#include <future>
 #include <string>
 #include <tuple>
 
@@ -27,14 +25,13 @@ struct StepRequest {
   }
 };
 
-// A channel belongs to one thread. Its calls return kAborted soon after that thread is told to stop.
+// The class is thread-safe. Its calls fail with kUnavailable once the node stops.
 class Channel {
  public:
   // The reply to a StepRequest is the encoded Unix time of the other shard, in milliseconds.
-  using Pending = std::future<Result<std::string>>;
+  using Pending = Waiter::Pending;
 
-  // The pointer must outlive the channel.
-  Channel(const LocalShard& local, const ServiceThread* thread) : local_(local), thread_(*thread) {}
+  explicit Channel(const LocalShard& local) : local_(local) {}
 
   // Applies a step through this shard's log. The errors are those of Store::Propose.
   Status Log(const Step& step) const;
@@ -43,7 +40,7 @@ class Channel {
 
   // Sends the request to the shard in whose log the step belongs.
   Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
-  Result<std::string> Await(Pending& pending) const;
+  Result<std::string> Await(Pending& pending) const { return local_.waiter->Await(pending); }
 
   // Returns the version of the users, functions and settings that this node has applied.
   uint64_t SharedVersion() const;
@@ -52,7 +49,6 @@ class Channel {
 
  private:
   const LocalShard local_;
-  const ServiceThread& thread_;
 };
 
 }  // namespace kiwi::shard

@@ -32,7 +32,7 @@ Export::Export(const LocalShard& local, const ServiceThread* thread, Migration m
                ExportControls* controls)
     : local_(local),
       thread_(*thread),
-      channel_(local, thread),
+      channel_(local),
       migration_(std::move(migration)),
       controls_(*controls),
       unix_offset_ms_(local.node->ReadTime().unix_offset_ms),

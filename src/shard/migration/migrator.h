@@ -37,7 +37,7 @@ class Migrator final : public commands::MigrationView {
   Status TellTarget(const Step& step);
 
   const LocalShard local_;
-  const Channel channel_{local_, &finisher_};
+  const Channel channel_{local_};
   ExportControls controls_;
   std::atomic<uint64_t> committed_{0};
   std::atomic<uint64_t> aborted_{0};

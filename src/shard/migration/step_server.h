@@ -35,7 +35,7 @@ class StepServer {
 
   const LocalShard local_;
   request::MemoryBudget& memory_;
-  const Channel channel_{local_, &thread_};
+  const Channel channel_{local_};
   std::atomic<bool> purging_{false};  // A purge is in the log.
   int64_t inquired_ms_ = 0;           // This time is monotonic.
   ServiceThread thread_;

@@ -94,7 +94,10 @@ void Bus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
   const std::optional<RequestHead> head = Decode<RequestHead>(request.head);
   const Result<const Service*> service =
       head ? Admit(*head) : Status(StatusCode::kSerialization, "a request is malformed");
-  if (!service.ok()) return reply(EncodeBusReply(service.status(), /*handled=*/false));
+  if (!service.ok()) {
+    if (head && head->shard != kNoShard && !self_.state()->sharded()) mistaken_ = true;
+    return reply(EncodeBusReply(service.status(), /*handled=*/false));
+  }
   (*service)->handler(std::move(request.body),
                       [reply = std::move(reply)](Result<std::string> result) {
                         reply(EncodeBusReply(std::move(result), /*handled=*/true));

@@ -2,6 +2,7 @@
 // nodes prove raft.secret to each other, and use TLS if the members of a cluster do.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <map>
@@ -72,6 +73,10 @@ class Bus final : private raft::Callee {
   void Try(const Address& to, ShardId shard, Method method,
            std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
 
+  // Returns true if, since the last call, a node has taken this one for a member of a shard although it has no
+  // shard state.
+  bool TakeMistaken() { return mistaken_.exchange(false); }
+
  private:
   struct Service {
     Handler handler;
@@ -86,6 +91,7 @@ class Bus final : private raft::Callee {
 
   raft::Calls& calls_;
   const Self& self_;
+  std::atomic<bool> mistaken_{false};
   std::map<Method, Service> services_;  // It is constant once the transport runs.
 };
 

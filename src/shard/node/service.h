@@ -14,6 +14,7 @@
 #include "shard/node/bus.h"
 #include "shard/node/router.h"
 #include "shard/node/store.h"
+#include "shard/node/waiter.h"
 
 namespace kiwi::shard {
 
@@ -26,6 +27,7 @@ struct LocalShard {
   Store* store = nullptr;
   Bus* bus = nullptr;
   Router* router = nullptr;
+  Waiter* waiter = nullptr;  // It is interrupted before the services stop.
 };
 
 // Runs a service's tasks in order, and its periodic work. State that only they use needs no lock. The class

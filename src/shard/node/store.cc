@@ -1,7 +1,6 @@
 #include "shard/node/store.h"
 
 #include <algorithm>
-#include <thread>
 
 #include "commands/cluster/shard_state.h"
 #include "request/execute/internal_write.h"
@@ -29,10 +28,9 @@ bool IsAwaited(const ShardState& before, const ShardState& after) {
 
 }  // namespace
 
-Store::Store(keyspace::Records* records, raft::Node* node, Clock* clock)
+Store::Store(keyspace::Records* records, raft::Node* node)
     : records_(*records),
       node_(*node),
-      clock_(*clock),
       state_(std::make_shared<const ShardState>(commands::LoadShardState(*records))) {
   records->AddListener(this);
 }
@@ -61,17 +59,6 @@ Status Store::Execute(const std::vector<std::string>& args) {
 
 bool Store::IsSynced(raft::LogIndex index) {
   return !node_.replicas().log_on_disk() || node_.replicas().MajoritySynced(index);
-}
-
-Status Store::AwaitSynced(int64_t timeout_ms) {
-  const raft::LogIndex index = node_.GetStatus().commit_index;
-  const int64_t deadline_ns = clock_.MonotonicNs() + timeout_ms * 1'000'000;
-  while (!IsSynced(index)) {
-    if (clock_.MonotonicNs() > deadline_ns)
-      return {StatusCode::kUnavailable, "no majority of the shard has synced its log"};
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  }
-  return {};
 }
 
 void Store::OnRecordChanged(std::string_view name, const std::string* /*text*/) {

@@ -6,7 +6,6 @@
 #include <string>
 #include <vector>
 
-#include "base/clock.h"
 #include "base/mutex.h"
 #include "base/status.h"
 #include "keyspace/records.h"
@@ -21,7 +20,7 @@ class Store final : public keyspace::RecordListener {
   using Done = std::function<void(Status)>;
 
   // Create the store before the node starts. The pointers must outlive it.
-  Store(keyspace::Records* records, raft::Node* node, Clock* clock);
+  Store(keyspace::Records* records, raft::Node* node);
 
   // Returns the state that this node has applied, which may lag behind the log. It is never null.
   std::shared_ptr<const ShardState> state() const;
@@ -35,14 +34,13 @@ class Store final : public keyspace::RecordListener {
   // - kUnavailable, if the proposal has failed. It may take effect all the same.
   // A command that adds `growth` bytes of keys yields to the writes of clients.
   void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
-  // Proposes a command and waits for the same results. The caller must hold no stripe, and be no net loop.
+  // Proposes a command for the client that this thread serves, so that the log checks its user's rights. It
+  // waits for the same results. The caller must hold no stripe, and be no net loop.
   Status Execute(const std::vector<std::string>& args);
 
   // Returns true if a majority has the log up to `index` on its disks. Otherwise it asks the members to sync,
   // so that a later call succeeds. Call this before another shard may act on a change.
   bool IsSynced(raft::LogIndex index);
-  // Waits until IsSynced holds for all that this node has applied. Returns kUnavailable after the timeout.
-  Status AwaitSynced(int64_t timeout_ms);
 
  private:
   void OnRecordChanged(std::string_view name, const std::string* text) override;
@@ -50,7 +48,6 @@ class Store final : public keyspace::RecordListener {
 
   const keyspace::Records& records_;
   raft::Node& node_;
-  Clock& clock_;
   std::vector<std::function<void()>> subscribers_;
   mutable Mutex mu_;
   std::shared_ptr<const ShardState> state_ KIWI_GUARDED_BY(mu_);

@@ -34,8 +34,8 @@ Status PublishSender::Start() {
 
 void PublishSender::NoteState() {
   const std::shared_ptr<const ShardState> state = self_.state();
-  active_ = std::ranges::any_of(state->directory.shards,
-                                [&](const ShardInfo& shard) { return shard.id != state->id; });
+  // A shard that is not listed misses changes of users, so its clients must not reach the others.
+  active_ = state->directory.Find(state->id) != nullptr && state->directory.shards.size() > 1;
 }
 
 void PublishSender::Pass(std::string_view channel, std::string_view message) {

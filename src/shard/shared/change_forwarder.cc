@@ -2,13 +2,6 @@
 
 #include <spdlog/fmt/fmt.h>
 
-#include <algorithm>
-#include <chrono>
-#include <future>
-#include <memory>
-#include <thread>
-#include <utility>
-
 #include "protocol/reply_writer.h"
 #include "request/admission/errors.h"
 #include "shard/shared/messages.h"
@@ -38,13 +31,17 @@ commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& ch
         "cannot be reached: {}",
         reached.message()));
   }
-  const Result<SharedChangeReply> applied = DecodeSharedMessage<SharedChangeReply>(CallFirstShard(
-      Method::kSharedChange,
-      Encode(SharedChangeRequest{change.args, change.user, change.user_digest}), kChangeTimeoutMs));
+  const Result<SharedChangeReply> applied =
+      DecodeMessage<SharedChangeReply>(local_.waiter->CallLeader(
+          kFirstShard, Method::kSharedChange,
+          Encode(SharedChangeRequest{change.args, change.user, change.user_digest}),
+          kChangeTimeoutMs));
   if (!applied.ok()) {
     const StatusCode code = applied.status().code();
-    if (code == StatusCode::kNetwork || code == StatusCode::kSerialization)
+    if (code == StatusCode::kNetwork || code == StatusCode::kSerialization ||
+        code == StatusCode::kUnavailable) {
       return FailedChange(request::ProposalErrorText(raft::ProposalError::kUnknown));
+    }
     return FailedChange(fmt::format("ERR nothing was changed: {}", applied.status().message()));
   }
   if (applied->reply.starts_with('-')) return {.reply = applied->reply, .incomplete = {}};
@@ -65,7 +62,7 @@ commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& ch
 
 Status ChangeForwarder::AwaitFirstShard() {
   Status status;
-  Poll(kPatienceMs, kQuestionPauseMsMax, [&] {
+  local_.waiter->Poll(kPatienceMs, kQuestionPauseMsMax, [&] {
     const Result<std::vector<ShardId>> answer = AskLacking(0);
     status = answer.ok() ? Status() : answer.status();
     return status.ok();
@@ -79,7 +76,7 @@ std::string ChangeForwarder::AwaitShards(uint64_t version) {
   for (const ShardInfo& shard : state->directory.shards) {
     if (shard.id != kFirstShard) lacking.push_back(shard.id);
   }
-  Poll(kPatienceMs, kQuestionPauseMsMax, [&] {
+  local_.waiter->Poll(kPatienceMs, kQuestionPauseMsMax, [&] {
     if (const auto answer = AskLacking(version); answer.ok()) lacking = *answer;
     return lacking.empty();
   });
@@ -88,38 +85,12 @@ std::string ChangeForwarder::AwaitShards(uint64_t version) {
 }
 
 bool ChangeForwarder::AwaitOwnNode(uint64_t version) {
-  return Poll(kPatienceMs, 1, [&] { return own_.stamp().version >= version; });
+  return local_.waiter->Poll(kPatienceMs, 1, [&] { return own_.stamp().version >= version; });
 }
 
 Result<std::vector<ShardId>> ChangeForwarder::AskLacking(uint64_t version) {
-  return DecodeSharedMessage<std::vector<ShardId>>(
-      CallFirstShard(Method::kSharedLacking, Encode(version), kQuestionTimeoutMs));
-}
-
-Result<std::string> ChangeForwarder::CallFirstShard(Method method, std::string request,
-                                                    int64_t timeout_ms) {
-  const auto promise = std::make_shared<std::promise<Result<std::string>>>();
-  std::future<Result<std::string>> future = promise->get_future();
-  local_.router->CallLeader(
-      kFirstShard, method, std::move(request), timeout_ms,
-      [promise](Result<std::string> reply) { promise->set_value(std::move(reply)); });
-  while (future.wait_for(std::chrono::milliseconds(1)) != std::future_status::ready) {
-    if (stopping_) return Status(StatusCode::kNetwork, "this node is shutting down");
-    local_.node->ApplyCommitted(MayBlock::kYes);  // This may be the only worker.
-  }
-  return future.get();
-}
-
-bool ChangeForwarder::Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done) {
-  const int64_t deadline_ns = local_.clock->MonotonicNs() + timeout_ms * 1'000'000;
-  for (int64_t pause_ms = 1; !done(); pause_ms = std::min(pause_ms + 1, pause_ms_max)) {
-    if (stopping_ || local_.clock->MonotonicNs() > deadline_ns) return false;
-    for (int64_t i = 0; i < pause_ms; ++i) {
-      std::this_thread::sleep_for(std::chrono::milliseconds(1));
-      local_.node->ApplyCommitted(MayBlock::kYes);
-    }
-  }
-  return true;
+  return DecodeMessage<std::vector<ShardId>>(local_.waiter->CallLeader(
+      kFirstShard, Method::kSharedLacking, Encode(version), kQuestionTimeoutMs));
 }
 
 }  // namespace kiwi::shard

@@ -1,12 +1,10 @@
 // Passes the changes of this node's clients to the first shard, and waits until they hold everywhere.
 #pragma once
 
-#include <atomic>
 #include <cstdint>
 #include <string>
 #include <vector>
 
-#include "base/function_ref.h"
 #include "base/status.h"
 #include "commands/views/shared_view.h"
 #include "keyspace/slot_states.h"
@@ -21,9 +19,6 @@ class ChangeForwarder final : public commands::SharedView {
   // `own` must outlive it.
   ChangeForwarder(const LocalShard& local, const LocalCopy* own) : local_(local), own_(*own) {}
 
-  // Makes all waiting calls return.
-  void Stop() { stopping_ = true; }
-
   bool active() const override { return local_.keyspace->slots().sharded(); }
   commands::SharedOutcome Change(const commands::SharedChange& change) override;
 
@@ -33,13 +28,9 @@ class ChangeForwarder final : public commands::SharedView {
   std::string AwaitShards(uint64_t version);
   bool AwaitOwnNode(uint64_t version);
   Result<std::vector<ShardId>> AskLacking(uint64_t version);
-  Result<std::string> CallFirstShard(Method method, std::string request, int64_t timeout_ms);
-  // Calls `done` repeatedly, with pauses that grow to `pause_ms_max`. Returns false if the time is up.
-  bool Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done);
 
   const LocalShard local_;
   const LocalCopy& own_;
-  std::atomic<bool> stopping_{false};
 };
 
 }  // namespace kiwi::shard

@@ -35,7 +35,7 @@ Distributor::Distributor(const LocalShard& local, const LocalCopy* own)
       [this](const std::string& request, const Bus::Reply& reply) { OnChange(request, reply); });
   local_.router->HandleOnLeader(
       Method::kSharedLacking, [this](const std::string& request, const Bus::Reply& reply) {
-        const Result<uint64_t> version = DecodeSharedMessage<uint64_t>(request);
+        const Result<uint64_t> version = DecodeMessage<uint64_t>(request);
         version.ok() ? reply(Encode(Lacking(*version))) : reply(version.status());
       });
 }
@@ -45,7 +45,7 @@ Status Distributor::Start() {
 }
 
 void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) {
-  const Result<SharedChangeRequest> change = DecodeSharedMessage<SharedChangeRequest>(request);
+  const Result<SharedChangeRequest> change = DecodeMessage<SharedChangeRequest>(request);
   if (!change.ok() || !commands::IsSharedChange(change->args))
     return reply(Status(StatusCode::kInvalidArgument, "the first shard knows no such change"));
   bool too_large = request.size() > kSmallChangeBytes;
@@ -106,7 +106,7 @@ bool Distributor::RenewSnapshot() {
     if (!acl::UsersAreSettled(keyspace.records()) || !keyspace.settled()) return false;
     copy = {commands::SharedVersion(keyspace.records()), commands::EncodeSharedState(keyspace)};
   }
-  if (!local_.store->AwaitSynced(kSyncTimeoutMs).ok()) return false;
+  if (!local_.waiter->AwaitSynced(kSyncTimeoutMs).ok()) return false;
   snapshot_ = {{copy.version, Checksum64(copy.state)}, Encode(copy)};
   MutexLock lock(mu_);
   state_bytes_ = copy.state.size();
@@ -141,8 +141,7 @@ void Distributor::Visit(ShardId shard) {
   const uint64_t sent_version = stamp ? snapshot_.stamp.version : 0;
   local_.router->CallLeader(shard, Method::kSharedCopy, request, timeout_ms,
                             [this, shard, sent_version](const Result<std::string>& reply) {
-                              OnAnswer(shard, sent_version,
-                                       DecodeSharedMessage<SharedStamp>(reply));
+                              OnAnswer(shard, sent_version, DecodeMessage<SharedStamp>(reply));
                             });
 }
 

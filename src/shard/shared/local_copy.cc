@@ -39,7 +39,7 @@ SharedStamp LocalCopy::stamp() const {
 }
 
 void LocalCopy::OnCopy(const std::string& request, const Bus::Reply& reply) {
-  const Result<SharedCopyRequest> copy = DecodeSharedMessage<SharedCopyRequest>(request);
+  const Result<SharedCopyRequest> copy = DecodeMessage<SharedCopyRequest>(request);
   if (!copy.ok()) return reply(copy.status());
   if (copy->version <= stamp().version) return reply(Encode(stamp()));
   local_.store->Propose(

@@ -6,7 +6,6 @@
 #include <tuple>
 #include <vector>
 
-#include "base/status.h"
 #include "shard/core/codec.h"
 
 namespace kiwi::shard {
@@ -45,13 +44,5 @@ struct SharedStamp {
   static auto Fields(auto& s) { return std::tie(s.version, s.checksum); }
   bool operator==(const SharedStamp&) const = default;
 };
-
-// Passes errors through. A malformed message gives kSerialization.
-template <typename T>
-Result<T> DecodeSharedMessage(const Result<std::string>& bytes) {
-  if (!bytes.ok()) return bytes.status();
-  if (auto message = Decode<T>(*bytes)) return *std::move(message);
-  return Status(StatusCode::kSerialization, "malformed message about the shared state");
-}
 
 }  // namespace kiwi::shard

@@ -64,6 +64,8 @@ def test_unfit_clusters_are_refused(start_shards):
     for args in ({"raft.secret": "quite another secret"}, {"cluster-enabled": "no"}):
         stranger = shards.new_cluster(args=args).start().leader()
         assert "cannot talk to" in error_of(shards.admin("SHARD", "ADD", raft_address(stranger)))
+    private = shards.new_cluster(args={"raft.accept-invitations": "no"}).start().leader()
+    assert "accept-invitations" in error_of(shards.admin("SHARD", "ADD", raft_address(private)))
     assert listed(shards.leader(0)) == [1]
 
     ok(stranger.command("SET", "key", "value", db=1))

@@ -1,0 +1,77 @@
+// Waits for the bus, the router and the store, until the services of this node stop.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <future>
+#include <optional>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "base/clock.h"
+#include "base/function_ref.h"
+#include "base/status.h"
+#include "raft/node/node.h"
+#include "shard/core/codec.h"
+#include "shard/node/bus.h"
+#include "shard/node/router.h"
+#include "shard/node/store.h"
+
+namespace kiwi::shard {
+
+// The class is thread-safe. Its callers must hold no stripe, and be neither a net loop nor the transport's
+// thread. While a worker waits, another thread takes its place, so a silent shard delays no other client.
+class Waiter {
+ public:
+  using Pending = std::future<Result<std::string>>;
+
+  // The pointers must outlive the waiter.
+  Waiter(raft::Node* node, Clock* clock, Store* store, Bus* bus, Router* router)
+      : node_(*node), clock_(*clock), store_(*store), bus_(*bus), router_(*router) {}
+
+  // Makes all present and later waits fail with kUnavailable. Their requests may take effect all the same.
+  void Interrupt() { interrupted_ = true; }
+
+  // These return the results of Bus::Call, Router::CallLeader and Store::Propose.
+  Result<std::string> Call(const Address& to, Method method, std::string request,
+                           int64_t timeout_ms);
+  Result<std::string> CallLeader(ShardId shard, Method method, std::string request,
+                                 int64_t timeout_ms);
+  Status Log(std::vector<std::string> args);
+
+  // These are the two halves of CallLeader, for callers that have several requests on their way.
+  Pending SendToLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms);
+  Result<std::string> Await(Pending& pending);
+
+  // Waits until a majority has synced all that this node has applied, or fails with kUnavailable.
+  Status AwaitSynced(int64_t timeout_ms);
+  // Calls `done` until it returns true, with pauses that grow to `pause_ms_max`. Returns false if the time is
+  // up or the wait is interrupted.
+  bool Poll(int64_t timeout_ms, int64_t pause_ms_max, FunctionRef<bool()> done);
+
+ private:
+  // Calls `begin` with the callback that completes the result.
+  Pending Begin(FunctionRef<void(Bus::Reply)> begin);
+  // Calls `step`, which waits for a moment, until it returns true. Returns false if the wait is interrupted.
+  bool Repeat(FunctionRef<bool()> step);
+
+  raft::Node& node_;
+  Clock& clock_;
+  Store& store_;
+  Bus& bus_;
+  Router& router_;
+  std::atomic<bool> interrupted_{false};
+};
+
+// Decodes a request or a reply. It passes an error on, and returns kSerialization for malformed bytes.
+template <typename T>
+Result<T> DecodeMessage(const Result<std::string>& bytes) {
+  if (!bytes.ok()) return bytes.status();
+  std::optional<T> value = Decode<T>(*bytes);
+  if (!value)
+    return Status(StatusCode::kSerialization, "another node has sent a malformed message");
+  return *std::move(value);
+}
+
+}  // namespace kiwi::shard

@@ -1,0 +1,54 @@
+"""A shard that is removed, silent or wiped does no harm to the others, nor to their clients."""
+import shutil
+
+from testing.resp import encode, error_of, ok, unanswered
+from testing.shards import raft_address, shard_status
+from testing.wait import wait_until
+
+
+def test_removed_shard_cannot_act_for_a_deleted_user(start_shards):
+    shards = start_shards(shards=2, balanced=False)
+    first, removed = shards.servers
+    ok(first.command("ACL", "SETUSER", "former", "on", ">secret", "+@all", "&*"))
+    ok(shards.admin("SHARD", "REMOVE", 2, index=1))
+    assert first.command("ACL", "DELUSER", "former") == 1
+
+    with removed.client() as former, first.client() as listener:
+        ok(former.command("AUTH", "former", "secret"))
+        listener.command("SUBSCRIBE", "news")
+        former.command("PUBLISH", "news", "forged")
+        address = raft_address(removed)
+        for change in (("ADD", address), ("BALANCER", "ON"), ("REMOVE", 3), ("SPARE", "ADD", address)):
+            assert "no longer part" in error_of(former.command("SHARD", *change))
+        ok(former.command("SHARD", "REMOVE", 2))
+        first.command("PUBLISH", "news", "genuine")
+        assert listener.read() == [b"message", b"news", b"genuine"]
+
+
+def test_commands_that_wait_for_the_first_shard_leave_a_worker_free(start_shards):
+    shards = start_shards(shards=2, args={"runtime.storage-threads-max": 1})
+    first, second = shards.servers
+    key = shards.key_on(1)
+    first.pause()
+    with second.client() as config, second.client() as health, second.client() as balancer:
+        config.send(encode("CONFIG", "SET", "maxmemory", "1gb"))
+        health.send(encode("SHARD", "HEALTH"))
+        balancer.send(encode("SHARD", "BALANCER", "OFF"))
+        for number in range(1, 21):
+            assert second.command("EVAL", "return redis.call('INCR', KEYS[1])", 1, key) == number
+        assert unanswered(health) and unanswered(balancer)
+        second.stop()
+    first.resume()
+
+
+def test_wiped_shard_serves_nothing(start_shards):
+    shards = start_shards(shards=2)
+    first, wiped = shards.servers
+    key = shards.key_on(0)
+    wiped.kill()
+    shutil.rmtree(wiped.folder)
+    wiped.folder.mkdir()
+    wiped.start(wait=False)
+    wait_until("the node refuses clients", lambda: "lacks the data of its shard" in str(wiped.ask("GET", key)))
+    assert shard_status(wiped)["shard"] == 0
+    ok(first.command("SET", key, "value"))
