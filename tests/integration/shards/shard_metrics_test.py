@@ -44,7 +44,7 @@ def test_a_node_without_shards_has_no_such_figures(start_node):
 
 
 def test_the_figures_follow_a_migration_and_a_failure(start_shards):
-    shards = start_shards(balanced=False, metrics=True)
+    shards = start_shards(balanced=False, metrics=True, args={"metrics.rate-limit": 0})
     first, second = shards.leader(0), shards.leader(1)
     status = shard_status(first)
     assert value(scrape(second.metrics_port), "kiwi_shard_info", deployment=str(status["deployment"]), shard="2") == 1
