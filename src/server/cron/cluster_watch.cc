@@ -1,6 +1,7 @@
 #include "server/cron/cluster_watch.h"
 
 #include <utility>
+#include <vector>
 
 #include "base/log.h"
 
@@ -39,6 +40,24 @@ void ClusterWatch::Tick() {
   if (own_.cluster) own_.cluster->Maintain();
   if (const auto change = roster_->Maintain()) AnnounceLeader(*change);
   if (min_replicas_ > 0) CountReplicas();
+  if (admission_->lacks_shard_options()) HandOverShard();
+}
+
+void ClusterWatch::HandOverShard() {
+  constexpr int64_t kIntervalNs = 2'000'000'000;
+  raft::Node& node = own_.node();
+  const int64_t now_ns = own_.clock->MonotonicNs();
+  if (!node.is_leader() || now_ns < next_handover_ns_) return;
+  std::vector<raft::NodeId> others = node.membership().voters;
+  std::erase(others, node.id());
+  if (others.empty()) return;
+  next_handover_ns_ = now_ns + kIntervalNs;
+  // Each attempt takes another voter, because one may be down or lack the options too.
+  const raft::NodeId target = others[handovers_++ % others.size()];
+  KIWI_LOG(kWarn,
+           "handing over the leadership, because a node of a shard needs cluster-enabled yes to={}",
+           target);
+  (void)node.handover().Transfer(target);
 }
 
 void ClusterWatch::SetMinReplicas(int64_t count) {

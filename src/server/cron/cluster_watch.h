@@ -1,8 +1,9 @@
 // Passes changes in the cluster on to clients: it opens and closes the client gate, announces new
-// leaders, and enforces min-replicas-to-write.
+// leaders, and enforces min-replicas-to-write. It also hands over a shard that this node cannot serve.
 #pragma once
 
 #include <atomic>
+#include <cstddef>
 #include <cstdint>
 #include <string>
 
@@ -37,6 +38,8 @@ class ClusterWatch {
 
  private:
   void CountReplicas();
+  // A node that lacks the options of a shard can store and vote, but as the leader it would serve nobody.
+  void HandOverShard();
   // Sentinel clients may subscribe on any node, so each node tells only its own clients.
   void AnnounceLeader(const membership::LeaderChange& change);
 
@@ -49,6 +52,9 @@ class ClusterWatch {
   const membership::LocalNode own_;
   const std::string sentinel_name_;
   std::atomic<int64_t> min_replicas_{0};
+  // Only HandOverShard uses these two fields. The time is monotonic.
+  int64_t next_handover_ns_ = 0;
+  size_t handovers_ = 0;
 };
 
 }  // namespace kiwi::server
