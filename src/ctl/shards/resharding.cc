@@ -177,7 +177,9 @@ Status EvenOut(DeploymentClient* deployment) {
   KIWI_RETURN_IF_ERROR(FollowPlan(deployment, shard::kNoShard));
   KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(deployment));
   for (const Shard& shard : topology.shards) KIWI_RETURN_IF_ERROR(CheckSettled(shard));
-  return {};
+  // The server refuses a further plan if a full shard has kept this one short.
+  const Status further = FetchPlan(deployment, shard::kNoShard).status();
+  return further.code() == StatusCode::kInvalidArgument ? further : Status();
 }
 
 Result<shard::ShardId> Enlist(DeploymentClient* deployment, const Address& node) {

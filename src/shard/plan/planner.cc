@@ -3,6 +3,7 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <limits>
 #include <map>
 #include <string_view>
 #include <utility>
@@ -464,6 +465,15 @@ Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& po
     return Status(StatusCode::kNoSpace,
                   fmt::format("no other shard has room for {} slots ({}) of the draining shard {}",
                               load.slots, DescribeBytes(load.bytes), load.id));
+  }
+  // An empty plan must not pass for balance. But a full shard must not hold up the removal of another one.
+  if (actions.empty() && std::ranges::none_of(loads, &ShardLoad::draining)) {
+    for (ShardLoad& load : loads) load.room_bytes = std::numeric_limits<uint64_t>::max();
+    if (const auto wanted = ChooseMigration(loads, policy.migration_bytes).action) {
+      return Status(
+          StatusCode::kNoSpace,
+          fmt::format("shard {} is too full to take its share of the data", wanted->target));
+    }
   }
   return actions;
 }

@@ -10,7 +10,7 @@ from testing import certificates, paths
 from testing.cluster import STEADY
 from testing.ctl import LocalCluster, ctl, ctl_command, succeeded
 from testing.resp import as_dict, ok
-from testing.shards import SLOTS, raft_address, shard_status
+from testing.shards import SLOTS, key_slot, raft_address, shard_status
 from testing.wait import wait_until
 
 KEYS = [f"key{i}" for i in range(200)]
@@ -183,3 +183,28 @@ def test_commands_work_beside_the_running_balancer(start_shards):
     succeeded(ctl("shard", "remove", 2, node=first, timeout=300))
     del shards.clusters[1]
     check(shards, 2)
+
+
+@pytest.mark.soak
+def test_rebalance_fails_if_a_full_shard_leaves_the_data_uneven(start_shards):
+    shards = start_shards(shards=2)
+    first = shards.leader(0)
+    for key in KEYS:
+        ok(shards.command("SET", key, "x" * (100_000 if key_slot(key) < SLOTS // 2 else 1)))
+    ok(shards.admin("CONFIG", "SET", "maxmemory", 1))
+    wait_until("it has no plan", lambda: "too full" in ctl("rebalance", "--dry-run", node=first).stderr, pause=0.2)
+    full = ctl("rebalance", node=first)
+    assert full.returncode == 1 and "shard 2 is too full" in full.stderr, full
+
+
+@pytest.mark.soak
+def test_a_member_without_cluster_enabled_hands_the_leadership_over(start_shards):
+    shards = start_shards(shards=1, args=STEADY)
+    cluster, first = shards.clusters[0], shards.leader(0)
+    plain = cluster.new_node()
+    plain.args |= {"cluster-enabled": "no", "raft.join": raft_address(first)}
+    plain.start(wait=False)
+    wait_until("it votes", lambda: plain.id in cluster.voters())
+    term = first.status()["term"]
+    wait_until("it takes over", lambda: first.ask("RAFT.TRANSFER_LEADER", plain.id) and plain.status()["term"] > term)
+    wait_until("the shard serves again", lambda: first.ask("SET", "key", 1) == "OK", 30)
