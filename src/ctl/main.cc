@@ -237,8 +237,9 @@ int ShowStatus(const ClusterClientOptions& options, bool json, bool local) {
     if (topology.sharded()) return ShowShards(std::move(topology), options, json);
   }
   std::fputs((json ? JsonOfMap(*status) + "\n" : DescribeGroup(*status)).c_str(), stdout);
-  const std::string fault = WriteFault(*status);
-  return fault.empty() ? 0 : Fail(fault);
+  if (const std::string fault = WriteFault(*status); !fault.empty()) return Fail(fault);
+  const bool partial = !local && (*status)["sharded"].text == "yes";
+  return partial ? Fail("this is only one shard; --local asks for no more") : 0;
 }
 
 // With `local` or `stale`, it saves only the shard of --node.

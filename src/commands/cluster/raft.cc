@@ -13,6 +13,7 @@
 #include "commands/views/membership_view.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
+#include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
 namespace {
@@ -129,13 +130,16 @@ void RaftStatus(Context& ctx) {
   InfoStats stats;
   ctx.server->diagnostics->CollectInfo(kNeedRaft, &stats);
   const ClusterReport group = ctx.server->membership->Report(UsesTls(ctx.session));
-  ctx.reply.Map(stats.raft.size() + 6);
+  const bool sharded = ctx.keyspace.slots().sharded();
+  ctx.reply.Map(stats.raft.size() + (sharded ? 7 : 6));
   for (const NamedStat& stat : stats.raft) {
     ctx.reply.Bulk(stat.name);
     std::visit(ReplyStat{ctx.reply}, stat.value);
   }
   const Pairs pairs{ctx.reply};
   pairs.Text("cluster_id", std::to_string(group.cluster_id));
+  // This tells a user who may not run SHARD STATUS that there can be other shards.
+  if (sharded) pairs.Text("sharded", "yes");
   pairs.Text("part", group.part);
   pairs.Text("write_fault", group.write_fault);
   pairs.Text("leader_address", ToText(group.leader_client));

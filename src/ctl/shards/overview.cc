@@ -38,6 +38,17 @@ std::string NameOfOwner(const Topology& topology, const std::string& node_name) 
   return "node " + node_name;
 }
 
+// Returns why a shard that has a leader is no working part of `deployment`, or an empty string.
+std::string ConnectionFault(const ClusterClientOptions& shard, const std::string& deployment,
+                            Clock* clock) {
+  const Result<Value> status = ClusterClient(shard, clock).TellLeader({"SHARD", "STATUS"});
+  if (!status.ok()) return std::string(status.status().message());
+  if (status->error) return status->text;
+  if ((*status)["detached"].number() != 0) return "it is detached; run kiwi-ctl shard reconnect";
+  if ((*status)["deployment"].text == deployment) return {};
+  return "it is cut off from the shard of --node; see kiwi-ctl shard reconnect";
+}
+
 OrderedJson ObjectOf(const Value& map) { return OrderedJson::parse(JsonOfMap(map)); }
 
 }  // namespace
@@ -48,7 +59,7 @@ Overview Overview::Collect(Topology topology, const ClusterClientOptions& option
   std::vector<std::future<Report>> reports;
   reports.reserve(topology.shards.size());
   for (const Shard& shard : topology.shards) {
-    reports.push_back(std::async(Ask, OptionsFor(shard, brief), clock));
+    reports.push_back(std::async(Ask, OptionsFor(shard, brief), topology.deployment, clock));
   }
   Overview overview;
   for (std::future<Report>& report : reports) overview.reports_.push_back(report.get());
@@ -68,7 +79,8 @@ Overview Overview::Collect(Topology topology, const ClusterClientOptions& option
   return overview;
 }
 
-Overview::Report Overview::Ask(const ClusterClientOptions& shard, Clock* clock) {
+Overview::Report Overview::Ask(const ClusterClientOptions& shard, const std::string& deployment,
+                               Clock* clock) {
   const Result<Value> raft = ClusterClient(shard, clock).Status(/*any=*/true);
   if (!raft.ok()) return {.fault = std::string(raft.status().message())};
   Report report{.raft = *raft, .fault = WriteFault(*raft)};
@@ -76,6 +88,7 @@ Overview::Report Overview::Ask(const ClusterClientOptions& shard, Clock* clock) 
     if (report.fault.empty()) report.fault = "its leader cannot be reached from here";
     return report;
   }
+  if (report.fault.empty()) report.fault = ConnectionFault(shard, deployment, clock);
   const Result<Value> migrations =
       ClusterClient(shard, clock).TellLeader({"CLUSTER", "GETSLOTMIGRATIONS"});
   if (migrations.ok()) report.migrations = RunningExports(*migrations);
