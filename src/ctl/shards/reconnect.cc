@@ -6,6 +6,7 @@
 #include <map>
 #include <optional>
 #include <random>
+#include <span>
 #include <utility>
 
 #include "ctl/shards/shard_dump.h"
@@ -21,6 +22,28 @@ uint64_t NewDeploymentId() {
 }
 
 std::string ShardName(shard::ShardId id) { return "shard " + std::to_string(id); }
+
+// Returns true if the shard was removed or forgotten after `state` was current.
+bool WasGivenUp(const shard::ShardState& state, std::span<const shard::ShardState> all) {
+  return std::ranges::any_of(all, [&state](const shard::ShardState& other) {
+    return other.directory.version > state.directory.version &&
+           other.directory.Find(state.id) == nullptr;
+  });
+}
+
+// Returns a line for each shard that would delete keys which no migration has copied. A restored shard
+// normally has slots that have migrated since. But the slots of a shard that was given up have begun anew.
+std::string DescribeDiscards(std::span<const shard::ShardState> states,
+                             const shard::SlotMap& owners) {
+  std::string lines;
+  for (const shard::ShardState& state : states) {
+    const shard::SlotSet slots = state.owned - owners.SlotsOf(state.id);
+    if (slots.empty() || !WasGivenUp(state, states)) continue;
+    lines += fmt::format("{} was given up, and loses its keys of the slots {}\n",
+                         ShardName(state.id), slots.ToString());
+  }
+  return lines;
+}
 
 class Reconnector {
  public:
@@ -63,8 +86,9 @@ class Reconnector {
             ShardName(dump->state.id) + " is named twice, also as " + address};
   }
 
-  // Returns the shard if it still runs where a directory lists it.
-  std::optional<Member> Probe(const shard::ShardInfo& listed) const {
+  // Returns the shard if it still runs where a directory lists it. Nodes without a leader are an error, because
+  // they may elect one later and serve their slots again.
+  Result<std::optional<Member>> Probe(const shard::ShardInfo& listed) const {
     constexpr int64_t kProbeMs = 3000;
     ClusterClientOptions access = options_.cluster;
     access.nodes.clear();
@@ -74,10 +98,14 @@ class Reconnector {
     const auto answers = [&](const Address& node) {
       return Client::Connect(node, access.connect, kProbeMs).ok();
     };
-    if (std::ranges::none_of(access.nodes, answers)) return std::nullopt;
+    if (std::ranges::none_of(access.nodes, answers)) return std::optional<Member>();
     ClusterClientOptions brief = access;
     brief.timeout_ms = std::min(access.timeout_ms, kProbeMs);
     Result<shard::ShardDump> dump = DumpShard(brief, clock_);
+    if (dump.status().code() == StatusCode::kNotLeader) {
+      return dump.status().WithContext(
+          ShardName(listed.id) + " still runs without a leader; recover it, or stop its nodes");
+    }
     const bool same = dump.ok() && dump->state.id == listed.id &&
                       OriginOf(*dump) == OriginOf(members_.begin()->second.dump);
     return same ? std::optional(Member{access, *std::move(dump)}) : std::nullopt;
@@ -97,7 +125,7 @@ class Reconnector {
         return named != members_.end() && named->second.dump.self.cluster_id == cluster_id;
       };
       if (is_named(listed.cluster_id)) continue;
-      std::optional<Member> found = Probe(listed);
+      KIWI_ASSIGN_OR_RETURN(std::optional<Member> found, Probe(listed));
       if (!found || is_named(found->dump.self.cluster_id)) continue;
       if (named != members_.end()) {
         return {StatusCode::kInvalidArgument,
@@ -126,9 +154,12 @@ class Reconnector {
     if (!survey.outdated.empty()) {
       lines += "the slots " + survey.outdated.ToString() + " lack the writes since they migrated\n";
     }
-    if (survey.whole() || options_.accept_loss) return lines;
+    const std::string discards = DescribeDiscards(states, survey.slots);
+    lines += discards;
+    if ((survey.whole() && discards.empty()) || options_.accept_loss) return lines;
     return Status(StatusCode::kInvalidArgument,
-                  lines + "restore newer data, or go on with --accept-loss");
+                  lines + (survey.whole() ? "save these keys" : "restore newer data") +
+                      ", or go on with --accept-loss");
   }
 
   Status Tell(const Member& member, const char* subcommand, const std::string& argument) const {

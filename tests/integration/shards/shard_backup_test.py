@@ -134,9 +134,17 @@ def test_recovered_shard_waits_and_lost_first_shard_can_be_forgotten(start_shard
     survivor.args["recover-as-new-cluster"] = name
     survivor.start()
     assert serves_nothing(shards.clusters[1])
+    for server in shards.servers:
+        assert "is detached" in refusal(ctl("status", node=server))
     succeeded(ctl("shard", "reconnect", node=shards.leader(0)))
     shards.await_agreement()
     assert contents(shards) == KEYS
+
+    # An interrupted reconnect shows in the status, and can be repeated.
+    ok(survivor.command("SHARD", "ISOLATE", 7))
+    assert "shard 2: it is cut off" in refusal(ctl("status", node=shards.leader(0)))
+    succeeded(ctl("shard", "reconnect", node=shards.leader(0)))
+    succeeded(ctl("status", node=survivor))
 
     shards.clusters.pop(0).leader().kill()
     assert "--accept-loss" in refusal(ctl("shard", "reconnect", "--forget-missing", node=survivor))
@@ -207,3 +215,54 @@ def test_accepted_loss_detaches_the_shard(start_shards):
     succeeded(ctl("shard", "reconnect", node=shards.leader(0)))
     shards.await_agreement()
     assert contents(shards) == KEYS
+
+
+@pytest.mark.soak
+def test_forgotten_shard_keeps_its_keys_until_their_loss_is_accepted(start_shards):
+    shards = start_shards(1)
+    second = shards.add_shard(shards.new_cluster(3).start())
+    shards.migrate(0, 1, 8192, 16383)
+    fill(shards)
+    first, forget = shards.leader(0), ("shard", "reconnect", "--forget-missing", "--accept-loss")
+    for server in second.servers[1:]:
+        server.kill()
+    wait_until("shard 2 has no leader", lambda: not second.claimed_leader())
+    assert "still runs without a leader" in refusal(ctl(*forget, node=first))
+    second.servers[0].kill()
+    succeeded(ctl(*forget, node=first))
+
+    for server in second.servers:
+        server.start(wait=False)
+    assert "loses its keys of the slots 8192-16383" in refusal(ctl("shard", "reconnect", address(second), node=first))
+    assert second.leader().command("DBSIZE") == len(without(0, 8191))
+    accepted = ctl("shard", "reconnect", address(second), "--accept-loss", node=first)
+    assert "shard 2 serves no slots" in succeeded(accepted)
+
+
+@pytest.mark.soak
+def test_backup_and_restore_with_passwords_and_tls(start_shards, tmp_path):
+    shards, folder = start_shards(2, tls=True), tmp_path / "backup"
+    fill(shards)
+    users = {"admin": ["~*", "+@all"], "monitor": ["+raft.status"],
+             "backup": ["+shard|status", "+shard|dump", "+raft.status", "+raft.fetch_backup"]}
+    for user, rules in users.items():
+        ok(shards.admin("ACL", "SETUSER", user, "on", ">secret", *rules))
+    ok(shards.admin("CONFIG", "SET", "requirepass", "other"))
+
+    def run(user, *words, node):
+        return ctl("--user", user, "--password", "secret", *words, node=node)
+
+    first = shards.servers[0]
+    assert "only one shard" in refusal(run("monitor", "status", node=first))
+    succeeded(run("monitor", "status", "--local", node=first))
+    succeeded(run("backup", "backup", folder, node=first))
+    with contextlib.closing(Shards(tls=True)) as clone:
+        clone.clusters = [clone.new_cluster(args={"restore-from": folder / f"shard-{n}"}) for n in (1, 2)]
+        for server in clone.servers:
+            server.start(wait=False)
+        succeeded(run("admin", "shard", "reconnect", address(clone.clusters[1]), node=clone.servers[0]))
+        succeeded(run("admin", "shard", "remove", 2, node=clone.servers[1]))
+        assert clone.servers[0].command("GET", "key0").startswith("NOAUTH")
+        login = ("AUTH", "admin", "secret")
+        assert clone.servers[0].client().pipeline([login, ("DBSIZE",)])[1] == len(KEYS)
+        assert clone.servers[1].client().pipeline([login, ("GET", "key0")])[1].endswith(address(clone.clusters[0]))
