@@ -26,7 +26,7 @@ def journal_folder(monkeypatch, tmp_path):
 
 
 def url(server):
-    return f"redis://127.0.0.1:{server.port}"
+    return f"{'rediss' if server.tls else 'redis'}://127.0.0.1:{server.port}"
 
 
 def count_keys(shards):
