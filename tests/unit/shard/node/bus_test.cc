@@ -52,7 +52,7 @@ class BusTest : public ::testing::Test {
     b_.bus.Handle(kEcho, Echo);
     b_.bus.Handle(kBulk, Echo);
     b_.bus.Handle(Method::kInvite, Echo);
-    b_.bus.Handle(Method::kBalance, Echo, Bus::Access::kOpen);
+    b_.bus.Handle(Method::kSpareState, Echo, Bus::Access::kOpen);
     b_.bus.Handle(
         kHeld, [this](const std::string&, Bus::Reply reply) { held_.set_value(std::move(reply)); });
     a_.Start();
@@ -120,7 +120,7 @@ TEST_F(BusTest, RefusesOtherDeploymentsExceptForOpenMethods) {
   b_.self.Join(0, kNoShard);
   ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "no sharded cluster");
   EXPECT_EQ(Shown(Call(Method::kInvite, "join").get()), "join");
-  EXPECT_EQ(Shown(Call(Method::kBalance, "spare").get()), "spare");
+  EXPECT_EQ(Shown(Call(Method::kSpareState, "spare").get()), "spare");
 }
 
 TEST_F(BusTest, RefusesOtherShardsAndUnknownMethods) {
