@@ -335,7 +335,7 @@ void ServerImport::KeepAlive() {
   if (SourceEnded()) return;
   for (Link& link : links_) {
     link.source->SendNewline();
-    // A lapse shows when the import catches up for the last time.
+    // If the pause lapses, the last catch-up of the import notices it.
     if (paused_) (void)link.pause.Renew(pause_ms());
   }
 }

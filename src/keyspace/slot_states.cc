@@ -1,6 +1,8 @@
 #include "keyspace/slot_states.h"
 
 #include <algorithm>
+#include <string>
+#include <string_view>
 
 #include "base/coding.h"
 

@@ -145,13 +145,13 @@ bool WorkerPool::Impl::AddSubstitute() {
   Reap();
   MutexLock lock(mu);
   if (stopped || substitutes >= LongWait::kSubstitutesMax) return false;
-  // A thread that has yet to leave stays instead.
+  // A surplus thread that has not exited yet serves as the substitute.
   if (alive <= wanted + substitutes && !StartWorker().ok()) return false;
   ++substitutes;
   return true;
 }
 
-// The surplus thread leaves after its task or its next look around, unless another wait needs it by then.
+// The surplus thread exits after its task or its next check for work, unless another wait needs it by then.
 void WorkerPool::Impl::DropSubstitute() {
   MutexLock lock(mu);
   --substitutes;

@@ -23,7 +23,7 @@ constexpr int64_t kBackendFiles = 16;
 constexpr int64_t kMinTables = 48;
 // Connections to other nodes; those from them are bounded by the transport.
 constexpr int64_t kToPeers = 32;
-// A node may connect to one node of another shard, and accept one, for every so many files that may be open.
+// For this many files that may be open, a node gets one connection to another shard, and one from there.
 constexpr int64_t kFilesPerCallLink = 32;
 // Connections to the collector of spans, name lookups and certificate files.
 constexpr int64_t kForTracing = 12;

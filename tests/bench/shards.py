@@ -21,7 +21,7 @@ from testing import paths
 from testing.ports import free_port
 from testing.resp import RespError, as_dict, ok
 from testing.server import Reference, Server, close_all
-from testing.shards import Shards, key_slot
+from testing.shards import Shards, form_valkey_cluster, key_slot, migrate_command
 from testing.wait import join_all, wait_until
 
 VALUE_BYTES = 1000
@@ -34,10 +34,7 @@ def start_valkey_pair(folder):
     args = {"cluster-enabled": "yes", "appendonly": "yes", "appendfsync": "always"}
     pair = [Reference(args | {"cluster-port": free_port()}, binary=paths.peer("valkey"),
                       folder=folder / f"valkey{i}").start() for i in range(2)]
-    ok(pair[0].command("CLUSTER", "ADDSLOTSRANGE", 0, LAST_SLOT))
-    ok(pair[1].command("CLUSTER", "ADDSLOTS", LAST_SLOT + 1))
-    ok(pair[0].command("CLUSTER", "MEET", "127.0.0.1", pair[1].port, pair[1].args["cluster-port"]))
-    wait_until("Valkey's cluster is up", lambda: all(b"cluster_state:ok" in s.command("CLUSTER", "INFO") for s in pair))
+    form_valkey_cluster(pair, [(0, LAST_SLOT), (LAST_SLOT + 1, LAST_SLOT + 1)])
     return pair
 
 
@@ -82,8 +79,7 @@ def migrate(pair, keys):
     load.start()
     try:
         begin = time.monotonic()
-        name = target.command("CLUSTER", "MYID")
-        ok(source.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 0, LAST_SLOT, "NODE", name))
+        ok(source.command(*migrate_command(target, 0, LAST_SLOT)))
         wait_until("the migration succeeds", succeeded, 600, 0.02)
         seconds = time.monotonic() - begin
         time.sleep(0.5)

@@ -13,6 +13,7 @@ from testing.exposition import get, scrape, value
 from testing.ports import free_port
 from testing.resp import ok
 from testing.server import FAULTS
+from testing.shards import migrate_command
 from testing.wait import wait_until
 from watched_cluster import Load
 
@@ -170,7 +171,7 @@ def test_a_browser_shows_all_shards(page, start_shards):
     page.expect("shards", rf"^node {target.id}\s*127.0.0.1:{target.raft_port} leader \d+")
 
     ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "copying"))
-    ok(source.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", 6000, 6099, "NODE", target.command("CLUSTER", "MYID")))
+    ok(source.command(*migrate_command(target, 6000, 6099)))
     page.expect("shards", "^100 slots to shard 3 copying")
     assert page.text("problem") == ""
     page.driver.save_screenshot(str(paths.build_dir / "status-page-shards.png"))

@@ -9,6 +9,7 @@ from testing.server import close_all
 from testing.wait import wait_until
 
 SLOTS = 16384
+ENDED = ("success", "failed", "cancelled")  # These are the final states of a migration.
 
 
 def key_slot(key):
@@ -29,6 +30,38 @@ def shard_status(server):
 
 def raft_address(server):
     return f"127.0.0.1:{server.raft_port}"
+
+
+def slot_counts(server):
+    """Returns the number of slots for the id of each shard."""
+    return {shard["id"]: shard["slot-count"] for shard in shard_status(server)["shards"]}
+
+
+def migrations(server):
+    """Returns the entries of CLUSTER GETSLOTMIGRATIONS as dicts, the newest first."""
+    return [as_dict(entry) for entry in server.command("CLUSTER", "GETSLOTMIGRATIONS")]
+
+
+def migrate_command(target, first, last):
+    """Returns the command that moves the slots from `first` to `last` to the shard of the server `target`."""
+    return "CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target.command("CLUSTER", "MYID")
+
+
+def await_migration(server, *states):
+    """Waits until the newest migration is in one of the states, and returns it. Fails if it ends in another one."""
+    newest = wait_until(f"the migration reaches one of {states}",
+                        lambda: (entry := migrations(server)[0])["state"] in states + ENDED and entry)
+    assert newest["state"] in states, newest
+    return newest
+
+
+def form_valkey_cluster(servers, ranges):
+    """Joins Valkey servers that have a cluster-port. Each becomes the master of its range (first, last) of slots."""
+    for i, (server, slots) in enumerate(zip(servers, ranges)):
+        ok(server.command("CLUSTER", "ADDSLOTSRANGE", *slots))
+        for other in servers[:i]:
+            ok(server.command("CLUSTER", "MEET", "127.0.0.1", other.port, other.args["cluster-port"]))
+    wait_until("the cluster serves", lambda: all(b"cluster_state:ok" in s.command("CLUSTER", "INFO") for s in servers))
 
 
 class Shards:
@@ -107,17 +140,13 @@ class Shards:
 
     def migrate(self, source, target, first, last):
         """Moves the slots from `first` to `last`, and waits until all nodes know their new owner."""
-        def migrations(index):
-            return [as_dict(entry) for entry in self.leader(index).command("CLUSTER", "GETSLOTMIGRATIONS")]
-
         def ended(index):
-            return all(entry["state"] in ("success", "failed", "cancelled") for entry in migrations(index))
+            return all(entry["state"] in ENDED for entry in migrations(self.leader(index)))
 
         wait_until("earlier migrations have ended", lambda: ended(source) and ended(target))
-        name = self.leader(target).command("CLUSTER", "MYID")
-        ok(self.admin("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", name, index=source))
+        ok(self.admin(*migrate_command(self.leader(target), first, last), index=source))
         wait_until("the migration has ended", lambda: ended(source))
-        newest = next(entry for entry in migrations(source) if entry["operation"] == "EXPORT")
+        newest = next(entry for entry in migrations(self.leader(source)) if entry["operation"] == "EXPORT")
         assert newest["state"] == "success", newest["message"]
         self.await_agreement()
 
@@ -145,6 +174,9 @@ class Shards:
                                       for shard in view["shards"]) for view in views.values())
 
         wait_until("all nodes agree on the shards", agreed, seconds, 0.03)
+
+    def count_keys(self):
+        return sum(cluster.leader().command("DBSIZE") for cluster in self.clusters)
 
     def owners(self):
         """Returns the ranges of slots as (first, last, index), as the first running node knows them."""

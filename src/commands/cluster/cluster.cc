@@ -1,4 +1,4 @@
-// CLUSTER and its kin: each Raft cluster looks like one shard of a Redis Cluster. The shape follows from the
+// CLUSTER and related commands: each Raft cluster looks like one shard of a Redis Cluster. The shape follows from the
 // Raft memberships and the directory of shards, so commands that would change it name the right way instead.
 #include "commands/cluster/cluster.h"
 

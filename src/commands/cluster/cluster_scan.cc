@@ -27,7 +27,7 @@ struct ClusterScanOptions {
 
 struct ClusterCursor {
   uint32_t slot = 0;      // It is kSlotCount at the end.
-  uint64_t position = 0;  // This is a cursor of Db::Scan. The slot begins at 0.
+  uint64_t position = 0;  // This cursor of Db::Scan is 0 at the start of the slot.
 };
 
 // Returns the lowest number whose decimal text hashes to `slot`.

@@ -1,7 +1,11 @@
 #include "commands/cluster/migration.h"
 
 #include <algorithm>
+#include <memory>
+#include <optional>
 #include <string>
+#include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/numbers.h"

@@ -1,6 +1,8 @@
 #include "commands/cluster/migration_log.h"
 
 #include <algorithm>
+#include <optional>
+#include <span>
 #include <utility>
 
 #include "base/coding.h"

@@ -1,5 +1,8 @@
 #include "commands/cluster/shard_state.h"
 
+#include <algorithm>
+#include <string>
+
 #include "keyspace/slot_states.h"
 #include "shard/core/codec.h"
 

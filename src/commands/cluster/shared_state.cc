@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <optional>
 #include <set>
+#include <span>
 #include <tuple>
 #include <utility>
 
@@ -55,7 +56,7 @@ struct SharedSetting {
 
 struct SharedState {
   std::vector<SharedUser> users;       // They ascend by name.
-  std::vector<std::string> libraries;  // These are their texts.
+  std::vector<std::string> libraries;  // Each is the source text of a library.
   std::vector<SharedSetting> settings;
 
   static auto Fields(auto& s) { return std::tie(s.users, s.libraries, s.settings); }

@@ -101,8 +101,8 @@ class Attempt {
       own = Look();
       if (!own.ok() || !own->list || HasEnded(*own)) return true;
       const std::string& state = (*own)["state"].text;
-      if (state == "aborting")
-        return true;  // It stays so for as long as the target is unreachable.
+      // The state stays "aborting" for as long as the target is unreachable.
+      if (state == "aborting") return true;
       if (std::exchange(reported, state) != state) report(state);
       return false;
     };

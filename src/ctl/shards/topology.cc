@@ -94,7 +94,8 @@ Result<Topology> ParseTopology(const Value& reply, bool tls) {
 }
 
 Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock) {
-  std::unique_ptr<Client> client;  // With this, a broken connection is reported as just that.
+  // Asking for the client makes TellAny report a broken connection as such.
+  std::unique_ptr<Client> client;
   KIWI_ASSIGN_OR_RETURN(const Value reply,
                         ClusterClient(options, clock).TellAny({"SHARD", "STATUS"}, &client));
   return ParseTopology(reply, options.connect.tls != nullptr);

@@ -27,7 +27,7 @@ Status CheckCaughtUp(const commands::ClusterReport& cluster, uint64_t id) {
   return {StatusCode::kBusy, "node " + std::to_string(id) + " has not caught up"};
 }
 
-// A voter goes only if another one has taken its place.
+// Returns an error unless the node is a learner, or another voter has taken its place.
 Status CheckRemoval(const commands::ClusterReport& cluster, const Action& action) {
   const commands::MemberReport* const member = FindMember(cluster, action.node);
   if (member != nullptr && member->role == "learner") return {};

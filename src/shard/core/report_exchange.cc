@@ -103,7 +103,8 @@ void ReportExchange::OnReply(ShardId from, std::optional<ReportReply> reply, int
   if (!reply) return;
   link.digest = reply->directory_digest;
   if (reply->directory && own_.leads()) directories_[from] = *std::move(reply->directory);
-  // Tables pass only from lower to higher leaders. Otherwise two could keep a dead leader alive.
+  // A leader takes tables only from shards with lower numbers. Otherwise two leaders could keep telling each
+  // other that a dead leader is alive.
   if (own_.leads() && from >= own_.shard) return;
   if (reply->table.empty()) table_.Confirm(now_ms);
   for (const ShardSummary& summary : reply->table) {
@@ -167,7 +168,8 @@ void ReportExchange::Learn(Report report, int64_t now_ms) {
   const ShardInfo* const listed = directory_.Find(sender);
   if (report.leads()) {
     links_[sender].digest = report.directory_digest;
-    // The table speaks of the listed cluster, or Believes would turn the new one away next time.
+    // A cluster that replaces the listed one stays out of the table. Otherwise Believes would take the listed
+    // cluster for alive, and reject the next report of the new one.
     const bool replaces = listed != nullptr && listed->cluster_id != report.cluster_id;
     if (!replaces || sender == own_.shard) table_.Note(SummaryOf(report), now_ms);
     const bool current = replaces || table_.Of(sender, now_ms).term == report.term;

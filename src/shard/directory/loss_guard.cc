@@ -11,7 +11,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr int64_t kLossGuardTickMs = 100;
-// Other shards call far more often while they list this node.
+// Clients are refused for this long after a mistaken call. Shards that list this node call far more often.
 constexpr int64_t kMistakenHoldsNs = 5'000'000'000;
 
 }  // namespace

@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <string>
+#include <string_view>
 #include <tuple>
 
 #include "base/status.h"
@@ -14,11 +15,12 @@ namespace kiwi::shard {
 // A request for another shard to apply a step. The keys of a chunk follow it on the wire.
 struct StepRequest {
   Step step;
-  uint64_t growth_bytes =
-      0;  // The slots of a kBegin, or the keys of a kChunk, take this much memory.
-  uint64_t feature_level = 0;   // The target must have reached the source's level,
-  uint64_t shared_version = 0;  // and its version of the users, functions and settings.
-  bool urgent = false;          // The slots are frozen, so the chunk does not yield to clients.
+  // The slots of a kBegin, or the keys of a kChunk, take this much memory.
+  uint64_t growth_bytes = 0;
+  // The target must have reached the source's feature level, and its version of the users, functions and settings.
+  uint64_t feature_level = 0;
+  uint64_t shared_version = 0;
+  bool urgent = false;  // The slots are frozen, so the chunk does not yield to clients.
 
   static auto Fields(auto& r) {
     return std::tie(r.step, r.growth_bytes, r.feature_level, r.shared_version, r.urgent);

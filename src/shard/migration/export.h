@@ -49,7 +49,7 @@ class Export {
   Status AwaitOldest();
   Channel::Pending SendChunk(const Chunk& chunk, uint64_t number);
   Status SendStep(const Step& step);
-  // Returns an error unless the target's clock, as shown by `reply`, agrees with this shard's, and that was not set.
+  // Returns an error if the target's time in `reply` is too far from this shard's, or if this shard's clock has jumped.
   Status CheckClocks(int64_t sent_unix_ms, std::string_view reply) const;
   // Returns ok after a pause if a request that has failed with `error` should be sent again.
   Status MayRetry(const Status& error);
@@ -65,9 +65,9 @@ class Export {
   std::deque<SentChunk> in_flight_;
   uint64_t acknowledged_ = 0;  // The target has applied this many chunks.
   // These times are monotonic.
-  int64_t heard_ms_ = 0;     // The target has last replied.
-  int64_t advanced_ms_ = 0;  // The target has last applied a step.
-  int64_t thaw_ms_ = 0;      // The freeze must end. It is 0 before the freeze.
+  int64_t heard_ms_ = 0;     // The target last replied at this time.
+  int64_t advanced_ms_ = 0;  // The target last applied a step at this time.
+  int64_t thaw_ms_ = 0;      // The freeze must end by this time. It is 0 before the freeze.
 };
 
 }  // namespace kiwi::shard

@@ -1,5 +1,6 @@
 #include "shard/migration/key_reader.h"
 
+#include <optional>
 #include <utility>
 
 #include "commands/keys/value_transfer.h"

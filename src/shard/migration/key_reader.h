@@ -50,8 +50,8 @@ class KeyReader {
   void Add(const keyspace::Db& db, const keyspace::Object& object, Chunk* chunk);
 
   const LocalShard local_;
-  std::deque<uint16_t> unread_;  // These slots are left of the first round.
-  uint64_t cursor_ = 0;          // It lies in the first of them.
+  std::deque<uint16_t> unread_;  // The first round has yet to read these slots.
+  uint64_t cursor_ = 0;          // The scan of the first unread slot continues here.
   std::vector<std::string> changed_;
   std::deque<HeldValue> held_;
 };

@@ -4,6 +4,9 @@
 #include <atomic>
 #include <cstdint>
 #include <map>
+#include <memory>
+#include <optional>
+#include <string>
 
 #include "commands/views/migration_view.h"
 #include "shard/migration/channel.h"

@@ -1,6 +1,8 @@
 #include "shard/migration/step_server.h"
 
 #include <algorithm>
+#include <memory>
+#include <string_view>
 #include <utility>
 
 #include "commands/cluster/migration_log.h"

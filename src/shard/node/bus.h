@@ -28,8 +28,9 @@ enum class Method : uint8_t {
   // shard/migration uses 10 to 19.
   kMigrationStep = 10,
   kMigrationChunk = 11,  // It travels in the lane for bulk data.
-  // shard/shared uses 20 to 29.
+  // shard/publish uses 20.
   kPublish = 20,
+  // shard/shared uses 21 to 29.
   kSharedChange = 21,
   kSharedLacking = 22,
   kSharedCopy = 23,

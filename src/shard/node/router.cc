@@ -52,7 +52,7 @@ struct Router::Search {
   int64_t deadline_ms = 0;
   Bus::Reply done;
   std::vector<Address> tried;
-  Status error;  // The call fails with it if no further node can be tried.
+  Status error;  // The call ends with this error if no further node can be tried.
 };
 
 void Router::NoteLeader(ShardId shard, uint64_t node, uint64_t term) {

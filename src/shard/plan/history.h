@@ -35,8 +35,8 @@ struct ShardHistory {
   Attempts replacements;
   Attempts transfers;
   Attempts migrations;  // It also covers the migrations that operators begin.
-  bool awaited =
-      false;        // The end of a planned migration from or to the shard has not been seen yet.
+  // The end of a planned migration from or to the shard has not been seen yet.
+  bool awaited = false;
   SlotSet refused;  // The shard's last failed migration had these slots.
   // The last report of its leader had this term and this number of slots.
   uint64_t term = 0;

@@ -6,6 +6,7 @@
 #include <cmath>
 #include <functional>
 #include <limits>
+#include <string>
 #include <tuple>
 #include <utility>
 
@@ -15,8 +16,8 @@ namespace kiwi::shard {
 namespace {
 
 constexpr double kSlotWeight = 1024;
-constexpr size_t kRangesMax =
-    16;  // One migration adds at most about twice as many runs to the slot map.
+// One migration adds at most about twice as many runs to the slot map.
+constexpr size_t kRangesMax = 16;
 constexpr int kHalvingsMax = 14;
 // The following numbers are fractions of the share.
 constexpr double kStep = kEvenTolerance / 2;  // A migration aims at this much or more.
@@ -72,11 +73,11 @@ bool Touches(const SlotRange& range, const SlotSet& slots) {
 }
 
 struct Limits {
-  double wanted = 0;  // The weight should come near this.
+  double wanted = 0;  // The chosen slots should weigh about this much.
   double weight_min = 0;
   double weight_max = 0;
-  uint64_t bytes_max = 0;   // A single slot may exceed it.
-  uint64_t room_bytes = 0;  // Nothing may exceed it.
+  uint64_t bytes_max = 0;   // Only a migration of one slot may be larger.
+  uint64_t room_bytes = 0;  // No migration may be larger.
 };
 
 struct Picked {

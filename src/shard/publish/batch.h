@@ -15,8 +15,8 @@ struct PublishHead {
   ShardId shard = kNoShard;
   uint64_t node = 0;
   uint64_t run = 0;
-  uint64_t number =
-      0;  // It rises with each batch of the run, and stays the same when one is repeated.
+  // It rises with each batch of the run, and stays the same when one is repeated.
+  uint64_t number = 0;
   bool passed_on = false;  // A member of the receiver's own shard has sent the batch.
 
   static auto Fields(auto& h) { return std::tie(h.shard, h.node, h.run, h.number, h.passed_on); }

@@ -2,6 +2,8 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <string_view>
+
 #include "protocol/reply_writer.h"
 #include "request/admission/errors.h"
 #include "shard/shared/messages.h"

@@ -3,7 +3,7 @@ import pytest
 
 from testing.resp import as_dict, ok
 from testing.server import FAULTS
-from testing.shards import SLOTS, raft_address, shard_status
+from testing.shards import SLOTS, raft_address, shard_status, slot_counts
 from testing.wait import wait_until
 
 QUICK = {"shard.rest-ms": 100, "shard.ill-after-ms": 500, "shard.replace-after-ms": 1000}
@@ -14,10 +14,6 @@ def rows(shards, *command, index=0):
     assert isinstance(reply, list), reply
     return [{name: value.decode() if isinstance(value, bytes) else value for name, value in as_dict(row).items()}
             for row in reply]
-
-
-def slot_counts(shards):
-    return [shard["slot-count"] for shard in shard_status(shards.leader(0))["shards"]]
 
 
 def members(shards):
@@ -46,7 +42,7 @@ def test_new_shard_gets_its_share_and_a_draining_one_is_emptied(start_shards):
     spare = add_spare(shards)
     ok(spare.command("SET", "used", 1))
     wait_until("the balancer has run", lambda: rows(shards, "SPARE", "LIST")[0]["state"] == "unusable")
-    assert slot_counts(shards) == [SLOTS, 0]
+    assert slot_counts(shards.leader(0)) == {1: SLOTS, 2: 0}
     assert shards.leader(0).command("CLUSTER", "GETSLOTMIGRATIONS") == []
 
     ok(shards.admin("SHARD", "SPARE", "REMOVE", raft_address(spare)))
@@ -55,10 +51,10 @@ def test_new_shard_gets_its_share_and_a_draining_one_is_emptied(start_shards):
     assert rows(shards, "SPARE", "LIST") == []
 
     ok(shards.admin("SHARD", "BALANCER", "ON", index=1))
-    wait_until("the new shard has its share", lambda: abs(slot_counts(shards)[1] - SLOTS / 2) < SLOTS / 40)
+    wait_until("the new shard has its share", lambda: abs(slot_counts(shards.leader(0))[2] - SLOTS / 2) < SLOTS / 40)
     assert rows(shards, "PLAN", "SLOTS") == []
     ok(shards.admin("SHARD", "DRAIN", 2))
-    wait_until("the draining shard is empty", lambda: slot_counts(shards) == [SLOTS, 0])
+    wait_until("the draining shard is empty", lambda: slot_counts(shards.leader(0)) == {1: SLOTS, 2: 0})
     assert [shards.command("GET", key) for key in keys] == [key.encode() for key in keys]
 
 

@@ -2,7 +2,7 @@
 import pytest
 
 from testing.resp import Client, as_dict, encode, error_of, info, ok
-from testing.shards import SLOTS, key_slot
+from testing.shards import SLOTS, await_migration, key_slot, migrate_command
 from testing.wait import wait_until
 
 # The slot of the tag "f" moves. That of "b" lies in the same stripe, and stays.
@@ -53,8 +53,7 @@ def test_imported_keys_are_hidden_until_their_slot_arrives(start_shards):
     monitor.command("MONITOR")
 
     ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "copying"))
-    name = target.command("CLUSTER", "MYID")
-    ok(shards.admin("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", MOVING, MOVING, "NODE", name))
+    ok(shards.admin(*migrate_command(target, MOVING, MOVING)))
     wait_until("the target stores imported keys", lambda: target.command("DEBUG", "DIGEST") != digest)
     assert_sees_only(target, b"{a}own")
     late_replica = Replica(target)
@@ -81,10 +80,8 @@ def test_a_full_cache_evicts_no_key_of_a_moving_slot(start_shards):
     source.client().pipeline([("SET", f"{{f}}{i}", i) for i in range(100)] + [("SET", "b", 1)])
     ok(target.command("SET", "a", 1))
     ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
-    name = target.command("CLUSTER", "MYID")
-    ok(shards.admin("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", MOVING, MOVING, "NODE", name))
-    wait_until("the slot is frozen",
-               lambda: as_dict(source.command("CLUSTER", "GETSLOTMIGRATIONS")[0])["state"] == "frozen")
+    ok(shards.admin(*migrate_command(target, MOVING, MOVING)))
+    await_migration(source, "frozen")
 
     ok(source.command("CONFIG", "SET", "maxmemory", 1))
     for server, key, left in ((source, "b", 100), (target, "a", 0)):

@@ -5,8 +5,8 @@ import threading
 
 import pytest
 
-from testing.resp import as_dict, encode, error_of, info, ok, unanswered
-from testing.shards import key_slot, shard_status
+from testing.resp import encode, error_of, info, ok, unanswered
+from testing.shards import await_migration, key_slot, migrate_command, shard_status
 from testing.wait import wait_until
 
 SLOT = key_slot("{m}")  # This slot moves, and that of "{s}" stays.
@@ -42,15 +42,6 @@ def await_blocked(server, count):
         wait_until("the clients are blocked", lambda: int(info(client, "clients")["blocked_clients"]) == count)
 
 
-def newest_migration(server):
-    return as_dict(server.command("CLUSTER", "GETSLOTMIGRATIONS")[0])
-
-
-def await_state(server, state):
-    wait_until(f"the migration reaches {state}", lambda: newest_migration(server)["state"] in (state, "failed"))
-    assert newest_migration(server)["state"] == state, newest_migration(server)["message"]
-
-
 def begin_migration(shards, phase):
     """Begins to move SLOT from the first shard to the second, and holds the migration in the phase."""
     source = shards.leader(0)
@@ -58,14 +49,13 @@ def begin_migration(shards, phase):
     wait_until("the directory has all addresses",
                lambda: all(node["port"] for shard in shard_status(source)["shards"] for node in shard["nodes"]))
     ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", phase))
-    name = shards.leader(1).command("CLUSTER", "MYID")
-    ok(shards.admin("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", SLOT, SLOT, "NODE", name))
-    await_state(source, phase)
+    ok(shards.admin(*migrate_command(shards.leader(1), SLOT, SLOT)))
+    await_migration(source, phase)
 
 
 def resume_migration(server, outcome="success"):
     ok(server.command("DEBUG", "SLOTMIGRATION", "RESUME"))
-    await_state(server, outcome)
+    await_migration(server, outcome)
 
 
 @contextlib.contextmanager
@@ -168,7 +158,7 @@ def test_waiting_commands_run_after_an_abort(shards):
     assert replies(script, 1) == [b"v"]
 
     target = shards.leader(1)
-    wait_until("the target has given up", lambda: newest_migration(target)["state"] in ("failed", "cancelled"))
+    await_migration(target, "failed", "cancelled")
     begin_migration(shards, "frozen")
     flushes = [send(source, ("FLUSHALL",)), send(source, ("MULTI",), ("FLUSHDB",), ("EXEC",))]
     assert [flushes[1].read(), flushes[1].read()] == ["OK", "QUEUED"]

@@ -29,10 +29,6 @@ def contents(shards):
     return {key: value for key, value in values.items() if value is not None}
 
 
-def count_keys(shards):
-    return sum(cluster.leader().command("DBSIZE") for cluster in shards.clusters)
-
-
 def without(first, last):
     return {key: value for key, value in KEYS.items() if not first <= key_slot(key) <= last}
 
@@ -72,7 +68,7 @@ def test_restore_of_all_shards_leaves_the_original_alone(start_shards, tmp_path)
     assert "still runs" in refusal(ctl("shard", "reconnect", address(second), node=shards.leader(0)))
     succeeded(ctl("shard", "reconnect", address(second), node=first.leader()))
     clone.await_agreement()
-    assert contents(clone) == KEYS and count_keys(clone) == len(KEYS)
+    assert contents(clone) == KEYS and clone.count_keys() == len(KEYS)
     assert clone.command("FCALL", "echo", 1, clone.key_on(1)) == clone.key_on(1).encode()
     ok(second.leader().command("AUTH", "reports", "secret"))
     clone.migrate(1, 0, 9000, 12000)
@@ -115,7 +111,7 @@ def test_one_restored_shard_gives_up_slots_that_have_left(start_shards, tmp_path
     succeeded(ctl(*reconnect, "--accept-loss", node=shards.leader(other)))
     shards.await_agreement()
     assert contents(shards) == without(*gained) | {moved: b"newer"}
-    assert count_keys(shards) == len(without(*gained))
+    assert shards.count_keys() == len(without(*gained))
     fill(shards)
 
     # The replaced shard has no access to the others if it returns.
@@ -175,7 +171,7 @@ def test_backups_during_migrations_have_every_key(start_shards, tmp_path, encryp
         clone.clusters = [restore(clone, tmp_path / "b7" / f"shard-{n}", 3 if n == 1 else 1) for n in (1, 2, 3)]
         succeeded(ctl("shard", "reconnect", *map(address, clone.clusters), node=clone.leader(0)))
         clone.await_agreement()
-        assert contents(clone) == KEYS and count_keys(clone) == len(KEYS)
+        assert contents(clone) == KEYS and clone.count_keys() == len(KEYS)
 
 
 @pytest.mark.soak

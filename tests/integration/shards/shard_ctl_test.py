@@ -9,8 +9,8 @@ import pytest
 from testing import certificates, paths
 from testing.cluster import STEADY
 from testing.ctl import LocalCluster, ctl, ctl_command, succeeded
-from testing.resp import as_dict, ok
-from testing.shards import SLOTS, key_slot, raft_address, shard_status
+from testing.resp import ok
+from testing.shards import SLOTS, key_slot, migrations, raft_address, shard_status, slot_counts
 from testing.wait import wait_until
 
 KEYS = [f"key{i}" for i in range(200)]
@@ -20,13 +20,8 @@ def address(server):
     return f"127.0.0.1:{server.port}"
 
 
-def slot_counts(server):
-    return {shard["id"]: shard["slot-count"] for shard in shard_status(server)["shards"]}
-
-
 def exports(server):
-    entries = map(as_dict, server.command("CLUSTER", "GETSLOTMIGRATIONS"))
-    return [entry["state"] for entry in entries if entry["operation"] == "EXPORT"]
+    return [entry["state"] for entry in migrations(server) if entry["operation"] == "EXPORT"]
 
 
 def fill(shards):

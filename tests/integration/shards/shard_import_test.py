@@ -11,7 +11,7 @@ import pytest
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.ports import free_port
 from testing.resp import RespError, info, ok, unanswered
-from testing.shards import SLOTS, key_slot
+from testing.shards import SLOTS, form_valkey_cluster, key_slot
 from testing.wait import wait_until
 
 LIBRARY = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
@@ -29,19 +29,11 @@ def url(server):
     return f"{'rediss' if server.tls else 'redis'}://127.0.0.1:{server.port}"
 
 
-def count_keys(shards):
-    return sum(cluster.leader().command("DBSIZE") for cluster in shards.clusters)
-
-
 @pytest.fixture
 def masters(start_reference):
     """Three masters of a Valkey cluster, with a third of the slots each."""
     servers = [start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY}) for _ in range(3)]
-    for i, server in enumerate(servers):
-        ok(server.command("CLUSTER", "ADDSLOTSRANGE", SLOTS * i // 3, SLOTS * (i + 1) // 3 - 1))
-        for other in servers[:i]:
-            ok(server.command("CLUSTER", "MEET", "127.0.0.1", other.port, other.args["cluster-port"]))
-    wait_until("the cluster serves", lambda: all(b"state:ok" in s.command("CLUSTER", "INFO") for s in servers))
+    form_valkey_cluster(servers, [(SLOTS * i // 3, SLOTS * (i + 1) // 3 - 1) for i in range(3)])
     return servers
 
 
@@ -119,7 +111,7 @@ def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_p
         running.await_line(f"{len(keys) + len(counts)} keys compared, 0 differences")
     assert {key: int(shards.command("GET", key)) for key in counts} == counts
     assert all(0 < shards.command("TTL", key) <= HOUR_S for key in keys)
-    assert count_keys(shards) == len(keys) + len(counts)
+    assert shards.count_keys() == len(keys) + len(counts)
     for index in (0, 1):
         ok(shards.leader(index).command("AUTH", "reports", "secret"))
         assert shards.command("FCALL", "e", 1, shards.key_on(index)) == shards.key_on(index).encode()
@@ -143,14 +135,14 @@ def test_single_server_is_spread_over_the_shards(start_shards, start_reference, 
     ok(source.command("SET", "elsewhere", 1, db=3))
     refused = ctl("import", url(source), node=shards.leader(0))
     assert refused.returncode == 1 and "Kiwi is unchanged: Kiwi has no database 3" in refused.stderr
-    assert count_keys(shards) == 0
+    assert shards.count_keys() == 0
     ok(source.command("FLUSHDB", db=3))
 
     ok(shards.command("SET", shards.key_on(1, "old"), 1))
     many = [f"many{i}" for i in range(20)]
     with Import(tmp_path, shards.leader(0), "--flush", "--follow", url(source)) as running, source.client() as client:
         running.await_line("less than a second")
-        assert count_keys(shards) == 2
+        assert shards.count_keys() == 2
         replies = client.pipeline([
             ("MSET", *(word for key in many for word in ("gone" + key, 1))), ("FLUSHALL",),
             ("MSET", *(word for key in many for word in (key, 1))), ("DEL", *many[:10]),
@@ -158,7 +150,7 @@ def test_single_server_is_spread_over_the_shards(start_shards, start_reference, 
         assert not any(isinstance(reply, RespError) for reply in replies)
         assert running.finish() == 0
         running.await_line("12 keys compared, 0 differences")
-    assert (shards.command("GET", here), shards.command("GET", there), count_keys(shards)) == (b"1", b"2", 12)
+    assert (shards.command("GET", here), shards.command("GET", there), shards.count_keys()) == (b"1", b"2", 12)
 
     # All shards of Kiwi serve as a source, too.
     single = start_node()
@@ -205,11 +197,11 @@ def test_large_file_arrives_while_slots_migrate(start_shards, reference, tmp_pat
     ok(reference.command("DEBUG", "POPULATE", keys))
     ok(reference.command("SAVE"))
     with Import(tmp_path, shards.leader(0), reference.folder / "dump.rdb") as running:
-        wait_until("keys arrive", lambda: count_keys(shards) > 0)
+        wait_until("keys arrive", lambda: shards.count_keys() > 0)
         shards.add_shard()
         shards.migrate(0, 2, 0, 1000)
         shards.migrate(1, 0, 9000, 10000)
         assert running.process.wait(240) == 0
         running.await_line("MOVED")
         running.await_line(f"{keys} keys (")
-    assert count_keys(shards) == keys
+    assert shards.count_keys() == keys

@@ -5,7 +5,7 @@ from testing import paths
 from testing.exposition import scrape, value
 from testing.ports import free_port
 from testing.resp import ok
-from testing.shards import SLOTS, key_slot, raft_address, shard_status
+from testing.shards import SLOTS, key_slot, migrate_command, raft_address, shard_status
 from testing.wait import wait_until
 
 
@@ -54,7 +54,7 @@ def test_the_figures_follow_a_migration_and_a_failure(start_shards):
     for i in range(20):
         ok(first.command("SET", f"{{moves}}{i}", "x" * 1000))
     slot = key_slot("moves")
-    migrate = ("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", second.command("CLUSTER", "MYID"))
+    migrate = migrate_command(second, slot, slot)
     ok(first.command("DEBUG", "SLOTMIGRATION", "PAUSE", "copying"))
     ok(first.command(*migrate))
     for node in (first, second):

@@ -2,24 +2,15 @@
 import threading
 
 from testing.cluster import wait_equal
-from testing.resp import RespError, as_dict, info, ok
-from testing.shards import key_slot
+from testing.resp import RespError, info, ok
+from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
 from testing.wait import join_all, wait_until
 
 SLOT = key_slot("{t}")
-ENDED = ("success", "failed", "cancelled")
-
-
-def newest(server):
-    return as_dict(server.command("CLUSTER", "GETSLOTMIGRATIONS")[0])
 
 
 def begin(source, target, first=SLOT, last=SLOT):
-    ok(source.command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target.command("CLUSTER", "MYID")))
-
-
-def await_state(server, *states):
-    return wait_until(f"the state is one of {states}", lambda: (now := newest(server))["state"] in states and now)
+    ok(source.command(*migrate_command(target, first, last)))
 
 
 def begin_paused(source, target, phase):
@@ -27,7 +18,7 @@ def begin_paused(source, target, phase):
     ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", phase))
     before = used_memory(target)
     begin(source, target)
-    await_state(source, phase)
+    await_migration(source, phase)
     wait_until("the target has a copy", lambda: used_memory(target) > before)
 
 
@@ -38,7 +29,7 @@ def used_memory(server):
 
 def resume(source):
     ok(source.command("DEBUG", "SLOTMIGRATION", "RESUME"))
-    return await_state(source, *ENDED)
+    return await_migration(source, *ENDED)
 
 
 def describe(server):
@@ -86,7 +77,8 @@ def test_all_types_arrive_with_their_latest_changes(start_shards, chance):
     assert target.command("HTTL", "{t}hash", "FIELDS", 1, "expiring")[0] > 0
     assert target.command("ONCE", "{t}receipt", 1000, "INCR", "{t}counter") == 1
     assert source.command("GET", "{t}string") == f"MOVED {SLOT} 127.0.0.1:{target.port}"
-    assert (newest(target)["operation"], newest(target)["name"]) == ("IMPORT", newest(source)["name"])
+    imported, exported = migrations(target)[0], migrations(source)[0]
+    assert (imported["operation"], imported["name"]) == ("IMPORT", exported["name"])
     wait_until("the source has deleted its keys", lambda: used_memory(source) < 1 << 20)
 
     for server in (source, target):
@@ -121,7 +113,7 @@ def test_a_migration_that_cannot_finish_says_why_and_loses_nothing(start_shards)
     begin_paused(source, target, "frozen")
     target.kill()
     ok(source.command("DEBUG", "SLOTMIGRATION", "RESUME"))
-    assert "not ready in time" in await_state(source, "aborting")["message"]
+    assert "not ready in time" in await_migration(source, "aborting")["message"]
     assert source.command("STRLEN", "{t}key") == 2 << 20
     target.start()
     fails("failed", "not ready in time")
@@ -132,7 +124,7 @@ def test_a_migration_that_cannot_finish_says_why_and_loses_nothing(start_shards)
         server.command("FAULT.INJECT", "clock-skew", skew_ms)
         ok(source.command("SET", "{t}expiring", 1, "EX", 1000))
         ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "frozen"))
-        assert await_state(source, "frozen", "failed")["state"] == "failed"
+        assert await_migration(source, "frozen", "failed")["state"] == "failed"
         server.command("FAULT.CLEAR", "ALL")
         fails("failed", words)
         assert source.command("DEL", "{t}expiring") == 1
@@ -203,7 +195,7 @@ def test_leaders_may_die_in_any_phase(start_shards):
         counts_on()
         begin_paused(shards.leader(0), shards.leader(1), "frozen")
         restart_leader(0)
-        assert "leader of the source has changed" in await_state(shards.leader(0), "failed")["message"]
+        assert "leader of the source has changed" in await_migration(shards.leader(0), "failed")["message"]
         counts_on()
         wait_until("the target has deleted its copy", lambda: used_memory(shards.leader(1)) < 1 << 20)
 
