@@ -1,11 +1,25 @@
 #include "server/admin/config_admin.h"
 
+#include <optional>
 #include <utility>
 
+#include "keyspace/slot_states.h"
 #include "request/thread_state.h"
+#include "runtime/worker_pool.h"
 #include "server/settings/settings_users.h"
 
 namespace kiwi::server {
+namespace {
+
+// Changes of the configuration take turns. On a shard, the one whose turn it is may be waiting for the first
+// shard, so the workers that queue behind it need substitutes too.
+std::optional<runtime::WorkerPool::LongWait> LongWaitIfSharded(request::Engine& engine) {
+  if (!engine.keyspace().slots().sharded() || request::ThreadMayBlock() == MayBlock::kNo)
+    return std::nullopt;
+  return std::optional<runtime::WorkerPool::LongWait>(std::in_place);
+}
+
+}  // namespace
 
 ConfigAdmin::ConfigAdmin(config::Config* config, request::Engine* engine, acl::AclUsers* users)
     : config_(config), engine_(engine), users_(users) {}
@@ -13,6 +27,7 @@ ConfigAdmin::ConfigAdmin(config::Config* config, request::Engine* engine, acl::A
 std::vector<commands::NameValue> ConfigAdmin::List() const { return config_->List(); }
 
 std::optional<commands::ConfigSetError> ConfigAdmin::Set(commands::NameValueViews options) {
+  const auto wait = LongWaitIfSharded(*engine_);
   auto error = config_->Set(options, request::ThreadMayBlock());
   if (!error) return std::nullopt;
   return commands::ConfigSetError{.unknown = error->unknown,
@@ -27,6 +42,7 @@ Status ConfigAdmin::Rewrite() {
   if (request::HoldsStripes()) {
     return {StatusCode::kAborted, "not allowed inside a transaction"};
   }
+  const auto wait = LongWaitIfSharded(*engine_);
   return config_->Rewrite();
 }
 

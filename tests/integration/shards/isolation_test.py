@@ -30,12 +30,15 @@ def test_commands_that_wait_for_the_first_shard_leave_a_worker_free(start_shards
     first, second = shards.servers
     key = shards.key_on(1)
     first.pause()
-    with second.client() as config, second.client() as health, second.client() as balancer:
+    with (second.client() as config, second.client() as queued_config, second.client() as health,
+          second.client() as balancer):
         config.send(encode("CONFIG", "SET", "maxmemory", "1gb"))
+        queued_config.send(encode("CONFIG", "SET", "maxmemory", "2gb"))
         health.send(encode("SHARD", "HEALTH"))
         balancer.send(encode("SHARD", "BALANCER", "OFF"))
         for number in range(1, 21):
             assert second.command("EVAL", "return redis.call('INCR', KEYS[1])", 1, key) == number
+        assert unanswered(config) and unanswered(queued_config)
         assert unanswered(health) and unanswered(balancer)
         second.stop()
     first.resume()
