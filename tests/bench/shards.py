@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """`make bench-shards`: the migration of slots beside Valkey's atomic migration, and the processor time of a write.
 
-Every shard has one node, and both systems sync each write. The systems take turns. The table in
-docs/performance-details.md is rewritten.
+Every shard has one node. Kiwi syncs each write. Valkey stores nothing, because `appendfsync always` slows its migration
+far more. The systems take turns. The table in docs/performance-details.md is rewritten.
 """
 import argparse
 import concurrent.futures
+import contextlib
 import os
 import pathlib
 import random
@@ -19,19 +20,20 @@ import report
 from runtime import server_cpu
 from testing import paths
 from testing.ports import free_port
-from testing.resp import RespError, as_dict, ok
+from testing.resp import RespError, as_dict, encode, ok
 from testing.server import Reference, Server, close_all
 from testing.shards import Shards, form_valkey_cluster, key_slot, migrate_command
-from testing.wait import join_all, wait_until
+from testing.wait import wait_until
 
 VALUE_BYTES = 1000
-LAST_SLOT = 16382  # A Valkey primary that gives up its last slot becomes a replica.
+LAST_SLOT = 16382  # The other server begins with the remaining slot.
 LOAD_BATCH, LOAD_BATCHES_A_SECOND = 25, 200
 BEGIN, END = "<!-- shard figures begin -->", "<!-- shard figures end -->"
 
 
 def start_valkey_pair(folder):
-    args = {"cluster-enabled": "yes", "appendonly": "yes", "appendfsync": "always"}
+    # A primary that has given away its last slot must stay a primary.
+    args = {"cluster-enabled": "yes", "cluster-allow-replica-migration": "no"}
     pair = [Reference(args | {"cluster-port": free_port()}, binary=paths.peer("valkey"),
                       folder=folder / f"valkey{i}").start() for i in range(2)]
     form_valkey_cluster(pair, [(0, LAST_SLOT), (LAST_SLOT + 1, LAST_SLOT + 1)])
@@ -45,25 +47,29 @@ def fill(server, keys):
             assert set(replies) == {"OK"}, set(replies)
 
 
-class Load(threading.Thread):
-    """Overwrites random keys at a steady rate, follows MOVED, and notes the longest wait for a batch."""
+def overwrite(pair, keys, stop):
+    """Overwrites random keys at a steady rate until `stop` is set, and follows MOVED. Returns the longest wait.
 
-    def __init__(self, pair, keys):
-        super().__init__()
-        self.pair, self.keys = pair, keys
-        self.stop = threading.Event()
-        self.longest = 0.0
+    Each write has a connection of its own, because Valkey 9.1.0 leaves pipelines unanswered at the handover.
+    """
+    def are_taken(clients, writes):
+        for client, write in zip(clients, writes):
+            client.send(write)
+        errors = [reply for client in clients if isinstance(reply := client.read(), RespError)]
+        assert all(error.startswith("MOVED") for error in errors), errors
+        return not errors
 
-    def run(self):
-        with self.pair[0].client() as here, self.pair[1].client() as there:
-            while not self.stop.is_set():
-                begin = time.monotonic()
-                batch = [("SET", key, os.urandom(VALUE_BYTES)) for key in random.choices(self.keys, k=LOAD_BATCH)]
-                while errors := [reply for reply in here.pipeline(batch) if isinstance(reply, RespError)]:
-                    assert errors[0].startswith("MOVED"), errors[0]
-                    here, there = there, here
-                self.longest = max(self.longest, time.monotonic() - begin)
-                time.sleep(max(0, begin + 1 / LOAD_BATCHES_A_SECOND - time.monotonic()))
+    longest = 0.0
+    with contextlib.ExitStack() as stack:
+        here, there = ([stack.enter_context(server.client()) for _ in range(LOAD_BATCH)] for server in pair)
+        while not stop.is_set():
+            begin = time.monotonic()
+            writes = [encode("SET", key, os.urandom(VALUE_BYTES)) for key in random.choices(keys, k=LOAD_BATCH)]
+            while not are_taken(here, writes):
+                here, there = there, here
+            longest = max(longest, time.monotonic() - begin)
+            time.sleep(max(0, begin + 1 / LOAD_BATCHES_A_SECOND - time.monotonic()))
+    return longest
 
 
 def migrate(pair, keys):
@@ -75,19 +81,19 @@ def migrate(pair, keys):
         assert newest["state"] not in ("failed", "cancelled"), newest
         return newest["state"] == "success"
 
-    load = Load(pair, keys)
-    load.start()
-    try:
-        begin = time.monotonic()
-        ok(source.command(*migrate_command(target, 0, LAST_SLOT)))
-        wait_until("the migration succeeds", succeeded, 600, 0.02)
-        seconds = time.monotonic() - begin
-        time.sleep(0.5)
-    finally:
-        load.stop.set()
-        join_all([load])
+    stop = threading.Event()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        longest = pool.submit(overwrite, pair, keys, stop)
+        try:
+            begin = time.monotonic()
+            ok(source.command(*migrate_command(target, 0, LAST_SLOT)))
+            wait_until("the migration succeeds", succeeded, 600, 0.02)
+            seconds = time.monotonic() - begin
+            time.sleep(0.5)
+        finally:
+            stop.set()
     assert target.command("DBSIZE") == len(keys)
-    return seconds, load.longest
+    return seconds, longest.result()
 
 
 def await_idle(servers):
@@ -152,7 +158,7 @@ Medians and ranges of {args.rounds} rounds on {report.machine()}.
 
 | | Kiwi | compared with | ratio | target |
 |---|---|---|---|---|
-| seconds to migrate {args.megabytes} MB under {LOAD_BATCH * LOAD_BATCHES_A_SECOND} writes/s \
+| seconds to migrate {args.megabytes} MB under up to {LOAD_BATCH * LOAD_BATCHES_A_SECOND} writes/s \
 | {report.cell(kiwi_seconds)} | Valkey {version}: {report.cell(valkey_seconds)} \
 | {report.cell(slower, digits=2)} | at most 2 |
 | longest wait of a client meanwhile, ms | {report.cell(kiwi_waits, 0.001, 0)} \
