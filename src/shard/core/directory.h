@@ -75,11 +75,11 @@ struct Directory {
   uint64_t version = 0;     // The first shard raises it with each change.
   ShardId last_id = kNoShard;
   std::vector<ShardInfo> shards;  // They ascend by id.
-  SlotMap
-      slots;  // A copy may be ahead of its version, because shards learn of their own migrations first.
+  // A copy may be ahead of its version, because shards learn of their own migrations first.
+  SlotMap slots;
   bool balancing = true;  // The balancer carries out its plans.
-  uint64_t origin = 0;  // It is the first deployment id, once there has been another (reconnect.h).
   std::vector<Spare> spares;
+  uint64_t origin = 0;  // It is the first deployment id, once there has been another (reconnect.h).
 
   uint64_t Origin() const { return origin != 0 ? origin : deployment; }
   const ShardInfo* Find(ShardId id) const {

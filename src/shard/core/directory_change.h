@@ -27,12 +27,12 @@ struct DirectoryChange {
     kJoin = 2,    // The cluster becomes `shard` of the deployment of `directory`.
     kMerge = 3,   // The shard takes over what `directory` knows better.
     kForget = 4,  // The shard takes over `directory`, but without `shard`.
-    kReserve =
-        5,        // The number `shard` is used up. Only the first shard takes this and later kinds.
-    kList = 6,    // The directory gets or replaces the entry `members`.
-    kUpdate = 7,  // The directory replaces the entry `members` if it has one.
-    kUnlist = 8,  // The directory drops `shard` if its version is `number`.
-    kDrain = 9,   // `shard` is to give up its slots if `on` is set.
+    // Only the first shard takes the following kinds.
+    kReserve = 5,       // The number `shard` is used up.
+    kList = 6,          // The directory gets or replaces the entry `members`.
+    kUpdate = 7,        // The directory replaces the entry `members` if it has one.
+    kUnlist = 8,        // The directory drops `shard` if its version is `number`.
+    kDrain = 9,         // `shard` is to give up its slots if `on` is set.
     kBalance = 10,      // The balancer is `on`.
     kAddSpare = 11,     // The directory lists `spare` as free, unless it has it.
     kUpdateSpare = 12,  // `spare` is reserved or freed.

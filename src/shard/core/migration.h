@@ -22,6 +22,7 @@
 #include <optional>
 #include <string>
 #include <tuple>
+#include <vector>
 
 #include "base/status.h"
 #include "shard/core/state.h"
@@ -110,8 +111,8 @@ class ExportDriver {
   uint64_t chunks_ = 0;
   std::string error_;
   bool synced_ = false;
-  std::optional<std::string>
-      answer_;  // The target knows the outcome. The text is its refusal, if any.
+  // It is set once the target knows the outcome. The text is its refusal, if any.
+  std::optional<std::string> answer_;
 };
 
 }  // namespace kiwi::shard

@@ -32,8 +32,8 @@ struct Migration {
   Phase phase = Phase::kQueued;
   uint64_t epoch = 0;           // The commit gives the slots this epoch.
   uint64_t chunks = 0;          // The target has applied so many chunks.
-  uint64_t begun_index = 0;     // The copy began at this index of the keeper's own log.
-  int64_t created_unix_ms = 0;  // Both times follow the keeper's own clock.
+  uint64_t begun_index = 0;     // The record was made at this index of this shard's log.
+  int64_t created_unix_ms = 0;  // Both times follow this shard's clock.
   int64_t updated_unix_ms = 0;
   std::string error;       // It says why the migration was aborted.
   bool cancelled = false;  // An operator has aborted it.
@@ -56,8 +56,8 @@ struct ShardState {
   std::vector<Migration> imports;
   // It names the Raft group and its last accepted loss, or is 0 until the leader has noted them.
   uint64_t history = 0;
-  std::string
-      detached_from;  // A detached shard keeps its former state here, encoded (reconnect.h).
+  // A detached shard keeps its former state here, encoded (reconnect.h).
+  std::string detached_from;
 
   bool sharded() const { return id != kNoShard; }
   bool detached() const { return !detached_from.empty(); }
