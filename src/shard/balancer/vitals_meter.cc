@@ -92,10 +92,12 @@ Vitals VitalsMeter::Read() const {
 SlotSizes VitalsMeter::ReadSizes() const {
   SlotSizes sizes{.slots = local_.store->state()->owned};
   MutexLock lock(mu_);
-  const std::vector<uint64_t>& slot_bytes = slot_bytes_;
   // The planner waits while the shards list fewer slots than there are.
-  if (slot_bytes.empty()) return {};
-  sizes.slots.ForEach([&](uint16_t slot) { sizes.bytes.push_back(slot_bytes[slot]); });
+  if (slot_bytes_.empty()) return {};
+  for (const auto [first, last] : sizes.slots.ranges()) {
+    sizes.bytes.insert(sizes.bytes.end(), slot_bytes_.begin() + first,
+                       slot_bytes_.begin() + last + 1);
+  }
   return sizes;
 }
 
