@@ -26,6 +26,8 @@ int FewestWords(const ArgumentDoc& argument) {
 
 void ExpectSyntaxFitsArity(const Command& command) {
   if (command.Is(kInternal) || command.full_name == "client|kill") return;  // Any filter will do.
+  // Its arity is Valkey's, which leaves the errors of shorter calls to the handler.
+  if (command.full_name == "cluster|migrateslots") return;
   int words = command.parent == nullptr ? 1 : 2;
   for (const ArgumentDoc& argument : ArgumentDocs(command.full_name))
     words += FewestWords(argument);
