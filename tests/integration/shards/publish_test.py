@@ -79,6 +79,7 @@ def test_messages_survive_the_loss_of_nodes(start_shards):
     with contextlib.ExitStack() as stack:
         # Each member applies a script, but only one sends its message.
         subscriber = subscribe(stack, sender)
+        subscribers = [subscribe(stack, server) for server in cluster.servers]
         ok(cluster.leader().command(*PUBLISH_IN_SCRIPT, "script"))
         assert read_until(subscriber, "script") == []
         for server in cluster.servers:
@@ -86,8 +87,8 @@ def test_messages_survive_the_loss_of_nodes(start_shards):
                 ok(client.command("DBSIZE"))
             publish(server, [f"from {server.id}"])
             assert read_until(subscriber, f"from {server.id}") == []
-
-        subscribers = [subscribe(stack, server) for server in cluster.servers]
+        for member in subscribers:
+            assert {member.read()[-1] for _ in range(4)} == {b"script", b"from 1", b"from 2", b"from 3"}
 
         def all_get(texts, last, listeners):
             publish(sender, [*texts, last])
