@@ -9,7 +9,8 @@
 namespace kiwi::keyspace {
 
 DbStripe::DbStripe(const Shared& shared, uint32_t db) : shared_(shared), db_(db) {
-  AddBytes(static_cast<int64_t>(AllocationSize(sizeof(DbStripe))));
+  // Eviction cannot free a stripe, so its statistics must not use up a small maxmemory.
+  AddBytes(static_cast<int64_t>(AllocationSize(sizeof(DbStripe) - sizeof(slot_bytes_))));
 }
 
 void DbStripe::AddBytes(uint16_t slot, int64_t delta) {

@@ -370,13 +370,11 @@ void ArchiveForget(Context& ctx) { ReplyChange(ctx, ctx.server->persistence->For
 void ArchiveHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "FETCH <cluster-id> <index>",
-      "    Record that the archive reaches this entry, and return the next committed ones, "
-      "encrypted",
-      "    with this node's key. kiwi-ctl archive calls it.",
+      "    Record that the archive reaches this entry, and return the next committed ones,",
+      "    encrypted with this node's key. kiwi-ctl archive calls it.",
       "FORGET",
-      "    Stop keeping entries for the archiver and reporting its lag. Run it on each node after "
-      "you",
-      "    have retired the archiver.",
+      "    Stop keeping entries for the archiver and reporting its lag. Run it on each node after",
+      "    you have retired the archiver.",
       "MARK <cluster-id> <index>",
       "    Record that the archive reaches at least this entry. kiwi-ctl archive calls it.",
   };

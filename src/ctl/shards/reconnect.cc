@@ -140,6 +140,7 @@ class Reconnector {
   // Returns a line for each loss, or an error if the operator has not accepted it.
   Result<std::string> CheckLosses() const {
     std::vector<shard::ShardState> states;
+    states.reserve(members_.size());
     for (const auto& [id, member] : members_) states.push_back(Undetached(member.dump.state));
     std::string lines;
     for (const shard::ShardId id : MissingShards(states)) lines += ShardName(id) + " is missing\n";

@@ -127,8 +127,8 @@ Address Router::FirstChoice(const ShardInfo& shard, bool own) const {
   if (found == routes_.end()) return {};
   const Route& route = found->second;
   if (route.silent) {
-    auto node = std::ranges::find(shard.nodes, *route.silent, &NodeInfo::address);
-    return node == shard.nodes.end() || ++node == shard.nodes.end() ? Address() : node->address;
+    const auto silent = std::ranges::find(shard.nodes, *route.silent, &NodeInfo::address);
+    return shard.nodes.end() - silent < 2 ? Address() : (silent + 1)->address;
   }
   if (route.leader.address.port != 0) return route.leader.address;
   const NodeInfo* const leader = shard.FindNode(route.leader.node);
