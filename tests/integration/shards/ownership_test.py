@@ -51,6 +51,7 @@ def begin_migration(shards, phase):
     ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", phase))
     ok(shards.admin(*migrate_command(shards.leader(1), SLOT, SLOT)))
     await_migration(source, phase)
+    ok(source.command("DBSIZE"))  # It waits for the stripes, so the slot states have followed the phase.
 
 
 def resume_migration(server, outcome="success"):

@@ -63,6 +63,8 @@ def test_a_cluster_grows_to_three_shards_and_shrinks_to_two(start_shards):
     ok(shards.admin("CONFIG", "SET", "maxmemory", 1))
     full = ctl("shard", "add", address(second.leader()), node=first)
     assert full.returncode == 1 and "full" in full.stderr, full
+    # The report of the limit must not arrive after it is lifted.
+    wait_until("the planner knows the limit", lambda: "too full" in ctl("rebalance", "--dry-run", node=first).stderr)
     ok(shards.admin("CONFIG", "SET", "maxmemory", 0))
     wait_until("there is a plan", lambda: "shard 2" in ctl("rebalance", "--dry-run", node=first).stdout)
     assert slot_counts(first) == {1: SLOTS, 2: 0}
