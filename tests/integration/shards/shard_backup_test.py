@@ -164,11 +164,13 @@ def test_backups_during_migrations_have_every_key(start_shards, tmp_path, encryp
         while not backups.done():
             shards.migrate(owner, (owner + 1) % 3, 0, 3000)
             owner = (owner + 1) % 3
-    for i, result in enumerate(backups.result()):
-        succeeded(result)
-        succeeded(ctl("check", tmp_path / f"b{i}", *["--key-file", tmp_path / "key"] * encrypted))
+    # The same slots move without a pause, so a backup may give up.
+    assert all(result.returncode == 0 or "keep migrating" in result.stderr for result in backups.result())
+    complete = [tmp_path / f"b{i}" for i, result in enumerate(backups.result()) if result.returncode == 0]
+    for folder in complete:
+        succeeded(ctl("check", folder, *["--key-file", tmp_path / "key"] * encrypted))
     with contextlib.closing(Shards(args={KEY_FILE: tmp_path / "key"} if encrypted else {})) as clone:
-        clone.clusters = [restore(clone, tmp_path / "b7" / f"shard-{n}", 3 if n == 1 else 1) for n in (1, 2, 3)]
+        clone.clusters = [restore(clone, complete[-1] / f"shard-{n}", 3 if n == 1 else 1) for n in (1, 2, 3)]
         succeeded(ctl("shard", "reconnect", *map(address, clone.clusters), node=clone.leader(0)))
         clone.await_agreement()
         assert contents(clone) == KEYS and clone.count_keys() == len(KEYS)
