@@ -31,7 +31,7 @@ struct Usual {
   uint64_t load_percent = 0;
 };
 
-// Of two values, the lower one counts, so that one slow node of two stands out.
+// Returns the lower middle value if the count is even, so that a slow node with one peer stands out.
 uint64_t LowerMedian(std::vector<uint64_t> values) {
   if (values.empty()) return 0;
   const auto middle = values.begin() + static_cast<ptrdiff_t>((values.size() - 1) / 2);

@@ -262,7 +262,7 @@ Planner::Next Planner::SpreadReplicas() {
     const auto sound = [](const NodeSurvey& node) { return node.reports() && !node.health.ill(); };
     if (shard.info->draining || !std::ranges::all_of(shard.nodes, sound)) continue;
     if (!Rested(shard, &ShardHistory::replacements)) continue;
-    // Of two nodes that share a place, at least one is a follower.
+    // Replacing followers is enough, because the leader can share its host or zone only with a follower.
     for (const NodeSurvey& node : shard.nodes) {
       if (!node.info->voter || &node == shard.Leader()) continue;
       const Crowding now = CrowdingOf(node.report->vitals, shard, node);

@@ -164,7 +164,7 @@ def test_backups_during_migrations_have_every_key(start_shards, tmp_path, encryp
         while not backups.done():
             shards.migrate(owner, (owner + 1) % 3, 0, 3000)
             owner = (owner + 1) % 3
-    # The same slots move without a pause, so a backup may give up.
+    # A backup may give up, because this test keeps migrating one range of slots.
     assert all(result.returncode == 0 or "keep migrating" in result.stderr for result in backups.result())
     complete = [tmp_path / f"b{i}" for i, result in enumerate(backups.result()) if result.returncode == 0]
     for folder in complete:
