@@ -211,8 +211,8 @@ groups:
       # Half of all nodes must agree, because a node that is cut off sees all other shards as failed.
       - alert: KiwiShardDown
         expr: >
-          count by (deployment, failed) (kiwi_shard_failed)
-          >= on (deployment) group_left () count by (deployment) (kiwi_shard_info) / 2
+          count by (sharded_cluster, failed) (kiwi_shard_failed)
+          >= on (sharded_cluster) group_left () count by (sharded_cluster) (kiwi_shard_info) / 2
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -249,8 +249,8 @@ groups:
       # The offset keeps frequent changes from looking like a lag.
       - alert: KiwiSharedStateBehind
         expr: >
-          max by (deployment, job, shard) (kiwi_shard_shared_version)
-          < on (deployment) group_left () max by (deployment) (kiwi_shard_shared_version{shard="1"} offset 1m)
+          max by (sharded_cluster, job, shard) (kiwi_shard_shared_version)
+          < on (sharded_cluster) group_left () max by (sharded_cluster) (kiwi_shard_shared_version{shard="1"} offset 1m)
         for: 1m
         labels: {severity: warning}
         annotations:

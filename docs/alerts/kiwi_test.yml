@@ -277,16 +277,16 @@ tests:
   - name: Shard 3 is cut off, and sees the others as failed
     interval: 15s
     input_series:
-      - {series: 'kiwi_shard_info{job="kiwi-1", instance="a", deployment="7", shard="1"}', values: '1x14'}
-      - {series: 'kiwi_shard_info{job="kiwi-2", instance="b", deployment="7", shard="2"}', values: '1x14'}
-      - {series: 'kiwi_shard_info{job="kiwi-3", instance="c", deployment="7", shard="3"}', values: '1x14'}
-      - {series: 'kiwi_shard_failed{job="kiwi-1", instance="a", deployment="7", shard="1", failed="3"}', values: '_x4 1x10'}
-      - {series: 'kiwi_shard_failed{job="kiwi-2", instance="b", deployment="7", shard="2", failed="3"}', values: '_x4 1x10'}
-      - {series: 'kiwi_shard_failed{job="kiwi-3", instance="c", deployment="7", shard="3", failed="1"}', values: '_x4 1x10'}
-      - {series: 'kiwi_shard_failed{job="kiwi-3", instance="c", deployment="7", shard="3", failed="2"}', values: '_x4 1x10'}
-      - {series: 'kiwi_shard_directory_silence_seconds{job="kiwi-2", instance="b", deployment="7", shard="2"}', values: '1x14'}
-      - {series: 'kiwi_shard_directory_silence_seconds{job="kiwi-2", instance="d", deployment="7", shard="2"}', values: '0+15x14'}
-      - {series: 'kiwi_shard_directory_silence_seconds{job="kiwi-3", instance="c", deployment="7", shard="3"}', values: '1x3 5+15x10'}
+      - {series: 'kiwi_shard_info{job="kiwi-1", instance="a", sharded_cluster="7", shard="1"}', values: '1x14'}
+      - {series: 'kiwi_shard_info{job="kiwi-2", instance="b", sharded_cluster="7", shard="2"}', values: '1x14'}
+      - {series: 'kiwi_shard_info{job="kiwi-3", instance="c", sharded_cluster="7", shard="3"}', values: '1x14'}
+      - {series: 'kiwi_shard_failed{job="kiwi-1", instance="a", sharded_cluster="7", shard="1", failed="3"}', values: '_x4 1x10'}
+      - {series: 'kiwi_shard_failed{job="kiwi-2", instance="b", sharded_cluster="7", shard="2", failed="3"}', values: '_x4 1x10'}
+      - {series: 'kiwi_shard_failed{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", failed="1"}', values: '_x4 1x10'}
+      - {series: 'kiwi_shard_failed{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", failed="2"}', values: '_x4 1x10'}
+      - {series: 'kiwi_shard_directory_silence_seconds{job="kiwi-2", instance="b", sharded_cluster="7", shard="2"}', values: '1x14'}
+      - {series: 'kiwi_shard_directory_silence_seconds{job="kiwi-2", instance="d", sharded_cluster="7", shard="2"}', values: '0+15x14'}
+      - {series: 'kiwi_shard_directory_silence_seconds{job="kiwi-3", instance="c", sharded_cluster="7", shard="3"}', values: '1x3 5+15x10'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname, job, failed) (ALERTS{alertstate="firing"})
@@ -298,11 +298,11 @@ tests:
   - name: A migration stays committed, those of another shard fail, and a third shard copies for long
     interval: 15s
     input_series:
-      - {series: 'kiwi_shard_migrations_running{job="kiwi-1", instance="a", deployment="7", shard="1", phase="committed"}', values: '0x4 1x36'}
-      - {series: 'kiwi_shard_migrations_running{job="kiwi-3", instance="c", deployment="7", shard="3", phase="copying"}', values: '1x40'}
-      - {series: 'kiwi_shard_migrations_total{job="kiwi-2", instance="b", deployment="7", shard="2", result="aborted"}', values: '0x8 1x8 2x8 3x14'}
-      - {series: 'kiwi_shard_migrations_total{job="kiwi-3", instance="c", deployment="7", shard="3", result="aborted"}', values: '0x8 1x32'}
-      - {series: 'kiwi_shard_migrations_total{job="kiwi-3", instance="c", deployment="7", shard="3", result="committed"}', values: '0+1x40'}
+      - {series: 'kiwi_shard_migrations_running{job="kiwi-1", instance="a", sharded_cluster="7", shard="1", phase="committed"}', values: '0x4 1x36'}
+      - {series: 'kiwi_shard_migrations_running{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", phase="copying"}', values: '1x40'}
+      - {series: 'kiwi_shard_migrations_total{job="kiwi-2", instance="b", sharded_cluster="7", shard="2", result="aborted"}', values: '0x8 1x8 2x8 3x14'}
+      - {series: 'kiwi_shard_migrations_total{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", result="aborted"}', values: '0x8 1x32'}
+      - {series: 'kiwi_shard_migrations_total{job="kiwi-3", instance="c", sharded_cluster="7", shard="3", result="committed"}', values: '0+1x40'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
@@ -314,10 +314,10 @@ tests:
   - name: Users change all the time; one shard follows, one does not, and one belongs to another cluster
     interval: 15s
     input_series:
-      - {series: 'kiwi_shard_shared_version{job="kiwi-1", instance="a", deployment="7", shard="1"}', values: '5+1x20'}
-      - {series: 'kiwi_shard_shared_version{job="kiwi-2", instance="b", deployment="7", shard="2"}', values: '4+1x20'}
-      - {series: 'kiwi_shard_shared_version{job="kiwi-3", instance="c", deployment="7", shard="3"}', values: '5x20'}
-      - {series: 'kiwi_shard_shared_version{job="kiwi-other-1", instance="d", deployment="8", shard="1"}', values: '1x20'}
+      - {series: 'kiwi_shard_shared_version{job="kiwi-1", instance="a", sharded_cluster="7", shard="1"}', values: '5+1x20'}
+      - {series: 'kiwi_shard_shared_version{job="kiwi-2", instance="b", sharded_cluster="7", shard="2"}', values: '4+1x20'}
+      - {series: 'kiwi_shard_shared_version{job="kiwi-3", instance="c", sharded_cluster="7", shard="3"}', values: '5x20'}
+      - {series: 'kiwi_shard_shared_version{job="kiwi-other-1", instance="d", sharded_cluster="8", shard="1"}', values: '1x20'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
@@ -328,10 +328,10 @@ tests:
   - name: One job scrapes two shards
     interval: 15s
     input_series:
-      - {series: 'kiwi_shard_info{job="kiwi", instance="a", deployment="7", shard="1"}', values: '1x30'}
-      - {series: 'kiwi_shard_info{job="kiwi", instance="b", deployment="7", shard="2"}', values: '1x30'}
-      - {series: 'kiwi_shard_info{job="kiwi-3", instance="c", deployment="7", shard="3"}', values: '1x30'}
-      - {series: 'kiwi_shard_info{job="kiwi-3", instance="d", deployment="7", shard="3"}', values: '1x30'}
+      - {series: 'kiwi_shard_info{job="kiwi", instance="a", sharded_cluster="7", shard="1"}', values: '1x30'}
+      - {series: 'kiwi_shard_info{job="kiwi", instance="b", sharded_cluster="7", shard="2"}', values: '1x30'}
+      - {series: 'kiwi_shard_info{job="kiwi-3", instance="c", sharded_cluster="7", shard="3"}', values: '1x30'}
+      - {series: 'kiwi_shard_info{job="kiwi-3", instance="d", sharded_cluster="7", shard="3"}', values: '1x30'}
     promql_expr_test:
       - *nothing_yet
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})

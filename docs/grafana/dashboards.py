@@ -15,7 +15,7 @@ import sys
 
 FOLDER = pathlib.Path(__file__).resolve().parent
 FILTER = 'job="$job",instance=~"$instance"'
-SHARDS_FILTER = 'deployment="$deployment"'
+SHARDS_FILTER = 'sharded_cluster="$sharded_cluster"'
 WINDOW = "[$__rate_interval]"
 
 
@@ -306,7 +306,7 @@ def variable(name, label, **more):
 def choices(name):
     """The variables by which the user chooses what a dashboard shows."""
     if name == "shards":
-        return [variable("deployment", "Sharded cluster", query="label_values(kiwi_shard_info, deployment)")]
+        return [variable("sharded_cluster", "Sharded cluster", query="label_values(kiwi_shard_info, sharded_cluster)")]
     return [variable("job", "Cluster", query="label_values(kiwi_info, job)"),
             variable("instance", "Node", query='label_values(kiwi_info{job="$job"}, instance)', multi=True,
                      includeAll=True, allValue=".*", current={"text": "All", "value": "$__all"})]

@@ -18,7 +18,7 @@ SECONDS = 60
 VARIABLES = {"$job": "kiwi", "$instance": ".*", "$__rate_interval": "10s", "$__range": "1m"}
 
 
-def queries(of_shards=False, deployment=""):
+def queries(of_shards=False, sharded_cluster=""):
     """(panel, legend, query) of the dashboard for shards, or of all others."""
     for path in sorted((paths.ROOT / "docs" / "grafana").glob("*.json")):
         if (path.stem == "shards") != of_shards:
@@ -26,7 +26,7 @@ def queries(of_shards=False, deployment=""):
         dashboard = json.loads(path.read_text())
         for panel in dashboard["panels"]:
             for target in panel.get("targets", []):
-                query = target["expr"].replace("$deployment", str(deployment))
+                query = target["expr"].replace("$sharded_cluster", str(sharded_cluster))
                 for name, value in VARIABLES.items():
                     query = query.replace(name, value)
                 assert "$" not in query, query
@@ -73,7 +73,7 @@ def test_every_panel_shows_data(start_cluster):
 @pytest.mark.slow
 def test_every_panel_of_the_shards_shows_data(start_shards):
     shards = start_shards(metrics=True)
-    left = list(queries(of_shards=True, deployment=shard_status(shards.leader(0))["deployment"]))
+    left = list(queries(of_shards=True, sharded_cluster=shard_status(shards.leader(0))["sharded-cluster"]))
     assert len(left) > 10, "the dashboard is gone"
     with Prometheus(shards) as prometheus:
         wait_for_data(prometheus, left)

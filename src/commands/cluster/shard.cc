@@ -140,7 +140,7 @@ void ShardStatus(Context& ctx) {
                                 : KnownShards{std::make_shared<const shard::ShardState>(), {}};
   const shard::Directory& directory = known.state->directory;
   ctx.reply.Map(6);
-  ShardText(ctx, "deployment", std::to_string(directory.deployment));
+  ShardText(ctx, "sharded-cluster", std::to_string(directory.deployment));
   ShardNumber(ctx, "version", directory.version);
   ShardNumber(ctx, "shard", known.state->id);
   ShardNumber(ctx, "balancing", known.state->sharded() && directory.balancing);

@@ -45,7 +45,7 @@ std::string ConnectionFault(const ClusterClientOptions& shard, const std::string
   if (!status.ok()) return std::string(status.status().message());
   if (status->error) return status->text;
   if ((*status)["detached"].number() != 0) return "it is detached; run kiwi-ctl shard reconnect";
-  if ((*status)["deployment"].text == deployment) return {};
+  if ((*status)["sharded-cluster"].text == deployment) return {};
   return "it is cut off from the shard of --node; see kiwi-ctl shard reconnect";
 }
 
@@ -197,7 +197,7 @@ std::string Overview::Json() const {
                       {"health", std::move(health)},
                       {"migrations", std::move(migrations)}});
   }
-  const OrderedJson all = {{"deployment", topology_.deployment},
+  const OrderedJson all = {{"sharded_cluster", topology_.deployment},
                            {"shard", topology_.own},
                            {"balancing", topology_.balancing},
                            {"faults", Faults()},

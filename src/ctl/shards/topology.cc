@@ -82,7 +82,7 @@ Result<Topology> ParseTopology(const Value& reply, bool tls) {
     return Status(StatusCode::kInvalidArgument,
                   "shard " + reply["shard"].text + " is detached: run kiwi-ctl shard reconnect");
   }
-  topology.deployment = reply["deployment"].text;
+  topology.deployment = reply["sharded-cluster"].text;
   topology.version = reply["version"].number();
   topology.own = static_cast<shard::ShardId>(reply["shard"].number());
   topology.balancing = reply["balancing"].number() != 0;

@@ -156,7 +156,7 @@ std::vector<prometheus::MetricFamily> CollectShardMetrics(Components& parts) {
   const shard::ShardState& state = *figures.known.state;
   const std::string deployment_id = std::to_string(state.directory.deployment);
   const std::string shard_id = std::to_string(state.id);
-  const metrics::Label deployment("deployment", deployment_id);
+  const metrics::Label deployment("sharded_cluster", deployment_id);
   const metrics::Label own("shard", shard_id);
 
   const metrics::Label common[] = {deployment, own};

@@ -75,7 +75,7 @@ def test_restore_of_all_shards_leaves_the_original_alone(start_shards, tmp_path)
     assert contents(clone) == KEYS
 
     after = shard_status(shards.leader(0))
-    assert (after["deployment"], after["version"]) == (before["deployment"], before["version"])
+    assert (after["sharded-cluster"], after["version"]) == (before["sharded-cluster"], before["version"])
     assert contents(shards) == KEYS and shards.command("GET", "later") == b"1"
 
     lone = clone.new_cluster(args={"restore-from": folder}).servers[0]
@@ -118,7 +118,7 @@ def test_one_restored_shard_gives_up_slots_that_have_left(start_shards, tmp_path
     former.start()
     shards.migrate(lost, other, *gained)
     assert contents(shards) == KEYS
-    assert shard_status(former)["deployment"] != shard_status(restored.leader())["deployment"]
+    assert shard_status(former)["sharded-cluster"] != shard_status(restored.leader())["sharded-cluster"]
 
 
 def test_recovered_shard_waits_and_lost_first_shard_can_be_forgotten(start_shards):

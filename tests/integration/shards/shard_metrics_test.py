@@ -47,7 +47,8 @@ def test_the_figures_follow_a_migration_and_a_failure(start_shards):
     shards = start_shards(balanced=False, metrics=True, args={"metrics.rate-limit": 0})
     first, second = shards.leader(0), shards.leader(1)
     status = shard_status(first)
-    assert value(scrape(second.metrics_port), "kiwi_shard_info", deployment=str(status["deployment"]), shard="2") == 1
+    labels = {"sharded_cluster": str(status["sharded-cluster"]), "shard": "2"}
+    assert value(scrape(second.metrics_port), "kiwi_shard_info", **labels) == 1
     assert (figure(first, "slots"), figure(second, "slots"), figure(second, "known_shards")) == (SLOTS, 0, 2)
     assert figure(first, "directory_version") == status["version"]
 
