@@ -16,12 +16,12 @@
 namespace kiwi::ctl {
 namespace {
 
+using shard::ShardName;
+
 uint64_t NewDeploymentId() {
   std::random_device entropy;
   return std::uniform_int_distribution<uint64_t>(1, INT64_MAX)(entropy);
 }
-
-std::string ShardName(shard::ShardId id) { return "shard " + std::to_string(id); }
 
 // Returns true if the shard was removed or forgotten after `state` was current.
 bool WasGivenUp(const shard::ShardState& state, std::span<const shard::ShardState> all) {

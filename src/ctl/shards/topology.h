@@ -35,7 +35,7 @@ struct Shard {
   int64_t bytes = 0;
   std::vector<ShardNode> nodes;
 
-  std::string Label() const { return "shard " + std::to_string(id); }
+  std::string Label() const { return shard::ShardName(id); }
 };
 
 // A Topology is a plain value. It holds what one node knew at one moment, so it may be out of date.

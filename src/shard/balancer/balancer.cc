@@ -29,15 +29,13 @@ commands::PlanStep StepOf(const Action& action) {
 }
 
 std::optional<DirectoryChange> DirectoryChangeOf(const Action& action) {
-  using Kind = DirectoryChange::Kind;
   switch (action.kind) {
     case ActionKind::kReserveSpare:
-      return DirectoryChange{.kind = Kind::kUpdateSpare,
-                             .spare = {action.spare, action.shard, action.node}};
+      return UpdateSpare{.spare = {action.spare, action.shard, action.node}};
     case ActionKind::kReleaseSpare:
-      return DirectoryChange{.kind = Kind::kUpdateSpare, .spare = {action.spare}};
+      return UpdateSpare{.spare = {.address = action.spare}};
     case ActionKind::kForgetSpare:
-      return DirectoryChange{.kind = Kind::kRemoveSpare, .spare = {action.spare}};
+      return UnlistSpare{action.spare};
     default:
       return std::nullopt;
   }
@@ -237,8 +235,7 @@ Result<std::string> Balancer::Answer(const std::string& bytes) {
       KIWI_RETURN_IF_ERROR(AddSpare(request->spare));
       return std::string();
     case BalancerRequest::Kind::kRemoveSpare:
-      KIWI_RETURN_IF_ERROR(LogChangeDurably(
-          waiter_, {.kind = DirectoryChange::Kind::kRemoveSpare, .spare = {request->spare}}));
+      KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, UnlistSpare{request->spare}));
       return std::string();
   }
   return Status(StatusCode::kInvalidArgument, "the first shard's leader does not know the request");
@@ -308,8 +305,7 @@ Status Balancer::AddSpare(Address address) {
             address.ToString() + " cannot be a spare: " + state.refusal};
   }
   if (!state.address.host.empty()) address = state.address;
-  KIWI_RETURN_IF_ERROR(
-      LogChangeDurably(waiter_, {.kind = DirectoryChange::Kind::kAddSpare, .spare = {address}}));
+  KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, ListSpare{address}));
   tenure_.spares[address] = state;
   return {};
 }

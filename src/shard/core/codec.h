@@ -1,6 +1,6 @@
 // Encodes the states and messages of shards as bytes (docs/formats.md, "Shards").
 //
-// Supported are integers, enumerations, strings, vectors, optionals, and structs that list their fields:
+// Supported are integers, enumerations, strings, vectors, optionals, variants, and structs that list their fields:
 //
 //   struct Address {
 //     std::string host;
@@ -10,7 +10,8 @@
 //
 // A new field goes to the end of the list. Older builds skip it, and newer ones keep its default if it is
 // missing. A struct with a method `bool Valid() const` decodes only if that returns true. An enumeration
-// decodes to any value of its underlying type.
+// decodes to any value of its underlying type. A new alternative goes to the end of its variant, and does not
+// decode in older builds.
 #pragma once
 
 #include <optional>
@@ -19,6 +20,7 @@
 #include <tuple>
 #include <type_traits>
 #include <utility>
+#include <variant>
 #include <vector>
 
 #include "base/coding.h"
@@ -40,6 +42,9 @@ void Put(std::string* out, const T& value) {
   } else if constexpr (requires { value.has_value(); }) {
     PutVarint(out, value.has_value());
     if (value) Put(out, *value);
+  } else if constexpr (requires { std::variant_size<T>::value; }) {
+    PutVarint(out, value.index());
+    std::visit([out](const auto& alternative) { Put(out, alternative); }, value);
   } else {
     PutVarint(out, value.size());
     for (const auto& item : value) Put(out, item);
@@ -72,6 +77,11 @@ bool Get(std::string_view* in, T* value) {
     return true;
   } else if constexpr (requires { value->has_value(); }) {
     return GetVarint(in, &number) && (number == 0 || Get(in, &value->emplace()));
+  } else if constexpr (requires { std::variant_size<T>::value; }) {
+    const auto get_one = [&]<size_t... kIndex>(std::index_sequence<kIndex...>) {
+      return ((number == kIndex && Get(in, &value->template emplace<kIndex>())) || ...);
+    };
+    return GetVarint(in, &number) && get_one(std::make_index_sequence<std::variant_size_v<T>>());
   } else {
     if (!GetVarint(in, &number) || number > in->size()) return false;
     for (; number > 0; --number) {

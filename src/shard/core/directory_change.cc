@@ -3,12 +3,11 @@
 #include <algorithm>
 #include <string>
 #include <utility>
+#include <variant>
 #include <vector>
 
 namespace kiwi::shard {
 namespace {
-
-using ChangeKind = DirectoryChange::Kind;
 
 constexpr size_t kSparesMax = 256;
 
@@ -16,7 +15,11 @@ Status Refusal(std::string why) { return {StatusCode::kInvalidArgument, std::mov
 
 Status DirectoryHasChanged() { return {StatusCode::kBusy, "the directory has changed meanwhile"}; }
 
-std::string ShardName(ShardId id) { return "shard " + std::to_string(id); }
+Status NoShards() { return Refusal("this cluster has no shards"); }
+
+Status NoSuchSpare(const Address& address) {
+  return Refusal(address.ToString() + " is no spare: SHARD SPARE LIST shows their addresses");
+}
 
 void PutShard(Directory& directory, ShardInfo shard) {
   const auto at = std::ranges::lower_bound(directory.shards, shard.id, {}, &ShardInfo::id);
@@ -53,17 +56,17 @@ Status CheckUnused(const ShardState& state, const SlotMap& slots, ShardId id) {
   return {};
 }
 
-Status FoundDeployment(ShardState& state, const DirectoryChange& change, StoredKeys keys) {
+Status ApplyChange(ShardState& state, const FoundDeployment& change, StoredKeys keys) {
   if (state.sharded()) return {};
   if (keys.in_other_databases)
     return Refusal("this cluster has keys outside of database 0, which shards do not serve");
-  if (change.number == 0) return Refusal("a sharded cluster needs an id");
+  if (change.deployment == 0) return Refusal("a sharded cluster needs an id");
   state.id = kFirstShard;
   state.owned = SlotSet::All();
-  state.directory.deployment = change.number;
+  state.directory.deployment = change.deployment;
   state.directory.version = 1;
   state.directory.last_id = kFirstShard;
-  state.directory.shards = {change.members};
+  state.directory.shards = {change.founder};
   state.directory.shards.front().id = kFirstShard;
   state.directory.slots.Assign(state.owned, kFirstShard, 1);
   return {};
@@ -85,7 +88,7 @@ void LearnFromCopy(ShardState& state, const Directory& copy) {
     own.version = std::max(own.version, copy.version) + 1;
 }
 
-Status MergeDirectory(ShardState& state, const Directory& other) {
+Status LearnFrom(ShardState& state, const Directory& other) {
   if (other.deployment != state.directory.deployment)
     return Refusal("the cluster is a shard of another sharded cluster");
   if (state.id == kFirstShard) {
@@ -98,8 +101,8 @@ Status MergeDirectory(ShardState& state, const Directory& other) {
   return {};
 }
 
-Status JoinDeployment(ShardState& state, const DirectoryChange& change, StoredKeys keys) {
-  if (state.sharded()) return MergeDirectory(state, change.directory);
+Status ApplyChange(ShardState& state, const JoinDeployment& change, StoredKeys keys) {
+  if (state.sharded()) return LearnFrom(state, change.directory);
   if (keys.in_first_database || keys.in_other_databases)
     return Refusal("the cluster has keys, and only an empty one can become a further shard");
   if (change.shard <= kFirstShard || change.directory.deployment == 0)
@@ -109,7 +112,12 @@ Status JoinDeployment(ShardState& state, const DirectoryChange& change, StoredKe
   return {};
 }
 
-Status ForgetShard(ShardState& state, const DirectoryChange& change) {
+Status ApplyChange(ShardState& state, const MergeDirectory& change, StoredKeys /*keys*/) {
+  return state.sharded() ? LearnFrom(state, change.directory) : NoShards();
+}
+
+Status ApplyChange(ShardState& state, const ForgetShard& change, StoredKeys /*keys*/) {
+  if (!state.sharded()) return NoShards();
   if (state.id == kFirstShard || change.directory.deployment != state.directory.deployment)
     return Refusal("the request is meant for another shard");
   if (state.directory.version > change.directory.version) return DirectoryHasChanged();
@@ -123,7 +131,17 @@ Status ForgetShard(ShardState& state, const DirectoryChange& change) {
   return {};
 }
 
-Status ListShard(Directory& directory, ShardInfo shard) {
+// --- changes that only the first shard accepts ---
+
+Status EditDirectory(ShardState& state, const ReserveShardId& change) {
+  if (change.shard != state.directory.last_id + 1) return DirectoryHasChanged();
+  state.directory.last_id = change.shard;
+  return {};
+}
+
+Status EditDirectory(ShardState& state, const ListShard& change) {
+  Directory& directory = state.directory;
+  ShardInfo shard = change.entry;
   if (shard.id == kNoShard || shard.id > directory.last_id || shard.nodes.empty())
     return Refusal("the entry of " + ShardName(shard.id) + " is malformed");
   for (const ShardInfo& listed : directory.shards) {
@@ -137,88 +155,81 @@ Status ListShard(Directory& directory, ShardInfo shard) {
   return {};
 }
 
-Status UnlistShard(ShardState& state, const DirectoryChange& change) {
+Status EditDirectory(ShardState& state, const UpdateShard& change) {
+  if (state.directory.Find(change.entry.id) == nullptr) return {};
+  return EditDirectory(state, ListShard{change.entry});
+}
+
+Status EditDirectory(ShardState& state, const UnlistShard& change) {
   if (change.shard == kFirstShard)
     return Refusal("shard 1 keeps the directory, and cannot be removed");
   if (change.shard == kNoShard || change.shard > state.directory.last_id)
     return Refusal("there is no " + ShardName(change.shard));
   if (state.directory.Find(change.shard) == nullptr) return {};
   KIWI_RETURN_IF_ERROR(CheckUnused(state, state.directory.slots, change.shard));
-  if (state.directory.version != change.number) return DirectoryHasChanged();
+  if (state.directory.version != change.expected_version) return DirectoryHasChanged();
   EraseShard(state.directory, change.shard);
   return {};
 }
 
-Status DrainShard(Directory& directory, const DirectoryChange& change) {
+Status EditDirectory(ShardState& state, const DrainShard& change) {
+  Directory& directory = state.directory;
   const auto shard = std::ranges::find(directory.shards, change.shard, &ShardInfo::id);
   if (shard == directory.shards.end()) return Refusal("there is no " + ShardName(change.shard));
   const auto stays = [&](const ShardInfo& other) {
     return other.id != shard->id && !other.draining;
   };
-  if (change.on && std::ranges::none_of(directory.shards, stays))
+  if (change.draining && std::ranges::none_of(directory.shards, stays))
     return Refusal("no other shard could take the slots of " + ShardName(change.shard));
-  shard->draining = change.on;
+  shard->draining = change.draining;
   return {};
 }
 
-Status ChangeSpares(std::vector<Spare>& spares, const DirectoryChange& change) {
-  const Address& address = change.spare.address;
-  const auto listed = std::ranges::find(spares, address, &Spare::address);
-  if (change.kind == ChangeKind::kAddSpare) {
-    if (listed != spares.end()) return {};
-    if (spares.size() >= kSparesMax)
-      return Refusal("there are " + std::to_string(kSparesMax) + " spares, which is the limit");
-    spares.push_back({.address = address});
-  } else if (listed == spares.end()) {
-    return Refusal(address.ToString() + " is no spare: SHARD SPARE LIST shows their addresses");
-  } else if (change.kind == ChangeKind::kRemoveSpare) {
-    spares.erase(listed);
-  } else {
-    *listed = change.spare;
-  }
+Status EditDirectory(ShardState& state, const SwitchBalancer& change) {
+  state.directory.balancing = change.balancing;
   return {};
 }
 
-Status EditDirectory(ShardState& state, const DirectoryChange& change) {
-  Directory& directory = state.directory;
-  switch (change.kind) {
-    case ChangeKind::kReserve:
-      if (change.shard != directory.last_id + 1) return DirectoryHasChanged();
-      directory.last_id = change.shard;
-      return {};
-    case ChangeKind::kList:
-      return ListShard(directory, change.members);
-    case ChangeKind::kUpdate:
-      return directory.Find(change.members.id) ? ListShard(directory, change.members) : Status();
-    case ChangeKind::kUnlist:
-      return UnlistShard(state, change);
-    case ChangeKind::kDrain:
-      return DrainShard(directory, change);
-    case ChangeKind::kBalance:
-      directory.balancing = change.on;
-      return {};
-    case ChangeKind::kAddSpare:
-    case ChangeKind::kUpdateSpare:
-    case ChangeKind::kRemoveSpare:
-      return ChangeSpares(directory.spares, change);
-    default:
-      return Refusal("this build does not know the change of the directory");
-  }
+Status EditDirectory(ShardState& state, const ListSpare& change) {
+  std::vector<Spare>& spares = state.directory.spares;
+  if (std::ranges::find(spares, change.address, &Spare::address) != spares.end()) return {};
+  if (spares.size() >= kSparesMax)
+    return Refusal("there are " + std::to_string(kSparesMax) + " spares, which is the limit");
+  spares.push_back({.address = change.address});
+  return {};
 }
 
-}  // namespace
+Status EditDirectory(ShardState& state, const UpdateSpare& change) {
+  std::vector<Spare>& spares = state.directory.spares;
+  const auto listed = std::ranges::find(spares, change.spare.address, &Spare::address);
+  if (listed == spares.end()) return NoSuchSpare(change.spare.address);
+  *listed = change.spare;
+  return {};
+}
 
-Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change, StoredKeys keys) {
-  if (change.kind == ChangeKind::kFound) return FoundDeployment(state, change, keys);
-  if (change.kind == ChangeKind::kJoin) return JoinDeployment(state, change, keys);
-  if (!state.sharded()) return Refusal("this cluster has no shards");
-  if (change.kind == ChangeKind::kMerge) return MergeDirectory(state, change.directory);
-  if (change.kind == ChangeKind::kForget) return ForgetShard(state, change);
+Status EditDirectory(ShardState& state, const UnlistSpare& change) {
+  std::vector<Spare>& spares = state.directory.spares;
+  const auto listed = std::ranges::find(spares, change.address, &Spare::address);
+  if (listed == spares.end()) return NoSuchSpare(change.address);
+  spares.erase(listed);
+  return {};
+}
+
+// Applies a change that only the first shard accepts, and raises the version if it has an effect.
+template <typename Change>
+Status ApplyChange(ShardState& state, const Change& change, StoredKeys /*keys*/) {
+  if (!state.sharded()) return NoShards();
   if (state.id != kFirstShard) return Refusal("only shard 1 changes the directory");
   const Directory before = state.directory;
   KIWI_RETURN_IF_ERROR(EditDirectory(state, change));
   if (state.directory != before) ++state.directory.version;
   return {};
+}
+
+}  // namespace
+
+Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change, StoredKeys keys) {
+  return std::visit([&](const auto& one) { return ApplyChange(state, one, keys); }, change);
 }
 
 }  // namespace kiwi::shard

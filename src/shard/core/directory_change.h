@@ -12,6 +12,7 @@
 
 #include <cstdint>
 #include <tuple>
+#include <variant>
 
 #include "base/status.h"
 #include "shard/core/directory.h"
@@ -20,39 +21,114 @@
 
 namespace kiwi::shard {
 
-struct DirectoryChange {
-  // The numbers are part of the log's format. Each comment names the fields that the kind uses.
-  enum class Kind : uint8_t {
-    kFound = 1,   // The cluster of `members` becomes the first shard of deployment `number`.
-    kJoin = 2,    // The cluster becomes `shard` of the deployment of `directory`.
-    kMerge = 3,   // The shard takes over what `directory` knows better.
-    kForget = 4,  // The shard takes over `directory`, but without `shard`.
-    // Only the first shard takes the following kinds.
-    kReserve = 5,       // The number `shard` is used up.
-    kList = 6,          // The directory gets or replaces the entry `members`.
-    kUpdate = 7,        // The directory replaces the entry `members` if it has one.
-    kUnlist = 8,        // The directory drops `shard` if its version is `number`.
-    kDrain = 9,         // `shard` is to give up its slots if `on` is set.
-    kBalance = 10,      // The balancer is `on`.
-    kAddSpare = 11,     // The directory lists `spare` as free, unless it has it.
-    kUpdateSpare = 12,  // `spare` is reserved or freed.
-    kRemoveSpare = 13,  // The directory drops `spare`.
-  };
+// --- changes that any cluster accepts ---
 
-  Kind kind = Kind::kMerge;
-  ShardId shard = kNoShard;
-  uint64_t number = 0;
-  bool on = false;
-  ShardInfo members = {};
-  Directory directory = {};
-  Spare spare = {};
+// Makes this cluster the first shard, with all slots.
+struct FoundDeployment {
+  uint64_t deployment = 0;
+  ShardInfo founder;
 
-  static auto Fields(auto& c) {
-    return std::tie(c.kind, c.shard, c.number, c.on, c.members, c.directory, c.spare);
-  }
+  static auto Fields(auto& c) { return std::tie(c.deployment, c.founder); }
 };
 
-// Says where a cluster has keys. Only kFound and kJoin depend on it.
+// Makes this empty cluster a further shard. A shard treats it like MergeDirectory.
+struct JoinDeployment {
+  ShardId shard = kNoShard;
+  Directory directory;
+
+  static auto Fields(auto& c) { return std::tie(c.shard, c.directory); }
+};
+
+// --- changes that any shard accepts ---
+
+// Takes over the parts of another shard's directory that are newer.
+struct MergeDirectory {
+  Directory directory;
+
+  static auto Fields(auto& c) { return std::tie(c.directory); }
+};
+
+// Takes over the first shard's directory, but without a shard that is being removed.
+struct ForgetShard {
+  ShardId shard = kNoShard;
+  Directory directory;
+
+  static auto Fields(auto& c) { return std::tie(c.shard, c.directory); }
+};
+
+// --- changes that only the first shard accepts ---
+
+// Uses up the next number.
+struct ReserveShardId {
+  ShardId shard = kNoShard;
+
+  static auto Fields(auto& c) { return std::tie(c.shard); }
+};
+
+// Adds or replaces the entry of a shard.
+struct ListShard {
+  ShardInfo entry;
+
+  static auto Fields(auto& c) { return std::tie(c.entry); }
+};
+
+// Replaces the entry of a shard if it is listed.
+struct UpdateShard {
+  ShardInfo entry;
+
+  static auto Fields(auto& c) { return std::tie(c.entry); }
+};
+
+// Drops the entry of a shard, unless the directory has changed.
+struct UnlistShard {
+  ShardId shard = kNoShard;
+  uint64_t expected_version = 0;
+
+  static auto Fields(auto& c) { return std::tie(c.shard, c.expected_version); }
+};
+
+// Sets or clears ShardInfo::draining.
+struct DrainShard {
+  ShardId shard = kNoShard;
+  bool draining = false;
+
+  static auto Fields(auto& c) { return std::tie(c.shard, c.draining); }
+};
+
+// Sets or clears Directory::balancing.
+struct SwitchBalancer {
+  bool balancing = false;
+
+  static auto Fields(auto& c) { return std::tie(c.balancing); }
+};
+
+// Adds a free spare, unless it is listed.
+struct ListSpare {
+  Address address;
+
+  static auto Fields(auto& c) { return std::tie(c.address); }
+};
+
+// Reserves or frees a listed spare.
+struct UpdateSpare {
+  Spare spare;
+
+  static auto Fields(auto& c) { return std::tie(c.spare); }
+};
+
+struct UnlistSpare {
+  Address address;
+
+  static auto Fields(auto& c) { return std::tie(c.address); }
+};
+
+// The order is part of the log's format.
+using DirectoryChange =
+    std::variant<FoundDeployment, JoinDeployment, MergeDirectory, ForgetShard, ReserveShardId,
+                 ListShard, UpdateShard, UnlistShard, DrainShard, SwitchBalancer, ListSpare,
+                 UpdateSpare, UnlistSpare>;
+
+// Says where a cluster has keys. Only FoundDeployment and JoinDeployment depend on it.
 struct StoredKeys {
   bool in_first_database = false;
   bool in_other_databases = false;

@@ -184,9 +184,9 @@ void ReportExchange::Learn(Report report, int64_t now_ms) {
 std::vector<DirectoryChange> ReportExchange::TakeChanges() {
   std::vector<DirectoryChange> changes;
   for (auto& [id, directory] : std::exchange(directories_, {}))
-    changes.push_back({.kind = DirectoryChange::Kind::kMerge, .directory = std::move(directory)});
+    changes.emplace_back(MergeDirectory{std::move(directory)});
   for (auto& [id, members] : std::exchange(members_, {}))
-    changes.push_back({.kind = DirectoryChange::Kind::kUpdate, .members = std::move(members)});
+    changes.emplace_back(UpdateShard{std::move(members)});
   return changes;
 }
 

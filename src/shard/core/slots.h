@@ -16,6 +16,8 @@ using ShardId = uint32_t;
 inline constexpr ShardId kNoShard = 0;
 inline constexpr ShardId kFirstShard = 1;  // It keeps the directory, and cannot be removed.
 
+inline std::string ShardName(ShardId id) { return "shard " + std::to_string(id); }
+
 struct SlotRange {
   uint16_t first = 0;
   uint16_t last = 0;  // The range includes it.

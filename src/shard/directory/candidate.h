@@ -16,7 +16,7 @@ namespace kiwi::shard {
 // The request of Method::kInvite. Without `join` it only asks.
 struct Invitation {
   uint64_t cluster_id = 0;  // Only this cluster may join.
-  std::optional<DirectoryChange> join;
+  std::optional<JoinDeployment> join;
 
   static auto Fields(auto& i) { return std::tie(i.cluster_id, i.join); }
 };

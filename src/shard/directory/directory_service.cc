@@ -2,6 +2,7 @@
 
 #include <string>
 #include <utility>
+#include <variant>
 
 #include "base/log.h"
 #include "base/random.h"
@@ -51,9 +52,9 @@ Status DirectoryService::Init() {
   KIWI_RETURN_IF_ERROR(ExamineFounder(waiter_, own));
   // The id fits a signed integer of the protocol.
   const uint64_t deployment = (EntropySeed() >> 1) | 1;
-  KIWI_RETURN_IF_ERROR(LogChange(
-      waiter_, {.kind = DirectoryChange::Kind::kFound, .number = deployment, .members = own}));
-  KIWI_LOG(kInfo, "became a shard shard={} deployment={}", store_.state()->id,
+  KIWI_RETURN_IF_ERROR(
+      LogChange(waiter_, FoundDeployment{.deployment = deployment, .founder = own}));
+  KIWI_LOG(kInfo, "became a shard shard={} sharded_cluster={}", store_.state()->id,
            store_.state()->directory.deployment);
   return {};
 }
@@ -67,19 +68,19 @@ Result<ShardId> DirectoryService::Add(const Address& address) {
     KIWI_RETURN_IF_ERROR(ExamineCandidate(waiter_, address, alone).status());
     KIWI_RETURN_IF_ERROR(Init());
   }
-  return AskFirstShard({.kind = AdminRequest::Kind::kAdd, .address = address});
+  return DecodeMessage<ShardId>(AskFirstShard(AddShard{address}));
 }
 
 Status DirectoryService::SetDraining(ShardId id, bool on) {
-  return AskFirstShard({.kind = AdminRequest::Kind::kDrain, .shard = id, .on = on}).status();
+  return AskFirstShard(DrainShard{.shard = id, .draining = on}).status();
 }
 
 Status DirectoryService::Remove(ShardId id, bool force) {
-  return AskFirstShard({.kind = AdminRequest::Kind::kRemove, .shard = id, .on = force}).status();
+  return AskFirstShard(RemoveShard{.shard = id, .force = force}).status();
 }
 
 Status DirectoryService::SetBalancing(bool on) {
-  return AskFirstShard({.kind = AdminRequest::Kind::kBalance, .on = on}).status();
+  return AskFirstShard(SwitchBalancer{.balancing = on}).status();
 }
 
 ShardDump DirectoryService::Dump() {
@@ -96,12 +97,12 @@ Status DirectoryService::Reconnect(const Reconnection& plan) {
   if (store_.state()->directory.deployment != plan.directory.deployment) {
     KIWI_RETURN_IF_ERROR(
         LogCommand(waiter_, {std::string(commands::kShardReconnectCommand), Encode(plan)}));
-    KIWI_LOG(kInfo, "reconnected shard={} deployment={}", plan.id, plan.directory.deployment);
+    KIWI_LOG(kInfo, "reconnected shard={} sharded_cluster={}", plan.id, plan.directory.deployment);
   }
   return SyncChanges(waiter_);
 }
 
-Result<ShardId> DirectoryService::AskFirstShard(const AdminRequest& request) {
+Result<std::string> DirectoryService::AskFirstShard(const AdminRequest& request) {
   if (store_.state()->detached()) {
     return Status(StatusCode::kInvalidArgument,
                   "this shard is detached: run kiwi-ctl shard reconnect first");
@@ -111,9 +112,10 @@ Result<ShardId> DirectoryService::AskFirstShard(const AdminRequest& request) {
                   "this cluster has no shards: run SHARD INIT or SHARD ADD first");
   }
   // A removal may be repeated through the shard that it removes.
-  if (request.kind != AdminRequest::Kind::kRemove || request.shard != store_.state()->id)
+  const auto* const removal = std::get_if<RemoveShard>(&request);
+  if (removal == nullptr || removal->shard != store_.state()->id)
     KIWI_RETURN_IF_ERROR(CheckListed(*store_.state()));
-  const Result<std::string> reply =
+  Result<std::string> reply =
       waiter_.CallLeader(kFirstShard, Method::kAdminister, Encode(request), kAdminTimeoutMs);
   const Status& error = reply.status();
   if (error.code() == StatusCode::kBusy || error.code() == StatusCode::kInvalidArgument)
@@ -124,7 +126,7 @@ Result<ShardId> DirectoryService::AskFirstShard(const AdminRequest& request) {
                   "answer: " +
                       std::string(error.message()));
   }
-  return DecodeMessage<ShardId>(reply);
+  return reply;
 }
 
 }  // namespace kiwi::shard

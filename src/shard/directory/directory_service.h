@@ -2,6 +2,7 @@
 #pragma once
 
 #include <functional>
+#include <string>
 
 #include "base/status.h"
 #include "commands/views/cluster_view.h"
@@ -42,7 +43,7 @@ class DirectoryService final : public commands::ShardsView {
   Status Reconnect(const Reconnection& plan) override;
 
  private:
-  Result<ShardId> AskFirstShard(const AdminRequest& request);
+  Result<std::string> AskFirstShard(const AdminRequest& request);
 
   const Store& store_;
   Waiter& waiter_;

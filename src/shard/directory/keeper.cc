@@ -4,6 +4,7 @@
 #include <memory>
 #include <optional>
 #include <utility>
+#include <variant>
 
 #include "base/log.h"
 #include "commands/cluster/shard.h"
@@ -14,8 +15,6 @@
 
 namespace kiwi::shard {
 namespace {
-
-using Change = DirectoryChange::Kind;
 
 constexpr int64_t kKeeperTickMs = 60'000;  // The reporter wakes the keeper.
 constexpr int64_t kForgetTimeoutMs = 5000;
@@ -103,7 +102,6 @@ Candidate Keeper::DescribeCandidate() const {
 }
 
 Result<std::string> Keeper::Join(const Invitation& invitation) {
-  if (invitation.join->kind != Change::kJoin) return MalformedRequest();
   if (invitation.cluster_id != local_.node->membership().cluster_id || !local_.node->is_leader())
     return Status(StatusCode::kBusy, "the leader of the cluster has changed");
   const bool joins = !local_.store->state()->sharded();
@@ -111,13 +109,14 @@ Result<std::string> Keeper::Join(const Invitation& invitation) {
     return Status(StatusCode::kInvalidArgument, "raft.accept-invitations is no on its leader");
   KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, *invitation.join));
   const Candidate own = DescribeCandidate();
-  if (joins) KIWI_LOG(kInfo, "became a shard shard={} deployment={}", own.shard.id, own.deployment);
+  if (joins)
+    KIWI_LOG(kInfo, "became a shard shard={} sharded_cluster={}", own.shard.id, own.deployment);
   return Encode(own);
 }
 
 Result<std::string> Keeper::Forget(const std::string& request) {
-  const std::optional<DirectoryChange> change = Decode<DirectoryChange>(request);
-  if (!change || change->kind != Change::kForget) return MalformedRequest();
+  const std::optional<ForgetShard> change = Decode<ForgetShard>(request);
+  if (!change) return MalformedRequest();
   KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, *change));
   return std::string();
 }
@@ -126,50 +125,39 @@ Result<std::string> Keeper::Administer(const std::string& request) {
   const std::optional<AdminRequest> admin = Decode<AdminRequest>(request);
   if (!admin || local_.store->state()->id != kFirstShard) return MalformedRequest();
   if (!local_.node->is_leader()) return Status(StatusCode::kBusy, "shard 1 has changed its leader");
-  const auto done = [&admin](const Status& status) -> Result<std::string> {
-    if (!status.ok()) return status;
-    return Encode(admin->shard);
-  };
-  switch (admin->kind) {
-    case AdminRequest::Kind::kAdd: {
-      KIWI_ASSIGN_OR_RETURN(const ShardId id, Add(admin->address));
-      return Encode(id);
-    }
-    case AdminRequest::Kind::kDrain:
-      return done(LogChangeDurably(
-          waiter_, {.kind = Change::kDrain, .shard = admin->shard, .on = admin->on}));
-    case AdminRequest::Kind::kRemove:
-      return done(Remove(admin->shard, admin->on));
-    case AdminRequest::Kind::kBalance:
-      return done(LogChangeDurably(waiter_, {.kind = Change::kBalance, .on = admin->on}));
-  }
-  return MalformedRequest();
+  return std::visit([this](const auto& one) { return Serve(one); }, *admin);
 }
 
 // --- requests of operators ---
 
-Result<ShardId> Keeper::Add(const Address& address) {
+Result<std::string> Keeper::Serve(const DirectoryChange& change) {
+  KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, change));
+  return std::string();
+}
+
+Result<std::string> Keeper::Serve(const AddShard& request) {
+  const Address& address = request.address;
   const auto directory = [this] { return local_.store->state()->directory; };
   KIWI_ASSIGN_OR_RETURN(Candidate candidate, ExamineCandidate(waiter_, address, directory()));
   const Address leader = candidate.shard.FindNode(candidate.leader)->address;
   // The invitation carries a directory that a majority has on its disks.
   const auto invite = [&](ShardId id, const DirectoryChange& change) -> Result<Candidate> {
     KIWI_RETURN_IF_ERROR(LogChange(waiter_, change));
-    const DirectoryChange join = {.kind = Change::kJoin, .shard = id, .directory = directory()};
+    const JoinDeployment join = {.shard = id, .directory = directory()};
     KIWI_RETURN_IF_ERROR(SyncChanges(waiter_));
     return Invite(waiter_, leader, {.cluster_id = candidate.shard.cluster_id, .join = join});
   };
 
   if (candidate.deployment == 0) {
     const ShardId next = directory().last_id + 1;
-    KIWI_ASSIGN_OR_RETURN(candidate, invite(next, {.kind = Change::kReserve, .shard = next}));
+    KIWI_ASSIGN_OR_RETURN(candidate, invite(next, ReserveShardId{next}));
   }
   const ShardInfo& shard = candidate.shard;
   KIWI_RETURN_IF_ERROR(CheckReplaceable(shard, directory()));
   // The second invitation tells the shard that it is listed, so that it accepts slots at once.
-  KIWI_RETURN_IF_ERROR(invite(shard.id, {.kind = Change::kList, .members = shard}).status());
+  KIWI_RETURN_IF_ERROR(invite(shard.id, ListShard{shard}).status());
   KIWI_LOG(kInfo, "added a shard shard={} address={}", shard.id, address.ToString());
-  return shard.id;
+  return Encode(shard.id);
 }
 
 Status Keeper::CheckReplaceable(const ShardInfo& shard, const Directory& directory) const {
@@ -185,26 +173,25 @@ Status Keeper::CheckReplaceable(const ShardInfo& shard, const Directory& directo
           fmt::format("the cluster is a copy of shard {}, which is still running", shard.id)};
 }
 
-Status Keeper::Remove(ShardId id, bool force) {
+Result<std::string> Keeper::Serve(const RemoveShard& request) {
+  const ShardId id = request.shard;
   ShardState state = *local_.store->state();
-  const DirectoryChange forget = {
-      .kind = Change::kForget, .shard = id, .directory = state.directory};
-  const DirectoryChange unlist = {
-      .kind = Change::kUnlist, .shard = id, .number = state.directory.version};
+  const ForgetShard forget = {.shard = id, .directory = state.directory};
+  const UnlistShard unlist = {.shard = id, .expected_version = state.directory.version};
   KIWI_RETURN_IF_ERROR(ApplyDirectoryChange(state, unlist));
   KIWI_RETURN_IF_ERROR(SyncChanges(waiter_));
-  if (forget.directory.Find(id) == nullptr) return {};
+  if (forget.directory.Find(id) == nullptr) return std::string();
 
   for (const ShardInfo& shard : forget.directory.shards) {
-    if (shard.id != kFirstShard && (shard.id == id) != force)
+    if (shard.id != kFirstShard && (shard.id == id) != request.force)
       KIWI_RETURN_IF_ERROR(AskToForget(shard.id, forget));
   }
   KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, unlist));
-  KIWI_LOG(kInfo, "removed a shard shard={} force={}", id, force);
-  return {};
+  KIWI_LOG(kInfo, "removed a shard shard={} force={}", id, request.force);
+  return std::string();
 }
 
-Status Keeper::AskToForget(ShardId asked, const DirectoryChange& change) {
+Status Keeper::AskToForget(ShardId asked, const ForgetShard& change) {
   Status status =
       waiter_.CallLeader(asked, Method::kForget, Encode(change), kForgetTimeoutMs).status();
   if (status.ok() || status.code() == StatusCode::kBusy ||

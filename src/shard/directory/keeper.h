@@ -6,6 +6,7 @@
 #include <functional>
 #include <string>
 #include <tuple>
+#include <variant>
 
 #include "base/status.h"
 #include "commands/views/cluster_view.h"
@@ -17,17 +18,23 @@
 
 namespace kiwi::shard {
 
-// The request of Method::kAdminister. The reply is the number of the shard.
-struct AdminRequest {
-  enum class Kind : uint8_t { kAdd = 1, kDrain = 2, kRemove = 3, kBalance = 4 };
+// Adds the cluster of the node at `address`. The reply is the number of the new shard.
+struct AddShard {
+  Address address;
 
-  Kind kind = Kind::kAdd;
-  ShardId shard = kNoShard;
-  bool on = false;  // For kRemove it means FORCE.
-  Address address = {};
-
-  static auto Fields(auto& r) { return std::tie(r.kind, r.shard, r.on, r.address); }
+  static auto Fields(auto& r) { return std::tie(r.address); }
 };
+
+// With `force`, all other shards must confirm the removal instead of this one, which may be dead.
+struct RemoveShard {
+  ShardId shard = kNoShard;
+  bool force = false;
+
+  static auto Fields(auto& r) { return std::tie(r.shard, r.force); }
+};
+
+// The request of Method::kAdminister. The order is part of the wire format.
+using AdminRequest = std::variant<AddShard, RemoveShard, DrainShard, SwitchBalancer>;
 
 // The class is thread-safe.
 class Keeper {
@@ -55,10 +62,11 @@ class Keeper {
   Result<std::string> Administer(const std::string& request);
 
   // These run on the first shard's leader.
-  Result<ShardId> Add(const Address& address);
+  Result<std::string> Serve(const AddShard& request);
+  Result<std::string> Serve(const RemoveShard& request);
+  Result<std::string> Serve(const DirectoryChange& change);
   Status CheckReplaceable(const ShardInfo& shard, const Directory& directory) const;
-  Status Remove(ShardId id, bool force);
-  Status AskToForget(ShardId asked, const DirectoryChange& change);
+  Status AskToForget(ShardId asked, const ForgetShard& change);
 
   const LocalShard local_;
   commands::ClusterView& cluster_;

@@ -171,7 +171,7 @@ void Router::OnOutcome(const std::shared_ptr<Search>& search, Result<std::string
   Note(search->shard, trailer->leader);
   if (!trailer->handled) {
     search->error = {StatusCode::kNotLeader,
-                     "shard " + std::to_string(search->shard) + " has no leader within reach"};
+                     ShardName(search->shard) + " has no leader within reach"};
     return TryNext(search, trailer->leader.address);
   }
   if (trailer->code == StatusCode::kOk) return search->done(std::move(result));

@@ -6,6 +6,7 @@
 #include <optional>
 #include <string>
 #include <tuple>
+#include <variant>
 #include <vector>
 
 #include "shard/core/slots.h"
@@ -39,6 +40,15 @@ TEST(Codec, BuildsOfDifferentAgesUnderstandEachOther) {
   const NewerSample newer = Decode<NewerSample>(Encode(OlderSample{3, {}})).value();
   EXPECT_EQ(newer.number, 3);
   EXPECT_EQ(newer.limit, 9);
+}
+
+TEST(Codec, KeepsTheAlternativeOfAVariantAndRefusesUnknownOnes) {
+  using Older = std::variant<int, std::string>;
+  using Newer = std::variant<int, std::string, SlotRange>;
+  EXPECT_EQ(Decode<Older>(Encode(Newer("text"))), Older("text"));
+  EXPECT_EQ(Decode<Older>(Encode(Newer(-5))), Older(-5));
+  EXPECT_FALSE(Decode<Older>(Encode(Newer(SlotRange{1, 2}))));
+  EXPECT_FALSE(Decode<Newer>(Encode(Newer(SlotRange{2, 1}))));
 }
 
 TEST(Codec, RefusesTruncatedAndTrailingBytes) {

@@ -12,8 +12,6 @@ namespace {
 
 class DirectoryChangeTest : public ::testing::Test {
  protected:
-  using Kind = DirectoryChange::Kind;
-
   // Returns the error, and checks that a refused change has no effect.
   static std::string Try(ShardState& state, const DirectoryChange& change, StoredKeys keys = {}) {
     const ShardState before = state;
@@ -22,15 +20,15 @@ class DirectoryChangeTest : public ::testing::Test {
     return status.ToString();
   }
   static void Tell(ShardState& state, const ShardState& other) {
-    EXPECT_EQ(Try(state, {.kind = Kind::kMerge, .directory = other.directory}), "Ok");
+    EXPECT_EQ(Try(state, MergeDirectory{.directory = other.directory}), "Ok");
   }
   static auto Says(const std::string& text) { return ::testing::HasSubstr(text); }
 
   DirectoryChange Forget(ShardId id) const {
-    return {.kind = Kind::kForget, .shard = id, .directory = one_.directory};
+    return ForgetShard{.shard = id, .directory = one_.directory};
   }
   DirectoryChange Unlist(ShardId id) const {
-    return {.kind = Kind::kUnlist, .shard = id, .number = one_.directory.version};
+    return UnlistShard{.shard = id, .expected_version = one_.directory.version};
   }
   static Migration Moving(ShardId source, ShardId target, Phase phase) {
     Migration migration;
@@ -48,18 +46,18 @@ class DirectoryChangeTest : public ::testing::Test {
 
 TEST_F(DirectoryChangeTest, FounderKeepsOnlyDatabaseZero) {
   ShardState state;
-  DirectoryChange found = {.kind = Kind::kFound, .number = 5, .members = ThreeMembers(1)};
+  FoundDeployment found = {.deployment = 5, .founder = ThreeMembers(1)};
   EXPECT_THAT(Try(state, found, {.in_other_databases = true}), Says("database 0"));
   EXPECT_EQ(Try(state, found, {.in_first_database = true}), "Ok");
   EXPECT_EQ(state.owned.size(), size_t{kSlotCount});
-  found.number = 6;
+  found.deployment = 6;
   EXPECT_EQ(Try(state, found), "Ok");
   EXPECT_EQ(state.directory.deployment, 5U);
 }
 
 TEST_F(DirectoryChangeTest, FirstInvitationOfAnEmptyClusterWins) {
   ShardState state;
-  DirectoryChange join = {.kind = Kind::kJoin, .shard = 4, .directory = one_.directory};
+  JoinDeployment join = {.shard = 4, .directory = one_.directory};
   EXPECT_THAT(Try(state, join, {.in_first_database = true}), Says("has keys"));
   EXPECT_THAT(Try(state, join, {.in_other_databases = true}), Says("has keys"));
   EXPECT_EQ(Try(state, join), "Ok");
@@ -72,30 +70,29 @@ TEST_F(DirectoryChangeTest, FirstInvitationOfAnEmptyClusterWins) {
 }
 
 TEST_F(DirectoryChangeTest, NumbersAndClusterIdsAreUnique) {
-  EXPECT_THAT(Try(one_, {.kind = Kind::kReserve, .shard = 3}), Says("Busy"));
-  EXPECT_THAT(Try(one_, {.kind = Kind::kList, .members = ThreeMembers(4)}), Says("malformed"));
-  EXPECT_EQ(Try(one_, {.kind = Kind::kReserve, .shard = 4}), "Ok");
+  EXPECT_THAT(Try(one_, ReserveShardId{.shard = 3}), Says("Busy"));
+  EXPECT_THAT(Try(one_, ListShard{.entry = ThreeMembers(4)}), Says("malformed"));
+  EXPECT_EQ(Try(one_, ReserveShardId{.shard = 4}), "Ok");
   ShardInfo twin = ThreeMembers(2);
   twin.id = 4;
-  EXPECT_THAT(Try(one_, {.kind = Kind::kList, .members = twin}),
-              Says("same cluster id as shard 2"));
-  EXPECT_THAT(Try(two_, {.kind = Kind::kReserve, .shard = 4}), Says("only shard 1"));
+  EXPECT_THAT(Try(one_, ListShard{.entry = twin}), Says("same cluster id as shard 2"));
+  EXPECT_THAT(Try(two_, ReserveShardId{.shard = 4}), Says("only shard 1"));
 }
 
 TEST_F(DirectoryChangeTest, UpdateKeepsTheMarkAndListsNothing) {
-  EXPECT_EQ(Try(one_, {.kind = Kind::kDrain, .shard = 2, .on = true}), "Ok");
+  EXPECT_EQ(Try(one_, DrainShard{.shard = 2, .draining = true}), "Ok");
   EXPECT_EQ(Try(one_, Unlist(3)), "Ok");
   const Directory before = one_.directory;
-  EXPECT_EQ(Try(one_, {.kind = Kind::kUpdate, .members = ThreeMembers(2)}), "Ok");
-  EXPECT_EQ(Try(one_, {.kind = Kind::kUpdate, .members = ThreeMembers(3)}), "Ok");
+  EXPECT_EQ(Try(one_, UpdateShard{.entry = ThreeMembers(2)}), "Ok");
+  EXPECT_EQ(Try(one_, UpdateShard{.entry = ThreeMembers(3)}), "Ok");
   EXPECT_TRUE(one_.directory == before);
-  EXPECT_THAT(Try(one_, {.kind = Kind::kDrain, .shard = 1, .on = true}), Says("no other shard"));
+  EXPECT_THAT(Try(one_, DrainShard{.shard = 1, .draining = true}), Says("no other shard"));
 }
 
 TEST_F(DirectoryChangeTest, NewerCopyNeverTakesEpochsBack) {
   HandOver(one_, two_, {0, 99});
   HandOver(two_, three_, {0, 9});
-  EXPECT_EQ(Try(one_, {.kind = Kind::kBalance, .on = false}), "Ok");
+  EXPECT_EQ(Try(one_, SwitchBalancer{.balancing = false}), "Ok");
   Tell(three_, one_);
   EXPECT_FALSE(three_.directory.balancing);
   EXPECT_EQ(three_.owned.ToString(), "0-9");
@@ -141,7 +138,7 @@ TEST_F(DirectoryChangeTest, FenceHoldsAsLongAsTheUnlistingCanSucceed) {
 TEST_F(DirectoryChangeTest, RestoredFirstShardLearnsWhatItHasLost) {
   ShardState restored = ListedShards(2)[0];
   HandOver(one_, three_, {0, 99});
-  for (int i = 0; i < 9; ++i) Try(restored, {.kind = Kind::kBalance, .on = i % 2 == 1});
+  for (int i = 0; i < 9; ++i) Try(restored, SwitchBalancer{.balancing = i % 2 == 1});
   Tell(three_, restored);
   EXPECT_NE(three_.directory.Find(3), nullptr) << "a higher version is not enough to drop a shard";
 

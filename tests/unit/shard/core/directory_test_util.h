@@ -31,18 +31,17 @@ inline ShardInfo ThreeMembers(ShardId id) {
 
 // Returns shards that all have the same directory. The first one has all slots.
 inline std::vector<ShardState> ListedShards(ShardId count) {
-  using Kind = DirectoryChange::Kind;
   std::vector<ShardState> shards(count);
   const auto apply = [](ShardState& state, const DirectoryChange& change) {
     EXPECT_EQ(ApplyDirectoryChange(state, change).message(), "");
   };
-  apply(shards[0], {.kind = Kind::kFound, .number = 77, .members = ThreeMembers(1)});
+  apply(shards[0], FoundDeployment{.deployment = 77, .founder = ThreeMembers(1)});
   for (ShardId id = 2; id <= count; ++id) {
-    apply(shards[0], {.kind = Kind::kReserve, .shard = id});
-    apply(shards[0], {.kind = Kind::kList, .members = ThreeMembers(id)});
+    apply(shards[0], ReserveShardId{.shard = id});
+    apply(shards[0], ListShard{.entry = ThreeMembers(id)});
   }
   for (ShardId id = 2; id <= count; ++id)
-    apply(shards[id - 1], {.kind = Kind::kJoin, .shard = id, .directory = shards[0].directory});
+    apply(shards[id - 1], JoinDeployment{.shard = id, .directory = shards[0].directory});
   return shards;
 }
 
