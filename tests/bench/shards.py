@@ -139,19 +139,25 @@ def microseconds_per_write(servers, tags, writes):
 
 
 def processor_times(args, folder):
-    """Returns the microseconds per write of all rounds, without shards and on three."""
-    options = {"cluster-enabled": "yes", "raft.port": free_port()}
-    with Server(options, folder=folder / "one") as one, Shards(3, folder=folder / "three") as shards:
+    """Returns the microseconds per write of all rounds: without shards, on three shards, and on three separate servers.
+
+    The separate servers compete for cores and the disk as the shards do, so they show what sharding itself costs.
+    """
+    with contextlib.ExitStack() as stack:
+        shards = stack.enter_context(Shards(3, folder=folder / "three"))
+        separate = [stack.enter_context(Server({"cluster-enabled": "yes", "raft.port": free_port()},
+                                               folder=folder / f"separate{i}")) for i in range(3)]
         tags = [shards.key_on(i) for i in range(3)]
-        rounds = [(microseconds_per_write([one], tags, args.writes),
-                   microseconds_per_write(shards.servers, tags, args.writes)) for _ in range(args.rounds)]
+        rounds = [[microseconds_per_write(servers, tags, args.writes)
+                   for servers in (separate[:1], shards.servers, separate)] for _ in range(args.rounds)]
     return zip(*rounds)
 
 
-def table(args, figures, one, three):
+def table(args, figures, one, three, separate):
     (kiwi_seconds, kiwi_waits), (valkey_seconds, valkey_waits) = (zip(*figures[name]) for name in ("Kiwi", "Valkey"))
     slower = [kiwi / valkey for kiwi, valkey in zip(kiwi_seconds, valkey_seconds)]
     dearer = [sharded / plain for sharded, plain in zip(three, one)]
+    dearer_than_separate = [sharded / plain for sharded, plain in zip(three, separate)]
     version = subprocess.check_output([paths.peer("valkey"), "--version"], text=True).split("v=")[1].split()[0]
     return f"""\
 Medians and ranges of {args.rounds} rounds on {report.machine()}.
@@ -165,6 +171,8 @@ Medians and ranges of {args.rounds} rounds on {report.machine()}.
 | Valkey {version}: {report.cell(valkey_waits, 0.001, 0)} | | at most 200 ms |
 | processor time per write on three shards, µs | {report.cell(three, digits=2)} \
 | no shards: {report.cell(one, digits=2)} | {report.cell(dearer, digits=2)} | at most 1.1 |
+| the same | {report.cell(three, digits=2)} | three separate servers at once: {report.cell(separate, digits=2)} \
+| {report.cell(dearer_than_separate, digits=2)} | |
 """
 
 
