@@ -69,9 +69,10 @@ class ChangeListener {
   virtual void OnContentsReplaced() {}
   // Any key of the database may have changed: it was emptied, exchanged, or came with a snapshot.
   virtual void OnDatabaseChanged(int db) = 0;
-  // The entry at `log_index` publishes a message. Every node delivers it to its own clients.
+  // The present entry publishes a message. Every node delivers it to its own clients, behind the messages that
+  // `barrier` stands for (PubsubView::Barrier).
   virtual void OnPublished(bool /*sharded*/, std::string_view /*channel*/,
-                           std::string_view /*message*/, uint64_t /*log_index*/) {}
+                           std::string_view /*message*/, uint64_t /*barrier*/) {}
   // All changes of a log entry, or of a snapshot, were told. No stripe is held.
   virtual void OnEntryApplied() {}
 };

@@ -180,9 +180,8 @@ void Keyspace::TellRecordApplied() {
     impl_->listener->OnRecordApplied();
 }
 void Keyspace::TellPublished(bool sharded, std::string_view channel, std::string_view message,
-                             uint64_t log_index) {
-  if (impl_->listener != nullptr)
-    impl_->listener->OnPublished(sharded, channel, message, log_index);
+                             uint64_t barrier) {
+  if (impl_->listener != nullptr) impl_->listener->OnPublished(sharded, channel, message, barrier);
 }
 void Keyspace::TellEntryApplied() {
   if (impl_->listener != nullptr) impl_->listener->OnEntryApplied();

@@ -166,7 +166,7 @@ class Keyspace {
   void TellRecordApplied();
   void TellEntryApplied();
   void TellPublished(bool sharded, std::string_view channel, std::string_view message,
-                     uint64_t log_index);
+                     uint64_t barrier);
 
   // Sets a function that long reads call between two holds of their locks. Call this before the first read. The
   // function is never called by a thread that holds a stripe.

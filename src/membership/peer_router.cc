@@ -106,6 +106,7 @@ void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::strin
       return parts_.health->OnAnswer(from, payload);
     case pubsub::kPublishKind:
     case pubsub::kSubscribersKind:
+    case pubsub::kBarrierKind:
       return parts_.pubsub->OnMessage(from, kind, payload);
     case kChecksumKind:
       return parts_.checksums->OnMessage(from, payload);

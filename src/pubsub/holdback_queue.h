@@ -1,15 +1,19 @@
-// Keeps the messages of other nodes behind the messages in the log that were published before them.
+// Merges the messages that travel in the log with those that travel beside it, so that the messages of one
+// connection keep their order on every node.
 //
-// The messages of scripts travel in the log, and others travel beside it, which is usually faster. So each of
-// the latter names the last entry that published anything on its node, and waits until that entry is applied here.
+// The messages of scripts travel in the log. Others go straight from node to node, and either way may be the faster.
+//  - A direct message names the last entry that published anything on its node, and waits for that entry here.
+//  - A logged message names a barrier, which its node has sent behind its direct messages, and waits for that barrier.
 #pragma once
 
 #include <atomic>
+#include <compare>
 #include <cstddef>
 #include <cstdint>
-#include <deque>
 #include <functional>
+#include <map>
 #include <string>
+#include <string_view>
 #include <utility>
 
 #include "base/clock.h"
@@ -19,14 +23,14 @@
 
 namespace kiwi::pubsub {
 
-// The class is thread-safe. Messages leave in the order of their arrival.
+// The class is thread-safe.
 class HoldbackQueue {
  public:
+  // The queue copies the texts if the message has to wait.
   struct Message {
-    raft::LogIndex after = 0;  // The message waits for the entry with this index.
     commands::SubscriptionKind kind = commands::SubscriptionKind::kChannel;
-    std::string channel;
-    std::string text;
+    std::string_view channel;
+    std::string_view text;
   };
 
   // Beyond these limits a message is delivered early, so that a node that lags still serves its subscribers.
@@ -37,18 +41,42 @@ class HoldbackQueue {
   HoldbackQueue(Clock* clock, std::function<void(const Message&)> deliver)
       : clock_(clock), deliver_(std::move(deliver)) {}
 
-  void Push(Message message) KIWI_EXCLUDES(mu_);
+  // Delivers a direct message behind the messages of the entry at `after`.
+  void PushDirect(const Message& message, raft::LogIndex after) KIWI_EXCLUDES(mu_);
+  // Delivers a message of the entry at `index`, which is being applied, behind the direct messages before `barrier`.
+  void PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier)
+      KIWI_EXCLUDES(mu_);
   // Notes that the log is applied up to `index`, and delivers the messages that need not wait any longer.
   void Advance(raft::LogIndex index) KIWI_EXCLUDES(mu_);
+  // Notes that all direct messages that `peer` sent before `barrier` have been pushed.
+  void OnBarrier(raft::NodeId peer, uint64_t barrier) KIWI_EXCLUDES(mu_);
+  // Stops waiting for the barriers of `peer`, until the next one arrives.
+  void ForgetBarriers(raft::NodeId peer) KIWI_EXCLUDES(mu_);
+
+  // Returns true if every message that was pushed has been delivered.
+  bool empty() const { return bytes_.load() == 0; }
 
  private:
+  // The messages of an entry come before the direct messages that name it.
+  struct Position {
+    raft::LogIndex index = 0;
+    bool direct = false;
+
+    auto operator<=>(const Position&) const = default;
+  };
   struct Held {
-    Message message;
+    commands::SubscriptionKind kind = commands::SubscriptionKind::kChannel;
+    std::string channel;
+    std::string text;
+    uint64_t barrier = 0;
     int64_t deadline_ns = 0;
 
-    size_t bytes() const { return sizeof(Held) + message.channel.size() + message.text.size(); }
+    size_t bytes() const { return sizeof(Held) + channel.size() + text.size(); }
   };
 
+  void Push(const Message& message, Position position, uint64_t barrier) KIWI_EXCLUDES(mu_);
+  void RaiseApplied(raft::LogIndex index);
+  bool MustWait(Position position, uint64_t barrier) const KIWI_REQUIRES(mu_);
   void DeliverReady() KIWI_REQUIRES(mu_);
 
   Clock* const clock_;
@@ -58,7 +86,9 @@ class HoldbackQueue {
   std::atomic<size_t> bytes_{0};
 
   Mutex mu_;
-  std::deque<Held> held_ KIWI_GUARDED_BY(mu_);
+  // Messages with the same position stay in the order of their arrival.
+  std::multimap<Position, Held> held_ KIWI_GUARDED_BY(mu_);
+  std::map<raft::NodeId, uint64_t> last_barriers_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::pubsub

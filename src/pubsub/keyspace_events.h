@@ -40,9 +40,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   }
   void OnDatabaseChanged(int db) override { next_.OnDatabaseChanged(db); }
   void OnPublished(bool sharded, std::string_view channel, std::string_view message,
-                   uint64_t log_index) override {
+                   uint64_t barrier) override {
     pubsub_.PublishLogged(sharded ? SubscriptionKind::kShardChannel : SubscriptionKind::kChannel,
-                          channel, message, log_index);
+                          channel, message, barrier);
   }
   void OnEntryApplied() override {
     feed_.EndEntry();

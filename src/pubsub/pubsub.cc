@@ -7,6 +7,7 @@
 #include "base/glob.h"
 #include "base/log.h"
 #include "base/log_limiter.h"
+#include "base/random.h"
 
 namespace kiwi::pubsub {
 namespace {
@@ -34,25 +35,44 @@ void WarnMalformed(raft::NodeId from) {
 Pubsub::Pubsub(bool counts_all_nodes, Clock* clock, std::function<raft::LogIndex()> applied_index)
     : counts_all_nodes_(counts_all_nodes),
       applied_index_(std::move(applied_index)),
-      holdback_(clock, [this](const HoldbackQueue::Message& message) {
-        Deliver(message.kind, message.channel, message.text);
-      }) {}
+      holdback_(clock,
+                [this](const HoldbackQueue::Message& message) {
+                  Deliver(message.kind, message.channel, message.text);
+                }),
+      barrier_(EntropySeed()) {}
 
 // --- for commands ---
 
 uint64_t Pubsub::Publish(SubscriptionKind kind, std::string_view channel,
                          std::string_view message) {
-  const uint64_t here = Deliver(kind, channel, message);
+  uint64_t here = 0;
+  if (holdback_.empty()) {
+    here = Deliver(kind, channel, message);
+  } else {
+    // A message of this connection's last script may still be waiting.
+    here = channels_.Receivers(kind, channel);
+    holdback_.PushDirect({kind, channel, message}, last_logged_.load(std::memory_order_relaxed));
+  }
   if (relay_ != nullptr && kind == SubscriptionKind::kChannel) relay_->Pass(channel, message);
   if (!any_peer_.load(std::memory_order_relaxed)) return here;
   SendToPeers(kind, channel, message);
   return here + (counts_all_nodes_ ? ReceiversElsewhere(kind, channel) : 0);
 }
 
+uint64_t Pubsub::Barrier() {
+  if (!any_peer_.load(std::memory_order_relaxed)) return 0;
+  MutexLock lock(barrier_mu_);
+  if (sent_since_barrier_.exchange(false)) {
+    ++barrier_;
+    for (const raft::NodeId peer : PeersUp()) SendBarrier(peer);
+  }
+  return barrier_;
+}
+
 void Pubsub::PublishLogged(SubscriptionKind kind, std::string_view channel,
-                           std::string_view message, raft::LogIndex index) {
-  last_logged_.store(index, std::memory_order_relaxed);
-  Deliver(kind, channel, message);
+                           std::string_view message, uint64_t barrier) {
+  last_logged_.store(applying_, std::memory_order_relaxed);
+  holdback_.PushLogged({kind, channel, message}, applying_, barrier);
   if (relay_ != nullptr && kind == SubscriptionKind::kChannel)
     relay_->PassLogged(channel, message, applying_term_);
 }
@@ -140,6 +160,14 @@ void Pubsub::SendToPeers(SubscriptionKind kind, std::string_view channel,
                peer);
     }
   }
+  sent_since_barrier_ = true;
+}
+
+void Pubsub::SendBarrier(raft::NodeId to) {
+  std::string payload;
+  PutFixed(&payload, barrier_);
+  // A node that misses a barrier waits for the next one, or gives up.
+  (void)wire_->Send(to, kBarrierKind, std::move(payload));
 }
 
 void Pubsub::OnPeerUp(raft::NodeId peer) {
@@ -149,6 +177,10 @@ void Pubsub::OnPeerUp(raft::NodeId peer) {
     std::erase(up_, peer);
     up_.push_back(peer);
     any_peer_ = true;
+  }
+  {
+    MutexLock lock(barrier_mu_);
+    SendBarrier(peer);
   }
   any_behind_ = true;
   Maintain();
@@ -227,7 +259,14 @@ bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& cou
 // --- from other nodes ---
 
 void Pubsub::OnMessage(raft::NodeId from, raft::ServiceKind kind, std::string_view payload) {
-  kind == kPublishKind ? OnPublished(from, payload) : OnCounts(from, payload);
+  switch (kind) {
+    case kPublishKind:
+      return OnPublished(from, payload);
+    case kBarrierKind:
+      return OnBarrier(from, payload);
+    default:
+      return OnCounts(from, payload);
+  }
 }
 
 void Pubsub::OnPublished(raft::NodeId from, std::string_view payload) {
@@ -238,7 +277,14 @@ void Pubsub::OnPublished(raft::NodeId from, std::string_view payload) {
       !GetVarint(&payload, &after) || !GetLengthPrefixed(&payload, &channel)) {
     return WarnMalformed(from);
   }
-  holdback_.Push({after, kind, std::string(channel), std::string(payload)});
+  holdback_.PushDirect({kind, channel, payload}, after);
+  connection::PushQueue::Wake();
+}
+
+void Pubsub::OnBarrier(raft::NodeId from, std::string_view payload) {
+  uint64_t barrier = 0;
+  if (!GetFixed(&payload, &barrier)) return WarnMalformed(from);
+  holdback_.OnBarrier(from, barrier);
   connection::PushQueue::Wake();
 }
 
@@ -266,6 +312,8 @@ void Pubsub::OnCounts(raft::NodeId from, std::string_view payload) {
 }
 
 void Pubsub::OnPeerSilent(raft::NodeId peer) {
+  holdback_.ForgetBarriers(peer);
+  connection::PushQueue::Wake();
   WriterLock lock(counts_mu_);
   counts_.erase(peer);
 }

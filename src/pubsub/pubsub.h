@@ -30,6 +30,7 @@ namespace kiwi::pubsub {
 // Requests on the service streams between nodes (docs/formats.md).
 inline constexpr raft::ServiceKind kPublishKind = 9;
 inline constexpr raft::ServiceKind kSubscribersKind = 10;
+inline constexpr raft::ServiceKind kBarrierKind = 12;
 
 // Takes the messages of PUBLISH to other shards. The methods must not wait.
 class Relay {
@@ -64,15 +65,16 @@ class Pubsub final : public commands::PubsubView {
   // --- commands::PubsubView ---
   uint64_t Publish(SubscriptionKind kind, std::string_view channel,
                    std::string_view message) override;
+  uint64_t Barrier() override KIWI_EXCLUDES(barrier_mu_);
   uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const override;
   bool AnySubscribers() const override;
   std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const override;
   uint64_t Subscribers(SubscriptionKind kind, std::string_view name) const override;
 
   // --- The applier calls these. PushQueue::Wake must follow. ---
-  // Delivers a message of the entry at `index` to this node's clients.
+  // Delivers a message of the present entry to this node's clients. `barrier` is what Barrier returned to its proposer.
   void PublishLogged(SubscriptionKind kind, std::string_view channel, std::string_view message,
-                     raft::LogIndex index);
+                     uint64_t barrier);
   void OnEntryBegun(raft::LogIndex index, raft::Term term) {
     applying_ = index;
     applying_term_ = term;
@@ -107,12 +109,14 @@ class Pubsub final : public commands::PubsubView {
   std::vector<raft::NodeId> PeersUp() const KIWI_EXCLUDES(peers_mu_);
   void SendToPeers(SubscriptionKind kind, std::string_view channel, std::string_view message)
       KIWI_EXCLUDES(peers_mu_);
+  void SendBarrier(raft::NodeId to) KIWI_REQUIRES(barrier_mu_);
   void TellPeers() KIWI_EXCLUDES(telling_mu_);
   bool SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all)
       KIWI_REQUIRES(telling_mu_);
   uint64_t ReceiversElsewhere(SubscriptionKind kind, std::string_view channel) const
       KIWI_EXCLUDES(counts_mu_);
   void OnPublished(raft::NodeId from, std::string_view payload);
+  void OnBarrier(raft::NodeId from, std::string_view payload);
   void OnCounts(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(counts_mu_);
 
   const bool counts_all_nodes_;
@@ -129,6 +133,11 @@ class Pubsub final : public commands::PubsubView {
   std::atomic<raft::LogIndex> last_logged_{0};
   std::atomic<bool> any_peer_{false};    // in up_
   std::atomic<bool> any_behind_{false};  // a peer may be missing in informed_
+
+  // The lock is held while a barrier is sent, so that nobody names it before it has left.
+  Mutex barrier_mu_;
+  uint64_t barrier_ KIWI_GUARDED_BY(barrier_mu_);
+  std::atomic<bool> sent_since_barrier_{false};
 
   mutable SharedMutex counts_mu_;
   std::map<raft::NodeId, Counts> counts_ KIWI_GUARDED_BY(counts_mu_);  // of the other nodes

@@ -37,6 +37,7 @@ enum LoggedFlag : uint8_t {
   kLoggedRestricted = 4,
   kLoggedRenames = 8,
   kLoggedAllowAll = 16,
+  kLoggedBarrier = 32,
 };
 
 struct LoggedName {
@@ -59,11 +60,13 @@ std::string EncodeLoggedName(const LoggedName& name) {
                                       (admission.cluster_mode ? kLoggedClusterMode : 0) |
                                       (admission.allow_all ? kLoggedAllowAll : 0) |
                                       (name.user ? kLoggedRestricted : 0) |
-                                      (admission.renames.empty() ? 0 : kLoggedRenames)));
+                                      (admission.renames.empty() ? 0 : kLoggedRenames) |
+                                      (admission.barrier == 0 ? 0 : kLoggedBarrier)));
   PutLengthPrefixed(&out, admission.write_error);
   PutLengthPrefixed(&out, admission.receivers);
   PutLengthPrefixed(&out, name.user.value_or(""));
   if (!admission.renames.empty()) PutLengthPrefixed(&out, admission.renames);
+  if (admission.barrier != 0) PutFixed(&out, admission.barrier);
   return out.append(name.body);
 }
 
@@ -78,6 +81,7 @@ bool ParseLoggedName(std::string_view in, LoggedName* name) {
     return false;
   }
   if ((flags & kLoggedRenames) != 0 && !GetLengthPrefixed(&in, &admission.renames)) return false;
+  if ((flags & kLoggedBarrier) != 0 && !GetFixed(&in, &admission.barrier)) return false;
   admission.out_of_memory = (flags & kLoggedOutOfMemory) != 0;
   admission.cluster_mode = (flags & kLoggedClusterMode) != 0;
   admission.allow_all = (flags & kLoggedAllowAll) != 0;

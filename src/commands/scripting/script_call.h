@@ -43,7 +43,8 @@ struct ScriptAdmission {
   bool allow_all = false;        // DEBUG SET-DISABLE-DENY-SCRIPTS has lifted the flag noscript.
   std::string_view write_error;  // Writes fail with this error, unless it is empty.
   std::string_view receivers;    // This is the result of ReceiverCounts::Encode.
-  std::string_view renames;      // This is the result of Renames::Encode.
+  uint64_t barrier = 0;  // This is the result of PubsubView::Barrier, if the script may publish.
+  std::string_view renames;  // This is the result of Renames::Encode.
 };
 
 // How the batch runner wants a call to run as a read, and what came of it.

@@ -231,7 +231,7 @@ void ScriptHost::Run(const Command& command, Args args, protocol::ReplyWriter& r
 void ScriptHost::Publish(const Command& command, Args args, protocol::ReplyWriter& reply) {
   const SubscriptionKind kind = PublishedKind(command);
   ctx_.keyspace.TellPublished(kind == SubscriptionKind::kShardChannel, args[1], args[2],
-                              ctx_.db.access().log_index);
+                              options_.admission.barrier);
   reply.Integer(static_cast<int64_t>(receivers_.Find(kind, args[1])));
 }
 

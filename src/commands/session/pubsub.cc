@@ -77,12 +77,13 @@ void Publish(Context& ctx) {
 constexpr std::string_view kLoggedPublish = "_publish";
 constexpr std::string_view kLoggedShardChannel = "shard";
 
-// _publish shard|channel <channel> <message> <receivers>
+// _publish shard|channel <channel> <message> <receivers> <barrier>
 void ApplyPublish(Context& ctx) {
   int64_t receivers = 0;
-  if (!ParseInt64(ctx.args[4], &receivers)) return ctx.reply.Error(kNotInteger);
-  ctx.keyspace.TellPublished(ctx.args[1] == kLoggedShardChannel, ctx.args[2], ctx.args[3],
-                             ctx.db.access().log_index);
+  uint64_t barrier = 0;
+  if (!ParseInt64(ctx.args[4], &receivers) || !ParseUint64(ctx.args[5], &barrier))
+    return ctx.reply.Error(kNotInteger);
+  ctx.keyspace.TellPublished(ctx.args[1] == kLoggedShardChannel, ctx.args[2], ctx.args[3], barrier);
   ctx.reply.Integer(receivers);
 }
 
@@ -281,7 +282,7 @@ constexpr CommandSpec kPubsubCommands[] = {
      .special = Special::kPublish},
     {.name = kLoggedPublish,
      .handler = ApplyPublish,
-     .arity = 5,
+     .arity = 6,
      .flags = kWrite | kInternal | kAllStripes,
      .group = Group::kPubsub,
      .since = "7.0.0",
@@ -307,9 +308,11 @@ constexpr CommandSpec kPubsubCommands[] = {
 }  // namespace
 
 std::vector<std::string_view> LoggedPublishArgs(const Command& command, Args args,
-                                                std::string_view receivers) {
+                                                std::string_view receivers,
+                                                std::string_view barrier) {
   const bool sharded = PublishedKind(command) == Kind::kShardChannel;
-  return {kLoggedPublish, sharded ? kLoggedShardChannel : "channel", args[1], args[2], receivers};
+  return {kLoggedPublish, sharded ? kLoggedShardChannel : "channel", args[1], args[2], receivers,
+          barrier};
 }
 
 std::span<const CommandSpec> PubsubCommands() { return kPubsubCommands; }

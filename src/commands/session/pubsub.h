@@ -16,8 +16,10 @@ inline SubscriptionKind PublishedKind(const Command& command) {
                                        : SubscriptionKind::kChannel;
 }
 
-// Returns the arguments for the log. They point into `args` and `receivers`, which is the reply in decimal.
+// Returns the arguments for the log. They point into the parameters. `receivers` is the reply and `barrier` the
+// result of PubsubView::Barrier, both in decimal.
 std::vector<std::string_view> LoggedPublishArgs(const Command& command, Args args,
-                                                std::string_view receivers);
+                                                std::string_view receivers,
+                                                std::string_view barrier);
 
 }  // namespace kiwi::commands

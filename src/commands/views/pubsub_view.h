@@ -48,6 +48,9 @@ class PubsubView {
   // (which patterns match as well) or kShardChannel.
   virtual uint64_t Publish(SubscriptionKind kind, std::string_view channel,
                            std::string_view message) = 0;
+  // Returns a number that stands for all messages that this node has sent so far, or 0 if it has no peers. A
+  // message in the log that names it is delivered behind them on every node.
+  virtual uint64_t Barrier() = 0;
   // Returns the number that Publish would return, and sends nothing.
   virtual uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const = 0;
   virtual bool AnySubscribers() const = 0;

@@ -46,6 +46,12 @@ bool DependsOnPendingWrites(const Batch& batch, Args args, const ScriptTarget& t
   return !brings_text;
 }
 
+// Returns true if the call may publish while an earlier PUBLISH of the pass has not left yet. That one leaves when
+// its entry is applied here, and other nodes may have run the script by then.
+bool MayOvertakePublish(const Batch& batch, Args args, const ScriptTarget& target) {
+  return batch.pass.attached_reads > 0 && MayPublish(args, target);
+}
+
 }  // namespace
 
 Step ScriptRunner::Execute(Batch& batch, Request& request) {
@@ -161,10 +167,12 @@ ScriptAdmission ScriptRunner::AdmissionOf(const Request& request) const {
 std::vector<std::string_view> ScriptRunner::LoggedArgs(Batch& batch, const Request& request,
                                                        Args args,
                                                        const ScriptTarget& target) const {
+  const bool may_publish = MayPublish(args, target);
   const std::string receivers = commands::ReceiverCounts::Encode(
-      *pubsub_, MayPublish(args, target) ? commands::ScriptInputs(args) : Args());
+      *pubsub_, may_publish ? commands::ScriptInputs(args) : Args());
   ScriptAdmission admission = AdmissionOf(request);
   admission.receivers = receivers;
+  if (may_publish) admission.barrier = pubsub_->Barrier();
   return commands::LoggedScriptArgs(
       args, batch.requests.Keep(LoggedScriptName(args, target, batch.session().user(), admission)));
 }
@@ -184,8 +192,7 @@ std::optional<Step> ScriptRunner::PrepareInner(Batch& batch, Request& request, A
 // Sets `request.logged_args` to the logged form of `args`, unless it returns a step.
 std::optional<Step> ScriptRunner::Prepare(Batch& batch, Request& request, Args args,
                                           const ScriptTarget& target) {
-  // An attached PUBLISH leaves when its entry is applied here. Other nodes may have run the script by then.
-  if (batch.pass.attached_reads > 0 && MayPublish(args, target)) return Step::kEndPass;
+  if (MayOvertakePublish(batch, args, target)) return Step::kEndPass;
   if (std::optional<Step> step = AdmitFlags(batch, request, target)) return step;
   std::vector<std::string_view> logged = LoggedArgs(batch, request, args, target);
   if (std::optional<Step> step = admission_->AdmitSize(batch, request, logged[1].size()))
@@ -219,6 +226,7 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
     } else if (target.script != nullptr && !target.replicated) {
       new_scripts.try_emplace(target.name, target);
     }
+    if (MayOvertakePublish(batch, args, target)) return Step::kEndPass;
     if (const std::optional<Step> step = AdmitFlags(batch, exec, target)) return step;
     // A script that ran out of memory after another write would leave the transaction half done.
     if (exec.out_of_memory && writes > 1 && (target.flags & script::kUndeclared) != 0) {
@@ -237,13 +245,15 @@ std::optional<Step> ScriptRunner::PrepareQueued(Batch& batch, Request& exec) {
 
 // Sends the transaction's other messages through the log too, so that all of them arrive in order.
 void ScriptRunner::LogQueuedMessages(Batch& batch) const {
+  const std::string_view barrier = batch.requests.Keep(std::to_string(pubsub_->Barrier()));
   QueuedCommands& queue = batch.session().queue();
   for (size_t i = 0; i < queue.size(); ++i) {
     const QueuedCommands::Queued& queued = queue.commands()[i];
     if (!queued.command->Is(commands::Special::kPublish)) continue;
     const uint64_t receivers = pubsub_->Receivers(PublishedKind(*queued.command), queued.args[1]);
-    queue.SetLoggedArgs(i, LoggedPublishArgs(*queued.command, queued.Args(),
-                                             batch.requests.Keep(std::to_string(receivers))));
+    queue.SetLoggedArgs(i,
+                        LoggedPublishArgs(*queued.command, queued.Args(),
+                                          batch.requests.Keep(std::to_string(receivers)), barrier));
   }
 }
 

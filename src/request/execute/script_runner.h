@@ -21,9 +21,8 @@ namespace kiwi::request {
 class ScriptRunner {
  public:
   // The collaborators must outlive every call.
-  ScriptRunner(keyspace::Keyspace* keyspace, const commands::PubsubView* pubsub,
-               Admission* admission, MemoryLimiter* memory, ReadPath* reads,
-               CommandRecorder* recorder)
+  ScriptRunner(keyspace::Keyspace* keyspace, commands::PubsubView* pubsub, Admission* admission,
+               MemoryLimiter* memory, ReadPath* reads, CommandRecorder* recorder)
       : keyspace_(keyspace),
         pubsub_(pubsub),
         admission_(admission),
@@ -59,7 +58,7 @@ class ScriptRunner {
   void LogQueuedMessages(Batch& batch) const;
 
   keyspace::Keyspace* const keyspace_;
-  const commands::PubsubView* const pubsub_;
+  commands::PubsubView* const pubsub_;
   Admission* const admission_;
   MemoryLimiter* const memory_;
   ReadPath* const reads_;

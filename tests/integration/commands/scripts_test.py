@@ -1,14 +1,13 @@
 """Scripts and functions: alike on all nodes, after restarts and from snapshots; and none that never ends costs a
 node its place."""
 import hashlib
-import itertools
 import threading
 
 import pytest
 
-from testing.cluster import wait_equal
+from testing.cluster import STEADY, wait_equal
 from testing.contexts import in_multi, in_script
-from testing.resp import RespError, encode, error_of
+from testing.resp import RespError, encode, error_of, ok
 from testing.wait import wait_until
 
 LIMITER = "local n = redis.call('INCR', KEYS[1]) if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end return n"
@@ -226,23 +225,28 @@ def test_publish_in_a_script_counts_the_receivers_of_all_nodes(cluster):
     wait_equal(cluster.servers)
 
 
-def test_no_message_overtakes_that_of_a_script_on_other_nodes(cluster):
+def test_the_messages_of_a_connection_keep_their_order_on_other_nodes(start_cluster):
     def publish(number):
         return ("PUBLISH", "news", number) if number % 2 else in_script("PUBLISH", "news", number)
 
+    def check_order(publisher):
+        for number in range(100):
+            publisher.command(*publish(number))
+        publisher.pipeline([*map(publish, range(100, 200)), *in_multi(*map(publish, range(200, 300)))])
+        publisher.command(*publish(301))
+        publisher.pipeline(in_multi(publish(303), publish(304)))
+        expected = [*range(300), 301, 303, 304]
+        assert [int(subscriber.read()[2]) for _ in expected] == expected
+
+    cluster = start_cluster(STEADY | {"fault.enabled": "yes"})
     leader, (follower, other) = cluster.leader(), cluster.followers()
     subscriber = other.client()
     subscriber.command("SUBSCRIBE", "news")
-    for publisher in (leader.client(), follower.client()):
-        for number in range(100):
-            publisher.command(*publish(number))
-        publisher.pipeline(map(publish, range(100, 200)))
-        publisher.pipeline(in_multi(*map(publish, range(200, 300))))
-        received = [int(subscriber.read()[2]) for _ in range(300)]
-        assert sorted(received) == list(range(300))
-        # A script's message travels in the log, and may overtake an earlier PUBLISH, which travels beside it.
-        overtaken = [(first, later) for first, later in itertools.combinations(received, 2) if first > later]
-        assert [(first, later) for first, later in overtaken if first % 2 or not later % 2] == []
+    check_order(leader.client())
+    check_order(follower.client())
+    # Now the log is faster than the direct way, on which a plain PUBLISH travels.
+    ok(follower.command("FAULT.INJECT", "delay", 200, "from", follower.id, "to", other.id))
+    check_order(follower.client())
 
 
 def test_a_library_starts_each_call_with_the_same_local_variables(client):

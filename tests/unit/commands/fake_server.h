@@ -143,6 +143,7 @@ class FakePubsub final : public PubsubView {
   uint64_t Receivers(SubscriptionKind kind, std::string_view channel) const override {
     return Subscribers(kind, channel);
   }
+  uint64_t Barrier() override { return 0; }
   bool AnySubscribers() const override { return true; }
   std::vector<std::string> Names(SubscriptionKind kind, std::string_view pattern) const override {
     if (kind == SubscriptionKind::kPattern) return {"a*"};

@@ -2,6 +2,7 @@
 
 #include <gtest/gtest.h>
 
+#include <functional>
 #include <map>
 #include <memory>
 #include <string>
@@ -58,17 +59,25 @@ class Wire final : public raft::SnapshotWire {
   Wire(raft::NodeId self, std::map<raft::NodeId, Pubsub*>* nodes) : self_(self), nodes_(*nodes) {}
   Status Send(raft::NodeId to, raft::ServiceKind kind, std::string payload) override {
     if (busy) return {StatusCode::kBusy, "full"};
-    nodes_[to]->OnMessage(self_, kind, payload);
+    under_way_.emplace_back([this, to, kind, payload = std::move(payload)] {
+      nodes_[to]->OnMessage(self_, kind, payload);
+    });
+    if (!slow) Flush();
     return {};
+  }
+  void Flush() {
+    for (const auto& arrive : std::exchange(under_way_, {})) arrive();
   }
   size_t Unsent(raft::NodeId, raft::ServiceKind) override { return unsent; }
 
   bool busy = false;
+  bool slow = false;  // Messages arrive only by Flush.
   size_t unsent = 0;
 
  private:
   const raft::NodeId self_;
   std::map<raft::NodeId, Pubsub*>& nodes_;
+  std::vector<std::function<void()>> under_way_;
 };
 
 class PubsubTest : public ::testing::Test {
@@ -81,6 +90,20 @@ class PubsubTest : public ::testing::Test {
   void Connect() {
     one.OnPeerUp(2);
     two.OnPeerUp(1);
+  }
+  // Applies an entry that publishes `text` on the channel "news".
+  static void Apply(Pubsub& node, raft::LogIndex index, std::string_view text,
+                    uint64_t barrier = 0) {
+    node.OnEntryBegun(index, /*term=*/1);
+    node.PublishLogged(Kind::kChannel, "news", text, barrier);
+    node.OnEntryApplied(index);
+  }
+  // Returns what a subscriber receives for these messages of one letter on the channel "news".
+  static std::string News(std::string_view letters) {
+    std::string all;
+    for (const char letter : letters)
+      all += std::string("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$1\r\n") + letter + "\r\n";
+    return all;
   }
 
   connection::ClientSettings settings{connection::DebugAccess::kNo};
@@ -111,7 +134,7 @@ TEST_F(PubsubTest, AMessageWaitsForTheEntryThatPublishedBeforeIt) {
   Connect();
   Listener listener(&two.channels(), &settings);
   listener.Subscribe(Kind::kChannel, "news");
-  one.PublishLogged(Kind::kChannel, "news", "first", 7);
+  Apply(one, 7, "first");
   one.Publish(Kind::kChannel, "news", "second");
   two.OnEntryApplied(6);
   EXPECT_EQ(listener.Take(), "");
@@ -119,11 +142,55 @@ TEST_F(PubsubTest, AMessageWaitsForTheEntryThatPublishedBeforeIt) {
   EXPECT_NE(listener.Take(), "");
 }
 
+TEST_F(PubsubTest, AnEntryWaitsForTheMessagesThatItsProposerSentBeforeIt) {
+  Connect();
+  Listener listener(&two.channels(), &settings);
+  listener.Subscribe(Kind::kChannel, "news");
+  wire_one.slow = true;
+  one.Publish(Kind::kChannel, "news", "a");
+  Apply(two, 7, "b", one.Barrier());
+  Apply(two, 8, "c", two.Barrier());
+  EXPECT_EQ(two.Publish(Kind::kChannel, "news", "d"), 1u);
+  EXPECT_EQ(listener.Take(), "");
+  wire_one.Flush();
+  EXPECT_EQ(listener.Take(), News("abcd"));
+
+  Apply(two, 9, "e", one.Barrier());
+  EXPECT_EQ(listener.Take(), News("e"));
+}
+
+TEST_F(PubsubTest, ABarrierThatDoesNotArriveDelaysMessagesOnlyOnce) {
+  Connect();
+  Listener listener(&two.channels(), &settings);
+  listener.Subscribe(Kind::kChannel, "news");
+  wire_one.slow = true;
+  one.Publish(Kind::kChannel, "other", "x");
+  Apply(two, 7, "a", one.Barrier());
+  EXPECT_EQ(listener.Take(), "");
+  clock.AdvanceMs(HoldbackQueue::kWaitNsMax / 1'000'000);
+  two.Maintain();
+  one.Publish(Kind::kChannel, "other", "x");
+  Apply(two, 8, "b", one.Barrier());
+  EXPECT_EQ(listener.Take(), News("ab"));
+}
+
+TEST_F(PubsubTest, NothingWaitsForTheBarrierOfANodeThatIsGone) {
+  Connect();
+  Listener listener(&two.channels(), &settings);
+  listener.Subscribe(Kind::kChannel, "news");
+  wire_one.slow = true;
+  one.Publish(Kind::kChannel, "other", "x");
+  Apply(two, 7, "a", one.Barrier());
+  EXPECT_EQ(listener.Take(), "");
+  two.OnPeerSilent(1);
+  EXPECT_EQ(listener.Take(), News("a"));
+}
+
 TEST_F(PubsubTest, ANodeThatLagsHoldsMessagesWithinLimits) {
   Connect();
   Listener listener(&two.channels(), &settings);
   listener.Subscribe(Kind::kChannel, "news");
-  one.PublishLogged(Kind::kChannel, "news", "first", 7);
+  Apply(one, 7, "first");
   one.Publish(Kind::kChannel, "news", "waits too long");
   clock.AdvanceMs(HoldbackQueue::kWaitNsMax / 1'000'000);
   two.Maintain();
@@ -208,6 +275,7 @@ TEST_F(PubsubTest, MalformedMessagesOfNodesAreIgnored) {
         std::string("\x00\x00\x01", 3), std::string("\x00\x00\x01z", 4)}) {
     one.OnMessage(2, kPublishKind, payload);
     one.OnMessage(2, kSubscribersKind, payload);
+    one.OnMessage(2, kBarrierKind, payload);
   }
   EXPECT_TRUE(one.Names(Kind::kChannel, "*").empty());
 }
