@@ -303,7 +303,7 @@ Status CheckLayout(const LocalClusterOptions& options) {
 Status SetUpShards(LocalClusterOptions* options) {
   KIWI_ASSIGN_OR_RETURN(const std::string secret,
                         ProvideLocalSecret(options->dir, /*create=*/!options->extra));
-  std::vector<std::string> args = {"--cluster-enabled", "yes"};
+  std::vector<std::string> args = {"--cluster-enabled", "yes", "--shard.required", "yes"};
   const auto is_secret = [](const std::string& arg) { return arg.starts_with("--raft.secret"); };
   if (std::ranges::none_of(options->server_args, is_secret)) {
     args.insert(args.end(), {"--raft.secret-file", secret});

@@ -15,9 +15,14 @@ void CloseDefaultUser(Components& parts) {
       parts.clock->MonotonicNs() / 1'000'000);
 }
 
-void RefuseClients(request::ClientGate& gate, bool refuse) {
-  constexpr auto kReason = request::ClientGate::kNoShardData;
-  refuse ? gate.Close(kReason) : gate.Open(kReason);
+shard::LossGuard::Host LossGuardHost(Components* parts, const config::Config& config) {
+  const auto refuse_clients = [parts](bool refuse) {
+    constexpr auto kReason = request::ClientGate::kNoShardData;
+    refuse ? parts->client_gate.Close(kReason) : parts->client_gate.Open(kReason);
+  };
+  return {.shard_required = config.Get<"shard.required">(),
+          .await_shard = [parts](bool on) { parts->redirect.AwaitShard(on); },
+          .refuse_clients = refuse_clients};
 }
 
 }  // namespace
@@ -32,7 +37,7 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
       directory_(
           local(), view->cluster,
           {.accepts_invitations = [parts] { return parts->cluster->joins().accept_invitations(); },
-           .refuse_clients = [parts](bool refuse) { RefuseClients(parts->client_gate, refuse); }}),
+           .loss_guard = LossGuardHost(parts, *config)}),
       publish_sender_(local(), &self_, &parts->pubsub),
       publish_receiver_(local(), &self_, &parts->pubsub),
       migrator_(local()),

@@ -70,7 +70,11 @@ Deployment DescribeDeployment(const ClusterState& own, const KnownShards* known,
   Deployment deployment;
   if (known == nullptr || !known->state->sharded()) {
     DeployedShard only = {.cluster = own.For(tls), .slots = {}, .epoch = own.term};
-    if (own.leader() != nullptr) only.slots = shard::SlotSet::All().ranges();
+    if (known != nullptr && known->awaits_shard) {
+      only.cluster.ok = false;
+    } else if (own.leader() != nullptr) {
+      only.slots = shard::SlotSet::All().ranges();
+    }
     deployment.shards.push_back(std::move(only));
     return deployment;
   }

@@ -14,15 +14,11 @@
 namespace kiwi::commands {
 namespace {
 
-void NoteShardHistory(Context& ctx) {
-  uint64_t history = 0;
+void DetachShard(Context& ctx) {
   uint64_t cluster_id = 0;
-  if (!ParseUint64(ctx.args[1], &history) || !ParseUint64(ctx.args[2], &cluster_id)) {
-    return ctx.reply.Error(kSyntaxError);
-  }
-  ChangeShardState(ctx, [&](shard::ShardState& state) {
-    if (state.history != 0 && state.history != history) Detach(state, cluster_id);
-    state.history = history;
+  if (!ParseUint64(ctx.args[1], &cluster_id)) return ctx.reply.Error(kSyntaxError);
+  ChangeShardState(ctx, [cluster_id](shard::ShardState& state) {
+    Detach(state, cluster_id);
     return Status();
   });
 }
@@ -72,7 +68,7 @@ constexpr CommandSpec ReconnectLogRow(std::string_view name, Handler handler, in
 }
 
 constexpr CommandSpec kReconnectLogCommands[] = {
-    ReconnectLogRow(kShardHistoryCommand, NoteShardHistory, 3,
+    ReconnectLogRow(kShardDetachCommand, DetachShard, 2,
                     "Detaches a shard that may have lost a part of its log."),
     ReconnectLogRow(kShardIsolateCommand, IsolateShard, 2, "Cuts a shard off from the others."),
     ReconnectLogRow(kShardReconnectCommand, ReconnectShard, 2,

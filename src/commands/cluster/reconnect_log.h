@@ -5,8 +5,8 @@
 
 namespace kiwi::commands {
 
-// <history> <cluster id>: notes ShardState::history, and detaches the shard if it has had another one.
-inline constexpr std::string_view kShardHistoryCommand = "_shard-history";
+// <cluster id>
+inline constexpr std::string_view kShardDetachCommand = "_shard-detach";
 // <deployment>
 inline constexpr std::string_view kShardIsolateCommand = "_shard-isolate";
 // <Reconnection>

@@ -19,6 +19,7 @@ struct KnownShards {
   std::shared_ptr<const shard::ShardState> state;  // It is never null.
   // There is one for each shard of the state's directory, in the same order.
   std::vector<shard::ShardSummary> summaries;
+  bool awaits_shard = false;  // The cluster serves no slots until it is a shard (shard.required).
 };
 
 // Implementations are thread-safe.

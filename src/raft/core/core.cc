@@ -170,7 +170,8 @@ void Core::BecomeLeader() {
   RestartElectionTimer();
   RebuildProgress();
   own_from_ = log_.LastIndex() + 1;
-  AppendOwn(EntryType::kNormal, nullptr);
+  const bool tells_loss = with_loss && options_.loss_notice != nullptr;
+  AppendOwn(EntryType::kNormal, tells_loss ? options_.loss_notice(conf_) : nullptr);
   AckOwnLog();
   round_wanted_ = true;  // followers promise nothing to a leader before its first heartbeat
 }

@@ -22,6 +22,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -74,6 +75,9 @@ struct CoreOptions {
   // node also acknowledges nothing until a leader has proved that its term is safe.
   bool vote_maybe_lost = false;
   uint64_t random_seed = 1;
+  // A leader that was elected because an operator has accepted a loss begins its term with the result, instead of an
+  // empty entry. So the state machine hears of the loss before any read or write. The function may be null.
+  std::function<Payload(const Membership&)> loss_notice = nullptr;
 
   int election_ticks_end() const {
     return election_ticks_max != 0 ? election_ticks_max : 2 * election_ticks;

@@ -25,7 +25,8 @@ class ClientGate {
     kRemoved = 1u << 3,   // The node was removed from its cluster. This is permanent.
     kNoShardData =
         1u << 4,  // Other nodes take this one for a member of a shard, but it has no such data.
-    kDiverged = 1u << 7,  // The node's data differ from those of its cluster.
+    kNoShardOptions = 1u << 5,  // The node has a shard's data, but not the options to serve them.
+    kDiverged = 1u << 7,        // The node's data differ from those of its cluster.
   };
 
   bool open() const { return reasons_.load(std::memory_order_relaxed) == 0; }

@@ -71,7 +71,11 @@ Placement Redirect::Recheck(const SessionState& session, const Command& command,
 
 Placement Redirect::CheckShard(const SessionState& session, const Needs& needs) const {
   using keyspace::SlotState;
-  if (!slots_.sharded()) return {};
+  if (!slots_.sharded()) {
+    const bool uses_slots = needs.slot != kNoSlot || needs.any_slot;
+    if (!uses_slots || !awaits_shard_.load(std::memory_order_relaxed)) return {};
+    return {.error = std::string(kSlotUnserved)};
+  }
   const auto slot = static_cast<uint16_t>(needs.slot);
   const SlotState state = needs.slot == kNoSlot ? SlotState::kServed : slots_.of(slot);
   if (state != SlotState::kForeign)

@@ -5,6 +5,7 @@
 // READONLY connections. While no leader is known, those reads run only if they need not be linearizable.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <string>
@@ -39,6 +40,8 @@ class Redirect {
   // Call this before the first command, if the node can be part of a shard.
   void SetOwnerLookup(OwnerLookup lookup) { find_owner_ = std::move(lookup); }
   bool knows_shards() const { return find_owner_ != nullptr; }
+  // While this is on, a cluster that is no shard serves no slots instead of all. Any thread may call it.
+  void AwaitShard(bool on) { awaits_shard_.store(on, std::memory_order_relaxed); }
 
   // Tells whether the command may run or be queued on this node.
   Placement Check(const SessionState& session, const commands::Command& command,
@@ -65,6 +68,7 @@ class Redirect {
   const raft::Node* const node_;
   const keyspace::SlotStates& slots_;
   OwnerLookup find_owner_;
+  std::atomic<bool> awaits_shard_{false};
 };
 
 }  // namespace kiwi::request

@@ -1,16 +1,22 @@
 #include "request/apply/engine.h"
 
 #include <algorithm>
+#include <memory>
 #include <optional>
+#include <string>
+#include <string_view>
 #include <utility>
+#include <vector>
 
 #include "acl/users.h"
 #include "base/log.h"
 #include "base/random.h"
+#include "commands/cluster/reconnect_log.h"
 #include "datadir/checkpoint_host.h"
 #include "datadir/identity.h"
 #include "keyspace/checkpoint_file.h"
 #include "raft/core/confchange.h"
+#include "raft/node/entry_codec.h"
 #include "raft/storage/segment_log.h"
 #include "storage/crypt/sealed_files.h"
 
@@ -46,6 +52,17 @@ std::string NodeInCluster(raft::NodeId node, const raft::Membership& membership)
 // that bootstraps a cluster.
 bool WaitsToJoin(const EngineOptions& options) {
   return options.bootstrap.membership == raft::Membership();
+}
+
+// Returns the data of the entry that follows a gap in the cluster's history. A shard may have forgotten migrations
+// there, so the entry detaches it. It does nothing in a cluster without shards.
+raft::Payload MakeLossNotice(const raft::Membership& membership, const raft::EntryTime& time) {
+  const std::string cluster_id = std::to_string(membership.cluster_id);
+  const std::string_view args[] = {commands::kShardDetachCommand, cluster_id};
+  auto data = std::make_shared<std::string>();
+  raft::AppendEnvelope({.time = time}, data.get());
+  raft::AppendCommand(/*db=*/0, args, data.get());
+  return data;
 }
 
 std::string EncodeUsers(keyspace::Keyspace& keyspace) {
@@ -210,6 +227,9 @@ void Engine::CreateNode(const EngineOptions& options) {
   node.incarnation = initial_.incarnation;
   node.log_on_disk = log_on_disk();
   node.core.random_seed = EntropySeed();
+  node.core.loss_notice = [this](const raft::Membership& membership) {
+    return MakeLossNotice(membership, node_->ReadTime());
+  };
   repairing_ = label_.repairing;
   loss_marked_ = label_.repairing || (shutdown_marker_ && shutdown_marker_->log_maybe_truncated());
   node.core.log_maybe_truncated = loss_marked_;
@@ -387,9 +407,12 @@ Status Engine::MaybeRecover(const EngineOptions& options) {
       .term = std::max(initial_.hard_state.term, alone.voters_term) + 1,
       .vote = self,
       .commit = last};
+  const std::vector<raft::Entry> notice = {
+      {.term = hard_state.term, .index = last + 1, .data = MakeLossNotice(alone, entry_time_)}};
   raft::LogBatch batch;
   batch.membership = &alone;
   batch.hard_state = &hard_state;
+  batch.entries = &notice;
   KIWI_RETURN_IF_ERROR(log_->Write(batch));
   KIWI_LOG(
       kWarn,
@@ -615,6 +638,14 @@ Status Engine::BeginLogBehind(const raft::SnapshotMeta& snapshot, raft::NodeId n
   }
   hard_state.commit = snapshot.index;
   raft::LogBatch batch;
+  std::vector<raft::Entry> notice;
+  if (alone && label_.phase == datadir::DataLabel::Phase::kLogLost) {
+    ++hard_state.term;
+    notice.push_back({.term = hard_state.term,
+                      .index = snapshot.index + 1,
+                      .data = MakeLossNotice(snapshot.membership, entry_time_)});
+    batch.entries = &notice;
+  }
   batch.hard_state = &hard_state;
   batch.snapshot = &snapshot;
   batch.state_dir = state_dir;

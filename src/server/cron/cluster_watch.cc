@@ -40,7 +40,10 @@ void ClusterWatch::Tick() {
   if (own_.cluster) own_.cluster->Maintain();
   if (const auto change = roster_->Maintain()) AnnounceLeader(*change);
   if (min_replicas_ > 0) CountReplicas();
-  if (admission_->lacks_shard_options()) HandOverShard();
+  if (admission_->lacks_shard_options()) {
+    own_.gate->Close(request::ClientGate::kNoShardOptions);
+    HandOverShard();
+  }
 }
 
 void ClusterWatch::HandOverShard() {

@@ -128,14 +128,15 @@ void DivergenceWatch::Enter(const Verdict& verdict, bool alone) {
   }
 }
 
-// A diverged node may have the longest log, and then no other can win. So it campaigns as a last resort, and
-// hands over once its log is replicated.
+// A node that is diverged, or cannot serve its shard, must not lead. But it may have the longest log, and then no
+// other can win. So it campaigns as a last resort, and hands over once its log is replicated.
 void DivergenceWatch::UpdateTrust(int64_t now_ms) {
   using raft::StateTrust;
   raft::Node& node = own_.node();
   if (node.leader() != raft::kNoNode) leader_seen_ms_ = now_ms;
   const bool needed = (now_ms - leader_seen_ms_) * kNsPerMs > node.options().isolated_after_ns();
   StateTrust trust = StateTrust::kTrusted;
+  if (admission_->lacks_shard_options() && !needed) trust = StateTrust::kDistrusted;
   if (outcome_ == Outcome::kDiverged && !needed)
     trust = repairing_ && !evidence_due_ ? StateTrust::kReplace : StateTrust::kDistrusted;
   if (std::exchange(trust_, trust) == trust) return;

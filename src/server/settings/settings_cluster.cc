@@ -188,6 +188,10 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
   options->audit.node_id = self.id;
   options->client_address = membership::ClientAddressOf(self);
   options->cluster_enabled = config.Get<"cluster-enabled">();
+  if (config.Get<"shard.required">() && (!options->cluster_enabled || self.raft_port == 0)) {
+    return {StatusCode::kConfig,
+            config.Where("shard.required") + ": a shard needs cluster-enabled yes and raft.port"};
+  }
   if (self.raft_port == 0) return {};
   membership::ClusterOptions cluster;
   if (joined) cluster.joined = joined->membership;

@@ -6,6 +6,8 @@
 #include <variant>
 #include <vector>
 
+#include "shard/core/reconnect.h"
+
 namespace kiwi::shard {
 namespace {
 
@@ -91,7 +93,10 @@ void LearnFromCopy(ShardState& state, const Directory& copy) {
 Status LearnFrom(ShardState& state, const Directory& other) {
   if (other.deployment != state.directory.deployment)
     return Refusal("the cluster is a shard of another sharded cluster");
-  if (state.id == kFirstShard) {
+  if (state.HasForgotten(other.slots)) {
+    const ShardInfo* const own = state.directory.Find(state.id);
+    Detach(state, own != nullptr ? own->cluster_id : 0);
+  } else if (state.id == kFirstShard) {
     LearnFromCopy(state, other);
   } else if (other.version > state.directory.version && other.last_id >= state.directory.last_id) {
     ReplaceCopy(state, other);
@@ -120,7 +125,10 @@ Status ApplyChange(ShardState& state, const ForgetShard& change, StoredKeys /*ke
   if (!state.sharded()) return NoShards();
   if (state.id == kFirstShard || change.directory.deployment != state.directory.deployment)
     return Refusal("the request is meant for another shard");
-  if (state.directory.version > change.directory.version) return DirectoryHasChanged();
+  if (state.directory.version > change.directory.version ||
+      state.HasForgotten(change.directory.slots)) {
+    return DirectoryHasChanged();
+  }
   SlotMap slots = state.directory.slots;
   slots.Merge(change.directory.slots);
   KIWI_RETURN_IF_ERROR(CheckUnused(state, slots, change.shard));

@@ -6,6 +6,7 @@
 
 #include "base/hash.h"
 #include "shard/core/codec.h"
+#include "shard/core/migration.h"
 
 namespace kiwi::shard {
 namespace {
@@ -18,24 +19,48 @@ const Directory& NewestDirectory(std::span<const ShardState> states) {
       ->directory;
 }
 
-// Returns the epoch that the source has given to an import, or 0 if it is not known to have committed it.
-uint64_t CommittedEpoch(std::span<const ShardState> states, const Migration& import) {
+// Returns true if the source's state is from before it decided on the migration. A source that was reconnected
+// since may lack the record too, but has a newer directory.
+bool IsBehind(const ShardState& source, const ShardState& target, const Migration& import) {
+  if (source.directory.version > target.directory.version) return false;
+  if (const Migration* const record = FindMigration(source.exports, import); record != nullptr)
+    return record->phase <= Phase::kFrozen;
+  return std::ranges::none_of(source.exports,
+                              [&](const Migration& other) { return other.number > import.number; });
+}
+
+// Adds the copy of a target that is ready. Unless the source has committed it or is behind, the source may have
+// served the slots since, so any other copy counts as newer.
+void AddReadyCopy(std::span<const ShardState> states, const ShardState& target,
+                  const Migration& import, SlotMap* copies) {
+  const auto add = [&](const SlotSet& slots, uint64_t epoch) {
+    copies->Assign(slots & import.slots, target.id, epoch + 1);
+  };
+  add(import.slots, 0);
   const auto source = std::ranges::find(states, import.source, &ShardState::id);
-  if (source == states.end()) return 0;
-  const auto record = std::ranges::find(source->exports, import.number, &Migration::number);
-  return record == source->exports.end() ? 0 : record->epoch;
+  if (source == states.end()) return;
+  if (const Migration* const record = FindMigration(source->exports, import); record != nullptr)
+    add(import.slots, record->epoch);
+  if (!IsBehind(*source, target, import)) return;
+  for (const SlotMap* const known : {&source->directory.slots, &target.directory.slots}) {
+    for (const SlotMap::Run& run : known->runs()) {
+      if (run.owner == source->id || run.owner == target.id) add(SlotSet(run.range), run.epoch);
+    }
+  }
 }
 
 // Returns each slot's newest complete copy. The epochs are raised by one, so that 0 means no copy.
 SlotMap FindCopies(std::span<const ShardState> states) {
+  // The ready copies come first, because they win against a source with the same epoch.
   SlotMap copies;
+  for (const ShardState& state : states) {
+    for (const Migration& import : state.imports) {
+      if (import.phase == Phase::kReady) AddReadyCopy(states, state, import, &copies);
+    }
+  }
   for (const ShardState& state : states) {
     for (const SlotMap::Run& run : state.directory.slots.runs()) {
       copies.Assign(SlotSet(run.range) & state.owned, state.id, run.epoch + 1);
-    }
-    for (const Migration& import : state.imports) {
-      if (import.phase != Phase::kReady) continue;
-      copies.Assign(import.slots, state.id, CommittedEpoch(states, import) + 1);
     }
   }
   return copies;
@@ -103,7 +128,8 @@ SlotSurvey SurveySlots(std::span<const ShardState> states) {
       survey.slots.Assign(slots, present ? announced.owner : states.front().id, new_epoch);
       survey.lost = survey.lost | slots;
     } else if (copy.epoch > announced.epoch) {
-      survey.slots.Assign(slots, copy.owner, announced.epoch);
+      const bool stays = copy.owner == announced.owner;
+      survey.slots.Assign(slots, copy.owner, stays ? announced.epoch : new_epoch);
     } else {
       survey.slots.Assign(slots, copy.owner, new_epoch);
       survey.outdated = survey.outdated | slots;

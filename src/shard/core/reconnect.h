@@ -2,6 +2,7 @@
 // rules, without I/O. `kiwi-ctl shard reconnect` carries them out (docs/guides/restore.md).
 //
 // 1. A shard that may have forgotten migrations is *detached*. It serves nothing, and knows no other node.
+//    A restore, a recovery and an accepted loss detach it at once; an older copy, when it sees a newer slot map.
 // 2. The operator's tool *isolates* all shards. Each gets a deployment id of its own, so no slot changes its owner.
 // 3. The tool reads all states, and finds the newest copy of each slot.
 // 4. It *reconnects* each shard to a directory with a new deployment id, to which no replaced shard has access.

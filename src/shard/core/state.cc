@@ -24,6 +24,20 @@ SlotSet ShardState::Frozen() const { return SlotsInPhase(exports, Phase::kFrozen
 
 SlotSet ShardState::Arriving() const { return SlotsInPhase(imports, Phase::kReady); }
 
+// Only the owner raises a slot's epoch, and only after the next owner has synced that it is ready.
+bool ShardState::HasForgotten(const SlotMap& map) const {
+  const SlotSet arriving = Arriving();
+  for (int first = 0, last = 0; first < kSlotCount; first = last + 1) {
+    const SlotMap::Run& ours = directory.slots.At(static_cast<uint16_t>(first));
+    const SlotMap::Run& theirs = map.At(static_cast<uint16_t>(first));
+    last = std::min(ours.range.last, theirs.range.last);
+    if (theirs.epoch <= ours.epoch) continue;
+    const SlotSet slots({static_cast<uint16_t>(first), static_cast<uint16_t>(last)});
+    if (owned.Overlaps(slots) || (theirs.owner == id && !arriving.Contains(slots))) return true;
+  }
+  return false;
+}
+
 void ShardState::MergeSlots(const SlotMap& map) {
   directory.slots.Merge(map);
   owned = owned & directory.slots.SlotsOf(id);

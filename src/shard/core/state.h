@@ -54,8 +54,6 @@ struct ShardState {
   // Both lists ascend by age, and keep some migrations that have ended.
   std::vector<Migration> exports;
   std::vector<Migration> imports;
-  // It names the Raft group and its last accepted loss, or is 0 until the leader has noted them.
-  uint64_t history = 0;
   // A detached shard keeps its former state here, encoded (reconnect.h).
   std::string detached_from;
 
@@ -66,13 +64,14 @@ struct ShardState {
   SlotSet Frozen() const;
   SlotSet Arriving() const;
 
-  // Takes over what `map` knows better. The shard gives up slots that have a newer owner, which happens only
-  // if it has lost a part of its log. It keeps their keys, hidden. It never gains slots in this way.
+  // Returns true if `map` shows a migration from or to this shard that the shard has forgotten.
+  bool HasForgotten(const SlotMap& map) const;
+  // Takes over what `map` knows better. The shard never gains slots in this way, and keeps none that have a
+  // newer owner.
   void MergeSlots(const SlotMap& map);
 
   static auto Fields(auto& s) {
-    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports, s.history,
-                    s.detached_from);
+    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports, s.detached_from);
   }
   bool operator==(const ShardState&) const = default;
 };

@@ -23,7 +23,7 @@ DirectoryService::DirectoryService(const LocalShard& local, commands::ClusterVie
                                    Host host)
     : store_(*local.store),
       waiter_(*local.waiter),
-      loss_guard_(local, std::move(host.refuse_clients)),
+      loss_guard_(local, std::move(host.loss_guard)),
       reporter_(local, cluster, [this] { keeper_.Wake(); }),
       keeper_(local, cluster, &reporter_, std::move(host.accepts_invitations)) {}
 
@@ -43,6 +43,7 @@ commands::KnownShards DirectoryService::Describe() {
   commands::KnownShards known;
   known.state = store_.state();
   known.summaries = reporter_.Summaries(known.state->directory);
+  known.awaits_shard = loss_guard_.awaits_shard();
   return known;
 }
 

@@ -20,7 +20,7 @@ class DirectoryService final : public commands::ShardsView {
   // The service's threads call these functions of the server.
   struct Host {
     std::function<bool()> accepts_invitations;
-    std::function<void(bool)> refuse_clients;  // See LossGuard.
+    LossGuard::Host loss_guard;
   };
 
   // Create the service before the server starts. `cluster` must outlive it.

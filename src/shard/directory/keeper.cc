@@ -60,12 +60,7 @@ void Keeper::LogReportedChanges() {
     const std::shared_ptr<const ShardState> before = local_.store->state();
     ShardState after = *before;
     if (!ApplyDirectoryChange(after, change).ok() || after == *before) continue;
-    if (!LogChange(waiter_, change).ok() || after.owned == before->owned) continue;
-    KIWI_LOG(
-        kWarn,
-        "gave up slots that have a newer owner, so this shard must have lost a part of its log "
-        "slots=\"{}\"",
-        (before->owned - after.owned).ToString());
+    (void)LogChange(waiter_, change);  // A change that gets lost is reported again.
   }
 }
 

@@ -3,9 +3,9 @@
 #include <memory>
 #include <utility>
 
-#include "base/hash.h"
 #include "base/log.h"
-#include "commands/cluster/reconnect_log.h"
+#include "commands/cluster/shard.h"
+#include "keyspace/keyspace.h"
 
 namespace kiwi::shard {
 namespace {
@@ -16,52 +16,55 @@ constexpr int64_t kMistakenHoldsNs = 5'000'000'000;
 
 }  // namespace
 
-LossGuard::LossGuard(const LocalShard& local, std::function<void(bool)> refuse_clients)
-    : local_(local), refuse_clients_(std::move(refuse_clients)) {
+LossGuard::LossGuard(const LocalShard& local, Host host)
+    : local_(local), host_(std::move(host)), awaits_shard_(host_.shard_required) {
   local_.store->Subscribe([this] { thread_.Wake(); });
 }
 
 Status LossGuard::Start() {
-  if (const std::vector<std::string> command = DueCommand(); !command.empty()) {
-    KIWI_RETURN_IF_ERROR(local_.store->Execute(command));
-  }
+  WatchForShard();
+  host_.await_shard(awaits_shard_);
   return thread_.Start("kiwi-loss", kLossGuardTickMs, [this] {
-    WatchForLostState();
-    // After a failure, the next tick tries again.
-    if (std::vector<std::string> command = DueCommand(); !command.empty()) {
-      (void)local_.waiter->Log(std::move(command));
-    }
+    WatchForShard();
+    WatchForMistakenCalls();
+    WatchForDetachment();
   });
 }
 
-std::vector<std::string> LossGuard::DueCommand() const {
-  const std::shared_ptr<const ShardState> state = local_.store->state();
-  if (!state->sharded() || !local_.node->is_leader()) return {};
-  const raft::Membership membership = local_.node->membership();
-  const uint64_t history =
-      Hash64(std::to_string(membership.loss_accepted_term), membership.cluster_id) | 1;
-  if (state->history == history) return {};
-  if (state->history != 0) {
-    KIWI_LOG(kWarn,
-             "this shard may have lost writes, and serves nothing until kiwi-ctl shard reconnect "
-             "shard={}",
-             state->id);
-  }
-  return {std::string(commands::kShardHistoryCommand), std::to_string(history),
-          std::to_string(membership.cluster_id)};
+bool LossGuard::HoldsKeys() const {
+  keyspace::StripeSet all;
+  all.AddAll();
+  const keyspace::StripeLock lock(*local_.keyspace, all, keyspace::LockMode::kShared);
+  const StoredKeys keys = commands::FindStoredKeys(*local_.keyspace);
+  return keys.in_first_database || keys.in_other_databases;
 }
 
-void LossGuard::WatchForLostState() {
+void LossGuard::WatchForShard() {
+  if (!awaits_shard_ || (!local_.store->state()->sharded() && !HoldsKeys())) return;
+  awaits_shard_ = false;
+  host_.await_shard(false);
+}
+
+void LossGuard::WatchForMistakenCalls() {
   const int64_t now_ns = local_.clock->MonotonicNs();
   if (local_.bus->TakeMistaken()) mistaken_until_ns_ = now_ns + kMistakenHoldsNs;
-  const bool refuse = now_ns < mistaken_until_ns_ && !local_.store->state()->sharded();
-  if (std::exchange(refusing_, refuse) == refuse) return;
-  refuse_clients_(refuse);
-  if (refuse) {
+  const bool mistaken = now_ns < mistaken_until_ns_ && !local_.store->state()->sharded();
+  if (std::exchange(mistaken_, mistaken) == mistaken) return;
+  host_.refuse_clients(mistaken);
+  if (mistaken) {
     KIWI_LOG(kWarn,
              "refusing clients, because a sharded cluster expects a shard at this address and this "
              "node has no data of it");
   }
+}
+
+void LossGuard::WatchForDetachment() {
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  if (std::exchange(detached_, state->detached()) || !detached_) return;
+  KIWI_LOG(kWarn,
+           "this shard may have lost writes, and serves nothing until kiwi-ctl shard reconnect "
+           "shard={}",
+           state->id);
 }
 
 }  // namespace kiwi::shard

@@ -1,14 +1,12 @@
-// Detaches a shard whose cluster was recovered as a new one, or has accepted a loss. Its log may then lack
-// migrations, so it must not serve by its own slot map (shard/core/reconnect.h).
+// Keeps clients away from a shard that has lost all its disks. Such a shard looks like a new cluster, which would
+// serve all slots. Two signs tell it apart: the option shard.required, and calls of nodes that take it for a shard.
 //
-// A shard that has lost all its disks looks like a new cluster, which would serve all slots. So a node without
-// shard state refuses clients while other nodes take it for a member of a shard.
+// A shard that has lost only a part of its log is detached instead (shard/core/reconnect.h). The guard logs that.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
-#include <string>
-#include <vector>
 
 #include "base/status.h"
 #include "shard/node/service.h"
@@ -18,24 +16,37 @@ namespace kiwi::shard {
 // The class is thread-safe.
 class LossGuard {
  public:
-  // Create the guard before the server starts. Its thread calls `refuse_clients` when the answer changes.
-  LossGuard(const LocalShard& local, std::function<void(bool)> refuse_clients);
+  // The guard calls the functions in Start, and then on its own thread.
+  struct Host {
+    bool shard_required = false;
+    std::function<void(bool)> await_shard;     // It gets each new value of awaits_shard().
+    std::function<void(bool)> refuse_clients;  // It gets true while the mistaken calls go on.
+  };
 
-  // An only voter has applied its log by now, and is detached before this returns. So call it before clients or
-  // other services start. Other nodes check shortly after their election.
+  // Create the guard before the server starts.
+  LossGuard(const LocalShard& local, Host host);
+
+  // Call this before clients are served.
   Status Start();
   void Stop() { thread_.Stop(); }
 
+  // Returns true while a shard is required, and this cluster has never been seen as a shard or with keys. A cluster
+  // with keys has lost nothing, and goes on serving until it becomes the first shard.
+  bool awaits_shard() const { return awaits_shard_; }
+
  private:
-  // Returns the command that notes the present history, or nothing if none is due.
-  std::vector<std::string> DueCommand() const;
-  void WatchForLostState();
+  bool HoldsKeys() const;
+  void WatchForShard();
+  void WatchForMistakenCalls();
+  void WatchForDetachment();
 
   const LocalShard local_;
-  const std::function<void(bool)> refuse_clients_;
+  const Host host_;
+  std::atomic<bool> awaits_shard_;
   // Only the thread uses these.
   int64_t mistaken_until_ns_ = 0;
-  bool refusing_ = false;
+  bool mistaken_ = false;
+  bool detached_ = false;
   ServiceThread thread_;
 };
 

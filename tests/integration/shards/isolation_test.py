@@ -1,6 +1,7 @@
 """A shard that is removed, silent or wiped does no harm to the others, nor to their clients."""
 import shutil
 
+from testing.ports import free_port
 from testing.resp import encode, error_of, ok, unanswered
 from testing.shards import raft_address, shard_status
 from testing.wait import wait_until
@@ -45,13 +46,33 @@ def test_commands_that_wait_for_the_first_shard_leave_a_worker_free(start_shards
 
 
 def test_wiped_shard_serves_nothing(start_shards):
-    shards = start_shards(shards=2)
+    shards = start_shards(shards=2, args={"shard.required": "yes"})
     first, wiped = shards.servers
     key = shards.key_on(0)
+    first.pause()
     wiped.kill()
     shutil.rmtree(wiped.folder)
     wiped.folder.mkdir()
+    wiped.start()
+    for command in (("SET", key, "lost"), ("GET", key), ("EVAL", f"redis.call('SET', '{key}', 'lost')", 0)):
+        assert error_of(wiped.command(*command)) == "CLUSTERDOWN Hash slot not served"
+    assert wiped.command("CLUSTER", "SLOTS") == [] and b"cluster_state:fail" in wiped.command("CLUSTER", "INFO")
+
+    # The calls of another shard protect it even without the option.
+    first.resume()
+    wiped.stop()
+    del wiped.args["shard.required"]
     wiped.start(wait=False)
     wait_until("the node refuses clients", lambda: "lacks the data of its shard" in str(wiped.ask("GET", key)))
-    assert shard_status(wiped)["shard"] == 0
+    assert error_of(wiped.command("SHARD", "INIT")) and shard_status(wiped)["shard"] == 0
     ok(first.command("SET", key, "value"))
+
+
+def test_cluster_with_keys_serves_until_it_becomes_the_first_shard(start_node):
+    node = start_node({"cluster-enabled": "yes"})
+    ok(node.command("SET", "key", 1))
+    node.stop()
+    node.args["shard.required"] = "yes"
+    assert "a shard needs" in node.refused_start()
+    node.args["raft.port"] = free_port()
+    assert node.start().command("INCR", "key") == 2

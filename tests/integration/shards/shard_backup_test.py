@@ -1,13 +1,14 @@
 """Backs up a sharded cluster, restores all of its shards or one, and reconnects them."""
 import concurrent.futures
 import contextlib
+import re
 import shutil
 
 import pytest
 
 from testing.ctl import ctl, succeeded
 from testing.keys import KEY_FILE
-from testing.resp import RespError, ok
+from testing.resp import RespError, error_of, ok
 from testing.shards import Shards, key_slot, shard_status
 from testing.wait import wait_until
 
@@ -151,6 +152,43 @@ def test_recovered_shard_waits_and_lost_first_shard_can_be_forgotten(start_shard
     assert contents(shards) == without(0, 8191)
 
 
+@pytest.mark.parametrize("index", [pytest.param(0, marks=pytest.mark.soak), 1])
+def test_older_copy_of_a_data_directory_detaches_at_first_contact(start_shards, tmp_path, index):
+    shards = start_shards(2)
+    fill(shards)
+    server, left = shards.leader(index), (8192 * index, 8192 * index + 2000)
+    server.stop()
+    shutil.copytree(server.folder, tmp_path / "copy")
+    server.start()
+    shards.migrate(index, 1 - index, *left)
+    moved = next(key for key in KEYS if left[0] <= key_slot(key) <= left[1])
+    ok(shards.command("SET", moved, "newer"))
+    server.stop()
+    shutil.rmtree(server.folder)
+    shutil.copytree(tmp_path / "copy", server.folder)
+    server.start()
+
+    wait_until("the shard is detached", lambda: serves_nothing(shards.clusters[index]))
+    assert "is detached" in refusal(ctl("status", node=server))
+    succeeded(ctl("shard", "reconnect", node=shards.leader(1 - index)))
+    shards.await_agreement()
+    assert contents(shards) == KEYS | {moved: b"newer"}
+
+
+def test_only_node_that_has_lost_its_log_is_detached(start_shards):
+    shards = start_shards(1)
+    fill(shards)
+    server = shards.leader(0)
+    ok(server.command("SAVE"))
+    server.kill()
+    shutil.rmtree(server.folder / "log")
+    server.args["accept-lost-log"] = re.search(r"--accept-lost-log (\w+)", server.refused_start())[1]
+    server.start()
+    assert serves_nothing(shards.clusters[0])
+    succeeded(ctl("shard", "reconnect", node=server))
+    assert contents(shards) == KEYS
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_backups_during_migrations_have_every_key(start_shards, tmp_path, encrypted):
@@ -198,9 +236,9 @@ def test_archive_restores_one_shard_to_a_point(start_shards, tmp_path):
 def test_accepted_loss_detaches_the_shard(start_shards):
     shards = start_shards(2, nodes=3, args={"raft.fsync": "everysec", "fault.enabled": "yes", "fault.boot-id": "one"})
     fill(shards)
-    cluster = shards.clusters[1]
+    cluster, key = shards.clusters[1], shards.key_on(1)
     with cluster.leader().client() as client:
-        ok(client.command("SET", shards.key_on(1), KEYS[shards.key_on(1)]))
+        ok(client.command("SET", key, KEYS[key]))
         assert client.command("WAITAOF", 1, 2, 0) == [1, 2]
     for server in cluster.servers:
         server.kill()
@@ -209,7 +247,8 @@ def test_accepted_loss_detaches_the_shard(start_shards):
         server.start(wait=False)
     wait_until("the shard has a leader", lambda: [
         server.ask("RAFT.ACCEPT_LOSS") for server in cluster.servers] and cluster.agreed_leader(), pause=0.5)
-    wait_until("the shard is detached", lambda: serves_nothing(cluster))
+    assert error_of(cluster.leader().command("SET", key, "lost")).startswith("CLUSTERDOWN")
+    assert serves_nothing(cluster)
     succeeded(ctl("shard", "reconnect", node=shards.leader(0)))
     shards.await_agreement()
     assert contents(shards) == KEYS

@@ -9,7 +9,9 @@ import pytest
 from testing import certificates, paths
 from testing.cluster import STEADY
 from testing.ctl import LocalCluster, ctl, ctl_command, succeeded
-from testing.resp import ok
+from testing.exposition import get
+from testing.ports import free_port
+from testing.resp import error_of, ok
 from testing.shards import SLOTS, key_slot, migrations, raft_address, shard_status, slot_counts
 from testing.wait import wait_until
 
@@ -195,13 +197,16 @@ def test_rebalance_fails_if_a_full_shard_leaves_the_data_uneven(start_shards):
 
 
 @pytest.mark.soak
-def test_a_member_without_cluster_enabled_hands_the_leadership_over(start_shards):
+def test_a_member_without_cluster_enabled_is_unhealthy_and_does_not_lead(start_shards):
     shards = start_shards(shards=1, args=STEADY)
     cluster, first = shards.clusters[0], shards.leader(0)
     plain = cluster.new_node()
-    plain.args |= {"cluster-enabled": "no", "raft.join": raft_address(first)}
+    plain.args |= {"cluster-enabled": "no", "raft.join": raft_address(first), "metrics.port": free_port()}
     plain.start(wait=False)
     wait_until("it votes", lambda: plain.id in cluster.voters())
+    wait_until("it is unhealthy", lambda: "lacks cluster-enabled" in str(get(plain.args["metrics.port"], "/health")))
+    assert error_of(plain.command("GET", "key")).startswith("MISCONF")
     term = first.status()["term"]
-    wait_until("it takes over", lambda: first.ask("RAFT.TRANSFER_LEADER", plain.id) and plain.status()["term"] > term)
-    wait_until("the shard serves again", lambda: first.ask("SET", "key", 1) == "OK", 30)
+    assert error_of(first.command("RAFT.TRANSFER_LEADER", plain.id))
+    assert plain.status()["term"] == term
+    ok(first.command("SET", "key", 1))

@@ -143,6 +143,15 @@ TEST_F(DivergenceTest, FollowerKeepsItsDataUntilTheLossIsAccepted) {
   EXPECT_EQ(Match(), leader_.core->last_index());
 }
 
+TEST_F(DivergenceTest, AcceptedLossIsTheFirstEntryOfTheTerm) {
+  const auto notice = [](const Membership&) { return std::make_shared<const std::string>("loss"); };
+  leader_.core =
+      std::move(*Core::Create({.id = 1, .applied = 3, .loss_notice = notice}, &leader_.log));
+  const LogIndex first = leader_.core->last_index() + 1;
+  Elect(/*accepted=*/true);
+  EXPECT_EQ(leader_.log.Entries(first, first + 1, UINT64_MAX)->front().bytes(), "loss");
+}
+
 TEST_F(DivergenceTest, EarlierAcceptanceDoesNotCoverLaterEntries) {
   leader_.log.SetMembership({.voters = {1, 2, 3}, .loss_accepted_term = 1});
   leader_.core = std::move(*Core::Create({.id = 1, .applied = 3}, &leader_.log));

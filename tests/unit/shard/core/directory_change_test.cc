@@ -137,16 +137,25 @@ TEST_F(DirectoryChangeTest, FenceHoldsAsLongAsTheUnlistingCanSucceed) {
 
 TEST_F(DirectoryChangeTest, RestoredFirstShardLearnsWhatItHasLost) {
   ShardState restored = ListedShards(2)[0];
-  HandOver(one_, three_, {0, 99});
   for (int i = 0; i < 9; ++i) Try(restored, SwitchBalancer{.balancing = i % 2 == 1});
   Tell(three_, restored);
   EXPECT_NE(three_.directory.Find(3), nullptr) << "a higher version is not enough to drop a shard";
 
   Tell(restored, three_);
-  EXPECT_EQ(restored.owned.ToString(), "100-16383");
   Tell(three_, restored);
   EXPECT_TRUE(three_.directory == restored.directory);
   EXPECT_EQ(restored.directory.shards.size(), 3U);
+}
+
+TEST_F(DirectoryChangeTest, ShardThatHasForgottenAMigrationDetaches) {
+  std::vector<ShardState> older = {one_, three_};
+  HandOver(one_, three_, {0, 99});
+  Tell(two_, one_);
+  EXPECT_FALSE(two_.detached());
+  for (ShardState& state : older) {
+    Tell(state, two_);
+    EXPECT_TRUE(state.detached() && state.owned.empty());
+  }
 }
 
 }  // namespace

@@ -58,7 +58,7 @@ TEST_F(ReconnectTest, AnyTwoMomentsGiveEachSlotOneOwnerWithACopy) {
         EXPECT_FALSE(state.migrating() || state.detached() || state.garbage.Overlaps(state.owned));
         EXPECT_EQ(state.directory.Origin(), 7u);
       }
-      EXPECT_EQ(dumps[1].state.owned, source_has && !active ? SlotSet() : moved_);
+      EXPECT_EQ(dumps[1].state.owned, source_has && !target_has ? SlotSet() : moved_);
       EXPECT_EQ(dumps[0].state.owned, SlotSet::All() - dumps[1].state.owned);
       EXPECT_EQ(plans[1].emptied, survey.lost);
     }
@@ -72,6 +72,37 @@ TEST_F(ReconnectTest, OlderCopyCountsAsOutdated) {
   EXPECT_EQ(survey.outdated, moved_);
   EXPECT_EQ(survey.slots.SlotsOf(1), SlotSet::All());
   EXPECT_EQ(survey.slots.At(10).epoch, 3u);
+}
+
+TEST_F(ReconnectTest, ReadyCopyLosesAgainstASourceThatHasServedSince) {
+  const ShardState& ready = targets_[2];
+  ASSERT_EQ(ready.Arriving(), moved_);
+  ShardState aborted = sources_[3];
+  Isolate(aborted, 9);
+  ShardState reconnected = sources_.front();
+  ++reconnected.directory.version;
+  for (const ShardState& source : {aborted, reconnected})
+    EXPECT_EQ(SurveySlots(std::vector{source, ready}).slots.SlotsOf(1), SlotSet::All());
+}
+
+TEST_F(ReconnectTest, ReadyCopyIsWholeIfOnlyTheTargetHasHeardOfTheCommit) {
+  ShardState ready = targets_[2];
+  ready.MergeSlots(sources_.back().directory.slots);
+  const SlotSurvey survey = SurveySlots(std::vector{sources_.front(), ready});
+  EXPECT_TRUE(survey.whole());
+  EXPECT_EQ(survey.slots.SlotsOf(2), moved_);
+}
+
+TEST_F(ReconnectTest, OnlyStatesFromBeforeAMigrationHaveForgottenIt) {
+  const SlotMap& last = sources_.back().directory.slots;
+  for (const ShardState& source : sources_)
+    EXPECT_EQ(source.HasForgotten(last), source.owned.Contains(moved_));
+  for (const ShardState& target : targets_)
+    EXPECT_EQ(target.HasForgotten(last), (target.owned | target.Arriving()).empty());
+
+  SlotMap returned = last;
+  returned.Assign(moved_, 1, last.HighestEpoch() + 1);
+  EXPECT_TRUE(sources_.front().HasForgotten(returned));
 }
 
 TEST_F(ReconnectTest, IsolatedSourceCannotCommit) {

@@ -100,6 +100,7 @@ metrics.port 9722
 metrics.token-file /etc/kiwi/secrets/metrics-token
 {{- if .Values.shards }}
 cluster-enabled yes
+shard.required yes
 {{- end }}
 {{- if or .Values.shards (gt (int .Values.replicas) 1) }}
 raft.bind {{ $any }}
