@@ -16,9 +16,12 @@ namespace {
 
 void DetachShard(Context& ctx) {
   uint64_t cluster_id = 0;
-  if (!ParseUint64(ctx.args[1], &cluster_id)) return ctx.reply.Error(kSyntaxError);
-  ChangeShardState(ctx, [cluster_id](shard::ShardState& state) {
-    Detach(state, cluster_id);
+  uint64_t deployment = 0;
+  if (!ParseUint64(ctx.args[1], &cluster_id) || !ParseUint64(ctx.args[2], &deployment)) {
+    return ctx.reply.Error(kSyntaxError);
+  }
+  ChangeShardState(ctx, [&](shard::ShardState& state) {
+    if (deployment == 0 || deployment == state.directory.deployment) Detach(state, cluster_id);
     return Status();
   });
 }
@@ -68,7 +71,7 @@ constexpr CommandSpec ReconnectLogRow(std::string_view name, Handler handler, in
 }
 
 constexpr CommandSpec kReconnectLogCommands[] = {
-    ReconnectLogRow(kShardDetachCommand, DetachShard, 2,
+    ReconnectLogRow(kShardDetachCommand, DetachShard, 3,
                     "Detaches a shard that may have lost a part of its log."),
     ReconnectLogRow(kShardIsolateCommand, IsolateShard, 2, "Cuts a shard off from the others."),
     ReconnectLogRow(kShardReconnectCommand, ReconnectShard, 2,

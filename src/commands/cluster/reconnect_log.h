@@ -5,7 +5,7 @@
 
 namespace kiwi::commands {
 
-// <cluster id>
+// <cluster id> <deployment>: the shard must still have this deployment id, unless it is 0.
 inline constexpr std::string_view kShardDetachCommand = "_shard-detach";
 // <deployment>
 inline constexpr std::string_view kShardIsolateCommand = "_shard-isolate";

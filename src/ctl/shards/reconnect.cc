@@ -31,18 +31,18 @@ bool WasGivenUp(const shard::ShardState& state, std::span<const shard::ShardStat
   });
 }
 
-// Returns a line for each shard that would delete keys which no migration has copied. A restored shard
-// normally has slots that have migrated since. But the slots of a shard that was given up have begun anew.
-std::string DescribeDiscards(std::span<const shard::ShardState> states,
-                             const shard::SlotMap& owners) {
-  std::string lines;
-  for (const shard::ShardState& state : states) {
-    const shard::SlotSet slots = state.owned - owners.SlotsOf(state.id);
-    if (slots.empty() || !WasGivenUp(state, states)) continue;
-    lines += fmt::format("{} was given up, and loses its keys of the slots {}\n",
-                         ShardName(state.id), slots.ToString());
-  }
-  return lines;
+// Returns a line if the shard would delete keys that no migration has copied. A restored shard normally has slots
+// that have migrated since. But the slots of a shard that was given up have begun anew, and a shard that still
+// serves loses slots only to the backup of another history.
+std::string DescribeDiscard(const shard::ShardState& present,
+                            std::span<const shard::ShardState> states,
+                            const shard::SlotMap& owners) {
+  const shard::ShardState state = Undetached(present);
+  const shard::SlotSet slots = state.owned - state.Frozen() - owners.SlotsOf(state.id);
+  const bool given_up = WasGivenUp(state, states);
+  if (slots.empty() || (present.detached() && !given_up)) return {};
+  return fmt::format("{} {}, and loses its keys of the slots {}\n", ShardName(state.id),
+                     given_up ? "was given up" : "has served another history", slots.ToString());
 }
 
 class Reconnector {
@@ -155,7 +155,9 @@ class Reconnector {
     if (!survey.outdated.empty()) {
       lines += "the slots " + survey.outdated.ToString() + " lack the writes since they migrated\n";
     }
-    const std::string discards = DescribeDiscards(states, survey.slots);
+    std::string discards;
+    for (const auto& [id, member] : members_)
+      discards += DescribeDiscard(member.dump.state, states, survey.slots);
     lines += discards;
     if ((survey.whole() && discards.empty()) || options_.accept_loss) return lines;
     return Status(StatusCode::kInvalidArgument,

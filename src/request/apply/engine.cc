@@ -58,7 +58,7 @@ bool WaitsToJoin(const EngineOptions& options) {
 // there, so the entry detaches it. It does nothing in a cluster without shards.
 raft::Payload MakeLossNotice(const raft::Membership& membership, const raft::EntryTime& time) {
   const std::string cluster_id = std::to_string(membership.cluster_id);
-  const std::string_view args[] = {commands::kShardDetachCommand, cluster_id};
+  const std::string_view args[] = {commands::kShardDetachCommand, cluster_id, "0"};
   auto data = std::make_shared<std::string>();
   raft::AppendEnvelope({.time = time}, data.get());
   raft::AppendCommand(/*db=*/0, args, data.get());

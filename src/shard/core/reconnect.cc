@@ -12,6 +12,7 @@ namespace kiwi::shard {
 namespace {
 
 constexpr char kReconnected[] = "the shards were reconnected";
+constexpr size_t kFormerDeploymentsMax = 64;
 
 const Directory& NewestDirectory(std::span<const ShardState> states) {
   return std::ranges::max_element(states, {},
@@ -104,6 +105,13 @@ ShardState Undetached(const ShardState& state) {
 }
 
 void Isolate(ShardState& state, uint64_t deployment) {
+  // A detached shard supersedes nobody, because it may be a backup of a cluster that still runs.
+  if (!state.isolated && !state.detached()) {
+    std::vector<uint64_t>& former = state.former_deployments;
+    if (former.size() >= kFormerDeploymentsMax) former.erase(former.begin());
+    former.push_back(state.directory.deployment);
+  }
+  state.isolated = true;
   state.directory.origin = state.directory.Origin();
   state.directory.deployment = deployment;
   for (Migration& migration : state.exports) {
@@ -111,6 +119,11 @@ void Isolate(ShardState& state, uint64_t deployment) {
     migration.phase = Phase::kFailed;
     migration.error = kReconnected;
   }
+}
+
+// No shard is reconnected before all are isolated, so none of those has a former id any more.
+bool Supersedes(const ShardState& state, uint64_t deployment) {
+  return !state.isolated && std::ranges::count(state.former_deployments, deployment) > 0;
 }
 
 SlotSurvey SurveySlots(std::span<const ShardState> states) {
@@ -194,6 +207,7 @@ Status Reconnect(ShardState& state, const Reconnection& plan) {
   state.owned = plan.directory.slots.SlotsOf(plan.id);
   state.garbage = SlotSet::All() - state.owned;
   state.detached_from.clear();
+  state.isolated = false;
   EndMigrations(state.exports, plan.directory.slots);
   EndMigrations(state.imports, plan.directory.slots);
   return {};

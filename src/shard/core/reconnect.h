@@ -2,7 +2,7 @@
 // rules, without I/O. `kiwi-ctl shard reconnect` carries them out (docs/guides/restore.md).
 //
 // 1. A shard that may have forgotten migrations is *detached*. It serves nothing, and knows no other node.
-//    A restore, a recovery and an accepted loss detach it at once; an older copy, when it sees a newer slot map.
+//    A restore, a recovery and an accepted loss detach it at once; an older copy, when it hears from the others.
 // 2. The operator's tool *isolates* all shards. Each gets a deployment id of its own, so no slot changes its owner.
 // 3. The tool reads all states, and finds the newest copy of each slot.
 // 4. It *reconnects* each shard to a directory with a new deployment id, to which no replaced shard has access.
@@ -26,6 +26,10 @@ void Detach(ShardState& state, uint64_t cluster_id);
 ShardState Undetached(const ShardState& state);
 // Gives the shard this deployment id, and ends its undecided exports. It goes on serving its slots.
 void Isolate(ShardState& state, uint64_t deployment);
+
+// Returns true if a shard with this deployment id has missed a reconnection of this one, which makes it a replaced or
+// forgotten shard, or an older copy. It must detach, because others may serve its slots.
+bool Supersedes(const ShardState& state, uint64_t deployment);
 
 // Says which shard has the newest copy of each slot.
 struct SlotSurvey {

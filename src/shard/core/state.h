@@ -56,6 +56,9 @@ struct ShardState {
   std::vector<Migration> imports;
   // A detached shard keeps its former state here, encoded (reconnect.h).
   std::string detached_from;
+  bool isolated = false;  // A reconnection has begun, and has not ended here.
+  // The shard has served under these deployment ids before its latest reconnections.
+  std::vector<uint64_t> former_deployments;
 
   bool sharded() const { return id != kNoShard; }
   bool detached() const { return !detached_from.empty(); }
@@ -71,7 +74,8 @@ struct ShardState {
   void MergeSlots(const SlotMap& map);
 
   static auto Fields(auto& s) {
-    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports, s.detached_from);
+    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports, s.detached_from,
+                    s.isolated, s.former_deployments);
   }
   bool operator==(const ShardState&) const = default;
 };

@@ -1,9 +1,11 @@
 #include "shard/directory/loss_guard.h"
 
 #include <memory>
+#include <string>
 #include <utility>
 
 #include "base/log.h"
+#include "commands/cluster/reconnect_log.h"
 #include "commands/cluster/shard.h"
 #include "keyspace/keyspace.h"
 
@@ -27,6 +29,7 @@ Status LossGuard::Start() {
   return thread_.Start("kiwi-loss", kLossGuardTickMs, [this] {
     WatchForShard();
     WatchForMistakenCalls();
+    DetachIfSuperseded();
     WatchForDetachment();
   });
 }
@@ -56,6 +59,19 @@ void LossGuard::WatchForMistakenCalls() {
              "refusing clients, because a sharded cluster expects a shard at this address and this "
              "node has no data of it");
   }
+}
+
+// A removed shard has no slots, and goes on redirecting clients. After a failure, the next report tries again.
+void LossGuard::DetachIfSuperseded() {
+  const uint64_t superseded = local_.bus->TakeSuperseded();
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  if (superseded != state->directory.deployment || state->directory.Find(state->id) == nullptr ||
+      !local_.node->is_leader()) {
+    return;
+  }
+  (void)local_.waiter->Log({std::string(commands::kShardDetachCommand),
+                            std::to_string(local_.node->membership().cluster_id),
+                            std::to_string(superseded)});
 }
 
 void LossGuard::WatchForDetachment() {

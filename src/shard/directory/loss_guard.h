@@ -1,7 +1,8 @@
 // Keeps clients away from a shard that has lost all its disks. Such a shard looks like a new cluster, which would
 // serve all slots. Two signs tell it apart: the option shard.required, and calls of nodes that take it for a shard.
 //
-// A shard that has lost only a part of its log is detached instead (shard/core/reconnect.h). The guard logs that.
+// A shard that has lost only a part of its log is detached instead (shard/core/reconnect.h). The guard logs that,
+// and detaches a shard that turns out to have missed a reconnection.
 #pragma once
 
 #include <atomic>
@@ -38,6 +39,7 @@ class LossGuard {
   bool HoldsKeys() const;
   void WatchForShard();
   void WatchForMistakenCalls();
+  void DetachIfSuperseded();
   void WatchForDetachment();
 
   const LocalShard local_;

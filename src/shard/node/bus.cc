@@ -7,6 +7,7 @@
 
 #include "base/check.h"
 #include "shard/core/codec.h"
+#include "shard/core/reconnect.h"
 
 namespace kiwi::shard {
 namespace {
@@ -15,12 +16,14 @@ namespace {
 struct BusReplyHead {
   StatusCode code = StatusCode::kOk;
   bool handled = false;
+  uint64_t superseded = 0;  // This is the caller's deployment id if it has missed a reconnection.
 
-  static auto Fields(auto& h) { return std::tie(h.code, h.handled); }
+  static auto Fields(auto& h) { return std::tie(h.code, h.handled, h.superseded); }
 };
 
-raft::CallMessage EncodeBusReply(Result<std::string> result, bool handled) {
-  return {Encode(BusReplyHead{result.status().code(), handled}),
+raft::CallMessage EncodeBusReply(Result<std::string> result, bool handled,
+                                 uint64_t superseded = 0) {
+  return {Encode(BusReplyHead{result.status().code(), handled, superseded}),
           result.ok() ? *std::move(result) : std::string(result.status().message())};
 }
 
@@ -57,10 +60,12 @@ void Bus::Call(const Address& to, Method method, std::string request, int64_t ti
 
 void Bus::Try(const Address& to, ShardId shard, Method method,
               std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done) {
-  auto on_reply = [done = std::move(done)](Result<raft::CallMessage> reply, bool sent) {
+  auto on_reply = [done = std::move(done), superseded = superseded_](
+                      Result<raft::CallMessage> reply, bool sent) {
     if (!reply.ok()) return done(reply.status(), sent);
     const std::optional<BusReplyHead> head = Decode<BusReplyHead>(reply->head);
     if (!head) return done(Status(StatusCode::kSerialization, "a reply is malformed"), true);
+    if (head->superseded != 0) *superseded = head->superseded;
     if (head->code == StatusCode::kOk) return done(std::move(reply->body), true);
     done(RemoteError(head->code, std::move(reply->body)), head->handled);
   };
@@ -95,8 +100,10 @@ void Bus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
   const Result<const Service*> service =
       head ? Admit(*head) : Status(StatusCode::kSerialization, "a request is malformed");
   if (!service.ok()) {
-    if (head && head->shard != kNoShard && !self_.state()->sharded()) mistaken_ = true;
-    return reply(EncodeBusReply(service.status(), /*handled=*/false));
+    const std::shared_ptr<const ShardState> state = self_.state();
+    if (head && head->shard != kNoShard && !state->sharded()) mistaken_ = true;
+    const uint64_t superseded = head && Supersedes(*state, head->deployment) ? head->deployment : 0;
+    return reply(EncodeBusReply(service.status(), /*handled=*/false, superseded));
   }
   (*service)->handler(std::move(request.body),
                       [reply = std::move(reply)](Result<std::string> result) {

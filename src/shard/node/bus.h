@@ -77,6 +77,8 @@ class Bus final : private raft::Callee {
   // Returns true if, since the last call, a node has taken this one for a member of a shard although it has no
   // shard state.
   bool TakeMistaken() { return mistaken_.exchange(false); }
+  // Returns a deployment id that another node has called superseded since the last call (reconnect.h), or 0.
+  uint64_t TakeSuperseded() { return superseded_->exchange(0); }
 
  private:
   struct Service {
@@ -93,6 +95,9 @@ class Bus final : private raft::Callee {
   raft::Calls& calls_;
   const Self& self_;
   std::atomic<bool> mistaken_{false};
+  // Calls share it, because they may end after the bus is destroyed.
+  const std::shared_ptr<std::atomic<uint64_t>> superseded_ =
+      std::make_shared<std::atomic<uint64_t>>(0);
   std::map<Method, Service> services_;  // It is constant once the transport runs.
 };
 

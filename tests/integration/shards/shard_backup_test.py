@@ -115,8 +115,9 @@ def test_one_restored_shard_gives_up_slots_that_have_left(start_shards, tmp_path
     assert shards.count_keys() == len(without(*gained))
     fill(shards)
 
-    # The replaced shard has no access to the others if it returns.
+    # The replaced shard has no access to the others if it returns, and stops serving.
     former.start()
+    wait_until("the former shard is detached", lambda: "CLUSTERDOWN" in str(former.command("GET", moved)))
     shards.migrate(lost, other, *gained)
     assert contents(shards) == KEYS
     assert shard_status(former)["sharded-cluster"] != shard_status(restored.leader())["sharded-cluster"]
@@ -255,7 +256,7 @@ def test_accepted_loss_detaches_the_shard(start_shards):
 
 
 @pytest.mark.soak
-def test_forgotten_shard_keeps_its_keys_until_their_loss_is_accepted(start_shards):
+def test_forgotten_shard_keeps_its_keys_until_their_loss_is_accepted(start_shards, tmp_path):
     shards = start_shards(1)
     second = shards.add_shard(shards.new_cluster(3).start())
     shards.migrate(0, 1, 8192, 16383)
@@ -270,10 +271,28 @@ def test_forgotten_shard_keeps_its_keys_until_their_loss_is_accepted(start_shard
 
     for server in second.servers:
         server.start(wait=False)
+    wait_until("the forgotten shard is detached", lambda: serves_nothing(second))
     assert "loses its keys of the slots 8192-16383" in refusal(ctl("shard", "reconnect", address(second), node=first))
-    assert second.leader().command("DBSIZE") == len(without(0, 8191))
+    succeeded(ctl("backup", "--local", tmp_path / "saved", node=second.leader()))
+    saved = restore(shards, tmp_path / "saved").leader()
+    succeeded(ctl(*forget, node=saved))
+    assert saved.command("DBSIZE") == len(without(0, 8191))
     accepted = ctl("shard", "reconnect", address(second), "--accept-loss", node=first)
     assert "shard 2 serves no slots" in succeeded(accepted)
+
+
+@pytest.mark.soak
+def test_backup_of_another_history_takes_no_slots_unasked(start_shards, tmp_path):
+    shards = start_shards(2)
+    succeeded(ctl("backup", tmp_path / "monday", node=shards.leader(0)))
+    shards.migrate(0, 1, 0, 2000)
+    succeeded(ctl("backup", tmp_path / "tuesday", node=shards.leader(0)))
+    shards.clusters = [restore(shards, tmp_path / "monday" / f"shard-{number}") for number in (1, 2)]
+    succeeded(ctl("shard", "reconnect", address(shards.clusters[1]), node=shards.leader(0)))
+    shards.leader(1).kill()
+    later = restore(shards, tmp_path / "tuesday" / "shard-2")
+    refused = refusal(ctl("shard", "reconnect", address(later), node=shards.leader(0)))
+    assert "shard 1 has served another history, and loses its keys of the slots 0-2000" in refused
 
 
 @pytest.mark.soak

@@ -105,6 +105,18 @@ TEST_F(ReconnectTest, OnlyStatesFromBeforeAMigrationHaveForgottenIt) {
   EXPECT_TRUE(sources_.front().HasForgotten(returned));
 }
 
+TEST_F(ReconnectTest, OnlyARunningShardSupersedesItsFormerIdAndOnlyOnceReconnected) {
+  std::vector<ShardDump> dumps = {{sources_.back()}, {targets_.back()}};
+  Detach(dumps[1].state, 5);
+  for (ShardDump& dump : dumps) Isolate(dump.state, 8 + dump.state.id);
+  EXPECT_FALSE(Supersedes(dumps[0].state, 7));
+  const std::vector<Reconnection> plans = PlanReconnection(dumps, 11);
+  for (size_t i = 0; i < 2; ++i) ASSERT_TRUE(Reconnect(dumps[i].state, plans[i]).ok());
+  EXPECT_TRUE(Supersedes(dumps[0].state, 7));
+  EXPECT_FALSE(Supersedes(dumps[0].state, 10));
+  EXPECT_FALSE(Supersedes(dumps[1].state, 7));
+}
+
 TEST_F(ReconnectTest, IsolatedSourceCannotCommit) {
   ShardState frozen = sources_[3];
   ASSERT_EQ(frozen.Frozen(), moved_);
