@@ -51,13 +51,14 @@ Result<Value> StoreBackup(Result<Value> reply, Client* client, NewFile& file,
 
 Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
                           const std::shared_ptr<const storage::Keyring>& keys,
-                          const BackupCheck& check) {
+                          const BackupCheck& check, const std::function<Status()>& on_begun) {
   NewFile file(path);
   KIWI_RETURN_IF_ERROR(file.Create());
   std::unique_ptr<Client> client;
   std::vector<std::string> begin = {"RAFT.FETCH_BACKUP", "0"};
   if (stale) begin.emplace_back("STALE");
   Result<Value> reply = cluster->TellAny(begin, &client);
+  if (on_begun && reply.ok() && !reply->error) KIWI_RETURN_IF_ERROR(on_begun());
   return StoreBackup(std::move(reply), client.get(), file, path, keys, check);
 }
 

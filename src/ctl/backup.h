@@ -17,10 +17,11 @@ using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&)
 
 // The file appears only if it passes VerifyBackup and `check`, and replaces none. Returns a map for people: path, index of the
 // last log entry that it covers, term, bytes; or the server's error. With `stale`, the backup may lack
-// acknowledged writes, and the node needs no leader.
+// acknowledged writes, and the node needs no leader. `on_begun` is called once the node has written its checkpoint.
 Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
                           const std::shared_ptr<const storage::Keyring>& keys,
-                          const BackupCheck& check = nullptr);
+                          const BackupCheck& check = nullptr,
+                          const std::function<Status()>& on_begun = nullptr);
 // Fetches a backup with all acknowledged writes over this connection, and works like the function above.
 Result<Value> FetchBackup(Client* client, const std::string& path,
                           const std::shared_ptr<const storage::Keyring>& keys);

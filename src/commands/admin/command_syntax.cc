@@ -304,6 +304,7 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"shard|add", "host:port"},
     {"shard|balancer", "(ON | OFF)"},
     {"shard|drain", "id [CANCEL]"},
+    {"shard|hold", "id milliseconds"},
     {"shard|isolate", "id"},
     {"shard|plan", "[SLOTS]"},
     {"shard|reconnect", "plan"},

@@ -13,6 +13,7 @@
 #include "commands/core/args.h"
 #include "commands/core/command.h"
 #include "commands/core/help.h"
+#include "commands/views/migration_view.h"
 #include "commands/views/server_view.h"
 #include "commands/views/shards_view.h"
 #include "shard/core/codec.h"
@@ -66,6 +67,17 @@ void ShardRemove(Context& ctx) {
   ShardsView* const shards = ShardsOf(ctx);
   if (shards == nullptr || !ShardAndWordArgs(ctx, "force", &id, &force)) return;
   ReplyShardStatus(ctx.reply, shards->Remove(id, force));
+}
+
+void ShardHold(Context& ctx) {
+  constexpr int64_t kDurationMsMax = 60'000;
+  int64_t id = 0;
+  int64_t duration_ms = 0;
+  if (ShardsOf(ctx) == nullptr || !RangeArg(ctx, ctx.args[2], 0, INT64_MAX, &id) ||
+      !RangeArg(ctx, ctx.args[3], 0, kDurationMsMax, &duration_ms)) {
+    return;
+  }
+  ReplyShardStatus(ctx.reply, ctx.server->migration->Hold(static_cast<uint64_t>(id), duration_ms));
 }
 
 void ChangeDirectory(Context& ctx) {
@@ -166,6 +178,9 @@ void ShardHelp(Context& ctx) {
       "    Return the encoded state of this shard, for `kiwi-ctl shard reconnect`.",
       "HEALTH",
       "    Show the health score of each node, from 0 to 100, with its reason.",
+      "HOLD <id> <milliseconds>",
+      "    Keep this node from giving slots away for up to a minute; 0 ends the hold <id>. The",
+      "    reply is TRYAGAIN until an earlier handover has ended. `kiwi-ctl backup` calls it.",
       "INIT",
       "    Make this cluster shard 1, with all slots and its data in place.",
       "ISOLATE <id>",
@@ -221,6 +236,15 @@ constexpr CommandSpec kShardSubcommands[] = {
      .since = "7.0.0",
      .complexity = "O(1)",
      .summary = kHelpSummary},
+    {.name = "hold",
+     .handler = ShardHold,
+     .arity = 4,
+     .flags = kAdmin | kNoScript | kNoMulti | kStale,
+     .group = Group::kRaft,
+     .categories = kCatAdmin | kCatDangerous,
+     .since = "7.0.0",
+     .complexity = "O(1)",
+     .summary = "Keeps this node from giving slots away for a while."},
     ShardOperation("init", ShardInit, 2, "Makes this cluster the first shard."),
     ShardOperation("isolate", ShardIsolate, 3, "Cuts this shard off, to reconnect it."),
     ShardQuestion("plan", ShardPlan, -2, "Returns what the balancer would do, without doing it."),

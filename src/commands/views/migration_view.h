@@ -30,6 +30,9 @@ class MigrationView {
   virtual Status Begin(shard::ShardId target, const shard::SlotSet& slots) = 0;
   // Aborts all migrations from this shard that are not committed. Returns kInvalidArgument if there is none.
   virtual Status Cancel() = 0;
+  // Keeps this node from beginning to hand slots over for so long, in place of an earlier hold with this id.
+  // Returns kBusy if the hold is set, but a handover has begun before and not ended yet.
+  virtual Status Hold(uint64_t id, int64_t duration_ms) = 0;
 
   virtual std::shared_ptr<const shard::ShardState> state() const = 0;
   // Returns the name of the shard's leader, as far as it is known, or an empty string.

@@ -3,6 +3,7 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <atomic>
 #include <chrono>
 #include <cinttypes>
 #include <cstdio>
@@ -15,9 +16,11 @@
 #include <utility>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/new_file.h"
 #include "ctl/backup.h"
 #include "ctl/offline/stored_checkpoint.h"
+#include "ctl/shards/migration_hold.h"
 #include "ctl/shards/shard_dump.h"
 #include "ctl/shards/topology.h"
 #include "shard/core/reconnect.h"
@@ -56,28 +59,33 @@ shard::ShardState HeldThroughout(const shard::ShardState& before, shard::ShardSt
   return after;
 }
 
+// Calls `on_begun` once later migrations cannot affect the result.
 Result<ShardBackup> FetchShard(const Shard& wanted, const ClusterClientOptions& options,
-                               const std::string& path, const BackupKeys& keys, Clock* clock) {
+                               const std::string& path, const BackupKeys& keys, Clock* clock,
+                               FunctionRef<void()> on_begun) {
   const ClusterClientOptions access = OptionsFor(wanted, options);
   KIWI_ASSIGN_OR_RETURN(const shard::ShardDump before, DumpShard(access, clock));
-  ClusterClient cluster(access, clock);
-  std::optional<shard::ShardState> inside;
+  shard::ShardState inside;
+  // This estimate stays if the file is encrypted with a key that was not given.
+  const auto estimate = [&]() -> Status {
+    KIWI_ASSIGN_OR_RETURN(const shard::ShardDump after, DumpShard(access, clock));
+    inside = HeldThroughout(before.state, after.state);
+    on_begun();
+    return {};
+  };
   const auto keep = [&inside](const std::optional<CheckpointReport>& contents) {
     if (contents) inside = contents->shard;
     return Status();
   };
+  ClusterClient cluster(access, clock);
   KIWI_ASSIGN_OR_RETURN(const Value report,
-                        FetchBackup(&cluster, path, /*stale=*/false, keys, keep));
+                        FetchBackup(&cluster, path, /*stale=*/false, keys, keep, estimate));
   if (report.error) return Status(StatusCode::kUnavailable, report.text);
-  if (!inside) {  // The file is encrypted with a key that was not given.
-    KIWI_ASSIGN_OR_RETURN(const shard::ShardDump after, DumpShard(access, clock));
-    inside = HeldThroughout(before.state, after.state);
-  }
-  if (inside->id != wanted.id || inside->detached()) {
+  if (inside.id != wanted.id || inside.detached()) {
     return Status(StatusCode::kUnavailable,
                   "it is not connected to the others; see kiwi-ctl shard reconnect");
   }
-  return ShardBackup{.state = *std::move(inside),
+  return ShardBackup{.state = std::move(inside),
                      .index = static_cast<uint64_t>(report["index"].number()),
                      .bytes = static_cast<uint64_t>(report["bytes"].number())};
 }
@@ -91,42 +99,40 @@ class FolderFetcher {
                 Clock* clock)
       : options_(options), folder_(std::move(folder)), keys_(std::move(keys)), clock_(clock) {}
 
+  // A round fails only if shards were added during it, or an election has interrupted the hold.
   Status Run() {
     constexpr int kRoundsMax = 8;
     for (int round = 0; round < kRoundsMax; ++round) {
       std::this_thread::sleep_for(std::chrono::milliseconds(100 * round));
       KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadTopology(options_, clock_));
       if (!topology.sharded()) return {StatusCode::kUnavailable, "the node knows no shards"};
-      KIWI_RETURN_IF_ERROR(FetchLacking(topology));
+      KIWI_RETURN_IF_ERROR(FetchAll(topology));
       std::vector<shard::ShardState> states;
       for (const auto& [id, backup] : backups_) states.push_back(backup.state);
       const shard::SlotSurvey survey = SurveySlots(states);
       if (survey.whole() && MissingShards(states).empty()) return WriteManifest(survey.slots);
-      // These slots have reached their owner only after its checkpoint.
-      for (const shard::ShardState& state : states) {
-        if (survey.announced.SlotsOf(state.id).Overlaps(Uncovered(survey))) Discard(state.id);
-      }
+      for (const auto& [id, backup] : backups_) std::remove(ShardFile(folder_, id).c_str());
+      backups_.clear();
     }
-    return {StatusCode::kUnavailable,
-            "some slots are in no shard's backup, because they keep migrating or have no owner; "
-            "see kiwi-ctl status, and turn the balancer off"};
+    return {StatusCode::kUnavailable, "some slots are in no shard's backup; see kiwi-ctl status"};
   }
 
  private:
-  void Discard(shard::ShardId id) {
-    std::remove(ShardFile(folder_, id).c_str());
-    backups_.erase(id);
-  }
-
-  // Fetches several shards at once, so that their moments lie close together.
-  Status FetchLacking(const Topology& topology) {
+  // Fetches several shards at once, so that the hold is short.
+  Status FetchAll(const Topology& topology) {
     constexpr size_t kParallelMax = 16;
+    MigrationHold hold(clock_);
+    KIWI_RETURN_IF_ERROR(hold.Acquire(topology, options_));
+    std::atomic<size_t> begun = 0;
+    const auto on_begun = [&] {
+      if (++begun == topology.shards.size()) hold.Release();
+    };
     for (auto next = topology.shards.begin(); next != topology.shards.end();) {
       std::vector<std::pair<const Shard*, std::future<Result<ShardBackup>>>> fetches;
       for (; next != topology.shards.end() && fetches.size() < kParallelMax; ++next) {
-        if (backups_.contains(next->id)) continue;
-        fetches.emplace_back(&*next, std::async(std::launch::async, [this, wanted = &*next] {
-          return FetchShard(*wanted, options_, ShardFile(folder_, wanted->id), keys_, clock_);
+        fetches.emplace_back(&*next, std::async(std::launch::async, [&, wanted = &*next] {
+          return FetchShard(*wanted, options_, ShardFile(folder_, wanted->id), keys_, clock_,
+                            on_begun);
         }));
       }
       for (auto& [wanted, fetch] : fetches) {

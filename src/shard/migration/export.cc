@@ -50,6 +50,7 @@ void Export::Run() {
     driver.OnDone(action, status, acknowledged_);
     if (!status.ok() && action.step.kind == StepKind::kAbort) SleepMs(20);
   }
+  controls_.gate.Leave();
 }
 
 std::optional<Migration> Export::Undecided() const {
@@ -85,14 +86,32 @@ void Export::AwaitResume(Phase phase) const {
   while (controls_.pause == phase && Undecided()) SleepMs(5);
 }
 
-// The last round before the freeze shows how long the freeze will take.
 Status Export::Copy() {
-  constexpr int kRoundsMax = 10;
-  constexpr int64_t kShortRoundMs = 20;
   KIWI_LOG(kInfo, "migrating slots target={} slots=\"{}\"", migration_.target,
            migration_.slots.ToString());
   KIWI_RETURN_IF_ERROR(SendRound());
   AwaitResume(Phase::kCopying);
+  for (;;) {
+    KIWI_RETURN_IF_ERROR(CatchUp());
+    if (controls_.gate.Enter(channel_.NowMs())) return {};
+    KIWI_RETURN_IF_ERROR(AwaitGate());
+  }
+}
+
+Status Export::AwaitGate() {
+  const int64_t end_ms = channel_.NowMs() + 1000;
+  while (controls_.gate.IsHeld(channel_.NowMs())) {
+    // An empty chunk tells the target that the migration is alive.
+    if (channel_.NowMs() >= end_ms || !Undecided()) return Push({});
+    SleepMs(5);
+  }
+  return {};
+}
+
+// The last round before the freeze shows how long the freeze will take.
+Status Export::CatchUp() {
+  constexpr int kRoundsMax = 10;
+  constexpr int64_t kShortRoundMs = 20;
   int64_t last_ms = INT64_MAX;
   for (int round = 0; round < kRoundsMax; ++round) {
     const int64_t begin_ms = channel_.NowMs();
@@ -111,19 +130,23 @@ Status Export::Copy() {
 
 Status Export::SendRound() {
   heard_ms_ = advanced_ms_ = channel_.NowMs();
-  for (Chunk chunk = reader_.Next(); !chunk.keys.empty(); chunk = reader_.Next()) {
-    if (!Undecided()) return GiveUp("the leader of the source has changed");
-    if (chunk.keys.size() > raft::kRecordBytesMax)
-      return GiveUp("a stream is too large to migrate; the limit is 1 GB");
-    controls_.keys_sent += chunk.count;
-    controls_.bytes_sent += chunk.keys.size();
-    const int64_t sent_unix_ms = channel_.UnixMs();
-    Channel::Pending reply = SendChunk(chunk, acknowledged_ + in_flight_.size());
-    const bool large = chunk.keys.size() > (size_t{8} << 20);
-    in_flight_.push_back({std::move(chunk), sent_unix_ms, std::move(reply)});
-    while (in_flight_.size() >= (large ? 1 : kChunksInFlight)) KIWI_RETURN_IF_ERROR(AwaitOldest());
-  }
+  for (Chunk chunk = reader_.Next(); !chunk.keys.empty(); chunk = reader_.Next())
+    KIWI_RETURN_IF_ERROR(Push(std::move(chunk)));
   while (!in_flight_.empty()) KIWI_RETURN_IF_ERROR(AwaitOldest());
+  return {};
+}
+
+Status Export::Push(Chunk chunk) {
+  if (!Undecided()) return GiveUp("the leader of the source has changed");
+  if (chunk.keys.size() > raft::kRecordBytesMax)
+    return GiveUp("a stream is too large to migrate; the limit is 1 GB");
+  controls_.keys_sent += chunk.count;
+  controls_.bytes_sent += chunk.keys.size();
+  const int64_t sent_unix_ms = channel_.UnixMs();
+  Channel::Pending reply = SendChunk(chunk, acknowledged_ + in_flight_.size());
+  const bool large = chunk.keys.size() > (size_t{8} << 20);
+  in_flight_.push_back({std::move(chunk), sent_unix_ms, std::move(reply)});
+  while (in_flight_.size() >= (large ? 1 : kChunksInFlight)) KIWI_RETURN_IF_ERROR(AwaitOldest());
   return {};
 }
 

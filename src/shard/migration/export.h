@@ -10,6 +10,7 @@
 #include "base/status.h"
 #include "shard/core/migration.h"
 #include "shard/migration/channel.h"
+#include "shard/migration/handover_gate.h"
 #include "shard/migration/key_reader.h"
 
 namespace kiwi::shard {
@@ -20,6 +21,7 @@ struct ExportControls {
   std::atomic<uint64_t> keys_sent{0};
   std::atomic<uint64_t> bytes_sent{0};
   std::atomic<int64_t> frozen_at_ns{0};  // This is the monotonic time of the last freeze.
+  HandoverGate gate;
 };
 
 // An export belongs to one thread. The pointers must outlive it.
@@ -43,8 +45,15 @@ class Export {
   Status Perform(const ExportDriver::Action& action);
   void AwaitResume(Phase phase) const;
 
+  // Returns ok once the slots may be frozen.
   Status Copy();
+  // Sends the changed keys until few are left.
+  Status CatchUp();
+  // Waits until no backup holds the gate, but at most for a second.
+  Status AwaitGate();
   Status SendRound();
+  // Sends the next chunk, and waits while too many are in flight.
+  Status Push(Chunk chunk);
   // Waits for the reply to the oldest chunk in flight. After an error that may pass, it sends them all again.
   Status AwaitOldest();
   Channel::Pending SendChunk(const Chunk& chunk, uint64_t number);

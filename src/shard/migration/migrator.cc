@@ -1,5 +1,6 @@
 #include "shard/migration/migrator.h"
 
+#include <algorithm>
 #include <chrono>
 #include <thread>
 
@@ -33,6 +34,18 @@ Status Migrator::Begin(ShardId target, const SlotSet& slots) {
 
 Status Migrator::Cancel() {
   return local_.store->Execute(commands::MakeStepCommand({StepKind::kCancel}));
+}
+
+// A migration leaves the gate only after its commit is applied, so the gate is read before the state.
+Status Migrator::Hold(uint64_t id, int64_t duration_ms) {
+  const int64_t now_ms = channel_.NowMs();
+  KIWI_RETURN_IF_ERROR(controls_.gate.Hold(id, now_ms, now_ms + duration_ms));
+  if (duration_ms == 0) return {};
+  const bool occupied = controls_.gate.occupied();
+  const std::shared_ptr<const ShardState> now = state();
+  if (occupied || std::ranges::count(now->exports, Phase::kCommitted, &Migration::phase) != 0)
+    return {StatusCode::kBusy, "Slots are being handed over."};
+  return {};
 }
 
 std::string Migrator::LeaderName(ShardId id) const {

@@ -26,6 +26,7 @@ class Migrator final : public commands::MigrationView {
 
   Status Begin(ShardId target, const SlotSet& slots) override;
   Status Cancel() override;
+  Status Hold(uint64_t id, int64_t duration_ms) override;
   std::shared_ptr<const ShardState> state() const override { return local_.store->state(); }
   std::string LeaderName(ShardId id) const override;
   commands::MigrationStats stats() const override;

@@ -8,8 +8,8 @@ import pytest
 
 from testing.ctl import ctl, succeeded
 from testing.keys import KEY_FILE
-from testing.resp import RespError, error_of, ok
-from testing.shards import Shards, key_slot, shard_status
+from testing.resp import RespError, error_of, info, ok
+from testing.shards import Shards, await_migration, key_slot, migrate_command, migrations, shard_status
 from testing.wait import wait_until
 
 KEYS = {f"key{i}": f"value{i}".encode() for i in range(200)}
@@ -190,6 +190,35 @@ def test_only_node_that_has_lost_its_log_is_detached(start_shards):
     assert contents(shards) == KEYS
 
 
+def test_hold_delays_the_handover_until_it_ends(start_shards, tmp_path):
+    shards = start_shards(2)
+    source, target, key = shards.leader(0), shards.leader(1), shards.key_on(0)
+    move = migrate_command(target, key_slot(key), key_slot(key))
+
+    def target_bytes():
+        with target.client() as client:
+            return int(info(client, "memory")["used_memory_dataset"])
+
+    # Changes still reach the target, and a backup ends only its own hold.
+    ok(source.command("SHARD", "HOLD", 1, 60_000))
+    ok(source.command(*move))
+    succeeded(ctl("backup", tmp_path / "backup", node=source))
+    before = target_bytes()
+    ok(source.command("SET", key, "x" * 100_000))
+    wait_until("the target has the key", lambda: target_bytes() > before + 90_000)
+    assert migrations(source)[0]["state"] == "copying"
+
+    # A hold expires, and a later one reports the handover that it is too late for.
+    ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "FROZEN"))
+    ok(source.command("SHARD", "HOLD", 1, 50))
+    await_migration(source, "frozen")
+    assert error_of(source.command("SHARD", "HOLD", 2, 60_000)).startswith("TRYAGAIN")
+    ok(source.command("DEBUG", "SLOTMIGRATION", "RESUME"))
+    await_migration(source, "success")
+    ok(shards.admin("SHARD", "HOLD", 2, 60_000))
+    assert target.command("STRLEN", key) == 100_000
+
+
 @pytest.mark.soak
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_backups_during_migrations_have_every_key(start_shards, tmp_path, encrypted):
@@ -203,13 +232,11 @@ def test_backups_during_migrations_have_every_key(start_shards, tmp_path, encryp
         while not backups.done():
             shards.migrate(owner, (owner + 1) % 3, 0, 3000)
             owner = (owner + 1) % 3
-    # A backup may give up, because this test keeps migrating one range of slots.
-    assert all(result.returncode == 0 or "keep migrating" in result.stderr for result in backups.result())
-    complete = [tmp_path / f"b{i}" for i, result in enumerate(backups.result()) if result.returncode == 0]
-    for folder in complete:
-        succeeded(ctl("check", folder, *["--key-file", tmp_path / "key"] * encrypted))
+    for i, result in enumerate(backups.result()):
+        succeeded(result)
+        succeeded(ctl("check", tmp_path / f"b{i}", *["--key-file", tmp_path / "key"] * encrypted))
     with contextlib.closing(Shards(args={KEY_FILE: tmp_path / "key"} if encrypted else {})) as clone:
-        clone.clusters = [restore(clone, complete[-1] / f"shard-{n}", 3 if n == 1 else 1) for n in (1, 2, 3)]
+        clone.clusters = [restore(clone, tmp_path / "b7" / f"shard-{n}", 3 if n == 1 else 1) for n in (1, 2, 3)]
         succeeded(ctl("shard", "reconnect", *map(address, clone.clusters), node=clone.leader(0)))
         clone.await_agreement()
         assert contents(clone) == KEYS and clone.count_keys() == len(KEYS)
@@ -300,7 +327,7 @@ def test_backup_and_restore_with_passwords_and_tls(start_shards, tmp_path):
     shards, folder = start_shards(2, tls=True), tmp_path / "backup"
     fill(shards)
     users = {"admin": ["~*", "+@all"], "monitor": ["+raft.status"],
-             "backup": ["+shard|status", "+shard|dump", "+raft.status", "+raft.fetch_backup"]}
+             "backup": ["+shard|status", "+shard|dump", "+shard|hold", "+raft.status", "+raft.fetch_backup"]}
     for user, rules in users.items():
         ok(shards.admin("ACL", "SETUSER", user, "on", ">secret", *rules))
     ok(shards.admin("CONFIG", "SET", "requirepass", "other"))
