@@ -23,9 +23,22 @@ void ActiveEvictor::RunCycle() {
   task_.Schedule();
 }
 
+bool ActiveEvictor::MakeRoom(uint64_t bytes) {
+  if (!memory_->evictor().enabled()) return false;
+  const request::Evictor::Victims victims = memory_->evictor().Choose(bytes);
+  Propose(victims);
+  node_->WakeLog();
+  return !victims.keys.empty();
+}
+
 void ActiveEvictor::Evict(UniqueTask& task) {
+  Propose(memory_->evictor().Choose(0));
+  task.Rearm();
+  node_->Kick(MayBlock::kYes);
+}
+
+void ActiveEvictor::Propose(const request::Evictor::Victims& victims) {
   request::MemoryLimiter& memory = *memory_;
-  const request::Evictor::Victims victims = memory.evictor().Choose(0);
   // The bytes count as freed when the last removal has been applied or has failed.
   const std::shared_ptr<void> freeing(
       nullptr, [&memory, bytes = victims.bytes](void*) { memory.budget().Freed(bytes); });
@@ -39,8 +52,6 @@ void ActiveEvictor::Evict(UniqueTask& task) {
                                         stats->Local().Add(request::Counter::kEvictedKeys);
                                     });
   }
-  task.Rearm();
-  node_->Kick(MayBlock::kYes);
 }
 
 }  // namespace kiwi::server

@@ -1,5 +1,7 @@
-// Evicts keys while no client writes, for example after maxmemory was lowered.
+// Evicts keys when no write of a client does so: after maxmemory was lowered, or for slots that arrive.
 #pragma once
+
+#include <cstdint>
 
 #include "raft/node/node.h"
 #include "request/admission/memory_limiter.h"
@@ -18,9 +20,13 @@ class ActiveEvictor {
   // Queues an eviction for a worker if the data exceeds maxmemory. Only the leader evicts, because
   // each node would choose different keys.
   void RunCycle();
+  // Proposes evictions that free memory for `bytes` more, or for a part, and counts it as free at once. Returns
+  // false if the bytes fit already, or no eviction can help. It may block, and the caller must hold no stripe.
+  bool MakeRoom(uint64_t bytes);
 
  private:
   void Evict(UniqueTask& task);
+  void Propose(const request::Evictor::Victims& victims);
 
   raft::Node* const node_;
   request::MemoryLimiter* const memory_;

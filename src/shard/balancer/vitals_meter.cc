@@ -4,6 +4,7 @@
 
 #include "keyspace/keyspace.h"
 #include "metrics/histogram.h"
+#include "shard/node/stored_data.h"
 #include "shard/plan/health.h"
 
 namespace kiwi::shard {
@@ -30,9 +31,10 @@ void VitalsMeter::Refresh() {
   const auto limit =
       static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
   vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->memory_bytes())};
+  vitals.evicts = EvictsKeys(*local_.keyspace);
   // Followers measure too, because they may lead before the next call.
   std::vector<uint64_t> slot_bytes;
-  if (local_.store->state()->sharded()) slot_bytes = MeasureSlots();
+  if (local_.store->state()->sharded()) slot_bytes = MeasureSlots(*local_.keyspace);
   MutexLock lock(mu_);
   measured_ = std::move(vitals);
   slot_bytes_.swap(slot_bytes);
@@ -53,20 +55,6 @@ uint64_t VitalsMeter::MeasureSyncUs() {
   }
   return std::max(sync_us_,
                   static_cast<uint64_t>(std::max<int64_t>(0, writer.sync_age_ns())) / 1000);
-}
-
-std::vector<uint64_t> VitalsMeter::MeasureSlots() const {
-  std::vector<uint64_t> bytes(kSlotCount);
-  for (int first = 0; first < kSlotCount; first += keyspace::kSlotsPerStripe) {
-    keyspace::StripeSet stripe;
-    stripe.AddSlot(static_cast<uint16_t>(first));
-    const keyspace::StripeLock lock(*local_.keyspace, stripe, keyspace::LockMode::kShared);
-    const keyspace::Db db(*local_.keyspace, 0, {});
-    for (int slot = first; slot < first + keyspace::kSlotsPerStripe; ++slot) {
-      bytes[slot] = db.BytesInSlot(static_cast<uint16_t>(slot));
-    }
-  }
-  return bytes;
 }
 
 Vitals VitalsMeter::Read() const {

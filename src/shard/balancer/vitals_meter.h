@@ -36,7 +36,6 @@ class VitalsMeter {
 
  private:
   uint64_t MeasureSyncUs();
-  std::vector<uint64_t> MeasureSlots() const;
 
   const LocalShard local_;
   commands::MembershipView& membership_;

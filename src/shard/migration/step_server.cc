@@ -4,9 +4,12 @@
 #include <memory>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "commands/cluster/migration_log.h"
+#include "request/admission/removal.h"
 #include "shard/core/codec.h"
+#include "shard/node/stored_data.h"
 
 namespace kiwi::shard {
 namespace {
@@ -20,8 +23,8 @@ Status TargetIsPurging() { return {StatusCode::kBusy, "the target is deleting ol
 
 }  // namespace
 
-StepServer::StepServer(const LocalShard& local, request::MemoryBudget* memory)
-    : local_(local), memory_(*memory) {
+StepServer::StepServer(const LocalShard& local, request::MemoryBudget* memory, Evict evict)
+    : local_(local), memory_(*memory), evict_(std::move(evict)) {
   const auto post = [this](std::string bytes, const Bus::Reply& reply) {
     if (!thread_.Post([this, request = std::move(bytes), reply]() mutable {
           Serve(std::move(request), reply);
@@ -68,7 +71,7 @@ void StepServer::StoreChunk(const StepRequest& request, std::string keys, const 
       import != nullptr && state->garbage.Overlaps(import->slots))
     return reply(TargetIsPurging());
   const uint64_t bytes = std::max<uint64_t>(request.growth_bytes, 1);
-  if (!memory_.Take(MemoryLimit(), bytes)) return reply(TargetIsFull());
+  if (const Status status = Reserve(bytes); !status.ok()) return reply(status);
   const auto done = [this, bytes, reply](const Status& status) {
     memory_.Return(bytes);
     reply(MakeReply(status));
@@ -85,14 +88,35 @@ Result<std::string> StepServer::MakeReply(const Status& status) const {
 Status StepServer::CheckOffer(const StepRequest& request) const {
   if (local_.node->feature_level() < request.feature_level)
     return {StatusCode::kInvalidArgument, "the target runs an older version; upgrade it first"};
-  if (request.step.kind == StepKind::kBegin && MemoryLimit() != 0 &&
-      !memory_.FitsAlone(MemoryLimit(), request.growth_bytes)) {
-    const bool frees = !local_.store->state()->garbage.empty();
-    return frees ? TargetIsPurging() : TargetIsFull();
-  }
+  if (request.step.kind == StepKind::kBegin) KIWI_RETURN_IF_ERROR(CheckRoom(request.growth_bytes));
   if (channel_.SharedVersion() < std::max<uint64_t>(request.shared_version, 1))
     return {StatusCode::kBusy, "the target lacks the latest users, functions or settings"};
   return {};
+}
+
+Status StepServer::CheckRoom(uint64_t bytes) const {
+  const uint64_t limit = MemoryLimit();
+  if (limit == 0 || memory_.FitsAlone(limit, bytes)) return {};
+  const std::shared_ptr<const ShardState> state = local_.store->state();
+  if (!state->garbage.empty()) return TargetIsPurging();
+  if (!EvictsKeys(*local_.keyspace) || bytes > limit) return TargetIsFull();
+  const std::vector<uint64_t> slot_bytes = MeasureSlots(*local_.keyspace);
+  uint64_t evictable = 0;
+  state->owned.ForEach([&](uint16_t slot) { evictable += slot_bytes[slot]; });
+  return memory_.FitsAlone(limit + evictable, bytes) ? Status() : TargetIsFull();
+}
+
+Status StepServer::Reserve(uint64_t bytes) {
+  constexpr int kAttemptsMax = 32;
+  for (int attempt = 0; attempt < kAttemptsMax; ++attempt) {
+    if (memory_.Take(MemoryLimit(), bytes)) return {};
+    if (!local_.store->state()->garbage.empty()) return TargetIsPurging();
+    // Clients may have evicted enough meanwhile.
+    if (!evict_(bytes)) return memory_.Take(MemoryLimit(), bytes) ? Status() : TargetIsFull();
+    // This record changes no key. Without waiting for it, the same keys could be chosen and counted again.
+    KIWI_RETURN_IF_ERROR(local_.waiter->Log({std::string(request::kExpireCommand)}));
+  }
+  return {StatusCode::kBusy, "the target is evicting keys"};
 }
 
 uint64_t StepServer::MemoryLimit() const {

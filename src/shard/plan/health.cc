@@ -188,6 +188,12 @@ uint64_t RoomOnMachine(const Vitals& vitals) {
 }
 
 uint64_t RoomInShard(const ShardSurvey& shard) {
+  if (IsCache(shard)) {
+    const Vitals& vitals = shard.Leader()->report->vitals;
+    Space limit = vitals.maxmemory;
+    limit.free_bytes = std::min(limit.total_bytes, limit.free_bytes + vitals.data_bytes);
+    return RoomIn(limit, kUnlimited);
+  }
   uint64_t room = kUnlimited;
   for (const NodeSurvey& node : shard.nodes) {
     if (!node.reports()) continue;
@@ -195,6 +201,16 @@ uint64_t RoomInShard(const ShardSurvey& shard) {
     room = std::min({room, RoomOnMachine(vitals), RoomIn(vitals.maxmemory, kUnlimited)});
   }
   return room;
+}
+
+bool IsCache(const ShardSurvey& shard) {
+  const NodeSurvey* const leader = shard.Leader();
+  if (leader == nullptr || !leader->report->vitals.evicts) return false;
+  return std::ranges::all_of(shard.nodes, [](const NodeSurvey& node) {
+    if (!node.reports()) return true;
+    const Vitals& vitals = node.report->vitals;
+    return RoomIn(vitals.maxmemory, kUnlimited) <= RoomOnMachine(vitals);
+  });
 }
 
 std::string DescribeBytes(uint64_t bytes) {

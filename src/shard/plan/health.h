@@ -61,8 +61,11 @@ std::string ProblemOf(const SpareState& spare);
 
 // Returns how many more bytes of data fit into a node's machine, beside the reserves.
 uint64_t RoomOnMachine(const Vitals& vitals);
-// Returns how many more bytes of data fit into each reporting node of a shard, and under its maxmemory.
+// Returns how many more bytes of data fit into each reporting node of a shard, and under its maxmemory. The data
+// of a cache count as room.
 uint64_t RoomInShard(const ShardSurvey& shard);
+// Returns true if the shard evicts keys, and reaches maxmemory before one of its machines is full.
+bool IsCache(const ShardSurvey& shard);
 
 // Returns a size for people to read, such as "1.5 GB".
 std::string DescribeBytes(uint64_t bytes);

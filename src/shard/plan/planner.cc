@@ -353,6 +353,7 @@ ShardLoad Planner::LoadOf(const ShardSurvey& shard, SlotSet owned) const {
           .bytes = vitals.data_bytes,
           .largest_slot_bytes = vitals.largest_slot_bytes,
           .room_bytes = RoomInShard(shard),
+          .cache = IsCache(shard),
           .owned = std::move(owned),
           .sizes = measured && !behind ? &sizes->second : nullptr,
           .draining = shard.info->draining,
@@ -445,7 +446,10 @@ Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& po
   std::vector<ShardLoad> loads;
   for (const ShardSurvey& shard : Survey(snapshot)) {
     const ShardId id = shard.info->id;
-    loads.push_back({.id = id, .room_bytes = RoomInShard(shard), .draining = shard.info->draining});
+    loads.push_back({.id = id,
+                     .room_bytes = RoomInShard(shard),
+                     .cache = IsCache(shard),
+                     .draining = shard.info->draining});
     Measure(snapshot.sizes.at(id).slots, slot_bytes, &sizes[id], &loads.back());
   }
 
@@ -457,7 +461,7 @@ Result<std::vector<Action>> PlanSlots(const Snapshot& snapshot, const Policy& po
     ShardLoad& target = *std::ranges::find(loads, action->target, &ShardLoad::id);
     Measure(source.owned - action->slots, slot_bytes, &sizes[source.id], &source);
     Measure(target.owned | action->slots, slot_bytes, &sizes[target.id], &target);
-    target.room_bytes -= action->bytes;
+    if (!target.cache) target.room_bytes -= action->bytes;
     actions.push_back(*std::move(action));
   }
   for (const ShardLoad& load : loads) {

@@ -173,6 +173,8 @@ std::optional<Limits> LimitsOf(const Weighed& source, const Weighed& target, dou
                                bool patient, uint64_t bytes_max) {
   const double need = std::min(source.excess, -target.excess);
   const double step = kStep * share;
+  // A cache cannot evict the keys that are still arriving. Small steps leave it a choice of the least useful keys.
+  if (target.shard->cache) bytes_max = std::min(bytes_max, target.shard->room_bytes / 4);
   Limits limits{.bytes_max = bytes_max, .room_bytes = target.shard->room_bytes};
   if (source.shard->draining) {
     if (need <= 0 && patient) return std::nullopt;

@@ -24,6 +24,7 @@ struct ShardLoad {
   uint64_t bytes = 0;
   uint64_t largest_slot_bytes = 0;
   uint64_t room_bytes = 0;
+  bool cache = false;  // It evicts keys for new ones, so it has the same room for each migration.
   SlotSet owned;
   const SlotSizes* sizes = nullptr;  // It is null if they are unknown, and else lists `owned`.
   bool draining = false;

@@ -208,5 +208,17 @@ TEST(PlanSlots, FailsIfADrainingShardCannotBeEmptied) {
   EXPECT_EQ(world.PlanAll().status().code(), StatusCode::kNoSpace);
 }
 
+TEST(PlanSlots, DrainsIntoAFullCacheInSmallSteps) {
+  World world(2, 1);
+  world.Fill([](int) { return kMB / 8; });
+  world.node(1, 1).vitals.maxmemory.total_bytes = kGB;
+  world.node(1, 1).vitals.evicts = true;
+  world.Drain(2);
+  const std::vector<Action> plan = world.PlanAll().value();
+  for (const Action& action : plan) EXPECT_LE(action.bytes, kGB / 4);
+  ASSERT_GT(world.Settle(), 0);
+  EXPECT_TRUE(world.SlotsOf(2).empty());
+}
+
 }  // namespace
 }  // namespace kiwi::shard
