@@ -213,7 +213,6 @@ inline constexpr OptionSpec kCompatOptions[] = {
         kMutable | kNoEffect, kNoRedisCluster),
     Int("cluster-slot-migration-write-pause-timeout", "10000", 0, kNoLimit, kMutable | kNoEffect,
         kNoRedisCluster),
-    Text("cluster-slot-stats-enabled", "no", kMutable | kNoEffect, kNoRedisCluster),
     Text("slot-migration-max-failover-repl-bytes", "0", kMutable | kNoEffect, kNoRedisCluster),
 
     // Replication and files

@@ -161,6 +161,8 @@ inline constexpr OptionSpec kLogOptions[] = {
 
 inline constexpr OptionSpec kMetricsOptions[] = {
     // [metrics]
+    Bool("cluster-slot-stats-enabled", "no", kMutable,
+         "Count the processor time and the network bytes of each slot, for CLUSTER SLOT-STATS."),
     Bool("latency-tracking", "yes", kMutable, "Keep a latency histogram of every command."),
     Of(OptionType::kPercentiles, "latency-tracking-info-percentiles", "50 99 99.9", kMutable,
        "Percentiles that INFO latencystats shows."),

@@ -199,6 +199,7 @@ std::vector<commands::CommandPercentiles> Stats::LatencyPercentiles() const {
 }
 
 void Stats::Reset() {
+  slots_.ResetAll();
   auto sums = std::make_unique<Sums>(Sum());
   MutexLock lock(mu_);
   baseline_ = std::move(sums);

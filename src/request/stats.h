@@ -20,6 +20,7 @@
 #include "commands/views/info_stats.h"
 #include "metrics/histogram.h"
 #include "metrics/thread_blocks.h"
+#include "request/slot_counters.h"
 #include "runtime/priority.h"
 
 namespace kiwi::request {
@@ -110,6 +111,7 @@ class Stats {
   ~Stats();
 
   StatsBlock& Local() { return blocks_.Local(); }  // Returns the block of the calling thread.
+  SlotCounters& slots() { return slots_; }
 
   // These methods count from the last Reset. The SinceStart variants ignore resets, so their values
   // never decrease.
@@ -147,6 +149,7 @@ class Stats {
 
   const int command_count_;
   std::atomic<bool> tracking_{true};
+  SlotCounters slots_;
   metrics::ThreadBlocks<StatsBlock> blocks_;
 
   static constexpr size_t kRates = 3;

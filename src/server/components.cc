@@ -160,6 +160,12 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
   engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
     keyspace_events.OnSlotsChanged(before);
   });
+  engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
+    for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
+      if (IsHidden(before[slot]) != engine->keyspace().slots().hides(slot))
+        stats.slots().Reset(slot);
+    }
+  });
   engine->keyspace().SetBetweenHolds([this] { request::RunMoreUrgent(channel); });
   engine->keyspace().slots().Subscribe([this](const keyspace::SlotStates::Table& before) {
     blocked_clients.OnSlotsChanged(before, engine->keyspace().slots());

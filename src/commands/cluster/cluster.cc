@@ -220,7 +220,8 @@ constexpr std::string_view kHelp[] = {
     "SHARDS",
     "    Answers the ranges of slots with their nodes.",
     "SLOT-STATS SLOTSRANGE <first> <last> | ORDERBY <metric> [LIMIT <count>] [ASC|DESC]",
-    "    Return the key-count and memory-bytes of this shard's slots.",
+    "    Return the key-count and memory-bytes of this shard's slots. With the option",
+    "    cluster-slot-stats-enabled, add cpu-usec, network-bytes-in and network-bytes-out.",
     "SLOTS",
     "    Answers the ranges of slots with addresses and ids of master and replicas.",
 };
@@ -509,7 +510,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .group = Group::kCluster,
      .since = "8.0.0",
      .complexity = "O(N) where N is the number of slots, O(N log N) with ORDERBY",
-     .summary = "Returns the number of keys and the memory of this shard's slots.",
+     .summary = "Returns the number of keys, the memory and the traffic of this shard's slots.",
      .tips = "nondeterministic_output request_policy:all_shards"},
     {.name = "slots",
      .handler = Slots,

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 #include <cstdint>
-#include <iterator>
+#include <span>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -12,6 +12,7 @@
 #include "commands/cluster/cluster_scan.h"
 #include "commands/core/args.h"
 #include "commands/core/help.h"
+#include "commands/views/diagnostics_view.h"
 #include "commands/views/server_view.h"
 #include "keyspace/slot_states.h"
 
@@ -22,6 +23,9 @@ struct SlotUsage {
   uint16_t slot = 0;
   uint64_t keys = 0;
   uint64_t bytes = 0;
+  uint64_t cpu_us = 0;
+  uint64_t bytes_in = 0;
+  uint64_t bytes_out = 0;
 };
 
 struct SlotMetric {
@@ -30,10 +34,22 @@ struct SlotMetric {
 };
 
 constexpr SlotMetric kSlotMetrics[] = {{"key-count", &SlotUsage::keys},
-                                       {"memory-bytes", &SlotUsage::bytes}};
+                                       {"memory-bytes", &SlotUsage::bytes},
+                                       {"cpu-usec", &SlotUsage::cpu_us},
+                                       {"network-bytes-in", &SlotUsage::bytes_in},
+                                       {"network-bytes-out", &SlotUsage::bytes_out}};
+
+// It has an element for each slot, or none if cluster-slot-stats-enabled is off.
+using TrafficTable = std::vector<SlotTraffic>;
+
+std::span<const SlotMetric> AvailableMetrics(const TrafficTable& traffic) {
+  const std::span<const SlotMetric> all = kSlotMetrics;
+  return traffic.empty() ? all.first(2) : all;
+}
 
 // Returns the owned slots from `first` to `last`, in ascending order.
-std::vector<SlotUsage> MeasureSlots(Context& ctx, uint16_t first, uint16_t last) {
+std::vector<SlotUsage> MeasureSlots(Context& ctx, const TrafficTable& traffic, uint16_t first,
+                                    uint16_t last) {
   std::vector<SlotUsage> usages;
   for (uint16_t slot = first; slot <= last;) {
     const int stripe_last = std::min<int>(last, slot | (keyspace::kSlotsPerStripe - 1));
@@ -42,8 +58,13 @@ std::vector<SlotUsage> MeasureSlots(Context& ctx, uint16_t first, uint16_t last)
     ctx.server->keyspace->Read(0, stripe, [&](keyspace::Db& db) {
       for (uint16_t each = slot; each <= stripe_last; ++each) {
         if (ctx.keyspace.slots().hides(each)) continue;
-        usages.push_back(
-            {.slot = each, .keys = db.CountInSlot(each), .bytes = db.BytesInSlot(each)});
+        const SlotTraffic counted = traffic.empty() ? SlotTraffic() : traffic[each];
+        usages.push_back({.slot = each,
+                          .keys = db.CountInSlot(each),
+                          .bytes = db.BytesInSlot(each),
+                          .cpu_us = counted.cpu_ns / 1000,
+                          .bytes_in = counted.bytes_in,
+                          .bytes_out = counted.bytes_out});
       }
     });
     slot = static_cast<uint16_t>(stripe_last + 1);
@@ -51,13 +72,14 @@ std::vector<SlotUsage> MeasureSlots(Context& ctx, uint16_t first, uint16_t last)
   return usages;
 }
 
-void WriteSlotUsages(const std::vector<SlotUsage>& usages, protocol::ReplyWriter& reply) {
+void WriteSlotUsages(const std::vector<SlotUsage>& usages, std::span<const SlotMetric> metrics,
+                     protocol::ReplyWriter& reply) {
   reply.Array(usages.size());
   for (const SlotUsage& usage : usages) {
     reply.Array(2);
     reply.Integer(usage.slot);
-    reply.Map(std::size(kSlotMetrics));
-    for (const SlotMetric& metric : kSlotMetrics) {
+    reply.Map(metrics.size());
+    for (const SlotMetric& metric : metrics) {
       reply.Bulk(metric.name);
       reply.Integer(static_cast<int64_t>(usage.*metric.value));
     }
@@ -73,14 +95,17 @@ void ReplyStatsOfRange(Context& ctx) {
     return ctx.reply.Error("ERR Start slot number " + std::to_string(first) +
                            " is greater than end slot number " + std::to_string(last));
   }
-  WriteSlotUsages(MeasureSlots(ctx, first, last), ctx.reply);
+  const TrafficTable traffic = ctx.server->diagnostics->TrafficBySlot();
+  WriteSlotUsages(MeasureSlots(ctx, traffic, first, last), AvailableMetrics(traffic), ctx.reply);
 }
 
 // CLUSTER SLOT-STATS ORDERBY <metric> [LIMIT <count>] [ASC|DESC]
 void ReplyOrderedStats(Context& ctx) {
-  const SlotMetric* const metric = std::ranges::find_if(
-      kSlotMetrics, [&](const SlotMetric& m) { return EqualsIgnoreCase(ctx.args[3], m.name); });
-  if (metric == std::end(kSlotMetrics)) {
+  const TrafficTable traffic = ctx.server->diagnostics->TrafficBySlot();
+  const std::span<const SlotMetric> metrics = AvailableMetrics(traffic);
+  const auto metric = std::ranges::find_if(
+      metrics, [&](const SlotMetric& m) { return EqualsIgnoreCase(ctx.args[3], m.name); });
+  if (metric == metrics.end()) {
     return ctx.reply.Error("ERR Unrecognized sort metric for ORDERBY.");
   }
   int64_t limit = kSlotCount;
@@ -105,12 +130,12 @@ void ReplyOrderedStats(Context& ctx) {
       return ctx.reply.Error("ERR Multiple filters of the same type are disallowed.");
     }
   }
-  std::vector<SlotUsage> usages = MeasureSlots(ctx, 0, kSlotCount - 1);
+  std::vector<SlotUsage> usages = MeasureSlots(ctx, traffic, 0, kSlotCount - 1);
   std::ranges::stable_sort(
       usages, [ascending](uint64_t a, uint64_t b) { return ascending ? a < b : a > b; },
       metric->value);
   usages.resize(std::min(usages.size(), static_cast<size_t>(limit)));
-  WriteSlotUsages(usages, ctx.reply);
+  WriteSlotUsages(usages, metrics, ctx.reply);
 }
 
 }  // namespace

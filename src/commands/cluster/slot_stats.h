@@ -1,4 +1,4 @@
-// CLUSTER SLOT-STATS: the keys and the memory of each slot that this shard owns.
+// CLUSTER SLOT-STATS: the keys, the memory and the traffic of each slot that this shard owns.
 #pragma once
 
 #include "commands/core/command.h"

@@ -1,4 +1,4 @@
-// Supplies the data for INFO, MEMORY, COMMANDLOG and LATENCY.
+// Supplies the data for INFO, MEMORY, COMMANDLOG, LATENCY and CLUSTER SLOT-STATS.
 #pragma once
 
 #include <cstdint>
@@ -48,6 +48,13 @@ struct CommandHistogram {
   std::vector<Bucket> buckets;  // The bounds ascend. Buckets that add no call are omitted.
 };
 
+// Sums up the commands that this node has run for its clients on one hash slot.
+struct SlotTraffic {
+  uint64_t cpu_ns = 0;
+  uint64_t bytes_in = 0;
+  uint64_t bytes_out = 0;
+};
+
 // Implementations are thread-safe.
 class DiagnosticsView {
  public:
@@ -75,6 +82,9 @@ class DiagnosticsView {
   virtual size_t LatencyReset(std::span<const std::string_view> events) = 0;
   // Returns a histogram for each command that has been called.
   virtual std::vector<CommandHistogram> LatencyHistograms() const = 0;
+
+  // Returns an element for each slot, or none if cluster-slot-stats-enabled is off.
+  virtual std::vector<SlotTraffic> TrafficBySlot() const = 0;
 };
 
 }  // namespace kiwi::commands

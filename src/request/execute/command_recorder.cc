@@ -4,6 +4,8 @@
 #include <utility>
 
 #include "base/log.h"
+#include "base/numbers.h"
+#include "commands/core/cluster_mode.h"
 #include "protocol/reply_check.h"
 #include "request/execute/large_args.h"
 
@@ -48,6 +50,27 @@ int64_t UploadedBytes(const Batch& batch, const Call& call) {
         RequestBytes({&argument.bytes, 1}) - RequestBytes(call.args.subspan(argument.place, 1));
   }
   return bytes;
+}
+
+// Returns the length of MULTI and of the queued commands that have keys, and sets `*slot` to their slot.
+uint64_t QueuedBytes(const QueuedCommands& queue, int* slot) {
+  constexpr std::string_view kMulti[] = {"MULTI"};
+  int64_t bytes = RequestBytes(kMulti);
+  for (const QueuedCommands::Queued& queued : queue.commands()) {
+    const std::vector<std::string_view> args = queued.Args();
+    int own = commands::kNoSlot;
+    if (!MergeSlots(*queued.command, args, &own) || own == commands::kNoSlot) continue;
+    *slot = own;
+    bytes += RequestBytes(args);
+  }
+  return static_cast<uint64_t>(bytes);
+}
+
+// Returns the number in an integer reply, or else 0.
+uint64_t CountInReply(std::string_view reply) {
+  uint64_t count = 0;
+  return reply.starts_with(':') && ParseUint64(reply.substr(1, reply.size() - 3), &count) ? count
+                                                                                          : 0;
 }
 
 }  // namespace
@@ -211,6 +234,26 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   if (recorder_->ReachesThreshold(size)) {
     recorder_->on_slow_(call_.command, batch_.session(), call_.args, size);
   }
+  if (recorder_->stats_->slots().enabled()) [[unlikely]]
+    CountForSlot(size);
+}
+
+void CommandRecorder::Scope::CountForSlot(const CallSize& size) const {
+  commands::SlotTraffic traffic{.cpu_ns = static_cast<uint64_t>(size.elapsed_ns)};
+  // EXEC counts the bytes of its commands, but its time leaves theirs out.
+  if (queue_ != nullptr || !batch_.session().in_exec()) {
+    traffic.bytes_in = static_cast<uint64_t>(size.request_bytes);
+    traffic.bytes_out = static_cast<uint64_t>(size.reply_bytes);
+  }
+  int slot = commands::kNoSlot;
+  if (queue_ != nullptr) traffic.bytes_in += QueuedBytes(*queue_, &slot);
+  if (!MergeSlots(call_.command, call_.args, &slot) || slot == commands::kNoSlot) return;
+  // Each subscriber gets an "smessage", which is as long as the SPUBLISH.
+  if (call_.command.Is(commands::Special::kPublish)) {
+    traffic.bytes_out += static_cast<uint64_t>(size.request_bytes) *
+                         CountInReply(std::string_view(replies_).substr(begin_));
+  }
+  recorder_->stats_->slots().Add(static_cast<uint16_t>(slot), traffic);
 }
 
 void CommandRecorder::Scope::Finish(uint64_t log_index) {

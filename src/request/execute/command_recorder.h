@@ -17,6 +17,7 @@
 #include "pubsub/monitors.h"
 #include "request/batch.h"
 #include "request/execute/call_auditor.h"
+#include "request/session/transaction.h"
 #include "request/stats.h"
 
 namespace kiwi::request {
@@ -106,6 +107,8 @@ class CommandRecorder::Scope {
 
   // Notes a part of the reply that is neither in `replies` nor in the batch's deferred reply.
   void NoteUnwritten(size_t bytes) { unwritten_bytes_ = bytes; }
+  // Notes the commands that the call runs, if it is EXEC. They must outlive the scope.
+  void NoteQueue(const QueuedCommands* queue) { queue_ = queue; }
 
   // Reports the call. Its duration is the time since the batch's previous call finished.
   // `log_index` is the entry that holds the call, or 0.
@@ -134,6 +137,7 @@ class CommandRecorder::Scope {
   void EndScript();
   void AddNested(const commands::ScriptCommand& nested);
   void ReportSize(int64_t elapsed_ns);
+  void CountForSlot(const CallSize& size) const;
 
   CommandRecorder* const recorder_;
   Batch& batch_;
@@ -142,6 +146,7 @@ class CommandRecorder::Scope {
   const size_t begin_;
   const size_t deferred_before_;
   size_t unwritten_bytes_ = 0;
+  const QueuedCommands* queue_ = nullptr;
   std::unique_ptr<NestedCommands> script_;  // It is null unless the call may run a script.
 };
 

@@ -180,6 +180,7 @@ void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessConte
                             uint64_t seed, ReplyWriter& reply) {
   const SessionState::ExecutingTransaction executing(batch.session());
   CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, exec), reply.buffer());
+  scope.NoteQueue(&exec.transaction->queue);
   const auto changed = [&](const Watch& watch) {
     return WatchedKeyChanged(*keyspace_, access, watch.Record());
   };

@@ -416,6 +416,10 @@ void BindSettings(Config* config, Server* server) {
   bind({"tracking-table-max-keys"}, [parts](const Config& c) {
     parts->tracking.SetMaxKeys(static_cast<size_t>(c.Get<"tracking-table-max-keys">()));
   });
+  bind({"cluster-slot-stats-enabled"}, [parts](const Config& c) {
+    parts->stats.slots().SetEnabled(parts->options.cluster_enabled &&
+                                    c.Get<"cluster-slot-stats-enabled">());
+  });
   bind({"latency-tracking"},
        [parts](const Config& c) { parts->stats.SetLatencyTracking(c.Get<"latency-tracking">()); });
   bind({"latency-tracking-info-percentiles"}, [parts](const Config& c) {

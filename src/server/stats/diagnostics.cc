@@ -44,4 +44,8 @@ std::vector<commands::CommandHistogram> Diagnostics::LatencyHistograms() const {
   return stats_->Histograms();
 }
 
+std::vector<commands::SlotTraffic> Diagnostics::TrafficBySlot() const {
+  return stats_->slots().Read();
+}
+
 }  // namespace kiwi::server

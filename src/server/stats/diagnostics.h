@@ -34,6 +34,7 @@ class Diagnostics final : public commands::DiagnosticsView {
   std::vector<commands::LatencyEvent> LatencyEvents() const override;
   size_t LatencyReset(std::span<const std::string_view> events) override;
   std::vector<commands::CommandHistogram> LatencyHistograms() const override;
+  std::vector<commands::SlotTraffic> TrafficBySlot() const override;
 
  private:
   InfoCollector* const info_;

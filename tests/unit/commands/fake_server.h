@@ -211,6 +211,7 @@ class FakeDiagnostics final : public DiagnosticsView {
   std::vector<LatencyEvent> LatencyEvents() const override { return events; }
   size_t LatencyReset(std::span<const std::string_view>) override { return events.size(); }
   std::vector<CommandHistogram> LatencyHistograms() const override { return histograms; }
+  std::vector<SlotTraffic> TrafficBySlot() const override { return {}; }
 
   InfoStats stats;
   std::vector<CommandLogEntry> slow;
