@@ -23,6 +23,7 @@ from testing.wait import join_all, wait_until
 
 soak = pytest.mark.soak
 SECONDS = 300
+KEYS = range(100)
 SECRETS = {"password": "p4ss", "raft-secret": "r" * 64, "cluster-name": "name", "metrics-token": "t0ken"}
 EVERYTHING = ("tls.existingSecret=tls,tls.authClients=true,encryption.existingSecret=keys,backup.enabled=true,"
               "serviceMonitor.enabled=true,networkPolicy.enabled=true")
@@ -212,7 +213,8 @@ def test_five_pods_form_a_cluster_over_ipv6(plane, tmp_path):
 
 def install_everything(api, *values):
     """Installs the chart with all features, and returns a context for its clients."""
-    names = [f"{name}.{api.name}.{DOMAIN}" for name in ("*.kiwi-nodes", "*.kiwi-shard2-nodes", "kiwi")]
+    names = [f"{name}.{api.name}.{DOMAIN}"
+             for name in ("*.kiwi-nodes", "*.kiwi-shard2-nodes", "*.kiwi-shard3-nodes", "kiwi")]
     own = certificates.authority().issue("pods", names)
     api.create_secret("tls", {"tls.crt": own.cert.read_text(), "tls.key": own.key.read_text(),
                               "ca.crt": own.ca.read_text()})
@@ -338,6 +340,16 @@ class ShardedRelease(Release):
                     and [pod.ready for pod in self.kubelet.servers().values()] == [True] * pods)
         wait_until(f"the shards {ids} hold the keys", settled, SECONDS, 1)
 
+    def fill(self):
+        for key in KEYS:
+            wait_until("a key is written", lambda: self.follow("SET", key, key) == "OK", SECONDS)
+
+    def check(self, ids, replicas):
+        """Waits until the shards `ids` have settled, and serve the keys of `fill`."""
+        self.await_shards(ids, len(ids) * replicas)
+        for key in KEYS:
+            wait_until(f"the key {key} is read", lambda: self.follow("GET", key) == b"%d" % key)
+
 
 @soak
 @pytest.mark.parametrize("replicas", [1, 3])
@@ -347,19 +359,12 @@ def test_a_release_gains_and_loses_a_shard(plane, tmp_path, replicas):
     with kubelet_of(api, tmp_path) as kubelet:
         release = ShardedRelease(kubelet, tls)
         release.settle(replicas)
-        keys = range(100)
-        for key in keys:
-            wait_until("a key is written", lambda: release.follow("SET", key, key) == "OK")
-
-        def check(ids):
-            release.await_shards(ids, len(ids) * replicas)
-            for key in keys:
-                wait_until(f"the key {key} is read", lambda: release.follow("GET", key) == b"%d" % key)
+        release.fill()
 
         def scale(ids):
             print(f"scaling to the shards {ids}")
             succeeded(helm_set(api, f"shards={len(ids)}"))
-            check(ids)
+            release.check(ids, replicas)
 
         scale([1])
         first = kubelet.servers()
@@ -372,7 +377,7 @@ def test_a_release_gains_and_loses_a_shard(plane, tmp_path, replicas):
         print("growing on the volumes of the removed shard")
         scale([1, 2])
         succeeded(api.helm("rollback", "kiwi"))
-        check([1])
+        release.check([1], replicas)
 
         print("growing on new volumes, which gives the second StatefulSet the number 3")
         for number in range(replicas):
@@ -382,7 +387,77 @@ def test_a_release_gains_and_loses_a_shard(plane, tmp_path, replicas):
         print("failing to remove a shard")
         assert release.follow("ACL", "SETUSER", "default", "-shard|drain") == "OK"
         assert "remove-shards" in helm_set(api, "shards=1").stderr
-        check([1, 3])
+        release.check([1, 3], replicas)
         assert release.follow("ACL", "SETUSER", "default", "+@all") == "OK"
         scale([1])
         assert kubelet.servers() == first, "scaling restarts no pod of the first shard"
+
+
+@soak
+@pytest.mark.parametrize("replicas, ids", [(1, [1, 2, 3]), (3, [1, 2])])
+def test_a_backup_of_shards_fills_a_new_release(plane, tmp_path, replicas, ids):
+    api = plane.namespace(f"restore-shards-of-{replicas}")
+    values = f"replicas={replicas},config.shard\\.rest-ms=500"
+    library = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
+    with kubelet_of(api, tmp_path) as kubelet:
+        tls = install_everything(api, values, "shards=2")
+        release = ShardedRelease(kubelet, tls)
+        release.fill()
+        release.check([1, 2], replicas)
+        assert release.follow("SET", "expiring", 1, "EX", 86400) == "OK"
+        assert release.follow("ACL", "SETUSER", "app", "on", ">app") == "OK"
+        wait_until("a leader loads the library", lambda: b"lib" in (
+            release.ask(pod, "FUNCTION", "LOAD", "REPLACE", library) for pod in kubelet.servers().values()))
+        run_job(api, "kiwi-backup")
+        assert release.follow("SET", "later", 1) == "OK"
+
+        pods = kubelet.servers()
+        succeeded(api.helm("uninstall", "kiwi"))
+        for name in pods:
+            api.delete("PersistentVolumeClaim", f"data-{name}")
+        wait_until("only the claim of the backups is left", lambda: len(api.list("PersistentVolumeClaim")) == 1,
+                   SECONDS, 1)
+        succeeded(helm_set(api, f"{EVERYTHING},{values},shards={len(ids)}"))
+        assert release.follow("EXISTS", "expiring") == 0
+
+        run_job(api, "kiwi-restore")
+        release.check(ids, replicas)
+        assert 0 < release.follow("TTL", "expiring") <= 86400
+        assert release.follow("EXISTS", "later") == 0
+        for key in KEYS:
+            assert release.follow("FCALL", "echo", 1, key) == b"%d" % key
+        assert b"app" in release.ask(kubelet.servers()["kiwi-shard2-0"], "ACL", "USERS")
+        assert as_dict(release.follow("SHARD", "STATUS"))["balancing"] == 1
+
+
+@soak
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_a_rollback_brings_back_shards_that_were_deleted_with_their_slots(plane, tmp_path, replicas):
+    api = plane.namespace(f"deleted-shards-of-{replicas}")
+    succeeded(helm_set(api, f"replicas={replicas},config.shard\\.rest-ms=500"))
+    with kubelet_of(api, tmp_path) as kubelet:
+        release = ShardedRelease(kubelet)
+        release.settle(replicas)
+        release.fill()
+        succeeded(helm_set(api, "config.cluster-enabled=true"))
+        release.settle(replicas)
+        succeeded(helm_set(api, "shards=2"))
+        release.check([1, 2], replicas)
+
+        def refuses(pod):
+            """A node without cluster mode exits if it knows at its start that it belongs to a shard."""
+            if pod.exited:
+                return "belongs to a shard" in pod.log.read_text()
+            return str(release.ask(pod, "GET", 0)).startswith("MISCONF")
+
+        kubelet.tolerates_exits = True
+        # Revision 2 has no shards, and revision 1 has no cluster mode either.
+        for mistake in [("upgrade", "kiwi", CHART, "--reuse-values", "--no-hooks", "--set=shards=1"),
+                        ("rollback", "kiwi", "2"), ("rollback", "kiwi", "1")]:
+            print("making the mistake", *mistake)
+            succeeded(api.helm(*mistake))
+            wait_until("the second shard is gone", lambda: len(kubelet.servers()) == replicas, SECONDS, 1)
+            if mistake[-1] == "1":
+                wait_until("a pod refuses to serve", lambda: any(map(refuses, kubelet.servers().values())), SECONDS, 1)
+            succeeded(api.helm("rollback", "kiwi"))
+            release.check([1, 2], replicas)

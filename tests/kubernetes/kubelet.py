@@ -48,7 +48,7 @@ class Pod(threading.Thread):
         self._number = next(_numbers)
         self.address = f"fd77::{self._number}" if kubelet.ipv6 else f"10.77.0.{self._number}"
         self.host = "subdomain" in self._spec and f"{self.name}.{self._spec['subdomain']}.{self._api.name}.{DOMAIN}"
-        self.ready = False
+        self.ready = self.exited = False
         self.deleted = threading.Event()
         self.log = kubelet.logs / f"{self.name}-{self._number}.log"
         self._folder = kubelet.folder / self._uid
@@ -92,7 +92,9 @@ class Pod(threading.Thread):
             fields = {f"metadata.annotations['{key}']": text for key, text in self._annotations.items()}
             return {item["path"]: fields[item["fieldRef"]["fieldPath"]].encode() for item in source["items"]}
         if source := volume.get("configMap"):
-            return {key: text.encode() for key, text in self._api.get("ConfigMap", source["name"])["data"].items()}
+            # A running pod keeps its files if `helm uninstall` deletes the ConfigMap first.
+            config_map = self._api.get("ConfigMap", source["name"]) or {"data": {}}
+            return {key: text.encode() for key, text in config_map["data"].items()}
         source = volume["secret"]
         files = {key: base64.b64decode(text)
                  for key, text in self._api.get("Secret", source["secretName"])["data"].items()}
@@ -158,7 +160,10 @@ class Pod(threading.Thread):
                                     stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def _serve(self, container):
-        """A container that exits or fails its liveness probe fails the test, and is not restarted."""
+        """A container that exits or fails its liveness probe fails the test, and is not restarted.
+
+        While the kubelet tolerates exits, the pod stays unready instead, as in CrashLoopBackOff.
+        """
         process = self._start(container)
         try:
             self._report("Running")
@@ -166,6 +171,11 @@ class Pod(threading.Thread):
             for second in itertools.count():
                 if self.deleted.wait(1):
                     break
+                if process.poll() is not None and self._kubelet.tolerates_exits:
+                    self.ready, self.exited = False, True
+                    self._report("Running")
+                    self.deleted.wait()
+                    return
                 assert process.poll() is None, f"{self.name} has exited:\n{self.log.read_text()[-2000:]}"
                 self._project(next(volume for volume in self._spec["volumes"] if "configMap" in volume))
                 for kind in failures:
@@ -215,6 +225,7 @@ class Kubelet(threading.Thread):
         self.api, self.folder, self.logs, self.ipv6 = api, folder, logs, ipv6
         self.hosts = folder / "hosts"
         self.hosts.touch()
+        self.tolerates_exits = False
         self._pods = {}
         self._stopping = threading.Event()
 

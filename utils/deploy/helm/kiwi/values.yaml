@@ -77,8 +77,10 @@ backup:
   # After a successful backup, the job deletes all but this many.
   keep: 7
   timeoutSeconds: 21600
-  # The restore job reads this file of the claim. Empty: the newest backup.
+  # The restore job reads this file or folder of the claim. Empty: the newest backup.
   restoreFile: ""
+  # The restore job holds all data in memory. Empty: the resources of a pod, without limits if there are several shards.
+  restoreResources: {}
   size: 50Gi
   storageClass: ""
   # Empty: the chart creates a claim, and keeps it when the release is uninstalled.

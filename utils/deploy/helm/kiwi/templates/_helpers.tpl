@@ -110,7 +110,8 @@ raft.secret-file /etc/kiwi/secrets/raft-secret
 raft.host-pattern {{ include "kiwi.shardName" . }}-*.{{ include "kiwi.nodesDomain" . }}
 raft.size-file /etc/kiwi/size/replicas
 {{- end }}
-raft.accept-invitations no
+{{- /* A further shard must accept the invitation that adds it. */}}
+raft.accept-invitations {{ if include "kiwi.shardSuffix" . }}yes{{ else }}no{{ end }}
 {{- end }}
 {{- if .Values.tls.existingSecret }}
 port 0

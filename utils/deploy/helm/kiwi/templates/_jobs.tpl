@@ -75,20 +75,38 @@ find . -maxdepth 1 -name "$prefix-*.partial" -mmin +60 -print {{ if .Values.shar
 ls -t{{ if .Values.shards }}d{{ end }} "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -v{{ if .Values.shards }}r{{ end }}
 {{- end }}
 
-{{/* The script starts a private server from the backup, and imports its data. A new password overrides the one in the
-backup. */}}
+{{/* The script starts private servers from the backup, and imports their data. A new password overrides the one in a
+file, but shards keep theirs. The files of shards may overlap, so all of them must run together and agree on the slots. */}}
 {{- define "kiwi.restoreScript" -}}
 ls -lt
-file={{ with .Values.backup.restoreFile }}{{ . }}{{ else }}$(ls -t{{ if .Values.shards }}d{{ end }} {{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
-echo "restoring ${file:?there is no backup}"
-{{- if .Values.shards }}
-if [ -d "$file" ]; then
-  echo "this job cannot restore a backup of shards: see Shards in docs/guides/kubernetes.md" >&2
-  exit 1
+backup={{ with .Values.backup.restoreFile }}{{ . }}{{ else }}$(ls -td {{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
+echo "restoring ${backup:?there is no backup}"
+serve() {
+  kiwi-server --bind=127.0.0.1 --metrics.port=0 --daemonize=yes
+  {{- if .Values.encryption.existingSecret }} --storage.encryption-key-file=/etc/kiwi/encryption/keys{{ end }} "$@"
+}
+if [ -d "$backup" ]; then
+  password=$(cat /etc/kiwi/secrets/password)
+  port=6379 nodes=
+  for file in "$backup"/shard-*; do
+    serve --restore-from="$file" --dir="/data/$port" --port="$port" --raft.port=$((port + 10000)) --cluster-enabled=yes
+    nodes="$nodes 127.0.0.1:$port" port=$((port + 1))
+  done
+  REDISCLI_AUTH=$password kiwi-ctl shard reconnect $nodes
+  REDISCLI_AUTH=$password kiwi-ctl shard balancer off
+else
+  password=$(cat /proc/sys/kernel/random/uuid)
+  serve --restore-from="$backup" --dir=/data/kiwi --requirepass="$password"
 fi
+ctl() {
+  {{ include "kiwi.ctl" . }} "$@"
+}
+{{- if .Values.shards }}
+# Each shard needs its slots before the keys arrive. The balancer would take a partial import for uneven data.
+trap 'ctl shard balancer on' EXIT
+ctl shard balancer off
+ctl rebalance
 {{- end }}
-password=$(cat /proc/sys/kernel/random/uuid)
-kiwi-server --restore-from="$file" --dir=/data/kiwi --bind=127.0.0.1 --metrics.port=0 --requirepass="$password" --daemonize=yes
-{{- if .Values.encryption.existingSecret }} --storage.encryption-key-file=/etc/kiwi/encryption/keys{{ end }}
-KIWI_IMPORT_AUTH=$password {{ include "kiwi.ctl" . }} import redis://127.0.0.1:6379
+export KIWI_IMPORT_AUTH="$password"
+ctl import redis://127.0.0.1:6379
 {{- end }}

@@ -35,7 +35,10 @@ spec:
       backoffLimit: 0
       template:
         {{- $script = include "kiwi.restoreScript" . }}
-        {{- include "kiwi.jobPod" (dict "root" . "name" "restore" "script" $script "resources" .Values.resources) | nindent 8 }}
+        {{- /* The job holds the data of all shards, so the limits of one pod would kill it. */}}
+        {{- $resources := ternary (omit .Values.resources "limits") .Values.resources (gt (int .Values.shards) 1) }}
+        {{- $resources = .Values.backup.restoreResources | default $resources }}
+        {{- include "kiwi.jobPod" (dict "root" . "name" "restore" "script" $script "resources" $resources) | nindent 8 }}
 {{- if not .Values.backup.existingClaim }}
 ---
 apiVersion: v1

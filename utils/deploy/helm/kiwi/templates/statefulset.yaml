@@ -15,6 +15,8 @@ spec:
   # No node becomes ready without a majority, so the pods must start together.
   podManagementPolicy: Parallel
   minReadySeconds: 5
+  # The volumes outlive the StatefulSet, so a release that deletes it by mistake loses no data.
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels:
       {{- include "kiwi.serverLabels" . | nindent 6 }}
