@@ -91,22 +91,11 @@ void PurgeGarbage(Context& ctx) {
 }
 
 constexpr CommandSpec kMigrationLogCommands[] = {
-    {.name = kStepCommand,
-     .handler = ApplyMigrationStep,
-     .arity = 3,
-     .flags = kShardWriteFlags,
-     .group = Group::kCluster,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the size of the keys that come with the step",
-     .summary = "Applies a step of a migration of slots."},
-    {.name = kPurgeCommand,
-     .handler = PurgeGarbage,
-     .arity = 1,
-     .flags = kShardWriteFlags,
-     .group = Group::kCluster,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Deletes some keys of slots that the shard does not own."},
+    ShardWriteRow(kStepCommand, ApplyMigrationStep, 3,
+                  "O(N) where N is the size of the keys that come with the step",
+                  "Applies a step of a migration of slots."),
+    ShardWriteRow(kPurgeCommand, PurgeGarbage, 1, "O(1)",
+                  "Deletes some keys of slots that the shard does not own."),
 };
 
 }  // namespace

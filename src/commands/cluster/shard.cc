@@ -273,14 +273,8 @@ constexpr CommandSpec kShardCommands[] = {
      .complexity = "Depends on subcommand.",
      .summary = "Shows and changes the shards of a sharded cluster.",
      .subcommands = kShardSubcommands},
-    {.name = kDirectoryCommand,
-     .handler = ChangeDirectory,
-     .arity = 2,
-     .flags = kShardWriteFlags,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the number of nodes",
-     .summary = "Changes the directory of shards, or this shard's copy of it."},
+    ShardWriteRow(kDirectoryCommand, ChangeDirectory, 2, "O(N) where N is the number of nodes",
+                  "Changes the directory of shards, or this shard's copy of it."),
 };
 
 }  // namespace

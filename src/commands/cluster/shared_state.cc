@@ -178,14 +178,8 @@ constexpr CommandSpec kSharedStateCommands[] = {
      .summary = "Gives a shard the users, functions and settings of the first shard.",
      .effect = effects::Functions,
      .redact = redact::AclUser},
-    {.name = kSharedRaiseCommand,
-     .handler = SharedRaise,
-     .arity = 2,
-     .flags = kShardWriteFlags,
-     .group = Group::kCluster,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Makes the first shard's users, functions and settings newer than a copy."},
+    ShardWriteRow(kSharedRaiseCommand, SharedRaise, 2, "O(1)",
+                  "Makes the first shard's users, functions and settings newer than a copy."),
 };
 
 }  // namespace

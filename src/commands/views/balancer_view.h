@@ -61,7 +61,7 @@ class BalancerView {
  public:
   virtual ~BalancerView() = default;
 
-  // The following methods wait for the first shard's leader. They return kBusy if a later call may succeed, and
+  // All methods wait for the first shard's leader. They return kBusy if a later call may succeed, and
   // kInvalidArgument on a node without shards.
   virtual Result<std::vector<NodeHealth>> ListHealth() = 0;
   // Returns the next action and the first obstacle, if there are any. It ignores the switch and the rests.
@@ -73,12 +73,6 @@ class BalancerView {
   virtual Status AddSpare(const shard::Address& address) = 0;
   // This also ends a replacement that uses the spare, at whichever step it is.
   virtual Status RemoveSpare(const shard::Address& address) = 0;
-
-  // The following methods never wait.
-  // Returns this node's health score. While the first shard has no leader, it lacks the comparison with peers.
-  virtual int score() const = 0;
-  // Counts the actions that this node has had carried out as the first shard's leader, for each kind.
-  virtual std::vector<ActionCount> action_counts() const = 0;
 };
 
 }  // namespace kiwi::commands

@@ -37,7 +37,6 @@ class MigrationView {
   virtual std::shared_ptr<const shard::ShardState> state() const = 0;
   // Returns the name of the shard's leader, as far as it is known, or an empty string.
   virtual std::string LeaderName(shard::ShardId id) const = 0;
-  virtual MigrationStats stats() const = 0;
 
   // Holds migrations at the end of kCopying or at the start of kFrozen, for tests. nullopt lets them go on.
   virtual void Pause(std::optional<shard::Phase> phase) = 0;

@@ -78,11 +78,8 @@ void BalancerAgent::NoteScore(const std::string& request) {
 Bus::Handler BalancerAgent::OnThread(
     Result<std::string> (BalancerAgent::*answer)(const std::string&)) {
   return [this, answer](std::string request, const Bus::Reply& reply) {
-    if (!thread_.Post([this, answer, request = std::move(request), reply] {
-          reply((this->*answer)(request));
-        })) {
-      reply(Status(StatusCode::kBusy, "the node is overloaded or shutting down"));
-    }
+    thread_.Answer(
+        reply, [this, answer, request = std::move(request)] { return (this->*answer)(request); });
   };
 }
 

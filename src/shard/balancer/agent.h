@@ -26,8 +26,8 @@ class BalancerAgent {
     commands::MembershipView* membership = nullptr;
     commands::MigrationView* migration = nullptr;
     std::function<Vitals()> measure_machine;  // See VitalsMeter.
-    std::function<Status()>
-        check_invitable;  // Returns ok if this node would join a cluster that adds it.
+    // Returns ok if this node would join a cluster that adds it.
+    std::function<Status()> check_invitable;
   };
 
   // Registers the agent's methods with the bus.

@@ -51,12 +51,10 @@ SpareState SpareStateOf(const Result<std::string>& reply) {
 
 Balancer::Balancer(const LocalShard& local, Sources sources)
     : local_(local), waiter_(*local.waiter), sources_(std::move(sources)) {
-  local_.router->HandleOnLeader(Method::kBalancerRequest, [this](std::string request,
-                                                                 const Bus::Reply& reply) {
-    if (!thread_.Post([this, request = std::move(request), reply] { reply(Answer(request)); })) {
-      reply(Status(StatusCode::kBusy, "the balancer is overloaded or shutting down"));
-    }
-  });
+  local_.router->HandleOnLeader(
+      Method::kBalancerRequest, [this](std::string request, const Bus::Reply& reply) {
+        thread_.Answer(reply, [this, request = std::move(request)] { return Answer(request); });
+      });
 }
 
 Status Balancer::Start() {
@@ -77,7 +75,7 @@ std::vector<commands::ActionCount> Balancer::action_counts() const {
 void Balancer::Tick() {
   if (!Leads()) return;
   const Policy policy = sources_.policy();
-  const int64_t now_ms = local_.clock->MonotonicNs() / 1'000'000;
+  const int64_t now_ms = local_.NowMs();
   if (now_ms - tenure_.planned_ms < std::min(kRoundMs, policy.rest_ms)) return;
   tenure_.planned_ms = now_ms;
 
@@ -102,7 +100,7 @@ bool Balancer::Leads() {
 }
 
 Snapshot Balancer::TakeSnapshot() const {
-  return {.now_ms = local_.clock->MonotonicNs() / 1'000'000,
+  return {.now_ms = local_.NowMs(),
           .directory = local_.store->state()->directory,
           .reports = sources_.reports(),
           .spares = tenure_.spares};
@@ -201,7 +199,7 @@ void Balancer::Finish(const Action& action, Status status) {
   tenure_.acting = false;
   const std::optional<DirectoryChange> change = DirectoryChangeOf(action);
   if (status.ok() && change) status = LogChangeDurably(waiter_, *change);
-  tenure_.history.Note(action, status.ok(), local_.clock->MonotonicNs() / 1'000'000);
+  tenure_.history.Note(action, status.ok(), local_.NowMs());
   // A migration that has begun counts when it ends.
   if (!status.ok() || action.kind != ActionKind::kMigrate) Count(action, status);
 }

@@ -25,8 +25,13 @@ class BalancerService final : public commands::BalancerView {
 
   Status Start();
   void Stop();
-  // Returns the vitals for this node's next report. It never waits.
+
+  // These three methods never wait.
   Vitals vitals() const { return agent_.vitals(); }
+  // Returns this node's health score. While the first shard has no leader, it lacks the comparison with peers.
+  int score() const { return agent_.score(); }
+  // Returns how many actions of each kind have ended while this node led the first shard.
+  std::vector<commands::ActionCount> action_counts() const { return balancer_.action_counts(); }
 
   Result<std::vector<commands::NodeHealth>> ListHealth() override;
   Result<std::vector<commands::PlanStep>> Plan() override;
@@ -34,10 +39,6 @@ class BalancerService final : public commands::BalancerView {
   Result<std::vector<commands::SpareStatus>> ListSpares() override;
   Status AddSpare(const Address& address) override;
   Status RemoveSpare(const Address& address) override;
-  int score() const override { return agent_.score(); }
-  std::vector<commands::ActionCount> action_counts() const override {
-    return balancer_.action_counts();
-  }
 
  private:
   Result<std::string> Ask(const BalancerRequest& request);

@@ -48,8 +48,8 @@ class VitalsMeter {
 
   mutable Mutex mu_;
   Vitals measured_ KIWI_GUARDED_BY(mu_);
-  std::vector<uint64_t> slot_bytes_
-      KIWI_GUARDED_BY(mu_);  // It is empty until a shard was measured.
+  // It is empty until this node has measured as part of a shard.
+  std::vector<uint64_t> slot_bytes_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::shard

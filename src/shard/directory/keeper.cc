@@ -21,8 +21,6 @@ constexpr int64_t kForgetTimeoutMs = 5000;
 
 Status MalformedRequest() { return {StatusCode::kInvalidArgument, "the request is malformed"}; }
 
-Status TooManyRequests() { return {StatusCode::kBusy, "too many requests wait for the directory"}; }
-
 }  // namespace
 
 Keeper::Keeper(const LocalShard& local, commands::ClusterView* cluster, Reporter* reporter,
@@ -32,17 +30,18 @@ Keeper::Keeper(const LocalShard& local, commands::ClusterView* cluster, Reporter
       waiter_(*local.waiter),
       reporter_(*reporter),
       accepts_invitations_(std::move(accepts_invitations)) {
-  local_.bus->Handle(Method::kInvite, [this](const std::string& request, const Bus::Reply& reply) {
-    OnInvitation(request, reply);
-  });
-  local_.router->HandleOnLeader(Method::kForget,
-                                [this](const std::string& request, const Bus::Reply& reply) {
-                                  Enqueue([this, request] { return Forget(request); }, reply);
-                                });
-  local_.router->HandleOnLeader(Method::kAdminister,
-                                [this](const std::string& request, const Bus::Reply& reply) {
-                                  Enqueue([this, request] { return Administer(request); }, reply);
-                                });
+  local_.bus->Handle(
+      Method::kInvite,
+      [this](const std::string& request, const Bus::Reply& reply) { OnInvitation(request, reply); },
+      Bus::Access::kOpen);
+  local_.router->HandleOnLeader(
+      Method::kForget, [this](const std::string& request, const Bus::Reply& reply) {
+        thread_.Answer(reply, [this, request] { return Forget(request); });
+      });
+  local_.router->HandleOnLeader(
+      Method::kAdminister, [this](const std::string& request, const Bus::Reply& reply) {
+        thread_.Answer(reply, [this, request] { return Administer(request); });
+      });
 }
 
 Status Keeper::Start() {
@@ -66,17 +65,13 @@ void Keeper::LogReportedChanges() {
 
 // --- requests of other nodes ---
 
-void Keeper::Enqueue(std::function<Result<std::string>()> work, const Bus::Reply& reply) {
-  if (!thread_.Post([work = std::move(work), reply] { reply(work()); })) reply(TooManyRequests());
-}
-
 void Keeper::OnInvitation(const std::string& request, const Bus::Reply& reply) {
   const std::optional<Invitation> invitation = Decode<Invitation>(request);
   if (!invitation) return reply(MalformedRequest());
-  if (invitation->join) return Enqueue([this, invitation] { return Join(*invitation); }, reply);
-  // The keeper's own thread may be the one that asks.
-  if (!reporter_.Post([this, reply] { reply(Encode(DescribeCandidate())); }))
-    reply(TooManyRequests());
+  if (invitation->join)
+    return thread_.Answer(reply, [this, invitation] { return Join(*invitation); });
+  // The keeper's thread may be the one that waits for this reply, so the reporter's thread answers.
+  reporter_.Answer(reply, [this] { return Encode(DescribeCandidate()); });
 }
 
 Candidate Keeper::DescribeCandidate() const {

@@ -54,7 +54,6 @@ class Keeper {
   void LogReportedChanges();
 
   // These answer other nodes.
-  void Enqueue(std::function<Result<std::string>()> work, const Bus::Reply& reply);
   void OnInvitation(const std::string& request, const Bus::Reply& reply);
   Candidate DescribeCandidate() const;
   Result<std::string> Join(const Invitation& invitation);

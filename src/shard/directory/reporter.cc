@@ -35,17 +35,17 @@ Status Reporter::Start() {
 
 std::vector<ShardSummary> Reporter::Summaries(const Directory& directory) const {
   MutexLock lock(mu_);
-  return exchange_.table().List(directory, NowMs());
+  return exchange_.table().List(directory, local_.NowMs());
 }
 
 std::vector<ReceivedReport> Reporter::Reports() const {
   MutexLock lock(mu_);
-  return exchange_.Reports(NowMs());
+  return exchange_.Reports(local_.NowMs());
 }
 
 int64_t Reporter::FirstShardSilenceMs() const {
   MutexLock lock(mu_);
-  return first_shard_heard_ms_ ? NowMs() - *first_shard_heard_ms_ : 0;
+  return first_shard_heard_ms_ ? local_.NowMs() - *first_shard_heard_ms_ : 0;
 }
 
 std::vector<DirectoryChange> Reporter::TakeChanges() {
@@ -57,7 +57,7 @@ void Reporter::Tick() {
   const std::shared_ptr<const ShardState> state = local_.store->state();
   if (!state->sharded()) return;
   if (reported_ == nullptr || local_.node->leader() != reported_leader_ ||
-      NowMs() - refreshed_ms_ >= kReportPeriodMs / 2 ||
+      local_.NowMs() - refreshed_ms_ >= kReportPeriodMs / 2 ||
       state->migrating() != reported_->migrating() ||
       (state != reported_ && state->directory != reported_->directory)) {
     RefreshOwn(state);
@@ -70,9 +70,9 @@ void Reporter::Tick() {
   const bool keeps_directory = state->id == kFirstShard && local_.node->is_leader();
   {
     MutexLock lock(mu_);
-    if (keeps_directory || !first_shard_heard_ms_) first_shard_heard_ms_ = NowMs();
+    if (keeps_directory || !first_shard_heard_ms_) first_shard_heard_ms_ = local_.NowMs();
     announcement = exchange_.TakeAnnouncement();
-    due = exchange_.TakeDue(NowMs());
+    due = exchange_.TakeDue(local_.NowMs());
     has_changes = exchange_.has_changes();
   }
   if (announcement) Announce(*announcement, state->directory);
@@ -109,7 +109,7 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
 
   reported_ = state;
   reported_leader_ = status.leader;
-  refreshed_ms_ = NowMs();
+  refreshed_ms_ = local_.NowMs();
   MutexLock lock(mu_);
   exchange_.SetOwn(std::move(own), state->directory, refreshed_ms_);
 }
@@ -117,10 +117,9 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
 // A busy stripe keeps its last count, so that a long command does not silence the node.
 uint64_t Reporter::CountKeys() {
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
-    keyspace::StripeSet stripes;
-    stripes.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
-    const keyspace::StripeLock lock(*local_.keyspace, stripes, keyspace::LockMode::kShared,
-                                    MayBlock::kNo);
+    const keyspace::StripeLock lock(*local_.keyspace,
+                                    StripeOfSlot(stripe * keyspace::kSlotsPerStripe),
+                                    keyspace::LockMode::kShared, MayBlock::kNo);
     if (lock.held()) stripe_keys_[stripe] = local_.keyspace->CountKeys(stripe, /*expiring=*/false);
   }
   return std::accumulate(stripe_keys_.begin(), stripe_keys_.end(), uint64_t{0});
@@ -147,8 +146,8 @@ void Reporter::Send(const ReportExchange::Outgoing& outgoing) {
   auto on_reply = [this, to = outgoing.to](const Result<std::string>& bytes) {
     std::optional<ReportReply> reply = bytes.ok() ? Decode<ReportReply>(*bytes) : std::nullopt;
     MutexLock lock(mu_);
-    if (reply && to == kFirstShard) first_shard_heard_ms_ = NowMs();
-    exchange_.OnReply(to, std::move(reply), NowMs());
+    if (reply && to == kFirstShard) first_shard_heard_ms_ = local_.NowMs();
+    exchange_.OnReply(to, std::move(reply), local_.NowMs());
     thread_.Wake();
   };
   local_.router->CallLeader(outgoing.to, Method::kReport, Encode(outgoing.report), kReportTimeoutMs,
@@ -159,7 +158,7 @@ Result<std::string> Reporter::OnReport(const std::string& request) {
   std::optional<Report> report = Decode<Report>(request);
   if (!report) return MalformedReport();
   MutexLock lock(mu_);
-  const std::optional<ReportReply> reply = exchange_.OnReport(*std::move(report), NowMs());
+  const std::optional<ReportReply> reply = exchange_.OnReport(*std::move(report), local_.NowMs());
   if (!reply || exchange_.has_changes()) thread_.Wake();
   if (!reply) return Status(StatusCode::kBusy, "this node has only just been elected");
   return Encode(*reply);
@@ -169,7 +168,7 @@ Result<std::string> Reporter::OnAnnouncement(const std::string& request) {
   const std::optional<Report> report = Decode<Report>(request);
   if (!report) return MalformedReport();
   MutexLock lock(mu_);
-  exchange_.OnAnnouncement(*report, NowMs());
+  exchange_.OnAnnouncement(*report, local_.NowMs());
   thread_.Wake();
   return std::string();
 }

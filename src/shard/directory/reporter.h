@@ -45,12 +45,12 @@ class Reporter {
   // That leader itself returns nearly 0.
   int64_t FirstShardSilenceMs() const KIWI_EXCLUDES(mu_);
   std::vector<DirectoryChange> TakeChanges() KIWI_EXCLUDES(mu_);
-  // Runs a short task on the reporter's thread, which never waits for another shard. Returns false if too many
-  // tasks are queued.
-  bool Post(std::function<void()> task) { return thread_.Post(std::move(task)); }
+  // Answers a request on the reporter's thread, which never waits for another shard. `work` must be short.
+  void Answer(const Bus::Reply& reply, std::function<Result<std::string>()> work) {
+    thread_.Answer(reply, std::move(work));
+  }
 
  private:
-  int64_t NowMs() const { return local_.clock->MonotonicNs() / 1'000'000; }
   void Tick() KIWI_EXCLUDES(mu_);
   void RefreshOwn(std::shared_ptr<const ShardState> state) KIWI_EXCLUDES(mu_);
   uint64_t CountKeys();

@@ -29,9 +29,7 @@ Channel::Pending Channel::Send(const StepRequest& request, std::string_view keys
 }
 
 uint64_t Channel::SharedVersion() const {
-  keyspace::StripeSet any;
-  any.AddSlot(0);
-  const keyspace::StripeLock lock(*local_.keyspace, any, keyspace::LockMode::kShared);
+  const keyspace::StripeLock lock(*local_.keyspace, StripeOfSlot(0), keyspace::LockMode::kShared);
   return commands::SharedVersion(local_.keyspace->records());
 }
 

@@ -46,7 +46,7 @@ class Channel {
 
   // Returns the version of the users, functions and settings that this node has applied.
   uint64_t SharedVersion() const;
-  int64_t NowMs() const { return local_.clock->MonotonicNs() / 1'000'000; }
+  int64_t NowMs() const { return local_.NowMs(); }
   int64_t UnixMs() const { return local_.node->running_clock().UnixUs() / 1000; }
 
  private:

@@ -52,9 +52,8 @@ Status KeyReader::BeginRound() {
 }
 
 void KeyReader::Read(uint16_t slot, FunctionRef<void(const keyspace::Db&)> read) const {
-  keyspace::StripeSet stripes;
-  stripes.AddSlot(slot);
-  const keyspace::StripeLock lock(*local_.keyspace, stripes, keyspace::LockMode::kShared);
+  const keyspace::StripeLock lock(*local_.keyspace, StripeOfSlot(slot),
+                                  keyspace::LockMode::kShared);
   const raft::EntryTime time = local_.node->ReadTime();
   read(keyspace::Db(
       *local_.keyspace, 0,

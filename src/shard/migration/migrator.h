@@ -23,13 +23,13 @@ class Migrator final : public commands::MigrationView {
 
   Status Start();
   void Stop();
+  commands::MigrationStats stats() const;
 
   Status Begin(ShardId target, const SlotSet& slots) override;
   Status Cancel() override;
   Status Hold(uint64_t id, int64_t duration_ms) override;
   std::shared_ptr<const ShardState> state() const override { return local_.store->state(); }
   std::string LeaderName(ShardId id) const override;
-  commands::MigrationStats stats() const override;
   void Pause(std::optional<Phase> phase) override {
     controls_.pause = phase.value_or(Phase::kQueued);
   }

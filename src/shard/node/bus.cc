@@ -47,7 +47,6 @@ Bus::Bus(raft::Calls* calls, const Self* self) : calls_(*calls), self_(*self) {
 }
 
 void Bus::Handle(Method method, Handler handler, Access access) {
-  if (method == Method::kInvite) access = Access::kOpen;
   const bool added = services_.emplace(method, Service{std::move(handler), access}).second;
   KIWI_CHECK(added, "two services handle the same method");
 }

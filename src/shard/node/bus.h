@@ -20,7 +20,7 @@ namespace kiwi::shard {
 // The numbers are part of the wire format.
 enum class Method : uint8_t {
   // shard/directory uses 1 to 9.
-  kInvite = 1,  // A node accepts it from another deployment.
+  kInvite = 1,  // A node accepts it from outside its deployment.
   kReport = 2,
   kAnnounce = 3,
   kAdminister = 4,
@@ -62,7 +62,7 @@ class Bus final : private raft::Callee {
   // outlive it.
   Bus(raft::Calls* calls, const Self* self);
 
-  // Call this before the server starts. Method::kInvite is always open.
+  // Call this before the server starts.
   void Handle(Method method, Handler handler, Access access = Access::kDeployment);
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of one method
   // to one address arrive in order. The bus's own errors are kBusy if too much is queued for the address,

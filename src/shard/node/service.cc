@@ -32,6 +32,11 @@ bool ServiceThread::Post(std::function<void()> task) {
   return true;
 }
 
+void ServiceThread::Answer(const Bus::Reply& reply, std::function<Result<std::string>()> work) {
+  if (!Post([reply, work = std::move(work)] { reply(work()); }))
+    reply(Status(StatusCode::kBusy, "the node is overloaded or shutting down"));
+}
+
 void ServiceThread::Wake() {
   MutexLock lock(mu_);
   woken_ = true;

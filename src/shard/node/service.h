@@ -1,6 +1,7 @@
 // The parts that the services of a shard have in common.
 #pragma once
 
+#include <cstdint>
 #include <deque>
 #include <functional>
 #include <string>
@@ -28,7 +29,15 @@ struct LocalShard {
   Bus* bus = nullptr;
   Router* router = nullptr;
   Waiter* waiter = nullptr;  // It is interrupted before the services stop.
+
+  int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }  // The time is monotonic.
 };
+
+inline keyspace::StripeSet StripeOfSlot(int slot) {
+  keyspace::StripeSet stripe;
+  stripe.AddSlot(static_cast<uint16_t>(slot));
+  return stripe;
+}
 
 // Runs a service's tasks in order, and its periodic work. State that only they use needs no lock. The class
 // is thread-safe.
@@ -45,6 +54,8 @@ class ServiceThread {
 
   // Queues a task. Returns false if kTasksMax tasks are waiting, or after Stop.
   bool Post(std::function<void()> task);
+  // Queues `work`, and passes its result to `reply`. Replies with kBusy if it cannot be queued.
+  void Answer(const Bus::Reply& reply, std::function<Result<std::string>()> work);
   void Wake();
   bool stopping() const;
 

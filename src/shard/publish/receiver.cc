@@ -57,7 +57,7 @@ void PublishReceiver::PassOn(PublishHead head, std::string_view messages, uint64
   head.passed_on = true;
   const auto batch = std::make_shared<std::string>(Encode(head));
   *batch += messages;
-  const int64_t now_ms = NowMs();
+  const int64_t now_ms = local_.NowMs();
   std::erase_if(skipped_until_ms_,
                 [now_ms](const auto& member) { return member.second <= now_ms; });
   const ShardId shard = self_.state()->id;
@@ -70,7 +70,7 @@ void PublishReceiver::PassOn(PublishHead head, std::string_view messages, uint64
                     [this, peer, count](const Result<std::string>& answer, bool maybe_handled) {
                       if (answer.ok() || maybe_handled) return;
                       pubsub_.CountDropped(count);
-                      skipped_until_ms_[peer] = NowMs() + kSkipMemberMs;
+                      skipped_until_ms_[peer] = local_.NowMs() + kSkipMemberMs;
                     });
   }
 }

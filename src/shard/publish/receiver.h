@@ -27,7 +27,6 @@ class PublishReceiver {
   // Notes the batch. Returns false if this one or a later one has been here before.
   bool IsNew(const PublishHead& head);
   void PassOn(PublishHead head, std::string_view messages, uint64_t count);
-  int64_t NowMs() const { return local_.clock->MonotonicNs() / 1'000'000; }
 
   const LocalShard local_;
   const Self& self_;

@@ -45,7 +45,7 @@ void PublishSender::Pass(std::string_view channel, std::string_view message) {
     if (fresh_bytes_ >= Outbox::kBytesMax) return pubsub_.CountDropped(1);
     const bool first = fresh_.empty();
     if (first || fresh_.back().bytes.size() >= kPublishBatchBytes)
-      fresh_.push_back({.born_ms = NowMs()});
+      fresh_.push_back({.born_ms = local_.NowMs()});
     Parcel& parcel = fresh_.back();
     const size_t before = parcel.bytes.size();
     PutLengthPrefixed(&parcel.bytes, channel);
@@ -96,7 +96,7 @@ void PublishSender::Tick() {
 
 void PublishSender::Send(const ShardInfo& shard, Target& target) {
   if (target.sending || target.outbox.empty() || shard.nodes.empty()) return;
-  const int64_t now_ms = NowMs();
+  const int64_t now_ms = local_.NowMs();
   CountDropped(target.outbox.Expire(now_ms), shard.id);
   if (target.outbox.empty() || now_ms < target.retry_ms) return;
 
@@ -124,7 +124,7 @@ void PublishSender::OnAnswer(ShardId id, bool confirmed) {
   const std::shared_ptr<const ShardState> state = self_.state();
   const ShardInfo* const shard = state->directory.Find(id);
   if (shard == nullptr) return;
-  if (target.failures >= shard->nodes.size()) target.retry_ms = NowMs() + kPublishRetryMs;
+  if (target.failures >= shard->nodes.size()) target.retry_ms = local_.NowMs() + kPublishRetryMs;
   Send(*shard, target);
 }
 

@@ -40,7 +40,6 @@ class PublishSender final : private pubsub::Relay {
   void Pass(std::string_view channel, std::string_view message) override;
   void PassLogged(std::string_view channel, std::string_view message, raft::Term term) override;
   void NoteState();
-  int64_t NowMs() const { return local_.clock->MonotonicNs() / 1'000'000; }
 
   // These run on the sender's thread.
   void Tick();

@@ -99,9 +99,7 @@ bool Distributor::RenewSnapshot() {
   SharedCopyRequest copy;
   {
     keyspace::Keyspace& keyspace = *local_.keyspace;
-    keyspace::StripeSet one;
-    one.AddSlot(0);
-    const keyspace::StripeLock lock(keyspace, one, keyspace::LockMode::kShared);
+    const keyspace::StripeLock lock(keyspace, StripeOfSlot(0), keyspace::LockMode::kShared);
     // A new cluster has no password until its first leader has logged the users of its configuration.
     if (!acl::UsersAreSettled(keyspace.records()) || !keyspace.settled()) return false;
     copy = {commands::SharedVersion(keyspace.records()), commands::EncodeSharedState(keyspace)};

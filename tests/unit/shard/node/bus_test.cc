@@ -51,7 +51,7 @@ class BusTest : public ::testing::Test {
   void SetUp() override {
     b_.bus.Handle(kEcho, Echo);
     b_.bus.Handle(kBulk, Echo);
-    b_.bus.Handle(Method::kInvite, Echo);
+    b_.bus.Handle(Method::kInvite, Echo, Bus::Access::kOpen);
     b_.bus.Handle(Method::kSpareState, Echo, Bus::Access::kOpen);
     b_.bus.Handle(
         kHeld, [this](const std::string&, Bus::Reply reply) { held_.set_value(std::move(reply)); });
