@@ -29,6 +29,7 @@ shard::LossGuard::Host LossGuardHost(Components* parts, const config::Config& co
 
 Sharding::Sharding(Components* parts, const config::Config* config, commands::ServerView* view)
     : parts_(*parts),
+      shard_required_(config->Get<"shard.required">()),
       store_(&parts->engine->keyspace().records(), &parts->engine->node()),
       self_(&store_, &parts->engine->node()),
       bus_(&parts->cluster->transport().calls(), &self_),
@@ -55,6 +56,10 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
                 {.reports = [this] { return directory_.reporter().Reports(); },
                  .policy = [config] { return BalancerPolicyOf(*config); }}) {
   directory_.reporter().SetVitals([this] { return balancer_.vitals(); });
+  bus_.Watch([this] { launcher_.Trigger(); });
+  store_.Subscribe([this] {
+    if (sharded()) launcher_.Trigger();
+  });
   parts->sharding = this;
   view->balancer = &balancer_;
   view->shards = &directory_;
@@ -65,6 +70,11 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
 }
 
 Status Sharding::Start() {
+  if (sharded() || shard_required_) return StartServices();
+  return launcher_.Start([this] { return StartServices(); });
+}
+
+Status Sharding::StartServices() {
   KIWI_RETURN_IF_ERROR(balancer_.Start());
   KIWI_RETURN_IF_ERROR(directory_.Start());
   KIWI_RETURN_IF_ERROR(publish_sender_.Start());
@@ -76,6 +86,7 @@ Status Sharding::Start() {
 
 void Sharding::Stop() {
   waiter_.Interrupt();
+  launcher_.Stop();
   publish_sender_.Stop();
   migrator_.Stop();
   step_server_.Stop();

@@ -1,5 +1,6 @@
 // Creates, connects, starts and stops the services of a shard (shard/README.md). A node has them if
-// cluster-enabled and raft.port are set, so that it can become part of a shard while it runs.
+// cluster-enabled and raft.port are set, so that it can become part of a shard while it runs. Their threads start
+// only when it does, or when it first gets a request over the bus, such as an invitation.
 #pragma once
 
 #include <cstdint>
@@ -16,6 +17,7 @@
 #include "shard/directory/directory_service.h"
 #include "shard/migration/migrator.h"
 #include "shard/migration/step_server.h"
+#include "shard/node/launcher.h"
 #include "shard/node/service.h"
 #include "shard/publish/receiver.h"
 #include "shard/publish/sender.h"
@@ -43,11 +45,14 @@ class Sharding {
   std::vector<commands::NodeHealth> RecentHealth() { return health_cache_.Read(); }
 
  private:
+  // Starts the services that do not run yet.
+  Status StartServices();
   shard::LocalShard local();
   // Implements request::Redirect::OwnerLookup.
   std::string OwnerAddress(uint16_t slot, bool tls) const;
 
   Components& parts_;
+  const bool shard_required_;
   shard::Store store_;
   const shard::RaftSelf self_;
   shard::Bus bus_;
@@ -63,6 +68,7 @@ class Sharding {
   shard::ChangeForwarder change_forwarder_;
   shard::HealthCache health_cache_;
   shard::BalancerService balancer_;
+  shard::Launcher launcher_;  // It comes last, because its thread uses all other fields.
 };
 
 }  // namespace kiwi::server

@@ -55,7 +55,7 @@ BalancerAgent::BalancerAgent(const LocalShard& local, Collaborators collaborator
 }
 
 Status BalancerAgent::Start() {
-  meter_.Refresh();  // The first report already names the host.
+  if (!thread_.started()) meter_.Refresh();  // The first report already names the host.
   return thread_.Start("kiwi-vitals", kMeasurePeriodMs, [this] {
     if (local_.store->state()->sharded()) meter_.Refresh();
   });

@@ -95,6 +95,7 @@ Result<const Bus::Service*> Bus::Admit(const RequestHead& head) const {
 }
 
 void Bus::OnCall(raft::CallMessage request, raft::Callee::Reply reply) {
+  if (on_request_) on_request_();
   const std::optional<RequestHead> head = Decode<RequestHead>(request.head);
   const Result<const Service*> service =
       head ? Admit(*head) : Status(StatusCode::kSerialization, "a request is malformed");

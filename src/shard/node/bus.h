@@ -8,6 +8,7 @@
 #include <map>
 #include <memory>
 #include <string>
+#include <utility>
 #include <vector>
 
 #include "base/status.h"
@@ -64,6 +65,9 @@ class Bus final : private raft::Callee {
 
   // Call this before the server starts.
   void Handle(Method method, Handler handler, Access access = Access::kDeployment);
+  // Sets a function that is called for each request that arrives, even a refused one. It must not wait. Call this
+  // before the server starts.
+  void Watch(std::function<void()> on_request) { on_request_ = std::move(on_request); }
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of one method
   // to one address arrive in order. The bus's own errors are kBusy if too much is queued for the address,
   // kConfig if the node refuses this one or belongs to another deployment, and kNetwork if no reply has come
@@ -98,7 +102,9 @@ class Bus final : private raft::Callee {
   // Calls share it, because they may end after the bus is destroyed.
   const std::shared_ptr<std::atomic<uint64_t>> superseded_ =
       std::make_shared<std::atomic<uint64_t>>(0);
-  std::map<Method, Service> services_;  // It is constant once the transport runs.
+  // These two are constant once the transport runs.
+  std::map<Method, Service> services_;
+  std::function<void()> on_request_;
 };
 
 // Returns the error with a code that came from another node, which may be out of range.

@@ -9,6 +9,7 @@ namespace kiwi::shard {
 
 Status ServiceThread::Start(const std::string& name, int64_t period_ms,
                             std::function<void()> tick) {
+  if (started()) return {};
   return StartThread(name, &thread_,
                      [this, period_ms, tick = std::move(tick)] { Run(period_ms, tick); });
 }

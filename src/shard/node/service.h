@@ -47,8 +47,10 @@ class ServiceThread {
 
   ~ServiceThread() { Stop(); }
 
-  // Calls `tick` every `period_ms`, and soon after each Wake.
+  // Calls `tick` every `period_ms`, and soon after each Wake. Tasks that were posted earlier run now. After a
+  // success, further calls do nothing. Start, started and Stop must not run at the same time.
   Status Start(const std::string& name, int64_t period_ms, std::function<void()> tick);
+  bool started() const { return thread_.joinable(); }
   // Finishes the current task, and drops the others. It may be called repeatedly.
   void Stop();
 

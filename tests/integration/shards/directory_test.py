@@ -1,5 +1,7 @@
 """The directory of shards: adding and removing shards, and how every node describes them."""
+import contextlib
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -24,6 +26,14 @@ def listed(server, field="id"):
     return [shard[field] for shard in shard_status(server)["shards"]]
 
 
+def thread_names(server):
+    names = set()
+    for task in Path(f"/proc/{server.process.pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The thread has just ended.
+            names.add((task / "comm").read_text().strip())
+    return names
+
+
 def check_with_valkey_cli(server):
     if server.tls:
         return
@@ -39,6 +49,7 @@ def test_running_cluster_becomes_the_first_shard():
     shards.clusters.append(first)
     ok(one.command("SET", "old", "data"))
     ok(two.command("SET", "stray", "key"))
+    assert "kiwi-report" not in thread_names(one), "the services of a shard start only when they are needed"
 
     assert "has keys" in error_of(shards.admin("SHARD", "ADD", raft_address(two)))
     assert "itself" in error_of(shards.admin("SHARD", "ADD", raft_address(one)))
@@ -48,6 +59,7 @@ def test_running_cluster_becomes_the_first_shard():
 
     ok(two.command("FLUSHALL"))
     shards.add_shard(second)
+    assert "kiwi-report" in thread_names(one)
     assert one.command("GET", "old") == b"data"
     assert two.command("GET", "old") == f"MOVED {key_slot('old')} 127.0.0.1:{one.port}"
     assert shards.admin("SHARD", "ADD", raft_address(two), index=1) == 2, "any node takes it, and again"
