@@ -22,7 +22,7 @@ bool ParseUint64(std::string_view text, uint64_t* value);
 // Also takes what strtoull takes (leading spaces and zeros, a sign), except a plain negative number.
 bool ParseLenientUint64(std::string_view text, uint64_t* value);
 
-// What strtod takes (hexadecimal, "inf", "+1" included) over the whole text, except: empty, a
+// Accepts what strtod takes for the whole text, such as "inf" and "+1". Refuses an empty text, hexadecimal, a
 // leading space, NaN, and a magnitude that overflows or underflows to nothing.
 bool ParseDouble(std::string_view text, double* value);
 
