@@ -42,12 +42,13 @@ bool GetEntry(std::string_view* in, raft::Entry* entry) {
 }  // namespace
 
 uint64_t Fingerprint(const raft::Entry& entry) {
-  constexpr uint64_t kWithoutTime = 1;  // Membership changes and empty entries have none.
+  constexpr uint64_t kWithoutTime =
+      1;  // Membership changes, loss notices and empty entries have none.
   std::string_view in = entry.bytes();
   raft::Envelope envelope;
   if (entry.type != raft::EntryType::kNormal || !raft::ReadEnvelope(&in, &envelope).ok())
     return kWithoutTime;
-  return static_cast<uint64_t>(envelope.time.now_ms);
+  return envelope.time.now_ms == 0 ? kWithoutTime : static_cast<uint64_t>(envelope.time.now_ms);
 }
 
 Result<std::string> EncodeFrame(uint64_t cluster_id, raft::Term previous_term,

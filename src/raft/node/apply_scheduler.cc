@@ -111,7 +111,8 @@ bool ApplyScheduler::ApplyCommands(const Committed& committed, MayBlock may_bloc
   if (status.ok()) status = CheckFeatureLevel(envelope.feature_level, options_.feature_level);
   const uint64_t start = Ticks::Now();
   if (status.ok()) {
-    parts_.entry_clock->Observe(envelope.time);
+    // An entry without a time leaves the clock as it is.
+    if (envelope.time != EntryTime()) parts_.entry_clock->Observe(envelope.time);
     if (!envelope.traces.empty() && !mid_entry_) [[unlikely]]
       LogApplying(envelope, entry.index, options_.core.id);
     std::span<Proposal* const> proposals;

@@ -76,7 +76,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   raft::Envelope envelope;
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&records, &envelope));
   if (progress_.index != entry.index) {
-    AdvanceClock(envelope.time);
+    if (envelope.time != raft::EntryTime()) AdvanceClock(envelope.time);
     if (path_.pubsub != nullptr) path_.pubsub->OnEntryBegun(entry.index, entry.term);
     progress_ = {.index = entry.index,
                  .position = {.access = {.now_ms = clock_.now_ms,

@@ -56,11 +56,13 @@ bool WaitsToJoin(const EngineOptions& options) {
 
 // Returns the data of the entry that follows a gap in the cluster's history. A shard may have forgotten migrations
 // there, so the entry detaches it. It does nothing in a cluster without shards.
-raft::Payload MakeLossNotice(const raft::Membership& membership, const raft::EntryTime& time) {
+//
+// The entry has no time, because the entries before it may not be applied yet, and may change the clock's offset.
+raft::Payload MakeLossNotice(const raft::Membership& membership) {
   const std::string cluster_id = std::to_string(membership.cluster_id);
   const std::string_view args[] = {commands::kShardDetachCommand, cluster_id, "0"};
   auto data = std::make_shared<std::string>();
-  raft::AppendEnvelope({.time = time}, data.get());
+  raft::AppendEnvelope({.time = {}}, data.get());
   raft::AppendCommand(/*db=*/0, args, data.get());
   return data;
 }
@@ -227,9 +229,7 @@ void Engine::CreateNode(const EngineOptions& options) {
   node.incarnation = initial_.incarnation;
   node.log_on_disk = log_on_disk();
   node.core.random_seed = EntropySeed();
-  node.core.loss_notice = [this](const raft::Membership& membership) {
-    return MakeLossNotice(membership, node_->ReadTime());
-  };
+  node.core.loss_notice = MakeLossNotice;
   repairing_ = label_.repairing;
   loss_marked_ = label_.repairing || (shutdown_marker_ && shutdown_marker_->log_maybe_truncated());
   node.core.log_maybe_truncated = loss_marked_;
@@ -408,7 +408,7 @@ Status Engine::MaybeRecover(const EngineOptions& options) {
       .vote = self,
       .commit = last};
   const std::vector<raft::Entry> notice = {
-      {.term = hard_state.term, .index = last + 1, .data = MakeLossNotice(alone, entry_time_)}};
+      {.term = hard_state.term, .index = last + 1, .data = MakeLossNotice(alone)}};
   raft::LogBatch batch;
   batch.membership = &alone;
   batch.hard_state = &hard_state;
@@ -643,7 +643,7 @@ Status Engine::BeginLogBehind(const raft::SnapshotMeta& snapshot, raft::NodeId n
     ++hard_state.term;
     notice.push_back({.term = hard_state.term,
                       .index = snapshot.index + 1,
-                      .data = MakeLossNotice(snapshot.membership, entry_time_)});
+                      .data = MakeLossNotice(snapshot.membership)});
     batch.entries = &notice;
   }
   batch.hard_state = &hard_state;

@@ -4,7 +4,7 @@ import time
 import pytest
 
 from testing.cluster import STEADY
-from testing.resp import RespError, encode
+from testing.resp import RespError, encode, ok
 from testing.wait import wait_until
 
 DAY_MS = 86_400_000
@@ -72,6 +72,21 @@ def test_an_idle_server_learns_that_its_clock_was_set(start_node):
     node.start()
     with node.client() as client:
         assert client.command("GET", "lives") == b"v"
+
+
+def test_a_recovery_keeps_a_correction_that_came_after_the_checkpoint(start_node):
+    node = start_node(CLOCK_FAULTS)
+    with node.client() as client:
+        set_clock(client, -DAY_MS)
+        ok(client.command("SET", "anything", 1))
+        ok(client.command("SAVE"))
+        set_clock(client, 0)
+        ok(client.command("SET", "lives", "v", "PX", DAY_MS // 2))
+    node.args["recover-as-new-cluster"] = "{node_id}@{cluster_id}".format(**node.status())
+    node.kill()
+    node.start()
+    ok(node.command("SET", "anything", 2))
+    assert node.command("PTTL", "lives") > 0.4 * DAY_MS
 
 
 def test_expiry_works_across_leaders_with_different_clocks(start_cluster):
