@@ -31,7 +31,8 @@ void VitalsMeter::Refresh() {
   const auto limit =
       static_cast<uint64_t>(local_.keyspace->Get(&keyspace::KeyspaceOptions::maxmemory));
   vitals.maxmemory = {limit, limit - std::min(limit, local_.keyspace->memory_bytes())};
-  vitals.evicts = EvictsKeys(*local_.keyspace);
+  // The planner counts all data of a cache as room, so a few keys with a time to live must not make one.
+  vitals.evicts = EvictableShare(*local_.keyspace) >= 0.5;
   // Followers measure too, because they may lead before the next call.
   std::vector<uint64_t> slot_bytes;
   if (local_.store->state()->sharded()) slot_bytes = MeasureSlots(*local_.keyspace);

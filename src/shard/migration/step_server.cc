@@ -99,10 +99,12 @@ Status StepServer::CheckRoom(uint64_t bytes) const {
   if (limit == 0 || memory_.FitsAlone(limit, bytes)) return {};
   const std::shared_ptr<const ShardState> state = local_.store->state();
   if (!state->garbage.empty()) return TargetIsPurging();
-  if (!EvictsKeys(*local_.keyspace) || bytes > limit) return TargetIsFull();
+  const double share = EvictableShare(*local_.keyspace);
+  if (share == 0 || bytes > limit) return TargetIsFull();
   const std::vector<uint64_t> slot_bytes = MeasureSlots(*local_.keyspace);
-  uint64_t evictable = 0;
-  state->owned.ForEach([&](uint16_t slot) { evictable += slot_bytes[slot]; });
+  uint64_t owned_bytes = 0;
+  state->owned.ForEach([&](uint16_t slot) { owned_bytes += slot_bytes[slot]; });
+  const auto evictable = static_cast<uint64_t>(share * static_cast<double>(owned_bytes));
   return memory_.FitsAlone(limit + evictable, bytes) ? Status() : TargetIsFull();
 }
 
@@ -113,7 +115,8 @@ Status StepServer::Reserve(uint64_t bytes) {
     if (!local_.store->state()->garbage.empty()) return TargetIsPurging();
     // Clients may have evicted enough meanwhile.
     if (!evict_(bytes)) return memory_.Take(MemoryLimit(), bytes) ? Status() : TargetIsFull();
-    // This record changes no key. Without waiting for it, the same keys could be chosen and counted again.
+    // Wait for the evictions, by logging an empty record behind them. Otherwise the next attempt could choose
+    // the same keys, and count their bytes twice.
     KIWI_RETURN_IF_ERROR(local_.waiter->Log({std::string(request::kExpireCommand)}));
   }
   return {StatusCode::kBusy, "the target is evicting keys"};

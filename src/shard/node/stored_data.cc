@@ -1,15 +1,25 @@
 #include "shard/node/stored_data.h"
 
 #include "base/hash.h"
+#include "base/random.h"
+#include "commands/keys/once.h"
 #include "keyspace/settings.h"
+#include "shard/node/service.h"
 
 namespace kiwi::shard {
 namespace {
 
 keyspace::StripeLock LockStripeOf(keyspace::Keyspace& keyspace, int slot) {
-  keyspace::StripeSet stripe;
-  stripe.AddSlot(static_cast<uint16_t>(slot));
-  return {keyspace, stripe, keyspace::LockMode::kShared};
+  return {keyspace, StripeOfSlot(slot), keyspace::LockMode::kShared};
+}
+
+uint64_t CountServedKeys(keyspace::Keyspace& keyspace) {
+  uint64_t keys = 0;
+  for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
+    const keyspace::StripeLock lock = LockStripeOf(keyspace, stripe * keyspace::kSlotsPerStripe);
+    keys += keyspace.CountKeys(stripe, /*expiring=*/false);
+  }
+  return keys;
 }
 
 }  // namespace
@@ -26,18 +36,32 @@ std::vector<uint64_t> MeasureSlots(keyspace::Keyspace& keyspace) {
   return bytes;
 }
 
-bool EvictsKeys(keyspace::Keyspace& keyspace) {
+double EvictableShare(keyspace::Keyspace& keyspace) {
   using keyspace::EvictionPolicy;
   using keyspace::KeyspaceOptions;
   const auto policy = static_cast<EvictionPolicy>(keyspace.Get(&KeyspaceOptions::maxmemory_policy));
   if (policy == EvictionPolicy::kNoEviction || keyspace.Get(&KeyspaceOptions::maxmemory) == 0)
-    return false;
-  if (!IsVolatile(policy)) return true;
+    return 0;
+  const bool needs_expiry = IsVolatile(policy);
+
+  // Every key has about the same chance to be drawn. The seed is fixed, so the result changes only with the data.
+  constexpr uint64_t kSamples = 1024;
+  const uint64_t stride = CountServedKeys(keyspace) / kSamples + 1;
+  Random random(/*seed=*/1);
+  uint64_t sampled_bytes = 0;
+  uint64_t evictable_bytes = 0;
+  const auto weigh = [&](int /*db*/, const keyspace::Object& object) {
+    sampled_bytes += object.memory_bytes();
+    if ((object.has_expiry() || !needs_expiry) && !commands::IsReceipt(object))
+      evictable_bytes += object.memory_bytes();
+  };
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock = LockStripeOf(keyspace, stripe * keyspace::kSlotsPerStripe);
-    if (keyspace.CountKeys(stripe, /*expiring=*/true) != 0) return true;
+    const uint64_t count = keyspace.CountKeys(stripe, /*expiring=*/false) / stride;
+    keyspace.SampleKeys(stripe, count, /*expiring=*/false, random, weigh);
   }
-  return false;
+  if (sampled_bytes == 0) return needs_expiry ? 0 : 1;
+  return static_cast<double>(evictable_bytes) / static_cast<double>(sampled_bytes);
 }
 
 }  // namespace kiwi::shard

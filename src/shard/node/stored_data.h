@@ -11,8 +11,7 @@ namespace kiwi::shard {
 // Returns the bytes of each slot, including the hidden ones.
 std::vector<uint64_t> MeasureSlots(keyspace::Keyspace& keyspace);
 
-// Returns true if this node makes room under maxmemory by evicting keys. A policy for keys with a time to live
-// counts only while there are such keys.
-bool EvictsKeys(keyspace::Keyspace& keyspace);
+// Estimates from a sample which fraction of the served bytes maxmemory-policy may evict. Returns 0 without maxmemory.
+double EvictableShare(keyspace::Keyspace& keyspace);
 
 }  // namespace kiwi::shard

@@ -1,4 +1,6 @@
 """Moves slots into shards that are at maxmemory."""
+import pytest
+
 from testing.ctl import ctl, succeeded
 from testing.resp import info, ok
 from testing.shards import SLOTS, await_migration, key_slot, migrate_command, slot_counts
@@ -44,8 +46,25 @@ def test_target_evicts_only_what_its_policy_allows(start_shards):
     assert target.command("EXISTS", *tagged(own, 100, "expiring")) <= 55
     assert figure(target, "stats", "evicted_keys") >= 45
 
+    # The keys with a time to live cannot make enough room, so none is evicted.
+    keys = target.command("DBSIZE")
     assert "the target is full" in migrate(large, "volatile-lru", "failed")
+    assert target.command("DBSIZE") == keys
     assert source.command("EXISTS", *tagged(large, 150)) == target.command("EXISTS", *tagged(own, 150)) == 150
+
+
+@pytest.mark.soak
+def test_shard_with_few_expiring_keys_is_no_cache(start_shards):
+    shards = start_shards(2)
+    first, second = shards.leader(0), shards.leader(1)
+    store(first, tagged(shards.key_on(0), 200))
+    store(first, tagged(shards.key_on(0), 5, "expiring"), "EX", 1000)
+    store(second, tagged(shards.key_on(1), 50))
+    limit = figure(first, "memory", "used_memory_dataset")
+    ok(shards.admin("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", "volatile-lru"))
+    ok(shards.admin("SHARD", "DRAIN", 2))
+    wait_until("the planner finds no room", lambda: "no other shard has room" in ctl(
+        "shard", "remove", 2, "--dry-run", node=first).stderr, pause=0.1)
 
 
 def test_shard_of_a_full_cache_can_be_removed(start_shards):
