@@ -19,7 +19,7 @@ void HoldbackQueue::PushDirect(const Message& message, raft::LogIndex after) {
 }
 
 void HoldbackQueue::PushLogged(const Message& message, raft::LogIndex index, uint64_t barrier) {
-  // Nobody reports the entries that a snapshot has brought.
+  // All earlier entries are applied, even those of a snapshot, for which Advance was not called.
   if (index > 0) RaiseApplied(index - 1);
   Push(message, {.index = index, .direct = false}, barrier);
 }

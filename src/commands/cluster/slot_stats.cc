@@ -39,12 +39,13 @@ constexpr SlotMetric kSlotMetrics[] = {{"key-count", &SlotUsage::keys},
                                        {"network-bytes-in", &SlotUsage::bytes_in},
                                        {"network-bytes-out", &SlotUsage::bytes_out}};
 
-// It has an element for each slot, or none if cluster-slot-stats-enabled is off.
+// The table has an element for each slot, or none if cluster-slot-stats-enabled is off.
 using TrafficTable = std::vector<SlotTraffic>;
 
 std::span<const SlotMetric> AvailableMetrics(const TrafficTable& traffic) {
+  constexpr size_t kMetricsWithoutTraffic = 2;
   const std::span<const SlotMetric> all = kSlotMetrics;
-  return traffic.empty() ? all.first(2) : all;
+  return traffic.empty() ? all.first(kMetricsWithoutTraffic) : all;
 }
 
 // Returns the owned slots from `first` to `last`, in ascending order.

@@ -30,7 +30,7 @@ class MigrationHold {
  private:
   Status Tell(const ClusterClientOptions& shard, int64_t duration_ms) const;
   void RenewUntilReleased(ClusterClientOptions shard);
-  // Returns false if the hold is not released before it is due for renewal.
+  // Waits until the hold is released or due for renewal. Returns true if it is released.
   bool AwaitRelease() KIWI_EXCLUDES(mu_);
 
   Clock* const clock_;

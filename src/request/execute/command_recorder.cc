@@ -240,7 +240,7 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
 
 void CommandRecorder::Scope::CountForSlot(const CallSize& size) const {
   commands::SlotTraffic traffic{.cpu_ns = static_cast<uint64_t>(size.elapsed_ns)};
-  // EXEC counts the bytes of its commands, but its time leaves theirs out.
+  // The commands of a transaction count only their time, because EXEC counts their bytes.
   if (queue_ != nullptr || !batch_.session().in_exec()) {
     traffic.bytes_in = static_cast<uint64_t>(size.request_bytes);
     traffic.bytes_out = static_cast<uint64_t>(size.reply_bytes);

@@ -121,7 +121,8 @@ void Isolate(ShardState& state, uint64_t deployment) {
   }
 }
 
-// No shard is reconnected before all are isolated, so none of those has a former id any more.
+// While this shard is only isolated, the others may still have its former id. Once it is reconnected, all shards that
+// take part have been isolated, so only one that was left out can have that id.
 bool Supersedes(const ShardState& state, uint64_t deployment) {
   return !state.isolated && std::ranges::count(state.former_deployments, deployment) > 0;
 }

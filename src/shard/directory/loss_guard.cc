@@ -61,7 +61,8 @@ void LossGuard::WatchForMistakenCalls() {
   }
 }
 
-// A removed shard has no slots, and goes on redirecting clients. After a failure, the next report tries again.
+// A removed shard is not detached, because it has no slots and only redirects clients. If logging fails, the next
+// refused call leads here again.
 void LossGuard::DetachIfSuperseded() {
   const uint64_t superseded = local_.bus->TakeSuperseded();
   const std::shared_ptr<const ShardState> state = local_.store->state();
