@@ -136,6 +136,7 @@ void Acceptor::Adopt(net::Loop& loop, const net::Socket& socket) {
                                 .created_ms = clock_->MonotonicNs() / 1'000'000},
                                [this](uint64_t id) { KillSession(id); });
   // The session owns itself and registers with its loop.
+  // NOLINTNEXTLINE(bugprone-unused-return-value)
   (void)std::make_unique<request::Session>(&services_, connection, std::move(record)).release();
 }
 

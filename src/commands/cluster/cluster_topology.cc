@@ -14,6 +14,7 @@ bool Shown(const ClusterNode& node) { return node.reachable() && (node.leader ||
 // Leader first.
 std::vector<const ClusterNode*> ByRole(const ClusterState& cluster) {
   std::vector<const ClusterNode*> nodes;
+  nodes.reserve(cluster.nodes.size());
   for (const ClusterNode& node : cluster.nodes) nodes.push_back(&node);
   std::stable_partition(nodes.begin(), nodes.end(),
                         [](const ClusterNode* node) { return node->leader; });

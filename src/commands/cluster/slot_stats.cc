@@ -53,7 +53,7 @@ std::vector<SlotUsage> MeasureSlots(Context& ctx, const TrafficTable& traffic, u
                                     uint16_t last) {
   std::vector<SlotUsage> usages;
   for (uint16_t slot = first; slot <= last;) {
-    const int stripe_last = std::min<int>(last, slot | (keyspace::kSlotsPerStripe - 1));
+    const uint16_t stripe_last = std::min<uint16_t>(last, slot | (keyspace::kSlotsPerStripe - 1));
     keyspace::StripeSet stripe;
     stripe.AddSlot(slot);
     ctx.server->keyspace->Read(0, stripe, [&](keyspace::Db& db) {

@@ -108,6 +108,7 @@ class FolderFetcher {
       if (!topology.sharded()) return {StatusCode::kUnavailable, "the node knows no shards"};
       KIWI_RETURN_IF_ERROR(FetchAll(topology));
       std::vector<shard::ShardState> states;
+      states.reserve(backups_.size());
       for (const auto& [id, backup] : backups_) states.push_back(backup.state);
       const shard::SlotSurvey survey = SurveySlots(states);
       if (survey.whole() && MissingShards(states).empty()) return WriteManifest(survey.slots);
