@@ -96,7 +96,7 @@ test-shards: build ## run all tests of shards, including the long ones (SEED=7 T
 
 test-asan: ## run the unit and command tests and a slice of the matrix under AddressSanitizer and UBSan (TESTS=tests/integration/cluster)
 test-tsan: ## run the unit and command tests under ThreadSanitizer
-test-asan test-tsan: export ASAN_OPTIONS = detect_stack_use_after_return=1
+test-asan test-tsan: export ASAN_OPTIONS ?= detect_stack_use_after_return=1
 # Objects of the keyspace hold their pointers unaligned, and a stopping server does not free them.
 test-asan: export LSAN_OPTIONS = use_unaligned=1
 test-asan: MATRIX = tests/integration/matrix --cells=1200
