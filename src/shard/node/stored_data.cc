@@ -46,19 +46,24 @@ double EvictableShare(keyspace::Keyspace& keyspace) {
 
   // Every key has about the same chance to be drawn. The seed is fixed, so the result changes only with the data.
   constexpr uint64_t kSamples = 1024;
+  constexpr int kDrawsMax = 16;
   const uint64_t stride = CountServedKeys(keyspace) / kSamples + 1;
   Random random(/*seed=*/1);
+  uint64_t sampled_keys = 0;
   uint64_t sampled_bytes = 0;
   uint64_t evictable_bytes = 0;
   const auto weigh = [&](int /*db*/, const keyspace::Object& object) {
+    ++sampled_keys;
     sampled_bytes += object.memory_bytes();
     if ((object.has_expiry() || !needs_expiry) && !commands::IsReceipt(object))
       evictable_bytes += object.memory_bytes();
   };
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock = LockStripeOf(keyspace, stripe * keyspace::kSlotsPerStripe);
-    const uint64_t count = keyspace.CountKeys(stripe, /*expiring=*/false) / stride;
-    keyspace.SampleKeys(stripe, count, /*expiring=*/false, random, weigh);
+    const uint64_t wanted = sampled_keys + keyspace.CountKeys(stripe, /*expiring=*/false) / stride;
+    // One draw ends with the slot's table, so it may bring only a few keys if a hash tag holds most of them.
+    for (int draw = 0; draw < kDrawsMax && sampled_keys < wanted; ++draw)
+      keyspace.SampleKeys(stripe, wanted - sampled_keys, /*expiring=*/false, random, weigh);
   }
   if (sampled_bytes == 0) return needs_expiry ? 0 : 1;
   return static_cast<double>(evictable_bytes) / static_cast<double>(sampled_bytes);
