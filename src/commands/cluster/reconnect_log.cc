@@ -60,14 +60,8 @@ void ReconnectShard(Context& ctx) {
 
 constexpr CommandSpec ReconnectLogRow(std::string_view name, Handler handler, int arity,
                                       std::string_view summary) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kShardWriteFlags,
-          .group = Group::kCluster,
-          .since = "7.0.0",
-          .complexity = "O(N) where N is the number of nodes and of deleted keys",
-          .summary = summary};
+  return ShardWriteRow(name, handler, arity,
+                       "O(N) where N is the number of nodes and of deleted keys", summary);
 }
 
 constexpr CommandSpec kReconnectLogCommands[] = {
