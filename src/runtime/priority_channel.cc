@@ -212,6 +212,10 @@ size_t PriorityChannel::depth(Priority priority) const {
   return impl_->levels[static_cast<size_t>(priority)].depth();
 }
 
+size_t PriorityChannel::depth(Priority priority, Affinity affinity) const {
+  return impl_->levels[static_cast<size_t>(priority)].depth(affinity);
+}
+
 size_t PriorityChannel::worker_only_depth() const { return impl_->WorkerOnlyDepth(); }
 
 size_t PriorityChannel::total_depth() const {

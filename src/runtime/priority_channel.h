@@ -103,6 +103,7 @@ class PriorityChannel {
   void SetCapacity(Priority priority, size_t tasks);  // ignored for Critical
 
   size_t depth(Priority priority) const;  // queued now
+  size_t depth(Priority priority, Affinity affinity) const;
   size_t worker_only_depth() const;
   size_t total_depth() const;
   ChannelStats stats() const;

@@ -23,10 +23,19 @@ SubmitResult Dispatcher::Submit(Batch& batch) {
     AskBreaker(batch);
   under_way_.fetch_add(1, std::memory_order_relaxed);
   const Affinity affinity = AffinityOf(batch);
-  if (!batch.submission.refused)
-    return {.ticket = channel_.Push(&batch, batch.priority(), affinity)};
-  PushWithoutWaiting(batch, affinity);
-  return {};
+  if (batch.submission.refused) {
+    PushWithoutWaiting(batch, affinity);
+    return {};
+  }
+  if (affinity == Affinity::kWorkerOnly && TryPushBehindFastBatches(batch)) return {};
+  return {.ticket = channel_.Push(&batch, batch.priority(), affinity)};
+}
+
+// Fast batches wait for the end of the loop's iteration, but a worker starts at once. So a slow batch
+// queues behind the fast ones that arrived before it, and the loop passes it on when its turn comes.
+bool Dispatcher::TryPushBehindFastBatches(Batch& batch) {
+  return channel_.depth(batch.priority(), Affinity::kAny) > 0 &&
+         channel_.TryPush(&batch, batch.priority(), Affinity::kAny);
 }
 
 bool Dispatcher::Withdraw(runtime::WaitTicket ticket, Priority priority) {

@@ -156,12 +156,13 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
     return reads_->ExpireFirst(batch, request, due);
   }
   request.expiry_proposed = false;
+  // A monitor sees the command before any INFO that counts its client as blocked.
+  if (!ready && !batch.wait.waited()) recorder_->Show(batch, Call::Of(batch, request));
   session.SetBlocked(!ready);
   if (ready && found == Found::kWrongTypeFirst)
     return AnswerUnserved(batch, request, commands::kWrongType);
   if (ready) return std::nullopt;
 
-  if (!batch.wait.waited()) recorder_->Show(batch, Call::Of(batch, request));
   // Arguments such as XREAD's "$" keep the meaning that they have now.
   if (!batch.wait.waited() && blocking.resolve != nullptr) {
     size_t i = 0;

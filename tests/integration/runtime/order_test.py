@@ -56,6 +56,27 @@ def test_no_request_passes_an_earlier_one(start_node, count):
     assert executed(operator) == [str(i) for i in range(count)] + ["again"] * count
 
 
+def test_a_slow_request_does_not_pass_a_fast_one(start_node):
+    node = start_node({"runtime.network-threads-max": 1, "runtime.storage-threads-max": 1})
+    # The PINGs keep the loop busy, which would give the worker the time to run INFO before GET.
+    pings = 50 * [300 * [("PING",)]]
+    pipelines = [*pings, [("GET", "a")], *pings, [("INFO", "commandstats")]]
+    clients = [node.client() for _ in pipelines]
+
+    def get_runs_first():
+        # The kernel may report the connection that was read last before all others, so that must be the first.
+        for client in reversed(clients):
+            ok(client.command("CONFIG", "RESETSTAT"))
+        node.pause()  # The loop then reads all requests in one iteration.
+        for client, pipeline in zip(clients, pipelines):
+            client.send(b"".join(encode(*request) for request in pipeline))
+        node.resume()
+        replies = [client.read() for client, pipeline in zip(clients, pipelines) for _ in pipeline]
+        return b"cmdstat_get:" in replies[-1]
+    # Only the starts are in order: a thread may lose the processor after it has popped the GET.
+    assert sum(get_runs_first() for _ in range(9)) >= 5
+
+
 def test_a_killed_client_stops_waiting_for_room(start_node):
     node = start_node(OPTIONS)
     clients = [node.client() for _ in range(CAPACITY + 2)]
