@@ -186,6 +186,9 @@ class Core {
   // Accepts, by an operator's decision, that acknowledged entries are lost for good. A recovering node votes again with
   // the log that it has. A diverged node gives up its data for the leader's.
   void AcceptLoss();
+  // True from an AcceptLoss that has ended a recovery until a leader has committed an entry of its term. Only this
+  // object knows of the acceptance, so the host must still start a recovery if it restarts meanwhile.
+  bool loss_accepted() const { return loss_accepted_; }
   Divergence divergence() const { return divergence_; }
   bool diverged() const { return divergence_ != Divergence::kNone; }
   // Leader only: some follower needs a snapshot taken after this index. 0: none does.
@@ -407,9 +410,8 @@ class Core {
 
   std::optional<Recovery> recovery_;
   Divergence divergence_ = Divergence::kNone;
-  // An operator has ended this node's recovery, and no leader has committed anything since.
   bool loss_accepted_ = false;
-  // This candidate or leader has a vote of such a node, and has yet to record that in the log.
+  // This candidate or leader has the vote of a node whose loss was accepted, and has yet to record that in the log.
   bool elected_with_loss_ = false;
 
   StateTrust state_trust_ = StateTrust::kTrusted;

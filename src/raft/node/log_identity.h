@@ -21,6 +21,9 @@ class LogIdentity {
   bool used() const { return used_.load(std::memory_order_acquire); }
   // Returns CoreOptions::log_maybe_truncated, until a leader has caught this node up or an operator accepts the log.
   bool maybe_truncated() const { return maybe_truncated_.load(); }
+  // Returns true if the node must recover after a restart: while its log may be truncated, and after an operator has
+  // accepted that, until the cluster has committed an entry (Core::loss_accepted).
+  bool recovers_at_restart() const { return recovers_at_restart_.load(); }
   // Returns true while this node keeps committed entries that its leader lacks (Divergence::kKeepingData).
   bool diverged() const { return diverged_.load(); }
 
@@ -33,6 +36,7 @@ class LogIdentity {
   void SetVerified(bool verified) { verified_.store(verified); }
   void MarkUsed() { used_.store(true, std::memory_order_release); }
   void SetMaybeTruncated(bool maybe_truncated) { maybe_truncated_.store(maybe_truncated); }
+  void SetRecoversAtRestart(bool recovers) { recovers_at_restart_.store(recovers); }
   void SetDiverged(bool diverged) { diverged_.store(diverged); }
 
  private:
@@ -41,6 +45,7 @@ class LogIdentity {
   std::atomic<bool> verified_{true};
   std::atomic<bool> used_{false};
   std::atomic<bool> maybe_truncated_{false};
+  std::atomic<bool> recovers_at_restart_{false};
   std::atomic<bool> diverged_{false};
 };
 

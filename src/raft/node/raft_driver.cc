@@ -52,6 +52,7 @@ Status RaftDriver::Open(Peers* peers) {
 
   LogIdentity& identity = *parts_.identity;
   identity.SetMaybeTruncated(core_->log_maybe_truncated());
+  identity.SetRecoversAtRestart(core_->log_maybe_truncated());
   identity.SetVerified(core_->votes_alone() || identity.IsNamedIn(membership_));
   if (!identity.verified() && membership_.index == 0) unused_term_ = core_->term();
   if (core_->term() > unused_term_) identity.MarkUsed();
@@ -205,6 +206,8 @@ void RaftDriver::NoteLogState() {
              core_->last_index(), core_->leader());
     identity.SetMaybeTruncated(true);
   }
+  const bool recovers = core_->log_maybe_truncated() || core_->loss_accepted();
+  if (identity.recovers_at_restart() != recovers) identity.SetRecoversAtRestart(recovers);
 }
 
 void RaftDriver::NoteDivergence() {

@@ -300,10 +300,10 @@ Status Engine::SetNeededKeys(std::vector<storage::KeyId> keys) {
 Engine::~Engine() {
   if (node_) node_->Stop();
   StopScrubber();
-  if (node_ && node_->stopped_clean() && shutdown_marker_ && shutdown_marker_->running()) {
-    if (const Status s = shutdown_marker_->End(); !s.ok()) {
+  if (node_ && node_->stopped_clean() && shutdown_marker_) {
+    PersistLossMark();
+    if (const Status s = shutdown_marker_->running() ? shutdown_marker_->End() : Status(); !s.ok())
       KIWI_LOG(kWarn, "cannot record the clean shutdown error=\"{}\"", s.ToString());
-    }
   }
   node_.reset();
   applier_.reset();
@@ -444,9 +444,10 @@ Status Engine::MarkRun(const EngineOptions& options) {
 }
 
 bool Engine::CheckLossMark() {
-  const bool lost = node_->log_identity().maybe_truncated();
-  if (lost != loss_marked_.load(std::memory_order_relaxed)) return log_on_disk();
-  if (!lost) return false;
+  const raft::LogIdentity& identity = node_->log_identity();
+  if (identity.recovers_at_restart() != loss_marked_.load(std::memory_order_relaxed))
+    return log_on_disk();
+  if (!identity.maybe_truncated()) return false;
   const int64_t now_ns = clock_->MonotonicNs();
   if (node_->leader() != raft::kNoNode) told_ns_ = now_ns;
   if (told_ns_ != 0 && now_ns - told_ns_ < kTellNs) return false;
@@ -463,7 +464,7 @@ bool Engine::CheckLossMark() {
 }
 
 void Engine::PersistLossMark() {
-  const bool lost = node_->log_identity().maybe_truncated();
+  const bool lost = node_->log_identity().recovers_at_restart();
   if (lost == loss_marked_) return;
   Status status = lost ? MarkRepairing(true) : log().Sync();
   if (status.ok() && !lost) status = ClearLossMarks();

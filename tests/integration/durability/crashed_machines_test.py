@@ -95,13 +95,23 @@ def test_an_operator_must_accept_the_loss_when_all_machines_crash(cluster):
     nodes = cluster.servers
     for node in nodes:
         wait_until("the log may be truncated", lambda: part(node) == "log_maybe_truncated")
+    succeeded(ctl("accept-loss", node=nodes[0]))
     time.sleep(2)  # several election timeouts
     assert not any(n.status().get("leader_id") for n in nodes), cluster.describe()
+    # A restart forgets the acceptance, so it must not forget the loss.
+    nodes[0].kill()
+    nodes[0].start(wait=False)
+    wait_until("the log may be truncated again", lambda: part(nodes[0]) == "log_maybe_truncated")
     succeeded(ctl("accept-loss", node=nodes[0]))
     succeeded(ctl("accept-loss", node=nodes[1]))
     cluster.wait_serving()
     wait_until("the third is caught up", lambda: part(nodes[2]) == "voter")
     assert nodes[2].ask("GET", "kept") == b"yes"
+    for node in nodes:
+        node.stop()
+    for node in nodes:
+        node.start(wait=False)
+    assert cluster.wait_serving().ask("GET", "kept") == b"yes", "the cluster needs no second acceptance"
 
 
 @pytest.mark.parametrize("compacted", [False, True])
