@@ -20,6 +20,9 @@
 
 namespace kiwi::shard {
 
+// Makes a deployment id of random bits. It is not 0, and fits a signed integer of the protocol.
+inline uint64_t DeploymentIdFrom(uint64_t entropy) { return (entropy >> 1) | 1; }
+
 // The shard keeps its keys, hidden. `cluster_id` names its Raft group. Detaching it again changes nothing.
 void Detach(ShardState& state, uint64_t cluster_id);
 // Returns the state that a detached shard had before, or else `state` itself.

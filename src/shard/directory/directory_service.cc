@@ -8,6 +8,7 @@
 #include "base/random.h"
 #include "commands/cluster/reconnect_log.h"
 #include "shard/core/codec.h"
+#include "shard/core/reconnect.h"
 #include "shard/directory/candidate.h"
 #include "shard/directory/log_change.h"
 #include "shard/directory/own_shard.h"
@@ -51,8 +52,7 @@ Status DirectoryService::Init() {
   if (store_.state()->sharded()) return {};
   const ShardInfo own = keeper_.OwnShard();
   KIWI_RETURN_IF_ERROR(ExamineFounder(waiter_, own));
-  // The id fits a signed integer of the protocol.
-  const uint64_t deployment = (EntropySeed() >> 1) | 1;
+  const uint64_t deployment = DeploymentIdFrom(EntropySeed());
   KIWI_RETURN_IF_ERROR(
       LogChange(waiter_, FoundDeployment{.deployment = deployment, .founder = own}));
   KIWI_LOG(kInfo, "became a shard shard={} sharded_cluster={}", store_.state()->id,
