@@ -312,6 +312,7 @@ def test_unsafe_sharding_is_refused(plane):
     assert "config.cluster-enabled=true first" in helm_set(api, "shards=2").stderr
     api = plane.namespace("sharded")
     succeeded(api.helm("install", "--no-hooks", "kiwi", CHART, "--set", "shards=2"))
+    assert "shard init" not in succeeded(api.helm("get", "hooks", "kiwi")), "a wiped shard 1 would take all slots"
     assert "set shards=1" in helm_set(api, "shards=0").stderr
     assert "remove config.cluster-enabled" in helm_set(api, "config.cluster-enabled=false").stderr
 

@@ -55,7 +55,11 @@ ctl() {
   done
   return 1
 }
+{{- /* "shard add" founds the sharded cluster only after it has seen that the other shard belongs to none. "shard init"
+cannot know that, and would let a first shard that has lost its disks serve all slots. */}}
+{{- if eq (int .Values.shards) 1 }}
 ctl shard init
+{{- end }}
 for ordinal in $(seq 2 {{ int .Values.shards }}); do
   ctl shard add --no-rebalance "$(first_pod "$ordinal"):6379"
 done
