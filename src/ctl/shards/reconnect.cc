@@ -5,10 +5,10 @@
 #include <algorithm>
 #include <map>
 #include <optional>
-#include <random>
 #include <span>
 #include <utility>
 
+#include "base/random.h"
 #include "ctl/shards/shard_dump.h"
 #include "shard/core/codec.h"
 #include "shard/core/reconnect.h"
@@ -17,11 +17,6 @@ namespace kiwi::ctl {
 namespace {
 
 using shard::ShardName;
-
-uint64_t NewDeploymentId() {
-  std::random_device entropy;
-  return std::uniform_int_distribution<uint64_t>(1, INT64_MAX)(entropy);
-}
 
 // Returns true if the shard was removed or forgotten after `state` was current.
 bool WasGivenUp(const shard::ShardState& state, std::span<const shard::ShardState> all) {
@@ -86,8 +81,9 @@ class Reconnector {
             ShardName(dump->state.id) + " is named twice, also as " + address};
   }
 
-  // Returns the shard if it still runs where a directory lists it. Nodes without a leader are an error, because
-  // they may elect one later and serve their slots again.
+  // Returns the shard if it still runs where a directory lists it. It is missing only if no node accepts a
+  // connection, or if another cluster answers. Busy nodes and nodes without a leader are an error, because they may
+  // serve their slots again later.
   Result<std::optional<Member>> Probe(const shard::ShardInfo& listed) const {
     constexpr int64_t kProbeMs = 3000;
     ClusterClientOptions access = options_.cluster;
@@ -95,10 +91,11 @@ class Reconnector {
     for (const shard::NodeInfo& node : listed.nodes) {
       access.nodes.push_back({node.client_host, node.ClientPort(access.connect.tls != nullptr)});
     }
-    const auto answers = [&](const Address& node) {
-      return Client::Connect(node, access.connect, kProbeMs).ok();
+    // This uses neither TLS nor a login, which a running node might refuse.
+    const auto listens = [](const Address& node) {
+      return Client::Connect(node, {}, kProbeMs).ok();
     };
-    if (std::ranges::none_of(access.nodes, answers)) return std::optional<Member>();
+    if (std::ranges::none_of(access.nodes, listens)) return std::optional<Member>();
     ClusterClientOptions brief = access;
     brief.timeout_ms = std::min(access.timeout_ms, kProbeMs);
     Result<shard::ShardDump> dump = DumpShard(brief, clock_);
@@ -106,8 +103,11 @@ class Reconnector {
       return dump.status().WithContext(
           ShardName(listed.id) + " still runs without a leader; recover it, or stop its nodes");
     }
-    const bool same = dump.ok() && dump->state.id == listed.id &&
-                      OriginOf(*dump) == OriginOf(members_.begin()->second.dump);
+    if (dump.status().code() == StatusCode::kNotFound) return std::optional<Member>();
+    KIWI_RETURN_IF_ERROR(dump.status().WithContext(
+        ShardName(listed.id) + " may still run; try again later, or stop its nodes"));
+    const bool same =
+        dump->state.id == listed.id && OriginOf(*dump) == OriginOf(members_.begin()->second.dump);
     return same ? std::optional(Member{access, *std::move(dump)}) : std::nullopt;
   }
 
@@ -176,7 +176,7 @@ class Reconnector {
   Status Change() {
     std::map<shard::ShardId, uint64_t> isolated_as;
     for (const auto& [id, member] : members_) {
-      isolated_as[id] = NewDeploymentId();
+      isolated_as[id] = shard::DeploymentIdFrom(EntropySeed());
       KIWI_RETURN_IF_ERROR(Tell(member, "ISOLATE", std::to_string(isolated_as[id])));
     }
     std::vector<shard::ShardDump> dumps;
@@ -189,7 +189,8 @@ class Reconnector {
     }
     KIWI_ASSIGN_OR_RETURN(const std::string losses, CheckLosses());
     fmt::print("{}", losses);
-    const std::vector<shard::Reconnection> plans = PlanReconnection(dumps, NewDeploymentId());
+    const std::vector<shard::Reconnection> plans =
+        PlanReconnection(dumps, shard::DeploymentIdFrom(EntropySeed()));
     auto plan = plans.begin();
     for (const auto& [id, member] : members_) {
       KIWI_RETURN_IF_ERROR(Tell(member, "RECONNECT", Encode(*plan)));

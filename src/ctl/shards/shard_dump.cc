@@ -8,13 +8,15 @@
 namespace kiwi::ctl {
 
 Result<shard::ShardDump> DumpShard(const ClusterClientOptions& options, Clock* clock) {
-  KIWI_ASSIGN_OR_RETURN(const Value reply,
-                        ClusterClient(options, clock).TellLeader({"SHARD", "DUMP"}));
-  if (reply.error) return Status(StatusCode::kInvalidArgument, reply.text);
-  std::optional<shard::ShardDump> dump = shard::Decode<shard::ShardDump>(reply.text);
-  if (!dump || !dump->state.sharded()) {
-    return Status(StatusCode::kInvalidArgument, "this cluster is no shard");
-  }
+  const Status no_shard(StatusCode::kNotFound, "this cluster is no shard");
+  const Result<Value> reply = ClusterClient(options, clock).TellLeader({"SHARD", "DUMP"});
+  // An empty cluster refuses clients while other shards take it for a shard.
+  if (reply.status().message().ends_with("lacks the data of its shard")) return no_shard;
+  KIWI_RETURN_IF_ERROR(reply.status());
+  if (reply->error) return Status(StatusCode::kInvalidArgument, reply->text);
+  std::optional<shard::ShardDump> dump = shard::Decode<shard::ShardDump>(reply->text);
+  if (!dump) return Status(StatusCode::kSerialization, "the reply to SHARD DUMP is malformed");
+  if (!dump->state.sharded()) return no_shard;
   return *std::move(dump);
 }
 

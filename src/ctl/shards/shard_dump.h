@@ -8,7 +8,7 @@
 
 namespace kiwi::ctl {
 
-// `options` names nodes of one shard. Returns kInvalidArgument for a cluster that is no shard.
+// `options` names nodes of one shard. Returns kNotFound if the cluster answers that it is no shard.
 Result<shard::ShardDump> DumpShard(const ClusterClientOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

@@ -1,6 +1,7 @@
 """A shard that is removed, silent or wiped does no harm to the others, nor to their clients."""
 import shutil
 
+from testing.ctl import ctl, succeeded
 from testing.ports import free_port
 from testing.resp import encode, error_of, ok, unanswered
 from testing.shards import raft_address, shard_status
@@ -66,6 +67,22 @@ def test_wiped_shard_serves_nothing(start_shards):
     wait_until("the node refuses clients", lambda: "lacks the data of its shard" in str(wiped.ask("GET", key)))
     assert error_of(wiped.command("SHARD", "INIT")) and shard_status(wiped)["shard"] == 0
     ok(first.command("SET", key, "value"))
+    assert "shard 2 is missing" in succeeded(ctl("shard", "reconnect", "--forget-missing", "--accept-loss", node=first))
+
+
+def test_wiped_first_shard_cannot_add_its_former_shard(start_shards):
+    """The Helm chart adds all shards at each upgrade."""
+    shards = start_shards(shards=2, args={"shard.required": "yes"})
+    wiped, second = shards.servers
+    second.pause()
+    wiped.kill()
+    shutil.rmtree(wiped.folder)
+    wiped.folder.mkdir()
+    wiped.start()
+    assert error_of(wiped.command("SHARD", "ADD", raft_address(second)))
+    second.resume()
+    assert error_of(wiped.command("SHARD", "ADD", raft_address(second)))
+    assert shard_status(wiped)["shard"] == 0
 
 
 def test_cluster_with_keys_serves_until_it_becomes_the_first_shard(start_node):

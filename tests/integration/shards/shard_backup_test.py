@@ -282,6 +282,18 @@ def test_accepted_loss_detaches_the_shard(start_shards):
     assert contents(shards) == KEYS
 
 
+@pytest.mark.parametrize("hindrance", [("CONFIG", "SET", "maxclients", 1), ("CLIENT", "PAUSE", 600_000, "ALL")],
+                         ids=["maxclients", "pause"])
+def test_busy_shard_is_not_forgotten(start_shards, hindrance):
+    shards = start_shards(2)
+    first, busy = shards.servers
+    with busy.client() as client:
+        ok(client.command(*hindrance))
+        assert "shard 2 may still run" in refusal(
+            ctl("shard", "reconnect", "--forget-missing", "--accept-loss", node=first))
+    assert error_of(first.command("GET", shards.key_on(1))).startswith("MOVED")
+
+
 @pytest.mark.soak
 def test_forgotten_shard_keeps_its_keys_until_their_loss_is_accepted(start_shards, tmp_path):
     shards = start_shards(1)
