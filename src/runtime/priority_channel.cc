@@ -66,9 +66,10 @@ struct PriorityChannel::Impl {
   }
 
   Task* PopLane(size_t level, Affinity affinity, bool on_loop = false) {
-    Task* const task = levels[level].TryPop(affinity);
-    if (task != nullptr) Admit(level, on_loop);
-    return task;
+    const TaskQueue::Popped popped = levels[level].TryPop(affinity);
+    if (popped.moved > 0) WakeForLevel(level, popped.moved);
+    if (popped.task != nullptr) Admit(level, on_loop);
+    return popped.task;
   }
 
   // Workers alternate between the lanes of a level, so that neither kind of work starves the other.
@@ -147,6 +148,10 @@ bool PriorityChannel::TryPush(Task* task, Priority priority, Affinity affinity) 
   return true;
 }
 
+bool PriorityChannel::TryPushBehindFast(Task* task, Priority priority) {
+  return impl_->levels[static_cast<size_t>(priority)].TryPushBehindFast(task);
+}
+
 WaitTicket PriorityChannel::Push(Task* task, Priority priority, Affinity affinity) {
   if (TryPush(task, priority, affinity)) [[likely]]
     return kDidNotWait;
@@ -210,10 +215,6 @@ void PriorityChannel::SetCapacity(Priority priority, size_t tasks) {
 
 size_t PriorityChannel::depth(Priority priority) const {
   return impl_->levels[static_cast<size_t>(priority)].depth();
-}
-
-size_t PriorityChannel::depth(Priority priority, Affinity affinity) const {
-  return impl_->levels[static_cast<size_t>(priority)].depth(affinity);
 }
 
 size_t PriorityChannel::worker_only_depth() const { return impl_->WorkerOnlyDepth(); }

@@ -67,6 +67,10 @@ class PriorityChannel {
   WaitTicket Push(Task* task, Priority priority, Affinity affinity);
   // Queues the task like Push, but returns false if it would have to wait.
   bool TryPush(Task* task, Priority priority, Affinity affinity);
+  // Queues a kWorkerOnly task that workers get only after the kAny tasks before it in its level have
+  // been popped. Returns false if there are none, or if the level is full. Only a net loop may call
+  // this, and it must then call TryPopInline as for a kAny task.
+  bool TryPushBehindFast(Task* task, Priority priority);
   // Takes a waiting task back. Returns false if it has entered its level, and so runs or has run.
   bool Withdraw(WaitTicket ticket, Priority priority);
 
@@ -103,7 +107,6 @@ class PriorityChannel {
   void SetCapacity(Priority priority, size_t tasks);  // ignored for Critical
 
   size_t depth(Priority priority) const;  // queued now
-  size_t depth(Priority priority, Affinity affinity) const;
   size_t worker_only_depth() const;
   size_t total_depth() const;
   ChannelStats stats() const;

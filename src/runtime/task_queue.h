@@ -26,12 +26,18 @@ class TaskQueue {
     int worker_only = 0;
   };
 
+  struct Popped {
+    Task* task = nullptr;
+    int moved =
+        0;  // The caller must wake workers for this many tasks, which have reached their lane.
+  };
+
   // Queues the task and returns true, unless the queue is full or other tasks wait for room.
-  bool TryPush(Task* task, Affinity affinity) {
-    WriterLock lock(mu_);
-    if (!waiting_.empty() || full()) return false;
-    Enqueue(task, affinity);
-    return true;
+  bool TryPush(Task* task, Affinity affinity) { return TryEnqueue({task, affinity}, affinity); }
+  // Queues a worker-only task in the fast lane, and returns false if that is empty or has no room.
+  // The pop that finds the task moves it to its own lane.
+  bool TryPushBehindFast(Task* task) {
+    return depth(Affinity::kAny) > 0 && TryEnqueue({task, Affinity::kWorkerOnly}, Affinity::kAny);
   }
   // Lets a task wait for room, after TryPush has refused it. The caller must then call Admit,
   // because a consumer may have made room meanwhile.
@@ -39,7 +45,7 @@ class TaskQueue {
     WriterLock lock(mu_);
     task->OnWaitBegins();
     const WaitTicket ticket = refused_.fetch_add(1, std::memory_order_relaxed) + 1;
-    waiting_.emplace_hint(waiting_.end(), ticket, Waiter{task, affinity});
+    waiting_.emplace_hint(waiting_.end(), ticket, Entry{task, affinity});
     has_waiting_.store(true, std::memory_order_seq_cst);
     return ticket;
   }
@@ -52,14 +58,20 @@ class TaskQueue {
     return true;
   }
   // Returns the oldest task of this affinity, or null. After a task, the caller must call Admit.
-  Task* TryPop(Affinity affinity) {
+  Popped TryPop(Affinity affinity) {
     Lane& lane = LaneOf(affinity);
-    Task* task = nullptr;
-    if (depth(affinity) == 0 || !lane.queue.try_dequeue_from_producer(lane.producer, task)) {
-      return nullptr;
+    Popped popped;
+    Entry entry;
+    while (depth(affinity) > 0 && lane.queue.try_dequeue_from_producer(lane.producer, entry)) {
+      if (entry.affinity == affinity) [[likely]] {
+        lane.popped.fetch_add(1, std::memory_order_seq_cst);
+        popped.task = entry.task;
+        break;
+      }
+      MoveToOwnLane(entry, lane);
+      ++popped.moved;
     }
-    lane.popped.fetch_add(1, std::memory_order_seq_cst);
-    return task;
+    return popped;
   }
   // Moves waiting tasks into the queue while it has room, the oldest first. `popped` and
   // `has_waiting_` are seq_cst, so a consumer sees a new waiting task, or its producer sees the room.
@@ -69,8 +81,8 @@ class TaskQueue {
       return admitted;
     WriterLock lock(mu_);
     while (!waiting_.empty() && !full()) {
-      const Waiter next = EndWait(waiting_.begin());
-      Enqueue(next.task, next.affinity);
+      const Entry next = EndWait(waiting_.begin());
+      Enqueue(next, next.affinity);
       ++(next.affinity == Affinity::kAny ? admitted.fast : admitted.worker_only);
     }
     return admitted;
@@ -89,34 +101,53 @@ class TaskQueue {
   }
   size_t depth() const { return depth(Affinity::kAny) + depth(Affinity::kWorkerOnly); }
   // These return totals since the start.
-  uint64_t pushed() const { return lanes_[0].pushed.load() + lanes_[1].pushed.load(); }
-  uint64_t popped() const { return lanes_[0].popped.load() + lanes_[1].popped.load(); }
+  uint64_t pushed() const {
+    ReaderLock lock(mu_);
+    return lanes_[0].pushed.load() + lanes_[1].pushed.load() - moved_;
+  }
+  uint64_t popped() const {
+    ReaderLock lock(mu_);
+    return lanes_[0].popped.load() + lanes_[1].popped.load() - moved_;
+  }
   uint64_t refused() const { return refused_.load(std::memory_order_relaxed); }
 
  private:
+  struct Entry {
+    Task* task = nullptr;
+    Affinity affinity = Affinity::kAny;
+  };
   // The library keeps the order of each producer only, so all threads share one producer token.
   // Producers and consumers write their counters to separate cache lines.
   struct Lane {
     alignas(64) std::atomic<uint64_t> pushed{0};
     alignas(64) std::atomic<uint64_t> popped{0};
-    alignas(64) moodycamel::ConcurrentQueue<Task*> queue;
+    alignas(64) moodycamel::ConcurrentQueue<Entry> queue;
     moodycamel::ProducerToken producer{queue};
   };
-  struct Waiter {
-    Task* task;
-    Affinity affinity;
-  };
-  using Waiters = std::map<WaitTicket, Waiter>;
+  using Waiters = std::map<WaitTicket, Entry>;
 
   Lane& LaneOf(Affinity affinity) { return lanes_[static_cast<size_t>(affinity)]; }
   bool full() const KIWI_REQUIRES(mu_) { return depth() >= capacity_; }
-  void Enqueue(Task* task, Affinity affinity) KIWI_REQUIRES(mu_) {
-    Lane& lane = LaneOf(affinity);
-    KIWI_CHECK(lane.queue.enqueue(lane.producer, task), "out of memory");
+  bool TryEnqueue(Entry entry, Affinity to) KIWI_EXCLUDES(mu_) {
+    WriterLock lock(mu_);
+    if (!waiting_.empty() || full()) return false;
+    Enqueue(entry, to);
+    return true;
+  }
+  void Enqueue(Entry entry, Affinity to) KIWI_REQUIRES(mu_) {
+    Lane& lane = LaneOf(to);
+    KIWI_CHECK(lane.queue.enqueue(lane.producer, entry), "out of memory");
     lane.pushed.fetch_add(1, std::memory_order_seq_cst);  // SleepGate::Wake needs seq_cst.
   }
-  Waiter EndWait(Waiters::iterator place) KIWI_REQUIRES(mu_) {
-    const Waiter waiter = place->second;
+  // The task keeps its room in the level.
+  void MoveToOwnLane(Entry entry, Lane& from) KIWI_EXCLUDES(mu_) {
+    WriterLock lock(mu_);
+    Enqueue(entry, entry.affinity);
+    from.popped.fetch_add(1, std::memory_order_seq_cst);
+    ++moved_;
+  }
+  Entry EndWait(Waiters::iterator place) KIWI_REQUIRES(mu_) {
+    const Entry waiter = place->second;
     waiting_.erase(place);
     if (waiting_.empty()) has_waiting_.store(false, std::memory_order_seq_cst);
     waiter.task->OnWaitEnds();
@@ -126,8 +157,9 @@ class TaskQueue {
   std::array<Lane, 2> lanes_;  // The index is an Affinity.
   std::atomic<bool> has_waiting_{false};
   std::atomic<uint64_t> refused_{0};
-  alignas(64) SharedMutex mu_;  // Unlike Mutex, it spins before it sleeps.
+  alignas(64) mutable SharedMutex mu_;  // Unlike Mutex, it spins before it sleeps.
   size_t capacity_ KIWI_GUARDED_BY(mu_) = SIZE_MAX;
+  uint64_t moved_ KIWI_GUARDED_BY(mu_) = 0;  // Both lanes have counted these tasks.
   Waiters waiting_ KIWI_GUARDED_BY(mu_);
 };
 

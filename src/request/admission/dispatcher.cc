@@ -27,15 +27,10 @@ SubmitResult Dispatcher::Submit(Batch& batch) {
     PushWithoutWaiting(batch, affinity);
     return {};
   }
-  if (affinity == Affinity::kWorkerOnly && TryPushBehindFastBatches(batch)) return {};
+  // Fast batches wait for the end of the loop's iteration, so a worker would overtake them.
+  if (affinity == Affinity::kWorkerOnly && channel_.TryPushBehindFast(&batch, batch.priority()))
+    return {};
   return {.ticket = channel_.Push(&batch, batch.priority(), affinity)};
-}
-
-// Fast batches wait for the end of the loop's iteration, but a worker starts at once. So a slow batch
-// queues behind the fast ones that arrived before it, and the loop passes it on when its turn comes.
-bool Dispatcher::TryPushBehindFastBatches(Batch& batch) {
-  return channel_.depth(batch.priority(), Affinity::kAny) > 0 &&
-         channel_.TryPush(&batch, batch.priority(), Affinity::kAny);
 }
 
 bool Dispatcher::Withdraw(runtime::WaitTicket ticket, Priority priority) {

@@ -37,9 +37,6 @@ class Dispatcher {
   // Queues a batch that continues. If its level is full, a fast batch goes into Critical, and a slow
   // one waits for room.
   void Resume(Batch& batch);
-  // Returns which threads may run the batch. A net loop that has popped a batch for workers passes
-  // it to Resume.
-  runtime::Affinity AffinityOf(const Batch& batch) const;
   // Notes that a submitted batch is back in its session with all replies written.
   void OnBatchBack() { under_way_.fetch_sub(1, std::memory_order_relaxed); }
   // Returns the number of batches that were submitted and are not back yet.
@@ -76,7 +73,7 @@ class Dispatcher {
  private:
   void AskBreaker(Batch& batch);
   void PushWithoutWaiting(Batch& batch, runtime::Affinity affinity);
-  bool TryPushBehindFastBatches(Batch& batch);
+  runtime::Affinity AffinityOf(const Batch& batch) const;
 
   runtime::PriorityChannel& channel_;
   Breaker& breaker_;

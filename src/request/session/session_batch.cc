@@ -1,7 +1,6 @@
 // Implements Session::OwnBatch, which connects the batch to the batch runner and the applier.
 #include "base/clock.h"
 #include "base/ticks.h"
-#include "request/admission/dispatcher.h"
 #include "request/admission/errors.h"
 #include "request/apply/applier.h"
 #include "request/execute/batch_runner.h"
@@ -15,9 +14,6 @@ namespace kiwi::request {
 bool Session::OwnBatch::MayReplicate() const { return runner_.MayReplicate(*this); }
 
 void Session::OwnBatch::Run() {
-  Dispatcher& dispatcher = *session_.services_.dispatcher;
-  if (CurrentLoop() != nullptr && dispatcher.AffinityOf(*this) == runtime::Affinity::kWorkerOnly)
-    return dispatcher.Resume(*this);
   const RunningAt level(priority());
   if (outcome.deferred.pending()) [[unlikely]] {
     return runner_.RunDeferredReply(*this);

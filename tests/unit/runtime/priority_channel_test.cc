@@ -53,6 +53,40 @@ TEST(PriorityChannel, HelpersTakeOnlyFastTasks) {
   EXPECT_EQ(NumberOf(channel.TryPopForWorker()), 1);
 }
 
+TEST(PriorityChannel, SlowTaskReachesWorkersAfterTheFastTasksBeforeIt) {
+  PriorityChannel channel{{}};
+  Numbered before(1), slow(2), after(3);
+  EXPECT_FALSE(channel.TryPushBehindFast(&slow, Priority::kNormal)) << "no fast task is queued";
+  ASSERT_TRUE(channel.TryPush(&before, Priority::kNormal, Affinity::kAny));
+  ASSERT_TRUE(channel.TryPushBehindFast(&slow, Priority::kNormal));
+  ASSERT_TRUE(channel.TryPush(&after, Priority::kNormal, Affinity::kAny));
+  EXPECT_EQ(NumberOf(channel.TryPopInline()), 1);
+  EXPECT_EQ(channel.worker_only_depth(), 0u) << "the loop is still running the first task";
+  EXPECT_EQ(NumberOf(channel.TryPopInline()), 3);
+  EXPECT_EQ(NumberOf(channel.TryPopForWorker()), 2);
+  constexpr auto kLevel = static_cast<size_t>(Priority::kNormal);
+  EXPECT_EQ(channel.stats().pushed[kLevel], 3u);
+  EXPECT_EQ(channel.stats().popped[kLevel], 3u);
+}
+
+TEST(PriorityChannel, SlowTaskBehindFastOnesKeepsItsRoomAndItsPlaceAmongSlowOnes) {
+  PriorityChannel channel{{}};
+  channel.SetCapacity(Priority::kNormal, 4);
+  Numbered fast(0), first(1), second(2), third(3), late(4);
+  ASSERT_TRUE(channel.TryPush(&first, Priority::kNormal, Affinity::kWorkerOnly));
+  ASSERT_TRUE(channel.TryPush(&second, Priority::kNormal, Affinity::kWorkerOnly));
+  ASSERT_TRUE(channel.TryPush(&fast, Priority::kNormal, Affinity::kAny));
+  ASSERT_TRUE(channel.TryPushBehindFast(&third, Priority::kNormal));
+  EXPECT_FALSE(channel.TryPushBehindFast(&late, Priority::kNormal)) << "the level is full";
+  EXPECT_EQ(NumberOf(channel.TryPopInline()), 0);
+  channel.SetCapacity(Priority::kNormal, 3);
+  ASSERT_NE(channel.Push(&late, Priority::kNormal, Affinity::kWorkerOnly), kDidNotWait);
+  EXPECT_EQ(channel.TryPopInline(), nullptr);
+  std::vector<int> order;
+  while (Task* task = channel.TryPopForWorker()) order.push_back(NumberOf(task));
+  EXPECT_EQ(order, (std::vector<int>{1, 2, 3, 4}));
+}
+
 TEST(PriorityChannel, BusyWorkerMayTakeHigherLevels) {
   PriorityChannel channel{{}};
   Numbered low(1), normal(2), high(3), critical(4);
