@@ -81,33 +81,36 @@ class Reconnector {
             ShardName(dump->state.id) + " is named twice, also as " + address};
   }
 
-  // Returns the shard if it still runs where a directory lists it. It is missing only if no node accepts a
-  // connection, or if another cluster answers. Busy nodes and nodes without a leader are an error, because they may
-  // serve their slots again later.
+  // Returns the shard if it still runs where a directory lists it. Busy nodes and nodes without a leader are an
+  // error, because they may serve their slots again later.
   Result<std::optional<Member>> Probe(const shard::ShardInfo& listed) const {
+    Status doubt;
+    for (const shard::NodeInfo& node : listed.nodes) {
+      Result<std::optional<Member>> found = ProbeNode(listed.id, node);
+      if (found.ok() && found->has_value()) return found;
+      if (!found.ok()) doubt = found.status();
+    }
+    if (doubt.ok()) return std::optional<Member>();
+    return doubt.WithContext(ShardName(listed.id) +
+                             (doubt.code() == StatusCode::kNotLeader
+                                  ? " still runs without a leader; recover it, or stop its nodes"
+                                  : " may still run; try again later, or stop its nodes"));
+  }
+
+  // Returns nothing if the node accepts no connection, or if its cluster is not that shard.
+  Result<std::optional<Member>> ProbeNode(shard::ShardId id, const shard::NodeInfo& node) const {
     constexpr int64_t kProbeMs = 3000;
     ClusterClientOptions access = options_.cluster;
-    access.nodes.clear();
-    for (const shard::NodeInfo& node : listed.nodes) {
-      access.nodes.push_back({node.client_host, node.ClientPort(access.connect.tls != nullptr)});
-    }
+    access.nodes = {{node.client_host, node.ClientPort(access.connect.tls != nullptr)}};
     // This uses neither TLS nor a login, which a running node might refuse.
-    const auto listens = [](const Address& node) {
-      return Client::Connect(node, {}, kProbeMs).ok();
-    };
-    if (std::ranges::none_of(access.nodes, listens)) return std::optional<Member>();
+    if (!Client::Connect(access.nodes.front(), {}, kProbeMs).ok()) return std::optional<Member>();
     ClusterClientOptions brief = access;
     brief.timeout_ms = std::min(access.timeout_ms, kProbeMs);
     Result<shard::ShardDump> dump = DumpShard(brief, clock_);
-    if (dump.status().code() == StatusCode::kNotLeader) {
-      return dump.status().WithContext(
-          ShardName(listed.id) + " still runs without a leader; recover it, or stop its nodes");
-    }
     if (dump.status().code() == StatusCode::kNotFound) return std::optional<Member>();
-    KIWI_RETURN_IF_ERROR(dump.status().WithContext(
-        ShardName(listed.id) + " may still run; try again later, or stop its nodes"));
+    KIWI_RETURN_IF_ERROR(dump.status());
     const bool same =
-        dump->state.id == listed.id && OriginOf(*dump) == OriginOf(members_.begin()->second.dump);
+        dump->state.id == id && OriginOf(*dump) == OriginOf(members_.begin()->second.dump);
     return same ? std::optional(Member{access, *std::move(dump)}) : std::nullopt;
   }
 

@@ -9,6 +9,7 @@ import pytest
 from testing.ctl import ctl, succeeded
 from testing.keys import KEY_FILE
 from testing.resp import RespError, error_of, info, ok
+from testing.server import Server
 from testing.shards import Shards, await_migration, key_slot, migrate_command, migrations, shard_status
 from testing.wait import wait_until
 
@@ -292,6 +293,18 @@ def test_busy_shard_is_not_forgotten(start_shards, hindrance):
         assert "shard 2 may still run" in refusal(
             ctl("shard", "reconnect", "--forget-missing", "--accept-loss", node=first))
     assert error_of(first.command("GET", shards.key_on(1))).startswith("MOVED")
+
+
+@pytest.mark.soak
+def test_stranger_at_one_address_does_not_hide_a_shard(start_shards):
+    shards = start_shards(1)
+    second = shards.add_shard(shards.new_cluster(3).start())
+    shards.await_agreement()
+    replaced = second.servers[0]
+    replaced.stop()
+    second.leader(other_than=replaced)
+    with Server(port=replaced.port):
+        assert "missing" not in succeeded(ctl("shard", "reconnect", "--forget-missing", node=shards.leader(0)))
 
 
 @pytest.mark.soak
