@@ -136,8 +136,8 @@ inline constexpr OptionSpec kShardOptions[] = {
     // [shard]
     Bool("required", "no", kOwn,
          "yes: while this cluster is empty and not yet a shard, it answers -CLUSTERDOWN. Set it on "
-         "all "
-         "nodes of a sharded cluster, so that a shard that has lost its disks takes no writes."),
+         "all nodes of a sharded cluster, so that a shard that has lost its disks takes no "
+         "writes."),
     Text("host", "", kOwn | kMutable,
          "Name of the machine that this node runs on; empty: its host name. The balancer spreads "
          "replicas and leaders over machines, and replicas over each node's availability-zone."),

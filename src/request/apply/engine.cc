@@ -302,8 +302,10 @@ Engine::~Engine() {
   StopScrubber();
   if (node_ && node_->stopped_clean() && shutdown_marker_) {
     PersistLossMark();
-    if (const Status s = shutdown_marker_->running() ? shutdown_marker_->End() : Status(); !s.ok())
-      KIWI_LOG(kWarn, "cannot record the clean shutdown error=\"{}\"", s.ToString());
+    if (shutdown_marker_->running()) {
+      const Status s = shutdown_marker_->End();
+      if (!s.ok()) KIWI_LOG(kWarn, "cannot record the clean shutdown error=\"{}\"", s.ToString());
+    }
   }
   node_.reset();
   applier_.reset();
@@ -471,8 +473,7 @@ void Engine::PersistLossMark() {
   if (status.ok()) {
     loss_marked_ = lost;
   } else {
-    KIWI_LOG(kWarn, "cannot record whether this node may vote, trying again error=\"{}\"",
-             status.ToString());
+    KIWI_LOG(kWarn, "cannot record whether this node may vote error=\"{}\"", status.ToString());
   }
 }
 
