@@ -32,7 +32,7 @@ def create_network():
     subprocess.run(["ip", "-batch", "-"], check=True, text=True, input="""link set lo up
         link add pods type bridge
         link set pods address 02:00:00:00:00:01 up
-        address add 10.77.0.1/24 dev pods
+        address add 10.77.0.1/16 dev pods
         address add fd77::1/64 dev pods nodad""")
 
 
@@ -46,7 +46,7 @@ class Pod(threading.Thread):
         self.labels = manifest["metadata"]["labels"]
         self.name, self._uid = manifest["metadata"]["name"], manifest["metadata"]["uid"]
         self._number = next(_numbers)
-        self.address = f"fd77::{self._number}" if kubelet.ipv6 else f"10.77.0.{self._number}"
+        self.address = f"fd77::{self._number}" if kubelet.ipv6 else "10.77.{}.{}".format(*divmod(self._number, 256))
         self.host = "subdomain" in self._spec and f"{self.name}.{self._spec['subdomain']}.{self._api.name}.{DOMAIN}"
         self.ready = self.exited = False
         self.deleted = threading.Event()
@@ -144,10 +144,10 @@ class Pod(threading.Thread):
         mounts += [(paths.kiwi_server().parent, "/opt/kiwi", "ro"), ("/dev", "/dev", "rw"), ("/proc", "/proc", "rw")]
         mounts += [(self._volumes[mount["name"]], mount["mountPath"], "ro" if mount.get("readOnly") else "rw")
                    for mount in container["volumeMounts"]]
-        mac = f"02:00:00:00:01:{self._number:02x}"
+        mac = "02:00:00:01:{:02x}:{:02x}".format(*divmod(self._number, 256))
         script = [f"ip link add eth0 address {mac} type veth peer {link} netns {os.getpid()}",
                   f"nsenter --target {os.getpid()} --net ip link set {link} master pods up",
-                  f"ip address add {self.address}/{'64 nodad' if self._kubelet.ipv6 else 24} dev eth0",
+                  f"ip address add {self.address}/{'64 nodad' if self._kubelet.ipv6 else 16} dev eth0",
                   "ip link set eth0 up", "ip link set lo up", f"mount -t tmpfs -o mode=755 root {root}",
                   *(f"mount --mkdir --rbind -o {mode} {source} {root}{target}" for source, target, mode in mounts),
                   f"mkdir -p {root}/etc", f"touch {root}/etc/hosts",
