@@ -37,17 +37,17 @@ gives the shard. Without that field, the helpers describe the first shard, or a 
 {{- end }}
 {{- end }}
 
-{{/* This shell function prints the host name of pod 0 of the shard with the ordinal $1, which is at least 2. */}}
-{{- define "kiwi.firstPodFunction" -}}
-first_pod() {
+{{/* This shell function prints the host name of pod $2 of the shard with the ordinal $1, which is at least 2. */}}
+{{- define "kiwi.podHostFunction" -}}
+pod_host() {
   shard={{ include "kiwi.name" . }}-shard$1
-  echo "$shard-0.$shard-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"
+  echo "$shard-$2.$shard-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"
 }
 {{- end }}
 
 {{/* The script may run any number of times. It repeats each step, because pods may be starting or restarting. */}}
 {{- define "kiwi.addShardsScript" -}}
-{{ include "kiwi.firstPodFunction" . }}
+{{ include "kiwi.podHostFunction" . }}
 ctl() {
   for attempt in $(seq 20); do
     {{ include "kiwi.ctl" . }} "$@" && return
@@ -61,15 +61,18 @@ cannot know that, and would let a first shard that has lost its disks serve all 
 ctl shard init
 {{- end }}
 for ordinal in $(seq 2 {{ int .Values.shards }}); do
-  ctl shard add --no-rebalance "$(first_pod "$ordinal"):6379"
+  ctl shard add --no-rebalance "$(pod_host "$ordinal" 0):6379"
 done
 {{- end }}
 
-{{/* The script contacts no server unless the number of shards falls, so it lets an upgrade repair a broken release. */}}
+{{/* The script contacts no server unless the number of shards falls, so it lets an upgrade repair a broken release.
+It names each pod of a shard, because some may not be members. */}}
 {{- define "kiwi.removeShardsScript" -}}
-{{ include "kiwi.firstPodFunction" . }}
+{{ include "kiwi.podHostFunction" . }}
 for ordinal in $(seq "${SHARDS_BEFORE:-0}" -1 {{ add1 .Values.shards }}); do
-  {{ include "kiwi.ctl" . }} shard remove --at="$(first_pod "$ordinal"):16379"
+  for pod in $(seq 0 {{ sub .Values.replicas 1 }}); do
+    {{ include "kiwi.ctl" . }} shard remove --at="$(pod_host "$ordinal" "$pod"):16379"
+  done
 done
 {{- end }}
 
