@@ -31,7 +31,7 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
     : parts_(*parts),
       shard_required_(config->Get<"shard.required">()),
       store_(&parts->engine->keyspace().records(), &parts->engine->node()),
-      self_(&store_, &parts->engine->node()),
+      self_(&store_, &parts->engine->node(), [parts] { return parts->cluster->removed(); }),
       bus_(&parts->cluster->transport().calls(), &self_),
       router_(&self_, &bus_, parts->clock),
       waiter_(&parts->engine->node(), parts->clock, &store_, &bus_, &router_),

@@ -89,12 +89,14 @@ ShardDump DirectoryService::Dump() {
 }
 
 Status DirectoryService::Isolate(uint64_t deployment) {
+  KIWI_RETURN_IF_ERROR(CheckListed(Undetached(*store_.state())));
   KIWI_RETURN_IF_ERROR(LogCommand(
       waiter_, {std::string(commands::kShardIsolateCommand), std::to_string(deployment)}));
   return SyncChanges(waiter_);
 }
 
 Status DirectoryService::Reconnect(const Reconnection& plan) {
+  KIWI_RETURN_IF_ERROR(CheckListed(Undetached(*store_.state())));
   if (store_.state()->directory.deployment != plan.directory.deployment) {
     KIWI_RETURN_IF_ERROR(
         LogCommand(waiter_, {std::string(commands::kShardReconnectCommand), Encode(plan)}));

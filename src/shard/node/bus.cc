@@ -59,6 +59,9 @@ void Bus::Call(const Address& to, Method method, std::string request, int64_t ti
 
 void Bus::Try(const Address& to, ShardId shard, Method method,
               std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done) {
+  // A removed node misses changes of users, so its clients must not act on other nodes.
+  if (self_.removed())
+    return done(Status(StatusCode::kConfig, "this node was removed from its cluster"), false);
   auto on_reply = [done = std::move(done), superseded = superseded_](
                       Result<raft::CallMessage> reply, bool sent) {
     if (!reply.ok()) return done(reply.status(), sent);

@@ -70,8 +70,8 @@ class Bus final : private raft::Callee {
   void Watch(std::function<void()> on_request) { on_request_ = std::move(on_request); }
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of one method
   // to one address arrive in order. The bus's own errors are kBusy if too much is queued for the address,
-  // kConfig if the node refuses this one or belongs to another deployment, and kNetwork if no reply has come
-  // in time or the connection has failed. After kNetwork, the request may have arrived.
+  // kConfig if the node refuses this one or belongs to another deployment, or if this one was removed, and kNetwork
+  // if no reply has come in time or the connection has failed. After kNetwork, the request may have arrived.
   void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
   // Works like Call for callers that try several nodes. The request is not copied. A node that does not
   // belong to `shard` refuses it with kConfig, unless that is kNoShard.

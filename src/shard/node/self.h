@@ -2,8 +2,10 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <tuple>
+#include <utility>
 #include <vector>
 
 #include "shard/core/directory.h"
@@ -34,6 +36,8 @@ class Self {
   virtual uint64_t id() const = 0;
   // Returns the id of the shard's leader, or 0. It takes no lock.
   virtual uint64_t leader() const = 0;
+  // Returns true once this node knows that it was removed from its cluster. It takes no lock.
+  virtual bool removed() const = 0;
   // These two take the lock of the Raft core.
   virtual Leadership leadership() const = 0;
   virtual std::vector<Address> peers() const = 0;  // Returns the other members of the shard.
@@ -42,17 +46,20 @@ class Self {
 class RaftSelf final : public Self {
  public:
   // The pointers must outlive this object.
-  RaftSelf(const Store* store, raft::Node* node) : store_(*store), node_(*node) {}
+  RaftSelf(const Store* store, raft::Node* node, std::function<bool()> removed)
+      : store_(*store), node_(*node), removed_(std::move(removed)) {}
 
   std::shared_ptr<const ShardState> state() const override;
   uint64_t id() const override;
   uint64_t leader() const override;
+  bool removed() const override { return removed_(); }
   Leadership leadership() const override;
   std::vector<Address> peers() const override;
 
  private:
   const Store& store_;
   raft::Node& node_;
+  const std::function<bool()> removed_;
 };
 
 }  // namespace kiwi::shard

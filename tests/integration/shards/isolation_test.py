@@ -20,9 +20,29 @@ def test_removed_shard_cannot_act_for_a_deleted_user(start_shards):
         listener.command("SUBSCRIBE", "news")
         former.command("PUBLISH", "news", "forged")
         address = raft_address(removed)
-        for change in (("ADD", address), ("BALANCER", "ON"), ("REMOVE", 3), ("SPARE", "ADD", address)):
+        for change in (("ADD", address), ("BALANCER", "ON"), ("REMOVE", 3), ("SPARE", "ADD", address),
+                       ("ISOLATE", 5)):
             assert "no longer part" in error_of(former.command("SHARD", *change))
         ok(former.command("SHARD", "REMOVE", 2))
+        first.command("PUBLISH", "news", "genuine")
+        assert listener.read() == [b"message", b"news", b"genuine"]
+
+
+def test_removed_member_cannot_act_for_a_deleted_user(start_shards):
+    shards = start_shards(shards=1)
+    second = shards.add_shard(shards.new_cluster(3).start())
+    first, removed = shards.leader(0), second.followers()[0]
+    ok(first.command("ACL", "SETUSER", "former", "on", ">secret", "+@all", "&*"))
+    wait_until("the node has the user", lambda: removed.ask("AUTH", "former", "secret") == "OK")
+    succeeded(ctl("remove", removed.id, "force", node=second.leader()))
+    wait_until("the node knows of its removal", lambda: "removed" in str(removed.ask("GET", "a")))
+    assert first.command("ACL", "DELUSER", "former") == 1
+
+    with removed.client() as former, first.client() as listener:
+        ok(former.command("AUTH", "former", "secret"))
+        listener.command("SUBSCRIBE", "news")
+        former.command("PUBLISH", "news", "forged")
+        assert "this node was removed" in error_of(former.command("SHARD", "DRAIN", 2))
         first.command("PUBLISH", "news", "genuine")
         assert listener.read() == [b"message", b"news", b"genuine"]
 

@@ -32,6 +32,7 @@ class FakeSelf final : public Self {
   }
   uint64_t id() const override { return id_; }
   uint64_t leader() const override { return leadership().node; }
+  bool removed() const override { return false; }
   Leadership leadership() const override {
     MutexLock lock(mu_);
     return leadership_;
