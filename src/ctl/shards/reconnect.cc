@@ -68,10 +68,17 @@ class Reconnector {
     return Undetached(dump.state).directory.Origin();
   }
 
+  // A removed shard refuses to be reconnected, because it has outdated users.
+  static bool WasRemoved(const shard::ShardDump& dump) {
+    return Undetached(dump.state).directory.Find(dump.state.id) == nullptr;
+  }
+
   Status AddNamed(const ClusterClientOptions& access) {
     const std::string address = access.nodes.front().ToString();
     Result<shard::ShardDump> dump = DumpShard(access, clock_);
     KIWI_RETURN_IF_ERROR(dump.status().WithContext(address));
+    if (WasRemoved(*dump))
+      return {StatusCode::kInvalidArgument, address + " belongs to a removed shard"};
     if (!members_.empty() && OriginOf(*dump) != OriginOf(members_.begin()->second.dump)) {
       return {StatusCode::kInvalidArgument, address + " is a shard of another cluster"};
     }
@@ -86,7 +93,7 @@ class Reconnector {
   Result<std::optional<Member>> Probe(const shard::ShardInfo& listed) const {
     Status doubt;
     for (const shard::NodeInfo& node : listed.nodes) {
-      Result<std::optional<Member>> found = ProbeNode(listed.id, node);
+      Result<std::optional<Member>> found = ProbeNode(listed, node);
       if (found.ok() && found->has_value()) return found;
       if (!found.ok()) doubt = found.status();
     }
@@ -98,7 +105,8 @@ class Reconnector {
   }
 
   // Returns nothing if the node accepts no connection, or if its cluster is not that shard.
-  Result<std::optional<Member>> ProbeNode(shard::ShardId id, const shard::NodeInfo& node) const {
+  Result<std::optional<Member>> ProbeNode(const shard::ShardInfo& listed,
+                                          const shard::NodeInfo& node) const {
     constexpr int64_t kProbeMs = 3000;
     ClusterClientOptions access = options_.cluster;
     access.nodes = {{node.client_host, node.ClientPort(access.connect.tls != nullptr)}};
@@ -109,35 +117,43 @@ class Reconnector {
     Result<shard::ShardDump> dump = DumpShard(brief, clock_);
     if (dump.status().code() == StatusCode::kNotFound) return std::optional<Member>();
     KIWI_RETURN_IF_ERROR(dump.status());
-    const bool same =
-        dump->state.id == id && OriginOf(*dump) == OriginOf(members_.begin()->second.dump);
+    // An interrupted reconnection may have made it the first shard.
+    const bool same = (dump->state.id == listed.id || dump->self.cluster_id == listed.cluster_id) &&
+                      OriginOf(*dump) == OriginOf(members_.begin()->second.dump) &&
+                      !WasRemoved(*dump);
     return same ? std::optional(Member{access, *std::move(dump)}) : std::nullopt;
   }
 
-  // Adds the shards that serving ones know. The addresses in a detached shard's former directory are not used,
-  // because they may belong to the cluster whose backup was restored.
+  // Adds the shards that serving ones know, which may in turn know more. The addresses in a detached shard's former
+  // directory are not used, because they may belong to the cluster whose backup was restored.
   Status AddKnown() {
-    shard::Directory newest;
-    for (const auto& [id, member] : members_) {
-      const shard::ShardState& state = member.dump.state;
-      if (!state.detached() && state.directory.version >= newest.version) newest = state.directory;
-    }
-    for (const shard::ShardInfo& listed : newest.shards) {
-      const auto named = members_.find(listed.id);
-      const auto is_named = [&](uint64_t cluster_id) {
-        return named != members_.end() && named->second.dump.self.cluster_id == cluster_id;
-      };
-      if (is_named(listed.cluster_id)) continue;
-      KIWI_ASSIGN_OR_RETURN(std::optional<Member> found, Probe(listed));
-      if (!found || is_named(found->dump.self.cluster_id)) continue;
-      if (named != members_.end()) {
-        return {StatusCode::kInvalidArgument,
-                fmt::format("the former {} still runs at {}; stop it before you replace it",
-                            ShardName(listed.id), found->access.nodes.front().ToString())};
+    std::optional<uint64_t> searched_version;
+    while (true) {
+      shard::Directory newest;
+      for (const auto& [id, member] : members_) {
+        const shard::ShardState& state = member.dump.state;
+        if (!state.detached() && state.directory.version >= newest.version)
+          newest = state.directory;
       }
-      members_.emplace(listed.id, *std::move(found));
+      if (std::exchange(searched_version, newest.version) == newest.version) return {};
+      for (const shard::ShardInfo& listed : newest.shards) KIWI_RETURN_IF_ERROR(AddListed(listed));
     }
-    return {};
+  }
+
+  Status AddListed(const shard::ShardInfo& listed) {
+    const auto is_member = [this](shard::ShardId id, uint64_t cluster_id) {
+      const auto member = members_.find(id);
+      return member != members_.end() && member->second.dump.self.cluster_id == cluster_id;
+    };
+    if (is_member(listed.id, listed.cluster_id)) return {};
+    KIWI_ASSIGN_OR_RETURN(const std::optional<Member> found, Probe(listed));
+    if (!found) return {};
+    const shard::ShardId id = found->dump.state.id;
+    if (is_member(id, found->dump.self.cluster_id) || members_.try_emplace(id, *found).second)
+      return {};
+    return {StatusCode::kInvalidArgument,
+            fmt::format("the former {} still runs at {}; stop it before you replace it",
+                        ShardName(id), found->access.nodes.front().ToString())};
   }
 
   // Returns a line for each loss, or an error if the operator has not accepted it.

@@ -8,6 +8,7 @@ import pytest
 
 from testing.ctl import ctl, succeeded
 from testing.keys import KEY_FILE
+from testing.relay import Relay
 from testing.resp import RespError, error_of, info, ok
 from testing.server import Server
 from testing.shards import Shards, await_migration, key_slot, migrate_command, migrations, shard_status
@@ -293,6 +294,25 @@ def test_busy_shard_is_not_forgotten(start_shards, hindrance):
         assert "shard 2 may still run" in refusal(
             ctl("shard", "reconnect", "--forget-missing", "--accept-loss", node=first))
     assert error_of(first.command("GET", shards.key_on(1))).startswith("MOVED")
+
+
+class RelayThatDropsPlans(Relay):
+    def passes(self, data):
+        return b"RECONNECT" not in data
+
+
+def test_interrupted_reconnect_finds_the_new_first_shard_again(start_shards):
+    shards = start_shards(3)
+    fill(shards)
+    kept = {key: value for key, value in KEYS.items() if isinstance(shards.leader(0).command("GET", key), RespError)}
+    shards.clusters.pop(0).leader().kill()
+    third, forget = shards.leader(1), ("shard", "reconnect", "--forget-missing", "--accept-loss")
+    with contextlib.closing(RelayThatDropsPlans(third.port)) as relay:
+        assert "repeat this command" in refusal(ctl("--node", f"127.0.0.1:{relay.port}", *forget))
+    assert shard_status(shards.leader(0))["shard"] == 1
+    assert "missing" not in succeeded(ctl(*forget, node=third))
+    shards.await_agreement()
+    assert contents(shards) == kept
 
 
 @pytest.mark.soak
