@@ -7,6 +7,7 @@
 
 #include "base/numbers.h"
 #include "commands/cluster/shard_state.h"
+#include "commands/cluster/shared_state.h"
 #include "commands/core/args.h"
 #include "shard/core/codec.h"
 #include "shard/core/reconnect.h"
@@ -52,7 +53,9 @@ void ReconnectShard(Context& ctx) {
   if (!plan) return ctx.reply.Error("ERR the plan is malformed");
   ChangeShardState(ctx, [&](shard::ShardState& state) -> Status {
     const shard::SlotSet unserved = plan->emptied - state.owned;
+    const bool was_detached = state.detached();
     KIWI_RETURN_IF_ERROR(Reconnect(state, *plan));
+    if (was_detached) DistrustSharedCopy(ctx.keyspace.records());
     unserved.ForEach([&ctx](uint16_t slot) { EmptySlot(ctx.db, slot); });
     return {};
   });

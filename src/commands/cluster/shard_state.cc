@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <string>
 
+#include "commands/cluster/shared_state.h"
 #include "keyspace/slot_states.h"
 #include "shard/core/codec.h"
 
@@ -18,16 +19,16 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& stat
                      uint64_t log_index) {
   using keyspace::SlotState;
   if (!state.sharded()) return;
+  // Commands that the new slot states wake are redirected by the new directory.
+  keyspace.records().Set(kShardRecord, shard::Encode(state));
   keyspace::SlotStates::Table table;
   table.fill(SlotState::kForeign);
   const auto mark = [&table](const shard::SlotSet& slots, SlotState as) {
     for (const auto [first, last] : slots.ranges()) std::fill(&table[first], &table[last] + 1, as);
   };
   mark(state.Arriving(), SlotState::kArriving);
-  mark(state.owned, SlotState::kServed);
+  mark(state.owned, AwaitsSharedCopy(keyspace.records()) ? SlotState::kFrozen : SlotState::kServed);
   mark(state.Frozen(), SlotState::kFrozen);
-  // Commands that the new slot states wake are redirected by the new directory.
-  keyspace.records().Set(kShardRecord, shard::Encode(state));
   keyspace.slots().Set(table, log_index);
 }
 

@@ -149,9 +149,11 @@ void SharedCopy(Context& ctx) {
   const Status status =
       libraries.ok() ? InstallSettings(ctx.keyspace, state->settings) : libraries.status();
   if (status.ok()) {
+    const bool awaited = AwaitsSharedCopy(records);
     ctx.keyspace.scripts().SetLibraries(std::move(*libraries));
     records.Set(kSharedChecksumRecord, std::to_string(Checksum64(ctx.args[2])));
     InstallUsers(records, state->users, version);
+    if (awaited) StoreShardState(ctx.keyspace, LoadShardState(records), ctx.db.access().log_index);
   }
   ReplyShardStatus(ctx.reply, status);
 }
@@ -191,6 +193,14 @@ uint64_t SharedVersion(const Records& records) {
 
 uint64_t SharedChecksum(const Records& records) {
   return NumberInRecord(records, kSharedChecksumRecord);
+}
+
+void DistrustSharedCopy(Records& records) { records.Remove(kSharedChecksumRecord); }
+
+bool AwaitsSharedCopy(const Records& records) {
+  return records.Find(kSharedChecksumRecord) == nullptr &&
+         records.Find(kSharedVersionRecord) != nullptr &&
+         LoadShardState(records).id != shard::kFirstShard;
 }
 
 std::string EncodeSharedState(keyspace::Keyspace& keyspace) {

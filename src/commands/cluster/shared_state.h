@@ -26,6 +26,12 @@ inline constexpr std::string_view kSharedVersionRecord = "shard:shared";
 uint64_t SharedVersion(const keyspace::Records& records);
 // Returns Checksum64 of the encoded state that a shard has last copied, or 0. The caller holds a stripe.
 uint64_t SharedChecksum(const keyspace::Records& records);
+// Marks a shard's copy as outdated, by removing its checksum. The first shard then sends a newer version. The caller
+// holds all stripes, and must then call StoreShardState.
+void DistrustSharedCopy(keyspace::Records& records);
+// Returns true from DistrustSharedCopy until the next copy, except on the first shard. The shard's slots are frozen
+// meanwhile, because its users may have been revoked. The caller holds a stripe.
+bool AwaitsSharedCopy(const keyspace::Records& records);
 // Returns the state for kSharedCopyCommand. The caller holds a stripe.
 std::string EncodeSharedState(keyspace::Keyspace& keyspace);
 

@@ -83,6 +83,10 @@ void Distributor::Tick() {
   const bool leads = state->id == kFirstShard && local_.node->is_leader();
   {
     MutexLock lock(mu_);
+    // Reconnected shards wait for a copy, so they are asked at once.
+    if (std::exchange(deployment_, state->directory.deployment) != state->directory.deployment) {
+      for (auto& [id, peer] : peers_) peer.next_call_ns = 0;
+    }
     std::erase_if(peers_, [&](const auto& peer) {
       return !peer.second.calling && (!leads || state->directory.Find(peer.first) == nullptr);
     });

@@ -50,7 +50,9 @@ class Distributor {
 
   const LocalShard local_;
   const LocalCopy& own_;
-  Snapshot snapshot_;  // Only the thread uses it.
+  // Only the thread uses these two.
+  Snapshot snapshot_;
+  uint64_t deployment_ = 0;  // The last tick saw this deployment id.
   mutable Mutex mu_;
   std::map<ShardId, Peer> peers_ KIWI_GUARDED_BY(mu_);
   size_t state_bytes_ KIWI_GUARDED_BY(mu_) = 0;

@@ -3,6 +3,7 @@ import concurrent.futures
 import contextlib
 import re
 import shutil
+import threading
 
 import pytest
 
@@ -12,7 +13,7 @@ from testing.relay import Relay
 from testing.resp import RespError, error_of, info, ok
 from testing.server import Server
 from testing.shards import Shards, await_migration, key_slot, migrate_command, migrations, shard_status
-from testing.wait import wait_until
+from testing.wait import join_all, wait_until
 
 KEYS = {f"key{i}": f"value{i}".encode() for i in range(200)}
 LIBRARY = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
@@ -294,6 +295,29 @@ def test_busy_shard_is_not_forgotten(start_shards, hindrance):
         assert "shard 2 may still run" in refusal(
             ctl("shard", "reconnect", "--forget-missing", "--accept-loss", node=first))
     assert error_of(first.command("GET", shards.key_on(1))).startswith("MOVED")
+
+
+def test_restored_shard_serves_no_user_that_was_deleted_since(start_shards, tmp_path):
+    shards = start_shards(2)
+    first, key = shards.leader(0), shards.key_on(1)
+    ok(first.command("ACL", "SETUSER", "former", "on", ">secret", "+@all", "~*"))
+    succeeded(ctl("backup", tmp_path / "backup", node=first))
+    assert first.command("ACL", "DELUSER", "former") == 1
+    shards.leader(1).kill()
+    shards.clusters[1] = restore(shards, tmp_path / "backup" / "shard-2")
+
+    def write_until_closed(client):
+        with client, contextlib.suppress(OSError):
+            while client.command("SET", key, "forged") != "OK":
+                pass
+
+    former = shards.leader(1).client()
+    ok(former.command("AUTH", "former", "secret"))
+    writer = threading.Thread(target=write_until_closed, args=(former,), daemon=True)
+    writer.start()
+    succeeded(ctl("shard", "reconnect", address(shards.clusters[1]), node=first))
+    join_all([writer])
+    assert shards.command("GET", key) is None
 
 
 class RelayThatDropsPlans(Relay):
