@@ -30,9 +30,10 @@ struct PriorityChannel::Impl {
   }
 
   Task* Pop(Affinity affinity) {
-    Task* const task = queue.TryPop(affinity);
-    if (task != nullptr) Admit();
-    return task;
+    const TaskQueue::Popped popped = queue.TryPop(affinity);
+    if (popped.moved > 0) gate.Wake(popped.moved);
+    if (popped.task != nullptr) Admit();
+    return popped.task;
   }
 };
 
@@ -46,6 +47,10 @@ bool PriorityChannel::TryPush(Task* task, Priority, Affinity affinity) {
   if (!impl_->queue.TryPush(task, affinity)) return false;
   if (affinity == Affinity::kWorkerOnly) impl_->gate.Wake(1);
   return true;
+}
+
+bool PriorityChannel::TryPushBehindFast(Task* task, Priority) {
+  return impl_->queue.TryPushBehindFast(task);
 }
 
 WaitTicket PriorityChannel::Push(Task* task, Priority priority, Affinity affinity) {
