@@ -225,6 +225,15 @@ def install_everything(api, *values):
     return context
 
 
+def reinstall_empty(api, pods, values):
+    """Replaces the release by one without data, as the guide says before a restore."""
+    succeeded(api.helm("uninstall", "kiwi"))
+    for name in pods:
+        api.delete("PersistentVolumeClaim", f"data-{name}")
+    wait_until("only the claim of the backups is left", lambda: len(api.list("PersistentVolumeClaim")) == 1, SECONDS, 1)
+    succeeded(helm_set(api, values))
+
+
 @soak
 def test_a_backup_brings_the_data_back_after_the_loss_of_all_volumes(plane, tmp_path):
     api = plane.namespace("restore")
@@ -244,10 +253,7 @@ def test_a_backup_brings_the_data_back_after_the_loss_of_all_volumes(plane, tmp_
         run_job(api, "kiwi-backup")
         assert [path.name for path in sorted(volume.glob("kiwi-*"))][1:] == ["kiwi-backup-old.kiwi"]
 
-        for name in pods:
-            api.delete("PersistentVolumeClaim", f"data-{name}")
-        for name in pods:
-            api.delete("Pod", name)
+        reinstall_empty(api, pods, f"{EVERYTHING},replicas=3")
         pod = release.settle(3, without=pods.values())["kiwi-0"]
         assert release.ask(pod, "DBSIZE") == 0
         run_job(api, "kiwi-restore")
@@ -412,13 +418,7 @@ def test_a_backup_of_shards_fills_a_new_release(plane, tmp_path, replicas, ids):
         run_job(api, "kiwi-backup")
         assert release.follow("SET", "later", 1) == "OK"
 
-        pods = kubelet.servers()
-        succeeded(api.helm("uninstall", "kiwi"))
-        for name in pods:
-            api.delete("PersistentVolumeClaim", f"data-{name}")
-        wait_until("only the claim of the backups is left", lambda: len(api.list("PersistentVolumeClaim")) == 1,
-                   SECONDS, 1)
-        succeeded(helm_set(api, f"{EVERYTHING},{values},shards={len(ids)}"))
+        reinstall_empty(api, kubelet.servers(), f"{EVERYTHING},{values},shards={len(ids)}")
         assert release.follow("EXISTS", "expiring") == 0
 
         run_job(api, "kiwi-restore")
