@@ -129,7 +129,7 @@ Status ServerImport::CheckSource(RedisSource* source, const std::string& info) {
   bool is_target = target_->LeaderHasStream(stream);
   if (SourceIsKiwi()) {
     KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source->RecognizeKiwi());
-    is_target = fingerprint == target_->fingerprint();
+    is_target = target_->HasFingerprint(fingerprint);
   } else if (!is_target && InfoField(info, "role") == "slave") {
     is_target = target_->FollowerHasStream(stream);
   }

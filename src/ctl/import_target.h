@@ -38,6 +38,8 @@ class ImportTarget {
   // Connects and reads INFO. If the cluster demands a password and none was given, an earlier import
   // may have copied it, so `source_password` is tried.
   Status Connect(const std::string& source_password);
+  // Returns true if a shard, or the cluster, has this ClusterFingerprint.
+  bool HasFingerprint(const std::string& text) const { return shard_fingerprints_.contains(text); }
   // Returns true if the leader of a shard, or of the cluster, has this master_replid.
   bool LeaderHasStream(const std::string& id) const;
   // Returns true if a follower has this master_replid, which differs between the nodes. A follower that does not
@@ -62,7 +64,6 @@ class ImportTarget {
 
   // Sets a function that runs about once a second while the cluster is busy. It must not use the cluster.
   void SetKeepAlive(std::function<void()> keep_alive) { keep_alive_ = std::move(keep_alive); }
-  const std::string& fingerprint() const { return fingerprint_; }
   // Returns true if the cluster holds no keys besides those of this import.
   bool starts_empty() const;
   bool begun() const { return begun_; }
@@ -93,7 +94,8 @@ class ImportTarget {
   std::deque<Replayer> replayers_;
   std::function<void()> keep_alive_;
   std::vector<std::string> infos_;  // The leaders gave these replies to INFO before the import.
-  std::string fingerprint_;         // See ClusterFingerprint.
+  std::string fingerprint_;         // This is the first shard's, and names the journal.
+  std::set<std::string> shard_fingerprints_;
   std::vector<Address> followers_;
   ImportNeeds needs_;
   bool begun_ = false;

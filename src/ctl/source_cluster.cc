@@ -76,8 +76,14 @@ Status SourceCluster::FindMasters(bool is_kiwi) {
   const auto self = std::ranges::find_if(nodes, &ListedNode::myself);
   const std::string own_master = self == nodes.end() ? "" : self->master;
   std::erase_if(nodes, [](const ListedNode& node) { return node.slots.empty(); });
-  if (nodes.empty()) return {};
-  if (nodes.size() == 1 && (nodes[0].myself || nodes[0].id == own_master)) return {};
+  if (nodes.empty()) {
+    return {StatusCode::kInvalidArgument,
+            "the source knows no node that serves slots (see --only-this-node)"};
+  }
+  if (nodes.size() == 1 && (nodes[0].myself || nodes[0].id == own_master)) {
+    slots_ = {nodes[0].slots};
+    return CheckUnchanged();
+  }
   std::ranges::stable_partition(nodes, &ListedNode::myself);
   const SourceAddress named = first().address();
   servers_.clear();
@@ -93,17 +99,21 @@ Status SourceCluster::FindMasters(bool is_kiwi) {
 Status SourceCluster::CheckUnchanged() {
   for (size_t i = 0; i < slots_.size(); ++i) {
     KIWI_ASSIGN_OR_RETURN(const std::vector<ListedNode> nodes, ListNodes(&servers_[i]));
-    // A node of Kiwi streams the writes of its shard also after it has ceased to lead.
+    // A node of Kiwi streams the writes of its shard also after it has ceased to lead. The only server may be
+    // a replica.
+    const bool must_lead = !is_kiwi_ && several();
     const auto is_right = [&](const ListedNode& node) {
       if (node.slots.empty()) return true;
       const auto known = std::ranges::find(slots_, node.slots);
       const bool own = known == slots_.begin() + static_cast<ptrdiff_t>(i);
-      return known != slots_.end() && (is_kiwi_ || node.myself == own);
+      return known != slots_.end() && (!must_lead || node.myself == own);
     };
-    if (std::ranges::any_of(nodes, &ListedNode::migrating) ||
+    // A master that has ceased to serve its slots may hide their keys.
+    const bool lists_own = std::ranges::count(nodes, slots_[i], &ListedNode::slots) > 0;
+    if (!lists_own || std::ranges::any_of(nodes, &ListedNode::migrating) ||
         !std::ranges::all_of(nodes, is_right)) {
       return {StatusCode::kInvalidArgument,
-              "the source moves slots or has replaced a master, as " +
+              "the source moves slots, or has lost or replaced a master, as " +
                   servers_[i].address().address.ToString() +
                   " reports; wait until it is stable, and import it with --flush"};
     }

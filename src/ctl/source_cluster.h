@@ -19,7 +19,7 @@ class SourceCluster final : public Queryable {
   // Replaces the named server by the masters that have slots, unless it has all keys itself. Call this once,
   // for a server in cluster mode.
   Status FindMasters(bool is_kiwi);
-  // Fails if a slot is migrating, or has another master than at first. The streams of two masters have no
+  // Fails if a slot is migrating, is not served, or has another master than at first. The streams of two masters have no
   // common order, so a key that has moved may be missing.
   Status CheckUnchanged();
 
@@ -32,7 +32,7 @@ class SourceCluster final : public Queryable {
 
  private:
   std::deque<RedisSource> servers_;
-  std::vector<shard::SlotSet> slots_;  // With several servers, it has the slots of each.
+  std::vector<shard::SlotSet> slots_;  // After FindMasters, it has the slots of each server.
   bool is_kiwi_ = false;
 };
 

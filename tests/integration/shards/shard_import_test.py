@@ -11,7 +11,7 @@ import pytest
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.ports import free_port
 from testing.resp import RespError, info, ok, unanswered
-from testing.shards import SLOTS, form_valkey_cluster, key_slot
+from testing.shards import SLOTS, form_valkey_cluster, key_slot, shard_status
 from testing.wait import wait_until
 
 LIBRARY = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
@@ -205,3 +205,35 @@ def test_large_file_arrives_while_slots_migrate(start_shards, reference, tmp_pat
         running.await_line("MOVED")
         running.await_line(f"{keys} keys (")
     assert shards.count_keys() == keys
+
+
+def test_a_shard_is_not_imported_into_its_own_cluster(start_shards):
+    shards = start_shards(2)
+    key = shards.key_on(1)
+    ok(shards.command("SET", key, "kept"))
+    refused = ctl("import", "--flush", "--only-this-node", url(shards.leader(1)), node=shards.leader(0))
+    assert refused.returncode != 0 and "this cluster itself" in refused.stderr, refused
+    assert shards.command("GET", key) == b"kept"
+
+
+def test_a_detached_shard_is_not_imported_as_empty(start_shards, node):
+    shards = start_shards(2)
+    serving, detached = shards.servers
+    name = f"{detached.id}@{detached.status()['cluster_id']}"
+    detached.stop()
+    detached.args["recover-as-new-cluster"] = name
+    detached.start()
+    wait_until("the shard is detached", lambda: shard_status(detached)["detached"])
+    for source, reason in ((serving, "lost or replaced a master"), (detached, "no node that serves slots")):
+        refused = ctl("import", url(source), node=node)
+        assert refused.returncode != 0 and reason in refused.stderr, refused
+
+
+def test_a_slot_that_leaves_the_only_master_fails_the_import(start_reference, node, tmp_path):
+    source = start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY})
+    ok(source.command("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1))
+    with Import(tmp_path, node, "--follow", "--cutover", url(source)) as running:
+        running.await_line("less than a second")
+        ok(source.command("CLUSTER", "DELSLOTS", 0))
+        assert running.finish() != 0
+        running.await_line("the source moves slots")
