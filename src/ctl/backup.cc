@@ -38,7 +38,7 @@ Result<Value> StoreBackup(Result<Value> reply, Client* client, NewFile& file,
   const Result<std::optional<CheckpointReport>> contents = VerifyBackup(file.partial_path(), keys);
   KIWI_RETURN_IF_ERROR(
       contents.status().WithContext("the backup does not load, and no file was left"));
-  if (check) KIWI_RETURN_IF_ERROR(check(*contents));
+  if (check) KIWI_RETURN_IF_ERROR(check(*contents, (*reply)["shard"].number()));
   KIWI_RETURN_IF_ERROR(file.Commit());
   Value report;
   report.list = true;

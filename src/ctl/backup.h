@@ -12,8 +12,8 @@
 
 namespace kiwi::ctl {
 
-// Gets the result of VerifyBackup, and may reject the file.
-using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&)>;
+// Gets the result of VerifyBackup and the number of the node's shard, or 0. It may reject the file.
+using BackupCheck = std::function<Status(const std::optional<CheckpointReport>&, int64_t shard)>;
 
 // The file appears only if it passes VerifyBackup and `check`, and replaces none. Returns a map for people: path, index of the
 // last log entry that it covers, term, bytes; or the server's error. With `stale`, the backup may lack

@@ -256,9 +256,10 @@ int Backup(const ClusterClientOptions& options, const std::string& path, bool lo
     // Without shards, a user needs no permission for SHARD STATUS.
     if (!topology.ok() && why.code() != StatusCode::kInvalidArgument) return ExitCode(why);
   }
-  const auto check = [&](const std::optional<CheckpointReport>& contents) -> Status {
-    if (!contents || !contents->shard.sharded()) return {};
-    const std::string part = "the backup holds only shard " + std::to_string(contents->shard.id);
+  // The contents of an encrypted file may be unknown.
+  const auto check = [&](const std::optional<CheckpointReport>&, int64_t shard) -> Status {
+    if (shard == 0) return {};
+    const std::string part = "the backup holds only shard " + std::to_string(shard);
     if (whole) return why.WithContext(part);
     Fail(part);
     return {};

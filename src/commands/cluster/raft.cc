@@ -13,6 +13,7 @@
 #include "commands/views/membership_view.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
+#include "commands/views/shards_view.h"
 #include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
@@ -292,6 +293,11 @@ bool PrepareBackup(Context& ctx, bool begins) {
     return false;
   }
   if (!begins || stale) return true;
+  if (ctx.server->shards != nullptr && ctx.server->shards->Describe().may_be_wiped()) {
+    ctx.reply.Error(
+        "ERR this cluster is empty and not yet a shard, although shard.required is set");
+    return false;
+  }
   const auto current = ctx.server->persistence->CatchUp();
   if (!current.ok()) ReplyChange(ctx, current);
   return current.ok();
@@ -321,8 +327,11 @@ void FetchBackup(Context& ctx) {
   if (!piece.ok()) {
     return ctx.reply.Error("ERR backup failed: " + std::string(piece.status().message()));
   }
+  const shard::ShardId own =
+      ctx.server->shards != nullptr ? ctx.server->shards->Describe().state->id : shard::kNoShard;
   const Pairs pairs{ctx.reply};
-  ctx.reply.Map(3);
+  ctx.reply.Map(own == shard::kNoShard ? 3 : 4);
+  if (own != shard::kNoShard) pairs.Number("shard", own);
   pairs.Number("index", static_cast<int64_t>(piece->index));
   pairs.Number("term", static_cast<int64_t>(piece->term));
   pairs.Text("piece", piece->bytes);

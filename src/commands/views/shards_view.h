@@ -20,6 +20,9 @@ struct KnownShards {
   // There is one for each shard of the state's directory, in the same order.
   std::vector<shard::ShardSummary> summaries;
   bool awaits_shard = false;  // The cluster serves no slots until it is a shard (shard.required).
+
+  // Returns true if the cluster may be a shard that has lost its disks. Its empty data must not replace a copy.
+  bool may_be_wiped() const { return awaits_shard && !state->sharded(); }
 };
 
 // Implementations are thread-safe.

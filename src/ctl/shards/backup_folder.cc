@@ -73,7 +73,7 @@ Result<ShardBackup> FetchShard(const Shard& wanted, const ClusterClientOptions& 
     on_begun();
     return {};
   };
-  const auto keep = [&inside](const std::optional<CheckpointReport>& contents) {
+  const auto keep = [&inside](const std::optional<CheckpointReport>& contents, int64_t) {
     if (contents) inside = contents->shard;
     return Status();
   };

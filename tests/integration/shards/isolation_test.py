@@ -78,6 +78,8 @@ def test_wiped_shard_serves_nothing(start_shards):
     for command in (("SET", key, "lost"), ("GET", key), ("EVAL", f"redis.call('SET', '{key}', 'lost')", 0)):
         assert error_of(wiped.command(*command)) == "CLUSTERDOWN Hash slot not served"
     assert wiped.command("CLUSTER", "SLOTS") == [] and b"cluster_state:fail" in wiped.command("CLUSTER", "INFO")
+    assert error_of(wiped.command("PSYNC", "?", -1)).startswith("NOMASTERLINK")
+    assert "not yet a shard" in error_of(wiped.command("RAFT.FETCH_BACKUP", 0))
 
     # The calls of another shard protect it even without the option.
     first.resume()

@@ -320,6 +320,15 @@ def test_restored_shard_serves_no_user_that_was_deleted_since(start_shards, tmp_
     assert shards.command("GET", key) is None
 
 
+def test_encrypted_backup_of_one_shard_is_not_taken_for_all(start_shards, tmp_path):
+    (tmp_path / "key").write_text("ab" * 32 + "\n")
+    (tmp_path / "key").chmod(0o600)
+    first = start_shards(2, args={KEY_FILE: tmp_path / "key"}).leader(0)
+    ok(first.command("ACL", "SETUSER", "saver", "on", ">secret", "+raft.status", "+raft.fetch_backup"))
+    assert "holds only shard 1" in refusal(
+        ctl("--user", "saver", "backup", tmp_path / "backup", node=first, env={"REDISCLI_AUTH": "secret"}))
+
+
 class RelayThatDropsPlans(Relay):
     def passes(self, data):
         return b"RECONNECT" not in data
