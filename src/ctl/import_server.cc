@@ -45,7 +45,7 @@ Status ServerImport::Run() {
   }
   if (status.ok() && follows()) status = Follow();
   if (status.ok() && follows()) status = PauseAndCompare();
-  if (status.ok()) status = source_.CheckUnchanged();
+  if (status.ok() && !SourceEnded()) status = source_.CheckUnchanged();
   if (status.ok() && !follows()) {
     report_->Warn(
         "nothing was compared, and later writes to the source are missing (see --cutover)");
@@ -66,8 +66,11 @@ Status ServerImport::Check() {
             "the source needs a password (KIWI_IMPORT_AUTH): " + info.text};
   }
   info_ = info.text;
+  in_cluster_ = InfoField(info_, "cluster_enabled") == "1";
   if (InfoField(info_, "redis_version").empty()) {
     report_->Warn("the source was not checked, because it refuses INFO: " + info_.substr(0, 200));
+    KIWI_ASSIGN_OR_RETURN(const Value nodes, source_.Ask(0, {"CLUSTER", "NODES"}));
+    in_cluster_ = !nodes.error;
   }
   const client::ConnectOptions& login = address_.connect;
   const bool as_default = login.user.empty() || login.user == "default";

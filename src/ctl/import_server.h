@@ -71,7 +71,7 @@ class ServerImport {
   int64_t pause_ms() const;
   bool SourceIsBefore(int major, int minor) const;
   bool SourceIsKiwi() const { return !InfoField(info_, "kiwi_version").empty(); }
-  bool SourceIsInCluster() const { return InfoField(info_, "cluster_enabled") == "1"; }
+  bool SourceIsInCluster() const { return in_cluster_; }
   // Returns true if the import leaves out other masters of the source.
   bool SourceIsShard() const { return SourceIsInCluster() && options_.only_this_node; }
   // The end of one of several masters is an error, so only a single source can have ended.
@@ -89,6 +89,7 @@ class ServerImport {
   std::deque<Link> links_;
   std::optional<UserCopier> users_;
   std::string info_;  // The source gave this reply to INFO before the import.
+  bool in_cluster_ = false;
   bool paused_ = false;
   uint64_t commands_at_pause_ = 0;  // Kiwi had executed this many when the source fell silent.
 };

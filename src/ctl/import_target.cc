@@ -64,11 +64,13 @@ Status ImportTarget::Connect(const std::string& source_password) {
   }
   KIWI_ASSIGN_OR_RETURN(const Value status, pipeline_.Ask(0, {"RAFT.STATUS"}));
   fingerprint_ = ClusterFingerprint(status);
-  KIWI_RETURN_IF_ERROR(pipeline_.ForEachPart([this](Queryable* part) -> Status {
-    KIWI_ASSIGN_OR_RETURN(const Value of_part, part->Ask(0, {"RAFT.STATUS"}));
-    shard_fingerprints_.insert(ClusterFingerprint(of_part));
-    return {};
-  }));
+  return pipeline_.ForEachPart([this](Queryable* part) { return NoteMembers(part); });
+}
+
+// A shard may be visited twice.
+Status ImportTarget::NoteMembers(Queryable* shard) {
+  KIWI_ASSIGN_OR_RETURN(const Value status, shard->Ask(0, {"RAFT.STATUS"}));
+  if (!shard_fingerprints_.insert(ClusterFingerprint(status)).second) return {};
   for (const Value& member : status["members"].items) {
     const Result<Address> address = ParseAddress(member["client_address"].text);
     if (address.ok() && member["id"].text != status["node_id"].text) followers_.push_back(*address);

@@ -80,6 +80,7 @@ class ImportTarget {
   Status OnAnswer(const Pipeline::Request& request, const std::string& error);
   void OnSecond();
   Status CheckStop() const;
+  Status NoteMembers(Queryable* shard);
   // Returns the replies of all shards to INFO.
   Result<std::vector<std::string>> ReadInfos();
 

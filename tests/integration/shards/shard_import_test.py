@@ -227,6 +227,7 @@ def test_a_detached_shard_is_not_imported_as_empty(start_shards, node):
     for source, reason in ((serving, "lost or replaced a master"), (detached, "no node that serves slots")):
         refused = ctl("import", url(source), node=node)
         assert refused.returncode != 0 and reason in refused.stderr, refused
+    assert detached.command("PSYNC", "?", -1).startswith("NOMASTERLINK")
 
 
 def test_a_slot_that_leaves_the_only_master_fails_the_import(start_reference, node, tmp_path):
@@ -237,3 +238,34 @@ def test_a_slot_that_leaves_the_only_master_fails_the_import(start_reference, no
         ok(source.command("CLUSTER", "DELSLOTS", 0))
         assert running.finish() != 0
         running.await_line("the source moves slots")
+
+
+def test_all_shards_are_found_without_info(start_shards, node):
+    shards = start_shards(2)
+    for index in range(2):
+        ok(shards.command("SET", shards.key_on(index), "value"))
+    source = shards.leader(0)
+    ok(source.command("ACL", "SETUSER", "importer", "on", ">secret", "~*", "+@all", "-info"))
+    succeeded(ctl("import", "--skip-users", url(source).replace("//", "//importer:secret@"), node=node))
+    assert node.command("DBSIZE") == 2
+
+
+@pytest.mark.soak
+def test_following_ends_with_the_only_master(start_reference, node, tmp_path):
+    source = start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY})
+    ok(source.command("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1))
+    with Import(tmp_path, node, "--follow", url(source)) as running:
+        running.await_line("less than a second")
+        source.stop()
+        assert running.process.wait(60) == 0
+
+
+@pytest.mark.soak
+def test_a_replica_of_any_follower_is_not_imported_into_its_own_cluster(start_shards, start_reference):
+    shards = start_shards(1)
+    follower = shards.add_shard(shards.new_cluster(3).start()).followers()[0]
+    replica = start_reference(NO_DELAY)
+    ok(replica.command("REPLICAOF", "127.0.0.1", follower.port))
+    wait_until("the replica follows", lambda: b"master_link_status:up" in replica.command("INFO", "replication"))
+    refused = ctl("import", "--flush", url(replica), node=shards.leader(0))
+    assert refused.returncode != 0 and "a replica of it" in refused.stderr, refused
