@@ -86,6 +86,7 @@ Result<std::vector<std::string>> ImportTarget::ReadInfos() {
     return {};
   }));
   std::vector<std::string> infos;
+  infos.reserve(latest.size());
   for (auto& [part, info] : latest) infos.push_back(std::move(info));
   return infos;
 }
