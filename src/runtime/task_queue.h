@@ -28,8 +28,8 @@ class TaskQueue {
 
   struct Popped {
     Task* task = nullptr;
-    int moved =
-        0;  // The caller must wake workers for this many tasks, which have reached their lane.
+    // This many worker-only tasks have reached their lane. The caller must wake workers for them.
+    int moved = 0;
   };
 
   // Queues the task and returns true, unless the queue is full or other tasks wait for room.
