@@ -162,7 +162,8 @@ void Core::TellCommit(Message* m) const {
 void Core::LearnCommit(const Message& m) {
   if (role_ == Role::kLeader || m.commit <= commit_ || m.context == 0) return;
   if (!log_.Matches(m.commit, m.context)) return;
-  CommitTo(m.commit);
+  // Unlike CommitTo, this keeps an accepted loss, because the entry may have been committed before the loss.
+  commit_ = m.commit;
   if (role_ != Role::kFollower && HasUnappliedCommittedChange()) BecomeFollower(term_, kNoNode);
 }
 

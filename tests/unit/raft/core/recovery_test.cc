@@ -87,6 +87,18 @@ TEST_F(RecoveryTest, RecoveringNodeNeitherCampaignsNorVotes) {
   EXPECT_TRUE(Votes()) << "an operator has decided";
 }
 
+TEST_F(RecoveryTest, AcceptedLossOutlivesACommitIndexThatACandidateReports) {
+  for (int i = 0; i < 30; ++i) node_->Tick();  // No leader holds a lease any more.
+  node_->AcceptLoss();
+  Message pre_vote;
+  pre_vote.type = MessageType::kPreVote;
+  pre_vote.commit = 4;
+  pre_vote.context = kTerm;
+  (void)Hear(pre_vote);
+  ASSERT_EQ(node_->commit_index(), 4u);
+  EXPECT_TRUE(node_->loss_accepted());
+}
+
 TEST_F(RecoveryTest, AcceptedLossDoesNotOverruleTheOtherOfTwoVoters) {
   node_.reset();
   log_ = TestLog({1, 2});
