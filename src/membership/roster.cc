@@ -98,7 +98,9 @@ commands::ClusterState Roster::Describe(const raft::Transport* transport) const 
       cluster.messages_received += link.messages_received;
       const auto node = find(link.id);
       if (node == cluster.nodes.end()) continue;
-      const int64_t silent_ms = link.last_contact_ms < 0 ? -1 : now_ms - link.last_contact_ms;
+      // A message may have arrived after `now_ms` was read.
+      const int64_t silent_ms =
+          link.last_contact_ms < 0 ? -1 : std::max<int64_t>(0, now_ms - link.last_contact_ms);
       node->linked = link.connected;
       node->failed = silent_ms < 0 || silent_ms > kFailedAfterMs;
       node->heard_ms = silent_ms < 0 ? 0 : clock_->WallMs() - silent_ms;
