@@ -24,6 +24,11 @@ inline bool SaysLocked(std::string_view message) {
          message.find("lock ") != std::string_view::npos;
 }
 
+// LevelDB has no code for a full disk, and RocksDB drops it when it wraps one error in another.
+inline bool SaysNoSpace(std::string_view message) {
+  return message.find("No space left on device") != std::string_view::npos;
+}
+
 inline Status LockedError(const std::string& path) {
   return {StatusCode::kBusy, "the directory " + path +
                                  " is in use by another process or instance; stop that one, or "

@@ -8,6 +8,7 @@
 #include <filesystem>
 #include <utility>
 
+#include "storage/kv/engine_text.h"
 #include "storage/kv/wal_order.h"
 
 namespace kiwi::storage {
@@ -165,9 +166,7 @@ Status FromLevel(const leveldb::Status& s) {
   if (s.IsNotFound()) return {StatusCode::kNotFound, text};
   if (s.IsCorruption()) return {StatusCode::kCorruption, text};
   if (s.IsNotSupportedError() || s.IsInvalidArgument()) return {StatusCode::kInvalidArgument, text};
-  if (text.find("No space left on device") != std::string::npos) {
-    return {StatusCode::kNoSpace, text};
-  }
+  if (SaysNoSpace(text)) return {StatusCode::kNoSpace, text};
   return {StatusCode::kIo, text};
 }
 

@@ -3,6 +3,7 @@
 #include <rocksdb/cache.h>
 #include <rocksdb/db.h>
 #include <rocksdb/env.h>
+#include <rocksdb/listener.h>
 #include <rocksdb/options.h>
 #include <rocksdb/table.h>
 #include <rocksdb/write_batch.h>
@@ -35,7 +36,7 @@ Status FromRocks(const rocksdb::Status& s) {
   const std::string text = "rocksdb: " + s.ToString();
   if (s.IsNotFound()) return {StatusCode::kNotFound, text};
   if (s.IsCorruption()) return {StatusCode::kCorruption, text};
-  if (s.IsNoSpace()) return {StatusCode::kNoSpace, text};
+  if (s.IsNoSpace() || SaysNoSpace(text)) return {StatusCode::kNoSpace, text};
   if (s.IsInvalidArgument() || s.IsNotSupported()) return {StatusCode::kInvalidArgument, text};
   if (s.IsBusy() || s.IsTryAgain()) return {StatusCode::kBusy, text};
   return {StatusCode::kIo, text};
@@ -59,6 +60,20 @@ class LogForwarder final : public rocksdb::Logger {
     }
   }
   void Logv(const char*, va_list) override {}
+};
+
+// Makes every background error final, so that writes fail with it until ManagedBackend::Resume opens
+// the database again. RocksDB's own recovery from a full disk must not run beside that: it waits for
+// a stalled writer, which in turn waits for the recovery (seen in 9.10).
+class StopOnError final : public rocksdb::EventListener {
+ public:
+  void OnBackgroundError(rocksdb::BackgroundErrorReason, rocksdb::Status* error) override {
+    *error = rocksdb::Status(*error, rocksdb::Status::kFatalError);
+  }
+  void OnErrorRecoveryBegin(rocksdb::BackgroundErrorReason, rocksdb::Status,
+                            bool* auto_recovery) override {
+    *auto_recovery = false;
+  }
 };
 
 class RocksBatch final : public WriteBatch {
@@ -216,6 +231,8 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   native.max_open_files = options.max_open_files;
   native.max_background_jobs = options.background_threads;
   native.info_log = std::make_shared<LogForwarder>();
+  native.listeners.push_back(std::make_shared<StopOnError>());
+  native.max_bgerror_resume_count = 0;
   native.stats_dump_period_sec = 0;
   native.stats_persist_period_sec = 0;
   native.skip_stats_update_on_db_open = true;
