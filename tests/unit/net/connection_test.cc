@@ -59,7 +59,7 @@ TEST_F(ConnectionTest, EchoesLinesCutAnywhere) {
   client.Close();
   ASSERT_TRUE(Eventually([&] { return echo.closed == 1; }));
   EXPECT_EQ(echo.reason, "closed by the peer");
-  EXPECT_EQ(loop_.connection_count(), 0u);
+  EXPECT_TRUE(Eventually([&] { return loop_.connection_count() == 0; }));
 }
 
 TEST_F(ConnectionTest, ReceivesLargeLineWithAnyHint) {

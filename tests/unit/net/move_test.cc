@@ -106,7 +106,7 @@ TEST_P(MoveTest, PipelinesSurviveContinuousMoves) {
     EXPECT_TRUE(Eventually([&] { return handler.closed == 1; }));
     EXPECT_GT(handler.moves, kLines / 30);
   }
-  for (Loop* loop : all) EXPECT_EQ(loop->connection_count(), 0u);
+  for (Loop* loop : all) EXPECT_TRUE(Eventually([&] { return loop->connection_count() == 0; }));
 }
 
 INSTANTIATE_TEST_SUITE_P(Loops, MoveTest, ::testing::Values(1, 2, 4));
@@ -150,7 +150,8 @@ TEST_P(BacklogMove, BacklogMovesWithConnection) {
   });
   if (write_there) expected += "from the new loop\n";
   ASSERT_TRUE(Eventually([&] { return arrived.load(); }));
-  EXPECT_EQ(a.connection_count(), 0u);
+  // The old loop counts the connection until the new one has accepted it.
+  EXPECT_TRUE(Eventually([&] { return a.connection_count() == 0; }));
   EXPECT_EQ(b.connection_count(), 1u);
   EXPECT_TRUE(client.Receive(expected.size()) == expected);
   EXPECT_TRUE(Eventually([&] { return handler.drained == 1; }));
@@ -174,7 +175,7 @@ TEST(Move, ToStoppedLoopClosesConnection) {
   EXPECT_EQ(client.Receive(10), "still sent");
   EXPECT_TRUE(client.AtEnd());
   ASSERT_TRUE(Eventually([&] { return handler.closed == 1; }));
-  EXPECT_EQ(a.connection_count(), 0u);
+  EXPECT_TRUE(Eventually([&] { return a.connection_count() == 0; }));
 }
 
 TEST(Move, ClosesDisconnectedPeersOnce) {
