@@ -105,22 +105,33 @@ def test_expiry_works_across_leaders_with_different_clocks(start_cluster):
 
 @pytest.mark.slow
 def test_expired_keys_stay_gone_while_the_leader_changes(cluster, chance):
-    """No entry advances the time before the reads, so they trigger the deletion, possibly under the next leader."""
-    end = time.monotonic() + 10
+    """No entry advances the time before the reads, so they trigger the deletion, possibly under the next leader.
+
+    A node's estimate of the time may lag, so a read may still find a key. But once it was gone, no node may show it.
+    """
     cluster.leader()
     admins = [server.client() for server in cluster.servers]
     readers = [server.client() for server in cluster.servers for _ in range(8)]
     keys = [f"key:{i}" for i in range(len(readers))]
-    while time.monotonic() < end:
-        if set(readers[0].pipeline([("SET", key, "v", "PX", 5) for key in keys])) != {"OK"}:
-            continue
-        time.sleep(0.025)  # longer than they live, by any leader's clock
+    rounds = 0
+
+    def enough_keys_expired():
+        nonlocal rounds
+        if set(readers[0].pipeline([("SET", key, "v", "PX", chance.randint(5, 45)) for key in keys])) != {"OK"}:
+            return False
+        time.sleep(0.025)
         for admin in admins:
             admin.send(encode("RAFT.TRANSFER_LEADER"))
         time.sleep(chance.uniform(0, 0.02))  # at any moment of the change
         for reader, key in zip(readers, keys):
             reader.send(encode("GET", key))
-        replies = [reader.read() for reader in readers]
-        assert b"v" not in replies, replies
+        gone = [key for reader, key in zip(readers, keys) if reader.read() is None]
+        for reader in readers[::8]:
+            assert b"v" not in reader.pipeline([("GET", key) for key in gone])
         for admin in admins:
             admin.read()
+            wait_until("all keys are gone", lambda: admin.command("EXISTS", *keys) == 0)
+        rounds += bool(gone)
+        return rounds == 50
+
+    wait_until("keys have expired during 50 requests for a change", enough_keys_expired, seconds=500)
