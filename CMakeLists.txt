@@ -18,6 +18,7 @@ set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 set(CMAKE_CXX_FLAGS_RELWITHDEBINFO "-O2 -g1 -DNDEBUG")
 
 include(GNUInstallDirs)
+include(deps/ccache.cmake)
 include(deps/dependencies.cmake)
 
 add_compile_definitions(_FILE_OFFSET_BITS=64)

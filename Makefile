@@ -4,10 +4,10 @@ JOBS ?= $(shell nproc)
 # Tests mostly wait for elections, syncs and timeouts, so two of them share a core.
 TEST_JOBS ?= $(shell echo $$((2 * $(JOBS))))
 CONF ?= conf/kiwi.conf
-WERROR ?= OFF
+export WERROR ?= OFF
 PYTHON ?= /usr/bin/python3
 
-CONFIGURE = cmake --log-level=WARNING -DCMAKE_COMPILE_WARNING_AS_ERROR=$(WERROR) >/dev/null --preset
+CONFIGURE = cmake --log-level=WARNING >/dev/null --preset
 NINJA = ninja -j$(JOBS) -C
 CTEST = ctest --output-on-failure --no-tests=error --timeout 900 -j$(TEST_JOBS) --test-dir
 PYTEST = $(PYTHON) -m pytest -q -n $(TEST_JOBS) $(if $(TLS),--tls) $(ARGS)
@@ -19,7 +19,7 @@ SERVER = build/src/kiwi-server
 export PYTHONPATH := $(CURDIR)/tests
 
 # No target is a file. Ninja builds in parallel; the targets themselves share the build directory.
-.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
+.PHONY: $(shell sed -n 's/^\([a-z][a-z -]*\):.*/\1/p' Makefile)
 .NOTPARALLEL:
 
 help:
@@ -44,9 +44,13 @@ configure-bench: test-deps
 	@deps/install.sh bench
 	@$(CONFIGURE) default -DKIWI_BENCHMARKS=ON
 
-configure-lint:
-	@deps/install.sh build test bench check
-	@$(CONFIGURE) lint
+# CMake would drop the options of the preset if the folder was made with another compiler, hence --fresh.
+configure-asan configure-tsan configure-fuzz: configure-%:
+	@deps/install.sh build test bench sanitizers
+	@$(CONFIGURE) $* --fresh
+
+configure-check: configure-asan
+	@deps/install.sh check
 
 ### Build and run
 
@@ -83,12 +87,15 @@ test: build ## test every part of Kiwi (ARGS go to pytest)
 	@$(CTEST) build
 	@$(PYTEST) -m "not slow"
 
-test-slow: npm build ## run the slow tests (SLOW="slow and not exclusive" for fewer)
+test-slow: npm build ## run the slow tests, except those that need the whole machine
 	@$(NINJA) build kiwi-sim-mutants
 	@build/tests/sim/kiwi-sim-mutants --seeds 200
-	@$(PYTEST) -m "$(or $(SLOW),slow)"
+	@$(PYTEST) -m "slow and not exclusive"
 
-test-all: test test-slow ## run both
+test-exclusive: build ## run the slow tests that need the whole machine
+	@$(PYTEST) -m exclusive
+
+test-all: test test-slow test-exclusive ## run all three
 
 test-shards: build ## run all tests of shards, including the long ones (SEED=7 TLS=1)
 	@deps/peers.sh
@@ -101,9 +108,8 @@ test-asan test-tsan: export ASAN_OPTIONS ?= detect_stack_use_after_return=1
 test-asan: export LSAN_OPTIONS = use_unaligned=1
 test-asan: MATRIX = tests/integration/matrix --cells=1200
 test-asan test-tsan: export UBSAN_OPTIONS = print_stacktrace=1
-test-asan test-tsan: export TSAN_OPTIONS = halt_on_error=1 suppressions=$(CURDIR)/utils/tsan.supp
-test-asan test-tsan: test-%: test-deps
-	@$(CONFIGURE) $*
+test-asan test-tsan: export TSAN_OPTIONS = halt_on_error=1 die_after_fork=0 suppressions=$(CURDIR)/utils/tsan.supp
+test-asan test-tsan: test-%: test-deps configure-%
 	@$(NINJA) build-$* $(if $(TESTS),all,kiwi-server kiwi-ctl unit_tests)
 	@$(CTEST) build-$* -L unit
 	@$(PYTEST) --build-dir=build-$* -m "not slow" $(or $(TESTS),$(MATRIX) tests/integration/commands)
@@ -141,10 +147,10 @@ coverage: test-deps ## measure the coverage of the unit tests and the simulator 
 
 ### Sources and documents
 
-check: configure-lint ## check format, layers, links, Python and thread safety; lint changed files (LINT_BASE=commit)
-	@$(CHECK) $(if $(LINT_BASE),--base $(LINT_BASE)) $(ARGS)
+check: configure-check ## check format, layers, links, Python and thread safety; lint the latest changes
+	@$(CHECK) $(ARGS)
 
-lint-all: configure-lint ## run clang-tidy on all of src and examples, and compile each of their files alone
+lint-all: configure-check ## run clang-tidy on all of src and examples, and compile each of their files alone
 	@$(CHECK) --only includes tidy --all
 
 fmt: ## format all C++ files in place
@@ -163,6 +169,9 @@ pictures: test-deps programs ## draw docs/grafana/*.png from a cluster under loa
 	@$(PYTHON) tests/monitoring/draw_dashboards.py --server $(SERVER)
 
 ### Long runs
+
+nightly: ## run what .ci/run has no time for, and print one table (ROWS="tsan fuzz")
+	@.ci/nightly $(ROWS)
 
 model: test-deps programs ## compare random commands with Valkey and between nodes (SECONDS=3600 SEED=7; default: no end)
 	@$(SOAK) tests/integration/commands/model_test.py --seconds=$(or $(SECONDS),inf)
@@ -227,11 +236,9 @@ clients: npm test-deps programs ## run BullMQ, Sidekiq, Celery and others throug
 	@deps/install.sh clients
 	@$(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)
 
-fuzz: ## fuzz each decoder of outside bytes (SECONDS_EACH=60)
-	@deps/install.sh build test fuzz
-	@$(CONFIGURE) fuzz
+fuzz: configure-fuzz ## fuzz each decoder of outside bytes (SECONDS_EACH=60)
 	@$(NINJA) build-fuzz fuzzers
-	@utils/fuzz.py --build build-fuzz --seconds $(or $(SECONDS_EACH),60)
+	@utils/fuzz.py --build build-fuzz --jobs $(JOBS) --seconds $(or $(SECONDS_EACH),60)
 
 ### Benchmarks, which update docs/performance.md and docs/performance-details.md
 

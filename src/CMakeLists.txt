@@ -1,3 +1,8 @@
+set(common_headers
+  <algorithm> <array> <atomic> <chrono> <cmath> <condition_variable> <cstdint> <cstring> <deque>
+  <filesystem> <functional> <limits> <map> <memory> <mutex> <optional> <set> <span> <string>
+  <string_view> <thread> <unordered_map> <utility> <vector> <spdlog/fmt/fmt.h>)
+
 # Adds the sources in and below `folder` to `target`, except those of a main(). A unity build compiles
 # up to 16 sources of one folder together, so their private names must differ (docs/decisions/022).
 function(kiwi_add_sources target folder)
@@ -21,9 +26,21 @@ function(kiwi_library folder)
   add_library(${name} STATIC)
   kiwi_add_sources(${name} ${folder})
   target_link_libraries(${name} PUBLIC ${ARGN})
-  if(NOT name STREQUAL "kiwi_base")
+  if(NOT folder STREQUAL "base")
     target_link_libraries(${name} PUBLIC kiwi_base)
-    target_precompile_headers(${name} REUSE_FROM kiwi_base)
+  endif()
+
+  # Optimising instrumented code doubles its compile time, which pays only on the path of a command.
+  # A precompiled header serves one level of optimisation.
+  set(header_owner kiwi_base)
+  if(KIWI_SANITIZE AND folder MATCHES "^(archive|config|ctl|datadir|membership|server|shard)")
+    target_compile_options(${name} PRIVATE -O0)
+    set(header_owner kiwi_config)
+  endif()
+  if(name STREQUAL header_owner)
+    kiwi_precompile_headers(${name} ${common_headers})
+  else()
+    target_precompile_headers(${name} REUSE_FROM ${header_owner})
   endif()
   set_property(GLOBAL APPEND PROPERTY KIWI_FOLDERS ${folder})
 endfunction()
@@ -60,10 +77,6 @@ kiwi_library(base deps::crypto deps::isal deps::json deps::lzf deps::mpfr deps::
              Threads::Threads)
 set_source_files_properties(base/build.cc PROPERTIES COMPILE_DEFINITIONS KIWI_VERSION="${PROJECT_VERSION}")
 target_include_directories(kiwi_base PUBLIC ${CMAKE_CURRENT_SOURCE_DIR})
-target_precompile_headers(kiwi_base PRIVATE
-  <algorithm> <array> <atomic> <chrono> <cmath> <condition_variable> <cstdint> <cstring> <deque>
-  <filesystem> <functional> <limits> <map> <memory> <mutex> <optional> <set> <span> <string>
-  <string_view> <thread> <unordered_map> <utility> <vector> <spdlog/fmt/fmt.h>)
 
 kiwi_library(metrics deps::curl deps::prometheus deps::microhttpd)
 kiwi_embed_files(kiwi_metrics status_page_files metrics/page/index.html metrics/page/icon.svg metrics/page/page.css

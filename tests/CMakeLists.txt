@@ -1,17 +1,20 @@
 # Defines the tests that are written in C++, which ctest runs, and the programs that pytest needs.
 kiwi_dependency(gmock libgmock-dev MODULE gmock)
 
+# A definition on the command line would keep every test out of the compiler cache.
+file(GENERATE OUTPUT generated/testing/source_dir.h CONTENT "#define KIWI_SOURCE_DIR \"${PROJECT_SOURCE_DIR}\"\n")
+include_directories(SYSTEM ${CMAKE_CURRENT_BINARY_DIR}/generated)
+
 # Test code links kiwi_testing. It is optimised less than the libraries, which shortens the build.
 add_library(kiwi_testing INTERFACE)
 target_include_directories(kiwi_testing INTERFACE ${CMAKE_CURRENT_SOURCE_DIR})
-target_compile_definitions(kiwi_testing INTERFACE KIWI_SOURCE_DIR="${PROJECT_SOURCE_DIR}")
 target_compile_options(kiwi_testing INTERFACE $<IF:$<CONFIG:Debug>,-O0,-Og>)
 target_link_libraries(kiwi_testing INTERFACE kiwi_base deps::gmock)
 
 add_library(kiwi_test_main STATIC testing/main.cc)
 target_link_libraries(kiwi_test_main PUBLIC kiwi_testing)
 get_target_property(common_headers kiwi_base PRECOMPILE_HEADERS)
-target_precompile_headers(kiwi_test_main PRIVATE ${common_headers} <gmock/gmock.h>)
+kiwi_precompile_headers(kiwi_test_main ${common_headers} <gmock/gmock.h>)
 
 # kiwi_unit_test(<name> LIBRARIES <target>... [SOURCES <file>...] [ARGS <argument>...])
 #

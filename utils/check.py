@@ -8,8 +8,11 @@ links     Links and paths in documents and C++ comments exist.
 hygiene   No file marks unfinished work or names a path of somebody's machine.
 python    flake8 accepts every Python file.
 warnings  clang compiles every C++ file without a warning, including its thread-safety analysis.
-includes  Each header of src/ without a source file compiles alone. With --all, each source file does too.
-tidy      clang-tidy accepts the changed files of src/ and examples/.
+includes  Each source file of src/ and examples/, and each header without one, compiles alone.
+tidy      clang-tidy accepts src/ and examples/.
+
+Passes of the last three are cached. Where much is not cached, the last two take only the most recently changed files,
+unless --all is given.
 """
 import argparse
 import functools
@@ -23,7 +26,9 @@ import check_layers
 import check_links
 from check_layers import ROOT
 
-TIDY_FILES_MAX = 40
+# These limits bound the time of a run with an empty cache.
+INCLUDES_SOURCES_MAX = 60
+TIDY_UNITS_MAX = 20
 # The words are split, so that this file passes its own check.
 UNFINISHED = ["TO" "DO", "FIX" "ME", "XX" "X", "HA" "CK", "place" "holder", "not yet " "implemented",
               "not " "implemented"]
@@ -53,18 +58,12 @@ def check_hygiene(names):
             if (match := HYGIENE.search(line))]
 
 
-def changed_files(base):
-    """Returns the files that changed since `base`, or else within a day before HEAD, with the newest first."""
-    commits = f"{base}..HEAD" if base else f"--max-age={int(git('log', '-1', '--format=%ct')[0]) - 24 * 3600}"
-    return list(dict.fromkeys(git("ls-files", "--others", "--exclude-standard") + git("diff", "--name-only", "HEAD") +
-                              git("log", "--format=", "--name-only", commits)))
-
-
-def limit_tidy(names):
-    """Returns as many of the files as `make check` lints, and prints the names of the others."""
-    if left_out := names[TIDY_FILES_MAX:]:
-        print(f"clang-tidy leaves out {len(left_out)} changed files. Run `make lint-all` for:", *sorted(left_out))
-    return names[:TIDY_FILES_MAX]
+def newest_first(names):
+    """Sorts files by their last change."""
+    changed = (git("ls-files", "--others", "--exclude-standard") + git("diff", "--name-only", "HEAD") +
+               git("log", "--format=", "--name-only", "--no-renames"))
+    order = {name: position for position, name in enumerate(dict.fromkeys(changed))}
+    return sorted(names, key=lambda name: order.get(name, 0))
 
 
 def paths(names):
@@ -75,25 +74,19 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--jobs", type=int, default=2)
     parser.add_argument("--only", nargs="+", default=[], metavar="CHECK", help="run only these checks")
-    parser.add_argument("--base", help="lint the changes since this commit (default: those of the last day)")
-    parser.add_argument("--all", action="store_true", help="lint all files instead of the changed ones")
+    parser.add_argument("--all", action="store_true", help="lint all files, however long it takes")
     args = parser.parse_args()
 
     files = [name for name in git("ls-files", "--cached", "--others", "--exclude-standard") if (ROOT / name).is_file()]
     cpp = [name for name in files if name.endswith((".cc", ".h"))]
-    product = [name for name in cpp if name.startswith(("src/", "examples/"))]
-    clang = functools.cache(lambda: check_clang.Clang(ROOT / "build-lint", args.jobs))
+    product = newest_first(name for name in cpp if name.startswith(("src/", "examples/")))
+    clang = functools.cache(lambda: check_clang.Clang(ROOT / "build-asan", args.jobs))
 
     def includes():
         lone_headers = [name for name in product if name.endswith(".h") and name[:-1] + "cc" not in product]
-        sources = [name for name in product if name.endswith(".cc") and args.all]
-        return clang().check_includes(paths(lone_headers + sources))
-
-    def tidy():
-        if args.all:
-            return clang().tidy_units(paths(product))
-        print(f"clang-tidy covers the changes since {args.base or 'one day before HEAD'}.")
-        return clang().tidy(paths(limit_tidy([name for name in changed_files(args.base) if name in product])))
+        sources = [name for name in product if name.endswith(".cc")]
+        return (clang().check_includes(paths(lone_headers)) +
+                clang().check_includes(paths(sources), None if args.all else INCLUDES_SOURCES_MAX))
 
     checks = {
         "format": lambda: run_tool("clang-format-19", "--dry-run", "-Werror", "--ferror-limit=1", *cpp),
@@ -104,7 +97,7 @@ def main():
         "python": lambda: run_tool(sys.executable, "-m", "flake8", *(name for name in files if name.endswith(".py"))),
         "warnings": lambda: clang().check_warnings(paths(cpp)),
         "includes": includes,
-        "tidy": tidy,
+        "tidy": lambda: clang().tidy(paths(product), None if args.all else TIDY_UNITS_MAX),
     }
     if unknown := set(args.only) - set(checks):
         parser.error(f"unknown check: {', '.join(sorted(unknown))}")

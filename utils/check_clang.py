@@ -1,19 +1,27 @@
-"""Runs clang and clang-tidy with the compile commands of the CMake preset "lint".
+"""Runs clang and clang-tidy with the compile commands of the CMake preset "asan".
 
-A pass is remembered under a hash of the command, the tool's version and all project files that the source includes.
+A pass is remembered in the user's cache folder, under a hash of the command, the tool's version and all project files
+that the source includes. The hash leaves out the path of the checkout, so all checkouts share their passes.
 """
 import concurrent.futures
 import functools
 import hashlib
 import json
+import os
 import pathlib
+import re
 import shlex
 import subprocess
+import typing
 
 from check_layers import INCLUDE, ROOT
 
 CLANG = "clang++-19"
 CLANG_TIDY = "clang-tidy-19"
+CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache") / "kiwi" / "lint"
+# `make test-asan` needs these targets anyway, so building them is the cheapest way to get their warnings.
+BUILT = ["kiwi-server", "kiwi-ctl", "unit_tests"]
+USING = re.compile(r"^ *(using [\w:]+;|namespace \w+ =)", re.MULTILINE)
 
 
 @functools.cache
@@ -36,24 +44,41 @@ def with_includes(path):
 class CachedRunner:
     """Runs commands in parallel, except those that have passed on the same sources and `salt`."""
 
-    def __init__(self, folder, jobs, salt=""):
+    def __init__(self, folder, jobs, salt="", root=ROOT):
         folder.mkdir(parents=True, exist_ok=True)
-        self.folder, self.jobs, self.salt = folder, jobs, salt
+        self.folder, self.jobs, self.salt, self.root = folder, jobs, salt, root
 
-    def run(self, tasks):
-        """Takes pairs of a source and a command, and returns the output of each command that fails."""
+    def run(self, tasks, limit=None):
+        """Takes pairs of a source and a command, and returns the output of each command that fails.
+
+        Runs only the first `limit` of the commands that have not passed yet, and says how many it left out.
+        """
+        pending = [task for task in tasks if not self._marker(*task).exists()]
+        if limit is not None and len(pending) > limit:
+            print(f"The next check leaves out the {len(pending) - limit} inputs that changed least recently. "
+                  "`make lint-all` checks them.", flush=True)
         with concurrent.futures.ThreadPoolExecutor(self.jobs) as pool:
-            return [problem for problem in pool.map(lambda task: self._run_one(*task), tasks) if problem]
+            return [problem for problem in pool.map(lambda task: self._run_one(*task), pending[:limit]) if problem]
+
+    def _marker(self, source, command):
+        inputs = [self.salt, *map(str, command), *(path.read_text() for path in sorted(with_includes(source)))]
+        return self.folder / hashlib.sha256("\0".join(inputs).replace(str(self.root), "").encode()).hexdigest()
 
     def _run_one(self, source, command):
-        inputs = [self.salt, *map(str, command), *(path.read_text() for path in sorted(with_includes(source)))]
-        passed = self.folder / hashlib.sha256("\0".join(inputs).encode()).hexdigest()
-        if not passed.exists():
-            done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-            if done.returncode != 0:
-                return f"{source}:\n{done.stdout}{done.stderr}"
-            passed.touch()
+        marker = self._marker(source, command)
+        done = subprocess.run(command, cwd=self.root, capture_output=True, text=True)
+        if done.returncode != 0:
+            return f"{source}:\n{done.stdout}{done.stderr}"
+        if marker == self._marker(source, command):  # Nobody has edited the sources meanwhile.
+            marker.touch()
         return None
+
+
+class Unit(typing.NamedTuple):
+    """A translation unit. Most units include several sources."""
+    path: pathlib.Path
+    flags: list
+    output: str
 
 
 class Clang:
@@ -61,44 +86,44 @@ class Clang:
 
     def __init__(self, build, jobs):
         version = subprocess.check_output([CLANG_TIDY, "--version"], text=True)
-        self.runner = CachedRunner(build / "passed", jobs, version + (ROOT / ".clang-tidy").read_text())
-        self.units = []  # Each is a translation unit and its flags. Most units include several sources.
+        settings = [ROOT / ".clang-tidy", pathlib.Path("/etc/os-release"), *sorted(build.rglob("cmake_pch.hxx"))]
+        self.runner = CachedRunner(CACHE, jobs, version + "".join(path.read_text() for path in settings))
+        self.ninja = ["ninja", "--quiet", f"-j{jobs}", "-C", build]
+        self.units = []
         for entry in json.loads((build / "compile_commands.json").read_text()):
             words = shlex.split(entry["command"])
-            output = words.index("-o")
-            if words[output + 1].endswith(".pch"):
-                subprocess.run(["ninja", "--quiet", words[output + 1]], cwd=build, check=True)
+            end = words.index("-o")
+            if words[end + 1].endswith(".pch"):
+                subprocess.run([*self.ninja, words[end + 1]], check=True)
             else:
-                self.units.append((pathlib.Path(entry["file"]).resolve(), words[1:output]))
-        self.flags = {path: flags for unit, flags in reversed(self.units) for path in with_includes(unit)}
+                self.units.append(Unit(pathlib.Path(entry["file"]).resolve(), words[1:end], words[end + 1]))
+        self.unit_of = {path: unit for unit in reversed(self.units) for path in with_includes(unit.path)}
 
     def check_warnings(self, files):
         """Compiles every unit with the thread-safety analysis, and reports `files` that belong to no unit."""
-        unused = [f"{path}: no target compiles this file" for path in files if path not in self.flags]
-        return unused + self._compile(self.units)
+        problems = [f"{path}: no target compiles this file" for path in files if path not in self.unit_of]
+        build = subprocess.run([*self.ninja, "-k0", *BUILT], capture_output=True, text=True)
+        if build.returncode != 0:
+            problems.append(build.stdout + build.stderr)
+        built = set(subprocess.check_output([*self.ninja, "-t", "inputs", *BUILT], text=True).splitlines())
+        return problems + self.runner.run(_parse(unit.path, unit) for unit in self.units if unit.output not in built)
 
-    def check_includes(self, files):
-        """Compiles each file alone, because a unity build hides missing includes."""
-        return self._compile(self._alone(files))
+    def check_includes(self, files, limit=None):
+        """Compiles each file alone, because a unity build hides missing includes and unused using-declarations."""
+        return self.runner.run((_alone(path, self.unit_of[path]) for path in files if path in self.unit_of), limit)
 
-    def tidy(self, files):
-        return self._tidy(self._alone(files))
+    def tidy(self, files, limit=None):
+        """Lints the units that contain `files`, in their order. A unit takes little longer than one of its sources."""
+        units = (self.unit_of.get(path.with_suffix(".cc")) or self.unit_of.get(path) for path in files)
+        tasks = {unit.path: [CLANG_TIDY, "--quiet", unit.path, "--", *unit.flags] for unit in units if unit}
+        return self.runner.run(tasks.items(), limit)
 
-    def tidy_units(self, sources):
-        """Lints the units that contain `sources`. For many files this is much faster than tidy()."""
-        left, units = set(sources), []
-        for unit, flags in self.units:
-            if left & with_includes(unit):
-                left -= with_includes(unit)
-                units.append((unit, flags))
-        return self._tidy(units)
 
-    def _alone(self, files):
-        return [(path, self.flags[path] + ["-xc++-header"] * (path.suffix == ".h"))
-                for path in files if path in self.flags]
+def _parse(path, unit):
+    return path, [CLANG, "-fsyntax-only", *unit.flags, *["-xc++-header"] * (path.suffix == ".h"), path]
 
-    def _compile(self, units):
-        return self.runner.run((path, [CLANG, "-fsyntax-only", "-Werror", *flags, path]) for path, flags in units)
 
-    def _tidy(self, units):
-        return self.runner.run((path, [CLANG_TIDY, "--quiet", path, "--", *flags]) for path, flags in units)
+def _alone(path, unit):
+    if path.suffix == ".cc" and USING.search(path.read_text()):
+        return path, [CLANG_TIDY, "--quiet", "--checks=-*,misc-unused-*-decls", path, "--", *unit.flags]
+    return _parse(path, unit)

@@ -82,7 +82,20 @@ def test_a_pass_is_remembered_until_an_included_file_changes(tmp_path, write):
     assert runner.run(tasks), "a failure was remembered as a pass"
 
 
-def test_files_that_are_not_linted_are_named(capsys):
-    linted = [f"{number}.cc" for number in range(check.TIDY_FILES_MAX)]
-    assert check.limit_tidy(linted + ["oldest.cc"]) == linted
-    assert "oldest.cc" in capsys.readouterr().out
+def test_checkouts_share_their_passes(tmp_path, write):
+    def run(checkout):
+        source = write(f"{checkout}/a.cc")
+        runner = check_clang.CachedRunner(tmp_path / "cache", jobs=1, root=source.parent)
+        return runner.run([(source, ["test", "-e", source.parent / "passes"])])
+    assert run("second")
+    write("first/passes")
+    assert not run("first")
+    assert not run("second")
+
+
+def test_the_limit_counts_only_commands_that_have_not_passed(tmp_path, write, capsys):
+    tasks = [(write("a.cc"), command) for command in (["true"], ["true", "again"], ["false"])]
+    runner = check_clang.CachedRunner(tmp_path / "cache", jobs=1)
+    assert not runner.run(tasks, limit=2)
+    assert "leaves out the 1 inputs" in capsys.readouterr().out
+    assert runner.run(tasks, limit=2)

@@ -4,6 +4,7 @@
 Seeds lie in tests/fuzz/corpus/<target>/ (inputs that once broke something stay there for ever).
 """
 import argparse
+import concurrent.futures
 import pathlib
 import subprocess
 import sys
@@ -11,9 +12,29 @@ import sys
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 
 
+def fuzz(target, seconds):
+    """Runs one fuzzer, prints its verdict, and returns whether it found nothing."""
+    work = target.parent / "corpus" / target.name
+    work.mkdir(parents=True, exist_ok=True)
+    command = [target, f"-max_total_time={seconds}", "-timeout=10", "-rss_limit_mb=2048", "-max_len=65536",
+               "-print_final_stats=1", f"-artifact_prefix={target}-", work]
+    if (seeds := ROOT / "tests" / "fuzz" / "corpus" / target.name).is_dir():
+        command.append(seeds)
+    if (dictionary := ROOT / "tests" / "fuzz" / f"{target.name}.dict").is_file():
+        command.append(f"-dict={dictionary}")
+    done = subprocess.run(command, capture_output=True, text=True, errors="replace", timeout=seconds + 120)
+    runs = [line.split(":")[-1].strip() for line in done.stderr.splitlines() if "number_of_executed" in line]
+    verdict = f"{target.name:24} {'ok' if done.returncode == 0 else 'FAILED':6} {runs[0] if runs else '?'} inputs"
+    if done.returncode != 0:
+        verdict += f"\n{done.stderr[-4000:]}\nreplay: {target} <the file that artifact_prefix names above>"
+    print(verdict, flush=True)
+    return done.returncode == 0
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--build", default="build-fuzz")
+    parser.add_argument("--jobs", type=int, default=1)
     parser.add_argument("--seconds", type=int, default=60)
     args = parser.parse_args()
     folder = (ROOT / args.build / "tests" / "fuzz").resolve()
@@ -21,29 +42,9 @@ def main():
     if not targets:
         print(f"no fuzz targets in {folder}")
         return 1
-    failed = []
-    for target in targets:
-        work = folder / "corpus" / target.name
-        work.mkdir(parents=True, exist_ok=True)
-        corpora = [str(work)]
-        seeds = ROOT / "tests" / "fuzz" / "corpus" / target.name
-        if seeds.is_dir():
-            corpora.append(str(seeds))
-        dictionary = ROOT / "tests" / "fuzz" / f"{target.name}.dict"
-        command = [str(target), f"-max_total_time={args.seconds}", "-timeout=10", "-rss_limit_mb=2048",
-                   "-max_len=65536", "-print_final_stats=1", f"-artifact_prefix={folder}/{target.name}-"]
-        if dictionary.is_file():
-            command.append(f"-dict={dictionary}")
-        done = subprocess.run(command + corpora, capture_output=True, text=True,
-                              timeout=args.seconds + 120)
-        runs = [line.split(":")[-1].strip() for line in done.stderr.splitlines() if "number_of_executed" in line]
-        print(f"{target.name:24} {'ok' if done.returncode == 0 else 'FAILED':6} "
-              f"{runs[0] if runs else '?'} inputs", flush=True)
-        if done.returncode != 0:
-            print(done.stderr[-4000:])
-            print(f"replay: {target} <the file that artifact_prefix names above>")
-            failed.append(target.name)
-    return 1 if failed else 0
+    with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
+        passed = list(pool.map(lambda target: fuzz(target, args.seconds), targets))
+    return 0 if all(passed) else 1
 
 
 if __name__ == "__main__":

@@ -12,6 +12,7 @@
 #include "config/command_line.h"
 #include "config/ini_file.h"
 #include "config/secrets.h"
+#include "testing/source_dir.h"
 
 namespace kiwi::config {
 namespace {

@@ -8,6 +8,7 @@
 #include <tuple>
 
 #include "raft/core/invariants.h"
+#include "testing/source_dir.h"
 #include "unit/raft/core/script_cluster.h"
 
 namespace kiwi::raft {

@@ -381,9 +381,6 @@ TEST_P(Crash, FlippedBitsNeverReturnWrongData) {
 
 // The real thing: a process that is killed leaves what it had synced, and nothing else.
 TEST_P(Crash, KilledProcessLeavesSyncedState) {
-#if defined(__SANITIZE_THREAD__)
-  GTEST_SKIP() << "ThreadSanitizer does not let a forked process start threads";
-#endif
   backend_.reset();
   int ready[2];
   ASSERT_EQ(pipe(ready), 0);
