@@ -4,6 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -16,7 +19,7 @@ jobs:
         debian: [12, 13]
     name: Debian ${{ matrix.debian }}
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 90 || 360 }}
     container:
       image: debian:${{ matrix.debian }}
       # The tests of a full disk mount a file system in a namespace. An init process reaps orphaned servers.
@@ -26,19 +29,26 @@ jobs:
       - name: Install git, make and npm
         run: |
           apt-get update
-          apt-get install -y --no-install-recommends ca-certificates git make npm
+          apt-get install -y --no-install-recommends ca-certificates git make npm zstd
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
           persist-credentials: false
+      - name: Keep objects, lint results and the reference server
+        uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/ccache
+            ~/.cache/kiwi
+          key: debian-${{ matrix.debian }}-${{ github.run_id }}
+          restore-keys: debian-${{ matrix.debian }}-
       - name: Run .ci/run
-        env:
-          LINT_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
-        run: |
-          # The first push of a branch and a forced push have no base commit in the history.
-          git cat-file -e "$LINT_BASE^{commit}" 2>/dev/null || unset LINT_BASE
-          .ci/run
+        if: github.event_name == 'push' || github.event_name == 'pull_request'
+        run: .ci/run
+      - name: Run make nightly
+        if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: make nightly
       - name: Keep the logs of failed tests
         if: failure()
         uses: actions/upload-artifact@v4
