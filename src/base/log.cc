@@ -10,6 +10,7 @@
 
 #include "base/log_file.h"
 #include "base/log_json.h"
+#include "base/printable.h"
 #include "base/trace.h"
 
 namespace kiwi {
@@ -131,6 +132,8 @@ void SetLogFormat(LogFormat format) { g_format = format; }
 void FlushLog() { Sink()->flush(); }
 
 void LogLine(size_t module, LogLevel level, std::string line) {
+  constexpr size_t kLineBytesMax = 8 << 10;
+  line = Printable(line, kLineBytesMax);
   if (const std::string* const trace = TraceScope::Current()) {
     KeepTraceLine(*trace, kLogModules[module], line);
     line.append(" trace=").append(*trace);

@@ -11,6 +11,9 @@
 namespace kiwi {
 namespace {
 
+// Further fields count as words of the event. Finding a free name takes cubic time in their number.
+constexpr size_t kLogFieldsMax = 64;
+
 struct LogField {
   std::string name;
   std::string_view value;
@@ -99,7 +102,7 @@ std::string JsonLogLine(const LogRecord& record) {
       continue;
     }
     LogField field;
-    if (!TakeField(&text, &field)) {
+    if (line.size() >= kLogFieldsMax || !TakeField(&text, &field)) {
       event.append(event.empty() ? "" : " ").append(TakeWord(&text));
       continue;
     }

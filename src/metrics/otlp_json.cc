@@ -6,6 +6,7 @@
 #include <nlohmann/json.hpp>
 
 #include "base/build.h"
+#include "base/printable.h"
 
 namespace kiwi::metrics {
 namespace {
@@ -13,6 +14,7 @@ namespace {
 using Json = nlohmann::json;
 
 constexpr int kOtlpStatusError = 2;
+constexpr size_t kAttributeBytesMax = 1024;
 
 // Integers of 64 bits are strings in this encoding.
 Json EncodeAttributes(const Span::Attributes& attributes) {
@@ -23,7 +25,7 @@ Json EncodeAttributes(const Span::Attributes& attributes) {
     if (const int64_t* const number = std::get_if<int64_t>(&value)) {
       item["value"]["intValue"] = std::to_string(*number);
     } else {
-      item["value"]["stringValue"] = std::get<std::string>(value);
+      item["value"]["stringValue"] = Printable(std::get<std::string>(value), kAttributeBytesMax);
     }
   }
   return list;

@@ -3,11 +3,13 @@
 #include <prometheus/text_serializer.h>
 
 #include "base/check.h"
+#include "base/printable.h"
 
 namespace kiwi::metrics {
 namespace {
 
 constexpr double kSecondsPerNs = 1e-9;
+constexpr size_t kLabelBytesMax = 1024;
 
 prometheus::MetricType TypeOf(Kind kind) {
   switch (kind) {
@@ -36,7 +38,7 @@ Scrape::Scrape(std::span<const FamilySpec> rows) : rows_(rows) {
 prometheus::ClientMetric& Scrape::NewSample(size_t row, std::span<const Label> labels) {
   prometheus::ClientMetric& sample = families_[row].metric.emplace_back();
   for (const auto& [name, value] : labels) {
-    sample.label.push_back({std::string(name), std::string(value)});
+    sample.label.push_back({std::string(name), Printable(value, kLabelBytesMax)});
   }
   return sample;
 }

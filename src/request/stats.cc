@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <utility>
 
+#include "base/printable.h"
+
 namespace kiwi::request {
 
 // --- StatsBlock ---
@@ -20,7 +22,12 @@ StatsBlock::Buckets* StatsBlock::MakeBuckets(Cell& cell) {
 void StatsBlock::RecordError(std::string_view reply) {
   Add(Counter::kErrorReplies);
   if (!reply.empty() && reply.front() == '-') reply.remove_prefix(1);
-  const std::string_view code = reply.substr(0, reply.find_first_of(" \r\n"));
+  // Scripts choose their own codes. A long first word is no code, as in Valkey.
+  constexpr size_t kCodeBytesMax = 30;
+  const std::string_view head = reply.substr(0, kCodeBytesMax + 1);
+  const std::string_view word = head.substr(0, head.find_first_of(" \r\n"));
+  std::string code = word.size() > kCodeBytesMax ? "ERR" : Printable(word, 4 * kCodeBytesMax);
+  std::ranges::replace(code, ':', '_');  // INFO separates names from values by a colon.
   MutexLock lock(errors_mu_);
   auto it = errors_.find(code);
   if (it == errors_.end()) {

@@ -28,6 +28,17 @@ def metered_node(args=None):
     return node, node.metrics_port
 
 
+def test_errors_of_scripts_become_valid_and_short_labels():
+    server, port = metered_node()
+    for code in (b"caf\xe9", b"caf\\xe9", b"x" * 100_000, b"a:b"):
+        assert isinstance(server.command("EVAL", "return {err = ARGV[1] .. ' is locked'}", 0, code), RespError)
+    assert max(map(len, get(port)[1].splitlines())) < 1000
+    scrape(port)
+    with server.client() as client:
+        assert info(client, "errorstats") == {
+            "errorstat_caf\\xe9": "count=2", "errorstat_ERR": "count=1", "errorstat_a_b": "count=1"}
+
+
 def test_every_path_serves_valid_metrics():
     """Whatever has happened before, each path is valid, and /metrics is all of them."""
     server, port = metered_node()

@@ -2,6 +2,8 @@
 import json
 import re
 
+import pytest
+
 from testing.ctl import ctl
 from testing.resp import RespError, ok
 from testing.wait import wait_until
@@ -44,6 +46,15 @@ def test_every_json_log_line_is_an_object(start_node):
     node.args["log.format"] = "text"
     node.start()
     assert " info server: " in node.log.read_text()
+
+
+@pytest.mark.parametrize("log_format", ["text", "json"])
+def test_a_script_logs_one_valid_and_bounded_line(start_node, log_format):
+    node = start_node({"log.format": log_format})
+    node.command("EVAL", "redis.log(redis.LOG_WARNING, ARGV[1])", 0, b"caf\xe9\nforged " + b"a=1 " * 100_000)
+    node.stop()
+    [line] = [line for line in node.log.read_text().splitlines() if "forged" in line]
+    assert "caf" in line and len(line) < 20_000
 
 
 def test_a_trace_shows_each_stage_of_a_request(node, client):

@@ -45,7 +45,7 @@ TEST(Scrape, AFamilyWithoutSamplesIsStillNamed) {
 TEST(Scrape, LabelValuesAreEscaped) {
   Scrape scrape(kRows);
   scrape.Add(0, {{"kind", "a\"b\\c\nd"}}, 1);
-  EXPECT_THAT(Render(scrape.Take()), HasSubstr("kind=\"a\\\"b\\\\c\\nd\""));
+  EXPECT_THAT(Render(scrape.Take()), HasSubstr("kind=\"a\\\"b\\\\c\\\\x0ad\""));
 }
 
 }  // namespace
