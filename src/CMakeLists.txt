@@ -101,7 +101,10 @@ kiwi_library(shard/core)
 kiwi_library(shard/plan kiwi_shard_core)
 kiwi_library(script kiwi_keyspace kiwi_protocol deps::lua)
 # script/overrides.cc replaces these functions, which the Lua library calls.
-foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack
+foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack lua_resume lua_rawgeti
+               _Z10luaD_throwP9lua_Statei _Z9luaH_getnP5Table _Z8luaH_setP9lua_StateP5TablePK10lua_TValue
+               _Z11luaH_setnumP9lua_StateP5Tablei _Z14luaF_findupvalP9lua_StateP10lua_TValue _Z9luaX_nextP8LexState
+               _Z11luaU_undumpP9lua_StateP3ZioP7MbufferPKc
                _Z9luaH_nextP9lua_StateP5TableP10lua_TValue _Z10luaT_gettmP5Table3TMSP7TString
                _Z12luaS_newlstrP9lua_StatePKcm _Z10luaO_str2dPKcPd
                _Z12luaD_precallP9lua_StateP10lua_TValuei _Z12luaD_poscallP9lua_StateP10lua_TValue)

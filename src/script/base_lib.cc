@@ -1,6 +1,7 @@
 // The global functions of the sandbox: those of Valkey. Nothing here loads files or compiled chunks,
 // changes environments, tells addresses or catches the end of a script.
 #include <cstdio>
+#include <cstring>
 #include <string>
 
 #include "script/runtime.h"
@@ -23,7 +24,7 @@ int Next(lua_State* L) {
 int Pairs(lua_State* L) {
   luaL_checktype(L, 1, LUA_TTABLE);
   lua_pushvalue(L, lua_upvalueindex(1));
-  if (!PushProtected(L, 1)) lua_pushvalue(L, 1);
+  lua_pushvalue(L, 1);
   lua_pushnil(L);
   return 3;
 }
@@ -165,16 +166,14 @@ int ToNumber(lua_State* L) {
 // The collector rests while a chunk is parsed: the parser holds strings that nothing else refers to
 // (CVE-2025-49844).
 int LoadText(lua_State* L, std::string_view text, const char* name) {
-  Charge(L, CompileWork(text));
-  if (text.starts_with(LUA_SIGNATURE[0])) {
-    lua_pushnil(L);
-    lua_pushliteral(L, "compiled chunks cannot be loaded");
-    return 2;
-  }
+  // Restarting the collector makes it take a step, which may have to traverse the largest table.
+  Charge(L, CompileWork(text) + static_cast<int64_t>(HeapOf(L).used / 64));
+  // Each error scans the name, and shows only its start.
+  constexpr size_t kNameBytesMax = 256;
+  const std::string short_name(name, strnlen(name, kNameBytesMax));
   lua_gc(L, LUA_GCSTOP, 0);
-  const int status = luaL_loadbuffer(L, text.data(), text.size(), name);
+  const int status = PassStop(L, luaL_loadbuffer(L, text.data(), text.size(), short_name.c_str()));
   lua_gc(L, LUA_GCRESTART, 0);
-  CheckStopped(L);
   if (status == 0) return 1;
   lua_pushnil(L);
   lua_insert(L, -2);
@@ -191,13 +190,14 @@ int Load(lua_State* L) {
   const char* const name = luaL_optstring(L, 2, "=(load)");
   std::string text;
   for (;;) {
+    const HeldBuffer held(L, text);
     lua_pushvalue(L, 1);
     lua_call(L, 0, 1);
     if (lua_isnil(L, -1)) break;
     if (!lua_isstring(L, -1)) return luaL_error(L, "reader function must return a string");
     const std::string_view piece = StringAt(L, -1);
     if (piece.empty()) break;
-    if (text.size() + piece.size() > Heap::kBytes) return luaL_error(L, "not enough memory");
+    Charge(L, 8 + static_cast<int64_t>(piece.size() / 16));
     text.append(piece);
     lua_pop(L, 1);
   }
@@ -209,8 +209,7 @@ int Load(lua_State* L) {
 // As Redis's pcall: an error of redis.call is caught as its text.
 int ProtectedCall(lua_State* L) {
   luaL_checkany(L, 1);
-  const int status = lua_pcall(L, lua_gettop(L) - 1, LUA_MULTRET, 0);
-  CheckStopped(L);
+  const int status = PassStop(L, lua_pcall(L, lua_gettop(L) - 1, LUA_MULTRET, 0));
   if (status != 0 && lua_istable(L, -1)) {
     lua_pushliteral(L, "err");
     lua_rawget(L, -2);
@@ -229,19 +228,10 @@ int ProtectedCallWithHandler(lua_State* L) {
   luaL_checkany(L, 2);
   lua_settop(L, 2);
   lua_insert(L, 1);
-  const int status = lua_pcall(L, 0, LUA_MULTRET, 1);
-  CheckStopped(L);
+  const int status = PassStop(L, lua_pcall(L, 0, LUA_MULTRET, 1));
   lua_pushboolean(L, status == 0);
   lua_replace(L, 1);
   return lua_gettop(L);
-}
-
-int Resume(lua_State* L) {
-  static const lua_CFunction standard = StandardFunction("coroutine", "resume");
-  Charge(L, 20);
-  const int results = standard(L);
-  CheckStopped(L);
-  return results;
 }
 
 // Returns a constant, in kilobytes. The true figure would show the layout of the heap.
@@ -299,12 +289,5 @@ constexpr Member kMembers[] = {
 }  // namespace
 
 std::span<const Member> BaseMembers() { return kMembers; }
-
-void OpenCoroutine(lua_State* L) {
-  OpenStandard(L, "coroutine");
-  // coroutine.wrap gives functions that resume by themselves; an error leaves them as it is.
-  lua_pushcfunction(L, Resume);
-  lua_setfield(L, -2, "resume");
-}
 
 }  // namespace kiwi::script

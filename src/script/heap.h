@@ -31,6 +31,7 @@ struct HeapState {
   char* high = nullptr;  // the most that `top` has been since then
   int64_t budget = 0;    // work that may still be done, in instructions of the virtual machine
   size_t used = 0;       // bytes in use
+  uint64_t hash_seed = 0;
   Stop stop = Stop::kNone;
   void* run = nullptr;  // of the call that is running (runtime.h)
   std::array<void*, kClasses> free = {};

@@ -11,7 +11,6 @@
 namespace kiwi::script {
 namespace {
 
-constexpr int kHookInstructions = 1000;
 constexpr int kHooksBetweenPolls = 8;
 
 constexpr size_t kParsedWithoutCollector = 8 << 10;
@@ -44,7 +43,14 @@ void OnHook(lua_State* L, lua_Debug*) {
   if (run.host != nullptr && ++run.hooks % kHooksBetweenPolls == 0 && heap.stop == Stop::kNone) {
     heap.stop = run.host->Poll();
   }
-  CheckStopped(L);
+  if (heap.stop != Stop::kNone || heap.budget < 0) RaiseStop(L);
+}
+
+// Pops the top value into a field of the table at index 1. No metamethod of a script runs.
+void SetErrorField(lua_State* L, const char* name) {
+  lua_pushstring(L, name);
+  lua_insert(L, -2);
+  lua_rawset(L, 1);
 }
 
 // Gives an error its place. Texts become tables {err, source, line}.
@@ -70,9 +76,9 @@ int OnError(lua_State* L) {
   }
   if (known) {
     lua_pushstring(L, place.source);
-    lua_setfield(L, 1, "source");
+    SetErrorField(L, "source");
     lua_pushinteger(L, place.currentline);
-    lua_setfield(L, 1, "line");
+    SetErrorField(L, "line");
   }
   return 1;
 }
@@ -124,19 +130,21 @@ void SetKeysAndArgs(lua_State* L, Args keys, Args args) {
   lua_pop(L, 1);
 }
 
-// Runs `task` inside the interpreter, where errors are allowed. Returns the status of lua_cpcall.
+// Runs `task` inside the interpreter, where errors are allowed. Returns false if it has raised one.
 template <typename Task>
-int Inside(lua_State* L, Task task) {
+bool Inside(lua_State* L, Task task) {
   const RunningState running(L);
-  return lua_cpcall(
-      L,
-      [](lua_State* inner) {
-        Task& wanted = *static_cast<Task*>(lua_touserdata(inner, 1));
-        lua_settop(inner, 0);
-        wanted(inner);
-        return 0;
-      },
-      &task);
+  const auto run = [](lua_State* inner) {
+    Task& wanted = *static_cast<Task*>(lua_touserdata(inner, 1));
+    lua_settop(inner, 0);
+    wanted(inner);
+    return 0;
+  };
+  try {
+    return lua_cpcall(L, run, &task) == 0;
+  } catch (const StopException&) {
+    return false;  // The budget has ended while Lua made the text of an error that it had caught.
+  }
 }
 
 // What the functions of a library find: everything, once it is loaded.
@@ -192,8 +200,9 @@ Interpreter::Interpreter() {
   heap.run = &run;
   lua_State* const L = lua_newstate(HeapState::Allocate, &heap);
   if (L == nullptr) return;
-  const int status = Inside(L, [](lua_State* inner) { MakeSandbox(inner); });
-  if (status != 0) return;
+  // Lua would exit at an error in a coroutine that is not running, as when its stack cannot grow.
+  lua_atpanic(L, [](lua_State* failed) -> int { RaiseStop(failed); });
+  if (!Inside(L, [](lua_State* inner) { MakeSandbox(inner); })) return;
   lua_sethook(L, OnHook, LUA_MASKCOUNT, kHookInstructions);
   CollectOnce(L);
   heap.run = nullptr;
@@ -210,17 +219,18 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
   heap_.Restore(fresh_);
   HeapState& heap = heap_.state();
   heap.budget = kLoadBudget;
+  heap.hash_seed = program.hash_seed;  // The fresh image has no string that depends on it.
   Run run{.registers = program.library ? functions : nullptr};
   heap.run = &run;
   std::string error;
   const std::string_view text = WithoutHead(program.text);
-  const int status = Inside(L_, [&](lua_State* L) {
+  const bool finished = Inside(L_, [&](lua_State* L) {
     MakeNamed(L, text);
     // The collector rests: see LoadText in base_lib.cc. A short text is parsed before it would begin.
     const bool may_collect = text.size() > kParsedWithoutCollector;
     if (may_collect) lua_gc(L, LUA_GCSTOP, 0);
     const char* const name = program.library ? "@user_function" : "@user_script";
-    const int loaded = luaL_loadbuffer(L, text.data(), text.size(), name);
+    const int loaded = PassStop(L, luaL_loadbuffer(L, text.data(), text.size(), name));
     if (may_collect) CollectOnce(L);
     if (loaded != 0) {
       error = (program.library ? "ERR Error compiling function: "
@@ -235,7 +245,7 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
       ChooseGlobals(L, kLoadGlobals);
       lua_pushcfunction(L, OnError);
       lua_insert(L, 1);
-      if (lua_pcall(L, 0, 0, 1) != 0) {
+      if (PassStop(L, lua_pcall(L, 0, 0, 1)) != 0) {
         error = "ERR Error registering functions: " + ErrorText(L, {});
         return;
       }
@@ -249,7 +259,7 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
   if (heap.stop != Stop::kNone) return "ERR FUNCTION LOAD timeout";
   heap.run = nullptr;
   heap.budget = 0;
-  if (status != 0) return "ERR not enough memory to compile the script";
+  if (!finished) return "ERR not enough memory to compile the script";
   return error;
 }
 
@@ -262,21 +272,21 @@ std::string Interpreter::Load(const Program& program, std::vector<Function>* fun
   std::string error = Compile(program, functions, work != nullptr ? work : &uncounted);
   if (!error.empty()) return error;
   if (program.library && functions->empty()) return "ERR No functions registered";
-  images_.push_front({.id = program.id, .bytes = heap_.TakeImage()});
-  by_id_[program.id] = images_.begin();
+  images_.push_front({.key = KeyOf(program), .bytes = heap_.TakeImage()});
+  by_key_[KeyOf(program)] = images_.begin();
   cached_bytes_ += images_.front().bytes.size();
   while (images_.size() > kImagesMax || (cached_bytes_ > kImageBytesMax && images_.size() > 1)) {
     cached_bytes_ -= images_.back().bytes.size();
-    by_id_.erase(images_.back().id);
+    by_key_.erase(images_.back().key);
     images_.pop_back();
   }
   return {};
 }
 
 const std::string* Interpreter::Find(const Program& program, std::string* error) {
-  if (!images_.empty() && images_.front().id == program.id) return &images_.front().bytes;
-  const auto found = by_id_.find(program.id);
-  if (found == by_id_.end()) {
+  if (!images_.empty() && images_.front().key == KeyOf(program)) return &images_.front().bytes;
+  const auto found = by_key_.find(KeyOf(program));
+  if (found == by_key_.end()) {
     *error = Load(program);
     return error->empty() ? &images_.front().bytes : nullptr;
   }
@@ -298,7 +308,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   Run run{.host = &host, .random_state = Random(call.seed).Next()};
   heap.run = &run;
   const size_t begin = reply.buffer().size();
-  const int status = Inside(L_, [&](lua_State* L) {
+  const bool finished = Inside(L_, [&](lua_State* L) {
     lua_pushcfunction(L, OnError);
     PushSlot(L, kLibraryFunctions);
     int arguments = 0;
@@ -312,9 +322,9 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
     } else {
       SetKeysAndArgs(L, call.keys, call.args);
     }
-    if (lua_pcall(L, arguments, 1, 1) == 0) {
+    if (PassStop(L, lua_pcall(L, arguments, 1, 1)) == 0) {
       WriteValue(L, run.resp_version == 3, reply);
-    } else if (heap.stop == Stop::kNone) {
+    } else {
       reply.Error(ErrorText(L, call.name));
     }
   });
@@ -328,7 +338,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
     if (result.stop != Stop::kAbandoned) {
       reply.Error(StopText(result.stop, program.library) + " script: " + std::string(call.name));
     }
-  } else if (status != 0) {
+  } else if (!finished) {
     reply.buffer().resize(begin);
     reply.Error("ERR not enough memory script: " + std::string(call.name));
   }

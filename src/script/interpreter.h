@@ -6,10 +6,11 @@
 
 #include <cstdint>
 #include <list>
+#include <map>
 #include <memory>
 #include <string>
 #include <string_view>
-#include <unordered_map>
+#include <utility>
 #include <vector>
 
 #include "protocol/reply_writer.h"
@@ -23,9 +24,10 @@ namespace kiwi::script {
 
 // What there is to run. The views are valid during the call.
 struct Program {
-  uint64_t id = 0;        // of this text, never used for another one in this process
-  std::string_view text;  // with its first line (#!lua …), if it has one
-  bool library = false;   // its functions are called by name; else the text is
+  uint64_t id = 0;         // of this text, never used for another one in this process
+  std::string_view text;   // with its first line (#!lua …), if it has one
+  bool library = false;    // its functions are called by name; else the text is
+  uint64_t hash_seed = 0;  // of long strings, and so of their order in tables; equal on all nodes
 };
 
 struct ScriptCall {
@@ -71,8 +73,10 @@ class Interpreter {
   size_t memory_bytes() const { return cached_bytes_; }
 
  private:
+  using ImageKey = std::pair<uint64_t, uint64_t>;
+  static ImageKey KeyOf(const Program& program) { return {program.id, program.hash_seed}; }
   struct Image {
-    uint64_t id = 0;
+    ImageKey key;
     std::string bytes;
   };
   static constexpr size_t kImagesMax = 256;
@@ -85,7 +89,7 @@ class Interpreter {
   lua_State* L_ = nullptr;
   std::string fresh_;        // the image without a program
   std::list<Image> images_;  // the latest used first
-  std::unordered_map<uint64_t, std::list<Image>::iterator> by_id_;
+  std::map<ImageKey, std::list<Image>::iterator> by_key_;
   size_t cached_bytes_ = 0;
 };
 

@@ -58,7 +58,7 @@ class Encoder {
 };
 
 void Encoder::String(std::string_view text) {
-  Charge(L_, static_cast<int64_t>(text.size() / 8) + 1);
+  Charge(L_, static_cast<int64_t>(text.size() / 2) + 1);
   text_.push_back('"');
   for (const char c : text) {
     switch (c) {
@@ -91,9 +91,9 @@ void Encoder::String(std::string_view text) {
           text_.push_back(c);
           break;
         }
-        char escaped[8];
-        std::snprintf(escaped, sizeof(escaped), "\\u%04x", static_cast<unsigned>(c));
-        text_.append(escaped);
+        text_.append("\\u00");
+        text_.push_back(static_cast<char>('0' + c / 16));
+        text_.push_back("0123456789abcdef"[c % 16]);
     }
   }
   text_.push_back('"');
@@ -110,6 +110,7 @@ void Encoder::Number(int index) {
     }
     return;
   }
+  Charge(L_, kNumberTextWork);
   char digits[32];
   const int size = std::snprintf(digits, sizeof(digits), "%.*g", options_.precision, number);
   text_.append(digits, static_cast<size_t>(size));
@@ -425,7 +426,6 @@ void Decoder::String() {
       return Wrong("invalid escape code", escape);
     }
   }
-  Charge(L_, static_cast<int64_t>((at - at_) / 8));
   at_ = at + 1;
   token_ = Token::kString;
 }
@@ -488,6 +488,7 @@ int Decode(lua_State* L) {
   if (text.size() >= 2 && (text[0] == '\0' || text[1] == '\0')) {
     return luaL_error(L, "JSON parser does not support UTF-16 or UTF-32");
   }
+  Charge(L, static_cast<int64_t>(text.size() / 2));
   Decoder(L, OptionsOf(L), text).Document();
   return 1;
 }

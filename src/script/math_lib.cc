@@ -81,6 +81,18 @@ int RoundedPower(lua_State* L) {
   return 1;
 }
 
+// The C library takes one step for each power of two between the operands.
+int Remainder(lua_State* L) {
+  const double dividend = luaL_checknumber(L, 1);
+  const double divisor = luaL_checknumber(L, 2);
+  if (const double steps = std::logb(dividend) - std::logb(divisor);
+      std::isfinite(steps) && steps > 0) {
+    Charge(L, static_cast<int64_t>(steps));
+  }
+  lua_pushnumber(L, std::fmod(dividend, divisor));
+  return 1;
+}
+
 // Returns a number in [0, 1). The generator is POSIX's lrand48, scaled as in Redis, so that a seed
 // yields the same sequence on both servers.
 double NextDouble(uint64_t& state) {
@@ -126,8 +138,10 @@ constexpr luaL_Reg kMathFunctions[] = {{"acos", Rounded<mpfr_acos>},
                                        {"cos", Rounded<mpfr_cos>},
                                        {"cosh", Rounded<mpfr_cosh>},
                                        {"exp", Rounded<mpfr_exp>},
+                                       {"fmod", Remainder},
                                        {"log", Rounded<mpfr_log>},
                                        {"log10", Rounded<mpfr_log10>},
+                                       {"mod", Remainder},
                                        {"pow", RoundedPower},
                                        {"sin", Rounded<mpfr_sin>},
                                        {"sinh", Rounded<mpfr_sinh>},

@@ -1,10 +1,13 @@
 #include "script/overrides.h"
 
+#include <climits>
 #include <cstdarg>
 #include <cstdio>
 #include <cstring>
+#include <new>
 #include <utility>
 
+#include "base/hash.h"
 #include "script/runtime.h"
 
 static_assert(LUA_VERSION_NUM == 501, "this file knows the internals of Lua 5.1");
@@ -21,7 +24,8 @@ RunningState::~RunningState() { t_running = outer_; }
 
 namespace overrides {
 
-// These types have the layouts of TValue, Node and Table in Lua's lobject.h, which Debian does not install.
+// These types have the layouts of TValue, Node, Table and TString in Lua's lobject.h, which Debian does not
+// install.
 struct Value {
   lua_Number number;
   int type;
@@ -42,11 +46,37 @@ struct Table {
   void* gray_list;
   int array_size;
 };
-// This type has the layout of the first members of lua_State.
+struct String {
+  String* next;
+  uint8_t type, marks, keyword;
+  uint32_t hash;
+  size_t size;
+
+  char* bytes() { return reinterpret_cast<char*>(this + 1); }
+};
+// These types have the layouts of the first members of global_State and lua_State.
+struct Global {
+  String** buckets;
+  uint32_t string_count;
+  int bucket_count;
+  lua_Alloc allocate;
+  void* allocator;
+  uint8_t current_white;
+};
 struct State {
   void* next;
   uint8_t type, marks, status;
   Value* top;
+  Value* base;
+  Global* global;
+  void* call_and_stack[6];
+  int stack_size, call_count;
+  uint16_t c_calls;  // also counts the nesting of the parser
+};
+// This type has the layout of the first members of LexState.
+struct Lexer {
+  void* position_and_tokens[7];
+  lua_State* state;
 };
 
 // These are Lua's own functions.
@@ -55,8 +85,23 @@ int LuaNext(lua_State* L, Table* table,
             Value* key) asm("__real__Z9luaH_nextP9lua_StateP5TableP10lua_TValue");
 const Value* LuaMetafield(Table* metatable, int event,
                           void* name) asm("__real__Z10luaT_gettmP5Table3TMSP7TString");
-void* LuaIntern(lua_State* L, const char* bytes,
-                size_t size) asm("__real__Z12luaS_newlstrP9lua_StatePKcm");
+const Value* LuaGetAt(Table* table, int index) asm("_Z11luaH_getnumP5Tablei");
+int LuaLength(Table* table) asm("__real__Z9luaH_getnP5Table");
+Value* LuaSet(lua_State* L, Table* table,
+              const Value* key) asm("__real__Z8luaH_setP9lua_StateP5TablePK10lua_TValue");
+Value* LuaSetAt(lua_State* L, Table* table,
+                int index) asm("__real__Z11luaH_setnumP9lua_StateP5Tablei");
+void* LuaCapture(lua_State* L,
+                 Value* local) asm("__real__Z14luaF_findupvalP9lua_StateP10lua_TValue");
+void LuaReadToken(Lexer* lexer) asm("__real__Z9luaX_nextP8LexState");
+void* LuaParse(lua_State* L, void* input, void* buffer,
+               const char* name) asm("_Z11luaY_parserP9lua_StateP3ZioP7MbufferPKc");
+void* LuaAllocate(lua_State* L, void* block, size_t old_size,
+                  size_t size) asm("_Z13luaM_realloc_P9lua_StatePvmm");
+void LuaResizeStrings(lua_State* L, int buckets) asm("_Z11luaS_resizeP9lua_Statei");
+[[noreturn]] void LuaThrow(lua_State* L, int status) asm("__real__Z10luaD_throwP9lua_Statei");
+int LuaResume(lua_State* L, int arguments) asm("__real_lua_resume");
+void LuaGetElement(lua_State* L, int table, int index) asm("__real_lua_rawgeti");
 int LuaParseNumber(const char* text, lua_Number* number) asm("__real__Z10luaO_str2dPKcPd");
 int LuaReserveStack(lua_State* L, int values) asm("__real_lua_checkstack");
 
@@ -77,6 +122,18 @@ const Value* Metafield(Table* metatable, int event,
                        void* name) asm("__wrap__Z10luaT_gettmP5Table3TMSP7TString");
 void* Intern(lua_State* L, const char* bytes,
              size_t size) asm("__wrap__Z12luaS_newlstrP9lua_StatePKcm");
+int Length(Table* table) asm("__wrap__Z9luaH_getnP5Table");
+Value* Set(lua_State* L, Table* table,
+           const Value* key) asm("__wrap__Z8luaH_setP9lua_StateP5TablePK10lua_TValue");
+Value* SetAt(lua_State* L, Table* table,
+             int index) asm("__wrap__Z11luaH_setnumP9lua_StateP5Tablei");
+void* Capture(lua_State* L, Value* local) asm("__wrap__Z14luaF_findupvalP9lua_StateP10lua_TValue");
+void ReadToken(Lexer* lexer) asm("__wrap__Z9luaX_nextP8LexState");
+void* LoadBytecode(lua_State* L, void* input, void* buffer,
+                   const char* name) asm("__wrap__Z11luaU_undumpP9lua_StateP3ZioP7MbufferPKc");
+void Throw(lua_State* L, int status) asm("__wrap__Z10luaD_throwP9lua_Statei");
+int Resume(lua_State* L, int arguments) asm("__wrap_lua_resume");
+void GetElement(lua_State* L, int table, int index) asm("__wrap_lua_rawgeti");
 int Compare(const char* left, const char* right) asm("__wrap_strcoll");
 int ParseNumber(const char* text, lua_Number* number) asm("__wrap__Z10luaO_str2dPKcPd");
 int ReserveStack(lua_State* L, int values) asm("__wrap_lua_checkstack");
@@ -86,29 +143,68 @@ int Return(lua_State* L, Value* first) asm("__wrap__Z12luaD_poscallP9lua_StateP1
 
 namespace {
 
-// The interpreter of standard.cc has another allocator, and no budget.
-bool HasBudget(lua_State* L) {
-  return L != nullptr && lua_getallocf(L, nullptr) == HeapState::Allocate;
+const State& StateOf(lua_State* L) { return *reinterpret_cast<const State*>(L); }
+
+// Returns null for the interpreter of standard.cc, which has another allocator and no budget.
+HeapState* FindHeap(lua_State* L) {
+  if (L == nullptr) return nullptr;
+  const Global& global = *StateOf(L).global;
+  return global.allocate == HeapState::Allocate ? static_cast<HeapState*>(global.allocator)
+                                                : nullptr;
+}
+
+// Charges without ending the script, for places that must not throw. The next charge ends it.
+void Owe(lua_State* L, int64_t work) {
+  if (HeapState* const heap = FindHeap(L)) heap->budget -= work;
+}
+
+void Pay(lua_State* L, int64_t work) {
+  HeapState* const heap = FindHeap(L);
+  if (heap != nullptr && (heap->budget -= work) < 0) [[unlikely]]
+    RaiseStop(L);
+}
+
+// Lua's own function skips bytes of strings from this size on, so that similar values collide. Shorter
+// strings keep its hash, and with it the order that the fields of a table have in Valkey.
+uint32_t HashString(lua_State* L, std::string_view text) {
+  constexpr size_t kLongBytesMin = 32;
+  if (text.size() >= kLongBytesMin) {
+    const HeapState* const heap = FindHeap(L);
+    return static_cast<uint32_t>(Hash64(text, heap != nullptr ? heap->hash_seed : 0));
+  }
+  auto hash = static_cast<uint32_t>(text.size());
+  for (auto c = text.rbegin(); c != text.rend(); ++c) {
+    hash ^= (hash << 5) + (hash >> 2) + static_cast<uint8_t>(*c);
+  }
+  return hash;
 }
 
 // The usual few arguments or results are part of an instruction's price.
 void ChargeValues(lua_State* L, int64_t values) {
   constexpr int kFreeValuesMax = 16;
-  if (values > kFreeValuesMax && HasBudget(L)) Charge(L, values);
+  if (values > kFreeValuesMax) Pay(L, values);
 }
 
-int64_t ValuesFrom(lua_State* L, const Value* first) {
-  return reinterpret_cast<const State*>(L)->top - first;
-}
+int64_t ValuesFrom(lua_State* L, const Value* first) { return StateOf(L).top - first; }
 
 // Lua turns numbers into strings with LUA_NUMBER_FMT.
 int PrintWithoutNanSign(char* out, const char* format, va_list arguments) {
   if (std::strcmp(format, LUA_NUMBER_FMT) != 0) return std::vsprintf(out, format, arguments);
+  Owe(t_running, kNumberTextWork);
   return std::snprintf(out, LUAI_MAXNUMBER2STR, LUA_NUMBER_FMT,
                        CanonicalNumber(va_arg(arguments, double)));
 }
 
 size_t NodeCount(const Table& table) { return size_t{1} << table.log2_node_count; }
+
+// A new key may rehash its table, which counts the whole array part even if that keeps its size.
+template <auto kSet, typename Key>
+Value* SetAndCharge(lua_State* L, Table* table, Key key) {
+  const Node* const nodes = table->nodes;
+  Value* const value = kSet(L, table, key);
+  if (table->nodes != nodes) Owe(L, table->array_size / 4);
+  return value;
+}
 
 // Returns how many places a traversal passes before it comes to the key, or 0 if the key is missing.
 size_t PlaceOf(Table* table, const Value* key) {
@@ -147,44 +243,127 @@ int FortifiedSprintf(char* out, int, size_t, const char* format, ...) {
 int Next(lua_State* L, Table* table, Value* key) {
   constexpr size_t kSmallPlacesMax = 64;
   constexpr size_t kPlacesPerUnit = 4;
-  if (!HasBudget(L)) return LuaNext(L, table, key);
-  Charge(L, 2);
+  Pay(L, 2);
   const size_t places = static_cast<size_t>(table->array_size) + NodeCount(*table);
   if (places <= kSmallPlacesMax) return LuaNext(L, table, key);
   const size_t from = PlaceOf(table, key);
   const int found = LuaNext(L, table, key);
   const size_t to = found != 0 ? PlaceOf(table, key) : places;
-  Charge(L, static_cast<int64_t>((to - from) / kPlacesPerUnit));
+  Pay(L, static_cast<int64_t>((to - from) / kPlacesPerUnit));
   return found;
 }
 
-// The collector never finds the field __mode. Weak tables would show when it has run.
-const Value* Metafield(Table* metatable, int event, void* name) {
-  constexpr int kModeEvent = 3;  // TM_MODE
-  return event == kModeEvent ? nullptr : LuaMetafield(metatable, event, name);
+Value* Set(lua_State* L, Table* table, const Value* key) {
+  return SetAndCharge<LuaSet>(L, table, key);
 }
 
-// The allocator charges a new string. One that exists already was copied and compared all the same.
+Value* SetAt(lua_State* L, Table* table, int index) {
+  return SetAndCharge<LuaSetAt>(L, table, index);
+}
+
+// After the array part, Lua doubles an index until it finds nil. If that overflows, it counts from 1.
+int Length(Table* table) {
+  const int length = LuaLength(table);
+  if (length < table->array_size || table->log2_node_count == 0) return length;
+  int index = table->array_size + 1;
+  for (; LuaGetAt(table, index)->type != LUA_TNIL; index *= 2) {
+    if (index >= INT_MAX / 2) {
+      Pay(t_running, length);
+      break;
+    }
+  }
+  return length;
+}
+
+// A new closure searches the captured locals from the top of the stack down to each of its own.
+void* Capture(lua_State* L, Value* local) {
+  Owe(L, ValuesFrom(L, local) / 4);
+  return LuaCapture(L, local);
+}
+
+// The parser searches the locals of all enclosing functions for each name.
+void ReadToken(Lexer* lexer) {
+  Pay(lexer->state, 2 * StateOf(lexer->state).c_calls);
+  LuaReadToken(lexer);
+}
+
+// Bytecode can forge any value, so it is parsed as source text, which fails at its first byte.
+void* LoadBytecode(lua_State* L, void* input, void* buffer, const char* name) {
+  return LuaParse(L, input, buffer, name);
+}
+
+// The collector never finds the field __mode. Weak tables would show when it has run. One instruction may
+// follow a chain of a hundred metatables, so each lookup is charged.
+const Value* Metafield(Table* metatable, int event, void* name) {
+  constexpr int kModeEvent = 3;  // TM_MODE
+  if (event == kModeEvent) return nullptr;
+  Owe(t_running, 1);
+  return LuaMetafield(metatable, event, name);
+}
+
+// Returns the interpreter's one copy of a string. Charges its bytes, and the strings that collide with it.
 void* Intern(lua_State* L, const char* bytes, size_t size) {
-  // Lua makes its short error messages where nothing could catch the end of the script.
-  constexpr size_t kFreeBytesMax = 256;
-  if (size <= kFreeBytesMax || !HasBudget(L)) return LuaIntern(L, bytes, size);
-  const size_t used = HeapOf(L).used;
-  void* const string = LuaIntern(L, bytes, size);
-  if (HeapOf(L).used == used) Charge(L, static_cast<int64_t>(size / 32));
+  constexpr uint8_t kWhites = 3;  // The collector's two colours for unmarked objects.
+  Global& global = *StateOf(L).global;
+  const std::string_view text(bytes, size);
+  const uint32_t hash = HashString(L, text);
+  String*& bucket = global.buckets[hash & static_cast<uint32_t>(global.bucket_count - 1)];
+  String* string = bucket;
+  size_t passed = 0;
+  for (; string != nullptr; string = string->next, ++passed) {
+    if (string->hash == hash && std::string_view(string->bytes(), string->size) == text) break;
+  }
+  Pay(L, static_cast<int64_t>(passed + size / 32));
+  if (string != nullptr) {
+    // The other white means garbage that the collector has not freed yet.
+    if ((string->marks & ~global.current_white & kWhites) != 0) string->marks ^= kWhites;
+    return string;
+  }
+  string = new (LuaAllocate(L, nullptr, 0, sizeof(String) + size + 1))
+      String{.next = bucket,
+             .type = LUA_TSTRING,
+             .marks = static_cast<uint8_t>(global.current_white & kWhites),
+             .keyword = 0,
+             .hash = hash,
+             .size = size};
+  string->bytes()[text.copy(string->bytes(), size)] = '\0';
+  bucket = string;
+  if (++global.string_count > static_cast<uint32_t>(global.bucket_count)) {
+    LuaResizeStrings(L, 2 * global.bucket_count);
+  }
   return string;
+}
+
+// An error is a C++ exception, whose cost grows with the calls of C functions that it may unwind.
+void Throw(lua_State* L, int status) {
+  constexpr int64_t kUnwindWork = 200;
+  Owe(L, kUnwindWork * StateOf(L).c_calls);
+  LuaThrow(L, status);
+}
+
+// A coroutine counts its instructions by itself, and may end before its first hook. So it pays for that
+// many instructions when it starts.
+int Resume(lua_State* L, int arguments) {
+  Pay(L, lua_status(L) == LUA_YIELD ? 20 : kHookInstructions);
+  return PassStop(L, LuaResume(L, arguments));
+}
+
+// The loops of Lua's table library, such as sort, insert and concat, read each element in this way.
+void GetElement(lua_State* L, int table, int index) {
+  Pay(L, 2);
+  LuaGetElement(L, table, index);
 }
 
 // Compares as in the C locale. Lua calls this once for each part between zero bytes.
 int Compare(const char* left, const char* right) {
   size_t equal = 0;
   while (left[equal] != 0 && left[equal] == right[equal]) ++equal;
-  if (HasBudget(t_running)) Charge(t_running, static_cast<int64_t>(1 + equal / 8));
+  Pay(t_running, static_cast<int64_t>(1 + equal / 8));
   return static_cast<uint8_t>(left[equal]) - static_cast<uint8_t>(right[equal]);
 }
 
 int ParseNumber(const char* text, lua_Number* number) {
-  if (HasBudget(t_running)) Charge(t_running, static_cast<int64_t>(std::strlen(text) / 8));
+  Pay(t_running, static_cast<int64_t>(std::strlen(text) / 4));
   return LuaParseNumber(text, number);
 }
 

@@ -1,5 +1,5 @@
 // Replaces a few functions that the Lua library calls, where no interface of Lua reaches: the operator ^,
-// the conversions of numbers, weak tables, and the prices of traversals and of operators on long strings. The
+// the conversions of numbers, weak tables, the hash of strings, and the prices of work that is no instruction. The
 // linker redirects the calls (--wrap in src/CMakeLists.txt; docs/decisions/051-no-layout-in-results.md).
 #pragma once
 

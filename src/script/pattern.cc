@@ -72,6 +72,7 @@ size_t PatternMatch::ItemEnd(size_t p) {
   if (first != '[') return p;
   if (p < pattern_.size() && pattern_[p] == '^') ++p;
   do {  // a ']' at the begin is one of the characters
+    --steps_left_;
     if (p >= pattern_.size()) return Fail("malformed pattern (missing ']')");
     if (pattern_[p++] == '%') ++p;
   } while (p >= pattern_.size() || pattern_[p] != ']');
@@ -79,7 +80,8 @@ size_t PatternMatch::ItemEnd(size_t p) {
 }
 
 // p is at the '[', last at its ']'.
-bool PatternMatch::MatchesSet(char c, size_t p, size_t last) const {
+bool PatternMatch::MatchesSet(char c, size_t p, size_t last) {
+  steps_left_ -= static_cast<int64_t>((last - p) / 2);
   bool wanted = true;
   if (pattern_[p + 1] == '^') {
     wanted = false;
@@ -98,7 +100,7 @@ bool PatternMatch::MatchesSet(char c, size_t p, size_t last) const {
   return !wanted;
 }
 
-bool PatternMatch::MatchesItem(size_t s, size_t p, size_t item_end) const {
+bool PatternMatch::MatchesItem(size_t s, size_t p, size_t item_end) {
   if (s >= subject_.size()) return false;
   const char c = subject_[s];
   switch (pattern_[p]) {
@@ -192,7 +194,7 @@ size_t PatternMatch::Match(size_t s, size_t p) {
 
 size_t PatternMatch::MatchRepeated(size_t s, size_t p, size_t item_end, size_t least) {
   size_t count = 0;
-  while (MatchesItem(s + count, p, item_end)) ++count;
+  while (steps_left_ >= 0 && MatchesItem(s + count, p, item_end)) ++count;
   steps_left_ -= static_cast<int64_t>(count / 4);
   for (; count + 1 > least; --count) {
     const size_t end = Match(s + count, item_end + 1);

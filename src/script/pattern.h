@@ -47,8 +47,8 @@ class PatternMatch {
 
   size_t Match(size_t s, size_t p);
   size_t ItemEnd(size_t p);
-  bool MatchesItem(size_t s, size_t p, size_t item_end) const;
-  bool MatchesSet(char c, size_t p, size_t last) const;
+  bool MatchesItem(size_t s, size_t p, size_t item_end);
+  bool MatchesSet(char c, size_t p, size_t last);
   size_t MatchRepeated(size_t s, size_t p, size_t item_end, size_t least);
   size_t MatchShortest(size_t s, size_t p, size_t item_end);
   size_t MatchBalanced(size_t s, size_t p);

@@ -140,6 +140,7 @@ int ErrorReply(lua_State* L) {
     return ReplyTable(L, "err", "ERR wrong number or type of arguments");
   }
   std::string_view text = StringAt(L, 1);
+  Charge(L, static_cast<int64_t>(text.size() / 2));
   if (text.starts_with('-')) text.remove_prefix(1);
   text = text.substr(0, text.find_last_not_of("\r\n") + 1);
   // A text of one word has no code of its own.

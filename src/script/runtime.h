@@ -17,6 +17,12 @@
 
 namespace kiwi::script {
 
+// Instructions between two calls of the hook that charges them.
+inline constexpr int kHookInstructions = 1000;
+
+// The work of printing one number.
+inline constexpr int64_t kNumberTextWork = 40;
+
 // A call of a script, or the load of a library.
 struct Run {
   Host* host = nullptr;
@@ -24,6 +30,7 @@ struct Run {
   int resp_version = 2;                        // of the replies that the script sees
   std::vector<Function>* registers = nullptr;  // while a library is loaded
   uint32_t hooks = 0;                          // how often a thousand instructions have passed
+  size_t held_bytes = 0;                       // in all HeldBuffers
 };
 
 inline HeapState& HeapOf(lua_State* L) {
@@ -33,16 +40,36 @@ inline HeapState& HeapOf(lua_State* L) {
 }
 inline Run& RunOf(lua_State* L) { return *static_cast<Run*>(HeapOf(L).run); }
 
+// Counts a library's buffer outside the heap while the library calls the script, which may call it
+// again. Raises an error if such buffers together exceed the size of the heap.
+class HeldBuffer {
+ public:
+  HeldBuffer(lua_State* L, std::string_view buffer) : run_(RunOf(L)), before_(run_.held_bytes) {
+    if (before_ + buffer.size() > Heap::kBytes) luaL_error(L, "not enough memory");
+    run_.held_bytes += buffer.size();
+  }
+  ~HeldBuffer() { run_.held_bytes = before_; }
+  HeldBuffer(const HeldBuffer&) = delete;
+  HeldBuffer& operator=(const HeldBuffer&) = delete;
+
+ private:
+  Run& run_;
+  const size_t before_;
+};
+
 // Ends the script for the reason in HeapState::stop.
 [[noreturn]] void RaiseStop(lua_State* L);
-// Counts work of a library in the script's budget.
+// Counts work of a library in the script's budget, and ends the script if that is used up.
 void Charge(lua_State* L, int64_t work);
 // Returns the most work that compiling the text takes.
 int64_t CompileWork(std::string_view text);
-// After code that catches errors: none of a script that must end may be caught.
-inline void CheckStopped(lua_State* L) {
-  if (HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
+// Takes the status of lua_pcall, lua_resume or luaL_loadbuffer, and returns it unless the script must
+// end. Call it before looking at the stack: after an exception that is not its own, such as a stop, Lua
+// leaves an unset slot in place of the error.
+inline int PassStop(lua_State* L, int status) {
+  if (status < 0 || HeapOf(L).stop != Stop::kNone || HeapOf(L).budget < 0) [[unlikely]]
     RaiseStop(L);
+  return status;
 }
 // Raises a table {err = text}, as the functions of `redis` do.
 [[noreturn]] void RaiseError(lua_State* L, std::string_view text);
@@ -81,18 +108,18 @@ enum Slot : int {
   kGlobalsMeta,       // the metatable of _G
   kLoadGlobals,       // what a library finds while it is loaded
   kStringMeta,        // the metatable of strings, read-only
-  kGlobalsMetaView,   // that of _G, read-only
+  kGlobalsMetaView,   // what scripts get as the metatable of _G
   kLibraryFunctions,  // by name
   kObjectNumbers,     // the objects that tostring has seen, with their numbers
 };
 inline void PushSlot(lua_State* L, Slot slot) { lua_rawgeti(L, LUA_REGISTRYINDEX, slot); }
 inline void SetSlot(lua_State* L, Slot slot) { lua_rawseti(L, LUA_REGISTRYINDEX, slot); }
 
-// Replaces the table on the top of the stack by one that reads through to it and refuses changes.
+// Replaces the table on the top of the stack by a view, which reads through to it and refuses changes.
 void Protect(lua_State* L);
-// Whether the value is such a table; then pushes the one behind it.
+// Returns whether the value is a view, and then pushes its table. That table must not reach a script.
 bool PushProtected(lua_State* L, int index);
-int RefuseChange(lua_State* L);  // raises the error of such tables
+int RefuseChange(lua_State* L);  // raises the error of views
 
 // Builds the sandbox. Its globals and the fields of `redis` are made when they are needed.
 void MakeSandbox(lua_State* L);
@@ -117,9 +144,7 @@ std::span<const Member> BaseMembers();   // the global functions
 std::span<const Member> RedisMembers();  // what is in `redis`
 
 // The libraries. Each leaves its table on the stack.
-void OpenCoroutine(lua_State* L);
 void OpenString(lua_State* L);
-void OpenTable(lua_State* L);
 void OpenMath(lua_State* L);
 void OpenBit(lua_State* L);
 void OpenJson(lua_State* L);

@@ -17,10 +17,8 @@ int MissingGlobal(lua_State* L) {
 }
 
 // For __index, whose arguments are the table and the name: makes the member of this name and pushes it.
-// Scripts can get hold of such a function and call it with any arguments.
 bool MakeMember(lua_State* L, std::span<const Member> members) {
   constexpr int64_t kMostWork = 1000;  // to make a library
-  luaL_checktype(L, 1, LUA_TTABLE);
   if (lua_type(L, 2) != LUA_TSTRING) return false;
   const std::string_view name = StringAt(L, 2);
   for (const Member& member : members) {
@@ -71,10 +69,23 @@ void OpenOs(lua_State* L) {
   lua_setfield(L, -2, "clock");
 }
 
+void OpenCoroutine(lua_State* L) { OpenStandard(L, "coroutine"); }
+void OpenTable(lua_State* L) { OpenStandard(L, "table"); }
+
 template <void (*kOpen)(lua_State*)>
 void PushLibrary(lua_State* L) {
   kOpen(L);
   Protect(L);
+}
+
+// Methods of strings, as in s:len(), come from the same view.
+void PushStringLibrary(lua_State* L) {
+  PushLibrary<OpenString>(L);
+  lua_pushliteral(L, "");
+  lua_getmetatable(L, -1);
+  lua_pushvalue(L, -3);
+  lua_setfield(L, -2, "__index");
+  lua_pop(L, 2);
 }
 
 constexpr Member kLibraries[] = {{"redis", PushRedis},
@@ -85,7 +96,7 @@ constexpr Member kLibraries[] = {{"redis", PushRedis},
                                  {"coroutine", PushLibrary<OpenCoroutine>},
                                  {"math", PushLibrary<OpenMath>},
                                  {"os", PushLibrary<OpenOs>},
-                                 {"string", PushLibrary<OpenString>},
+                                 {"string", PushStringLibrary},
                                  {"struct", PushLibrary<OpenStruct>},
                                  {"table", PushLibrary<OpenTable>},
                                  {"_G", [](lua_State* L) { lua_pushvalue(L, LUA_GLOBALSINDEX); }}};
@@ -137,9 +148,15 @@ bool NamesMethod(std::string_view program) {
 
 int RefuseChange(lua_State* L) { return luaL_error(L, "Attempt to modify a readonly table"); }
 
+// A view's metatable holds the registry at this index. No script can reach the registry, or that
+// metatable, so no script can imitate a view.
+constexpr int kViewMark = 1;
+
 void Protect(lua_State* L) {
   lua_newtable(L);
-  lua_createtable(L, 0, 2);
+  lua_createtable(L, 1, 2);
+  lua_pushvalue(L, LUA_REGISTRYINDEX);
+  lua_rawseti(L, -2, kViewMark);
   lua_pushvalue(L, -3);
   lua_setfield(L, -2, "__index");
   lua_pushcfunction(L, RefuseChange);
@@ -150,9 +167,8 @@ void Protect(lua_State* L) {
 
 bool PushProtected(lua_State* L, int index) {
   if (lua_getmetatable(L, index) == 0) return false;
-  lua_pushliteral(L, "__newindex");
-  lua_rawget(L, -2);
-  const bool is_protected = lua_tocfunction(L, -1) == RefuseChange;
+  lua_rawgeti(L, -1, kViewMark);
+  const bool is_protected = lua_rawequal(L, -1, LUA_REGISTRYINDEX) != 0;
   lua_pop(L, 1);
   if (is_protected) {
     lua_pushliteral(L, "__index");
@@ -231,11 +247,14 @@ void MakeSandbox(lua_State* L) {
   SetSlot(L, kGlobals);
   Protect(L);
   lua_getmetatable(L, -1);
-  lua_pushvalue(L, -1);
   SetSlot(L, kGlobalsMeta);
+  lua_replace(L, LUA_GLOBALSINDEX);
+
+  lua_createtable(L, 0, 1);
+  lua_pushcfunction(L, MissingGlobal);
+  lua_setfield(L, -2, "__index");
   Protect(L);
   SetSlot(L, kGlobalsMetaView);
-  lua_replace(L, LUA_GLOBALSINDEX);
 }
 
 }  // namespace kiwi::script

@@ -93,7 +93,6 @@ void AppendConverted(lua_State* L, int argument, const std::string& modifiers, c
 }  // namespace
 
 int FormatString(lua_State* L) {
-  constexpr int64_t kConversionWork = 30;
   std::string_view format = CheckString(L, 1);
   Charge(L, static_cast<int64_t>(format.size() / 4));
   std::string out;
@@ -108,7 +107,7 @@ int FormatString(lua_State* L) {
       const std::string modifiers = TakeModifiers(L, &format);
       const size_t before = out.size();
       AppendConverted(L, argument, modifiers, format.empty() ? '\0' : format.front(), &out);
-      Charge(L, kConversionWork + static_cast<int64_t>((out.size() - before) / 4));
+      Charge(L, kNumberTextWork + static_cast<int64_t>((out.size() - before) / 2));
       if (out.size() > Heap::kBytes) return luaL_error(L, "not enough memory");
     }
     format.remove_prefix(1);

@@ -58,9 +58,10 @@ int FindOrMatch(lua_State* L, bool find) {
   const std::string_view subject = CheckString(L, 1);
   std::string_view pattern = CheckString(L, 2);
   size_t at = StartArg(L, 3, subject.size());
+  Charge(L, static_cast<int64_t>(pattern.size() / 2));
   if (find && (lua_toboolean(L, 4) != 0 || IsPlain(pattern))) {
     const size_t found = FindPlain(subject, pattern, at);
-    Charge(L, static_cast<int64_t>((std::min(found, subject.size()) - at + pattern.size()) / 8));
+    Charge(L, static_cast<int64_t>((std::min(found, subject.size()) - at) / 8));
     if (found == std::string_view::npos) {
       lua_pushnil(L);
       return 1;
@@ -134,6 +135,7 @@ void AppendExpanded(lua_State* L, const PatternMatch& match, std::string_view su
     if (c < '0' || c > '9') {
       out->push_back(c);
     } else if (c == '0') {
+      Charge(L, static_cast<int64_t>((end - begin) / 16));
       out->append(subject.substr(begin, end - begin));
     } else {
       PushCapture(L, match, subject, c - '1', begin, end);
@@ -148,6 +150,7 @@ void AppendReplacement(lua_State* L, int type, const PatternMatch& match, std::s
   if (type == LUA_TSTRING || type == LUA_TNUMBER) {
     return AppendExpanded(L, match, subject, begin, end, out);
   }
+  const HeldBuffer held(L, *out);
   if (type == LUA_TFUNCTION) {
     lua_pushvalue(L, 3);
     lua_call(L, PushCaptures(L, match, subject, /*whole=*/true, begin, end), 1);
@@ -216,26 +219,20 @@ int Repeat(lua_State* L) {
   }
   if (static_cast<size_t>(count) > Heap::kBytes / text.size()) luaL_error(L, "not enough memory");
   Charge(L, static_cast<int64_t>(text.size()) * count / 16);
-  std::string out;
-  out.reserve(text.size() * static_cast<size_t>(count));
-  for (lua_Integer i = 0; i < count; ++i) out.append(text);
+  const size_t size = text.size() * static_cast<size_t>(count);
+  std::string out(text);
+  out.reserve(size);
+  while (out.size() < size) out.append(out, 0, size - out.size());
   PushString(L, out);
   return 1;
 }
 
-// Calls its upvalue, one of Lua's functions, and charges the result. A string that exists already takes
-// no memory, so the allocator does not charge it.
-template <size_t kBytesPerWork>
+// Calls its upvalue, a function of Lua's that makes its result byte by byte, and charges that.
 int ChargeResult(lua_State* L) {
   const int results = lua_tocfunction(L, lua_upvalueindex(1))(L);
-  Charge(L, static_cast<int64_t>(lua_objlen(L, -1) / kBytesPerWork));
+  Charge(L, static_cast<int64_t>(lua_objlen(L, -1) / 2));
   return results;
 }
-
-constexpr luaL_Reg kChargedFunctions[] = {{"sub", ChargeResult<32>},
-                                          {"lower", ChargeResult<2>},
-                                          {"upper", ChargeResult<2>},
-                                          {"reverse", ChargeResult<2>}};
 
 // No compiled chunk leaves the interpreter, and none gets in (loadstring).
 int Dump(lua_State* L) {
@@ -254,17 +251,11 @@ constexpr luaL_Reg kStringFunctions[] = {
 void OpenString(lua_State* L) {
   OpenStandard(L, "string");
   SetFunctions(L, kStringFunctions);
-  for (const luaL_Reg& function : kChargedFunctions) {
-    lua_getfield(L, -1, function.name);
-    lua_pushcclosure(L, function.func, 1);
-    lua_setfield(L, -2, function.name);
+  for (const char* const name : {"lower", "upper", "reverse"}) {
+    lua_getfield(L, -1, name);
+    lua_pushcclosure(L, ChargeResult, 1);
+    lua_setfield(L, -2, name);
   }
-  // s:len() finds the same table.
-  lua_pushliteral(L, "");
-  lua_getmetatable(L, -1);
-  lua_pushvalue(L, -3);
-  lua_setfield(L, -2, "__index");
-  lua_pop(L, 2);
 }
 
 }  // namespace kiwi::script

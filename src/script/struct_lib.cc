@@ -14,7 +14,9 @@ constexpr size_t kIntBytesMax = 32;
 // Reads a format, one option after the other.
 class Format {
  public:
-  Format(lua_State* L, std::string_view text) : L_(L), text_(text) {}
+  Format(lua_State* L, std::string_view text) : L_(L), text_(text) {
+    Charge(L, static_cast<int64_t>(text.size()));
+  }
 
   struct Option {
     char kind = '\0';  // one of "biufdcsx"; b and u: an integer, with and without a sign
@@ -253,6 +255,7 @@ int StructUnpack(lua_State* L) {
         break;
       default: {  // s
         const size_t end = data.find('\0', at);
+        Charge(L, static_cast<int64_t>((std::min(end, data.size()) - at) / 64));
         if (end == std::string_view::npos) return luaL_error(L, "unfinished string in data");
         PushString(L, data.substr(at, end - at));
         size = end - at + 1;

@@ -25,8 +25,9 @@ void ScriptLoad(Context& ctx) {
   {
     const script::InterpreterLease interpreter(script::InterpreterLease::For::kApply);
     int64_t work = 0;
-    const std::string error =
-        interpreter->Load({.id = loaded->id, .text = loaded->text}, nullptr, &work);
+    const std::string error = interpreter->Load(
+        {.id = loaded->id, .text = loaded->text, .hash_seed = ctx.keyspace.hash_seed()}, nullptr,
+        &work);
     Spend(ctx.budget, {.work = work});
     if (!error.empty()) return ctx.reply.Error(error);
   }

@@ -230,14 +230,16 @@ bool RunProgram(Context& ctx, const ScriptTarget& target, size_t key_count, Scri
   const int64_t work = ctx.script != nullptr ? std::min(ctx.script->budget, limit) : limit;
   const size_t begin = ctx.reply.buffer().size();
   const GrowthMeter meter(ctx, &target.program->habits);
-  const script::CallResult result = interpreter->Call(
-      {.id = target.program->id, .text = target.program->text, .library = target.script == nullptr},
-      {.name = target.name,
-       .keys = ctx.args.subspan(3, key_count),
-       .args = ctx.args.subspan(3 + key_count),
-       .seed = ctx.seed,
-       .budget = work},
-      host, ctx.reply);
+  const script::CallResult result = interpreter->Call({.id = target.program->id,
+                                                       .text = target.program->text,
+                                                       .library = target.script == nullptr,
+                                                       .hash_seed = ctx.keyspace.hash_seed()},
+                                                      {.name = target.name,
+                                                       .keys = ctx.args.subspan(3, key_count),
+                                                       .args = ctx.args.subspan(3 + key_count),
+                                                       .seed = ctx.seed,
+                                                       .budget = work},
+                                                      host, ctx.reply);
   if (applied) NoteScriptEnd(ctx, result.stop, begin);
   budget.set_work_left(limit - result.work - CopyWork(target.program->text.size()));
   if (result.compiled && !target.replicated && target.script != nullptr) {

@@ -253,3 +253,17 @@ def test_a_library_starts_each_call_with_the_same_local_variables(client):
     library = "#!lua name=l\nlocal n = 0 redis.register_function('count', function() n = n + 1 return n end)"
     client.command("FUNCTION", "LOAD", library)
     assert client.pipeline([("FCALL", "count", 0)] * 2) == [1, 1]
+
+
+def test_coroutines_and_imitated_views_write_alike_on_all_nodes(cluster):
+    """The first write ends the attempt as a read from inside the coroutine. The long keys depend on the hash seed."""
+    script = """
+        local t = setmetatable({}, {__newindex = getmetatable(_G).__newindex, __index = 1})
+        for i = 1, 20 do rawset(t, string.rep('k', 40) .. i, i) end
+        return coroutine.wrap(function()
+            for _, i in next, t do redis.call('RPUSH', KEYS[1], i) end
+            return redis.call('LLEN', KEYS[1])
+        end)()"""
+    for number, server in enumerate(cluster.servers):
+        assert server.command("EVAL", script + f" -- {number}", 1, "list") == 20 * (number + 1)
+    wait_equal(cluster.servers)

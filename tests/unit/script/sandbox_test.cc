@@ -1,6 +1,7 @@
 // What a script can do, and above all what it cannot.
 #include <gtest/gtest.h>
 
+#include <lua5.1/lua.hpp>
 #include <string>
 #include <vector>
 
@@ -107,16 +108,46 @@ TEST_F(SandboxTest, ListsAllThatThereIs) {
   EXPECT_EQ(Run("local t = _G " + count), ":36\r\n") << "22 functions, 12 tables, KEYS and ARGV";
 }
 
-// Scripts can reach the functions that make globals and the fields of `redis`.
-TEST_F(SandboxTest, MembersAreMadeInTablesOnly) {
-  const std::string in_redis = "local _, t = pairs(redis) local make = getmetatable(t).__index ";
-  const std::string in_globals =
-      "local t = getmetatable(_G).__index local make = getmetatable(t).__index ";
-  for (const std::string& script : {in_redis, in_globals}) {
-    for (const char* const call : {"make(5, 'redis')", "make('call', 'call')", "make()"}) {
-      EXPECT_NE(Run(script + call).find("table expected"), std::string::npos) << script << call;
-    }
+TEST_F(SandboxTest, TablesUnderViewsAreOutOfReach) {
+  for (const char* const script :
+       {"local _, t = pairs(redis) t.call = 1", "getmetatable('').__index.rep = string.len"}) {
+    EXPECT_NE(Run(script).find("Attempt to modify a readonly table"), std::string::npos) << script;
   }
+  EXPECT_EQ(Text("return type(getmetatable(_G).__index)"), "function");
+}
+
+TEST_F(SandboxTest, ViewsCannotBeImitated) {
+  for (const std::string model : {"_G", "''"}) {
+    EXPECT_EQ(Run("local meta = {} for k, v in pairs(getmetatable(" + model +
+                  ")) do meta[k] = v end meta.__index = 1 local t = setmetatable({7}, meta) "
+                  "return next(t) + rawget(t, 1)"),
+              ":8\r\n");
+  }
+}
+
+TEST_F(SandboxTest, SimilarLongStringsDoNotCollide) {
+  EXPECT_EQ(Run("local t, tail = {}, string.rep('x', 400) "
+                "for i = 1e5, 1.3e5 do t['a' .. i .. tail] = i end return 1"),
+            ":1\r\n");
+}
+
+TEST_F(SandboxTest, TheSeedOrdersOnlyLongKeys) {
+  const auto order = [&](const std::string& prefix, uint64_t hash_seed) {
+    const std::string text = "local t, s = {}, '' for i = 1, 50 do t['" + prefix +
+                             "' .. i] = i end for _, i in pairs(t) do s = s .. i end return s";
+    std::string out;
+    protocol::ReplyWriter reply(&out, 2);
+    interpreter_.Call({.id = id_, .text = text, .hash_seed = hash_seed}, {.budget = budget_}, host_,
+                      reply);
+    return out;
+  };
+  ++id_;
+  EXPECT_EQ(order("short", 1), order("short", 2));
+  ++id_;
+  const std::string long_prefix(32, 'x');
+  const std::string first = order(long_prefix, 1);
+  EXPECT_NE(order(long_prefix, 2), first);
+  EXPECT_EQ(order(long_prefix, 1), first);
 }
 
 TEST_F(SandboxTest, HasNoWayOut) {
@@ -131,6 +162,19 @@ TEST_F(SandboxTest, HasNoWayOut) {
   EXPECT_EQ(Run("local i = 0 return load(function() i = i + 1 return ({'\\27', 'Lua'})[i] end)"),
             "$-1\r\n");
   EXPECT_NE(Run("setmetatable({}, {__gc = function() end})").find("__gc"), std::string::npos);
+}
+
+TEST_F(SandboxTest, BytecodeIsRefused) {
+  lua_State* const L = luaL_newstate();
+  ASSERT_EQ(luaL_loadstring(L, "return 42"), 0);
+  std::string bytecode;
+  const auto append = [](lua_State*, const void* bytes, size_t size, void* out) {
+    static_cast<std::string*>(out)->append(static_cast<const char*>(bytes), size);
+    return 0;
+  };
+  lua_dump(L, append, &bytecode);
+  lua_close(L);
+  EXPECT_TRUE(Run(bytecode).starts_with("-ERR Error compiling script"));
 }
 
 TEST_F(SandboxTest, ObjectsAreNumberedInOrderOfUse) {
@@ -193,20 +237,20 @@ TEST_F(SandboxTest, WorkAndMemoryArePinned) {
     size_t heap_bytes;
   };
   constexpr Pinned kPinned[] = {
-      {"return 1", 30, 7792},
-      {"local n = 0 for i = 1, 1e5 do n = n + i % 7 end return n", 300030, 9648},
-      {"for i = 1, 2e4 do local t = {i, 'x' .. i, function() end} end", 581562, 316288},
-      {"local t = {} for i = 1, 3000 do t[{}] = i end for k in pairs(t) do tostring(k) end", 78705,
-       1112176},
-      {"local t = {} for i = 1, 999 do t[i] = -i end table.sort(t) return table.concat(t)", 50439,
-       94272},
-      {"return (string.format('%5d %s', 1, 'ab'):rep(999):gsub('%a+', string.upper))", 26859,
-       29808},
-      {"for i = 1, 50 do local x = i^0.3 + 2^i + math.log(i) end", 100530, 15664},
-      {"return cmsgpack.pack(cjson.decode(cjson.encode({1, {a = struct.pack('>I4', 7)}})))", 196,
-       15264},
-      {"for i = 1, 99 do pcall(error, coroutine.wrap(loadstring('return 1'))()) end", 12650,
-       50416}};
+      {"return 1", 34, 8000},
+      {"local n = 0 for i = 1, 1e5 do n = n + i % 7 end return n", 300034, 9856},
+      {"for i = 1, 2e4 do local t = {i, 'x' .. i, function() end} end", 1435056, 312768},
+      {"local t = {} for i = 1, 3000 do t[{}] = i end for k in pairs(t) do tostring(k) end", 103786,
+       1112384},
+      {"local t = {} for i = 1, 999 do t[i] = -i end table.sort(t) return table.concat(t)", 81868,
+       94240},
+      {"return (string.format('%5d %s', 1, 'ab'):rep(999):gsub('%a+', string.upper))", 28390,
+       29968},
+      {"for i = 1, 50 do local x = i^0.3 + 2^i + math.log(i) end", 100634, 15984},
+      {"return cmsgpack.pack(cjson.decode(cjson.encode({1, {a = struct.pack('>I4', 7)}})))", 277,
+       15520},
+      {"for i = 1, 99 do pcall(error, coroutine.wrap(loadstring('return 1'))()) end", 237507,
+       50320}};
   for (const Pinned& pinned : kPinned) {
     EXPECT_NE(Run(pinned.script)[0], '-') << pinned.script;
     EXPECT_EQ(result_.work, pinned.work) << pinned.script;
@@ -218,7 +262,7 @@ TEST_F(SandboxTest, WorkAndMemoryArePinned) {
 TEST_F(SandboxTest, OrderOfTableKeysIsPinned) {
   EXPECT_EQ(Text("local t, s = {}, '' for i = 1, 20 do t[{}] = i end "
                  "for _, i in pairs(t) do s = s .. i .. ' ' end return s"),
-            "17 3 4 5 6 7 8 2 9 10 11 12 13 14 1 15 20 16 19 18 ");
+            "6 7 8 2 9 10 11 12 13 14 1 15 16 17 3 4 20 5 19 18 ");
 }
 
 TEST_F(SandboxTest, EndlessScriptsEnd) {
@@ -257,6 +301,41 @@ TEST_F(SandboxTest, LargeOperandsAreCharged) {
             "true");
 }
 
+// The figures are lower bounds for the time of one evaluation, in instructions.
+TEST_F(SandboxTest, WorkInsideLibrariesIsCharged) {
+  const std::string operands =
+      "local blanks, negative, chain = string.rep(' ', 8000), {}, {} "
+      "local set, open = '[' .. blanks .. ']', '\"' .. blanks "
+      "for i = 1, 1000 do negative[-i] = '' end "
+      "for i = 1, 90 do chain = setmetatable({}, {__index = chain}) end "
+      "local sparse, full = {}, {} for k = 0, 20 do sparse[1025 * 2^k] = 1 end "
+      "for i = 1, 1024 do sparse[i] = 1 end for i = 1, 8192 do full[i] = 1 end "
+      "for i = 1, 7 do full['k' .. i] = 1 end "
+      "local function churn(i) full[-i] = 1 full[-i] = nil end "
+      "local nested = ('return function() '):rep(40) .. ('x = x '):rep(100) .. ('end '):rep(40) ";
+  budget_ = Interpreter::kBudget;
+  const std::pair<const char*, int> kCases[] = {
+      {"string.find('aaaaaaaaaa', set)", 40'000},
+      {"string.match('aaaaaaaaaa', '[^' .. blanks .. ']*')", 30'000},
+      {"struct.size(blanks)", 2000},
+      {"cjson.decode(blanks .. '1')", 2000},
+      {"pcall(cjson.decode, open)", 3000},
+      {"table.concat(negative, '', -1000, -1)", 2000},
+      {"chain.missing", 80},
+      {"#sparse", 1000},
+      {"churn(i)", 1000},
+      {"loadstring(nested)", 50'000},
+      {"pcall(error)", 500},
+      {"math.fmod(1e300, 3)", 500},
+      {"coroutine.wrap(function() for i = 1, 900 do end end)()", 900}};
+  for (const auto& [expression, work_min] : kCases) {
+    EXPECT_EQ(Run(operands + "for i = 1, 200 do local x = " + expression + " end"), "$-1\r\n");
+    const int64_t work = result_.work;
+    Run(operands + "if false then local x = " + expression + " end");
+    EXPECT_GT((work - result_.work) / 200, work_min) << expression;
+  }
+}
+
 TEST_F(SandboxTest, VarargsAreCharged) {
   const std::string loop = "local function f(...) for i = 1, 500 do g(...) end end f(unpack(t))";
   EXPECT_EQ(Run("local t, g = {}, function() end for i = 1, 4000 do t[i] = i end " + loop),
@@ -268,6 +347,26 @@ TEST_F(SandboxTest, MemoryIsLimited) {
   budget_ = Interpreter::kBudget;
   EXPECT_NE(Run("local s = 'x' while true do s = s .. s end").find("memory"), std::string::npos);
   EXPECT_EQ(Run("return 1"), ":1\r\n");
+}
+
+TEST_F(SandboxTest, BuffersOfNestedLibraryCallsShareOneLimit) {
+  budget_ = Interpreter::kBudget;
+  for (const std::string call : {"load(piece)", "string.gsub('abcdefghijk', '.', piece)"}) {
+    const std::string reply =
+        Run("local big, depth = string.rep('x', 1e7), 0 local function nest() local n = 0 "
+            "local function piece() n = n + 1 if n <= 10 then return big end "
+            "depth = depth + 1 if depth == 4 then error('400 MB are held') end nest() end " +
+            call + " end nest()");
+    EXPECT_NE(reply.find("not enough memory"), std::string::npos) << reply;
+  }
+}
+
+TEST_F(SandboxTest, TheStackOfAWaitingCoroutineMayFailToGrow) {
+  for (budget_ = 60'000; budget_ < 90'000; budget_ += 250) {
+    Run("local t, f = {}, function() end for i = 1, 7000 do t[i] = i end "
+        "while true do coroutine.resume(coroutine.create(f), unpack(t)) end");
+    EXPECT_EQ(result_.stop, Stop::kBudget);
+  }
 }
 
 TEST_F(SandboxTest, TheSameCallDoesTheSameWork) {
@@ -287,6 +386,31 @@ TEST_F(SandboxTest, EndsThatCannotBeCaught) {
   host_.killed = true;
   EXPECT_NE(Run("while true do pcall(function() while true do end end) end").find("killed by user"),
             std::string::npos);
+}
+
+// Lua leaves a slot unset after a stop. The first script fills the memory that the slot will use.
+TEST_F(SandboxTest, StopsCrossEveryKindOfProtectedCall) {
+  for (const std::string call :
+       {"coroutine.wrap(f)()", "coroutine.resume(coroutine.create(f))", "xpcall(f, f)",
+        "xpcall(error, f)", "pcall(coroutine.wrap(function() coroutine.wrap(f)() end))",
+        "load(f)"}) {
+    for (const std::string body : {"redis.call('abandon')", "while true do end"}) {
+      Run("return #string.rep('\\4\\0\\0\\0', 1e4)");
+      Run("local function f() " + body + " end " + call + " redis.log(1, 'reached')");
+      EXPECT_NE(result_.stop, Stop::kNone) << call << ": " << body;
+    }
+  }
+  EXPECT_TRUE(host_.logged.empty());
+}
+
+TEST_F(SandboxTest, TheBudgetMayEndAnywhere) {
+  for (budget_ = 0; budget_ < 8000; budget_ += 7) {
+    const std::string reply =
+        Run("return coroutine.wrap(function() return select(2, pcall(error, 'a' .. 1)) .. "
+            "loadstring('return \"b\"')() end)()");
+    EXPECT_EQ(reply == "$3\r\na1b\r\n", result_.stop == Stop::kNone) << budget_ << ": " << reply;
+  }
+  EXPECT_EQ(result_.stop, Stop::kNone);
 }
 
 TEST_F(SandboxTest, ErrorsNameTheirPlace) {
