@@ -78,7 +78,10 @@ class Run:
         for client in clients:
             client.start()
         try:
-            while time.monotonic() < self.begin + seconds:
+            wait_until("all clients have started",
+                       lambda: len(list(self.folder.glob("history.*"))) >= PROCESSES * CLIENTS_PER_PROCESS)
+            end = time.monotonic() + seconds
+            while time.monotonic() < end:
                 self.nemesis.round(self.log)
             time.sleep(1)  # The history ends with a second without faults.
         finally:

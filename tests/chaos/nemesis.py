@@ -225,6 +225,8 @@ class LyingDisk(Fault):
     def start(self):
         for node in self.cluster.servers:
             inject(node, "lying-disk")
+        first = int(node.status()["applied_index"])
+        wait_until("there are writes to lose", lambda: int(node.status()["applied_index"]) > first + 100)
         return "all disks lie"
 
     def heal(self):

@@ -8,7 +8,8 @@ const DELAY_MS = 100;
 const JOB_MS = 60_000;
 // An attempt that a failover interrupts counts, so allow for many.
 const KEPT = { attempts: 20, backoff: { type: 'fixed', delay: 50 } };
-const WORKER = { lockDuration: 2000, stalledInterval: 1000, maxStalledCount: 20, runRetryDelay: 200 };
+const LOCK_MS = Number(process.env.LOCK_MS ?? 2000);
+const WORKER = { lockDuration: LOCK_MS, stalledInterval: 1000, maxStalledCount: 20, runRetryDelay: 200 };
 
 class Jobs {
   constructor(context) {

@@ -74,9 +74,9 @@ def node_modules():
 class Script:
     """A running program, see program.js. Each question must be answered in time."""
 
-    def __init__(self, program, modules, ports):
+    def __init__(self, program, modules, ports, **variables):
         interpreter = "node" if program.script.endswith(".js") else "/usr/bin/python3"
-        environment = {**os.environ, "NODE_PATH": str(modules)}
+        environment = {**os.environ, "NODE_PATH": str(modules), **variables}
         if program.tls:
             own = certificates.client()
             environment |= {"TLS_CA": own.ca, "TLS_CERT": own.cert, "TLS_KEY": own.key}
@@ -191,9 +191,10 @@ def test_programs_see_no_error_from_one_to_three_to_two_shards(start_shards, nod
     shards = start_shards(1, nodes, args=STEADY if nodes > 1 else {})
     ports = [shards.leader(0).port]
     with contextlib.ExitStack() as stack:
-        scripts = [stack.enter_context(Script(Program(script, library, "cluster"), node_modules, ports))
-                   for script, library in [("redis_py.py", "redis"), ("writers.js", "ioredis"), ("writers.js", "redis"),
-                                           ("bullmq.js", "ioredis")]]
+        # No node fails here, so no job needs a lock that expires, as a short one would on a busy machine.
+        scripts = [stack.enter_context(Script(Program(*used, "cluster"), node_modules, ports, LOCK_MS="600000"))
+                   for used in [("redis_py.py", "redis"), ("writers.js", "ioredis"), ("writers.js", "redis"),
+                                ("bullmq.js", "ioredis")]]
         scripts.append(stack.enter_context(contextlib.closing(ClusterCli(ports[0]))))
 
         def work():
