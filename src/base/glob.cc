@@ -92,8 +92,8 @@ bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case
     } else {
       matches = false;
     }
-    steps += used / 16;  // A class can be as long as the pattern.
-    if (++steps > kMaxSteps && steps > usual) matches = false;
+    steps += 1 + used / 16;  // A class can be as long as the pattern.
+    if (steps > kMaxSteps && steps > usual) matches = false;
   }
   if (excess != nullptr && steps > usual) *excess += steps - usual;
   if (!matches) return false;

@@ -160,7 +160,9 @@ void Owe(lua_State* L, int64_t work) {
 
 void Pay(lua_State* L, int64_t work) {
   HeapState* const heap = FindHeap(L);
-  if (heap != nullptr && (heap->budget -= work) < 0) [[unlikely]]
+  if (heap == nullptr) return;
+  heap->budget -= work;
+  if (heap->budget < 0) [[unlikely]]
     RaiseStop(L);
 }
 

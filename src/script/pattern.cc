@@ -120,7 +120,8 @@ size_t PatternMatch::Match(size_t s, size_t p) {
   ++depth_;
   size_t result = kNone;
   for (;;) {
-    if ((steps_left_ -= kStepCost) < 0) break;
+    steps_left_ -= kStepCost;
+    if (steps_left_ < 0) break;
     if (p == pattern_.size()) {
       result = s;
       break;

@@ -72,9 +72,8 @@ void CommandLogReset(Context& ctx) {
 void CommandLogHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
       "GET <count> (SLOW|LARGE-REQUEST|LARGE-REPLY)",
-      "    Return the newest <count> entries of a log (-1 means all). An entry has its id, the "
-      "Unix",
-      "    time, the microseconds or bytes, the arguments, the client's address and name.",
+      "    Return the newest <count> entries of a log (-1 means all). An entry has its id, the",
+      "    Unix time, the microseconds or bytes, the arguments, the client's address and name.",
       "LEN (SLOW|LARGE-REQUEST|LARGE-REPLY)",
       "    Return the number of entries.",
       "RESET (SLOW|LARGE-REQUEST|LARGE-REPLY)",

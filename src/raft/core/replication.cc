@@ -283,6 +283,7 @@ void Core::HandleSnapshot(const Message& m) {
 
 std::vector<Core::PeerProgress> Core::GetProgress() const {
   std::vector<PeerProgress> peers;
+  peers.reserve(progress_.size());
   for (const Progress& pr : progress_) {
     peers.push_back(
         {pr.id, pr.match, pr.next, pr.diverged ? "diverged" : ProgressStateName(pr.state),
