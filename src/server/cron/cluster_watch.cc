@@ -39,7 +39,7 @@ void ClusterWatch::Tick() {
   UpdateGate();
   if (own_.cluster) own_.cluster->Maintain();
   if (const auto change = roster_->Maintain()) AnnounceLeader(*change);
-  if (min_replicas_ > 0) CountReplicas();
+  if (MutexLock lock(replicas_mu_); min_replicas_ > 0) CountReplicas();
   if (admission_->lacks_shard_options()) {
     own_.gate->Close(request::ClientGate::kNoShardOptions);
     HandOverShard();
@@ -64,6 +64,7 @@ void ClusterWatch::HandOverShard() {
 }
 
 void ClusterWatch::SetMinReplicas(int64_t count) {
+  MutexLock lock(replicas_mu_);
   min_replicas_ = count;
   CountReplicas();
 }
@@ -86,9 +87,8 @@ void ClusterWatch::UpdateGate() {
 }
 
 void ClusterWatch::CountReplicas() {
-  const int64_t wanted = min_replicas_.load();
   int64_t reachable = 0;
-  if (wanted > 0) {
+  if (min_replicas_ > 0) {
     const commands::ClusterState cluster =
         roster_->Describe(own_.cluster != nullptr ? &own_.cluster->transport() : nullptr);
     for (const commands::ClusterNode& node : cluster.nodes) {
@@ -96,7 +96,7 @@ void ClusterWatch::CountReplicas() {
     }
     reachable += static_cast<int64_t>(feed_->started());
   }
-  admission_->RefuseWrites(request::Admission::kFewReplicas, reachable < wanted);
+  admission_->RefuseWrites(request::Admission::kFewReplicas, reachable < min_replicas_);
 }
 
 void ClusterWatch::AnnounceLeader(const membership::LeaderChange& change) {

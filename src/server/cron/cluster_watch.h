@@ -2,11 +2,11 @@
 // leaders, and enforces min-replicas-to-write. It also hands over a shard that this node cannot serve.
 #pragma once
 
-#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <string>
 
+#include "base/mutex.h"
 #include "membership/local_node.h"
 #include "membership/roster.h"
 #include "pubsub/pubsub.h"
@@ -37,7 +37,7 @@ class ClusterWatch {
   void SetMinReplicas(int64_t count);
 
  private:
-  void CountReplicas();
+  void CountReplicas() KIWI_REQUIRES(replicas_mu_);
   // A node that lacks the options of a shard can store and vote, but as the leader it would serve nobody.
   void HandOverShard();
   // Sentinel clients may subscribe on any node, so each node tells only its own clients.
@@ -51,7 +51,9 @@ class ClusterWatch {
   replication::ReplicationFeed* const feed_;
   const membership::LocalNode own_;
   const std::string sentinel_name_;
-  std::atomic<int64_t> min_replicas_{0};
+  // Held until a count takes effect, so that a verdict on the old minimum cannot follow that on the new one.
+  Mutex replicas_mu_;
+  int64_t min_replicas_ KIWI_GUARDED_BY(replicas_mu_) = 0;
   // Only HandOverShard uses these two fields. The time is monotonic.
   int64_t next_handover_ns_ = 0;
   size_t handovers_ = 0;
