@@ -1,7 +1,3 @@
-#if defined(__SANITIZE_THREAD__) && !defined(__clang__)
-#pragma GCC diagnostic ignored "-Wtsan"  // the queue's fences; has to stand before the headers
-#endif
-
 #include "runtime/priority_channel.h"
 
 #include <algorithm>
@@ -10,23 +6,6 @@
 #include "runtime/sleep_gate.h"
 #include "runtime/smooth_weights.h"
 #include "runtime/task_queue.h"
-
-// concurrentqueue 1.0.3 counts a block's consumed slots with release increments only, so in the
-// language's terms the reads of all but the last consumer do not happen before the block is written
-// again, and ThreadSanitizer says so. On the hardware they do: the increments of one counter, then
-// the hand-over of the block by a release and an acquire, follow each other. Only reports from
-// inside the queue's own header are silenced; the tasks it carries are not touched there.
-#if defined(__SANITIZE_THREAD__)
-#define KIWI_THREAD_SANITIZER 1
-#elif defined(__has_feature)
-#if __has_feature(thread_sanitizer)
-#define KIWI_THREAD_SANITIZER 1
-#endif
-#endif
-#ifdef KIWI_THREAD_SANITIZER
-extern "C" const char* __tsan_default_suppressions();  // NOLINT(bugprone-reserved-identifier)
-extern "C" const char* __tsan_default_suppressions() { return "race:concurrentqueue.h\n"; }
-#endif
 
 namespace kiwi::runtime {
 namespace {
