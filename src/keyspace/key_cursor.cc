@@ -112,7 +112,8 @@ bool KeyCursor::Visit(Part& part, KeyList* keys) {
     uint64_t next = 0;
     bool left = false;
     stripe->table(static_cast<uint16_t>(slot)).ForEachLeaf(from, [&](uint64_t first, Leaf& leaf) {
-      if ((left = spent())) {
+      left = spent();
+      if (left) {
         next = first;
         return false;
       }

@@ -135,6 +135,7 @@ ScriptStore::FoundFunction ScriptStore::FindFunction(std::string_view name) cons
 std::vector<LibraryRef> ScriptStore::Libraries() const {
   ReaderLock lock(mu_);
   std::vector<LibraryRef> libraries;
+  libraries.reserve(libraries_.size());
   for (const auto& [name, library] : libraries_) libraries.push_back(library);
   return libraries;
 }

@@ -192,6 +192,7 @@ raft::PeerAddress AddressBook::AddressOf(const raft::Member& member) const {
 
 void AddressBook::UpdateTransport() {
   std::vector<raft::PeerAddress> all;
+  all.reserve(members_.size() + removed_.size());
   for (const raft::Member& member : members_) all.push_back(AddressOf(member));
   for (const RemovedMember& node : removed_) all.push_back(AddressOf(node.member));
   for (const raft::PeerIdentity& peer : newer_) {

@@ -62,7 +62,8 @@ ChecksumJudge::Verdict ChecksumJudge::Judge(const std::vector<ChecksumSample>& o
                                             const std::vector<raft::NodeId>& voters,
                                             int64_t now_ms) {
   raft::LogIndex open_index = 0;
-  for (size_t i = own.size(); i-- > 0 && own[i].index != 0;) {
+  for (size_t i = own.size(); i-- > 0;) {
+    if (own[i].index == 0) break;
     const std::map<uint64_t, size_t> votes = CountVotes(own[i], voters, now_ms);
     const auto majority = std::ranges::find_if(
         votes, [&](const auto& value) { return value.second > voters.size() / 2; });

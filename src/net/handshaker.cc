@@ -52,7 +52,7 @@ Result<Loop*> Handshaker::RunningLoop() {
   return loop_.get();
 }
 
-void Handshaker::Begin(Request request, Done done) {
+void Handshaker::Begin(const Request& request, const Done& done) {
   if (request.host.empty() && accepted_count_.fetch_add(1) / 2 >= accepted_max_) {
     return Refuse(request, done, HandshakeFailure(kTooManyHandshakes));
   }

@@ -39,7 +39,7 @@ class Handshaker {
   Handshaker(std::string thread_name, size_t accepted_max);
   ~Handshaker();  // Calls Stop.
 
-  void Begin(Request request, Done done) KIWI_EXCLUDES(mu_);
+  void Begin(const Request& request, const Done& done) KIWI_EXCLUDES(mu_);
   // Fails all unfinished handshakes and later ones. Further calls do nothing.
   void Stop() KIWI_EXCLUDES(mu_);
 

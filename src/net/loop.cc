@@ -3,6 +3,7 @@
 #include <uv.h>
 
 #include <algorithm>
+#include <tuple>
 #include <utility>
 
 #include "base/check.h"
@@ -276,7 +277,7 @@ bool Loop::Post(LoopTask* task) {
 bool Loop::PostFunction(std::function<void()> function) {
   auto task = std::make_unique<FunctionTask>(std::move(function));
   if (!Post(task.get())) return false;
-  (void)task.release();  // it deletes itself when run
+  std::ignore = task.release();  // it deletes itself when run
   return true;
 }
 

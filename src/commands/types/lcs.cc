@@ -53,7 +53,8 @@ class Subsequence {
         if (trace && up) went_up_[i * b.size() + j] = true;
       }
       above.swap(spec);
-      if ((cells += b.size()) < kCellsAtOnce) continue;
+      cells += b.size();
+      if (cells < kCellsAtOnce) continue;
       pause();
       cells = 0;
     }

@@ -3,6 +3,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include <tuple>
+
 #include "net/connection.h"
 
 namespace kiwi::server {
@@ -92,7 +94,7 @@ void HttpsGateway::Serve(const net::Socket& socket) {
     endpoint = net::AdoptDescriptor(loop_, ends[1]);
   }
   if (endpoint == nullptr) return client->Close({StatusCode::kBusy, "no descriptors are free"});
-  (void)std::make_unique<HttpBridge>(client, endpoint).release();
+  std::ignore = std::make_unique<HttpBridge>(client, endpoint).release();
 }
 
 }  // namespace kiwi::server

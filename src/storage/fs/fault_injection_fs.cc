@@ -396,6 +396,7 @@ Result<std::vector<std::string>> FaultInjectionFs::List(uint64_t session, const 
   KIWI_RETURN_IF_ERROR(CheckSession(session));
   KIWI_ASSIGN_OR_RETURN(Directory * directory, Load(DirectoryPath(path)));
   std::vector<std::string> names;
+  names.reserve(directory->names.size());
   for (const auto& [name, node] : directory->names) names.push_back(name);
   return names;
 }
