@@ -19,11 +19,10 @@ LinkSecurity::LinkSecurity(const TransportOptions& options, net::Loop* loop,
 
 void LinkSecurity::Handshake(net::Handshaker::Request request, net::Handshaker::Done done) {
   request.timeout_ms = options_.handshake_timeout_ms;
-  handshaker_.Begin(std::move(request),
-                    [this, done = std::move(done)](const Result<net::Socket>& socket) {
-                      const bool posted = loop_->PostFunction([done, socket] { done(socket); });
-                      if (!posted && socket.ok()) ::close(socket->fd);
-                    });
+  handshaker_.Begin(request, [this, done = std::move(done)](const Result<net::Socket>& socket) {
+    const bool posted = loop_->PostFunction([done, socket] { done(socket); });
+    if (!posted && socket.ok()) ::close(socket->fd);
+  });
 }
 
 void LinkSecurity::Connect(const std::string& host, int port, int64_t timeout_ms,
