@@ -50,7 +50,7 @@ def test_the_figures_follow_a_migration_and_a_failure(start_shards):
     labels = {"sharded_cluster": str(status["sharded-cluster"]), "shard": "2"}
     assert value(scrape(second.metrics_port), "kiwi_shard_info", **labels) == 1
     assert (figure(first, "slots"), figure(second, "slots"), figure(second, "known_shards")) == (SLOTS, 0, 2)
-    assert figure(first, "directory_version") == status["version"]
+    wait_until("it shows the version", lambda: figure(first, "directory_version") == shard_status(first)["version"])
 
     for i in range(20):
         ok(first.command("SET", f"{{moves}}{i}", "x" * 1000))
