@@ -495,6 +495,10 @@ int Decode(lua_State* L) {
 
 // --- options: each sets what it is given, and returns what holds ---
 
+void CheckAtMost(lua_State* L, int arguments) {
+  luaL_argcheck(L, lua_gettop(L) <= arguments, arguments + 1, "found too many arguments");
+}
+
 int IntegerOption(lua_State* L, int argument, int* value, int min, int max) {
   if (!lua_isnoneornil(L, argument)) {
     const lua_Integer wanted = luaL_checkinteger(L, argument);
@@ -539,6 +543,7 @@ constexpr int kIntMax = 2147483647;
 
 int SetSparse(lua_State* L) {
   Options& options = OptionsOf(L);
+  CheckAtMost(L, 3);
   lua_settop(L, 3);
   BooleanOption(L, 1, &options.sparse_convert);
   IntegerOption(L, 2, &options.sparse_ratio, 0, kIntMax);
@@ -556,17 +561,23 @@ int SetKeepBuffer(lua_State* L) { return BooleanOption(L, 1, &OptionsOf(L).keep_
 int SetEncodeInvalid(lua_State* L) { return InvalidOption(L, &OptionsOf(L).encode_invalid, true); }
 int SetDecodeInvalid(lua_State* L) { return InvalidOption(L, &OptionsOf(L).decode_invalid, false); }
 
+template <lua_CFunction kSet>
+int OneOption(lua_State* L) {
+  CheckAtMost(L, 1);
+  return kSet(L);
+}
+
 int New(lua_State* L);
 
 constexpr luaL_Reg kJsonFunctions[] = {{"encode", Encode},
                                        {"decode", Decode},
                                        {"encode_sparse_array", SetSparse},
-                                       {"encode_max_depth", SetEncodeDepth},
-                                       {"decode_max_depth", SetDecodeDepth},
-                                       {"encode_number_precision", SetPrecision},
-                                       {"encode_keep_buffer", SetKeepBuffer},
-                                       {"encode_invalid_numbers", SetEncodeInvalid},
-                                       {"decode_invalid_numbers", SetDecodeInvalid},
+                                       {"encode_max_depth", OneOption<SetEncodeDepth>},
+                                       {"decode_max_depth", OneOption<SetDecodeDepth>},
+                                       {"encode_number_precision", OneOption<SetPrecision>},
+                                       {"encode_keep_buffer", OneOption<SetKeepBuffer>},
+                                       {"encode_invalid_numbers", OneOption<SetEncodeInvalid>},
+                                       {"decode_invalid_numbers", OneOption<SetDecodeInvalid>},
                                        {"new", New},
                                        {nullptr, nullptr}};
 

@@ -74,8 +74,6 @@ int Fail(lua_State* L, bool raise, std::string_view text) {
   lua_createtable(L, 0, 2);
   PushString(L, text);
   lua_setfield(L, -2, "err");
-  lua_pushboolean(L, 1);
-  lua_setfield(L, -2, "ignore_error_stats_update");
   return 1;
 }
 
@@ -100,7 +98,10 @@ int CallCommand(lua_State* L, bool raise) {
   if (HeapOf(L).budget < 0) std::string().swap(t_call.reply);  // The next line ends the script.
   Charge(L, 150 + static_cast<int64_t>(reply_bytes / 16));
   if (const std::string_view error = protocol::ErrorOf(t_call.reply); !error.empty()) {
-    return Fail(L, raise, error);
+    Fail(L, raise, error);
+    lua_pushboolean(L, 1);
+    lua_setfield(L, -2, "ignore_error_stats_update");
+    return 1;
   }
   lua_settop(L, 0);
   PushReply(L, t_call.reply);

@@ -4,6 +4,7 @@
 #include <string>
 
 #include "base/check.h"
+#include "script/overrides.h"
 #include "script/runtime.h"
 
 namespace kiwi::script {
@@ -41,6 +42,8 @@ StandardLibrary TakeLibrary(lua_State* L) {
 const StandardLibrary& LibraryOf(std::string_view name) {
   using Libraries = std::map<std::string_view, StandardLibrary>;
   static const Libraries& libraries = *new Libraries([] {
+    // The script that happens to come first must not pay for this, or nodes would differ.
+    const RunningState no_script(nullptr);
     lua_State* const L = luaL_newstate();
     KIWI_CHECK(L != nullptr, "no memory for Lua's libraries");
     for (const lua_CFunction open : {luaopen_base, luaopen_string, luaopen_table, luaopen_math}) {
