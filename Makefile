@@ -236,9 +236,12 @@ clients: npm test-deps programs ## run BullMQ, Sidekiq, Celery and others throug
 	@deps/install.sh clients
 	@$(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)
 
-fuzz: configure-fuzz ## fuzz each decoder of outside bytes (SECONDS_EACH=60)
-	@$(NINJA) build-fuzz fuzzers
-	@utils/fuzz.py --build build-fuzz --jobs $(JOBS) --seconds $(or $(SECONDS_EACH),60)
+fuzz: configure-fuzz ## fuzz scripts and each decoder of outside bytes (SECONDS_EACH=60 ONLY=script_fuzz)
+	@$(NINJA) build-fuzz $(or $(ONLY),fuzzers)
+	@utils/fuzz.py --build build-fuzz --jobs $(JOBS) --seconds $(or $(SECONDS_EACH),60) $(addprefix --only=,$(ONLY))
+
+scripts: build ## compare random Lua programs with Valkey, and each command's time with its charge (SEED=7)
+	@$(SOAK) tests/integration/commands/lua_test.py tests/integration/matrix/cost_test.py
 
 ### Benchmarks, which update docs/performance.md and docs/performance-details.md
 

@@ -100,6 +100,9 @@ kiwi_library(raft/snapshot kiwi_raft_node)
 kiwi_library(shard/core)
 kiwi_library(shard/plan kiwi_shard_core)
 kiwi_library(script kiwi_keyspace kiwi_protocol deps::lua)
+if(KIWI_SANITIZE STREQUAL "fuzzer")
+  target_compile_definitions(kiwi_script PRIVATE KIWI_HEAP_REDZONES)
+endif()
 # script/overrides.cc replaces these functions, which the Lua library calls.
 foreach(symbol pow sprintf __sprintf_chk strcoll lua_tointeger lua_checkstack lua_resume lua_rawgeti
                _Z10luaD_throwP9lua_Statei _Z9luaH_getnP5Table _Z8luaH_setP9lua_StateP5TablePK10lua_TValue

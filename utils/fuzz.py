@@ -36,9 +36,10 @@ def main():
     parser.add_argument("--build", default="build-fuzz")
     parser.add_argument("--jobs", type=int, default=1)
     parser.add_argument("--seconds", type=int, default=60)
+    parser.add_argument("--only", default="*_fuzz", help="the name of one target")
     args = parser.parse_args()
     folder = (ROOT / args.build / "tests" / "fuzz").resolve()
-    targets = sorted(p for p in folder.glob("*_fuzz") if p.is_file())
+    targets = sorted(p for p in folder.glob(args.only) if p.is_file())
     if not targets:
         print(f"no fuzz targets in {folder}")
         return 1

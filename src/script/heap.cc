@@ -31,8 +31,16 @@ constexpr size_t kKeptBytes = 4 << 20;
 constexpr size_t kStep = 16;
 constexpr size_t kSmallMax = 1024;
 
+// A gap after each block shows the fuzzer an overflow. Other builds must agree on the layout.
+#ifdef KIWI_HEAP_REDZONES
+constexpr size_t kRedzoneBytes = 16;
+#else
+constexpr size_t kRedzoneBytes = 0;
+#endif
+
 // Steps of 16 bytes up to 1 KiB, then four for each doubling.
 size_t ClassOf(size_t size) {
+  size += kRedzoneBytes;
   if (size <= kSmallMax) return (size + kStep - 1) / kStep;
   const auto bits = static_cast<size_t>(std::bit_width(size - 1));  // 11 for 1025
   return kSmallMax / kStep + (bits - 11) * 4 + ((size - 1) >> (bits - 3)) - 3;
@@ -42,6 +50,25 @@ size_t SizeOf(size_t size_class) {
   if (size_class <= kSmallClasses) return size_class * kStep;
   const size_t step = size_class - kSmallClasses - 1;
   return (5 + step % 4) << (8 + step / 4);
+}
+
+// Lets AddressSanitizer report any access beyond the first `size` of a block's `bytes`.
+void* Expose(void* block, size_t size, size_t bytes) {
+  ASAN_POISON_MEMORY_REGION(block, bytes);
+  ASAN_UNPOISON_MEMORY_REGION(block, size);
+  return block;
+}
+
+// For the fuzzer, fills a new block with values that Lua takes for strings at a wild address. So reading an unset slot
+// crashes.
+void* Scribble(void* block, size_t size) {
+  if constexpr (kRedzoneBytes != 0) {
+    constexpr uint64_t kWildString[] = {1, 4};
+    for (size_t at = 0; at + sizeof(kWildString) <= std::min(size, kSmallMax);
+         at += sizeof(kWildString))
+      std::memcpy(static_cast<char*>(block) + at, kWildString, sizeof(kWildString));
+  }
+  return block;
 }
 
 // The kernel takes `hint` if that range is free. Returns null if there is no room anywhere.
@@ -77,18 +104,17 @@ void* HeapState::Take(size_t size) {
   if (budget < 0 && bytes > kSmallMax) [[unlikely]]
     return nullptr;  // the next hook may be far
   if (void* const block = free[size_class]; block != nullptr) {
-    ASAN_UNPOISON_MEMORY_REGION(block, bytes);
+    ASAN_UNPOISON_MEMORY_REGION(block, sizeof(void*));
     std::memcpy(&free[size_class], block, sizeof(void*));
     used += bytes;
-    return block;
+    return Scribble(Expose(block, size, bytes), size);
   }
   if (bytes > static_cast<size_t>(end - top)) return nullptr;
   char* const block = top;
-  ASAN_UNPOISON_MEMORY_REGION(block, bytes);
   top += bytes;
   high = std::max(high, top);
   used += bytes;
-  return block;
+  return Scribble(Expose(block, size, bytes), size);
 }
 
 void HeapState::Give(void* block, size_t size) {
@@ -98,6 +124,7 @@ void HeapState::Give(void* block, size_t size) {
   if (static_cast<char*>(block) + bytes == top) {
     top = static_cast<char*>(block);
   } else {
+    ASAN_UNPOISON_MEMORY_REGION(block, sizeof(void*));
     std::memcpy(block, &free[size_class], sizeof(void*));
     free[size_class] = block;
   }
@@ -111,7 +138,8 @@ void* HeapState::Allocate(void* state, void* block, size_t old_size, size_t new_
     return nullptr;
   }
   if (block == nullptr || old_size == 0) return heap.Take(new_size);
-  if (ClassOf(old_size) == ClassOf(new_size)) return block;
+  if (ClassOf(old_size) == ClassOf(new_size))
+    return Expose(block, new_size, SizeOf(ClassOf(new_size)));
   void* const moved = heap.Take(new_size);
   if (moved == nullptr) return new_size < old_size ? block : nullptr;  // Lua never fails to shrink
   std::memcpy(moved, block, std::min(old_size, new_size));

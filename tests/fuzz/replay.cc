@@ -1,20 +1,27 @@
 // main() for a fuzz target without libFuzzer: replays the corpus folder given, then a bounded
 // number of mutations of it from a fixed seed, so that each run of the tests is the same.
+// With the further arguments SEED and COUNT, it prints so many mutations instead, each followed by a NUL.
 #include <cstddef>
 #include <cstdint>
 #include <cstdio>
 #include <filesystem>
 #include <fstream>
+#include <iostream>
 #include <iterator>
 #include <random>
 #include <string>
 #include <vector>
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size);
+extern "C" [[gnu::weak]] size_t LLVMFuzzerCustomMutator(uint8_t* data, size_t size, size_t size_max,
+                                                        unsigned seed);
 
 namespace {
 
 constexpr int kMutations = 20000;
+// The inputs of a target with its own mutator are valid, and so take longer.
+constexpr int kCustomMutations = 1000;
+constexpr size_t kCustomBytesMax = 65536;
 
 void Run(const std::string& input) {
   LLVMFuzzerTestOneInput(reinterpret_cast<const uint8_t*>(input.data()), input.size());
@@ -22,6 +29,15 @@ void Run(const std::string& input) {
 
 std::string Mutate(std::string input, std::mt19937* random) {
   const int edits = 1 + static_cast<int>((*random)() % 4);
+  if (LLVMFuzzerCustomMutator != nullptr) {
+    size_t size = input.size();
+    input.resize(kCustomBytesMax);
+    for (int i = 0; i < 2 * edits; ++i) {
+      size = LLVMFuzzerCustomMutator(reinterpret_cast<uint8_t*>(input.data()), size, input.size(),
+                                     static_cast<unsigned>((*random)()));
+    }
+    return input.substr(0, size);
+  }
   for (int i = 0; i < edits; ++i) {
     const size_t at = input.empty() ? 0 : (*random)() % input.size();
     switch ((*random)() % 4) {
@@ -51,9 +67,15 @@ int main(int argc, char** argv) {
       corpus.emplace_back(std::istreambuf_iterator<char>(file), std::istreambuf_iterator<char>());
     }
   }
+  if (argc == 4) {
+    std::mt19937 random(static_cast<unsigned>(std::stoul(argv[2])));
+    for (int i = std::stoi(argv[3]); i > 0; --i) std::cout << Mutate("", &random) << '\0';
+    return 0;
+  }
   for (const std::string& input : corpus) Run(input);
   std::mt19937 random(1);  // NOLINT: the same inputs on every run
-  for (int i = 0; i < kMutations; ++i) Run(Mutate(corpus[random() % corpus.size()], &random));
-  std::printf("%zu inputs and %d mutations\n", corpus.size(), kMutations);
+  const int mutations = LLVMFuzzerCustomMutator != nullptr ? kCustomMutations : kMutations;
+  for (int i = 0; i < mutations; ++i) Run(Mutate(corpus[random() % corpus.size()], &random));
+  std::printf("%zu inputs and %d mutations\n", corpus.size(), mutations);
   return 0;
 }

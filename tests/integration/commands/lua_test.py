@@ -1,0 +1,77 @@
+"""Programs from the grammar of tests/fuzz/script_fuzz.cc give the same results in Kiwi and in Valkey."""
+import re
+import signal
+import subprocess
+
+import pytest
+
+from testing import paths
+from testing.resp import RespError
+
+PROLOGUE = b"local a, b, c, d = 'abc', 2, {1, 'x', {}}, {} "
+# Shows the variables without addresses, and without the texts of errors, which name Lua's internal functions.
+EPILOGUE = rb"""
+local function show(value, depth)
+  local kind = type(value)
+  if kind == 'number' then return value ~= value and 'nan' or string.format('%.10g', value) end
+  if kind == 'string' then return value:find('user_script', 1, true) and 'error' or value:gsub(': 0x%x+', '') end
+  if kind == 'boolean' then return tostring(value) end
+  if kind ~= 'table' or depth == 0 then return kind end
+  local parts = {}
+  for key, member in next, value do parts[#parts + 1] = show(key, 0) .. '=' .. show(member, depth - 1) end
+  table.sort(parts)
+  return '{' .. table.concat(parts, ',') .. '}'
+end
+return {(show(a, 2)), (show(b, 2)), (show(c, 2)), (show(d, 2))}
+"""
+# docs/compatibility.md lists these differences. The globals and the library `redis` are those of Valkey 9.1.
+DIFFERS = re.compile(rb"math\.random|\bos\b|gcinfo|collectgarbage|__gc|__mode|set_repl|_G\b|pairs\(get|getfenv|"
+                     rb"\bserver\b|_VERSION|\b(redis|cmsgpack)\b(?!\.[a-z])|struct\.size|(?<!\.)\bpcall\b(?!\(function)")
+CRASHED = object()
+
+
+def programs(seed, count):
+    fuzzer = paths.build_dir / "tests" / "fuzz" / "script_fuzz"
+    printed = subprocess.run([fuzzer, "", str(seed), str(count)], capture_output=True, timeout=600, check=True).stdout
+    return [program for program in printed.split(b"\0")[:-1] if not DIFFERS.search(program)]
+
+
+def outcome(reply):
+    return "error" if isinstance(reply, RespError) else reply
+
+
+def run_on_valkey(reference, call):
+    """Valkey keeps the options of cjson until a flush, and crashes at errors that are tables without a message."""
+    try:
+        with reference.client() as client:
+            return client.pipeline([call, *[("SCRIPT", "FLUSH", "SYNC")] * (b"cjson" in call[1])])[0]
+    except ConnectionError:
+        reference.expect_exit(-signal.SIGSEGV)
+        reference.start()
+        return CRASHED
+
+
+def compare(start_node, reference, seed, count):
+    compared, differences = 0, []
+    with start_node({"storage.apply-work-limit": 200_000}).client() as kiwi:
+        for program in programs(seed, count):
+            call = ("EVAL", PROLOGUE + program + EPILOGUE, 1, "key", 10)
+            ours = kiwi.command(*call)
+            if "exceeded the limit" in str(ours):  # Valkey might never end.
+                continue
+            if (theirs := run_on_valkey(reference, call)) is CRASHED:
+                continue
+            compared += not isinstance(ours, RespError)
+            if outcome(ours) != outcome(theirs):
+                differences.append(f"{program.decode('latin1')}\n  Kiwi:   {ours!r:.300}\n  Valkey: {theirs!r:.300}")
+    assert not differences, f"{len(differences)} programs differ:\n" + "\n\n".join(sorted(differences, key=len)[:10])
+    assert compared > count / 20, "too few programs run to their end"
+
+
+def test_a_sample_of_programs_agrees_with_valkey(start_node, reference):
+    compare(start_node, reference, seed=1, count=2000)
+
+
+@pytest.mark.soak
+def test_many_programs_agree_with_valkey(start_node, reference, seed):
+    compare(start_node, reference, seed, count=30_000)
