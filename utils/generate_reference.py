@@ -27,6 +27,8 @@ ARGUMENTS = {
     "raft.status": "[TEXT | HISTORY]",
     "raft.trace": "<trace-id>",
     "raft.transfer_leader": "[<id>]",
+    "raft.unban": "<index:record>",
+    "raft.void": "<index:record>",
 }
 
 COMMANDS_INTRO = """# Kiwi's own commands

@@ -23,6 +23,25 @@ groups:
           description: "The node is down, knows no leader, has diverged from it or cannot write its log. Its /health tells which."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodecannotserve'
 
+      - alert: KiwiNodeStuck
+        expr: max by (job, instance) (kiwi_raft_stuck) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} of {{ $labels.job }} is stuck at a command that crashes or hangs it"
+          description: "The node refuses clients. Its /health tells why the cluster does not void the command."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodestuck'
+
+      - alert: KiwiRecordVoided
+        expr: >
+          count by (job) (kiwi_raft_voided_records > kiwi_raft_voided_records offset 5m or
+          kiwi_raft_voided_records > kiwi_raft_voided_records offset 1h)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has voided a command that crashed or hung its nodes"
+          description: "The cluster serves again, and refuses the same call."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwirecordvoided'
+
       - alert: KiwiDivergence
         expr: max by (job, instance) (kiwi_raft_divergence) > 0
         labels: {severity: critical}

@@ -93,6 +93,20 @@ tests:
           - {labels: '{alertname="KiwiPartition", node="1", peer="2"}', value: 1}
           - {labels: '{alertname="KiwiPartition", node="2", peer="1"}', value: 1}
 
+  - name: A node is stuck, and then its cluster voids a record
+    interval: 15s
+    input_series:
+      - {series: 'kiwi_raft_stuck{job="kiwi", instance="a", node="1"}', values: '0x24 1x4 0x10'}
+      - {series: 'kiwi_raft_voided_records{job="kiwi", instance="a", node="1"}', values: '2x29 3x10'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples: [{labels: '{alertname="KiwiNodeStuck"}', value: 1}]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{labels: '{alertname="KiwiRecordVoided"}', value: 1}]
+
   - name: The data of one node diverge
     interval: 15s
     input_series:

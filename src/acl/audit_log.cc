@@ -176,6 +176,14 @@ void AuditLog::AddLogin(const AuditClient& client, bool accepted) {
   file_->Add(EndAuditLine(line), stranger ? AuditClass::kStranger : AuditClass::kAccess);
 }
 
+void AuditLog::AddVoid(std::string_view position, std::string_view command) {
+  if (!enabled()) return;
+  AuditLine line = BeginAuditLine(*clock_, options_.node_id, "void");
+  line["position"] = position;
+  line["command"] = AuditText(command);
+  file_->Add(EndAuditLine(line), AuditClass::kAction);
+}
+
 void AuditLog::AddRevocation(const AuditClient& client) {
   if (!enabled()) return;
   AuditLine line = BeginAuditLine(*clock_, options_.node_id, "login_revoked");

@@ -80,6 +80,8 @@ class AuditLog {
   // `client.user` is the user that was asked for. Leave out an unknown name, which may be a password.
   void AddLogin(const AuditClient& client, bool accepted);
   void AddRevocation(const AuditClient& client);
+  // Records that this node has skipped a voided record.
+  void AddVoid(std::string_view position, std::string_view command);
 
  private:
   const AuditOptions options_;

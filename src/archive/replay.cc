@@ -4,12 +4,13 @@
 
 #include <algorithm>
 #include <optional>
-#include <set>
 #include <utility>
+#include <vector>
 
 #include "base/log.h"
 #include "keyspace/write_checksum.h"
 #include "raft/core/confchange.h"
+#include "raft/core/storage.h"
 #include "request/apply/applier.h"
 
 namespace kiwi::archive {
@@ -29,6 +30,28 @@ Result<std::optional<Commands>> ReadCommands(const raft::Entry& entry) {
   return std::optional(std::move(commands));
 }
 
+// Returns the records that the entries after `index` void.
+std::vector<raft::RecordPosition> FindVoided(const Reader& archive, raft::LogIndex index) {
+  std::vector<raft::RecordPosition> voided;
+  // The replay reports damage itself, if it comes that far.
+  (void)archive.ForEachEntry(index + 1, raft::kNoLimit, [&voided](const raft::Entry& entry) {
+    if (const auto position = raft::ReadVoid(entry)) voided.push_back(*position);
+    return Status();
+  });
+  return voided;
+}
+
+// An operator may void a record that the node which served a backup had finished.
+Status CheckNotSpoiled(const Reader& archive, const Backup& backup) {
+  for (const raft::RecordPosition position : FindVoided(archive, backup.index)) {
+    if (position.index > backup.index) continue;
+    return {StatusCode::kCorruption,
+            fmt::format("{} contains the record {}, which was voided later", archive.PathOf(backup),
+                        position.ToString())};
+  }
+  return {};
+}
+
 class Replayer {
  public:
   Replayer(const Reader& archive, const Target& target, uint64_t feature_level,
@@ -40,11 +63,15 @@ class Replayer {
         keyspace_(*keyspace),
         host_(*host),
         cursor_(&archive, host->meta.index, host->meta.term),
-        applier_(keyspace, checkpointer, nullptr, host->clock) {}
+        applier_(keyspace, checkpointer, nullptr, host->clock) {
+    for (const raft::RecordPosition position : FindVoided(archive, host->meta.index))
+      applier_.Void(position);
+  }
 
   Status Run() {
+    applier_.watch().Start();
     while (!reached_) {
-      const request::RecordPosition next{.index = host_.meta.index + 1, .record = 0};
+      const raft::RecordPosition next{.index = host_.meta.index + 1, .record = 0};
       const Result<raft::Entry> entry = cursor_.Next();
       if (entry.ok()) {
         KIWI_RETURN_IF_ERROR(Step(*entry));
@@ -86,14 +113,12 @@ class Replayer {
 
   Status SkipFromTarget(std::string_view records) {
     const uint64_t count = request::CountRecords(records);
-    request::RecordPosition position = *target_.position;
+    const raft::RecordPosition position = *target_.position;
     if (position.record >= count) {
       return {StatusCode::kInvalidArgument,
               fmt::format("the archive has no command {}:{}", position.index, position.record)};
     }
-    std::set<request::RecordPosition> skipped;
-    for (; position.record < count; ++position.record) skipped.insert(position);
-    applier_.Skip(std::move(skipped));
+    applier_.StopAt(position);
     return {};
   }
 
@@ -130,7 +155,8 @@ Status ChooseBackup(const Reader& archive, const Target& target,
     if (target.position && backup->index >= target.position->index) continue;
     const Result<datadir::CheckpointHost> host = archive.ReadHost(*backup);
     if (host.ok() && target.unix_ms && UnixMs(host->clock) >= *target.unix_ms) continue;
-    const Status status = host.ok() ? take(archive.PathOf(*backup)) : host.status();
+    Status status = host.ok() ? CheckNotSpoiled(archive, *backup) : host.status();
+    if (status.ok()) status = take(archive.PathOf(*backup));
     if (status.ok()) return {};
     KIWI_LOG(kWarn, "cannot use a backup of the archive error=\"{}\"", status.message());
     if (first_error.ok()) first_error = status;

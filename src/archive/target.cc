@@ -12,13 +12,9 @@ namespace {
 
 constexpr char kSecondsFormat[] = "%Y-%m-%dT%H:%M:%S";
 
-Result<request::RecordPosition> ParsePosition(std::string_view text) {
-  const size_t colon = text.find(':');
-  request::RecordPosition position;
-  if (ParseUint64(text.substr(0, colon), &position.index) &&
-      (colon == std::string_view::npos || ParseUint64(text.substr(colon + 1), &position.record))) {
-    return position;
-  }
+Result<raft::RecordPosition> ParsePosition(std::string_view text) {
+  if (const auto position = raft::RecordPosition::Parse(text)) return *position;
+  if (uint64_t index = 0; ParseUint64(text, &index)) return raft::RecordPosition{.index = index};
   return Status(
       StatusCode::kInvalidArgument,
       fmt::format("--until-index wants INDEX[:RECORD], as kiwi-ctl log shows it, not {}", text));

@@ -9,13 +9,12 @@
 
 #include "base/status.h"
 #include "raft/node/entry_codec.h"
-#include "request/apply/apply_watch.h"
 
 namespace kiwi::archive {
 
 // At most one field is set. If none is, the restore goes to the end of the archive.
 struct Target {
-  std::optional<request::RecordPosition> position;
+  std::optional<raft::RecordPosition> position;
   std::optional<int64_t> unix_ms;
 
   bool empty() const { return !position && !unix_ms; }

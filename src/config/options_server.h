@@ -224,8 +224,9 @@ inline constexpr OptionSpec kFaultOptions[] = {
          "Replaces the machine's boot id, to simulate a reboot in tests. Needs fault.enabled. "
          "Empty: the real boot id."),
     Bool("poison", "no", kOwn,
-         "Hang or crash while applying a write that has the argument poison:hang, poison:segfault, "
-         "poison:stack-overflow, poison:failed-check or poison:bad-alloc. Needs fault.enabled."),
+         "Hang or crash while applying a write that has the argument poison:hang, poison:spin, "
+         "poison:segfault, poison:stack-overflow, poison:failed-check, poison:bad-alloc or "
+         "poison:kill. Needs fault.enabled."),
     Int("probability-percent", "100", 1, 100, kOwn,
         "Percentage of messages affected by a delay, drop, duplicate or reorder fault if "
         "FAULT.INJECT names no probability. The options below are defaults for its amount."),

@@ -142,6 +142,8 @@ constexpr Forwarder kRaftForwarders[] = {
      "[ID]", 0, 1},
     {"snapshot", "Write a checkpoint on --node and compact its log", "RAFT.SNAPSHOT",
      Recipient::kGivenNode},
+    {"unban", "Allow the call of a voided record again", "RAFT.UNBAN", Recipient::kLeader,
+     "INDEX:RECORD", 1, 1},
     {"accept-loss", "Let --node vote again, although it may have lost writes", "RAFT.ACCEPT_LOSS",
      Recipient::kGivenNode},
 };
@@ -268,6 +270,28 @@ int Backup(const ClusterClientOptions& options, const std::string& path, bool lo
   return Print(FetchBackup(&cluster, path, stale, keys, check), /*maps=*/true);
 }
 
+int Recover(const ClusterClientOptions& options, const std::string& void_position) {
+  if (const Status status = AnnounceShard(options); !status.ok()) return ExitCode(status);
+  ClusterClient cluster(options, &SystemClock());
+  if (!void_position.empty()) return Print(cluster.TellLeader({"RAFT.VOID", void_position}));
+  const Result<Value> status = cluster.Status(/*any=*/false);
+  if (!status.ok() || status->error) return Print(status);
+  const std::string& position = (*status)["stuck_at"].text;
+  if (position.empty()) {
+    std::puts("the leader is not stuck at a record");
+    return 0;
+  }
+  std::printf(
+      "%s\n"
+      "If a node has finished the record, its client may have got an answer.\n"
+      "Voiding it then undoes an acknowledged write, and later commands may give other\n"
+      "results than their clients saw.\n"
+      "docs/guides/poison.md lists safer ways, such as starting the members that are down.\n"
+      "To void the record: kiwi-ctl recover --void %s\n",
+      WriteFault(*status).c_str(), position.c_str());
+  return 1;
+}
+
 int RotateKey(const ClusterClientOptions& options) {
   // A report from only one of several nodes could make the operator discard a key still in use.
   if (options.nodes.size() > 1) return Fail("rotate-key takes one --node: run it for each node");
@@ -336,6 +360,7 @@ class CommandLine {
     AddShards();
     AddBackupAndRestore();
     AddArchive();
+    AddRecover();
     AddRotateKey();
     AddOffline();
     AddImport();
@@ -552,6 +577,13 @@ class CommandLine {
     return action();
   }
 
+  void AddRecover() {
+    Add(&app_, "recover", "Show a record at which the cluster is stuck, or void it",
+        [this] { return Recover(connection_, void_position_); })
+        ->add_option("--void", void_position_, "Skip this record, whatever the risk")
+        ->option_text("INDEX:RECORD");
+  }
+
   void AddRotateKey() {
     Add(&app_, "rotate-key", "Rewrite the data of --node under the first key of its key file",
         [this] { return RotateKey(connection_); });
@@ -645,13 +677,10 @@ class CommandLine {
     log->add_flag("--whole", filter_.whole, "Do not shorten arguments");
 
     CLI::App* const salvage =
-        AddOnFiles("salvage", "Make a backup without a command or key that stops the nodes",
-                   kEither, [this] { return Salvage(source_, salvage_, file_); });
+        AddOnFiles("salvage", "Make a backup of data that no node can load", kEither,
+                   [this] { return Salvage(source_, drop_unloadable_keys_, file_); });
     salvage->add_option("file", file_, "The new backup")->required();
-    salvage->add_option("--skip", salvage_.skipped, "Leave out this command; may be repeated")
-        ->option_text("INDEX:RECORD")
-        ->allow_extra_args(false);
-    salvage->add_flag("--drop-unloadable-keys", salvage_.drop_unloadable_keys,
+    salvage->add_flag("--drop-unloadable-keys", drop_unloadable_keys_,
                       "Leave out the keys that check calls unloadable");
     salvage->footer("docs/guides/salvage.md describes the whole procedure.");
   }
@@ -740,7 +769,8 @@ class CommandLine {
   storage::KeySource key_source_;
   OfflineSource source_;
   LogFilter filter_;
-  SalvageOptions salvage_;
+  bool drop_unloadable_keys_ = false;
+  std::string void_position_;
   LocalClusterOptions local_{.server = Beside("kiwi-server")};
   Words args_;
   std::string file_;

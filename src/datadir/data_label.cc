@@ -276,6 +276,7 @@ Status RemoveData(const std::string& dir, const std::string& log_path) {
   if (error && error != std::errc::no_such_file_or_directory) {
     return {StatusCode::kIo, "cannot empty " + log_path + ": " + error.message()};
   }
+  fs::remove(dir + "/" + kVoidedRecordFileName, error);
   fs::remove(dir + "/" + kLogSummaryFileName, error);  // Later logs ignore one that stays.
   return RemoveMirrored(dir + "/" + kDataLabelFileName);
 }

@@ -35,6 +35,7 @@
 namespace kiwi::datadir {
 
 inline constexpr char kDataLabelFileName[] = "data-label";
+inline constexpr char kVoidedRecordFileName[] = "voided-record";
 
 struct DataLabel {
   enum class Phase : uint8_t {

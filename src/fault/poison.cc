@@ -5,6 +5,7 @@
 #include <unistd.h>
 
 #include <csignal>
+#include <cstdio>
 #include <new>
 
 #include "base/check.h"
@@ -14,6 +15,10 @@ namespace {
 
 [[noreturn]] void Hang() {
   for (;;) pause();
+}
+
+[[noreturn]] void Spin() {
+  for (;;) getppid();
 }
 
 [[noreturn]] void OverflowStack() {
@@ -28,8 +33,11 @@ void RunPoison(std::span<const std::string_view> args) {
     if (!arg.starts_with(kPrefix)) continue;
     const rlimit no_core_dump{};
     setrlimit(RLIMIT_CORE, &no_core_dump);
+    std::fputs("fault injected kind=poison\n", stderr);  // The log's queue dies with the process.
     const std::string_view effect = arg.substr(kPrefix.size());
     if (effect == "hang") Hang();
+    if (effect == "spin") Spin();
+    if (effect == "kill") raise(SIGKILL);
     if (effect == "segfault") raise(SIGSEGV);
     if (effect == "stack-overflow") OverflowStack();
     if (effect == "bad-alloc") throw std::bad_alloc();

@@ -62,8 +62,7 @@ class ChangeListener {
                                const ExpiredFields& /*fields*/) {}
   // See Cause::at_end. The database and its moment are the command's. The stripes are still held.
   virtual void OnCommandDone(const Db& /*db*/) {}
-  // A command, a transaction or a script was applied as a whole. Only told of while somebody follows the
-  // commands (Keyspace::FollowCommands).
+  // A command, a transaction or a script was applied as a whole.
   virtual void OnRecordApplied() {}
   // All that the keyspace holds was replaced. OnDatabaseChanged follows for each database.
   virtual void OnContentsReplaced() {}

@@ -176,8 +176,7 @@ WriteChecksum& Keyspace::checksum() { return impl_->checksum; }
 void Keyspace::SetChangeListener(ChangeListener* listener) { impl_->listener = listener; }
 void Keyspace::FollowCommands(bool on) { impl_->commands_followed.store(on); }
 void Keyspace::TellRecordApplied() {
-  if (impl_->commands_followed.load(std::memory_order_relaxed)) [[unlikely]]
-    impl_->listener->OnRecordApplied();
+  if (impl_->listener != nullptr) impl_->listener->OnRecordApplied();
 }
 void Keyspace::TellPublished(bool sharded, std::string_view channel, std::string_view message,
                              uint64_t barrier) {

@@ -51,6 +51,7 @@ std::string HealthCheck::FindLocalFault() const {
     return "this node keeps committed entries that the leader lacks; RAFT.ACCEPT_LOSS discards "
            "them";
   }
+  if (std::string why = node.poison().Explain(); !why.empty()) return why;
   if (local_.engine->repairing() && node.leader() == raft::kNoNode) {
     return "this node has lost data on its disk, and waits for a majority of intact members to "
            "elect a leader that repairs it";

@@ -32,7 +32,10 @@ std::string ParticipationOf(const raft::NodeStatus& status, bool removed) {
 
 MembershipAdmin::MembershipAdmin(const LocalNode& local, const HealthCheck* health,
                                  std::function<void()> request_restart)
-    : local_(local), health_(health), joiner_(local, std::move(request_restart)) {}
+    : local_(local),
+      health_(health),
+      request_restart_(std::move(request_restart)),
+      joiner_(local, request_restart_) {}
 
 // --- reports ---
 
@@ -146,6 +149,15 @@ Status MembershipAdmin::AcceptLoss() {
   Cluster* const cluster = local_.cluster;
   const bool forming = cluster != nullptr && !local_.node().log_identity().verified();
   return forming ? cluster->verifier().FormWithoutMissing() : local_.engine->AcceptLoss();
+}
+
+Status MembershipAdmin::Void(std::string_view position) {
+  const std::optional<raft::RecordPosition> parsed = raft::RecordPosition::Parse(position);
+  if (!parsed) return {StatusCode::kInvalidArgument, "a position has the form INDEX:RECORD"};
+  KIWI_RETURN_IF_ERROR(local_.node().poison().Void(*parsed));
+  // A node without a cluster takes its users and settings from its file, which it could not at this start.
+  if (local_.node().membership().members.size() <= 1) request_restart_();
+  return {};
 }
 
 }  // namespace kiwi::membership

@@ -14,7 +14,7 @@ namespace kiwi::membership {
 // Thread-safe.
 class MembershipAdmin final : public commands::MembershipView {
  public:
-  // `health` must outlive the object. `request_restart` is passed to the Joiner.
+  // `health` must outlive the object. `request_restart` asks for a clean restart of the process.
   MembershipAdmin(const LocalNode& local, const HealthCheck* health,
                   std::function<void()> request_restart);
 
@@ -29,6 +29,7 @@ class MembershipAdmin final : public commands::MembershipView {
     return joiner_.Join(contacts);
   }
   Status AcceptLoss() override;
+  Status Void(std::string_view position) override;
 
   Joiner& joiner() { return joiner_; }
 
@@ -37,6 +38,7 @@ class MembershipAdmin final : public commands::MembershipView {
 
   const LocalNode local_;
   const HealthCheck* const health_;
+  const std::function<void()> request_restart_;
   Joiner joiner_;
 };
 

@@ -356,7 +356,11 @@ Status MembershipManager::ProposeAndWait(const raft::ConfChange& change, int64_t
   KIWI_RETURN_IF_ERROR(proposed.status());
   int64_t deadline_ns = clock_->MonotonicNs() + timeout_ms * kNsPerMs;
   bool led = true;
-  const auto applied = [&] { return node_->applied_index() >= proposed->index; };
+  // A node that is stuck at a poison record applies membership changes, but its applied index stands still.
+  const auto applied = [&] {
+    return node_->applied_index() >= proposed->index ||
+           (node_->poison().holds() && node_->membership().index >= proposed->index);
+  };
   // Until the change is on this node's disk, a restart could need the vote of a removed node.
   const auto stored = [&] {
     const Result<raft::InitialState> log = log_->GetInitialState();

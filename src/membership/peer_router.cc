@@ -66,6 +66,10 @@ void PeerRouter::AskSynced(raft::NodeId peer, raft::LogIndex wanted) {
   (void)parts_.transport->SendService(peer, kSyncedKind, std::move(request));
 }
 
+void PeerRouter::SendPoisonReport(raft::NodeId peer, const std::string& report) {
+  (void)parts_.transport->SendService(peer, kPoisonKind, report);
+}
+
 raft::LogIndex PeerRouter::WantedLogEnd() const { return parts_.snapshots->LowestServedIndex(); }
 
 void PeerRouter::LeaderChanged(bool leading) {
@@ -110,6 +114,8 @@ void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::strin
       return parts_.pubsub->OnMessage(from, kind, payload);
     case kChecksumKind:
       return parts_.checksums->OnMessage(from, payload);
+    case kPoisonKind:
+      return parts_.node->poison().OnReport(from, payload);
     case kSyncedKind:
       return OnSyncedRequest(from, payload);
     case kSyncedKind | raft::kServiceReply:

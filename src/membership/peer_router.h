@@ -59,6 +59,7 @@ class PeerRouter final : public raft::Peers,
   void MembersChanged(const raft::Membership& changed) override;
   void TellTime(int64_t leader_us) override;
   void AskSynced(raft::NodeId peer, raft::LogIndex wanted) override;
+  void SendPoisonReport(raft::NodeId peer, const std::string& report) override;
   raft::LogIndex WantedLogEnd() const override;
   void LeaderChanged(bool leading) override;
 

@@ -24,5 +24,7 @@ inline constexpr raft::ServiceKind kHealthKind = 8;
 inline constexpr raft::ServiceKind kSyncedKind = 11;
 // A member sends its latest checksums of writes (checksum_judge.h).
 inline constexpr raft::ServiceKind kChecksumKind = 14;
+// A member sends a raft::PoisonReport.
+inline constexpr raft::ServiceKind kPoisonKind = 15;
 
 }  // namespace kiwi::membership

@@ -57,6 +57,37 @@ void KeyspaceEvents::OnFieldsExpired(int db, std::string_view key,
   if (Wanted(EventClass(event_class))) Publish(event_class, "hexpired", db, key);
 }
 
+void KeyspaceEvents::OnPublished(bool sharded, std::string_view channel, std::string_view message,
+                                 uint64_t barrier) {
+  Stage({.kind = sharded ? SubscriptionKind::kShardChannel : SubscriptionKind::kChannel,
+         .channel = std::string(channel),
+         .text = std::string(message),
+         .barrier = barrier});
+}
+
+void KeyspaceEvents::OnRecordApplied() {
+  feed_.EndRecord();
+  DeliverStaged();
+}
+
+void KeyspaceEvents::Stage(Staged message) {
+  staged_bytes_ += sizeof(message) + message.channel.size() + message.text.size();
+  staged_.push_back(std::move(message));
+  if (staged_bytes_ > HoldbackQueue::kBytesMax) DeliverStaged();
+}
+
+void KeyspaceEvents::DeliverStaged() {
+  if (staged_.empty()) return;
+  for (const Staged& message : std::exchange(staged_, {})) {
+    if (message.barrier) {
+      pubsub_.PublishLogged(message.kind, message.channel, message.text, *message.barrier);
+    } else {
+      channels_.Deliver(message.kind, message.channel, message.text);
+    }
+  }
+  staged_bytes_ = 0;
+}
+
 void KeyspaceEvents::OnSlotsChanged(const keyspace::SlotStates::Table& before) {
   bool left = false;
   bool arrived = false;
@@ -77,12 +108,16 @@ void KeyspaceEvents::Publish(char event_class, std::string_view event, int db,
   const int64_t wanted = classes();
   if ((wanted & EventClass(event_class)) == 0) return;
   const std::string suffix = "@" + std::to_string(db) + "__:";
-  if ((wanted & EventClass('K')) != 0) {
-    channels_.Deliver(SubscriptionKind::kChannel, "__keyspace" + suffix + std::string(key), event);
-  }
-  if ((wanted & EventClass('E')) != 0) {
-    channels_.Deliver(SubscriptionKind::kChannel, "__keyevent" + suffix + std::string(event), key);
-  }
+  const auto deliver = [&](std::string channel, std::string_view text) {
+    // Only the applier may look at the staged messages, and misses come from any thread.
+    if (event_class == 'm' || staged_.empty()) {
+      channels_.Deliver(SubscriptionKind::kChannel, channel, text);
+    } else {
+      Stage({.channel = std::move(channel), .text = std::string(text), .barrier = std::nullopt});
+    }
+  };
+  if ((wanted & EventClass('K')) != 0) deliver("__keyspace" + suffix + std::string(key), event);
+  if ((wanted & EventClass('E')) != 0) deliver("__keyevent" + suffix + std::string(event), key);
 }
 
 }  // namespace kiwi::pubsub

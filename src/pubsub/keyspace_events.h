@@ -2,6 +2,8 @@
 // to the replication feed. Every node raises the events from what it applies; nothing is sent between nodes.
 #pragma once
 
+#include <optional>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -33,18 +35,16 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   void OnFieldsExpired(int db, std::string_view key,
                        const keyspace::ExpiredFields& fields) override;
   void OnCommandDone(const keyspace::Db& db) override;
-  void OnRecordApplied() override { feed_.EndRecord(); }
+  void OnRecordApplied() override;
   void OnContentsReplaced() override {
     feed_.CloseAll();
     pubsub_.OnSnapshotInstalled();
   }
   void OnDatabaseChanged(int db) override { next_.OnDatabaseChanged(db); }
   void OnPublished(bool sharded, std::string_view channel, std::string_view message,
-                   uint64_t barrier) override {
-    pubsub_.PublishLogged(sharded ? SubscriptionKind::kShardChannel : SubscriptionKind::kChannel,
-                          channel, message, barrier);
-  }
+                   uint64_t barrier) override;
   void OnEntryApplied() override {
+    DeliverStaged();
     feed_.EndEntry();
     next_.OnEntryApplied();
   }
@@ -58,6 +58,15 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   void OnKeysMissed(const std::vector<keyspace::MissedKey>& missed);
 
  private:
+  struct Staged {
+    SubscriptionKind kind = SubscriptionKind::kChannel;
+    std::string channel;
+    std::string text;
+    std::optional<uint64_t> barrier;  // Absent for a keyspace event.
+  };
+
+  void Stage(Staged message);
+  void DeliverStaged();
   int64_t classes() const {
     return keyspace_.Get(&keyspace::KeyspaceOptions::notify_keyspace_events);
   }
@@ -70,6 +79,9 @@ class KeyspaceEvents final : public keyspace::ChangeListener {
   replication::ReplicationFeed& feed_;
   keyspace::ChangeListener& next_;
   std::vector<commands::ChangedKey> changed_;  // by the present command; the applier's
+  // The messages of the present record, which may yet turn out to be poison. Its later keyspace events wait with them.
+  std::vector<Staged> staged_;
+  size_t staged_bytes_ = 0;
 };
 
 }  // namespace kiwi::pubsub

@@ -177,7 +177,12 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                              .blocked = &blocked_clients,
                              .memory = &memory,
                              .recorder = &recorder,
-                             .pubsub = &pubsub});
+                             .pubsub = &pubsub,
+                             .on_void = [this](raft::RecordPosition position, std::string_view name,
+                                               std::string_view bytes) {
+                               audit.AddVoid(position.ToString(), name);
+                               engine->KeepVoided(bytes);
+                             }});
 }
 
 membership::LocalNode Components::local_node() {

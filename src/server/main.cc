@@ -22,6 +22,7 @@
 #include "config/command_line.h"
 #include "config/config.h"
 #include "config/secrets.h"
+#include "fault/poison.h"
 #include "script/pool.h"
 #include "server/admin/backup.h"
 #include "server/admin/fault_admin.h"
@@ -163,7 +164,21 @@ Status MaybeRestore(const config::CommandLine& line, const config::Config& confi
                        clock);
 }
 
-int Run(const config::CommandLine& line, std::function<void()> restart_now) {
+// Replaces the process by a new run of this program. Nothing of the old run is left, save the blocked signals, which
+// the new one wants as well.
+int StartAnew(std::vector<std::string> args) {
+  std::vector<char*> argv;
+  argv.reserve(args.size() + 1);
+  for (std::string& arg : args) argv.push_back(arg.data());
+  argv.push_back(nullptr);
+  KIWI_LOG(kInfo, "restarting");
+  FlushLog();
+  execv("/proc/self/exe", argv.data());
+  std::perror("kiwi-server cannot restart itself");
+  return 1;
+}
+
+int Run(const config::CommandLine& line, const std::vector<std::string>& restart_args) {
   // Blocked here, before any thread starts, and waited for below: handlers would run anywhere.
   sigset_t signals;
   sigemptyset(&signals);
@@ -202,15 +217,14 @@ int Run(const config::CommandLine& line, std::function<void()> restart_now) {
     if (options.cluster) options.cluster->transport.faults = &faults->links();
   }
   Clock& clock = faults ? faults->clock() : SystemClock();
-  options.engine.restart_now = std::move(restart_now);
+  options.engine.restart_now = [&restart_args] { StartAnew(restart_args); };
   options.engine.accepted_loss = line.accept_lost_log;
   options.engine.recover_as_new_cluster = line.recover_as_new_cluster;
   if (const Status s = MaybeRestore(line, config, options, &clock); !s.ok()) return Fail(s);
   Result<std::unique_ptr<request::Engine>> engine = request::Engine::Open(options.engine, &clock);
   if (!engine.ok()) return Fail(engine.status());
-  request::Applier& applier = (*engine)->applier();
-  applier.watch().Start((*engine)->log_on_disk() ? options.engine.dir : "", &SystemClock());
-  if (config.Get<"fault.poison">()) applier.EnablePoison();
+  (*engine)->StartWatch(restart_args);
+  if (config.Get<"fault.poison">()) fault::EnablePoison();
   Result<std::vector<commands::HostPort>> contacts = FindContacts(config, **engine);
   if (!contacts.ok()) return Fail(contacts.status());
   if (const Status s = KeepHostName(config, (*engine)->log(), &options); !s.ok()) return Fail(s);
@@ -243,6 +257,7 @@ int Run(const config::CommandLine& line, std::function<void()> restart_now) {
   KIWI_LOG(kInfo, "shutting down signal={}", received);
   // A restart has to be finished, however long it takes.
   if (received != SIGUSR1) {
+    parts.engine->applier().watch().CancelRestart();
     deadline.Begin(std::max(server.shutdown_timeout_ms(), kClosingMs));
     service.AnnounceStopping();
   }
@@ -258,21 +273,6 @@ int Run(const config::CommandLine& line, std::function<void()> restart_now) {
   KIWI_LOG(kInfo, "stopped");
   FlushLog();
   return 0;
-}
-
-// The same process with the same arguments. Nothing of the old life is left, save the signals that
-// are blocked, which the new one wants as well.
-int StartAnew(std::vector<std::string> args) {
-  config::RemoveRestoreArgs(&args);  // The backup has been restored.
-  std::string name = "kiwi-server";
-  std::vector<char*> argv = {name.data()};
-  for (std::string& arg : args) argv.push_back(arg.data());
-  argv.push_back(nullptr);
-  KIWI_LOG(kInfo, "restarting");
-  FlushLog();
-  execv("/proc/self/exe", argv.data());
-  std::perror("kiwi-server cannot restart itself");
-  return 1;
 }
 
 int Main(std::span<char*> argv) {
@@ -302,8 +302,11 @@ int Main(std::span<char*> argv) {
                            config::Override{std::string(config::kStandardInput), {*text}});
   }
   if (line->check_config) return CheckConfig(*line);
-  const int code = Run(*line, [&args] { StartAnew(args); });
-  return code == kStartAnew ? StartAnew(args) : code;
+  std::vector<std::string> restart_args = args;
+  config::RemoveRestoreArgs(&restart_args);  // By then the backup has been restored.
+  restart_args.insert(restart_args.begin(), "kiwi-server");
+  const int code = Run(*line, restart_args);
+  return code == kStartAnew ? StartAnew(restart_args) : code;
 }
 
 }  // namespace

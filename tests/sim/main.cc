@@ -2,6 +2,9 @@
 //   kiwi-sim --seeds N [--from X] [--events N] [--report] [--twice]   N seeds from X (1) on
 //   kiwi-sim --seed X [--events N] [--trace] [--twice]                one seed
 // With --twice each seed runs twice and must do the same: else no failure could be replayed.
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
 #include <chrono>
 #include <csignal>
 #include <cstdio>
@@ -9,11 +12,13 @@
 #include <cstring>
 #include <string>
 
+#include "sim/poison_simulation.h"
 #include "sim/simulation.h"
 
 namespace {
 
 uint64_t current_seed = 0;
+kiwi::sim::PoisonCounts poison_counts;
 uint64_t events_of_a_run = 5000;
 const char* program = "kiwi-sim";  // as it was called
 
@@ -33,6 +38,7 @@ bool RunSeed(uint64_t seed, bool trace, bool twice, kiwi::sim::Report* total) {
   kiwi::sim::Simulation simulation(seed, events_of_a_run, trace);
   try {
     simulation.Run();
+    kiwi::sim::SimulatePoison(seed, &poison_counts);
     if (twice) {
       kiwi::sim::Simulation again(seed, events_of_a_run, false);
       again.Run();
@@ -99,7 +105,12 @@ int main(int argc, char** argv) {
       std::chrono::duration<double>(std::chrono::steady_clock::now() - begin).count();
   // Few events say little about how often something rare happens.
   bool met = true;
-  const std::string text = total.Format(total.events >= 2000000, &met);
+  const bool has_floors = total.events >= 2000000;
+  std::string text = total.Format(has_floors, &met);
+  const auto& [voided, consented, repaired, spoiled] = poison_counts;
+  text += fmt::format("poison records: {} voided, {} by consent, {} repairs, {} spoiled states\n",
+                      voided, consented, repaired, spoiled);
+  if (has_floors && std::min({voided, consented, repaired, spoiled}) == 0) met = false;
   if (report) std::fputs(text.c_str(), stdout);
   std::printf(
       "%llu seeds, %llu events, %llu failed, %.1f s: %.0f simulated seconds a second, "

@@ -12,6 +12,7 @@
 #include <string>
 
 #include "raft/core/mutants.h"
+#include "sim/poison_simulation.h"
 #include "sim/simulation.h"
 #include "unit/raft/core/script.h"
 
@@ -66,6 +67,8 @@ void Hunt(Mutant mutant, uint64_t seeds, int pipe) {
     try {
       alarm(20);  // an endless loop is a finding as well
       simulation.Run();
+      kiwi::sim::PoisonCounts counts;
+      kiwi::sim::SimulatePoison(verdict.seed, &counts);
     } catch (const std::exception& violation) {
       Copy(violation.what(), &verdict.violated);
       tell();

@@ -15,7 +15,10 @@ from testing.resp import TIMEOUT_SECONDS, Client, as_dict, ok
 from testing.wait import wait_until
 
 PROCESS_SECONDS = 120  # A process gets this long to start or to exit.
-FATAL_REPORT = re.compile(r"(ERROR|WARNING|FATAL): \w+Sanitizer|:\d+: runtime error: |CHECK failed|terminate called")
+FATAL_REPORT = re.compile(r"(ERROR|WARNING|FATAL): \w+Sanitizer|:\d+: runtime error: |CHECK failed|terminate called|"
+                          r"(crashed|hung) while applying the log")
+PLANTED_POISON = "fault injected kind=poison"
+POISON_REPORT = re.compile(r".*(while applying the log|fault.poison has planted|an instance of .std::bad_alloc).*")
 DIVERGENCE_ALARM = re.compile(r"divergence detected")
 PLANTED_DIVERGENCE = re.compile(r"fault injected .*kind\W+divergence")
 
@@ -60,6 +63,8 @@ class Supervisor:
         texts = {log: log.read_text(errors="replace") for log in self.logs()}
         planted = any(PLANTED_DIVERGENCE.search(text) for text in texts.values())
         for log, text in texts.items():
+            if PLANTED_POISON in text:
+                text = POISON_REPORT.sub("", text)
             if report := FATAL_REPORT.search(text) or (not planted and DIVERGENCE_ALARM.search(text)):
                 start = text.rfind("\n", 0, report.start()) + 1
                 failures.append(f"{log.name} has a fatal report:\n{text[start:start + 4000]}")

@@ -297,6 +297,7 @@ constexpr SyntaxRow kSyntaxRows[] = {
     {"raft.status", "[TEXT | HISTORY]"},
     {"raft.trace", "trace-id"},
     {"raft.transfer_leader", "[id]"},
+    {"raft.unban raft.void", "index:record"},
     {"replconf", "[option value]..."},
     {"replicaof slaveof", "(host port | NO ONE)"},
     {"sentinel|ckquorum sentinel|get-master-addr-by-name sentinel|master", "master-name"},

@@ -3,6 +3,7 @@
 
 #include "base/numbers.h"
 #include "base/trace.h"
+#include "commands/admin/bans.h"
 #include "commands/admin/info_writer.h"
 #include "commands/cluster/address_arg.h"
 #include "commands/cluster/change_reply.h"
@@ -262,6 +263,15 @@ void RaftClusterHelp(Context& ctx) {
 
 void AcceptLoss(Context& ctx) { ReplyChange(ctx, ctx.server->membership->AcceptLoss()); }
 
+// --- poison records ---
+
+void VoidRecord(Context& ctx) { ReplyChange(ctx, ctx.server->membership->Void(ctx.args[1])); }
+
+void Unban(Context& ctx) {
+  const std::string_view args[] = {kUnbanCommand, ctx.args[1]};
+  ctx.reply.buffer() += ctx.server->keyspace->Write(0, args);
+}
+
 // --- divergence ---
 
 void DivergenceAccept(Context& ctx) { ReplyChange(ctx, ctx.server->divergence->Accept()); }
@@ -447,6 +457,12 @@ constexpr CommandSpec RaftHelp(Handler handler) {
           .summary = kHelpSummary};
 }
 
+constexpr CommandSpec UnbanCommand() {
+  CommandSpec spec = Operator("raft.unban", Unban, 2, "Allows the call of a voided record again.");
+  spec.flags = kWithData;
+  return spec;
+}
+
 constexpr CommandSpec ArchiveCommand(std::string_view name, Handler handler, int arity,
                                      std::string_view summary) {
   CommandSpec spec = Operator(name, handler, arity, summary);
@@ -571,6 +587,11 @@ constexpr CommandSpec kRaftCommands[] = {
      .tips = "nondeterministic_output"},
     Operator("raft.transfer_leader", TransferLeader, -1,
              "Hands the leadership to another voter; answers once that has happened."),
+    UnbanCommand(),
+    Operator(
+        "raft.void", VoidRecord, 2,
+        "Skips the record at which this leader is stuck, although a node may have finished it.",
+        Special::kRecovery),
 };
 
 }  // namespace

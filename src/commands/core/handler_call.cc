@@ -4,6 +4,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/key_access.h"
+#include "fault/poison.h"
 #include "keyspace/change.h"
 #include "keyspace/declared_keys.h"
 #include "keyspace/slot_states.h"
@@ -91,6 +92,8 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
     keyspace::Db db(keyspace, index, call.access);
     return run(db);
   }
+  if (fault::PoisonEnabled()) [[unlikely]]
+    fault::RunPoison(call.args);
   keyspace::CommandCall scope(
       keyspace, index, call.access,
       {.command = command.full_name, .client_id = call.client_id, .args = call.args});

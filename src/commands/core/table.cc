@@ -68,6 +68,7 @@ namespace kiwi::commands {
   ROW(Fault)               \
   ROW(Setting)             \
   ROW(Checksum)            \
+  ROW(Ban)                 \
   ROW(Upload)              \
   ROW(Once)                \
   ROW(MigrationLog)        \

@@ -184,6 +184,12 @@ std::vector<std::string_view> LoggedOnceArgs(Args args, const LoggedOnce& logged
   return out;
 }
 
+std::vector<std::string_view> RefusedOnceArgs(Args logged, std::string_view refusal) {
+  std::vector<std::string_view> out(logged.begin(), logged.begin() + kLoggedOnceArgs);
+  out.back() = refusal;
+  return out;
+}
+
 bool IsReceipt(const keyspace::Object& object) {
   keyspace::StringScratch scratch;
   return object.type() == keyspace::Type::kString &&

@@ -30,6 +30,9 @@ std::string OnceFingerprint(Args args, int resp_version);
 // Returns the logged form of the call of ONCE `args`. It points to the texts of both parameters.
 std::vector<std::string_view> LoggedOnceArgs(Args args, const LoggedOnce& logged);
 
+// Returns the logged call `logged` with this refusal in place of its inner call. It points to both parameters.
+std::vector<std::string_view> RefusedOnceArgs(Args logged, std::string_view refusal);
+
 // Returns true if the object is a receipt, which must not be evicted. The caller holds its stripe.
 bool IsReceipt(const keyspace::Object& object);
 

@@ -427,6 +427,13 @@ std::string_view LoggedProgram(std::string_view logged_name) {
   return ParseLoggedName(logged_name, &name) ? name.body : std::string_view();
 }
 
+std::string LoggedProgramName(std::string_view logged_name) {
+  LoggedName name;
+  if (!ParseLoggedName(logged_name, &name)) return {};
+  if (name.kind == kByFunction || name.kind == kBySha) return AsciiLower(name.body);
+  return Sha1Hex(name.body);
+}
+
 bool NamesMissingScript(std::string_view logged_name, ScriptStore& scripts) {
   LoggedName name;
   return ParseLoggedName(logged_name, &name) && (name.kind == kBySha || name.kind == kByFunction) &&

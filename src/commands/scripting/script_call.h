@@ -86,6 +86,8 @@ bool NamesMissingScript(std::string_view logged_name, keyspace::ScriptStore& scr
 
 // Returns the text, the SHA-1 or the function's name in a result of LoggedScriptName. It is empty if that is malformed.
 std::string_view LoggedProgram(std::string_view logged_name);
+// Returns the SHA-1 or the function's name, however the call has named its program.
+std::string LoggedProgramName(std::string_view logged_name);
 
 // Returns all arguments of the form in the log. They point into `args` and `logged_name`.
 std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logged_name);

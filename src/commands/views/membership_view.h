@@ -73,6 +73,8 @@ class MembershipView {
   virtual Status Join(const std::vector<HostPort>& contacts) = 0;
   // This node votes again although it may have lost acknowledged writes. kInvalidArgument: it has not.
   virtual Status AcceptLoss() = 0;
+  // Voids the record INDEX:RECORD, at which this leader is stuck.
+  virtual Status Void(std::string_view position) = 0;
 };
 
 }  // namespace kiwi::commands

@@ -13,6 +13,7 @@
 #include "ctl/offline/stored_checkpoint.h"
 #include "ctl/offline/text_search.h"
 #include "datadir/identity.h"
+#include "request/apply/apply_watch.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -71,8 +72,10 @@ Status CheckDirectory(const OfflineSource& source, Faults* faults) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<StoppedNode> node, StoppedNode::Open(source));
   fmt::print("node {} backend={}\n", node->label().node_id, node->label().log_engine);
   fmt::print("encryption keys={}\n", storage::KeyNames(node->label().keys));
-  if (const std::string mark = request::ReadApplyMark(source.path); !mark.empty())
-    fmt::print("the last run ended while it applied a command {}\n", mark);
+  const request::StoredMark last_run =
+      request::ReadApplyMark(source.path, node->label().incarnation);
+  if (last_run.mark.failures != 0)
+    fmt::print("the last run ended while it applied a command {}\n", last_run.Describe());
   faults->Add(datadir::ReadIdentity(source.path).status());
   faults->Add(node->WarnOfLostWrites());
   if (node->label().repairing) {

@@ -7,12 +7,10 @@
 
 #include "acl/writes.h"
 #include "archive/target.h"
-#include "base/numbers.h"
 #include "base/split_args.h"
 #include "base/text.h"
+#include "commands/admin/bans.h"
 #include "commands/core/redact.h"
-#include "commands/keys/once.h"
-#include "commands/keys/upload.h"
 #include "commands/scripting/script_call.h"
 
 namespace kiwi::ctl {
@@ -76,15 +74,6 @@ std::vector<std::string_view> WithoutSecrets(raft::ArgSpan args) {
 
 }  // namespace
 
-raft::ArgSpan InnerArgs(raft::ArgSpan args) {
-  size_t begin = args[0] == commands::kLoggedOnce ? commands::kLoggedOnceArgs : 0;
-  if (uint64_t uploads = 0; args[0] == commands::kWithUploadsCommand && args.size() > 1 &&
-                            ParseUint64(args[1], &uploads)) {
-    begin = 2 + 2 * uploads;
-  }
-  return begin < args.size() ? args.subspan(begin) : args;
-}
-
 Status ForEachEntry(const raft::LogReader& log, raft::LogIndex first, raft::LogIndex last,
                     FunctionRef<Status(const raft::Entry&)> visit) {
   const raft::LogIndex end = std::min(last, log.LastIndex()) + 1;
@@ -121,7 +110,7 @@ std::string DescribeCommand(const LoggedCommand& command, bool whole) {
 }
 
 bool HasName(const LoggedCommand& command, std::string_view name) {
-  const std::string_view inner = InnerArgs(command.args)[0];
+  const std::string_view inner = commands::InnerArgs(command.args)[0];
   const std::string lower = AsciiLower(name);
   if (AsciiLower(command.args[0]) == lower || AsciiLower(inner) == lower) return true;
   if (inner != commands::kLoggedScript) return false;

@@ -10,13 +10,12 @@
 #include "base/status.h"
 #include "raft/core/storage.h"
 #include "raft/node/entry_codec.h"
-#include "request/apply/apply_watch.h"
 
 namespace kiwi::ctl {
 
 // The views point into the entry.
 struct LoggedCommand {
-  request::RecordPosition position;  // The commands of a transaction share it.
+  raft::RecordPosition position;  // The commands of a transaction share it.
   raft::Term term = 0;
   int64_t unix_ms = 0;
   uint64_t feature_level = 0;
@@ -31,9 +30,6 @@ Status ForEachEntry(const raft::LogReader& log, raft::LogIndex first, raft::LogI
                     FunctionRef<Status(const raft::Entry&)> visit);
 // Visits the entry's commands, until `visit` returns an error. Errors name the entry.
 Status ForEachCommand(const raft::Entry& entry, FunctionRef<Status(const LoggedCommand&)> visit);
-
-// Returns the call that ONCE or an upload wraps, or else `args`.
-raft::ArgSpan InnerArgs(raft::ArgSpan args);
 
 // Returns one line, without passwords or their hashes. Unless `whole` is set, long or many arguments are
 // shortened.

@@ -3,11 +3,9 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <memory>
-#include <set>
 #include <utility>
 
 #include "base/new_file.h"
-#include "base/numbers.h"
 #include "commands/core/feature_level.h"
 #include "ctl/offline/logged_command.h"
 #include "ctl/offline/stored_checkpoint.h"
@@ -19,25 +17,7 @@
 namespace kiwi::ctl {
 namespace {
 
-using Positions = std::set<request::RecordPosition>;
-
 constexpr size_t kCopyBytes = 1 << 20;
-
-Result<Positions> ParsePositions(const std::vector<std::string>& texts) {
-  Positions positions;
-  for (const std::string_view text : texts) {
-    const size_t colon = text.find(':');
-    request::RecordPosition position;
-    if (colon == std::string_view::npos || !ParseUint64(text.substr(0, colon), &position.index) ||
-        !ParseUint64(text.substr(colon + 1), &position.record)) {
-      return Status(
-          StatusCode::kInvalidArgument,
-          fmt::format("--skip wants INDEX:RECORD, as kiwi-ctl log shows it, not {}", text));
-    }
-    positions.insert(position);
-  }
-  return positions;
-}
 
 // The applier would pass over a command of another build in silence.
 Status CheckKnown(const LoggedCommand& command) {
@@ -73,12 +53,15 @@ class Rebuild {
 
   // Applies all entries behind the checkpoint. Those that were not committed count, too, because this
   // node cannot know whether another one has acknowledged them.
-  Status Replay(const raft::LogReader& log, const Positions& skipped) {
+  Status Replay(const raft::LogReader& log) {
     KIWI_RETURN_IF_ERROR(CheckLogContinues(log, meta_.index));
-    KIWI_RETURN_IF_ERROR(CheckCommands(log, skipped));
+    KIWI_RETURN_IF_ERROR(
+        ForEachEntry(log, meta_.index + 1, raft::kNoLimit, [this](const raft::Entry& entry) {
+          if (const auto position = raft::ReadVoid(entry)) Void(*position);
+          return ForEachCommand(entry, [](const auto& command) { return CheckKnown(command); });
+        }));
     KIWI_RETURN_IF_ERROR(script::ReserveApplyInterpreter());
-    applier_.Skip(skipped);
-    applier_.watch().Start(/*dir=*/"", &SystemClock());
+    applier_.watch().Start();
     return ForEachEntry(log, meta_.index + 1, raft::kNoLimit, [this](const raft::Entry& entry) {
       meta_.index = entry.index;
       meta_.term = entry.term;
@@ -97,25 +80,10 @@ class Rebuild {
   const std::string& left_out() const { return left_out_; }
 
  private:
-  // Finds mistakes before the replay, which may take long.
-  Status CheckCommands(const raft::LogReader& log, const Positions& skipped) {
-    Positions missing = skipped;
-    const auto check = [&](const LoggedCommand& command) {
-      if (!skipped.contains(command.position)) return CheckKnown(command);
-      missing.erase(command.position);
-      left_out_ += "skipped " + DescribeCommand(command) + "\n";
-      return Status();
-    };
-    KIWI_RETURN_IF_ERROR(
-        ForEachEntry(log, meta_.index + 1, raft::kNoLimit,
-                     [&](const raft::Entry& e) { return ForEachCommand(e, check); }));
-    if (missing.empty()) return {};
-    const request::RecordPosition first = *missing.begin();
-    return {StatusCode::kInvalidArgument,
-            fmt::format("cannot skip {}:{}: {}", first.index, first.record,
-                        first.index <= meta_.index
-                            ? "this node has applied that entry, and its checkpoint contains it"
-                            : "the log has no such command")};
+  void Void(raft::RecordPosition position) {
+    applier_.Void(position);
+    if (position.index <= meta_.index)
+      fmt::print("warning: the checkpoint contains the voided record {}\n", position.ToString());
   }
 
   void RecordLeftOut() {
@@ -132,13 +100,12 @@ class Rebuild {
   keyspace::Keyspace keyspace_;
   keyspace::Checkpointer checkpointer_;
   request::Applier applier_;
-  std::string left_out_;  // It has a line for each skipped command and each dropped key.
+  std::string left_out_;  // It has a line for each dropped key.
 };
 
 // Writes a checkpoint of the source to `files`, and returns the lines about what it has left out.
-Result<std::string> RebuildSource(const OfflineSource& source, const SalvageOptions& options,
+Result<std::string> RebuildSource(const OfflineSource& source, bool drop_unloadable_keys,
                                   storage::Files* files) {
-  KIWI_ASSIGN_OR_RETURN(const Positions skipped, ParsePositions(options.skipped));
   std::unique_ptr<StoppedNode> node;
   const raft::LogReader* log = nullptr;
   if (source.IsDirectory()) {
@@ -147,9 +114,6 @@ Result<std::string> RebuildSource(const OfflineSource& source, const SalvageOpti
     KIWI_ASSIGN_OR_RETURN(log, node->OpenLog());
     if (const Status trusted = node->CheckTrusted(); !trusted.ok())
       fmt::print("warning: {}\n", trusted.message());
-  } else if (!skipped.empty()) {
-    return Status(StatusCode::kInvalidArgument,
-                  "--skip needs a data directory: a backup has no log");
   }
   const std::string path = node ? node->checkpoint_path() : source.path;
   KIWI_ASSIGN_OR_RETURN(StoredCheckpoint checkpoint, OpenCheckpoint(path, source.keys));
@@ -158,8 +122,8 @@ Result<std::string> RebuildSource(const OfflineSource& source, const SalvageOpti
                   source.path + " holds no data: it waits for those of its cluster");
   }
   Rebuild rebuild(std::move(checkpoint), files);
-  KIWI_RETURN_IF_ERROR(rebuild.Load(options.drop_unloadable_keys).WithContext(path));
-  if (log != nullptr) KIWI_RETURN_IF_ERROR(rebuild.Replay(*log, skipped));
+  KIWI_RETURN_IF_ERROR(rebuild.Load(drop_unloadable_keys).WithContext(path));
+  if (log != nullptr) KIWI_RETURN_IF_ERROR(rebuild.Replay(*log));
   KIWI_RETURN_IF_ERROR(rebuild.Save());
   return rebuild.left_out();
 }
@@ -177,22 +141,21 @@ Status CopyCheckpoint(const storage::Files& files, NewFile* to) {
 
 }  // namespace
 
-Status Salvage(const OfflineSource& source, const SalvageOptions& options,
-               const std::string& backup) {
+Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std::string& backup) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<ScratchDir> scratch, ScratchDir::Create());
   KIWI_ASSIGN_OR_RETURN(auto stored, storage::OpenFiles(scratch->path(), nullptr));
   const auto files = storage::WithEncryption(std::move(stored), source.keys);
   const std::string rebuilt = scratch->path() + "/" + keyspace::kCheckpointName;
   KIWI_RETURN_IF_ERROR(NewFile(backup).Create());  // A wrong path fails before the long work.
 
-  KIWI_ASSIGN_OR_RETURN(std::string left_out, RebuildSource(source, options, files.get()));
+  KIWI_ASSIGN_OR_RETURN(std::string left_out,
+                        RebuildSource(source, drop_unloadable_keys, files.get()));
   KIWI_ASSIGN_OR_RETURN(CheckpointReport report, InspectCheckpoint(rebuilt, source.keys));
-  if (!report.unloadable.empty() && options.drop_unloadable_keys) {
+  if (!report.unloadable.empty() && drop_unloadable_keys) {
     // The commands in the log have made these keys unloadable.
-    KIWI_ASSIGN_OR_RETURN(
-        const std::string more,
-        RebuildSource({.path = rebuilt, .log_dir = {}, .keys = source.keys},
-                      {.skipped = {}, .drop_unloadable_keys = true}, files.get()));
+    KIWI_ASSIGN_OR_RETURN(const std::string more,
+                          RebuildSource({.path = rebuilt, .log_dir = {}, .keys = source.keys},
+                                        /*drop_unloadable_keys=*/true, files.get()));
     left_out += more;
     KIWI_ASSIGN_OR_RETURN(report, InspectCheckpoint(rebuilt, source.keys));
   }

@@ -18,7 +18,7 @@
 
 namespace kiwi::ctl {
 
-// This record of the keyspace has a line for each command or key that `kiwi-ctl salvage` has left out.
+// This record of the keyspace has a line for each key that `kiwi-ctl salvage` has left out.
 inline constexpr std::string_view kSalvageRecord = "salvage";
 
 struct StoredCheckpoint {

@@ -4,6 +4,7 @@
 
 #include "base/sha1.h"
 #include "base/text.h"
+#include "commands/admin/bans.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/scripts.h"
 
@@ -37,7 +38,7 @@ Status TextSearch::AddPrograms(const keyspace::CheckpointFile& checkpoint) {
 }
 
 bool TextSearch::Matches(const LoggedCommand& command) {
-  const raft::ArgSpan args = InnerArgs(command.args);
+  const raft::ArgSpan args = commands::InnerArgs(command.args);
   const std::string name = AsciiLower(args[0]);
   const std::string_view program = name == commands::kLoggedScript && args.size() > 1
                                        ? commands::LoggedProgram(args[1])

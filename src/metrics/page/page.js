@@ -108,6 +108,7 @@ function problemsOf(now) {
     [now.sum('kiwi_raft_leader') === 0, 'This node knows no leader, so it accepts no writes.'],
     [now.sum('kiwi_raft_storage_ok') === 0, 'This node cannot write its log.'],
     [now.sum('kiwi_raft_repairing') === 1, 'This node has lost data or has a damaged file, and is not repaired yet.'],
+    [now.sum('kiwi_raft_stuck') === 1, 'This node is stuck at a command in which it crashes or hangs.'],
     [now.sum('kiwi_raft_divergence') > 0, 'No majority confirms the data of this node.'],
     [now.sum('kiwi_shard_failed_shards') > 0, 'This node hears of no leader of some shards, whose slots may be down.'],
   ].filter(([applies]) => applies).map(([, text]) => text).join(' ');

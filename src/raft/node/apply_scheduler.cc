@@ -8,6 +8,7 @@
 
 #include "base/check.h"
 #include "base/log.h"
+#include "base/log_limiter.h"
 #include "base/ticks.h"
 #include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
@@ -20,6 +21,7 @@ namespace {
 // A net loop has sockets to serve, and other callers have deadlines to check.
 constexpr int64_t kLoopApplyNs = 1'000'000;
 constexpr int64_t kWorkerApplyNs = 20'000'000;
+constexpr uint64_t kRereadBytes = 4 << 20;
 constexpr int64_t kNoBudget = std::numeric_limits<int64_t>::max();
 
 // The budget reads no clock before the second entry, because most callers find only one.
@@ -40,7 +42,21 @@ class ApplyBudget {
   uint64_t since_ = 0;
 };
 
+// Ends the proposals of an entry that this node passes over. The nodes that forwarded some answer those themselves.
+void AbandonProposals(const Committed& committed) {
+  if (!committed.own) return;
+  for (Proposal* const proposal : committed.own->proposals)
+    proposal->remote() ? proposal->Release() : proposal->Failed(ProposalError::kUnknown);
+}
+
 }  // namespace
+
+Status ApplyScheduler::Open() {
+  MutexLock lock(mu_);
+  tracker_ = PoisonTracker(options_.last_run, parts_.applied->index(), parts_.log->LastIndex(),
+                           !parts_.identity->maybe_truncated());
+  return StoreMark();
+}
 
 void ApplyScheduler::ApplyCommitted(MayBlock may_block) {
   ApplyFor(may_block == MayBlock::kYes ? kWorkerApplyNs : kLoopApplyNs, may_block);
@@ -64,6 +80,8 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
     bool entries_left = false;
     bool checkpoint_left = false;
     for (;;) {
+      entries_left = !Prepare(may_block);
+      if (entries_left) break;
       checkpoint_left = !MaybeBeginCheckpoint(may_block);
       if (applying_.empty()) parts_.driver->TakeCommitted(&applying_);
       if (applying_.empty()) break;
@@ -72,7 +90,7 @@ void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
       applying_.pop_front();
     }
     // The core hands out committed entries in portions, so this thread takes the next one itself.
-    PendingActions actions = parts_.driver->OnApplied();
+    PendingActions actions = parts_.driver->OnApplied(tracker_.seen());
     if (std::exchange(actions.apply, false)) apply_wanted_.store(true);
     mu_.Unlock();
     parts_.driver->Dispatch(actions);
@@ -88,14 +106,22 @@ bool ApplyScheduler::ApplyOne(const Committed& committed, MayBlock may_block) {
     return true;
   }
   const Entry& entry = committed.entry;
-  if (entry.index <= parts_.applied->index()) return true;  // A snapshot has covered it.
-  KIWI_CHECK(entry.index == parts_.applied->index() + 1,
-             "entries must be applied in order, each once");
-  if (entry.type == EntryType::kConfChange) {
-    parts_.driver->ApplyConfChange(entry);
-  } else if (!entry.bytes().empty() && !ApplyCommands(committed, may_block)) {
+  const LogIndex next = parts_.applied->index() + 1;
+  if (entry.index < next) return true;  // A snapshot has covered it.
+  const bool was_allowed = may_apply();
+  if (entry.index > tracker_.seen()) Track(entry);
+  // A membership change counts as applied even if it has removed this node.
+  const bool allowed = entry.type == EntryType::kConfChange ? was_allowed : may_apply();
+  if (!allowed || entry.index != next) [[unlikely]] {
+    AbandonProposals(committed);
+    return true;
+  }
+  if (entry.type == EntryType::kNormal && !entry.bytes().empty() &&
+      !ApplyCommands(committed, may_block)) {
     return false;
   }
+  // Until the next checkpoint, each start would have to look ahead for this entry.
+  if (entry.index == tracker_.void_index()) (void)parts_.checkpoints->Request();
   parts_.applied->SetPosition(entry.term, entry.index);
   parts_.proposer->OnApplied(entry.term);
   ++since_checkpoint_.entries;
@@ -146,17 +172,85 @@ void ApplyScheduler::InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& st
     KIWI_CHECK(false, "the log has taken a snapshot that the state machine cannot");
   }
   since_checkpoint_ = {};
+  tracker_.OnSnapshot(meta);
+  mark_stored_ = false;
   parts_.applied->SetPosition(meta.term, meta.index);
   KIWI_LOG(kInfo, "snapshot installed index={} term={}", meta.index, meta.term);
   parts_.proposer->OnSnapshotInstalled(meta.term);
   parts_.driver->OnSnapshotInstalled(meta);
 }
 
+// --- Poison records ---
+
+void ApplyScheduler::Track(const Entry& entry) {
+  KIWI_CHECK(entry.index == tracker_.seen() + 1, "entries must be committed in order, each once");
+  if (entry.type == EntryType::kConfChange && parts_.driver->ApplyConfChange(entry))
+    tracker_.OnRemoved();
+  if (!tracker_.OnCommitted(entry, parts_.applied->index())) [[likely]]
+    return;
+  mark_stored_ = false;
+  if (const std::optional<RecordPosition> voided = ReadVoid(entry)) parts_.machine->Void(*voided);
+  if (const RecordPosition stuck = tracker_.report().stuck; stuck.index == entry.index)
+    tracker_.SetRecord(parts_.machine->Summarize(entry, stuck.record));
+}
+
+bool ApplyScheduler::Prepare(MayBlock may_block) {
+  if (mid_entry_ || (!MarkDue() && !MustReread())) [[likely]]
+    return true;
+  if (may_block == MayBlock::kNo) return false;
+  static LogLimiter limiter(10'000);
+  if (const Status status = MarkDue() ? StoreMark() : Status(); !status.ok() && limiter.Due())
+    KIWI_LOG(kError, "cannot store the apply mark, applying nothing error=\"{}\"",
+             status.ToString());
+  if (MustReread()) Reread();
+  return true;
+}
+
+bool ApplyScheduler::MarkDue() const {
+  return !mark_stored_ || tracker_.log_complete() == parts_.identity->maybe_truncated();
+}
+
+Status ApplyScheduler::StoreMark() {
+  if (parts_.identity->maybe_truncated()) {
+    if (tracker_.log_complete()) tracker_.OnLogIncomplete();
+  } else if (!tracker_.log_complete()) {
+    tracker_.OnLogComplete(parts_.log->LastIndex());
+  }
+  Status status = parts_.machine->StoreMark(tracker_.rule());
+  mark_stored_ = status.ok();
+  parts_.poison->Publish(tracker_, mark_stored_);
+  return status;
+}
+
+bool ApplyScheduler::MustReread() const {
+  const LogIndex next = parts_.applied->index() + 1;
+  return next <= tracker_.seen() && may_apply() &&
+         (applying_.empty() || applying_.front().entry.index != next);
+}
+
+void ApplyScheduler::Reread() {
+  Result<std::vector<Entry>> entries =
+      parts_.log->Entries(parts_.applied->index() + 1, tracker_.seen() + 1, kRereadBytes);
+  if (!entries.ok()) {
+    // A snapshot that has replaced the entries is about to be installed.
+    if (entries.status().code() != StatusCode::kCompacted)
+      parts_.driver->SetStorageStatus(entries.status());
+    return;
+  }
+  for (auto entry = entries->rbegin(); entry != entries->rend(); ++entry)
+    applying_.emplace_front().entry = std::move(*entry);
+}
+
 // --- Checkpoints ---
 
+bool ApplyScheduler::CheckpointDue() const {
+  const LogIndex applied = parts_.applied->index();
+  return !mid_entry_ && tracker_.MayCheckpoint(applied) &&
+         parts_.checkpoints->Due(since_checkpoint_, applied);
+}
+
 bool ApplyScheduler::MaybeBeginCheckpoint(MayBlock may_block) {
-  if (mid_entry_ || !parts_.checkpoints->Due(since_checkpoint_, parts_.applied->index()))
-    return true;
+  if (!CheckpointDue()) return true;
   SnapshotMeta meta{.index = parts_.applied->index(), .term = parts_.applied->term()};
   parts_.driver->Inspect(
       [&meta](const Core&, const Membership& membership) { meta.membership = membership; });
@@ -165,10 +259,10 @@ bool ApplyScheduler::MaybeBeginCheckpoint(MayBlock may_block) {
   return true;
 }
 
-void ApplyScheduler::LookForDueCheckpoint() {
+void ApplyScheduler::LookForDueWork() {
   parts_.checkpoints->RetryFailed();
   if (!mu_.TryLock()) return;  // The holder looks between its entries.
-  const bool due = parts_.checkpoints->Due(since_checkpoint_, parts_.applied->index());
+  const bool due = CheckpointDue() || MarkDue() || MustReread();
   mu_.Unlock();
   if (due || apply_wanted_.load()) parts_.schedule_worker();
 }

@@ -2,6 +2,8 @@
 //
 // The applier is a lock, not a thread. Any thread may take it for a bounded time, but a thread that may not block
 // applies only fast entries and leaves the others to a worker.
+//
+// While the PoisonTracker forbids applying, the scheduler passes over commands, and later reads them from the log again.
 #pragma once
 
 #include <atomic>
@@ -17,6 +19,7 @@
 #include "raft/node/checkpointer.h"
 #include "raft/node/entry_clock.h"
 #include "raft/node/node_options.h"
+#include "raft/node/poison_resolver.h"
 #include "raft/node/proposer.h"
 #include "raft/node/raft_driver.h"
 #include "raft/node/state_machine.h"
@@ -29,6 +32,9 @@ class ApplyScheduler {
   // All of these must outlive the scheduler.
   struct Parts {
     StateMachine* machine = nullptr;
+    const LogReader* log = nullptr;
+    const LogIdentity* identity = nullptr;
+    PoisonResolver* poison = nullptr;
     EntryClock* entry_clock = nullptr;
     AppliedState* applied = nullptr;
     Checkpointer* checkpoints = nullptr;
@@ -40,6 +46,8 @@ class ApplyScheduler {
   ApplyScheduler(const NodeOptions& options, Parts parts)
       : options_(options), parts_(std::move(parts)) {}
 
+  // Call this once the driver is open, before all other methods. Fails if the mark cannot be stored.
+  Status Open() KIWI_EXCLUDES(mu_);
   // Applies committed entries for a bounded time, unless another thread does so already.
   void ApplyCommitted(MayBlock may_block) KIWI_EXCLUDES(mu_);
   // Applies all entries that are committed by now, and waits for another thread that applies them.
@@ -51,18 +59,27 @@ class ApplyScheduler {
   // the node stops; the checkpoint itself goes on.
   Status WaitCheckpoint(const std::atomic<bool>& given_up = std::atomic<bool>(false))
       KIWI_EXCLUDES(mu_);
-  // Call this a few times a second, because an idle node would never notice that a checkpoint is due.
-  void LookForDueCheckpoint() KIWI_EXCLUDES(mu_);
+  // Call this a few times a second, because an idle node would never notice that a checkpoint or a mark is due.
+  void LookForDueWork() KIWI_EXCLUDES(mu_);
 
   const metrics::HistogramCell<metrics::CoarseBuckets>& apply_times() const { return apply_times_; }
 
  private:
   void ApplyFor(int64_t budget_ns, MayBlock may_block) KIWI_EXCLUDES(mu_);
-  // These three return false if the calling thread would have to block.
+  // These four return false if the calling thread would have to block.
+  bool Prepare(MayBlock may_block) KIWI_REQUIRES(mu_);
   bool ApplyOne(const Committed& committed, MayBlock may_block) KIWI_REQUIRES(mu_);
   bool ApplyCommands(const Committed& committed, MayBlock may_block) KIWI_REQUIRES(mu_);
   bool MaybeBeginCheckpoint(MayBlock may_block) KIWI_REQUIRES(mu_);
   void InstallSnapshot(const SnapshotMeta& meta, SnapshotStage& stage) KIWI_REQUIRES(mu_);
+  bool CheckpointDue() const KIWI_REQUIRES(mu_);
+  void Track(const Entry& entry) KIWI_REQUIRES(mu_);
+  bool MarkDue() const KIWI_REQUIRES(mu_);
+  Status StoreMark() KIWI_REQUIRES(mu_);
+  bool may_apply() const KIWI_REQUIRES(mu_) { return mark_stored_ && tracker_.may_apply(); }
+  // Returns true if the next entry to apply was passed over.
+  bool MustReread() const KIWI_REQUIRES(mu_);
+  void Reread() KIWI_REQUIRES(mu_);
 
   const NodeOptions& options_;
   const Parts parts_;
@@ -74,6 +91,8 @@ class ApplyScheduler {
   std::deque<Committed> applying_ KIWI_GUARDED_BY(mu_);
   bool mid_entry_ KIWI_GUARDED_BY(mu_) =
       false;  // A net loop has left the first entry half applied.
+  PoisonTracker tracker_ KIWI_GUARDED_BY(mu_);
+  bool mark_stored_ KIWI_GUARDED_BY(mu_) = false;
   Checkpointer::Growth since_checkpoint_ KIWI_GUARDED_BY(mu_);
 };
 

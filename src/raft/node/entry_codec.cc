@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "base/coding.h"
+#include "base/numbers.h"
 
 namespace kiwi::raft {
 namespace {
@@ -35,7 +36,43 @@ bool ReadTraces(std::string_view* in, std::vector<EntryTrace>* traces) {
   });
 }
 
+std::string EncodeVoid(std::string_view position) {
+  const std::string_view args[] = {"_void", position};
+  std::string data;
+  AppendEnvelope({.time = {}}, &data);
+  AppendCommand(/*db=*/0, args, &data);
+  return data;
+}
+
 }  // namespace
+
+std::optional<RecordPosition> RecordPosition::Parse(std::string_view text) {
+  const size_t colon = text.find(':');
+  RecordPosition position;
+  if (colon == std::string_view::npos || !ParseUint64(text.substr(0, colon), &position.index) ||
+      !ParseUint64(text.substr(colon + 1), &position.record)) {
+    return std::nullopt;
+  }
+  return position;
+}
+
+std::string RecordPosition::ToString() const {
+  return std::to_string(index) + ":" + std::to_string(record);
+}
+
+Payload MakeVoid(RecordPosition position) {
+  return std::make_shared<const std::string>(EncodeVoid(position.ToString()));
+}
+
+// Every entry passes through here, so only its first bytes are compared.
+std::optional<RecordPosition> ReadVoid(const Entry& entry) {
+  static const std::string kWithoutPosition = EncodeVoid("");
+  const std::string_view prefix(kWithoutPosition.data(), kWithoutPosition.size() - 1);
+  if (entry.type != EntryType::kNormal || !entry.bytes().starts_with(prefix)) return std::nullopt;
+  std::string_view in = entry.bytes().substr(prefix.size());
+  std::string_view position;
+  return GetLengthPrefixed(&in, &position) ? RecordPosition::Parse(position) : std::nullopt;
+}
 
 void AppendEnvelope(const Envelope& envelope, std::string* out) {
   const bool traced = !envelope.traces.empty();

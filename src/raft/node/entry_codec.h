@@ -15,7 +15,9 @@
 //                   of records take effect only if that user's record has this digest
 #pragma once
 
+#include <compare>
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <string>
 #include <string_view>
@@ -117,6 +119,22 @@ void AppendOrigin(const Origin& origin, std::string* out);
 void AppendTransactionHeader(std::span<const WatchedKey> watches, size_t command_count,
                              std::string* out);
 void AppendCommandBody(uint64_t db, ArgSpan args, std::string* out);
+
+// Identifies a command or transaction in the log. People read and write it as INDEX:RECORD.
+struct RecordPosition {
+  LogIndex index = 0;   // 0: no record.
+  uint64_t record = 0;  // The number of earlier commands and transactions in the entry.
+
+  static std::optional<RecordPosition> Parse(std::string_view text);
+  std::string ToString() const;
+  friend auto operator<=>(const RecordPosition&, const RecordPosition&) = default;
+};
+
+// Returns the data of the entry that voids a record (poison_tracker.h). It has no time, because its leader has not
+// applied the entries before it.
+Payload MakeVoid(RecordPosition position);
+// Returns the record that the entry voids, if it is such an entry.
+std::optional<RecordPosition> ReadVoid(const Entry& entry);
 
 // Reads one record after the other. Views point into the input. Reuse a reader to avoid
 // allocations.

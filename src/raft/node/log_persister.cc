@@ -85,7 +85,7 @@ void LogPersister::Run() {
     if (writer.Acquire()) Drive(Owner::kLogThread);
     if (NsSince(turn_begin) >= kTurnNs) {
       turn_begin = Ticks::Now();
-      parts_.applier->LookForDueCheckpoint();
+      parts_.applier->LookForDueWork();
       if (const Status status = check_storage_(); !status.ok()) driver.SetStorageStatus(status);
     }
     const int64_t now_ns = parts_.clock->MonotonicNs();

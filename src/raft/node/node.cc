@@ -32,7 +32,11 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                          .reads = &reads_,
                          .writer = &writer_,
                          .schedule_apply = [this](bool fast) { schedule_apply_(fast); }}),
+      poison_(options_, &driver_, &applied_, clock),
       applier_(options_, {.machine = machine,
+                          .log = log,
+                          .identity = &identity_,
+                          .poison = &poison_,
                           .entry_clock = &entry_clock_,
                           .applied = &applied_,
                           .checkpoints = &checkpoints_,
@@ -55,10 +59,12 @@ void Node::SetPeers(Peers* peers) {
   peers_ = peers;
   proposer_.SetPeers(peers);
   replicas_.SetPeers(peers);
+  poison_.SetPeers(peers);
 }
 
 Status Node::Start() {
   KIWI_RETURN_IF_ERROR(driver_.Open(peers_));
+  if (Status opened = applier_.Open(); !opened.ok() && !poison_.holds()) return opened;
   KIWI_RETURN_IF_ERROR(persister_.Start(peers_));
   KIWI_RETURN_IF_ERROR(checkpoints_.Start(
       {.written = [this](const SnapshotMeta& meta) { return persister_.OnCheckpointWritten(meta); },
@@ -70,7 +76,7 @@ Status Node::Start() {
   return fetcher_.Start([this] { driver_.Update([](Core& core) { core.OnEntriesFetched(); }); });
 }
 
-// Returns once this node leads and has applied its log, or as soon as it is not the only voter.
+// Returns once this node leads and has applied its log, or as soon as it is not the only voter or needs help.
 Status Node::ServeAlone() {
   const LogIndex replay_from = applied_index();
   for (;;) {
@@ -81,13 +87,13 @@ Status Node::ServeAlone() {
       alone = core.votes_alone() && !core.log_maybe_truncated();
       last_index = core.last_index();
     });
-    if (!alone) return {};
+    if (!alone || poison_.waits()) return {};
     if (ReadAllowed() && applied_index() >= last_index) break;
     if (storage_failed())
       return {StatusCode::kIo, "cannot write this node's vote to the Raft log: " + storage_error()};
     persister_.Flush();
     applier_.ApplyAll();
-    if (!is_leader()) std::this_thread::sleep_for(std::chrono::milliseconds(1));
+    if (!is_leader() || poison_.holds()) std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
   KIWI_LOG(kInfo, "this node leads, as the only voter node={} applied={} replayed={}", id(),
            applied_index(), applied_index() - replay_from);
@@ -101,6 +107,7 @@ void Node::RunTicks() {
     const bool disk_works = !storage_failed() && writer_.sync_age_ns() < options_.leader_wait_ns();
     proposer_.Tick(/*catching_up=*/disk_works && applied_index() < reads_.commit_index());
     handover_.Tick();
+    poison_.Tick();
   }
 }
 
@@ -184,6 +191,7 @@ NodeStatus Node::GetStatus() const {
   if (const Status storage = driver_.storage_status(); !storage.ok())
     status.storage_error = storage.ToString();
   status.applied_index = applied_index();
+  status.stuck = poison_.holds();
   status.log_identity_verified = identity_.verified();
   status.repairing = status.log_maybe_truncated || damage_.unhealed.load();
   status.damage_found = damage_.found.load();

@@ -6,6 +6,7 @@
 //   ApplyScheduler    applies committed entries, and begins the checkpoints that the Checkpointer writes
 //   ReadIndexTracker  decides when reads are linearizable
 //   ReplicaProgress   counts the members that have a write
+//   PoisonResolver    gets the cluster past a record that no node can apply
 //   Handover          passes the leadership on
 //
 // The tick thread and the transport's thread never wait for the disk, so heartbeats leave whatever it does.
@@ -26,6 +27,7 @@
 #include "raft/node/handover.h"
 #include "raft/node/log_fetcher.h"
 #include "raft/node/log_persister.h"
+#include "raft/node/poison_resolver.h"
 #include "raft/node/proposer.h"
 #include "raft/node/raft_driver.h"
 #include "raft/node/replica_progress.h"
@@ -65,6 +67,7 @@ struct NodeStatus {
   uint64_t forwarded_bytes = 0;
   bool log_maybe_truncated = false;
   bool diverged = false;  // The node keeps committed entries that its leader lacks.
+  bool stuck = false;     // The node applies no commands because of a poison record.
   bool log_identity_verified = true;
   bool repairing = false;  // The node has lost data or has a damaged file, and is not healed yet.
   uint64_t damage_found = 0;
@@ -87,8 +90,9 @@ class Node {
   // Call this before Start, unless the node has no cluster. `peers` must outlive the node's threads.
   void SetPeers(Peers* peers);
 
-  // Opens the core and starts the threads. The only voter of a cluster also elects itself and applies its whole log, which
-  // takes an election timeout if another node may hold a lease. Returns kConfig if the log names others but there are no peers.
+  // Opens the core and starts the threads. The only voter of a cluster also elects itself and applies its whole log, unless
+  // it is stuck. That takes an election timeout if another node may hold a lease.
+  // Returns kConfig if the log names others but there are no peers.
   Status Start();
   // Fails queued proposals with kShutdown, finishes the appended ones if it can, and syncs the log.
   void Stop();
@@ -140,6 +144,8 @@ class Node {
   Checkpointer& checkpoints() { return checkpoints_; }
   ReplicaProgress& replicas() { return replicas_; }
   Handover& handover() { return handover_; }
+  PoisonResolver& poison() { return poison_; }
+  const PoisonResolver& poison() const { return poison_; }
   LogIdentity& log_identity() { return identity_; }
   DamageStats& damage() { return damage_; }
   LogWriter& log_writer() { return writer_; }
@@ -165,6 +171,7 @@ class Node {
   ReadIndexTracker reads_;
   Proposer proposer_;
   RaftDriver driver_;
+  PoisonResolver poison_;
   ApplyScheduler applier_;
   LogPersister persister_;
   ReplicaProgress replicas_;

@@ -30,6 +30,8 @@ class Peers {
   virtual void TellTime(int64_t /*leader_us*/) {}
   // Asks a member how much of its log is on its disk. An answer goes to ReplicaProgress::OnSyncedTold.
   virtual void AskSynced(NodeId /*peer*/, LogIndex /*wanted*/) {}
+  // Sends an encoded PoisonReport, which may be lost. It goes to PoisonResolver::OnReport.
+  virtual void SendPoisonReport(NodeId /*peer*/, const std::string& /*report*/) {}
   // Returns the index after which the receiver of a snapshot will need entries, or kNoLimit if no snapshot is
   // being sent.
   virtual LogIndex WantedLogEnd() const { return kNoLimit; }

@@ -454,13 +454,13 @@ void RaftDriver::TakeCommitted(std::deque<Committed>* out) {
   out->swap(committed_);
 }
 
-PendingActions RaftDriver::OnApplied() {
+PendingActions RaftDriver::OnApplied(LogIndex index) {
   MutexLock lock(mu_);
-  core_->OnApplied(parts_.applied->index());
+  core_->OnApplied(index);
   return ProcessReady();
 }
 
-void RaftDriver::ApplyConfChange(const Entry& entry) {
+bool RaftDriver::ApplyConfChange(const Entry& entry) {
   const Result<ConfChange> change = DecodeConfChange(entry.bytes());
   KIWI_CHECK(change.ok(), "a committed membership change does not decode");
   MutexLock lock(mu_);
@@ -468,14 +468,16 @@ void RaftDriver::ApplyConfChange(const Entry& entry) {
   if (!next.ok()) {
     KIWI_LOG(kWarn, "ignored a membership change that is no longer valid index={} error=\"{}\"",
              entry.index, next.status().ToString());
-    return;
+    return false;
   }
-  if (next->index <= membership_.index) return;  // The change was applied before a restart.
+  if (next->index <= membership_.index) return false;  // The change was applied before a restart.
+  const bool removed = membership_.HasRole(core_->id()) && !next->HasRole(core_->id());
   SetMembership(*next);
   log_work_.AddMembership(*next);  // The peers hear of it once it is durable.
   PublishLease();                  // This must happen before a new member can acknowledge a write.
   KIWI_LOG(kInfo, "membership changed index={} voters={} learners={}", entry.index,
            membership_.voters.size(), membership_.learners.size());
+  return removed;
 }
 
 void RaftDriver::OnSnapshotInstalled(const SnapshotMeta& meta) {

@@ -131,10 +131,11 @@ class RaftDriver {
   // --- Only the thread that applies entries calls these. ---
   // Swaps the committed entries with the empty `out`.
   void TakeCommitted(std::deque<Committed>* out) KIWI_EXCLUDES(mu_);
-  void ApplyConfChange(const Entry& entry) KIWI_EXCLUDES(mu_);
+  // Returns true if the change has removed this node.
+  bool ApplyConfChange(const Entry& entry) KIWI_EXCLUDES(mu_);
   void OnSnapshotInstalled(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
-  // Tells the core of the applied index. The caller must Dispatch the result.
-  PendingActions OnApplied() KIWI_EXCLUDES(mu_);
+  // Tells the core that the entries up to `index` are applied or passed over. The caller must Dispatch the result.
+  PendingActions OnApplied(LogIndex index) KIWI_EXCLUDES(mu_);
 
  private:
   PendingActions ProcessReady() KIWI_REQUIRES(mu_);

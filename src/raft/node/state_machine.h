@@ -11,6 +11,7 @@
 #include "base/status.h"
 #include "raft/core/types.h"
 #include "raft/node/entry_codec.h"
+#include "raft/node/poison_tracker.h"
 #include "raft/node/proposal.h"
 #include "raft/node/snapshot.h"
 
@@ -57,6 +58,16 @@ class StateMachine {
   virtual bool Receiving() const { return false; }
   // Makes RunCheckpoint return kAborted soon, because the node stops. Any thread may call this.
   virtual void CancelCheckpoint() {}
+
+  // --- Without the following methods, a poison record stops the node at every start. They are called like Apply. ---
+
+  // Stores rule.idle durably, and keeps the rule for a failure in Apply. After an error the node applies nothing, and
+  // calls again.
+  virtual Status StoreMark(const MarkRule& /*rule*/) { return {}; }
+  // Describes the record with this number.
+  virtual RecordSummary Summarize(const Entry& /*entry*/, uint64_t /*record*/) const { return {}; }
+  // Makes Apply skip a record of a later entry.
+  virtual void Void(RecordPosition /*position*/) {}
 
   // --- Without the following methods, a node that lags behind the log cannot catch up. ---
 

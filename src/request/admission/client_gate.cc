@@ -8,6 +8,7 @@ namespace kiwi::request {
 // also closes the connection, which makes them look for another node.
 std::string ClientGate::Error() const {
   if (Has(kDiverged)) return "LOADING This node's data differ from its cluster's; use another node";
+  if (!removed() && Has(kStuck)) return "LOADING This node is stuck at a record; see RAFT.STATUS";
   if (!removed() && Has(kNoShardOptions)) return std::string(kNotAShardError);
   if (!removed() && Has(kNoShardData)) return "LOADING This node lacks the data of its shard";
   if (!removed()) return "LOADING Kiwi is joining a cluster and has not received its data yet";
@@ -20,6 +21,7 @@ std::string ClientGate::Error() const {
 std::string ClientGate::Explain() const {
   if (Has(kDiverged)) return "this node's data differ from those of its cluster";
   if (removed()) return "this node was removed from its cluster";
+  if (Has(kStuck)) return "this node is stuck at a record";
   if (Has(kNoShardOptions)) return "this node is part of a shard, but lacks cluster-enabled yes";
   if (Has(kNoShardData))
     return "a sharded cluster expects a shard here, whose data this node lacks";

@@ -1,7 +1,7 @@
 // The gate refuses commands before this node has joined its cluster, after it was removed, and while
-// its data have diverged. As in
-// Redis, it lets commands that need no data pass (INFO, RAFT.STATUS …). These are the commands
-// flagged `loading`, or `stale` on a removed node. The authorizer may still refuse them.
+// it is stuck or its data have diverged. As in Redis, it lets commands that need no data pass (INFO,
+// RAFT.STATUS …). These are the commands flagged `loading`, or `stale` on a removed node. The
+// authorizer may still refuse them.
 #pragma once
 
 #include <atomic>
@@ -26,6 +26,7 @@ class ClientGate {
     kNoShardData =
         1u << 4,  // Other nodes take this one for a member of a shard, but it has no such data.
     kNoShardOptions = 1u << 5,  // The node has a shard's data, but not the options to serve them.
+    kStuck = 1u << 6,           // The node applies no commands because of a poison record.
     kDiverged = 1u << 7,        // The node's data differ from those of its cluster.
   };
 

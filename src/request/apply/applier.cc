@@ -7,9 +7,9 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
+#include "commands/keys/once.h"
 #include "datadir/checkpoint_host.h"
 #include "datadir/snapshot_keeper.h"
-#include "fault/poison.h"
 #include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/write_checksum.h"
@@ -47,14 +47,26 @@ std::string ValidateWrite(const Command* command, Args args, uint64_t feature_le
   return CommandTable::ArityOk(*command, args.size()) ? "" : CommandTable::ArityError(*command);
 }
 
+bool IsNumbered(raft::RecordKind kind) {
+  return kind == raft::RecordKind::kCommand || kind == raft::RecordKind::kTransaction;
+}
+
+// Returns the commands of the record at which `reader` stands.
+std::vector<Args> CallsOf(const raft::RecordReader& reader) {
+  if (reader.kind() == raft::RecordKind::kCommand) return {reader.command().args};
+  const raft::TransactionRecord& transaction = reader.transaction();
+  std::vector<Args> calls;
+  calls.reserve(transaction.command_count);
+  for (size_t i = 0; i < transaction.command_count; ++i)
+    calls.emplace_back(transaction.commands[i].args);
+  return calls;
+}
+
 }  // namespace
 
 uint64_t CountRecords(std::string_view records) {
   uint64_t count = 0;
-  for (raft::RecordReader reader; reader.Next(&records);) {
-    count += reader.kind() == raft::RecordKind::kCommand ||
-             reader.kind() == raft::RecordKind::kTransaction;
-  }
+  for (raft::RecordReader reader; reader.Next(&records);) count += IsNumbered(reader.kind());
   return count;
 }
 
@@ -67,7 +79,9 @@ bool GuardHolds(const raft::Guard& guard, const keyspace::Records& records,
 
 Applier::Applier(keyspace::Keyspace* keyspace, keyspace::Checkpointer* checkpointer,
                  datadir::SnapshotKeeper* snapshots, const raft::EntryTime& clock)
-    : keyspace_(keyspace), checkpointer_(checkpointer), snapshots_(snapshots), clock_(clock) {}
+    : keyspace_(keyspace), checkpointer_(checkpointer), snapshots_(snapshots), clock_(clock) {
+  RefreshBans();
+}
 
 Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
                       MayBlock may_block) {
@@ -84,14 +98,16 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
                                          .log_index = entry.index},
                               .seed = envelope.seed,
                               .feature_level = envelope.feature_level}};
+    RefreshBans();
     if (planting_.load(std::memory_order_relaxed)) [[unlikely]]
       WritePlantedKey();
   }
-  watch_.BeginEntry(entry.index);
+  watch_.BeginEntry(entry.index, entry.term);
   const Status status = ApplyRecords(records, local);
-  ApplyWatch::EndEntry();
+  watch_.EndEntry();
   if (status.code() != StatusCode::kBusy) {
     progress_.index = 0;
+    RefreshBans();
     keyspace_->checksum().EndEntry(entry.index, entry.term);
   }
   ServeBlocked(nullptr);
@@ -142,6 +158,7 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
   size_t not_prefetched = records.size();
   for (;; progress_.replayed = all.size() - records.size()) {
     if (records.size() <= not_prefetched) not_prefetched = PrefetchRecords(records);
+    const std::string_view rest = records;
     if (!reader_.Next(&records)) return reader_.status();
     if (reader_.kind() == raft::RecordKind::kGuard) {
       const raft::Guard& guard = reader_.guard();
@@ -162,16 +179,19 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
       static_cast<LocalProposal*>(ours)->ApplyLocal(*this, position);
       continue;
     }
-    KIWI_RETURN_IF_ERROR(ReplayRecord(position));
+    KIWI_RETURN_IF_ERROR(ReplayRecord(position, rest.substr(0, rest.size() - records.size())));
     EndRecord(nullptr);
   }
 }
 
-Status Applier::ReplayRecord(ApplyPosition& position) {
-  if (skipped_.contains({.index = progress_.index, .record = position.ordinal})) [[unlikely]] {
+Status Applier::ReplayRecord(ApplyPosition& position, std::string_view bytes) {
+  const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
+  if (here.index == stop_.index && here >= stop_) [[unlikely]] {
     ++position.ordinal;
     return {};
   }
+  if (voided_.contains(here)) [[unlikely]]
+    return SkipVoided(position, bytes);
   if (reader_.kind() == raft::RecordKind::kTransaction)
     return ReplayTransaction(position, reader_.transaction());
   const raft::CommandRecord& record = reader_.command();
@@ -183,6 +203,74 @@ Status Applier::ReplayRecord(ApplyPosition& position) {
   ReplyWriter reply = DiscardedReply();
   return RunWrite(position, *command, record.args, record.db, reply, &unread_) ? Status()
                                                                                : WouldWait();
+}
+
+// The checksum restarts, because entries with the checksum of a node that finished the record may follow.
+Status Applier::SkipVoided(ApplyPosition& position, std::string_view bytes) {
+  const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
+  const std::vector<Args> calls = CallsOf(reader_);
+  {
+    keyspace::StripeSet all;
+    all.AddAll();
+    const StripeLock lock(*keyspace_, all, LockMode::kExclusive, may_block_);
+    if (!lock.held()) return WouldWait();
+    commands::Bans bans(records().Find(commands::kBansRecord));
+    bans.Add(here.ToString(), calls);
+    keyspace_->records().Set(commands::kBansRecord, bans.Encode());
+    keyspace_->checksum().Restart(here.index);
+  }
+  RefreshBans();
+  voided_.erase(here);
+  ++position.ordinal;
+  const std::string name = commands::NameOfRecord(calls);
+  KIWI_LOG(kError, "skipped a voided record, and banned its call position={} command={}",
+           here.ToString(), name);
+  if (path_.on_void) path_.on_void(here, name, bytes);
+  return {};
+}
+
+raft::RecordSummary Applier::Summarize(const raft::Entry& entry, uint64_t record) const {
+  std::string_view in = entry.bytes();
+  raft::Envelope envelope;
+  if (!raft::ReadEnvelope(&in, &envelope).ok()) in = {};
+  for (raft::RecordReader reader; reader.Next(&in);) {
+    if (!IsNumbered(reader.kind()) || record-- != 0) continue;
+    const std::vector<Args> calls = CallsOf(reader);
+    const Command* const command = reader.kind() == raft::RecordKind::kCommand
+                                       ? CommandTable::Get().Find(commands::InnerArgs(calls[0]))
+                                       : nullptr;
+    return {.command = commands::NameOfRecord(calls),
+            .internal = command != nullptr && command->Is(commands::kInternal) &&
+                        !command->Is(commands::kScript)};
+  }
+  return {.command = "unknown", .internal = true};
+}
+
+// All nodes call this at the same points of the log, so they refuse the same calls.
+void Applier::RefreshBans() {
+  keyspace::Records::Text text = records().Find(commands::kBansRecord);
+  if (text == bans_text_) [[likely]]
+    return;
+  bans_ = commands::Bans(text);
+  bans_text_ = text;
+  MutexLock lock(bans_mu_);
+  published_bans_ = std::move(text);
+}
+
+commands::Bans Applier::bans() const {
+  MutexLock lock(bans_mu_);
+  return commands::Bans(published_bans_);
+}
+
+std::string Applier::RefuseBanned(const Request& exec) const {
+  if (bans_.empty() || !exec.transaction->queue.has_write()) [[likely]]
+    return {};
+  std::string record;
+  exec.transaction->AppendRecord(&record);
+  std::string_view in = record;
+  raft::RecordReader reader;
+  KIWI_CHECK(reader.Next(&in), "a transaction does not decode");
+  return bans_.Refusal(CallsOf(reader));
 }
 
 ReplyWriter Applier::DiscardedReply() {
@@ -221,31 +309,38 @@ Status Applier::ReplayTransaction(ApplyPosition& position, const raft::Transacti
   // The transaction uses up an ordinal even if it aborts.
   const uint64_t ordinal = position.ordinal++;
   const uint64_t seed = CommandSeed(position.seed, ordinal);
+  if (!bans_.empty() && !bans_.Refusal(CallsOf(reader_)).empty()) return {};
+  watch_.BeginRecord(ordinal, kExecName);
+  RunTransaction(record, resolved, position.access, seed);
+  watch_.EndRecord();
+  return {};
+}
+
+void Applier::RunTransaction(const raft::TransactionRecord& record,
+                             std::span<const Command* const> resolved,
+                             const keyspace::AccessContext& access, uint64_t seed) {
   for (const raft::WatchedKey& watch : record.watches) {
-    if (WatchedKeyChanged(*keyspace_, position.access, watch)) return {};
+    if (WatchedKeyChanged(*keyspace_, access, watch)) return;
   }
-  commands::TransactionEstimate estimate(*keyspace_, position.access);
+  commands::TransactionEstimate estimate(*keyspace_, access);
   for (size_t i = 0; i < resolved.size(); ++i) {
     const raft::CommandRecord& write = record.commands[i];
     if (resolved[i] == nullptr) continue;
-    if (!estimate.Add(*resolved[i], write.args, static_cast<int64_t>(write.db))) return {};
+    if (!estimate.Add(*resolved[i], write.args, static_cast<int64_t>(write.db))) return;
   }
   commands::Budget budget(*keyspace_);
-  watch_.BeginRecord(ordinal, kExecName);
   for (size_t i = 0; i < resolved.size(); ++i) {
     if (resolved[i] == nullptr) continue;
     ReplyWriter reply = DiscardedReply();
     CallHandler(*keyspace_, *resolved[i],
                 {.args = record.commands[i].args,
                  .db = static_cast<int64_t>(record.commands[i].db),
-                 .access = position.access,
+                 .access = access,
                  .seed = CommandSeed(seed, i),
                  .deferred = &unread_,
                  .budget = &budget},
                 reply);
   }
-  watch_.EndRecord();
-  return {};
 }
 
 // Returns the same result on all nodes, even if their builds differ.
@@ -297,18 +392,26 @@ bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args arg
                         holds_all_ ? keyspace::StripeSet() : CommandTable::Stripes(command, args),
                         LockMode::kExclusive, may_block_);
   if (!lock.held()) return false;
-  watch_.BeginRecord(position.ordinal, command.full_name.c_str());
-  if (poisoned_) [[unlikely]]
-    fault::RunPoison(args);
-  const uint64_t seed = CommandSeed(position.seed, position.ordinal++);
-  CallHandler(*keyspace_, command,
-              {.args = args,
-               .db = static_cast<int64_t>(db_index),
-               .access = position.access,
-               .seed = seed,
-               .client_id = client_id,
-               .deferred = deferred},
-              reply);
+  const uint64_t ordinal = position.ordinal++;
+  const auto run = [&](Args call) {
+    CallHandler(*keyspace_, command,
+                {.args = call,
+                 .db = static_cast<int64_t>(db_index),
+                 .access = position.access,
+                 .seed = CommandSeed(position.seed, ordinal),
+                 .client_id = client_id,
+                 .deferred = deferred},
+                reply);
+  };
+  const std::string refusal = bans_.empty() ? std::string() : bans_.Refusal({&args, 1});
+  watch_.BeginRecord(ordinal, command.full_name.c_str());
+  if (refusal.empty()) [[likely]] {
+    run(args);
+  } else if (args[0] == commands::kLoggedOnce) {
+    run(commands::RefusedOnceArgs(args, refusal));  // An earlier attempt may have left a receipt.
+  } else {
+    reply.Error(refusal);
+  }
   watch_.EndRecord();
   return true;
 }
@@ -462,9 +565,10 @@ bool Applier::ApplyExec(ApplyPosition& position, Batch& batch, const Request& re
   const StripeLock lock(*keyspace_, request.transaction->Stripes(),
                         writes ? LockMode::kExclusive : LockMode::kShared, may_block_);
   if (!lock.held()) return false;
+  const std::string refusal = RefuseBanned(request);
   if (writes) watch_.BeginRecord(position.ordinal, kExecName);
   path_.transactions->Run(batch, request, position.access,
-                          CommandSeed(position.seed, position.ordinal), reply);
+                          CommandSeed(position.seed, position.ordinal), reply, refusal);
   watch_.EndRecord();
   // A transaction without writes has no record, so the other nodes do not count it.
   if (writes) ++position.ordinal;
@@ -517,6 +621,7 @@ Result<std::unique_ptr<raft::SnapshotStage>> Applier::StageSnapshot() {
 Status Applier::InstallSnapshot(raft::SnapshotStage& stage) {
   KIWI_RETURN_IF_ERROR(snapshots_->InstallSnapshot(stage));
   AdvanceClock(stage.clock());
+  RefreshBans();
   ServeBlocked(nullptr);
   keyspace_->TellEntryApplied();
   connection::PushQueue::Wake();

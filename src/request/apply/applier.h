@@ -12,6 +12,7 @@
 #include <string>
 #include <string_view>
 
+#include "commands/admin/bans.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"
 #include "keyspace/checkpoint.h"
@@ -67,6 +68,8 @@ class Applier final : public raft::StateMachine {
     MemoryLimiter* memory = nullptr;
     CommandRecorder* recorder = nullptr;
     pubsub::Pubsub* pubsub = nullptr;
+    // Receives the name and the bytes of each voided record that is skipped. It may block.
+    std::function<void(raft::RecordPosition, std::string_view, std::string_view)> on_void;
   };
   // A node that serves clients calls this before it starts.
   void Connect(const RequestPath& path) { path_ = path; }
@@ -76,17 +79,20 @@ class Applier final : public raft::StateMachine {
     node_id_ = self;
     forwarded_ = forwarded;
   }
-  // Call this before the node starts. Writes then pass through fault::RunPoison.
-  void EnablePoison() { poisoned_ = true; }
-  // Leaves out these records when it replays entries. Only an offline replay may use this, because a
+  // Leaves out this record and the rest of its entry. Only an offline replay may use this, because a
   // node would differ from its peers.
-  void Skip(std::set<RecordPosition> records) { skipped_ = std::move(records); }
+  void StopAt(raft::RecordPosition position) { stop_ = position; }
+  // Returns the bans as of the last entry. Any thread may call this, and it never waits for an entry.
+  commands::Bans bans() const KIWI_EXCLUDES(bans_mu_);
   ApplyWatch& watch() { return watch_; }
   // Returns the time of the last applied entry. Only the applying thread may call this.
   const raft::EntryTime& clock() const { return clock_; }
 
   Status Apply(const raft::Entry& entry, std::span<raft::Proposal* const> local,
                MayBlock may_block) override;
+  Status StoreMark(const raft::MarkRule& rule) override { return watch_.Store(rule); }
+  raft::RecordSummary Summarize(const raft::Entry& entry, uint64_t record) const override;
+  void Void(raft::RecordPosition position) override { voided_.insert(position); }
   bool BeginCheckpoint(const raft::SnapshotMeta& meta, MayBlock may_block) override;
   Status RunCheckpoint(const raft::CheckpointPace& pace) override;
   uint64_t StateBytes() const override { return keyspace_->memory_bytes(); }
@@ -147,8 +153,12 @@ class Applier final : public raft::StateMachine {
   Status ApplyRecords(std::string_view records, std::span<raft::Proposal* const> local);
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
   Status Replay(ApplyPosition& position, std::string_view records);
-  // Applies the command or transaction at which reader_ stands.
-  Status ReplayRecord(ApplyPosition& position);
+  // Applies the command or transaction at which reader_ stands, and which consists of `bytes`.
+  Status ReplayRecord(ApplyPosition& position, std::string_view bytes);
+  Status SkipVoided(ApplyPosition& position, std::string_view bytes);
+  void RefreshBans() KIWI_EXCLUDES(bans_mu_);
+  // Returns the error with which a ban refuses the transaction, or an empty string.
+  std::string RefuseBanned(const Request& exec) const;
   // Returns true if this thread must not wait, but its next change may have to write checkpoint
   // data first.
   bool MustLeave() const { return may_block_ == MayBlock::kNo && checkpointer_->FallsBehind(); }
@@ -171,6 +181,10 @@ class Applier final : public raft::StateMachine {
   void ServeBlocked(Batch* cause);
   bool RemoveKeys(ApplyPosition& position, Batch& batch);
   Status ReplayTransaction(ApplyPosition& position, const raft::TransactionRecord& record);
+  // `resolved` has the command of each write, or null if it cannot run.
+  void RunTransaction(const raft::TransactionRecord& record,
+                      std::span<const commands::Command* const> resolved,
+                      const keyspace::AccessContext& access, uint64_t seed);
 
   keyspace::Keyspace* const keyspace_;
   keyspace::Checkpointer* const checkpointer_;
@@ -178,8 +192,9 @@ class Applier final : public raft::StateMachine {
   RequestPath path_;
   raft::NodeId node_id_ = raft::kNoNode;
   raft::ForwardedProposals* forwarded_ = nullptr;
-  bool poisoned_ = false;
-  std::set<RecordPosition> skipped_;
+  raft::RecordPosition stop_;
+  mutable Mutex bans_mu_;
+  keyspace::Records::Text published_bans_ KIWI_GUARDED_BY(bans_mu_);
   ApplyWatch watch_;
   std::atomic<bool> planting_{false};
   // The node's apply lock guards the following fields.
@@ -187,6 +202,9 @@ class Applier final : public raft::StateMachine {
   MayBlock may_block_ = MayBlock::kYes;  // Says whether the applying thread may block.
   bool holds_all_ = false;               // An AllStripes object holds the locks.
   Progress progress_;
+  std::set<raft::RecordPosition> voided_;
+  keyspace::Records::Text bans_text_;  // Equals published_bans_, and needs no lock.
+  commands::Bans bans_;
   raft::RecordReader reader_;
   raft::RecordReader ahead_;  // PrefetchRecords reads ahead with this reader.
   std::string discarded_replies_;

@@ -1,59 +1,100 @@
-// Names the command in which the applier hangs or dies, so that an operator can skip it
-// (docs/guides/salvage.md). The applier pays three plain stores per command. A thread of this class
-// looks at them ten times a second, and a signal handler reads them when the applying thread crashes.
+// Notices that the applier crashes or hangs in a record, stores the mark that names the record, and restarts the process
+// (raft/node/poison_tracker.h).
+//
+// The applier pays a few plain stores per record. A signal handler reads them when the applying thread crashes. A thread
+// of this class looks at them ten times a second, and ends a hang by a signal to the applying thread. So in both cases
+// the record cannot finish after the mark is written.
+//
+// A kill for lack of memory runs no handler. So the thread also marks a slow record in advance. If a run did not get
+// through its replay, the next one marks every record of the replay in advance. Neither kind of mark is a proof.
 #pragma once
 
+#include <sys/types.h>
+
 #include <atomic>
-#include <compare>
 #include <csignal>
 #include <cstdint>
+#include <ctime>
+#include <functional>
 #include <optional>
 #include <string>
 #include <thread>
+#include <vector>
 
-#include "base/clock.h"
 #include "base/mutex.h"
+#include "base/status.h"
+#include "raft/node/poison_tracker.h"
 
 namespace kiwi::request {
 
-// Identifies a command or transaction in the log. People read and write it as INDEX:RECORD.
-struct RecordPosition {
-  uint64_t index = 0;   // This is the index of the entry.
-  uint64_t record = 0;  // The entry has this many commands and transactions before this one.
-
-  friend auto operator<=>(const RecordPosition&, const RecordPosition&) = default;
-};
-
-// This file in the data directory names a slow or crashed command. It outlives even SIGKILL.
 inline constexpr char kApplyMarkFileName[] = "apply-mark";
 
-// Returns "position=INDEX:RECORD command=NAME" if the last run in `dir` ended inside a command, or else
-// an empty string.
-std::string ReadApplyMark(const std::string& dir);
+struct StoredMark {
+  raft::ApplyMark mark;
+  bool replaying = false;  // The run had not yet applied the log with which it started.
+  std::string command;
+
+  // Returns "position=INDEX:RECORD command=NAME".
+  std::string Describe() const;
+};
+
+// A file that is missing or damaged, or belongs to another log, counts as an empty mark.
+StoredMark ReadApplyMark(const std::string& dir, uint64_t incarnation);
+// Removes the file durably, if there is one.
+Status RemoveApplyMark(const std::string& dir);
 
 class ApplyWatch {
  public:
+  // Node state that the watching thread samples.
+  struct Probe {
+    raft::LogIndex applied = 0;
+    int64_t processor_ms_max = 0;    // No record within its budget computes this long.
+    bool writes_checkpoint = false;  // A record may then wait for the disk.
+  };
+
   ApplyWatch() = default;
   ~ApplyWatch();
   ApplyWatch(const ApplyWatch&) = delete;
   ApplyWatch& operator=(const ApplyWatch&) = delete;
 
-  // Logs the mark that the last run left in `dir`, starts the thread, and installs the process's
-  // handlers of fatal signals. With an empty `dir`, no mark is kept. Call this at most once, before
-  // the first entry. `clock` must outlive the watch.
-  void Start(const std::string& dir, Clock* clock);
+  // Returns the mark of the last run, and keeps marks in `dir` from now on. Without this call, the watch only reports.
+  raft::ApplyMark Open(const std::string& dir, uint64_t incarnation, raft::LogIndex last_index);
+  // Starts the thread, and installs the process's signal handlers. Call this at most once, before the first entry.
+  // `restart_args` is the argv with which this program is executed after a failure.
+  void Start(std::function<Probe()> probe = nullptr, std::vector<std::string> restart_args = {});
+  // Makes a later failure end the process, because it is shutting down. Any thread may call this.
+  void CancelRestart() { restarts_ = false; }
+  // Ends the calls of `probe`.
+  void Stop() KIWI_EXCLUDES(mu_);
 
-  // The applying thread calls these four. `name` must live as long as the process.
-  void BeginEntry(uint64_t index);
+  // --- Only the thread that applies entries calls these. `name` must live as long as the process. ---
+  // See StateMachine::StoreMark.
+  Status Store(const raft::MarkRule& rule) KIWI_EXCLUDES(file_mu_);
+  void BeginEntry(raft::LogIndex index, raft::Term term);
   void BeginRecord(uint64_t record, const char* name) {
     record_.store(record, std::memory_order_relaxed);
+    if (tracing_) [[unlikely]]
+      Mark({.position = {.index = index_, .record = record}, .term = term_, .name = name});
     name_.store(name, std::memory_order_release);
   }
   void EndRecord() { name_.store(nullptr, std::memory_order_relaxed); }
-  static void EndEntry();
+  void EndEntry();
+
+  // Suspends the watch while the applying thread does something that is no part of the record, such as a read in a
+  // transaction. On other threads it does nothing.
+  class Suspension {
+   public:
+    Suspension();
+    ~Suspension();
+    Suspension(const Suspension&) = delete;
+    Suspension& operator=(const Suspension&) = delete;
+
+   private:
+    const char* const name_;
+  };
 
   struct Stall {
-    std::string command;  // It has the form "position=INDEX:RECORD command=NAME".
+    std::string command;  // "position=INDEX:RECORD command=NAME"
     int64_t ms = 0;
   };
   // Returns the command that has been running for a second or more. Any thread may call this.
@@ -61,26 +102,59 @@ class ApplyWatch {
 
  private:
   struct Sample {
-    RecordPosition position;
-    const char* name = nullptr;  // It is null between records.
+    raft::RecordPosition position;
+    raft::Term term = 0;
+    const char* name = nullptr;  // Null between records.
     bool operator==(const Sample&) const = default;
   };
 
-  static void OnFatalSignal(int number, siginfo_t* info, void* context);
+  static void OnSignal(int number, siginfo_t* info, void* context);
+  // Marks the record as failed for certain, and restarts the process. If it returns, the process must end: the
+  // file stays locked, so that the mark stays as it is.
+  void Fail(const Sample& sample) KIWI_NO_THREAD_SAFETY_ANALYSIS;
   Sample TakeSample() const;
-  void Run(Clock* clock);
+  void Run();
+  // Returns when the slow record has ended.
+  void Follow(const Sample& sample) KIWI_EXCLUDES(mu_, file_mu_);
   // Waits for the next look. Returns false if the thread is to end.
   bool Pause() KIWI_EXCLUDES(mu_);
   void SetStall(std::optional<Stall> stall) KIWI_EXCLUDES(mu_);
+  // Marks the record in advance. A sample without a name clears the mark.
+  void Mark(const Sample& sample) KIWI_EXCLUDES(file_mu_);
+  Status OpenAndSync() KIWI_REQUIRES(file_mu_);
   // A signal handler may call this.
-  void WriteMark(std::string_view text) const;
-  void RemoveMark() const;
+  bool Write(const raft::ApplyMark& mark, std::string_view command) const KIWI_REQUIRES(file_mu_);
 
-  std::atomic<uint64_t> index_{0};
+  // These are constant after Open and Start.
+  std::string dir_;
+  uint64_t incarnation_ = 0;
+  raft::LogIndex replay_end_ = 0;
+  raft::LogIndex trace_end_ = 0;  // The records up to this entry are marked in advance.
+  StoredMark last_run_;
+  std::function<Probe()> probe_;
+  std::vector<std::string> restart_args_;
+  std::vector<char*> restart_argv_;
+  std::thread thread_;
+  std::atomic<bool> restarts_{false};
+
+  // The applying thread writes these.
+  bool tracing_ = false;
+  std::atomic<raft::LogIndex> index_{0};
+  std::atomic<raft::Term> term_{0};
   std::atomic<uint64_t> record_{0};
   std::atomic<const char*> name_{nullptr};
-  std::string mark_path_;  // It is constant after Start.
-  std::thread thread_;
+  std::atomic<pid_t> thread_id_{0};
+  std::atomic<clockid_t> thread_clock_{0};
+
+  // The applying thread never holds this lock within a record, so its signal handler may take it.
+  mutable Mutex file_mu_;
+  int fd_ KIWI_GUARDED_BY(file_mu_) = -1;
+  raft::MarkRule rule_ KIWI_GUARDED_BY(file_mu_);
+  bool replaying_ KIWI_GUARDED_BY(file_mu_) = true;
+  std::atomic<bool> file_missing_{false};  // The thread tries to create it.
+  // The record that the thread has found to hang.
+  std::atomic<raft::LogIndex> hung_index_{0};
+  std::atomic<uint64_t> hung_record_{0};
 
   mutable Mutex mu_;
   CondVar stop_wanted_;

@@ -1,6 +1,8 @@
 #include "request/apply/engine.h"
 
 #include <algorithm>
+#include <cstdio>
+#include <fstream>
 #include <memory>
 #include <optional>
 #include <string>
@@ -34,6 +36,11 @@ constexpr uint64_t kSegmentsPerCheckpoint = 4;
 // A checkpoint is written and read in order, so its database needs little memory.
 constexpr size_t kStateBufferBytes = 16 << 20;
 constexpr size_t kStateCacheBytes = 4 << 20;
+// A record hangs once it has computed for longer than the sum of these. The slowest unit of work takes 25 ns, and a
+// command may read all data without charge.
+constexpr double kHangNsMin = 5e9;
+constexpr double kHangNsPerWork = 60;
+constexpr double kHangNsPerByte = 50;
 
 // Returns the applied index of the checkpoint in the state directory `name`, or 0 if there is none.
 uint64_t CheckpointIndex(const EngineOptions& options, const std::string& name) {
@@ -228,6 +235,8 @@ void Engine::CreateNode(const EngineOptions& options) {
   node.clock = entry_time_;
   node.incarnation = initial_.incarnation;
   node.log_on_disk = log_on_disk();
+  if (log_on_disk())
+    node.last_run = applier_->watch().Open(dir_, label_.incarnation, log_->LastIndex());
   node.core.random_seed = EntropySeed();
   node.core.loss_notice = MakeLossNotice;
   repairing_ = label_.repairing;
@@ -255,6 +264,27 @@ void Engine::CreateNode(const EngineOptions& options) {
                                .encode_users = [this] { return EncodeUsers(*keyspace_); },
                                .keys = keys_},
       summary_);
+}
+
+void Engine::StartWatch(std::vector<std::string> restart_args) {
+  const auto probe = [node = node_.get(), keyspace = keyspace_.get()] {
+    const auto work =
+        static_cast<double>(keyspace->Get(&keyspace::KeyspaceOptions::apply_work_limit));
+    const auto bytes = static_cast<double>(keyspace->memory_bytes());
+    const double ns = kHangNsMin + kHangNsPerWork * work + kHangNsPerByte * bytes;
+    return ApplyWatch::Probe{.applied = node->applied_index(),
+                             .processor_ms_max = static_cast<int64_t>(ns / 1e6),
+                             .writes_checkpoint = node->checkpoints().stats().running};
+  };
+  if (!log_on_disk()) restart_args.clear();
+  applier_->watch().Start(probe, std::move(restart_args));
+}
+
+void Engine::KeepVoided(std::string_view record) const {
+  if (!log_on_disk() || keys_->current() != storage::kNoKey) return;
+  const std::string path = dir_ + "/" + datadir::kVoidedRecordFileName;
+  if (!(std::ofstream(path, std::ios::binary) << record << std::flush))
+    KIWI_LOG(kWarn, "cannot keep the voided record path={}", path);
 }
 
 Status Engine::StartScrubber(std::function<void()> restart) {
@@ -289,6 +319,8 @@ Status Engine::SetNeededKeys(std::vector<storage::KeyId> keys) {
     MutexLock lock(label_mu_);
     datadir::DataLabel label = label_;
     label.keys = keys;
+    if (keys_->current() != storage::kNoKey)
+      std::remove((dir_ + "/" + datadir::kVoidedRecordFileName).c_str());
     KIWI_RETURN_IF_ERROR(datadir::WriteDataLabel(dir_, label));
     label_ = std::move(label);
   }
@@ -307,6 +339,7 @@ Engine::~Engine() {
       if (!s.ok()) KIWI_LOG(kWarn, "cannot record the clean shutdown error=\"{}\"", s.ToString());
     }
   }
+  if (applier_) applier_->watch().Stop();
   node_.reset();
   applier_.reset();
   checkpointer_.reset();
@@ -415,6 +448,9 @@ Status Engine::MaybeRecover(const EngineOptions& options) {
   batch.membership = &alone;
   batch.hard_state = &hard_state;
   batch.entries = &notice;
+  // With its proof, this node alone would void a record that the lost members may have acknowledged.
+  if (ReadApplyMark(dir_, label_.incarnation).mark.proof)
+    KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
   KIWI_RETURN_IF_ERROR(log_->Write(batch));
   KIWI_LOG(
       kWarn,

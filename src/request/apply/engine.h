@@ -108,6 +108,10 @@ class Engine {
   // Rewrites the log summary, if there is one, under the current key. Returns kAborted after
   // StopScrubber.
   Status ResealSummary() KIWI_EXCLUDES(scrubber_mu_);
+  // Starts the applier's watch, which executes this program with `restart_args` after a failure in a record.
+  void StartWatch(std::vector<std::string> restart_args);
+  // Keeps the bytes of a voided record for a bug report, unless the data are encrypted. It blocks.
+  void KeepVoided(std::string_view record) const;
   // See Scrubber::Start and Scrubber::Stop. Stop it before the applier's collaborators go away.
   Status StartScrubber(std::function<void()> restart);
   void StopScrubber();

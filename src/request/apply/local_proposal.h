@@ -16,7 +16,7 @@ struct ApplyPosition {
   keyspace::AccessContext access;
   uint64_t seed = 0;
   // Numbers the entry's next command or transaction, so that each gets its own seed. Those without an
-  // effect count too, so this is its RecordPosition::record.
+  // effect count too, so this is its raft::RecordPosition::record.
   uint64_t ordinal = 0;
   uint64_t feature_level = raft::kBaseFeatureLevel;
 };

@@ -9,6 +9,7 @@
 #include "commands/core/cluster_mode.h"
 #include "commands/core/handler_call.h"
 #include "request/admission/errors.h"
+#include "request/apply/apply_watch.h"
 #include "request/thread_state.h"
 
 namespace kiwi::request {
@@ -177,14 +178,16 @@ void TransactionRunner::LogAgain(Batch& batch, Request& exec) {
 }
 
 void TransactionRunner::Run(Batch& batch, const Request& exec, const AccessContext& access,
-                            uint64_t seed, ReplyWriter& reply) {
+                            uint64_t seed, ReplyWriter& reply, std::string_view refusal) {
   const SessionState::ExecutingTransaction executing(batch.session());
   CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, exec), reply.buffer());
   scope.NoteQueue(&exec.transaction->queue);
   const auto changed = [&](const Watch& watch) {
     return WatchedKeyChanged(*keyspace_, access, watch.Record());
   };
-  if (std::ranges::any_of(exec.transaction->watches, changed)) {
+  if (!refusal.empty()) {
+    reply.Error(refusal);
+  } else if (std::ranges::any_of(exec.transaction->watches, changed)) {
     reply.NullArray();
   } else if (!FitsBudget(exec.transaction->queue, *keyspace_, access)) {
     reply.Error(commands::kTransactionOverBudget);
@@ -233,6 +236,7 @@ void TransactionRunner::RunCommands(Batch& batch, const Request& exec, const Acc
       }
       scope.Finish(queued.is_write() ? access.log_index : 0);
     } else {
+      const ApplyWatch::Suspension not_logged;
       reads_->Run(batch, call, access, deferred, reply);
     }
 

@@ -70,8 +70,10 @@ void ClusterWatch::SetMinReplicas(int64_t count) {
 }
 
 void ClusterWatch::UpdateGate() {
-  if (own_.cluster == nullptr) return;
   raft::Node& node = own_.node();
+  node.poison().holds() ? own_.gate->Close(request::ClientGate::kStuck)
+                        : own_.gate->Open(request::ClientGate::kStuck);
+  if (own_.cluster == nullptr) return;
   if (own_.cluster->removed()) {
     if (!own_.gate->removed()) {
       own_.gate->CloseAsRemoved(ClientAddresses(node.membership(), node.id()),

@@ -139,6 +139,7 @@ void DivergenceWatch::UpdateTrust(int64_t now_ms) {
   if (admission_->lacks_shard_options() && !needed) trust = StateTrust::kDistrusted;
   if (outcome_ == Outcome::kDiverged && !needed)
     trust = repairing_ && !evidence_due_ ? StateTrust::kReplace : StateTrust::kDistrusted;
+  if (node.poison().needs_snapshot()) trust = StateTrust::kReplace;
   if (std::exchange(trust_, trust) == trust) return;
   node.driver().Update([trust](raft::Core& core) { core.SetStateTrust(trust); });
 }

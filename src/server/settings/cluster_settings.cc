@@ -52,7 +52,7 @@ void RecordFeatureLevel(raft::Node& node) {
 
 bool IsAlone(const raft::NodeStatus& status) {
   return status.membership.voters == std::vector<raft::NodeId>{status.id} &&
-         status.membership.learners.empty() && !status.log_maybe_truncated;
+         status.membership.learners.empty() && !status.log_maybe_truncated && !status.stuck;
 }
 
 Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,

@@ -86,8 +86,10 @@ Status ClusterUsers::PresumeNewest() {
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, log.GetInitialState());
   KIWI_RETURN_IF_ERROR(
       newest.Load(keyspace::Records::Encode(engine_.keyspace().records().Freeze())));
-  // The only voter applies its whole log before it serves anybody.
-  if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()}) {
+  // The only voter applies its whole log before it serves anybody, unless a record stops it.
+  const raft::ApplyMark& last_run = engine_.node().options().last_run;
+  if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
+      last_run.void_index > engine_.loaded_index() || last_run.failures != 0) {
     const Status read = ApplyUserChanges(log, engine_.loaded_index() + 1, newest);
     if (!read.ok())
       KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());

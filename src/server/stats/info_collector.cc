@@ -292,6 +292,8 @@ void InfoCollector::CollectRaft(InfoStats* stats) {
       parts_->engine->applier().watch().stall().value_or(request::ApplyWatch::Stall());
   add("slow_apply", stall.command);
   add("slow_apply_ms", stall.ms);
+  add("stuck_at", parts_->engine->node().poison().StuckAt());
+  add("bans", parts_->engine->applier().bans().ToString());
   add("divergence", std::string(parts_->divergence_watch.StateName()));
   const auto checksum = parts_->engine->keyspace().checksum().history().samples.back();
   add("checksum",

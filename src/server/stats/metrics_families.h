@@ -193,6 +193,10 @@ inline constexpr FamilySpec kRaftFamilies[] = {
     {"kiwi_raft_divergence", Kind::kGauge, "node",
      "1: this node's data differ from those of a majority. 2: no majority confirms the data. "
      "Otherwise 0."},
+    {"kiwi_raft_stuck", Kind::kGauge, "node",
+     "1 while the node applies no commands because of a record in which it crashes or hangs."},
+    {"kiwi_raft_voided_records", Kind::kGauge, "node",
+     "Records that the cluster has ever voided, because they crashed or hung its nodes."},
     {"kiwi_raft_repairing", Kind::kGauge, "node",
      "1 while the node has a damaged file, or may have lost data and therefore does not vote."},
     {"kiwi_raft_damage_found_total", Kind::kCounter, "node",

@@ -155,6 +155,8 @@ std::vector<prometheus::MetricFamily> CollectRaftMetrics(Components& parts) {
   AddToScrape(RaftStats(), status, labels, &out);
   out.Add(RaftFamily("kiwi_raft_divergence"), {{"node", node}},
           D(static_cast<int>(parts.divergence_watch.outcome())));
+  out.Add(RaftFamily("kiwi_raft_voided_records"), {{"node", node}},
+          D(parts.engine->applier().bans().voided()));
   AddGroup(parts.engine->node().GetStats(), node, &out);
   AddReads(parts, node, &out);
   AddMembers(status.membership, node, &out);

@@ -1,72 +1,16 @@
-"""A command that stops all nodes is named, and the procedure of docs/guides/salvage.md removes it."""
+"""The procedure of docs/guides/salvage.md removes a key that no node can load."""
 import re
-import signal
 
 import pytest
 
 from testing import paths
 from testing.checkpoints import make_unloadable
 from testing.ctl import ctl, succeeded
-from testing.resp import as_dict, encode, ok
+from testing.resp import ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.wait import wait_until
 
 GUIDE = paths.ROOT / "docs" / "guides" / "salvage.md"
-POISON = {"fault.enabled": "yes", "fault.file-layer": "no", "fault.poison": "yes"}
-
-
-def send_poison(node, effect):
-    """Sends the poison between two other writes, so that one entry holds all three. Returns the open client."""
-    client = node.client()
-    client.send(encode("INCR", "before") + encode("SET", f"poison:{effect}", 1) + encode("INCR", "after"))
-    return client
-
-
-def logged(node, text):
-    """Waits until the node's log has the text, followed by a position. Returns the position, and empties the log."""
-    def find():
-        return re.search(rf"{text} position=(\d+:\d+) command=set\b", node.log.read_text())
-    position = wait_until(f"{node} logs: {text}", find)[1]
-    node.log.write_text("")  # It may have a fatal report, which would fail the test.
-    return position
-
-
-def position_of_poison(folder):
-    return re.search(r"^(\d+:\d+) .* poison:", succeeded(ctl("log", folder)), re.M)[1]
-
-
-@pytest.mark.parametrize("effect, number", [("segfault", signal.SIGSEGV), ("stack-overflow", signal.SIGSEGV),
-                                            ("failed-check", signal.SIGABRT), ("bad-alloc", signal.SIGABRT)])
-def test_a_crash_names_its_command_also_during_replay(start_node, effect, number):
-    node = start_node(POISON)
-    crashed = f"crashed while applying the log signal={number.value}"
-    with send_poison(node, effect):
-        node.expect_exit(-number, 1)  # A sanitizer exits with 1.
-    position = logged(node, crashed)
-    assert position == position_of_poison(node.folder)
-
-    node.start(wait=False).expect_exit(-number, 1)
-    assert f"the last run ended while it applied a command position={position} command=set" in node.log.read_text()
-    assert logged(node, crashed) == position
-
-
-def test_a_hang_names_its_command_also_after_a_kill_and_during_replay(start_node):
-    # Without inline execution, no net loop can be the thread that hangs.
-    node = start_node(POISON | {"runtime.inline-execution": "no", "runtime.storage-threads-min": 3})
-    with send_poison(node, "hang"):
-        try:
-            position = logged(node, "a command holds up all writes")
-            status = as_dict(node.command("RAFT.STATUS"))
-            assert status["slow_apply"] == f"position={position} command=set" and status["slow_apply_ms"] >= 1000
-        finally:
-            node.kill()
-
-    node.start(wait=False)
-    try:
-        wait_until("the start tells of the kill", lambda: f"applied a command position={position}" in node.log_tail(99))
-        assert logged(node, "a command holds up all writes") == position
-    finally:
-        node.kill()
 
 
 class Drill:
@@ -89,7 +33,7 @@ class Drill:
 
     def follow(self, *sections):
         def fill(text):
-            return re.sub("NEWEST|INDEX|RECORD", lambda name: self.names[name[0]], text)
+            return re.sub("NEWEST", lambda name: self.names[name[0]], text)
         for section, machine, command, shown in Page(GUIDE.read_text()).steps:
             if section.startswith(sections) and machine in self.ids:
                 follow(self.machines, section, machine, fill(command), list(map(fill, shown)))
@@ -110,31 +54,6 @@ class Drill:
 
 
 @pytest.mark.parametrize("size", [1, 3])
-def test_the_guide_skips_one_command(tmp_path, size):
-    drill = Drill(tmp_path, size)
-    with send_poison(drill.nodes[0], "hang"):
-        try:
-            (position,) = {logged(node, "a command holds up all writes") for node in drill.nodes}
-        finally:
-            for node in drill.nodes:
-                node.kill()  # systemd does this when a node does not stop.
-    drill.names["INDEX"], drill.names["RECORD"] = position.split(":")
-    drill.copy_and_choose()
-    drill.follow("3a.", "4.")
-    expected = {"kept": b"yes", "before": b"1", "poison:hang": None, "after": b"1"}
-    drill.expect_on_all_nodes(expected)
-
-    # The skip survives a restart, and reaches a node that joins later.
-    drill.machines.systemctl(1, "restart", "kiwi")
-    drill.machines.run(4, 'sed -i "s/^initial-members.*//;/^secret/i join = 10.0.0.1:16379" /etc/kiwi/kiwi.conf')
-    drill.machines.start(4)
-    drill.nodes.append(drill.machines.servers[4])
-    drill.expect_on_all_nodes(expected)
-    drill.nodes[-1].stop()
-    assert re.search(rf"^skipped {position} .* poison:hang 1$", succeeded(ctl("check", drill.data(4))), re.M)
-
-
-@pytest.mark.parametrize("size", [1, 3])
 def test_the_guide_drops_one_key(tmp_path, size):
     drill = Drill(tmp_path, size)
     ok(drill.nodes[0].command("SET", "unloadable", 41))
@@ -150,17 +69,16 @@ def test_the_guide_drops_one_key(tmp_path, size):
     assert "a malformed value, db=0 type=string key=unloadable" in drill.nodes[0].log_tail()
 
     drill.copy_and_choose()
-    drill.follow("3b.", "4.")
+    drill.follow("3.", "4.")
     drill.expect_on_all_nodes({"kept": b"yes", "unloadable": None, "later": b"yes"})
 
 
 def test_a_forgotten_node_cannot_take_part_in_the_salvaged_cluster(cluster, tmp_path):
     *others, forgotten = cluster.servers
-    ok(forgotten.command("SET", "skipped", 1))
+    ok(forgotten.command("SET", "kept", 1))
     for node in cluster.servers:
         node.stop()
-    position = succeeded(ctl("log", forgotten.folder, "--command", "set")).split()[0]
-    succeeded(ctl("salvage", forgotten.folder, tmp_path / "salvaged", "--skip", position))
+    succeeded(ctl("salvage", forgotten.folder, tmp_path / "salvaged"))
 
     def restore(node):
         node.args |= {"dir": tmp_path / str(node.id), "restore-from": tmp_path / "salvaged"}
@@ -172,4 +90,4 @@ def test_a_forgotten_node_cannot_take_part_in_the_salvaged_cluster(cluster, tmp_
     forgotten.stop()
     restore(forgotten)
     cluster.wait_serving()
-    assert forgotten.command("GET", "skipped") is None
+    assert forgotten.command("GET", "kept") == b"1"

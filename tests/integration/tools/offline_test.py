@@ -101,21 +101,15 @@ def test_log_filters_commands_and_hides_passwords(node, client):
     assert set(re.findall(r"^\d+", chosen, re.M)) == {index}
 
 
-def test_salvage_skips_a_transaction_and_repeats_other_random_choices(node, client, start_node, tmp_path):
+def test_salvage_repeats_random_choices(node, client, start_node, tmp_path):
     client.pipeline([("SADD", "set", *range(100)), ("MULTI",), ("SET", "a", 1), ("SET", "b", 1), ("EXEC",),
                      ("SPOP", "set", 50), ("EVAL", "redis.call('set', 'c', math.random(1e9))", 0)])
-    state = [("SORT_RO", "set"), ("GET", "c")]
+    state = [("SORT_RO", "set"), ("MGET", "a", "b", "c")]
     expected = client.pipeline(state)
     node.stop()
-    position = succeeded(ctl("log", node.folder, "--command", "set")).split()[0]
-    backup = tmp_path / "backup"
-    for wrong, why in [("999:0", "no such command"), ("0:0", "has applied that entry"), ("7", "wants INDEX:RECORD")]:
-        assert why in refused(ctl("salvage", node.folder, backup, "--skip", wrong))
-    assert not list(tmp_path.glob("backup*"))
-
-    assert succeeded(ctl("salvage", node.folder, backup, "--skip", position)).count(f"skipped {position} ") == 2
-    with start_node({"restore-from": backup}).client() as restored:
-        assert restored.pipeline([("EXISTS", "a", "b"), *state]) == [0, *expected]
+    succeeded(ctl("salvage", node.folder, tmp_path / "backup"))
+    with start_node({"restore-from": tmp_path / "backup"}).client() as restored:
+        assert restored.pipeline(state) == expected
 
 
 def test_salvage_drops_only_the_unloadable_keys_of_a_backup(node, client, start_node, tmp_path):

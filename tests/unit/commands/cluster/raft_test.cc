@@ -26,6 +26,7 @@ class FakeMembership final : public MembershipView {
     return Note(what);
   }
 
+  Status Void(std::string_view position) override { return Note("void " + std::string(position)); }
   Status AcceptLoss() override { return Note("accept loss"); }
 
   ClusterReport report;

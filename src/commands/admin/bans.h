@@ -1,0 +1,65 @@
+// Bans the call of a voided record (docs/decisions/048-poison-records.md). Clients send a lost call again, and it would
+// stop the cluster again. The bans are a record of the keyspace, so all nodes refuse the same calls.
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "commands/core/command.h"
+#include "keyspace/records.h"
+
+namespace kiwi::commands {
+
+inline constexpr std::string_view kBansRecord = "bans";
+// `_unban position` lifts the ban that the record at this position has caused.
+inline constexpr std::string_view kUnbanCommand = "_unban";
+
+// Returns the call that a logged ONCE or upload wraps, or else `args`.
+Args InnerArgs(Args args);
+
+// The logged commands of one record: a single one, or the writes of a transaction.
+using LoggedCalls = std::span<const Args>;
+
+// Returns the name under which operators see the record: its command, "exec", or a script's SHA-1 or function name.
+std::string NameOfRecord(LoggedCalls calls);
+
+class Bans {
+ public:
+  static constexpr size_t kCountMax = 64;
+
+  Bans() = default;
+  // `text` is the record kBansRecord, or null.
+  explicit Bans(const keyspace::Records::Text& text);
+  std::string Encode() const;
+
+  // Bans the record's call. If it calls a script that is banned with other arguments, it bans every call of the script.
+  // The oldest ban ends if there are too many.
+  void Add(std::string position, LoggedCalls calls);
+  // Returns false if there is no such ban.
+  bool Lift(std::string_view position);
+  // Returns the error reply if the record, or one of its commands, is banned. Otherwise returns an empty string.
+  std::string Refusal(LoggedCalls calls) const;
+
+  bool empty() const { return bans_.empty(); }
+  // Returns how many records the cluster has ever voided.
+  uint64_t voided() const { return voided_; }
+  // Returns "position=name" for each ban, separated by commas.
+  std::string ToString() const;
+
+ private:
+  struct Ban {
+    std::string position;
+    std::string name;
+    uint64_t call = 0;     // A hash of all arguments.
+    uint64_t program = 0;  // A hash of the script or function; 0 for other records.
+    bool any_args = false;
+  };
+
+  uint64_t voided_ = 0;
+  std::vector<Ban> bans_;  // Oldest first.
+};
+
+}  // namespace kiwi::commands

@@ -1,0 +1,141 @@
+#include "raft/node/poison_resolver.h"
+
+#include <chrono>
+#include <thread>
+#include <utility>
+
+#include "base/log.h"
+
+namespace kiwi::raft {
+namespace {
+
+constexpr int64_t kReportIntervalNs = 50'000'000;
+constexpr int64_t kReportLifeNs = 2'000'000'000;
+constexpr auto kConsentPoll = std::chrono::milliseconds(10);
+
+// Such a leader has committed an entry of its term, knows all memberships, and has no void entry under way.
+bool LeadsAndHasSeenAll(const Core& core) {
+  return core.role() == Role::kLeader && core.applied_index() == core.last_index();
+}
+
+}  // namespace
+
+void PoisonResolver::Publish(const PoisonTracker& tracker, bool mark_stored) {
+  MutexLock lock(mu_);
+  hold_ = tracker.hold();
+  report_ = tracker.report();
+  report_.incarnation = options_.incarnation;
+  report_.proof = report_.proof && mark_stored;
+  void_index_ = tracker.void_index();
+  if (holds_.exchange(hold_.has_value()) && !hold_)
+    KIWI_LOG(kInfo, "this node applies commands again applied={}", applied_->index());
+}
+
+PoisonReport PoisonResolver::OwnReport() const {
+  return report_.WithApplied(applied_->index(), void_index_);
+}
+
+std::map<NodeId, PoisonReport> PoisonResolver::FreshReports() const {
+  std::map<NodeId, PoisonReport> reports = {{options_.core.id, OwnReport()}};
+  const int64_t now_ns = clock_->MonotonicNs();
+  for (const auto& [id, heard] : heard_) {
+    if (now_ns - heard.at_ns < kReportLifeNs) reports.emplace(id, heard.report);
+  }
+  return reports;
+}
+
+void PoisonResolver::OnReport(NodeId from, std::string_view bytes) {
+  const std::optional<PoisonReport> report = PoisonReport::Decode(bytes);
+  if (!report) return;
+  MutexLock lock(mu_);
+  if (hold_) {
+    heard_[from] = {.report = *report, .at_ns = clock_->MonotonicNs()};
+  } else if (report->holds()) {
+    peers_->SendPoisonReport(from, OwnReport().Encode());
+  }
+}
+
+void PoisonResolver::Tick() {
+  if (!holds() || clock_->MonotonicNs() < next_tick_ns_) return;
+  next_tick_ns_ = clock_->MonotonicNs() + kReportIntervalNs;
+  driver_->Update([this](Core& core) { Resolve(core); });
+}
+
+void PoisonResolver::Resolve(Core& core) {
+  MutexLock lock(mu_);
+  if (!hold_) return;
+  for (const Member& member : core.membership().members) {
+    if (peers_ != nullptr && member.id != core.id())
+      peers_->SendPoisonReport(member.id, OwnReport().Encode());
+  }
+  const std::map<NodeId, PoisonReport> reports = FreshReports();
+  const PoisonVerdict verdict = JudgePoison(core.id(), *hold_, core.membership(), reports);
+  const auto leader = reports.find(core.leader());
+  // A node that asks for a snapshot sees no further entries, so keep the request while the leader advances.
+  const LogIndex seen = needs_snapshot_ ? kNoLimit : core.applied_index();
+  needs_snapshot_ = leader != reports.end() && NeedsSnapshot(*hold_, seen, leader->second);
+  if (std::exchange(obstacle_, verdict.obstacle) != obstacle_ && !obstacle_.empty()) {
+    KIWI_LOG(kWarn, "cannot void the record position={} reason=\"{}\"", hold_->position.ToString(),
+             obstacle_);
+  }
+  waits_ = LeadsAndHasSeenAll(core) && !verdict.obstacle.empty();
+  // A target may be unable to campaign. Between two attempts it can recover, and the next one takes another target.
+  if (core.role() == Role::kLeader && !verdict.ahead.empty() &&
+      clock_->MonotonicNs() >= next_handover_ns_) {
+    next_handover_ns_ = clock_->MonotonicNs() + options_.isolated_after_ns();
+    (void)core.TransferLeadership(verdict.ahead[handovers_++ % verdict.ahead.size()]);
+  }
+  if (!LeadsAndHasSeenAll(core) || !verdict.obstacle.empty()) return;
+  if (core.Propose(MakeVoid(hold_->position)).ok()) {
+    KIWI_LOG(kWarn, "voiding a record that no member has finished position={} command={}",
+             hold_->position.ToString(), hold_->record.command);
+  }
+}
+
+Status PoisonResolver::ProposeWithConsent(Core& core, RecordPosition position) {
+  MutexLock lock(mu_);
+  if (!hold_ || report_.stuck != position || position.index == 0)
+    return {StatusCode::kInvalidArgument, "this node is not stuck at " + position.ToString()};
+  if (core.role() != Role::kLeader) return {StatusCode::kNotLeader, "this node does not lead"};
+  if (!LeadsAndHasSeenAll(core)) return {StatusCode::kBusy, "entries wait for their commit"};
+  const PoisonVerdict verdict = JudgePoison(core.id(), *hold_, core.membership(), FreshReports());
+  if (!verdict.ahead.empty()) {
+    return {StatusCode::kInvalidArgument,
+            verdict.obstacle + ", so the record is no poison; that node will lead"};
+  }
+  KIWI_RETURN_IF_ERROR(core.Propose(MakeVoid(position)).status());
+  KIWI_LOG(kWarn, "voiding a record with an operator's consent position={} command={} risk=\"{}\"",
+           position.ToString(), hold_->record.command, verdict.obstacle);
+  return {};
+}
+
+Status PoisonResolver::Void(RecordPosition position) {
+  Status status;
+  driver_->Update([&](Core& core) { status = ProposeWithConsent(core, position); });
+  KIWI_RETURN_IF_ERROR(status);
+  const int64_t deadline_ns = clock_->MonotonicNs() + options_.outcome_wait_ns();
+  while (!StuckAt().empty()) {
+    if (driver_->stopping() || clock_->MonotonicNs() > deadline_ns)
+      return {StatusCode::kAborted, "the void is not committed yet; see RAFT.STATUS"};
+    std::this_thread::sleep_for(kConsentPoll);
+  }
+  return {};
+}
+
+std::string PoisonResolver::StuckAt() const {
+  MutexLock lock(mu_);
+  return report_.stuck.index == 0 ? "" : report_.stuck.ToString();
+}
+
+std::string PoisonResolver::Explain() const {
+  MutexLock lock(mu_);
+  if (!hold_) return {};
+  if (report_.stuck.index == 0)
+    return "this node has finished a record that its cluster has voided, and waits for a snapshot";
+  const std::string& command = hold_->record.command;
+  return "this node is stuck at the record " + report_.stuck.ToString() +
+         (command.empty() ? "" : " (" + command + ")") + ", in which it has failed repeatedly" +
+         (obstacle_.empty() ? "" : ". The cluster does not void it, because " + obstacle_);
+}
+
+}  // namespace kiwi::raft

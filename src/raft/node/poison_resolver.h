@@ -1,0 +1,86 @@
+// Ends this node's hold at a poison record (poison_tracker.h). It exchanges reports with the other members, and acts on
+// the verdict: a leader voids the record or hands over, and a follower asks for a snapshot.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "base/clock.h"
+#include "base/mutex.h"
+#include "raft/node/applied_state.h"
+#include "raft/node/node_options.h"
+#include "raft/node/peers.h"
+#include "raft/node/poison_tracker.h"
+#include "raft/node/raft_driver.h"
+
+namespace kiwi::raft {
+
+// The class is thread-safe. Its lock is taken after that of the driver.
+class PoisonResolver {
+ public:
+  // The collaborators must outlive every call.
+  PoisonResolver(const NodeOptions& options, RaftDriver* driver, const AppliedState* applied,
+                 Clock* clock)
+      : options_(options), driver_(driver), applied_(applied), clock_(clock) {}
+  // Call this before the node starts.
+  void SetPeers(Peers* peers) { peers_ = peers; }
+
+  // The applier calls this after each change, before it tells the core how far it has seen the log.
+  void Publish(const PoisonTracker& tracker, bool mark_stored) KIWI_EXCLUDES(mu_);
+  // Only the tick thread calls this.
+  void Tick() KIWI_EXCLUDES(mu_);
+  // Ignores a malformed report.
+  void OnReport(NodeId from, std::string_view bytes) KIWI_EXCLUDES(mu_);
+  // Voids the record with an operator's consent, and waits for the commit. kNotLeader; kBusy: try again;
+  // kInvalidArgument: this node is not stuck there, or a voter has got further; kAborted: the outcome is unknown.
+  Status Void(RecordPosition position) KIWI_EXCLUDES(mu_);
+
+  // Returns true while this node is stuck or spoiled, and so must refuse clients.
+  bool holds() const { return holds_.load(); }
+  // Returns true if this node leads, and cannot end its hold by itself.
+  bool waits() const { return holds() && waits_.load(); }
+  // Returns true while the host should set StateTrust::kReplace.
+  bool needs_snapshot() const { return holds() && needs_snapshot_.load(); }
+  // Returns the position of the record at which this node is stuck, or an empty string.
+  std::string StuckAt() const KIWI_EXCLUDES(mu_);
+  // Tells an operator why this node holds. Returns an empty string if it does not.
+  std::string Explain() const KIWI_EXCLUDES(mu_);
+
+ private:
+  struct Heard {
+    PoisonReport report;
+    int64_t at_ns = 0;
+  };
+
+  PoisonReport OwnReport() const KIWI_REQUIRES(mu_);
+  // Includes this node's own report.
+  std::map<NodeId, PoisonReport> FreshReports() const KIWI_REQUIRES(mu_);
+  void Resolve(Core& core) KIWI_EXCLUDES(mu_);
+  Status ProposeWithConsent(Core& core, RecordPosition position) KIWI_EXCLUDES(mu_);
+
+  const NodeOptions& options_;
+  RaftDriver* const driver_;
+  const AppliedState* const applied_;
+  Clock* const clock_;
+  Peers* peers_ = nullptr;
+  std::atomic<bool> holds_{false};
+  std::atomic<bool> waits_{false};
+  std::atomic<bool> needs_snapshot_{false};
+  // Only the tick thread uses these.
+  int64_t next_tick_ns_ = 0;
+  int64_t next_handover_ns_ = 0;
+  size_t handovers_ = 0;
+
+  mutable Mutex mu_;
+  std::optional<Hold> hold_ KIWI_GUARDED_BY(mu_);
+  PoisonReport report_ KIWI_GUARDED_BY(mu_);
+  LogIndex void_index_ KIWI_GUARDED_BY(mu_) = 0;
+  std::map<NodeId, Heard> heard_ KIWI_GUARDED_BY(mu_);
+  std::string obstacle_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::raft

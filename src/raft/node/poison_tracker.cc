@@ -1,0 +1,215 @@
+#include "raft/node/poison_tracker.h"
+
+#include <algorithm>
+#include <limits>
+
+#include "base/coding.h"
+#include "raft/core/message.h"
+#include "raft/core/mutants.h"
+#include "raft/core/quorum.h"
+
+namespace kiwi::raft {
+namespace {
+
+// A single failure may have a cause outside the record.
+constexpr uint32_t kFailuresMax = 2;
+constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
+constexpr uint8_t kReportProof = 1;
+constexpr uint8_t kReportSpoiled = 2;
+
+// A new log of a member enters as a learner, and a change without steps drops the outgoing voters.
+bool MayDropDisk(const Entry& entry) {
+  if (entry.type != EntryType::kConfChange) return false;
+  const Result<ConfChange> change = DecodeConfChange(entry.bytes());
+  return !change.ok() || change->steps.empty() ||
+         std::ranges::any_of(change->steps, [](const ConfChangeStep& step) {
+           return step.type == ConfChangeType::kRemove || step.type == ConfChangeType::kAddLearner;
+         });
+}
+
+bool IsAhead(const PoisonReport& other, const PoisonReport& own, const Hold& hold) {
+  if (other.spoiled) return false;
+  if (own.stuck.index == 0) return true;
+  return other.applied >= hold.position.index || other.stuck > hold.position;
+}
+
+// Returns why the member's report does not count, or an empty string. `report` may be null.
+std::string_view FindGap(const PoisonReport* report, const PoisonReport& own, const Hold& hold) {
+  if (report == nullptr) return KIWI_MUTANT(kVoidIgnoresSilent) ? "" : "does not answer";
+  if (IsAhead(*report, own, hold)) return "has got past it";
+  if (report->stuck != own.stuck || report->term != own.term) return "has not failed in it";
+  if (report->proof || KIWI_MUTANT(kVoidWithoutProof)) return "";
+  return "cannot prove that it has never finished it";
+}
+
+}  // namespace
+
+ApplyMark MarkRule::Failure(RecordPosition position, Term term, bool certain) const {
+  ApplyMark mark = idle;
+  // Memory may run out at another record each time. But two kills in different records are no pattern.
+  const bool again = certain ? position <= last_run.position : position == last_run.position;
+  mark.position = position;
+  mark.term = term;
+  mark.failures = again ? last_run.failures + 1 : 1;
+  mark.stuck = mark.failures >= kFailuresMax;
+  mark.proof = (certain || KIWI_MUTANT(kProofFromKill)) &&
+               (position >= bound || KIWI_MUTANT(kProofWithoutBound));
+  return mark;
+}
+
+PoisonReport PoisonReport::WithApplied(LogIndex index, LogIndex void_index) const {
+  PoisonReport report = *this;
+  if (!holds() && index >= void_index) report.applied = index;
+  return report;
+}
+
+std::string PoisonReport::Encode() const {
+  std::string out;
+  for (const uint64_t field : {incarnation, applied, stuck.index, stuck.record, term})
+    PutVarint(&out, field);
+  PutFixed<uint8_t>(&out, (proof ? kReportProof : 0) | (spoiled ? kReportSpoiled : 0));
+  return out;
+}
+
+std::optional<PoisonReport> PoisonReport::Decode(std::string_view bytes) {
+  PoisonReport report;
+  for (uint64_t* const field : {&report.incarnation, &report.applied, &report.stuck.index,
+                                &report.stuck.record, &report.term}) {
+    if (!GetVarint(&bytes, field)) return std::nullopt;
+  }
+  uint8_t flags = 0;
+  if (!GetFixed(&bytes, &flags)) return std::nullopt;
+  report.proof = (flags & kReportProof) != 0;
+  report.spoiled = (flags & kReportSpoiled) != 0;
+  return report;
+}
+
+PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membership,
+                          const std::map<NodeId, PoisonReport>& reports) {
+  const PoisonReport& own = reports.at(self);
+  PoisonVerdict verdict;
+  for (const auto* const ids :
+       {&membership.voters, &membership.voters_outgoing, &membership.learners}) {
+    if (ids == &membership.learners && KIWI_MUTANT(kVoidIgnoresLearners)) break;
+    for (const NodeId id : *ids) {
+      const Member* const member = membership.Find(id);
+      const auto found = reports.find(id);
+      const PoisonReport* report = found == reports.end() ? nullptr : &found->second;
+      // A wiped member knows nothing of what its old disk has finished.
+      if (report != nullptr && id != self && member != nullptr && member->incarnation != 0 &&
+          member->incarnation != report->incarnation) {
+        report = nullptr;
+      }
+      const bool ahead =
+          report != nullptr && IsVoter(membership, id) && IsAhead(*report, own, hold);
+      if (ahead) verdict.ahead.push_back(id);
+      const std::string_view gap = FindGap(report, own, hold);
+      if (!gap.empty() && (verdict.obstacle.empty() || ahead))
+        verdict.obstacle = "node " + std::to_string(id) + " " + std::string(gap);
+    }
+  }
+  if (own.stuck.index == 0) verdict.obstacle = "this node has finished a record that is void";
+  if (!verdict.obstacle.empty()) return verdict;
+  if (hold.record.command.empty()) {
+    verdict.obstacle = "no leader has confirmed its entry yet";
+  } else if (hold.record.internal) {
+    verdict.obstacle = "the server itself has logged it";
+  } else if (hold.disk_left && !KIWI_MUTANT(kVoidIgnoresLeftDisks)) {
+    verdict.obstacle = "a member that has left since may have finished it";
+  }
+  return verdict;
+}
+
+// Entries that the leader has applied may still bring a void.
+bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader) {
+  return leader.applied >= hold.position.index && seen >= leader.applied;
+}
+
+PoisonTracker::PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogIndex last_index,
+                             bool log_complete)
+    : last_run_(last_run),
+      seen_index_(applied),
+      void_index_(last_run.void_index),
+      void_term_(last_run.void_term),
+      stuck_(last_run.stuck && last_run.position.index > applied) {
+  OnLogComplete(last_index);
+  if (!log_complete) OnLogIncomplete();
+  if (last_run.proof) bound_ = last_run.position;
+}
+
+MarkRule PoisonTracker::rule() const {
+  MarkRule rule{.idle = stuck_ ? last_run_ : ApplyMark(), .last_run = last_run_, .bound = bound_};
+  // Without proof there is no promise, and a restart tries the record again, perhaps with more memory.
+  rule.idle.stuck = rule.idle.proof && !KIWI_MUTANT(kPromiseBroken);
+  rule.idle.void_index = void_index_;
+  rule.idle.void_term = void_term_;
+  return rule;
+}
+
+bool PoisonTracker::OnCommitted(const Entry& entry, LogIndex applied) {
+  seen_index_ = entry.index;
+  seen_term_ = entry.term;
+  if (const std::optional<RecordPosition> position = ReadVoid(entry)) [[unlikely]] {
+    OnVoid(entry, *position, applied);
+    return true;
+  }
+  if (!stuck_) [[likely]]
+    return false;
+  const LogIndex index = last_run_.position.index;
+  if (entry.index > index) return MayDropDisk(entry) && !std::exchange(disk_left_, true);
+  // After an accepted loss, the log may lack the marked entry.
+  stuck_ = entry.index == index ? entry.term == last_run_.term : entry.term <= last_run_.term;
+  return !stuck_ || entry.index == index;
+}
+
+void PoisonTracker::OnVoid(const Entry& entry, RecordPosition position, LogIndex applied) {
+  if (position == last_run_.position) stuck_ = false;
+  if (position.index <= applied && !KIWI_MUTANT(kFinishedIgnoresVoid)) spoiled_ = true;
+  const bool pending = first_voided_ != 0 && applied < void_index_;
+  first_voided_ = pending ? std::min(first_voided_, position.index) : position.index;
+  if (LooksAhead()) return;
+  void_index_ = entry.index;
+  void_term_ = entry.term;
+}
+
+void PoisonTracker::OnSnapshot(const SnapshotMeta& meta) {
+  seen_index_ = meta.index;
+  seen_term_ = meta.term;
+  spoiled_ = false;
+  if (meta.index >= last_run_.position.index) stuck_ = false;
+}
+
+// A node applies only entries that are in its log.
+void PoisonTracker::OnLogComplete(LogIndex last_index) {
+  log_complete_ = true;
+  bound_ = {.index = last_index + 1};
+}
+
+void PoisonTracker::OnLogIncomplete() {
+  log_complete_ = false;
+  if (!KIWI_MUTANT(kProofFromLostLog)) bound_ = kNoBound;
+}
+
+void PoisonTracker::OnRemoved() { removed_ = !KIWI_MUTANT(kRemovedNodeApplies); }
+
+bool PoisonTracker::MayCheckpoint(LogIndex applied) const {
+  return first_voided_ == 0 || applied < first_voided_ || applied >= void_index_ ||
+         KIWI_MUTANT(kCheckpointBeforeVoid);
+}
+
+std::optional<Hold> PoisonTracker::hold() const {
+  if (stuck_)
+    return Hold{.position = last_run_.position, .record = record_, .disk_left = disk_left_};
+  if (spoiled_) return Hold{.position = {.index = void_index_}, .record = {}};
+  return std::nullopt;
+}
+
+PoisonReport PoisonTracker::report() const {
+  if (!stuck_) return {.stuck = {}, .spoiled = spoiled_};
+  return {.stuck = last_run_.position,
+          .term = last_run_.term,
+          .proof = last_run_.proof,
+          .spoiled = spoiled_};
+}
+
+}  // namespace kiwi::raft

@@ -1,0 +1,151 @@
+// Decides what a node does about a poison record: a command, transaction or script in which the applier crashes or
+// hangs. Every node applies it, and applies it again at each start, so it would stop the cluster for good
+// (docs/decisions/048-poison-records.md).
+//
+//   Mark      A node that fails in record P stores a mark and restarts. If it fails there again, it is stuck.
+//   Hold      A stuck node applies no commands. It still follows the log and applies membership changes, so it can vote
+//             and lead. When the hold ends, it reads the entries that it has passed over from the log.
+//   Proof     A node has proof if none of its runs can have finished P. It then never tries P again, so its report
+//             stays true however late it arrives.
+//   Void      If all disks since P are stuck with proof, nobody has acknowledged P or anything after it. The leader logs
+//             a void entry, and all nodes skip P. On less evidence only an operator may void P.
+//
+// No checkpoint ends between a record and its void entry. So a node that meets a void entry after it has applied the
+// record has finished the record. Its state is spoiled, and it holds until a snapshot replaces the state.
+//
+// Nothing in this file does I/O, reads a clock or is thread-safe.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "raft/core/types.h"
+#include "raft/node/entry_codec.h"
+
+namespace kiwi::raft {
+
+// State that one run of a node leaves for the next.
+struct ApplyMark {
+  RecordPosition position;  // The record in which the run has failed.
+  Term term = 0;            // The term of its entry.
+  uint32_t failures = 0;    // Consecutive runs that failed without getting further.
+  bool stuck = false;       // The next run must not try it.
+  bool proof = false;       // No run has finished it.
+  // The newest void entry. A run looks ahead to it before it applies anything.
+  LogIndex void_index = 0;
+  Term void_term = 0;
+};
+
+// Tells the host which mark to store at any moment.
+struct MarkRule {
+  ApplyMark idle;  // The mark while no record is in trouble.
+  ApplyMark last_run;
+  RecordPosition bound;  // No earlier run has finished this record or a later one.
+
+  // Returns the mark for a run that ends in this record. It is `certain` if the record cannot finish any more.
+  // A signal handler may call this.
+  ApplyMark Failure(RecordPosition position, Term term, bool certain) const;
+};
+
+struct RecordSummary {
+  std::string command;    // Empty if the record was not seen yet.
+  bool internal = false;  // The server has logged it for itself, and may depend on it.
+};
+
+// The reason why a node applies no commands.
+struct Hold {
+  // The record at which the node is stuck; if it is only spoiled, the void entry.
+  RecordPosition position;
+  RecordSummary record;
+  bool disk_left = false;  // A member may have been removed or replaced since the record.
+};
+
+// A node that holds sends this to all members, and the others answer with theirs.
+struct PoisonReport {
+  uint64_t incarnation = 0;
+  LogIndex applied = 0;
+  RecordPosition stuck;
+  Term term = 0;
+  bool proof = false;
+  bool spoiled = false;
+
+  bool holds() const { return stuck.index != 0 || spoiled; }
+  // Sets `applied`, unless the node holds or has yet to apply its newest void entry: no snapshot of it would help.
+  PoisonReport WithApplied(LogIndex index, LogIndex void_index) const;
+  std::string Encode() const;
+  static std::optional<PoisonReport> Decode(std::string_view bytes);
+};
+
+struct PoisonVerdict {
+  std::vector<NodeId> ahead;  // Voters that have got further. One of them should lead.
+  std::string obstacle;  // Why the record must not be voided without an operator. Empty: it may be.
+};
+
+// Judges the hold of node `self`, whose own report must be among `reports`. The verdict may be acted on only by a
+// leader that has seen its whole log.
+PoisonVerdict JudgePoison(NodeId self, const Hold& hold, const Membership& membership,
+                          const std::map<NodeId, PoisonReport>& reports);
+// Returns true if only a snapshot of this leader can end the hold of a follower that has seen the log up to `seen`.
+bool NeedsSnapshot(const Hold& hold, LogIndex seen, const PoisonReport& leader);
+
+// Follows the committed entries of one run.
+class PoisonTracker {
+ public:
+  PoisonTracker() = default;
+  // The state contains the entries up to `applied`. The log is not complete if it may have lost entries.
+  PoisonTracker(const ApplyMark& last_run, LogIndex applied, LogIndex last_index,
+                bool log_complete);
+
+  // The host must have stored rule().idle durably before it applies an entry or sends a proof. It must store it anew
+  // after each call of the methods below, except when OnCommitted returns false.
+  MarkRule rule() const;
+  // Takes each committed entry once, in order, before it is applied or passed over. The host must skip the record that
+  // the entry voids. Returns true if the mark must be stored again.
+  bool OnCommitted(const Entry& entry, LogIndex applied);
+  void OnSnapshot(const SnapshotMeta& meta);
+  // While the log may lack entries that this node has applied, a failure proves nothing.
+  void OnLogComplete(LogIndex last_index);
+  void OnLogIncomplete();
+  // A removed node is asked for no evidence, so it must finish no later record.
+  void OnRemoved();
+  // Describes the record at which this node is stuck.
+  void SetRecord(RecordSummary record) { record_ = std::move(record); }
+
+  // Returns false while the host must pass over entries.
+  bool may_apply() const { return !stuck_ && !spoiled_ && !removed_ && !LooksAhead(); }
+  // Returns false between a record and its void entry.
+  bool MayCheckpoint(LogIndex applied) const;
+  bool log_complete() const { return log_complete_; }
+  LogIndex seen() const { return seen_index_; }
+  LogIndex void_index() const { return void_index_; }
+  // Returns nothing unless the node is stuck or spoiled.
+  std::optional<Hold> hold() const;
+  // Leaves out the incarnation and the applied index.
+  PoisonReport report() const;
+
+ private:
+  bool LooksAhead() const { return seen_index_ < void_index_ && seen_term_ <= void_term_; }
+  void OnVoid(const Entry& entry, RecordPosition position, LogIndex applied);
+
+  ApplyMark last_run_;
+  RecordPosition bound_;
+  bool log_complete_ = true;
+  LogIndex seen_index_ = 0;
+  Term seen_term_ = 0;
+  LogIndex void_index_ = 0;
+  Term void_term_ = 0;
+  // The first entry with a record that an unapplied void entry names.
+  LogIndex first_voided_ = 0;
+  bool stuck_ = false;  // At last_run_.position.
+  bool spoiled_ = false;
+  bool removed_ = false;
+  bool disk_left_ = false;
+  RecordSummary record_;
+};
+
+}  // namespace kiwi::raft

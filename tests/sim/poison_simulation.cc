@@ -1,0 +1,334 @@
+#include "sim/poison_simulation.h"
+
+#include <algorithm>
+#include <map>
+#include <set>
+#include <vector>
+
+#include "base/random.h"
+#include "raft/core/message.h"
+#include "raft/node/poison_tracker.h"
+#include "sim/violation.h"
+
+namespace kiwi::sim {
+namespace {
+
+using raft::RecordPosition;
+
+class PoisonSimulation {
+ public:
+  PoisonSimulation(uint64_t seed, PoisonCounts* counts) : random_(seed), counts_(*counts) {
+    nodes_.resize(1 + random_.Below(4));
+    for (size_t i = 0; i < nodes_.size(); ++i) {
+      nodes_[i].id = i + 1;
+      const bool learner = i > 0 && random_.OneIn(4);
+      (learner ? membership_.learners : membership_.voters).push_back(i + 1);
+    }
+    for (uint64_t& rarity : rarities_) rarity = random_.OneIn(2) ? 40 : 4000;
+  }
+
+  void Run() {
+    for (int i = 0; i < 3000; ++i) Step();
+    healing_ = true;
+    for (int i = 0; !Healed(); ++i) {
+      if (i == 200'000) throw Violation("poison: the healed cluster does not go on");
+      Step();
+    }
+  }
+
+ private:
+  enum Fault : uint8_t { kKill, kLoseLog, kRemove, kConsent, kFaults };
+  // A record fails on a node with this chance. A silent one fails by a kill, which runs no handler.
+  struct Nature {
+    uint64_t percent = 0;
+    raft::NodeId spared = raft::kNoNode;
+    bool silent = false;
+  };
+  struct LogEntry {
+    raft::Entry entry;
+    std::vector<Nature> records;
+    raft::NodeId removed = raft::kNoNode;
+  };
+  struct State {
+    raft::LogIndex applied = 0;
+    std::set<RecordPosition> skipped;
+  };
+  struct Node {
+    raft::NodeId id = raft::kNoNode;
+    bool up = false;
+    bool retired = false;
+    // These survive a restart.
+    raft::LogIndex last_index = 0;
+    raft::LogIndex lost_end = 0;  // The log is incomplete until it reaches this index again.
+    raft::ApplyMark mark;
+    State checkpoint;
+    // These do not.
+    raft::PoisonTracker tracker;
+    State state;
+    std::set<RecordPosition> voided;
+    std::map<raft::NodeId, raft::PoisonReport> reports;
+  };
+
+  bool Happens(Fault fault) { return !healing_ && random_.OneIn(rarities_[fault]); }
+  const LogEntry& At(raft::LogIndex index) const { return log_[index - 1]; }
+  bool IsMember(const Node& node) const { return membership_.HasRole(node.id); }
+  bool IsVoter(raft::NodeId id) const { return std::ranges::count(membership_.voters, id) != 0; }
+
+  void Step() {
+    Node& node = nodes_[random_.Below(nodes_.size())];
+    if (!node.up) {
+      if (!node.retired && random_.OneIn(4)) Start(node);
+      return;
+    }
+    if (Happens(kKill)) return Stop(node);
+    if (Happens(kLoseLog)) return LoseLog(node);
+    if (leader_ == nullptr) return Elect(node);
+    if (&node == leader_ && random_.OneIn(3)) return Lead();
+    if (random_.OneIn(4)) return Replicate(node);
+    if (random_.OneIn(4)) return Report(node);
+    if (random_.OneIn(8)) return Checkpoint(node);
+    Apply(node);
+  }
+
+  // --- Nodes ---
+
+  void Start(Node& node) {
+    node.up = true;
+    node.state = node.checkpoint;
+    node.voided.clear();
+    node.reports.clear();
+    node.tracker = raft::PoisonTracker(node.mark, node.state.applied, node.last_index,
+                                       node.last_index >= node.lost_end);
+    StoreMark(node);
+  }
+
+  static void StoreMark(Node& node) { node.mark = node.tracker.rule().idle; }
+
+  void Stop(Node& node) {
+    node.up = false;
+    node.retired = !IsMember(node);
+    if (leader_ == &node) leader_ = nullptr;
+  }
+
+  // One node at a time may lose entries, so that a leader with all committed ones remains.
+  void LoseLog(Node& node) {
+    const auto complete = [](const Node& other) { return other.last_index >= other.lost_end; };
+    const auto witness = [&](const Node& other) {
+      return &other != &node && IsVoter(other.id) && other.last_index >= commit_;
+    };
+    if (removal_ != 0 || !std::ranges::all_of(nodes_, complete) ||
+        std::ranges::none_of(nodes_, witness)) {
+      return;
+    }
+    Stop(node);
+    node.lost_end = std::min(node.last_index, commit_);
+    node.last_index = node.checkpoint.applied;
+  }
+
+  void Checkpoint(Node& node) {
+    if (node.tracker.MayCheckpoint(node.state.applied)) node.checkpoint = node.state;
+  }
+
+  // Does what ApplyScheduler does with one entry.
+  void Apply(Node& node) {
+    raft::PoisonTracker& tracker = node.tracker;
+    if (!tracker.may_apply() || node.state.applied == tracker.seen()) {
+      if (tracker.seen() >= std::min(commit_, node.last_index)) return;
+      const LogEntry& next = At(tracker.seen() + 1);
+      if (next.removed == node.id) tracker.OnRemoved();
+      if (tracker.OnCommitted(next.entry, node.state.applied)) StoreMark(node);
+      if (const auto position = raft::ReadVoid(next.entry)) {
+        node.voided.insert(*position);
+        counts_.spoiled += tracker.report().spoiled;
+        if (position->index <= node.state.applied && node.state.skipped.contains(*position))
+          throw Violation("poison: a node that has skipped a record takes its state for spoiled");
+      }
+      if (tracker.report().stuck.index == next.entry.index) tracker.SetRecord({.command = "set"});
+      if (!tracker.may_apply()) return;
+    }
+    const LogEntry& next = At(node.state.applied + 1);
+    for (uint64_t i = 0; i < next.records.size(); ++i) {
+      if (!ApplyRecord(node, {.index = next.entry.index, .record = i})) return Stop(node);
+    }
+    node.state.applied = next.entry.index;
+    const auto position = raft::ReadVoid(next.entry);
+    if (position && !node.state.skipped.contains(*position))
+      throw Violation("poison: a node serves the effect of a voided record");
+  }
+
+  // Returns false if the node fails in the record.
+  bool ApplyRecord(Node& node, RecordPosition position) {
+    if (node.voided.contains(position)) {
+      node.state.skipped.insert(position);
+      return true;
+    }
+    const Nature& nature = At(position.index).records[position.record];
+    const bool fails = node.id != nature.spared && random_.Below(100) < nature.percent;
+    // The mark of a slow record is written in advance, and a kill may come before it is cleared.
+    const bool killed_after = !fails && nature.percent != 0 && Happens(kKill);
+    if (!fails) finished_.insert(position);
+    if (!fails && !killed_after) return true;
+    node.mark = node.tracker.rule().Failure(position, At(position.index).entry.term,
+                                            /*certain=*/fails && !nature.silent);
+    return false;
+  }
+
+  static raft::PoisonReport ReportOf(const Node& node) {
+    return node.tracker.report().WithApplied(node.state.applied, node.tracker.void_index());
+  }
+
+  // A report stays with its receiver, whatever happens to the sender.
+  void Report(Node& node) {
+    for (Node& other : nodes_) {
+      if (other.up && random_.OneIn(2)) other.reports[node.id] = ReportOf(node);
+    }
+    const std::optional<raft::Hold> hold = node.tracker.hold();
+    if (!hold || !raft::NeedsSnapshot(*hold, node.tracker.seen(), ReportOf(*leader_)) ||
+        leader_->state.applied < node.tracker.seen()) {
+      return;
+    }
+    ++counts_.repaired;
+    node.checkpoint = node.state = leader_->state;
+    node.tracker.OnSnapshot(
+        {.index = node.state.applied, .term = At(node.state.applied).entry.term, .membership = {}});
+    StoreMark(node);
+  }
+
+  // --- Raft ---
+
+  void Elect(Node& node) {
+    if (!IsVoter(node.id) || node.last_index < std::max(commit_, node.lost_end)) return;
+    log_.resize(node.last_index);
+    for (Node& other : nodes_) other.last_index = std::min(other.last_index, node.last_index);
+    if (removal_ > log_.size()) removal_ = 0;
+    leader_ = &node;
+    ++term_;
+    Append({});
+  }
+
+  void Append(LogEntry next) {
+    next.entry.term = term_;
+    next.entry.index = leader_->last_index = log_.size() + 1;
+    log_.push_back(std::move(next));
+  }
+
+  // A removed node goes on receiving entries, as it does until the leader has applied its removal.
+  void Replicate(Node& node) {
+    if (!IsMember(node) && random_.OneIn(8)) return Stop(node);
+    node.last_index = log_.size();
+    if (!node.tracker.log_complete()) {
+      node.tracker.OnLogComplete(node.last_index);
+      StoreMark(node);
+    }
+    const auto holds_all = [this](raft::NodeId id) {
+      return nodes_[id - 1].last_index == log_.size();
+    };
+    const auto holders = static_cast<size_t>(std::ranges::count_if(membership_.voters, holds_all));
+    if (2 * holders <= membership_.voters.size()) return;
+    commit_ = log_.size();
+    if (removal_ == 0) return;
+    const raft::NodeId removed = At(std::exchange(removal_, 0)).removed;
+    std::erase(membership_.voters, removed);
+    std::erase(membership_.learners, removed);
+    if (leader_->id == removed) leader_ = nullptr;
+  }
+
+  void Lead() {
+    const std::optional<raft::Hold> hold = leader_->tracker.hold();
+    if (Happens(kRemove)) return RemoveMember();
+    if (hold) return Resolve(*hold);
+    const raft::LogIndex applied = leader_->state.applied;
+    if (healing_ || applied == 0 || At(applied).entry.term != term_) return;
+    LogEntry next;
+    next.records.resize(1 + random_.Below(2));
+    for (Nature& nature : next.records) {
+      if (!random_.OneIn(6)) continue;
+      nature = {.percent = random_.OneIn(2) ? 100u : 70u,
+                .spared = random_.OneIn(3) ? 1 + random_.Below(nodes_.size()) : raft::kNoNode,
+                .silent = random_.OneIn(6)};
+    }
+    Append(std::move(next));
+  }
+
+  void RemoveMember() {
+    const Node& node = nodes_[random_.Below(nodes_.size())];
+    const auto complete = [](const Node& other) { return other.last_index >= other.lost_end; };
+    if (removal_ != 0 || &node == leader_ || !IsMember(node) ||
+        !std::ranges::all_of(nodes_, complete)) {
+      return;
+    }
+    LogEntry next;
+    next.removed = node.id;
+    next.entry.type = raft::EntryType::kConfChange;
+    next.entry.data = std::make_shared<const std::string>(raft::EncodeConfChange(
+        {.steps = {{raft::ConfChangeType::kRemove, node.id}}, .members = {}}));
+    Append(std::move(next));
+    removal_ = log_.size();
+  }
+
+  // Does what PoisonResolver does, and what an operator does who has waited long enough.
+  void Resolve(const raft::Hold& hold) {
+    Node& leader = *leader_;
+    leader.reports[leader.id] = ReportOf(leader);
+    const raft::PoisonVerdict verdict =
+        raft::JudgePoison(leader.id, hold, membership_, leader.reports);
+    if (!verdict.ahead.empty() && random_.OneIn(2)) {
+      Node& target = nodes_[verdict.ahead[random_.Below(verdict.ahead.size())] - 1];
+      if (target.up) Elect(target);
+      return;
+    }
+    if (leader.tracker.seen() != log_.size()) return;
+    if (verdict.obstacle.empty()) {
+      if (finished_.contains(hold.position))
+        throw Violation("poison: a finished record is voided without consent");
+      ++counts_.voided;
+    } else {
+      if (!verdict.ahead.empty() || !(Happens(kConsent) || (healing_ && random_.OneIn(30)))) return;
+      if (leader.tracker.report().stuck.index == 0) return Salvage();
+      ++counts_.consented;
+    }
+    LogEntry next;
+    next.entry.data = raft::MakeVoid(hold.position);
+    Append(std::move(next));
+  }
+
+  // Every voter is spoiled. A restart heals one whose checkpoint is older than the record.
+  void Salvage() {
+    const auto spoiled_on_disk = [this](raft::NodeId id) {
+      const State& state = nodes_[id - 1].checkpoint;
+      return std::ranges::any_of(log_, [&](const LogEntry& logged) {
+        const auto position = raft::ReadVoid(logged.entry);
+        return position && position->index <= state.applied && !state.skipped.contains(*position);
+      });
+    };
+    lost_ = lost_ || std::ranges::all_of(membership_.voters, spoiled_on_disk);
+    Stop(*leader_);
+  }
+
+  bool Healed() const {
+    return lost_ || (leader_ != nullptr && std::ranges::all_of(nodes_, [this](const Node& node) {
+                       return !IsMember(node) || (node.up && node.state.applied == log_.size());
+                     }));
+  }
+
+  Random random_;
+  PoisonCounts& counts_;
+  uint64_t rarities_[kFaults] = {};
+  bool healing_ = false;
+  // An operator has voided a record that the checkpoints of all voters contain.
+  bool lost_ = false;
+  std::vector<Node> nodes_;
+  raft::Membership membership_;
+  std::vector<LogEntry> log_;
+  raft::LogIndex commit_ = 0;
+  raft::LogIndex removal_ = 0;  // The uncommitted membership change.
+  raft::Term term_ = 0;
+  Node* leader_ = nullptr;
+  std::set<RecordPosition> finished_;
+};
+
+}  // namespace
+
+void SimulatePoison(uint64_t seed, PoisonCounts* counts) { PoisonSimulation(seed, counts).Run(); }
+
+}  // namespace kiwi::sim
