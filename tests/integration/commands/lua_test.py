@@ -26,7 +26,8 @@ return {(show(a, 2)), (show(b, 2)), (show(c, 2)), (show(d, 2))}
 """
 # docs/compatibility.md lists these differences. The globals and the library `redis` are those of Valkey 9.1.
 DIFFERS = re.compile(rb"math\.random|\bos\b|gcinfo|collectgarbage|__gc|__mode|set_repl|_G\b|pairs\(get|getfenv|"
-                     rb"\bserver\b|_VERSION|\b(redis|cmsgpack)\b(?!\.[a-z])|struct\.size|(?<!\.)\bpcall\b(?!\(function)")
+                     rb"\bserver\b|_VERSION|\b(redis|cmsgpack)\b(?!\.[a-z])|struct\.size|"
+                     rb"(?<!\.)\bpcall\b(?!\(function)")
 CRASHED = object()
 
 
