@@ -42,6 +42,9 @@ constexpr double kHangNsMin = 5e9;
 constexpr double kHangNsPerWork = 60;
 constexpr double kHangNsPerByte = 50;
 
+// The keyspace that is never freed. The pointer also keeps leak checkers quiet, so the compiler must keep the stores.
+const keyspace::Keyspace* volatile g_left_keyspace = nullptr;
+
 // Returns the applied index of the checkpoint in the state directory `name`, or 0 if there is none.
 uint64_t CheckpointIndex(const EngineOptions& options, const std::string& name) {
   const auto store = datadir::StateStore::Open(StateOptionsOf(options), name);
@@ -344,6 +347,7 @@ Engine::~Engine() {
   applier_.reset();
   checkpointer_.reset();
   snapshots_.reset();  // This closes the state's files.
+  if (keyspace_.get() == g_left_keyspace) g_left_keyspace = keyspace_.release();
 }
 
 bool Engine::HoldsKeys() {
@@ -360,11 +364,8 @@ bool Engine::HoldsKeys() {
   return false;
 }
 
-void Engine::LeaveMemory() {
-  // The pointer keeps leak checkers quiet. It is volatile so that the compiler keeps the store.
-  [[maybe_unused]] static const keyspace::Keyspace* volatile left = nullptr;
-  left = keyspace_.release();
-}
+// Threads that end with their owners, such as that of the joiner, may use the keyspace until the engine is destroyed.
+void Engine::LeaveMemory() { g_left_keyspace = keyspace_.get(); }
 
 Status Engine::OpenLog(const EngineOptions& options) {
   raft::OpenLogOptions log_options = LogOptionsOf(options);
