@@ -59,7 +59,7 @@ class PoisonSimulation {
     bool retired = false;
     // These survive a restart.
     raft::LogIndex last_index = 0;
-    raft::LogIndex lost_end = 0;  // The log is incomplete until it reaches this index again.
+    bool recovering = false;  // The log may lack entries that the node has applied.
     raft::ApplyMark mark;
     State checkpoint;
     // These do not.
@@ -97,8 +97,8 @@ class PoisonSimulation {
     node.state = node.checkpoint;
     node.voided.clear();
     node.reports.clear();
-    node.tracker = raft::PoisonTracker(node.mark, node.state.applied, node.last_index,
-                                       node.last_index >= node.lost_end);
+    node.tracker =
+        raft::PoisonTracker(node.mark, node.state.applied, node.last_index, !node.recovering);
     StoreMark(node);
   }
 
@@ -112,7 +112,7 @@ class PoisonSimulation {
 
   // One node at a time may lose entries, so that a leader with all committed ones remains.
   void LoseLog(Node& node) {
-    const auto complete = [](const Node& other) { return other.last_index >= other.lost_end; };
+    const auto complete = [](const Node& other) { return !other.recovering; };
     const auto witness = [&](const Node& other) {
       return &other != &node && IsVoter(other.id) && other.last_index >= commit_;
     };
@@ -121,7 +121,7 @@ class PoisonSimulation {
       return;
     }
     Stop(node);
-    node.lost_end = std::min(node.last_index, commit_);
+    node.recovering = true;
     node.last_index = node.checkpoint.applied;
   }
 
@@ -165,8 +165,10 @@ class PoisonSimulation {
     const Nature& nature = At(position.index).records[position.record];
     const bool fails = node.id != nature.spared && random_.Below(100) < nature.percent;
     // The mark of a slow record is written in advance, and a kill may come before it is cleared.
-    const bool killed_after = !fails && nature.percent != 0 && Happens(kKill);
+    const bool killed_after = !fails && nature.percent != 0 && !healing_ && random_.OneIn(3);
     if (!fails) finished_.insert(position);
+    if (!fails && proven_.contains(position))
+      throw Violation("poison: a node finishes a record that is voided without consent");
     if (!fails && !killed_after) return true;
     node.mark = node.tracker.rule().Failure(position, At(position.index).entry.term,
                                             /*certain=*/fails && !nature.silent);
@@ -197,7 +199,7 @@ class PoisonSimulation {
   // --- Raft ---
 
   void Elect(Node& node) {
-    if (!IsVoter(node.id) || node.last_index < std::max(commit_, node.lost_end)) return;
+    if (!IsVoter(node.id) || node.recovering || node.last_index < commit_) return;
     log_.resize(node.last_index);
     for (Node& other : nodes_) other.last_index = std::min(other.last_index, node.last_index);
     if (removal_ > log_.size()) removal_ = 0;
@@ -216,7 +218,8 @@ class PoisonSimulation {
   void Replicate(Node& node) {
     if (!IsMember(node) && random_.OneIn(8)) return Stop(node);
     node.last_index = log_.size();
-    if (!node.tracker.log_complete()) {
+    if (node.recovering && random_.OneIn(10)) {
+      node.recovering = false;
       node.tracker.OnLogComplete(node.last_index);
       StoreMark(node);
     }
@@ -247,12 +250,13 @@ class PoisonSimulation {
                 .spared = random_.OneIn(3) ? 1 + random_.Below(nodes_.size()) : raft::kNoNode,
                 .silent = random_.OneIn(6)};
     }
+    if (removal_ != 0) next.records.back() = {.percent = 100, .spared = At(removal_).removed};
     Append(std::move(next));
   }
 
   void RemoveMember() {
     const Node& node = nodes_[random_.Below(nodes_.size())];
-    const auto complete = [](const Node& other) { return other.last_index >= other.lost_end; };
+    const auto complete = [](const Node& other) { return !other.recovering; };
     if (removal_ != 0 || &node == leader_ || !IsMember(node) ||
         !std::ranges::all_of(nodes_, complete)) {
       return;
@@ -281,6 +285,7 @@ class PoisonSimulation {
     if (verdict.obstacle.empty()) {
       if (finished_.contains(hold.position))
         throw Violation("poison: a finished record is voided without consent");
+      proven_.insert(hold.position);
       ++counts_.voided;
     } else {
       if (!verdict.ahead.empty() || !(Happens(kConsent) || (healing_ && random_.OneIn(30)))) return;
@@ -325,10 +330,14 @@ class PoisonSimulation {
   raft::Term term_ = 0;
   Node* leader_ = nullptr;
   std::set<RecordPosition> finished_;
+  std::set<RecordPosition> proven_;  // The records that are voided without consent.
 };
 
 }  // namespace
 
-void SimulatePoison(uint64_t seed, PoisonCounts* counts) { PoisonSimulation(seed, counts).Run(); }
+void SimulatePoison(uint64_t seed, PoisonCounts* counts) {
+  constexpr uint64_t kRuns = 8;  // A run is far shorter than one of the Raft simulator.
+  for (uint64_t i = 0; i < kRuns; ++i) PoisonSimulation(seed * kRuns + i, counts).Run();
+}
 
 }  // namespace kiwi::sim
