@@ -27,7 +27,7 @@ def ctl(*words, node=None, timeout=60, env=None):
 
 def succeeded(result):
     """Asserts that a CompletedProcess has exit code 0, and returns its output."""
-    assert result.returncode == 0, result
+    assert result.returncode == 0, f"{result.args}: exit code {result.returncode}\n{result.stdout}{result.stderr}"
     return result.stdout
 
 
