@@ -34,6 +34,10 @@ UNFINISHED = ["TO" "DO", "FIX" "ME", "XX" "X", "HA" "CK", "place" "holder", "not
               "not " "implemented"]
 MACHINE = ["/wo" "rk/", "/ho" "me/[a-z]", "/ro" "ot/", "/Us" "ers/"]
 HYGIENE = re.compile("|".join([rf"\b(?:{'|'.join(UNFINISHED)})\b"] + MACHINE))
+FILE_CALLS = re.compile(r"<filesystem>|std::filesystem|"
+                        r"(?<![\w.>])(?:mkdir|mkdtemp|mko?stemp|rename|rmdir|fsync)(?:at2?)?\(")
+# The file layer itself writes to the log, so the log cannot use it.
+FILE_LAYER = ("src/storage/fs/", "src/base/log_file.cc")
 
 
 def git(*args):
@@ -51,11 +55,20 @@ def check_readme(sources):
     return [f"{folder}: has no README.md" for folder in sorted(folders) if not described & {folder, *folder.parents}]
 
 
-def check_hygiene(names):
-    return [f"{name}:{number}: {match[0]!r}"
-            for name in names if not name.startswith(("tests/golden/", "tests/fuzz/corpus/")) and name[-4:] != ".png"
+def find_all(pattern, names):
+    return [f"{name}:{number}: {match[0]!r}" for name in names
             for number, line in enumerate((ROOT / name).read_text(errors="replace").splitlines(), 1)
-            if (match := HYGIENE.search(line))]
+            if (match := pattern.search(line))]
+
+
+def check_hygiene(names):
+    return find_all(HYGIENE, [name for name in names
+                              if not name.startswith(("tests/golden/", "tests/fuzz/corpus/")) and name[-4:] != ".png"])
+
+
+def check_file_layer(sources):
+    outside = [name for name in sources if name.startswith("src/") and not name.startswith(FILE_LAYER)]
+    return [found + ": use storage/fs/filesystem.h" for found in find_all(FILE_CALLS, outside)]
 
 
 def newest_first(names):
@@ -90,7 +103,7 @@ def main():
 
     checks = {
         "format": lambda: run_tool("clang-format-19", "--dry-run", "-Werror", "--ferror-limit=1", *cpp),
-        "layers": lambda: check_layers.check(ROOT),
+        "layers": lambda: check_layers.check(ROOT) + check_file_layer(cpp),
         "readme": lambda: check_readme(cpp),
         "links": lambda: check_links.check(ROOT, cpp + [name for name in files if name.endswith(".md")]),
         "hygiene": lambda: check_hygiene(files),

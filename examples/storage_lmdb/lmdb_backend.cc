@@ -22,7 +22,7 @@
 
 #include "base/hash.h"
 #include "base/mutex.h"
-#include "base/new_file.h"
+#include "storage/fs/filesystem.h"
 #include "storage/kv/backends.h"
 #include "storage/kv/bounded_iterator.h"
 #include "storage/kv/managed_backend.h"

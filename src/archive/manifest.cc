@@ -3,11 +3,11 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <filesystem>
 #include <optional>
 
 #include "base/coding.h"
 #include "datadir/small_file.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::archive {
 namespace {
@@ -129,18 +129,14 @@ Status WriteManifest(const std::string& dir, const Manifest& manifest) {
 
 std::vector<std::string> ListArchiveFiles(const std::string& dir) {
   std::vector<std::string> names;
-  std::error_code error;
-  for (std::filesystem::directory_iterator it(dir, error), end; !error && it != end;
-       it.increment(error)) {
-    const std::string name = it->path().filename().string();
+  for (const std::string& name : storage::NamesIn(dir)) {
     if (IsNumbered(name, kBackupPrefix) || IsNumbered(name, kLogPrefix)) names.push_back(name);
   }
   return names;
 }
 
 bool IsArchive(const std::string& dir) {
-  std::error_code ignored;
-  return std::filesystem::exists(ManifestPath(dir), ignored) || !ListArchiveFiles(dir).empty();
+  return storage::Exists(ManifestPath(dir)) || !ListArchiveFiles(dir).empty();
 }
 
 }  // namespace kiwi::archive

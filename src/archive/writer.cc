@@ -7,7 +7,7 @@
 
 #include "archive/frame.h"
 #include "base/coding.h"
-#include "base/new_file.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::archive {
 namespace {
@@ -34,9 +34,7 @@ Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
       manifest.status().code() != StatusCode::kNotFound) {
     KIWI_ASSIGN_OR_RETURN(writer->manifest_, std::move(manifest));
   }
-  KIWI_RETURN_IF_ERROR(SyncDirectory(dir + "/.."));
   KIWI_RETURN_IF_ERROR(writer->files_->Remove(kNewBackupName));
-  KIWI_RETURN_IF_ERROR(writer->files_->Remove(NewFile(kNewBackupName).partial_path()));
   return writer;
 }
 
@@ -77,7 +75,7 @@ Status Writer::Append(std::string_view bytes) {
 Status Writer::BeginLogFile() {
   manifest_.logs.push_back({.first = manifest_.last_index + 1});
   KIWI_ASSIGN_OR_RETURN(log_, files_->Create(manifest_.logs.back().FileName()));
-  return SyncDirectory(dir_);
+  return storage::SyncDirectory(dir_);
 }
 
 std::string Writer::NewBackupPath() const { return dir_ + "/" + kNewBackupName; }

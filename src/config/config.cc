@@ -3,7 +3,6 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <filesystem>
 #include <iterator>
 
 #include "config/checks.h"
@@ -11,6 +10,7 @@
 #include "config/loader.h"
 #include "config/rewrite.h"
 #include "config/secrets.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::config {
 namespace {
@@ -87,11 +87,7 @@ Result<std::unique_ptr<Config>> Config::Read(std::string_view text, const std::s
   config->overrides_.assign(overrides.begin(), overrides.end());
   config->variables_.assign(variables.begin(), variables.end());
   config->external_ = loader.from_environment();
-  if (!path.empty()) {
-    std::error_code error;
-    const auto absolute = std::filesystem::weakly_canonical(path, error);
-    config->file_ = error ? path : absolute.string();
-  }
+  if (!path.empty()) config->file_ = storage::CanonicalPath(path);
   return config;
 }
 
@@ -323,9 +319,8 @@ Status Config::Rewrite() {
   if (file_.empty()) return {StatusCode::kNotFound, "The server is running without a config file"};
   std::vector<Value> values = ValuesInForce();
   if (users_in_force_) values[kUsers] = LinesValue(users_in_force_());
-  std::error_code error;
   std::string text;
-  if (std::filesystem::exists(file_, error)) {
+  if (storage::Exists(file_)) {
     KIWI_ASSIGN_OR_RETURN(text, ReadConfigFile(file_));
   }
   for (const size_t option : external_) values[option] = ValueInFile(text, option);
@@ -334,7 +329,7 @@ Status Config::Rewrite() {
   if (const Status status = CheckNextStart(rewritten); !status.ok()) {
     return status.WithContext("the server would not start with the new file");
   }
-  return ReplaceFile(file_, rewritten);
+  return storage::ReplaceFile(file_, rewritten);
 }
 
 }  // namespace kiwi::config

@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <cerrno>
-#include <filesystem>
 #include <sstream>
 #include <utility>
 
@@ -14,6 +13,7 @@
 #include "config/ini_file.h"
 #include "config/option_table.h"
 #include "config/secrets.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::config {
 namespace {
@@ -93,12 +93,6 @@ Result<std::vector<std::string>> ExpandPattern(const std::string& pattern) {
   return paths;
 }
 
-std::string CanonicalPath(const std::string& path) {
-  std::error_code error;
-  const auto canonical = std::filesystem::weakly_canonical(path, error);
-  return error ? path : canonical.string();
-}
-
 }  // namespace
 
 bool IsRedisPath(const OptionSpec& row) {
@@ -110,8 +104,7 @@ bool IsRedisPath(const OptionSpec& row) {
 
 std::string ResolvePath(const std::string& folder, const std::string& path) {
   if (folder.empty() || path.empty() || path.starts_with('/')) return path;
-  std::error_code ignored;
-  return std::filesystem::absolute(std::filesystem::path(folder) / path, ignored).string();
+  return storage::AbsolutePath(folder + "/" + path);
 }
 
 Loader::Loader() : values_(DefaultValues().begin(), DefaultValues().end()), places_(kOptionCount) {}
@@ -121,7 +114,7 @@ Status Loader::ReadText(std::string_view text, const std::string& path) {
   const auto directives = ParseRedisConf(text);
   if (!directives.ok()) return Refusal(fmt::format("{}:{}", path, directives.status().message()));
   has_redis_conf_ |= !path.empty();
-  open_files_.push_back(CanonicalPath(path));
+  open_files_.push_back(storage::CanonicalPath(path));
   for (const Directive& directive : *directives)
     KIWI_RETURN_IF_ERROR(ReadDirective(directive, path));
   open_files_.pop_back();
@@ -239,7 +232,7 @@ Status Loader::Include(std::span<const std::string> arguments, const std::string
 }
 
 Status Loader::IncludeFile(const std::string& path) {
-  if (std::ranges::count(open_files_, CanonicalPath(path)) != 0) {
+  if (std::ranges::count(open_files_, storage::CanonicalPath(path)) != 0) {
     return Refusal(path + " includes itself");
   }
   if (++included_files_ > kIncludedFilesMax) {

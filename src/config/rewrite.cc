@@ -1,17 +1,10 @@
 #include "config/rewrite.h"
 
-#include <fcntl.h>
 #include <spdlog/fmt/fmt.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
-#include <cerrno>
-#include <cstring>
-#include <filesystem>
 #include <map>
 #include <vector>
 
-#include "base/new_file.h"
 #include "config/ini_file.h"
 #include "config/loader.h"
 #include "config/option_table.h"
@@ -180,29 +173,6 @@ Result<std::string> RewriteRedisConf(std::string_view text, std::span<const Valu
   return RewriteDirectives(edited, values, Placement::kAtEnd);
 }
 
-Status IoError(const std::string& path, const char* what) {
-  return {StatusCode::kIo, fmt::format("{}: {}: {}", path, what, std::strerror(errno))};
-}
-
-// Gives the private file `fd` the group and the mode of `path`, if that exists.
-bool CopyPermissions(const std::string& path, int fd) {
-  struct stat old = {};
-  if (::stat(path.c_str(), &old) != 0) return true;
-  // The rights of the old group must not pass to another one.
-  const bool same_group = ::fchown(fd, static_cast<uid_t>(-1), old.st_gid) == 0;
-  return ::fchmod(fd, old.st_mode & (same_group ? 07777 : 07707)) == 0;
-}
-
-Status WriteAndSync(int fd, const std::string& path, std::string_view content) {
-  while (!content.empty()) {
-    const ssize_t written = ::write(fd, content.data(), content.size());
-    if (written < 0 && errno == EINTR) continue;
-    if (written < 0) return IoError(path, "write");
-    content.remove_prefix(static_cast<size_t>(written));
-  }
-  return ::fsync(fd) == 0 ? Status() : IoError(path, "fsync");
-}
-
 Result<std::string> RewriteIni(std::string_view text, std::span<const Value> values) {
   KIWI_ASSIGN_OR_RETURN(const std::vector<IniEntry> entries, ParseIni(text));
   const std::vector<std::string> lines = Lines(text);
@@ -268,24 +238,6 @@ Result<std::string> RewriteText(std::string_view text, std::span<const Value> va
                                                                  : RewriteIni(text, values));
   if (rewritten != text) KIWI_RETURN_IF_ERROR(CheckReadsBack(rewritten, values));
   return rewritten;
-}
-
-Status ReplaceFile(const std::string& path, std::string_view content) {
-  std::string temporary = path + ".XXXXXX";
-  const int fd = ::mkostemp(temporary.data(), O_CLOEXEC);
-  if (fd < 0) return IoError(temporary, "create");
-  Status status = CopyPermissions(path, fd) ? Status() : IoError(temporary, "chmod");
-  if (status.ok()) status = WriteAndSync(fd, temporary, content);
-  ::close(fd);
-  if (status.ok() && ::rename(temporary.c_str(), path.c_str()) != 0) {
-    status = IoError(path, "rename");
-  }
-  if (!status.ok()) {
-    ::unlink(temporary.c_str());
-    return status;
-  }
-  const auto parent = std::filesystem::path(path).parent_path();
-  return SyncDirectory(parent.empty() ? "." : parent.string());
 }
 
 }  // namespace kiwi::config

@@ -17,8 +17,4 @@ namespace kiwi::config {
 // would not find these values.
 Result<std::string> RewriteText(std::string_view text, std::span<const Value> values);
 
-// Replaces the file's content: a crash leaves the old or the new one, and at return the new one is
-// durable. Keeps the file's group and mode; a new file is private to its owner.
-Status ReplaceFile(const std::string& path, std::string_view content);
-
 }  // namespace kiwi::config

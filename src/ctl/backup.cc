@@ -2,8 +2,8 @@
 
 #include <utility>
 
-#include "base/new_file.h"
 #include "ctl/offline/stored_checkpoint.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -21,7 +21,7 @@ Value Text(std::string text) {
 }
 
 // Stores `reply`, which is the first piece, and all later ones. `client` may be null if the reply is an error.
-Result<Value> StoreBackup(Result<Value> reply, Client* client, NewFile& file,
+Result<Value> StoreBackup(Result<Value> reply, Client* client, storage::NewFile& file,
                           const std::string& path,
                           const std::shared_ptr<const storage::Keyring>& keys,
                           const BackupCheck& check) {
@@ -52,7 +52,7 @@ Result<Value> StoreBackup(Result<Value> reply, Client* client, NewFile& file,
 Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool stale,
                           const std::shared_ptr<const storage::Keyring>& keys,
                           const BackupCheck& check, const std::function<Status()>& on_begun) {
-  NewFile file(path);
+  storage::NewFile file(path);
   KIWI_RETURN_IF_ERROR(file.Create());
   std::unique_ptr<Client> client;
   std::vector<std::string> begin = {"RAFT.FETCH_BACKUP", "0"};
@@ -64,7 +64,7 @@ Result<Value> FetchBackup(ClusterClient* cluster, const std::string& path, bool 
 
 Result<Value> FetchBackup(Client* client, const std::string& path,
                           const std::shared_ptr<const storage::Keyring>& keys) {
-  NewFile file(path);
+  storage::NewFile file(path);
   KIWI_RETURN_IF_ERROR(file.Create());
   client->SetTimeout(kConversationMs);
   return StoreBackup(client->Command({"RAFT.FETCH_BACKUP", "0"}), client, file, path, keys,

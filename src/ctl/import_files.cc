@@ -1,6 +1,5 @@
 #include "ctl/import_files.h"
 
-#include <filesystem>
 #include <set>
 #include <string>
 #include <utility>
@@ -10,6 +9,7 @@
 #include "base/split_args.h"
 #include "base/text.h"
 #include "ctl/source_files.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -37,7 +37,7 @@ class FileImport {
  private:
   // With --keep-going, the survey reports nothing: Load meets the same obstacles and reports them.
   Status Survey(const std::string& file) {
-    if (std::error_code ignored; std::filesystem::is_other(file, ignored)) {
+    if (storage::Exists(file) && !storage::IsRegularFile(file)) {
       needs_.replays = true;
       return {};
     }

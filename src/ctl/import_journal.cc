@@ -1,15 +1,15 @@
 #include "ctl/import_journal.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <cstdlib>
-#include <filesystem>
 
 #include "base/hash.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
-
-namespace fs = std::filesystem;
 
 // An import can follow for weeks. After this many ids beyond the expected keys (256 MB), the journal
 // ends with kEverything. All data have been copied by then.
@@ -21,11 +21,11 @@ constexpr uint64_t kLibrarySeed = UINT64_MAX;
 constexpr uint64_t kUserSeed = UINT64_MAX - 1;
 
 // Returns an empty path if the environment names no folder.
-fs::path StateFolder() {
+std::string StateFolder() {
   const char* const state = std::getenv("XDG_STATE_HOME");
-  if (state != nullptr && *state != '\0') return fs::path(state) / "kiwi-ctl";
+  if (state != nullptr && *state != '\0') return std::string(state) + "/kiwi-ctl";
   const char* const home = std::getenv("HOME");
-  return home != nullptr && *home != '\0' ? fs::path(home) / ".local/state/kiwi-ctl" : fs::path();
+  return home != nullptr && *home != '\0' ? std::string(home) + "/.local/state/kiwi-ctl" : "";
 }
 
 }  // namespace
@@ -46,10 +46,9 @@ ImportJournal::Id ImportJournal::UserId(std::string_view name, std::span<const s
 
 void ImportJournal::Open(const std::string& fingerprint, bool resume, uint64_t expected_keys) {
   room_ = expected_keys + kSpareIds;
-  if (const fs::path folder = StateFolder(); !folder.empty()) {
-    std::error_code ignored;
-    fs::create_directories(folder, ignored);
-    path_ = folder / ("import-" + fingerprint);
+  if (const std::string folder = StateFolder(); !folder.empty()) {
+    (void)storage::CreateDirectories(folder);
+    path_ = folder + "/import-" + fingerprint;
   }
   resume ? Load() : Remove();
   if (resumed()) ImportReport::Say("continuing the import that " + path_ + " records");
@@ -58,14 +57,13 @@ void ImportJournal::Open(const std::string& fingerprint, bool resume, uint64_t e
 }
 
 void ImportJournal::Load() {
-  std::error_code error;
-  const uint64_t count = fs::file_size(path_, error) / sizeof(Id);
-  if (error) return;
-  const uint64_t bytes = count * sizeof(Id);
-  fs::resize_file(path_, bytes, error);  // A full disk can leave a part of an id.
-  earlier_.resize(count);
-  std::ifstream in(path_, std::ios::binary);
-  if (!in.read(reinterpret_cast<char*>(earlier_.data()), static_cast<std::streamsize>(bytes))) {
+  std::ifstream in(path_, std::ios::binary | std::ios::ate);
+  if (!in || !storage::IsRegularFile(path_)) return;
+  earlier_.resize(static_cast<size_t>(in.tellg()) / sizeof(Id));
+  const auto bytes = static_cast<off_t>(earlier_.size() * sizeof(Id));
+  // A full disk can leave a part of an id.
+  if (truncate(path_.c_str(), bytes) != 0 ||
+      !in.seekg(0).read(reinterpret_cast<char*>(earlier_.data()), bytes)) {
     earlier_.clear();
   }
   std::ranges::sort(earlier_);
@@ -91,9 +89,6 @@ void ImportJournal::Flush() {
       "one brings back the keys that clients have deleted in Kiwi");
 }
 
-void ImportJournal::Remove() {
-  std::error_code ignored;
-  fs::remove(path_, ignored);
-}
+void ImportJournal::Remove() { (void)storage::RemoveAll(path_); }
 
 }  // namespace kiwi::ctl

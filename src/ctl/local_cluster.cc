@@ -11,7 +11,6 @@
 #include <csignal>
 #include <cstdio>
 #include <cstring>
-#include <filesystem>
 #include <numeric>
 #include <optional>
 #include <span>
@@ -25,7 +24,8 @@
 #include "ctl/shards/overview.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
-#include "tls/test_authority.h"
+#include "ctl/test_authority.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -107,9 +107,7 @@ Result<Node> StartNode(const LocalClusterOptions& options, size_t index) {
   const std::string id = std::to_string(index + 1);
   const int port = options.ports[index];
   const std::string dir = options.dir + "/node" + id;
-  std::error_code error;
-  std::filesystem::create_directories(dir, error);
-  if (error) return Status(StatusCode::kIo, "cannot create " + dir + ": " + error.message());
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(dir));
   std::vector<std::string> args = {options.server,
                                    options.tls ? "--tls-port" : "--port",
                                    std::to_string(port),
@@ -276,8 +274,8 @@ Status Watch(const LocalClusterOptions& options, const sigset_t& signals,
 
 // Adds the test certificates to the options. Returns the flags that redis-cli and kiwi-ctl need.
 Result<std::vector<std::string>> SetUpTls(LocalClusterOptions* options) {
-  KIWI_ASSIGN_OR_RETURN(const tls::TestCertificates files,
-                        tls::ProvideTestCertificates(options->dir + "/tls"));
+  KIWI_ASSIGN_OR_RETURN(const TestCertificates files,
+                        ProvideTestCertificates(options->dir + "/tls"));
   options->server_args.insert(
       options->server_args.begin(),
       {"--port", "0", "--tls-cluster", "yes", "--tls-ca-cert-file", files.ca_cert_file,

@@ -7,7 +7,6 @@
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
-#include <filesystem>
 #include <functional>
 #include <iterator>
 #include <map>
@@ -38,6 +37,7 @@
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
 #include "ctl/trace.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -81,9 +81,7 @@ int RunOffline(const std::function<Status()>& command) {
 
 // Returns the path of a program in the directory of this one.
 std::string Beside(const std::string& name) {
-  std::error_code error;
-  const auto self = std::filesystem::read_symlink("/proc/self/exe", error);
-  return error ? name : (self.parent_path() / name).string();
+  return storage::ParentPath(storage::CanonicalPath("/proc/self/exe")) + "/" + name;
 }
 
 int CreateCluster(LocalClusterOptions options, const client::ConnectOptions& connect) {

@@ -4,7 +4,6 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
-#include <filesystem>
 #include <fstream>
 #include <map>
 #include <memory>
@@ -12,31 +11,27 @@
 
 #include "base/split_args.h"
 #include "ctl/command_reader.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
-
-namespace fs = std::filesystem;
 
 constexpr size_t kChunkBytes = size_t{256} << 10;
 
 Status CannotRead() { return {StatusCode::kIo, std::strerror(errno)}; }
 
-std::vector<fs::path> ManifestsIn(const fs::path& folder) {
-  std::vector<fs::path> found;
-  std::error_code error;
-  for (fs::directory_iterator it(folder, error), end; !error && it != end; it.increment(error)) {
-    const fs::path& path = it->path();
-    if (path.extension() == ".manifest" && !path.filename().string().starts_with("temp-")) {
-      found.push_back(path);
-    }
+std::vector<std::string> ManifestsIn(const std::string& folder) {
+  std::vector<std::string> found;
+  for (const std::string& name : storage::NamesIn(folder)) {
+    if (name.ends_with(".manifest") && !name.starts_with("temp-"))
+      found.push_back(folder + "/" + name);
   }
   return found;
 }
 
 // Each line has pairs of words: "file appendonly.aof.1.base.rdb seq 1 type b". The base comes first,
 // then the increments (i) in the order of their lines. The history (h) is out of date.
-Result<std::vector<std::string>> ReadManifest(const fs::path& path) {
+Result<std::vector<std::string>> ReadManifest(const std::string& path) {
   std::ifstream in(path);
   if (!in) return CannotRead();
   std::vector<std::string> files;
@@ -53,7 +48,7 @@ Result<std::vector<std::string>> ReadManifest(const fs::path& path) {
       return Status(StatusCode::kCorruption, "cannot understand the line " + QuoteArg(line));
     }
     if (type == "h") continue;
-    files.insert(type == "b" ? files.begin() : files.end(), (path.parent_path() / name).string());
+    files.insert(type == "b" ? files.begin() : files.end(), storage::ParentPath(path) + "/" + name);
   }
   if (files.empty()) return Status(StatusCode::kCorruption, "the manifest names no file");
   return files;
@@ -133,9 +128,9 @@ Result<bool> ReadCommands(PeekableFile* file, const SourceFileVisitor& visitor) 
 }  // namespace
 
 Result<std::vector<std::string>> ListSourceFiles(const std::string& path) {
-  fs::path manifest = path;
-  if (std::error_code ignored; fs::is_directory(path, ignored)) {
-    const std::vector<fs::path> manifests = ManifestsIn(path);
+  std::string manifest = path;
+  if (storage::IsDirectory(path)) {
+    const std::vector<std::string> manifests = ManifestsIn(path);
     if (manifests.size() != 1) {
       return Status(StatusCode::kInvalidArgument,
                     path + " holds " + std::to_string(manifests.size()) +
@@ -144,18 +139,18 @@ Result<std::vector<std::string>> ListSourceFiles(const std::string& path) {
     }
     manifest = manifests.front();
   }
-  if (manifest.extension() != ".manifest") return std::vector<std::string>{path};
+  if (!manifest.ends_with(".manifest")) return std::vector<std::string>{path};
   Result<std::vector<std::string>> files = ReadManifest(manifest);
-  return files.ok() ? files : files.status().WithContext(manifest.string());
+  return files.ok() ? files : files.status().WithContext(manifest);
 }
 
 bool IsPartOfAof(const std::string& path) {
-  std::error_code ignored;
-  const fs::path file = fs::absolute(path, ignored);
-  return std::ranges::any_of(ManifestsIn(file.parent_path()), [&file](const fs::path& manifest) {
-    const Result<std::vector<std::string>> files = ReadManifest(manifest);
-    return files.ok() && files->size() > 1 && std::ranges::count(*files, file.string()) > 0;
-  });
+  const std::string file = storage::AbsolutePath(path);
+  return std::ranges::any_of(
+      ManifestsIn(storage::ParentPath(file)), [&file](const std::string& manifest) {
+        const Result<std::vector<std::string>> files = ReadManifest(manifest);
+        return files.ok() && files->size() > 1 && std::ranges::count(*files, file) > 0;
+      });
 }
 
 Result<bool> ReadSourceFile(const std::string& path, const SourceFileVisitor& visitor) {

@@ -3,7 +3,6 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <filesystem>
 #include <vector>
 
 #include "base/coding.h"
@@ -12,11 +11,11 @@
 #include "datadir/log_summary.h"
 #include "datadir/small_file.h"
 #include "datadir/state_store.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
 namespace {
 
-namespace fs = std::filesystem;
 using Phase = DataLabel::Phase;
 
 constexpr SmallFileFormat kLabelFormat{.name = "data label", .magic = "KIWI-DATA"};
@@ -29,9 +28,7 @@ std::string DefaultLogPath(const std::string& dir) { return dir + "/log"; }
 // As the label keeps it: the whole directory may be moved.
 std::string LabelledLogPath(const DataPlace& place) {
   if (place.log_path == DefaultLogPath(place.dir)) return {};
-  std::error_code error;
-  const fs::path path = fs::absolute(place.log_path, error);
-  return error ? place.log_path : path.lexically_normal().string();
+  return storage::AbsolutePath(place.log_path);
 }
 
 Status RefuseUnlabelled(const DataPlace& place, bool has_states) {
@@ -78,11 +75,9 @@ bool AddKey(storage::KeyId key, DataLabel* label) {
 
 // Returns true if the folder has a file with such a name, or cannot be read.
 bool HoldsFileNamed(const std::string& path, bool (*matches)(const std::string& name)) {
-  std::error_code error;
-  for (fs::directory_iterator it(path, error), end; !error && it != end; it.increment(error)) {
-    if (matches(it->path().filename().string())) return true;
-  }
-  return error && error != std::errc::no_such_file_or_directory;
+  const Result<std::vector<std::string>> names = storage::ListDirectory(path);
+  if (!names.ok()) return names.status().code() != StatusCode::kNotFound;
+  return std::ranges::any_of(*names, matches);
 }
 
 // The built-in engines number the files that hold entries.
@@ -99,9 +94,8 @@ bool HoldsLog(const DataPlace& place) {
 
 // Returns true for a folder that no log has ever locked, and for a link that leads nowhere.
 bool MayBeUnmounted(const std::string& log_path) {
-  std::error_code ignored;
-  return fs::exists(fs::symlink_status(log_path, ignored)) &&
-         !fs::exists(fs::path(log_path) / storage::DirectoryLock::kFileName, ignored);
+  return storage::Exists(log_path) &&
+         !storage::Exists(log_path + "/" + storage::DirectoryLock::kFileName);
 }
 
 Status RefuseLostLog(const DataPlace& place, const DataLabel& label) {
@@ -163,12 +157,7 @@ Result<DataLabel> DecodeDataLabel(std::string_view bytes) {
 }
 
 Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& dir) {
-  std::error_code error;
-  fs::create_directories(dir, error);
-  if (error) {
-    return Status(StatusCode::kIo,
-                  "cannot create the data directory " + dir + ": " + error.message());
-  }
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(dir));
   return storage::DirectoryLock::Take(dir);
 }
 
@@ -258,7 +247,8 @@ Status CompleteDataLabel(const DataPlace& place, DataLabel* label) {
 }
 
 bool IsDataFile(const std::string& name) {
-  return name != storage::DirectoryLock::kFileName && name != "LOCK" && name != "lost+found";
+  return name != storage::DirectoryLock::kFileName && name != "LOCK" && name != "lost+found" &&
+         !name.ends_with(storage::kPartialSuffix);
 }
 
 bool HoldsFiles(const std::string& path) { return HoldsFileNamed(path, IsDataFile); }
@@ -267,17 +257,16 @@ Status RemoveData(const std::string& dir, const std::string& log_path) {
   for (const std::string& name : ListStateDirs(dir)) {
     KIWI_RETURN_IF_ERROR(RemoveStateDir(dir, name));
   }
-  std::error_code error;
   // The folder itself stays: it may be a mount point.
-  for (const auto& entry : fs::directory_iterator(log_path, error)) {
-    fs::remove_all(entry.path(), error);
-    if (error) break;
+  if (storage::Exists(log_path)) {
+    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, storage::ListDirectory(log_path));
+    for (const std::string& name : names) {
+      KIWI_RETURN_IF_ERROR(storage::RemoveAll(log_path + "/" + name));
+    }
   }
-  if (error && error != std::errc::no_such_file_or_directory) {
-    return {StatusCode::kIo, "cannot empty " + log_path + ": " + error.message()};
+  for (const char* name : {kVoidedRecordFileName, kLogSummaryFileName}) {
+    KIWI_RETURN_IF_ERROR(storage::RemoveAll(dir + "/" + name));
   }
-  fs::remove(dir + "/" + kVoidedRecordFileName, error);
-  fs::remove(dir + "/" + kLogSummaryFileName, error);  // Later logs ignore one that stays.
   return RemoveMirrored(dir + "/" + kDataLabelFileName);
 }
 

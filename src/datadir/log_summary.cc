@@ -1,9 +1,9 @@
 #include "datadir/log_summary.h"
 
 #include "base/coding.h"
-#include "config/rewrite.h"
 #include "datadir/small_file.h"
 #include "raft/core/codec.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
 namespace {
@@ -40,7 +40,7 @@ Status WriteLogSummary(const std::string& dir, const LogSummary& summary) {
   PutVarint(&body, summary.durable);
   raft::EncodeMembership(summary.membership, &body);
   body += summary.users;
-  return config::ReplaceFile(dir + "/" + kLogSummaryFileName, kSummaryFormat.Wrap(body));
+  return storage::ReplaceFile(dir + "/" + kLogSummaryFileName, kSummaryFormat.Wrap(body));
 }
 
 Status CheckLogEnd(const LogSummary& summary, const std::string& log_path, raft::LogIndex last) {

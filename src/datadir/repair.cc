@@ -4,43 +4,31 @@
 
 #include <algorithm>
 #include <charconv>
-#include <filesystem>
+#include <functional>
 #include <vector>
 
 #include "base/log.h"
-#include "base/new_file.h"
-#include "config/rewrite.h"
 #include "datadir/log_summary.h"
 #include "datadir/state_store.h"
 #include "storage/fs/files.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
 namespace {
 
-namespace fs = std::filesystem;
-
 constexpr size_t kProbeBytes = size_t{1} << 20;
+constexpr char kCannotMoveAside[] = "cannot move damaged data aside";
 
-Status QuarantineError(const fs::path& path, const std::error_code& error) {
-  if (!error) return {};
-  return {StatusCode::kIo,
-          "cannot move damaged data aside: " + path.string() + ": " + error.message()};
-}
-
-std::vector<std::string> DataFilesIn(const fs::path& folder) {
-  std::vector<std::string> names;
-  std::error_code error;
-  for (fs::directory_iterator it(folder, error), end; !error && it != end; it.increment(error)) {
-    std::string name = it->path().filename().string();
-    if (IsDataFile(name)) names.push_back(std::move(name));
-  }
+std::vector<std::string> DataFilesIn(const std::string& folder) {
+  std::vector<std::string> names = storage::NamesIn(folder);
+  std::erase_if(names, std::not_fn(IsDataFile));
   return names;
 }
 
 // Returns the numbers of the generations, ascending.
-std::vector<uint64_t> Generations(const fs::path& root) {
+std::vector<uint64_t> Generations(const std::string& dir) {
   std::vector<uint64_t> numbers;
-  for (const std::string& name : DataFilesIn(root)) {
+  for (const std::string& name : storage::NamesIn(dir + "/" + kQuarantineDir)) {
     uint64_t number = 0;
     std::from_chars(name.data(), name.data() + name.size(), number);
     if (name == std::to_string(number)) numbers.push_back(number);
@@ -49,52 +37,40 @@ std::vector<uint64_t> Generations(const fs::path& root) {
   return numbers;
 }
 
+std::string GenerationPath(const std::string& dir, uint64_t number) {
+  return fmt::format("{}/{}/{}", dir, kQuarantineDir, number);
+}
+
 // Removes the earlier generations and creates the next. During a repair the oldest one stays, because
 // it holds what the node had acknowledged before.
 Status NewGeneration(const std::string& dir, bool keep_oldest, std::string_view reason) {
-  const fs::path root = fs::path(dir) / kQuarantineDir;
-  const std::vector<uint64_t> numbers = Generations(root);
-  std::error_code error;
-  for (size_t i = keep_oldest ? 1 : 0; i < numbers.size() && !error; ++i) {
-    fs::remove_all(root / std::to_string(numbers[i]), error);
+  const std::vector<uint64_t> numbers = Generations(dir);
+  for (size_t i = keep_oldest ? 1 : 0; i < numbers.size(); ++i) {
+    KIWI_RETURN_IF_ERROR(storage::RemoveAll(GenerationPath(dir, numbers[i])));
   }
-  const fs::path next = root / std::to_string(numbers.empty() ? 1 : numbers.back() + 1);
-  if (!error) fs::create_directories(next, error);
-  KIWI_RETURN_IF_ERROR(QuarantineError(next, error));
-  KIWI_RETURN_IF_ERROR(config::ReplaceFile(next / "reason", std::string(reason) + "\n"));
-  KIWI_RETURN_IF_ERROR(SyncDirectory(root));
-  return SyncDirectory(dir);
+  const std::string next = GenerationPath(dir, numbers.empty() ? 1 : numbers.back() + 1);
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(next).WithContext(kCannotMoveAside));
+  return storage::ReplaceFile(next + "/reason", std::string(reason) + "\n");
 }
 
-fs::path NewestGeneration(const std::string& dir) {
-  const fs::path root = fs::path(dir) / kQuarantineDir;
-  const std::vector<uint64_t> numbers = Generations(root);
-  return root / std::to_string(numbers.empty() ? 1 : numbers.back());
+std::string NewestGeneration(const std::string& dir) {
+  const std::vector<uint64_t> numbers = Generations(dir);
+  return GenerationPath(dir, numbers.empty() ? 1 : numbers.back());
 }
 
-Status MoveAside(const fs::path& from, const std::vector<std::string>& names, const fs::path& to) {
+Status MoveAside(const std::string& from, const std::vector<std::string>& names,
+                 const std::string& to) {
   if (names.empty()) return {};
-  std::error_code error;
-  fs::create_directories(to, error);
-  KIWI_RETURN_IF_ERROR(QuarantineError(to, error));
+  Status status = storage::CreateDirectories(to);
   for (const std::string& name : names) {
-    fs::rename(from / name, to / name, error);
-    if (error == std::errc::cross_device_link) {
-      // The log has a disk of its own. A file that cannot be read is kept as far as it can.
-      fs::copy(from / name, to / name,
-               fs::copy_options::recursive | fs::copy_options::overwrite_existing, error);
-      if (!error || error == std::errc::io_error) fs::remove_all(from / name, error);
-    }
-    KIWI_RETURN_IF_ERROR(QuarantineError(from / name, error));
+    if (status.ok()) status = storage::Move(from + "/" + name, to + "/" + name);
   }
-  KIWI_RETURN_IF_ERROR(SyncDirectory(to));
-  KIWI_RETURN_IF_ERROR(SyncDirectory(to.parent_path()));
-  return SyncDirectory(from);
+  return status.WithContext(kCannotMoveAside);
 }
 
 Status MoveLogAside(const DataPlace& place) {
   return MoveAside(place.log_path, DataFilesIn(place.log_path),
-                   NewestGeneration(place.dir) / "log");
+                   NewestGeneration(place.dir) + "/log");
 }
 
 Status ReadThrough(const storage::Files& files, const std::string& name) {

@@ -6,12 +6,11 @@
 
 #include <array>
 #include <cerrno>
-#include <filesystem>
 
 #include "base/coding.h"
 #include "base/crc32c.h"
 #include "base/mutex.h"
-#include "config/rewrite.h"
+#include "storage/fs/filesystem.h"
 #include "storage/fs/read_error.h"
 
 namespace kiwi::datadir {
@@ -88,18 +87,14 @@ Result<Contents> ReadMirrored(const std::string& path) {
 
 Status WriteMirrored(const std::string& path, std::string_view bytes) {
   MutexLock lock(MirrorMutex());
-  KIWI_RETURN_IF_ERROR(config::ReplaceFile(path, bytes));
-  return config::ReplaceFile(path + kMirrorSuffix, bytes);
+  KIWI_RETURN_IF_ERROR(storage::ReplaceFile(path, bytes));
+  return storage::ReplaceFile(path + kMirrorSuffix, bytes);
 }
 
 Status RemoveMirrored(const std::string& path) {
   MutexLock lock(MirrorMutex());
-  for (const std::string& copy : {path + kMirrorSuffix, path}) {
-    std::error_code error;
-    std::filesystem::remove(copy, error);
-    if (error) return {StatusCode::kIo, "cannot remove " + copy + ": " + error.message()};
-  }
-  return {};
+  KIWI_RETURN_IF_ERROR(storage::RemoveAll(path + kMirrorSuffix));
+  return storage::RemoveAll(path);
 }
 
 Result<bool> RestoreMirrored(const std::string& path) {
@@ -110,7 +105,7 @@ Result<bool> RestoreMirrored(const std::string& path) {
     const Result<Contents> found = ReadSmallFile(copy);
     if (found.status().code() == StatusCode::kIo) return found.status();
     if (found.ok() && *found == good) continue;
-    KIWI_RETURN_IF_ERROR(config::ReplaceFile(copy, *good));
+    KIWI_RETURN_IF_ERROR(storage::ReplaceFile(copy, *good));
     return true;
   }
   return false;

@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "base/log.h"
-#include "base/new_file.h"
 #include "keyspace/checkpoint_loader.h"
 
 namespace kiwi::datadir {
@@ -96,9 +95,6 @@ class SnapshotKeeper::Stage final : public raft::SnapshotStage {
     KIWI_RETURN_IF_ERROR(copy_.Finish());
     KIWI_RETURN_IF_ERROR(
         CheckLoads(store_->files(), keeper_.options_.keyspace, keeper_.cancelled_));
-    if (!keeper_.options_.state.in_memory) {
-      KIWI_RETURN_IF_ERROR(SyncDirectory(keeper_.options_.state.data_dir));
-    }
     finished_ = true;
     return {};
   }

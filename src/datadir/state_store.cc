@@ -3,20 +3,17 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <filesystem>
 #include <string_view>
 
 #include "base/log.h"
-#include "base/new_file.h"
 #include "base/random.h"
 #include "keyspace/checkpoint_file.h"
 #include "storage/crypt/sealed_files.h"
+#include "storage/fs/filesystem.h"
 #include "storage/kv/backend_files.h"
 
 namespace kiwi::datadir {
 namespace {
-
-namespace fs = std::filesystem;
 
 constexpr std::string_view kStagedPrefix = "state-";
 constexpr size_t kStagedDigits = 16;
@@ -34,24 +31,16 @@ bool IsStateDirName(const std::string& name) {
 }
 
 std::vector<std::string> ListStateDirs(const std::string& data_dir) {
-  std::vector<std::string> names;
-  std::error_code error;
-  for (fs::directory_iterator it(data_dir, error), end; !error && it != end; it.increment(error)) {
-    std::string name = it->path().filename().string();
-    std::error_code ignored;
-    if (IsStateDirName(name) && it->is_directory(ignored)) names.push_back(std::move(name));
-  }
-  std::sort(names.begin(), names.end());
+  std::vector<std::string> names = storage::NamesIn(data_dir);
+  std::erase_if(names, [&](const std::string& name) {
+    return !IsStateDirName(name) || !storage::IsDirectory(data_dir + "/" + name);
+  });
   return names;
 }
 
 Status RemoveStateDir(const std::string& data_dir, const std::string& name) {
   KIWI_CHECK(IsStateDirName(name), "only directories of checkpoints are removed");
-  const std::string path = data_dir + "/" + name;
-  std::error_code error;
-  fs::remove_all(path, error);
-  if (error) return {StatusCode::kIo, "cannot remove " + path + ": " + error.message()};
-  return {};
+  return storage::RemoveAll(data_dir + "/" + name);
 }
 
 Result<std::shared_ptr<StateStore>> StateStore::Open(const StateOptions& options,
@@ -93,27 +82,24 @@ Status StateStore::SyncDiverged() {
 }
 
 Result<std::string> StateStore::KeepEvidence() const {
-  const fs::path dir = options_.data_dir;
-  const fs::path link = dir / kEvidenceName;
+  const std::string dir = options_.data_dir + "/";
+  const std::string state = dir + name_ + "/";
+  const std::string link = dir + kEvidenceName;
   KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(options_.data_dir, nullptr));
   // A checkpoint in an engine needs the folder of its database beside it.
   const auto database = [&files] {
     const Result<std::string> folder = storage::DatabaseFolderOf(*files, kEvidenceName);
     return folder.ok() ? *folder : std::string();
   };
-  std::error_code error;
-  if (const std::string earlier = database(); !earlier.empty())
-    fs::remove_all(dir / earlier, error);
-  fs::remove(link, error);
-  if (!error) fs::create_hard_link(dir / name_ / keyspace::kCheckpointName, link, error);
-  if (const std::string folder = database(); !error && !folder.empty()) {
-    fs::copy(dir / name_ / folder, dir / folder,
-             fs::copy_options::recursive | fs::copy_options::create_hard_links, error);
+  if (const std::string earlier = database(); !earlier.empty()) {
+    KIWI_RETURN_IF_ERROR(storage::RemoveAll(dir + earlier));
   }
-  if (error)
-    return Status(StatusCode::kIo, "cannot create " + link.string() + ": " + error.message());
-  KIWI_RETURN_IF_ERROR(SyncDirectory(options_.data_dir));
-  return link.string();
+  KIWI_RETURN_IF_ERROR(storage::RemoveAll(link));
+  KIWI_RETURN_IF_ERROR(storage::LinkAll(state + keyspace::kCheckpointName, link));
+  if (const std::string folder = database(); !folder.empty()) {
+    KIWI_RETURN_IF_ERROR(storage::LinkAll(state + folder, dir + folder));
+  }
+  return link;
 }
 
 uint64_t StateStore::disk_bytes() const {
@@ -124,10 +110,11 @@ uint64_t StateStore::disk_bytes() const {
 
 Status StateStore::RestoreFolder() const {
   const std::string path = options_.data_dir + "/" + name_;
-  std::error_code error;
-  if (fs::create_directory(path, error)) return SyncDirectory(options_.data_dir);
-  if (error) return {StatusCode::kIo, "cannot create " + path + ": " + error.message()};
-  return {};
+  if (storage::IsDirectory(path)) return {};
+  // A data directory that has vanished must not come back empty.
+  if (!storage::IsDirectory(options_.data_dir))
+    return {StatusCode::kIo, options_.data_dir + " is missing"};
+  return storage::CreateDirectories(path);
 }
 
 }  // namespace kiwi::datadir

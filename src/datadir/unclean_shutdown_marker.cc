@@ -4,8 +4,8 @@
 #include <fstream>
 
 #include "base/coding.h"
-#include "config/rewrite.h"
 #include "datadir/small_file.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
 namespace {
@@ -85,7 +85,7 @@ Status UncleanShutdownMarker::End() {
 }
 
 Status UncleanShutdownMarker::Store(const ShutdownMarkerState& state) {
-  KIWI_RETURN_IF_ERROR(config::ReplaceFile(path_, EncodeShutdownMarker(state)));
+  KIWI_RETURN_IF_ERROR(storage::ReplaceFile(path_, EncodeShutdownMarker(state)));
   state_ = state;
   return {};
 }

@@ -1,38 +1,33 @@
 #include "server/redis_files.h"
 
-#include <filesystem>
 #include <set>
 #include <string>
 
 #include "base/log.h"
 #include "datadir/data_label.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 
 void WarnOfRedisFiles(const config::Config& config) {
-  namespace fs = std::filesystem;
-  std::error_code error;
-  const fs::path dir = *config.Find("dir");
-  if (fs::exists(dir / datadir::kDataLabelFileName, error)) return;
+  const std::string dir = *config.Find("dir");
+  if (storage::Exists(dir + "/" + datadir::kDataLabelFileName)) return;
   const std::set<std::string> names = {*config.Find("dbfilename"), *config.Find("appenddirname"),
                                        *config.Find("appendfilename")};
-  std::set<fs::path> found;
-  for (const fs::path& folder : {dir, fs::path(".")}) {
-    for (fs::directory_iterator it(folder, error), end; !error && it != end; it.increment(error)) {
-      const fs::path& path = it->path();
-      const std::string name = path.filename().string();
+  std::set<std::string> found;
+  for (const std::string& folder : {dir, std::string(".")}) {
+    for (const std::string& name : storage::NamesIn(folder)) {
       if (names.contains(name) || name == "appendonlydir" || name.ends_with(".rdb") ||
           name.ends_with(".aof")) {
-        std::error_code ignored;
-        found.insert(fs::absolute(path, ignored).lexically_normal());
+        found.insert(storage::AbsolutePath(folder + "/" + name));
       }
     }
   }
-  for (const fs::path& path : found) {
+  for (const std::string& path : found) {
     KIWI_LOG(kWarn,
              "starting without the data of Redis or Valkey that lie here; load them with "
              "`kiwi-ctl import FILE` file=\"{}\"",
-             path.string());
+             path);
   }
 }
 

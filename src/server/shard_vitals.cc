@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <array>
 #include <cstdlib>
-#include <filesystem>
 #include <optional>
 #include <string>
 #include <system_error>
@@ -14,6 +13,7 @@
 #include "membership/client_writes.h"
 #include "server/components.h"
 #include "server/stats/system_memory.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 namespace {
@@ -43,10 +43,10 @@ shard::Space MachineMemory() {
 shard::Space FullestDisk(const config::Config& config) {
   shard::Space fullest;
   for (const std::string& folder : {config.Get<"dir">(), config.Get<"raft.log-dir">()}) {
-    std::error_code error;
-    const std::filesystem::space_info disk = std::filesystem::space(folder, error);
-    if (error || (fullest.total_bytes != 0 && fullest.free_bytes <= disk.available)) continue;
-    fullest = {disk.capacity, disk.available};
+    const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(folder);
+    if (!disk.ok() || (fullest.total_bytes != 0 && fullest.free_bytes <= disk->free_bytes))
+      continue;
+    fullest = {disk->total_bytes, disk->free_bytes};
   }
   return fullest;
 }

@@ -6,10 +6,10 @@
 #include <openssl/x509v3.h>
 #include <spdlog/fmt/fmt.h>
 #include <strings.h>
+#include <sys/stat.h>
 
 #include <algorithm>
 #include <ctime>
-#include <filesystem>
 #include <sstream>
 
 #include "tls/openssl.h"
@@ -160,9 +160,8 @@ Result<SharedSslContext> NewContext(const ContextOptions& options, const KeyPair
   }
   const char* const folder = OrNull(options.ca_cert_dir);
   if (folder == nullptr) return shared;
-  std::error_code ignored;
-  if (!std::filesystem::is_directory(folder, ignored) ||
-      SSL_CTX_load_verify_dir(context, folder) != 1) {
+  if (struct stat found{}; stat(folder, &found) != 0 || !S_ISDIR(found.st_mode) ||
+                           SSL_CTX_load_verify_dir(context, folder) != 1) {
     return Unusable("the CA certificates in " + options.ca_cert_dir, "it is not a folder");
   }
   return shared;

@@ -1,4 +1,4 @@
-// Helpers around OpenSSL, for this folder only.
+// Helpers for code that calls OpenSSL.
 #pragma once
 
 #include <openssl/x509v3.h>

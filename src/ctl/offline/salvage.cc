@@ -5,7 +5,6 @@
 #include <memory>
 #include <utility>
 
-#include "base/new_file.h"
 #include "commands/core/feature_level.h"
 #include "ctl/offline/logged_command.h"
 #include "ctl/offline/stored_checkpoint.h"
@@ -13,6 +12,7 @@
 #include "request/apply/applier.h"
 #include "script/pool.h"
 #include "storage/crypt/sealed_files.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -129,7 +129,7 @@ Result<std::string> RebuildSource(const OfflineSource& source, bool drop_unloada
 }
 
 // Copies the bytes as they are stored, so that they stay encrypted.
-Status CopyCheckpoint(const storage::Files& files, NewFile* to) {
+Status CopyCheckpoint(const storage::Files& files, storage::NewFile* to) {
   KIWI_ASSIGN_OR_RETURN(const auto file, files.Open(keyspace::kCheckpointName));
   std::string bytes(kCopyBytes, '\0');
   for (uint64_t at = 0; at < file->stored().size(); at += bytes.size()) {
@@ -146,7 +146,8 @@ Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std
   KIWI_ASSIGN_OR_RETURN(auto stored, storage::OpenFiles(scratch->path(), nullptr));
   const auto files = storage::WithEncryption(std::move(stored), source.keys);
   const std::string rebuilt = scratch->path() + "/" + keyspace::kCheckpointName;
-  KIWI_RETURN_IF_ERROR(NewFile(backup).Create());  // A wrong path fails before the long work.
+  KIWI_RETURN_IF_ERROR(
+      storage::NewFile(backup).Create());  // A wrong path fails before the long work.
 
   KIWI_ASSIGN_OR_RETURN(std::string left_out,
                         RebuildSource(source, drop_unloadable_keys, files.get()));
@@ -161,7 +162,7 @@ Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std
   }
   KIWI_RETURN_IF_ERROR(report.Loads().WithContext("after the replay"));
 
-  NewFile file(backup);
+  storage::NewFile file(backup);
   KIWI_RETURN_IF_ERROR(file.Create());
   KIWI_RETURN_IF_ERROR(CopyCheckpoint(*files, &file));
   fmt::print("{}wrote {} index={} keys={}\n", left_out, backup, report.meta.index, report.keys);

@@ -2,7 +2,6 @@
 
 #include <spdlog/fmt/fmt.h>
 
-#include <filesystem>
 #include <optional>
 #include <utility>
 
@@ -12,6 +11,7 @@
 #include "datadir/unclean_shutdown_marker.h"
 #include "keyspace/checkpoint_file.h"
 #include "raft/storage/open_log.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -32,10 +32,7 @@ Status BlameOriginal(const Status& error, const std::string& copy, const std::st
 
 }  // namespace
 
-bool OfflineSource::IsDirectory() const {
-  std::error_code ignored;
-  return std::filesystem::is_directory(path, ignored);
-}
+bool OfflineSource::IsDirectory() const { return storage::IsDirectory(path); }
 
 Result<std::unique_ptr<StoppedNode>> StoppedNode::Open(const OfflineSource& source) {
   const std::string& dir = source.path;
@@ -100,10 +97,8 @@ Status StoppedNode::CheckTrusted() const {
     return {StatusCode::kCorruption,
             "the repair of " + place_.dir + " has not ended, so it may lack acknowledged writes"};
   }
-  const auto mark =
-      std::filesystem::path(checkpoint_path_).replace_filename(datadir::kDivergedName);
-  std::error_code ignored;
-  if (!std::filesystem::exists(mark, ignored)) return {};
+  if (!storage::Exists(storage::ParentPath(checkpoint_path_) + "/" + datadir::kDivergedName))
+    return {};
   return {StatusCode::kCorruption, "the data in " + place_.dir +
                                        " have diverged, so prefer those of another node; see "
                                        "docs/guides/divergence.md"};

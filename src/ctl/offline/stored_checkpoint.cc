@@ -1,6 +1,5 @@
 #include "ctl/offline/stored_checkpoint.h"
 
-#include <filesystem>
 #include <utility>
 
 #include "base/hash.h"
@@ -9,14 +8,11 @@
 #include "keyspace/slot_states.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/files.h"
+#include "storage/fs/filesystem.h"
 #include "storage/kv/backend_files.h"
 
 namespace kiwi::ctl {
 namespace {
-
-std::string FolderOf(const std::filesystem::path& path) {
-  return path.has_parent_path() ? path.parent_path().string() : ".";
-}
 
 // An engine writes while it opens a database, so a checkpoint in a database is read from a copy.
 Result<std::unique_ptr<storage::Files>> OpenUnchanged(const std::string& folder,
@@ -33,17 +29,16 @@ Result<std::unique_ptr<storage::Files>> OpenUnchanged(const std::string& folder,
   return storage::OpenBackendFiles(options);
 }
 
-Result<StoredCheckpoint> ReadEnds(const std::filesystem::path& path,
+Result<StoredCheckpoint> ReadEnds(const std::string& path,
                                   const std::shared_ptr<const storage::Keyring>& keys) {
-  std::error_code error;
-  if (!std::filesystem::is_regular_file(path, error))
-    return Status(StatusCode::kNotFound, error ? error.message() : "it is not a file");
+  if (!storage::Exists(path)) return Status(StatusCode::kNotFound, "No such file or directory");
+  if (!storage::IsRegularFile(path)) return Status(StatusCode::kNotFound, "it is not a file");
   StoredCheckpoint checkpoint;
-  KIWI_ASSIGN_OR_RETURN(auto stored,
-                        OpenUnchanged(FolderOf(path), path.filename().string(), &checkpoint.copy));
+  KIWI_ASSIGN_OR_RETURN(auto stored, OpenUnchanged(storage::ParentPath(path),
+                                                   storage::FileName(path), &checkpoint.copy));
   const auto files = storage::WithEncryption(std::move(stored), keys);
   KIWI_ASSIGN_OR_RETURN(checkpoint.file,
-                        keyspace::CheckpointFile::Open(*files, path.filename().string()));
+                        keyspace::CheckpointFile::Open(*files, storage::FileName(path)));
   const keyspace::CheckpointFile& file = *checkpoint.file;
   KIWI_ASSIGN_OR_RETURN(checkpoint.host,
                         datadir::DecodeCheckpointHost(file.meta().applied_index, file.meta().host));
@@ -104,9 +99,8 @@ Result<CheckpointReport> InspectCheckpoint(const std::string& path,
 Result<std::optional<CheckpointReport>> VerifyBackup(
     const std::string& path, const std::shared_ptr<const storage::Keyring>& keys) {
   if (keys->source().empty()) {
-    KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(FolderOf(path), nullptr));
-    KIWI_ASSIGN_OR_RETURN(const auto file,
-                          files->Open(std::filesystem::path(path).filename().string()));
+    KIWI_ASSIGN_OR_RETURN(const auto files, storage::OpenFiles(storage::ParentPath(path), nullptr));
+    KIWI_ASSIGN_OR_RETURN(const auto file, files->Open(storage::FileName(path)));
     KIWI_ASSIGN_OR_RETURN(const storage::KeyId key, storage::VerifySealedFile(*file));
     if (key != storage::kNoKey) return std::optional<CheckpointReport>();
   }

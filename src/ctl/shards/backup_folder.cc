@@ -7,7 +7,6 @@
 #include <chrono>
 #include <cinttypes>
 #include <cstdio>
-#include <filesystem>
 #include <fstream>
 #include <future>
 #include <map>
@@ -17,13 +16,14 @@
 #include <vector>
 
 #include "base/function_ref.h"
-#include "base/new_file.h"
 #include "ctl/backup.h"
 #include "ctl/offline/stored_checkpoint.h"
 #include "ctl/shards/migration_hold.h"
 #include "ctl/shards/shard_dump.h"
 #include "ctl/shards/topology.h"
 #include "shard/core/reconnect.h"
+#include "storage/fs/directory_lock.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -151,10 +151,8 @@ class FolderFetcher {
       lines += fmt::format("shard {} index={} bytes={} slots={}\n", id, backup.index, backup.bytes,
                            slots.SlotsOf(id).ToString());
     }
-    NewFile file(folder_ + kFolderManifest);
-    KIWI_RETURN_IF_ERROR(file.Create());
-    KIWI_RETURN_IF_ERROR(file.Append(fmt::format("{}\n{}", kFolderHeading, lines)));
-    KIWI_RETURN_IF_ERROR(file.Commit());
+    KIWI_RETURN_IF_ERROR(storage::CreateFile(folder_ + kFolderManifest,
+                                             fmt::format("{}\n{}", kFolderHeading, lines)));
     fmt::print("{}", lines);
     return {};
   }
@@ -188,27 +186,30 @@ Result<shard::ShardState> CheckListedShard(const std::string& folder, const std:
 
 Status FetchBackupFolder(const ClusterClientOptions& options, const std::string& path,
                          const BackupKeys& keys, Clock* clock) {
-  namespace fs = std::filesystem;
-  std::error_code error;
-  const fs::path whole = fs::absolute(path.substr(0, path.find_last_not_of('/') + 1), error);
-  const std::string partial = whole.string() + ".partial";
-  if (fs::exists(whole, error)) return {StatusCode::kInvalidArgument, path + " exists already"};
-  if (!fs::create_directory(partial, error)) {
-    return {StatusCode::kIo,
-            "cannot create " + partial + ": " + (error ? error.message() : "it exists already")};
+  const std::string whole = storage::AbsolutePath(path);
+  const std::string partial = whole + storage::kPartialSuffix;
+  if (storage::Exists(whole)) return {StatusCode::kInvalidArgument, path + " exists already"};
+  // As for a single file, a missing folder may be a mistyped path or a disk that is not mounted.
+  if (!storage::IsDirectory(storage::ParentPath(whole))) {
+    return {StatusCode::kNotFound, "cannot create " + path + ": its folder is missing"};
+  }
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(partial));
+  KIWI_ASSIGN_OR_RETURN(const auto lock, storage::DirectoryLock::Take(partial));
+  // An interrupted backup has left these.
+  for (const std::string& name : storage::NamesIn(partial)) {
+    if (name == storage::DirectoryLock::kFileName) continue;
+    KIWI_RETURN_IF_ERROR(storage::RemoveAll(partial + "/" + name));
   }
   Status status = FolderFetcher(options, partial, keys, clock).Run();
-  if (status.ok()) fs::rename(partial, whole, error);
-  if (error) status = {StatusCode::kIo, "cannot create " + path + ": " + error.message()};
-  if (status.ok()) return SyncDirectory(whole.parent_path().string());
-  fs::remove_all(partial, error);
+  if (status.ok()) status = storage::Move(partial, whole);
+  if (status.ok()) return storage::RemoveAll(whole + "/" + storage::DirectoryLock::kFileName);
+  (void)storage::RemoveAll(partial);
   return status.WithContext("no backup was made");
 }
 
 bool IsBackupFolder(const std::string& path) {
-  std::error_code ignored;
-  return std::filesystem::exists(path + kFolderManifest, ignored) ||
-         std::filesystem::exists(ShardFile(path, shard::kFirstShard), ignored);
+  return storage::Exists(path + kFolderManifest) ||
+         storage::Exists(ShardFile(path, shard::kFirstShard));
 }
 
 Status CheckBackupFolder(const std::string& path, const BackupKeys& keys) {

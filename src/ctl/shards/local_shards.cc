@@ -4,25 +4,17 @@
 
 #include <algorithm>
 #include <cstdint>
-#include <filesystem>
 #include <fstream>
 
 #include "base/hash.h"
-#include "base/new_file.h"
 #include "base/random_id.h"
 #include "ctl/shards/slot_mover.h"
 #include "ctl/shards/topology.h"
 #include "shard/core/slots.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
-
-Status WriteNewFile(const std::string& path, const std::string& content) {
-  NewFile file(path);
-  KIWI_RETURN_IF_ERROR(file.Create());
-  KIWI_RETURN_IF_ERROR(file.Append(content));
-  return file.Commit();
-}
 
 shard::SlotSet EqualShare(size_t index, size_t count) {
   return shard::SlotSet({.first = static_cast<uint16_t>(kSlotCount * index / count),
@@ -40,20 +32,19 @@ std::optional<LocalLayout> ReadLocalLayout(const std::string& dir) {
 }
 
 Status WriteLocalLayout(const std::string& dir, const LocalLayout& layout) {
-  return WriteNewFile(dir + "/shards",
-                      fmt::format("shards {}\nnodes {}\n", layout.shards, layout.nodes));
+  return storage::CreateFile(dir + "/shards",
+                             fmt::format("shards {}\nnodes {}\n", layout.shards, layout.nodes));
 }
 
 Result<std::string> ProvideLocalSecret(const std::string& dir, bool create) {
   std::string path = dir + "/secret";
-  std::error_code error;
-  if (std::filesystem::exists(path, error)) return path;
+  if (storage::Exists(path)) return path;
   if (!create) {
     return Status(StatusCode::kNotFound,
                   dir + " has no cluster with shards; create one with --shards first");
   }
-  std::filesystem::create_directories(dir, error);
-  KIWI_RETURN_IF_ERROR(WriteNewFile(path, RandomId() + "\n"));
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(dir));
+  KIWI_RETURN_IF_ERROR(storage::CreateFile(path, RandomId() + "\n"));
   return path;
 }
 

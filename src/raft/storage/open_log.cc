@@ -3,7 +3,6 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <filesystem>
 #include <string>
 #include <utility>
 #include <vector>
@@ -11,6 +10,7 @@
 #include "raft/storage/log_storage.h"
 #include "raft/storage/segment_log.h"
 #include "storage/fs/disk_files.h"
+#include "storage/fs/filesystem.h"
 #include "storage/kv/factory.h"
 
 namespace kiwi::raft {
@@ -32,13 +32,7 @@ std::string_view EngineOf(const std::vector<std::string>& names) {
 
 Status CheckEngine(const storage::BackendOptions& options) {
   if (options.name == "memory") return {};
-  std::error_code error;
-  std::filesystem::create_directories(options.path, error);
-  if (error) {
-    const bool full = error == std::errc::no_space_on_device;
-    return {full ? StatusCode::kNoSpace : StatusCode::kIo,
-            "cannot create the folder " + options.path + ": " + error.message()};
-  }
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(options.path));
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names,
                         storage::DiskFiles(options.path, options.fault_fs).List());
   const std::string_view found = EngineOf(names);

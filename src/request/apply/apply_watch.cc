@@ -18,9 +18,9 @@
 #include "base/coding.h"
 #include "base/crc32c.h"
 #include "base/log.h"
-#include "base/new_file.h"
 #include "base/thread.h"
 #include "datadir/small_file.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::request {
 namespace {
@@ -172,10 +172,7 @@ StoredMark ReadApplyMark(const std::string& dir, uint64_t incarnation) {
 }
 
 Status RemoveApplyMark(const std::string& dir) {
-  const std::string path = dir + "/" + kApplyMarkFileName;
-  if (unlink(path.c_str()) == 0) return SyncDirectory(dir);
-  if (errno == ENOENT) return {};
-  return {StatusCode::kIo, "cannot remove " + path + ": " + std::strerror(errno)};
+  return storage::RemoveAll(dir + "/" + kApplyMarkFileName);
 }
 
 ApplyWatch::~ApplyWatch() {
@@ -253,7 +250,7 @@ Status ApplyWatch::OpenAndSync() {
   const bool opens = fd_ < 0;
   if (opens) fd_ = open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
   if (Write(rule_.idle, last_run_.command) && ftruncate(fd_, kMarkFileBytes) == 0 &&
-      fdatasync(fd_) == 0 && (!opens || SyncDirectory(dir_).ok())) {
+      fdatasync(fd_) == 0 && (!opens || storage::SyncDirectory(dir_).ok())) {
     file_missing_ = false;
     return {};
   }

@@ -2,7 +2,6 @@
 
 #include <algorithm>
 #include <cstdio>
-#include <fstream>
 #include <memory>
 #include <optional>
 #include <string>
@@ -21,6 +20,7 @@
 #include "raft/node/entry_codec.h"
 #include "raft/storage/segment_log.h"
 #include "storage/crypt/sealed_files.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::request {
 namespace {
@@ -286,8 +286,8 @@ void Engine::StartWatch(std::vector<std::string> restart_args) {
 void Engine::KeepVoided(std::string_view record) const {
   if (!log_on_disk() || keys_->current() != storage::kNoKey) return;
   const std::string path = dir_ + "/" + datadir::kVoidedRecordFileName;
-  if (!(std::ofstream(path, std::ios::binary) << record << std::flush))
-    KIWI_LOG(kWarn, "cannot keep the voided record path={}", path);
+  if (const Status kept = storage::ReplaceFile(path, record); !kept.ok())
+    KIWI_LOG(kWarn, "cannot keep the voided record error=\"{}\"", kept.message());
 }
 
 Status Engine::StartScrubber(std::function<void()> restart) {

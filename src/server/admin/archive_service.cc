@@ -9,8 +9,8 @@
 #include "base/build.h"
 #include "base/coding.h"
 #include "base/log.h"
-#include "config/rewrite.h"
 #include "datadir/small_file.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 namespace {
@@ -61,7 +61,7 @@ Status ArchiveService::Store() {
   PutFixed(&body, archived);
   stored_ns_ = clock_->MonotonicNs();
   const Status status =
-      config::ReplaceFile(engine_.dir() + kBackupMarkName, kBackupMarkFormat.Wrap(body));
+      storage::ReplaceFile(engine_.dir() + kBackupMarkName, kBackupMarkFormat.Wrap(body));
   if (status.ok()) {
     stored_index_ = archived;
   } else {

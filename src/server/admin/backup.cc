@@ -3,7 +3,6 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <filesystem>
 #include <memory>
 #include <optional>
 #include <string_view>
@@ -11,7 +10,6 @@
 #include "archive/replay.h"
 #include "base/hash.h"
 #include "base/log.h"
-#include "base/new_file.h"
 #include "commands/cluster/shard_state.h"
 #include "datadir/checkpoint_host.h"
 #include "datadir/data_label.h"
@@ -23,11 +21,10 @@
 #include "shard/core/reconnect.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/files.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 namespace {
-
-namespace fs = std::filesystem;
 
 constexpr size_t kChunkBytes = size_t{1} << 20;
 
@@ -36,12 +33,11 @@ Result<keyspace::StoredMeta> CopyBackup(const std::string& path,
                                         std::shared_ptr<const storage::Keyring> keys,
                                         datadir::StateStore& store) {
   keyspace::CheckpointCopy copy(&store.files());
-  const fs::path file = fs::absolute(path);
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<storage::Files> stored,
-                        storage::OpenFiles(file.parent_path().string(), nullptr));
+                        storage::OpenFiles(storage::ParentPath(path), nullptr));
   const auto files = storage::WithEncryption(std::move(stored), std::move(keys));
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<keyspace::CheckpointFile> backup,
-                        keyspace::CheckpointFile::Open(*files, file.filename().string()));
+                        keyspace::CheckpointFile::Open(*files, storage::FileName(path)));
   while (copy.position() < backup->bytes()) {
     const Result<std::string> blocks = backup->Read(copy.position(), kChunkBytes);
     const Status status = blocks.ok() ? copy.Write(*blocks) : blocks.status();
@@ -59,10 +55,9 @@ Result<keyspace::StoredMeta> CopyBackup(const std::string& path,
 // Returns nothing if the path names a single backup.
 Result<std::optional<archive::Reader>> OpenArchive(const RestoreOptions& restore,
                                                    const archive::Keys& keys) {
-  std::error_code ignored;
-  if (restore.until.empty() && !fs::is_directory(restore.path, ignored))
+  if (restore.until.empty() && !storage::IsDirectory(restore.path))
     return std::optional<archive::Reader>();
-  if (fs::exists(restore.path + "/shard-1", ignored)) {
+  if (storage::Exists(restore.path + "/shard-1")) {
     return Status(StatusCode::kInvalidArgument,
                   restore.path +
                       " is a backup of several shards: restore each of its files into a "
@@ -177,7 +172,6 @@ Result<raft::SnapshotMeta> FillDataDir(const request::EngineOptions& options,
                           datadir::StateStore::Open(request::StateOptionsOf(options), state_dir));
     KIWI_ASSIGN_OR_RETURN(meta, StageBackup(options, *store, restore, clock));
   }
-  KIWI_RETURN_IF_ERROR(SyncDirectory(options.dir));
   KIWI_RETURN_IF_ERROR(BeginLog(options, meta, state_dir, incarnation));
   return meta;
 }
@@ -200,12 +194,8 @@ Result<std::string> BackupPath(const std::string& folder, const std::string& nam
 Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<raft::SnapshotReader> reader,
                         snapshots.OpenBackup(kChunkBytes));
-  std::error_code error;
-  fs::create_directories(fs::path(path).parent_path(), error);
-  if (error) {
-    return Status(StatusCode::kIo, "cannot create the folder of " + path + ": " + error.message());
-  }
-  NewFile file(path);
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(storage::ParentPath(path)));
+  storage::NewFile file(path);
   KIWI_RETURN_IF_ERROR(file.Create());
   BackupInfo info{.path = path, .index = reader->meta().index, .term = reader->meta().term};
   for (;;) {

@@ -7,7 +7,6 @@
 #include <cerrno>
 #include <cstdlib>
 #include <cstring>
-#include <filesystem>
 
 #include "base/numbers.h"
 #include "commands/core/command_names.h"
@@ -22,6 +21,7 @@
 #include "server/settings/settings_scaling.h"
 #include "server/settings/settings_tls.h"
 #include "server/settings/settings_users.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 
@@ -137,20 +137,6 @@ request::EngineOptions MakeEngineOptions(const Config& config) {
   engine.keyspace = SettingsOf(config);
   engine.node = MakeNodeOptions(config);
   return engine;
-}
-
-// Tried, since rights do not tell of a file system that is read-only. Empty: it can be written to.
-std::string WhyNotWritable(const std::string& folder) {
-  std::error_code error;
-  std::filesystem::create_directories(folder, error);
-  if (error) return "cannot be created: " + error.message();
-  std::string probe = folder + "/.writable-XXXXXX";
-  const int fd = mkostemp(probe.data(), O_CLOEXEC);
-  if (fd < 0 && (errno == ENOSPC || errno == EDQUOT)) return {};  // what is there can be read
-  if (fd < 0) return std::string("cannot be written to: ") + std::strerror(errno);
-  close(fd);
-  unlink(probe.c_str());
-  return {};
 }
 
 std::string BackupFolder(const Config& config) {
@@ -292,22 +278,21 @@ Status CheckFolders(const Config& config) {
   for (const std::string_view option : {"dir", "raft.log-dir"}) {
     const std::string folder = *config.Find(option);
     if (folder.empty()) continue;
-    if (const std::string why = WhyNotWritable(folder); !why.empty()) {
-      return {StatusCode::kConfig, config.Where(option) + ": " + why +
+    // A full disk can still be read.
+    if (const Status s = storage::CheckWritable(folder);
+        !s.ok() && s.code() != StatusCode::kNoSpace) {
+      return {StatusCode::kConfig, config.Where(option) + ": " + std::string(s.message()) +
                                        "; allowed: a folder that this user may create or write to"};
     }
     // Clients choose the names of backups.
-    std::error_code ignored;
-    if (std::filesystem::equivalent(folder, BackupFolder(config), ignored)) {
+    if (storage::IsSameFile(folder, BackupFolder(config))) {
       return {StatusCode::kConfig,
               config.Where("storage.backup-dir") +
                   ": the server keeps its own files there; allowed: a folder for backups only"};
     }
   }
-  std::error_code ignored;
-  const auto audit = std::filesystem::absolute(config.Get<"log.audit-file">(), ignored);
-  if (audit.has_filename() &&
-      std::filesystem::equivalent(audit.parent_path(), BackupFolder(config), ignored)) {
+  const std::string audit = config.Get<"log.audit-file">();
+  if (!audit.empty() && storage::IsSameFile(storage::ParentPath(audit), BackupFolder(config))) {
     return {StatusCode::kConfig, config.Where("log.audit-file") +
                                      ": clients choose the names of files there; allowed: a file "
                                      "outside storage.backup-dir"};

@@ -5,7 +5,6 @@
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
-#include <filesystem>
 #include <string>
 #include <utility>
 #include <vector>
@@ -19,6 +18,7 @@
 #include "server/settings/settings_runtime.h"
 #include "server/settings/settings_users.h"
 #include "server/stats/metrics_service.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 namespace {
@@ -46,10 +46,10 @@ Result<std::vector<std::string>> ListenAddresses(const config::Config& config) {
 }
 
 // Returns 0 if this user may write to the path, or may create it. Otherwise returns an errno.
-int WriteAccessError(std::filesystem::path path) {
-  while (access(path.empty() ? "." : path.c_str(), W_OK) != 0) {
-    if (errno != ENOENT || path.empty()) return errno;
-    path = path.parent_path();
+int WriteAccessError(std::string path) {
+  while (access(path.c_str(), W_OK) != 0) {
+    if (errno != ENOENT || path == ".") return errno;
+    path = storage::ParentPath(path);
   }
   return 0;
 }

@@ -9,9 +9,9 @@
 
 #include "acl/file.h"
 #include "base/log.h"
-#include "config/rewrite.h"
 #include "request/thread_state.h"
 #include "server/settings/cluster_users.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 
@@ -144,7 +144,7 @@ Status LoadAclFile(const std::string& path, const acl::AclUsers& current, reques
 
 Status SaveAclFile(const std::string& path, const acl::AclUsers& users) {
   if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
-  const Status written = config::ReplaceFile(path, acl::FormatAclFile(users.All()));
+  const Status written = storage::ReplaceFile(path, acl::FormatAclFile(users.All()));
   if (written.ok()) return {};
   KIWI_LOG(kWarn, "cannot write the ACL file error=\"{}\"", written.ToString());
   return {StatusCode::kIo,

@@ -7,17 +7,19 @@
 #include <fstream>
 #include <string>
 
+#include "storage/fs/filesystem.h"
+
 namespace kiwi::server {
 namespace {
 
 // Lowers `limit` to the numbers in `file` of the group and its ancestors. The word "max" is no limit.
-void ApplyLimits(const std::filesystem::path& mount, std::filesystem::path group, const char* file,
+void ApplyLimits(const std::string& mount, std::string group, const char* file,
                  std::optional<uint64_t>* limit) {
-  for (group = group.relative_path();; group = group.parent_path()) {
-    if (uint64_t bytes = 0; std::ifstream(mount / group / file) >> bytes) {
+  for (;; group = storage::ParentPath(group)) {
+    if (uint64_t bytes = 0; std::ifstream(mount + group + "/" + file) >> bytes) {
       *limit = std::min(bytes, limit->value_or(bytes));
     }
-    if (group.empty()) return;
+    if (group.size() <= 1) return;
   }
 }
 
@@ -45,19 +47,19 @@ std::optional<uint64_t> AvailableBytes() {
   return std::nullopt;
 }
 
-std::optional<uint64_t> CgroupLimitBytes(const std::filesystem::path& root) {
+std::optional<uint64_t> CgroupLimitBytes(const std::string& root) {
   std::optional<uint64_t> limit;
   // Each line is "number:controllers:path". The hierarchy of cgroup v2 names no controllers.
-  std::ifstream groups(root / "proc/self/cgroup");
+  std::ifstream groups(root + "/proc/self/cgroup");
   std::string number;
   std::string controllers;
   std::string path;
   while (std::getline(groups, number, ':') && std::getline(groups, controllers, ':') &&
          std::getline(groups, path)) {
     if (controllers.empty()) {
-      ApplyLimits(root / "sys/fs/cgroup", path, "memory.max", &limit);
+      ApplyLimits(root + "/sys/fs/cgroup", path, "memory.max", &limit);
     } else if (controllers == "memory") {
-      ApplyLimits(root / "sys/fs/cgroup/memory", path, "memory.limit_in_bytes", &limit);
+      ApplyLimits(root + "/sys/fs/cgroup/memory", path, "memory.limit_in_bytes", &limit);
     }
   }
   return limit;

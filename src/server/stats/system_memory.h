@@ -2,8 +2,8 @@
 #pragma once
 
 #include <cstdint>
-#include <filesystem>
 #include <optional>
+#include <string>
 
 namespace kiwi::server {
 
@@ -15,6 +15,6 @@ uint64_t PhysicalBytes();
 std::optional<uint64_t> AvailableBytes();
 // Returns the lowest memory limit of this process's control group and its ancestors, in bytes, or nullopt if
 // there is none. Containers and systemd units set such limits. /proc and /sys are looked up below `root`.
-std::optional<uint64_t> CgroupLimitBytes(const std::filesystem::path& root = "/");
+std::optional<uint64_t> CgroupLimitBytes(const std::string& root = "");
 
 }  // namespace kiwi::server

@@ -8,12 +8,11 @@
 #include <cerrno>
 #include <cstdio>
 #include <cstring>
-#include <filesystem>
 #include <utility>
 
 #include "base/check.h"
 #include "base/mutex.h"
-#include "base/new_file.h"
+#include "storage/fs/filesystem.h"
 #include "storage/fs/read_error.h"
 
 namespace kiwi::storage {
@@ -23,13 +22,6 @@ namespace {
 constexpr char kUnfinished[] = ".new";
 // A new file is synced piece by piece, so that it delays the log's own writes only briefly.
 constexpr size_t kFillBytes = size_t{1} << 20;
-
-Status BlockError(const std::string& what, const std::string& path) {
-  const StatusCode code = errno == ENOENT                      ? StatusCode::kNotFound
-                          : errno == ENOSPC || errno == EDQUOT ? StatusCode::kNoSpace
-                                                               : StatusCode::kIo;
-  return {code, "cannot " + what + " " + path + ": " + std::strerror(errno)};
-}
 
 Status RefusedAfterError(const std::string& path) {
   return {StatusCode::kIo, path + ": an earlier write or sync of this file failed"};
@@ -61,9 +53,9 @@ class SystemBlockFile final : public BlockFile {
   Status Open() {
     int& fd = direct_ ? direct_fd_ : cached_fd_;
     fd = open(path_.c_str(), O_RDWR | O_CLOEXEC | (direct_ ? O_DIRECT | O_DSYNC : 0));
-    if (fd < 0) return BlockError("open", path_);
+    if (fd < 0) return FileError("open", path_);
     const off_t end = lseek(fd, 0, SEEK_END);
-    if (end < 0) return BlockError("seek in", path_);
+    if (end < 0) return FileError("seek in", path_);
     size_ = static_cast<uint64_t>(end) / kBlockBytes * kBlockBytes;
     return {};
   }
@@ -113,7 +105,7 @@ class SystemBlockFile final : public BlockFile {
 
  private:
   Status Fail(const std::string& what) {
-    const Status status = BlockError(what, path_);
+    const Status status = FileError(what, path_);
     failed_.store(true, std::memory_order_release);
     return status;
   }
@@ -157,23 +149,23 @@ class UnfinishedFile {
   UnfinishedFile& operator=(const UnfinishedFile&) = delete;
 
   Status Fill(uint64_t size, BlockFolder::Blocks blocks) {
-    if (fd_ < 0) return BlockError("create", path_);
+    if (fd_ < 0) return FileError("create", path_);
     if (blocks == BlockFolder::Blocks::kReserved) {
       errno = posix_fallocate(fd_, 0, static_cast<off_t>(size));
-      return errno == 0 && fsync(fd_) == 0 ? Status() : BlockError("reserve space for", path_);
+      return errno == 0 && fsync(fd_) == 0 ? Status() : FileError("reserve space for", path_);
     }
     const std::string zeros(std::min<uint64_t>(size, kFillBytes), '\0');
     for (uint64_t done = 0; done < size;) {
       const uint64_t part = std::min<uint64_t>(size - done, zeros.size());
       if (!WriteBlocks(fd_, done, std::string_view(zeros).substr(0, part)) || fdatasync(fd_) != 0) {
-        return BlockError("write", path_);
+        return FileError("write", path_);
       }
       done += part;
     }
-    return fsync(fd_) == 0 ? Status() : BlockError("sync", path_);
+    return fsync(fd_) == 0 ? Status() : FileError("sync", path_);
   }
   Status Rename(const std::string& to) {
-    if (std::rename(path_.c_str(), to.c_str()) != 0) return BlockError("rename", path_);
+    if (std::rename(path_.c_str(), to.c_str()) != 0) return FileError("rename", path_);
     finished_ = true;
     return {};
   }
@@ -205,15 +197,7 @@ class SystemBlockFolder final : public BlockFolder {
   explicit SystemBlockFolder(std::string path)
       : path_(std::move(path)), direct_(TakesDirectWrites(path_)) {}
 
-  Result<std::vector<std::string>> List() const override {
-    std::vector<std::string> names;
-    std::error_code error;
-    for (const auto& file : std::filesystem::directory_iterator(path_, error)) {
-      names.push_back(file.path().filename().string());
-    }
-    if (error) return Status(StatusCode::kIo, "cannot list " + path_ + ": " + error.message());
-    return names;
-  }
+  Result<std::vector<std::string>> List() const override { return ListDirectory(path_); }
   Result<std::unique_ptr<BlockFile>> Create(const std::string& name, uint64_t size,
                                             Blocks blocks) override {
     {
@@ -232,7 +216,7 @@ class SystemBlockFolder final : public BlockFolder {
   }
   Status Remove(const std::string& name) override {
     const bool gone = unlink(Path(name).c_str()) == 0 || errno == ENOENT;
-    return gone ? Status() : BlockError("remove", Path(name));
+    return gone ? Status() : FileError("remove", Path(name));
   }
   std::string_view SyncMethod() const override {
     return direct_ ? "O_DIRECT with O_DSYNC" : "fdatasync";
@@ -335,11 +319,7 @@ void BlockBuffer::Resize(size_t size, size_t kept) {
 
 Result<std::unique_ptr<BlockFolder>> OpenBlockFolder(const std::string& path,
                                                      FaultInjectionFs* fault_fs) {
-  std::error_code error;
-  if (!std::filesystem::is_directory(path, error)) {
-    return Status(StatusCode::kIo, "cannot open the folder " + path + ": " +
-                                       (error ? error.message() : "not a folder"));
-  }
+  if (!IsDirectory(path)) return Status(StatusCode::kIo, path + " is not a folder");
   if (fault_fs != nullptr) {
     return std::unique_ptr<BlockFolder>(std::make_unique<FaultBlockFolder>(path, fault_fs));
   }

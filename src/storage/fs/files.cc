@@ -8,39 +8,17 @@
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
-#include <filesystem>
 #include <map>
 #include <utility>
 
 #include "base/mutex.h"
-#include "base/new_file.h"
+#include "storage/fs/filesystem.h"
 #include "storage/fs/read_error.h"
 
 namespace kiwi::storage {
 namespace {
 
-Status IoError(const std::string& what, const std::string& path) {
-  const StatusCode code = errno == ENOENT                      ? StatusCode::kNotFound
-                          : errno == ENOSPC || errno == EDQUOT ? StatusCode::kNoSpace
-                                                               : StatusCode::kIo;
-  return {code, "cannot " + what + " " + path + ": " + std::strerror(errno)};
-}
-
 // --- the system's ---
-
-class Descriptor {
- public:
-  explicit Descriptor(int fd) : fd_(fd) {}
-  ~Descriptor() {
-    if (fd_ >= 0) close(fd_);
-  }
-  Descriptor(const Descriptor&) = delete;
-  Descriptor& operator=(const Descriptor&) = delete;
-  int get() const { return fd_; }
-
- private:
-  const int fd_;
-};
 
 // Holds on to a file that loses its name, and then frees its blocks in steps. The file system would free a
 // gigabyte at once, and every sync on the disk would wait for that: up to 0.3 s. A step of 2 MB takes 0.5 ms.
@@ -73,18 +51,12 @@ class SystemWriter final : public FileWriter {
   bool opened() const { return fd_.get() >= 0; }
 
   Status Append(std::string_view bytes) override {
-    while (!bytes.empty()) {
-      const ssize_t n = write(fd_.get(), bytes.data(), bytes.size());
-      if (n < 0 && errno == EINTR) continue;
-      if (n < 0) return IoError("write", path_);
-      bytes.remove_prefix(static_cast<size_t>(n));
-      written_ += n;
-    }
-    return {};
+    written_ += std::ssize(bytes);
+    return WriteAll(fd_.get(), bytes, path_);
   }
   // The system reports an error once. Later syncs could succeed although data are lost.
   Status Sync() override {
-    if (failure_.ok() && fdatasync(fd_.get()) != 0) failure_ = IoError("sync", path_);
+    if (failure_.ok() && fdatasync(fd_.get()) != 0) failure_ = FileError("sync", path_);
     if (failure_.ok()) synced_ = written_;
     return failure_;
   }
@@ -137,26 +109,26 @@ class SystemFiles final : public Files {
 
   Result<std::unique_ptr<FileWriter>> Create(const std::string& name) override {
     auto writer = std::make_unique<SystemWriter>(Path(name));
-    if (!writer->opened()) return IoError("create", Path(name));
+    if (!writer->opened()) return FileError("create", Path(name));
     return std::unique_ptr<FileWriter>(std::move(writer));
   }
   Result<std::unique_ptr<FileReader>> Open(const std::string& name) const override {
     for (;;) {
       auto reader = std::make_unique<SystemReader>(Path(name));
-      if (!reader->opened()) return IoError("open", Path(name));
+      if (!reader->opened()) return FileError("open", Path(name));
       if (reader->Lock()) return std::unique_ptr<FileReader>(std::move(reader));
     }
   }
   Status Replace(const std::string& from, const std::string& to) override {
     LosesItsName old(Path(to));
-    if (rename(Path(from).c_str(), Path(to).c_str()) != 0) return IoError("rename", Path(from));
+    if (rename(Path(from).c_str(), Path(to).c_str()) != 0) return FileError("rename", Path(from));
     KIWI_RETURN_IF_ERROR(SyncDirectory(directory_));
     old.Free();
     return {};
   }
   Status Remove(const std::string& name) override {
     LosesItsName old(Path(name));
-    if (unlink(Path(name).c_str()) != 0 && errno != ENOENT) return IoError("remove", Path(name));
+    if (unlink(Path(name).c_str()) != 0 && errno != ENOENT) return FileError("remove", Path(name));
     old.Free();
     return {};
   }
@@ -278,9 +250,7 @@ class MemoryFiles final : public Files {
 }  // namespace
 
 Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FaultInjectionFs* fault_fs) {
-  std::error_code error;
-  std::filesystem::create_directories(directory, error);
-  if (error) return Status(StatusCode::kIo, "cannot create " + directory + ": " + error.message());
+  KIWI_RETURN_IF_ERROR(CreateDirectories(directory));
   if (fault_fs != nullptr) {
     return std::unique_ptr<Files>(std::make_unique<FaultFiles>(directory, fault_fs));
   }

@@ -49,7 +49,7 @@ class Files {
   virtual void DropCache(const std::string& /*name*/) {}
 };
 
-// Creates the directory if it is missing. `fault_fs` may be null; otherwise it must outlive the files.
+// Calls CreateDirectories. `fault_fs` may be null; otherwise it must outlive the files.
 Result<std::unique_ptr<Files>> OpenFiles(const std::string& directory, FaultInjectionFs* fault_fs);
 std::unique_ptr<Files> OpenMemoryFiles();
 

@@ -2,7 +2,6 @@
 
 #include <spdlog/fmt/fmt.h>
 
-#include <filesystem>
 #include <map>
 #include <set>
 #include <string_view>
@@ -14,6 +13,7 @@
 #include "base/mutex.h"
 #include "base/random.h"
 #include "storage/fs/disk_files.h"
+#include "storage/fs/filesystem.h"
 #include "storage/kv/file_database.h"
 
 namespace kiwi::storage {
@@ -64,11 +64,9 @@ class BackendFiles final : public Files {
     const DatabaseLink link{
         .engine = options_.name,
         .folder = fmt::format("{}{:016x}", kDatabaseFolderPrefix, EntropySeed())};
-    // The sync of the link makes the folder durable, too. The engine reports a folder that is missing.
-    std::error_code ignored;
-    std::filesystem::create_directory(OptionsOf(link).path, ignored);
+    (void)CreateDirectories(OptionsOf(link).path);  // The engine reports a folder that is missing.
     if (const Status status = WriteLink(name, link); !status.ok()) {
-      std::filesystem::remove(OptionsOf(link).path, ignored);
+      (void)RemoveAll(OptionsOf(link).path);
       return status;
     }
     RemoveUnlinked();
@@ -134,10 +132,7 @@ class BackendFiles final : public Files {
   // durable. Opening the directory does not do this, or a damaged link would cost its intact database.
   void RemoveUnlinked() KIWI_REQUIRES(change_mu_) {
     std::set<std::string> unlinked;
-    std::error_code error;
-    for (std::filesystem::directory_iterator it(options_.path, error), end; !error && it != end;
-         it.increment(error)) {
-      std::string name = it->path().filename().string();
+    for (std::string& name : NamesIn(options_.path)) {
       if (name.starts_with(kDatabaseFolderPrefix)) unlinked.insert(std::move(name));
     }
     const auto names = DiskFiles(options_.path, options_.fault_fs).List();

@@ -1,33 +1,15 @@
 #include "storage/kv/factory.h"
 
-#include <sys/stat.h>
-
 #include <algorithm>
-#include <cerrno>
-#include <cstring>
 #include <span>
 #include <string>
 #include <string_view>
 
+#include "storage/fs/filesystem.h"
 #include "storage/kv/backend_names.h"
 #include "storage/kv/backends.h"
 
 namespace kiwi::storage {
-namespace {
-
-// The engines make only the last component of the path.
-Status MakeDirectories(const std::string& path) {
-  for (size_t end = path.find('/', 1);; end = path.find('/', end + 1)) {
-    const std::string part = path.substr(0, end);
-    if (mkdir(part.c_str(), 0755) != 0 && errno != EEXIST) {
-      return {errno == ENOSPC ? StatusCode::kNoSpace : StatusCode::kIo,
-              "cannot create the directory " + part + ": " + std::strerror(errno)};
-    }
-    if (end == std::string::npos) return {};
-  }
-}
-
-}  // namespace
 
 std::string_view BackendNames() {
   static const std::string names = [] {
@@ -57,7 +39,7 @@ Result<std::unique_ptr<Backend>> OpenBackend(const BackendOptions& options) {
                                            " backend cannot inject faults into its files: set "
                                            "fault.file-layer to no");
   }
-  KIWI_RETURN_IF_ERROR(MakeDirectories(options.path));
+  KIWI_RETURN_IF_ERROR(CreateDirectories(options.path));
   return kind->open(options);
 }
 

@@ -3,13 +3,13 @@
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
-#include <filesystem>
 #include <utility>
 #include <vector>
 
 #include "base/coding.h"
 #include "base/function_ref.h"
 #include "storage/fs/disk_files.h"
+#include "storage/fs/filesystem.h"
 #include "storage/kv/factory.h"
 
 namespace kiwi::storage {
@@ -129,8 +129,7 @@ Result<std::shared_ptr<FileDatabase>> FileDatabase::Create(const BackendOptions&
 }
 
 Result<std::shared_ptr<FileDatabase>> FileDatabase::Open(const BackendOptions& options) {
-  std::error_code error;
-  if (!std::filesystem::exists(options.path, error) && !error) {
+  if (!Exists(options.path)) {
     return Status(StatusCode::kCorruption, options.path + " is missing");
   }
   Result<std::shared_ptr<FileDatabase>> database = Create(options);
@@ -151,8 +150,7 @@ void FileDatabase::Destroy(const BackendOptions& options) {
   if (FaultInjectionFs* const fault_fs = options.fault_fs; fault_fs != nullptr) {
     (void)fault_fs->SyncDirectory(fault_fs->session(), options.path);
   }
-  std::error_code ignored;
-  std::filesystem::remove_all(options.path, ignored);
+  (void)RemoveAll(options.path);
 }
 
 void FileDatabase::DropCache(const BackendOptions& options) {

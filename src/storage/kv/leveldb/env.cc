@@ -5,9 +5,9 @@
 
 #include <cerrno>
 #include <cstring>
-#include <filesystem>
 #include <utility>
 
+#include "storage/fs/filesystem.h"
 #include "storage/kv/engine_text.h"
 #include "storage/kv/wal_order.h"
 
@@ -22,24 +22,15 @@ leveldb::Status SystemError(const std::string& path) {
                          : leveldb::Status::IOError(path, text);
 }
 
-Status SyncRealDirectory(const std::string& path) {
-  const int fd = open(path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-  if (fd < 0) return FromLevel(SystemError(path));
-  const bool synced = fsync(fd) == 0;
-  const Status status = synced ? Status() : FromLevel(SystemError(path));
-  close(fd);
-  return status;
-}
-
 // Syncs the directories of one database.
 class Directories {
  public:
   explicit Directories(FaultInjectionFs* fault_fs)
       : fault_fs_(fault_fs), session_(fault_fs == nullptr ? 0 : fault_fs->session()) {}
   Status SyncParent(const std::string& file) const {
-    const std::string directory = std::filesystem::path(file).parent_path().string();
+    const std::string directory = ParentPath(file);
     return fault_fs_ != nullptr ? fault_fs_->SyncDirectory(session_, directory)
-                                : SyncRealDirectory(directory);
+                                : SyncDirectory(directory);
   }
 
  private:

@@ -1,7 +1,7 @@
-#include <filesystem>
 #include <utility>
 #include <vector>
 
+#include "storage/fs/filesystem.h"
 #include "storage/kv/leveldb/env.h"
 
 namespace kiwi::storage {
@@ -48,9 +48,8 @@ class FaultWriter final : public leveldb::WritableFile {
   leveldb::Status Flush() override { return leveldb::Status::OK(); }
   leveldb::Status Sync() override {
     // As LevelDB's own: files that the MANIFEST names must be there before it names them.
-    const std::filesystem::path path(handle_.path);
-    if (path.filename().string().starts_with("MANIFEST")) {
-      const Status status = fault_fs_->SyncDirectory(handle_.session, path.parent_path().string());
+    if (FileName(handle_.path).starts_with("MANIFEST")) {
+      const Status status = fault_fs_->SyncDirectory(handle_.session, ParentPath(handle_.path));
       if (!status.ok()) return ToLevel(status);
     }
     return ToLevel(fault_fs_->Sync(handle_));

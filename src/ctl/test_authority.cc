@@ -1,18 +1,17 @@
-#include "tls/test_authority.h"
+#include "ctl/test_authority.h"
 
 #include <openssl/evp.h>
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 
-#include <filesystem>
 #include <initializer_list>
 #include <memory>
 #include <utility>
 
-#include "base/new_file.h"
+#include "storage/fs/filesystem.h"
 #include "tls/openssl.h"
 
-namespace kiwi::tls {
+namespace kiwi::ctl {
 namespace {
 
 constexpr long kDaySeconds = 86'400;
@@ -25,7 +24,9 @@ struct Issued {
   std::shared_ptr<X509> certificate;
 };
 
-Status CannotIssue() { return {StatusCode::kIo, "cannot create a certificate: " + TakeError()}; }
+Status CannotIssue() {
+  return {StatusCode::kIo, "cannot create a certificate: " + tls::TakeError()};
+}
 
 bool AddExtensions(X509* certificate, X509* issuer, Extensions extensions) {
   X509V3_CTX context = {};
@@ -70,12 +71,7 @@ Status WritePem(const std::string& path, Print print) {
   if (text == nullptr || print(text.get()) != 1) return CannotIssue();
   char* bytes = nullptr;
   const long size = BIO_get_mem_data(text.get(), &bytes);
-  std::error_code ignored;
-  std::filesystem::remove(path, ignored);
-  NewFile file(path);
-  KIWI_RETURN_IF_ERROR(file.Create());
-  KIWI_RETURN_IF_ERROR(file.Append({bytes, static_cast<size_t>(size)}));
-  return file.Commit();
+  return storage::ReplaceFile(path, {bytes, static_cast<size_t>(size)});
 }
 
 Status WriteCertificate(const Issued& issued, const std::string& path) {
@@ -83,7 +79,7 @@ Status WriteCertificate(const Issued& issued, const std::string& path) {
                   [&](BIO* out) { return PEM_write_bio_X509(out, issued.certificate.get()); });
 }
 
-Status WritePair(const Result<Issued>& issued, const KeyPair& files) {
+Status WritePair(const Result<Issued>& issued, const tls::KeyPair& files) {
   KIWI_RETURN_IF_ERROR(issued.status());
   KIWI_RETURN_IF_ERROR(WriteCertificate(*issued, files.cert_file));
   return WritePem(files.key_file, [&](BIO* out) {
@@ -116,12 +112,10 @@ Result<TestCertificates> ProvideTestCertificates(const std::string& folder) {
       .ca_cert_file = folder + "/ca.crt",
       .node = {.cert_file = folder + "/node.crt", .key_file = folder + "/node.key"},
       .client = {.cert_file = folder + "/client.crt", .key_file = folder + "/client.key"}};
-  std::error_code error;
-  if (std::filesystem::exists(files.ca_cert_file, error)) return files;
-  std::filesystem::create_directories(folder, error);
-  if (error) return Status(StatusCode::kIo, "cannot create " + folder + ": " + error.message());
+  if (storage::Exists(files.ca_cert_file)) return files;
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(folder));
   KIWI_RETURN_IF_ERROR(CreateAll(files));
   return files;
 }
 
-}  // namespace kiwi::tls
+}  // namespace kiwi::ctl

@@ -6,16 +6,16 @@
 #include "base/status.h"
 #include "tls/context.h"
 
-namespace kiwi::tls {
+namespace kiwi::ctl {
 
 struct TestCertificates {
   std::string ca_cert_file;
-  KeyPair node;    // It is valid for localhost, 127.0.0.1 and ::1.
-  KeyPair client;  // It names no host, so its holder cannot pose as a node.
+  tls::KeyPair node;    // It is valid for localhost, 127.0.0.1 and ::1.
+  tls::KeyPair client;  // It names no host, so its holder cannot pose as a node.
 };
 
 // Returns the files in `folder`, and creates them first unless an earlier call has done so. The key
 // of the authority is not stored.
 Result<TestCertificates> ProvideTestCertificates(const std::string& folder);
 
-}  // namespace kiwi::tls
+}  // namespace kiwi::ctl

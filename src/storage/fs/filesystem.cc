@@ -1,0 +1,310 @@
+#include "storage/fs/filesystem.h"
+
+#include <fcntl.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstdio>
+#include <cstdlib>
+#include <cstring>
+#include <filesystem>
+#include <utility>
+
+namespace kiwi::storage {
+namespace {
+
+namespace fs = std::filesystem;
+
+Status ToStatus(const std::error_code& error, std::string_view what, const std::string& path) {
+  if (!error) return {};
+  errno = error.value();
+  return FileError(what, path);
+}
+
+Status AlreadyExists(const std::string& path) {
+  return {StatusCode::kInvalidArgument, path + " already exists"};
+}
+
+fs::path WithoutTrailingSlash(const fs::path& path) {
+  return path.has_filename() ? path : path.parent_path();
+}
+
+Status SyncPath(const std::string& path, int flags) {
+  const Descriptor fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | flags));
+  return fd.get() >= 0 && fsync(fd.get()) == 0 ? Status() : FileError("sync", path);
+}
+
+// Syncs a file, or a directory with all its contents.
+Status SyncAll(const std::string& path) {
+  if (!IsDirectory(path)) return SyncPath(path, 0);
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(path));
+  for (const std::string& name : names) KIWI_RETURN_IF_ERROR(SyncAll(path + "/" + name));
+  return SyncDirectory(path);
+}
+
+bool IsNamed(int fd, const std::string& path) {
+  struct stat opened{};
+  struct stat named{};
+  return fstat(fd, &opened) == 0 && lstat(path.c_str(), &named) == 0 &&
+         opened.st_dev == named.st_dev && opened.st_ino == named.st_ino;
+}
+
+// Gives the private file `fd` the owner, group and mode of `path`, if that exists.
+bool CopyPermissions(const std::string& path, int fd) {
+  struct stat old{};
+  if (stat(path.c_str(), &old) != 0) return true;
+  // Only the superuser may give a file away. The rights of the old group must not pass to another one.
+  const bool same_group = fchown(fd, old.st_uid, old.st_gid) == 0 ||
+                          fchown(fd, static_cast<uid_t>(-1), old.st_gid) == 0;
+  return fchmod(fd, old.st_mode & (same_group ? 07777 : 07707)) == 0;
+}
+
+Status WriteWhole(const std::string& path, std::string_view content, NewFile::IfExists if_exists) {
+  NewFile file(path, if_exists);
+  KIWI_RETURN_IF_ERROR(file.Create());
+  KIWI_RETURN_IF_ERROR(file.Append(content));
+  return file.Commit();
+}
+
+}  // namespace
+
+Status FileError(std::string_view what, const std::string& path) {
+  const int error = errno;
+  const StatusCode code = error == ENOENT                      ? StatusCode::kNotFound
+                          : error == ENOSPC || error == EDQUOT ? StatusCode::kNoSpace
+                                                               : StatusCode::kIo;
+  return {code, "cannot " + std::string(what) + " " + path + ": " + std::strerror(error)};
+}
+
+void Descriptor::Reset(int fd) {
+  if (fd_ >= 0) close(fd_);
+  fd_ = fd;
+}
+
+Status WriteAll(int fd, std::string_view bytes, const std::string& path) {
+  while (!bytes.empty()) {
+    const ssize_t n = write(fd, bytes.data(), bytes.size());
+    if (n < 0 && errno == EINTR) continue;
+    if (n < 0) return FileError("write", path);
+    bytes.remove_prefix(static_cast<size_t>(n));
+  }
+  return {};
+}
+
+// --- Paths ---
+
+std::string ParentPath(const std::string& path) {
+  const fs::path parent = WithoutTrailingSlash(path).parent_path();
+  return parent.empty() ? "." : parent.string();
+}
+
+std::string FileName(const std::string& path) { return WithoutTrailingSlash(path).filename(); }
+
+std::string AbsolutePath(const std::string& path) {
+  std::error_code error;
+  const fs::path absolute = fs::absolute(path, error);
+  if (error) return path;
+  fs::path plain;
+  for (const fs::path& part : absolute) {
+    if (!part.empty() && part != ".") plain /= part;
+  }
+  return plain;
+}
+
+std::string CanonicalPath(const std::string& path) {
+  std::error_code error;
+  const fs::path canonical = fs::weakly_canonical(path, error);
+  return error ? path : canonical.string();
+}
+
+// --- Queries ---
+
+bool Exists(const std::string& path) {
+  struct stat found{};
+  return lstat(path.c_str(), &found) == 0 ||
+         (errno != ENOENT && errno != ENOTDIR && errno != ENAMETOOLONG);
+}
+
+bool IsDirectory(const std::string& path) {
+  std::error_code ignored;
+  return fs::is_directory(path, ignored);
+}
+
+bool IsRegularFile(const std::string& path) {
+  std::error_code ignored;
+  return fs::is_regular_file(path, ignored);
+}
+
+bool IsSameFile(const std::string& a, const std::string& b) {
+  std::error_code ignored;
+  return fs::equivalent(a, b, ignored);
+}
+
+Result<std::vector<std::string>> ListDirectory(const std::string& path) {
+  std::vector<std::string> names;
+  std::error_code error;
+  for (fs::directory_iterator it(path, error), end; !error && it != end; it.increment(error)) {
+    names.push_back(it->path().filename());
+  }
+  KIWI_RETURN_IF_ERROR(ToStatus(error, "list", path));
+  std::ranges::sort(names);
+  return names;
+}
+
+std::vector<std::string> NamesIn(const std::string& path) {
+  Result<std::vector<std::string>> names = ListDirectory(path);
+  return names.ok() ? *std::move(names) : std::vector<std::string>();
+}
+
+Result<DiskSpace> DiskSpaceOf(const std::string& path) {
+  struct statvfs disk{};
+  if (statvfs(path.c_str(), &disk) != 0) return FileError("find the disk of", path);
+  return DiskSpace{.total_bytes = uint64_t{disk.f_blocks} * disk.f_frsize,
+                   .free_bytes = uint64_t{disk.f_bavail} * disk.f_frsize};
+}
+
+// --- Changes ---
+
+Status CreateDirectories(const std::string& path) {
+  if (IsDirectory(path)) {
+    // Either may belong to somebody else, or lie on a read-only mount.
+    (void)SyncDirectory(path);
+    (void)SyncDirectory(path + "/..");
+    return {};
+  }
+  const std::string parent = ParentPath(path);
+  if (parent != path) KIWI_RETURN_IF_ERROR(CreateDirectories(parent));
+  if (mkdir(path.c_str(), 0777) != 0 && (errno != EEXIST || !IsDirectory(path))) {
+    return FileError("create the directory", path);
+  }
+  return SyncDirectory(parent);
+}
+
+Result<std::string> CreateTemporaryDirectory(const std::string& prefix) {
+  std::string path = prefix + "XXXXXX";
+  if (mkdtemp(path.data()) == nullptr) return FileError("create a directory in", ParentPath(path));
+  return path;
+}
+
+Status CheckWritable(const std::string& directory) {
+  KIWI_RETURN_IF_ERROR(CreateDirectories(directory));
+  NewFile probe(directory + "/.writable", NewFile::IfExists::kReplace);
+  return probe.Create();
+}
+
+Status SyncDirectory(const std::string& path) { return SyncPath(path, O_DIRECTORY); }
+
+Status RemoveAll(const std::string& path) {
+  std::error_code error;
+  if (fs::remove_all(path, error) == 0 && !error) return {};
+  KIWI_RETURN_IF_ERROR(ToStatus(error, "remove", path));
+  return SyncDirectory(ParentPath(path));
+}
+
+Status Move(const std::string& from, const std::string& to) {
+  if (rename(from.c_str(), to.c_str()) == 0) {
+    KIWI_RETURN_IF_ERROR(SyncDirectory(ParentPath(to)));
+    return SyncDirectory(ParentPath(from));
+  }
+  if (errno != EXDEV) return FileError("move", from);
+  std::error_code error;
+  fs::copy(from, to, fs::copy_options::recursive | fs::copy_options::overwrite_existing, error);
+  if (error != std::errc::io_error) KIWI_RETURN_IF_ERROR(ToStatus(error, "copy", from));
+  if (Exists(to)) KIWI_RETURN_IF_ERROR(SyncAll(to));
+  KIWI_RETURN_IF_ERROR(SyncDirectory(ParentPath(to)));
+  return RemoveAll(from);
+}
+
+Status LinkAll(const std::string& from, const std::string& to) {
+  std::error_code error;
+  fs::copy(from, to, fs::copy_options::recursive | fs::copy_options::create_hard_links, error);
+  KIWI_RETURN_IF_ERROR(ToStatus(error, "create", to));
+  KIWI_RETURN_IF_ERROR(SyncAll(to));
+  return SyncDirectory(ParentPath(to));
+}
+
+Status CopyFile(const std::string& from, const std::string& to) {
+  std::error_code error;
+  if (fs::copy_file(from, to, error)) {
+    fs::permissions(to, fs::perms::owner_write, fs::perm_options::add, error);
+  }
+  return ToStatus(error, "copy " + from + " to", to);
+}
+
+// --- NewFile ---
+
+NewFile::NewFile(std::string path, IfExists if_exists)
+    : path_(std::move(path)),
+      partial_(path_ + kPartialSuffix),
+      replaces_(if_exists == IfExists::kReplace) {}
+
+NewFile::~NewFile() {
+  if (fd_.get() >= 0) unlink(partial_.c_str());
+}
+
+Status NewFile::Create() {
+  if (path_.ends_with(kPartialSuffix)) {
+    return {StatusCode::kInvalidArgument,
+            path_ + " has the name of an unfinished file: choose another ending"};
+  }
+  if (!replaces_ && Exists(path_)) return AlreadyExists(path_);
+  if (const Status created = CreatePartial(); !created.ok()) {
+    fd_.Reset();
+    return created;
+  }
+  return !replaces_ || CopyPermissions(path_, fd_.get()) ? Status() : FileError("chmod", partial_);
+}
+
+// The writer's lock is shared, because readers take one too (files.cc). A file that was already there
+// is never written to: it may be a link, or others may have opened it.
+Status NewFile::CreatePartial() {
+  constexpr int kFlags = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC;
+  for (;;) {
+    fd_.Reset();
+    fd_.Reset(open(partial_.c_str(), kFlags | O_CREAT | O_EXCL, 0600));
+    const bool created = fd_.get() >= 0;
+    if (!created && errno != EEXIST) return FileError("create", partial_);
+    if (!created) fd_.Reset(open(partial_.c_str(), kFlags));
+    if (fd_.get() < 0 && errno == ENOENT) continue;
+    if (fd_.get() < 0) return FileError("remove", partial_);
+    // On a file system without locks, writers are not told apart.
+    if (flock(fd_.get(), (created ? LOCK_SH : LOCK_EX) | (replaces_ ? 0 : LOCK_NB)) != 0) {
+      if (errno == EWOULDBLOCK) return {StatusCode::kBusy, path_ + " is being written already"};
+      if (errno == EINTR) continue;
+    }
+    if (!IsNamed(fd_.get(), partial_)) continue;  // Another writer had the lock first.
+    if (created) return {};
+    if (unlink(partial_.c_str()) != 0) return FileError("remove", partial_);
+  }
+}
+
+Status NewFile::Commit() {
+  if (fsync(fd_.get()) != 0) return FileError("sync", partial_);
+  const char* const from = partial_.c_str();
+  const char* const to = path_.c_str();
+  if (replaces_) {
+    if (rename(from, to) != 0) return FileError("replace", path_);
+  } else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0) {
+    // Some file systems have no links, others not this renaming.
+    if (errno == EEXIST || link(from, to) != 0) {
+      return errno == EEXIST ? AlreadyExists(path_) : FileError("create", path_);
+    }
+    unlink(from);
+  }
+  fd_.Reset();
+  return SyncDirectory(ParentPath(path_));
+}
+
+Status CreateFile(const std::string& path, std::string_view content) {
+  return WriteWhole(path, content, NewFile::IfExists::kFail);
+}
+
+Status ReplaceFile(const std::string& path, std::string_view content) {
+  return WriteWhole(path, content, NewFile::IfExists::kReplace);
+}
+
+}  // namespace kiwi::storage

@@ -1,0 +1,130 @@
+// The operating system's files and directories, by path. No other folder creates, renames or removes
+// them by itself (utils/check.py), so the two rules of durability are written once:
+//
+//   - A function that changes a name has made the change durable when it returns.
+//   - A process may be killed between a change and its sync. Its successor sees the change although
+//     a power cut could still undo it, so it calls CreateDirectories before it relies on a directory.
+//
+// All functions are thread-safe and wait for the disk. Errors name the path: kNotFound, kNoSpace, kIo.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/status.h"
+
+namespace kiwi::storage {
+
+// Returns "cannot `what` `path`" with the reason and the code for errno.
+Status FileError(std::string_view what, const std::string& path);
+
+// Owns a file descriptor, which may be -1.
+class Descriptor {
+ public:
+  explicit Descriptor(int fd = -1) : fd_(fd) {}
+  ~Descriptor() { Reset(); }
+  Descriptor(const Descriptor&) = delete;
+  Descriptor& operator=(const Descriptor&) = delete;
+
+  int get() const { return fd_; }
+  void Reset(int fd = -1);
+
+ private:
+  int fd_;
+};
+
+// Writes all of `bytes` at the position of `fd`.
+Status WriteAll(int fd, std::string_view bytes, const std::string& path);
+
+// --- Paths ---
+
+// As dirname(3) and basename(3): the parent of "a" is ".", and trailing slashes do not count.
+std::string ParentPath(const std::string& path);
+std::string FileName(const std::string& path);
+// Also drops "." and surplus slashes. Keeps "..", whose meaning depends on links.
+std::string AbsolutePath(const std::string& path);
+// Resolves the links in the part of the path that exists. Returns `path` after an error.
+std::string CanonicalPath(const std::string& path);
+
+// --- Queries ---
+
+// Returns false only if the name is known to be absent. A link that leads nowhere exists.
+bool Exists(const std::string& path);
+// These follow links, and return false after an error.
+bool IsDirectory(const std::string& path);
+bool IsRegularFile(const std::string& path);
+bool IsSameFile(const std::string& a, const std::string& b);
+
+// Returns the names in ascending order.
+Result<std::vector<std::string>> ListDirectory(const std::string& path);
+// Takes a directory that cannot be listed for an empty one.
+std::vector<std::string> NamesIn(const std::string& path);
+
+struct DiskSpace {
+  uint64_t total_bytes = 0;
+  uint64_t free_bytes = 0;  // Without the reserve of the superuser.
+};
+Result<DiskSpace> DiskSpaceOf(const std::string& path);
+
+// --- Changes ---
+
+// Creates the directory and its missing ancestors. If it exists, tries to sync it and its parent.
+Status CreateDirectories(const std::string& path);
+// Creates a private directory whose path is `prefix` and six random characters. Not durable.
+Result<std::string> CreateTemporaryDirectory(const std::string& prefix);
+// Creates the directory if needed, and a file in it for a moment, because permissions do not show a
+// read-only mount.
+Status CheckWritable(const std::string& directory);
+Status SyncDirectory(const std::string& path);
+
+// Removes a file, or a directory with its contents. Ok if there is none. Follows no link.
+Status RemoveAll(const std::string& path);
+// Renames a file or a directory. Between disks it copies what can still be read, and removes `from`
+// once the copy is durable.
+Status Move(const std::string& from, const std::string& to);
+// Gives a file, or all files below a directory, a second name by hard links.
+Status LinkAll(const std::string& from, const std::string& to);
+// Makes a copy that its owner can write to. Not durable.
+Status CopyFile(const std::string& from, const std::string& to);
+
+// Suffix of a file or directory that is being written, or whose writer was interrupted.
+inline constexpr char kPartialSuffix[] = ".partial";
+
+// A file that appears under its path whole or not at all. Until then its name has kPartialSuffix, and
+// its writer holds a lock, so the next writer can tell what an interrupted one has left, and removes it.
+// Not thread-safe.
+class NewFile {
+ public:
+  enum class IfExists : uint8_t {
+    kFail,     // kInvalidArgument, or kBusy while another writer is at work.
+    kReplace,  // Waits for another writer, and keeps the file's owner, group and mode.
+  };
+
+  // A file that replaces no other is private to its owner.
+  explicit NewFile(std::string path, IfExists if_exists = IfExists::kFail);
+  ~NewFile();  // Removes a file that was not committed.
+  NewFile(const NewFile&) = delete;
+  NewFile& operator=(const NewFile&) = delete;
+
+  Status Create();
+  Status Append(std::string_view bytes) { return WriteAll(fd_.get(), bytes, partial_); }
+  Status Commit();
+  // The appended bytes can be read here until Commit.
+  const std::string& partial_path() const { return partial_; }
+
+ private:
+  Status CreatePartial();
+
+  const std::string path_;
+  const std::string partial_;
+  const bool replaces_;
+  Descriptor fd_;  // The locked partial file, or -1.
+};
+
+// These write a whole NewFile, with IfExists::kFail and IfExists::kReplace.
+Status CreateFile(const std::string& path, std::string_view content);
+Status ReplaceFile(const std::string& path, std::string_view content);
+
+}  // namespace kiwi::storage
