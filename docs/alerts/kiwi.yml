@@ -128,6 +128,15 @@ groups:
           description: "The disks of a majority hang, the log is full, or the node is cut off from the leader."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiwritestall'
 
+      - alert: KiwiUsersNotApplied
+        expr: max by (job, instance) (kiwi_acl_unapplied_users) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The users or passwords in the configuration of {{ $labels.instance }} are not in force"
+          description: "A user or password that was removed from the files still works."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwiusersnotapplied'
+
       - alert: KiwiCertificateExpiry
         expr: min by (job, instance, certificate) (kiwi_tls_certificate_expiry_time_seconds) - time() < 14 * 86400
         labels: {severity: warning}

@@ -205,6 +205,18 @@ tests:
           - {labels: '{alertname="KiwiCertificateExpiry", instance="a"}', value: 1}
           - {labels: '{alertname="KiwiCertificateNotLoaded", instance="b"}', value: 1}
 
+  - name: One node's users are loaded at once, and another's are not
+    interval: 15s
+    input_series:
+      - {series: 'kiwi_acl_unapplied_users{job="kiwi", instance="a"}', values: '0x24 1x4 0x12'}
+      - {series: 'kiwi_acl_unapplied_users{job="kiwi", instance="b"}', values: '0x4 2x36'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="KiwiUsersNotApplied", instance="b"}', value: 1}
+
   - name: One node heals its damage, and another cannot
     interval: 15s
     input_series:

@@ -84,7 +84,6 @@ std::string ParseAclFile(std::string_view text, const std::string& path,
     words.erase(words.begin(), words.begin() + 2);
     errors += ApplyLine(words, where, context, &user->second);
   }
-  users->try_emplace(std::string(kDefaultUser), OpenUser());
   if (errors.empty()) return {};
   return errors +
          "WARNING: ACL errors detected, no change to the previously active ACL rules was performed";

@@ -10,8 +10,8 @@
 
 namespace kiwi::acl {
 
-// Reads an aclfile: one "user <name> <rule> …" a line. The default user is open unless a line says
-// otherwise. A rule may stand in double quotes. Returns all errors in one line, as Redis words them, or an empty string.
+// Reads an aclfile: one "user <name> <rule> …" a line. A rule may stand in double quotes. Returns all
+// errors in one line, as Redis words them, or an empty string.
 std::string ParseAclFile(std::string_view text, const std::string& path,
                          const AclRuleContext& context, AclUserTable* users);
 std::string FormatAclFile(const std::vector<AclUserRef>& users);

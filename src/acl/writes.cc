@@ -161,6 +161,12 @@ bool UsersAreSettled(const keyspace::Records& records) {
   return records.Find(UserRecord(kDefaultUser)) != nullptr;
 }
 
+bool CameFromFile(const keyspace::Records& records, std::string_view name) {
+  const keyspace::Records::Text names = records.Find(kNamesInFile);
+  return names != nullptr &&
+         (*names + " ").find(" " + std::string(name) + " ") != std::string::npos;
+}
+
 bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& users) {
   const keyspace::Records::Text names = records.Find(kNamesInFile);
   if (!UsersAreSettled(records) || names == nullptr || *names != JoinNames(users)) return false;

@@ -44,6 +44,8 @@ std::vector<std::string> MakeUsersCommand(std::string_view name, const AclUserTa
 
 // True once somebody has set users in this cluster.
 bool UsersAreSettled(const keyspace::Records& records);
+// True if the configuration that was last applied named this user.
+bool CameFromFile(const keyspace::Records& records, std::string_view name);
 // True if kFileUsersCommand would change nothing.
 bool FileUsersInForce(const keyspace::Records& records, const AclUserTable& users);
 

@@ -142,6 +142,8 @@ constexpr Forwarder kRaftForwarders[] = {
      Recipient::kGivenNode},
     {"unban", "Allow the call of a voided record again", "RAFT.UNBAN", Recipient::kLeader,
      "INDEX:RECORD", 1, 1},
+    {"load-users", "Replace the users of all nodes by the aclfile of --node", "ACL LOAD",
+     Recipient::kGivenNode},
     {"accept-loss", "Let --node vote again, although it may have lost writes", "RAFT.ACCEPT_LOSS",
      Recipient::kGivenNode},
 };

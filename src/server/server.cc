@@ -13,7 +13,7 @@ namespace kiwi::server {
 Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine,
                config::Config* config, Clock* clock, const ProcessHooks& hooks)
     : parts_(options, std::move(engine), clock, &view_),
-      config_(config, parts_.engine.get(), &parts_.users),
+      config_(config, parts_.engine.get(), &parts_.users, &parts_.cluster_users),
       clients_(&parts_.registry, &parts_.blocked_clients, &parts_.dispatcher, clock),
       persistence_(parts_.engine.get(), &parts_.backup_fetches, &parts_.archive, &parts_.data_files,
                    options.backup_dir, hooks.request_shutdown),
@@ -48,7 +48,9 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
 Server::~Server() { Stop(); }
 
 void Server::FollowUsers() {
-  parts_.cluster_users.Configure(parts_.options.users);
+  parts_.cluster_users.Configure(
+      parts_.options.users,
+      /*complete=*/!config->Get<"aclfile">().empty() || !config->Get<"user">().empty());
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
     parts_.pubsub.OnUserChanged();
     const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;

@@ -25,7 +25,8 @@ soak = pytest.mark.soak
 SECONDS = 300
 KEYS = range(100)
 SECRETS = {"password": "p4ss", "raft-secret": "r" * 64, "cluster-name": "name", "metrics-token": "t0ken"}
-EVERYTHING = ("tls.existingSecret=tls,tls.authClients=true,encryption.existingSecret=keys,backup.enabled=true,"
+EVERYTHING = ("users.existingSecret=users,"
+              "tls.existingSecret=tls,tls.authClients=true,encryption.existingSecret=keys,backup.enabled=true,"
               "serviceMonitor.enabled=true,networkPolicy.enabled=true")
 SERVICE_MONITORS = {
     "metadata": {"name": "servicemonitors.monitoring.coreos.com"},

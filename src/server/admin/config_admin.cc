@@ -21,8 +21,9 @@ std::optional<runtime::WorkerPool::LongWait> LongWaitIfSharded(request::Engine& 
 
 }  // namespace
 
-ConfigAdmin::ConfigAdmin(config::Config* config, request::Engine* engine, acl::AclUsers* users)
-    : config_(config), engine_(engine), users_(users) {}
+ConfigAdmin::ConfigAdmin(config::Config* config, request::Engine* engine, acl::AclUsers* users,
+                         ClusterUsers* cluster_users)
+    : config_(config), engine_(engine), users_(users), cluster_users_(cluster_users) {}
 
 std::vector<commands::NameValue> ConfigAdmin::List() const { return config_->List(); }
 
@@ -43,13 +44,21 @@ Status ConfigAdmin::Rewrite() {
     return {StatusCode::kAborted, "not allowed inside a transaction"};
   }
   const auto wait = LongWaitIfSharded(*engine_);
-  return config_->Rewrite();
+  KIWI_RETURN_IF_ERROR(config_->Rewrite());
+  if (config_->Get<"aclfile">().empty()) cluster_users_->NoteConfigurationInForce();
+  return {};
 }
 
 Status ConfigAdmin::LoadUsers() {
-  return LoadAclFile(config_->Get<"aclfile">(), *users_, *engine_);
+  KIWI_RETURN_IF_ERROR(LoadAclFile(*config_, *engine_));
+  cluster_users_->NoteConfigurationInForce();
+  return {};
 }
 
-Status ConfigAdmin::SaveUsers() { return SaveAclFile(config_->Get<"aclfile">(), *users_); }
+Status ConfigAdmin::SaveUsers() {
+  KIWI_RETURN_IF_ERROR(SaveAclFile(config_->Get<"aclfile">(), *users_));
+  cluster_users_->NoteConfigurationInForce();
+  return {};
+}
 
 }  // namespace kiwi::server

@@ -8,6 +8,7 @@
 #include "commands/views/config_view.h"
 #include "config/config.h"
 #include "request/apply/engine.h"
+#include "server/settings/cluster_users.h"
 
 namespace kiwi::server {
 
@@ -15,7 +16,8 @@ namespace kiwi::server {
 class ConfigAdmin final : public commands::ConfigView {
  public:
   // The collaborators must outlive every call.
-  ConfigAdmin(config::Config* config, request::Engine* engine, acl::AclUsers* users);
+  ConfigAdmin(config::Config* config, request::Engine* engine, acl::AclUsers* users,
+              ClusterUsers* cluster_users);
 
   std::vector<commands::NameValue> List() const override;
   std::optional<commands::ConfigSetError> Set(commands::NameValueViews options) override;
@@ -28,6 +30,7 @@ class ConfigAdmin final : public commands::ConfigView {
   config::Config* const config_;
   request::Engine* const engine_;
   acl::AclUsers* const users_;
+  ClusterUsers* const cluster_users_;
 };
 
 }  // namespace kiwi::server

@@ -1,5 +1,7 @@
 #include "server/settings/cluster_users.h"
 
+#include <optional>
+#include <set>
 #include <utility>
 
 #include "base/log.h"
@@ -110,17 +112,20 @@ Status ClusterUsers::ApplyFileIfAlone() {
     return {};
   }
   step_ = Step::kDone;
-  if (acl::FileUsersInForce(engine_.keyspace().records(), configured_)) return {};
   const Status changed =
-      ChangeUsers(engine_, acl::MakeUsersCommand(acl::kFileUsersCommand, configured_));
-  if (changed.ok()) return {};
-  if (DemandsPassword() && users_.RecordsAreOpen()) {
-    return changed.WithContext("cannot store the password that the configuration sets");
+      acl::FileUsersInForce(engine_.keyspace().records(), configured_)
+          ? Status()
+          : ChangeUsers(engine_, acl::MakeUsersCommand(acl::kFileUsersCommand, configured_));
+  if (!changed.ok()) {
+    if (DemandsPassword() && users_.RecordsAreOpen()) {
+      return changed.WithContext("cannot store the password that the configuration sets");
+    }
+    KIWI_LOG(
+        kWarn,
+        "cannot apply the ACL users of the configuration, keeping the previous users error=\"{}\"",
+        changed.message());
   }
-  KIWI_LOG(
-      kWarn,
-      "cannot apply the ACL users of the configuration, keeping the previous users error=\"{}\"",
-      changed.message());
+  ReportDifferences();
   return {};
 }
 
@@ -137,16 +142,13 @@ void ClusterUsers::Maintain() {
 }
 
 void ClusterUsers::Compare() {
-  bool settled = false;
-  {
-    keyspace::StripeSet one;
-    one.AddSlot(0);
-    const keyspace::StripeLock lock(engine_.keyspace(), one, keyspace::LockMode::kShared,
-                                    MayBlock::kNo);
-    if (!lock.held()) return;  // the next round looks again
-    settled = acl::UsersAreSettled(engine_.keyspace().records());
-  }
-  if (!settled) {
+  keyspace::StripeSet one;
+  one.AddSlot(0);
+  std::optional<keyspace::StripeLock> lock(std::in_place, engine_.keyspace(), one,
+                                           keyspace::LockMode::kShared, MayBlock::kNo);
+  if (!lock->held()) return;  // the next round looks again
+  if (!acl::UsersAreSettled(engine_.keyspace().records())) {
+    lock.reset();
     // Else the leader is about to settle them.
     engine_.node().is_leader() ? ProposeFirst() : void(step_ = Step::kAsk);
     return;
@@ -161,15 +163,50 @@ void ClusterUsers::Compare() {
     step_ = Step::kDone;
     users_.ReleaseDefault();
   }
-  for (const auto& [name, rules] : configured_) {
-    if (name == acl::kDefaultUser && step_ == Step::kHold) continue;
-    const AclUserRef present = users_.Find(name);
-    if (present != nullptr && present->rules == rules) continue;
-    KIWI_LOG(kWarn,
-             "an ACL user in this node's configuration has no effect, because the cluster has "
-             "{}; ACL SETUSER and CONFIG SET requirepass change users on all nodes user={}",
-             present == nullptr ? "no such user" : "other rules for it", name);
+  ReportDifferences();
+}
+
+std::string_view ClusterUsers::Difference(const std::string& name) const {
+  const AclUserRef present = users_.Find(name);
+  const auto wanted = configured_.find(name);
+  if (name == acl::kDefaultUser && step_ == Step::kHold) return "the cluster has no password";
+  if (wanted != configured_.end()) {
+    if (present == nullptr) return "the cluster has no such user";
+    return present->rules == wanted->second ? "" : "the cluster has other rules or passwords";
   }
+  if (name == acl::kDefaultUser) return present->open() ? "" : "only the cluster has a password";
+  return present == nullptr ? "" : "the configuration lacks the user, but the cluster keeps it";
+}
+
+void ClusterUsers::ReportDifferences() {
+  std::set<std::string> names = {std::string(acl::kDefaultUser)};
+  for (const auto& [name, rules] : configured_) names.insert(name);
+  for (const AclUserRef& user : users_.All()) {
+    if (complete_ || acl::CameFromFile(engine_.keyspace().records(), user->name))
+      names.insert(user->name);
+  }
+  for (const std::string& name : names) {
+    const std::string_view difference = Difference(name);
+    if (difference.empty()) continue;
+    KIWI_LOG(
+        kWarn,
+        "this node's configuration of an ACL user has no effect: {}; apply it with ACL LOAD, ACL "
+        "SETUSER, ACL DELUSER or CONFIG SET requirepass user={}",
+        difference, name);
+    MutexLock lock(mu_);
+    unapplied_.push_back(name);
+  }
+}
+
+std::vector<std::string> ClusterUsers::Unapplied() {
+  MutexLock lock(mu_);
+  std::erase_if(unapplied_, [this](const std::string& name) { return Difference(name).empty(); });
+  return unapplied_;
+}
+
+void ClusterUsers::NoteConfigurationInForce() {
+  MutexLock lock(mu_);
+  unapplied_.clear();
 }
 
 void ClusterUsers::ProposeFirst() {

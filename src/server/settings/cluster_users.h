@@ -1,15 +1,20 @@
 // Brings the ACL users of this node's configuration into the log, as ClusterSettings does for settings. A
 // node without peers applies them at every start. A new cluster takes those of its first leader; from then
-// on the cluster's users count, and a node whose configuration differs says so once. A node whose
+// on the cluster's users count, and a node reports each user in which its configuration differs. Applying
+// the files instead would revive a revoked user whenever a member starts with an old one. A node whose
 // configuration sets a password while its cluster has none demands that password, as a restarted Redis
 // would, until the cluster gets a password or a client of this node removes it again.
 #pragma once
 
 #include <atomic>
+#include <string>
+#include <string_view>
 #include <utility>
+#include <vector>
 
 #include "acl/users.h"
 #include "acl/writes.h"
+#include "base/mutex.h"
 #include "base/status.h"
 #include "raft/node/read_queue.h"
 #include "request/apply/engine.h"
@@ -21,8 +26,12 @@ class ClusterUsers final : private raft::ReadWaiter {
   // Both outlive it.
   ClusterUsers(request::Engine* engine, acl::AclUsers* users) : engine_(*engine), users_(*users) {}
 
-  // Takes the users that the configuration names. Call this before the node starts.
-  void Configure(acl::AclUserTable configured) { configured_ = std::move(configured); }
+  // Takes the users that the configuration names. `complete`: it is meant to name all users, and does
+  // not merely set a password. Call this before the node starts.
+  void Configure(acl::AclUserTable configured, bool complete) {
+    configured_ = std::move(configured);
+    complete_ = complete;
+  }
 
   // Lets clients log in by the newest users in this node's log, or else by those of its
   // configuration, until the node has caught up. A node under repair uses the users that it had
@@ -32,6 +41,12 @@ class ClusterUsers final : private raft::ReadWaiter {
   Status ApplyFileIfAlone();
   // A few times a second, one thread. Never waits.
   void Maintain();
+
+  // Returns the users in which the configuration differed from the cluster at this start, and still
+  // does. Later changes by ACL SETUSER do not add to them. Any thread.
+  std::vector<std::string> Unapplied() KIWI_EXCLUDES(mu_);
+  // Notes that the users were loaded from this node's files, or saved to them. Any thread.
+  void NoteConfigurationInForce() KIWI_EXCLUDES(mu_);
 
  private:
   enum class Step : uint8_t { kAsk, kWait, kCompare, kHold, kDone };
@@ -44,11 +59,18 @@ class ClusterUsers final : private raft::ReadWaiter {
   bool DemandsPassword() const;
   void ProposeFirst();
   void Compare();
+  // The caller holds a stripe, or no client is served yet.
+  void ReportDifferences() KIWI_EXCLUDES(mu_);
+  // Says how the cluster differs from the configuration in this user, or returns an empty text.
+  std::string_view Difference(const std::string& name) const;
 
   request::Engine& engine_;
   acl::AclUsers& users_;
   acl::AclUserTable configured_;
+  bool complete_ = false;
   std::atomic<Step> step_{Step::kAsk};
+  Mutex mu_;
+  std::vector<std::string> unapplied_ KIWI_GUARDED_BY(mu_);
 };
 
 // Changes users by one of the writes of acl/writes.h and waits for it. Not on a net loop, nor while

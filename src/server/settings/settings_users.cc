@@ -51,14 +51,17 @@ acl::AclUserRules DefaultUserOf(const Config& config) {
 }
 
 // Errors in Redis's words, empty if there are none.
-std::string ReadAclFile(const std::string& path, const AclRuleContext& context,
-                        AclUserTable* users) {
+std::string ReadAclFile(const Config& config, AclUserTable* users) {
+  const std::string path = config.Get<"aclfile">();
   std::ifstream file(path, std::ios::binary);
   if (!file) {
     return "Error loading ACLs, opening file '" + path + "': " + std::strerror(errno);
   }
   const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
-  return acl::ParseAclFile(text, path, context, users);
+  std::string errors = acl::ParseAclFile(text, path, ContextOf(config), users);
+  // Redis would ignore requirepass, and so admit everybody.
+  users->try_emplace(std::string(kDefaultUser), DefaultUserOf(config));
+  return errors;
 }
 
 bool IsInForce(const std::string& password, const acl::AclUsers& users) {
@@ -95,8 +98,8 @@ std::vector<std::string> UserLines(const Config& config, const acl::AclUsers& us
 Result<AclUserTable> ConfiguredUsers(const Config& config) {
   const AclRuleContext context = ContextOf(config);
   AclUserTable users;
-  if (const std::string path = config.Get<"aclfile">(); !path.empty()) {
-    const std::string errors = ReadAclFile(path, context, &users);
+  if (!config.Get<"aclfile">().empty()) {
+    const std::string errors = ReadAclFile(config, &users);
     if (errors.empty()) return users;
     return Status(StatusCode::kConfig, config.Where("aclfile") + ": " + errors);
   }
@@ -131,13 +134,13 @@ void BindUsers(Config* config, Components* parts) {
   config->SetUsersInForce([config, parts] { return UserLines(*config, parts->users); });
 }
 
-Status LoadAclFile(const std::string& path, const acl::AclUsers& current, request::Engine& engine) {
-  if (path.empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
+Status LoadAclFile(const Config& config, request::Engine& engine) {
+  if (config.Get<"aclfile">().empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
   if (request::HoldsStripes()) {
     return {StatusCode::kAborted, "users cannot be changed inside a transaction"};
   }
   AclUserTable users;
-  std::string errors = ReadAclFile(path, current.rule_context(), &users);
+  std::string errors = ReadAclFile(config, &users);
   if (!errors.empty()) return {StatusCode::kInvalidArgument, std::move(errors)};
   return ChangeUsers(engine, acl::MakeUsersCommand(acl::kReplaceUsersCommand, users));
 }

@@ -118,6 +118,8 @@ inline constexpr FamilySpec kRuntimeFamilies[] = {
     {"kiwi_evicted_keys_total", Kind::kCounter, "", "Keys deleted to stay below maxmemory."},
     {"kiwi_pubsub_dropped_messages_total", Kind::kCounter, "",
      "Published messages that were not sent to a slow or unreachable node or shard."},
+    {"kiwi_acl_unapplied_users", Kind::kGauge, "",
+     "Users in which this node's configuration has differed from the cluster since its start."},
     {"kiwi_audit_lines_total", Kind::kCounter, "", "Lines written to the audit log."},
     {"kiwi_audit_lost_lines_total", Kind::kCounter, "reason",
      "Audit lines that were dropped: overflow, the queue was full; rate, clients without a login "

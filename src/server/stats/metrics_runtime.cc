@@ -250,6 +250,7 @@ std::vector<prometheus::MetricFamily> CollectRuntimeMetrics(Components& parts) {
   AddStages(parts, &out);
   AddCommands(parts, &out);
   AddClients(parts, &out);
+  out.Add(RuntimeFamily("kiwi_acl_unapplied_users"), {}, D(parts.cluster_users.Unapplied().size()));
   AddAudit(parts.audit.stats(), &out);
   AddSpans(parts.span_exporter, &out);
   AddFaults(parts.server_view->faults, &out);

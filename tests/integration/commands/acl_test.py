@@ -5,6 +5,8 @@ import pytest
 
 from testing.cluster import STEADY, Cluster
 from testing.contexts import in_every_context
+from testing.ctl import ctl, succeeded
+from testing.exposition import scrape, value
 from testing.resp import error_of, pairs
 from testing.server import ConfiguredServer, Server
 from testing.wait import wait_until
@@ -362,6 +364,67 @@ def test_a_cluster_has_one_password():
             assert admin.command(*opening) == "OK"
         assert server.command("GET", "a") == b"1"
     wait_until("the third node still demands it", lambda: answers(servers[2]))
+
+
+def unapplied_users(server):
+    return value(scrape(server.metrics_port), "kiwi_acl_unapplied_users")
+
+
+def test_a_restart_reports_a_changed_acl_file_until_it_is_loaded(tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text("user kept on >a\nuser changed on >old\nuser removed on >a\n")
+    with Cluster({"aclfile": file} | STEADY, metrics=True) as cluster:
+        wait_until("the users are stored", lambda: all(server.ask("AUTH", "kept", "a") == "OK"
+                                                       for server in cluster.servers))
+        assert [unapplied_users(server) for server in cluster.servers] == [0, 0, 0]
+        file.write_text("user kept on >a\nuser changed on >new\nuser added on >a\n")
+        restarted, other = cluster.followers()
+        restarted.stop()
+        restarted.start()
+        wait_until("the node reports three users", lambda: unapplied_users(restarted) == 3)
+        assert "user=removed" in restarted.log_tail(100)
+        wait_until("status names them",
+                   lambda: "not in force: added, changed, removed" in ctl("status", node=other).stdout)
+
+        succeeded(ctl("load-users", node=other))
+        wait_until("the report ends", lambda: unapplied_users(restarted) == 0)
+        assert restarted.command("ACL", "USERS") == [b"added", b"changed", b"default", b"kept"]
+        assert restarted.command("AUTH", "changed", "old").startswith("WRONGPASS")
+        assert "not in force" not in succeeded(ctl("status", node=other))
+
+
+@pytest.mark.parametrize("configured", [{"requirepass": "another"}, {}], ids=["changed", "removed"])
+def test_a_restart_reports_a_password_that_is_not_in_force(configured):
+    with Cluster(STEADY, metrics=True) as cluster:
+        assert cluster.leader().command("CONFIG", "SET", "requirepass", PASSWORD) == "OK"
+        server = cluster.servers[0]
+        server.stop()
+        server.args |= configured
+        server.start(wait=False)
+        wait_until("the node reports the default user", lambda: "user=default" in server.log_tail(100))
+        wait_until("the metric counts it", lambda: unapplied_users(server) == 1)
+
+
+def test_a_single_node_reports_a_saved_user_that_has_left_its_file(tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text("")
+    with Cluster({"aclfile": file}, size=1, metrics=True) as cluster:
+        server = cluster.servers[0]
+        assert server.command("ACL", "SETUSER", "later", "on") == "OK" and unapplied_users(server) == 0
+        server.stop()
+        server.start()
+        assert unapplied_users(server) == 1
+        assert server.command("ACL", "SAVE") == "OK" and unapplied_users(server) == 0
+
+
+def test_requirepass_holds_for_an_acl_file_without_the_default_user():
+    server = ConfiguredServer(f"requirepass {PASSWORD}\n")
+    server.args["aclfile"] = server.folder / "users.acl"
+    server.args["aclfile"].write_text("user bob on\n")
+    with server.open_for("default", PASSWORD) as admin:
+        assert server.command("GET", "a").startswith("NOAUTH")
+        assert admin.command("ACL", "LOAD") == "OK"
+        assert server.command("GET", "a").startswith("NOAUTH")
 
 
 def test_requests_get_the_priority_of_their_user(start_node):

@@ -265,8 +265,7 @@ TEST(AclFile, ReadsWhatItWrites) {
       " ~* resetchannels +@all\n\nuser bob off resetchannels -@all +get (~x resetchannels -@all "
       "+set)\n";
   EXPECT_EQ(ParseAclFile(text, "f", {}, &users), "");
-  EXPECT_EQ(users.size(), 3u) << "the default user is there in any case";
-  EXPECT_EQ(users.find("default")->second, OpenUser());
+  EXPECT_EQ(users.size(), 2u);
   std::vector<AclUserRef> refs;
   for (const auto& [name, rules] : users) refs.push_back(std::make_shared<AclUser>(name, 1, rules));
   AclUserTable again;

@@ -22,6 +22,10 @@ extraArgs: []
 # random values.
 existingSecret: ""
 
+users:
+  # A Secret whose key users.acl holds an ACL file. After each change, run ACL LOAD on one pod.
+  existingSecret: ""
+
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. It turns TLS on for clients, between nodes and for metrics.
   existingSecret: ""

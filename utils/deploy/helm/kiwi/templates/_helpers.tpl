@@ -125,6 +125,9 @@ tls-cluster yes
 tls.node-names .{{ include "kiwi.nodesDomain" (omit . "Ordinal") }}
 metrics.tls yes
 {{- end }}
+{{- if .Values.users.existingSecret }}
+aclfile /etc/kiwi/users/users.acl
+{{- end }}
 {{- if .Values.encryption.existingSecret }}
 storage.encryption-key-file /etc/kiwi/encryption/keys
 {{- end }}

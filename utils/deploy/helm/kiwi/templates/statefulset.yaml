@@ -120,6 +120,9 @@ spec:
             - {name: config, mountPath: /etc/kiwi/config, readOnly: true}
             - {name: size, mountPath: /etc/kiwi/size, readOnly: true}
             {{- include "kiwi.secretMounts" . | nindent 12 }}
+            {{- if .Values.users.existingSecret }}
+            - {name: users, mountPath: /etc/kiwi/users, readOnly: true}
+            {{- end }}
       volumes:
         - name: config
           downwardAPI:
@@ -132,6 +135,10 @@ spec:
             name: {{ include "kiwi.name" . }}
         - name: secrets
           secret: {secretName: {{ include "kiwi.secretName" . }}, defaultMode: 0440}
+        {{- with .Values.users.existingSecret }}
+        - name: users
+          secret: {secretName: {{ . }}, defaultMode: 0440}
+        {{- end }}
         {{- with .Values.tls.existingSecret }}
         - name: tls
           secret: {secretName: {{ . }}, defaultMode: 0440}
