@@ -154,6 +154,15 @@ groups:
           description: "The node still uses the old certificates, but would not start again. Its log has the reason."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwicertificatenotloaded'
 
+      - alert: KiwiKeySourceFailed
+        expr: max by (job, instance) (kiwi_encryption_key_source_failed) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} could not start again from its key file or key command"
+          description: "Do not restart the node: it may hold the only copy of its master key."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwikeysourcefailed'
+
       - alert: KiwiBreakerOpen
         expr: >
           max by (job, instance, priority) (

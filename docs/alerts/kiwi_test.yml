@@ -217,6 +217,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="KiwiUsersNotApplied", instance="b"}', value: 1}
 
+  - name: One key source fails for a moment, and another for good
+    interval: 15s
+    input_series:
+      - {series: 'kiwi_encryption_key_source_failed{job="kiwi", instance="a"}', values: '0x24 1x4 0x12'}
+      - {series: 'kiwi_encryption_key_source_failed{job="kiwi", instance="b"}', values: '0x4 1x36'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="KiwiKeySourceFailed", instance="b"}', value: 1}
+
   - name: One node heals its damage, and another cannot
     interval: 15s
     input_series:

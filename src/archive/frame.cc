@@ -12,6 +12,10 @@ namespace {
 
 constexpr datadir::SmallFileFormat kFrameFormat = {.name = "archive frame", .magic = "KIWI-LOG"};
 
+storage::Binding FrameBinding(uint64_t cluster_id) {
+  return {storage::FileRole::kArchiveFrame, cluster_id};
+}
+
 std::string EncodeHead(const FrameHead& head) {
   std::string out;
   PutFixed(&out, head.cluster_id);
@@ -67,7 +71,7 @@ Result<std::string> EncodeFrame(uint64_t cluster_id, raft::Term previous_term,
     PutFixed(&body, entry.type);
     PutLengthPrefixed(&body, entry.bytes());
   }
-  KIWI_ASSIGN_OR_RETURN(body, storage::SealText(keys, body));
+  KIWI_ASSIGN_OR_RETURN(body, storage::SealText(keys, FrameBinding(cluster_id), body));
   return kFrameFormat.Wrap(body.insert(0, head));
 }
 
@@ -79,7 +83,8 @@ Result<Frame> ParseFrame(std::string_view bytes) {
 }
 
 Result<std::vector<raft::Entry>> DecodeEntries(const Frame& frame, const Keys& keys) {
-  KIWI_ASSIGN_OR_RETURN(const std::string body, storage::UnsealText(keys, frame.body));
+  KIWI_ASSIGN_OR_RETURN(const std::string body,
+                        storage::UnsealText(keys, FrameBinding(frame.head.cluster_id), frame.body));
   std::string_view in = body;
   FrameHead head;
   if (!GetHead(&in, &head) || head != frame.head) return kFrameFormat.Damaged();

@@ -42,7 +42,8 @@ Result<Reader> Reader::Open(const std::string& dir, Keys keys) {
 
 Result<datadir::CheckpointHost> Reader::ReadHost(const Backup& backup) const {
   Result<datadir::CheckpointHost> host =
-      ReadListedHost(*storage::WithEncryption(files_, keys_), backup, manifest_.cluster_id);
+      ReadListedHost(*storage::WithEncryption(files_, keys_, storage::kBackupBinding), backup,
+                     manifest_.cluster_id);
   if (!host.ok()) return host.status().WithContext(PathOf(backup));
   return host;
 }

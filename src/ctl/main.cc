@@ -25,6 +25,7 @@
 #include "ctl/cluster_client.h"
 #include "ctl/credentials.h"
 #include "ctl/import.h"
+#include "ctl/keys.h"
 #include "ctl/local_cluster.h"
 #include "ctl/offline/inspect.h"
 #include "ctl/offline/salvage.h"
@@ -228,7 +229,7 @@ int ShowShards(Topology topology, const ClusterClientOptions& options, bool json
 
 // Scripts and probes rely on the exit code, which is 1 while writes cannot commit.
 int ShowStatus(const ClusterClientOptions& options, bool json, bool local) {
-  const Result<Value> status = ClusterClient(options, &SystemClock()).Status(true);
+  Result<Value> status = ClusterClient(options, &SystemClock()).Status(true);
   if (!status.ok() || status->error) return Print(status);
   if (!local) {
     // The leader knows best, and a node that is still loading knows nothing.
@@ -238,6 +239,7 @@ int ShowStatus(const ClusterClientOptions& options, bool json, bool local) {
     Topology topology = TopologyOrWarning(nodes, options);
     if (topology.sharded()) return ShowShards(std::move(topology), options, json);
   }
+  AddWarnings(options, &*status);
   std::fputs((json ? JsonOfMap(*status) + "\n" : DescribeGroup(*status)).c_str(), stdout);
   if (const std::string fault = WriteFault(*status); !fault.empty()) return Fail(fault);
   const bool partial = !local && (*status)["sharded"].text == "yes";
@@ -361,7 +363,7 @@ class CommandLine {
     AddBackupAndRestore();
     AddArchive();
     AddRecover();
-    AddRotateKey();
+    AddKeyCommands();
     AddOffline();
     AddImport();
     AddFault();
@@ -584,7 +586,37 @@ class CommandLine {
         ->option_text("INDEX:RECORD");
   }
 
-  void AddRotateKey() {
+  void AddKeyCommands() {
+    CLI::App* const group = app_.add_subcommand("key", "Create, add and retire master keys");
+    group->require_subcommand(1);
+    const auto add_command = [&](const char* name, const char* description,
+                                 std::function<Status(const KeyOptions&)> run) {
+      CLI::App* const command = Add(group, name, description, [this, edit = std::move(run)] {
+        return RunOffline([&] { return edit(key_); });
+      });
+      command->add_option("file", key_.file, "The key file")->required();
+      command->footer("docs/guides/encryption.md describes the whole procedure.");
+      return command;
+    };
+    add_command("create", "Write a key file with a new key, unless it has keys", CreateKeyFile);
+    CLI::App* const add = add_command("add", "Put a new key first, for rotate-key", AddKeys);
+    CLI::Option* const named =
+        add->add_option("id", key_.names, "Take none, or the file's key with this id, instead")
+            ->expected(1);
+    add->add_option("--from", key_.from, "Take the keys of this file instead")
+        ->option_text("FILE")
+        ->excludes(named);
+    add->add_flag("--decrypt-only", key_.decrypt_only, "Put the keys last");
+    CLI::App* const retire = add_command(
+        "retire", "Move keys that no member needs to FILE.retired",
+        [this](const KeyOptions& key) { return RetireKeys(key, connection_, &SystemClock()); });
+    retire->add_option("id", key_.names, "The keys (default: all but the first)");
+    retire
+        ->add_option("--keep-for", key_.keep_for,
+                     "Refuse if these backups, archives or data directories need the keys")
+        ->option_text("PATH...");
+    add_command("list", "Show the ids of the keys", ListKeyFile);
+
     Add(&app_, "rotate-key", "Rewrite the data of --node under the first key of its key file",
         [this] { return RotateKey(connection_); });
   }
@@ -766,6 +798,7 @@ class CommandLine {
   ArchiverOptions archiver_;
   ImportOptions import_;
   ReconnectOptions reconnect_;
+  KeyOptions key_;
   storage::KeySource key_source_;
   OfflineSource source_;
   LogFilter filter_;

@@ -3,6 +3,8 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <future>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <vector>
 
@@ -10,6 +12,9 @@ namespace kiwi::ctl {
 namespace {
 
 using Json = nlohmann::ordered_json;
+
+constexpr char kWarningsField[] = "warnings";
+constexpr int64_t kWarningsTimeoutMs = 1000;
 
 std::string Pairs(const Value& map) {
   std::vector<TableRow> rows;
@@ -90,13 +95,49 @@ std::string WriteFault(const Value& status) {
   return fault.empty() ? "" : node + " cannot commit writes: " + fault;
 }
 
-std::vector<std::string> DescribeStorage(const Value& status) {
+Result<Value> AskNodeStatus(const Address& node, const ClusterClientOptions& options,
+                            int64_t timeout_ms) {
+  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Client> client,
+                        Client::Connect(node, options.connect, timeout_ms));
+  KIWI_ASSIGN_OR_RETURN(Value status, client->Command({"RAFT.STATUS"}));
+  if (status.error) return Status(StatusCode::kUnavailable, node.ToString() + ": " + status.text);
+  return status;
+}
+
+void AddWarnings(const ClusterClientOptions& options, Value* status) {
+  const Value& own = *status;
+  const auto ask = [&](const Value& member) -> std::string {
+    if (member["id"].text == own["node_id"].text) return own[kWarningsField].text;
+    const Result<Address> address = ParseAddress(member["client_address"].text);
+    if (!address.ok() || member["connected"].text != "yes") return {};
+    const Result<Value> answer = AskNodeStatus(*address, options, kWarningsTimeoutMs);
+    return answer.ok() ? (*answer)[kWarningsField].text : std::string();
+  };
+  const auto name = std::ranges::find(status->items, "members", &Value::text);
+  if (status->items.end() - name < 2) return;
+  std::vector<Value>& members = name[1].items;
+  std::vector<std::future<std::string>> answers;
+  answers.reserve(members.size());
+  for (const Value& member : members)
+    answers.push_back(std::async(std::launch::async, ask, member));
+  for (size_t i = 0; i < members.size(); ++i) {
+    std::string warnings = answers[i].get();
+    members[i].items.emplace_back().text = kWarningsField;
+    members[i].items.emplace_back().text = std::move(warnings);
+  }
+}
+
+std::vector<std::string> DescribeConditions(const Value& status) {
   std::vector<std::string> lines;
   for (const Value& snapshot : status["snapshots"].items) {
     lines.push_back(DescribeSnapshot(snapshot));
   }
   if (const std::string& error = status["storage_error"].text; !error.empty()) {
     lines.push_back("storage error: " + error);
+  }
+  for (const Value& member : status["members"].items) {
+    if (const std::string& warnings = member[kWarningsField].text; !warnings.empty())
+      lines.push_back("warning of node " + member["id"].text + ": " + warnings);
   }
   return lines;
 }
@@ -120,7 +161,7 @@ std::string DescribeGroup(const Value& status) {
                     Known(member["last_contact_ms"])});
   }
   text += Table(rows);
-  for (const std::string& line : DescribeStorage(status)) text += line + "\n";
+  for (const std::string& line : DescribeConditions(status)) text += line + "\n";
   return text;
 }
 

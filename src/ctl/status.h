@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "client/client.h"
+#include "ctl/cluster_client.h"
 
 namespace kiwi::ctl {
 
@@ -20,8 +21,13 @@ std::string DescribeSize(int64_t bytes);
 
 // Returns why the cluster that has given this reply to RAFT.STATUS cannot commit writes, or an empty string.
 std::string WriteFault(const Value& status);
-// Returns a line for each snapshot transfer and storage error in a reply to RAFT.STATUS.
-std::vector<std::string> DescribeStorage(const Value& status);
+// Returns the RAFT.STATUS of exactly this node. An error reply is an error.
+Result<Value> AskNodeStatus(const Address& node, const ClusterClientOptions& options,
+                            int64_t timeout_ms);
+// Asks each connected member for its warnings, and adds them to its row in a reply to RAFT.STATUS.
+void AddWarnings(const ClusterClientOptions& options, Value* status);
+// Returns a line for each snapshot transfer, storage error and member with warnings in a reply to RAFT.STATUS.
+std::vector<std::string> DescribeConditions(const Value& status);
 // Formats a reply of RAFT.STATUS as a table.
 std::string DescribeGroup(const Value& status);
 // Formats a map of strings, integers and lists of such maps as JSON. Invalid UTF-8 becomes U+FFFD.

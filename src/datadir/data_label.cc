@@ -20,6 +20,7 @@ using Phase = DataLabel::Phase;
 
 constexpr SmallFileFormat kLabelFormat{.name = "data label", .magic = "KIWI-DATA"};
 constexpr uint8_t kRepairingBit = 0x80;  // It shares a byte with the phase.
+constexpr uint64_t kOwnerBits = ~uint64_t{0} << 32;
 
 Status Refuse(std::string why) { return {StatusCode::kConfig, std::move(why)}; }
 
@@ -117,6 +118,8 @@ Status RefuseLostLog(const DataPlace& place, const DataLabel& label) {
 
 }  // namespace
 
+uint64_t OwnerOf(uint64_t incarnation) { return incarnation & kOwnerBits; }
+
 std::string EncodeDataLabel(const DataLabel& label) {
   std::string body;
   body.push_back(
@@ -198,9 +201,10 @@ Result<DataLabel> ClaimData(const DataPlace& place) {
     if (place.accepted_loss != label->incarnation) return RefuseLostLog(place, *label);
     KIWI_LOG(kWarn,
              "continuing from the last checkpoint: the operator has accepted the loss of the log");
-    std::vector<storage::KeyId> keys = std::move(label->keys);
+    DataLabel lost = *std::move(label);
     label = NewDataLabel(place, Phase::kLogLost);
-    label->keys = std::move(keys);
+    label->incarnation = OwnerOf(lost.incarnation) | (label->incarnation & ~kOwnerBits);
+    label->keys = std::move(lost.keys);
   } else {
     const bool has_states = !ListStateDirs(place.dir).empty();
     if (has_states || HoldsFiles(place.log_path)) return RefuseUnlabelled(place, has_states);

@@ -57,6 +57,11 @@ struct DataLabel {
   bool operator==(const DataLabel&) const = default;
 };
 
+// Returns the owner of the encrypted files that belong to the log of this incarnation. It is the incarnation's upper
+// half, which the successor of a lost log inherits along with the checkpoint. Encrypted entries authenticate their
+// incarnation, so a forged label cannot pair a log with the files of another directory.
+uint64_t OwnerOf(uint64_t incarnation);
+
 std::string EncodeDataLabel(const DataLabel& label);
 Result<DataLabel> DecodeDataLabel(std::string_view bytes);
 

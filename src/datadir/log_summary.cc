@@ -1,6 +1,7 @@
 #include "datadir/log_summary.h"
 
 #include "base/coding.h"
+#include "datadir/data_label.h"
 #include "datadir/small_file.h"
 #include "raft/core/codec.h"
 #include "storage/fs/filesystem.h"
@@ -25,6 +26,10 @@ Result<LogSummary> ReadAnySummary(const std::string& dir) {
 }
 
 }  // namespace
+
+storage::Binding LogSummary::users_binding() const {
+  return {storage::FileRole::kUsers, OwnerOf(incarnation)};
+}
 
 Result<LogSummary> ReadLogSummary(const std::string& dir, uint64_t incarnation) {
   Result<LogSummary> summary = ReadAnySummary(dir);

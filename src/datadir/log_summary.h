@@ -8,6 +8,7 @@
 
 #include "base/status.h"
 #include "raft/core/types.h"
+#include "storage/crypt/binding.h"
 
 namespace kiwi::datadir {
 
@@ -20,6 +21,8 @@ struct LogSummary {
   // These are the encoded records of the ACL users, or nothing. They guard a node that has lost its data.
   // They are stored as storage::SealText returns them.
   std::string users;
+
+  storage::Binding users_binding() const;
   bool operator==(const LogSummary&) const = default;
 };
 

@@ -123,14 +123,15 @@ void Scrubber::UpdateSummary(bool now) {
 }
 
 Result<std::string> Scrubber::SealUsers(const std::string& users) const {
-  return users.empty() ? users : storage::SealText(parts_.keys, users);
+  return users.empty() ? users : storage::SealText(parts_.keys, summary_.users_binding(), users);
 }
 
 Status Scrubber::ResealSummary() {
   MutexLock lock(summary_mu_);
   if (!summary_.users.empty()) {
-    KIWI_ASSIGN_OR_RETURN(const std::string users,
-                          storage::UnsealText(parts_.keys, summary_.users));
+    KIWI_ASSIGN_OR_RETURN(
+        const std::string users,
+        storage::UnsealText(parts_.keys, summary_.users_binding(), summary_.users));
     KIWI_ASSIGN_OR_RETURN(summary_.users, SealUsers(users));
   }
   return WriteLogSummary(parts_.dir, summary_);

@@ -72,7 +72,7 @@ class Scrubber {
   // Returns false if the scrubber stops.
   bool Sleep(Time::duration duration) KIWI_EXCLUDES(mu_);
   void UpdateSummary(bool now) KIWI_EXCLUDES(summary_mu_);
-  Result<std::string> SealUsers(const std::string& users) const;
+  Result<std::string> SealUsers(const std::string& users) const KIWI_REQUIRES(summary_mu_);
   // Waits as long as these bytes take at the configured rate. Returns kAborted if the pass must end.
   Status Pace(uint64_t bytes);
   // Returns true if another part has failed to read the log.

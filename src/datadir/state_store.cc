@@ -56,7 +56,7 @@ Result<std::shared_ptr<StateStore>> StateStore::Open(const StateOptions& options
   } else {
     KIWI_ASSIGN_OR_RETURN(store->stored_, storage::OpenFiles(path, options.fault_fs));
   }
-  store->files_ = storage::WithEncryption(store->stored_, options.keys);
+  store->files_ = store->FilesFor(storage::FileRole::kCheckpoint);
   store->watch_.emplace(path);
   store->diverged_ = store->stored_->Open(kDivergedName).status().code() != StatusCode::kNotFound;
   return store;
@@ -70,6 +70,10 @@ StateStore::~StateStore() {
     KIWI_LOG(kWarn, "cannot remove an old state directory, the next start tries again error=\"{}\"",
              status.ToString());
   }
+}
+
+std::unique_ptr<storage::Files> StateStore::FilesFor(storage::FileRole role) const {
+  return storage::WithEncryption(stored_, options_.keys, {role, options_.owner});
 }
 
 Status StateStore::SyncDiverged() {

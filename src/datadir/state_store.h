@@ -12,6 +12,7 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
+#include "storage/crypt/binding.h"
 #include "storage/crypt/keyring.h"
 #include "storage/fs/files.h"
 #include "storage/fs/folder_watch.h"
@@ -39,6 +40,7 @@ struct StateOptions {
   // plain files.
   std::optional<storage::BackendOptions> backend = std::nullopt;
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
+  uint64_t owner = 0;  // See OwnerOf.
 };
 
 // Shared by its users: the owner of the checkpointer, and snapshots that are being sent. Closes
@@ -51,8 +53,10 @@ class StateStore {
   StateStore(const StateStore&) = delete;
   StateStore& operator=(const StateStore&) = delete;
 
-  // These files are encrypted if the keyring says so.
+  // These files hold checkpoints. They are encrypted if the keyring says so.
   storage::Files& files() { return *files_; }
+  // Returns a view of the same folder for files with this role. It must not outlive the store.
+  std::unique_ptr<storage::Files> FilesFor(storage::FileRole role) const;
   uint64_t disk_bytes() const;  // size of the checkpoint
   // Creates the folder again if it was deleted.
   Status RestoreFolder() const;

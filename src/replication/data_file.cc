@@ -56,19 +56,19 @@ Result<commands::DataFile> DataFileMaker::Make(const commands::ReplicaOptions& o
   KIWI_RETURN_IF_ERROR(node_.applier().WaitCheckpoint());
   KIWI_ASSIGN_OR_RETURN(const datadir::SnapshotKeeper::Checkpoint checkpoint,
                         snapshots_.OpenCheckpoint());
-  storage::Files& files = checkpoint.store->files();
+  const auto files = checkpoint.store->FilesFor(storage::FileRole::kReplicaData);
   std::shared_ptr<const storage::FileReader> reader;
   {
     MutexLock lock(mu_);
     Status status;
     {
-      KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<storage::FileWriter> file, files.Create(kName));
+      KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<storage::FileWriter> file, files->Create(kName));
       status = WriteFile(checkpoint, options, *file);
     }
     if (status.ok()) {
-      KIWI_ASSIGN_OR_RETURN(reader, files.Open(kName));
+      KIWI_ASSIGN_OR_RETURN(reader, files->Open(kName));
     }
-    (void)files.Remove(kName);  // The open reader keeps the data.
+    (void)files->Remove(kName);  // The open reader keeps the data.
     KIWI_RETURN_IF_ERROR(status);
   }
   KIWI_LOG(kInfo, "data file written for a replica index={} bytes={}", checkpoint.host.meta.index,

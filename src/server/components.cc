@@ -133,6 +133,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                     options.sentinel_master_name),
       isolation_watch(&engine->node(), &registry, &breaker, clock),
       divergence_watch(local_node(), &admission, &registry, &channel),
+      key_watch(engine.get()),
       expirer(engine.get(), &reads),
       evictor(&engine->node(), &memory, &stats, &channel),
       client_evictor(&registry, &memory, &stats),

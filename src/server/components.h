@@ -36,6 +36,7 @@
 #include "server/cron/cron.h"
 #include "server/cron/divergence_watch.h"
 #include "server/cron/isolation_watch.h"
+#include "server/cron/key_watch.h"
 #include "server/loop_driver.h"
 #include "server/options.h"
 #include "server/pool_autoscaler.h"
@@ -129,6 +130,7 @@ struct Components {
   ClusterWatch cluster_watch;
   IsolationWatch isolation_watch;
   DivergenceWatch divergence_watch;
+  KeyWatch key_watch;
   ActiveExpirer expirer;
   ActiveEvictor evictor;
   ClientEvictor client_evictor;

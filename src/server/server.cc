@@ -117,6 +117,7 @@ Status Server::StartComponents() {
   if (parts_.cluster) KIWI_RETURN_IF_ERROR(parts_.cluster->Start());
   if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
   KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(hooks_.request_restart));
+  KIWI_RETURN_IF_ERROR(parts_.key_watch.Start());
   parts_.cluster_watch.UpdateGate();
   parts_.divergence_watch.Tick();
   parts_.cluster_watch.SetMinReplicas(parts_.options.min_replicas);
@@ -146,6 +147,7 @@ void Server::Stop() {
   parts_.engine->snapshots().CancelStaging();
   parts_.metrics.Stop();
   parts_.autoscaler.Stop();
+  parts_.key_watch.Stop();
   parts_.acceptor.Close();
   parts_.replica_waits.Stop();
   parts_.slot_waits.Stop();

@@ -34,8 +34,9 @@ class Faults {
 
 // Returns the last entry that the checkpoint contains, or nothing if it is damaged.
 std::optional<raft::SnapshotMeta> CheckCheckpoint(const OfflineSource& source,
-                                                  const std::string& path, Faults* faults) {
-  const Result<CheckpointReport> report = InspectCheckpoint(path, source.keys);
+                                                  const std::string& path, Faults* faults,
+                                                  storage::FileOwner owner = {}) {
+  const Result<CheckpointReport> report = InspectCheckpoint(path, source.keys, owner);
   faults->Add(report.ok() ? report->Loads().WithContext(path) : report.status());
   if (!report.ok()) return std::nullopt;
   fmt::print("checkpoint {} index={} keys={}\n{}", path, report->meta.index, report->keys,
@@ -84,12 +85,13 @@ Status CheckDirectory(const OfflineSource& source, Faults* faults) {
 
   const Result<const raft::LogReader*> log = node->OpenLog();
   if (!log.ok()) {
-    for (const std::string& path : node->ListCheckpoints()) CheckCheckpoint(source, path, faults);
+    for (const std::string& path : node->ListCheckpoints())
+      CheckCheckpoint(source, path, faults, node->owner());
     return log.status();
   }
   faults->Add(node->CheckTrusted());
   faults->Add(CheckEntries(**log));
-  const auto checkpoint = CheckCheckpoint(source, node->checkpoint_path(), faults);
+  const auto checkpoint = CheckCheckpoint(source, node->checkpoint_path(), faults, node->owner());
   if (!checkpoint) return {};
   KIWI_RETURN_IF_ERROR(CheckLogContinues(**log, checkpoint->index));
   return PrintNewest(**log, *checkpoint);

@@ -116,7 +116,8 @@ Result<std::string> RebuildSource(const OfflineSource& source, bool drop_unloada
       fmt::print("warning: {}\n", trusted.message());
   }
   const std::string path = node ? node->checkpoint_path() : source.path;
-  KIWI_ASSIGN_OR_RETURN(StoredCheckpoint checkpoint, OpenCheckpoint(path, source.keys));
+  const storage::FileOwner owner = node ? node->owner() : storage::FileOwner();
+  KIWI_ASSIGN_OR_RETURN(StoredCheckpoint checkpoint, OpenCheckpoint(path, source.keys, owner));
   if (node && checkpoint.host.meta.membership.voters.empty()) {
     return Status(StatusCode::kNotFound,
                   source.path + " holds no data: it waits for those of its cluster");
@@ -144,7 +145,8 @@ Status CopyCheckpoint(const storage::Files& files, storage::NewFile* to) {
 Status Salvage(const OfflineSource& source, bool drop_unloadable_keys, const std::string& backup) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<ScratchDir> scratch, ScratchDir::Create());
   KIWI_ASSIGN_OR_RETURN(auto stored, storage::OpenFiles(scratch->path(), nullptr));
-  const auto files = storage::WithEncryption(std::move(stored), source.keys);
+  const auto files =
+      storage::WithEncryption(std::move(stored), source.keys, storage::kBackupBinding);
   const std::string rebuilt = scratch->path() + "/" + keyspace::kCheckpointName;
   KIWI_RETURN_IF_ERROR(
       storage::NewFile(backup).Create());  // A wrong path fails before the long work.

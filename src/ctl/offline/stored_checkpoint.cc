@@ -30,13 +30,15 @@ Result<std::unique_ptr<storage::Files>> OpenUnchanged(const std::string& folder,
 }
 
 Result<StoredCheckpoint> ReadEnds(const std::string& path,
-                                  const std::shared_ptr<const storage::Keyring>& keys) {
+                                  const std::shared_ptr<const storage::Keyring>& keys,
+                                  storage::FileOwner owner) {
   if (!storage::Exists(path)) return Status(StatusCode::kNotFound, "No such file or directory");
   if (!storage::IsRegularFile(path)) return Status(StatusCode::kNotFound, "it is not a file");
   StoredCheckpoint checkpoint;
   KIWI_ASSIGN_OR_RETURN(auto stored, OpenUnchanged(storage::ParentPath(path),
                                                    storage::FileName(path), &checkpoint.copy));
-  const auto files = storage::WithEncryption(std::move(stored), keys);
+  const auto files =
+      storage::WithEncryption(std::move(stored), keys, {storage::FileRole::kCheckpoint, owner});
   KIWI_ASSIGN_OR_RETURN(checkpoint.file,
                         keyspace::CheckpointFile::Open(*files, storage::FileName(path)));
   const keyspace::CheckpointFile& file = *checkpoint.file;
@@ -63,8 +65,9 @@ uint64_t CountHiddenKeys(keyspace::Keyspace& part) {
 }  // namespace
 
 Result<StoredCheckpoint> OpenCheckpoint(const std::string& path,
-                                        const std::shared_ptr<const storage::Keyring>& keys) {
-  Result<StoredCheckpoint> checkpoint = ReadEnds(path, keys);
+                                        const std::shared_ptr<const storage::Keyring>& keys,
+                                        storage::FileOwner owner) {
+  Result<StoredCheckpoint> checkpoint = ReadEnds(path, keys, owner);
   if (!checkpoint.ok()) return checkpoint.status().WithContext(path);
   return checkpoint;
 }
@@ -77,8 +80,9 @@ Status CheckpointReport::Loads() const {
 }
 
 Result<CheckpointReport> InspectCheckpoint(const std::string& path,
-                                           const std::shared_ptr<const storage::Keyring>& keys) {
-  KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint checkpoint, OpenCheckpoint(path, keys));
+                                           const std::shared_ptr<const storage::Keyring>& keys,
+                                           storage::FileOwner owner) {
+  KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint checkpoint, OpenCheckpoint(path, keys, owner));
   CheckpointReport report;
   report.meta = checkpoint.host.meta;
   for (const auto& database : checkpoint.file->meta().databases) report.keys += database.keys;

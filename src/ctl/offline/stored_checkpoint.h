@@ -14,6 +14,7 @@
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/checkpoint_loader.h"
 #include "shard/core/state.h"
+#include "storage/crypt/binding.h"
 #include "storage/crypt/keyring.h"
 
 namespace kiwi::ctl {
@@ -26,9 +27,10 @@ struct StoredCheckpoint {
   std::unique_ptr<keyspace::CheckpointFile> file;
   datadir::CheckpointHost host;
 };
-// Checks the first and the last block. Errors name the path.
+// Checks the first and the last block. Errors name the path. A backup has no `owner`.
 Result<StoredCheckpoint> OpenCheckpoint(const std::string& path,
-                                        const std::shared_ptr<const storage::Keyring>& keys);
+                                        const std::shared_ptr<const storage::Keyring>& keys,
+                                        storage::FileOwner owner = {});
 
 struct CheckpointReport {
   raft::SnapshotMeta meta;
@@ -43,7 +45,8 @@ struct CheckpointReport {
 // Loads the file as a server would, but holds only one part of it in memory at a time. Any damage other
 // than an unloadable key is an error, which names the path.
 Result<CheckpointReport> InspectCheckpoint(const std::string& path,
-                                           const std::shared_ptr<const storage::Keyring>& keys);
+                                           const std::shared_ptr<const storage::Keyring>& keys,
+                                           storage::FileOwner owner = {});
 
 // Checks a backup as far as `keys` allow. If it is encrypted and no keys were given, this verifies only its checksums,
 // and returns no report.

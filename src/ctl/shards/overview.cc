@@ -84,6 +84,7 @@ Overview::Report Overview::Ask(const ClusterClientOptions& shard, const std::str
   const Result<Value> raft = ClusterClient(shard, clock).Status(/*any=*/true);
   if (!raft.ok()) return {.fault = std::string(raft.status().message())};
   Report report{.raft = *raft, .fault = WriteFault(*raft)};
+  AddWarnings(shard, &report.raft);
   if ((*raft)["role"].text != "leader") {
     if (report.fault.empty()) report.fault = "its leader cannot be reached from here";
     return report;
@@ -159,7 +160,7 @@ std::string Overview::Activities() const {
                           NameOfOwner(topology_, migration["target_node"].text),
                           migration["state"].text);
     }
-    for (const std::string& line : DescribeStorage(reports_[i].raft)) {
+    for (const std::string& line : DescribeConditions(reports_[i].raft)) {
       text += fmt::format("{}: {}\n", label, line);
     }
   }

@@ -46,8 +46,8 @@ constexpr double kHangNsPerByte = 50;
 const keyspace::Keyspace* volatile g_left_keyspace = nullptr;
 
 // Returns the applied index of the checkpoint in the state directory `name`, or 0 if there is none.
-uint64_t CheckpointIndex(const EngineOptions& options, const std::string& name) {
-  const auto store = datadir::StateStore::Open(StateOptionsOf(options), name);
+uint64_t CheckpointIndex(const datadir::StateOptions& options, const std::string& name) {
+  const auto store = datadir::StateStore::Open(options, name);
   if (!store.ok()) return 0;
   const auto file = keyspace::CheckpointFile::Open((*store)->files());
   return file.ok() ? (*file)->meta().applied_index : 0;
@@ -110,11 +110,12 @@ raft::OpenLogOptions LogOptionsOf(const EngineOptions& options) {
   return log;
 }
 
-datadir::StateOptions StateOptionsOf(const EngineOptions& options) {
+datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t incarnation) {
   datadir::StateOptions state{.data_dir = options.dir,
                               .in_memory = options.log_engine == "memory",
                               .fault_fs = options.fault_fs,
-                              .keys = options.keys};
+                              .keys = options.keys,
+                              .owner = datadir::OwnerOf(incarnation)};
   if (state.in_memory || options.log_engine == raft::kSegmentsEngine) return state;
   storage::BackendOptions& backend = state.backend.emplace();
   backend.name = options.log_engine;
@@ -226,7 +227,7 @@ std::optional<datadir::Damage> Engine::FindDamage(const EngineOptions& options,
 
 void Engine::CreateNode(const EngineOptions& options) {
   snapshots_ = std::make_unique<datadir::SnapshotKeeper>(
-      datadir::SnapshotKeeperOptions{.state = StateOptionsOf(options),
+      datadir::SnapshotKeeperOptions{.state = StateOptionsOf(options, label_.incarnation),
                                      .keyspace = options.keyspace,
                                      .load_threads = options.load_threads,
                                      .restart_now = options.restart_now},
@@ -307,7 +308,7 @@ Status Engine::ResealSummary() {
 
 Result<std::string> Engine::RememberedUsers() const {
   if (summary_.users.empty()) return std::string();
-  Result<std::string> users = storage::UnsealText(keys_, summary_.users);
+  Result<std::string> users = storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
   if (!users.ok()) return users.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName);
   return users;
 }
@@ -542,7 +543,8 @@ Status Engine::AcceptLoss() {
 
 Status Engine::OpenState(const EngineOptions& options) {
   KIWI_ASSIGN_OR_RETURN(const std::string name, ChooseState(options));
-  KIWI_ASSIGN_OR_RETURN(store_, datadir::StateStore::Open(StateOptionsOf(options), name));
+  KIWI_ASSIGN_OR_RETURN(
+      store_, datadir::StateStore::Open(StateOptionsOf(options, label_.incarnation), name));
   return {};
 }
 
@@ -554,7 +556,8 @@ Result<std::string> Engine::ChooseState(const EngineOptions& options) const {
     // Choose the newest state, which may be a snapshot that was about to be installed.
     std::pair<uint64_t, std::string> newest = {0, datadir::kFirstStateDir};
     for (const std::string& name : found) {
-      newest = std::max(newest, {CheckpointIndex(options, name), name});
+      newest = std::max(newest,
+                        {CheckpointIndex(StateOptionsOf(options, label_.incarnation), name), name});
     }
     return newest.second;
   }

@@ -70,7 +70,7 @@ struct EngineOptions {
 
 // These functions derive the options for the log, the state and the data directory.
 raft::OpenLogOptions LogOptionsOf(const EngineOptions& options);
-datadir::StateOptions StateOptionsOf(const EngineOptions& options);
+datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t incarnation);
 datadir::DataPlace PlaceOf(const EngineOptions& options);
 
 class Engine {

@@ -35,7 +35,8 @@ Result<keyspace::StoredMeta> CopyBackup(const std::string& path,
   keyspace::CheckpointCopy copy(&store.files());
   KIWI_ASSIGN_OR_RETURN(std::unique_ptr<storage::Files> stored,
                         storage::OpenFiles(storage::ParentPath(path), nullptr));
-  const auto files = storage::WithEncryption(std::move(stored), std::move(keys));
+  const auto files =
+      storage::WithEncryption(std::move(stored), std::move(keys), storage::kBackupBinding);
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<keyspace::CheckpointFile> backup,
                         keyspace::CheckpointFile::Open(*files, storage::FileName(path)));
   while (copy.position() < backup->bytes()) {
@@ -168,8 +169,9 @@ Result<raft::SnapshotMeta> FillDataDir(const request::EngineOptions& options,
   raft::SnapshotMeta meta;
   const std::string state_dir = datadir::NewStateDirName();
   {
-    KIWI_ASSIGN_OR_RETURN(const std::shared_ptr<datadir::StateStore> store,
-                          datadir::StateStore::Open(request::StateOptionsOf(options), state_dir));
+    KIWI_ASSIGN_OR_RETURN(
+        const std::shared_ptr<datadir::StateStore> store,
+        datadir::StateStore::Open(request::StateOptionsOf(options, incarnation), state_dir));
     KIWI_ASSIGN_OR_RETURN(meta, StageBackup(options, *store, restore, clock));
   }
   KIWI_RETURN_IF_ERROR(BeginLog(options, meta, state_dir, incarnation));

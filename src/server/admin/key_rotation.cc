@@ -55,12 +55,17 @@ Status KeyRotation::SwitchKeys() {
   }
   KIWI_ASSIGN_OR_RETURN(const auto fresh, storage::Keyring::Load(engine_.keys().source()));
   std::vector<storage::KeyId> needed = engine_.needed_keys();
-  KIWI_RETURN_IF_ERROR(fresh->CheckHas(needed));
+  if (const Status has = fresh->CheckHas(needed); !has.ok()) {
+    KIWI_LOG(kWarn,
+             "rotating away from a key that only this node holds, older backups may be unreadable "
+             "reason=\"{}\"",
+             has.message());
+  }
   if (std::ranges::find(needed, fresh->current()) == needed.end()) {
     needed.push_back(fresh->current());
     KIWI_RETURN_IF_ERROR(engine_.SetNeededKeys(needed));
   }
-  engine_.keys().Replace(*fresh);
+  engine_.keys().Replace(*fresh, needed);
   return {};
 }
 

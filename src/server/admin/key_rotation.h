@@ -20,8 +20,8 @@ class KeyRotation {
   explicit KeyRotation(request::Engine* engine) : engine_(*engine) {}
 
   // Reads the keys again, and rewrites the data unless they need only the first key. It blocks as long as a
-  // checkpoint takes. Returns kConfig, and changes nothing, if the source fails or lacks a needed key. Returns
-  // kBusy if the caller should try again.
+  // checkpoint takes. A needed key that the source has lost stays in memory. Returns kConfig, and changes nothing, if
+  // the source fails. Returns kBusy if the caller should try again.
   Result<commands::KeyReport> Run();
 
  private:

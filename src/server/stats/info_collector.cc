@@ -59,6 +59,19 @@ std::string JoinIds(const std::vector<raft::NodeId>& ids) {
   return text;
 }
 
+// Returns one line with the conditions of this node that an operator must end.
+std::string Warnings(Components& parts) {
+  std::vector<std::string> warnings;
+  if (const std::string fault = parts.key_watch.fault(); !fault.empty()) {
+    warnings.push_back("it could not start again: " + fault);
+  }
+  if (const std::vector<std::string> users = parts.cluster_users.Unapplied(); !users.empty()) {
+    warnings.push_back(fmt::format("its configuration of these users is not in force: {}",
+                                   fmt::join(users, ", ")));
+  }
+  return fmt::format("{}", fmt::join(warnings, "; "));
+}
+
 }  // namespace
 
 InfoCollector::InfoCollector(Components* parts, config::Config* config,
@@ -288,6 +301,7 @@ void InfoCollector::CollectRaft(InfoStats* stats) {
   add("storage_error", node.storage_error);
   add("encryption_key", storage::KeyName(parts_->engine->keys().current()));
   add("encryption_keys_needed", storage::KeyNames(parts_->engine->needed_keys()));
+  add("warnings", Warnings(*parts_));
   const auto stall =
       parts_->engine->applier().watch().stall().value_or(request::ApplyWatch::Stall());
   add("slow_apply", stall.command);

@@ -258,6 +258,9 @@ inline constexpr FamilySpec kStorageFamilies[] = {
     {"kiwi_encryption_key", Kind::kGauge, "key,current",
      "Always 1 for each master key that the data need; none: unencrypted data. The label current "
      "is yes for the key that encrypts new data."},
+    {"kiwi_encryption_key_source_failed", Kind::kGauge, "",
+     "1 while the key file or command fails or lacks a needed key, so that the node could not "
+     "start again."},
     {"kiwi_disk_free_bytes", Kind::kGauge, "folder",
      "Free space for the server on the disk of a folder: data or log (the Raft log)."},
     {"kiwi_disk_size_bytes", Kind::kGauge, "folder", "Size of the disk of a folder."},

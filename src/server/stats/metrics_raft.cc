@@ -191,6 +191,8 @@ std::vector<prometheus::MetricFamily> CollectStorageMetrics(Components& parts) {
     out.Add(StorageFamily("kiwi_encryption_key"),
             {{"key", name}, {"current", key == engine.keys().current() ? "yes" : "no"}}, 1.0);
   }
+  out.Add(StorageFamily("kiwi_encryption_key_source_failed"), {},
+          D(!parts.key_watch.fault().empty()));
   AddDisk("data", engine.dir(), &out);
   AddDisk("log", request::PlaceOf(parts.options.engine).log_path, &out);
   return out.Take();

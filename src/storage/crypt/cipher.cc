@@ -98,7 +98,7 @@ Result<MasterKey> MasterKey::Parse(std::string_view hex) {
   std::array<unsigned char, 2 * sizeof(key.secret.bytes)> digits{};
   if (hex.size() != digits.size() ||
       hex.find_first_not_of("0123456789abcdefABCDEF") != std::string_view::npos) {
-    return Status(StatusCode::kConfig, "a key has 64 hexadecimal digits (openssl rand -hex 32)");
+    return Status(StatusCode::kConfig, "a key has 64 hexadecimal digits (kiwi-ctl key create)");
   }
   for (size_t i = 0; i < digits.size(); ++i) {
     digits[i] = static_cast<unsigned char>(std::tolower(hex[i]));

@@ -17,25 +17,27 @@
 namespace kiwi::storage {
 namespace {
 
-using KeyDeadline = std::chrono::steady_clock::time_point;
+constexpr int kKeyPollMs = 50;  // Bounds the delay of a cancellation.
 
-constexpr size_t kKeyTextBytesMax = 64 << 10;
+struct KeyDeadline {
+  std::chrono::steady_clock::time_point time;
+  const std::atomic<bool>* cancelled;
+
+  bool Passed() const {
+    return std::chrono::steady_clock::now() >= time || (cancelled != nullptr && cancelled->load());
+  }
+};
 
 Status KeySourceError(std::string message) { return {StatusCode::kConfig, std::move(message)}; }
 Status KeySourceTimedOut() { return KeySourceError("it did not finish in time"); }
-
-int64_t MsUntil(KeyDeadline deadline) {
-  return std::chrono::ceil<std::chrono::milliseconds>(deadline - KeyDeadline::clock::now()).count();
-}
 
 // Reads `fd` to its end.
 Result<std::string> ReadKeyText(int fd, KeyDeadline deadline) {
   std::string text(kKeyTextBytesMax + 1, '\0');  // Growing would leave copies of keys behind.
   for (size_t size = 0; size < text.size();) {
-    const int64_t left_ms = MsUntil(deadline);
-    if (left_ms <= 0) return KeySourceTimedOut();
+    if (deadline.Passed()) return KeySourceTimedOut();
     pollfd wanted{.fd = fd, .events = POLLIN, .revents = 0};
-    if (poll(&wanted, 1, static_cast<int>(left_ms)) <= 0) continue;
+    if (poll(&wanted, 1, kKeyPollMs) <= 0) continue;
     const ssize_t n = read(fd, text.data() + size, text.size() - size);
     if (n == 0) {
       text.resize(size);
@@ -95,7 +97,7 @@ Status ReapShell(pid_t pid, KeyDeadline deadline) {
   int status = 0;
   pid_t reaped = 0;
   while ((reaped = waitpid(pid, &status, WNOHANG)) == 0) {
-    if (MsUntil(deadline) <= 0) {
+    if (deadline.Passed()) {
       kill(-pid, SIGKILL);
       waitpid(pid, &status, 0);
       return KeySourceTimedOut();
@@ -125,13 +127,15 @@ Result<std::string> RunKeyCommand(const std::string& command, KeyDeadline deadli
 }  // namespace
 
 std::string KeySource::Describe() const {
+  if (empty()) return "the list of keys";
   return file.empty() ? "the key command" : "the key file " + file;
 }
 
-Result<std::string> KeySource::Fetch() const {
+Result<std::string> KeySource::Fetch(const std::atomic<bool>* cancelled) const {
   if (!file.empty() && !command.empty())
     return KeySourceError("set either a key file or a key command, not both");
-  const KeyDeadline deadline = KeyDeadline::clock::now() + std::chrono::milliseconds(timeout_ms);
+  const KeyDeadline deadline{
+      std::chrono::steady_clock::now() + std::chrono::milliseconds(timeout_ms), cancelled};
   Result<std::string> text =
       file.empty() ? RunKeyCommand(command, deadline) : ReadKeyFile(file, deadline);
   if (!text.ok()) return text.status().WithContext("cannot get keys from " + Describe());

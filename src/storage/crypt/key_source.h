@@ -1,6 +1,7 @@
 // Fetches the text with the master keys from a file, or from a command that asks a key management service.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <string>
 
@@ -8,17 +9,20 @@
 
 namespace kiwi::storage {
 
+inline constexpr size_t kKeyTextBytesMax = 64 << 10;
+
 // At most one of `file` and `command` may be set.
 struct KeySource {
-  std::string file;
-  std::string command;  // /bin/sh runs it. It prints the keys, and exits with 0.
+  std::string file = {};
+  std::string command = {};  // /bin/sh runs it. It prints the keys, and exits with 0.
   int64_t timeout_ms = 10'000;
 
   bool empty() const { return file.empty() && command.empty(); }
   // Returns a phrase for messages. It does not show the command, which may contain credentials.
   std::string Describe() const;
-  // Returns the text, and waits at most timeout_ms for a command or a pipe. All errors are kConfig.
-  Result<std::string> Fetch() const;
+  // Returns the text, and waits at most timeout_ms for a command or a pipe. It gives up soon after another thread
+  // sets `cancelled`. All errors are kConfig.
+  Result<std::string> Fetch(const std::atomic<bool>* cancelled = nullptr) const;
 };
 
 }  // namespace kiwi::storage

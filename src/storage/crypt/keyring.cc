@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "base/coding.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::storage {
 namespace {
@@ -29,16 +30,24 @@ const MasterKey* FindKey(const std::vector<MasterKey>& keys, KeyId id) {
 
 }  // namespace
 
+Result<std::vector<ListedKey>> ListKeys(std::string_view text) {
+  std::vector<ListedKey> keys;
+  for (std::string_view word = TakeKeyWord(&text); !word.empty(); word = TakeKeyWord(&text)) {
+    const Result<MasterKey> key = word == KeyName(kNoKey) ? MasterKey() : MasterKey::Parse(word);
+    if (!key.ok())
+      return key.status().WithContext(fmt::format("key {} is invalid", keys.size() + 1));
+    keys.push_back({*key, word});
+  }
+  return keys;
+}
+
 std::shared_ptr<Keyring> Keyring::Plain() { return std::shared_ptr<Keyring>(new Keyring); }
 
 Result<std::shared_ptr<Keyring>> Keyring::Parse(std::string_view text) {
+  KIWI_ASSIGN_OR_RETURN(const std::vector<ListedKey> listed, ListKeys(text));
   std::vector<MasterKey> keys;
-  for (int number = 1;; ++number) {
-    const std::string_view word = TakeKeyWord(&text);
-    if (word.empty()) break;
-    const Result<MasterKey> key = word == KeyName(kNoKey) ? MasterKey() : MasterKey::Parse(word);
-    if (!key.ok()) return key.status().WithContext(fmt::format("key {} is invalid", number));
-    if (FindKey(keys, key->id) == nullptr) keys.push_back(*key);
+  for (const ListedKey& one : listed) {
+    if (FindKey(keys, one.key.id) == nullptr) keys.push_back(one.key);
   }
   if (keys.empty()) return Status(StatusCode::kConfig, "there is no key");
   std::shared_ptr<Keyring> keyring = Plain();
@@ -46,13 +55,20 @@ Result<std::shared_ptr<Keyring>> Keyring::Parse(std::string_view text) {
   return keyring;
 }
 
-Result<std::shared_ptr<Keyring>> Keyring::Load(const KeySource& source) {
-  if (source.empty()) return Plain();
-  KIWI_ASSIGN_OR_RETURN(std::string text, source.Fetch());
+Result<std::shared_ptr<Keyring>> Keyring::Peek(const KeySource& source,
+                                               const std::atomic<bool>* cancelled) {
+  KIWI_ASSIGN_OR_RETURN(std::string text, source.Fetch(cancelled));
   Result<std::shared_ptr<Keyring>> keyring = Parse(text);
   OPENSSL_cleanse(text.data(), text.size());
   if (!keyring.ok()) return keyring.status().WithContext(source.Describe());
   (*keyring)->source_ = source;
+  return keyring;
+}
+
+Result<std::shared_ptr<Keyring>> Keyring::Load(const KeySource& source) {
+  if (source.empty()) return Plain();
+  KIWI_ASSIGN_OR_RETURN(std::shared_ptr<Keyring> keyring, Peek(source, nullptr));
+  if (!source.file.empty()) KIWI_RETURN_IF_ERROR(SyncForeignFile(source.file));
   return keyring;
 }
 
@@ -68,7 +84,14 @@ void Keyring::SetKeys(std::vector<MasterKey> keys) {
   current_ = keys_.front().id;
 }
 
-void Keyring::Replace(const Keyring& other) { SetKeys(other.keys()); }
+void Keyring::Replace(const Keyring& other, const std::vector<KeyId>& kept) {
+  std::vector<MasterKey> next = other.keys();
+  for (const MasterKey& key : keys()) {
+    if (std::ranges::count(kept, key.id) != 0 && FindKey(next, key.id) == nullptr)
+      next.push_back(key);
+  }
+  SetKeys(std::move(next));
+}
 
 std::vector<KeyId> Keyring::ids() const {
   std::vector<KeyId> ids;
@@ -87,11 +110,12 @@ Status Keyring::CheckHas(const std::vector<KeyId>& needed) const {
 Status Keyring::Missing(KeyId id) const {
   if (id == kNoKey) {
     return {StatusCode::kConfig,
-            fmt::format("some data are not encrypted. To encrypt them, add the line \"none\" to {} "
-                        "until kiwi-ctl rotate-key has finished (docs/guides/encryption.md)",
-                        source_.Describe())};
+            fmt::format(
+                "some data are not encrypted. To encrypt them, {} needs the key \"none\" "
+                "until kiwi-ctl rotate-key has finished: kiwi-ctl key add FILE none --decrypt-only",
+                source_.Describe())};
   }
-  const std::string have = source_.empty()
+  const std::string have = source_.empty() && ids() == std::vector{kNoKey}
                                ? "no key is given: set storage.encryption-key-file or "
                                  "storage.encryption-key-command, or pass --key-file to kiwi-ctl"
                                : fmt::format("{} has only {}", source_.Describe(), KeyNames(ids()));

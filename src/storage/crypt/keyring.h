@@ -15,14 +15,25 @@
 
 namespace kiwi::storage {
 
+struct ListedKey {
+  MasterKey key;
+  std::string_view word;  // Points into the parsed text.
+};
+// Reads keys that are separated by white space. A # begins a comment. Errors are kConfig.
+Result<std::vector<ListedKey>> ListKeys(std::string_view text);
+
 // The class is thread-safe.
 class Keyring {
  public:
   // Returns a keyring that has only "none".
   static std::shared_ptr<Keyring> Plain();
-  // Reads keys that are separated by white space. A # begins a comment. Errors are kConfig.
+  // Works like ListKeys, but demands at least one key.
   static Result<std::shared_ptr<Keyring>> Parse(std::string_view text);
-  // Fetches and parses the keys. An empty source gives Plain().
+  // Fetches and parses the keys, which must not encrypt anything. See KeySource::Fetch for `cancelled`.
+  static Result<std::shared_ptr<Keyring>> Peek(const KeySource& source,
+                                               const std::atomic<bool>* cancelled);
+  // Works like Peek, and makes a key file durable, because data are only as durable as their key. An empty source
+  // gives Plain().
   static Result<std::shared_ptr<Keyring>> Load(const KeySource& source);
 
   const KeySource& source() const { return source_; }
@@ -34,8 +45,9 @@ class Keyring {
 
   // Returns kConfig, with advice for the operator, unless the keyring has all of these keys.
   Status CheckHas(const std::vector<KeyId>& needed) const;
-  // Copies the keys of `other`. Existing sealers and unwrapped data keys remain valid.
-  void Replace(const Keyring& other) KIWI_EXCLUDES(mu_);
+  // Copies the keys of `other`, and drops its own except for `kept`. Existing sealers and unwrapped data keys remain
+  // valid. Calls must not overlap.
+  void Replace(const Keyring& other, const std::vector<KeyId>& kept = {}) KIWI_EXCLUDES(mu_);
 
   // Returns a sealer under the current key, or null if that is "none".
   Result<std::unique_ptr<Sealer>> NewSealer() const KIWI_EXCLUDES(mu_);

@@ -16,7 +16,9 @@ constexpr std::string_view kSealedMagic = "KIWISEAL";
 constexpr uint8_t kSealedVersion = 1;
 constexpr size_t kCrcBytes = sizeof(uint32_t);
 constexpr size_t kWrappedKeyOffset = kSealedMagic.size() + sizeof(kSealedVersion);
-constexpr size_t kSealedHeaderBytes = kWrappedKeyOffset + kWrappedKeyBytes + kCrcBytes;
+constexpr size_t kBindingOffset = kWrappedKeyOffset + kWrappedKeyBytes;
+constexpr size_t kSealedHeaderBytes =
+    kBindingOffset + sizeof(FileRole) + sizeof(uint64_t) + kCrcBytes;
 // Every piece holds this much, except for the last one, which holds less. So a file cannot be cut unnoticed.
 constexpr size_t kPiecePlainBytes = 8 << 10;
 constexpr size_t kPieceStoredBytes = kPiecePlainBytes + kTagBytes + kCrcBytes;
@@ -60,6 +62,17 @@ Result<std::optional<std::string>> ReadSealedHeader(const FileReader& file) {
   return std::optional<std::string>(*std::move(header));
 }
 
+Status CheckBinding(std::string_view header, const Binding& wanted) {
+  header.remove_prefix(kBindingOffset);
+  FileRole role{};
+  uint64_t owner = 0;
+  if (!GetFixed(&header, &role) || !GetFixed(&header, &owner) || role != wanted.role)
+    return {StatusCode::kCorruption, "the encrypted file has another role: it was swapped"};
+  if (!wanted.owner || owner == *wanted.owner) return {};
+  return {StatusCode::kCorruption,
+          "the encrypted file belongs to another node or cluster: it was swapped"};
+}
+
 // The file must have a header.
 uint64_t LastPiece(const FileReader& file) {
   return (file.size() - kSealedHeaderBytes) / kPieceStoredBytes;
@@ -79,10 +92,13 @@ Result<std::string_view> TakePiece(uint64_t number, std::string_view* stored) {
 
 class SealedWriter final : public FileWriter {
  public:
-  SealedWriter(std::unique_ptr<FileWriter> file, std::unique_ptr<Sealer> sealer)
+  SealedWriter(std::unique_ptr<FileWriter> file, std::unique_ptr<Sealer> sealer,
+               const Binding& binding)
       : file_(std::move(file)), sealer_(std::move(sealer)), header_(kSealedMagic) {
     PutFixed(&header_, kSealedVersion);
     header_ += sealer_->wrapped_key();
+    PutFixed(&header_, binding.role);
+    PutFixed(&header_, binding.owner.value_or(0));
     AppendCrc(0, 0, &header_);
     unwritten_ = header_;
   }
@@ -186,13 +202,14 @@ class SealedReader final : public FileReader {
 };
 
 Result<std::unique_ptr<FileReader>> UnsealFile(std::unique_ptr<FileReader> file,
-                                               const Keyring& keys) {
+                                               const Keyring& keys, const Binding& binding) {
   KIWI_ASSIGN_OR_RETURN(std::optional<std::string> header, ReadSealedHeader(*file));
   if (!header) {
     if (keys.allows_plain()) return file;
     return Status(StatusCode::kCorruption,
                   "it is not encrypted, and the keys lack the line \"none\" that would allow that");
   }
+  KIWI_RETURN_IF_ERROR(CheckBinding(*header, binding));
   KIWI_ASSIGN_OR_RETURN(const SecretKey key, keys.Unwrap(std::string_view(*header).substr(
                                                  kWrappedKeyOffset, kWrappedKeyBytes)));
   auto reader = std::make_unique<SealedReader>(std::move(file), *std::move(header), key);
@@ -202,19 +219,19 @@ Result<std::unique_ptr<FileReader>> UnsealFile(std::unique_ptr<FileReader> file,
 
 class SealedFiles final : public Files {
  public:
-  SealedFiles(std::shared_ptr<Files> stored, std::shared_ptr<const Keyring> keys)
-      : stored_(std::move(stored)), keys_(std::move(keys)) {}
+  SealedFiles(std::shared_ptr<Files> stored, std::shared_ptr<const Keyring> keys, Binding binding)
+      : stored_(std::move(stored)), keys_(std::move(keys)), binding_(binding) {}
 
   Result<std::unique_ptr<FileWriter>> Create(const std::string& name) override {
     KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Sealer> sealer, keys_->NewSealer());
     KIWI_ASSIGN_OR_RETURN(std::unique_ptr<FileWriter> file, stored_->Create(name));
     if (sealer == nullptr) return file;
     return std::unique_ptr<FileWriter>(
-        std::make_unique<SealedWriter>(std::move(file), std::move(sealer)));
+        std::make_unique<SealedWriter>(std::move(file), std::move(sealer), binding_));
   }
   Result<std::unique_ptr<FileReader>> Open(const std::string& name) const override {
     KIWI_ASSIGN_OR_RETURN(std::unique_ptr<FileReader> file, stored_->Open(name));
-    return UnsealFile(std::move(file), *keys_);
+    return UnsealFile(std::move(file), *keys_, binding_);
   }
   Status Replace(const std::string& from, const std::string& to) override {
     return stored_->Replace(from, to);
@@ -225,6 +242,7 @@ class SealedFiles final : public Files {
  private:
   const std::shared_ptr<Files> stored_;
   const std::shared_ptr<const Keyring> keys_;
+  const Binding binding_;
 };
 
 // Writes `bytes` through one view of some files, and reads them back through another.
@@ -239,19 +257,20 @@ Result<std::string> PassText(std::string_view bytes, Files& in, const Files& out
 }  // namespace
 
 std::unique_ptr<Files> WithEncryption(std::shared_ptr<Files> stored,
-                                      std::shared_ptr<const Keyring> keys) {
-  return std::make_unique<SealedFiles>(std::move(stored), std::move(keys));
+                                      std::shared_ptr<const Keyring> keys, Binding binding) {
+  return std::make_unique<SealedFiles>(std::move(stored), std::move(keys), binding);
 }
 
-Result<std::string> SealText(const std::shared_ptr<const Keyring>& keys, std::string_view text) {
+Result<std::string> SealText(const std::shared_ptr<const Keyring>& keys, Binding binding,
+                             std::string_view text) {
   const std::shared_ptr<Files> memory = OpenMemoryFiles();
-  return PassText(text, *WithEncryption(memory, keys), *memory);
+  return PassText(text, *WithEncryption(memory, keys, binding), *memory);
 }
 
-Result<std::string> UnsealText(const std::shared_ptr<const Keyring>& keys,
+Result<std::string> UnsealText(const std::shared_ptr<const Keyring>& keys, Binding binding,
                                std::string_view stored) {
   const std::shared_ptr<Files> memory = OpenMemoryFiles();
-  return PassText(stored, *memory, *WithEncryption(memory, keys));
+  return PassText(stored, *memory, *WithEncryption(memory, keys, binding));
 }
 
 Result<KeyId> VerifySealedFile(const FileReader& stored) {

@@ -7,6 +7,7 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "storage/crypt/binding.h"
 #include "storage/crypt/keyring.h"
 #include "storage/fs/files.h"
 
@@ -16,14 +17,16 @@ namespace kiwi::storage {
 // nothing may be appended afterwards.
 //
 // Open returns kConfig if a file is intact but its master key is missing. Open and Read return kCorruption if it was
-// damaged or altered. That includes an unencrypted file, unless the keyring has "none".
+// damaged or altered. That includes a file with another binding, and an unencrypted one unless the keyring has "none".
 std::unique_ptr<Files> WithEncryption(std::shared_ptr<Files> stored,
-                                      std::shared_ptr<const Keyring> keys);
+                                      std::shared_ptr<const Keyring> keys, Binding binding);
 
 // SealText returns the stored bytes of a file that contains `text`, and UnsealText reverses that.
 // They fail as the files of WithEncryption do.
-Result<std::string> SealText(const std::shared_ptr<const Keyring>& keys, std::string_view text);
-Result<std::string> UnsealText(const std::shared_ptr<const Keyring>& keys, std::string_view stored);
+Result<std::string> SealText(const std::shared_ptr<const Keyring>& keys, Binding binding,
+                             std::string_view text);
+Result<std::string> UnsealText(const std::shared_ptr<const Keyring>& keys, Binding binding,
+                               std::string_view stored);
 
 // Checks all checksums of an encrypted file, which needs no key. Returns the id of its master key, or kNoKey if it
 // is not encrypted.

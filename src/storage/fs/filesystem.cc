@@ -4,9 +4,11 @@
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <sys/xattr.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <cstdio>
 #include <cstdlib>
@@ -53,19 +55,18 @@ bool IsNamed(int fd, const std::string& path) {
          opened.st_dev == named.st_dev && opened.st_ino == named.st_ino;
 }
 
-// Gives the private file `fd` the owner, group and mode of `path`, if that exists.
-bool CopyPermissions(const std::string& path, int fd) {
-  struct stat old{};
-  if (stat(path.c_str(), &old) != 0) return true;
-  // Only the superuser may give a file away. The rights of the old group must not pass to another one.
-  const bool same_group = fchown(fd, old.st_uid, old.st_gid) == 0 ||
-                          fchown(fd, static_cast<uid_t>(-1), old.st_gid) == 0;
-  return fchmod(fd, old.st_mode & (same_group ? 07777 : 07707)) == 0;
+// Calls fsync or syncfs, and accepts a file system that has nothing to write.
+Status SyncIfWritable(const std::string& path, int (*sync)(int)) {
+  const Descriptor fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  const bool done = fd.get() >= 0 &&
+                    (sync(fd.get()) == 0 || errno == EROFS || errno == EINVAL || errno == ENOTSUP);
+  return done ? Status() : FileError("sync", path);
 }
 
 Status WriteWhole(const std::string& path, std::string_view content, NewFile::IfExists if_exists) {
   NewFile file(path, if_exists);
   KIWI_RETURN_IF_ERROR(file.Create());
+  (void)file.CopyAccess(path);
   KIWI_RETURN_IF_ERROR(file.Append(content));
   return file.Commit();
 }
@@ -198,6 +199,22 @@ Status CheckWritable(const std::string& directory) {
 
 Status SyncDirectory(const std::string& path) { return SyncPath(path, O_DIRECTORY); }
 
+Status SyncForeignFile(const std::string& path) {
+  if (!IsRegularFile(path)) return {};
+  KIWI_RETURN_IF_ERROR(SyncIfWritable(path, fsync));
+  for (const std::string& parent : {ParentPath(CanonicalPath(path)), ParentPath(path)}) {
+    // A directory with secrets may let this user open its files, but not itself.
+    const bool readable = access(parent.c_str(), R_OK) == 0;
+    KIWI_RETURN_IF_ERROR(readable ? SyncIfWritable(parent, fsync) : SyncIfWritable(path, syncfs));
+  }
+  return {};
+}
+
+Status LockDirectory(const std::string& path, Descriptor* lock) {
+  lock->Reset(open(path.c_str(), O_RDONLY | O_DIRECTORY | O_CLOEXEC));
+  return lock->get() >= 0 && flock(lock->get(), LOCK_EX) == 0 ? Status() : FileError("lock", path);
+}
+
 Status RemoveAll(const std::string& path) {
   std::error_code error;
   if (fs::remove_all(path, error) == 0 && !error) return {};
@@ -256,7 +273,29 @@ Status NewFile::Create() {
     fd_.Reset();
     return created;
   }
-  return !replaces_ || CopyPermissions(path_, fd_.get()) ? Status() : FileError("chmod", partial_);
+  return {};
+}
+
+Status NewFile::CopyAccess(const std::string& model) {
+  constexpr char kAcl[] = "system.posix_acl_access";
+  const auto failure = [this] { return FileError("keep the owner and mode of", path_); };
+  const int fd = fd_.get();
+  struct stat wanted{};
+  if (stat(model.c_str(), &wanted) != 0) return errno == ENOENT ? Status() : failure();
+  const Status owned = fchown(fd, wanted.st_uid, wanted.st_gid) == 0 ? Status() : failure();
+  // The rights of the old group must not pass to another one.
+  if (!owned.ok() && fchown(fd, static_cast<uid_t>(-1), wanted.st_gid) != 0) {
+    return fchmod(fd, wanted.st_mode & (S_IRWXU | S_IRWXO)) == 0 ? owned : failure();
+  }
+  std::array<char, 4096> acl{};
+  const ssize_t size = getxattr(model.c_str(), kAcl, acl.data(), acl.size());
+  if (size < 0 && errno == ERANGE) return failure();
+  if (size <= 0) {
+    (void)fremovexattr(fd, kAcl);  // The directory may have passed on its default ACL.
+  } else if (fsetxattr(fd, kAcl, acl.data(), static_cast<size_t>(size), 0) != 0) {
+    return failure();
+  }
+  return fchmod(fd, wanted.st_mode & ACCESSPERMS) == 0 ? owned : failure();
 }
 
 // The writer's lock is shared, because readers take one too (files.cc). A file that was already there

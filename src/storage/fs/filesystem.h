@@ -78,6 +78,11 @@ Result<std::string> CreateTemporaryDirectory(const std::string& prefix);
 // read-only mount.
 Status CheckWritable(const std::string& directory);
 Status SyncDirectory(const std::string& path);
+// Makes the contents and the name of an operator's file durable. It may be a pipe, or lie behind links
+// or on a read-only mount.
+Status SyncForeignFile(const std::string& path);
+// Waits until no other process or object holds this lock, which lasts as long as `lock`.
+Status LockDirectory(const std::string& path, Descriptor* lock);
 
 // Removes a file, or a directory with its contents. Ok if there is none. Follows no link.
 Status RemoveAll(const std::string& path);
@@ -99,16 +104,18 @@ class NewFile {
  public:
   enum class IfExists : uint8_t {
     kFail,     // kInvalidArgument, or kBusy while another writer is at work.
-    kReplace,  // Waits for another writer, and keeps the file's owner, group and mode.
+    kReplace,  // Waits for another writer.
   };
 
-  // A file that replaces no other is private to its owner.
   explicit NewFile(std::string path, IfExists if_exists = IfExists::kFail);
   ~NewFile();  // Removes a file that was not committed.
   NewFile(const NewFile&) = delete;
   NewFile& operator=(const NewFile&) = delete;
 
-  Status Create();
+  Status Create();  // The file is private to its owner.
+  // Gives the file the owner, group, mode and ACL of `model`, if that exists. Fails if this user may
+  // not give files to that owner or group; the file then has as much of the rest as is safe.
+  Status CopyAccess(const std::string& model);
   Status Append(std::string_view bytes) { return WriteAll(fd_.get(), bytes, partial_); }
   Status Commit();
   // The appended bytes can be read here until Commit.
@@ -123,7 +130,8 @@ class NewFile {
   Descriptor fd_;  // The locked partial file, or -1.
 };
 
-// These write a whole NewFile, with IfExists::kFail and IfExists::kReplace.
+// These write a whole NewFile, with IfExists::kFail and IfExists::kReplace. A replacement keeps the
+// access rights as far as it can.
 Status CreateFile(const std::string& path, std::string_view content);
 Status ReplaceFile(const std::string& path, std::string_view content);
 

@@ -1,7 +1,9 @@
 """Encryption at rest hides and protects the data, and survives wrong keys and kills (docs/guides/encryption.md)."""
 import hashlib
 import itertools
+import os
 import re
+import shutil
 import struct
 import subprocess
 
@@ -12,7 +14,9 @@ from testing.cluster import STEADY, Cluster, wait_equal
 from testing.crc32c import crc32c
 from testing.ctl import ctl, succeeded
 from testing.disk_damage import damage_file, find_file
+from testing.exposition import scrape, value
 from testing.keys import KEY_FILE, NONE, key_id, new_key, write_keys
+from testing.ports import free_port
 from testing.replication import follow as follow_as_replica
 from testing.resp import RespError, as_dict, error_of, info, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
@@ -69,7 +73,7 @@ def needed_keys(node):
 def tamper(path):
     """Changes a bit in the first piece of an encrypted file, and mends the piece's checksum."""
     data = bytearray(path.read_bytes())
-    begin, end = 61, min(61 + 8192 + 20, len(data)) - 4
+    begin, end = 70, min(70 + 8192 + 20, len(data)) - 4
     data[begin + 40] ^= 1
     data[end:end + 4] = struct.pack("<I", crc32c(0, data[begin:end]))
     path.write_bytes(data)
@@ -128,7 +132,7 @@ def test_existing_data_are_encrypted_only_with_consent(tmp_path, start_node, eng
     assert "has no keys" in node.command("RAFT.ROTATE_KEY")
     node.stop()
     node.args |= keyed(tmp_path, NEW)
-    assert 'add the line "none"' in node.refused_start()
+    assert "none --decrypt-only" in node.refused_start()
 
     write_keys(node.args[KEY_FILE], NEW, NONE)
     assert needed_keys(node.start()) == [NONE, key_id(NEW)]
@@ -140,11 +144,61 @@ def test_existing_data_are_encrypted_only_with_consent(tmp_path, start_node, eng
     check_filled(node.start())
 
 
-def test_a_rotation_refuses_keys_with_which_the_node_could_not_start(tmp_path, start_node):
-    node = start_node(keyed(tmp_path, OLD))
+def test_a_node_warns_of_a_lost_key_and_rotates_away_from_it(tmp_path, start_node):
+    node = start_node(keyed(tmp_path, OLD) | {"metrics.port": free_port()})
+    fill(node)
+
+    def warns():
+        return value(scrape(node.metrics_port), "kiwi_encryption_key_source_failed")
+
+    node.args[KEY_FILE].write_text("")
+    wait_until("the node warns", lambda: warns() and "could not start this node again" in node.log.read_text())
+    assert "there is no key" in ctl("rotate-key", node=node).stderr
     write_keys(node.args[KEY_FILE], NEW)
-    assert f"encrypted with the key {key_id(OLD)}" in ctl("rotate-key", node=node).stderr
-    assert needed_keys(node) == [key_id(OLD)]
+    wait_until("it names the key", lambda: key_id(OLD) in node.status()["warnings"])
+    succeeded(ctl("rotate-key", node=node))
+    wait_until("the warning ends", lambda: not warns())
+    node.kill()
+    check_filled(node.start())
+
+
+def test_status_names_a_follower_that_could_not_start_again(tmp_path):
+    cluster = Cluster(STEADY)
+    for node in cluster.servers:
+        node.args |= keyed(tmp_path, OLD, name=f"keys{node.id}")
+    node = cluster.start().followers()[0]
+    node.args[KEY_FILE].unlink()
+    wait_until("status names it",
+               lambda: f"node {node.id}: it could not start again" in ctl("status", node=cluster.leader()).stdout)
+
+
+def test_a_hanging_key_check_does_not_hold_up_the_shutdown(tmp_path, start_node):
+    node = start_node(keyed(tmp_path, OLD) | {"storage.encryption-key-timeout-ms": 600_000})
+    os.mkfifo(tmp_path / "pipe")
+    os.replace(tmp_path / "pipe", node.args[KEY_FILE])
+    with open(node.args[KEY_FILE], "w", encoding="ascii"):  # This waits until the node reads.
+        node.stop()
+
+
+def test_the_checkpoint_of_another_node_with_the_same_key_is_refused(tmp_path, start_node):
+    own, other = (start_node(keyed(tmp_path, OLD)) for _ in range(2))
+    for node in (own, other):
+        fill(node)
+        node.stop()
+    shutil.copy(find_file(other.folder, "checkpoint"), find_file(own.folder, "checkpoint"))
+    for command in (("check", own.folder), ("salvage", own.folder, tmp_path / "salvaged")):
+        assert "belongs to another node" in ctl(*command, "--key-file", own.args[KEY_FILE]).stderr
+    assert "belongs to another node" in own.refused_start()
+
+
+def test_the_checkpoint_outlives_a_lost_log(tmp_path, start_node):
+    node = start_node(keyed(tmp_path, OLD))
+    fill(node)
+    node.stop()
+    shutil.rmtree(node.folder / "log")
+    node.args["accept-lost-log"] = re.search(r"--accept-lost-log (\w+)", node.refused_start())[1]
+    node.start().stop()
+    assert node.start().command("GET", word("saved key")) == word("saved value")
 
 
 def test_rotate_key_does_not_let_one_node_speak_for_several(tmp_path, start_node):

@@ -400,7 +400,7 @@ TEST_P(SnapshotCrash, TheEvidenceAndTheMarkOfADivergenceOutliveLaterCheckpoints)
   const auto file = keyspace::CheckpointFile::Open(*storage::OpenBackendFiles(folder).value(),
                                                    evidence.filename());
   EXPECT_EQ(file.value()->meta().applied_index, 500u);
-  EXPECT_TRUE(datadir::StateStore::Open(request::StateOptionsOf(Options("sender")), "state")
+  EXPECT_TRUE(datadir::StateStore::Open(request::StateOptionsOf(Options("sender"), 0), "state")
                   .value()
                   ->diverged());
 }

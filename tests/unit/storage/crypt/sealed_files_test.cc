@@ -12,9 +12,10 @@ namespace kiwi::storage {
 namespace {
 
 // These sizes are those of docs/formats.md.
-constexpr size_t kHeader = 61;
+constexpr size_t kHeader = 70;
 constexpr size_t kPlainPiece = 8192;
 constexpr size_t kStoredPiece = kPlainPiece + 20;
+constexpr Binding kOwnUsers = {FileRole::kUsers, 7};
 
 std::shared_ptr<const Keyring> KeysOf(char digit, const std::string& more = "") {
   return Keyring::Parse(std::string(64, digit) + "\n" + more).value();
@@ -28,7 +29,7 @@ std::string RandomText(size_t size) {
 }
 
 StatusCode CodeOfUnsealing(const std::string& stored) {
-  return UnsealText(KeysOf('a'), stored).status().code();
+  return UnsealText(KeysOf('a'), kOwnUsers, stored).status().code();
 }
 
 // Gives the full piece with this number a valid checksum, as an attacker would.
@@ -39,7 +40,7 @@ void MendChecksum(uint32_t number, std::string* stored) {
 }
 
 TEST(SealedFiles, ReadsAnyRangeOfAnySize) {
-  const auto files = WithEncryption(OpenMemoryFiles(), KeysOf('a'));
+  const auto files = WithEncryption(OpenMemoryFiles(), KeysOf('a'), kOwnUsers);
   Random random(1);
   for (const size_t size :
        {size_t{0}, size_t{1}, kPlainPiece - 1, kPlainPiece, kPlainPiece + 1, 5 * kPlainPiece}) {
@@ -66,14 +67,14 @@ TEST(SealedFiles, ReadsAnyRangeOfAnySize) {
 
 TEST(SealedFiles, EqualPiecesAndFilesHaveDifferentCiphertexts) {
   const std::string text(2 * kPlainPiece, 'x');
-  const std::string first = SealText(KeysOf('a'), text).value();
-  const std::string second = SealText(KeysOf('a'), text).value();
+  const std::string first = SealText(KeysOf('a'), kOwnUsers, text).value();
+  const std::string second = SealText(KeysOf('a'), kOwnUsers, text).value();
   EXPECT_NE(first.substr(kHeader, 32), second.substr(kHeader, 32));
   EXPECT_NE(first.substr(kHeader, 32), first.substr(kHeader + kStoredPiece, 32));
 }
 
 TEST(SealedFiles, DamageIsNeverTakenForAMissingKey) {
-  const std::string stored = SealText(KeysOf('a'), RandomText(100)).value();
+  const std::string stored = SealText(KeysOf('a'), kOwnUsers, RandomText(100)).value();
   for (size_t at = 0; at < stored.size(); ++at) {
     std::string flipped = stored;
     flipped[at] ^= 1;
@@ -83,16 +84,16 @@ TEST(SealedFiles, DamageIsNeverTakenForAMissingKey) {
 }
 
 TEST(SealedFiles, AMissingKeyIsNeverTakenForDamage) {
-  const std::string stored = SealText(KeysOf('b'), "text").value();
+  const std::string stored = SealText(KeysOf('b'), kOwnUsers, "text").value();
   EXPECT_EQ(CodeOfUnsealing(stored), StatusCode::kConfig);
-  EXPECT_EQ(UnsealText(Keyring::Plain(), stored).status().code(), StatusCode::kConfig);
-  EXPECT_EQ(UnsealText(KeysOf('a', std::string(64, 'B')), stored).value(), "text");
+  EXPECT_EQ(UnsealText(Keyring::Plain(), kOwnUsers, stored).status().code(), StatusCode::kConfig);
+  EXPECT_EQ(UnsealText(KeysOf('a', std::string(64, 'B')), kOwnUsers, stored).value(), "text");
 }
 
 TEST(SealedFiles, MovedForeignAndMissingPiecesAreDetected) {
   const std::string text = RandomText(3 * kPlainPiece);
-  const std::string stored = SealText(KeysOf('a'), text).value();
-  const std::string other = SealText(KeysOf('a'), text).value();
+  const std::string stored = SealText(KeysOf('a'), kOwnUsers, text).value();
+  const std::string other = SealText(KeysOf('a'), kOwnUsers, text).value();
   std::string same = stored;
   MendChecksum(1, &same);
   ASSERT_EQ(same, stored);
@@ -106,9 +107,28 @@ TEST(SealedFiles, MovedForeignAndMissingPiecesAreDetected) {
   EXPECT_EQ(CodeOfUnsealing(stored.substr(0, kHeader + 2 * kStoredPiece)), StatusCode::kCorruption);
 }
 
+TEST(SealedFiles, AnotherRoleOrOwnerIsRefusedEvenWithAForgedHeader) {
+  for (const Binding& binding : {Binding{FileRole::kCheckpoint, 7}, Binding{FileRole::kUsers, 8},
+                                 Binding{FileRole::kUsers, std::nullopt}}) {
+    std::string stored = SealText(KeysOf('a'), binding, "text").value();
+    EXPECT_EQ(CodeOfUnsealing(stored), StatusCode::kCorruption);
+    EXPECT_EQ(UnsealText(KeysOf('a'), {binding.role, std::nullopt}, stored).value(), "text");
+
+    constexpr size_t kCrcAt = kHeader - 4;
+    constexpr size_t kBindingAt = kCrcAt - 9;
+    stored.replace(kBindingAt, 9, SealText(KeysOf('a'), kOwnUsers, "").value(), kBindingAt, 9);
+    const uint32_t crc = ExtendCrc32c(0, {stored.data(), kCrcAt});
+    std::memcpy(stored.data() + kCrcAt, &crc, sizeof(crc));
+    const Status forged = UnsealText(KeysOf('a'), kOwnUsers, stored).status();
+    EXPECT_NE(forged.message().find("fails authentication"), std::string::npos)
+        << forged.ToString();
+  }
+}
+
 TEST(SealedFiles, PlainFilesNeedTheKeyNone) {
   EXPECT_EQ(CodeOfUnsealing("text"), StatusCode::kCorruption);
-  EXPECT_EQ(UnsealText(KeysOf('a', "# a comment\n none # another"), "text").value(), "text");
+  EXPECT_EQ(UnsealText(KeysOf('a', "# a comment\n none # another"), kOwnUsers, "text").value(),
+            "text");
 }
 
 }  // namespace

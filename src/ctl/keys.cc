@@ -1,0 +1,212 @@
+#include "ctl/keys.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <map>
+#include <memory>
+#include <utility>
+
+#include "archive/reader.h"
+#include "ctl/offline/stopped_node.h"
+#include "ctl/offline/stored_checkpoint.h"
+#include "ctl/shards/backup_folder.h"
+#include "ctl/shards/topology.h"
+#include "ctl/status.h"
+#include "storage/crypt/key_file.h"
+
+namespace kiwi::ctl {
+namespace {
+
+using storage::KeyFile;
+using storage::KeyName;
+using KeyIds = std::vector<storage::KeyId>;
+
+Status RefuseKeyEdit(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
+
+bool HasKeyNamed(const KeyIds& ids, const std::string& name) {
+  return std::ranges::count(ids, name, KeyName) != 0;
+}
+
+// Only `create` may begin a file, so that a wrong path does not look like a rotation.
+Result<KeyFile> OpenFilledKeyFile(const std::string& path) {
+  KIWI_ASSIGN_OR_RETURN(KeyFile file, KeyFile::Open(path));
+  if (file.ids().empty())
+    return RefuseKeyEdit(path + " is missing or has no key: see kiwi-ctl key create");
+  return file;
+}
+
+Status PrintKeys(const KeyFile& file) {
+  const KeyIds ids = file.ids();
+  for (const storage::KeyId id : ids)
+    fmt::print("{:16}  {}\n", KeyName(id), id == ids.front() ? "encrypts" : "decrypts");
+  for (const storage::KeyId id : file.retired_ids()) {
+    if (std::ranges::count(ids, id) == 0) fmt::print("{:16}  retired\n", KeyName(id));
+  }
+  return {};
+}
+
+// The name is not repeated, because it may be a key that was given in place of its id.
+Status UnknownKey(const KeyFile& file) {
+  return RefuseKeyEdit("the file has no key with this id, but only " +
+                       storage::KeyNames(file.ids()));
+}
+
+Result<std::string> KeysToAdd(const KeyOptions& options, const KeyFile& file) {
+  if (!options.from.empty()) {
+    const storage::KeySource source{.file = options.from};
+    KIWI_ASSIGN_OR_RETURN(std::string text, source.Fetch());
+    KIWI_RETURN_IF_ERROR(storage::Keyring::Parse(text).status().WithContext(source.Describe()));
+    return text;
+  }
+  if (options.names.empty()) return storage::DrawMasterKey();
+  const std::string& name = options.names.front();
+  if (name == KeyName(storage::kNoKey)) return name;
+  const KeyIds ids = file.ids();
+  const auto found = std::ranges::find(ids, name, KeyName);
+  if (found == ids.end()) return UnknownKey(file);
+  return file.TextOf({*found});
+}
+
+// Leaves out keys that an earlier run has retired.
+Result<KeyIds> KeysToRetire(const KeyOptions& options, const KeyFile& file) {
+  KeyIds ids = file.ids();
+  for (const std::string& name : options.names) {
+    // A node begins to use the first key at any start, without asking.
+    if (name == KeyName(ids.front()))
+      return RefuseKeyEdit("the key " + name +
+                           " encrypts new data: add another one, and rotate first");
+    if (!HasKeyNamed(ids, name) && !HasKeyNamed(file.retired_ids(), name) &&
+        name != KeyName(storage::kNoKey))
+      return UnknownKey(file);
+  }
+  ids.erase(ids.begin());
+  std::erase_if(ids, [&options](storage::KeyId id) {
+    return !options.names.empty() && std::ranges::count(options.names, KeyName(id)) == 0;
+  });
+  return ids;
+}
+
+// Returns the RAFT.STATUS of `options.nodes` and of all members that any of them knows, in all shards, by address.
+Result<std::map<std::string, Value>> AskAllNodes(const ClusterClientOptions& options,
+                                                 Clock* clock) {
+  struct Wanted {
+    Address address;
+    std::string id;  // Empty if any node may answer.
+  };
+  std::vector<Wanted> wanted;
+  wanted.reserve(options.nodes.size());
+  for (const Address& node : options.nodes) wanted.push_back({node, ""});
+  std::map<std::string, Value> answers;
+  while (!wanted.empty()) {
+    const Wanted node = std::move(wanted.back());
+    wanted.pop_back();
+    const auto [answer, is_new] = answers.try_emplace(node.address.ToString());
+    Value& status = answer->second;
+    if (is_new) {
+      KIWI_ASSIGN_OR_RETURN(status, AskNodeStatus(node.address, options, options.timeout_ms));
+    }
+    if (!node.id.empty() && node.id != status["node_id"].text)
+      return RefuseKeyEdit(fmt::format("node {} is not at its address {}", node.id, answer->first));
+    if (!is_new) continue;
+
+    for (const Value& member : status["members"].items) {
+      const std::string& id = member["id"].text;
+      if (id == status["node_id"].text) continue;
+      const Result<Address> address = ParseAddress(member["client_address"].text);
+      if (!address.ok()) return RefuseKeyEdit("the client address of node " + id + " is unknown");
+      wanted.push_back({*address, id});
+    }
+    if (status["sharded"].text != "yes") continue;
+    ClusterClientOptions one = options;
+    one.nodes = {node.address};
+    KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadTopology(one, clock));
+    for (const Shard& shard : topology.shards) {
+      for (const ShardNode& member : shard.nodes)
+        wanted.push_back({member.address, std::to_string(member.id)});
+    }
+  }
+  return answers;
+}
+
+Status CheckNoNodeNeeds(const KeyIds& retired, const KeyFile& file,
+                        const ClusterClientOptions& clusters, Clock* clock) {
+  const auto answers = AskAllNodes(clusters, clock);
+  KIWI_RETURN_IF_ERROR(answers.status().WithContext("cannot ask all nodes which keys they need"));
+  bool file_in_use = false;
+  for (const auto& [address, status] : *answers) {
+    file_in_use |= HasKeyNamed(file.ids(), status["encryption_key"].text);
+    for (const storage::KeyId id : retired) {
+      if (status["encryption_keys_needed"].text.find(KeyName(id)) == std::string::npos) continue;
+      return RefuseKeyEdit(
+          fmt::format("node {} still needs the key {}: run kiwi-ctl --node {} rotate-key",
+                      status["node_id"].text, KeyName(id), address));
+    }
+  }
+  if (file_in_use) return {};
+  return RefuseKeyEdit(
+      "no node of this cluster uses a key of this file: name one that does with --node");
+}
+
+// Returns an error unless the keys of `source` open it.
+Status CheckKeysOpen(const OfflineSource& source) {
+  if (!source.IsDirectory()) return OpenCheckpoint(source.path, source.keys).status();
+  if (IsBackupFolder(source.path)) return CheckBackupFolder(source.path, source.keys);
+  if (!archive::IsArchive(source.path)) return StoppedNode::Open(source).status();
+  KIWI_ASSIGN_OR_RETURN(const archive::Reader reader,
+                        archive::Reader::Open(source.path, source.keys));
+  for (const archive::Backup& backup : reader.manifest().backups)
+    KIWI_RETURN_IF_ERROR(reader.ReadHost(backup).status());
+  return reader.ForEachEntry(0, raft::kNoLimit, [](const raft::Entry&) { return Status(); });
+}
+
+Status CheckNoPathNeeds(const KeyIds& retired, const KeyFile& file,
+                        const std::vector<std::string>& paths) {
+  KeyIds rest = file.ids();
+  std::erase_if(rest,
+                [&retired](storage::KeyId id) { return std::ranges::count(retired, id) != 0; });
+  KIWI_ASSIGN_OR_RETURN(const auto keys, storage::Keyring::Parse(file.TextOf(rest)));
+  for (const std::string& path : paths) {
+    KIWI_RETURN_IF_ERROR(CheckKeysOpen({.path = path, .log_dir = {}, .keys = keys})
+                             .WithContext("the remaining keys do not open " + path));
+  }
+  return {};
+}
+
+}  // namespace
+
+Status CreateKeyFile(const KeyOptions& options) {
+  KIWI_ASSIGN_OR_RETURN(KeyFile file, KeyFile::Open(options.file));
+  if (file.ids().empty()) {
+    KIWI_ASSIGN_OR_RETURN(const std::string key, storage::DrawMasterKey());
+    KIWI_RETURN_IF_ERROR(file.PutFirst(key));
+  } else {
+    fmt::print("{} has keys already, and stays as it is\n", options.file);
+  }
+  return PrintKeys(file);
+}
+
+Status AddKeys(const KeyOptions& options) {
+  KIWI_ASSIGN_OR_RETURN(KeyFile file, OpenFilledKeyFile(options.file));
+  KIWI_ASSIGN_OR_RETURN(const std::string keys, KeysToAdd(options, file));
+  KIWI_RETURN_IF_ERROR(options.decrypt_only ? file.PutLast(keys) : file.PutFirst(keys));
+  return PrintKeys(file);
+}
+
+Status RetireKeys(const KeyOptions& options, const ClusterClientOptions& clusters, Clock* clock) {
+  KIWI_ASSIGN_OR_RETURN(KeyFile file, OpenFilledKeyFile(options.file));
+  KIWI_ASSIGN_OR_RETURN(const KeyIds retired, KeysToRetire(options, file));
+  if (!retired.empty()) {
+    KIWI_RETURN_IF_ERROR(CheckNoPathNeeds(retired, file, options.keep_for));
+    KIWI_RETURN_IF_ERROR(CheckNoNodeNeeds(retired, file, clusters, clock));
+    KIWI_RETURN_IF_ERROR(file.Retire(retired));
+  }
+  return PrintKeys(file);
+}
+
+Status ListKeyFile(const KeyOptions& options) {
+  KIWI_ASSIGN_OR_RETURN(const KeyFile file, OpenFilledKeyFile(options.file));
+  return PrintKeys(file);
+}
+
+}  // namespace kiwi::ctl

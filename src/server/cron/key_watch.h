@@ -1,0 +1,41 @@
+// Finds out whether the key source could start this node again, while the node still holds its keys and can rotate
+// away from them. It has a thread of its own, because a key command may hang.
+#pragma once
+
+#include <atomic>
+#include <string>
+#include <thread>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "request/apply/engine.h"
+
+namespace kiwi::server {
+
+// One thread calls Start and Stop. Any thread may call fault().
+class KeyWatch {
+ public:
+  // `engine` must outlive the watch.
+  explicit KeyWatch(request::Engine* engine) : engine_(*engine) {}
+  ~KeyWatch() { Stop(); }
+
+  // Does nothing on a node without a key source.
+  Status Start();
+  void Stop() KIWI_EXCLUDES(mu_);
+  // Returns the error with which a start would fail, or an empty string.
+  std::string fault() const KIWI_EXCLUDES(mu_);
+
+ private:
+  // Returns false once the watch is stopping.
+  bool AwaitNextCheck() KIWI_EXCLUDES(mu_);
+  void Check() KIWI_EXCLUDES(mu_);
+
+  request::Engine& engine_;
+  std::thread thread_;
+  std::atomic<bool> stopping_{false};  // Set under mu_.
+  mutable Mutex mu_;
+  CondVar stopped_;
+  std::string fault_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::server

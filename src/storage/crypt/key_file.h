@@ -1,0 +1,51 @@
+// Edits a key file (docs/decisions/078). No edit destroys a key: a retired one moves to a second file, which no
+// node reads. Each edit is atomic, is durable at return, and keeps the comments.
+#pragma once
+
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "base/status.h"
+#include "storage/crypt/keyring.h"
+#include "storage/fs/filesystem.h"
+
+namespace kiwi::storage {
+
+// Returns the text of a new random key.
+Result<std::string> DrawMasterKey();
+
+// Other editors wait while this object lives. The class is not thread-safe.
+class KeyFile {
+ public:
+  // A missing file has no keys. Returns kConfig if the file or that of the retired keys is unreadable or invalid.
+  static Result<KeyFile> Open(const std::string& path);
+
+  // Both return distinct ids, in the order of their file.
+  std::vector<KeyId> ids() const;
+  std::vector<KeyId> retired_ids() const;
+  // Returns the text of those keys whose ids are in `wanted`, in that order.
+  std::string TextOf(const std::vector<KeyId>& wanted) const;
+
+  // Puts the keys in the text `keys` first, even if the file has them already.
+  Status PutFirst(std::string_view keys);
+  // Appends those keys in the text `keys` that the file lacks.
+  Status PutLast(std::string_view keys);
+  // Moves these keys to the file of the retired ones. The caller must have made sure that nobody needs them.
+  Status Retire(const std::vector<KeyId>& retired);
+
+ private:
+  explicit KeyFile(std::string path) : path_(std::move(path)) {}
+  Result<std::string> Read(std::string_view suffix) const;
+  Status Store(std::string_view suffix, std::string text, std::string* stored);
+
+  std::string path_;  // Without symbolic links.
+  std::unique_ptr<Descriptor> lock_ = std::make_unique<Descriptor>();
+  // ListKeys accepts both texts.
+  std::string text_;
+  std::string retired_text_;
+};
+
+}  // namespace kiwi::storage
