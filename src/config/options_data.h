@@ -168,8 +168,8 @@ inline constexpr OptionSpec kStorageOptions[] = {
     Text("backup-dir", "", kOwn, "Folder for the files of RAFT.BACKUP; empty: backups under dir."),
     Text("encryption-key-file", "", kOwn,
          "File with the master keys that encrypt the log, checkpoints and backups, one on each "
-         "line (openssl rand -hex 32). The first encrypts, and all decrypt. The line none stands "
-         "for unencrypted data. The server reads it at start and for kiwi-ctl rotate-key."),
+         "line (kiwi-ctl key create). The first encrypts, and all decrypt. The line none stands "
+         "for unencrypted data. kiwi-ctl rotate-key makes the server use a changed file."),
     Text("encryption-key-command", "", kOwn | kSecret,
          "Shell command that prints the master keys instead, for example from a key management "
          "service. CONFIG GET never shows it."),
