@@ -199,6 +199,10 @@ crash: configure-tests ## kill -9 under load and during snapshots (BACKEND=lmdb 
 	@$(NINJA) build kiwi-server $(if $(BACKEND),kiwi-server-$(BACKEND))
 	@$(SOAK) tests/integration/durability -k "$(if $(BACKEND),example_backend and $(BACKEND),not example_backend and not whole_table)"
 
+power: test-deps programs ## cut the power in every scenario, on a strict disk, ext4 and XFS (as root; CUTS=2000 SEED=7 TLS=1 ARGS="-k steady")
+	@deps/install.sh power
+	@$(PYTEST) --soak --fail-on-skip $(if $(SEED),--seed=$(SEED)) $(if $(CUTS),--cuts=$(CUTS)) tests/power
+
 damage: configure-tests ## damage each kind of file in each way, on members and on a single node
 	@$(NINJA) build kiwi-server
 	@$(SOAK) tests/integration/durability/repair_test.py

@@ -297,9 +297,9 @@ class Server:
 class ConfiguredServer(Server):
     """A server that reads the configuration file `file`, which begins with the content `text`."""
 
-    def __init__(self, text, args=None):
-        super().__init__(args)
-        self.file = self.folder.with_name(self.folder.name + ".conf")
+    def __init__(self, text, args=None, *, folder=None, file=None):
+        super().__init__(args, folder=folder)
+        self.file = file or self.folder.with_name(self.folder.name + ".conf")
         self.file.write_text(text)
 
     def command_line(self):

@@ -1,0 +1,1 @@
+"""Power cuts below an unmodified server. See README.md."""

@@ -1,0 +1,142 @@
+"""Cuts the power in each scenario, and fills real file systems. See README.md."""
+import contextlib
+import errno
+import itertools
+import math
+import os
+import shutil
+
+import pytest
+
+from power import mounts
+from power.load import LostWrites
+from power.machine import IMAGES, STRICT, Machine, kill_servers
+from power.plugin import PROPERTY
+from power.scenarios import SCENARIOS, Steady, Valkey, await_reply
+from power.states import MODELS
+from testing.keys import new_key, write_keys
+from testing.server import LOG_ENGINES, REPORT_UNKNOWN, Server, Supervisor
+
+DISKS = (STRICT, *IMAGES)
+# The strict disk allows more states than any real file system, so it gets half of the cuts.
+WEIGHTS = {STRICT: len(IMAGES), **dict.fromkeys(IMAGES, 1)}
+
+
+@pytest.fixture
+def scratch(tmp_path):
+    """A folder in memory."""
+    mounts.enter_private_namespace()
+    (tmp_path / "scratch").mkdir()
+    with mounts.memory_at(tmp_path / "scratch"):
+        yield tmp_path / "scratch"
+
+
+@pytest.fixture
+def machine(tmp_path, scratch, disk, chance):
+    return Machine(tmp_path, scratch, disk, chance)
+
+
+@pytest.fixture
+def cuts(request, disk):
+    """This test's share of --cuts."""
+    weights = [WEIGHTS[item.callspec.params["disk"]] for item in request.session.items if "cuts" in item.fixturenames]
+    return math.ceil(request.config.option.cuts * WEIGHTS[disk] / sum(weights))
+
+
+def play(machine, kind, args, cuts, models=MODELS):
+    with machine.recording() as trace:
+        scenario = kind(machine, args)
+        scenario.record()
+    machine.cut_power(trace, scenario.check, cuts, models)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("disk", DISKS)
+@pytest.mark.parametrize("encryption", ["plain", "encrypted"])
+@pytest.mark.parametrize("engine", LOG_ENGINES)
+@pytest.mark.parametrize("kind", SCENARIOS, ids=lambda kind: kind.__name__.lower())
+def test_scenario(machine, kind, engine, encryption, disk, cuts, monkeypatch, request):
+    if encryption == "encrypted":
+        Supervisor.current.key_file = write_keys(machine.scratch / "shared.keys", new_key())
+        monkeypatch.setenv("KIWI_KEY_FILE", str(Supervisor.current.key_file))
+    before = sum(os.times()[:4])
+    try:
+        play(machine, kind, {"storage.backend": engine}, cuts)
+    finally:
+        request.node.user_properties.append((PROPERTY, {"labels": [kind.__name__.lower(), engine, encryption, disk],
+                                                        "cuts": dict(machine.cuts),
+                                                        "seconds": sum(os.times()[:4]) - before}))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("disk", [STRICT])
+@pytest.mark.parametrize("engine", LOG_ENGINES)
+def test_power_cuts_lose_no_acknowledged_write(machine, engine):
+    play(machine, Steady, {"storage.backend": engine}, 8)
+
+
+@pytest.mark.parametrize("disk, engine", [
+    pytest.param(STRICT, "segments", marks=pytest.mark.slow, id="short"),
+    *(pytest.param(*case, marks=pytest.mark.soak) for case in itertools.product(DISKS, LOG_ENGINES))])
+def test_control_kiwi_loses_writes_without_syncs(machine, engine):
+    with pytest.raises(LostWrites):
+        play(machine, Steady, {"storage.backend": engine, "raft.fsync": "no"}, 20, ["synced"])
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("disk", DISKS)
+def test_control_valkey_loses_writes_with_a_sync_each_second(machine):
+    with pytest.raises(LostWrites):
+        play(machine, Valkey, {"appendfsync": "everysec"}, 20, ["synced"])
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("disk", DISKS)
+def test_control_valkey_loses_nothing_with_a_sync_for_each_write(machine):
+    """Valkey refuses a file with torn writes, so the models keep no unsynced data."""
+    play(machine, Valkey, {"appendfsync": "always"}, 10, ["synced", "names"])
+
+
+def fill(path, leave):
+    """Lets a file take all space of its file system, except for about `leave` bytes."""
+    with open(path, "ab") as file:
+        for size in 1 << 20, 4096:
+            try:
+                while not leave or shutil.disk_usage(path).free > leave:
+                    os.posix_fallocate(file.fileno(), path.stat().st_size, size)
+            except OSError as error:
+                if error.errno != errno.ENOSPC:
+                    raise
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("leave", [pytest.param(0, id="by_other_files"), pytest.param(24 << 20, id="by_own_data")])
+@pytest.mark.parametrize("file_system", IMAGES)
+@pytest.mark.parametrize("engine", LOG_ENGINES)
+def test_a_node_restarts_on_a_full_file_system(tmp_path, scratch, engine, file_system, leave, chance):
+    root = tmp_path / "disk"
+    root.mkdir()
+    mounts.format_image(scratch / "image", file_system)
+    with mounts.image_at(root, scratch / "image", file_system), contextlib.ExitStack() as stack:
+        stack.callback(kill_servers)
+        node = Server({"storage.backend": engine} | REPORT_UNKNOWN, folder=root / "data").start()
+        values = []
+        while node.command("SET", len(values), value := chance.randbytes(100_000)) == "OK":
+            values.append(value)
+            if len(values) == 50:
+                fill(root / "filler", leave)
+        assert len(values) >= 50
+
+        def check_values():
+            assert await_reply(node, "MGET", *range(len(values))) == values, "acknowledged writes are lost"
+
+        check_values()
+        for end in node.kill, node.stop, node.stop:
+            end()
+            node.start()
+            check_values()
+        (root / "filler").unlink()
+        await_reply(node, "SET", "again", 1)
+        node.kill()
+        node.start()
+        check_values()
