@@ -1,7 +1,7 @@
 """Kills a server at random moments under pipelined writes, including during recovery and checkpoints.
 
 After each restart, every acknowledged write must be there. Writes in flight may be missing, but none may be torn or out
-of order (testing/load.py). A power cut is a kill that also discards all data that were not synced.
+of order (testing/load.py). tests/power also takes the page cache away.
 """
 import random
 import re
@@ -10,10 +10,9 @@ import time
 import pytest
 
 from testing import paths
-from testing.keys import rotating_keys
-from testing.load import Torn, Writer
+from testing.load import Writer
 from testing.resp import ok
-from testing.server import FAULTS, LOG_ENGINES, ServerFailure, Supervisor
+from testing.server import LOG_ENGINES
 from testing.wait import join_all
 
 LONG_RUNS = [pytest.param(engine, 50 if engine == "segments" else 10, marks=pytest.mark.soak) for engine in LOG_ENGINES]
@@ -21,13 +20,8 @@ EXAMPLE_ENGINES = [name for path in sorted(paths.ROOT.glob("examples/*/CMakeList
                    for name in re.findall(r"kiwi_storage_example\((\w+)", path.read_text())]
 
 
-def one_life(server, writers, chance, lie_about):
+def one_life(server, writers, chance):
     """Runs the writers against the server until it is killed."""
-    if lie_about:
-        with server.client() as client:
-            for fault in (("paths", lie_about), ("lie-all-syncs", 1)):
-                reply = client.command("FAULT.DISK", *fault)
-                assert reply == "OK", reply
     for writer in writers:
         writer.start()
     until = time.monotonic() + chance.uniform(0.05, 1.2)
@@ -39,27 +33,22 @@ def one_life(server, writers, chance, lie_about):
     join_all(writers, 30)
 
 
-def restart(server, chance, may_refuse):
-    """Starts the server again, sometimes after a kill in recovery. `may_refuse` turns a refusal into Torn."""
-    if chance.random() < 0.25 and not may_refuse:
+def restart(server, chance):
+    """Starts the server again, sometimes after a kill in recovery."""
+    if chance.random() < 0.25:
         server.start(wait=False)
         time.sleep(chance.uniform(0.0, 0.15))
         server.kill()
-    try:
-        server.start()
-    except ServerFailure as failure:
-        if may_refuse:
-            server.expect_exit(1)
-        raise Torn("the server refuses its data") from failure
+    server.start()
 
 
-def crash_repeatedly(server, kills, seed, lie_about=None):
-    """Raises Torn if data are lost. Syncs of files whose name contains `lie_about` do nothing."""
+def crash_repeatedly(server, kills, seed):
+    """Raises Torn if data are lost."""
     chance = random.Random(seed)
     writers = [Writer(f"w{i}", server, depth=32, seed=seed) for i in range(4)]
     for kill in range(1, kills + 1):
-        one_life(server, writers, chance, lie_about)
-        restart(server, chance, may_refuse=bool(lie_about))
+        one_life(server, writers, chance)
+        restart(server, chance)
         with server.client() as client:
             for writer in writers:
                 writer.check(client)
@@ -78,25 +67,6 @@ def options(engine):
 @pytest.mark.parametrize("engine, kills", [("segments", 5), *LONG_RUNS])
 def test_kills_lose_no_acknowledged_write(start_node, engine, kills, seed):
     crash_repeatedly(start_node(options(engine)), kills, seed)
-
-
-@pytest.mark.parametrize("engine, kills", [*((engine, 4) for engine in LOG_ENGINES), *LONG_RUNS])
-def test_power_cuts_lose_no_acknowledged_write(start_node, engine, kills, seed):
-    crash_repeatedly(start_node(options(engine) | FAULTS), kills, seed)
-
-
-def test_power_cuts_during_key_rotations_lose_no_acknowledged_write(start_node, monkeypatch, seed):
-    with rotating_keys(Supervisor.current, monkeypatch):
-        crash_repeatedly(start_node(FAULTS), 3, seed)
-
-
-@pytest.mark.parametrize("engine, files", [("segments", ".segment"), ("rocksdb", ".log"), ("leveldb", ".log"),
-                                           pytest.param("segments", ".segment", marks=pytest.mark.soak, id="soak")])
-def test_omitted_syncs_are_noticed(start_node, engine, files, seed):
-    """The tests above prove something only if they fail for a log that is never synced."""
-    node = start_node(options(engine) | FAULTS)
-    with pytest.raises(Torn):
-        crash_repeatedly(node, 10, seed, lie_about=files)
 
 
 @pytest.mark.parametrize("kills", [5, pytest.param(80, marks=pytest.mark.soak)])
