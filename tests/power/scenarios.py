@@ -578,7 +578,7 @@ class Deposed(ThreeNodes):
     def record(self):
         old, *others = self.nodes
         old.args["raft.fsync"] = "no"
-        self.form()
+        self.cluster.start()  # A later change of the members' records would sync the log.
         wait_until("the node leads", lambda: self.cluster.leader().ask("RAFT.TRANSFER_LEADER", old.id) and old.leads())
         self.load.run(10, *others)
         with contextlib.ExitStack() as stack:
