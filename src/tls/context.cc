@@ -123,19 +123,51 @@ Status UseDhParameters(SSL_CTX* context, const std::string& path) {
   return Unusable("the DH parameters " + path);
 }
 
+using ChainCheck = std::unique_ptr<X509_STORE_CTX, decltype(&X509_STORE_CTX_free)>;
+
+// Prepares the verification of the context's own certificate. Returns null after an error.
+ChainCheck CheckOfOwn(SSL_CTX* context) {
+  ChainCheck check(X509_STORE_CTX_new(), X509_STORE_CTX_free);
+  if (check && X509_STORE_CTX_init(check.get(), SSL_CTX_get_cert_store(context),
+                                   SSL_CTX_get0_certificate(context), ChainOf(context)) != 1) {
+    check.reset();
+  }
+  return check;
+}
+
 // Verifies the context's own certificate as a peer would.
 Status VerifyOwn(SSL_CTX* context, int purpose, const KeyPair& pair) {
-  const std::unique_ptr<X509_STORE_CTX, decltype(&X509_STORE_CTX_free)> check(X509_STORE_CTX_new(),
-                                                                              X509_STORE_CTX_free);
+  const ChainCheck check = CheckOfOwn(context);
   const std::string what = "the certificate " + pair.cert_file + " between nodes";
-  if (!check || X509_STORE_CTX_init(check.get(), SSL_CTX_get_cert_store(context),
-                                    SSL_CTX_get0_certificate(context), ChainOf(context)) != 1) {
-    return Unusable(what);
-  }
+  if (!check) return Unusable(what);
   X509_STORE_CTX_set_purpose(check.get(), purpose);
   if (X509_verify_cert(check.get()) == 1) return {};
   ERR_clear_error();
   return Unusable(what, X509_verify_cert_error_string(X509_STORE_CTX_get_error(check.get())));
+}
+
+bool IsInChain(SSL_CTX* context, const X509* certificate) {
+  STACK_OF(X509)* const chain = ChainOf(context);
+  for (int i = 0; i < sk_X509_num(chain); ++i) {
+    if (X509_cmp(sk_X509_value(chain, i), certificate) == 0) return true;
+  }
+  return false;
+}
+
+// Appends the intermediate certificates that the authorities have and the certificate's file lacks.
+// The chain need not reach a root, because only the peer has to trust one.
+Status CompleteChain(SSL_CTX* context, const KeyPair& pair) {
+  const std::string what = "the chain of the certificate " + pair.cert_file;
+  const ChainCheck check = CheckOfOwn(context);
+  if (!check) return Unusable(what);
+  if (X509_verify_cert(check.get()) != 1) ERR_clear_error();
+  STACK_OF(X509)* const found = X509_STORE_CTX_get0_chain(check.get());
+  for (int i = 1; i < sk_X509_num(found); ++i) {
+    X509* const issuer = sk_X509_value(found, i);
+    if (X509_self_signed(issuer, 0) == 1 || IsInChain(context, issuer)) continue;
+    if (SSL_CTX_add1_chain_cert(context, issuer) != 1) return Unusable(what);
+  }
+  return {};
 }
 
 Result<SharedSslContext> NewContext(const ContextOptions& options, const KeyPair& pair) {
@@ -143,7 +175,7 @@ Result<SharedSslContext> NewContext(const ContextOptions& options, const KeyPair
   SSL_CTX* const context = shared.get();
   if (context == nullptr) return Unusable("OpenSSL");
   SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_COMPRESSION);
-  // An idle connection keeps no buffers. The chain is sent as the file has it, not built each time.
+  // An idle connection keeps no buffers. The chain is built once, not for each handshake.
   SSL_CTX_set_mode(context, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_NO_AUTO_CHAIN);
   KIWI_RETURN_IF_ERROR(UseProtocols(context, options.protocols));
   if (!options.ciphers.empty() && SSL_CTX_set_cipher_list(context, options.ciphers.c_str()) != 1) {
@@ -159,11 +191,12 @@ Result<SharedSslContext> NewContext(const ContextOptions& options, const KeyPair
     return Unusable("the CA certificates " + options.ca_cert_file);
   }
   const char* const folder = OrNull(options.ca_cert_dir);
-  if (folder == nullptr) return shared;
-  if (struct stat found{}; stat(folder, &found) != 0 || !S_ISDIR(found.st_mode) ||
-                           SSL_CTX_load_verify_dir(context, folder) != 1) {
+  struct stat found{};
+  if (folder != nullptr && (stat(folder, &found) != 0 || !S_ISDIR(found.st_mode) ||
+                            SSL_CTX_load_verify_dir(context, folder) != 1)) {
     return Unusable("the CA certificates in " + options.ca_cert_dir, "it is not a folder");
   }
+  if (!pair.cert_file.empty()) KIWI_RETURN_IF_ERROR(CompleteChain(context, pair));
   return shared;
 }
 
