@@ -2,6 +2,8 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include <algorithm>
+
 #include "base/log.h"
 #include "base/text.h"
 #include "config/members.h"
@@ -148,19 +150,27 @@ bool PortsCollide(std::span<const Value> values) {
   return IsWildcardAddress(raft);
 }
 
-// Whoever reaches the raft port of a cluster without a secret can speak as one of its nodes.
+// Whoever knows a secret can speak as a node, and one recorded handshake allows guessing it offline.
 std::optional<Conflict> FindSecretConflict(std::span<const Value> values) {
-  const bool given = !values[kSecretWords].words.empty();
-  if (given || values[kRaftPort].number == 0 || values[kInsecure].number != 0 ||
+  constexpr size_t kSecretBytesMin = 32;
+  if (values[kRaftPort].number == 0 || values[kInsecure].number != 0 ||
       IsLoopbackAddress(values[kRaftBind].text)) {
     return std::nullopt;
   }
-  return Conflict{kRaftBind,
-                  "other machines can reach this address, but no raft.secret protects the cluster",
-                  "a raft.secret or raft.secret-file, the same on all nodes; an address that "
-                  "only this machine can reach (127.0.0.1); or raft.insecure yes, if every "
-                  "machine that can connect may read and change all data",
-                  kRaftPort};
+  const std::vector<std::string>& secrets = values[kSecretWords].words;
+  const auto is_weak = [](const std::string& secret) { return secret.size() < kSecretBytesMin; };
+  if (!secrets.empty() && std::ranges::none_of(secrets, is_weak)) return std::nullopt;
+  return Conflict{
+      kRaftBind,
+      fmt::format("other machines can reach this address, but {}",
+                  secrets.empty() ? "no raft.secret protects the cluster"
+                                  : "a raft.secret is so short that it can be guessed"),
+      fmt::format("a raft.secret or raft.secret-file of at least {} characters (openssl rand -hex "
+                  "32), the same on all nodes; an address that only this machine can reach "
+                  "(127.0.0.1); or raft.insecure yes, if every machine that can connect may read "
+                  "and change all data",
+                  kSecretBytesMin),
+      kRaftPort};
 }
 
 std::optional<Conflict> FindElectionConflict(std::span<const Value> values) {

@@ -55,12 +55,13 @@ inline constexpr OptionSpec kRaftOptions[] = {
     Int("port", "0", 0, 65535, kOwn,
         "TCP port for the other nodes of the cluster; 0: this node stays alone."),
     Of(OptionType::kWords, "secret", "", kOwn | kSecret,
-       "Shared secret by which the nodes of a cluster recognise each other. Use the same long "
-       "value on all nodes (openssl rand -hex 32). It is never sent, and CONFIG GET never shows "
+       "Shared secret by which the nodes of a cluster recognise each other. Use the same random "
+       "value on all nodes (openssl rand -hex 32); it needs 32 characters if other machines can "
+       "reach raft.bind. It is never sent, and CONFIG GET never shows "
        "it. To change it node by node, list several: all are accepted, and the first one is used."),
     Bool("insecure", "no", kOwn,
-         "yes: allow raft.bind to be reachable from other machines without a secret. Anyone who "
-         "reaches it can read and change all data."),
+         "yes: allow raft.bind to be reachable from other machines without a secret, or with a "
+         "short one. Anyone who reaches it may then read and change all data."),
     Text("initial-members", "", kOwn,
          "Members of a new cluster, including this node: 1@host:port,2@host:port,… with the "
          "raft.port of each. List the same nodes in every member's file; the addresses may differ "

@@ -16,8 +16,11 @@ using ::testing::StartsWith;
 
 constexpr std::string_view kThree = "1@10.0.0.1:1,2@b.example:2,3@[fd00::3]:3";
 
+constexpr const char* kStrongSecret = "0123456789abcdef0123456789abcdef";
+
 // Of a file in which raft.port stands in line 2 and `line` in line 3.
-std::string MembersRefusal(std::string_view line, const Override& option = {"raft.secret", {"s"}}) {
+std::string MembersRefusal(std::string_view line,
+                           const Override& option = {"raft.secret", {kStrongSecret}}) {
   const auto config = Config::Parse("[raft]\nport = 7000\n" + std::string(line) + "\n", "k.conf",
                                     std::span(&option, 1));
   return config.ok() ? "" : std::string(config.status().message());
@@ -94,7 +97,11 @@ TEST(Members, OtherMachinesReachNoRaftPortWithoutASecret) {
   EXPECT_NE(MembersRefusal("bind = 10.0.0.1\nsecret =", none), "") << "an empty one is none";
   EXPECT_EQ(MembersRefusal("bind = 127.8.0.1", none), "");
   EXPECT_EQ(MembersRefusal("bind = ::1", none), "");
-  EXPECT_EQ(MembersRefusal("bind = 10.0.0.1\nsecret = s", none), "");
+  const std::string strong = "bind = 10.0.0.1\nsecret = " + std::string(kStrongSecret);
+  EXPECT_EQ(MembersRefusal(strong, none), "");
+  EXPECT_THAT(MembersRefusal(strong.substr(0, strong.size() - 1), none), HasSubstr("guessed"));
+  EXPECT_THAT(MembersRefusal(strong + " old", none), HasSubstr("guessed"));
+  EXPECT_EQ(MembersRefusal("bind = 127.0.0.1\nsecret = s", none), "");
   EXPECT_EQ(MembersRefusal("bind = 10.0.0.1\ninsecure = yes", none), "");
   EXPECT_EQ(MembersRefusal("bind = 10.0.0.1\nport = 0", none).find("other machines"),
             std::string::npos);

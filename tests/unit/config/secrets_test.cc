@@ -49,12 +49,13 @@ TEST_F(Secrets, EachHasAFileOption) {
 }
 
 TEST_F(Secrets, ComeFromFiles) {
-  const auto config =
-      Load("[network]\nrequirepass-file = " + Write("one", " two \"words\r\n") +
-           "\n[raft]\nbind = 10.0.0.1\nport = 1\nsecret-file = " + Write("many", "a b\nc\n"))
-          .value();
+  const std::string a(32, 'a'), b(32, 'b'), c(32, 'c');
+  const auto config = Load("[network]\nrequirepass-file = " + Write("one", " two \"words\r\n") +
+                           "\n[raft]\nbind = 10.0.0.1\nport = 1\nsecret-file = " +
+                           Write("many", a + " " + b + "\n" + c + "\n"))
+                          .value();
   EXPECT_EQ(config->Get<"requirepass">(), " two \"words");
-  EXPECT_THAT(config->Get<"raft.secret">(), ElementsAre("a", "b", "c"));
+  EXPECT_THAT(config->Get<"raft.secret">(), ElementsAre(a, b, c));
 }
 
 TEST_F(Secrets, EnvironmentRanksBetweenFileAndCommandLine) {
@@ -85,7 +86,7 @@ TEST_F(Secrets, RefusalsDoNotRepeatThem) {
 }
 
 TEST_F(Secrets, RewriteDoesNotCopyThem) {
-  setenv("KIWI_RAFT_SECRET", "hush", 1);
+  setenv("KIWI_RAFT_SECRET", "hush-hush-hush-hush-hush-hush-hush", 1);
   const std::string text = "[raft]\nbind = 10.0.0.1\nport = 1\nsecret = stale\n[network]\n" +
                            ("requirepass-file = " + Write("one", "hush") + "\n");
   const auto config = Load(text).value();

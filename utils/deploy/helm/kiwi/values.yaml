@@ -18,8 +18,8 @@ config: {}
 # Further arguments of the server.
 extraArgs: []
 
-# A Secret with the keys password, raft-secret, cluster-name and metrics-token. Empty: the chart creates one with
-# random values.
+# A Secret with the keys password, raft-secret, cluster-name and metrics-token; raft-secret needs 32 characters.
+# Empty: the chart creates one with random values.
 existingSecret: ""
 
 users:
