@@ -13,7 +13,9 @@ namespace {
 
 using AuditLine = nlohmann::ordered_json;
 
-constexpr size_t kAuditNamesMax = 16;
+constexpr size_t kAuditKeysMax = 16;
+// The names of all options fit in here, and a line still fits into the smallest queue.
+constexpr size_t kAuditNamesBytesMax = 16 << 10;
 constexpr size_t kAuditNameBytesMax = 256;
 
 // These arguments name what a command acts on. All other arguments may be values or secrets.
@@ -51,8 +53,12 @@ void AddAuditNames(const commands::Command& command, commands::Args args, AuditC
   const auto* const row = std::ranges::find(kNamingArgs, command.full_name, &NamingArgs::command);
   if (row == std::end(kNamingArgs)) return;
   const size_t step = row->step != 0 ? row->step : args.size();
-  for (size_t i = row->first; i < args.size() && call->names.size() < kAuditNamesMax; i += step)
-    call->names.push_back(AuditText(args[i]));
+  size_t bytes = 0;
+  for (size_t i = row->first; i < args.size(); i += step) {
+    ++call->name_count;
+    if (bytes >= kAuditNamesBytesMax) continue;
+    bytes += call->names.emplace_back(AuditText(args[i])).size() + 3;  // Two quotes and a comma.
+  }
 }
 
 void AddAuditKeys(const commands::Command& command, commands::Args args, AuditCall* call) {
@@ -62,7 +68,7 @@ void AddAuditKeys(const commands::Command& command, commands::Args args, AuditCa
     return;
   }
   call->key_count = positions.size();
-  positions.resize(std::min(positions.size(), kAuditNamesMax));
+  positions.resize(std::min(positions.size(), kAuditKeysMax));
   for (const int i : positions) call->keys.push_back(AuditText(args[static_cast<size_t>(i)]));
 }
 
@@ -156,6 +162,7 @@ void AuditLog::AddCall(const AuditClient& client, const AuditCall& call) {
   if (!call.keys.empty()) line["keys"] = call.keys;
   if (call.key_count > call.keys.size()) line["key_count"] = call.key_count;
   if (!call.names.empty()) line["names"] = call.names;
+  if (call.name_count > call.names.size()) line["name_count"] = call.name_count;
   line["result"] = kResults[static_cast<size_t>(call.result)];
   if (!call.error.empty()) line["error"] = call.error;
   if (call.denied != DeniedKind::kNothing) line["reason"] = DeniedReason(call.denied);
@@ -166,10 +173,11 @@ void AuditLog::AddCall(const AuditClient& client, const AuditCall& call) {
   file_->Add(EndAuditLine(line), client.user ? of_user : AuditClass::kStranger);
 }
 
-void AuditLog::AddLogin(const AuditClient& client, bool accepted) {
+void AuditLog::AddLogin(const AuditClient& client, bool accepted, LoginMethod method) {
   if (!enabled()) return;
   AuditLine line = BeginAuditLine(*clock_, options_.node_id, "login");
   AddAuditClient(client, line);
+  if (method == LoginMethod::kCertificate) line["method"] = "certificate";
   line["result"] = accepted ? "ok" : "denied";
   // The Sentinel port may have no password.
   const bool stranger = !accepted || client.sentinel_port;

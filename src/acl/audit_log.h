@@ -33,6 +33,9 @@ struct AuditClient {
   bool sentinel_port = false;
 };
 
+// kNone is the implicit login as the default user.
+enum class LoginMethod : uint8_t { kNone, kPassword, kCertificate };
+
 enum class AuditResult : uint8_t {
   kOk,
   kError,    // The command has run, and its reply is an error.
@@ -49,6 +52,7 @@ struct AuditCall {
   DeniedKind denied = DeniedKind::kNothing;
   size_t key_count = 0;
   std::vector<std::string> keys;
+  size_t name_count = 0;
   std::vector<std::string> names;  // The call acts on these users, options, nodes or channels.
   int db = 0;
   std::string_view context;  // This is "multi", "script", "once" or empty.
@@ -78,7 +82,8 @@ class AuditLog {
   // These methods do nothing if the log is off.
   void AddCall(const AuditClient& client, const AuditCall& call);
   // `client.user` is the user that was asked for. Leave out an unknown name, which may be a password.
-  void AddLogin(const AuditClient& client, bool accepted);
+  void AddLogin(const AuditClient& client, bool accepted,
+                LoginMethod method = LoginMethod::kPassword);
   void AddRevocation(const AuditClient& client);
   // Records that this node has skipped a voided record.
   void AddVoid(std::string_view position, std::string_view command);

@@ -55,6 +55,8 @@ std::string_view DeniedReason(DeniedKind kind) {
       return "channel";
     case DeniedKind::kAuth:
       return "auth";
+    case DeniedKind::kCertificate:
+      return "tls-cert";
     default:
       return "command";
   }

@@ -17,7 +17,15 @@
 namespace kiwi::acl {
 
 // In Redis's order: of several selectors that refuse, the highest reason counts.
-enum class DeniedKind : uint8_t { kNothing, kDatabase, kCommand, kKey, kChannel, kAuth };
+enum class DeniedKind : uint8_t {
+  kNothing,
+  kDatabase,
+  kCommand,
+  kKey,
+  kChannel,
+  kAuth,
+  kCertificate
+};
 
 struct Denied {
   DeniedKind kind = DeniedKind::kNothing;

@@ -246,8 +246,6 @@ inline constexpr OptionSpec kCompatOptions[] = {
     Text("rdma-bind", "", kMutable | kNoEffect, "See rdma-port."),
     Int("rdma-rx-size", "1048576", 0, kNoLimit, kNoEffect, "See rdma-port."),
     Int("rdma-completion-vector", "-1", -1, kNoLimit, kNoEffect, "See rdma-port."),
-    Enum("tls-auth-clients-user", "off", "off", kMutable | kNoEffect,
-         "A certificate does not log a user in."),
     Int("tls-auto-reload-interval", "0", 0, kIntMax, kMutable | kNoEffect,
         "Certificates are loaded again whenever they change."),
     Enum("gopher-enabled", "no", "no", kMutable | kNoEffect, "Kiwi does not speak Gopher."),

@@ -28,6 +28,9 @@ inline constexpr OptionSpec kTlsOptions[] = {
     Enum("tls-auth-clients", "yes", "yes|no|optional", kMutable,
          "Whether clients must show a certificate. optional: a certificate must be valid if it is "
          "shown. Other nodes must always show one."),
+    Enum("tls-auth-clients-user", "off", "off|CN|URI", kMutable,
+         "Log a client in as the user that its certificate names: by its common name, or by the "
+         "first URI among its alternative names that is an enabled user."),
     Bool("tls-cluster", "no", kMutable,
          "Use TLS between the nodes of the cluster, and for MIGRATE."),
     Bool("tls-replication", "no", kMutable,

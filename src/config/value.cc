@@ -89,7 +89,10 @@ Result<Value> ParseChoices(const OptionSpec& row, std::span<const std::string> w
   Value value;
   bool fits = !words.empty();
   for (const std::string& word : words) {
-    const auto found = std::find(choices.begin(), choices.end(), AsciiLower(word));
+    const auto found =
+        std::ranges::find_if(choices, [lower = AsciiLower(word)](std::string_view choice) {
+          return AsciiLower(choice) == lower;
+        });
     fits &= found != choices.end();
     if (!fits) break;
     value.number = found - choices.begin();

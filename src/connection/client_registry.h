@@ -18,6 +18,7 @@
 
 #include "base/function_ref.h"
 #include "base/mutex.h"
+#include "base/strangers.h"
 #include "commands/views/client_info.h"
 #include "commands/views/pubsub_view.h"
 
@@ -32,6 +33,9 @@ struct ClientEndpoint {
   bool unix_socket = false;
   bool tls = false;
   int64_t created_ms = 0;  // by the caller's clock, as all times here
+  PeerSource source = 0;
+  // The users that the client's certificate names (tls-auth-clients-user).
+  std::vector<std::string> certificate_users = {};
 };
 
 class ClientRecord {

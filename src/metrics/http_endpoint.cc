@@ -7,12 +7,15 @@
 
 #include <algorithm>
 #include <cerrno>
+#include <chrono>
 #include <cstring>
-#include <deque>
+#include <map>
 #include <optional>
+#include <thread>
 #include <utility>
 
 #include "base/mutex.h"
+#include "base/thread.h"
 
 namespace kiwi::metrics {
 namespace {
@@ -110,85 +113,158 @@ Status CheckBind(const HttpOptions& options) {
 }
 
 struct HttpEndpoint::Impl {
+  struct Client {
+    MHD_Connection* connection = nullptr;
+    int fd = -1;
+    PeerSource source = 0;
+    std::shared_ptr<const GatewayClient> gateway;
+    std::optional<bool> authorized;  // Set once the request's credentials were checked.
+    int64_t resume_ms = 0;           // 0 unless the connection is suspended.
+    bool evicted = false;
+
+    Evictable AsEvictable() const {
+      if (authorized.value_or(false)) return {source, Evictable::Stage::kLoggedIn};
+      return {source, gateway != nullptr ? gateway->stage.load() : Evictable::StageOf(fd)};
+    }
+  };
+
   Impl(HttpOptions o, std::vector<Route> r, Clock* c)
       : options(std::move(o)),
         routes(std::move(r)),
         clock(c),
         credentials(options.credentials),
         tools(options.requests_per_second),
-        browsers(options.requests_per_second),
-        strangers(options.requests_per_second) {}
+        browsers(options.requests_per_second) {}
 
   static MHD_Result OnRequest(void* self, MHD_Connection* connection, const char* path,
                               const char* method, const char* version, const char* upload,
                               size_t* upload_bytes, void** request);
   static void OnConnection(void* self, MHD_Connection* connection, void** context,
                            MHD_ConnectionNotificationCode what);
-  HttpAnswer AnswerTo(std::string_view method, std::string_view path,
-                      std::string_view authorization) KIWI_EXCLUDES(mu);
-  int Admit(Audience audience, std::string_view authorization) KIWI_EXCLUDES(mu);
+  void MakeRoom() KIWI_REQUIRES(mu);
+  // Returns nullopt if the connection was suspended. Its request comes again when it is resumed.
+  std::optional<HttpAnswer> AnswerTo(MHD_Connection* connection, std::string_view method,
+                                     std::string_view path) KIWI_EXCLUDES(mu);
+  std::optional<int> Admit(MHD_Connection* connection, Audience audience) KIWI_EXCLUDES(mu);
+  void ResumeUntilStopped() KIWI_EXCLUDES(mu);
+  int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }
 
   const HttpOptions options;
   const std::vector<Route> routes;
   Clock* const clock;
   MHD_Daemon* daemon = nullptr;
-  std::deque<MHD_Connection*> connections;  // of the endpoint's thread; the oldest first
+  std::thread resumer;  // libmicrohttpd has no timers.
+  LoginThrottle logins;
 
   Mutex mu;
+  CondVar resumer_needed;
+  bool stopping KIWI_GUARDED_BY(mu) = false;
+  std::vector<Client> clients KIWI_GUARDED_BY(mu);  // The oldest comes first.
+  // The arguments of AddClient, until libmicrohttpd reports the connection.
+  std::map<int, std::shared_ptr<const GatewayClient>> added KIWI_GUARDED_BY(mu);
   Credentials credentials KIWI_GUARDED_BY(mu);
   RateLimit tools KIWI_GUARDED_BY(mu);
   RateLimit browsers KIWI_GUARDED_BY(mu);
-  RateLimit strangers KIWI_GUARDED_BY(mu);
   HttpStats stats KIWI_GUARDED_BY(mu);
 };
 
 void HttpEndpoint::Impl::OnConnection(void* self, MHD_Connection* connection, void**,
                                       MHD_ConnectionNotificationCode what) {
   Impl& impl = *static_cast<Impl*>(self);
+  MutexLock lock(impl.mu);
   if (what == MHD_CONNECTION_NOTIFY_CLOSED) {
-    std::erase(impl.connections, connection);
+    std::erase_if(impl.clients, [&](const Client& c) { return c.connection == connection; });
     return;
   }
-  impl.connections.push_back(connection);
-  if (impl.connections.size() <= static_cast<size_t>(impl.options.connections_max)) return;
-  // The oldest gives way. libmicrohttpd sees its end and closes it.
-  const MHD_ConnectionInfo* const oldest =
-      MHD_get_connection_info(impl.connections.front(), MHD_CONNECTION_INFO_CONNECTION_FD);
-  if (oldest != nullptr) shutdown(oldest->connect_fd, SHUT_RDWR);
-  impl.connections.pop_front();
+  impl.MakeRoom();
+  Client& client = impl.clients.emplace_back();
+  client.connection = connection;
+  client.fd = MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
+  if (const auto added = impl.added.extract(client.fd)) client.gateway = added.mapped();
+  client.source = client.gateway != nullptr ? client.gateway->source : SourceOf(client.fd);
 }
 
-// 200, or what the request is refused with. Strangers have a limit of their own, so that they
-// cannot use up the share of those who may ask.
-int HttpEndpoint::Impl::Admit(Audience audience, std::string_view authorization) {
-  if (audience == Audience::kAnybody) return 200;
-  MutexLock lock(mu);
-  const bool authorized = Authorized(credentials, authorization);
-  RateLimit& known = audience == Audience::kBrowsers ? browsers : tools;
-  if (!(authorized ? known : strangers).Take(clock->MonotonicNs())) {
-    ++stats.limited;
-    return 429;
+void HttpEndpoint::Impl::MakeRoom() {
+  std::vector<Client*> open;
+  for (Client& client : clients) {
+    if (!client.evicted) open.push_back(&client);
   }
-  if (!authorized) {
+  if (open.size() < static_cast<size_t>(options.connections_max)) return;
+  std::vector<Evictable> evictable(open.size());
+  std::ranges::transform(open, evictable.begin(), &Client::AsEvictable);
+  // libmicrohttpd sees the end of the connection, and closes it.
+  Client& client = *open[ChooseEvicted(evictable)];
+  client.evicted = true;
+  shutdown(client.fd, SHUT_RDWR);
+  resumer_needed.NotifyAll();
+}
+
+void HttpEndpoint::Impl::ResumeUntilStopped() {
+  MutexLock lock(mu);
+  for (;;) {
+    const int64_t now_ms = NowMs();
+    int64_t next_ms = INT64_MAX;
+    for (Client& client : clients) {
+      if (client.resume_ms == 0) continue;
+      if (stopping || client.evicted || client.resume_ms <= now_ms) {
+        client.resume_ms = 0;
+        MHD_resume_connection(client.connection);
+      } else {
+        next_ms = std::min(next_ms, client.resume_ms);
+      }
+    }
+    if (stopping) return;
+    if (next_ms == INT64_MAX) {
+      resumer_needed.Wait(mu);
+    } else {
+      resumer_needed.WaitFor(mu, std::chrono::milliseconds(next_ms - now_ms));
+    }
+  }
+}
+
+// Returns 200, or the status of the refusal. Only those who may ask count against the rate limits, so
+// that strangers cannot use them up.
+std::optional<int> HttpEndpoint::Impl::Admit(MHD_Connection* connection, Audience audience) {
+  if (audience == Audience::kAnybody) return 200;
+  const char* const header =
+      MHD_lookup_connection_value(connection, MHD_HEADER_KIND, MHD_HTTP_HEADER_AUTHORIZATION);
+  MutexLock lock(mu);
+  Client& client = *std::ranges::find(clients, connection, &Client::connection);
+  if (!client.authorized) {
+    client.authorized = Authorized(credentials, header != nullptr ? header : "");
+    // A request without credentials guesses nothing. Each browser begins with one.
+    const int64_t now_ms = NowMs();
+    const int64_t delay_ms =
+        header != nullptr ? logins.Count(client.source, *client.authorized, now_ms) : 0;
+    if (delay_ms > 0 && !stopping) {
+      client.resume_ms = now_ms + delay_ms;
+      MHD_suspend_connection(connection);
+      resumer_needed.NotifyAll();
+      return std::nullopt;
+    }
+  }
+  if (!*client.authorized) {
     ++stats.unauthorized;
     return 401;
   }
-  return 200;
+  if ((audience == Audience::kBrowsers ? browsers : tools).Take(clock->MonotonicNs())) return 200;
+  ++stats.limited;
+  return 429;
 }
 
-HttpAnswer HttpEndpoint::Impl::AnswerTo(std::string_view method, std::string_view path,
-                                        std::string_view authorization) {
+std::optional<HttpAnswer> HttpEndpoint::Impl::AnswerTo(MHD_Connection* connection,
+                                                       std::string_view method,
+                                                       std::string_view path) {
   const auto refuse = [](int status, std::string_view why) {
     return HttpAnswer{.status = status, .body = std::string(why) + "\n"};
   };
   const auto route =
       std::find_if(routes.begin(), routes.end(), [&](const Route& r) { return r.path == path; });
-  const Audience audience = route != routes.end() ? route->audience : Audience::kTools;
-  if (const int status = Admit(audience, authorization); status == 429) {
-    return refuse(status, "too many requests: see metrics.rate-limit");
-  } else if (status == 401) {
-    return refuse(status, "authentication required");
-  }
+  const std::optional<int> status =
+      Admit(connection, route != routes.end() ? route->audience : Audience::kTools);
+  if (!status) return std::nullopt;
+  if (*status == 429) return refuse(429, "too many requests: see metrics.rate-limit");
+  if (*status == 401) return refuse(401, "authentication required");
   const bool allowed = method == "GET" || method == "HEAD";
   {
     MutexLock lock(mu);
@@ -207,11 +283,9 @@ MHD_Result HttpEndpoint::Impl::OnRequest(void* self, MHD_Connection* connection,
                                          const char* method, const char* /*version*/,
                                          const char* /*upload*/, size_t* /*upload_bytes*/,
                                          void** /*request*/) {
-  const char* const authorization =
-      MHD_lookup_connection_value(connection, MHD_HEADER_KIND, MHD_HTTP_HEADER_AUTHORIZATION);
-  return Send(connection,
-              static_cast<Impl*>(self)->AnswerTo(
-                  method, path, authorization != nullptr ? authorization : std::string_view()));
+  const std::optional<HttpAnswer> answer =
+      static_cast<Impl*>(self)->AnswerTo(connection, method, path);
+  return answer ? Send(connection, *answer) : MHD_YES;
 }
 
 HttpEndpoint::HttpEndpoint(HttpOptions options, std::vector<Route> routes, Clock* clock)
@@ -222,10 +296,12 @@ HttpEndpoint::~HttpEndpoint() { Stop(); }
 Status HttpEndpoint::Start() {
   const HttpOptions& options = impl_->options;
   KIWI_RETURN_IF_ERROR(CheckBind(options));
+  KIWI_RETURN_IF_ERROR(
+      StartThread("kiwi-http-timer", &impl_->resumer, [this] { impl_->ResumeUntilStopped(); }));
   int fd = MHD_INVALID_SOCKET;
-  unsigned flags = MHD_USE_EPOLL_INTERNAL_THREAD;
+  unsigned flags = MHD_USE_EPOLL_INTERNAL_THREAD | MHD_ALLOW_SUSPEND_RESUME;
   if (options.behind_gateway) {
-    flags |= MHD_USE_NO_LISTEN_SOCKET | MHD_USE_ITC;
+    flags |= MHD_USE_NO_LISTEN_SOCKET;
   } else {
     KIWI_ASSIGN_OR_RETURN(fd, ListenForHttp(options));
   }
@@ -238,11 +314,18 @@ Status HttpEndpoint::Start() {
       static_cast<unsigned>(options.timeout_s), MHD_OPTION_CONNECTION_MEMORY_LIMIT,
       kRequestBytesMax, options.behind_gateway ? MHD_OPTION_END : MHD_OPTION_LISTEN_SOCKET, fd,
       MHD_OPTION_END);
-  return impl_->daemon != nullptr ? Status()
-                                  : CannotServe(options, "the HTTP server did not start");
+  if (impl_->daemon == nullptr) return CannotServe(options, "the HTTP server did not start");
+  return {};
 }
 
+// libmicrohttpd cannot stop while a connection is suspended.
 void HttpEndpoint::Stop() {
+  {
+    MutexLock lock(impl_->mu);
+    impl_->stopping = true;
+    impl_->resumer_needed.NotifyAll();
+  }
+  if (impl_->resumer.joinable()) impl_->resumer.join();
   if (impl_->daemon != nullptr) MHD_stop_daemon(std::exchange(impl_->daemon, nullptr));
 }
 
@@ -252,7 +335,11 @@ int HttpEndpoint::port() const {
   return info != nullptr ? info->port : 0;
 }
 
-void HttpEndpoint::AddClient(int fd) {
+void HttpEndpoint::AddClient(int fd, std::shared_ptr<const GatewayClient> client) {
+  {
+    MutexLock lock(impl_->mu);
+    impl_->added[fd] = std::move(client);
+  }
   const sockaddr address = {.sa_family = AF_UNIX, .sa_data = {}};
   MHD_add_connection(impl_->daemon, fd, &address, sizeof address);  // It closes `fd` if it fails.
 }
@@ -261,7 +348,6 @@ void HttpEndpoint::SetRate(int64_t requests_per_second) {
   MutexLock lock(impl_->mu);
   impl_->tools.SetRate(requests_per_second);
   impl_->browsers.SetRate(requests_per_second);
-  impl_->strangers.SetRate(requests_per_second);
 }
 
 Status HttpEndpoint::SetCredentials(Credentials credentials) {

@@ -4,10 +4,11 @@
 // What a hostile client can do is bounded: a request of more than 8 KiB, or silence for longer
 // than the time-out, ends its connection; each connection carries one request; no file of the disk is
 // ever served; what is asked more often than the rate limit allows is answered 429 without any work.
-// When there are as many connections as may be, the oldest gives way to a new one: whoever asks
-// quickly is answered, however many slow clients there are.
+// The rules of base/strangers.h delay the answers to guessed credentials, and choose the connection
+// that gives way to a new one: whoever asks quickly is answered, however many slow clients there are.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -17,6 +18,7 @@
 
 #include "base/clock.h"
 #include "base/status.h"
+#include "base/strangers.h"
 #include "metrics/access.h"
 
 namespace kiwi::metrics {
@@ -25,7 +27,7 @@ struct HttpOptions {
   std::string bind = "127.0.0.1";    // numeric IPv4 or IPv6
   int port = 0;                      // 0: a free one, see port()
   Credentials credentials;           // must not be empty if bind is reachable from outside
-  int64_t requests_per_second = 50;  // with the right credentials, and as many without; 0: no limit
+  int64_t requests_per_second = 50;  // with the right credentials; 0: no limit
   bool behind_gateway = false;       // Another component listens there and calls AddClient.
   int connections_max = 32;
   int timeout_s = 2;  // without a byte from or to a client
@@ -47,6 +49,13 @@ struct HttpStats {
   uint64_t unauthorized = 0;  // 401
   uint64_t limited = 0;       // 429
   uint64_t refused = 0;       // 404 and 405
+};
+
+// What a gateway knows about the client whose bytes it passes on.
+struct GatewayClient {
+  explicit GatewayClient(PeerSource from) : source(from) {}
+  const PeerSource source;
+  std::atomic<Evictable::Stage> stage{Evictable::Stage::kSilent};
 };
 
 // Thread-safe, except Start and Stop.
@@ -79,7 +88,7 @@ class HttpEndpoint {
   int port() const;
 
   // Takes ownership of a connected unix socket, and serves it. The endpoint must be running.
-  void AddClient(int fd);
+  void AddClient(int fd, std::shared_ptr<const GatewayClient> client);
   void SetRate(int64_t requests_per_second);
   // kConfig, and nothing changes: Start would refuse them.
   Status SetCredentials(Credentials credentials);

@@ -66,6 +66,7 @@ bool Connection::Attach() {
   index_ = loop_->connections.size();
   loop_->connections.push_back(this);
   if (close_after_flush_) ++loop_->lingering;
+  if (suspended()) StartSuspendTimer();
   UpdateWatch(/*stop_reading=*/!reading());
   return true;
 }
@@ -172,7 +173,7 @@ void Connection::ResumeReading() {
 
 void Connection::UpdateWatch(bool stop_reading) {
   const bool read = stop_reading ? false : (reading() || (poller_->watched() & UV_READABLE));
-  poller_->Watch((read ? UV_READABLE : 0) | (backlogged_ ? UV_WRITABLE : 0));
+  poller_->Watch((read ? UV_READABLE : 0) | (backlogged_ && !suspended() ? UV_WRITABLE : 0));
 }
 
 // --- output ---
@@ -211,6 +212,10 @@ void Connection::FlushDirty() {
 }
 
 bool Connection::Flush() {
+  if (suspended()) {
+    output_.Block();
+    return true;
+  }
   const size_t before = output_.size();
   const OutputQueue::FlushResult result = output_.Flush(fd_, tls_.get());
   if (result == OutputQueue::FlushResult::kError) {
@@ -235,6 +240,45 @@ void Connection::OnFlushed() {
     // Also for an owner that has paused over much output which the socket then took at once.
     handler_->OnDrained(*this);
   }
+}
+
+// --- suspension ---
+
+void Connection::Suspend(int64_t ms) {
+  if (ms == 0 || state_ != State::kOpen) return;
+  suspended_until_ns_ = SystemClock().MonotonicNs() + ms * 1'000'000;
+  StartSuspendTimer();
+  UpdateWatch(/*stop_reading=*/true);
+}
+
+void Connection::StartSuspendTimer() {
+  StopSuspendTimer();
+  suspend_timer_ = std::make_unique<uv_timer_t>().release();
+  suspend_timer_->data = this;
+  uv_timer_init(&loop_->uv, suspend_timer_);
+  const int64_t left_ns = std::max<int64_t>(0, suspended_until_ns_ - SystemClock().MonotonicNs());
+  uv_timer_start(
+      suspend_timer_,
+      [](uv_timer_t* timer) { static_cast<Connection*>(timer->data)->EndSuspension(); },
+      static_cast<uint64_t>(left_ns / 1'000'000 + 1), 0);
+}
+
+void Connection::StopSuspendTimer() {
+  if (suspend_timer_ == nullptr) return;
+  uv_close(reinterpret_cast<uv_handle_t*>(std::exchange(suspend_timer_, nullptr)),
+           [](uv_handle_t* handle) {
+             const std::unique_ptr<uv_timer_t> done(reinterpret_cast<uv_timer_t*>(handle));
+           });
+}
+
+void Connection::EndSuspension() {
+  StopSuspendTimer();
+  if (state_ != State::kOpen) return;  // A moving connection gets a new timer when it arrives.
+  suspended_until_ns_ = 0;
+  output_.Block();
+  backlogged_ =
+      true;  // The next event sends the output, and calls OnDrained even if there is none.
+  UpdateWatch(/*stop_reading=*/false);
 }
 
 // --- the end ---
@@ -282,6 +326,7 @@ void Connection::LeaveLoop() {
 
 void Connection::LeaveList() {
   if (close_after_flush_) --loop_->lingering;
+  StopSuspendTimer();
   poller_->Close();
   poller_ = nullptr;
   Connection* last = loop_->connections.back();

@@ -23,6 +23,8 @@
 #include "net/output_queue.h"
 #include "tls/session.h"
 
+struct uv_timer_s;
+
 namespace kiwi::net {
 
 class Poller;
@@ -80,7 +82,11 @@ class Connection final : private LoopTask {
   // Pausing and resuming within an iteration or two costs no system call.
   void PauseReading() { paused_ = true; }
   void ResumeReading();
-  bool reading() const { return !paused_ && !input_ended_ && !close_after_flush_; }
+  bool reading() const { return !paused_ && !input_ended_ && !close_after_flush_ && !suspended(); }
+  // Neither reads nor sends for `ms` milliseconds; 0 does nothing. OnDrained follows afterwards, once
+  // all output is sent.
+  void Suspend(int64_t ms);
+  bool suspended() const { return suspended_until_ns_ != 0; }
   // Reads no more, writes what is there, then closes; a peer that does not read is given up after
   // LoopOptions::close_linger_ms.
   void CloseAfterFlush();
@@ -123,6 +129,9 @@ class Connection final : private LoopTask {
   void OnSocketError(int error);
   bool Flush();  // false: an error closed the connection
   void OnFlushed();
+  void StartSuspendTimer();
+  void StopSuspendTimer();
+  void EndSuspension();
   // The owner has stopped to work on the input: it waits for the output to leave.
   bool AwaitsDrain() const { return !reading() || read_hint_ == kReadAhead; }
   void UpdateWatch(bool stop_reading);
@@ -149,6 +158,8 @@ class Connection final : private LoopTask {
   OutputQueue output_;
   Status close_reason_;
   int64_t linger_until_ns_ = 0;
+  int64_t suspended_until_ns_ = 0;
+  uv_timer_s* suspend_timer_ = nullptr;  // Owned by libuv until its close callback.
   Loop::Impl* move_target_ = nullptr;
   std::function<void(Connection&)> move_done_;
   Endpoint peer_;

@@ -4,9 +4,12 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <iterator>
 #include <utility>
+#include <vector>
 
 #include "base/clock.h"
+#include "base/strangers.h"
 #include "net/connection.h"
 #include "net/loop_impl.h"
 
@@ -16,7 +19,6 @@ namespace {
 constexpr int64_t kDeadlineCheckMs = 100;
 constexpr char kTlsHandshakeRecord = 22;  // Every TLS connection begins with this byte.
 constexpr const char* kHandshakerStops = "the server is stopping";
-constexpr const char* kTooManyHandshakes = "too many handshakes are unfinished";
 
 Status HandshakeFailure(const char* reason) {
   return {StatusCode::kNetwork, std::string("TLS handshake failed: ") + reason};
@@ -29,6 +31,7 @@ struct Handshaker::Attempt {
   Request request;
   Done done;
   int64_t deadline_ns = 0;
+  PeerSource source = 0;
   Attempts::iterator place = {};
   Poller* poller = nullptr;
   std::shared_ptr<tls::Session> session = nullptr;  // A silent peer does not get one.
@@ -53,9 +56,7 @@ Result<Loop*> Handshaker::RunningLoop() {
 }
 
 void Handshaker::Begin(const Request& request, const Done& done) {
-  if (request.host.empty() && accepted_count_.fetch_add(1) / 2 >= accepted_max_) {
-    return Refuse(request, done, HandshakeFailure(kTooManyHandshakes));
-  }
+  if (request.host.empty()) accepted_count_.fetch_add(1);
   if (request.context == nullptr) return Refuse(request, done, HandshakeFailure("TLS is off"));
   const Result<Loop*> running = RunningLoop();
   if (!running.ok()) return Refuse(request, done, running.status());
@@ -87,13 +88,12 @@ void Handshaker::Watch(Loop& loop, Request request, Done done) {
     return Refuse(request, done, running.status());
   }
   const bool dialed = !request.host.empty();
-  if (!dialed && accepted_.size() >= accepted_max_) {
-    Finish(accepted_.front(), HandshakeFailure(kTooManyHandshakes));
-  }
+  if (!dialed && accepted_.size() >= accepted_max_) EvictOne();
   const int64_t deadline_ns = SystemClock().MonotonicNs() + request.timeout_ms * 1'000'000;
   Attempts& attempts = dialed ? dialed_ : accepted_;
   const auto attempt = attempts.insert(
       attempts.end(), Attempt{this, std::move(request), std::move(done), deadline_ns});
+  attempt->source = SourceOf(attempt->request.fd);
   attempt->place = attempt;
   attempt->poller =
       Poller::Open(loop.impl(), attempt->request.fd, &*attempt, [](void* self, int, int) {
@@ -103,6 +103,16 @@ void Handshaker::Watch(Loop& loop, Request request, Done done) {
     return Finish(*attempt, HandshakeFailure("cannot watch the socket for events"));
   }
   attempt->poller->Watch(dialed ? UV_WRITABLE : UV_READABLE);
+}
+
+void Handshaker::EvictOne() {
+  std::vector<Evictable> all;
+  all.reserve(accepted_.size());
+  for (const Attempt& attempt : accepted_) {
+    all.push_back({attempt.source, Evictable::StageOf(attempt.request.fd)});
+  }
+  Finish(*std::next(accepted_.begin(), static_cast<std::ptrdiff_t>(ChooseEvicted(all))),
+         HandshakeFailure("too many handshakes are unfinished"));
 }
 
 void Handshaker::Continue(Attempt& attempt) {

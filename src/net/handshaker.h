@@ -34,11 +34,14 @@ class Handshaker {
     int64_t timeout_ms = 0;
   };
 
-  // If more than `accepted_max` handshakes of accepted sockets are unfinished, the oldest fails.
-  // With those that wait for the thread, they hold at most twice that many descriptors.
+  // If more than `accepted_max` handshakes of accepted sockets are unfinished, one of them fails
+  // (ChooseEvicted).
   Handshaker(std::string thread_name, size_t accepted_max);
   ~Handshaker();  // Calls Stop.
 
+  // Returns false while the thread is behind. A listener that waits for this keeps the accepted
+  // sockets below twice `accepted_max`.
+  bool has_room() const { return accepted_count_.load() / 2 < accepted_max_; }
   void Begin(const Request& request, const Done& done) KIWI_EXCLUDES(mu_);
   // Fails all unfinished handshakes and later ones. Further calls do nothing.
   void Stop() KIWI_EXCLUDES(mu_);
@@ -53,6 +56,7 @@ class Handshaker {
 
   // Only the loop's thread calls these methods.
   void Watch(Loop& loop, Request request, Done done);
+  void EvictOne();
   void Continue(Attempt& attempt);
   void Finish(Attempt& attempt, const Status& status);
   void FailOverdue(int64_t now_ns, const char* reason);

@@ -48,11 +48,13 @@ struct Listener::Impl {
   void Accept(const Source& source);
   void Watch();
   void Pause(int error);
+  void PauseFor(uint64_t ms);
   void Resume();
 
   Loop* loop = nullptr;
   ListenerOptions options;
   std::function<void(int)> on_accept;
+  std::function<bool()> has_room;
   int port = 0;
   std::vector<std::string> addresses;
   std::vector<Source> sources;
@@ -145,6 +147,7 @@ void Listener::Impl::EndPolling() {
 
 void Listener::Impl::Accept(const Source& source) {
   for (int i = 0; i < kAcceptsPerEvent && polling; ++i) {
+    if (has_room && !has_room()) return PauseFor(1);
     const int fd = ::accept4(source.fd, nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC);
     if (fd >= 0) {
       starved = false;
@@ -162,6 +165,10 @@ void Listener::Impl::Pause(int error) {
     KIWI_LOG(kWarn, "cannot accept clients, trying again retry_ms={} error=\"{}\"", kRetryMs,
              std::strerror(error));
   }
+  PauseFor(kRetryMs);
+}
+
+void Listener::Impl::PauseFor(uint64_t ms) {
   for (const Source& source : sources) {
     if (source.poller != nullptr) source.poller->Watch(0);
   }
@@ -176,7 +183,7 @@ void Listener::Impl::Pause(int error) {
         self->Resume();
         self->Watch();
       },
-      kRetryMs, 0);
+      ms, 0);
 }
 
 // Ends the pause's timer.
@@ -187,11 +194,13 @@ void Listener::Impl::Resume() {
   });
 }
 
-Listener::Listener(Loop* loop, const ListenerOptions& options, std::function<void(int)> on_accept)
+Listener::Listener(Loop* loop, const ListenerOptions& options, std::function<void(int)> on_accept,
+                   std::function<bool()> has_room)
     : impl_(std::make_shared<Impl>()) {
   impl_->loop = loop;
   impl_->options = options;
   impl_->on_accept = std::move(on_accept);
+  impl_->has_room = std::move(has_room);
 }
 
 Listener::~Listener() { Close(); }

@@ -27,8 +27,9 @@ class Listener {
  public:
   // Accepts on `loop`'s thread. on_accept receives each descriptor (non-blocking, close-on-exec,
   // TCP_NODELAY) and owns it. If the process has no free descriptors, accepting pauses briefly. The
-  // loop must outlive the listener.
-  Listener(Loop* loop, const ListenerOptions& options, std::function<void(int fd)> on_accept);
+  // loop must outlive the listener. While `has_room` returns false, connections wait in the backlog.
+  Listener(Loop* loop, const ListenerOptions& options, std::function<void(int fd)> on_accept,
+           std::function<bool()> has_room = nullptr);
   ~Listener();  // Close()
 
   // Binds and listens. After an error (address in use …) nothing stays open. Replaces the unix

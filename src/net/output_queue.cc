@@ -130,8 +130,7 @@ OutputQueue::FlushResult OutputQueue::Flush(int fd, tls::Session* tls) {
     Drop(static_cast<size_t>(sent));
     // It took less than it was offered: asking again would only be told to wait.
     if (static_cast<size_t>(sent) < offered) {
-      LeaveArena();
-      blocked_ = true;
+      Block();
       return FlushResult::kBlocked;
     }
   }
@@ -160,6 +159,11 @@ void OutputQueue::Drop(size_t n) {
     pieces_.erase(pieces_.begin(), pieces_.begin() + static_cast<ptrdiff_t>(first_));
     first_ = 0;
   }
+}
+
+void OutputQueue::Block() {
+  LeaveArena();
+  blocked_ = true;
 }
 
 void OutputQueue::LeaveArena() {

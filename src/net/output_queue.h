@@ -43,8 +43,8 @@ class OutputQueue {
   // Writes as much as the socket accepts. After kBlocked the queue no longer uses the arena, until
   // everything is written. For kError, see errno. With `tls`, the bytes go through that session.
   FlushResult Flush(int fd, tls::Session* tls = nullptr);
-  // Copies all output that is still in the arena.
-  void LeaveArena();
+  // Keeps the output beyond this iteration, as if Flush had returned kBlocked.
+  void Block();
   void Clear();
 
   size_t size() const { return size_; }
@@ -57,6 +57,7 @@ class OutputQueue {
     bool in_arena;
     std::shared_ptr<const void> owner;
   };
+  void LeaveArena();
   void AppendOwned(std::string_view bytes);
   void Drop(size_t n);
 

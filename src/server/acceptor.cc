@@ -4,6 +4,7 @@
 
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "base/log.h"
 #include "base/log_limiter.h"
@@ -35,6 +36,7 @@ Acceptor::Acceptor(connection::ClientRegistry* registry, BackupFetches* backup_f
       tls_(tls),
       clock_(clock),
       services_(std::move(services)) {
+  services_.logins = &logins_;
   services_.on_closed = [this](const request::SessionState& session, const Status& reason) {
     OnSessionClosed(session, reason);
   };
@@ -128,12 +130,16 @@ void Acceptor::Adopt(net::Loop& loop, const net::Socket& socket) {
     return;
   }
   services_.stats->Local().Add(request::Counter::kConnectionsReceived);
+  std::vector<std::string> users;
+  if (socket.tls != nullptr) users = socket.tls->PeerNames(tls_->current()->policy.user_field);
   auto record = registry_->Add({.address = connection->peer_address(),
                                 .local_address = connection->local_address(),
                                 .fd = socket.fd,
                                 .unix_socket = connection->is_unix(),
                                 .tls = connection->uses_tls(),
-                                .created_ms = clock_->MonotonicNs() / 1'000'000},
+                                .created_ms = clock_->MonotonicNs() / 1'000'000,
+                                .source = SourceOf(socket.fd),
+                                .certificate_users = std::move(users)},
                                [this](uint64_t id) { KillSession(id); });
   // The session owns itself and registers with its loop.
   // NOLINTNEXTLINE(bugprone-unused-return-value)

@@ -7,6 +7,7 @@
 #include <string>
 
 #include "base/clock.h"
+#include "base/strangers.h"
 #include "connection/client_registry.h"
 #include "net/handshaker.h"
 #include "request/session/session.h"
@@ -57,6 +58,7 @@ class Acceptor {
   SentinelService* const sentinel_;
   const tls::Store* const tls_;
   Clock* const clock_;
+  LoginThrottle logins_;
   request::SessionServices services_;
   std::unique_ptr<ClientPorts> ports_;
   // The count includes clients that wait for a loop or a handshake.

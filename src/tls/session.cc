@@ -44,6 +44,13 @@ void EndAtRenegotiation(const SSL* ssl, int event, int alert) {
   SSL_set_shutdown(const_cast<SSL*>(ssl), SSL_get_shutdown(ssl) | SSL_RECEIVED_SHUTDOWN);
 }
 
+void AddName(const ASN1_STRING* name, std::vector<std::string>* names) {
+  unsigned char* text = nullptr;
+  const int size = ASN1_STRING_to_UTF8(&text, name);
+  if (size > 0) names->emplace_back(reinterpret_cast<char*>(text), static_cast<size_t>(size));
+  OPENSSL_free(text);
+}
+
 }  // namespace
 
 const BIO_METHOD* Session::SocketMethod() {
@@ -300,6 +307,27 @@ void Session::Shutdown() {
 
 bool Session::PeerIs(const std::string& host) const {
   return IsIssuedFor(SSL_get0_peer_certificate(ssl_), host);
+}
+
+std::vector<std::string> Session::PeerNames(NameField field) const {
+  std::vector<std::string> names;
+  const X509* const certificate = SSL_get0_peer_certificate(ssl_);
+  if (certificate == nullptr || field == NameField::kNone) return names;
+  if (field == NameField::kCommonName) {
+    const X509_NAME* const subject = X509_get_subject_name(certificate);
+    const int at = X509_NAME_get_index_by_NID(subject, NID_commonName, -1);
+    if (at >= 0) AddName(X509_NAME_ENTRY_get_data(X509_NAME_get_entry(subject, at)), &names);
+  } else {
+    auto* const all = static_cast<GENERAL_NAMES*>(
+        X509_get_ext_d2i(certificate, NID_subject_alt_name, nullptr, nullptr));
+    for (int i = 0; i < sk_GENERAL_NAME_num(all); ++i) {
+      const GENERAL_NAME* const name = sk_GENERAL_NAME_value(all, i);
+      if (name->type == GEN_URI) AddName(name->d.uniformResourceIdentifier, &names);
+    }
+    GENERAL_NAMES_free(all);
+  }
+  ERR_clear_error();
+  return names;
 }
 
 }  // namespace kiwi::tls

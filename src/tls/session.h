@@ -14,6 +14,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "base/status.h"
 #include "tls/context.h"
@@ -26,6 +27,9 @@ namespace kiwi::tls {
 
 // Says whether a client must show a certificate. An optional one must be valid if it is shown.
 enum class ClientAuth : uint8_t { kNo, kOptional, kRequired };
+
+// Selects the names of a certificate: none, the subject's common name, or its alternative URIs.
+enum class NameField : uint8_t { kNone, kCommonName, kUri };
 
 enum class Progress : uint8_t { kDone, kWantRead, kWantWrite };
 
@@ -67,6 +71,8 @@ class Session {
   // Returns true if the peer has shown a certificate for `host`, a name or an address. A name with a
   // leading dot stands for all names below it.
   bool PeerIs(const std::string& host) const;
+  // Returns names from the certificate that the peer has shown, in their order. They may hold any byte.
+  std::vector<std::string> PeerNames(NameField field) const;
   const std::string& error() const { return error_; }
 
  private:

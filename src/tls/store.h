@@ -16,6 +16,8 @@ namespace kiwi::tls {
 
 struct Policy {
   ClientAuth auth_clients = ClientAuth::kRequired;
+  NameField user_field =
+      NameField::kNone;           // The part of a client's certificate that names its user.
   bool migrate = false;           // MIGRATE connects with TLS.
   bool between_nodes = false;     // This node connects to others with TLS, and demands it of them.
   bool nodes_may_differ = false;  // Other nodes may connect with or without TLS.

@@ -42,6 +42,8 @@ class Certificate:
 
 
 def _alternative_name(host):
+    if "://" in host:
+        return x509.UniformResourceIdentifier(host)
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
@@ -58,19 +60,22 @@ def _builder(name, key, days):
 
 
 class Authority:
-    """A certificate authority that writes its files into `folder`. `file` is its own certificate."""
+    """A certificate authority that writes its files into `folder`. `file` is its own certificate.
 
-    def __init__(self, folder, name="ca"):
+    With a `parent`, it is an intermediate authority.
+    """
+
+    def __init__(self, folder, name="ca", parent=None):
         self.folder = pathlib.Path(folder)
         self.folder.mkdir(parents=True, exist_ok=True)
         self._key = ec.generate_private_key(ec.SECP256R1())
         builder, self._subject = _builder(name, self._key, 3650)
         signs_certificates = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
         builder = builder.add_extension(x509.BasicConstraints(True, None), True).add_extension(signs_certificates, True)
-        self.file = self._sign(builder, name)
+        self.file = (parent or self)._sign(builder, name)
 
     def issue(self, name, hosts=LOOPBACK, *, days=365, usages=(SERVER, CLIENT), password=None, use_rsa=False):
-        """Writes `name`.crt and `name`.key. With negative `days`, the certificate has expired."""
+        """Writes `name`.crt and `name`.key. `hosts` may hold URIs. With negative `days`, it has expired."""
         key = rsa.generate_private_key(65537, 2048) if use_rsa else ec.generate_private_key(ec.SECP256R1())
         builder = _builder(name, key, days)[0].add_extension(x509.ExtendedKeyUsage(usages), False)
         if hosts:

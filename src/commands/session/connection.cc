@@ -62,8 +62,9 @@ class AclHandshake final : public Handshake {
   bool LogIn(std::string_view name, std::string_view password) override {
     acl::AclUsers& users = *ctx_.server->users;
     acl::AclUserRef user = users.Authenticate(name, password);
-    Audit(name, /*accepted=*/user != nullptr);
-    if (user != nullptr) {
+    const bool accepted = ctx_.session->ThrottleLogin(/*right=*/user != nullptr);
+    Audit(name, accepted);
+    if (accepted) {
       ctx_.session->LogIn(std::move(user), password);
       return true;
     }

@@ -41,6 +41,9 @@ class SessionView {
 
   virtual bool authenticated() const = 0;
   virtual const acl::AclUser& user() const = 0;  // the default one before any AUTH
+  // Counts a password that was right or wrong, which may delay the reply. Returns false if the login
+  // must fail.
+  virtual bool ThrottleLogin(bool right) { return right; }
   // `user` has accepted the password.
   virtual void LogIn(acl::AclUserRef user, std::string_view password) = 0;
 

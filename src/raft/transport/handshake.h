@@ -49,6 +49,8 @@ class Handshake {
 
   // The node that the other side wants to reach, once it has proven itself; kNoNode: any.
   NodeId wanted() const { return wanted_; }
+  // For the listener: returns true once the dialer has proven that it knows a secret.
+  bool dialer_proven() const { return secret_ != nullptr; }
 
  private:
   std::string Mac(const std::string& secret, Side writer, FrameType type, uint8_t kind,

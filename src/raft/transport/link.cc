@@ -52,12 +52,15 @@ Link::Link(LinkOwner* owner, const TransportOptions& options, net::Connection* c
   WriteHandshake(FrameType::kHello);
 }
 
-Link::Link(LinkOwner* owner, const TransportOptions& options, net::Connection* connection)
+Link::Link(LinkOwner* owner, const TransportOptions& options, net::Connection* connection,
+           LoginThrottle* logins)
     : owner_(owner),
       options_(options),
       connection_(connection),
       dialed_(false),
       address_(connection->peer_address()),
+      source_(SourceOf(connection->fd())),
+      logins_(logins),
       handshake_(Handshake::Side::kListener, options.secrets, options.self),
       lanes_{Assembly(options.max_message_bytes), Assembly(options.max_message_bytes)},
       born_ms_(MonotonicMs()),
@@ -66,6 +69,11 @@ Link::Link(LinkOwner* owner, const TransportOptions& options, net::Connection* c
   connection->SetHandler(this);
   setsockopt(connection->fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kNotSentLowWater,
              sizeof kNotSentLowWater);
+}
+
+Evictable Link::AsEvictable() const {
+  return {source_, handshake_.dialer_proven() && !down_ ? Evictable::Stage::kLoggedIn
+                                                        : Evictable::StageOf(connection_->fd())};
 }
 
 // --- out ---
@@ -179,7 +187,8 @@ void Link::OnInput(net::Connection& connection) {
   const size_t arrived = connection.input().data().size();
   const bool heard = !down_ && !Cut(peer_, options_.self);
   if (heard) alive_ms_ = MonotonicMs();
-  while (!down_) {
+  // A further frame must not reveal the verdict on a proof whose answer is delayed.
+  while (!down_ && !connection.suspended()) {
     const std::string_view in = connection.input().data();
     if (in.empty()) break;
     const Result<ParsedFrame> parsed =
@@ -222,6 +231,9 @@ Status Link::OnFrame(const Frame& frame) {
 Status Link::OnHandshakeFrame(const Frame& frame) {
   if (stalled_) return Unexpected("a frame before the handshake was answered");
   const Result<std::string_view> content = handshake_.Read(frame);
+  if (!dialed_ && frame.type == FrameType::kProof) {
+    connection_->Suspend(logins_->Count(source_, content.ok(), MonotonicMs()));
+  }
   if (!content.ok()) {
     if (dialed_ || content.status().code() == StatusCode::kCorruption) return content.status();
     const bool version = content.status().code() == StatusCode::kSerialization;

@@ -11,6 +11,7 @@
 #include <string_view>
 
 #include "base/status.h"
+#include "base/strangers.h"
 #include "net/connection.h"
 #include "raft/core/message.h"
 #include "raft/transport/delay_line.h"
@@ -54,14 +55,16 @@ class Link final : public net::Connection::Handler {
   // A connection opened by this node to node `to` (kNoNode: to any node at this address).
   Link(LinkOwner* owner, const TransportOptions& options, net::Connection* connection,
        StreamKind stream, NodeId to);
-  // An accepted connection.
-  Link(LinkOwner* owner, const TransportOptions& options, net::Connection* connection);
+  // An accepted connection. `logins` must outlive the link.
+  Link(LinkOwner* owner, const TransportOptions& options, net::Connection* connection,
+       LoginThrottle* logins);
 
   bool dialed() const { return dialed_; }
   bool encrypted() const { return connection_->uses_tls(); }
   bool established() const { return established_ && !down_; }
   bool was_established() const { return established_; }
   int64_t born_ms() const { return born_ms_; }
+  Evictable AsEvictable() const;
   bool evicted() const { return evicted_; }
   // Returns true if an injected partition has left the handshake of an accepted link unanswered.
   bool stalled() const { return stalled_; }
@@ -151,6 +154,8 @@ class Link final : public net::Connection::Handler {
   net::Connection* connection_;  // null once it is gone
   const bool dialed_;
   const std::string address_;
+  const PeerSource source_ = 0;
+  LoginThrottle* const logins_ = nullptr;  // Null if this node has dialed.
   StreamKind stream_ = StreamKind::kMessages;
   NodeId peer_ = kNoNode;
   Handshake handshake_;

@@ -27,6 +27,8 @@ class LinkSecurity {
                std::function<void(net::ConnectResult)> done);
   // Takes ownership of an accepted descriptor. With TLS, the peer has shown a node's certificate.
   void Accept(int fd, std::function<void(Result<net::Socket>)> done);
+  // Returns false while Accept should not be called.
+  bool has_room() const { return handshaker_.has_room(); }
   // Returns false for a connection that the rules no longer allow.
   bool Permits(bool dialed, bool encrypted) const;
   // Fails all handshakes. Call it before the loop stops.

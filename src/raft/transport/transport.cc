@@ -80,7 +80,8 @@ Status Transport::Impl::Start() {
     net::ListenerOptions listen;
     listen.bind = {options_.bind};
     listen.port = options_.port == 0 ? net::ListenerOptions::kAnyPort : options_.port;
-    listener_ = std::make_unique<net::Listener>(&loop_, listen, [this](int fd) { OnAccept(fd); });
+    listener_ = std::make_unique<net::Listener>(
+        &loop_, listen, [this](int fd) { OnAccept(fd); }, [this] { return security_.has_room(); });
     KIWI_RETURN_IF_ERROR(listener_->Start());
   }
   KIWI_RETURN_IF_ERROR(loop_.Start());

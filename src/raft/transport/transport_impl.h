@@ -151,6 +151,7 @@ class Transport::Impl final : public LinkOwner {
   // --- the loop's thread ---
   BodyCache bodies_;
   Random random_;
+  LoginThrottle logins_;
   std::unordered_map<const Link*, Record> links_;
   std::map<AcceptedKey, Link*> accepted_;  // established links only
   size_t accepted_count_ = 0;              // all accepted links, established or not

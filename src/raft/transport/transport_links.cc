@@ -173,17 +173,19 @@ void Transport::Impl::EndAsk(Ask& ask, Result<std::string> result) {
 
 // --- accepting ---
 
-// Strangers must not keep members out: for a new connection, the oldest goes of those that have
-// shown no membership. A member's is through its handshake long before its turn comes.
+// Strangers must not keep members out: a link that has shown no membership makes room for a new one.
 bool Transport::Impl::EvictOne() {
-  Link* oldest = nullptr;
+  std::vector<Link*> links;
   for (auto& [key, record] : links_) {
     Link& link = *record.link;
     if (link.dialed() || link.evicted() || (link.established() && !link.join_only())) continue;
-    if (oldest == nullptr || link.born_ms() < oldest->born_ms()) oldest = &link;
+    links.push_back(&link);
   }
-  if (oldest == nullptr) return false;
-  oldest->Evict(
+  if (links.empty()) return false;
+  std::ranges::sort(links, {}, &Link::born_ms);
+  std::vector<Evictable> evictable(links.size());
+  std::ranges::transform(links, evictable.begin(), &Link::AsEvictable);
+  links[ChooseEvicted(evictable)]->Evict(
       Status(StatusCode::kBusy, "closed in favour of a newer connection: too many are open"));
   return true;
 }
@@ -209,7 +211,7 @@ void Transport::Impl::AddAccepted(const net::Socket& socket) {
   net::Connection* connection = net::AdoptDescriptor(loop_, socket.fd, socket.tls);
   if (connection == nullptr) return;
   Record record;
-  record.link = std::make_unique<Link>(this, options_, connection);
+  record.link = std::make_unique<Link>(this, options_, connection, &logins_);
   const Link* key = record.link.get();
   links_.emplace(key, std::move(record));
   ++accepted_count_;

@@ -62,6 +62,25 @@ void Authorizer::ConfirmLogin(Batch& batch) {
   if (batch.session().FollowUser()) batch.session().ConfirmLogin();
 }
 
+Step Authorizer::LogInByCertificate(Batch& batch) {
+  if (MayAwaitLeader(batch)) {
+    batch.pass.login_wait = LoginWait::kWaiting;
+    return Step::kAwaitRead;
+  }
+  ConfirmLogin(batch);  // A node that has just caught up stops presuming its users.
+  SessionState& session = batch.session();
+  for (const std::string& name : session.certificate_users()) {
+    acl::AclUserRef user = users_->Find(name);
+    if (user == nullptr || !user->rules.on) continue;
+    session.LogInByCertificate(std::move(user));
+    recorder_->NoteCertificateLogin(session, name, /*accepted=*/true);
+    ConfirmLogin(batch);
+    return Step::kDone;
+  }
+  recorder_->NoteCertificateLogin(session, session.certificate_users().back(), /*accepted=*/false);
+  return Step::kDone;
+}
+
 std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request) {
   const Command& command = *request.command;
   const bool sensitive = IsSensitive(command);

@@ -37,6 +37,9 @@ class Authorizer {
 
   // Returns true if this node's users include every acknowledged change.
   bool UsersAreCurrent() const { return users_->caught_up() && node_->ReadAllowed(); }
+  // Logs a new connection in as the first enabled user that its certificate names; without one, it
+  // stays the default user. Returns kAwaitRead if the batch must wait for current users, or else kDone.
+  Step LogInByCertificate(Batch& batch);
   // Confirms a provisional login if that needs no wait.
   void ConfirmLogin(Batch& batch);
   // Applies the rules above to a request that has passed the checks below. Returns nullopt if the

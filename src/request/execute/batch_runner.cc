@@ -28,6 +28,7 @@ constexpr uint64_t kPassNsMax = 10'000'000;
 bool IsPassFull(const Batch& batch, uint64_t begin_ticks) {
   return batch.outcome.replies.size() + batch.pass.side.size() > kPassReplyBytesMax ||
          batch.outcome.deferred.pending() || batch.session().closing() ||
+         batch.session().login_delayed() ||
          (CurrentLoop() == nullptr && Ticks::ToNs(begin_ticks, Ticks::Now()) > kPassNsMax);
 }
 
@@ -70,6 +71,10 @@ void BatchRunner::RunPass(Batch& batch) {
     return ProposeAgain(batch);
   parts_.admission->AdmitPass(batch);
   const uint64_t begin_ticks = batch.BeginPass(parts_.admission->slots_version());
+  if (batch.requests.empty()) [[unlikely]] {
+    const Step step = parts_.authorizer->LogInByCertificate(batch);
+    return step == Step::kAwaitRead ? parts_.node->AwaitRead(&batch) : Complete(batch);
+  }
   TraceScope trace(batch.trace_id);
   size_t prefetched = batch.pass.next;
   auto wakes = BlockingController::Wakes::kNobody;
@@ -400,6 +405,7 @@ void BatchRunner::Complete(Batch& batch) {
 }
 
 bool BatchRunner::MayReplicate(const Batch& batch) const {
+  if (batch.requests.empty()) return false;
   const Request& request = batch.requests[batch.pass.next];
   return request.command != nullptr &&
          MayReplicate(*request.command, batch.ArgsOf(request), batch.session().queue());

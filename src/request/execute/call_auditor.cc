@@ -58,6 +58,8 @@ void CallAuditor::OnNested(const commands::ScriptCommand& command,
         });
     if (same != nested->end()) {
       ++same->count;
+      same->key_count += call->key_count;
+      same->name_count += call->name_count;
       return;
     }
   }
@@ -75,6 +77,12 @@ void CallAuditor::OnDenied(const SessionState& session, const Call& call, const 
                            bool in_multi) const {
   Add(session, log_->Describe(call.command, call.args, AuditResult::kDenied, {}, denied), call.db,
       in_multi);
+}
+
+void CallAuditor::OnCertificateLogin(const SessionState& session, std::string_view user,
+                                     bool accepted) const {
+  log_->AddLogin({.id = session.id(), .address = session.address(), .user = user}, accepted,
+                 acl::LoginMethod::kCertificate);
 }
 
 void CallAuditor::OnFailed(const Batch& batch, const Request& request, std::string_view error,

@@ -47,6 +47,7 @@ class CallAuditor {
   // If `unknown` is set, its writes may still take effect.
   void OnFailed(const Batch& batch, const Request& request, std::string_view error,
                 bool unknown) const;
+  void OnCertificateLogin(const SessionState& session, std::string_view user, bool accepted) const;
 
  private:
   void Add(const SessionState& session, std::optional<acl::AuditCall> described, int db,

@@ -147,6 +147,16 @@ void CommandRecorder::LogDenied(const SessionState& session, const commands::Com
   if (auditor_.enabled()) auditor_.OnDenied(session, call, denied, in_multi);
 }
 
+void CommandRecorder::NoteCertificateLogin(const SessionState& session, const std::string& user,
+                                           bool accepted) {
+  auditor_.OnCertificateLogin(session, user, accepted);
+  if (accepted) return;
+  acl_log_->Add({.denied = {.kind = acl::DeniedKind::kCertificate, .object = {}},
+                 .user = user,
+                 .unix_ms = clock_->WallMs(),
+                 .client_info = FormatClientInfo(session.Describe())});
+}
+
 void CommandRecorder::AddToAclLog(const SessionState& session, const commands::Command& command,
                                   const acl::Denied& denied, acl::AclContext context) {
   commands::ClientInfo client = session.Describe();

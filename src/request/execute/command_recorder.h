@@ -52,6 +52,8 @@ class CommandRecorder {
   // present request: the call's own command, or the EXEC of its transaction.
   void LogDenied(const SessionState& session, const commands::Command& sent, const Call& call,
                  const acl::Denied& denied, bool in_multi);
+  // Reports that the client's certificate has logged `user` in, or names no enabled user.
+  void NoteCertificateLogin(const SessionState& session, const std::string& user, bool accepted);
   // Reports a queued call that EXEC answers with `error` instead of running it.
   void NoteSkipped(const SessionState& session, const Call& call, std::string_view error);
   // Reports the requests of a pass whose proposal has failed, or has an unknown outcome.

@@ -56,6 +56,10 @@ Session::Session(const SessionServices* services, net::Connection* connection,
   batches_ = static_cast<uint8_t>(record_->id);
   connection_->SetHandler(this);
   home_->Add(this);
+  // A certificate logs in by a batch without requests, which waits for current users as AUTH does.
+  // No input is parsed before, because the parser's limits depend on the login.
+  if (!state_.certificate_users().empty() && !services_.dispatcher->draining())
+    Submit(SystemClock().MonotonicNs(), /*again=*/false);
 }
 
 Session::~Session() {
@@ -184,7 +188,7 @@ void Session::Arrive() {
 // Parses the input and submits the next pass, if there is work. Call this only while no batch is in
 // flight.
 void Session::Pump(int64_t now_ns) {
-  if (state_.closed() || connection_ == nullptr || moving_) return;
+  if (state_.closed() || connection_ == nullptr || moving_ || connection_->suspended()) return;
   const bool replies_left = batch_.outcome.deferred.pending();
   if (!replies_left && (state_.closing() || services_.dispatcher->draining())) return;
   if (connection_->unsent_bytes() > services_.settings->reply_backlog()) return AwaitReader(now_ns);
@@ -433,6 +437,8 @@ void Session::OnPassDone() {
     return;
   }
   if (state_.replies_overflow()) return CloseOver(Limit::kOutput);
+  if (state_.login_delayed()) [[unlikely]]
+    connection_->Suspend(state_.TakeLoginDelayMs());
   if (batch_.trace_id != nullptr) [[unlikely]]
     KIWI_TRACE(*batch_.trace_id, "replying bytes={}", outcome.replies.size());
   if (!outcome.replies.empty()) {

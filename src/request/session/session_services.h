@@ -4,6 +4,7 @@
 #include <functional>
 
 #include "base/status.h"
+#include "base/strangers.h"
 
 namespace kiwi::acl {
 class AclUsers;
@@ -46,6 +47,7 @@ struct SessionServices {
   const connection::ClientSettings* settings = nullptr;
   const acl::AclUsers* users = nullptr;
   acl::AuditLog* audit = nullptr;
+  LoginThrottle* logins = nullptr;
   std::function<bool()> users_are_current;       // Authorizer::UsersAreCurrent
   const keyspace::Keyspace* keyspace = nullptr;  // Holds the cluster-wide settings.
   BlockedClients* blocked = nullptr;

@@ -1,5 +1,7 @@
 #include "request/session/session_state.h"
 
+#include <algorithm>
+
 #include "base/clock.h"
 #include "pubsub/pubsub.h"
 
@@ -116,6 +118,7 @@ void SessionState::Reset() {
 void SessionState::LogOut() {
   provisional_ = !services_.users_are_current();
   record_->SetFlag(connection::ClientRecord::kUnconfirmedAccess, false);
+  login_method_ = acl::LoginMethod::kNone;
   password_hash_.clear();
   const uint64_t as_of = services_.users->version();
   acl::AclUserRef user = services_.users->Default();
@@ -131,9 +134,25 @@ void SessionState::ConfirmLogin() {
   SetUser(user_, user_as_of_);
 }
 
+// Only a transaction can try again before the delay is served. Its further guesses all fail.
+bool SessionState::ThrottleLogin(bool right) {
+  const bool accepted = right && !login_delayed();
+  const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
+  login_delay_ms_ = std::max(login_delay_ms_,
+                             services_.logins->Count(record_->endpoint.source, accepted, now_ms));
+  return accepted;
+}
+
+void SessionState::LogInByCertificate(acl::AclUserRef user) {
+  authenticated_ = provisional_ = true;
+  login_method_ = acl::LoginMethod::kCertificate;
+  SetUser(std::move(user), user_as_of_);
+}
+
 void SessionState::LogIn(acl::AclUserRef user, std::string_view password) {
   if (in_exec_ && exec_user_ == nullptr) exec_user_ = user_;
   authenticated_ = provisional_ = true;
+  login_method_ = acl::LoginMethod::kPassword;
   password_hash_ = acl::HashPassword(password);
   SetUser(std::move(user), user_as_of_);
 }
@@ -156,7 +175,8 @@ bool SessionState::FollowUser() {
     if (!std::exchange(revocation_audited_, true)) services_.audit->AddRevocation(Audited());
     return false;
   }
-  if (provisional_ && password_hash_.empty()) authenticated_ = authenticated_ && user->open();
+  if (provisional_ && login_method_ == acl::LoginMethod::kNone)
+    authenticated_ = authenticated_ && user->open();
   SetUser(std::move(user), as_of);
   return true;
 }
@@ -164,7 +184,8 @@ bool SessionState::FollowUser() {
 // `present` is the user that now has the name under which the session logged in.
 bool SessionState::AcceptsLogin(const acl::AclUser& present) const {
   if (!provisional_) return present.life == user_->life;
-  return password_hash_.empty() || present.Accepts(password_hash_);
+  if (login_method_ == acl::LoginMethod::kCertificate) return present.rules.on;
+  return login_method_ == acl::LoginMethod::kNone || present.Accepts(password_hash_);
 }
 
 // The commands of a transaction run with the permissions of the user who sent EXEC.

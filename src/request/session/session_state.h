@@ -10,6 +10,7 @@
 #include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 #include "acl/audit_log.h"
 #include "acl/users.h"
@@ -65,7 +66,7 @@ class SessionState final : public commands::SessionView {
   // The caller can then skip all other ACL checks.
   bool unrestricted() const { return unrestricted_as_of_ == services_.users->version(); }
   // Looks the user up again if users have changed. Returns false if the user was deleted, or no longer
-  // takes the password of a provisional login.
+  // accepts a provisional login.
   bool FollowUser();
   // Returns who is responsible for the present command. The views last until the user changes.
   acl::AuditClient Audited() const;
@@ -75,6 +76,14 @@ class SessionState final : public commands::SessionView {
   bool provisional() const { return provisional_; }
   // Call this when the session's user is known to be at least as new as the login.
   void ConfirmLogin();
+  const std::vector<std::string>& certificate_users() const {
+    return record_->endpoint.certificate_users;
+  }
+  // `user` is on, and is one of certificate_users().
+  void LogInByCertificate(acl::AclUserRef user);
+  // Returns true if the pass must end, because the reply to a login has to wait (LoginThrottle).
+  bool login_delayed() const { return login_delay_ms_ != 0; }
+  int64_t TakeLoginDelayMs() { return std::exchange(login_delay_ms_, 0); }
   // Lets a change of the user close the connection until the login is confirmed.
   void NoteUnconfirmedAccess() {
     record_->SetFlag(connection::ClientRecord::kUnconfirmedAccess, true);
@@ -170,6 +179,7 @@ class SessionState final : public commands::SessionView {
   }
   bool authenticated() const override { return authenticated_ || user_->open(); }
   const acl::AclUser& user() const override { return *user_; }
+  bool ThrottleLogin(bool right) override;
   void LogIn(acl::AclUserRef user, std::string_view password) override;
   void SetReplyMode(commands::ReplyMode mode) override;
   commands::ClientPriority priority() const override { return priority_; }
@@ -218,7 +228,9 @@ class SessionState final : public commands::SessionView {
   int resp_version_ = 2;
   bool authenticated_ = false;
   bool provisional_ = true;
+  acl::LoginMethod login_method_ = acl::LoginMethod::kNone;
   std::string password_hash_;  // It is empty unless a provisional login has given a password.
+  int64_t login_delay_ms_ = 0;
   bool revocation_audited_ = false;
   acl::AclUserRef user_;
   acl::AclUserRef exec_user_;  // This user began the running EXEC, if an AUTH in it has succeeded.

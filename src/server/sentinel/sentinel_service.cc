@@ -15,7 +15,8 @@ SentinelService::SentinelService(int port, int tls_port, std::string_view passwo
                 .password_hash = password.empty() ? "" : acl::HashPassword(password),
                 .run_id = RandomId(),
                 .describe = std::move(describe),
-                .audit = audit} {}
+                .audit = audit,
+                .logins = &logins_} {}
 
 void SentinelService::Serve(net::Connection* connection, std::function<void()> on_closed) {
   const uint64_t id = ++last_id_;

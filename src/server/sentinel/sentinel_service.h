@@ -23,6 +23,7 @@ class SentinelService {
   void Publish(std::string_view channel, std::string_view message, bool tls);
 
  private:
+  LoginThrottle logins_;
   const SentinelIdentity identity_;
   std::map<uint64_t, SentinelSession> sessions_;
   uint64_t last_id_ = 0;

@@ -9,6 +9,7 @@
 #include "acl/rules.h"
 #include "acl/users.h"
 #include "base/build.h"
+#include "base/clock.h"
 #include "base/glob.h"
 #include "base/redis_version.h"
 #include "commands/admin/info_writer.h"
@@ -96,7 +97,7 @@ void SentinelSession::OnInput(net::Connection& connection) {
   Reply reply(&out, resp_version_);
   std::vector<std::string_view> args;
   auto status = protocol::ParseStatus::kRequest;
-  while (status == protocol::ParseStatus::kRequest && !closing_) {
+  while (status == protocol::ParseStatus::kRequest && !closing_ && !connection.suspended()) {
     if (connection.unsent_bytes() + out.size() >= kBacklogBytes) {
       connection.PauseReading();
       break;
@@ -132,6 +133,8 @@ bool SentinelSession::LogIn(std::string_view user, std::string_view password) {
   const bool accepted =
       known && (!HasPassword() || acl::HashPassword(password) == identity_->password_hash);
   logged_in_ |= accepted;
+  const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;
+  connection_->Suspend(identity_->logins->Count(SourceOf(connection_->fd()), accepted, now_ms));
   acl::AuditClient client = Audited();
   if (known) client.user = user;
   identity_->audit->AddLogin(client, accepted);

@@ -11,6 +11,7 @@
 #include <string_view>
 
 #include "acl/audit_log.h"
+#include "base/strangers.h"
 #include "commands/core/command.h"
 #include "commands/session/handshake.h"
 #include "commands/views/cluster_state.h"
@@ -28,6 +29,7 @@ struct SentinelIdentity {
   std::string run_id;
   std::function<commands::ClusterState()> describe;
   acl::AuditLog* audit = nullptr;
+  LoginThrottle* logins = nullptr;
 };
 
 // Only the thread of the connection's loop uses a session.

@@ -8,11 +8,18 @@ using config::Config;
 
 namespace {
 
+tls::NameField UserFieldOf(const Config& config) {
+  const std::string field = config.Get<"tls-auth-clients-user">();
+  if (field == "off") return tls::NameField::kNone;
+  return field == "CN" ? tls::NameField::kCommonName : tls::NameField::kUri;
+}
+
 tls::Policy TlsPolicyOf(const Config& config) {
   const std::string auth = config.Get<"tls-auth-clients">();
   const tls::ClientAuth not_required =
       auth == "no" ? tls::ClientAuth::kNo : tls::ClientAuth::kOptional;
   return {.auth_clients = auth == "yes" ? tls::ClientAuth::kRequired : not_required,
+          .user_field = UserFieldOf(config),
           .migrate = config.Get<"tls-cluster">(),
           .between_nodes = config.Get<"tls-cluster">() || config.Get<"tls-replication">(),
           .nodes_may_differ = config.Get<"tls.cluster-transition">(),
@@ -62,6 +69,7 @@ void BindTls(Config* config, const ServerOptions* options) {
        "tls-ca-cert-file",
        "tls-ca-cert-dir",
        "tls-auth-clients",
+       "tls-auth-clients-user",
        "tls-cluster",
        "tls-replication",
        "tls.cluster-transition",

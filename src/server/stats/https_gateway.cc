@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include <tuple>
+#include <utility>
 
 #include "net/connection.h"
 
@@ -13,8 +14,9 @@ namespace {
 // Copies bytes between a client and the endpoint. It deletes itself when both have closed.
 class HttpBridge final : public net::Connection::Handler {
  public:
-  HttpBridge(net::Connection* client, net::Connection* endpoint)
-      : client_(client), endpoint_(endpoint) {
+  HttpBridge(net::Connection* client, net::Connection* endpoint,
+             std::shared_ptr<metrics::GatewayClient> shared)
+      : client_(client), endpoint_(endpoint), shared_(std::move(shared)) {
     client->SetHandler(this);
     endpoint->SetHandler(this);
   }
@@ -23,6 +25,7 @@ class HttpBridge final : public net::Connection::Handler {
     constexpr size_t kRequestBytesMax = 64 << 10;
     const std::string_view bytes = from.input().data();
     if (&from == client_) request_bytes_ += bytes.size();
+    shared_->stage = Evictable::Stage::kTalking;
     if (request_bytes_ > kRequestBytesMax) {
       return from.Close({StatusCode::kNetwork, "the request is too long"});
     }
@@ -48,6 +51,7 @@ class HttpBridge final : public net::Connection::Handler {
 
   net::Connection* client_;
   net::Connection* endpoint_;
+  const std::shared_ptr<metrics::GatewayClient> shared_;
   size_t request_bytes_ = 0;
 };
 
@@ -61,8 +65,9 @@ HttpsGateway::HttpsGateway(const metrics::HttpOptions& options, tls::ClientAuth 
       endpoint_(endpoint),
       loop_({.name = "kiwi-https", .close_linger_ms = timeout_ms_}),
       handshaker_("kiwi-https-tls", static_cast<size_t>(options.connections_max)),
-      listener_(&loop_, {.bind = {options.bind}, .port = options.port, .unix_socket = {}},
-                [this](int fd) { OnAccept(fd); }) {}
+      listener_(
+          &loop_, {.bind = {options.bind}, .port = options.port, .unix_socket = {}},
+          [this](int fd) { OnAccept(fd); }, [this] { return handshaker_.has_room(); }) {}
 
 HttpsGateway::~HttpsGateway() {
   listener_.Close();
@@ -87,14 +92,15 @@ void HttpsGateway::OnAccept(int fd) {
 void HttpsGateway::Serve(const net::Socket& socket) {
   net::Connection* const client = net::AdoptDescriptor(loop_, socket.fd, socket.tls);
   if (client == nullptr) return;
+  const auto shared = std::make_shared<metrics::GatewayClient>(SourceOf(socket.fd));
   net::Connection* endpoint = nullptr;
   if (int ends[2];
       ::socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, ends) == 0) {
-    endpoint_->AddClient(ends[0]);
+    endpoint_->AddClient(ends[0], shared);
     endpoint = net::AdoptDescriptor(loop_, ends[1]);
   }
   if (endpoint == nullptr) return client->Close({StatusCode::kBusy, "no descriptors are free"});
-  std::ignore = std::make_unique<HttpBridge>(client, endpoint).release();
+  std::ignore = std::make_unique<HttpBridge>(client, endpoint, shared).release();
 }
 
 }  // namespace kiwi::server

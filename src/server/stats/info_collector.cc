@@ -27,6 +27,7 @@ constexpr std::pair<std::string_view, acl::DeniedKind> kAclDenials[] = {
     {"cmd", acl::DeniedKind::kCommand},
     {"key", acl::DeniedKind::kKey},
     {"channel", acl::DeniedKind::kChannel},
+    {"tls_cert", acl::DeniedKind::kCertificate},
     {"db", acl::DeniedKind::kDatabase}};
 
 std::string OsName() {

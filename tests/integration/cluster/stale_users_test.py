@@ -3,8 +3,9 @@ import contextlib
 
 import pytest
 
+from testing import certificates
 from testing.cluster import STEADY, wait_equal
-from testing.resp import RespError, as_dict, encode, error_of, info, ok
+from testing.resp import Client, RespError, as_dict, encode, error_of, info, ok
 from testing.wait import wait_until
 
 LARGE = b"x" * (3 << 20)  # The value goes into the log as an upload.
@@ -104,6 +105,21 @@ def test_requests_that_stay_allowed_run_once_and_in_order(cluster):
     assert admin.read() == 0
     ok(follower.command("FAULT.CLEAR"))
     wait_equal(cluster.servers)
+
+
+def test_a_lagging_follower_checks_certificates_against_current_users(start_cluster):
+    cluster = start_cluster(STEADY | {"fault.enabled": "yes", "raft.leader-wait-ms": 3000,
+                                      "tls-auth-clients-user": "CN"}, tls=True)
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    contexts = [certificates.authority().issue(name, hosts=()).context() for name in ("deleted", "disabled", "new")]
+    for name in "deleted", "disabled":
+        ok(leader.command("ACL", "SETUSER", name, "on", "+@all"))
+    wait_equal(cluster.servers)
+    lag(follower, leader)
+    for change in ("DELUSER", "deleted"), ("SETUSER", "disabled", "off"), ("SETUSER", "new", "on", "+@all"):
+        ok(leader.command("ACL", *change))
+    clients = [send(Client(follower.port, tls=context), ("ACL", "WHOAMI")) for context in contexts]
+    assert [client.read() for client in clients] == [b"default", b"default", b"new"]
 
 
 def test_a_lagging_follower_takes_no_revoked_login(cluster):

@@ -233,12 +233,29 @@ def test_a_path_that_is_unfit_stops_the_start(tmp_path):
     assert "outside storage.backup-dir" in among_backups.refused_start()
 
 
+def test_a_line_names_all_that_changed_or_counts_it():
+    node = audited(Server(), {"log.audit-queue-bytes": "64kb"}).start()
+    client = connect(node)
+    ok(client.command("ACL", "DELUSER", *["nobody"] * 500, "anna"))
+    ok(client.command("ACL", "DELUSER", *["nobody"] * 50_000, "anna"))
+    (named, no_count), (cut, count) = of(client, all_lines(node), "names", "name_count")
+    assert (named[-1], no_count) == ("anna", None)
+    assert len(cut) < count == 50_001
+
+
+def test_calls_that_share_a_line_count_all_their_keys():
+    node = audited(Server(), {"log.audit-categories": "write"}).start()
+    client = connect(node)
+    ok(client.command("EVAL", "for i = 1, 130 do redis.call('MSET', 'a' .. i, 1, 'b' .. i, 1) end", 0))
+    assert (["a129", "b129"], 4, 2) in of(client, all_lines(node), "keys", "key_count", "count")
+
+
 def test_a_flood_without_a_login_is_bounded():
     began = time.monotonic()
     node = audited(Server()).start()
     admin = connect(node)
     ok(admin.command("CONFIG", "SET", "requirepass", SECRET))
-    node.client().pipeline([("GET", "a"), ("AUTH", "wrong")] * 2000)
+    node.client().pipeline([("GET", "a")] * 3990 + [("AUTH", "wrong")] * 10)
     ok(admin.command("FLUSHALL"))
     lost = metric(node, "lost_lines_total", reason="rate")
     lines = all_lines(node)

@@ -1,6 +1,7 @@
 """TLS on one node: clients, certificates, and the Sentinel and metrics ports. See docs/guides/tls.md."""
 import contextlib
 import hmac
+import json
 import shutil
 import signal
 import socket
@@ -15,7 +16,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from testing import certificates, exposition
 from testing.ports import free_port
 from testing.replication import follow
-from testing.resp import Client, encode, error_of, info, ok
+from testing.resp import Client, as_dict, encode, error_of, info, ok
 from testing.server import Server
 from testing.wait import wait_until
 
@@ -151,6 +152,49 @@ def test_only_valid_certificates_are_served(node, tmp_path):
         ok(node.command("CONFIG", "SET", "tls-auth-clients", mode, "tls.handshake-timeout-ms", 600_000))
         assert {name for name, context in clients.items() if is_served(node.port, context)} == served, mode
     wait_until("the failures are counted", lambda: metric(node, "kiwi_tls_failed_handshakes_total") == 8)
+
+
+def test_the_chain_is_completed_from_the_authorities(start_node, tmp_path):
+    root = certificates.authority()
+    middle = certificates.Authority(tmp_path, "middle", parent=root)
+    bundle = tmp_path / "bundle.crt"
+    bundle.write_text(middle.file.read_text() + root.file.read_text())
+    node = start_node(tls=True)
+    args = middle.issue("leaf").server_args() | {"tls-ca-cert-file": bundle}
+    ok(node.command("CONFIG", "SET", *(word for pair in args.items() for word in pair)))
+    assert shown_name(node) == "leaf"
+
+
+@pytest.mark.parametrize("field, user", [("CN", "anna"), ("uri", "spiffe://kiwi/anna")])
+def test_a_certificate_logs_its_user_in(start_node, tmp_path, field, user):
+    node = start_node({"log.audit-file": tmp_path / "audit"}, tls=True)
+    context = certificates.authority().issue("anna", ("spiffe://kiwi/off", "spiffe://kiwi/anna")).context()
+    admin = node.client()
+    ok(admin.command("ACL", "SETUSER", "spiffe://kiwi/off", "off", "+@all"))
+    ok(admin.command("ACL", "SETUSER", user, "on", "~own", "+@all"))
+    ok(admin.command("CONFIG", "SET", "requirepass", "pw"))
+    assert error_of(Client(node.port, tls=context).command("PING")).startswith("NOAUTH")
+
+    ok(admin.command("CONFIG", "SET", "tls-auth-clients-user", field))
+    assert admin.command("CONFIG", "GET", "tls-auth-clients-user")[1] == field.upper().encode()
+    first, second = Client(node.port, tls=context), Client(node.port, tls=context)
+    assert first.pipeline([("SET", "own", "x" * 100_000), ("ACL", "WHOAMI")]) == ["OK", user.encode()]
+    assert error_of(second.command("GET", "other")).startswith("NOPERM")
+    assert error_of(second.pipeline([("RESET",), ("PING",)])[1]).startswith("NOAUTH")
+
+    for revocation in ("SETUSER", user, "off"), ("DELUSER", user):
+        ok(admin.command("ACL", *revocation))
+        late = Client(node.port, tls=context)
+        assert error_of(late.command("PING")).startswith("NOAUTH") and late.command("AUTH", "pw") == "OK"
+    with pytest.raises(OSError):
+        first.command("PING")
+    entry = as_dict(admin.command("ACL", "LOG")[0])
+    assert (entry["reason"], entry["username"], entry["count"]) == ("tls-cert", user, 2)
+    assert info(admin)["acl_access_denied_tls_cert"] == "2"
+    node.stop()
+    lines = map(json.loads, (tmp_path / "audit").read_text().splitlines())
+    logins = [(line["user"], line["result"]) for line in lines if line.get("method") == "certificate"]
+    assert logins == [(user, "ok")] * 2 + [(user, "denied")] * 2
 
 
 def test_a_session_without_a_certificate_is_not_resumed_where_one_is_needed(start_node):

@@ -110,12 +110,7 @@ TEST_F(HttpEndpointTest, AsksForCredentials) {
 
 TEST_F(HttpEndpointTest, StrangersDoNotUseUpTheShareOfOthers) {
   Start({.credentials = {.tokens = {"t0ken"}}, .requests_per_second = 1});
-  EXPECT_THAT(Get("/metrics"), StartsWith("HTTP/1.1 401 "));
-  std::string answer;
-  for (int i = 0; i < 20 && answer.find(" 429 ") == std::string::npos; ++i) {
-    answer = Get("/metrics");
-  }
-  EXPECT_THAT(answer, StartsWith("HTTP/1.1 429 Too Many Requests\r\n"));
+  for (int i = 0; i < 20; ++i) EXPECT_THAT(Get("/metrics"), StartsWith("HTTP/1.1 401 "));
   EXPECT_THAT(Get("/metrics", "Authorization: Bearer t0ken\r\n"), StartsWith("HTTP/1.1 200 "));
 }
 

@@ -1,5 +1,6 @@
 // Peers that are not who they should be, or send what they should not: their connection goes, and
 // nothing else.
+#include "base/clock.h"
 #include "base/coding.h"
 #include "raft/core/codec.h"
 #include "unit/raft/transport/transport_test_util.h"
@@ -188,6 +189,36 @@ TEST_F(Hostile, ManyStrangersDoNotBlockMembers) {
     }
   }
   for (int i = 0; i < 20; ++i) (void)Member();
+}
+
+TEST_F(Hostile, GuessedSecretsAreSlowed) {
+  const int64_t began_ns = SystemClock().MonotonicNs();
+  for (int i = 0; i < 20; ++i) {
+    RawPeer guesser(port());
+    EXPECT_EQ(guesser.Greet(3, 1, kCluster, StreamKind::kMessages, "guess").first,
+              FrameType::kRefuse);
+  }
+  EXPECT_GT(SystemClock().MonotonicNs() - began_ns, 800'000'000);
+  (void)Member();
+}
+
+TEST_F(Hostile, SilentConnectionsDoNotEndAHandshake) {
+  TestNode node(6, [](TransportOptions& o) {
+    o.handshake_timeout_ms = 600'000;
+    o.incoming_max = 2;
+  });
+  node.Start();
+  const std::vector<std::string> secrets = {""};
+  Handshake handshake(Handshake::Side::kDialer, secrets, 6);
+  RawPeer peer(node.transport->port());
+  peer.SendFrame(FrameType::kHello, handshake.Write(FrameType::kHello));
+  const auto [type, challenge] = peer.Next();
+  ASSERT_TRUE(handshake.Read({.type = type, .payload = challenge}).ok());
+  RawPeer silent(node.transport->port());
+  const RawPeer newer(node.transport->port());
+  EXPECT_TRUE(silent.Closes());
+  peer.SendFrame(FrameType::kProof, handshake.Write(FrameType::kProof));
+  EXPECT_EQ(peer.Next().first, FrameType::kProof);
 }
 
 TEST_F(Hostile, ClosesSilentConnections) {
