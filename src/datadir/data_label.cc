@@ -6,6 +6,7 @@
 #include <vector>
 
 #include "base/coding.h"
+#include "base/function_ref.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "datadir/log_summary.h"
@@ -75,7 +76,7 @@ bool AddKey(storage::KeyId key, DataLabel* label) {
 }
 
 // Returns true if the folder has a file with such a name, or cannot be read.
-bool HoldsFileNamed(const std::string& path, bool (*matches)(const std::string& name)) {
+bool HoldsFileNamed(const std::string& path, FunctionRef<bool(const std::string& name)> matches) {
   const Result<std::vector<std::string>> names = storage::ListDirectory(path);
   if (!names.ok()) return names.status().code() != StatusCode::kNotFound;
   return std::ranges::any_of(*names, matches);
@@ -90,7 +91,7 @@ bool IsLogFile(const std::string& name) {
 bool HoldsLog(const DataPlace& place) {
   const std::string& engine = place.log_engine;
   const bool built_in = engine == "segments" || engine == "rocksdb" || engine == "leveldb";
-  return built_in ? HoldsFileNamed(place.log_path, IsLogFile) : HoldsFiles(place.log_path);
+  return built_in ? HoldsFileNamed(place.log_path, &IsLogFile) : HoldsFiles(place.log_path);
 }
 
 // Returns true for a folder that no log has ever locked, and for a link that leads nowhere.
@@ -255,7 +256,12 @@ bool IsDataFile(const std::string& name) {
          !name.ends_with(storage::kPartialSuffix);
 }
 
-bool HoldsFiles(const std::string& path) { return HoldsFileNamed(path, IsDataFile); }
+bool HoldsFiles(const std::string& path) {
+  return HoldsFileNamed(path, [&path](const std::string& name) {
+    const std::string child = path + "/" + name;
+    return IsDataFile(name) && (!storage::IsDirectory(child) || HoldsFiles(child));
+  });
+}
 
 Status RemoveData(const std::string& dir, const std::string& log_path) {
   for (const std::string& name : ListStateDirs(dir)) {
