@@ -38,12 +38,15 @@ Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
   return writer;
 }
 
-Status Writer::ContinueAt(uint64_t cluster_id, raft::LogIndex index) {
+void Writer::ContinueAt(uint64_t cluster_id, raft::LogIndex index) {
   log_.reset();
   manifest_.cluster_id = cluster_id;
   manifest_.last_index = index;
   manifest_.last_term = 0;
-  return WriteManifest(dir_, manifest_);
+}
+
+Status Writer::StorePosition() {
+  return manifest_.last_term == 0 ? WriteManifest(dir_, manifest_) : Status();
 }
 
 Status Writer::Append(std::string_view bytes) {
@@ -56,6 +59,7 @@ Status Writer::Append(std::string_view bytes) {
                 "committed writes or was set up anew. Keep {}, and archive into a new directory",
                 manifest_.last_index, dir_)};
   }
+  KIWI_RETURN_IF_ERROR(StorePosition());
   if (log_ == nullptr) KIWI_RETURN_IF_ERROR(BeginLogFile());
   std::string length;
   PutFixed(&length, static_cast<uint32_t>(bytes.size()));
@@ -81,6 +85,7 @@ Status Writer::BeginLogFile() {
 std::string Writer::NewBackupPath() const { return dir_ + "/" + kNewBackupName; }
 
 Status Writer::AddBackup(const Backup& backup) {
+  KIWI_RETURN_IF_ERROR(StorePosition());
   KIWI_RETURN_IF_ERROR(files_->Replace(kNewBackupName, backup.FileName()));
   log_.reset();  // Retention removes whole files.
   manifest_.backups.push_back(backup);

@@ -22,7 +22,8 @@ class Writer {
   const Manifest& manifest() const { return manifest_; }
 
   // Lets the next frame begin behind `index`. Call this for a new archive, and to leave a gap.
-  Status ContinueAt(uint64_t cluster_id, raft::LogIndex index);
+  // A power cut may still take that entry from the cluster, so only the next frame or backup stores it.
+  void ContinueAt(uint64_t cluster_id, raft::LogIndex index);
   // Stores a result of EncodeFrame. Returns kConfig unless it continues the history of the archive.
   Status Append(std::string_view bytes);
 
@@ -34,6 +35,8 @@ class Writer {
 
  private:
   explicit Writer(std::string dir) : dir_(std::move(dir)) {}
+  // Stores what ContinueAt has set, so that a new archive has its manifest before its first file.
+  Status StorePosition();
   Status BeginLogFile();
   Status RemoveUnlistedFiles();
 

@@ -103,7 +103,7 @@ class Archiver {
     if (!source_.connected()) {
       const Result<Value> status = source_.Connect();
       if (!status.ok()) return Outlast(status.status());
-      KIWI_RETURN_IF_ERROR(OnConnected(*status));
+      OnConnected(*status);
     }
     const Result<Value> reply = source_.Fetch(manifest_.cluster_id, manifest_.last_index);
     if (!reply.ok()) return Outlast(reply.status());
@@ -119,7 +119,7 @@ class Archiver {
             "warning: gap in the archive, the nodes have compacted these entries first={} last={}",
             before + 1, committed));
       }
-      KIWI_RETURN_IF_ERROR(writer_.ContinueAt(manifest_.cluster_id, committed));
+      writer_.ContinueAt(manifest_.cluster_id, committed);
       return Poll();  // The leader must hold the next entries before a backup compacts its log.
     }
     if (const std::string& frame = (*reply)["frame"].text; !frame.empty())
@@ -130,16 +130,15 @@ class Archiver {
     return before < manifest_.last_index && manifest_.last_index < committed;
   }
 
-  Status OnConnected(const Value& status) {
+  void OnConnected(const Value& status) {
     goal_ = UnsignedField(status, "last_index");
     if (manifest_.cluster_id == 0) {
       // The archive begins with one entry, by which it recognises its cluster later.
-      KIWI_RETURN_IF_ERROR(writer_.ContinueAt(UnsignedField(status, "cluster_id"),
-                                              UnsignedField(status, "commit_index") - 1));
+      writer_.ContinueAt(UnsignedField(status, "cluster_id"),
+                         UnsignedField(status, "commit_index") - 1);
     }
     TellArchiverEvent(
         fmt::format("following node={} index={}", status["node_id"].text, manifest_.last_index));
-    return {};
   }
 
   // Returns false, or the error if another attempt is of no use. A refusal counts as that only at the start.
