@@ -104,7 +104,7 @@ Status CompleteDataLabel(const DataPlace& place, DataLabel* label);
 
 // Returns false for the names of lock files and of a file system's own entries.
 bool IsDataFile(const std::string& name);
-// Returns true if the folder contains a data file, or cannot be read.
+// Returns true if the folder contains a data file at any depth, or cannot be read.
 bool HoldsFiles(const std::string& path);
 // Removes the label, all states in dir, and everything in log_path. Can be repeated after an
 // interruption.

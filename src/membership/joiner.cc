@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "base/thread.h"
+#include "datadir/small_file.h"
 #include "keyspace/slot_states.h"
 #include "membership/client_writes.h"
 #include "membership/impl.h"
@@ -142,7 +143,14 @@ Status Joiner::Join(const std::vector<HostPort>& contacts) {
   local_.gate->Close(request::ClientGate::kJoining);
   Status joined =
       AskUntil(local_.clock->MonotonicNs() + kJoinMs * kNsPerMs, cluster->self(), contacts);
-  if (!joined.ok()) local_.gate->Open(request::ClientGate::kJoining);
+  if (joined.ok()) {
+    // The reply must survive a power cut. After an error the identity may be stored nevertheless, so
+    // the gate stays closed.
+    joined = Commit();
+    request_restart_();
+  } else {
+    local_.gate->Open(request::ClientGate::kJoining);
+  }
   operator_joins_ = false;
   return joined;
 }
@@ -284,8 +292,9 @@ Status Joiner::TryJoin(Precondition precondition, FunctionRef<Result<JoinAnswer>
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
   KIWI_RETURN_IF_ERROR(cluster->gate().BeginJoining());
   // No node is admitted from here on, so only a client's write can invalidate this check.
-  const Status empty = CheckPrecondition(precondition);
-  const Result<JoinAnswer> answer = empty.ok() ? find() : Result<JoinAnswer>(empty);
+  const auto previous = datadir::ReadIdentity(local_.engine->dir());
+  const Status ready = previous.ok() ? CheckPrecondition(precondition) : previous.status();
+  const Result<JoinAnswer> answer = ready.ok() ? find() : Result<JoinAnswer>(ready);
   if (!answer.ok()) {
     cluster->gate().EndJoining();
     return answer.status();
@@ -297,9 +306,11 @@ Status Joiner::TryJoin(Precondition precondition, FunctionRef<Result<JoinAnswer>
     MutexLock lock(mu_);
     accepted_ = {
         .identity = {.node_id = answer->id, .wipe = true, .membership = answer->membership},
+        .previous = *previous,
         .precondition = precondition};
   }
-  request_restart_();
+  // An operator's request restarts the node itself.
+  if (precondition != Precondition::kNoKeys) request_restart_();
   return {};
 }
 
@@ -344,14 +355,17 @@ Result<JoinAnswer> Joiner::AskLeader(const raft::Member& self, HostPort contact,
 Status Joiner::Commit() {
   MutexLock lock(mu_);
   if (!accepted_) return {StatusCode::kAborted, "no cluster was joined"};
-  if (const Status empty = CheckPrecondition(accepted_->precondition); !empty.ok()) {
-    const std::string id = std::to_string(accepted_->identity.node_id);
-    return {StatusCode::kAborted,
-            "this node stays alone, because it has changed since it asked to join: " +
-                std::string(empty.message()) + ". The cluster still expects it as node " + id +
-                ": run RAFT.NODE REMOVE " + id + " there, or RAFT.CLUSTER JOIN here again"};
-  }
-  return datadir::WriteIdentity(local_.engine->dir(), accepted_->identity);
+  const std::string& dir = local_.engine->dir();
+  const Status empty = CheckPrecondition(accepted_->precondition);
+  if (empty.ok()) return datadir::WriteIdentity(dir, accepted_->identity);
+  KIWI_RETURN_IF_ERROR(accepted_->previous
+                           ? datadir::WriteIdentity(dir, *accepted_->previous)
+                           : datadir::RemoveMirrored(dir + "/" + datadir::kIdentityFileName));
+  const std::string id = std::to_string(accepted_->identity.node_id);
+  return {StatusCode::kAborted,
+          "this node stays alone, because it has changed since it asked to join: " +
+              std::string(empty.message()) + ". The cluster still expects it as node " + id +
+              ": run RAFT.NODE REMOVE " + id + " there, or RAFT.CLUSTER JOIN here again"};
 }
 
 }  // namespace kiwi::membership

@@ -37,7 +37,7 @@ class Joiner {
   ~Joiner();  // Ends the thread that joins in the background.
 
   // Asks the contacts (raft addresses) for up to 20 s. Returns ok once one of them has accepted
-  // this node and the restart is requested.
+  // this node, its new identity is durable and the restart is requested.
   Status Join(const std::vector<commands::HostPort>& contacts) KIWI_EXCLUDES(mu_);
   // Returns at once. Then asks the contacts in the background until one accepts this node as
   // `self`; the cluster may choose another id. Clients are refused until then. Call it after the
@@ -45,14 +45,15 @@ class Joiner {
   void JoinInBackground(const raft::Member& self, std::vector<commands::HostPort> contacts,
                         Precondition precondition) KIWI_EXCLUDES(mu_);
 
-  // Stores the node's new identity. Call it after the server has stopped. Returns kAborted, and does
-  // not join, if the node has received data since it was accepted.
+  // Stores the node's new identity. Call it after the server has stopped. Returns kAborted, and keeps or
+  // restores the previous identity, if the node has received data since it was accepted.
   Status Commit() KIWI_EXCLUDES(mu_);
 
  private:
   using Cancelled = std::function<bool()>;
   struct Accepted {
     datadir::Identity identity;
+    std::optional<datadir::Identity> previous;
     Precondition precondition;
   };
 
