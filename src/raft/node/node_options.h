@@ -40,7 +40,7 @@ struct NodeOptions {
   // costs more (sync_policy.h). 0 turns that off.
   int64_t inline_sync_us = 300;
   int64_t tick_ms = 100;
-  EntryTime clock;     // This is the replicated clock of the state machine at the start.
+  EntryTime clock;     // The replicated clock of the state machine at the start.
   ApplyMark last_run;  // The mark of the previous run.
   ReadMode read_mode = ReadMode::kLease;
   // Reads and writes wait this long for a leader. A write in doubt waits twice as long for its outcome.

@@ -125,7 +125,7 @@ class ApplyWatch {
   // A signal handler may call this.
   bool Write(const raft::ApplyMark& mark, std::string_view command) const KIWI_REQUIRES(file_mu_);
 
-  // These are constant after Open and Start.
+  // Constant after Open and Start.
   std::string dir_;
   uint64_t incarnation_ = 0;
   raft::LogIndex replay_end_ = 0;
