@@ -142,6 +142,7 @@ void Checkpointer::Thread() {
       if (!frozen_) return;
       meta = *std::exchange(frozen_, std::nullopt);
     }
+    callbacks_.sync_log(meta.index);
     const int64_t start_ns = clock_->MonotonicNs();
     Status status = RunPaced(meta.index);
     if (status.ok()) status = callbacks_.written(meta);

@@ -46,6 +46,8 @@ class Checkpointer {
 
   // The checkpoint thread calls these.
   struct Callbacks {
+    // Waits until the log is on the disk up to the index of a checkpoint that is about to be written.
+    std::function<void(LogIndex)> sync_log;
     // A checkpoint is on the disk. An error fails the checkpoint.
     std::function<Status(const SnapshotMeta&)> written;
     // Some thread should run the applier, and so Due, soon.

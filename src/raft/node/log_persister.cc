@@ -186,6 +186,15 @@ void LogPersister::DelayForGroupCommit() {
 
 // --- Compaction ---
 
+void LogPersister::AwaitSynced(LogIndex index) {
+  const auto done = [&] {
+    return parts_.writer->synced() >= index || parts_.driver->storage_failed() ||
+           parts_.driver->stopping();
+  };
+  if (!done()) parts_.writer->SyncNow();
+  while (!done()) std::this_thread::sleep_for(kPollInterval);
+}
+
 Status LogPersister::OnCheckpointWritten(const SnapshotMeta& meta) {
   KIWI_RETURN_IF_ERROR(check_storage_());  // A checkpoint in a deleted folder is lost.
   {

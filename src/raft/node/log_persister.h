@@ -60,6 +60,9 @@ class LogPersister {
   // Writes everything that is ready on this thread, unless another one owns the log. The caller applies the result.
   void Flush();
 
+  // Syncs the log up to an applied `index` in every fsync mode, and waits for that. Returns early if the node stops or
+  // the log has failed, because a checkpoint is then the only way to save the data.
+  void AwaitSynced(LogIndex index);
   // Compacts the log up to a checkpoint that has become durable. An error means that the checkpoint does not count.
   Status OnCheckpointWritten(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
   // Waits until the log starts behind index 1, so that a joining node gets a snapshot. Returns kAborted soon after

@@ -67,7 +67,8 @@ Status Node::Start() {
   if (Status opened = applier_.Open(); !opened.ok() && !poison_.holds()) return opened;
   KIWI_RETURN_IF_ERROR(persister_.Start(peers_));
   KIWI_RETURN_IF_ERROR(checkpoints_.Start(
-      {.written = [this](const SnapshotMeta& meta) { return persister_.OnCheckpointWritten(meta); },
+      {.sync_log = [this](LogIndex index) { persister_.AwaitSynced(index); },
+       .written = [this](const SnapshotMeta& meta) { return persister_.OnCheckpointWritten(meta); },
        .schedule_apply = [this] { schedule_apply_(false); },
        .resume_writes = [this] { writer_.Wake(); }}));
   KIWI_RETURN_IF_ERROR(StartThread("kiwi-tick", &tick_thread_, [this] { RunTicks(); }));

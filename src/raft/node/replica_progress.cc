@@ -67,6 +67,7 @@ LogIndex ReplicaProgress::OwnSyncedIndex(LogIndex wanted) {
 }
 
 bool ReplicaProgress::MajoritySynced(LogIndex index) {
+  if (!log_on_disk()) return true;
   Membership membership;
   driver_->Inspect([&](const Core&, const Membership& now) { membership = now; });
   std::map<NodeId, LogIndex> synced;

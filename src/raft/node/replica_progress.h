@@ -46,7 +46,9 @@ class ReplicaProgress {
   // Returns the last committed entry on this node's disk. If it is before `wanted`, a sync follows within a second in
   // every fsync mode.
   LogIndex OwnSyncedIndex(LogIndex wanted);
-  // Returns true if a majority of the voters is known to have synced the log up to `index`. Otherwise it asks them.
+  // Returns true if a majority of the voters is known to have synced the log up to `index`. Otherwise it asks them,
+  // so that a later call succeeds. Call it before anything outside the cluster relies on an entry. A log without a disk
+  // has nothing to wait for.
   bool MajoritySynced(LogIndex index) KIWI_EXCLUDES(mu_);
   bool log_on_disk() const { return options_.log_on_disk; }
 

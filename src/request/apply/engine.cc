@@ -637,9 +637,13 @@ Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_
                                          ", but the checkpoint ends at " +
                                          std::to_string(applied_index_)};
   }
-  // The log ends before the checkpoint: either it was lost, or a machine crash cut off its unsynced
-  // tail. The checkpoint is then the newest state.
-  if (log_->LastIndex() < applied_index_) return BeginLogBehind(checkpoint, node_id, state_dir);
+  // The log lacks the checkpoint's last entry: it was lost, or could not be synced when the checkpoint was written.
+  // Uncommitted entries of another term may stand in its place. The checkpoint is then the newest state.
+  const Result<raft::Term> term = log_->TermAt(applied_index_);
+  const bool stale =
+      term.ok() && *term != checkpoint.term && applied_index_ > initial_.hard_state.commit;
+  if (log_->LastIndex() < applied_index_ || stale)
+    return BeginLogBehind(checkpoint, node_id, state_dir);
   // After a crash the log may lack the newest membership.
   const raft::Membership& newest =
       datadir::NewerMembership(initial_.membership, checkpoint.membership);

@@ -3,6 +3,8 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <chrono>
+#include <thread>
 #include <utility>
 
 #include "archive/frame.h"
@@ -26,6 +28,19 @@ Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex ind
   if (entries.ok()) return archive::Fingerprint(entries->front());
   if (entries.status().code() == StatusCode::kCompacted) return archive::kUnknownFingerprint;
   return entries.status();
+}
+
+// With raft.fsync everysec or no, a power cut can take committed entries back, and the archive would then contradict
+// the log. Members sync within a second of being asked. After a timeout, the archiver's next poll tries again.
+bool AwaitMajoritySynced(raft::Node& node, raft::LogIndex index) {
+  constexpr std::chrono::milliseconds kPauseMax(50);
+  const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(2);
+  for (std::chrono::milliseconds pause(1); !node.replicas().MajoritySynced(index);
+       pause = std::min(2 * pause, kPauseMax)) {
+    if (std::chrono::steady_clock::now() > deadline) return false;
+    std::this_thread::sleep_for(pause);
+  }
+  return true;
 }
 
 }  // namespace
@@ -127,7 +142,7 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t cluster_id, raft::LogInde
     committed = core.log().Matches(index, previous_term) &&
                 core.log().Matches(entries.back().index, entries.back().term);
   });
-  if (!committed) return std::string();
+  if (!committed || !AwaitMajoritySynced(node_, entries.back().index)) return std::string();
   return archive::EncodeFrame(cluster_id, previous_term, previous_fingerprint, entries,
                               engine_.shared_keys());
 }

@@ -57,10 +57,6 @@ Status Store::Execute(const std::vector<std::string>& args) {
   return StatusOfReply(request::ExecuteInternalWrite(node_, 0, args));
 }
 
-bool Store::IsSynced(raft::LogIndex index) {
-  return !node_.replicas().log_on_disk() || node_.replicas().MajoritySynced(index);
-}
-
 void Store::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
   if (name == commands::kShardRecord) OnRecordsReplaced();
 }

@@ -40,10 +40,6 @@ class Store final : public keyspace::RecordListener {
   // waits for the same results. The caller must hold no stripe, and be no net loop.
   Status Execute(const std::vector<std::string>& args);
 
-  // Returns true if a majority has the log up to `index` on its disks. Otherwise it asks the members to sync,
-  // so that a later call succeeds. Call this before another shard may act on a change.
-  bool IsSynced(raft::LogIndex index);
-
  private:
   void OnRecordChanged(std::string_view name, const std::string* text) override;
   void OnRecordsReplaced() override;

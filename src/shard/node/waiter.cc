@@ -59,7 +59,8 @@ Result<std::string> Waiter::Await(Pending& pending) {
 // The commit index covers the entry that this node is still applying.
 Status Waiter::AwaitSynced(int64_t timeout_ms) {
   const raft::LogIndex index = node_.GetStatus().commit_index;
-  if (Poll(timeout_ms, /*pause_ms_max=*/1, [&] { return store_.IsSynced(index); })) return {};
+  if (Poll(timeout_ms, /*pause_ms_max=*/1, [&] { return node_.replicas().MajoritySynced(index); }))
+    return {};
   if (interrupted_) return Interrupted();
   return {StatusCode::kUnavailable, "no majority of the shard has synced its log"};
 }

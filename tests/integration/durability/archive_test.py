@@ -427,3 +427,25 @@ def test_the_guide_undoes_a_flush(tmp_path):
     expected = [b"yes", b"yes", None]
     for node in machines.servers.values():
         wait_until(f"{node} has the data", lambda: node.ask("MGET", "saved", "logged", "later") == expected)
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_the_archive_never_runs_ahead_of_the_disks(size, archive):
+    """After a power cut of all machines, even the former followers alone have all that was archived."""
+    with Cluster(FAULTS | STEADY | NO_CHECKS | {"raft.fsync": "no"}, size) as cluster:
+        leader = cluster.wait_serving()
+        survivors = cluster.followers() or [leader]
+        catch_up(leader, archive)
+        ok(leader.command("SET", "archived", 1))
+        catch_up(leader, archive)
+        for node in cluster.servers:
+            node.kill()
+        for node in survivors:
+            node.args["fault.boot-id"] = "after the cut"
+            node.start(wait=False)
+        for node in survivors:
+            wait_until("the node has a leader, or votes again",
+                       lambda n=node: n.status().get("leader_id") or n.ask("RAFT.ACCEPT_LOSS") == "OK")
+        wait_until("the cluster serves", lambda: survivors[0].ask("SET", "later", 1) == "OK")
+        assert survivors[0].command("GET", "archived") == b"1"
+        catch_up(survivors[0], archive)

@@ -1,10 +1,12 @@
 """A node whose machine lost unsynced data does not vote until it has caught up or an operator accepts the loss."""
+import contextlib
 import time
 
 import pytest
 
 from testing.ctl import ctl, succeeded
 from testing.disk_damage import lose_log_summary
+from testing.resp import encode, ok
 from testing.server import FAULTS
 from testing.wait import wait_until
 
@@ -147,3 +149,41 @@ def test_a_node_discards_writes_whose_loss_was_accepted(cluster, compacted):
     assert "an operator accepted their loss" in keeper.log_tail(100)
     others[0].kill()
     assert wait_until("it counts again", lambda: keeper.ask("SET", "with", "two") == "OK")
+
+
+def test_a_checkpoint_does_not_run_ahead_of_the_log(start_node):
+    """Backups, snapshots and the data for Redis replicas are all made of checkpoints."""
+    node = start_node({**LAX, "raft.fsync": "no"})
+    ok(node.command("SET", "k", "saved"))
+    ok(node.command("FAULT.DISK", "paths", ".segment"))
+    ok(node.command("FAULT.DISK", "slow-sync-ms", 1000))
+    checkpoint = node.folder / "state" / "checkpoint"
+    before = checkpoint.stat().st_ino
+    ok(node.command("BGSAVE"))
+    wait_until("the checkpoint is in place", lambda: checkpoint.stat().st_ino != before)
+    crash_machine(node, "two")
+    wait_until("the node serves", lambda: node.ask("GET", "k") == b"saved")
+    assert "log is older than the checkpoint" not in node.log_tail(100)
+
+
+def test_a_checkpoint_replaces_stale_entries_of_a_log_that_failed(start_cluster):
+    """A node whose log cannot be synced still saves its data. Its disk then has uncommitted entries at that index."""
+    cluster = start_cluster({**LAX, "raft.fsync": "no", "raft.leader-wait-ms": 200, "raft.checksum-interval-ms": 0})
+    old = cluster.wait_serving()
+    other = cluster.followers()[0]
+    last = old.status()["last_index"]
+    ok(old.command("FAULT.INJECT", "partition"))
+    with contextlib.ExitStack() as stack:
+        for i in range(1, 11):
+            stack.enter_context(old.client()).send(encode("SET", "uncommitted", i))
+            wait_until("the entry is appended",
+                       lambda i=i: old.status()["last_index"] >= last + i or not old.leads(), pause=0.001)
+        wait_until("the others accept a write", lambda: other.ask("SET", "k", "new") == "OK")
+    ok(old.command("FAULT.CLEAR"))
+    wait_until("the node has caught up", lambda: old.ask("GET", "k") == b"new")
+    ok(old.command("FAULT.DISK", "paths", ".segment"))
+    ok(old.command("FAULT.DISK", "fail-all-syncs", 1))
+    ok(old.command("SAVE"))
+    crash_machine(old, "two")
+    wait_until("the node votes again", lambda: part(old) == "voter")
+    wait_until("the node serves", lambda: old.ask("GET", "k") == b"new")
