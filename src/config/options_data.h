@@ -122,7 +122,7 @@ inline constexpr OptionSpec kRaftOptions[] = {
         "Maximum age of the data that a bounded read sees, in milliseconds. A node that cannot "
         "guarantee it waits for leader-wait-ms and then answers -MASTERDOWN."),
     Int("clock-drift-percent", "10", 0, 50, kOwn,
-        "Maximum difference in speed between the clocks of two nodes, in percent."),
+        "Maximum percentage by which the clock of this node runs too fast or too slow."),
     Int("leader-wait-ms", "1500", 0, 600000, kOwn,
         "Milliseconds that requests wait for a leader before they are answered -LOADING. A write "
         "whose leader was lost waits twice as long for its outcome."),

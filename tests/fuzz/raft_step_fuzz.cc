@@ -50,7 +50,7 @@ Message Draw(Input& in, Term term) {
   m.index = in.Number();
   m.log_term = in.Number();
   m.commit = in.Number();
-  m.reject_hint = in.Number();
+  m.reject_hint = m.promise_ms = in.Number();
   m.context = in.Number();
   if (m.type == MessageType::kAppend) {
     for (uint8_t i = 0, n = in.Byte() % 4; i < n; ++i) {

@@ -1,6 +1,7 @@
 // The host of one node: it does what a production host does (core.h), in every order that the
 // contract allows, and dies at every point of it.
 #include <algorithm>
+#include <cmath>
 
 #include "raft/core/core.h"
 #include "sim/simulation.h"
@@ -16,14 +17,58 @@ Simulation::Node& Simulation::AddNode() {
   Node& node = *owned;
   nodes_.push_back(std::move(owned));
   node.id = nodes_.size();
-  const double slower = profile_.skew * static_cast<double>(random_.Below(3)) / 2;
-  node.tick_us = static_cast<Time>(static_cast<double>(profile_.tick_us) * (1 + slower));
-  report_.skewed_clocks += slower > 0;
   DiskBatch first;
   first.membership = first_conf_;
   node.disk.SyncTo(node.disk.Write(first));
   StartNode(node);
   return node;
+}
+
+// The clock is exact, or as fast or as slow as the node's own options allow. Simulated time is compressed: a tick of
+// the default length takes Profile::tick_us.
+void Simulation::DrawTiming(Node& node, raft::CoreOptions* options) {
+  if (profile_.mixed_timing) {
+    options->tick_ms = 25 + static_cast<int64_t>(random_.Below(50));
+    options->election_ticks = 4 + static_cast<int>(random_.Below(13));
+    options->heartbeat_ticks = 1 + static_cast<int>(random_.Below(2));
+  }
+  options->clock_drift_percent = profile_.drift_percent_max;
+  if (random_.OneIn(2))
+    options->clock_drift_percent = static_cast<int>(random_.Below(profile_.drift_percent_max + 1));
+  const int drift = options->clock_drift_percent * (static_cast<int>(random_.Below(3)) - 1);
+  report_.skewed_clocks += drift != 0;
+  const auto exact_us = static_cast<double>(profile_.tick_us * options->tick_ms) /
+                        static_cast<double>(profile_.core.tick_ms);
+  // Rounding must not take the clock beyond its limit.
+  const double tick_us = exact_us * 100 / (100 + drift);
+  node.tick_us = static_cast<Time>(drift > 0 ? std::ceil(tick_us) : tick_us);
+  node.election_us = node.tick_us * options->election_ticks;
+}
+
+// A lease is wrong as soon as the others could elect a leader, even if they do not try. A node that is down cannot
+// vote, and neither can the new log of an emptied one.
+void Simulation::CheckLeaseIsPromised(const Node& leader) const {
+  if (!leader.raw->LeaseReadAllowed()) return;
+  const auto promised = [&](NodeId id) {
+    if (id == leader.id || id > nodes_.size()) return raft::Vote::kGranted;
+    const Node& node = *nodes_[id - 1];
+    const bool silent =
+        !node.up || node.log_id > 1 || raft::NodeInvariants::KeepsPromise(*node.raw);
+    return silent ? raft::Vote::kGranted : raft::Vote::kRejected;
+  };
+  if (raft::QuorumVote(leader.raw->membership(), promised) != raft::VoteResult::kWon)
+    throw Violation("lease: that of node " + std::to_string(leader.id) + " outlasts the promises");
+}
+
+// No lease reaches into the term of another leader, whether or not a client happens to read at that moment.
+void Simulation::CheckLeasesEnded(const Node& leader) const {
+  for (const auto& node : nodes_) {
+    if (node->up && node->missed_ticks == 0 && node->raw->term() < leader.raw->term() &&
+        node->raw->LeaseReadAllowed()) {
+      throw Violation("lease: node " + std::to_string(node->id) + " still has one when node " +
+                      std::to_string(leader.id) + " is elected");
+    }
+  }
 }
 
 void Simulation::StartNode(Node& node) {
@@ -41,6 +86,7 @@ void Simulation::StartNode(Node& node) {
   node.checkpoint = nullptr;
   if (node.log->snapshot().index == state->applied) node.checkpoint = state;
   raft::CoreOptions options = profile_.core;
+  DrawTiming(node, &options);
   options.id = node.id;
   options.applied = node.machine.applied;
   options.log_maybe_truncated = node.log_maybe_truncated;
@@ -131,7 +177,9 @@ void Simulation::TickNode(Node& node, uint32_t count) {
   }
   AfterStep(node);
   if (node.up) BatchProposals(node);
-  if (node.up && node.missed_ticks == 0 && !healing_ && random_.OneIn(2)) ProbeLease(node);
+  if (!node.up || node.missed_ticks > 0 || healing_) return;
+  CheckLeaseIsPromised(node);
+  if (random_.OneIn(2)) ProbeLease(node);
 }
 
 void Simulation::CatchUp(Node& node) {
@@ -158,6 +206,7 @@ void Simulation::AfterStep(Node& node) {
       ++report_.elections_won;
       Trace("leader " + std::to_string(node.id) + " term " + std::to_string(node.led_term));
       Require(invariants_.OnLeader(*node.raw));
+      CheckLeasesEnded(node);
       if (transfer_target_ == node.id) ++report_.transfers_done;
       transfer_target_ = raft::kNoNode;
     }

@@ -109,13 +109,16 @@ void Simulation::Converge(const std::set<NodeId>& core) {
 }
 
 Time Simulation::SlowestTick() const {
-  return static_cast<Time>(static_cast<double>(profile_.tick_us) * (1 + profile_.skew));
+  Time slowest = 0;
+  for (const auto& node : nodes_) slowest = std::max(slowest, node->tick_us);
+  return slowest;
 }
 
 // Runs the cluster until `done`, which it asks once a tick. Returns false if that takes too long.
 bool Simulation::RunHealed(const std::set<NodeId>& core, FunctionRef<bool()> done) {
-  const Time end =
-      now_ + SlowestTick() * kElectionsMax * static_cast<Time>(profile_.core.election_ticks);
+  Time election_us = 0;
+  for (const auto& node : nodes_) election_us = std::max(election_us, node->election_us);
+  const Time end = now_ + kElectionsMax * election_us;
   Time next_look = now_;
   while (!events_.empty() && events_.top().at <= end) {
     const Event event = events_.top();

@@ -166,13 +166,12 @@ void Simulation::Flap(NodeId a, NodeId b) {
 // While a leader is cut off and may not know it, the others do all to elect another one: they are
 // told to campaign, and perhaps they have just been restarted.
 void Simulation::Usurp(NodeId id) {
-  const Time election = profile_.tick_us * static_cast<Time>(profile_.core.election_ticks);
   const bool restarts = profile_.crashes && random_.OneIn(3);
   for (const auto& node : nodes_) {
     if (node->id == id) continue;
     if (restarts) CrashNode(*node, true);
     if (random_.OneIn(2)) {
-      Schedule(random_.Below(2 * election), EventKind::kCampaign,
+      Schedule(random_.Below(2 * node->election_us), EventKind::kCampaign,
                static_cast<uint32_t>(node->id - 1));
     }
   }
@@ -358,6 +357,7 @@ bool Simulation::CompleteLogQuorum(NodeId extra_loss) const {
              return intact(id) ? raft::Vote::kGranted : raft::Vote::kRejected;
            }) == raft::VoteResult::kWon;
   };
+  if (LatestConf().voters.empty()) return false;  // Every node has lost its membership.
   return suffices(LatestConf()) && std::all_of(nodes_.begin(), nodes_.end(), [&](const auto& node) {
            return node->up && suffices(node->raw->membership());
          });

@@ -16,7 +16,6 @@ Profile DrawProfile(Random* random) {
   Profile p;
   p.core.election_ticks = static_cast<int>(between(5, 12));
   p.core.heartbeat_ticks = static_cast<int>(between(1, 2));
-  p.core.lease_margin_ticks = static_cast<int>(between(1, 2));
   p.core.pre_vote = percent(75);
   p.core.check_quorum = percent(80);
   p.core.max_message_bytes = percent(50) ? between(0, 200) : 1 << 20;
@@ -28,9 +27,8 @@ Profile DrawProfile(Random* random) {
   p.core.max_tail_entries = percent(50) ? between(0, 20) : 1024;
   const size_t sizes[] = {1, 2, 3, 3, 3, 4, 5, 5, 7};
   p.first_voters = sizes[random->Below(9)];
-  // What the lease tolerates, but for the rounding of ticks to whole microseconds.
-  const auto e = static_cast<double>(p.core.election_ticks);
-  p.skew = percent(70) ? 0.99 * (e / (e - p.core.lease_margin_ticks) - 1) : 0;
+  p.mixed_timing = percent(70);
+  p.drift_percent_max = percent(70) ? static_cast<int>(between(1, 50)) : 0;
   p.delay_us_max = between(200, percent(30) ? 30000 : 5000);
   p.fsync_us_max = between(100, percent(30) ? 30000 : 5000);
   p.loss_percent = percent(50) ? static_cast<uint32_t>(between(0, 15)) : 0;

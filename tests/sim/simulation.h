@@ -44,8 +44,9 @@ using Time = uint64_t;  // simulated, microseconds
 struct Profile {
   raft::CoreOptions core;
   size_t first_voters = 3;
-  Time tick_us = 10000;
-  double skew = 0;  // the slowest clock's tick is this much longer than the fastest's
+  Time tick_us = 10000;      // of a typical node
+  bool mixed_timing = true;  // Each start of a node draws its tick and timeouts anew.
+  int drift_percent_max = 0;
   Time delay_us_max = 3000;
   Time fsync_us_max = 4000;
   uint32_t loss_percent = 0;
@@ -117,6 +118,7 @@ class Simulation {
     uint32_t incarnation = 0;
     uint64_t log_id = 1;  // another one after its disk was emptied
     Time tick_us = 0;
+    Time election_us = 0;  // its shortest election timeout
     Time paused_until = 0;
     uint32_t missed_ticks = 0;
     Time slow_disk_until = 0;
@@ -219,6 +221,9 @@ class Simulation {
   // host.cc
   Node& AddNode();
   void StartNode(Node& node);
+  void DrawTiming(Node& node, raft::CoreOptions* options);
+  void CheckLeaseIsPromised(const Node& leader) const;
+  void CheckLeasesEnded(const Node& leader) const;
   void RestartNow(Node& node);
   void CrashNode(Node& node, bool restart, bool loses_end = false);
   void Halt(Node& node);

@@ -288,8 +288,8 @@ void EncodeMessage(const Message& m, std::string* out) {
     if (m.*field) flags |= bit;
   }
   out->push_back(static_cast<char>(flags));
-  for (uint64_t v :
-       {m.from, m.to, m.term, m.index, m.log_term, m.commit, m.reject_hint, m.context}) {
+  for (uint64_t v : {m.from, m.to, m.term, m.index, m.log_term, m.commit, m.reject_hint, m.context,
+                     m.promise_ms}) {
     PutVarint(out, v);
   }
   if (has_snapshot) {
@@ -322,8 +322,8 @@ Result<Message> DecodeMessage(std::string_view bytes) {
   }
   m.type = static_cast<MessageType>(type);
   for (const auto& [bit, field] : kMessageFlags) m.*field = (flags & bit) != 0;
-  for (uint64_t* v :
-       {&m.from, &m.to, &m.term, &m.index, &m.log_term, &m.commit, &m.reject_hint, &m.context}) {
+  for (uint64_t* v : {&m.from, &m.to, &m.term, &m.index, &m.log_term, &m.commit, &m.reject_hint,
+                      &m.context, &m.promise_ms}) {
     if (!GetVarint(&in, v)) return Corrupt(kWhat);
   }
   if ((flags & kFlagSnapshot) != 0 &&

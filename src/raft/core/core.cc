@@ -18,8 +18,9 @@ Status CheckOptions(const CoreOptions& o) {
     wrong = "election ticks must be at least two heartbeats";
   }
   if (o.election_ticks_end() <= o.election_ticks) wrong = "the election timeout needs a range";
-  if (o.lease_margin_ticks < 0 || o.lease_margin_ticks >= o.election_ticks) {
-    wrong = "the lease margin must lie between 0 and the election ticks";
+  if (o.tick_ms < 1) wrong = "a tick must last at least 1 ms";
+  if (o.clock_drift_percent < 0 || o.clock_drift_percent > 99) {
+    wrong = "the clock drift must lie between 0 and 99 percent";
   }
   if (o.max_inflight_messages == 0) wrong = "the in-flight window must hold at least one message";
   if (wrong != nullptr) return {StatusCode::kConfig, wrong};
@@ -83,10 +84,7 @@ Status Core::Load(const LogReader& log) {
   if (options_.vote_maybe_lost || (options_.log_maybe_truncated && !alone && term_ > 0))
     StartRecovery(options_.vote_maybe_lost);
   const bool may_have_followed = options_.vote_maybe_lost || (term_ > 0 && !LedAloneBefore());
-  if (may_have_followed && !KIWI_MUTANT(kLeaseForgottenAtRestart)) {
-    // Before the crash this node may have answered a leader that counts on its silence.
-    promise_end_ = static_cast<uint64_t>(options_.election_ticks) + 1;
-  }
+  if (may_have_followed && !KIWI_MUTANT(kLeaseForgottenAtRestart)) KeepForgottenPromise();
   BecomeFollower(term_, kNoNode);
   last_soft_ = SoftState{};
   return Status::Ok();

@@ -42,8 +42,16 @@
 
 namespace kiwi::raft {
 
+// The longest promise that a follower gives for a lease, in real time (read_index.cc). Restarted nodes rely on it, so
+// it is no option, and no later build may lower it. It equals the default election timeout minus the default drift.
+inline constexpr uint64_t kPromiseMsMax = 450;
+
+// Nodes of one cluster may differ in all options except check_quorum.
 struct CoreOptions {
   NodeId id = kNoNode;
+  int64_t tick_ms = 50;
+  // The most by which this node's clock runs faster or slower than real time.
+  int clock_drift_percent = 0;
   // In ticks. Each timeout is a new random value in [election_ticks, election_ticks_end()), or less
   // after the connection to the leader broke.
   int election_ticks = 10;
@@ -53,9 +61,6 @@ struct CoreOptions {
   int heartbeat_ticks = 1;
   bool pre_vote = true;
   bool check_quorum = true;
-  // A leader's lease lasts for election_ticks minus this margin, from the time when the last
-  // confirmed heartbeats were sent.
-  int lease_margin_ticks = 1;
   uint64_t max_message_bytes = 1 << 20;           // of entries in one append message
   size_t max_inflight_messages = 256;             // per follower in replicate state
   uint64_t max_inflight_bytes = 64ULL << 20;      // per follower
@@ -327,6 +332,10 @@ class Core {
   void ReleaseEarlyReads();
   void StartRound();
   void OnRoundAnswered();
+  uint64_t Promise();
+  void KeepForgottenPromise();
+  void NotePromise(Progress& pr, const Message& response);
+  uint64_t LeaseTicks(uint64_t promise_ms) const;
   void DropReads();
   void ExpireForwardedReads();
   void HandleReadIndex(const Message& m);
@@ -404,8 +413,7 @@ class Core {
   // Election timeouts are at least timeout_base_. This is election_ticks,
   // but less for the first attempts after the connection to the leader broke.
   int timeout_base_ = options_.election_ticks;
-  // Until this tick, a leader whose heartbeat this node answered may hold a lease: one election
-  // timeout, plus one tick because the first tick may follow at once.
+  // Until this tick, this node neither votes nor campaigns, because a leader may hold a lease.
   uint64_t promise_end_ = 0;
 
   std::optional<Recovery> recovery_;
@@ -437,9 +445,8 @@ class Core {
   std::vector<ForwardedRead> forwarded_reads_;
   uint64_t round_ = 0;
   bool round_wanted_ = false;
-  Ring<SentRound> sent_rounds_;
-  bool lease_known_ = false;
-  uint64_t lease_start_ = 0;  // the tick at which the last confirmed round was sent
+  Ring<SentRound> sent_rounds_;  // the first round of each recent tick
+  uint64_t lease_end_ = 0;       // a tick, or 0 without a lease
 
   // The next Ready, and Readys that are not durable yet.
   uint64_t ready_number_ = 0;

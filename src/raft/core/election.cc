@@ -56,6 +56,8 @@ void Core::HurryElection() {
 
 void Core::Hup(ElectionKind kind) {
   if (role_ == Role::kLeader || !Promotable()) return;
+  // A candidate votes for itself, and a promise from before a restart can outlast the election timeout.
+  if (kind != ElectionKind::kTransfer && LeaderMayHoldLease()) return;
   // A node with a committed change still to apply counts by an outdated configuration.
   if (HasUnappliedCommittedChange() && !KIWI_MUTANT(kCampaignUnappliedChange)) return;
   StartElection(kind);

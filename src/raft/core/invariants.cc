@@ -84,4 +84,6 @@ void NodeInvariants::CheckQuorumArithmetic(const Core& core) {
           "what more than half of each half holds is a quorum's");
 }
 
+bool NodeInvariants::KeepsPromise(const Core& node) { return node.now_ < node.promise_end_; }
+
 }  // namespace kiwi::raft

@@ -10,6 +10,8 @@ class NodeInvariants {
  public:
   // Aborts with the invariant's name. If a handler is set, calls it instead (it may throw).
   static void Check(const Core& core);
+  // Returns true while the node stays out of elections for the sake of a lease.
+  static bool KeepsPromise(const Core& node);
   using Handler = void (*)(const char* violated);
   static void SetHandler(Handler handler);
 

@@ -77,8 +77,9 @@ void Core::SetConf(Membership conf) {
   conf_ = std::move(conf);
   conf_changed_ = true;
   // The lease rests on answers of a quorum of the old configuration.
-  lease_known_ = false;
+  lease_end_ = 0;
   sent_rounds_.clear();
+  for (Progress& pr : progress_) pr.promise_end = 0;
   if (role_ == Role::kLeader) RebuildProgress();
 }
 

@@ -48,6 +48,8 @@ struct Message {
   // Read token; heartbeat round; target of kTransferLeader; the term of the entry at `commit` in
   // vote requests and in rejections of votes and appends; the nonce of a recovery.
   uint64_t context = 0;
+  // kHeartbeatResponse: the real time for which the follower helps no other node to become leader
+  uint64_t promise_ms = 0;
   // kVote: part of a transfer, so the old leader's lease does not prevent the vote
   bool force = false;
   bool in_every_quorum = false;  // kVote, kPreVote: nothing can be committed without the candidate

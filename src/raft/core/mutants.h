@@ -31,7 +31,10 @@
   X(kReadWithoutQuorum, "a read without confirming the leadership")                               \
   X(kReadOldRound, "an answer to an earlier heartbeat confirms a later read")                     \
   X(kReadTokenReused, "read tokens begin anew after a restart")                                   \
-  X(kLeaseIgnoresSkew, "the lease lasts as long as a drifting clock would need it not to")        \
+  X(kLeaseIgnoresSkew, "a leader counts its lease as if its clock could not be slow")             \
+  X(kPromiseIgnoresSkew, "a follower promises as if its clock could not be fast")                 \
+  X(kLeaseByOwnTimeout, "the lease lasts as long as the leader's own election timeout")           \
+  X(kRestartByOwnTimeout, "a restarted follower waits only for its new election timeout")         \
   X(kLeaseFromAnswer, "the lease begins at the answer, not at the sending")                       \
   X(kLeaseVoteGranted, "a follower votes although the leader's lease may hold")                   \
   X(kLeaseSurvivesTransfer, "the lease is used after the transfer has begun")                     \

@@ -84,6 +84,7 @@ struct Progress {
   bool active_before = false;    // answered between the last two quorum checks
   bool learner = false;
   uint64_t acked_round = 0;  // latest heartbeat round that it answered
+  uint64_t promise_end = 0;  // the leader's tick until which it elects nobody else
   Inflights inflights;
 };
 

@@ -1,8 +1,12 @@
 // Linearizable reads (dissertation 6.4) and the leader's lease (6.4.1).
 //
 // Heartbeats are numbered in rounds. A read is confirmed when a quorum has answered a round that
-// began after the read: nobody else was leader when the read came. The same answers extend the
-// lease, which counts from the moment the round was sent.
+// began after the read: nobody else was leader when the read came.
+//
+// Each answer also carries a promise: the time for which the follower helps no other node to become leader. The leader
+// counts it from the moment when it sent the round, and holds a lease while the promises of a quorum last. Promises are
+// in real time, and each node allows for the drift of its own clock, so no node needs to know the options of another.
+// A node that restarts has forgotten its promise, and may have other options. So it waits for kPromiseMsMax.
 #include <algorithm>
 
 #include "raft/core/core.h"
@@ -12,6 +16,12 @@ namespace kiwi::raft {
 namespace {
 
 constexpr size_t kMaxPendingReads = 1 << 16;
+
+// Returns a real time that a tick lasts at least, even if the clock is fast.
+uint64_t ShortestTickUs(const CoreOptions& options) {
+  const int drift = KIWI_MUTANT(kPromiseIgnoresSkew) ? 0 : options.clock_drift_percent;
+  return static_cast<uint64_t>(options.tick_ms * 10 * (100 - drift));
+}
 
 }  // namespace
 
@@ -80,9 +90,9 @@ void Core::ReleaseEarlyReads() {
 void Core::StartRound() {
   ++round_;
   round_wanted_ = false;
-  if (options_.check_quorum && (sent_rounds_.empty() || sent_rounds_.back().tick != now_)) {
+  if (sent_rounds_.empty() || sent_rounds_.back().tick != now_)
     sent_rounds_.push_back({round_, now_});
-  }
+  while (sent_rounds_.front().tick + LeaseTicks(kPromiseMsMax) < now_) sent_rounds_.pop_front();
   SendHeartbeats();
   if (votes_alone()) OnRoundAnswered();  // no answer is waited for
 }
@@ -97,23 +107,52 @@ void Core::OnRoundAnswered() {
     AnswerRead(reads_.front());
     reads_.pop_front();
   }
-  while (!sent_rounds_.empty() && sent_rounds_.front().round <= confirmed) {
-    lease_known_ = true;
-    lease_start_ = KIWI_MUTANT(kLeaseFromAnswer) ? now_ : sent_rounds_.front().tick;
-    sent_rounds_.pop_front();
-  }
+  lease_end_ = QuorumValue(conf_, [this](NodeId node) {
+    if (node == id()) return now_ + kPromiseMsMax;  // It outlasts every promise of a follower.
+    const Progress* pr = FindProgress(node);
+    return pr != nullptr ? pr->promise_end : 0;
+  });
+}
+
+// Keeps this node out of elections for one election timeout. Returns the milliseconds on which the leader may rely.
+uint64_t Core::Promise() {
+  const auto ticks = static_cast<uint64_t>(options_.election_ticks);
+  promise_end_ = std::max(promise_end_, now_ + ticks + 1);  // The first tick may follow at once.
+  return std::min(ticks * ShortestTickUs(options_) / 1000, kPromiseMsMax);
+}
+
+void Core::KeepForgottenPromise() {
+  const uint64_t tick_us = ShortestTickUs(options_);
+  uint64_t ticks = (kPromiseMsMax * 1000 + tick_us - 1) / tick_us;
+  if (KIWI_MUTANT(kRestartByOwnTimeout)) ticks = static_cast<uint64_t>(options_.election_ticks);
+  promise_end_ = now_ + ticks + 1;
+}
+
+void Core::NotePromise(Progress& pr, const Message& response) {
+  size_t rounds = sent_rounds_.size();
+  while (rounds > 0 && sent_rounds_[rounds - 1].round > response.context) --rounds;
+  if (rounds == 0) return;  // The round is too old, or from before a membership change.
+  const uint64_t sent = KIWI_MUTANT(kLeaseFromAnswer) ? now_ : sent_rounds_[rounds - 1].tick;
+  uint64_t ticks = LeaseTicks(std::min(response.promise_ms, kPromiseMsMax));
+  if (KIWI_MUTANT(kLeaseByOwnTimeout))
+    ticks = options_.election_ticks * (100 - 2 * options_.clock_drift_percent) / 100 - 1;
+  pr.promise_end = std::max(pr.promise_end, sent + ticks);
+}
+
+// Returns how many ticks pass within a promise, even if this node's clock is slow.
+uint64_t Core::LeaseTicks(uint64_t promise_ms) const {
+  const int drift = KIWI_MUTANT(kLeaseIgnoresSkew) ? 0 : options_.clock_drift_percent;
+  return promise_ms * static_cast<uint64_t>(100 - drift) /
+         static_cast<uint64_t>(100 * options_.tick_ms);
 }
 
 uint64_t Core::LeaseEndTick() const {
   if (role_ != Role::kLeader) return 0;
   if (!committed_in_term_ && !KIWI_MUTANT(kReadBeforeFirstCommit)) return 0;
   if (votes_alone()) return kNoLimit;
-  if (!options_.check_quorum || !lease_known_) return 0;
+  if (!options_.check_quorum) return 0;
   if (lease_void_ && !KIWI_MUTANT(kLeaseSurvivesTransfer)) return 0;
-  const auto election = static_cast<uint64_t>(options_.election_ticks);
-  const auto margin = static_cast<uint64_t>(options_.lease_margin_ticks);
-  if (KIWI_MUTANT(kLeaseIgnoresSkew)) return lease_start_ + election + election / 2;
-  return lease_start_ + election - margin;
+  return lease_end_;
 }
 
 bool Core::LeaseReadAllowed() const { return now_ < LeaseEndTick(); }
@@ -132,7 +171,7 @@ void Core::DropReads() {
   round_ = 0;
   round_wanted_ = false;
   sent_rounds_.clear();
-  lease_known_ = false;
+  lease_end_ = 0;
 }
 
 // A request or its answer may have been lost on the way.

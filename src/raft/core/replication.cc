@@ -238,12 +238,13 @@ void Core::HandleHeartbeat(const Message& m) {
   } else if (!diverged() && (m.log_term != 0 || m.index == 0)) {
     CommitTo(std::min(m.commit, log_.LastIndex()));
   }
-  promise_end_ = now_ + static_cast<uint64_t>(options_.election_ticks) + 1;
+  const uint64_t promise_ms = Promise();
   if (TermKnown()) {
     Message response;
     response.type = MessageType::kHeartbeatResponse;
     response.to = m.from;
     response.context = m.context;
+    response.promise_ms = promise_ms;
     response.reject = diverged();
     // No entry holds the first membership, so an empty node needs a snapshot, too.
     response.wants_snapshot = divergence_ == Divergence::kAwaitingSnapshot || conf_.voters.empty();
@@ -335,6 +336,7 @@ void Core::HandleHeartbeatResponse(const Message& m) {
   if (pr == nullptr || m.context > round_) return;
   pr->recently_active = true;
   pr->acked_round = std::max(pr->acked_round, m.context);
+  NotePromise(*pr, m);
   CheckDivergence(*pr, m);
   // Entries may be large and still on their way: a probe that is repeated asks without them.
   const bool repeated = pr->probe_sent;

@@ -103,7 +103,7 @@ Status Node::ServeAlone() {
 
 void Node::RunTicks() {
   while (!driver_.stopping()) {
-    std::this_thread::sleep_for(std::chrono::milliseconds(options_.tick_ms));
+    std::this_thread::sleep_for(std::chrono::milliseconds(options_.core.tick_ms));
     if (driver_.Tick()) applier_.RequestCheckpoint(MayBlock::kNo);
     const bool disk_works = !storage_failed() && writer_.sync_age_ns() < options_.leader_wait_ns();
     proposer_.Tick(/*catching_up=*/disk_works && applied_index() < reads_.commit_index());

@@ -39,7 +39,6 @@ struct NodeOptions {
   // While syncs take less than this, the proposing thread syncs the log itself, because a handoff to the log thread
   // costs more (sync_policy.h). 0 turns that off.
   int64_t inline_sync_us = 300;
-  int64_t tick_ms = 100;
   EntryTime clock;     // The replicated clock of the state machine at the start.
   ApplyMark last_run;  // The mark of the previous run.
   ReadMode read_mode = ReadMode::kLease;
@@ -49,7 +48,7 @@ struct NodeOptions {
   uint64_t incarnation = 0;                    // This is InitialState::incarnation of the log.
   uint64_t feature_level = kBaseFeatureLevel;  // The state machine supports levels up to this one.
 
-  int64_t tick_ns() const { return tick_ms * 1'000'000; }
+  int64_t tick_ns() const { return core.tick_ms * 1'000'000; }
   int64_t leader_wait_ns() const { return leader_wait_ms * 1'000'000; }
   int64_t outcome_wait_ns() const { return 2 * leader_wait_ns(); }
   // Returns the time without a leader after which a node has lost its cluster, and is not just in an election.

@@ -75,16 +75,13 @@ raft::NodeOptions MakeNodeOptions(const Config& config) {
   node.core.id = static_cast<raft::NodeId>(config.Get<"raft.node-id">());
   node.feature_level = FeatureLevelMax(config);
   // Fine enough that two nodes rarely draw the same election timeout.
-  node.tick_ms = std::max<int64_t>(5, heartbeat_ms / 5);
+  node.core.tick_ms = std::max<int64_t>(5, heartbeat_ms / 5);
   const int64_t election_ms = config.Get<"raft.election-timeout-min-ms">();
-  node.core.heartbeat_ticks = static_cast<int>(heartbeat_ms / node.tick_ms);
-  node.core.election_ticks = static_cast<int>(election_ms / node.tick_ms);
+  node.core.heartbeat_ticks = static_cast<int>(heartbeat_ms / node.core.tick_ms);
+  node.core.election_ticks = static_cast<int>(election_ms / node.core.tick_ms);
   node.core.election_ticks_max =
-      static_cast<int>(config.Get<"raft.election-timeout-max-ms">() / node.tick_ms);
-  // Two clocks that drift apart count differently by twice that; and a tick is cut off at each end.
-  node.core.lease_margin_ticks =
-      1 + static_cast<int>(node.core.election_ticks * 2 * config.Get<"raft.clock-drift-percent">() /
-                           100);
+      static_cast<int>(config.Get<"raft.election-timeout-max-ms">() / node.core.tick_ms);
+  node.core.clock_drift_percent = static_cast<int>(config.Get<"raft.clock-drift-percent">());
   node.core.max_uncommitted_bytes =
       static_cast<uint64_t>(config.Get<"raft.max-uncommitted-bytes">());
   node.fsync = FsyncOf(config.Get<"raft.fsync">());

@@ -3,9 +3,10 @@ import time
 
 import pytest
 
-from testing.cluster import STEADY
+from testing.cluster import ELECTION, STEADY
+from testing.ctl import ctl
 from testing.exposition import scrape
-from testing.resp import RespError, info
+from testing.resp import RespError, info, ok
 from testing.server import FAULTS
 from testing.wait import wait_until
 
@@ -245,3 +246,25 @@ def test_read_latency_is_reported_by_level(start_cluster):
         with server.client() as client:
             line = info(client, "raft")[f"raft_reads_{label}"]
         assert line.startswith(f"sampled={after[label]:.0f},p50_us="), line
+
+
+@pytest.mark.parametrize("followers_restart", [False, True])
+def test_a_lease_ends_before_nodes_with_shorter_timeouts_elect_a_leader(start_cluster, followers_restart):
+    """The followers have the shorter timeout from the start, or get it by a restart after their last promise."""
+    long, short = {ELECTION: 20_000}, {ELECTION: 500}
+    cluster = start_cluster(FAULTS | (long if followers_restart else short))
+    old, *others = cluster.servers
+    if not followers_restart:
+        old.stop()
+        old.args |= long
+        old.start(wait=False)
+    wait_until("the node with the long timeout leads", lambda: ctl("transfer", old.id, node=old) and old.leads())
+    wait_until("it serves", lambda: old.ask("SET", "k", "old") == "OK" and old.ask("GET", "k") == b"old")
+    ok(old.command("FAULT.INJECT", "partition"))
+    if followers_restart:
+        for node in others:
+            node.kill()
+            node.args |= short
+            node.start(wait=False)
+    wait_until("the others accept a write", lambda: others[0].ask("SET", "k", "new") == "OK")
+    assert old.command("GET", "k") != b"old"

@@ -55,6 +55,7 @@ Message SampleMessage() {
   m.commit = 33;
   m.reject = true;
   m.reject_hint = 17;
+  m.promise_ms = 270;
   m.context = 1ULL << 63;
   m.force = true;
   m.snapshot = {30, 10, SampleConf()};
@@ -81,6 +82,7 @@ TEST(CodecTest, RoundTripsMessages) {
   EXPECT_EQ(back->type, m.type);
   EXPECT_EQ(back->to, m.to);
   EXPECT_EQ(back->context, m.context);
+  EXPECT_EQ(back->promise_ms, m.promise_ms);
   EXPECT_EQ(back->snapshot, m.snapshot);
   EXPECT_TRUE(back->reject && back->force);
   ASSERT_EQ(back->entries.size(), 3u);

@@ -86,8 +86,9 @@ TEST_F(LoadTest, RefusesOptionsOutOfRange) {
   EXPECT_TRUE(refused([](CoreOptions* o) { o->id = kNoNode; }));
   EXPECT_TRUE(refused([](CoreOptions* o) { o->heartbeat_ticks = 0; }));
   EXPECT_TRUE(refused([](CoreOptions* o) { o->election_ticks = 2 * o->heartbeat_ticks - 1; }));
-  EXPECT_TRUE(refused([](CoreOptions* o) { o->lease_margin_ticks = -1; }));
-  EXPECT_TRUE(refused([](CoreOptions* o) { o->lease_margin_ticks = o->election_ticks; }));
+  EXPECT_TRUE(refused([](CoreOptions* o) { o->clock_drift_percent = -1; }));
+  EXPECT_TRUE(refused([](CoreOptions* o) { o->tick_ms = 0; }));
+  EXPECT_TRUE(refused([](CoreOptions* o) { o->clock_drift_percent = 100; }));
   EXPECT_TRUE(refused([](CoreOptions* o) { o->max_inflight_messages = 0; }));
 }
 

@@ -78,8 +78,10 @@ void Scenario::Option(const std::string& name, uint64_t value) {
     o.check_quorum = value != 0;
   else if (name == "election-ticks")
     o.election_ticks = static_cast<int>(value);
-  else if (name == "lease-margin-ticks")
-    o.lease_margin_ticks = static_cast<int>(value);
+  else if (name == "tick-ms")
+    o.tick_ms = static_cast<int64_t>(value);
+  else if (name == "clock-drift-percent")
+    o.clock_drift_percent = static_cast<int>(value);
   else if (name == "message-bytes")
     o.max_message_bytes = value;
   else if (name == "inflight-messages")

@@ -211,8 +211,8 @@ class Host final : public Peers {
     // Long enough that on a busy machine nobody is elected who is not meant to be.
     options.core.election_ticks = 50;
     options.core.heartbeat_ticks = 5;
-    options.core.lease_margin_ticks = 15;
-    options.tick_ms = 10;
+    options.core.clock_drift_percent = 15;
+    options.core.tick_ms = 10;
     options.leader_wait_ms = leader_wait_ms;
     options.storage_retry_ms = 10;
     return options;

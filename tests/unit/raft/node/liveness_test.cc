@@ -76,7 +76,7 @@ class LoneNodeTest : public ::testing::Test {
     NodeOptions options;
     options.core.id = 1;
     options.fsync = fsync_;
-    options.tick_ms = 10;
+    options.core.tick_ms = 10;
     return options;
   }
 
@@ -236,7 +236,7 @@ TEST(LivenessTest, DueCheckpointStartsWithoutFurtherWrites) {
   LoneMachine machine;
   NodeOptions options;
   options.core.id = 1;
-  options.tick_ms = 10;
+  options.core.tick_ms = 10;
   options.checkpoints.entries = 4;
   Node node(
       options, &log, [] { return Status::Ok(); }, [] { return Status::Ok(); }, &machine,

@@ -100,9 +100,8 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
     options_.core.id = 1;
     options_.core.election_ticks = kElectionTicks;
     options_.core.heartbeat_ticks = 2;
-    options_.core.lease_margin_ticks = 3;
     options_.fsync = FsyncMode::kNo;  // The proposer builds and writes the entry.
-    options_.tick_ms = kTickMs;
+    options_.core.tick_ms = kTickMs;
     options_.leader_wait_ms = kPatienceMs;
     options_.storage_retry_ms = 1;
   }
@@ -187,6 +186,7 @@ class NodeLeaderTest : public ::testing::Test, public Peers {
         case MessageType::kHeartbeat:
           answer.type = MessageType::kHeartbeatResponse;
           answer.context = m.context;
+          answer.promise_ms = (kElectionTicks - 3) * kTickMs;
           break;
         default:
           continue;

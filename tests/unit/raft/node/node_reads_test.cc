@@ -115,7 +115,7 @@ class NodeReadsTest : public ::testing::Test {
     options.core.max_tail_entries = 0;
     options.core.max_committed_bytes = 1;  // one entry after the other
     options.storage_retry_ms = 1;
-    options.tick_ms = 5;
+    options.core.tick_ms = 5;
     options.leader_wait_ms = 600'000;  // nobody is answered because he has lost his patience
     options.inline_sync_us = 0;
     auto node = std::make_unique<Node>(
