@@ -77,12 +77,30 @@ bool HasUnwrittenSectors(std::string_view file, size_t from) {
   return AllZeros(file.substr(from));
 }
 
+// Finds a sector of the record at `at` that a power failure may have left as it was: all zeros, or
+// zeros from where an earlier append ended.
+std::optional<uint64_t> FindGap(std::string_view file, size_t at) {
+  if (at + kHeader > file.size()) return std::nullopt;
+  const size_t end = std::min(at + kHeader + HeaderAt(file, at).length, file.size());
+  const auto unwritten = [&](size_t from) {
+    return from < end && AllZeros(file.substr(from, kSector - from % kSector));
+  };
+  for (const size_t from : {at, at + kHeader}) {
+    if (unwritten(from)) return from;
+  }
+  for (size_t from = (at / kSector + 1) * kSector; from < end; from += kSector) {
+    if (unwritten(from)) return from;
+  }
+  return std::nullopt;
+}
+
 // The file does not go on as it should at `at`.
 LogScan Judge(std::string_view file, size_t at, size_t valid_end, std::string what) {
   LogScan scan;
   scan.valid_end = valid_end;
   scan.offset = at;
   scan.what = std::move(what);
+  scan.gap = FindGap(file, at);
   scan.verdict = LogScan::Verdict::kDamaged;
   if (AnythingValidBehind(file, at)) {
     scan.what += ", with valid records behind it";

@@ -13,10 +13,12 @@
 // The end of a file counts as an incomplete write only if it can be one: the file ends before its
 // last record does, or sectors of it are zeros (they never reached the disk), and nothing valid
 // follows. A complete last record with a wrong checksum is damage. So is a record that would be
-// complete if its length matched the end of the file.
+// complete if its length matched the end of the file. If valid records follow such zeros, only the
+// caller can know whether they had been synced (LogScan::gap).
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 #include <string_view>
 
@@ -30,6 +32,8 @@ struct LogScan {
   uint64_t valid_end = 0;  // end of the last complete record
   uint64_t offset = 0;     // start of the incomplete write or of the damage
   std::string what;        // description for the error message
+  // Start of the zeros in the record at `offset`, if they look like a sector that was not written.
+  std::optional<uint64_t> gap;
 };
 
 // For files that are only appended to. Calls `visit` with each complete record, assembled from its

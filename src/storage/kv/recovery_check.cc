@@ -3,7 +3,6 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <charconv>
 #include <map>
 #include <string_view>
 
@@ -52,7 +51,9 @@ Status CheckWal(const DiskFiles& files, const std::string& name, bool is_last,
   KIWI_ASSIGN_OR_RETURN(const std::string bytes, files.Read(name));
   const LogScan scan = ScanLog(bytes, SequenceCheck::kBatchHeader,
                                [&](std::string_view batch) { sequences->Take(batch); });
-  if (scan.verdict == LogScan::Verdict::kDamaged) {
+  const bool torn_out_of_order =
+      is_last && scan.gap && NotedSyncedBytes(WalNumber(name), bytes) <= *scan.gap;
+  if (scan.verdict == LogScan::Verdict::kDamaged && !torn_out_of_order) {
     return Damaged(files.Path(name),
                    fmt::format("damaged at offset {}: {}", scan.offset, scan.what));
   }
@@ -81,8 +82,7 @@ Status CheckWals(const DiskFiles& files, const std::vector<std::string>& names,
                  const ManifestSummary& manifest) {
   std::map<uint64_t, std::string> wals;
   for (const std::string& name : names) {
-    uint64_t number = 0;
-    std::from_chars(name.data(), name.data() + name.size(), number);
+    const uint64_t number = WalNumber(name);
     // A crash can bring back an obsolete log in any condition. The engines do not read it.
     if (number < manifest.log_number) continue;
     // A log into which nothing was written yet does not count as the last.

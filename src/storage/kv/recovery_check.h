@@ -23,8 +23,8 @@ struct RecoveryCheck {
 //   - missing writes between the tables and the logs, or between two logs, according to their
 //     sequence numbers: either a log file was lost, or the last edit of the MANIFEST, which moved
 //     its writes into a table.
-// Durably removes an incomplete write at the end of the last log. The caller must hold the
-// directory's lock. `fault_fs` may be null.
+// Durably removes an incomplete write at the end of the last log, or all from a gap on that no sync
+// note covers (wal_order.h). The caller must hold the directory's lock. `fault_fs` may be null.
 Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory, FaultInjectionFs* fault_fs);
 
 }  // namespace kiwi::storage

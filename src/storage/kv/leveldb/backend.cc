@@ -142,6 +142,7 @@ struct Resources {
 
   std::string path;
   NullLogger logger;
+  WalOrder wals;
   std::unique_ptr<leveldb::Env> env;
   std::unique_ptr<leveldb::Cache> cache;
 };
@@ -185,11 +186,13 @@ class LevelEngine final : public Engine {
   LevelEngine(const BackendOptions& options, std::unique_ptr<Resources> resources,
               std::unique_ptr<leveldb::DB> db, std::atomic<int>* views)
       : fault_fs_(options.fault_fs),
+        profile_(options.profile),
         resources_(std::move(resources)),
         db_(std::move(db)),
         views_(views) {}
 
   Status Write(const WriteOptions& options, WriteBatch* batch) override {
+    KIWI_RETURN_IF_ERROR(WriteSyncNote());
     auto* level = static_cast<LevelBatch*>(batch);
     if (!level->has_ranges()) {
       ReaderLock lock(ranges_mu_);
@@ -246,6 +249,13 @@ class LevelEngine final : public Engine {
   }
 
  private:
+  // LevelDB logs nothing but mutations, so the note is a key that is deleted. Such keys would make the
+  // tables of a checkpoint overlap. It needs none, because it counts only once all of it is in tables.
+  Status WriteSyncNote() {
+    const std::string note = profile_ == Profile::kLog ? resources_->wals.TakeSyncNote() : "";
+    return note.empty() ? Status() : FromLevel(db_->Delete({}, note));
+  }
+
   Status WriteNative(bool sync, leveldb::WriteBatch* batch) {
     leveldb::WriteOptions native;
     native.sync = sync;
@@ -253,6 +263,7 @@ class LevelEngine final : public Engine {
   }
 
   FaultInjectionFs* const fault_fs_;
+  const Profile profile_;
   std::unique_ptr<Resources> resources_;
   std::unique_ptr<leveldb::DB> db_;
   std::atomic<int>* views_;
@@ -307,8 +318,9 @@ Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::a
   KIWI_RETURN_IF_ERROR(CheckLogIsThere(options.path, check));
   auto resources = std::make_unique<Resources>();
   resources->path = options.path;
-  resources->env = NewLevelEnv(
-      options.fault_fs != nullptr ? NewLevelFaultEnv(options.fault_fs) : nullptr, options.fault_fs);
+  resources->env =
+      NewLevelEnv(options.fault_fs != nullptr ? NewLevelFaultEnv(options.fault_fs) : nullptr,
+                  options.fault_fs, &resources->wals);
   resources->cache.reset(leveldb::NewLRUCache(options.block_cache_bytes));
   leveldb::DB* native = nullptr;
   const leveldb::Status s =

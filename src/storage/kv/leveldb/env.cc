@@ -42,7 +42,8 @@ class OrderedWal final : public leveldb::WritableFile, public WalOrder::File {
  public:
   OrderedWal(std::unique_ptr<leveldb::WritableFile> target, std::string path, WalOrder* order,
              const Directories* directories)
-      : target_(std::move(target)),
+      : File(path),
+        target_(std::move(target)),
         path_(std::move(path)),
         order_(order),
         directories_(directories) {
@@ -51,8 +52,9 @@ class OrderedWal final : public leveldb::WritableFile, public WalOrder::File {
   ~OrderedWal() override { order_->Remove(this); }
 
   leveldb::Status Append(const Slice& data) override {
-    Appended();
-    return target_->Append(data);
+    const leveldb::Status s = target_->Append(data);
+    Appended(data.size());
+    return s;
   }
   leveldb::Status Flush() override { return target_->Flush(); }
   leveldb::Status Close() override {
@@ -65,7 +67,7 @@ class OrderedWal final : public leveldb::WritableFile, public WalOrder::File {
       if (!status.ok()) return ToLevel(status);
       name_is_durable_ = true;
     }
-    const uint64_t covered = appends();
+    const uint64_t covered = size();
     const leveldb::Status s = target_->Sync();
     if (s.ok()) Synced(covered);
     return s;
@@ -106,20 +108,21 @@ class ReadFile final : public leveldb::RandomAccessFile {
 
 class LevelEnv final : public leveldb::EnvWrapper {
  public:
-  LevelEnv(std::unique_ptr<leveldb::Env> target, FaultInjectionFs* fault_fs)
+  LevelEnv(std::unique_ptr<leveldb::Env> target, FaultInjectionFs* fault_fs, WalOrder* order)
       : EnvWrapper(target ? target.get() : leveldb::Env::Default()),
         owned_(std::move(target)),
-        directories_(fault_fs) {}
+        directories_(fault_fs),
+        order_(order) {}
 
   leveldb::Status NewWritableFile(const std::string& path,
                                   leveldb::WritableFile** result) override {
     if (!IsWalPath(path)) return EnvWrapper::NewWritableFile(path, result);
-    if (Status status = order_.SyncOpen(); !status.ok()) return ToLevel(status);
+    if (Status status = order_->SyncOpen(); !status.ok()) return ToLevel(status);
     leveldb::WritableFile* file = nullptr;
     const leveldb::Status s = EnvWrapper::NewWritableFile(path, &file);
     if (!s.ok()) return s;
     *result = std::make_unique<OrderedWal>(std::unique_ptr<leveldb::WritableFile>(file), path,
-                                           &order_, &directories_)
+                                           order_, &directories_)
                   .release();
     return s;
   }
@@ -141,14 +144,14 @@ class LevelEnv final : public leveldb::EnvWrapper {
  private:
   std::unique_ptr<leveldb::Env> owned_;
   const Directories directories_;
-  WalOrder order_;
+  WalOrder* const order_;
 };
 
 }  // namespace
 
 std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target,
-                                          FaultInjectionFs* fault_fs) {
-  return std::make_unique<LevelEnv>(std::move(target), fault_fs);
+                                          FaultInjectionFs* fault_fs, WalOrder* order) {
+  return std::make_unique<LevelEnv>(std::move(target), fault_fs, order);
 }
 
 Status FromLevel(const leveldb::Status& s) {

@@ -7,6 +7,7 @@
 #include <string>
 
 #include "storage/fs/fault_injection_fs.h"
+#include "storage/kv/wal_order.h"
 
 namespace kiwi::storage {
 
@@ -18,8 +19,9 @@ std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 //   - write-ahead logs, and their names, become durable in order (wal_order.h);
 //   - renaming a file (CURRENT) is durable;
 //   - tables are read, not mapped, so that a failing disk causes an error instead of SIGBUS.
+// `order` must outlive the environment.
 std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target,
-                                          FaultInjectionFs* fault_fs);
+                                          FaultInjectionFs* fault_fs, WalOrder* order);
 
 // LevelDB keeps only the text "No space left on device" to tell this error from others.
 Status FromLevel(const leveldb::Status& s);

@@ -174,9 +174,9 @@ class RocksIterator final : public Iterator {
 
 class RocksEngine final : public Engine {
  public:
-  RocksEngine(std::unique_ptr<rocksdb::Env> env, std::unique_ptr<rocksdb::DB> db,
-              std::atomic<int>* views)
-      : env_(std::move(env)), db_(std::move(db)), views_(views) {}
+  RocksEngine(std::unique_ptr<rocksdb::Env> env, std::shared_ptr<WalOrder> wals,
+              std::unique_ptr<rocksdb::DB> db, std::atomic<int>* views)
+      : env_(std::move(env)), wals_(std::move(wals)), db_(std::move(db)), views_(views) {}
 
   Status Write(const WriteOptions& options, WriteBatch* batch) override {
     auto* rocks = static_cast<RocksBatch*>(batch);
@@ -185,7 +185,13 @@ class RocksEngine final : public Engine {
     }
     rocksdb::WriteOptions native;
     native.sync = options.sync;
-    return FromRocks(db_->Write(native, rocks->native()));
+    rocksdb::WriteBatch* const noted = rocks->native();
+    noted->SetSavePoint();
+    const std::string note = wals_->TakeSyncNote();
+    rocksdb::Status s = note.empty() ? rocksdb::Status() : noted->PutLogData(note);
+    if (s.ok()) s = db_->Write(native, noted);
+    (void)noted->RollbackToSavePoint();
+    return FromRocks(s);
   }
 
   Status Sync() override { return FromRocks(db_->SyncWAL()); }
@@ -219,6 +225,7 @@ class RocksEngine final : public Engine {
 
  private:
   std::unique_ptr<rocksdb::Env> env_;
+  std::shared_ptr<WalOrder> wals_;
   std::unique_ptr<rocksdb::DB> db_;
   std::atomic<int>* views_;
 };
@@ -272,11 +279,11 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
 
 Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::atomic<int>* views) {
   KIWI_RETURN_IF_ERROR(CheckBeforeRecovery(options.path, options.fault_fs).status());
-  std::shared_ptr<rocksdb::FileSystem> files = options.fault_fs != nullptr
-                                                   ? NewRocksFaultFiles(options.fault_fs)
-                                                   : rocksdb::FileSystem::Default();
-  std::unique_ptr<rocksdb::Env> env =
-      rocksdb::NewCompositeEnv(NewRocksOrderedWals(std::move(files)));
+  const std::shared_ptr<rocksdb::FileSystem> files = options.fault_fs != nullptr
+                                                         ? NewRocksFaultFiles(options.fault_fs)
+                                                         : rocksdb::FileSystem::Default();
+  auto wals = std::make_shared<WalOrder>();
+  std::unique_ptr<rocksdb::Env> env = rocksdb::NewCompositeEnv(NewRocksOrderedWals(files, wals));
   const rocksdb::Options native_options = NativeOptions(options, env.get());
   rocksdb::DB* native = nullptr;
   const rocksdb::Status s = rocksdb::DB::Open(native_options, options.path, &native);
@@ -290,7 +297,7 @@ Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::a
     return table.empty() ? status : status.WithContext(table + " is damaged");
   }
   return std::unique_ptr<Engine>(
-      std::make_unique<RocksEngine>(std::move(env), std::move(db), views));
+      std::make_unique<RocksEngine>(std::move(env), std::move(wals), std::move(db), views));
 }
 
 std::unique_ptr<WriteBatch> NewBatch() { return std::make_unique<RocksBatch>(); }

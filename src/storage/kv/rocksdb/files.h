@@ -6,6 +6,7 @@
 #include <memory>
 
 #include "storage/fs/fault_injection_fs.h"
+#include "storage/kv/wal_order.h"
 
 namespace kiwi::storage {
 
@@ -15,6 +16,6 @@ std::shared_ptr<rocksdb::FileSystem> NewRocksFaultFiles(FaultInjectionFs* fault_
 
 // Extends `target` so that write-ahead logs become durable in order (wal_order.h).
 std::shared_ptr<rocksdb::FileSystem> NewRocksOrderedWals(
-    std::shared_ptr<rocksdb::FileSystem> target);
+    const std::shared_ptr<rocksdb::FileSystem>& target, std::shared_ptr<WalOrder> order);
 
 }  // namespace kiwi::storage

@@ -18,29 +18,32 @@ using rocksdb::Slice;
 
 class OrderedWal final : public rocksdb::FSWritableFileOwnerWrapper, public WalOrder::File {
  public:
-  OrderedWal(std::unique_ptr<FSWritableFile> target, std::shared_ptr<WalOrder> order)
-      : FSWritableFileOwnerWrapper(std::move(target)), order_(std::move(order)) {
+  OrderedWal(std::unique_ptr<FSWritableFile> target, std::string_view path,
+             std::shared_ptr<WalOrder> order)
+      : FSWritableFileOwnerWrapper(std::move(target)), File(path), order_(std::move(order)) {
     order_->Add(this);
   }
   ~OrderedWal() override { order_->Remove(this); }
 
   IOStatus Append(const Slice& data, const IOOptions& options, IODebugContext* dbg) override {
-    Appended();
-    return target()->Append(data, options, dbg);
+    IOStatus s = target()->Append(data, options, dbg);
+    Appended(data.size());
+    return s;
   }
   IOStatus Append(const Slice& data, const IOOptions& options, const DataVerificationInfo& info,
                   IODebugContext* dbg) override {
-    Appended();
-    return target()->Append(data, options, info, dbg);
+    IOStatus s = target()->Append(data, options, info, dbg);
+    Appended(data.size());
+    return s;
   }
   IOStatus Sync(const IOOptions& options, IODebugContext* dbg) override {
-    const uint64_t covered = appends();
+    const uint64_t covered = size();
     IOStatus s = target()->Sync(options, dbg);
     if (s.ok()) Synced(covered);
     return s;
   }
   IOStatus Fsync(const IOOptions& options, IODebugContext* dbg) override {
-    const uint64_t covered = appends();
+    const uint64_t covered = size();
     IOStatus s = target()->Fsync(options, dbg);
     if (s.ok()) Synced(covered);
     return s;
@@ -61,7 +64,8 @@ class OrderedWal final : public rocksdb::FSWritableFileOwnerWrapper, public WalO
 
 class OrderedWals final : public rocksdb::FileSystemWrapper {
  public:
-  using FileSystemWrapper::FileSystemWrapper;
+  OrderedWals(const std::shared_ptr<rocksdb::FileSystem>& target, std::shared_ptr<WalOrder> order)
+      : FileSystemWrapper(target), order_(std::move(order)) {}
   const char* Name() const override { return "kiwi-ordered-wals"; }
 
   IOStatus NewWritableFile(const std::string& path, const FileOptions& options,
@@ -74,20 +78,20 @@ class OrderedWals final : public rocksdb::FileSystemWrapper {
     }
     std::unique_ptr<FSWritableFile> file;
     IOStatus s = target_->NewWritableFile(path, options, &file, dbg);
-    if (s.ok()) *result = std::make_unique<OrderedWal>(std::move(file), order_);
+    if (s.ok()) *result = std::make_unique<OrderedWal>(std::move(file), path, order_);
     return s;
   }
 
  private:
   // Shared with the files, which RocksDB may close late.
-  std::shared_ptr<WalOrder> order_ = std::make_shared<WalOrder>();
+  std::shared_ptr<WalOrder> order_;
 };
 
 }  // namespace
 
 std::shared_ptr<rocksdb::FileSystem> NewRocksOrderedWals(
-    std::shared_ptr<rocksdb::FileSystem> target) {  // NOLINT(performance-unnecessary-value-param)
-  return std::make_shared<OrderedWals>(std::move(target));
+    const std::shared_ptr<rocksdb::FileSystem>& target, std::shared_ptr<WalOrder> order) {
+  return std::make_shared<OrderedWals>(target, std::move(order));
 }
 
 }  // namespace kiwi::storage

@@ -211,6 +211,37 @@ TEST_P(Damage, ZeroedSectorsInTheMiddleAreRefused) {
   }
 }
 
+// Only a sync orders the pages of a file, so a power failure may keep any that were written since.
+TEST_P(Damage, GapIsTornWriteUntilItWasSynced) {
+  Prepare();
+  const auto backend = MustOpen(original_);
+  const auto put = [&backend](int key, const std::string& value, bool sync) {
+    const auto batch = backend->NewBatch();
+    batch->Put(Key(key), value);
+    ASSERT_TRUE(backend->Write({sync}, batch.get()).ok());
+  };
+  put(kKeys - 1, Value(kKeys - 1), true);
+  const std::string name = "/" + FilesLike(original_, ".log").back();
+  const size_t synced = ReadFile(original_ + name).size();
+  put(kKeys, std::string(100'000, 'x'), false);
+  const size_t large_end = ReadFile(original_ + name).size();
+  for (int i = 1; i < 10; ++i) put(kKeys + i, Value(i), false);
+
+  const auto open_with_gap = [&](size_t at) {
+    CopyDirectory(original_, copy_);
+    std::string bytes = ReadFile(copy_ + name);
+    bytes.replace(at, 512 - at % 512, 512 - at % 512, '\0');
+    WriteFile(copy_ + name, bytes);
+    Status error;
+    return Open(copy_, &error);
+  };
+  const size_t gaps[] = {synced, 8192, 32768, large_end / 512 * 512 - 512};
+  for (const size_t at : gaps) EXPECT_EQ(open_with_gap(at), kKeys) << at;
+  ASSERT_TRUE(backend->Sync().ok());
+  put(kKeys + 10, "later", false);
+  for (const size_t at : gaps) EXPECT_EQ(open_with_gap(at), -1) << at;
+}
+
 TEST_P(Damage, MissingCurrentIsNotANewDatabase) {
   Prepare();
   CopyDirectory(pristine_, copy_);
