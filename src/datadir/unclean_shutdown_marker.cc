@@ -62,9 +62,11 @@ Result<UncleanShutdownMarker> UncleanShutdownMarker::Begin(const std::string& di
   KIWI_ASSIGN_OR_RETURN(const std::optional<bool> lost, ReadLogMaybeTruncated(dir, boot_id));
   if (!lost && !lax) return mark;
   // Opening a log puts what it finds on the disk: from here on it is this run that matters.
-  KIWI_RETURN_IF_ERROR(mark.Store({.running = lax,
-                                   .log_maybe_truncated = lost.value_or(false),
-                                   .boot_id = lax ? boot_id : ""}));
+  mark.state_ = {
+      .running = lax, .log_maybe_truncated = lost.value_or(false), .boot_id = lax ? boot_id : ""};
+  mark.postponed_ = true;
+  if (Status status = mark.Flush(); !status.ok() && status.code() != StatusCode::kNoSpace)
+    return status;
   return mark;
 }
 
@@ -87,6 +89,7 @@ Status UncleanShutdownMarker::End() {
 Status UncleanShutdownMarker::Store(const ShutdownMarkerState& state) {
   KIWI_RETURN_IF_ERROR(storage::ReplaceFile(path_, EncodeShutdownMarker(state)));
   state_ = state;
+  postponed_ = false;
   return {};
 }
 

@@ -39,9 +39,12 @@ class UncleanShutdownMarker {
  public:
   // Reads the mark of the last run, and marks this run if it is `lax` (raft.fsync is not always).
   // Call it under the directory's lock, before the first write. A malformed file counts as lost
-  // writes.
+  // writes. A full disk only postpones the mark: see Flush.
   static Result<UncleanShutdownMarker> Begin(const std::string& dir, bool lax,
                                              const std::string& boot_id);
+
+  // Stores a mark that Begin has postponed. Nothing may be written to the log until this succeeds.
+  Status Flush() { return postponed_ ? Store(state_) : Status(); }
 
   bool running() const { return state_.running; }
   bool log_maybe_truncated() const { return state_.log_maybe_truncated; }
@@ -58,6 +61,7 @@ class UncleanShutdownMarker {
 
   std::string path_;
   ShutdownMarkerState state_;
+  bool postponed_ = false;
 };
 
 }  // namespace kiwi::datadir

@@ -150,6 +150,10 @@ class Core {
   // Tick (since Create) until which LeaseReadAllowed stays true if no message arrives. 0: it is
   // false now; kNoLimit: as long as this node is the only voter.
   uint64_t LeaseEndTick() const;
+  // Lets the only voter serve reads although it cannot store a vote or an entry: commits its durable
+  // entries up to the next membership change, and grants it a lease. Call it again after that change
+  // is applied. It does nothing while another node may lead.
+  void CommitAlone();
   Status TransferLeadership(NodeId target);
   // The connection to `id` broke, or a message to it was dropped. The leader returns to probing. A
   // follower of `id` campaigns as soon as the leader's lease must have ended and a short random time
@@ -432,6 +436,8 @@ class Core {
   std::vector<Progress> progress_;  // ascending by id, this node included
   bool appends_wanted_ = false;     // a follower may have entries to receive
   bool committed_in_term_ = false;
+  // Index of the membership under which CommitAlone has committed the whole durable log.
+  LogIndex committed_alone_ = kNoLimit;
   LogIndex own_from_ = 0;           // first entry of this term, if leader
   uint64_t uncommitted_bytes_ = 0;  // of own entries
   NodeId transferee_ = kNoNode;

@@ -146,7 +146,20 @@ uint64_t Core::LeaseTicks(uint64_t promise_ms) const {
          static_cast<uint64_t>(100 * options_.tick_ms);
 }
 
+// Every quorum is this node, and it has voted for itself since it became the only voter. So no other
+// node leads, and its next term would commit the same entries.
+void Core::CommitAlone() {
+  if (!LedAloneBefore() || recovery_) return;
+  LogIndex end = log_.persisted();
+  for (size_t i = 0; i < conf_entries_.size(); ++i) {
+    if (conf_entries_[i] > conf_.index) end = std::min(end, conf_entries_[i]);
+  }
+  commit_ = std::max(commit_, end);
+  if (!HasUnappliedCommittedChange()) committed_alone_ = conf_.index;
+}
+
 uint64_t Core::LeaseEndTick() const {
+  if (committed_alone_ == conf_.index) return kNoLimit;
   if (role_ != Role::kLeader) return 0;
   if (!committed_in_term_ && !KIWI_MUTANT(kReadBeforeFirstCommit)) return 0;
   if (votes_alone()) return kNoLimit;

@@ -73,7 +73,7 @@ bool Checkpointer::Due(const Growth& growth, LogIndex applied) {
   const bool grown = LogHasGrown(growth);
   if (requested_) return true;
   // The last checkpoint may have begun too early to shorten a crowded log enough.
-  const bool crowded = log_crowded() && applied > index_;
+  const bool crowded = (log_crowded() || disk_full()) && applied > index_;
   // A checkpoint now would contain the first part of a large value, and the next one would write it again.
   const bool worth_it = log_bytes_.load() > log_bytes_max() / 2 || !machine_->Receiving();
   return (crowded || (grown && worth_it)) &&

@@ -81,6 +81,9 @@ class Checkpointer {
 
   // Call this whenever the size of the log has changed.
   void NoteLogSize(uint64_t bytes) { log_bytes_.store(bytes); }
+  // While this is set, a checkpoint is due whenever it would shorten the log.
+  void SetDiskFull(bool full) { disk_full_.store(full); }
+  bool disk_full() const { return disk_full_.load(); }
   // Returns true if the log must not grow until a checkpoint has shortened it.
   bool log_full() const { return log_bytes_.load() > log_bytes_max(); }
   // Returns true if the log is nearly full. Bulk proposals then wait for a checkpoint, so that others need not.
@@ -114,6 +117,7 @@ class Checkpointer {
   std::atomic<uint64_t> log_bytes_max_{options_.checkpoints.log_max_bytes};
   std::atomic<uint64_t> log_bytes_allowed_{kUnlimited};  // A running checkpoint lowers this.
   std::atomic<bool> failed_{false};
+  std::atomic<bool> disk_full_{false};
   std::atomic<bool> stopping_{false};
 
   mutable Mutex mu_;

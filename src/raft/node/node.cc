@@ -78,6 +78,7 @@ Status Node::Start() {
 }
 
 // Returns once this node leads and has applied its log, or as soon as it is not the only voter or needs help.
+// On a full disk it returns once the node can serve reads. The node then leads when there is room.
 Status Node::ServeAlone() {
   const LogIndex replay_from = applied_index();
   for (;;) {
@@ -89,9 +90,14 @@ Status Node::ServeAlone() {
       last_index = core.last_index();
     });
     if (!alone || poison_.waits()) return {};
-    if (ReadAllowed() && applied_index() >= last_index) break;
-    if (storage_failed())
-      return {StatusCode::kIo, "cannot write this node's vote to the Raft log: " + storage_error()};
+    if (const Status failure = driver_.storage_status(); !failure.ok()) {
+      if (failure.code() != StatusCode::kNoSpace)
+        return failure.WithContext("cannot write this node's vote to the Raft log");
+      driver_.Update([](Core& core) { core.CommitAlone(); });
+      if (ReadAllowed() && applied_index() >= reads_.commit_index()) return {};
+    } else if (is_leader() && ReadAllowed() && applied_index() >= last_index) {
+      break;
+    }
     persister_.Flush();
     applier_.ApplyAll();
     if (!is_leader() || poison_.holds()) std::this_thread::sleep_for(std::chrono::milliseconds(1));
@@ -135,11 +141,14 @@ void Node::Stop() {
 }
 
 std::string Node::storage_error() const {
-  if (checkpoints_.log_full() && checkpoints_.failed()) {
-    return "the Raft log has reached raft.log-max-bytes, and checkpoints, which shorten it, fail";
-  }
   const Status status = driver_.storage_status();
-  return status.ok() ? "" : status.ToString();
+  if (!status.ok() && status.code() != StatusCode::kNoSpace) return status.ToString();
+  if (!status.ok())
+    return "the disk is full; enlarge it, or remove other files: " + status.ToString();
+  if (!short_of_space()) return {};
+  return checkpoints_.disk_full()
+             ? "the disk is almost out of space; enlarge it, remove other files, or delete keys"
+             : "the Raft log is near raft.log-max-bytes, and checkpoints, which shorten it, fail";
 }
 
 bool Node::FreshWithin(int64_t staleness_ns) {
@@ -189,8 +198,7 @@ NodeStatus Node::GetStatus() const {
     if (status.diverged) status.leader = kNoNode;
   });
   if (driver_.retired()) status.role = Role::kFollower;
-  if (const Status storage = driver_.storage_status(); !storage.ok())
-    status.storage_error = storage.ToString();
+  status.storage_error = storage_error();
   status.applied_index = applied_index();
   status.stuck = poison_.holds();
   status.log_identity_verified = identity_.verified();

@@ -106,7 +106,11 @@ class Node {
   void WakeLog() { persister_.Wake(); }
   void ApplyCommitted(MayBlock may_block) { applier_.ApplyCommitted(may_block); }
   bool storage_failed() const { return driver_.storage_failed(); }
-  // Returns why writes fail with kStorage, or an empty string.
+  // Returns true while the room that is left in the log is kept for writes that free space.
+  bool short_of_space() const {
+    return checkpoints_.disk_full() || (checkpoints_.failed() && checkpoints_.log_crowded());
+  }
+  // Returns why storage_failed or short_of_space holds, or an empty string.
   std::string storage_error() const;
 
   // --- Reads ---

@@ -49,6 +49,8 @@ class DurableLog : public Storage {
   // Releases the disk space and memory of compacted entries. Blocks on the disk, so call it from a
   // background thread after a large compaction. It may run beside all other functions.
   virtual Status ReleaseSpace() = 0;
+  // Like ReleaseSpace, but also releases the space that an engine keeps in order to be fast.
+  virtual Status ReleaseAllSpace() = 0;
 
   // Call after an error whose cause is gone: checks that the disk is writable, and reads the log
   // again, like opening it. Earlier writes are present; the failed mutation took effect completely or

@@ -33,6 +33,7 @@ class LogStorage final : public DurableLog {
 
   Status Sync() override { return backend_->Sync(); }
   Status ReleaseSpace() override { return backend_->Flush(); }
+  Status ReleaseAllSpace() override { return backend_->Compact(); }
   storage::Stats GetStats() const override { return backend_->GetStats(); }
   std::string_view EngineName() const override { return backend_->Name(); }
 

@@ -7,6 +7,7 @@
 #include "base/random.h"
 #include "raft/storage/frame_reader.h"
 #include "raft/storage/segment_items.h"
+#include "storage/fs/disk_files.h"
 
 namespace kiwi::raft {
 namespace {
@@ -33,9 +34,18 @@ SegmentLog::SegmentLog(const SegmentLogOptions& options,
 SegmentLog::~SegmentLog() = default;
 
 Result<std::unique_ptr<SegmentLog>> SegmentLog::Open(const SegmentLogOptions& options) {
+  Result<std::unique_ptr<SegmentLog>> log = OpenAs(options, {});
+  if (log.status().code() != StatusCode::kNoSpace) return log;
+  KIWI_RETURN_IF_ERROR(storage::DiskFiles(options.path, options.fault_fs).SyncAll());
+  return OpenAs(options, log.status());
+}
+
+Result<std::unique_ptr<SegmentLog>> SegmentLog::OpenAs(const SegmentLogOptions& options,
+                                                       const Status& failure) {
   KIWI_ASSIGN_OR_RETURN(auto lock, storage::DirectoryLock::Take(options.path));
   KIWI_ASSIGN_OR_RETURN(auto folder, storage::OpenBlockFolder(options.path, options.fault_fs));
   std::unique_ptr<SegmentLog> log(new SegmentLog(options, std::move(lock), std::move(folder)));
+  (void)log->failure_.Record(failure);
   KIWI_RETURN_IF_ERROR(log->Load());
   KIWI_LOG(kInfo, "raft log opened path={} engine={} entries={} sync=\"{}\"", options.path,
            kSegmentsEngine, log->LastIndex() + 1 - log->FirstIndex(), log->folder_->SyncMethod());
@@ -56,6 +66,12 @@ Status SegmentLog::Sync() {
     unsynced.push_back(writer_);
   }
   return failure_.Record(meter_.Measure(true, 0, [&] { return SyncAll(unsynced); }));
+}
+
+Status SegmentLog::ReleaseAllSpace() {
+  pool_.Trim();
+  (void)pool_.Settle();  // The log works without a spare file.
+  return {};
 }
 
 Status SegmentLog::SyncAll(const Writers& writers) {

@@ -7,7 +7,8 @@
 //              hard state, membership and the like
 //
 // Each start, and each Resume(), writes anew what may not be durable. So nothing is ever appended behind
-// a torn write, and nothing is trusted that only the page cache may have.
+// a torn write, and nothing is trusted that only the page cache may have. If the disk is too full for
+// that, the log opens as a failed one: it can be read, and takes writes after a Resume().
 #pragma once
 
 #include <cstdint>
@@ -53,6 +54,7 @@ class SegmentLog final : public DurableLog {
 
   Status Sync() override;
   Status ReleaseSpace() override { return pool_.Settle(); }
+  Status ReleaseAllSpace() override;
   Status Verify(Pace pace) const override;
   storage::Stats GetStats() const override;
   std::string_view EngineName() const override { return kSegmentsEngine; }
@@ -62,6 +64,10 @@ class SegmentLog final : public DurableLog {
 
   SegmentLog(const SegmentLogOptions& options, std::unique_ptr<storage::DirectoryLock> lock,
              std::unique_ptr<storage::BlockFolder> folder);
+
+  // Opens the log as one that has failed with `failure`, unless that is ok.
+  static Result<std::unique_ptr<SegmentLog>> OpenAs(const SegmentLogOptions& options,
+                                                    const Status& failure);
 
   Status Recover(LogState* state) override;
   Status ResumeDisk() override;
@@ -76,6 +82,8 @@ class SegmentLog final : public DurableLog {
   // Recovery (segment_recovery.cc).
   struct Found;  // the files in the folder
   Status ReadFolder(LogState* state);
+  // Reads the folder for the first time, and writes nothing.
+  Status ReadOnly(LogState* state);
   Result<Found> FindSegments() const;
   // Replays the chain into *state and places_. Returns how many of its segments are durable.
   Result<size_t> Replay(Found* found, LogState* state);

@@ -122,6 +122,12 @@ void SegmentPool::Shrink() {
   wanted_.NotifyAll();
 }
 
+void SegmentPool::Trim() {
+  MutexLock lock(mu_);
+  surplus_ = std::max<size_t>(free_.size() + returned_.size(), 1) - 1;
+  wanted_.NotifyAll();
+}
+
 Status SegmentPool::Settle() {
   MutexLock lock(mu_);
   while (busy_ || HasWork()) done_.Wait(mu_);

@@ -52,6 +52,8 @@ class SegmentPool {
   // Keeps as many free files as were taken since the last two calls, and removes the others. Called
   // when the log is compacted.
   void Shrink();
+  // Removes all free files but one.
+  void Trim();
   // Waits until the background thread has done all that was asked for. An error says what it could
   // not do.
   Status Settle();

@@ -127,6 +127,7 @@ Result<SegmentLog::Found> SegmentLog::FindSegments() const {
 Status SegmentLog::ResumeDisk() { return watch_.Check().WithContext("cannot resume"); }
 
 Status SegmentLog::Recover(LogState* state) {
+  if (segments_.empty() && !failure_.ok()) return ReadOnly(state).WithContext(options_.path);
   const Status status = ReadFolder(state).WithContext(options_.path);
   if (status.ok()) {
     failure_.Reset();
@@ -134,6 +135,18 @@ Status SegmentLog::Recover(LogState* state) {
     (void)failure_.Record(status);
   }
   return status;
+}
+
+Status SegmentLog::ReadOnly(LogState* state) {
+  KIWI_ASSIGN_OR_RETURN(Found found, FindSegments());
+  if (found.chain.empty()) return failure_.Get();
+  KIWI_RETURN_IF_ERROR(Replay(&found, state).status());
+  MutexLock lock(places_mu_);
+  // Only its figures are used, because the log has failed.
+  writer_ = std::make_shared<storage::SectorWriter>(segments_.back()->file,
+                                                    segments_.back()->header.mark(), 0);
+  for (const SegmentRef& live : segments_) segment_bytes_ += live->file->size();
+  return {};
 }
 
 Status SegmentLog::ReadFolder(LogState* state) {

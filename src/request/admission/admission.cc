@@ -1,5 +1,6 @@
 #include "request/admission/admission.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "commands/core/cluster_mode.h"
@@ -25,6 +26,15 @@ bool UsesKeyspace(const SessionState& session, const Request& request) {
 bool IsKnownToWrite(const SessionState& session, const Request& request) {
   return request.is_exec() ? session.can_exec() && session.queue().has_data_write()
                            : IsDataWrite(*request.command);
+}
+
+bool MayAddData(const SessionState& session, const Request& request) {
+  if (request.is_exec()) {
+    return std::ranges::any_of(session.queue().commands(),
+                               [](const auto& queued) { return queued.may_add_memory(); });
+  }
+  return request.command->Is(commands::kDenyOom | commands::kScript) ||
+         request.command->Is(commands::Special::kOnce);
 }
 
 // Returns the error for an unknown command or a wrong number of arguments. A client that has not
@@ -216,14 +226,16 @@ bool Admission::IsFreshEnough(Batch& batch) const {
 }
 
 std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {
-  const std::string_view error = WriteError();
+  const std::string_view error = WriteError(MayAddData(batch.session(), request));
   if (error.empty()) return std::nullopt;
-  if (node_->storage_failed()) batch.outcome.end = BatchEnd::kProvedNothing;
+  if (node_->storage_failed() || node_->short_of_space())
+    batch.outcome.end = BatchEnd::kProvedNothing;
   return recorder_->Reject(batch, request, error);
 }
 
-std::string_view Admission::WriteError() const {
+std::string_view Admission::WriteError(bool adds_data) const {
   if (node_->storage_failed()) return kStorageFailedError;
+  if (adds_data && node_->short_of_space()) return kShortOfSpaceError;
   // In cluster mode, a follower runs only the scripts that Redirect has let through as reads.
   if (cluster_enabled() && !node_->is_leader()) return kReadOnlyError;
   const uint8_t why = no_writes_.load(std::memory_order_relaxed);

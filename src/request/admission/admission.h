@@ -52,7 +52,7 @@ class Admission {
   // Checks that this node takes writes. Admit does so too, but cannot know whether a script writes.
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
   // Returns the error with which AdmitWrite would reject a request now, or an empty string.
-  std::string_view WriteError() const;
+  std::string_view WriteError() const { return WriteError(/*adds_data=*/true); }
   // Checks that the request fits into one log record after `used_bytes`, so that all nodes accept it.
   std::optional<Step> AdmitSize(Batch& batch, Request& request, size_t used_bytes);
   // Checks a request of a skipped pass against the present slot states.
@@ -69,6 +69,7 @@ class Admission {
   bool cluster_enabled() const { return redirect_ != nullptr; }
 
  private:
+  std::string_view WriteError(bool adds_data) const;
   // Returns the text of an error, or an empty string.
   std::string CheckSession(Batch& batch, const commands::Command& command, commands::Args args);
   Step AwaitSlots(Batch& batch, Request& request);

@@ -13,6 +13,10 @@ inline constexpr std::string_view kStorageFailedError =
     "MISCONF Errors writing to the Raft log: the disk is full or failing. Writes are refused until "
     "the disk works again; see RAFT.STATUS.";
 
+inline constexpr std::string_view kShortOfSpaceError =
+    "MISCONF The disk is full or failing. Writes that add data are refused until there is room; "
+    "see RAFT.STATUS.";
+
 inline constexpr std::string_view kDisputedError =
     "MISCONF The data have diverged, and no majority of the nodes confirms them. Writes are "
     "refused "

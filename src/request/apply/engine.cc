@@ -53,6 +53,12 @@ uint64_t CheckpointIndex(const datadir::StateOptions& options, const std::string
   return file.ok() ? (*file)->meta().applied_index : 0;
 }
 
+uint64_t ReserveBytesOf(const EngineOptions& options) {
+  const bool buffers = options.log_engine != raft::kSegmentsEngine;
+  return datadir::ReserveBytes(options.log_dir.empty() ? options.dir : options.log_dir,
+                               buffers ? options.log_buffer_bytes : 0);
+}
+
 // Returns the argument that --recover-as-new-cluster needs for this node.
 std::string NodeInCluster(raft::NodeId node, const raft::Membership& membership) {
   return std::to_string(node) + "@" + std::to_string(membership.cluster_id);
@@ -98,15 +104,17 @@ raft::OpenLogOptions LogOptionsOf(const EngineOptions& options) {
   log.backend.name = options.log_engine;
   log.backend.path = options.log_dir.empty() ? options.dir + "/log" : options.log_dir;
   log.backend.profile = storage::Profile::kLog;
-  log.backend.write_buffer_bytes = options.log_buffer_bytes;
+  const uint64_t reserve_bytes = ReserveBytesOf(options);
+  log.backend.write_buffer_bytes = std::min<uint64_t>(options.log_buffer_bytes, reserve_bytes);
   log.backend.block_cache_bytes = 1 << 20;  // Entries are read only once, at startup.
   log.backend.max_open_files = options.max_open_files;
   log.backend.background_threads = options.background_threads;
   log.backend.fault_fs = options.fault_fs;
   log.cache_bytes = options.log_cache_bytes;
   log.keys = options.keys;
-  log.segment_bytes = std::clamp(options.node.checkpoints.growth_bytes / kSegmentsPerCheckpoint,
-                                 kSegmentBytesMin, kSegmentBytesMax);
+  log.segment_bytes = std::clamp(
+      std::min(options.node.checkpoints.growth_bytes / kSegmentsPerCheckpoint, reserve_bytes / 2),
+      kSegmentBytesMin, kSegmentBytesMax);
   return log;
 }
 
@@ -249,15 +257,20 @@ void Engine::CreateNode(const EngineOptions& options) {
   node.core.vote_maybe_lost = label_.repairing;
   raft::DurableLog* const log = log_.get();
   node_ = std::make_unique<raft::Node>(
-      node, log,
-      [log, this] {
-        KIWI_RETURN_IF_ERROR(CheckFolders());
-        return log->Resume();
-      },
-      [log] { return log->ReleaseSpace(); }, applier_.get(), clock_);
-  node_->persister().SetStorageCheck([this] { return CheckFolders(); });
+      node, log, [this] { return ResumeLog(); }, [log] { return log->ReleaseSpace(); },
+      applier_.get(), clock_);
+  node_->persister().SetStorageCheck([this] {
+    KIWI_RETURN_IF_ERROR(CheckFolders());
+    return reserve_ ? reserve_->Restore() : Status();
+  });
   applier_->SetForwarded(node.core.id, &node_->proposer());
   if (!log_on_disk()) return;
+  reserve_ = std::make_unique<datadir::DiskReserve>(
+      PlaceOf(options).log_path, ReserveBytesOf(options), log, &node_->checkpoints());
+  // On a full disk the node begins with a failed log, which resumes like any other.
+  Status writable = FlushRunMark();
+  if (writable.ok()) writable = log->Sync();
+  if (!writable.ok()) node_->driver().SetStorageStatus(writable);
   scrubber_ = std::make_unique<datadir::Scrubber>(
       options.scrub,
       datadir::Scrubber::Parts{.dir = dir_,
@@ -467,6 +480,20 @@ Status Engine::CheckFolders() const {
   return snapshots_->CheckFolder();
 }
 
+Status Engine::ResumeLog() {
+  KIWI_RETURN_IF_ERROR(CheckFolders());
+  if (log_on_disk()) {
+    if (node_->driver().storage_status().code() == StatusCode::kNoSpace) reserve_->Release();
+    KIWI_RETURN_IF_ERROR(FlushRunMark());
+  }
+  return log_->Resume();
+}
+
+Status Engine::FlushRunMark() {
+  MutexLock lock(label_mu_);
+  return shutdown_marker_->Flush();
+}
+
 Status Engine::MarkRun(const EngineOptions& options) {
   if (options.log_engine == "memory") return {};
   std::string boot_id = options.boot_id;
@@ -527,7 +554,7 @@ Status Engine::MarkRepairing(bool repairing) {
 }
 
 Status Engine::ClearLossMarks() {
-  if (shutdown_marker_->log_maybe_truncated())
+  if (MutexLock lock(label_mu_); shutdown_marker_->log_maybe_truncated())
     KIWI_RETURN_IF_ERROR(shutdown_marker_->MarkLogComplete());
   return MarkRepairing(false);
 }

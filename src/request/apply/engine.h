@@ -14,6 +14,7 @@
 #include "base/mutex.h"
 #include "base/status.h"
 #include "datadir/data_label.h"
+#include "datadir/disk_reserve.h"
 #include "datadir/log_summary.h"
 #include "datadir/repair.h"
 #include "datadir/scrubber.h"
@@ -153,6 +154,9 @@ class Engine {
   Status BeginLogBehind(const raft::SnapshotMeta& snapshot, raft::NodeId node_id,
                         const std::string* state_dir);
 
+  // Stores what the start could not, and makes a failed log writable again.
+  Status ResumeLog();
+  Status FlushRunMark() KIWI_EXCLUDES(label_mu_);
   Status MarkRun(const EngineOptions& options);
   Status MarkRepairing(bool repairing);
   Status ClearLossMarks();
@@ -171,8 +175,7 @@ class Engine {
       KIWI_GUARDED_BY(needed_keys_mu_);  // It mirrors the label.
   datadir::LogSummary summary_;          // The scrubber keeps its own copy up to date.
   Suspect suspect_ = Suspect::kLog;
-  // This is empty if nothing is stored on disk. After Open, only PersistLossMark and the
-  // destructor modify it.
+  // This is empty if nothing is stored on disk. While the node runs, label_mu_ guards it.
   std::optional<datadir::UncleanShutdownMarker> shutdown_marker_;
   std::atomic<bool> loss_marked_{false};  // The label or the marker forbids this node to vote.
   std::atomic<bool> repairing_{false};    // It mirrors the label.
@@ -185,6 +188,7 @@ class Engine {
   std::unique_ptr<datadir::SnapshotKeeper> snapshots_;
   std::unique_ptr<Applier> applier_;
   std::unique_ptr<raft::Node> node_;
+  std::unique_ptr<datadir::DiskReserve> reserve_;  // Null if nothing is stored on disk.
   Mutex scrubber_mu_;  // It keeps StopScrubber from destroying the scrubber during ResealSummary.
   std::unique_ptr<datadir::Scrubber> scrubber_;  // It is null if nothing is stored on disk.
   uint64_t applied_index_ = 0;

@@ -13,7 +13,7 @@ namespace kiwi::storage {
 namespace {
 
 Status DiskError(const std::string& path) {
-  return {errno == ENOSPC ? StatusCode::kNoSpace : StatusCode::kIo,
+  return {errno == ENOSPC || errno == EDQUOT ? StatusCode::kNoSpace : StatusCode::kIo,
           path + ": " + std::strerror(errno)};
 }
 
@@ -128,6 +128,19 @@ Status DiskFiles::Cut(const std::string& name, uint64_t size) const {
   if (file.get() < 0) return DiskError(path);
   const bool done = ftruncate(file.get(), static_cast<off_t>(size)) == 0 && fsync(file.get()) == 0;
   return done ? Status() : DiskError(path);
+}
+
+Status DiskFiles::SyncAll() const {
+  if (fault_fs_ != nullptr) return {};  // Its real files are durable by definition.
+  KIWI_ASSIGN_OR_RETURN(std::vector<std::string> names, List());
+  names.emplace_back(".");
+  for (const std::string& name : names) {
+    const DiskFile file(Path(name), O_RDONLY | O_NONBLOCK);
+    if (file.get() < 0) continue;  // The engine reports a file that it needs.
+    if (fsync(file.get()) != 0 && errno == EIO) return DiskError(Path(name));
+    (void)posix_fadvise(file.get(), 0, 0, POSIX_FADV_DONTNEED);
+  }
+  return {};
 }
 
 Status DiskFiles::ProveWritable(uint64_t bytes) const {

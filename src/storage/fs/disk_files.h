@@ -22,6 +22,9 @@ class DiskFiles {
   Result<std::string> Read(const std::string& name) const;
   // Truncates a file durably.
   Status Cut(const std::string& name, uint64_t size) const;
+  // Makes all files durable as far as that needs no space, and drops them from the page cache. Later
+  // reads then return only what would survive a power failure.
+  Status SyncAll() const;
   // Writes, syncs and removes a file of this many bytes.
   Status ProveWritable(uint64_t bytes) const;
 

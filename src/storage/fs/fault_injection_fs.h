@@ -9,7 +9,8 @@
 //
 // So the real directory always contains exactly what would remain after a power failure. Killing
 // the process loses all unsynced data, and Crash() does the same without ending the process. The
-// real files are not fsynced themselves, because the FaultInjectionFs is for tests only.
+// real files are not fsynced themselves. So its only use outside tests is with syncs that lie: then
+// it keeps all changes in memory, which lets an engine open on a full disk (managed_backend.h).
 //
 // A failed sync loses its data permanently, as on Linux: a later sync of that file succeeds and
 // leaves zeros in their place, or what was there before they were overwritten. New directories are

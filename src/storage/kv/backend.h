@@ -9,6 +9,7 @@
 //   - after the first failed write or sync, all later writes return its error, until Resume()
 //     succeeds or the backend is opened again (a failed fsync is never retried as success); reads
 //     continue;
+//   - on a full disk, Open() succeeds for an existing database, which then counts as failed;
 //   - Open() refuses damaged data (kCorruption, naming file and offset if known), but removes an
 //     incomplete write at the end of the write-ahead log, which was never acknowledged.
 // Threads: all functions are thread-safe, but an Iterator or WriteBatch belongs to one thread at a
@@ -92,6 +93,8 @@ class Backend {
   virtual Status Sync() = 0;
   // Writes out and frees the write buffers (memtables), so that memory and log files shrink.
   virtual Status Flush() = 0;
+  // Frees the disk space of all deleted data. It may rewrite all other data.
+  virtual Status Compact() { return Flush(); }
   // kNotFound if the key does not exist.
   virtual Status Get(const ReadOptions& options, std::string_view key,
                      std::string* value) const = 0;

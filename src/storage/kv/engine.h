@@ -32,6 +32,7 @@ class Engine {
   virtual Status Write(const WriteOptions& options, WriteBatch* batch) = 0;
   virtual Status Sync() = 0;
   virtual Status Flush() = 0;
+  virtual Status Compact() = 0;
   virtual Status Get(const ReadOptions& options, std::string_view key,
                      std::string* value) const = 0;
   virtual std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const = 0;

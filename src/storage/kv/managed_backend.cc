@@ -1,10 +1,13 @@
 #include "storage/kv/managed_backend.h"
 
 #include <algorithm>
+#include <string>
 #include <utility>
+#include <vector>
 
 #include "base/check.h"
 #include "storage/fs/disk_files.h"
+#include "storage/kv/wal_order.h"
 
 namespace kiwi::storage {
 namespace {
@@ -37,7 +40,15 @@ class ClosedSnapshot final : public Snapshot {
 };
 
 // Opening writes what the logs hold once more, and some small files.
-constexpr uint64_t kSpareBytes = uint64_t{1} << 20;
+Status ProveRoomToOpen(const DiskFiles& files) {
+  uint64_t bytes = uint64_t{1} << 20;
+  KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, files.List());
+  for (const std::string& name : names) {
+    if (!IsWalPath(name)) continue;
+    if (const Result<uint64_t> size = files.Size(name); size.ok()) bytes += *size;
+  }
+  return files.ProveWritable(bytes);
+}
 
 }  // namespace
 
@@ -58,7 +69,24 @@ ManagedBackend::~ManagedBackend() {
 }
 
 Status ManagedBackend::OpenEngine() {
-  KIWI_ASSIGN_OR_RETURN(engine_, kind_.open(options_, &views_));
+  engine_.reset();
+  overlay_.reset();
+  Result<std::unique_ptr<Engine>> opened = kind_.open(options_, &views_);
+  const Status writable = opened.status();
+  if (writable.code() == StatusCode::kNoSpace) {
+    const DiskFiles files(options_.path, options_.fault_fs);
+    KIWI_RETURN_IF_ERROR(files.SyncAll());
+    overlay_ = std::make_unique<FaultInjectionFs>();
+    overlay_->faults().LieAboutAllSyncs(true);
+    if (!DiskFiles(options_.path, overlay_.get()).Size("CURRENT").ok()) return writable;
+    BackendOptions in_memory = options_;
+    in_memory.fault_fs = overlay_.get();
+    opened = kind_.open(in_memory, &views_);
+    overlay_->faults().LimitSpace(0);  // Compactions would fill the memory.
+  }
+  KIWI_ASSIGN_OR_RETURN(engine_, std::move(opened));
+  failure_.Reset();
+  (void)failure_.Record(writable);
   return {};
 }
 
@@ -84,6 +112,12 @@ Status ManagedBackend::Flush() {
   ReaderLock lock(gate_);
   if (!failure_.ok()) return failure_.Get();
   return failure_.Record(engine_->Flush());
+}
+
+Status ManagedBackend::Compact() {
+  ReaderLock lock(gate_);
+  if (!failure_.ok()) return failure_.Get();
+  return failure_.Record(engine_->Compact());
 }
 
 Status ManagedBackend::Get(const ReadOptions& options, std::string_view key,
@@ -119,14 +153,10 @@ Status ManagedBackend::Resume() {
   }
   // A folder made anew under this path would be opened as an empty database.
   KIWI_RETURN_IF_ERROR(watch_->Check().WithContext("cannot resume"));
-  const uint64_t logged = engine_ ? engine_->GetStats().wal_bytes : 0;
-  KIWI_RETURN_IF_ERROR(DiskFiles(options_.path, options_.fault_fs)
-                           .ProveWritable(logged + kSpareBytes)
+  KIWI_RETURN_IF_ERROR(ProveRoomToOpen(DiskFiles(options_.path, options_.fault_fs))
                            .WithContext("cannot resume, the disk still fails"));
-  engine_.reset();
   KIWI_RETURN_IF_ERROR(OpenEngine().WithContext("cannot resume"));
-  failure_.Reset();
-  return {};
+  return failure_.Get();
 }
 
 }  // namespace kiwi::storage

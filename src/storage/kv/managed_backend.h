@@ -5,6 +5,9 @@
 // pages as clean. So Resume() checks that the disk is writable, closes the engine and opens it
 // again. The engine then reads and checks its files, and writes the data to new files with new
 // syncs.
+//
+// An engine writes when it opens. If the disk is too full for that, it is opened on a file layer
+// that keeps all changes in memory, and the backend counts as failed until Resume().
 #pragma once
 
 #include <atomic>
@@ -13,6 +16,7 @@
 
 #include "base/mutex.h"
 #include "storage/fs/directory_lock.h"
+#include "storage/fs/fault_injection_fs.h"
 #include "storage/fs/folder_watch.h"
 #include "storage/kv/backend.h"
 #include "storage/kv/backend_options.h"
@@ -32,6 +36,7 @@ class ManagedBackend final : public Backend {
   Status Write(const WriteOptions& options, WriteBatch* batch) override;
   Status Sync() override;
   Status Flush() override;
+  Status Compact() override;
   Status Get(const ReadOptions& options, std::string_view key, std::string* value) const override;
   std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const override;
   std::unique_ptr<const Snapshot> GetSnapshot() const override;
@@ -44,6 +49,7 @@ class ManagedBackend final : public Backend {
  private:
   ManagedBackend(const EngineKind& kind, const BackendOptions& options)
       : kind_(kind), options_(options) {}
+  // Sets failure_ to whether the new engine can write.
   Status OpenEngine() KIWI_REQUIRES(gate_);
 
   const EngineKind kind_;
@@ -55,6 +61,8 @@ class ManagedBackend final : public Backend {
   mutable std::atomic<int> views_{0};
   // Shared while the engine is used, exclusive while it is replaced.
   mutable SharedMutex gate_;
+  // The files of an engine that was opened on a full disk.
+  std::unique_ptr<FaultInjectionFs> overlay_ KIWI_GUARDED_BY(gate_);
   // null after a failed attempt to reopen it
   std::unique_ptr<Engine> engine_ KIWI_GUARDED_BY(gate_);
 };

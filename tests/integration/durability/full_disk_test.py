@@ -9,6 +9,7 @@ import re
 import pytest
 
 from testing.cluster import STEADY, Cluster, wait_equal
+from testing.keys import KEY_FILE, new_key, write_keys
 from testing.load import Writer
 from testing.resp import as_dict
 from testing.server import REPORT_UNKNOWN
@@ -17,6 +18,7 @@ from testing.wait import join_all, wait_until
 
 REFUSED = r"^(MISCONF|UNKNOWN|EXECABORT|LOADING|NOTLEADER)"
 DISK_MB = 64
+BACKENDS = ["segments", "rocksdb", "leveldb"]
 OPTIONS = {"raft.log-write-buffer-bytes": "4mb",
            "raft.snapshot-bytes": "8mb", "raft.log-max-bytes": "16mb", **REPORT_UNKNOWN}
 
@@ -26,9 +28,9 @@ def lone_node(options):
 
 
 @pytest.fixture
-def cluster():
+def cluster(request):
     """Three nodes, of which the third has the small disk."""
-    cluster = Cluster(OPTIONS | STEADY)
+    cluster = Cluster(OPTIONS | STEADY | {"storage.backend": getattr(request, "param", "segments")})
     cluster.nodes[3] = SmallDiskServer(SmallDisk(DISK_MB), cluster.nodes[3].args)
     return cluster.start()
 
@@ -139,6 +141,61 @@ def test_a_full_standalone_node_refuses_writes_and_recovers():
             writer.check(client)
 
 
+def write_until_refused(node, key_of):
+    """Returns how many writes were acknowledged."""
+    for count in range(2000):
+        if node.ask("SET", key_of(count), random.randbytes(200_000)) != "OK":
+            return count
+    raise AssertionError("the disk never became full")
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.parametrize("fsync, encrypted", [("always", False), ("everysec", True)])
+def test_a_single_node_starts_without_any_space(tmp_path, backend, fsync, encrypted):
+    keys = {KEY_FILE: write_keys(tmp_path / "keys", new_key())} if encrypted else {}
+    node = lone_node({"storage.backend": backend, "raft.fsync": fsync, **keys})
+    assert node.command("SET", "saved", 1) == node.command("SAVE") == node.command("SET", "logged", 2) == "OK"
+    node.disk.fill()
+    count = write_until_refused(node, lambda number: number)
+    for end in (node.kill, node.stop, node.kill):
+        end()
+        node.disk.fill()
+        node.start()
+        assert node.command("MGET", "saved", "logged") == [b"1", b"2"]
+        assert node.command("EXISTS", "saved", *range(count)) == count + 1
+        assert node.command("SET", "refused", 3).startswith("MISCONF")
+        assert "enlarge it" in node.status()["storage_error"]
+    node.disk.give_back()
+    wait_until("writes are taken again", lambda: node.ask("SET", "later", 4) == "OK")
+    node.kill()
+    node.start()
+    assert node.command("MGET", "saved", "logged", "refused", "later") == [b"1", b"2", None, b"4"]
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+def test_a_node_frees_the_log_that_fills_its_disk(backend):
+    node = lone_node({"storage.backend": backend, "raft.snapshot-bytes": "1gb"})
+    for _ in range(2):
+        write_until_refused(node, lambda number: "same")
+        wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK")
+
+
+@pytest.mark.parametrize("backend", BACKENDS)
+@pytest.mark.parametrize("restart", [False, True])
+def test_deleting_keys_frees_a_disk_that_they_fill(backend, restart):
+    node = lone_node({"storage.backend": backend})
+
+    def only_deletions_are_taken():
+        write_until_refused(node, lambda number: random.randbytes(8))
+        return isinstance(node.ask("DEL", "none"), int) and node.ask("SET", "small", 1) != "OK"
+    wait_until("only deletions are taken", only_deletions_are_taken, 60)
+    if restart:
+        node.kill()
+        node.start()
+    wait_until("FLUSHALL is taken", lambda: node.ask("FLUSHALL") == "OK")
+    wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK")
+
+
 @pytest.mark.slow
 def test_a_full_follower_refuses_writes_and_catches_up(cluster):
     """It refuses its own clients' writes, the others go on; afterwards it catches up."""
@@ -177,9 +234,9 @@ def test_a_full_leader_hands_over(cluster):
     wait_equal(cluster.servers)
 
 
-@pytest.mark.slow
+@pytest.mark.parametrize("cluster", BACKENDS, indirect=True)
 def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
-    """A node that dies on a full disk starts, or says why not; with space it has lost nothing."""
+    """A member starts on a full disk, follows, and catches up when there is room."""
     node = cluster.nodes[3]
     leader = lead(cluster, node, False)
     writers = writers_at(leader)
@@ -187,18 +244,10 @@ def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
         node.disk.fill()
         wait_until("its clients are refused", lambda: re.match("MISCONF", write_state(node)), 30, 0.05)
         node.kill()
-        node.start(wait=False)
-
-        def settled():
-            ended = not node.alive()
-            return ended or node.status().get("leader_id") in [n.id for n in cluster.servers if n is not node]
-        wait_until("it follows, or ends", settled, 30, 0.05)
-        if not node.alive():
-            node.expect_exit(1)
-            assert "No space left" in node.log_tail(5), node.log_tail(5)
+        node.disk.fill()
+        node.start()
+        wait_until("it follows", lambda: node.status().get("leader_id") == leader.id, 30, 0.05)
         node.disk.give_back()
-        if not node.alive():
-            node.start(wait=False)
         wait_until("it takes writes", lambda: write_state(node) == "OK", 30, 0.05)
     judge(writers, node)
     wait_equal(cluster.servers)

@@ -217,6 +217,10 @@ class LevelEngine final : public Engine {
     leveldb::WriteBatch empty;
     return WriteNative(false, &empty);
   }
+  Status Compact() override {
+    db_->CompactRange(nullptr, nullptr);
+    return Flush();
+  }
 
   Status Get(const ReadOptions& options, std::string_view key, std::string* value) const override {
     return resources_->Explain(db_->Get(NativeRead(options), S(key), value));

@@ -196,6 +196,11 @@ class RocksEngine final : public Engine {
 
   Status Sync() override { return FromRocks(db_->SyncWAL()); }
   Status Flush() override { return FromRocks(db_->Flush(rocksdb::FlushOptions())); }
+  Status Compact() override {
+    rocksdb::CompactRangeOptions options;
+    options.bottommost_level_compaction = rocksdb::BottommostLevelCompaction::kForceOptimized;
+    return FromRocks(db_->CompactRange(options, nullptr, nullptr));
+  }
 
   Status Get(const ReadOptions& options, std::string_view key, std::string* value) const override {
     return FromRocks(db_->Get(NativeRead(options), S(key), value));

@@ -1,0 +1,53 @@
+#include "datadir/disk_reserve.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.h"
+
+namespace kiwi::datadir {
+namespace {
+
+constexpr uint64_t kUsualReserveBytes = uint64_t{32} << 20;
+constexpr uint64_t kReservesPerDisk = 8;
+
+}  // namespace
+
+uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes) {
+  const uint64_t wanted = std::max(kUsualReserveBytes, write_buffer_bytes);
+  const uint64_t capacity = storage::DiskCapacity(folder);
+  return capacity == 0 ? wanted : std::min(wanted, capacity / kReservesPerDisk);
+}
+
+DiskReserve::DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,
+                         raft::Checkpointer* checkpoints)
+    : log_(*log),
+      checkpoints_(*checkpoints),
+      space_(folder, bytes),
+      released_index_(log->FirstIndex()) {
+  if (!space_.Take()) Release();
+}
+
+void DiskReserve::Release() {
+  MutexLock lock(mu_);
+  space_.Release();
+  if (checkpoints_.disk_full()) return;
+  checkpoints_.SetDiskFull(true);
+  KIWI_LOG(kError,
+           "the disk of the Raft log is out of space, refusing writes that add data; enlarge it, "
+           "remove other files, or delete keys");
+}
+
+Status DiskReserve::Restore() {
+  MutexLock lock(mu_);
+  if (!checkpoints_.disk_full()) return {};
+  if (const raft::LogIndex first = log_.FirstIndex();
+      std::exchange(released_index_, first) != first)
+    KIWI_RETURN_IF_ERROR(log_.ReleaseAllSpace());
+  if (!space_.Take()) return {};
+  checkpoints_.SetDiskFull(false);
+  KIWI_LOG(kInfo, "the disk of the Raft log has space again, accepting all writes");
+  return {};
+}
+
+}  // namespace kiwi::datadir

@@ -1,0 +1,43 @@
+// Keeps room on the log's disk for getting out of a full disk (docs/decisions/076).
+//
+// A node holds a reserve, and gives it up when its log finds the disk full. Until it has the reserve
+// again, it accepts only writes that add no data, and writes checkpoints to free its log.
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+#include "base/mutex.h"
+#include "base/status.h"
+#include "raft/node/checkpointer.h"
+#include "raft/storage/durable_log.h"
+#include "storage/fs/reserved_space.h"
+
+namespace kiwi::datadir {
+
+// Returns the size of the reserve for a log in `folder`. Two segments, or a write buffer, must fit
+// into it.
+uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes);
+
+// The class is thread-safe. All functions may wait for the disk.
+class DiskReserve {
+ public:
+  // Takes the reserve if there is room. `log` and `checkpoints` must outlive all calls.
+  DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,
+              raft::Checkpointer* checkpoints);
+
+  // Call this before the log resumes after kNoSpace.
+  void Release();
+  // Call this a few times a second while the log works. An error means that the log has failed.
+  Status Restore();
+
+ private:
+  raft::DurableLog& log_;
+  raft::Checkpointer& checkpoints_;
+  Mutex mu_;
+  storage::ReservedSpace space_ KIWI_GUARDED_BY(mu_);
+  // The log's first index when it last released all its space.
+  raft::LogIndex released_index_ KIWI_GUARDED_BY(mu_);
+};
+
+}  // namespace kiwi::datadir
