@@ -8,7 +8,7 @@
 namespace kiwi::datadir {
 namespace {
 
-constexpr uint64_t kUsualReserveBytes = uint64_t{32} << 20;
+constexpr uint64_t kUsualReserveBytes = uint64_t{64} << 20;
 constexpr uint64_t kReservesPerDisk = 8;
 
 }  // namespace

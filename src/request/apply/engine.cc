@@ -33,6 +33,8 @@ constexpr int64_t kTellNs = 10'000'000'000;
 constexpr uint64_t kSegmentBytesMin = 1 << 20;
 constexpr uint64_t kSegmentBytesMax = 16 << 20;
 constexpr uint64_t kSegmentsPerCheckpoint = 4;
+// A log that resumes takes two segments of the reserve. The rest is for a checkpoint.
+constexpr uint64_t kSegmentsPerReserve = 4;
 // A checkpoint is written and read in order, so its database needs little memory.
 constexpr size_t kStateBufferBytes = 16 << 20;
 constexpr size_t kStateCacheBytes = 4 << 20;
@@ -54,9 +56,8 @@ uint64_t CheckpointIndex(const datadir::StateOptions& options, const std::string
 }
 
 uint64_t ReserveBytesOf(const EngineOptions& options) {
-  const bool buffers = options.log_engine != raft::kSegmentsEngine;
   return datadir::ReserveBytes(options.log_dir.empty() ? options.dir : options.log_dir,
-                               buffers ? options.log_buffer_bytes : 0);
+                               options.log_buffer_bytes);
 }
 
 // Returns the argument that --recover-as-new-cluster needs for this node.
@@ -112,9 +113,10 @@ raft::OpenLogOptions LogOptionsOf(const EngineOptions& options) {
   log.backend.fault_fs = options.fault_fs;
   log.cache_bytes = options.log_cache_bytes;
   log.keys = options.keys;
-  log.segment_bytes = std::clamp(
-      std::min(options.node.checkpoints.growth_bytes / kSegmentsPerCheckpoint, reserve_bytes / 2),
-      kSegmentBytesMin, kSegmentBytesMax);
+  log.segment_bytes =
+      std::clamp(std::min(options.node.checkpoints.growth_bytes / kSegmentsPerCheckpoint,
+                          reserve_bytes / kSegmentsPerReserve),
+                 kSegmentBytesMin, kSegmentBytesMax);
   return log;
 }
 

@@ -174,7 +174,7 @@ def test_a_single_node_starts_without_any_space(tmp_path, backend, fsync, encryp
 
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_a_node_frees_the_log_that_fills_its_disk(backend):
-    node = lone_node({"storage.backend": backend, "raft.snapshot-bytes": "1gb"})
+    node = lone_node({"storage.backend": backend, "raft.snapshot-bytes": "100mb"})
     for _ in range(2):
         write_until_refused(node, lambda number: "same")
         wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK")

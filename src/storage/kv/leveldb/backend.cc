@@ -131,6 +131,52 @@ class LevelSnapshot final : public Snapshot {
   const leveldb::Snapshot* native_;
 };
 
+// Holds back the compaction that LevelDB begins when it opens, until a memtable is full or flushed.
+// On a nearly full disk it would take the room for the deletions that make it unnecessary.
+class LateCompactionEnv final : public leveldb::EnvWrapper {
+ public:
+  explicit LateCompactionEnv(std::unique_ptr<leveldb::Env> target)
+      : EnvWrapper(target.get()), owned_(std::move(target)) {}
+
+  void Schedule(void (*work)(void*), void* argument) override {
+    MutexLock lock(mu_);
+    if (!opening_) return EnvWrapper::Schedule(work, argument);
+    held_ = work;  // LevelDB schedules one piece of work at a time.
+    argument_ = argument;
+  }
+  leveldb::Status NewWritableFile(const std::string& path,
+                                  leveldb::WritableFile** result) override {
+    if (IsWalPath(path)) Release();
+    return EnvWrapper::NewWritableFile(path, result);
+  }
+
+  void Opened(leveldb::DB* db) {
+    {
+      MutexLock lock(mu_);
+      opening_ = false;
+    }
+    // With many new tables, LevelDB makes writes wait for the compaction.
+    constexpr uint64_t kSlowdownTables = 8;
+    std::string tables;
+    db->GetProperty("leveldb.num-files-at-level0", &tables);
+    if (std::strtoull(tables.c_str(), nullptr, 10) >= kSlowdownTables) Release();
+  }
+  // Call this before the database closes, which waits for the work.
+  void Release() {
+    MutexLock lock(mu_);
+    if (held_ != nullptr) EnvWrapper::Schedule(std::exchange(held_, nullptr), argument_);
+  }
+
+ private:
+  using Work = void (*)(void*);
+
+  const std::unique_ptr<leveldb::Env> owned_;
+  Mutex mu_;
+  bool opening_ KIWI_GUARDED_BY(mu_) = true;
+  Work held_ KIWI_GUARDED_BY(mu_) = nullptr;
+  void* argument_ KIWI_GUARDED_BY(mu_) = nullptr;
+};
+
 // Resources that a database uses and that must outlive it.
 struct Resources {
   // The error, with the damaged table's path, which LevelDB does not tell.
@@ -143,7 +189,7 @@ struct Resources {
   std::string path;
   NullLogger logger;
   WalOrder wals;
-  std::unique_ptr<leveldb::Env> env;
+  std::unique_ptr<LateCompactionEnv> env;
   std::unique_ptr<leveldb::Cache> cache;
 };
 
@@ -189,7 +235,10 @@ class LevelEngine final : public Engine {
         profile_(options.profile),
         resources_(std::move(resources)),
         db_(std::move(db)),
-        views_(views) {}
+        views_(views) {
+    resources_->env->Opened(db_.get());
+  }
+  ~LevelEngine() override { resources_->env->Release(); }
 
   Status Write(const WriteOptions& options, WriteBatch* batch) override {
     KIWI_RETURN_IF_ERROR(WriteSyncNote());
@@ -322,9 +371,9 @@ Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::a
   KIWI_RETURN_IF_ERROR(CheckLogIsThere(options.path, check));
   auto resources = std::make_unique<Resources>();
   resources->path = options.path;
-  resources->env =
+  resources->env = std::make_unique<LateCompactionEnv>(
       NewLevelEnv(options.fault_fs != nullptr ? NewLevelFaultEnv(options.fault_fs) : nullptr,
-                  options.fault_fs, &resources->wals);
+                  options.fault_fs, &resources->wals));
   resources->cache.reset(leveldb::NewLRUCache(options.block_cache_bytes));
   leveldb::DB* native = nullptr;
   const leveldb::Status s =
