@@ -1,6 +1,7 @@
 #include "storage/fs/disk_files.h"
 
 #include <fcntl.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -141,6 +142,17 @@ Status DiskFiles::SyncAll() const {
     (void)posix_fadvise(file.get(), 0, 0, POSIX_FADV_DONTNEED);
   }
   return {};
+}
+
+bool DiskFiles::HasRoomForCopy() const {
+  const Result<std::vector<std::string>> names = List();
+  struct statvfs disk{};
+  if (!names.ok() || statvfs(directory_.c_str(), &disk) != 0 || disk.f_blocks == 0) return true;
+  uint64_t bytes = 0;
+  for (const std::string& name : *names) {
+    if (const Result<uint64_t> size = Size(name); size.ok()) bytes += *size;
+  }
+  return bytes <= uint64_t{disk.f_bavail} * disk.f_frsize;
 }
 
 Status DiskFiles::ProveWritable(uint64_t bytes) const {

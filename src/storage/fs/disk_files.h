@@ -25,6 +25,8 @@ class DiskFiles {
   // Makes all files durable as far as that needs no space, and drops them from the page cache. Later
   // reads then return only what would survive a power failure.
   Status SyncAll() const;
+  // Returns false if the disk's free space is known to be less than the size of the files.
+  bool HasRoomForCopy() const;
   // Writes, syncs and removes a file of this many bytes.
   Status ProveWritable(uint64_t bytes) const;
 

@@ -131,16 +131,15 @@ class LevelSnapshot final : public Snapshot {
   const leveldb::Snapshot* native_;
 };
 
-// Holds back the compaction that LevelDB begins when it opens, until a memtable is full or flushed.
-// On a nearly full disk it would take the room for the deletions that make it unnecessary.
+// Can hold back the compaction that LevelDB begins when it opens, until a memtable is full or flushed.
 class LateCompactionEnv final : public leveldb::EnvWrapper {
  public:
-  explicit LateCompactionEnv(std::unique_ptr<leveldb::Env> target)
-      : EnvWrapper(target.get()), owned_(std::move(target)) {}
+  LateCompactionEnv(std::unique_ptr<leveldb::Env> target, bool hold)
+      : EnvWrapper(target.get()), owned_(std::move(target)), holding_(hold) {}
 
   void Schedule(void (*work)(void*), void* argument) override {
     MutexLock lock(mu_);
-    if (!opening_) return EnvWrapper::Schedule(work, argument);
+    if (!holding_) return EnvWrapper::Schedule(work, argument);
     held_ = work;  // LevelDB schedules one piece of work at a time.
     argument_ = argument;
   }
@@ -153,13 +152,13 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
   void Opened(leveldb::DB* db) {
     {
       MutexLock lock(mu_);
-      opening_ = false;
+      holding_ = false;
     }
-    // With many new tables, LevelDB makes writes wait for the compaction.
-    constexpr uint64_t kSlowdownTables = 8;
+    // With this many new tables, LevelDB makes a flush wait for the compaction.
+    constexpr uint64_t kStopWritesTables = 12;
     std::string tables;
     db->GetProperty("leveldb.num-files-at-level0", &tables);
-    if (std::strtoull(tables.c_str(), nullptr, 10) >= kSlowdownTables) Release();
+    if (std::strtoull(tables.c_str(), nullptr, 10) >= kStopWritesTables) Release();
   }
   // Call this before the database closes, which waits for the work.
   void Release() {
@@ -172,7 +171,7 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
 
   const std::unique_ptr<leveldb::Env> owned_;
   Mutex mu_;
-  bool opening_ KIWI_GUARDED_BY(mu_) = true;
+  bool holding_ KIWI_GUARDED_BY(mu_);
   Work held_ KIWI_GUARDED_BY(mu_) = nullptr;
   void* argument_ KIWI_GUARDED_BY(mu_) = nullptr;
 };
@@ -373,7 +372,8 @@ Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::a
   resources->path = options.path;
   resources->env = std::make_unique<LateCompactionEnv>(
       NewLevelEnv(options.fault_fs != nullptr ? NewLevelFaultEnv(options.fault_fs) : nullptr,
-                  options.fault_fs, &resources->wals));
+                  options.fault_fs, &resources->wals),
+      !DiskFiles(options.path, options.fault_fs).HasRoomForCopy());
   resources->cache.reset(leveldb::NewLRUCache(options.block_cache_bytes));
   leveldb::DB* native = nullptr;
   const leveldb::Status s =

@@ -195,7 +195,11 @@ class RocksEngine final : public Engine {
   }
 
   Status Sync() override { return FromRocks(db_->SyncWAL()); }
-  Status Flush() override { return FromRocks(db_->Flush(rocksdb::FlushOptions())); }
+  Status Flush() override {
+    KIWI_RETURN_IF_ERROR(FromRocks(db_->Flush(rocksdb::FlushOptions())));
+    if (!db_->GetOptions().disable_auto_compactions) return {};
+    return FromRocks(db_->EnableAutoCompaction({db_->DefaultColumnFamily()}));
+  }
   Status Compact() override {
     rocksdb::CompactRangeOptions options;
     options.bottommost_level_compaction = rocksdb::BottommostLevelCompaction::kForceOptimized;
@@ -239,6 +243,7 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   rocksdb::Options native;
   native.env = env;
   native.create_if_missing = true;
+  native.disable_auto_compactions = !DiskFiles(options.path, options.fault_fs).HasRoomForCopy();
   native.paranoid_checks = true;
   native.max_open_files = options.max_open_files;
   native.max_background_jobs = options.background_threads;
