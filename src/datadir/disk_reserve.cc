@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
 namespace {
@@ -15,8 +16,8 @@ constexpr uint64_t kReservesPerDisk = 8;
 
 uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes) {
   const uint64_t wanted = std::max(kUsualReserveBytes, write_buffer_bytes);
-  const uint64_t capacity = storage::DiskCapacity(folder);
-  return capacity == 0 ? wanted : std::min(wanted, capacity / kReservesPerDisk);
+  const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(folder);
+  return disk.ok() ? std::min(wanted, disk->total_bytes / kReservesPerDisk) : wanted;
 }
 
 DiskReserve::DiskReserve(const std::string& folder, uint64_t bytes, raft::DurableLog* log,

@@ -141,7 +141,7 @@ struct HttpEndpoint::Impl {
                               size_t* upload_bytes, void** request);
   static void OnConnection(void* self, MHD_Connection* connection, void** context,
                            MHD_ConnectionNotificationCode what);
-  void MakeRoom() KIWI_REQUIRES(mu);
+  void EvictIfFull() KIWI_REQUIRES(mu);
   // Returns nullopt if the connection was suspended. Its request comes again when it is resumed.
   std::optional<HttpAnswer> AnswerTo(MHD_Connection* connection, std::string_view method,
                                      std::string_view path) KIWI_EXCLUDES(mu);
@@ -176,7 +176,7 @@ void HttpEndpoint::Impl::OnConnection(void* self, MHD_Connection* connection, vo
     std::erase_if(impl.clients, [&](const Client& c) { return c.connection == connection; });
     return;
   }
-  impl.MakeRoom();
+  impl.EvictIfFull();
   Client& client = impl.clients.emplace_back();
   client.connection = connection;
   client.fd = MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
@@ -184,7 +184,7 @@ void HttpEndpoint::Impl::OnConnection(void* self, MHD_Connection* connection, vo
   client.source = client.gateway != nullptr ? client.gateway->source : SourceOf(client.fd);
 }
 
-void HttpEndpoint::Impl::MakeRoom() {
+void HttpEndpoint::Impl::EvictIfFull() {
   std::vector<Client*> open;
   for (Client& client : clients) {
     if (!client.evicted) open.push_back(&client);

@@ -1,7 +1,6 @@
 #include "storage/fs/disk_files.h"
 
 #include <fcntl.h>
-#include <sys/statvfs.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -9,6 +8,8 @@
 #include <cstring>
 #include <filesystem>
 #include <utility>
+
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::storage {
 namespace {
@@ -18,25 +19,15 @@ Status DiskError(const std::string& path) {
           path + ": " + std::strerror(errno)};
 }
 
-class DiskFile {
- public:
-  DiskFile(const std::string& path, int flags) : fd_(open(path.c_str(), flags | O_CLOEXEC, 0644)) {}
-  ~DiskFile() {
-    if (fd_ >= 0) close(fd_);
-  }
-  DiskFile(const DiskFile&) = delete;
-  DiskFile& operator=(const DiskFile&) = delete;
-  int get() const { return fd_; }
-
- private:
-  const int fd_;
-};
+int OpenFile(const std::string& path, int flags) {
+  return open(path.c_str(), flags | O_CLOEXEC, 0644);
+}
 
 constexpr char kProbeName[] = "kiwi.probe";
 constexpr size_t kProbeChunk = size_t{64} << 10;
 
 Status WriteProbe(const std::string& path, uint64_t bytes) {
-  const DiskFile file(path, O_WRONLY | O_CREAT | O_TRUNC);
+  const Descriptor file(OpenFile(path, O_WRONLY | O_CREAT | O_TRUNC));
   if (file.get() < 0) return DiskError(path);
   const std::string chunk(kProbeChunk, 'p');
   while (bytes > 0) {
@@ -69,13 +60,7 @@ DiskFiles::DiskFiles(std::string directory, FaultInjectionFs* fault_fs)
 
 Result<std::vector<std::string>> DiskFiles::List() const {
   if (fault_fs_ != nullptr) return fault_fs_->List(session_, directory_);
-  std::vector<std::string> names;
-  std::error_code error;
-  for (const auto& file : std::filesystem::directory_iterator(directory_, error)) {
-    names.push_back(file.path().filename().string());
-  }
-  if (error) return Status(StatusCode::kIo, directory_ + ": " + error.message());
-  return names;
+  return ListDirectory(directory_);
 }
 
 Result<uint64_t> DiskFiles::Size(const std::string& name) const {
@@ -101,7 +86,7 @@ Result<std::string> DiskFiles::Read(const std::string& name) const {
     bytes.resize(read);
     return bytes;
   }
-  const DiskFile file(path, O_RDONLY);
+  const Descriptor file(OpenFile(path, O_RDONLY));
   if (file.get() < 0) return DiskError(path);
   const off_t size = lseek(file.get(), 0, SEEK_END);
   if (size < 0) return DiskError(path);
@@ -125,7 +110,7 @@ Status DiskFiles::Cut(const std::string& name, uint64_t size) const {
     KIWI_ASSIGN_OR_RETURN(const FaultInjectionFs::Handle file, fault_fs_->Open(session_, path));
     return fault_fs_->Truncate(file, size);
   }
-  const DiskFile file(path, O_WRONLY);
+  const Descriptor file(OpenFile(path, O_WRONLY));
   if (file.get() < 0) return DiskError(path);
   const bool done = ftruncate(file.get(), static_cast<off_t>(size)) == 0 && fsync(file.get()) == 0;
   return done ? Status() : DiskError(path);
@@ -136,7 +121,7 @@ Status DiskFiles::SyncAll() const {
   KIWI_ASSIGN_OR_RETURN(std::vector<std::string> names, List());
   names.emplace_back(".");
   for (const std::string& name : names) {
-    const DiskFile file(Path(name), O_RDONLY | O_NONBLOCK);
+    const Descriptor file(OpenFile(Path(name), O_RDONLY | O_NONBLOCK));
     if (file.get() < 0) continue;  // The engine reports a file that it needs.
     if (fsync(file.get()) != 0 && errno == EIO) return DiskError(Path(name));
     (void)posix_fadvise(file.get(), 0, 0, POSIX_FADV_DONTNEED);
@@ -146,13 +131,13 @@ Status DiskFiles::SyncAll() const {
 
 bool DiskFiles::HasRoomForCopy() const {
   const Result<std::vector<std::string>> names = List();
-  struct statvfs disk{};
-  if (!names.ok() || statvfs(directory_.c_str(), &disk) != 0 || disk.f_blocks == 0) return true;
+  const Result<DiskSpace> disk = DiskSpaceOf(directory_);
+  if (!names.ok() || !disk.ok()) return true;
   uint64_t bytes = 0;
   for (const std::string& name : *names) {
     if (const Result<uint64_t> size = Size(name); size.ok()) bytes += *size;
   }
-  return bytes <= uint64_t{disk.f_bavail} * disk.f_frsize;
+  return bytes <= disk->free_bytes;
 }
 
 Status DiskFiles::ProveWritable(uint64_t bytes) const {

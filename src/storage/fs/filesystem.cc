@@ -164,6 +164,7 @@ std::vector<std::string> NamesIn(const std::string& path) {
 Result<DiskSpace> DiskSpaceOf(const std::string& path) {
   struct statvfs disk{};
   if (statvfs(path.c_str(), &disk) != 0) return FileError("find the disk of", path);
+  if (disk.f_blocks == 0) return Status(StatusCode::kIo, "the disk of " + path + " has no size");
   return DiskSpace{.total_bytes = uint64_t{disk.f_blocks} * disk.f_frsize,
                    .free_bytes = uint64_t{disk.f_bavail} * disk.f_frsize};
 }

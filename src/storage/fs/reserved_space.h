@@ -6,18 +6,14 @@
 #include <string>
 #include <utility>
 
-namespace kiwi::storage {
+#include "storage/fs/filesystem.h"
 
-// Returns the size of the file system that holds `folder`, or 0 if it is unknown.
-uint64_t DiskCapacity(const std::string& folder);
+namespace kiwi::storage {
 
 // Not thread-safe.
 class ReservedSpace {
  public:
   ReservedSpace(std::string folder, uint64_t bytes) : folder_(std::move(folder)), bytes_(bytes) {}
-  ~ReservedSpace() { Release(); }
-  ReservedSpace(const ReservedSpace&) = delete;
-  ReservedSpace& operator=(const ReservedSpace&) = delete;
 
   // Takes the space unless it is held already. Returns false if the disk lacks it and a quarter
   // more. A file system that cannot reserve space counts as having it.
@@ -27,7 +23,7 @@ class ReservedSpace {
  private:
   const std::string folder_;
   const uint64_t bytes_;
-  int fd_ = -1;
+  Descriptor fd_;
   bool held_ = false;
 };
 
