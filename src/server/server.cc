@@ -42,15 +42,15 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
            .faults = hooks.faults};
   if (options.cluster_enabled && parts_.cluster)
     sharding_ = std::make_unique<Sharding>(&parts_, config, &view_);
+  parts_.cluster_users.Configure(
+      parts_.options.users,
+      /*complete=*/!config->Get<"aclfile">().empty() || !config->Get<"user">().empty());
   FollowUsers();
 }
 
 Server::~Server() { Stop(); }
 
 void Server::FollowUsers() {
-  parts_.cluster_users.Configure(
-      parts_.options.users,
-      /*complete=*/!config->Get<"aclfile">().empty() || !config->Get<"user">().empty());
   parts_.users.SetOnChanged([this](const acl::AclUser& user, const acl::AclUser* now) {
     parts_.pubsub.OnUserChanged();
     const int64_t now_ms = parts_.clock->MonotonicNs() / 1'000'000;

@@ -1,5 +1,4 @@
 // /metrics/raft and /metrics/storage.
-#include <sys/statvfs.h>
 
 #include <algorithm>
 #include <map>
@@ -9,6 +8,7 @@
 #include "server/stats/metrics_families.h"
 #include "server/stats/metrics_service.h"
 #include "server/stats/raft_stats.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::server {
 namespace {
@@ -130,11 +130,10 @@ void AddStore(std::string_view backend, std::string_view store, const storage::S
 }
 
 void AddDisk(std::string_view folder, const std::string& path, Scrape* out) {
-  struct statvfs disk{};
-  if (statvfs(path.c_str(), &disk) != 0) return;  // the memory backend has no folder
-  const double block = D(disk.f_frsize);
-  out->Add(StorageFamily("kiwi_disk_free_bytes"), {{"folder", folder}}, D(disk.f_bavail) * block);
-  out->Add(StorageFamily("kiwi_disk_size_bytes"), {{"folder", folder}}, D(disk.f_blocks) * block);
+  const Result<storage::DiskSpace> disk = storage::DiskSpaceOf(path);
+  if (!disk.ok()) return;  // the memory backend has no folder
+  out->Add(StorageFamily("kiwi_disk_free_bytes"), {{"folder", folder}}, D(disk->free_bytes));
+  out->Add(StorageFamily("kiwi_disk_size_bytes"), {{"folder", folder}}, D(disk->total_bytes));
 }
 
 }  // namespace

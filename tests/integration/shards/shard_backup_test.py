@@ -329,6 +329,16 @@ def test_encrypted_backup_of_one_shard_is_not_taken_for_all(start_shards, tmp_pa
         ctl("--user", "saver", "backup", tmp_path / "backup", node=first, env={"REDISCLI_AUTH": "secret"}))
 
 
+def test_an_interrupted_backup_can_be_repeated(start_shards, tmp_path):
+    first = start_shards(2).leader(0)
+    (tmp_path / "backup.partial").mkdir()
+    for name in ("shard-1", "shard-2.partial", "shard-3"):
+        (tmp_path / "backup.partial" / name).write_text("left behind")
+    succeeded(ctl("backup", tmp_path / "backup", node=first))
+    assert sorted(file.name for file in (tmp_path / "backup").iterdir()) == ["shard-1", "shard-2", "shards"]
+    assert not (tmp_path / "backup.partial").exists()
+
+
 class RelayThatDropsPlans(Relay):
     def passes(self, data):
         return b"RECONNECT" not in data
