@@ -77,13 +77,14 @@ bool HasUnwrittenSectors(std::string_view file, size_t from) {
   return AllZeros(file.substr(from));
 }
 
-// Finds a sector of the record at `at` that a power failure may have left as it was: all zeros, or
-// zeros from where an earlier append ended.
+// Finds a sector in which the record at `at`, or its payload, is all zeros. A power failure may have
+// kept that part from the disk.
 std::optional<uint64_t> FindGap(std::string_view file, size_t at) {
   if (at + kHeader > file.size()) return std::nullopt;
   const size_t end = std::min(at + kHeader + HeaderAt(file, at).length, file.size());
   const auto unwritten = [&](size_t from) {
-    return from < end && AllZeros(file.substr(from, kSector - from % kSector));
+    return from < end &&
+           AllZeros(file.substr(from, std::min(kSector - from % kSector, end - from)));
   };
   for (const size_t from : {at, at + kHeader}) {
     if (unwritten(from)) return from;
