@@ -14,7 +14,8 @@ namespace kiwi::storage {
 // simulated crash.
 std::shared_ptr<rocksdb::FileSystem> NewRocksFaultFiles(FaultInjectionFs* fault_fs);
 
-// Extends `target` so that write-ahead logs become durable in order (wal_order.h).
+// Extends `target` so that write-ahead logs become durable in order (wal_order.h), and a MANIFEST
+// before the CURRENT that names it.
 std::shared_ptr<rocksdb::FileSystem> NewRocksOrderedWals(
     const std::shared_ptr<rocksdb::FileSystem>& target, std::shared_ptr<WalOrder> order);
 

@@ -82,6 +82,18 @@ class OrderedWals final : public rocksdb::FileSystemWrapper {
     return s;
   }
 
+  // RocksDB renames CURRENT before the name of the MANIFEST in it is durable.
+  IOStatus RenameFile(const std::string& from, const std::string& to, const IOOptions& options,
+                      IODebugContext* dbg) override {
+    IOStatus s;
+    if (to.ends_with("/CURRENT")) {
+      std::unique_ptr<rocksdb::FSDirectory> directory;
+      s = target_->NewDirectory(to.substr(0, to.rfind('/')), options, &directory, dbg);
+      if (s.ok()) s = directory->Fsync(options, dbg);
+    }
+    return s.ok() ? target_->RenameFile(from, to, options, dbg) : s;
+  }
+
  private:
   // Shared with the files, which RocksDB may close late.
   std::shared_ptr<WalOrder> order_;
