@@ -38,6 +38,7 @@ class SequenceCheck {
     }
     next_ = std::max(next_, sequence + count);
   }
+  bool any() const { return next_ != 0; }
   const std::string& missing() const { return missing_; }
 
  private:
@@ -78,8 +79,9 @@ Status CheckWal(const DiskFiles& files, const std::string& name, bool is_last,
   return files.Cut(name, scan.valid_end);
 }
 
-Status CheckWals(const DiskFiles& files, const std::vector<std::string>& names,
-                 const ManifestSummary& manifest) {
+// Returns true if the logs hold any write.
+Result<bool> CheckWals(const DiskFiles& files, const std::vector<std::string>& names,
+                       const ManifestSummary& manifest) {
   std::map<uint64_t, std::string> wals;
   for (const std::string& name : names) {
     const uint64_t number = WalNumber(name);
@@ -93,11 +95,11 @@ Status CheckWals(const DiskFiles& files, const std::vector<std::string>& names,
   for (const auto& [number, name] : wals) {
     KIWI_RETURN_IF_ERROR(CheckWal(files, name, number == wals.rbegin()->first, &sequences));
   }
-  return {};
+  return sequences.any();
 }
 
-Status CheckManifest(const DiskFiles& files, const std::vector<std::string>& names,
-                     ManifestSummary* summary) {
+Status CheckDatabase(const DiskFiles& files, const std::vector<std::string>& names,
+                     const std::vector<std::string>& wals, ManifestSummary* summary) {
   KIWI_ASSIGN_OR_RETURN(std::string current, files.Read("CURRENT"));
   if (!current.starts_with("MANIFEST-") || !current.ends_with('\n')) {
     return Damaged(files.Path("CURRENT"), "damaged: does not name a MANIFEST");
@@ -111,12 +113,17 @@ Status CheckManifest(const DiskFiles& files, const std::vector<std::string>& nam
   KIWI_ASSIGN_OR_RETURN(const std::string bytes, files.Read(current));
   const LogScan scan =
       ScanLog(bytes, std::string::npos, [&](std::string_view record) { summary->Take(record); });
+  // Edits before a gap suffice if the logs hold all writes since. The engine checks their tables.
+  if (scan.gap && scan.valid_end != 0) {
+    const Result<bool> logged = CheckWals(files, wals, *summary);
+    if (logged.ok() && *logged) return files.Cut(current, scan.valid_end);
+  }
   if (scan.verdict == LogScan::Verdict::kDamaged) {
     return Damaged(files.Path(current),
                    fmt::format("damaged at offset {}: {}", scan.offset, scan.what));
   }
   if (scan.valid_end == 0) return Damaged(files.Path(current), "is empty");
-  return {};
+  return CheckWals(files, wals, *summary).status();
 }
 
 }  // namespace
@@ -134,12 +141,11 @@ Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory,
     if (name == "CURRENT") check.is_new = false;
   }
   if (!check.is_new) {
-    KIWI_RETURN_IF_ERROR(CheckManifest(files, check.files, &check.manifest));
+    KIWI_RETURN_IF_ERROR(CheckDatabase(files, check.files, wals, &check.manifest));
   } else if (has_tables || !wals.empty()) {
     // An engine would take this for a new database, and delete what is there.
     return Damaged(files.Path("CURRENT"), "is missing, although there are data files");
   }
-  KIWI_RETURN_IF_ERROR(CheckWals(files, wals, check.manifest));
   return check;
 }
 

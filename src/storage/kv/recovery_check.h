@@ -19,6 +19,7 @@ struct RecoveryCheck {
 
 // Returns kCorruption with file and offset for:
 //   - damage in a write-ahead log or in the MANIFEST, or an incomplete log that is not the last;
+//     a gap in the MANIFEST is cut off if the logs hold all writes since the edits before it;
 //   - a missing CURRENT, or one that names no MANIFEST;
 //   - missing writes between the tables and the logs, or between two logs, according to their
 //     sequence numbers: either a log file was lost, or the last edit of the MANIFEST, which moved

@@ -242,6 +242,17 @@ TEST_P(Damage, GapIsTornWriteUntilItWasSynced) {
   for (const size_t at : gaps) EXPECT_EQ(open_with_gap(at), -1) << at;
 }
 
+// RocksDB syncs several edits at once.
+TEST_P(Damage, GapBeforeUnneededEditsIsTornWrite) {
+  Prepare();
+  const std::string name = "/" + FilesLike(pristine_, "MANIFEST").back();
+  const std::string bytes = ReadFile(pristine_ + name);
+  CopyDirectory(pristine_, copy_);
+  WriteFile(copy_ + name, bytes + std::string(512, '\0') + bytes);
+  Status error;
+  EXPECT_EQ(Open(copy_, &error), kKeys) << error.ToString();
+}
+
 TEST_P(Damage, MissingCurrentIsNotANewDatabase) {
   Prepare();
   CopyDirectory(pristine_, copy_);
