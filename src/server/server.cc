@@ -122,7 +122,7 @@ Status Server::StartComponents() {
   parts_.divergence_watch.Tick();
   parts_.cluster_watch.SetMinReplicas(parts_.options.min_replicas);
   parts_.settings.ApplyFileIfAlone();
-  KIWI_RETURN_IF_ERROR(parts_.cluster_users.ApplyFileIfAlone());
+  parts_.cluster_users.ApplyFileIfAlone();
   hooks_.loaded();
   KIWI_RETURN_IF_ERROR(parts_.metrics.Start());  // Metrics are up before the first reply.
   KIWI_RETURN_IF_ERROR(parts_.loops.Start(pools.network.min));

@@ -103,13 +103,13 @@ Status ClusterUsers::PresumeNewest() {
   return {};
 }
 
-Status ClusterUsers::ApplyFileIfAlone() {
+void ClusterUsers::ApplyFileIfAlone() {
   const bool alone = IsAlone(engine_.node().GetStatus());
   if (alone) users_.NoteCaughtUp();
   if (!alone || engine_.keyspace().slots().sharded()) {
     // Until it is known whether the cluster has one.
     if (DemandsPassword()) users_.HoldDefault(configured_.find(acl::kDefaultUser)->second);
-    return {};
+    return;
   }
   step_ = Step::kDone;
   const Status changed =
@@ -118,7 +118,8 @@ Status ClusterUsers::ApplyFileIfAlone() {
           : ChangeUsers(engine_, acl::MakeUsersCommand(acl::kFileUsersCommand, configured_));
   if (!changed.ok()) {
     if (DemandsPassword() && users_.RecordsAreOpen()) {
-      return changed.WithContext("cannot store the password that the configuration sets");
+      users_.HoldDefault(configured_.find(acl::kDefaultUser)->second);
+      step_ = Step::kHold;
     }
     KIWI_LOG(
         kWarn,
@@ -126,7 +127,6 @@ Status ClusterUsers::ApplyFileIfAlone() {
         changed.message());
   }
   ReportDifferences();
-  return {};
 }
 
 void ClusterUsers::Maintain() {

@@ -38,7 +38,7 @@ class ClusterUsers final : private raft::ReadWaiter {
   // before. Call this before the node starts.
   Status PresumeNewest();
   // Once the node has started, before clients are served. May wait.
-  Status ApplyFileIfAlone();
+  void ApplyFileIfAlone();
   // A few times a second, one thread. Never waits.
   void Maintain();
 

@@ -172,6 +172,19 @@ def test_a_single_node_starts_without_any_space(tmp_path, backend, fsync, encryp
     assert node.command("MGET", "saved", "logged", "refused", "later") == [b"1", b"2", None, b"4"]
 
 
+def test_a_first_password_holds_although_the_full_disk_cannot_store_it():
+    node = lone_node({})
+    assert node.command("SET", "kept", 1) == "OK"
+    node.disk.fill()
+    write_until_refused(node, lambda number: number)
+    node.kill()
+    node.disk.fill()
+    node.args["requirepass"] = "secret"
+    node.start(wait=False)
+    wait_until("the node takes the password", lambda: node.check_alive() and node.ask("AUTH", "secret") == "OK")
+    assert node.command("GET", "kept").startswith("NOAUTH")
+
+
 @pytest.mark.parametrize("backend", BACKENDS)
 def test_a_node_frees_the_log_that_fills_its_disk(backend):
     node = lone_node({"storage.backend": backend, "raft.snapshot-bytes": "100mb"})
