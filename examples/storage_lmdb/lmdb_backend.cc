@@ -240,6 +240,7 @@ class LmdbEngine final : public Engine {
   }
   Status Sync() override { return {}; }
   Status Flush() override { return {}; }
+  Status Compact() override { return {}; }
 
   Status Get(const ReadOptions& options, std::string_view key, std::string* value) const override {
     const std::shared_ptr<ReadTransaction> reads = ReadsOf(options);

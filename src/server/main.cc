@@ -188,6 +188,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   sigaddset(&signals, SIGUSR1);  // from this process: restart, see Joiner and Scrubber
   pthread_sigmask(SIG_BLOCK, &signals, nullptr);
   std::signal(SIGPIPE, SIG_IGN);
+  std::signal(SIGXFSZ, SIG_IGN);  // A file that reaches `ulimit -f` then gets an error.
 
   Result<std::unique_ptr<config::Config>> loaded = config::Config::Load(line);
   if (!loaded.ok()) return Fail(loaded.status());
