@@ -54,17 +54,17 @@ void Handover::StepDown(int64_t timeout_ms) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
 }
 
-void Handover::Tick() {
+void Handover::Tick(bool short_of_space) {
   if (!leads()) {
     if (std::exchange(watch_.leaving_as_slow, false)) left_as_slow_ns_ = clock_->MonotonicNs();
     return;
   }
-  driver_->Update([this](Core& core) {
+  driver_->Update([&](Core& core) {
     if (core.role() != Role::kLeader || core.votes_alone()) return;
     const int64_t now_ns = clock_->MonotonicNs();
     if (watch_.term != core.term()) watch_ = {.term = core.term(), .progress_ns = now_ns};
     ProbeIfStalled(core, now_ns);
-    CheckDisk(core, now_ns);
+    CheckDisk(core, now_ns, short_of_space);
   });
 }
 
@@ -79,7 +79,7 @@ void Handover::ProbeIfStalled(Core& core, int64_t now_ns) {
   watch_.progress_ns = now_ns;
 }
 
-void Handover::CheckDisk(Core& core, int64_t now_ns) {
+void Handover::CheckDisk(Core& core, int64_t now_ns, bool short_of_space) {
   using Verdict = SlowDiskDetector::Verdict;
   const Matches matches = MatchesOf(core);
   const Verdict verdict = watch_.detector.Observe({.now_ns = now_ns,
@@ -88,7 +88,7 @@ void Handover::CheckDisk(Core& core, int64_t now_ns) {
                                                    .persisted_index = matches.own_match});
   const bool failed = driver_->storage_failed();
   const bool cooling_down = left_as_slow_ns_ && now_ns - *left_as_slow_ns_ < kSlowCooldownNs;
-  const bool slow = verdict == Verdict::kSlow && !cooling_down;
+  const bool slow = (verdict == Verdict::kSlow || short_of_space) && !cooling_down;
   if ((!failed && !slow && verdict != Verdict::kHung) || matches.best_voter == kNoNode) return;
   // Further attempts need a peer that has stored everything, which shows that its disk works.
   if (watch_.attempt_ns && (now_ns - *watch_.attempt_ns < options_.storage_retry_ms * 1'000'000 ||
@@ -98,9 +98,10 @@ void Handover::CheckDisk(Core& core, int64_t now_ns) {
 
   if (!watch_.attempt_ns) {
     KIWI_LOG(kWarn, "handing over the leadership because of this node's disk disk={} to={}",
-             failed ? "failed"
-             : slow ? "slow"
-                    : "hung",
+             failed           ? "failed"
+             : short_of_space ? "full"
+             : slow           ? "slow"
+                              : "hung",
              matches.best_voter);
   }
   watch_.attempt_ns = now_ns;

@@ -23,8 +23,9 @@ class Handover {
   Status Transfer(NodeId target);
   // Transfers the leadership if this node has it, and waits until it is gone. Any thread that may block may call this.
   void StepDown(int64_t timeout_ms);
-  // Checks this node's disk. Only the tick thread calls this.
-  void Tick();
+  // Checks this node's disk. Only the tick thread calls this. A disk that is short of space counts as a
+  // slow one, because the others may be no better.
+  void Tick(bool short_of_space);
 
  private:
   // Holds what Tick has seen in one term of leadership.
@@ -38,7 +39,7 @@ class Handover {
   };
 
   bool leads() const { return driver_->has_peers() && driver_->leader() == options_.core.id; }
-  void CheckDisk(Core& core, int64_t now_ns);
+  void CheckDisk(Core& core, int64_t now_ns, bool short_of_space);
   void ProbeIfStalled(Core& core, int64_t now_ns);
 
   const NodeOptions& options_;

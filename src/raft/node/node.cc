@@ -113,7 +113,7 @@ void Node::RunTicks() {
     if (driver_.Tick()) applier_.RequestCheckpoint(MayBlock::kNo);
     const bool disk_works = !storage_failed() && writer_.sync_age_ns() < options_.leader_wait_ns();
     proposer_.Tick(/*catching_up=*/disk_works && applied_index() < reads_.commit_index());
-    handover_.Tick();
+    handover_.Tick(short_of_space());
     poison_.Tick();
   }
 }

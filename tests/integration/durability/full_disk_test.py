@@ -247,6 +247,17 @@ def test_a_full_leader_hands_over(cluster):
     wait_equal(cluster.servers)
 
 
+def test_a_leader_without_its_reserve_hands_over(cluster):
+    node = cluster.nodes[3]
+    lead(cluster, node, False)
+    node.stop()
+    node.disk.fill(leave_bytes=6 << 20)  # The log has room, and the reserve has not.
+    node.start()
+    wait_until("it hands over because of its disk",
+               lambda: cluster.leader().ask("RAFT.TRANSFER_LEADER", node.id) and "disk=full" in node.log_tail(100))
+    wait_until("another leads", lambda: cluster.leader() is not node)
+
+
 @pytest.mark.parametrize("cluster", BACKENDS, indirect=True)
 def test_a_node_killed_on_a_full_disk_loses_nothing(cluster):
     """A member starts on a full disk, follows, and catches up when there is room."""
