@@ -182,6 +182,16 @@ Result<shard::ShardState> CheckListedShard(const std::string& folder, const std:
   return std::move(report.shard);
 }
 
+// Returns false for a link, and for a folder with files that no backup has written.
+bool MayBeUnfinishedBackup(const std::string& path) {
+  const std::string unlinked =
+      storage::CanonicalPath(storage::ParentPath(path)) + "/" + storage::FileName(path);
+  return storage::AbsolutePath(unlinked) == storage::CanonicalPath(path) &&
+         std::ranges::all_of(storage::NamesIn(path), [](const std::string& name) {
+           return name == storage::DirectoryLock::kFileName || name.starts_with("shard");
+         });
+}
+
 }  // namespace
 
 Status FetchBackupFolder(const ClusterClientOptions& options, const std::string& path,
@@ -192,6 +202,12 @@ Status FetchBackupFolder(const ClusterClientOptions& options, const std::string&
   // As for a single file, a missing folder may be a mistyped path or a disk that is not mounted.
   if (!storage::IsDirectory(storage::ParentPath(whole))) {
     return {StatusCode::kNotFound, "cannot create " + path + ": its folder is missing"};
+  }
+  if (whole.ends_with(storage::kPartialSuffix)) {
+    return {StatusCode::kInvalidArgument, path + " has the name of an unfinished backup"};
+  }
+  if (!MayBeUnfinishedBackup(partial)) {
+    return {StatusCode::kInvalidArgument, partial + " exists, and is no unfinished backup"};
   }
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(partial));
   KIWI_ASSIGN_OR_RETURN(const auto lock, storage::DirectoryLock::Take(partial));

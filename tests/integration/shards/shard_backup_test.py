@@ -338,6 +338,13 @@ def test_an_interrupted_backup_can_be_repeated(start_shards, tmp_path):
     assert sorted(file.name for file in (tmp_path / "backup").iterdir()) == ["shard-1", "shard-2", "shards"]
     assert not (tmp_path / "backup.partial").exists()
 
+    (tmp_path / "linked.partial").symlink_to(tmp_path / "backup")
+    (tmp_path / "foreign.partial").mkdir()
+    (tmp_path / "foreign.partial" / "notes").touch()
+    for name in ("linked", "foreign", "named.partial"):
+        assert "unfinished backup" in refusal(ctl("backup", tmp_path / name, node=first))
+    assert (tmp_path / "backup" / "shards").exists() and (tmp_path / "foreign.partial" / "notes").exists()
+
 
 class RelayThatDropsPlans(Relay):
     def passes(self, data):
