@@ -33,6 +33,12 @@ void Store(keyspace::Records& records, const std::string& name, const AclUserRul
   if (present == nullptr || *present != text) records.Set(UserRecord(name), std::move(text));
 }
 
+void StoreFile(keyspace::Records& records, const AclUserTable& users) {
+  for (const auto& [name, rules] : users) Store(records, name, rules);
+  if (!UsersAreSettled(records)) Store(records, std::string(kDefaultUser), OpenUser());
+  records.Set(kNamesInFile, JoinNames(users));
+}
+
 // Reads the pairs of a name and a record. False: the error is written.
 bool UserTableArgs(Args args, ReplyWriter& reply, AclUserTable* users) {
   if (args.size() % 2 == 0) {
@@ -79,7 +85,6 @@ void DeleteUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
 
 void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   AclUserTable users;
-  users.emplace(kDefaultUser, OpenUser());
   if (!UserTableArgs(args, reply, &users)) return;
   std::vector<std::string> old;
   records.ForEach(kUserRecords, [&](std::string_view record, const keyspace::Records::Text&) {
@@ -88,7 +93,7 @@ void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   for (const std::string& name : old) {
     if (!users.contains(name)) DeleteUser(records, name);
   }
-  for (const auto& [name, rules] : users) Store(records, name, rules);
+  StoreFile(records, users);
   reply.Ok();
 }
 
@@ -109,9 +114,7 @@ void FileUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
       DeleteUser(records, name);
     }
   }
-  for (const auto& [name, rules] : users) Store(records, name, rules);
-  if (!UsersAreSettled(records)) Store(records, std::string(kDefaultUser), OpenUser());
-  records.Set(kNamesInFile, JoinNames(users));
+  StoreFile(records, users);
   reply.Ok();
 }
 

@@ -17,7 +17,7 @@ namespace kiwi::acl {
 inline constexpr std::string_view kSetUserCommand = "_user-set";
 // <user> …: answers how many there were.
 inline constexpr std::string_view kDeleteUsersCommand = "_user-delete";
-// [<user> <record>] …: replaces all users. All but the default user count as new ones.
+// [<user> <record>] …: replaces all users by those of an ACL file. The default user stays if it is not named.
 inline constexpr std::string_view kReplaceUsersCommand = "_users";
 // [<user> <record>] …: sets the users that a node's configuration names. It deletes those that the
 // configuration named the last time and does not name now. Other users stay.

@@ -14,7 +14,7 @@ namespace {
 using Json = nlohmann::ordered_json;
 
 constexpr char kWarningsField[] = "warnings";
-constexpr int64_t kWarningsTimeoutMs = 1000;
+constexpr int64_t kWarningsTimeoutMs = 3000;  // A login may be delayed for a second.
 
 std::string Pairs(const Value& map) {
   std::vector<TableRow> rows;
@@ -111,7 +111,8 @@ void AddWarnings(const ClusterClientOptions& options, Value* status) {
     const Result<Address> address = ParseAddress(member["client_address"].text);
     if (!address.ok() || member["connected"].text != "yes") return {};
     const Result<Value> answer = AskNodeStatus(*address, options, kWarningsTimeoutMs);
-    return answer.ok() ? (*answer)[kWarningsField].text : std::string();
+    return answer.ok() ? (*answer)[kWarningsField].text
+                       : "its warnings are unknown: " + std::string(answer.status().message());
   };
   const auto name = std::ranges::find(status->items, "members", &Value::text);
   if (status->items.end() - name < 2) return;

@@ -43,7 +43,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
   if (options.cluster_enabled && parts_.cluster)
     sharding_ = std::make_unique<Sharding>(&parts_, config, &view_);
   parts_.cluster_users.Configure(
-      parts_.options.users,
+      parts_.options.users, config->Get<"requirepass">(),
       /*complete=*/!config->Get<"aclfile">().empty() || !config->Get<"user">().empty());
   FollowUsers();
 }

@@ -45,19 +45,20 @@ Status ConfigAdmin::Rewrite() {
   }
   const auto wait = LongWaitIfSharded(*engine_);
   KIWI_RETURN_IF_ERROR(config_->Rewrite());
-  if (config_->Get<"aclfile">().empty()) cluster_users_->NoteConfigurationInForce();
+  if (config_->Get<"aclfile">().empty())
+    cluster_users_->NoteFilesInForce(config_->Get<"requirepass">());
   return {};
 }
 
 Status ConfigAdmin::LoadUsers() {
-  KIWI_RETURN_IF_ERROR(LoadAclFile(*config_, *engine_));
-  cluster_users_->NoteConfigurationInForce();
+  KIWI_RETURN_IF_ERROR(LoadAclFile(*config_, *users_, *engine_));
+  cluster_users_->NoteFilesInForce(config_->Get<"requirepass">());
   return {};
 }
 
 Status ConfigAdmin::SaveUsers() {
   KIWI_RETURN_IF_ERROR(SaveAclFile(config_->Get<"aclfile">(), *users_));
-  cluster_users_->NoteConfigurationInForce();
+  cluster_users_->NoteFilesInForce(config_->Get<"requirepass">());
   return {};
 }
 

@@ -70,6 +70,13 @@ Status ChangeUsers(request::Engine& engine, const std::vector<std::string>& writ
   return {StatusCode::kUnavailable, std::move(error)};
 }
 
+void ClusterUsers::Configure(acl::AclUserTable configured, std::string password, bool complete) {
+  configured_ = std::move(configured);
+  complete_ = complete;
+  MutexLock lock(mu_);
+  password_ = std::move(password);
+}
+
 bool ClusterUsers::DemandsPassword() const {
   const auto it = configured_.find(acl::kDefaultUser);
   return it != configured_.end() && !(it->second.on && it->second.nopass);
@@ -107,8 +114,9 @@ void ClusterUsers::ApplyFileIfAlone() {
   const bool alone = IsAlone(engine_.node().GetStatus());
   if (alone) users_.NoteCaughtUp();
   if (!alone || engine_.keyspace().slots().sharded()) {
-    // Until it is known whether the cluster has one.
-    if (DemandsPassword()) users_.HoldDefault(configured_.find(acl::kDefaultUser)->second);
+    // Until the cluster has a default user, this node would otherwise let everybody do everything.
+    if (const auto it = configured_.find(acl::kDefaultUser); it != configured_.end())
+      users_.HoldDefault(it->second);
     return;
   }
   step_ = Step::kDone;
@@ -166,10 +174,15 @@ void ClusterUsers::Compare() {
   ReportDifferences();
 }
 
+bool ClusterUsers::IgnoresPassword() const {
+  return !password_.empty() && users_.Authenticate(acl::kDefaultUser, password_) == nullptr;
+}
+
 std::string_view ClusterUsers::Difference(const std::string& name) const {
   const AclUserRef present = users_.Find(name);
   const auto wanted = configured_.find(name);
   if (name == acl::kDefaultUser && step_ == Step::kHold) return "the cluster has no password";
+  if (name == acl::kDefaultUser && IgnoresPassword()) return "requirepass is not its password";
   if (wanted != configured_.end()) {
     if (present == nullptr) return "the cluster has no such user";
     return present->rules == wanted->second ? "" : "the cluster has other rules or passwords";
@@ -185,6 +198,7 @@ void ClusterUsers::ReportDifferences() {
     if (complete_ || acl::CameFromFile(engine_.keyspace().records(), user->name))
       names.insert(user->name);
   }
+  MutexLock lock(mu_);
   for (const std::string& name : names) {
     const std::string_view difference = Difference(name);
     if (difference.empty()) continue;
@@ -193,20 +207,25 @@ void ClusterUsers::ReportDifferences() {
         "this node's configuration of an ACL user has no effect: {}; apply it with ACL LOAD, ACL "
         "SETUSER, ACL DELUSER or CONFIG SET requirepass user={}",
         difference, name);
-    MutexLock lock(mu_);
     unapplied_.push_back(name);
   }
 }
 
 std::vector<std::string> ClusterUsers::Unapplied() {
   MutexLock lock(mu_);
-  std::erase_if(unapplied_, [this](const std::string& name) { return Difference(name).empty(); });
+  for (const std::string& name : std::exchange(unapplied_, {})) {
+    if (!Difference(name).empty()) unapplied_.push_back(name);
+  }
   return unapplied_;
 }
 
-void ClusterUsers::NoteConfigurationInForce() {
+void ClusterUsers::NoteFilesInForce(std::string password) {
   MutexLock lock(mu_);
-  unapplied_.clear();
+  password_ = std::move(password);
+  const bool ignored = IgnoresPassword();
+  std::erase_if(unapplied_, [ignored](const std::string& name) {
+    return !ignored || name != acl::kDefaultUser;
+  });
 }
 
 void ClusterUsers::ProposeFirst() {

@@ -26,12 +26,10 @@ class ClusterUsers final : private raft::ReadWaiter {
   // Both outlive it.
   ClusterUsers(request::Engine* engine, acl::AclUsers* users) : engine_(*engine), users_(*users) {}
 
-  // Takes the users that the configuration names. `complete`: it is meant to name all users, and does
-  // not merely set a password. Call this before the node starts.
-  void Configure(acl::AclUserTable configured, bool complete) {
-    configured_ = std::move(configured);
-    complete_ = complete;
-  }
+  // Takes the users that the configuration names, and its requirepass. `complete`: it is meant to name
+  // all users, and does not merely set a password. Call this before the node starts.
+  void Configure(acl::AclUserTable configured, std::string password, bool complete)
+      KIWI_EXCLUDES(mu_);
 
   // Lets clients log in by the newest users in this node's log, or else by those of its
   // configuration, until the node has caught up. A node under repair uses the users that it had
@@ -45,8 +43,9 @@ class ClusterUsers final : private raft::ReadWaiter {
   // Returns the users in which the configuration differed from the cluster at this start, and still
   // does. Later changes by ACL SETUSER do not add to them. Any thread.
   std::vector<std::string> Unapplied() KIWI_EXCLUDES(mu_);
-  // Notes that the users were loaded from this node's files, or saved to them. Any thread.
-  void NoteConfigurationInForce() KIWI_EXCLUDES(mu_);
+  // Notes that the users were loaded from this node's files, or saved to them. That does not
+  // apply `password`, the node's present requirepass. Any thread.
+  void NoteFilesInForce(std::string password) KIWI_EXCLUDES(mu_);
 
  private:
   enum class Step : uint8_t { kAsk, kWait, kCompare, kHold, kDone };
@@ -62,7 +61,8 @@ class ClusterUsers final : private raft::ReadWaiter {
   // The caller holds a stripe, or no client is served yet.
   void ReportDifferences() KIWI_EXCLUDES(mu_);
   // Says how the cluster differs from the configuration in this user, or returns an empty text.
-  std::string_view Difference(const std::string& name) const;
+  std::string_view Difference(const std::string& name) const KIWI_REQUIRES(mu_);
+  bool IgnoresPassword() const KIWI_REQUIRES(mu_);
 
   request::Engine& engine_;
   acl::AclUsers& users_;
@@ -70,6 +70,7 @@ class ClusterUsers final : private raft::ReadWaiter {
   bool complete_ = false;
   std::atomic<Step> step_{Step::kAsk};
   Mutex mu_;
+  std::string password_ KIWI_GUARDED_BY(mu_);
   std::vector<std::string> unapplied_ KIWI_GUARDED_BY(mu_);
 };
 

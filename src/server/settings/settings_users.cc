@@ -58,10 +58,7 @@ std::string ReadAclFile(const Config& config, AclUserTable* users) {
     return "Error loading ACLs, opening file '" + path + "': " + std::strerror(errno);
   }
   const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
-  std::string errors = acl::ParseAclFile(text, path, ContextOf(config), users);
-  // Redis would ignore requirepass, and so admit everybody.
-  users->try_emplace(std::string(kDefaultUser), DefaultUserOf(config));
-  return errors;
+  return acl::ParseAclFile(text, path, ContextOf(config), users);
 }
 
 bool IsInForce(const std::string& password, const acl::AclUsers& users) {
@@ -100,6 +97,8 @@ Result<AclUserTable> ConfiguredUsers(const Config& config) {
   AclUserTable users;
   if (!config.Get<"aclfile">().empty()) {
     const std::string errors = ReadAclFile(config, &users);
+    // Redis would ignore requirepass, and so admit everybody.
+    users.try_emplace(std::string(kDefaultUser), DefaultUserOf(config));
     if (errors.empty()) return users;
     return Status(StatusCode::kConfig, config.Where("aclfile") + ": " + errors);
   }
@@ -134,7 +133,7 @@ void BindUsers(Config* config, Components* parts) {
   config->SetUsersInForce([config, parts] { return UserLines(*config, parts->users); });
 }
 
-Status LoadAclFile(const Config& config, request::Engine& engine) {
+Status LoadAclFile(const Config& config, const acl::AclUsers& current, request::Engine& engine) {
   if (config.Get<"aclfile">().empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
   if (request::HoldsStripes()) {
     return {StatusCode::kAborted, "users cannot be changed inside a transaction"};
@@ -142,6 +141,10 @@ Status LoadAclFile(const Config& config, request::Engine& engine) {
   AclUserTable users;
   std::string errors = ReadAclFile(config, &users);
   if (!errors.empty()) return {StatusCode::kInvalidArgument, std::move(errors)};
+  // This node's requirepass may be out of date, so it never replaces a password of the cluster.
+  if (current.RecordsAreOpen() && !config.Get<"requirepass">().empty()) {
+    users.try_emplace(std::string(kDefaultUser), DefaultUserOf(config));
+  }
   return ChangeUsers(engine, acl::MakeUsersCommand(acl::kReplaceUsersCommand, users));
 }
 

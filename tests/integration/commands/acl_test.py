@@ -1,4 +1,5 @@
 """ACL users: the replies of Valkey, on one node and on three, through restarts and snapshots."""
+import contextlib
 import hashlib
 
 import pytest
@@ -425,6 +426,54 @@ def test_requirepass_holds_for_an_acl_file_without_the_default_user():
         assert server.command("GET", "a").startswith("NOAUTH")
         assert admin.command("ACL", "LOAD") == "OK"
         assert server.command("GET", "a").startswith("NOAUTH")
+
+
+@pytest.mark.parametrize("first", [{}, {"requirepass": "revoked"}], ids=["open", "revoked"])
+def test_loading_an_acl_file_keeps_the_password_that_another_node_has_set(tmp_path, first):
+    (tmp_path / "users.acl").write_text("user admin on >a +@all\n")
+    servers = Cluster({"aclfile": tmp_path / "users.acl"} | first | STEADY).servers
+    for server in servers:
+        server.start(wait=False)
+
+    def as_admin(server, *command):
+        with contextlib.suppress(ConnectionError), server.client() as client:
+            return client.command("AUTH", "admin", "a") == client.command(*command) == "OK"
+    wait_until("the password is set", lambda: as_admin(servers[0], "CONFIG", "SET", "requirepass", PASSWORD))
+    wait_until("the file is loaded", lambda: as_admin(servers[1], "ACL", "LOAD"))
+    assert servers[1].command("GET", "a").startswith("NOAUTH")
+    assert servers[1].command("AUTH", "revoked").startswith("WRONGPASS")
+    assert servers[1].command("AUTH", PASSWORD) == "OK"
+
+
+def test_a_single_node_follows_its_acl_file_after_a_load_and_reports_an_idle_requirepass():
+    server = Server()
+    file = server.args["aclfile"] = server.folder / "users.acl"
+    file.write_text("")
+    server.start()
+    file.write_text("user loaded on\n")
+    assert server.command("ACL", "LOAD") == "OK"
+    server.stop()
+    file.write_text("user default on >old ~* +@all\n")
+    server.args["requirepass"] = PASSWORD
+    server.start(wait=False)
+    wait_until("the node reports it", lambda: "requirepass is not its password" in server.log_tail(100))
+    wait_until("the node serves", lambda: server.ask("AUTH", "old") == "OK")
+    with login(server, "default", "old") as admin:
+        wait_until("the loaded user is gone", lambda: admin.command("ACL", "USERS") == [b"default"])
+
+
+def test_a_new_cluster_never_lifts_the_limits_of_its_default_user(tmp_path):
+    (tmp_path / "users.acl").write_text("user default on nopass ~* +get\nuser admin on >a +@all\n")
+    servers = Cluster({"aclfile": tmp_path / "users.acl"} | STEADY).servers
+    for server in servers:
+        server.start(wait=False)
+
+    def settled():
+        assert all(server.ask("ACL", "SETUSER", "intruder", "on") != "OK" for server in servers)
+        with contextlib.suppress(ConnectionError), servers[0].client() as client:
+            return client.command("AUTH", "admin", "a") == "OK" and client.command("ACL", "USERS") == [b"admin",
+                                                                                                       b"default"]
+    wait_until("the cluster has its users", settled)
 
 
 def test_requests_get_the_priority_of_their_user(start_node):
