@@ -49,16 +49,25 @@ std::string AuditText(std::string_view bytes) {
   return bytes.size() > kAuditNameBytesMax ? text + "\\..." : text;
 }
 
-void AddAuditNames(const commands::Command& command, commands::Args args, AuditCall* call) {
-  const auto* const row = std::ranges::find(kNamingArgs, command.full_name, &NamingArgs::command);
-  if (row == std::end(kNamingArgs)) return;
-  const size_t step = row->step != 0 ? row->step : args.size();
+// Takes every `step`th name.
+void AddAuditNames(const auto& names, size_t first, size_t step, AuditCall* call) {
   size_t bytes = 0;
-  for (size_t i = row->first; i < args.size(); i += step) {
+  for (size_t i = first; i < names.size(); i += step) {
     ++call->name_count;
     if (bytes >= kAuditNamesBytesMax) continue;
-    bytes += call->names.emplace_back(AuditText(args[i])).size() + 3;  // Two quotes and a comma.
+    bytes += call->names.emplace_back(AuditText(names[i])).size() + 3;  // Two quotes and a comma.
   }
+}
+
+void AddNamingArgs(const commands::Command& command, commands::Args args, AuditCall* call) {
+  const auto* const row = std::ranges::find(kNamingArgs, command.full_name, &NamingArgs::command);
+  if (row == std::end(kNamingArgs)) return;
+  AddAuditNames(args, row->first, row->step != 0 ? row->step : args.size(), call);
+}
+
+void WriteAuditNames(const AuditCall& call, AuditLine& line) {
+  if (!call.names.empty()) line["names"] = call.names;
+  if (call.name_count > call.names.size()) line["name_count"] = call.name_count;
 }
 
 void AddAuditKeys(const commands::Command& command, commands::Args args, AuditCall* call) {
@@ -141,7 +150,7 @@ std::optional<AuditCall> AuditLog::Describe(const commands::Command& command, co
   if (once) call.context = "once";
   // In a malformed call, a password may stand in the place of a name.
   if (result == AuditResult::kOk || result == AuditResult::kUnknown)
-    AddAuditNames(inner.command, inner.args, &call);
+    AddNamingArgs(inner.command, inner.args, &call);
   if (!options_.keys || anonymous) return call;
   if (denied.kind == DeniedKind::kKey || denied.kind == DeniedKind::kChannel) {
     (denied.kind == DeniedKind::kKey ? call.keys : call.names).push_back(AuditText(denied.object));
@@ -161,8 +170,7 @@ void AuditLog::AddCall(const AuditClient& client, const AuditCall& call) {
   if (!call.context.empty()) line["context"] = call.context;
   if (!call.keys.empty()) line["keys"] = call.keys;
   if (call.key_count > call.keys.size()) line["key_count"] = call.key_count;
-  if (!call.names.empty()) line["names"] = call.names;
-  if (call.name_count > call.names.size()) line["name_count"] = call.name_count;
+  WriteAuditNames(call, line);
   line["result"] = kResults[static_cast<size_t>(call.result)];
   if (!call.error.empty()) line["error"] = call.error;
   if (call.denied != DeniedKind::kNothing) line["reason"] = DeniedReason(call.denied);
@@ -189,6 +197,16 @@ void AuditLog::AddVoid(std::string_view position, std::string_view command) {
   AuditLine line = BeginAuditLine(*clock_, options_.node_id, "void");
   line["position"] = position;
   line["command"] = AuditText(command);
+  file_->Add(EndAuditLine(line), AuditClass::kAction);
+}
+
+void AuditLog::AddUsersLoaded(const AuditClient& client, const std::vector<std::string>& users) {
+  if (!enabled()) return;
+  AuditLine line = BeginAuditLine(*clock_, options_.node_id, "users_loaded");
+  AddAuditClient(client, line);
+  AuditCall call;
+  AddAuditNames(users, 0, 1, &call);
+  WriteAuditNames(call, line);
   file_->Add(EndAuditLine(line), AuditClass::kAction);
 }
 

@@ -84,6 +84,8 @@ class AuditLog {
   // `client.user` is the user that was asked for. Leave out an unknown name, which may be a password.
   void AddLogin(const AuditClient& client, bool accepted,
                 LoginMethod method = LoginMethod::kPassword);
+  // Records the users that ACL LOAD has added, changed or deleted. Its arguments do not name them.
+  void AddUsersLoaded(const AuditClient& client, const std::vector<std::string>& users);
   void AddRevocation(const AuditClient& client);
   // Records that this node has skipped a voided record.
   void AddVoid(std::string_view position, std::string_view command);

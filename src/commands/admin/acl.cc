@@ -4,8 +4,10 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <map>
 #include <string>
 
+#include "acl/audit_log.h"
 #include "acl/users.h"
 #include "acl/writes.h"
 #include "base/check.h"
@@ -153,11 +155,29 @@ void ReplyFileStatus(Context& ctx, const Status& status) {
   status.ok() ? ctx.reply.Ok() : ctx.reply.Error("ERR " + std::string(status.message()));
 }
 
+void AuditLoad(Context& ctx, const std::vector<acl::AclUserRef>& before) {
+  if (ctx.server->audit == nullptr) return;
+  std::map<std::string, uint64_t> digests;  // 0 for a user who has not changed.
+  for (const acl::AclUserRef& user : before) digests[user->name] = user->digest;
+  for (const acl::AclUserRef& user : ctx.server->users->All()) digests[user->name] ^= user->digest;
+  std::vector<std::string> changed;
+  for (const auto& [name, digest] : digests) {
+    if (digest != 0) changed.push_back(name);
+  }
+  const std::string address = ctx.session->Describe().address;
+  ctx.server->audit->AddUsersLoaded(
+      {.id = ctx.session->id(), .address = address, .user = ctx.session->user().name}, changed);
+}
+
 void Load(Context& ctx) {
   acl::AclUsers& users = *ctx.server->users;
   const acl::AclUsers::Spared spared(&users, ctx.session->id());
+  const std::vector<acl::AclUserRef> before = users.All();
   const Status loaded = ctx.server->config->LoadUsers();
-  if (loaded.ok()) users.ReleaseDefault();
+  if (loaded.ok()) {
+    users.ReleaseDefault();
+    AuditLoad(ctx, before);
+  }
   ReplyFileStatus(ctx, loaded);
   if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
 }

@@ -68,6 +68,16 @@ def metric(server, name, **labels):
     return value(scrape(server.metrics_port), f"kiwi_audit_{name}", **labels)
 
 
+def test_loading_an_acl_file_names_the_users_that_it_changes(tmp_path):
+    file = tmp_path / "users.acl"
+    file.write_text("user kept on\nuser changed on\nuser removed on\n")
+    server = audited(Server({"aclfile": file})).start()
+    file.write_text("user kept on\nuser changed off\nuser added on\n")
+    ok(server.command("ACL", "LOAD"))
+    assert [line["names"] for line in all_lines(server) if line["event"] == "users_loaded"] == [
+        ["added", "changed", "removed"]]
+
+
 @pytest.mark.parametrize("size", [1, 3])
 def test_a_write_is_recorded_once_in_every_context(size):
     cluster = start_audited_cluster({"log.audit-categories": "list"}, size)
