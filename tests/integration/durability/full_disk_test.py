@@ -251,7 +251,7 @@ def test_a_leader_without_its_reserve_hands_over(cluster):
     node = cluster.nodes[3]
     lead(cluster, node, False)
     node.stop()
-    node.disk.fill(leave_bytes=6 << 20)  # The log has room, and the reserve has not.
+    node.disk.fill(leave=6 << 20)  # The log has room, and the reserve has not.
     node.start()
     wait_until("it hands over because of its disk",
                lambda: cluster.leader().ask("RAFT.TRANSFER_LEADER", node.id) and "disk=full" in node.log_tail(100))
