@@ -174,10 +174,7 @@ void Load(Context& ctx) {
   const acl::AclUsers::Spared spared(&users, ctx.session->id());
   const std::vector<acl::AclUserRef> before = users.All();
   const Status loaded = ctx.server->config->LoadUsers();
-  if (loaded.ok()) {
-    users.ReleaseDefault();
-    AuditLoad(ctx, before);
-  }
+  if (loaded.ok()) AuditLoad(ctx, before);
   ReplyFileStatus(ctx, loaded);
   if (!users.Exists(ctx.session->user())) ctx.session->CloseAfterReply();
 }

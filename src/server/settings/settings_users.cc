@@ -97,10 +97,8 @@ Result<AclUserTable> ConfiguredUsers(const Config& config) {
   AclUserTable users;
   if (!config.Get<"aclfile">().empty()) {
     const std::string errors = ReadAclFile(config, &users);
-    // Redis would ignore requirepass, and so admit everybody.
-    users.try_emplace(std::string(kDefaultUser), DefaultUserOf(config));
-    if (errors.empty()) return users;
-    return Status(StatusCode::kConfig, config.Where("aclfile") + ": " + errors);
+    if (!errors.empty())
+      return Status(StatusCode::kConfig, config.Where("aclfile") + ": " + errors);
   }
   for (const std::string& line : config.Get<"user">()) {
     const size_t before = users.size();
@@ -114,6 +112,7 @@ Result<AclUserTable> ConfiguredUsers(const Config& config) {
                     config.Where("user") + ": " + std::string(added.message()));
     }
   }
+  // With an aclfile, Redis would ignore requirepass, and so admit everybody.
   if (!config.Get<"requirepass">().empty())
     users.try_emplace(std::string(kDefaultUser), DefaultUserOf(config));
   return users;
@@ -133,7 +132,7 @@ void BindUsers(Config* config, Components* parts) {
   config->SetUsersInForce([config, parts] { return UserLines(*config, parts->users); });
 }
 
-Status LoadAclFile(const Config& config, const acl::AclUsers& current, request::Engine& engine) {
+Status LoadAclFile(const Config& config, acl::AclUsers& current, request::Engine& engine) {
   if (config.Get<"aclfile">().empty()) return {StatusCode::kNotFound, std::string(kNoAclFile)};
   if (request::HoldsStripes()) {
     return {StatusCode::kAborted, "users cannot be changed inside a transaction"};
@@ -141,11 +140,10 @@ Status LoadAclFile(const Config& config, const acl::AclUsers& current, request::
   AclUserTable users;
   std::string errors = ReadAclFile(config, &users);
   if (!errors.empty()) return {StatusCode::kInvalidArgument, std::move(errors)};
-  // This node's requirepass may be out of date, so it never replaces a password of the cluster.
-  if (current.RecordsAreOpen() && !config.Get<"requirepass">().empty()) {
-    users.try_emplace(std::string(kDefaultUser), DefaultUserOf(config));
-  }
-  return ChangeUsers(engine, acl::MakeUsersCommand(acl::kReplaceUsersCommand, users));
+  KIWI_RETURN_IF_ERROR(
+      ChangeUsers(engine, acl::MakeUsersCommand(acl::kReplaceUsersCommand, users)));
+  if (users.contains(kDefaultUser)) current.ReleaseDefault();
+  return {};
 }
 
 Status SaveAclFile(const std::string& path, const acl::AclUsers& users) {

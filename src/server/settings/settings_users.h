@@ -16,8 +16,7 @@ Result<acl::AclUserTable> ConfiguredUsers(const config::Config& config);
 void BindUsers(config::Config* config, Components* parts);
 
 // These functions carry out ACL LOAD and ACL SAVE. Error messages are meant for the client.
-Status LoadAclFile(const config::Config& config, const acl::AclUsers& current,
-                   request::Engine& engine);
+Status LoadAclFile(const config::Config& config, acl::AclUsers& current, request::Engine& engine);
 Status SaveAclFile(const std::string& path, const acl::AclUsers& users);
 
 }  // namespace kiwi::server
