@@ -58,9 +58,8 @@ std::string HealthCheck::FindLocalFault() const {
   }
   if (!local_.gate->open()) return local_.gate->Explain();
   if (local_.engine->snapshots().disputed()) return "a divergence alarm refuses writes";
-  if (std::string error = node.storage_error(); !error.empty()) {
-    return "the Raft log cannot be written: " + error;
-  }
+  // A node that is only short of space must stay in service, so that clients can delete keys.
+  if (node.storage_failed()) return "the Raft log cannot be written: " + node.storage_error();
   if (const int64_t age_ns = node.log_writer().sync_age_ns(); age_ns > kStuckSyncNs) {
     return "the disk of the Raft log has not finished a write for " +
            std::to_string(age_ns / kNsPerMs) + " ms";
