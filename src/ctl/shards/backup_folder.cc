@@ -187,8 +187,9 @@ bool MayBeUnfinishedBackup(const std::string& path) {
   const std::string unlinked =
       storage::CanonicalPath(storage::ParentPath(path)) + "/" + storage::FileName(path);
   return storage::AbsolutePath(unlinked) == storage::CanonicalPath(path) &&
-         std::ranges::all_of(storage::NamesIn(path), [](const std::string& name) {
-           return name == storage::DirectoryLock::kFileName || name.starts_with("shard");
+         std::ranges::all_of(storage::NamesIn(path), [&path](const std::string& name) {
+           return storage::IsRegularFile(path + "/" + name) &&
+                  (name == storage::DirectoryLock::kFileName || name.starts_with("shard"));
          });
 }
 

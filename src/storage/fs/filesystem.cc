@@ -230,10 +230,17 @@ Status Move(const std::string& from, const std::string& to) {
   }
   if (errno != EXDEV) return FileError("move", from);
   std::error_code error;
-  fs::copy(from, to, fs::copy_options::recursive | fs::copy_options::overwrite_existing, error);
-  if (error != std::errc::io_error) KIWI_RETURN_IF_ERROR(ToStatus(error, "copy", from));
-  if (Exists(to)) KIWI_RETURN_IF_ERROR(SyncAll(to));
-  KIWI_RETURN_IF_ERROR(SyncDirectory(ParentPath(to)));
+  if (fs::is_directory(fs::symlink_status(from, error))) {
+    KIWI_RETURN_IF_ERROR(CreateDirectories(to));
+    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, ListDirectory(from));
+    for (const std::string& name : names)
+      KIWI_RETURN_IF_ERROR(Move(from + "/" + name, to + "/" + name));
+  } else {
+    fs::copy(from, to, fs::copy_options::overwrite_existing, error);
+    if (error != std::errc::io_error) KIWI_RETURN_IF_ERROR(ToStatus(error, "copy", from));
+    if (Exists(to)) KIWI_RETURN_IF_ERROR(SyncAll(to));
+    KIWI_RETURN_IF_ERROR(SyncDirectory(ParentPath(to)));
+  }
   return RemoveAll(from);
 }
 
