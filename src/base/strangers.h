@@ -40,7 +40,7 @@ class LoginThrottle {
   std::array<int64_t, 4096> paid_off_ms_ KIWI_GUARDED_BY(mu_) = {};
 };
 
-// A connection that may have to make room for a new one.
+// A connection that may be evicted for a new one.
 struct Evictable {
   enum class Stage : uint8_t { kSilent, kTalking, kLoggedIn };
 

@@ -148,7 +148,7 @@ Status CheckNoNodeNeeds(const KeyIds& retired, const KeyFile& file,
       "no node of this cluster uses a key of this file: name one that does with --node");
 }
 
-// Returns an error unless the keys of `source` open it.
+// Returns an error unless `source.keys` open `source.path`.
 Status CheckKeysOpen(const OfflineSource& source) {
   if (!source.IsDirectory()) return OpenCheckpoint(source.path, source.keys).status();
   if (IsBackupFolder(source.path)) return CheckBackupFolder(source.path, source.keys);

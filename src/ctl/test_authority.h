@@ -10,8 +10,8 @@ namespace kiwi::ctl {
 
 struct TestCertificates {
   std::string ca_cert_file;
-  tls::KeyPair node;    // It is valid for localhost, 127.0.0.1 and ::1.
-  tls::KeyPair client;  // It names no host, so its holder cannot pose as a node.
+  tls::KeyPair node;    // Valid for localhost, 127.0.0.1 and ::1.
+  tls::KeyPair client;  // Names no host, so its holder cannot pose as a node.
 };
 
 // Returns the files in `folder`, and creates them first unless an earlier call has done so. The key

@@ -49,7 +49,7 @@ class DurableLog : public Storage {
   // Releases the disk space and memory of compacted entries. Blocks on the disk, so call it from a
   // background thread after a large compaction. It may run beside all other functions.
   virtual Status ReleaseSpace() = 0;
-  // Like ReleaseSpace, but also releases the space that an engine keeps in order to be fast.
+  // Releases the space of all compacted entries, even if an engine must rewrite its files for that.
   virtual Status ReleaseAllSpace() = 0;
 
   // Call after an error whose cause is gone: checks that the disk is writable, and reads the log

@@ -175,7 +175,7 @@ class Engine {
       KIWI_GUARDED_BY(needed_keys_mu_);  // It mirrors the label.
   datadir::LogSummary summary_;          // The scrubber keeps its own copy up to date.
   Suspect suspect_ = Suspect::kLog;
-  // This is empty if nothing is stored on disk. While the node runs, label_mu_ guards it.
+  // Empty if nothing is stored on disk. Guarded by label_mu_ while the node runs.
   std::optional<datadir::UncleanShutdownMarker> shutdown_marker_;
   std::atomic<bool> loss_marked_{false};  // The label or the marker forbids this node to vote.
   std::atomic<bool> repairing_{false};    // It mirrors the label.

@@ -37,7 +37,7 @@ class ArchiveService {
  private:
   void Load();
   Status CheckCluster(uint64_t cluster_id) const;
-  // Returns the frame behind `index`, or kCompacted. The frame is empty until a majority has synced its entries.
+  // Returns the frame after `index`, or kCompacted. The frame is empty until a majority has synced its entries.
   Result<std::string> ReadFrame(uint64_t cluster_id, raft::LogIndex index, raft::LogIndex last);
   void SetArchived(raft::LogIndex index) KIWI_REQUIRES(mu_);
   // Writes the file, and logs a failure.

@@ -11,7 +11,7 @@ namespace kiwi::server {
 namespace {
 
 constexpr std::chrono::seconds kKeyFileInterval{1};
-constexpr std::chrono::seconds kKeyCommandInterval{10};  // It may call a remote service.
+constexpr std::chrono::seconds kKeyCommandInterval{10};  // A command may call a remote service.
 
 }  // namespace
 

@@ -27,12 +27,12 @@ class Keyring {
  public:
   // Returns a keyring that has only "none".
   static std::shared_ptr<Keyring> Plain();
-  // Works like ListKeys, but demands at least one key.
+  // Parses the text of a key file, which must have at least one key.
   static Result<std::shared_ptr<Keyring>> Parse(std::string_view text);
   // Fetches and parses the keys, which must not encrypt anything. See KeySource::Fetch for `cancelled`.
   static Result<std::shared_ptr<Keyring>> Peek(const KeySource& source,
                                                const std::atomic<bool>* cancelled);
-  // Works like Peek, and makes a key file durable, because data are only as durable as their key. An empty source
+  // Fetches the keys and makes their file durable, because data are only as durable as their key. An empty source
   // gives Plain().
   static Result<std::shared_ptr<Keyring>> Load(const KeySource& source);
 
