@@ -27,6 +27,14 @@ Status ToStatus(const std::error_code& error, std::string_view what, const std::
   return FileError(what, path);
 }
 
+// Callers take kNotFound for the absence of a file that they wanted to read.
+Status WriteError(std::string_view what, const std::string& path) {
+  const Status error = FileError(what, path);
+  return error.code() == StatusCode::kNotFound
+             ? Status(StatusCode::kIo, std::string(error.message()))
+             : error;
+}
+
 Status AlreadyExists(const std::string& path) {
   return {StatusCode::kInvalidArgument, path + " already exists"};
 }
@@ -37,7 +45,7 @@ fs::path WithoutTrailingSlash(const fs::path& path) {
 
 Status SyncPath(const std::string& path, int flags) {
   const Descriptor fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | flags));
-  return fd.get() >= 0 && fsync(fd.get()) == 0 ? Status() : FileError("sync", path);
+  return fd.get() >= 0 && fsync(fd.get()) == 0 ? Status() : WriteError("sync", path);
 }
 
 // Syncs a file, or a directory with all its contents.
@@ -60,7 +68,7 @@ Status SyncIfWritable(const std::string& path, int (*sync)(int)) {
   const Descriptor fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
   const bool done = fd.get() >= 0 &&
                     (sync(fd.get()) == 0 || errno == EROFS || errno == EINVAL || errno == ENOTSUP);
-  return done ? Status() : FileError("sync", path);
+  return done ? Status() : WriteError("sync", path);
 }
 
 Status WriteWhole(const std::string& path, std::string_view content, NewFile::IfExists if_exists) {
@@ -181,14 +189,14 @@ Status CreateDirectories(const std::string& path) {
   const std::string parent = ParentPath(path);
   if (parent != path) KIWI_RETURN_IF_ERROR(CreateDirectories(parent));
   if (mkdir(path.c_str(), 0777) != 0 && (errno != EEXIST || !IsDirectory(path))) {
-    return FileError("create the directory", path);
+    return WriteError("create the directory", path);
   }
   return SyncDirectory(parent);
 }
 
 Result<std::string> CreateTemporaryDirectory(const std::string& prefix) {
   std::string path = prefix + "XXXXXX";
-  if (mkdtemp(path.data()) == nullptr) return FileError("create a directory in", ParentPath(path));
+  if (mkdtemp(path.data()) == nullptr) return WriteError("create a directory in", ParentPath(path));
   return path;
 }
 
@@ -314,7 +322,7 @@ Status NewFile::CreatePartial() {
     fd_.Reset();
     fd_.Reset(open(partial_.c_str(), kFlags | O_CREAT | O_EXCL, 0600));
     const bool created = fd_.get() >= 0;
-    if (!created && errno != EEXIST) return FileError("create", partial_);
+    if (!created && errno != EEXIST) return WriteError("create", partial_);
     if (!created) fd_.Reset(open(partial_.c_str(), kFlags));
     if (fd_.get() < 0 && errno == ENOENT) continue;
     if (fd_.get() < 0) return FileError("remove", partial_);
@@ -330,15 +338,15 @@ Status NewFile::CreatePartial() {
 }
 
 Status NewFile::Commit() {
-  if (fsync(fd_.get()) != 0) return FileError("sync", partial_);
+  if (fsync(fd_.get()) != 0) return WriteError("sync", partial_);
   const char* const from = partial_.c_str();
   const char* const to = path_.c_str();
   if (replaces_) {
-    if (rename(from, to) != 0) return FileError("replace", path_);
+    if (rename(from, to) != 0) return WriteError("replace", path_);
   } else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0) {
     // Some file systems have no links, others not this renaming.
     if (errno == EEXIST || link(from, to) != 0) {
-      return errno == EEXIST ? AlreadyExists(path_) : FileError("create", path_);
+      return errno == EEXIST ? AlreadyExists(path_) : WriteError("create", path_);
     }
     unlink(from);
   }

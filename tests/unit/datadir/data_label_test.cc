@@ -155,7 +155,7 @@ TEST(DataLabel, OnlyTheFirstLogGetsTheIncarnationThatWasTold) {
 TEST(DataLabel, NotesWhereTheLogLies) {
   const testing::TempDir dir;
   DataPlace place{
-      .dir = dir.path(), .log_path = "/mnt/a/../log", .log_engine = "rocksdb", .node_id = 1};
+      .dir = dir.path(), .log_path = "/mnt/./log/", .log_engine = "rocksdb", .node_id = 1};
   DataLabel label = *ClaimData(place);
   ASSERT_TRUE(CompleteDataLabel(place, &label).ok());
   EXPECT_EQ((*ReadDataLabel(dir.path()))->phase, Phase::kComplete);
