@@ -31,7 +31,14 @@ SegmentLog::SegmentLog(const SegmentLogOptions& options,
       folder_(std::move(folder)),
       pool_(folder_.get(), storage::RoundUpToBlock(options.segment_bytes), &failure_) {}
 
-SegmentLog::~SegmentLog() = default;
+// An empty frame records that all before it is durable. Without it, a gap in the writes that the last
+// sync covered would pass for a torn write.
+SegmentLog::~SegmentLog() {
+  const std::shared_ptr<storage::SectorWriter> last = writer();
+  if (!last || !last->synced() || !watch_.Check().ok()) return;
+  records_.clear();
+  (void)WriteFrame(nullptr, 0, 0, true);
+}
 
 Result<std::unique_ptr<SegmentLog>> SegmentLog::Open(const SegmentLogOptions& options) {
   Result<std::unique_ptr<SegmentLog>> log = OpenAs(options, {});

@@ -77,11 +77,22 @@ bool HasUnwrittenSectors(std::string_view file, size_t from) {
   return AllZeros(file.substr(from));
 }
 
+// Returns where the invalid record at `at` ends. Its header may be the damaged part, so the length
+// counts only if the type is known, and only up to the next valid record.
+size_t EndOfInvalid(std::string_view file, size_t at) {
+  const Record record = HeaderAt(file, at);
+  size_t end = at + kHeader;
+  if (record.type < kFull || record.type > kLast) return end;
+  const size_t claimed = std::min({end + record.length, BlockEnd(at), file.size()});
+  while (end < claimed && !ValidAt(file, end)) ++end;
+  return end;
+}
+
 // Finds a sector in which the record at `at`, or its payload, is all zeros. A power failure may have
 // kept that part from the disk.
 std::optional<uint64_t> FindGap(std::string_view file, size_t at) {
   if (at + kHeader > file.size()) return std::nullopt;
-  const size_t end = std::min(at + kHeader + HeaderAt(file, at).length, file.size());
+  const size_t end = EndOfInvalid(file, at);
   const auto unwritten = [&](size_t from) {
     return from < end &&
            AllZeros(file.substr(from, std::min(kSector - from % kSector, end - from)));

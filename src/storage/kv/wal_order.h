@@ -6,7 +6,7 @@
 //
 // Within the last file, a power failure may keep any pages that were not synced. So the first write
 // after a sync carries a sync note, which says how much of the file was durable. A gap that a note
-// covers is damage; any other gap is a torn write (recovery_check.h).
+// covers is damage; any other gap is a torn write (recovery_check.h). A clean close writes a last note.
 #pragma once
 
 #include <atomic>

@@ -186,6 +186,19 @@ TEST_F(SegmentLogTest, FindsLostWriteBeforeLaterOnes) {
   }
 }
 
+TEST_F(SegmentLogTest, FindsLostWriteAfterACleanClose) {
+  {
+    const auto log = Open();
+    for (LogIndex i = 1; i <= 9; ++i)
+      ASSERT_TRUE(Append(log.get(), MakeSegmentEntry(i, 1, 1000), /*sync=*/false).ok());
+    ASSERT_TRUE(log->Sync().ok());
+  }
+  std::string bytes = Newest();
+  ASSERT_EQ(ReadSegment(bytes).last, 9u);
+  bytes.replace(2 * storage::kBlockBytes, kSectorBytes, kSectorBytes, '\0');
+  EXPECT_EQ(ReadSegment(bytes).status.code(), StatusCode::kCorruption);
+}
+
 // Each of these takes a segment, or its end, without leaving a damaged sector.
 constexpr void (*kLosses[])(const std::string& path) = {
     [](const std::string& path) { std::filesystem::remove(path); },

@@ -242,6 +242,37 @@ TEST_P(Damage, GapIsTornWriteUntilItWasSynced) {
   for (const size_t at : gaps) EXPECT_EQ(open_with_gap(at), -1) << at;
 }
 
+TEST_P(Damage, DamagedLengthDoesNotReachZerosOfALaterWrite) {
+  const auto backend = MustOpen(original_);
+  for (int i = 0; i < 4; ++i) {
+    const auto batch = backend->NewBatch();
+    batch->Put(Key(i), i < 3 ? Value(i) : std::string(1100, '\0'));
+    ASSERT_TRUE(backend->Write({true}, batch.get()).ok());
+  }
+  CopyDirectory(original_, copy_);
+  const std::string path = copy_ + "/" + FilesLike(copy_, ".log").back();
+  std::string bytes = ReadFile(path);
+  bytes[5] ^= 0x40;  // the high byte of the first record's length
+  WriteFile(path, bytes);
+  EXPECT_EQ(OpenBackend(options(copy_)).status().code(), StatusCode::kCorruption);
+}
+
+TEST_P(Damage, GapIsRefusedAfterACleanClose) {
+  {
+    const auto backend = MustOpen(original_);
+    for (int i = 0; i < kKeys; ++i) {
+      const auto batch = backend->NewBatch();
+      batch->Put(Key(i), Value(i));
+      ASSERT_TRUE(backend->Write({false}, batch.get()).ok());
+    }
+    ASSERT_TRUE(backend->Sync().ok());
+  }
+  const std::string path = original_ + "/" + FilesLike(original_, ".log").back();
+  WriteFile(path, ReadFile(path).replace(4096, 512, 512, '\0'));
+  Status error;
+  EXPECT_EQ(Open(original_, &error), -1);
+}
+
 // RocksDB syncs several edits at once.
 TEST_P(Damage, GapBeforeUnneededEditsIsTornWrite) {
   Prepare();
@@ -287,6 +318,17 @@ TEST_P(Damage, LostVersionEditIsRefused) {
     if (served == -1) ++refused;
   }
   EXPECT_GT(refused, 3);
+}
+
+// A table that the MANIFEST does not name may hold the data of one that is missing.
+TEST_P(Damage, RefusalRemovesNoTable) {
+  Prepare();
+  const std::string suffix = GetParam() == "rocksdb" ? ".sst" : ".ldb";
+  const std::string unnamed = pristine_ + "/000999" + suffix;
+  std::filesystem::rename(pristine_ + "/" + FilesLike(pristine_, suffix).front(), unnamed);
+  Status error;
+  EXPECT_EQ(Open(pristine_, &error), -1);
+  EXPECT_TRUE(std::filesystem::exists(unnamed));
 }
 
 INSTANTIATE_TEST_SUITE_P(All, Damage, ::testing::Values("rocksdb", "leveldb"),
