@@ -38,6 +38,8 @@ class Engine {
   virtual std::unique_ptr<Iterator> NewIterator(const ReadOptions& options) const = 0;
   virtual std::unique_ptr<const Snapshot> GetSnapshot() const = 0;
   virtual Stats GetStats() const = 0;
+  // Returns the size of the files that the engine removes at its next opening, before it writes.
+  virtual uint64_t LeftoverBytes() const { return 0; }
 };
 
 // Constant that describes one kind of engine.

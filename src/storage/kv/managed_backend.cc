@@ -40,14 +40,14 @@ class ClosedSnapshot final : public Snapshot {
 };
 
 // Opening writes what the logs hold once more, and some small files.
-Status ProveRoomToOpen(const DiskFiles& files) {
+Status ProveRoomToOpen(const DiskFiles& files, uint64_t leftover_bytes) {
   uint64_t bytes = uint64_t{1} << 20;
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, files.List());
   for (const std::string& name : names) {
     if (!IsWalPath(name)) continue;
     if (const Result<uint64_t> size = files.Size(name); size.ok()) bytes += *size;
   }
-  return files.ProveWritable(bytes);
+  return files.ProveWritable(bytes - std::min(bytes, leftover_bytes));
 }
 
 }  // namespace
@@ -157,7 +157,9 @@ Status ManagedBackend::Resume() {
   }
   // A folder made anew under this path would be opened as an empty database.
   KIWI_RETURN_IF_ERROR(watch_->Check().WithContext("cannot resume"));
-  KIWI_RETURN_IF_ERROR(ProveRoomToOpen(DiskFiles(options_.path, options_.fault_fs))
+  const bool full = engine_ && failure_.Get().code() == StatusCode::kNoSpace;
+  KIWI_RETURN_IF_ERROR(ProveRoomToOpen(DiskFiles(options_.path, options_.fault_fs),
+                                       full ? engine_->LeftoverBytes() : 0)
                            .WithContext("cannot resume, the disk still fails"));
   KIWI_RETURN_IF_ERROR(OpenEngine().WithContext("cannot resume"));
   return failure_.Get();

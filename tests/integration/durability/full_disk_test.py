@@ -210,6 +210,18 @@ def test_deleting_keys_frees_a_disk_that_they_fill(backend, restart):
 
 
 @pytest.mark.slow
+def test_leveldb_frees_a_disk_on_which_its_compactions_fail():
+    node = SmallDiskServer(SmallDisk(128), {"storage.backend": "leveldb"} | REPORT_UNKNOWN).start()
+
+    def only_deletions_are_taken():
+        write_until_refused(node, lambda number: random.randbytes(8))
+        return isinstance(node.ask("DEL", "none"), int) and node.ask("SET", "small", 1) != "OK"
+    wait_until("only deletions are taken", only_deletions_are_taken, 60)
+    wait_until("FLUSHALL is taken", lambda: node.ask("FLUSHALL") == "OK")
+    wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK")
+
+
+@pytest.mark.slow
 def test_a_full_follower_refuses_writes_and_catches_up(cluster):
     """It refuses its own clients' writes, the others go on; afterwards it catches up."""
     node = cluster.nodes[3]

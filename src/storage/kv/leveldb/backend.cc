@@ -10,9 +10,11 @@
 
 #include <algorithm>
 #include <atomic>
+#include <chrono>
 #include <cstdarg>
 #include <cstdlib>
 #include <string>
+#include <thread>
 #include <utility>
 #include <vector>
 
@@ -23,6 +25,7 @@
 #include "storage/kv/engine_text.h"
 #include "storage/kv/leveldb/diagnosis.h"
 #include "storage/kv/leveldb/env.h"
+#include "storage/kv/leveldb/leftovers.h"
 #include "storage/kv/managed_backend.h"
 #include "storage/kv/recovery_check.h"
 #include "storage/kv/wal_order.h"
@@ -139,6 +142,8 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
 
   void Schedule(void (*work)(void*), void* argument) override {
     MutexLock lock(mu_);
+    // All work runs on one thread, in order.
+    if (manual_ > 0) EnvWrapper::Schedule(Pause, nullptr);
     if (!holding_) return EnvWrapper::Schedule(work, argument);
     held_ = work;  // LevelDB schedules one piece of work at a time.
     argument_ = argument;
@@ -160,6 +165,14 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
     db->GetProperty("leveldb.num-files-at-level0", &tables);
     if (std::strtoull(tables.c_str(), nullptr, 10) >= kStopWritesTables) Release();
   }
+  // Compacts all, from the top level down, so that deletions meet their keys before these are copied.
+  // LevelDB's own choice may need much more room. It makes that choice unless the next manual step is
+  // already waiting, so each piece of work pauses first.
+  void CompactAll(leveldb::DB* db) {
+    ++manual_;
+    db->CompactRange(nullptr, nullptr);
+    --manual_;
+  }
   // Call this before the database closes, which waits for the work.
   void Release() {
     MutexLock lock(mu_);
@@ -169,7 +182,10 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
  private:
   using Work = void (*)(void*);
 
+  static void Pause(void*) { std::this_thread::sleep_for(std::chrono::milliseconds(20)); }
+
   const std::unique_ptr<leveldb::Env> owned_;
+  std::atomic<int> manual_{0};  // calls of CompactAll in progress
   Mutex mu_;
   bool holding_ KIWI_GUARDED_BY(mu_);
   Work held_ KIWI_GUARDED_BY(mu_) = nullptr;
@@ -260,14 +276,18 @@ class LevelEngine final : public Engine {
   // LevelDB writes its memtable out at the start of every manual compaction; over a range without
   // keys that is all that it does. It keeps an error for the next write.
   Status Flush() override {
+    // The compaction that would follow may not fit.
+    if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasRoomForCopy())
+      return Compact();
     const Slice nowhere;
     db_->CompactRange(&nowhere, &nowhere);
     leveldb::WriteBatch empty;
     return WriteNative(false, &empty);
   }
   Status Compact() override {
-    db_->CompactRange(nullptr, nullptr);
-    return Flush();
+    resources_->env->CompactAll(db_.get());
+    leveldb::WriteBatch empty;
+    return WriteNative(false, &empty);
   }
 
   Status Get(const ReadOptions& options, std::string_view key, std::string* value) const override {
@@ -298,6 +318,15 @@ class LevelEngine final : public Engine {
       if (IsWalPath(name)) stats.wal_bytes += *size;
     }
     return stats;
+  }
+
+  uint64_t LeftoverBytes() const override {
+    const DiskFiles files(resources_->path, fault_fs_);
+    uint64_t bytes = 0;
+    for (const std::string& name : FindLeftoverTables(files)) {
+      if (const Result<uint64_t> size = files.Size(name); size.ok()) bytes += *size;
+    }
+    return bytes;
   }
 
  private:
@@ -364,6 +393,12 @@ Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
       fmt::format("{}/{} is missing: the file or the end of the MANIFEST was lost", path, name)};
 }
 
+// LevelDB removes them only after it has opened, for which it may need their space.
+void RemoveLeftoverTables(const BackendOptions& options, leveldb::Env* env) {
+  const DiskFiles files(options.path, options.fault_fs);
+  for (const std::string& name : FindLeftoverTables(files)) (void)env->RemoveFile(files.Path(name));
+}
+
 Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::atomic<int>* views) {
   KIWI_ASSIGN_OR_RETURN(const RecoveryCheck check,
                         CheckBeforeRecovery(options.path, options.fault_fs));
@@ -375,12 +410,14 @@ Result<std::unique_ptr<Engine>> OpenEngine(const BackendOptions& options, std::a
                   options.fault_fs, &resources->wals),
       !DiskFiles(options.path, options.fault_fs).HasRoomForCopy());
   resources->cache.reset(leveldb::NewLRUCache(options.block_cache_bytes));
+  RemoveLeftoverTables(options, resources->env.get());
   leveldb::DB* native = nullptr;
   const leveldb::Status s =
       leveldb::DB::Open(NativeOptions(options, resources.get()), options.path, &native);
   std::unique_ptr<leveldb::DB> db(native);
   if (!s.ok()) {
     if (s.IsIOError() && SaysLocked(s.ToString())) return LockedError(options.path);
+    if (SaysNoSpace(s.ToString())) RemoveLeftoverTables(options, resources->env.get());
     return resources->Explain(s).WithContext("cannot open " + options.path);
   }
   return std::unique_ptr<Engine>(
