@@ -82,8 +82,8 @@ def add_sample(line, name, family):
 def check_name(name, kind):
     assert name.startswith("kiwi_"), name
     assert (kind == "counter") == name.endswith("_total"), f"{name} is a {kind}"
-    for unit in ("_ms", "_us", "_ns", "_kb", "_mb"):
-        assert unit not in name, f"{name} is not in base units"
+    for unit in ("ms", "us", "usec", "ns", "kb", "mb"):
+        assert unit not in name.split("_"), f"{name} is not in base units"
 
 
 def check_histogram(name, family):

@@ -189,6 +189,7 @@ Status CreateDirectories(const std::string& path) {
   const std::string parent = ParentPath(path);
   if (parent != path) KIWI_RETURN_IF_ERROR(CreateDirectories(parent));
   if (mkdir(path.c_str(), 0777) != 0 && (errno != EEXIST || !IsDirectory(path))) {
+    if (errno == EEXIST) errno = ENOTDIR;
     return WriteError("create the directory", path);
   }
   return SyncDirectory(parent);

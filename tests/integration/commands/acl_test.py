@@ -437,7 +437,8 @@ def test_loading_an_acl_file_keeps_the_password_that_another_node_has_set(tmp_pa
 
     def as_admin(server, *command):
         with contextlib.suppress(ConnectionError), server.client() as client:
-            return client.command("AUTH", "admin", "a") == client.command(*command) == "OK"
+            return (client.command("AUTH", "admin", "a") == "OK" and
+                    client.command("ACL", "USERS") == [b"admin", b"default"] and client.command(*command) == "OK")
     wait_until("the password is set", lambda: as_admin(servers[0], "CONFIG", "SET", "requirepass", PASSWORD))
     wait_until("the file is loaded", lambda: as_admin(servers[1], "ACL", "LOAD"))
     assert servers[1].command("GET", "a").startswith("NOAUTH")

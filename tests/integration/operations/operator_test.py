@@ -388,5 +388,6 @@ def test_unwritable_folders_stop_the_start(tmp_path):
         conf = tmp_path / "kiwi.conf"
         conf.write_text(f"[network]\nport = {free_port()}\n[{section}]\n{option} = {tmp_path}/file/data\n")
         said = refused_start(conf, *(["--dir", tmp_path / "data"] if option != "dir" else []))
-        wanted = f"{conf}:4: [{section}] {option} = {tmp_path}/file/data: cannot be created: Not a directory; allowed: "
+        wanted = (f"{conf}:4: [{section}] {option} = {tmp_path}/file/data: "
+                  f"cannot create the directory {tmp_path}/file: Not a directory; allowed: ")
         assert wanted in said

@@ -83,7 +83,7 @@ def test_retire_survives_a_kill_at_each_sync(tmp_path, keys, start_node):
         if not killed:
             break
     steps = re.findall(r"^\d+ +(fsync|rename).*/([\w.]+)[>\"]", trace.read_text(), re.M)
-    assert steps[-6:] == [("fsync", "keys.partial"), ("rename", "keys.retired"), ("fsync", "etc"),
+    assert steps[-6:] == [("fsync", "keys.retired.partial"), ("rename", "keys.retired"), ("fsync", "etc"),
                           ("fsync", "keys.partial"), ("rename", "keys"), ("fsync", "etc")]
 
 
