@@ -112,16 +112,21 @@ Status ManagedBackend::Sync() {
   return failure_.Record(meter_.Measure(true, 0, [&engine] { return engine.Sync(); }));
 }
 
+Status ManagedBackend::RecordCleanup(Status status) {
+  if (status.code() == StatusCode::kNoSpace) compaction_due_ = true;
+  return failure_.Record(std::move(status));
+}
+
 Status ManagedBackend::Flush() {
   ReaderLock lock(gate_);
   if (!failure_.ok()) return failure_.Get();
-  return failure_.Record(engine_->Flush());
+  return RecordCleanup(engine_->Flush());
 }
 
 Status ManagedBackend::Compact() {
   ReaderLock lock(gate_);
   if (!failure_.ok()) return failure_.Get();
-  return failure_.Record(engine_->Compact());
+  return RecordCleanup(engine_->Compact());
 }
 
 Status ManagedBackend::Get(const ReadOptions& options, std::string_view key,
@@ -162,6 +167,8 @@ Status ManagedBackend::Resume() {
                                        full ? engine_->LeftoverBytes() : 0)
                            .WithContext("cannot resume, the disk still fails"));
   KIWI_RETURN_IF_ERROR(OpenEngine().WithContext("cannot resume"));
+  // Opening has moved the deletions into a table, so a second attempt may need less room.
+  if (failure_.ok() && compaction_due_.exchange(false)) return failure_.Record(engine_->Compact());
   return failure_.Get();
 }
 

@@ -51,12 +51,15 @@ class ManagedBackend final : public Backend {
       : kind_(kind), options_(options) {}
   // Sets failure_ to whether the new engine can write.
   Status OpenEngine() KIWI_REQUIRES(gate_);
+  // Records the result of a flush or compaction.
+  Status RecordCleanup(Status status);
 
   const EngineKind kind_;
   const BackendOptions options_;
   std::unique_ptr<DirectoryLock> lock_;
   std::optional<FolderWatch> watch_;
   FailureLatch failure_;
+  std::atomic<bool> compaction_due_{false};  // A flush or compaction found the disk full.
   IoMeter meter_;
   mutable std::atomic<int> views_{0};
   // Shared while the engine is used, exclusive while it is replaced.

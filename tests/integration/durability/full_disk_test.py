@@ -141,10 +141,10 @@ def test_a_full_standalone_node_refuses_writes_and_recovers():
             writer.check(client)
 
 
-def write_until_refused(node, key_of):
+def write_until_refused(node, key_of, size=200_000):
     """Returns how many writes were acknowledged."""
     for count in range(2000):
-        if node.ask("SET", key_of(count), random.randbytes(200_000)) != "OK":
+        if node.ask("SET", key_of(count), random.randbytes(size)) != "OK":
             return count
     raise AssertionError("the disk never became full")
 
@@ -214,11 +214,11 @@ def test_leveldb_frees_a_disk_on_which_its_compactions_fail():
     node = SmallDiskServer(SmallDisk(128), {"storage.backend": "leveldb"} | REPORT_UNKNOWN).start()
 
     def only_deletions_are_taken():
-        write_until_refused(node, lambda number: random.randbytes(8))
+        write_until_refused(node, lambda number: random.randbytes(8), 90_000)
         return isinstance(node.ask("DEL", "none"), int) and node.ask("SET", "small", 1) != "OK"
-    wait_until("only deletions are taken", only_deletions_are_taken, 60)
+    wait_until("only deletions are taken", only_deletions_are_taken, 90)
     wait_until("FLUSHALL is taken", lambda: node.ask("FLUSHALL") == "OK")
-    wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK")
+    wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK", 60, 0.05)
 
 
 @pytest.mark.slow

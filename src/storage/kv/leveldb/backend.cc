@@ -134,6 +134,17 @@ class LevelSnapshot final : public Snapshot {
   const leveldb::Snapshot* native_;
 };
 
+uint64_t NumberProperty(leveldb::DB* db, const char* name) {
+  std::string text;
+  db->GetProperty(name, &text);
+  return std::strtoull(text.c_str(), nullptr, 10);
+}
+
+// A second memtable may wait to be flushed.
+size_t MemtableBytes(const BackendOptions& options) {
+  return std::max(options.write_buffer_bytes / 2, size_t{64} << 10);
+}
+
 // Can hold back the compaction that LevelDB begins when it opens, until a memtable is full or flushed.
 class LateCompactionEnv final : public leveldb::EnvWrapper {
  public:
@@ -154,21 +165,24 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
     return EnvWrapper::NewWritableFile(path, result);
   }
 
-  void Opened(leveldb::DB* db) {
-    {
-      MutexLock lock(mu_);
-      holding_ = false;
-    }
-    // With this many new tables, LevelDB makes a flush wait for the compaction.
+  void Opened() {
+    MutexLock lock(mu_);
+    holding_ = false;
+  }
+  bool holds_work() {
+    MutexLock lock(mu_);
+    return held_ != nullptr;
+  }
+  // Call this before a flush. With too many new tables, it waits for the compaction.
+  void ReleaseIfFlushWaits(leveldb::DB* db) {
     constexpr uint64_t kStopWritesTables = 12;
-    std::string tables;
-    db->GetProperty("leveldb.num-files-at-level0", &tables);
-    if (std::strtoull(tables.c_str(), nullptr, 10) >= kStopWritesTables) Release();
+    if (NumberProperty(db, "leveldb.num-files-at-level0") >= kStopWritesTables) Release();
   }
   // Compacts all, from the top level down, so that deletions meet their keys before these are copied.
   // LevelDB's own choice may need much more room. It makes that choice unless the next manual step is
   // already waiting, so each piece of work pauses first.
   void CompactAll(leveldb::DB* db) {
+    ReleaseIfFlushWaits(db);
     ++manual_;
     db->CompactRange(nullptr, nullptr);
     --manual_;
@@ -248,10 +262,11 @@ class LevelEngine final : public Engine {
               std::unique_ptr<leveldb::DB> db, std::atomic<int>* views)
       : fault_fs_(options.fault_fs),
         profile_(options.profile),
+        memtable_bytes_(MemtableBytes(options)),
         resources_(std::move(resources)),
         db_(std::move(db)),
         views_(views) {
-    resources_->env->Opened(db_.get());
+    resources_->env->Opened();
   }
   ~LevelEngine() override { resources_->env->Release(); }
 
@@ -279,6 +294,7 @@ class LevelEngine final : public Engine {
     // The compaction that would follow may not fit.
     if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasRoomForCopy())
       return Compact();
+    resources_->env->ReleaseIfFlushWaits(db_.get());
     const Slice nowhere;
     db_->CompactRange(&nowhere, &nowhere);
     leveldb::WriteBatch empty;
@@ -304,10 +320,7 @@ class LevelEngine final : public Engine {
 
   Stats GetStats() const override {
     Stats stats;
-    std::string text;
-    if (db_->GetProperty("leveldb.approximate-memory-usage", &text)) {
-      stats.memory_bytes = std::strtoull(text.c_str(), nullptr, 10);
-    }
+    stats.memory_bytes = MemoryBytes();
     const DiskFiles files(resources_->path, fault_fs_);
     const auto names = files.List();
     if (!names.ok()) return stats;
@@ -340,11 +353,20 @@ class LevelEngine final : public Engine {
   Status WriteNative(bool sync, leveldb::WriteBatch* batch) {
     leveldb::WriteOptions native;
     native.sync = sync;
-    return FromLevel(db_->Write(native, batch));
+    const leveldb::Status s = db_->Write(native, batch);
+    // The next write flushes a full memtable. The cache counts as memory, so this may be early.
+    LateCompactionEnv& env = *resources_->env;
+    if (env.holds_work() && MemoryBytes() >= memtable_bytes_) env.ReleaseIfFlushWaits(db_.get());
+    return FromLevel(s);
+  }
+
+  uint64_t MemoryBytes() const {
+    return NumberProperty(db_.get(), "leveldb.approximate-memory-usage");
   }
 
   FaultInjectionFs* const fault_fs_;
   const Profile profile_;
+  const size_t memtable_bytes_;
   std::unique_ptr<Resources> resources_;
   std::unique_ptr<leveldb::DB> db_;
   std::atomic<int>* views_;
@@ -372,8 +394,7 @@ leveldb::Options NativeOptions(const BackendOptions& options, Resources* resourc
   native.block_cache = resources->cache.get();
   native.create_if_missing = true;
   native.paranoid_checks = true;
-  // A second memtable may wait to be flushed.
-  native.write_buffer_size = std::max(options.write_buffer_bytes / 2, size_t{64} << 10);
+  native.write_buffer_size = MemtableBytes(options);
   native.max_open_files = options.max_open_files;
   static const PlainIndexKeys plain_index_keys;
   if (options.profile == Profile::kLog) native.comparator = &plain_index_keys;
