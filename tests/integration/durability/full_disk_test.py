@@ -209,6 +209,18 @@ def test_deleting_keys_frees_a_disk_that_they_fill(backend, restart):
     wait_until("writes are taken again", lambda: node.ask("SET", "small", 1) == "OK")
 
 
+def test_leveldb_removes_the_tables_of_a_failed_compaction_before_it_needs_room():
+    node = lone_node({"storage.backend": "leveldb"})
+    assert node.command("SET", "kept", 1) == "OK"
+    node.kill()
+    (log,) = node.disk.inside().rglob("log")
+    with pytest.raises(OSError), open(log / "000999.ldb", "wb") as table:
+        table.write(bytes(DISK_MB << 20))
+    node.start()
+    wait_until("writes are taken", lambda: node.ask("SET", "small", 1) == "OK")
+    assert node.command("GET", "kept") == b"1"
+
+
 @pytest.mark.slow
 def test_leveldb_frees_a_disk_on_which_its_compactions_fail():
     node = SmallDiskServer(SmallDisk(128), {"storage.backend": "leveldb"} | REPORT_UNKNOWN).start()
