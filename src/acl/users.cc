@@ -109,9 +109,14 @@ AclUserRef AclUsers::Find(std::string_view name) const {
 }
 
 std::vector<AclUserRef> AclUsers::All() const {
+  const AclUserRef default_user = Default();
   MutexLock lock(mu_);
   std::vector<AclUserRef> all;
-  for (const auto& [name, user] : users_) all.push_back(user);
+  all.reserve(users_.size());
+  // ACL SAVE and CONFIG REWRITE must not drop a password that only this node demands.
+  for (const auto& [name, user] : users_) {
+    all.push_back(held_default_ && name == kDefaultUser ? default_user : user);
+  }
   return all;
 }
 

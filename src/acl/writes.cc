@@ -86,6 +86,10 @@ void DeleteUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
 void ReplaceUsers(keyspace::Records& records, Args args, ReplyWriter& reply) {
   AclUserTable users;
   if (!UserTableArgs(args, reply, &users)) return;
+  // The first leader is about to store the default user of its configuration.
+  if (!UsersAreSettled(records) && !users.contains(kDefaultUser)) {
+    return reply.Error("TRYAGAIN The new cluster has not stored its users yet");
+  }
   std::vector<std::string> old;
   records.ForEach(kUserRecords, [&](std::string_view record, const keyspace::Records::Text&) {
     if (record != UserRecord(kDefaultUser)) old.emplace_back(record.substr(kUserRecords.size()));

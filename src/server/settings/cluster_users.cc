@@ -222,7 +222,7 @@ std::vector<std::string> ClusterUsers::Unapplied() {
 void ClusterUsers::NoteFilesInForce(std::string password) {
   MutexLock lock(mu_);
   password_ = std::move(password);
-  const bool ignored = IgnoresPassword();
+  const bool ignored = IgnoresPassword() || step_ == Step::kHold;
   std::erase_if(unapplied_, [ignored](const std::string& name) {
     return !ignored || name != acl::kDefaultUser;
   });

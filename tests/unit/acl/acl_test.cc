@@ -363,6 +363,17 @@ std::string Users(keyspace::Keyspace& keyspace) {
   return names;
 }
 
+TEST_F(AclCommandTest, ALoadDoesNotPreemptTheFirstDefaultUser) {
+  const std::vector<std::string_view> load = {kReplaceUsersCommand};
+  EXPECT_TRUE(server.keyspace.Write(0, load).starts_with("-TRYAGAIN"));
+  EXPECT_FALSE(UsersAreSettled(keyspace().records()));
+}
+
+TEST_F(AclCommandTest, AHeldPasswordIsListed) {
+  server.acl_users.HoldDefault(UserOf({"on", ">secret", "+@all"}));
+  EXPECT_FALSE(server.acl_users.All().front()->open());
+}
+
 TEST_F(AclCommandTest, ConfiguredUsersFollowTheirFile) {
   const auto apply = [&](std::string_view command, const AclUserTable& users) {
     const std::vector<std::string> write = MakeUsersCommand(command, users);
