@@ -27,12 +27,14 @@ enum EditTag : uint8_t {
 // For each table that an edit names, whether the database still needs it.
 using NamedTables = std::map<std::string, bool>;
 
-// Consumes one field of a version edit. Returns false if it is malformed.
-bool TakeEditField(std::string_view* edit, NamedTables* tables) {
+// Consumes one field of a version edit. Returns false if it is malformed. Sets `complete` at a
+// field without which LevelDB refuses the MANIFEST.
+bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) {
   uint64_t tag = 0;
   uint64_t number = 0;
   std::string_view text;
   if (!GetVarint(edit, &tag)) return false;
+  *complete |= tag == kNextFileNumber;
   switch (tag) {
     case kComparator:
       return GetLengthPrefixed(edit, &text);
@@ -69,10 +71,11 @@ std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
   if (!manifest.ok()) return {};
   NamedTables tables;
   bool understood = true;
+  bool complete = false;
   const LogScan scan = ScanLog(*manifest, std::string::npos, [&](std::string_view edit) {
-    while (understood && !edit.empty()) understood = TakeEditField(&edit, &tables);
+    while (understood && !edit.empty()) understood = TakeEditField(&edit, &tables, &complete);
   });
-  if (!understood || scan.valid_end == 0 || scan.verdict == LogScan::Verdict::kDamaged) return {};
+  if (!understood || !complete || scan.verdict == LogScan::Verdict::kDamaged) return {};
   for (const auto& [name, needed] : tables) {
     if (needed && std::ranges::find(*names, name) == names->end()) return {};
   }
