@@ -80,7 +80,7 @@ class Machine:
 
     def cut_power(self, trace, check, count, models=MODELS, first_cut=None):
         """Cuts the trace `count` times. After each restart it calls check() with the time of the cut."""
-        replay, turn = Replay(trace), self.chance.randrange(len(models))
+        replay, turn = Replay(trace, image=self.has_image), self.chance.randrange(len(models))
         for turn, position in enumerate(choose_cuts(trace, count, self.chance), turn):
             model = models[turn % len(models)]
             when = first_cut or (trace[position].time if position < len(trace) else time.monotonic())

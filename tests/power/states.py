@@ -18,8 +18,9 @@ VARIABLE_PARTS = re.compile(r"[0-9a-f]{16}|\.(?!new|copy|segm|part|dbtmp)\w{6}\b
 class Replay:
     """Follows a trace, and keeps what is durable apart from what is not."""
 
-    def __init__(self, trace):
-        self._trace, self._position = trace, 0
+    def __init__(self, trace, image=False):
+        """In an `image`, the first block is never torn: ext4 needs fsck after a torn superblock."""
+        self._trace, self._position, self._image = trace, 0, image
         self._files, self._folders = {}, {ROOT: {}}  # The durable state, by inode.
         self._unsynced_data = collections.defaultdict(list)  # Positions in the trace, by inode.
         self._unsynced_names = []  # Positions in the trace.
@@ -124,7 +125,9 @@ class Replay:
             return content
         share, unit = chance.choice((0.1, 0.5, 0.9, 0.99)), chance.choice((SECTOR, BLOCK))
         for position in self._unsynced_data[inode]:
-            for piece in split(self._trace[position], unit):
+            event = self._trace[position]
+            superblock = self._image and isinstance(event, Write) and event.offset < BLOCK
+            for piece in split(event, BLOCK if superblock else unit):
                 if chance.random() < share:
                     content.apply(piece)
         return content
