@@ -138,7 +138,9 @@ def test_a_disk_of_an_earlier_cluster_is_not_deleted(tmp_path):
     survivor.args["recover-as-new-cluster"] = "{node_id}@{cluster_id}".format(**survivor.status())
     survivor.stop()
     survivor.start()
-    succeeded(ctl("import", "--flush", f"redis://127.0.0.1:{survivor.port}", node=nodes.nodes[0]))
+    # These nodes announce addresses on which they take no clients.
+    leader = wait_until("a node leads", lambda: next((node for node in nodes.nodes[:3] if node.leads()), None))
+    succeeded(ctl("import", "--flush", f"redis://127.0.0.1:{survivor.port}", node=leader))
     nodes.check(3)
 
 
