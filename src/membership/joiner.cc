@@ -141,12 +141,18 @@ Status Joiner::Join(const std::vector<HostPort>& contacts) {
   }
   // The gate closes before the check for keys, so that no client writes one afterwards.
   local_.gate->Close(request::ClientGate::kJoining);
-  Status joined =
-      AskUntil(local_.clock->MonotonicNs() + kJoinMs * kNsPerMs, cluster->self(), contacts);
+  const int64_t deadline_ns = local_.clock->MonotonicNs() + kJoinMs * kNsPerMs;
+  Status joined = AskUntil(deadline_ns, cluster->self(), contacts);
   if (joined.ok()) {
     // The reply must survive a power cut. After an error the identity may be stored nevertheless, so
     // the gate stays closed.
     joined = Commit();
+    // The node may be applying an entry of its own, such as its new address.
+    while (joined.code() == StatusCode::kBusy && local_.clock->MonotonicNs() < deadline_ns &&
+           !local_.draining()) {
+      std::this_thread::sleep_for(std::chrono::milliseconds(kRetryMs));
+      joined = Commit();
+    }
     request_restart_();
   } else {
     local_.gate->Open(request::ClientGate::kJoining);
@@ -362,7 +368,7 @@ Status Joiner::Commit() {
                            ? datadir::WriteIdentity(dir, *accepted_->previous)
                            : datadir::RemoveMirrored(dir + "/" + datadir::kIdentityFileName));
   const std::string id = std::to_string(accepted_->identity.node_id);
-  return {StatusCode::kAborted,
+  return {empty.code() == StatusCode::kBusy ? StatusCode::kBusy : StatusCode::kAborted,
           "this node stays alone, because it has changed since it asked to join: " +
               std::string(empty.message()) + ". The cluster still expects it as node " + id +
               ": run RAFT.NODE REMOVE " + id + " there, or RAFT.CLUSTER JOIN here again"};
