@@ -401,8 +401,10 @@ def test_a_restart_reports_a_password_that_is_not_in_force(configured):
         server = cluster.servers[0]
         server.stop()
         server.args |= configured
+        earlier = len(server.log.read_text())  # The first run may have seen the password, too.
         server.start(wait=False)
-        wait_until("the node reports the default user", lambda: "user=default" in server.log_tail(100))
+        for line in ("ready to accept connections", "user=default"):
+            wait_until(f"the node logs {line!r}", lambda line=line: line in server.log.read_text()[earlier:])
         wait_until("the metric counts it", lambda: unapplied_users(server) == 1)
 
 
