@@ -33,7 +33,7 @@ function(kiwi_library folder)
   # Optimising instrumented code doubles its compile time, which pays only on the path of a command.
   # A precompiled header serves one level of optimisation.
   set(header_owner kiwi_base)
-  if(KIWI_SANITIZE AND folder MATCHES "^(archive|config|ctl|datadir|membership|server|shard)")
+  if(KIWI_SANITIZE AND folder MATCHES "^(archive|config|ctl|datadir|identity|membership|server|shard)")
     target_compile_options(${name} PRIVATE -O0)
     set(header_owner kiwi_config)
   endif()
@@ -93,11 +93,12 @@ kiwi_library(keyspace kiwi_storage deps::lz4)
 kiwi_library(rdb/format)
 kiwi_library(rdb/values kiwi_rdb_format kiwi_keyspace)
 kiwi_library(raft/core)
+kiwi_library(identity kiwi_config kiwi_raft_core)
 kiwi_library(raft/storage kiwi_raft_core kiwi_storage)
 kiwi_library(raft/transport kiwi_raft_core kiwi_net deps::lz4)
 kiwi_library(raft/node kiwi_raft_storage kiwi_raft_transport)
 kiwi_library(raft/snapshot kiwi_raft_node)
-kiwi_library(shard/core)
+kiwi_library(shard/core kiwi_identity)
 kiwi_library(shard/plan kiwi_shard_core)
 kiwi_library(script kiwi_keyspace kiwi_protocol deps::lua)
 if(KIWI_SANITIZE STREQUAL "fuzzer")
@@ -119,14 +120,14 @@ kiwi_library(commands kiwi_acl kiwi_config kiwi_rdb_values kiwi_script kiwi_clie
 kiwi_library(connection kiwi_commands kiwi_net)
 kiwi_library(replication kiwi_connection kiwi_datadir)
 kiwi_library(pubsub kiwi_replication kiwi_raft_snapshot)
-kiwi_library(datadir kiwi_config kiwi_keyspace kiwi_raft_node)
+kiwi_library(datadir kiwi_identity kiwi_keyspace kiwi_raft_node)
 kiwi_library(request kiwi_pubsub kiwi_datadir)
 kiwi_library(archive kiwi_request)
 kiwi_library(membership kiwi_request)
 kiwi_library(shard/node kiwi_membership)
 kiwi_library(shard/directory kiwi_shard_node)
 kiwi_library(shard/publish kiwi_shard_node)
-kiwi_library(shard/balancer kiwi_shard_directory kiwi_shard_plan)
+kiwi_library(shard/balancer kiwi_shard_node kiwi_shard_plan)
 kiwi_library(shard/migration kiwi_shard_node)
 kiwi_library(shard/shared kiwi_shard_node)
 kiwi_library(server kiwi_archive
@@ -136,7 +137,7 @@ kiwi_library(server kiwi_archive
              kiwi_shard_migration
              kiwi_shard_shared
              kiwi_shard_node)
-kiwi_library(ctl kiwi_archive kiwi_client kiwi_rdb_format kiwi_request deps::cli11)
+kiwi_library(ctl kiwi_archive kiwi_client kiwi_membership kiwi_rdb_format deps::cli11)
 
 # Tests, benchmarks and examples replace these sources at link time, so each needs its own object file.
 set_source_files_properties(commands/core/feature_level.cc commands/core/table.cc runtime/priority_channel.cc

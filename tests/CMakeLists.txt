@@ -46,6 +46,7 @@ target_sources(unit_acl PRIVATE unit/commands/harness.cc)
 
 add_subdirectory(chaos)
 add_subdirectory(fuzz)
+add_subdirectory(identity_sim)
 add_subdirectory(integration)
 add_subdirectory(shard_sim)
 add_subdirectory(sim)

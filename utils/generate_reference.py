@@ -23,6 +23,7 @@ ARGUMENTS = {
     "fault.log": "[<count>]",
     "once": "<receipt-key> <seconds> <command> [<arg> ...]",
     "raft.backup": "<file-name> [STALE]",
+    "raft.call": "<request>",
     "raft.fetch_backup": "<offset> [STALE]",
     "raft.status": "[TEXT | HISTORY]",
     "raft.trace": "<trace-id>",

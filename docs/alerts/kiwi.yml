@@ -5,7 +5,7 @@ groups:
   - name: kiwi
     rules:
       - alert: KiwiNoLeader
-        expr: max by (job) (kiwi_raft_leader or up{job=~"kiwi.*"} == 0) == 0
+        expr: max by (job) (kiwi_raft_leader{job=~"kiwi.*"} or up{job=~"kiwi.*"} == 0) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
@@ -13,9 +13,44 @@ groups:
           description: "Usually a majority of the nodes is down or cannot reach each other. Start the missing nodes."
           runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinoleader'
 
+      # The first part spans jobs and generations. The second finds another cluster among the nodes of a job. After a
+      # failover, the old leader's last sample counts until the next scrape.
+      - alert: KiwiTwoLeaders
+        expr: >
+          count by (cluster_id, shard) (kiwi_raft_generation and on (job, instance) kiwi_raft_role{role="leader"} == 1) > 1
+          or count by (job) (
+            count by (job, cluster_id) (kiwi_raft_generation and on (job, instance) kiwi_raft_role{role="leader"} == 1)) > 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ or $labels.job (printf "Shard %s of cluster %s" $labels.shard $labels.cluster_id) }} has {{ $value }} leaders'
+          description: "Each may take writes that the other never sees. Stop the nodes of the wrong one."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwitwoleaders'
+
+      - alert: KiwiNoNodeServes
+        expr: max by (job) (kiwi_node_state{job=~"kiwi.*", state="serving"}) == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "All running nodes of {{ $labels.job }} refuse clients"
+          description: "They are blank, waiting, behind or barred. Their /health tells why, and what to do."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinonodeserves'
+
+      # A node that goes from one of these states to the next keeps its alert.
+      - alert: KiwiNodeOutOfService
+        expr: max by (job, instance) (kiwi_node_state{job=~"kiwi.*", state="serving"}) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} of {{ $labels.job }} is
+            {{ range printf "kiwi_node_state{job=%q, instance=%q} == 1" $labels.job $labels.instance | query }}{{ .Labels.state }}{{ end }}
+          description: "The node refuses clients. Its /health tells why, and what to do."
+          runbook_url: '{{ or $externalLabels.kiwi_docs "docs" }}/guides/runbooks.md#kiwinodeoutofservice'
+
       - alert: KiwiNodeCannotServe
         expr: >
-          min by (job, instance) (up{job=~"kiwi.*"} == 0 or kiwi_raft_leader == 0 or kiwi_raft_storage_ok == 0) == 0
+          min by (job, instance) (up{job=~"kiwi.*"} == 0 or kiwi_raft_leader{job=~"kiwi.*"} == 0 or kiwi_raft_storage_ok == 0) == 0
         for: 30s
         labels: {severity: warning}
         annotations:

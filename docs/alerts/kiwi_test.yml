@@ -45,6 +45,71 @@ tests:
           - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi", instance="a"}', value: 1}
           - {labels: '{alertname="KiwiNodeCannotServe", job="kiwi", instance="b"}', value: 1}
 
+  - name: Two leaders in two generations, in a copy under another job, and in a second cluster
+    interval: 15s
+    input_series:
+      - {series: 'kiwi_raft_generation{job="kiwi", instance="a", cluster_id="7", shard="1"}', values: '2x14'}
+      - {series: 'kiwi_raft_role{job="kiwi", instance="a", role="leader"}', values: '1x14'}
+      - {series: 'kiwi_raft_generation{job="kiwi", instance="b", cluster_id="7", shard="1"}', values: '1x14'}
+      - {series: 'kiwi_raft_role{job="kiwi", instance="b", role="leader"}', values: '0x4 1x10'}
+      - {series: 'kiwi_raft_generation{job="kiwi-2", instance="c", cluster_id="7", shard="2"}', values: '1x14'}
+      - {series: 'kiwi_raft_role{job="kiwi-2", instance="c", role="leader"}', values: '1x14'}
+      - {series: 'kiwi_raft_generation{job="kiwi-copy", instance="d", cluster_id="7", shard="2"}', values: '1x14'}
+      - {series: 'kiwi_raft_role{job="kiwi-copy", instance="d", role="leader"}', values: '0x4 1x10'}
+      - {series: 'kiwi_raft_generation{job="kiwi-3", instance="e", cluster_id="7", shard="3"}', values: '1x14'}
+      - {series: 'kiwi_raft_role{job="kiwi-3", instance="e", role="leader"}', values: '1x14'}
+      - {series: 'kiwi_raft_generation{job="kiwi-3", instance="f", cluster_id="8", shard="1"}', values: '1x14'}
+      - {series: 'kiwi_raft_role{job="kiwi-3", instance="f", role="leader"}', values: '0x4 1x10'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname, severity, job, cluster_id, shard) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="KiwiTwoLeaders", severity="critical", cluster_id="7", shard="1"}', value: 1}
+          - {labels: '{alertname="KiwiTwoLeaders", severity="critical", cluster_id="7", shard="2"}', value: 1}
+          - {labels: '{alertname="KiwiTwoLeaders", severity="critical", job="kiwi-3"}', value: 1}
+
+  - name: A failover between two scrapes, and the leaders of two shards in one job, are no two leaders
+    interval: 15s
+    input_series:
+      - {series: 'kiwi_raft_generation{job="kiwi", instance="a", cluster_id="7", shard="1"}', values: '1x14'}
+      - {series: 'kiwi_raft_role{job="kiwi", instance="a", role="leader"}', values: '1x5 0x9'}
+      - {series: 'kiwi_raft_generation{job="kiwi", instance="b", cluster_id="7", shard="1"}', values: '1x14'}
+      - {series: 'kiwi_raft_role{job="kiwi", instance="b", role="leader"}', values: '0x3 1x11'}
+      - {series: 'kiwi_raft_generation{job="kiwi", instance="c", cluster_id="7", shard="2"}', values: '1x14'}
+      - {series: 'kiwi_raft_role{job="kiwi", instance="c", role="leader"}', values: '1x14'}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[3m])', eval_time: 3m}
+
+  - name: One node stays out of service, another only briefly; all nodes of a shard wait; a spare is blank
+    interval: 15s
+    input_series:
+      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="serving"}', values: '1x4 0x12'}
+      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="blank"}', values: '0x4 1x4 0x7'}
+      - {series: 'kiwi_node_state{job="kiwi", instance="a", state="barred"}', values: '0x9 1x7'}
+      - {series: 'kiwi_node_state{job="kiwi", instance="b", state="serving"}', values: '1x4 0x3 1x8'}
+      - {series: 'kiwi_node_state{job="kiwi", instance="c", state="serving"}', values: '1x17'}
+      - {series: 'kiwi_node_state{job="kiwi-2", instance="d", state="serving"}', values: '1x4 0x12'}
+      - {series: 'kiwi_node_state{job="kiwi-2", instance="d", state="waiting"}', values: '0x4 1x12'}
+      - {series: 'kiwi_node_state{job="spares", instance="e", state="serving"}', values: '0x17'}
+    promql_expr_test:
+      - *nothing_yet
+      - expr: count by (alertname, severity, job) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{alertname="KiwiNoNodeServes", severity="critical", job="kiwi-2"}', value: 1}]
+    alert_rule_test:
+      - alertname: KiwiNodeOutOfService
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kiwi, instance: a}
+            exp_annotations:
+              <<: &out_of_service
+                description: The node refuses clients. Its /health tells why, and what to do.
+                runbook_url: docs/guides/runbooks.md#kiwinodeoutofservice
+              summary: a of kiwi is barred
+          - exp_labels: {severity: warning, job: kiwi-2, instance: d}
+            exp_annotations: {<<: *out_of_service, summary: d of kiwi-2 is waiting}
+
   - name: All nodes are down, and Prometheus knows nothing else of them
     interval: 15s
     input_series:

@@ -192,6 +192,21 @@ void AuditLog::AddLogin(const AuditClient& client, bool accepted, LoginMethod me
   file_->Add(EndAuditLine(line), stranger ? AuditClass::kStranger : AuditClass::kAccess);
 }
 
+void AuditLog::AddAdmission(uint64_t member, std::string_view address) {
+  if (!enabled()) return;
+  AuditLine line = BeginAuditLine(*clock_, options_.node_id, "admission");
+  line["member"] = member;
+  line["address"] = AuditText(address);
+  file_->Add(EndAuditLine(line), AuditClass::kAction);
+}
+
+void AuditLog::AddRecovery(std::string_view request) {
+  if (!enabled()) return;
+  AuditLine line = BeginAuditLine(*clock_, options_.node_id, "recovery");
+  line["request"] = request;
+  file_->Add(EndAuditLine(line), AuditClass::kAction);
+}
+
 void AuditLog::AddVoid(std::string_view position, std::string_view command) {
   if (!enabled()) return;
   AuditLine line = BeginAuditLine(*clock_, options_.node_id, "void");

@@ -87,6 +87,10 @@ class AuditLog {
   // Records the users that ACL LOAD has added, changed or deleted. Its arguments do not name them.
   void AddUsersLoaded(const AuditClient& client, const std::vector<std::string>& users);
   void AddRevocation(const AuditClient& client);
+  // Records that this leader has admitted a disk as a member.
+  void AddAdmission(uint64_t member, std::string_view address);
+  // Records a request that reads, replaces or bars this node's data on the authority of the raft secret.
+  void AddRecovery(std::string_view request);
   // Records that this node has skipped a voided record.
   void AddVoid(std::string_view position, std::string_view command);
 

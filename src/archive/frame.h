@@ -7,6 +7,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/status.h"
@@ -17,13 +18,13 @@ namespace kiwi::archive {
 
 using Keys = std::shared_ptr<const storage::Keyring>;
 
-// Index and term identify an entry only within one history, and a cluster that is set up anew from the same
-// configuration has the same id. The fingerprint tells their entries apart. It is the entry's time, and reveals no data.
+// A generation whose disks were all rolled back uses indexes and terms again. The fingerprint tells such entries
+// apart. It is the entry's time, and reveals no data.
 uint64_t Fingerprint(const raft::Entry& entry);
 inline constexpr uint64_t kUnknownFingerprint = 0;
 
 struct FrameHead {
-  uint64_t cluster_id = 0;
+  uint64_t generation = 0;
   raft::LogIndex previous_index = 0;  // The frame begins behind this entry.
   raft::Term previous_term = 0;
   uint64_t previous_fingerprint = kUnknownFingerprint;  // The node may have compacted that entry.
@@ -31,6 +32,11 @@ struct FrameHead {
   raft::Term last_term = 0;
   uint64_t last_fingerprint = kUnknownFingerprint;
 
+  bool Valid() const { return previous_index < last_index; }
+  static auto Fields(auto& h) {
+    return std::tie(h.generation, h.previous_index, h.previous_term, h.previous_fingerprint,
+                    h.last_index, h.last_term, h.last_fingerprint);
+  }
   bool operator==(const FrameHead&) const = default;
 };
 
@@ -40,7 +46,7 @@ struct Frame {
 };
 
 // `entries` must be consecutive, and not empty.
-Result<std::string> EncodeFrame(uint64_t cluster_id, raft::Term previous_term,
+Result<std::string> EncodeFrame(uint64_t generation, raft::Term previous_term,
                                 uint64_t previous_fingerprint, std::span<const raft::Entry> entries,
                                 const Keys& keys);
 // Verifies the checksum. Returns kCorruption, or kSerialization for a format of another release.

@@ -4,8 +4,9 @@
 
 #include <algorithm>
 #include <optional>
+#include <utility>
 
-#include "base/coding.h"
+#include "base/fields.h"
 #include "datadir/small_file.h"
 #include "storage/fs/filesystem.h"
 
@@ -23,33 +24,6 @@ std::string ManifestPath(const std::string& dir) { return dir + "/manifest"; }
 bool IsNumbered(std::string_view name, std::string_view prefix) {
   return name.starts_with(prefix) && name.size() >= prefix.size() + kIndexDigits &&
          name.find_first_not_of("0123456789-", prefix.size()) == std::string_view::npos;
-}
-
-bool GetBackups(std::string_view* in, std::vector<Backup>* backups) {
-  uint64_t count = 0;
-  if (!GetVarint(in, &count)) return false;
-  for (; count > 0; --count) {
-    Backup& backup = backups->emplace_back();
-    std::string_view stamp;
-    if (!GetVarint(in, &backup.index) || !GetVarint(in, &backup.term) ||
-        !GetFixed(in, &backup.unix_ms) || !GetLengthPrefixed(in, &stamp)) {
-      return false;
-    }
-    backup.stamp = stamp;
-  }
-  return true;
-}
-
-bool GetLogs(std::string_view* in, Manifest* manifest) {
-  for (raft::LogIndex reached = 0; !in->empty();) {
-    LogFile& log = manifest->logs.emplace_back();
-    if (!GetVarint(in, &log.first) || !GetVarint(in, &log.last) || !GetVarint(in, &log.bytes) ||
-        log.first <= reached || log.last < log.first || log.last > manifest->last_index) {
-      return false;
-    }
-    reached = log.last;
-  }
-  return true;
 }
 
 }  // namespace
@@ -85,34 +59,24 @@ bool Manifest::Restorable() const {
   return gaps.empty() || gaps.back().last <= backups.back().index;
 }
 
+bool Manifest::Valid() const {
+  raft::LogIndex reached = 0;
+  for (const LogFile& log : logs) {
+    if (log.first <= reached || log.last < log.first) return false;
+    reached = log.last;
+  }
+  return reached <= last_index;
+}
+
 std::string EncodeManifest(const Manifest& manifest) {
-  std::string body;
-  PutFixed(&body, manifest.cluster_id);
-  PutVarint(&body, manifest.last_index);
-  PutVarint(&body, manifest.last_term);
-  PutVarint(&body, manifest.last_fingerprint);
-  PutVarint(&body, manifest.backups.size());
-  for (const Backup& backup : manifest.backups) {
-    PutVarint(&body, backup.index);
-    PutVarint(&body, backup.term);
-    PutFixed(&body, backup.unix_ms);
-    PutLengthPrefixed(&body, backup.stamp);
-  }
-  for (const LogFile& log : manifest.logs) {
-    for (const uint64_t n : {log.first, log.last, log.bytes}) PutVarint(&body, n);
-  }
-  return kManifestFormat.Wrap(body);
+  return kManifestFormat.Wrap(Encode(manifest));
 }
 
 Result<Manifest> DecodeManifest(std::string_view bytes) {
-  KIWI_ASSIGN_OR_RETURN(std::string_view in, kManifestFormat.Unwrap(bytes));
-  Manifest manifest;
-  if (!GetFixed(&in, &manifest.cluster_id) || !GetVarint(&in, &manifest.last_index) ||
-      !GetVarint(&in, &manifest.last_term) || !GetVarint(&in, &manifest.last_fingerprint) ||
-      !GetBackups(&in, &manifest.backups) || !GetLogs(&in, &manifest)) {
-    return kManifestFormat.Damaged();
-  }
-  return manifest;
+  KIWI_ASSIGN_OR_RETURN(const std::string_view body, kManifestFormat.Unwrap(bytes));
+  std::optional<Manifest> manifest = Decode<Manifest>(body);
+  if (!manifest) return kManifestFormat.Damaged();
+  return *std::move(manifest);
 }
 
 Result<Manifest> ReadManifest(const std::string& dir) {
@@ -133,6 +97,14 @@ std::vector<std::string> ListArchiveFiles(const std::string& dir) {
     if (IsNumbered(name, kBackupPrefix) || IsNumbered(name, kLogPrefix)) names.push_back(name);
   }
   return names;
+}
+
+std::vector<std::string> ListEarlierArchives(const std::string& dir) {
+  std::vector<std::string> paths;
+  for (const std::string& name : storage::NamesIn(dir)) {
+    if (name.starts_with(kEarlierPrefix)) paths.push_back(dir + "/" + name);
+  }
+  return paths;
 }
 
 bool IsArchive(const std::string& dir) {

@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/status.h"
@@ -19,6 +20,7 @@ struct Backup {
   std::string stamp;    // It names the node's build, feature level and key.
 
   std::string FileName() const;
+  static auto Fields(auto& b) { return std::tie(b.index, b.term, b.unix_ms, b.stamp); }
   bool operator==(const Backup&) const = default;
 };
 
@@ -28,6 +30,7 @@ struct LogFile {
   uint64_t bytes = 0;
 
   std::string FileName() const;
+  static auto Fields(auto& l) { return std::tie(l.first, l.last, l.bytes); }
   bool operator==(const LogFile&) const = default;
 };
 
@@ -40,7 +43,10 @@ struct Gap {
 };
 
 struct Manifest {
-  uint64_t cluster_id = 0;        // It is 0 in a new archive.
+  // The group whose history this is. All three are 0 in a new archive.
+  uint64_t cluster_id = 0;
+  uint32_t shard = 0;
+  uint64_t generation = 0;
   raft::LogIndex last_index = 0;  // The archiver continues behind this entry.
   raft::Term last_term = 0;       // It is 0 if the archive does not hold that entry.
   uint64_t last_fingerprint = 0;  // It is valid if last_term is. See frame.h.
@@ -51,6 +57,12 @@ struct Manifest {
   std::vector<Gap> Gaps() const;
   // Returns true if the newest backup and the entries behind it reach last_index.
   bool Restorable() const;
+  // Returns true if the log files ascend without overlapping, and end by last_index.
+  bool Valid() const;
+  static auto Fields(auto& m) {
+    return std::tie(m.cluster_id, m.shard, m.generation, m.last_index, m.last_term,
+                    m.last_fingerprint, m.backups, m.logs);
+  }
   bool operator==(const Manifest&) const = default;
 };
 
@@ -64,6 +76,9 @@ Status WriteManifest(const std::string& dir, const Manifest& manifest);
 
 // Returns the names of the backups and log files in `dir`, whether a manifest lists them or not.
 std::vector<std::string> ListArchiveFiles(const std::string& dir);
+// Returns the folders in `dir` that hold the archives of earlier generations.
+std::vector<std::string> ListEarlierArchives(const std::string& dir);
+inline constexpr std::string_view kEarlierPrefix = "generation-";
 // Returns true if `dir` holds an archive, even a damaged one.
 bool IsArchive(const std::string& dir);
 

@@ -12,19 +12,21 @@
 namespace kiwi::archive {
 namespace {
 
-Status OfAnotherCluster() { return {StatusCode::kCorruption, "it belongs to another cluster"}; }
+Status OfAnotherCluster() {
+  return {StatusCode::kCorruption, "it belongs to another cluster or generation"};
+}
 
 Status OfAnotherHistory(raft::LogIndex index) {
   return {StatusCode::kCorruption, fmt::format("it does not continue from entry {}", index)};
 }
 
 Result<datadir::CheckpointHost> ReadListedHost(const storage::Files& files, const Backup& backup,
-                                               uint64_t cluster_id) {
+                                               uint64_t generation) {
   KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(files, backup.FileName()));
   KIWI_ASSIGN_OR_RETURN(
       datadir::CheckpointHost host,
       datadir::DecodeCheckpointHost(file->meta().applied_index, file->meta().host));
-  if (host.meta.membership.cluster_id != cluster_id) return OfAnotherCluster();
+  if (host.meta.membership.generation != generation) return OfAnotherCluster();
   if (host.meta.index == backup.index && host.meta.term == backup.term) return host;
   return Status(StatusCode::kCorruption, "it is not the backup that the manifest lists");
 }
@@ -43,7 +45,7 @@ Result<Reader> Reader::Open(const std::string& dir, Keys keys) {
 Result<datadir::CheckpointHost> Reader::ReadHost(const Backup& backup) const {
   Result<datadir::CheckpointHost> host =
       ReadListedHost(*storage::WithEncryption(files_, keys_, storage::kBackupBinding), backup,
-                     manifest_.cluster_id);
+                     manifest_.generation);
   if (!host.ok()) return host.status().WithContext(PathOf(backup));
   return host;
 }
@@ -105,7 +107,7 @@ Status EntryCursor::ReadFrame() {
   KIWI_ASSIGN_OR_RETURN(const std::string bytes, ReadBytes(length));
   KIWI_ASSIGN_OR_RETURN(const Frame frame, ParseFrame(bytes));
   const FrameHead& head = frame.head;
-  if (head.cluster_id != archive_->manifest_.cluster_id) return OfAnotherCluster();
+  if (head.generation != archive_->manifest_.generation) return OfAnotherCluster();
   if (head.previous_index > index_ || head.last_index > log_.last) return OfAnotherHistory(index_);
   if (head.last_index <= index_) return {};
 

@@ -20,6 +20,7 @@ class Reader {
  public:
   static Result<Reader> Open(const std::string& dir, Keys keys);
 
+  const std::string& dir() const { return dir_; }
   const Manifest& manifest() const { return manifest_; }
   std::string PathOf(const Backup& backup) const { return dir_ + "/" + backup.FileName(); }
   // Reads the first block of the backup, and checks that it is the one that the manifest lists.

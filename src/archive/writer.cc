@@ -7,6 +7,7 @@
 
 #include "archive/frame.h"
 #include "base/coding.h"
+#include "identity/view.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::archive {
@@ -16,7 +17,7 @@ constexpr uint64_t kLogFileBytes = 64 << 20;  // A file of this size takes no fu
 constexpr char kNewBackupName[] = "backup.new";
 
 bool Continues(const FrameHead& head, const Manifest& manifest) {
-  if (head.cluster_id != manifest.cluster_id || head.previous_index != manifest.last_index)
+  if (head.generation != manifest.generation || head.previous_index != manifest.last_index)
     return false;
   if (manifest.last_term == 0) return true;
   return head.previous_term == manifest.last_term &&
@@ -38,9 +39,35 @@ Result<std::unique_ptr<Writer>> Writer::Open(const std::string& dir) {
   return writer;
 }
 
-void Writer::ContinueAt(uint64_t cluster_id, raft::LogIndex index) {
+Status Writer::Follow(const raft::Membership& group) {
+  if (group.generation == manifest_.generation) return {};
+  if (manifest_.generation != 0) {
+    if (group.cluster_id != manifest_.cluster_id || group.shard != manifest_.shard) {
+      return {StatusCode::kConfig,
+              dir_ + " belongs to another cluster or shard: archive into a new directory"};
+    }
+    if (group.generation < manifest_.generation)
+      return {StatusCode::kBusy, "the node belongs to an earlier generation than the archive"};
+    log_.reset();
+    std::string to = fmt::format("{}/{}{}", dir_, kEarlierPrefix,
+                                 identity::GenerationNumber(manifest_.generation));
+    // Two recoveries that knew nothing of each other have the same number.
+    if (const auto taken = ReadManifest(to);
+        taken.ok() && taken->generation != manifest_.generation)
+      to += "-" + std::to_string(manifest_.generation);
+    KIWI_RETURN_IF_ERROR(storage::CreateDirectories(to));
+    KIWI_RETURN_IF_ERROR(WriteManifest(to, manifest_));
+    for (const std::string& name : ListArchiveFiles(dir_))
+      KIWI_RETURN_IF_ERROR(storage::Move(dir_ + "/" + name, to + "/" + name));
+    KIWI_RETURN_IF_ERROR(WriteManifest(dir_, {}));
+  }
+  manifest_ = {
+      .cluster_id = group.cluster_id, .shard = group.shard, .generation = group.generation};
+  return {};
+}
+
+void Writer::ContinueAt(raft::LogIndex index) {
   log_.reset();
-  manifest_.cluster_id = cluster_id;
   manifest_.last_index = index;
   manifest_.last_term = 0;
 }
@@ -54,10 +81,9 @@ Status Writer::Append(std::string_view bytes) {
   const FrameHead& head = frame.head;
   if (!Continues(head, manifest_)) {
     return {StatusCode::kConfig,
-            fmt::format(
-                "the cluster has another entry {} than the archive, so it has lost "
-                "committed writes or was set up anew. Keep {}, and archive into a new directory",
-                manifest_.last_index, dir_)};
+            fmt::format("the cluster has another entry {} than the archive, so it has lost "
+                        "committed writes. Keep {}, and archive into a new directory",
+                        manifest_.last_index, dir_)};
   }
   KIWI_RETURN_IF_ERROR(StorePosition());
   if (log_ == nullptr) KIWI_RETURN_IF_ERROR(BeginLogFile());

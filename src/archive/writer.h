@@ -21,9 +21,13 @@ class Writer {
 
   const Manifest& manifest() const { return manifest_; }
 
+  // Makes this the archive of the group, unless it is. The files of an earlier generation move to a subfolder; the next
+  // call completes a move that a crash has interrupted. Returns kConfig for another cluster or shard, and kBusy for a
+  // generation that has ended.
+  Status Follow(const raft::Membership& group);
   // Lets the next frame begin behind `index`. Call this for a new archive, and to leave a gap.
   // A power cut may still take that entry from the cluster, so only the next frame or backup stores it.
-  void ContinueAt(uint64_t cluster_id, raft::LogIndex index);
+  void ContinueAt(raft::LogIndex index);
   // Stores a result of EncodeFrame. Returns kConfig unless it continues the history of the archive.
   Status Append(std::string_view bytes);
 

@@ -55,20 +55,6 @@ bool IsAboutCertificate(const Status& status) {
 
 }  // namespace
 
-Result<Address> ParseAddress(const std::string& text) {
-  const size_t colon = text.rfind(':');
-  int64_t port = 0;
-  if (colon == std::string::npos || colon == 0 || !ParseInt64(text.substr(colon + 1), &port) ||
-      port < 1 || port > 65535) {
-    return Status(StatusCode::kInvalidArgument, "\"" + text + "\" is not host:port");
-  }
-  std::string host = text.substr(0, colon);
-  if (host.size() > 2 && host.front() == '[' && host.back() == ']') {
-    host = host.substr(1, host.size() - 2);
-  }
-  return Address{.host = std::move(host), .port = static_cast<int>(port)};
-}
-
 const Value& Value::operator[](std::string_view name) const {
   static const Value kNone;
   for (size_t i = 0; i + 1 < items.size(); i += 2) {

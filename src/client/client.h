@@ -12,6 +12,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/address.h"
 #include "base/status.h"
 
 struct redisContext;
@@ -23,16 +24,6 @@ class Session;
 }  // namespace kiwi::tls
 
 namespace kiwi::client {
-
-struct Address {
-  std::string host;
-  int port = 0;
-  bool operator==(const Address&) const = default;
-  std::string ToString() const { return host + ":" + std::to_string(port); }
-};
-
-// "host:port" or "[::1]:port"; kInvalidArgument.
-Result<Address> ParseAddress(const std::string& text);
 
 // A reply: text (errors and numbers as text too), or a list. A map is a list of names and values by
 // turns.

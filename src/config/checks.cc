@@ -98,9 +98,11 @@ std::optional<Conflict> FindJoinConflict(std::span<const Value> values) {
                     "host:port,host:port,… of members of the cluster, with their raft.port"};
   }
   if (!values[kInitialMembers].text.empty()) {
-    return Conflict{kJoin, "joins an existing cluster, but raft.initial-members creates a new one",
+    return Conflict{kJoin, "lists this node's peers, as raft.initial-members does",
                     "one of the two lines", kInitialMembers};
   }
+  if (constexpr size_t kBootstrap = IndexOf("raft.bootstrap"); values[kBootstrap].text == "yes")
+    return Conflict{kBootstrap, "a node with raft.join founds no cluster", "no", kJoin};
   if (values[kRaftPort].number == 0) {
     return Conflict{kRaftPort, "raft.join needs it, so that the other members can connect",
                     "1 to 65535", kJoin};
@@ -204,11 +206,15 @@ std::optional<Conflict> FindGroupConflict(std::span<const Value> values) {
     return Conflict{kRaftPort, "clients connect to this port at the same address",
                     "a port other than those for clients"};
   }
-  const std::string& announced = values[kAnnounceHost].text;
-  if (!announced.empty() && (IsWildcardAddress(announced) || !IsHost(announced))) {
-    return Conflict{kAnnounceHost, "is not an address at which other nodes can reach this node",
+  for (const size_t option :
+       {kAnnounceHost, IndexOf("cluster-announce-ip"), IndexOf("cluster-announce-hostname"),
+        IndexOf("cluster-announce-client-ipv4"), IndexOf("cluster-announce-client-ipv6")}) {
+    const std::string& host = values[option].text;
+    if (host.empty() || (IsHost(host) && !IsWildcardAddress(host))) continue;
+    return Conflict{option, "is not an address at which others can reach this node",
                     std::string(kHostAllowed)};
   }
+  const std::string& announced = values[kAnnounceHost].text;
   if (auto conflict = FindPatternConflict(values)) return conflict;
   if (auto conflict = FindMemberConflict(values)) return conflict;
   if (auto conflict = FindJoinConflict(values)) return conflict;
@@ -247,6 +253,12 @@ std::optional<Conflict> FindTlsConflict(std::span<const Value> values) {
     if (verifies && !is_set("tls-ca-cert-file") && !is_set("tls-ca-cert-dir")) {
       return missing("tls-ca-cert-file", use);
     }
+  }
+  if (!is_set("raft.port") || is_set("raft.secret") || is_set("tls.node-names"))
+    return std::nullopt;
+  for (const std::string_view use : {"tls-cluster", "tls-replication", "tls.cluster-transition"}) {
+    if (!is_set(use)) continue;
+    return Conflict{IndexOf(use), "needs raft.secret or tls.node-names to tell nodes from clients"};
   }
   return std::nullopt;
 }

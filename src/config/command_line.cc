@@ -3,7 +3,6 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <charconv>
 #include <string_view>
 
 #include "base/split_args.h"
@@ -35,21 +34,6 @@ Status TakeRestore(CommandLine* line) {
   if (!any || !line->restore_from.empty()) return {};
   return {StatusCode::kConfig,
           "command line: --until-index, --until-time and --keep-ttl need --restore-from"};
-}
-
-Status TakeActs(CommandLine* line) {
-  KIWI_RETURN_IF_ERROR(TakeRestore(line));
-  KIWI_ASSIGN_OR_RETURN(
-      line->recover_as_new_cluster,
-      TakeAct("recover-as-new-cluster",
-              "<node id>@<cluster id> of this node, as RAFT.STATUS shows them", line));
-  constexpr std::string_view kLogId = "the id of the lost log, which the refused start has printed";
-  KIWI_ASSIGN_OR_RETURN(const std::string lost, TakeAct("accept-lost-log", kLogId, line));
-  const char* const end = lost.data() + lost.size();
-  if (lost.empty() || std::from_chars(lost.data(), end, line->accept_lost_log, 16).ptr == end) {
-    return {};
-  }
-  return {StatusCode::kConfig, fmt::format("command line: --accept-lost-log wants {}", kLogId)};
 }
 
 // Returns true if the next argument is the value of the last option, even if it begins with a dash.
@@ -107,7 +91,7 @@ Result<CommandLine> ParseCommandLine(std::span<const std::string> args) {
       line.overrides.back().words.emplace_back(arg);
     }
   }
-  KIWI_RETURN_IF_ERROR(TakeActs(&line));
+  KIWI_RETURN_IF_ERROR(TakeRestore(&line));
   return line;
 }
 
@@ -136,11 +120,8 @@ Common options:
   --raft.join HOST:PORT             join the cluster of this member
   --metrics.port PORT               serve /metrics and /health over HTTP
 
-Recovery, for one start only (see docs/operations.md):
+For one start with an empty dir (see docs/operations.md):
   --restore-from BACKUP|ARCHIVE     start a new cluster from these data
-  --recover-as-new-cluster NODE_ID@CLUSTER_ID
-                                    continue alone after losing the majority
-  --accept-lost-log ID              give up the writes after the last checkpoint
 
   --check-config                    check the configuration and exit
   --print-config                    print all options with their defaults

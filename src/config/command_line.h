@@ -33,10 +33,6 @@ struct CommandLine {
   std::string until_index;
   std::string until_time;
   bool keep_ttl = false;
-  // --accept-lost-log ID: go on without this log, of whose loss the last start told; 0: none.
-  uint64_t accept_lost_log = 0;
-  // --recover-as-new-cluster NODE@CLUSTER: the survivor of a lost majority goes on alone; empty: no.
-  std::string recover_as_new_cluster;
   std::vector<Override> overrides;
 };
 

@@ -15,6 +15,12 @@
 namespace kiwi::config {
 namespace {
 
+// The files that other parts read at each start.
+constexpr std::string_view kInputFiles[] = {
+    "aclfile",           "raft.size-file",       "storage.encryption-key-file", "tls-cert-file",
+    "tls-key-file",      "tls-client-cert-file", "tls-client-key-file",         "tls-ca-cert-file",
+    "tls-dh-params-file"};
+
 constexpr size_t kUsers = IndexOf("user");
 constexpr size_t kPassword = IndexOf("requirepass");
 constexpr size_t kPasswordsBeside = IndexOf("network.other-passwords");
@@ -50,6 +56,7 @@ Result<std::unique_ptr<Config>> Config::Load(const std::string& file,
                                              std::span<const Override> overrides) {
   std::string text;
   if (!file.empty()) {
+    KIWI_RETURN_IF_ERROR(CheckRereadable(file));
     KIWI_ASSIGN_OR_RETURN(text, ReadConfigFile(file));
   }
   const Environment environment = ReadEnvironment();
@@ -58,6 +65,10 @@ Result<std::unique_ptr<Config>> Config::Load(const std::string& file,
   std::ranges::copy(environment.warnings, std::back_inserter(config->warnings_));
   for (size_t option = 0; option < kOptionCount; ++option) {
     if (kOptions[option].MayBeExternal()) KIWI_RETURN_IF_ERROR(config->ReadSecretFile(option));
+  }
+  for (const std::string_view name : kInputFiles) {
+    const std::string path = config->At(IndexOf(name)).text;
+    KIWI_RETURN_IF_ERROR(CheckRereadable(path).WithContext(config->Where(name)));
   }
   KIWI_RETURN_IF_ERROR(config->CheckConflicts());
   return config;
@@ -101,6 +112,7 @@ Status Config::ReadSecretFile(size_t option) {
     return Error(fmt::format("{}: {} is set as well ({}); allowed: one of the two", where,
                              DisplayName(row), places_[option]));
   }
+  KIWI_RETURN_IF_ERROR(CheckRereadable(path).WithContext(where));
   const Result<std::string> text = ReadConfigFile(path);
   if (!text.ok()) return text.status().WithContext(where);
   Result<Value> value = ParseSecret(row, *text);

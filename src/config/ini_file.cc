@@ -2,6 +2,7 @@
 
 #include <ini.h>
 #include <spdlog/fmt/fmt.h>
+#include <sys/stat.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -143,6 +144,18 @@ Result<std::string> ReadConfigFile(const std::string& path) {
         fmt::format("{}: larger than {} bytes; not a configuration file", path, kMaxFileBytes));
   }
   return text;
+}
+
+Status CheckRereadable(const std::string& path) {
+  struct stat info{};
+  // The reader reports a missing file or a directory.
+  if (path == "/dev/null" || ::stat(path.c_str(), &info) != 0 || S_ISREG(info.st_mode) ||
+      S_ISDIR(info.st_mode))
+    return {};
+  return {StatusCode::kConfig,
+          path +
+              ": is not a regular file, so the server could not read it again when it restarts "
+              "itself; use a file, a variable, or - for a configuration on the standard input"};
 }
 
 }  // namespace kiwi::config

@@ -36,4 +36,7 @@ Status CheckIsText(std::string_view text);
 // The whole file. kConfig or kIo; at most kMaxFileBytes.
 Result<std::string> ReadConfigFile(const std::string& path);
 
+// Returns kConfig for a pipe, a socket or a terminal. A server restarts itself, and then reads its files again.
+Status CheckRereadable(const std::string& path);
+
 }  // namespace kiwi::config

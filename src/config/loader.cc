@@ -238,6 +238,7 @@ Status Loader::IncludeFile(const std::string& path) {
   if (++included_files_ > kIncludedFilesMax) {
     return Refusal(fmt::format("more than {} files are included", kIncludedFilesMax));
   }
+  KIWI_RETURN_IF_ERROR(CheckRereadable(path));
   KIWI_ASSIGN_OR_RETURN(const std::string text, ReadConfigFile(path));
   return ReadText(text, path);
 }

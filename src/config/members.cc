@@ -19,46 +19,32 @@ Status Refuse(std::string_view what, std::string_view why) {
   return {StatusCode::kConfig, fmt::format("\"{}\" {}", what, why)};
 }
 
-// host:port or [::1]:port, the end of `whole`, which messages name.
-Result<Contact> ParseAddress(std::string_view address, std::string_view whole) {
-  const size_t colon = address.rfind(':');
-  int64_t port = 0;
-  if (!ParseInt64(address.substr(colon + 1), &port) || port < 1 || port > 65535) {
-    return Refuse(whole, "has no port from 1 to 65535 after its last colon");
-  }
-  std::string_view host = address.substr(0, colon);
-  if (host.size() > 2 && host.front() == '[' && host.back() == ']') {
-    host = host.substr(1, host.size() - 2);
-  }
-  Contact contact{.host = std::string(host), .port = static_cast<int>(port)};
-  if (IsWildcardAddress(host)) {
+// `whole` is the item that ends with `text`, for messages.
+Result<Address> ParseReachable(std::string_view text, std::string_view whole) {
+  Result<Address> address = ParseAddress(text);
+  if (!address.ok()) return Refuse(whole, "is not host:port with a port from 1 to 65535");
+  if (IsWildcardAddress(address->host))
     return Refuse(whole, "is not an address at which other nodes can reach a node");
-  }
-  if (!IsHost(contact.host)) return Refuse(whole, "has no valid address or host name");
-  return contact;
+  if (!IsHost(address->host)) return Refuse(whole, "has no valid address or host name");
+  return address;
 }
 
 Result<MemberAddress> ParseMember(std::string_view text) {
   const size_t at = text.find('@');
-  const size_t colon = text.rfind(':');
-  if (at == std::string_view::npos || colon == std::string_view::npos || colon <= at + 1) {
+  if (at == text.npos || text.find(':', at) == text.npos)
     return Refuse(text, "is not id@host:port");
-  }
   int64_t id = 0;
   if (!ParseInt64(text.substr(0, at), &id) || id < 1) {
     return Refuse(text, "has no id above 0 before the @");
   }
-  KIWI_ASSIGN_OR_RETURN(Contact address, ParseAddress(text.substr(at + 1), text));
+  KIWI_ASSIGN_OR_RETURN(Address address, ParseReachable(text.substr(at + 1), text));
   return MemberAddress{
       .id = static_cast<uint64_t>(id), .host = std::move(address.host), .port = address.port};
 }
 
-Result<Contact> ParseContact(std::string_view text) {
-  const size_t colon = text.rfind(':');
-  if (colon == std::string_view::npos || colon == 0 || text.find('@') != std::string_view::npos) {
-    return Refuse(text, "is not host:port");
-  }
-  return ParseAddress(text, text);
+Result<Address> ParseContact(std::string_view text) {
+  if (text.find('@') != text.npos) return Refuse(text, "is not host:port");
+  return ParseReachable(text, text);
 }
 
 // What stands between commas.
@@ -88,7 +74,7 @@ Result<std::vector<MemberAddress>> ParseMembers(std::string_view text) {
   return ParseList(text, &ParseMember);
 }
 
-Result<std::vector<Contact>> ParseContacts(std::string_view text) {
+Result<std::vector<Address>> ParseContacts(std::string_view text) {
   return ParseList(text, &ParseContact);
 }
 

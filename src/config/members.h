@@ -8,17 +8,13 @@
 #include <string_view>
 #include <vector>
 
+#include "base/address.h"
 #include "base/status.h"
 
 namespace kiwi::config {
 
 struct MemberAddress {
   uint64_t id = 0;  // above 0
-  std::string host;
-  int port = 0;
-};
-
-struct Contact {
   std::string host;
   int port = 0;
 };
@@ -31,7 +27,7 @@ inline constexpr std::string_view kMembersAllowed =
 // "1@host:port,2@[::1]:port"; kConfig says which one is none, and why.
 Result<std::vector<MemberAddress>> ParseMembers(std::string_view text);
 // "host:port,[::1]:port"; as ParseMembers.
-Result<std::vector<Contact>> ParseContacts(std::string_view text);
+Result<std::vector<Address>> ParseContacts(std::string_view text);
 // Why these cannot begin a cluster with node `self` among them; empty if they can. None can: it begins
 // alone.
 std::string FindMembersError(const std::vector<MemberAddress>& members, uint64_t self);

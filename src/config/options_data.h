@@ -63,28 +63,27 @@ inline constexpr OptionSpec kRaftOptions[] = {
          "yes: allow raft.bind to be reachable from other machines without a secret, or with a "
          "short one. Anyone who reaches it may then read and change all data."),
     Text("initial-members", "", kOwn,
-         "Members of a new cluster, including this node: 1@host:port,2@host:port,… with the "
-         "raft.port of each. List the same nodes in every member's file; the addresses may differ "
-         "if nodes reach each other differently. A member may keep this line later, when it has no "
-         "effect; a node that already has data of its own refuses to start with it. Empty: this "
-         "node starts alone and may join a cluster."),
+         "Nodes that this one asks while it is blank, and this node itself: "
+         "1@host:port,2@host:port,… with the raft.port of each. List the same nodes in every file; "
+         "the addresses may differ if nodes reach each other differently. Their cluster admits "
+         "this node in place of the member at its address. The line is right for the whole life of "
+         "a node."),
+    Enum("bootstrap", "auto", "auto|yes|no", kOwn,
+         "yes: if all listed nodes are blank, the one with the lowest id founds a new, empty "
+         "cluster. no: they wait for kiwi-ctl create, which shards need. auto: yes if "
+         "raft.initial-members lists other nodes."),
     Text("join", "", kOwn,
-         "Cluster that this node joins at start: host:port of one or more members, with their "
-         "raft.port. The node asks them until one accepts it, and answers clients -LOADING "
-         "meanwhile. Its data directory must be empty. Once the node is a member, this line has no "
-         "effect."),
+         "Nodes that this one asks while it is blank: host:port,… with their raft.port. Their "
+         "cluster admits it as a new member, or in place of the member at its address."),
     Text("host-pattern", "", kOwn,
          "Host of every node, with * for its number, as in kiwi-*.example.com. With it, all nodes "
-         "share one configuration and differ only in raft.announce-host. Nodes 0 to 2 form the "
-         "cluster, and the others join it. It replaces node-id, initial-members and join."),
+         "share one configuration and differ only in raft.announce-host. A blank node asks the "
+         "others, as with raft.join. It replaces node-id, initial-members and join."),
     Text(
         "size-file", "", kOwn,
         "File with the number of nodes of raft.host-pattern, at least 3. The server reads it every "
         "second. The leader admits no node with this number or a higher one, and removes such "
         "members once they have stopped."),
-    Bool("accept-invitations", "yes", kOwn | kMutable,
-         "yes: while this node is alone and has taken no writes, it joins a cluster that adds it "
-         "(RAFT.NODE ADD there). no: it joins only when it receives RAFT.CLUSTER JOIN itself."),
     Int("feature-level-max", "0", 0, kNoLimit, kOwn,
         "This node acts as a build that supports only this feature level, so that the cluster can "
         "return to the older version after an upgrade. 0: the level of this build."),
@@ -96,18 +95,12 @@ inline constexpr OptionSpec kRaftOptions[] = {
          "yes: when this node finds that its data differ from those of a majority, it replaces "
          "them with "
          "the leader's. no: it refuses clients until it receives RAFT.DIVERGENCE REPAIR."),
-    Text("cluster-name", "kiwi", kOwn,
-         "Name that all nodes of initial-members must share to form a cluster. Keep it private: it "
-         "also seeds the hash order of keys in memory."),
     Int("replication-factor", "0", 0, 1000, kOwn,
         "Number of nodes that vote; 0: all. Every node has all data. Nodes beyond this number stay "
         "learners, and replace voters that are removed."),
     Text("announce-host", "", kOwn,
-         "Host under which clients and other nodes reach this node; empty: raft.bind. If it is "
-         "empty and the cluster knows this node by a name, the other nodes keep using that name."),
-    Int("announce-port", "0", 0, 65535, kOwn, "Port at which clients reach this node; 0: port."),
-    Int("announce-tls-port", "0", 0, 65535, kOwn,
-        "Port at which clients with TLS reach this node; 0: tls-port."),
+         "Host under which other nodes reach this node; empty: raft.bind, or the name by which the "
+         "cluster knows it. Clients get it too, unless a cluster-announce option names a host."),
     Int("announce-raft-port", "0", 0, 65535, kOwn,
         "Port at which other nodes reach this node; 0: raft.port."),
     Enum(
@@ -135,10 +128,6 @@ inline constexpr OptionSpec kRaftOptions[] = {
 
 inline constexpr OptionSpec kShardOptions[] = {
     // [shard]
-    Bool("required", "no", kOwn,
-         "yes: while this cluster is empty and not yet a shard, it answers -CLUSTERDOWN. Set it on "
-         "all nodes of a sharded cluster, so that a shard that has lost its disks takes no "
-         "writes."),
     Text("host", "", kOwn | kMutable,
          "Name of the machine that this node runs on; empty: its host name. The balancer spreads "
          "replicas and leaders over machines, and replicas over each node's availability-zone."),

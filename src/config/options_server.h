@@ -11,6 +11,22 @@ inline constexpr OptionSpec kNetworkOptions[] = {
        "Addresses or host names to listen on. With a leading -, one that this machine lacks is "
        "skipped. * means all addresses."),
     Int("port", "6379", 0, 65535, kMutable, "TCP port for clients; 0: no TCP."),
+    Text("cluster-announce-ip", "", 0,
+         "Host at which clients reach this node; empty: cluster-announce-hostname, or else "
+         "raft.announce-host."),
+    Text("cluster-announce-hostname", "", 0, "Host name at which clients reach this node."),
+    Enum("cluster-preferred-endpoint-type", "ip", "ip|hostname", 0,
+         "The address that clients get if this node announces both."),
+    Int("cluster-announce-port", "0", 0, 65535, 0,
+        "Port at which clients reach this node; 0: port."),
+    Int("cluster-announce-tls-port", "0", 0, 65535, 0,
+        "Port at which clients with TLS reach this node; 0: tls-port."),
+    Text("cluster-announce-client-ipv4", "", 0, "Overrides cluster-announce-ip."),
+    Text("cluster-announce-client-ipv6", "", 0,
+         "Overrides cluster-announce-ip, unless cluster-announce-client-ipv4 is set."),
+    Int("cluster-announce-client-port", "0", 0, 65535, 0, "Overrides cluster-announce-port."),
+    Int("cluster-announce-client-tls-port", "0", 0, 65535, 0,
+        "Overrides cluster-announce-tls-port."),
     Text("availability-zone", "", kMutable,
          "Zone that INFO and HELLO report, for clients that prefer to read from a node in their "
          "own zone."),

@@ -41,7 +41,7 @@ inline constexpr OptionSpec kTlsOptions[] = {
         "Accept other nodes both with and without TLS, while you change tls-cluster node by node."),
     Of(OptionType::kWords, "node-names", "", kOwn | kMutable,
        "Names or addresses that mark a certificate as a node's; .example.com stands for all names "
-       "below it. Empty: the hosts of the current members, so that no other machine can join."),
+       "below it. Empty: any certificate of the authority, if its holder knows raft.secret."),
     Text("tls-protocols", "", kMutable,
          "Allowed versions: TLSv1.2, TLSv1.3, or both; empty: both."),
     Text("tls-ciphers", "", kMutable,

@@ -4,18 +4,20 @@
 
 #include <algorithm>
 #include <chrono>
-#include <cstdio>
 #include <cstdlib>
 #include <future>
+#include <map>
 #include <thread>
 #include <utility>
 #include <vector>
 
 #include "archive/writer.h"
+#include "base/clock.h"
+#include "base/mutex.h"
 #include "base/numbers.h"
-#include "ctl/archive_marker.h"
-#include "ctl/archive_source.h"
+#include "base/thread.h"
 #include "ctl/backup.h"
+#include "ctl/output.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -25,26 +27,190 @@ constexpr int64_t kBackupPauseMinMs = 1000;
 constexpr int64_t kBackupPauseMaxMs = 600'000;
 constexpr int64_t kOncePollMs = 20;
 
-void TellArchiverEvent(const std::string& line) {
-  std::puts(line.c_str());
-  std::fflush(stdout);
-}
-
 uint64_t UnsignedField(const Value& map, std::string_view name) {
   uint64_t number = 0;
   ParseUint64(map[name].text, &number);
   return number;
 }
 
+// Fetches committed entries from the leader of a cluster. The class is not thread-safe.
+class ArchiveSource {
+ public:
+  // `clock` must outlive the source.
+  ArchiveSource(const ClusterClientOptions& options, Clock* clock)
+      : given_(options), known_(options), clock_(clock) {}
+
+  // Returns the options with the addresses of all members that the last leader has named.
+  const ClusterClientOptions& cluster() const { return known_; }
+  bool connected() const { return leader_ != nullptr; }
+  void Disconnect() { leader_.reset(); }
+  // Finds the leader, and returns its RAFT.STATUS.
+  Result<Value> Connect();
+
+  // Returns the reply to RAFT.ARCHIVE FETCH, which says "compacted" only if no reachable member has the entries.
+  // The source must be connected, and disconnects after an error or a change of the leader. Returns kConfig if the
+  // cluster does not continue the archive, and kInvalidArgument if it refuses the command.
+  Result<Value> Fetch(uint64_t generation, uint64_t index);
+
+ private:
+  const ClusterClientOptions given_;
+  ClusterClientOptions known_;
+  Clock* const clock_;
+  std::unique_ptr<Client> leader_;
+};
+
+constexpr int64_t kMemberConnectMs = 2000;
+
+// Turns an error of the server into a Status.
+Result<Value> AskArchiveSource(Client& client, const std::vector<std::string>& command) {
+  KIWI_ASSIGN_OR_RETURN(Value reply, client.Command(command));
+  if (!reply.error) return reply;
+  const std::string code = reply.text.substr(0, reply.text.find(' ') + 1);
+  if (code == "MISMATCH ") return Status(StatusCode::kConfig, reply.text.substr(code.size()));
+  const bool refused = code == "NOPERM " || code == "NOAUTH " || code == "ERR ";
+  return Status(refused ? StatusCode::kInvalidArgument : StatusCode::kUnavailable, reply.text);
+}
+
+Result<Value> ArchiveSource::Connect() {
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<Client> leader,
+                        ClusterClient(known_, clock_).ConnectToLeader());
+  leader->SetTimeout(given_.timeout_ms);
+  KIWI_ASSIGN_OR_RETURN(Value status, AskArchiveSource(*leader, {"RAFT.STATUS"}));
+  if (status["commit_index"].number() == 0) {
+    return Status(StatusCode::kUnavailable, "the cluster has not committed its first entry");
+  }
+  leader_ = std::move(leader);
+  known_ = given_;
+  // A single node may announce an address that leads to another server from here.
+  if (status["members"].items.size() > 1) AddMemberAddresses(status, &known_.nodes);
+  return status;
+}
+
+Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
+  const std::vector<std::string> command = {"RAFT.ARCHIVE", "FETCH", std::to_string(generation),
+                                            std::to_string(index)};
+  Result<Value> reply = AskArchiveSource(*leader_, command);
+  if (!reply.ok() || (*reply)["leads"].number() == 0) leader_.reset();
+  if (!reply.ok() || (*reply)["compacted"].number() == 0) return reply;
+  // The leader may have caught up by a snapshot, or have compacted earlier than the others.
+  for (const Address& node : known_.nodes) {
+    const auto member = Client::Connect(node, known_.connect, kMemberConnectMs);
+    if (!member.ok()) continue;
+    (*member)->SetTimeout(given_.timeout_ms);
+    Result<Value> other = AskArchiveSource(**member, command);
+    if (other.ok() && !(*other)["frame"].text.empty()) return other;
+  }
+  return reply;
+}
+
+// Tells all members how far the archive reaches. Each of them then keeps the later entries, in case it becomes the
+// leader, and exports the lag. A thread does this, so that a dead member does not delay the archiver.
+// The class is thread-safe.
+class ArchiveMarker {
+ public:
+  struct Mark {
+    std::vector<Address> nodes;
+    uint64_t generation = 0;
+    uint64_t index = 0;
+  };
+
+  // `clock` must outlive the marker.
+  ArchiveMarker(client::ConnectOptions connect, Clock* clock)
+      : connect_(std::move(connect)), clock_(clock) {}
+  // Makes one last attempt to send the newest mark.
+  ~ArchiveMarker();
+
+  Status Start();
+  // Makes the thread send this mark, in place of any earlier one. It never waits for a member.
+  void Set(Mark mark) KIWI_EXCLUDES(mu_);
+
+ private:
+  struct Link {
+    std::unique_ptr<Client> client;
+    uint64_t sent_index = 0;
+    int64_t sent_ns = 0;
+  };
+
+  void Run() KIWI_EXCLUDES(mu_);
+  void Send(const Address& node, const Mark& mark);
+
+  const client::ConnectOptions connect_;
+  Clock* const clock_;
+  std::thread thread_;
+  std::map<std::string, Link> links_;  // Only the thread uses them. The key is the address.
+
+  Mutex mu_;
+  CondVar changed_;
+  Mark mark_ KIWI_GUARDED_BY(mu_);  // It has no nodes once the thread has taken it.
+  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
+};
+
+constexpr int64_t kMarkTimeoutMs = 2000;
+// A member that has restarted gets an unchanged mark again after this time.
+constexpr int64_t kMarkRepeatNs = 10'000'000'000;
+
+ArchiveMarker::~ArchiveMarker() {
+  {
+    MutexLock lock(mu_);
+    stopping_ = true;
+    changed_.NotifyAll();
+  }
+  if (thread_.joinable()) thread_.join();
+}
+
+Status ArchiveMarker::Start() {
+  return StartThread("kiwi-mark", &thread_, [this] { Run(); });
+}
+
+void ArchiveMarker::Set(Mark mark) {
+  MutexLock lock(mu_);
+  mark_ = std::move(mark);
+  changed_.NotifyAll();
+}
+
+void ArchiveMarker::Run() {
+  for (;;) {
+    Mark mark;
+    {
+      MutexLock lock(mu_);
+      while (mark_.nodes.empty() && !stopping_) changed_.Wait(mu_);
+      mark = std::exchange(mark_, {});
+    }
+    if (mark.nodes.empty()) return;
+    for (const Address& node : mark.nodes) Send(node, mark);
+    std::erase_if(links_, [&mark](const auto& link) {
+      return std::ranges::find(mark.nodes, link.first, &Address::ToString) == mark.nodes.end();
+    });
+  }
+}
+
+// A member that misses a mark shows a growing lag, so failures need no report of their own.
+void ArchiveMarker::Send(const Address& node, const Mark& mark) {
+  Link& link = links_[node.ToString()];
+  const int64_t now_ns = clock_->MonotonicNs();
+  if (link.sent_index == mark.index && now_ns - link.sent_ns < kMarkRepeatNs) return;
+  if (link.client == nullptr) {
+    Result<std::unique_ptr<Client>> client = Client::Connect(node, connect_, kMarkTimeoutMs);
+    if (!client.ok()) return;
+    link.client = *std::move(client);
+  }
+  const Result<Value> reply = link.client->Command(
+      {"RAFT.ARCHIVE", "MARK", std::to_string(mark.generation), std::to_string(mark.index)});
+  if (!reply.ok()) link.client.reset();
+  if (!reply.ok() || reply->error) return;
+  link.sent_index = mark.index;
+  link.sent_ns = now_ns;
+}
+
 // Fills in the index and the term of `backup`.
-Result<archive::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64_t cluster_id,
+Result<archive::Backup> FetchLeadersBackup(const ArchiverOptions& options, uint64_t generation,
                                            const std::string& path, archive::Backup backup,
                                            Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Client> leader,
                         ClusterClient(options.cluster, clock).ConnectToLeader());
   KIWI_ASSIGN_OR_RETURN(const Value status, leader->Command({"RAFT.STATUS"}));
-  if (UnsignedField(status, "cluster_id") != cluster_id) {
-    return Status(StatusCode::kUnavailable, "the leader belongs to another cluster");
+  if (UnsignedField(status, "generation_id") != generation) {
+    return Status(StatusCode::kUnavailable, "the leader belongs to another generation");
   }
   KIWI_ASSIGN_OR_RETURN(const Value report, FetchBackup(leader.get(), path, options.keys));
   if (report.error) return Status(StatusCode::kUnavailable, report.text);
@@ -87,9 +253,10 @@ class Archiver {
       KIWI_ASSIGN_OR_RETURN(const bool more, Poll());
       KIWI_RETURN_IF_ERROR(FinishBackup());
       if (source_.connected() && BackupDue()) BeginBackup();
-      if (options_.once && source_.connected() && manifest_.last_index >= goal_ &&
-          !backup_.valid()) {
-        TellArchiverEvent(fmt::format("archived index={}", manifest_.last_index));
+      // Until the leader has given its stamp, it is open whether a backup is due.
+      if (options_.once && source_.connected() && !stamp_.empty() &&
+          manifest_.last_index >= goal_ && !backup_.valid()) {
+        PrintLine(fmt::format("archived index={}", manifest_.last_index));
         return {};
       }
       const int64_t pause_ms = options_.once ? kOncePollMs : options_.poll_ms;
@@ -103,9 +270,12 @@ class Archiver {
     if (!source_.connected()) {
       const Result<Value> status = source_.Connect();
       if (!status.ok()) return Outlast(status.status());
-      OnConnected(*status);
+      if (const Status follows = OnConnected(*status); !follows.ok()) {
+        source_.Disconnect();
+        return follows.code() == StatusCode::kBusy ? Outlast(follows) : follows;
+      }
     }
-    const Result<Value> reply = source_.Fetch(manifest_.cluster_id, manifest_.last_index);
+    const Result<Value> reply = source_.Fetch(manifest_.generation, manifest_.last_index);
     if (!reply.ok()) return Outlast(reply.status());
     last_error_.clear();
     if (!std::exchange(accepted_, true)) KIWI_RETURN_IF_ERROR(Expire());
@@ -115,30 +285,38 @@ class Archiver {
     const uint64_t committed = UnsignedField(*reply, "commit_index");
     if ((*reply)["compacted"].number() != 0) {
       if (!manifest_.backups.empty() || backup_.valid()) {
-        TellArchiverEvent(fmt::format(
+        PrintLine(fmt::format(
             "warning: gap in the archive, the nodes have compacted these entries first={} last={}",
             before + 1, committed));
       }
-      writer_.ContinueAt(manifest_.cluster_id, committed);
+      writer_.ContinueAt(committed);
       return Poll();  // The leader must hold the next entries before a backup compacts its log.
     }
     if (const std::string& frame = (*reply)["frame"].text; !frame.empty())
       KIWI_RETURN_IF_ERROR(writer_.Append(frame));
     marker_.Set({.nodes = source_.cluster().nodes,
-                 .cluster_id = manifest_.cluster_id,
+                 .generation = manifest_.generation,
                  .index = manifest_.last_index});
     return before < manifest_.last_index && manifest_.last_index < committed;
   }
 
-  void OnConnected(const Value& status) {
+  Status OnConnected(const Value& status) {
     goal_ = UnsignedField(status, "last_index");
-    if (manifest_.cluster_id == 0) {
-      // The archive begins with one entry, by which it recognises its cluster later.
-      writer_.ContinueAt(UnsignedField(status, "cluster_id"),
-                         UnsignedField(status, "commit_index") - 1);
+    const raft::Membership group = {.cluster_id = UnsignedField(status, "cluster_id"),
+                                    .shard = static_cast<uint32_t>(status["shard"].number()),
+                                    .generation = UnsignedField(status, "generation_id")};
+    if (group.generation != manifest_.generation) {
+      if (backup_.valid()) backup_.wait();
+      KIWI_RETURN_IF_ERROR(FinishBackup());
+      KIWI_RETURN_IF_ERROR(writer_.Follow(group));
+      stamp_.clear();
+      retry_ns_ = 0;
+      // The archive begins with one entry, by which it recognises its history later.
+      writer_.ContinueAt(UnsignedField(status, "commit_index") - 1);
     }
-    TellArchiverEvent(
+    PrintLine(
         fmt::format("following node={} index={}", status["node_id"].text, manifest_.last_index));
+    return {};
   }
 
   // Returns false, or the error if another attempt is of no use. A refusal counts as that only at the start.
@@ -146,7 +324,7 @@ class Archiver {
     const bool refused = error.code() == StatusCode::kInvalidArgument && !accepted_;
     if (options_.once || refused || error.code() == StatusCode::kConfig) return error;
     if (std::exchange(last_error_, error.message()) != error.message())
-      TellArchiverEvent("warning: cannot fetch entries, trying again: " + last_error_);
+      PrintLine("warning: cannot fetch entries, trying again: " + last_error_);
     return false;
   }
 
@@ -164,7 +342,7 @@ class Archiver {
     ArchiverOptions options = options_;
     options.cluster = source_.cluster();
     backup_ = std::async(std::launch::async, FetchLeadersBackup, std::move(options),
-                         manifest_.cluster_id, writer_.NewBackupPath(),
+                         manifest_.generation, writer_.NewBackupPath(),
                          archive::Backup{.unix_ms = clock_->WallMs(), .stamp = stamp_}, clock_);
   }
 
@@ -176,15 +354,15 @@ class Archiver {
       if (options_.once) return backup.status();
       backup_pause_ms_ = std::clamp(2 * backup_pause_ms_, kBackupPauseMinMs, kBackupPauseMaxMs);
       retry_ns_ = clock_->MonotonicNs() + backup_pause_ms_ * 1'000'000;
-      TellArchiverEvent(fmt::format("warning: cannot take a backup, trying again in {} s: {}",
-                                    backup_pause_ms_ / 1000, backup.status().message()));
+      PrintLine(fmt::format("warning: cannot take a backup, trying again in {} s: {}",
+                            backup_pause_ms_ / 1000, backup.status().message()));
       return {};
     }
     backup_pause_ms_ = 0;
     took_backup_ = true;
     KIWI_RETURN_IF_ERROR(writer_.AddBackup(*backup));
     KIWI_RETURN_IF_ERROR(Expire());
-    TellArchiverEvent(fmt::format("stored a backup index={} {}", backup->index, backup->stamp));
+    PrintLine(fmt::format("stored a backup index={} {}", backup->index, backup->stamp));
     return {};
   }
 

@@ -35,15 +35,26 @@ Status NotKnown(const Status& broken) {
 // Why a node that answers names no leader.
 std::string WithoutLeader(const Value& status) {
   const std::string node = "node " + status["node_id"].text;
-  if (status["part"].text == "removed") {
-    return node + " was removed from its cluster: name a member with --node";
-  }
+  if (status["state"].text != "serving") return node + " is " + status["write_fault"].text;
   const std::string& leader = status["leader_id"].text;
   if (leader.empty() || leader == "0") return node + " answers, but knows no leader";
   return node + " answers, but the leader, node " + leader + ", cannot be reached from here";
 }
 
 }  // namespace
+
+Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect,
+                      int64_t timeout_ms, const std::vector<std::string>& command) {
+  KIWI_ASSIGN_OR_RETURN(const auto client, Client::Connect(node, connect, timeout_ms));
+  return client->Command(command);
+}
+
+void AddMemberAddresses(const Value& status, std::vector<Address>* nodes) {
+  for (const Value& member : status["members"].items) {
+    const Result<Address> address = ParseAddress(member["client_address"].text);
+    if (address.ok() && std::ranges::count(*nodes, *address) == 0) nodes->push_back(*address);
+  }
+}
 
 int64_t ClusterClient::LeftMs(int64_t deadline_ns) const {
   return std::max<int64_t>(0, (deadline_ns - clock_->MonotonicNs()) / 1'000'000);
@@ -72,9 +83,7 @@ Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Val
   ::kiwi::Status refused;  // for a reason that does not pass, such as a wrong password
   for (size_t i = 0; i < nodes.size(); ++i) {
     const int64_t left_ms = std::max<int64_t>(1, std::min(kAskMs, LeftMs(deadline_ns)));
-    Result<std::unique_ptr<Client>> client = Client::Connect(nodes[i], options_.connect, left_ms);
-    Result<Value> status =
-        client.ok() ? (*client)->Command({"RAFT.STATUS"}) : Result<Value>(client.status());
+    Result<Value> status = AskNode(nodes[i], options_.connect, left_ms, {"RAFT.STATUS"});
     if (!status.ok() || status->error) {
       last = status.ok() ? Refusal(nodes[i], *status) : status.status();
       if (last.code() == StatusCode::kInvalidArgument) refused = last;
@@ -87,11 +96,7 @@ Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Val
       KIWI_RETURN_IF_ERROR(patient.status());
       return Leader{std::move(*patient), std::move(*status)};
     }
-    for (const Value& member : (*status)["members"].items) {
-      const Result<Address> address = ParseAddress(member["client_address"].text);
-      if (!address.ok() || std::find(nodes.begin(), nodes.end(), *address) != nodes.end()) continue;
-      nodes.push_back(*address);
-    }
+    AddMemberAddresses(*status, &nodes);
     *someone = std::move(*status);
   }
   if (!refused.ok()) return refused;

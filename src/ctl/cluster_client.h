@@ -10,9 +10,7 @@
 
 namespace kiwi::ctl {
 
-using client::Address;
 using client::Client;
-using client::ParseAddress;
 using client::Value;
 
 // A reply may take this long if the node writes a checkpoint first.
@@ -23,6 +21,12 @@ struct ClusterClientOptions {
   client::ConnectOptions connect;
   int64_t timeout_ms = 30'000;  // for all that a call tries
 };
+
+// Sends one command over a new connection. A server's error is a reply.
+Result<Value> AskNode(const Address& node, const client::ConnectOptions& connect,
+                      int64_t timeout_ms, const std::vector<std::string>& command);
+// Appends the client addresses of the members in a reply to RAFT.STATUS, unless `nodes` has them.
+void AddMemberAddresses(const Value& status, std::vector<Address>* nodes);
 
 class ClusterClient {
  public:

@@ -3,7 +3,6 @@
 #include "base/process_list.h"
 #include "config/ini_file.h"
 #include "config/secrets.h"
-#include "tls/context.h"
 
 namespace kiwi::ctl {
 
@@ -17,13 +16,15 @@ Result<std::string> FindPassword(const std::string& given, const std::string& fi
   return password->text;
 }
 
-Status EnableTls(const TlsFlags& flags, client::ConnectOptions* connect) {
+tls::ContextOptions ContextOptionsOf(const TlsFlags& flags) {
   const tls::KeyPair own = {.cert_file = flags.cert,
                             .key_file = flags.key.empty() ? flags.cert : flags.key,
                             .key_password = ReadSecretVariable("KIWI_CTL_KEY_PASS")};
-  const tls::ContextOptions options = {
-      .client = own, .ca_cert_file = flags.cacert, .verify_server = !flags.insecure};
-  KIWI_ASSIGN_OR_RETURN(connect->tls, tls::Context::Load(options));
+  return {.client = own, .ca_cert_file = flags.cacert, .verify_server = !flags.insecure};
+}
+
+Status EnableTls(const TlsFlags& flags, client::ConnectOptions* connect) {
+  KIWI_ASSIGN_OR_RETURN(connect->tls, tls::Context::Load(ContextOptionsOf(flags)));
   connect->server_name = flags.sni;
   return {};
 }

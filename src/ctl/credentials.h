@@ -6,6 +6,7 @@
 
 #include "base/status.h"
 #include "client/client.h"
+#include "tls/context.h"
 
 namespace kiwi::ctl {
 
@@ -25,7 +26,9 @@ struct TlsFlags {
   bool given() const { return *this != TlsFlags(); }
 };
 
-// Loads the files, and makes `connect` use TLS. KIWI_CTL_KEY_PASS holds the password of the key.
+// KIWI_CTL_KEY_PASS holds the password of the key.
+tls::ContextOptions ContextOptionsOf(const TlsFlags& flags);
+// Loads the files, and makes `connect` use TLS.
 Status EnableTls(const TlsFlags& flags, client::ConnectOptions* connect);
 
 // Returns the arguments of kiwi-ctl with the values of --password and --key-command, and the logins in

@@ -2,11 +2,11 @@
 
 #include <algorithm>
 #include <chrono>
-#include <cstdio>
 #include <string>
 #include <thread>
 
 #include "base/ascii.h"
+#include "ctl/output.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -105,12 +105,11 @@ void Follower::Report() {
     line += ", " + std::to_string(*offset - std::min(*offset, position)) + " bytes behind";
     if (close_) line += std::string(", less than a second") + options_.when_close;
   }
-  std::puts(line.c_str());
-  std::fflush(stdout);
+  PrintLine(line);
 }
 
 Status Follower::Reconnect(const Status& why) {
-  ImportReport::Say(std::string(why.message()) + "; connecting again");
+  PrintNote(std::string(why.message()) + "; connecting again");
   const bool within_command = source_->within_command();
   const int64_t deadline_ns = clock_->MonotonicNs() + kReconnectNs;
   int refused = 0;
@@ -144,7 +143,7 @@ Status Follower::OnSourceEnded(bool within_command) {
     return {StatusCode::kAborted,
             "the source ended before it had sent its last changes, so Kiwi lacks them"};
   }
-  ImportReport::Say("the source has ended; Kiwi has all that it sent");
+  PrintNote("the source has ended; Kiwi has all that it sent");
   source_ended_ = true;
   return {};
 }

@@ -6,6 +6,7 @@
 #include <cstdlib>
 
 #include "base/hash.h"
+#include "ctl/output.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
@@ -51,7 +52,7 @@ void ImportJournal::Open(const std::string& fingerprint, bool resume, uint64_t e
     path_ = folder + "/import-" + fingerprint;
   }
   resume ? Load() : Remove();
-  if (resumed()) ImportReport::Say("continuing the import that " + path_ + " records");
+  if (resumed()) PrintNote("continuing the import that " + path_ + " records");
   file_.open(path_, std::ios::binary | std::ios::app);
   Flush();
 }

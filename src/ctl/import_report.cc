@@ -1,8 +1,7 @@
 #include "ctl/import_report.h"
 
-#include <cstdio>
-
 #include "base/split_args.h"
+#include "ctl/output.h"
 
 namespace kiwi::ctl {
 
@@ -12,17 +11,13 @@ std::string KeyName(uint64_t db, std::string_view key) {
          (key.size() > kShownBytes ? "..." : "") + " in database " + std::to_string(db);
 }
 
-void ImportReport::Say(const std::string& text) {
-  std::fprintf(stderr, "kiwi-ctl: %s\n", text.c_str());
-}
-
 void ImportReport::Warn(const std::string& text) {
-  if (warnings_.insert(text).second) Say("warning: " + text);
+  if (warnings_.insert(text).second) PrintNote("warning: " + text);
 }
 
 void ImportReport::Miss(const std::string& what, const std::string& why) {
   ++missing_;
-  Say("not imported: " + what + ": " + why);
+  PrintNote("not imported: " + what + ": " + why);
 }
 
 Status ImportReport::Refuse(const std::string& what, const std::string& why) {

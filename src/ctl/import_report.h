@@ -18,7 +18,6 @@ class ImportReport {
  public:
   explicit ImportReport(bool keep_going) : keep_going_(keep_going) {}
 
-  static void Say(const std::string& text);
   // Prints each warning once. Warnings do not change the exit code.
   void Warn(const std::string& text);
   // Lists something that Kiwi lacks or has in another state. The import will exit with 1.

@@ -1,5 +1,7 @@
 #include "ctl/import_server.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
 #include <chrono>
 #include <cstdio>
@@ -8,6 +10,7 @@
 #include <utility>
 
 #include "ctl/comparison.h"
+#include "ctl/output.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -100,7 +103,7 @@ Status ServerImport::Check() {
     KIWI_RETURN_IF_ERROR(users_->Check());
     if (source_.several()) KIWI_RETURN_IF_ERROR(CheckOtherUsers());
   }
-  ImportReport::Say("waiting for the source to send about " + std::to_string(needs.keys) + " keys");
+  PrintNote("waiting for the source to send about " + std::to_string(needs.keys) + " keys");
   return {};
 }
 
@@ -213,8 +216,8 @@ Status ServerImport::Follow() {
     const bool close =
         std::ranges::all_of(links_, [](const Link& link) { return link.follower.close(); });
     if (close && !was_close && source_.several()) {
-      std::printf("all masters are followed within a second%s\n", AdviceWhenClose(options_));
-      std::fflush(stdout);
+      PrintLine(std::string("all masters are followed within a second") +
+                AdviceWhenClose(options_));
     }
     was_close = close;
   }
@@ -244,7 +247,7 @@ Status ServerImport::PauseAndCompare() {
     const Status pause = BeginPause(pause_ms());
     paused_ = pause.ok();
     if (!options_.skip_compare) possible = pause;
-    if (paused_) ImportReport::Say("the source holds back writes now");
+    if (paused_) PrintNote("the source holds back writes now");
     if (!paused_) KIWI_RETURN_IF_ERROR(TolerateNoPause(pause));
   }
   KIWI_RETURN_IF_ERROR(CatchUpUnderPause());
@@ -314,7 +317,7 @@ Status ServerImport::Compare() {
   const auto show = [&](uint64_t compared) {
     if (clock_->MonotonicNs() - shown_ns < kShowNs) return;
     shown_ns = clock_->MonotonicNs();
-    ImportReport::Say(std::to_string(compared) + " keys compared so far");
+    PrintNote(std::to_string(compared) + " keys compared so far");
   };
   Comparison comparison(
       &source_, &target_->pipeline(),
@@ -322,9 +325,8 @@ Status ServerImport::Compare() {
       clock_);
   const uint64_t missing = report_->missing();
   KIWI_RETURN_IF_ERROR(comparison.Run());
-  std::printf("%s keys compared, %s differences\n", std::to_string(comparison.compared()).c_str(),
-              std::to_string(report_->missing() - missing).c_str());
-  std::fflush(stdout);
+  PrintLine(fmt::format("{} keys compared, {} differences", comparison.compared(),
+                        report_->missing() - missing));
   return {};
 }
 
@@ -350,9 +352,9 @@ void ServerImport::SettlePause(bool arrived) {
         "The source holds back writes for 24 hours, or until CLIENT UNPAUSE: clients can move to "
         "Kiwi");
   } else if (EndPause()) {
-    ImportReport::Say("no cutover: the source takes writes again");
+    PrintNote("no cutover: the source takes writes again");
   } else {
-    ImportReport::Say("no cutover, but the source may still be paused: run CLIENT UNPAUSE there");
+    PrintNote("no cutover, but the source may still be paused: run CLIENT UNPAUSE there");
   }
 }
 

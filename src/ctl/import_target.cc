@@ -6,6 +6,7 @@
 #include "base/split_args.h"
 #include "ctl/command_reader.h"
 #include "ctl/held_expiry.h"
+#include "ctl/output.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -111,9 +112,8 @@ bool ImportTarget::LeaderHasStream(const std::string& id) const {
 
 bool ImportTarget::FollowerHasStream(const std::string& id) const {
   return std::ranges::any_of(followers_, [&](const Address& follower) {
-    const auto connection = Client::Connect(follower, options_.cluster.connect, kFollowerReplyMs);
-    if (!connection.ok()) return false;
-    const Result<Value> info = (*connection)->Command({"INFO", "replication"});
+    const Result<Value> info =
+        AskNode(follower, options_.cluster.connect, kFollowerReplyMs, {"INFO", "replication"});
     return info.ok() && !id.empty() && InfoField(info->text, "master_replid") == id;
   });
 }
@@ -129,9 +129,8 @@ Status ImportTarget::Check(const ImportNeeds& needs) {
   }
   const uint64_t limit = SumOfInfos(infos_, "maxmemory");
   if (limit != 0 && needs.memory_bytes > limit) {
-    ImportReport::Say("the data take " + std::to_string(needs.memory_bytes) +
-                      " bytes in the source, and maxmemory is " + std::to_string(limit) +
-                      " in Kiwi");
+    PrintNote("the data take " + std::to_string(needs.memory_bytes) +
+              " bytes in the source, and maxmemory is " + std::to_string(limit) + " in Kiwi");
     KIWI_RETURN_IF_ERROR(report_->StopUnlessKeepGoing());
   }
   if (!starts_empty())
@@ -196,10 +195,10 @@ Status ImportTarget::End() {
 Status ImportTarget::ReleaseTimes() {
   const Result<uint64_t> released = ReleaseExpiries(&pipeline_);
   if (released.ok()) {
-    if (*released > 0) ImportReport::Say(std::to_string(*released) + " expiry times are set");
+    if (*released > 0) PrintNote(std::to_string(*released) + " expiry times are set");
     return {};
   }
-  ImportReport::Say("keys in Kiwi do not expire until you run `kiwi-ctl import --finish`");
+  PrintNote("keys in Kiwi do not expire until you run `kiwi-ctl import --finish`");
   return released.status();
 }
 
@@ -227,7 +226,7 @@ void ImportTarget::OnSecond() {
     line += " (" + std::to_string(std::min<uint64_t>(100, keys * 100 / needs_.keys)) + " %)";
   line += ", " + std::to_string(bytes_ >> 20) + " MB";
   if (commands() > 0) line += ", " + std::to_string(commands()) + " commands";
-  ImportReport::Say(line);
+  PrintNote(line);
 }
 
 void ImportTarget::Summarize() const {

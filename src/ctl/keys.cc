@@ -153,6 +153,8 @@ Status CheckKeysOpen(const OfflineSource& source) {
   if (!source.IsDirectory()) return OpenCheckpoint(source.path, source.keys).status();
   if (IsBackupFolder(source.path)) return CheckBackupFolder(source.path, source.keys);
   if (!archive::IsArchive(source.path)) return StoppedNode::Open(source).status();
+  for (const std::string& earlier : archive::ListEarlierArchives(source.path))
+    KIWI_RETURN_IF_ERROR(CheckKeysOpen({.path = earlier, .log_dir = {}, .keys = source.keys}));
   KIWI_ASSIGN_OR_RETURN(const archive::Reader reader,
                         archive::Reader::Open(source.path, source.keys));
   for (const archive::Backup& backup : reader.manifest().backups)

@@ -9,22 +9,27 @@
 #include <algorithm>
 #include <cerrno>
 #include <csignal>
+#include <cstdint>
 #include <cstdio>
 #include <cstring>
+#include <fstream>
 #include <numeric>
 #include <optional>
 #include <span>
 
+#include "base/hash.h"
+#include "base/random_id.h"
 #include "config/config.h"
 #include "config/secrets.h"
 #include "ctl/cluster_client.h"
 #include "ctl/credentials.h"
-#include "ctl/shards/deployment_client.h"
-#include "ctl/shards/local_shards.h"
+#include "ctl/shards/directory_client.h"
 #include "ctl/shards/overview.h"
+#include "ctl/shards/slot_mover.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
 #include "ctl/test_authority.h"
+#include "shard/core/slots.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
@@ -64,8 +69,7 @@ Status LayOut(LocalClusterOptions* options) {
 
 std::string RaftAddress(int port) { return "127.0.0.1:" + std::to_string(port + kRaftPortAbove); }
 
-// Returns the members of the cluster that has the node at `index`. The ids continue from shard to shard, which
-// gives each shard a cluster id of its own.
+// Returns the members of the cluster that has the node at `index`.
 std::string Members(const LocalClusterOptions& options, size_t index) {
   const size_t first = index - (index % options.nodes);
   std::string text;
@@ -117,10 +121,9 @@ Result<Node> StartNode(const LocalClusterOptions& options, size_t index) {
                                    id,
                                    "--raft.port",
                                    std::to_string(port + kRaftPortAbove),
-                                   "--raft.initial-members",
-                                   Members(options, index),
                                    "--metrics.port",
                                    std::to_string(port + kMetricsPortAbove)};
+  if (!options.extra) args.insert(args.end(), {"--raft.initial-members", Members(options, index)});
   args.insert(args.end(), options.server_args.begin(), options.server_args.end());
   const pid_t parent = getpid();
   const pid_t child = fork();
@@ -200,21 +203,22 @@ ClusterClientOptions ClientOptions(const LocalClusterOptions& options, size_t in
   return cluster;
 }
 
-// Returns RAFT.STATUS of the leader of the cluster with this index, once it has one.
-Result<Value> AwaitLeader(const LocalClusterOptions& options, size_t index, const sigset_t& signals,
-                          std::vector<Node>* nodes, Clock* clock) {
-  ClusterClientOptions cluster = ClientOptions(options, index);
+// Returns RAFT.STATUS of the leader of `cluster` once it has one, or with `any` that of the first node that answers.
+Result<Value> AwaitStatus(const LocalClusterOptions& options, ClusterClientOptions cluster,
+                          bool any, const sigset_t& signals, std::vector<Node>* nodes,
+                          Clock* clock) {
   cluster.timeout_ms = 500;
   const timespec at_once{};
   const int64_t deadline_ns = clock->MonotonicNs() + kStartMs * 1'000'000;
   while (true) {
     const int received = sigtimedwait(&signals, nullptr, &at_once);
     if (received == SIGCHLD && ReapEnded(options, nodes) > 0) {
-      return Status(StatusCode::kAborted,
+      return Status(StatusCode::kUnavailable,
                     "a node has exited; its log in " + options.dir + " says why");
     }
     if (received > 0 && received != SIGCHLD) return Status(StatusCode::kAborted, "interrupted");
-    Result<Value> status = ClusterClient(cluster, clock).Status(false);
+    ClusterClient client(cluster, clock);
+    Result<Value> status = any ? client.TellAny({"RAFT.STATUS"}) : client.Status(false);
     const bool refused = status.status().code() == StatusCode::kInvalidArgument;
     if (status.ok() || refused || clock->MonotonicNs() > deadline_ns) return status;
   }
@@ -227,29 +231,109 @@ bool StopIsPending() {
                              [&pending](int number) { return sigismember(&pending, number) == 1; });
 }
 
+bool AllShardsUp(const Topology& topology) {
+  return std::ranges::all_of(topology.shards, &Shard::ok);
+}
+
+shard::SlotSet EqualShare(size_t index, size_t count) {
+  return shard::SlotSet({.first = static_cast<uint16_t>(kSlotCount * index / count),
+                         .last = static_cast<uint16_t>((kSlotCount * (index + 1) / count) - 1)});
+}
+
+// The file "shards" in the cluster's directory holds the layout, once all shards have their slots.
+struct LocalLayout {
+  size_t shards = 0;
+  size_t nodes = 0;  // Each shard has so many.
+
+  bool operator==(const LocalLayout&) const = default;
+};
+
+// Returns nullopt if the directory has no shards, or if their setup was interrupted.
+std::optional<LocalLayout> ReadLocalLayout(const std::string& dir) {
+  std::ifstream file(dir + "/shards");
+  LocalLayout layout;
+  std::string word;
+  if (file >> word >> layout.shards >> word >> layout.nodes) return layout;
+  return std::nullopt;
+}
+
+Status WriteLocalLayout(const std::string& dir, const LocalLayout& layout) {
+  return storage::CreateFile(dir + "/shards",
+                             fmt::format("shards {}\nnodes {}\n", layout.shards, layout.nodes));
+}
+
+// Returns the path of the file with the raft.secret of all nodes in `dir`, and creates it if `create` is set.
+Result<std::string> ProvideLocalSecret(const std::string& dir, bool create) {
+  std::string path = dir + "/secret";
+  if (storage::Exists(path)) return path;
+  if (!create) {
+    return Status(StatusCode::kNotFound,
+                  dir + " has no cluster with shards; create one with --shards first");
+  }
+  KIWI_RETURN_IF_ERROR(storage::CreateDirectories(dir));
+  KIWI_RETURN_IF_ERROR(storage::CreateFile(path, RandomId() + "\n"));
+  return path;
+}
+
+// Adds a shard for each list of raft addresses in `others`. All shards get equal ranges of slots, in their order. It
+// continues where an interrupted call has stopped.
+Status JoinLocalShards(DirectoryClient* directory,
+                       const std::vector<std::vector<std::string>>& others) {
+  // The balancer would give the empty shards slots of its own choice.
+  KIWI_RETURN_IF_ERROR(directory->Tell({"SHARD", "BALANCER", "OFF"}).status());
+  std::vector<shard::ShardId> ids;
+  for (const std::vector<std::string>& nodes : others) {
+    KIWI_ASSIGN_OR_RETURN(const shard::ShardId id, directory->AddShard(nodes));
+    ids.push_back(id);
+  }
+  KIWI_RETURN_IF_ERROR(directory->Await(&AllShardsUp).status());
+  for (size_t i = 0; i < ids.size(); ++i) {
+    const SlotMove move = {
+        .source = shard::kFirstShard, .target = ids[i], .slots = EqualShare(i + 1, ids.size() + 1)};
+    KIWI_RETURN_IF_ERROR(MoveSlots(directory, move, [](const std::string&) {}));
+  }
+  return directory->Tell({"SHARD", "BALANCER", "ON"}).status();
+}
+
 // Joins the shards at the first start. Later starts leave them as they are, because users may have moved slots
 // or removed shards.
 Status JoinShardsOnce(const LocalClusterOptions& options, Clock* clock) {
   if (ReadLocalLayout(options.dir)) return {};
-  std::vector<std::string> others;
-  for (size_t i = 1; i < options.shards; ++i) {
-    others.push_back(RaftAddress(options.ports[i * options.nodes]));
-  }
-  DeploymentClient deployment(ClientOptions(options, 0), clock, StopIsPending);
-  KIWI_RETURN_IF_ERROR(JoinLocalShards(&deployment, others));
+  std::vector<std::vector<std::string>> others(options.shards);
+  for (size_t i = 0; i < options.ports.size(); ++i)
+    others[i / options.nodes].push_back(RaftAddress(options.ports[i]));
+  std::vector<std::string> create = std::move(others.front());
+  others.erase(others.begin());
+  create.insert(create.begin(), {"RAFT.CLUSTER", "INIT"});
+  ClusterClientOptions founder = ClientOptions(options, 0);
+  founder.nodes.resize(1);
+  // The node restarts as a member, so the reply may get lost.
+  const Result<Value> created = ClusterClient(founder, clock).TellAny(create);
+  if (created.ok() && created->error) return {StatusCode::kInvalidArgument, created->text};
+  KIWI_RETURN_IF_ERROR(ClusterClient(founder, clock).Status(/*any=*/false).status());
+  DirectoryClient directory(ClientOptions(options, 0), clock, StopIsPending);
+  KIWI_RETURN_IF_ERROR(JoinLocalShards(&directory, others));
   return WriteLocalLayout(options.dir, {.shards = options.shards, .nodes = options.nodes});
 }
 
 // Waits until all nodes serve, and returns their status as text.
 Result<std::string> WaitServing(const LocalClusterOptions& options, const sigset_t& signals,
                                 std::vector<Node>* nodes, Clock* clock) {
-  for (size_t i = 0; i < ClusterCount(options); ++i) {
-    KIWI_ASSIGN_OR_RETURN(const Value status, AwaitLeader(options, i, signals, nodes, clock));
-    if (options.shards == 0) return DescribeGroup(status);
+  if (options.shards == 0 && !options.extra) {
+    KIWI_ASSIGN_OR_RETURN(const Value status, AwaitStatus(options, ClientOptions(options, 0),
+                                                          /*any=*/false, signals, nodes, clock));
+    return DescribeGroup(status);
   }
+  for (const int port : options.ports) {
+    const ClusterClientOptions node = {.nodes = {{.host = "127.0.0.1", .port = port}},
+                                       .connect = options.connect};
+    KIWI_RETURN_IF_ERROR(AwaitStatus(options, node, /*any=*/true, signals, nodes, clock).status());
+  }
+  if (options.extra) return std::string();
   KIWI_RETURN_IF_ERROR(JoinShardsOnce(options, clock));
   const ClusterClientOptions first = ClientOptions(options, 0);
-  KIWI_ASSIGN_OR_RETURN(Topology topology, DeploymentClient(first, clock).Read());
+  KIWI_ASSIGN_OR_RETURN(Topology topology,
+                        DirectoryClient(first, clock, StopIsPending).Await(&AllShardsUp));
   if (!topology.sharded()) {
     return Status(StatusCode::kCorruption,
                   "the nodes have lost their shards; delete " + options.dir);
@@ -266,7 +350,7 @@ Status Watch(const LocalClusterOptions& options, const sigset_t& signals,
     if (received != SIGCHLD) return {};
     ReapEnded(options, nodes);
     if (std::all_of(nodes->begin(), nodes->end(), [](const Node& n) { return n.pid == 0; })) {
-      return {StatusCode::kAborted,
+      return {StatusCode::kUnavailable,
               "all nodes have exited; their logs in " + options.dir + " say why"};
     }
   }
@@ -278,8 +362,9 @@ Result<std::vector<std::string>> SetUpTls(LocalClusterOptions* options) {
                         ProvideTestCertificates(options->dir + "/tls"));
   options->server_args.insert(
       options->server_args.begin(),
-      {"--port", "0", "--tls-cluster", "yes", "--tls-ca-cert-file", files.ca_cert_file,
-       "--tls-cert-file", files.node.cert_file, "--tls-key-file", files.node.key_file});
+      {"--port", "0", "--tls-cluster", "yes", "--tls.node-names", "127.0.0.1", "--tls-ca-cert-file",
+       files.ca_cert_file, "--tls-cert-file", files.node.cert_file, "--tls-key-file",
+       files.node.key_file});
   const TlsFlags flags = {
       .cacert = files.ca_cert_file, .cert = files.client.cert_file, .key = files.client.key_file};
   KIWI_RETURN_IF_ERROR(EnableTls(flags, &options->connect));
@@ -297,20 +382,16 @@ Status CheckLayout(const LocalClusterOptions& options) {
                       options.dir, stored->shards, stored->nodes)};
 }
 
-// Adds what the nodes of shards need to the options. An extra cluster gets a directory and a name of its own.
+// Adds what the nodes of shards need to the options. Extra nodes get a directory of their own.
 Status SetUpShards(LocalClusterOptions* options) {
   KIWI_ASSIGN_OR_RETURN(const std::string secret,
                         ProvideLocalSecret(options->dir, /*create=*/!options->extra));
-  std::vector<std::string> args = {"--cluster-enabled", "yes", "--shard.required", "yes"};
+  std::vector<std::string> args = {"--cluster-enabled", "yes", "--raft.bootstrap", "no"};
   const auto is_secret = [](const std::string& arg) { return arg.starts_with("--raft.secret"); };
   if (std::ranges::none_of(options->server_args, is_secret)) {
     args.insert(args.end(), {"--raft.secret-file", secret});
   }
-  if (options->extra) {
-    const std::string name = "extra" + std::to_string(options->ports.front());
-    options->dir += "/" + name;
-    args.insert(args.end(), {"--raft.cluster-name", name});
-  }
+  if (options->extra) options->dir += "/extra" + std::to_string(options->ports.front());
   options->server_args.insert(options->server_args.begin(), args.begin(), args.end());
   return {};
 }
@@ -323,7 +404,10 @@ std::string FirstCommand(const LocalClusterOptions& options,
   if (options.shards != 0) words.insert(words.begin() + 1, "-c");
   if (options.extra) words = {"kiwi-ctl", "--node", "127.0.0.1:" + std::to_string(kFirstPort)};
   words.insert(words.end(), tls_flags.begin(), tls_flags.end());
-  if (options.extra) words.insert(words.end(), {"shard", "add", "127.0.0.1:" + port});
+  if (options.extra) {
+    words.insert(words.end(), {"shard", "add"});
+    for (const int each : options.ports) words.push_back(RaftAddress(each));
+  }
   return Quoted(words);
 }
 

@@ -15,6 +15,7 @@
 #include <span>
 #include <sstream>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "base/log.h"
@@ -29,11 +30,13 @@
 #include "ctl/local_cluster.h"
 #include "ctl/offline/inspect.h"
 #include "ctl/offline/salvage.h"
+#include "ctl/output.h"
+#include "ctl/recovery/create.h"
+#include "ctl/recovery/recover.h"
 #include "ctl/redis_source.h"
 #include "ctl/shards/backup_folder.h"
-#include "ctl/shards/deployment_client.h"
+#include "ctl/shards/directory_client.h"
 #include "ctl/shards/overview.h"
-#include "ctl/shards/reconnect.h"
 #include "ctl/shards/resharding.h"
 #include "ctl/shards/topology.h"
 #include "ctl/status.h"
@@ -49,18 +52,19 @@ constexpr char kHelpFooter[] =
 
 using Words = std::vector<std::string>;
 
-int Fail(const std::string& message) {
-  std::fprintf(stderr, "kiwi-ctl: %s\n", message.c_str());
+int Fail(std::string_view message) {
+  PrintNote(message);
   return 1;
 }
 
-int ExitCode(const Status& status) { return status.ok() ? 0 : Fail(std::string(status.message())); }
+int ExitCode(const Status& status) {
+  if (status.ok()) return 0;
+  Fail(status.message());
+  return status.code() == StatusCode::kAborted ? 2 : 1;
+}
 
 int Print(const Result<Value>& reply, bool maps = false) {
-  if (!reply.ok()) {
-    Fail(std::string(reply.status().message()));
-    return reply.status().code() == StatusCode::kAborted ? 2 : 1;
-  }
+  if (!reply.ok()) return ExitCode(reply.status());
   if (reply->error) {
     Fail(reply->text);
     return reply->text.starts_with("UNKNOWN") ? 2 : 1;
@@ -77,7 +81,7 @@ int RunOffline(const std::function<Status()>& command) {
   std::signal(SIGPIPE, SIG_IGN);  // The copy of the log must be removed after `| head`, too.
   const Status status = command();
   std::fflush(stdout);
-  return status.ok() ? 0 : Fail(std::string(status.message()));
+  return ExitCode(status);
 }
 
 // Returns the path of a program in the directory of this one.
@@ -127,10 +131,10 @@ struct Forwarder {
 
 constexpr int kMany = 64;
 constexpr Forwarder kRaftForwarders[] = {
-    {"add", "Add a node; one that has taken writes needs \"join\" as well", "RAFT.NODE ADD",
-     Recipient::kLeader, "ID RAFT-HOST:PORT [CLIENT-HOST:PORT]", 2, 3},
-    {"join", "Make --node, which must be alone and empty, a member of a cluster",
-     "RAFT.CLUSTER JOIN", Recipient::kGivenNode, "RAFT-HOST:PORT...", 1, kMany},
+    {"add", "Make a blank node a new member", "RAFT.NODE ADD", Recipient::kLeader,
+     "ID RAFT-HOST:PORT [CLIENT-HOST:PORT]", 2, 3},
+    {"join", "Make --node, which must be blank, a member of a cluster", "RAFT.CLUSTER JOIN",
+     Recipient::kGivenNode, "RAFT-HOST:PORT...", 1, kMany},
     {"address", "Set the new raft address of an unreachable member", "RAFT.NODE ADDRESS",
      Recipient::kLeader, "ID RAFT-HOST:PORT", 2, 2},
     {"promote", "Make a learner a voter now", "RAFT.NODE PROMOTE", Recipient::kLeader, "ID [force]",
@@ -145,9 +149,8 @@ constexpr Forwarder kRaftForwarders[] = {
      "INDEX:RECORD", 1, 1},
     {"load-users", "Replace the users of all nodes by the aclfile of --node", "ACL LOAD",
      Recipient::kGivenNode},
-    {"accept-loss", "Let --node vote again, although it may have lost writes", "RAFT.ACCEPT_LOSS",
-     Recipient::kGivenNode},
 };
+constexpr Forwarder kVoid = {"", "", "RAFT.VOID", Recipient::kLeader};
 constexpr Forwarder kFaultForwarders[] = {
     {"inject", "Inject a fault", "FAULT.INJECT", Recipient::kGivenNode, "KIND [ARGUMENT...]", 1,
      kMany},
@@ -157,7 +160,6 @@ constexpr Forwarder kFaultForwarders[] = {
      true},
 };
 constexpr Forwarder kShardForwarders[] = {
-    {"init", "Make the cluster of --node the first shard", "SHARD INIT", Recipient::kAllShards},
     {"drain", "Mark a shard that is to give up its slots, or take that back", "SHARD DRAIN",
      Recipient::kAllShards, "ID [cancel]", 1, 2},
 };
@@ -187,9 +189,8 @@ Status AnnounceShard(const ClusterClientOptions& options) {
   if (shards.size() > 1) {
     return {StatusCode::kInvalidArgument, "this command acts on one shard: name only its nodes"};
   }
-  for (const shard::ShardId id : shards) {
-    std::fprintf(stderr, "kiwi-ctl: acting only on shard %u, to which --node belongs\n", id);
-  }
+  for (const shard::ShardId id : shards)
+    PrintNote("acting only on " + shard::ShardName(id) + ", to which --node belongs");
   return {};
 }
 
@@ -214,7 +215,7 @@ Topology TopologyOrWarning(const std::vector<Address>& nodes, const ClusterClien
     if (topology.ok()) return std::move(*topology);
     last = topology.status();
   }
-  Fail("if there are other shards, they are left out: " + std::string(last.message()));
+  PrintNote("if there are other shards, they are left out: " + std::string(last.message()));
   return {};
 }
 
@@ -227,20 +228,32 @@ int ShowShards(Topology topology, const ClusterClientOptions& options, bool json
   return code;
 }
 
+// Returns why the only given node refuses clients, which its leader does not know, or an empty string.
+std::string RefusalOfNode(const ClusterClientOptions& options) {
+  if (options.nodes.size() != 1) return {};
+  const Result<Value> own = AskNodeStatus(options.nodes.front(), options, options.timeout_ms);
+  return own.ok() && (*own)["state"].text != "serving" ? WriteFault(*own) : std::string();
+}
+
 // Scripts and probes rely on the exit code, which is 1 while writes cannot commit.
 int ShowStatus(const ClusterClientOptions& options, bool json, bool local) {
   Result<Value> status = ClusterClient(options, &SystemClock()).Status(true);
   if (!status.ok() || status->error) return Print(status);
+  const std::string refusal = RefusalOfNode(options);
   if (!local) {
     // The leader knows best, and a node that is still loading knows nothing.
     std::vector<Address> nodes = options.nodes;
     const Result<Address> leader = ParseAddress((*status)["leader_address"].text);
     if (leader.ok() && (*status)["role"].text == "leader") nodes.insert(nodes.begin(), *leader);
     Topology topology = TopologyOrWarning(nodes, options);
-    if (topology.sharded()) return ShowShards(std::move(topology), options, json);
+    if (topology.sharded()) {
+      const int code = ShowShards(std::move(topology), options, json);
+      return refusal.empty() ? code : Fail(refusal);
+    }
   }
   AddWarnings(options, &*status);
   std::fputs((json ? JsonOfMap(*status) + "\n" : DescribeGroup(*status)).c_str(), stdout);
+  if (!refusal.empty()) return Fail(refusal);
   if (const std::string fault = WriteFault(*status); !fault.empty()) return Fail(fault);
   const bool partial = !local && (*status)["sharded"].text == "yes";
   return partial ? Fail("this is only one shard; --local asks for no more") : 0;
@@ -265,33 +278,11 @@ int Backup(const ClusterClientOptions& options, const std::string& path, bool lo
     if (shard == 0) return {};
     const std::string part = "the backup holds only shard " + std::to_string(shard);
     if (whole) return why.WithContext(part);
-    Fail(part);
+    PrintNote(part);
     return {};
   };
   ClusterClient cluster(options, &SystemClock());
   return Print(FetchBackup(&cluster, path, stale, keys, check), /*maps=*/true);
-}
-
-int Recover(const ClusterClientOptions& options, const std::string& void_position) {
-  if (const Status status = AnnounceShard(options); !status.ok()) return ExitCode(status);
-  ClusterClient cluster(options, &SystemClock());
-  if (!void_position.empty()) return Print(cluster.TellLeader({"RAFT.VOID", void_position}));
-  const Result<Value> status = cluster.Status(/*any=*/false);
-  if (!status.ok() || status->error) return Print(status);
-  const std::string& position = (*status)["stuck_at"].text;
-  if (position.empty()) {
-    std::puts("the leader is not stuck at a record");
-    return 0;
-  }
-  std::printf(
-      "%s\n"
-      "If a node has finished the record, its client may have got an answer.\n"
-      "Voiding it then undoes an acknowledged write, and later commands may give other\n"
-      "results than their clients saw.\n"
-      "docs/guides/poison.md lists safer ways, such as starting the members that are down.\n"
-      "To void the record: kiwi-ctl recover --void %s\n",
-      WriteFault(*status).c_str(), position.c_str());
-  return 1;
 }
 
 int RotateKey(const ClusterClientOptions& options) {
@@ -309,14 +300,9 @@ int RotateKey(const ClusterClientOptions& options) {
 }
 
 int ShowTrace(const ClusterClientOptions& options, const std::string& id) {
-  const auto nodes = CollectTrace(options, TopologyOrWarning(options.nodes, options), id);
-  if (!nodes.ok()) return Fail(std::string(nodes.status().message()));
-  if (std::all_of(nodes->begin(), nodes->end(), [](const auto& n) { return n.events.empty(); })) {
-    return Fail("no node has lines about " + id +
-                ": clients set an id with CLIENT TRACE, and nodes keep the last 8192 lines");
-  }
-  std::fputs(DrawTrace(id, *nodes).c_str(), stdout);
-  return 0;
+  const auto tree = DescribeTrace(options, TopologyOrWarning(options.nodes, options), id);
+  if (tree.ok()) std::fputs(tree->c_str(), stdout);
+  return ExitCode(tree.status());
 }
 
 // Removes and returns the words for kiwi-server: those after "restore FILE DIR", or after the "--" of
@@ -362,6 +348,7 @@ class CommandLine {
     AddShards();
     AddBackupAndRestore();
     AddArchive();
+    AddCreateAndReplace();
     AddRecover();
     AddKeyCommands();
     AddOffline();
@@ -398,7 +385,7 @@ class CommandLine {
       return 1;
     }
     const Status status = CompleteConnection();
-    return status.ok() ? action_() : Fail(std::string(status.message()));
+    return status.ok() ? action_() : Fail(status.message());
   }
 
  private:
@@ -433,7 +420,8 @@ class CommandLine {
       KIWI_RETURN_IF_ERROR(EnableTls(flags, &import_.source_connect));
     }
     if (tls_) return EnableTls(tls_flags_, &connection_.connect);
-    if (!tls_flags_.given() || (source_tls && !source_tls_flags_.given())) return {};
+    if (!tls_flags_.given() || uses_raft_ports_ || (source_tls && !source_tls_flags_.given()))
+      return {};
     return {StatusCode::kInvalidArgument,
             "--cacert, --cert, --key, --sni and --insecure need --tls"};
   }
@@ -491,40 +479,21 @@ class CommandLine {
   }
 
   CLI::App* AddResharding(CLI::App* parent, const char* name, const char* description,
-                          std::function<Status(DeploymentClient*)> run) {
+                          std::function<Status(DirectoryClient*)> run) {
     CLI::App* const command = Add(parent, name, description, [this, reshard = std::move(run)] {
-      DeploymentClient deployment(connection_, &SystemClock());
-      return ExitCode(reshard(&deployment));
+      DirectoryClient directory(connection_, &SystemClock());
+      return ExitCode(reshard(&directory));
     });
     command->add_flag("--dry-run", dry_run_, "Show the plan, and change nothing");
     command->footer("You may interrupt this command, and run it again.");
     return command;
   }
 
-  void AddReconnect(CLI::App* parent) {
-    CLI::App* const command =
-        Add(parent, "reconnect", "Join restored or recovered shards with the others", [this] {
-          reconnect_.cluster = connection_;
-          return ExitCode(ReconnectShards(reconnect_, &SystemClock()));
-        });
-    command->add_option("node", reconnect_.others,
-                        "The client address of a node of each restored shard, besides --node");
-    command->add_flag("--accept-loss", reconnect_.accept_loss,
-                      "Go on although no shard has the newest keys of some slots");
-    command->add_flag("--forget-missing", reconnect_.forget_missing,
-                      "Remove the shards that are neither named nor reachable");
-    command->footer("docs/guides/restore.md describes the whole procedure.");
-  }
-
   void AddShardAdd(CLI::App* group) {
-    CLI::App* const add =
-        AddResharding(group, "add", "Make an empty cluster a shard, and move slots there",
-                      [this](DeploymentClient* d) -> Status {
-                        KIWI_ASSIGN_OR_RETURN(const Address node, ParseAddress(shard_node_));
-                        return no_rebalance_ ? EnlistShard(d, node) : AddShard(d, node, dry_run_);
-                      });
-    add->add_option("node", shard_node_, "The client address of any node of that cluster")
-        ->required();
+    CLI::App* const add = AddResharding(
+        group, "add", "Make a shard of blank nodes, and move slots there",
+        [this](DirectoryClient* d) { return AddShard(d, shard_nodes_, !no_rebalance_, dry_run_); });
+    add->add_option("nodes", shard_nodes_, "The raft addresses of all its nodes")->required();
     add->add_flag("--no-rebalance", no_rebalance_, "Leave it to the balancer to move slots")
         ->excludes("--dry-run");
   }
@@ -532,7 +501,7 @@ class CommandLine {
   void AddShardRemove(CLI::App* group) {
     CLI::App* const remove =
         AddResharding(group, "remove", "Move all slots away from a shard, and remove it",
-                      [this](DeploymentClient* d) -> Status {
+                      [this](DirectoryClient* d) -> Status {
                         if (shard_id_ != shard::kNoShard)
                           return RemoveShard(d, shard_id_, dry_run_);
                         if (shard_node_.empty()) {
@@ -552,12 +521,11 @@ class CommandLine {
     group->require_subcommand(1);
     AddShardAdd(group);
     AddShardRemove(group);
-    AddReconnect(group);
     for (const Forwarder& forwarder : kShardForwarders) AddForwarder(group, forwarder);
     AddForwarders(group, "balancer", "Control the balancer", kBalancerForwarders);
     AddForwarders(group, "spare", "Manage the nodes that replace dead members", kSpareForwarders);
     AddResharding(&app_, "rebalance", "Move slots until the shards hold equal amounts of data",
-                  [this](DeploymentClient* d) { return Rebalance(d, dry_run_); });
+                  [this](DirectoryClient* d) { return Rebalance(d, dry_run_); });
   }
 
   void AddKeyOptions(CLI::App* command) {
@@ -574,16 +542,89 @@ class CommandLine {
     const char* const file = std::getenv("KIWI_KEY_FILE");
     if (key_source_.empty() && file != nullptr) key_source_.file = file;
     const auto keys = storage::Keyring::Load(key_source_);
-    if (!keys.ok()) return Fail(std::string(keys.status().message()));
+    if (!keys.ok()) return Fail(keys.status().message());
     source_.keys = *keys;
     return action();
   }
 
+  // Declares a subcommand that speaks to raft ports.
+  CLI::App* AddOnRaftPorts(const char* name, const char* description, Action run) {
+    CLI::App* const command = Add(&app_, name, description, [this, act = std::move(run)] {
+      raft_.cluster = connection_;
+      raft_.tls = tls_flags_;
+      return WithKeys(act);
+    });
+    command->add_option("address", raft_.addresses, "The nodes (default: ask --node)")
+        ->option_text("RAFT-HOST:PORT...");
+    command
+        ->add_option("--secret-file", raft_.secret_file,
+                     "The nodes' raft.secret (default: $KIWI_RAFT_SECRET[_FILE])")
+        ->option_text("FILE");
+    command->add_flag("--plain-raft", raft_.plain, "Use no TLS on raft ports, despite --cert");
+    command->footer(
+        "With tls-cluster, give --cert, --key and --cacert of a node.\n"
+        "You may interrupt this command, and run it again.");
+    command->preparse_callback([this](size_t) { uses_raft_ports_ = true; });
+    return command->fallthrough();
+  }
+
+  void AddCreateAndReplace() {
+    CLI::App* const create = AddOnRaftPorts(
+        "create", "Make a cluster of blank nodes, unless they form one",
+        [this] { return RunOffline([this] { return CreateGroup(raft_, file_, record_only_); }); });
+    create
+        ->add_option("--record", file_,
+                     "Keep the founding record here; while it exists, no other is made")
+        ->option_text("FILE");
+    create->add_flag("--record-only", record_only_, "Write that file, and change no node")
+        ->needs("--record");
+
+    CLI::App* const replace =
+        Add(&app_, "replace", "Bar a member's disk, and give its place to another", [this] {
+          const Status one = AnnounceShard(connection_);
+          return ExitCode(one.ok() ? ReplaceMember(connection_, args_) : one);
+        });
+    replace->add_option("argument", args_)
+        ->option_text("ID [RAFT-HOST:PORT]")
+        ->expected(1, 2)
+        ->required();
+  }
+
   void AddRecover() {
-    Add(&app_, "recover", "Show a record at which the cluster is stuck, or void it",
-        [this] { return Recover(connection_, void_position_); })
-        ->add_option("--void", void_position_, "Skip this record, whatever the risk")
-        ->option_text("INDEX:RECORD");
+    CLI::App* const command = AddOnRaftPorts(
+        "recover", "Go on after a loss, or go back to a backup; shows a plan first", [this] {
+          if (!void_position_.empty()) return Forward(connection_, kVoid, {void_position_});
+          recover_.keys = source_.keys;
+          return RunOffline([this] { return Recover(raft_, recover_); });
+        });
+    const auto add = [command](const char* name, auto& value, const char* text, const char* help) {
+      return command->add_option(name, value, help)->option_text(text)->allow_extra_args(false);
+    };
+    add("--shard", recover_.shard, "N", "Recover only this shard");
+    add("--lost", recover_.lost, "N", "Go on although this shard does not answer; may be repeated");
+    add("--from", recover_.from, "PATH", "Go back to this backup or archive; may be repeated");
+    add("--until-index", recover_.until_index, "INDEX[:RECORD]", "Stop before this command")
+        ->needs("--from");
+    add("--until-time", recover_.until_time, "TIME", "Stop before a time like 2026-03-01T12:00:00Z")
+        ->needs("--from");
+    command->add_flag("--keep-ttl", recover_.keep_ttl, "Give keys the time to live they had left")
+        ->needs("--from");
+    add("--from-node", recover_.from_node, "ID", "Go on with the data of this member")
+        ->excludes("--from");
+    command->add_flag("--empty", recover_.empty, "Go on without keys")
+        ->excludes("--from", "--from-node");
+    add("--set-password-file", recover_.password_file, "FILE",
+        "Give the default user this password, and delete all other users");
+    add("--generation", recover_.generation, "N", "End only this generation, and no later one")
+        ->check(CLI::Range(1, 10'000));
+    command->add_flag("--waive", recover_.waive, "Let a shard serve without its witness")
+        ->excludes("--from", "--from-node", "--empty", "--set-password-file");
+    command->add_flag("--yes", recover_.yes, "Carry out the plan without asking");
+    add("--plan", recover_.plan, "HASH", "Carry out the plan if it has this hash")
+        ->excludes("--yes");
+    add("--void", void_position_, "INDEX:RECORD", "Skip the record at which the cluster is stuck")
+        ->excludes("--from", "--from-node", "--empty", "--set-password-file", "--waive");
+    AddKeyOptions(command);
   }
 
   void AddKeyCommands() {
@@ -633,7 +674,7 @@ class CommandLine {
                      "Save what the node has, although it may lack acknowledged writes");
     AddKeyOptions(backup);
 
-    CLI::App* const restore = Add(&app_, "restore", "Start a server from a backup or an archive",
+    CLI::App* const restore = Add(&app_, "restore", "Start a clone from a backup or an archive",
                                   [this] { return Restore(file_, dir_, local_.server_args); });
     restore->add_option("file", file_, "The backup, or the directory of the archive")->required();
     restore->add_option("dir", dir_, "A new data directory")->required();
@@ -770,7 +811,7 @@ class CommandLine {
         ->check(CLI::Range(1, 9));
     create
         ->add_flag("--extra", local_.extra,
-                   "Run an empty cluster from port 7101 on, to add to the shards in --dir")
+                   "Run blank nodes from port 7101 on, to add to the shards in --dir")
         ->excludes(shards);
     create
         ->add_option("--ports", local_.ports,
@@ -797,12 +838,15 @@ class CommandLine {
   ClusterClientOptions connection_;
   ArchiverOptions archiver_;
   ImportOptions import_;
-  ReconnectOptions reconnect_;
   KeyOptions key_;
   storage::KeySource key_source_;
   OfflineSource source_;
   LogFilter filter_;
   bool drop_unloadable_keys_ = false;
+  RaftAccessOptions raft_;
+  bool uses_raft_ports_ = false;
+  bool record_only_ = false;
+  RecoverOptions recover_;
   std::string void_position_;
   LocalClusterOptions local_{.server = Beside("kiwi-server")};
   Words args_;
@@ -813,6 +857,7 @@ class CommandLine {
   bool json_ = false;
   bool only_own_shard_ = false;
   std::string shard_node_;
+  std::vector<std::string> shard_nodes_;
   bool no_rebalance_ = false;
   shard::ShardId shard_id_ = shard::kNoShard;
   bool dry_run_ = false;

@@ -6,9 +6,10 @@
 #include <algorithm>
 #include <array>
 #include <chrono>
-#include <cstdio>
 #include <thread>
 #include <utility>
+
+#include "ctl/output.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -224,7 +225,7 @@ Status Pipeline::Recover(const Status& why) {
     // A failure long after the last one is a new one, also if nothing was sent in between.
     if (failing_since_ns_ == 0 || now_ns - recovered_ns_ > timeout_ns) {
       failing_since_ns_ = now_ns;
-      std::fprintf(stderr, "kiwi-ctl: %s; trying again\n", std::string(why.message()).c_str());
+      PrintNote(std::string(why.message()) + "; trying again");
     }
     if (now_ns - failing_since_ns_ > timeout_ns) return Unavailable(why);
     std::this_thread::sleep_for(std::chrono::milliseconds(kPauseMs));

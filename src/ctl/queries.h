@@ -47,7 +47,7 @@ uint64_t InfoNumber(std::string_view info, std::string_view name);
 std::map<uint64_t, uint64_t> KeysByDatabase(std::string_view info);
 
 // Returns a name, fit for a file, for the cluster that has given this reply to RAFT.STATUS. Its id would not
-// do: clusters with equal raft.cluster-name and node ids have the same one.
+// do: all shards of a cluster have the same one.
 std::string ClusterFingerprint(const client::Value& raft_status);
 
 // Returns the source code of the server's function libraries by name. A server without functions

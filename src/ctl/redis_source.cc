@@ -94,7 +94,7 @@ Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions
   if (rest.find(':', rest.rfind(']') == std::string::npos ? 0 : rest.rfind(']')) ==
       std::string::npos)
     rest += ":6379";
-  KIWI_ASSIGN_OR_RETURN(source.address, client::ParseAddress(rest));
+  KIWI_ASSIGN_OR_RETURN(source.address, ParseAddress(rest));
   return source;
 }
 

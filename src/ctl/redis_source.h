@@ -16,7 +16,7 @@ namespace kiwi::ctl {
 
 // redis[s]://[[user]:password@]host[:port]
 struct SourceAddress {
-  client::Address address;
+  Address address;
   client::ConnectOptions connect;
 };
 // Returns true if the URL asks for TLS.

@@ -21,7 +21,7 @@ struct ListedNode {
   shard::SlotSet slots;
 
   // A certificate usually names the host, and not its IP address.
-  client::Address AddressFor(bool tls) const {
+  Address AddressFor(bool tls) const {
     const std::string plain = endpoint.substr(0, endpoint.find_first_of("@,"));
     const size_t colon = std::min(plain.rfind(':'), plain.size());
     uint64_t port = 0;

@@ -36,7 +36,7 @@ Status SourcePause::FindPeers() {
   for (const client::Value& member : status["members"].items) {
     if (member["id"].text == status["node_id"].text) continue;
     SourceAddress peer = source_->address();
-    KIWI_ASSIGN_OR_RETURN(peer.address, client::ParseAddress(member["client_address"].text));
+    KIWI_ASSIGN_OR_RETURN(peer.address, ParseAddress(member["client_address"].text));
     auto server = std::make_unique<RedisSource>(std::move(peer));
     // A member that its cluster can reach takes writes, even if the import cannot reach it.
     if (member["connected"].text == "yes" || Runs(server.get())) {

@@ -4,7 +4,6 @@
 
 #include <algorithm>
 #include <future>
-#include <memory>
 #include <nlohmann/json.hpp>
 #include <vector>
 
@@ -23,11 +22,6 @@ std::string Pairs(const Value& map) {
   }
   return rows.empty() ? "" : Table(rows);
 }
-
-// -1: not known.
-std::string Known(const Value& number) { return number.text == "-1" ? "-" : number.text; }
-
-std::string OrDash(const Value& value) { return value.text.empty() ? "-" : value.text; }
 
 std::string Megabytes(const Value& bytes) {
   return std::to_string((bytes.number() + 500'000) / 1'000'000) + " MB";
@@ -77,6 +71,10 @@ std::string Table(const std::vector<TableRow>& rows) {
   return text;
 }
 
+std::string Cell(const Value& value) {
+  return value.text.empty() || value.text == "-1" ? "-" : value.text;
+}
+
 std::string DescribeSize(int64_t bytes) {
   const auto amount = static_cast<double>(bytes);
   if (amount < 1e6) return fmt::format("{:.0f} kB", amount / 1e3);
@@ -86,8 +84,7 @@ std::string DescribeSize(int64_t bytes) {
 
 std::string WriteFault(const Value& status) {
   const std::string node = "node " + status["node_id"].text;
-  if (status["part"].text == "removed") return node + " was removed from its cluster";
-  if (status["leader_id"].text == "0") {
+  if (status["state"].text == "serving" && status["leader_id"].text == "0") {
     return "no leader is known to " + node +
            ": writes wait until a majority of the members can elect one";
   }
@@ -97,9 +94,7 @@ std::string WriteFault(const Value& status) {
 
 Result<Value> AskNodeStatus(const Address& node, const ClusterClientOptions& options,
                             int64_t timeout_ms) {
-  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Client> client,
-                        Client::Connect(node, options.connect, timeout_ms));
-  KIWI_ASSIGN_OR_RETURN(Value status, client->Command({"RAFT.STATUS"}));
+  KIWI_ASSIGN_OR_RETURN(Value status, AskNode(node, options.connect, timeout_ms, {"RAFT.STATUS"}));
   if (status.error) return Status(StatusCode::kUnavailable, node.ToString() + ": " + status.text);
   return status;
 }
@@ -149,17 +144,18 @@ std::string JsonOfMap(const Value& map) {
 
 std::string DescribeGroup(const Value& status) {
   const std::string leader = status["leader_id"].text;
-  std::string text = "cluster " + status["cluster_id"].text + ", term " + status["term"].text +
-                     ", " + (leader == "0" ? "no leader" : "leader " + leader) + ", committed " +
+  std::string text = "cluster " + status["cluster_id"].text + ", generation " +
+                     status["generation"].text + ", term " + status["term"].text + ", " +
+                     (leader == "0" ? "no leader" : "leader " + leader) + ", committed " +
                      status["commit_index"].text + "; seen by node " + status["node_id"].text +
                      "\n";
   std::vector<TableRow> rows = {
       {"node", "role", "raft", "clients", "state", "match", "lag", "lag ms", "contact ms"}};
   for (const Value& member : status["members"].items) {
-    rows.push_back({member["id"].text, member["role"].text, OrDash(member["address"]),
-                    OrDash(member["client_address"]), OrDash(member["state"]),
-                    Known(member["match"]), Known(member["lag_entries"]), Known(member["lag_ms"]),
-                    Known(member["last_contact_ms"])});
+    rows.push_back({member["id"].text, member["role"].text, Cell(member["address"]),
+                    Cell(member["client_address"]), Cell(member["state"]), Cell(member["match"]),
+                    Cell(member["lag_entries"]), Cell(member["lag_ms"]),
+                    Cell(member["last_contact_ms"])});
   }
   text += Table(rows);
   for (const std::string& line : DescribeConditions(status)) text += line + "\n";

@@ -16,6 +16,8 @@ using TableRow = std::vector<std::string>;
 
 // Aligns the columns. The first row is the heading, and no other row is longer.
 std::string Table(const std::vector<TableRow>& rows);
+// Returns the text of a value, or a dash if it is empty or -1, which means unknown.
+std::string Cell(const Value& value);
 // Formats a number of bytes, such as "340 kB" or "12.5 GB".
 std::string DescribeSize(int64_t bytes);
 

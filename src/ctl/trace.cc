@@ -3,133 +3,116 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <cstdio>
 #include <utility>
+#include <vector>
 
 #include "base/log_json.h"
+#include "ctl/output.h"
+#include "ctl/status.h"
 
 namespace kiwi::ctl {
 namespace {
 
 constexpr int64_t kAnswerMs = 2000;
+constexpr char kTraceMissing[] = " does not answer, so its lines are missing";
 
-struct NodeAnswers {
-  Value status;  // RAFT.STATUS
-  Value trace;   // RAFT.TRACE
+struct NodeTrace {
+  std::string name;  // Its id, followed by its shard if there are shards.
+  Address address;
+  std::vector<Value> lines;  // The reply to RAFT.TRACE.
 };
 
-Result<NodeAnswers> Ask(const Address& node, const client::ConnectOptions& connect,
-                        int64_t timeout_ms, const std::string& id) {
-  KIWI_ASSIGN_OR_RETURN(const std::unique_ptr<Client> client,
-                        Client::Connect(node, connect, timeout_ms));
-  NodeAnswers answers;
-  KIWI_ASSIGN_OR_RETURN(answers.status, client->Command({"RAFT.STATUS"}));
-  KIWI_ASSIGN_OR_RETURN(answers.trace, client->Command({"RAFT.TRACE", id}));
-  for (const Value* answer : {&answers.status, &answers.trace}) {
-    if (answer->error)
-      return Status(StatusCode::kUnavailable, node.ToString() + ": " + answer->text);
-  }
-  return answers;
-}
-
-NodeTrace TraceOf(const Address& node, const NodeAnswers& answers) {
-  NodeTrace trace{.node = answers.status["node_id"].text, .address = node.ToString()};
-  for (const Value& line : answers.trace.items) {
-    trace.events.push_back({.unix_us = line["unix_us"].number(),
-                            .module = line["module"].text,
-                            .line = line["line"].text});
-  }
-  return trace;
-}
-
-bool ReceivedRequest(const NodeTrace& node) {
-  return std::any_of(node.events.begin(), node.events.end(), [](const TraceEvent& event) {
-    return event.line.starts_with("request received");
-  });
-}
-
-bool Contains(const std::vector<NodeTrace>& nodes, const std::string& id) {
-  return std::any_of(nodes.begin(), nodes.end(), [&id](const auto& n) { return n.node == id; });
-}
-
-// Appends `suffix` to the ids of nodes.
-Result<std::vector<NodeTrace>> CollectFromCluster(const ClusterClientOptions& options,
-                                                  const std::string& id,
-                                                  const std::string& suffix) {
+// Appends `suffix` to the ids of the nodes.
+Result<std::vector<NodeTrace>> CollectTraces(const ClusterClientOptions& options,
+                                             const std::string& id, const std::string& suffix) {
+  const int64_t timeout_ms = std::min(options.timeout_ms, kAnswerMs);
   std::vector<Address> addresses = options.nodes;
   std::vector<NodeTrace> nodes;
+  const auto is_missing = [&](const Value& node_id) {
+    return std::ranges::count(nodes, node_id.text + suffix, &NodeTrace::name) == 0;
+  };
   Value members;
   Status last;
   for (size_t i = 0; i < addresses.size(); ++i) {
-    const Result<NodeAnswers> answers =
-        Ask(addresses[i], options.connect, std::min(options.timeout_ms, kAnswerMs), id);
-    if (!answers.ok()) {
-      last = answers.status();
+    const Address node = addresses[i];
+    const Result<Value> status = AskNodeStatus(node, options, timeout_ms);
+    const Result<Value> trace =
+        status.ok() ? AskNode(node, options.connect, timeout_ms, {"RAFT.TRACE", id}) : status;
+    if (!trace.ok() || trace->error) {
+      last = trace.ok() ? Status(StatusCode::kUnavailable, node.ToString() + ": " + trace->text)
+                        : trace.status();
       continue;
     }
-    NodeTrace trace = TraceOf(addresses[i], *answers);
-    if (!Contains(nodes, trace.node)) nodes.push_back(std::move(trace));  // else: two addresses
-    members = answers->status["members"];
-    for (const Value& member : members.items) {
-      const Result<Address> address = ParseAddress(member["client_address"].text);
-      if (!address.ok()) continue;
-      if (std::find(addresses.begin(), addresses.end(), *address) == addresses.end()) {
-        addresses.push_back(*address);
-      }
-    }
+    // A node may have two addresses.
+    if (const Value& own = (*status)["node_id"]; is_missing(own))
+      nodes.push_back({own.text + suffix, node, trace->items});
+    members = (*status)["members"];
+    AddMemberAddresses(*status, &addresses);
   }
   if (nodes.empty()) return last;
   for (const Value& member : members.items) {
-    const std::string& node = member["id"].text;
-    if (Contains(nodes, node)) continue;
-    std::fprintf(stderr, "kiwi-ctl: node %s does not answer, so its lines are missing\n",
-                 (node + suffix).c_str());
+    if (is_missing(member["id"])) PrintNote("node " + member["id"].text + suffix + kTraceMissing);
   }
-  for (NodeTrace& node : nodes) node.node += suffix;
   return nodes;
 }
 
-}  // namespace
-
-Result<std::vector<NodeTrace>> CollectTrace(const ClusterClientOptions& options,
-                                            const Topology& topology, const std::string& id) {
-  if (!topology.sharded()) return CollectFromCluster(options, id, "");
+Result<std::vector<NodeTrace>> CollectTracesOfShards(const ClusterClientOptions& options,
+                                                     const Topology& topology,
+                                                     const std::string& id) {
   std::vector<NodeTrace> nodes;
   Status last;
   for (const Shard& shard : topology.shards) {
-    const auto found = CollectFromCluster(OptionsFor(shard, options), id, " of " + shard.Label());
+    const auto found = CollectTraces(OptionsFor(shard, options), id, " of " + shard.Label());
     if (found.ok()) {
       nodes.insert(nodes.end(), found->begin(), found->end());
     } else {
       last = found.status();
-      std::fprintf(stderr, "kiwi-ctl: %s does not answer, so its lines are missing\n",
-                   shard.Label().c_str());
+      PrintNote(shard.Label() + kTraceMissing);
     }
   }
   if (nodes.empty()) return last;
   return nodes;
 }
 
-std::string DrawTrace(const std::string& id, std::vector<NodeTrace> nodes) {
-  std::erase_if(nodes, [](const NodeTrace& node) { return node.events.empty(); });
-  // Clocks of two machines differ: who received the request is the first one, whatever they say.
-  std::sort(nodes.begin(), nodes.end(), [](const NodeTrace& a, const NodeTrace& b) {
-    return std::pair(!ReceivedRequest(a), a.events.front().unix_us) <
-           std::pair(!ReceivedRequest(b), b.events.front().unix_us);
+// Each line shows when it was written, and how long after the line before it.
+std::string DrawBranch(const NodeTrace& node, bool last) {
+  std::string text =
+      fmt::format("{} node {}, {}\n", last ? "└─" : "├─", node.name, node.address.ToString());
+  int64_t before_us = node.lines.front()["unix_us"].number();
+  for (const Value& line : node.lines) {
+    const int64_t unix_us = line["unix_us"].number();
+    const std::string time_of_day = UtcText(unix_us).substr(11, 15);
+    text += fmt::format("{}  {} {} {:>+10.3f} ms  {}\n", last ? " " : "│",
+                        &line == &node.lines.back() ? "└─" : "├─", time_of_day,
+                        static_cast<double>(unix_us - before_us) / 1000, line["line"].text);
+    before_us = unix_us;
+  }
+  return text;
+}
+
+}  // namespace
+
+Result<std::string> DescribeTrace(const ClusterClientOptions& options, const Topology& topology,
+                                  const std::string& id) {
+  KIWI_ASSIGN_OR_RETURN(std::vector<NodeTrace> nodes,
+                        topology.sharded() ? CollectTracesOfShards(options, topology, id)
+                                           : CollectTraces(options, id, ""));
+  std::erase_if(nodes, [](const NodeTrace& node) { return node.lines.empty(); });
+  if (nodes.empty()) {
+    return Status(StatusCode::kNotFound,
+                  "no node has lines about " + id +
+                      ": clients set an id with CLIENT TRACE, and nodes keep the last 8192 lines");
+  }
+  // The clocks of machines differ, so the node that received the request comes first, whatever they say.
+  std::ranges::sort(nodes, {}, [](const NodeTrace& node) {
+    const auto received = [](const Value& line) {
+      return line["line"].text.starts_with("request received");
+    };
+    return std::pair(std::ranges::none_of(node.lines, received),
+                     node.lines.front()["unix_us"].number());
   });
   std::string text = "trace " + id + "\n";
-  for (const NodeTrace& node : nodes) {
-    const bool last_node = &node == &nodes.back();
-    text += fmt::format("{} node {}, {}\n", last_node ? "└─" : "├─", node.node, node.address);
-    int64_t before_us = node.events.front().unix_us;
-    for (const TraceEvent& event : node.events) {
-      const std::string time = UtcText(event.unix_us).substr(11, 15);  // without the day
-      text += fmt::format("{}  {} {} {:>+10.3f} ms  {}\n", last_node ? " " : "│",
-                          &event == &node.events.back() ? "└─" : "├─", time,
-                          static_cast<double>(event.unix_us - before_us) / 1000, event.line);
-      before_us = event.unix_us;
-    }
-  }
+  for (const NodeTrace& node : nodes) text += DrawBranch(node, &node == &nodes.back());
   return text;
 }
 

@@ -4,6 +4,8 @@
 #include <sstream>
 #include <utility>
 
+#include "ctl/output.h"
+
 namespace kiwi::ctl {
 namespace {
 
@@ -161,7 +163,7 @@ Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   const bool logs_in_anew = name == login_ && KeepsAccess(name, rules);
   const bool is_first = handled_.insert_or_assign(name, rules).second;
   if (IsKept(name)) {
-    ImportReport::Say("Kiwi keeps its user " + name + " and its password");
+    PrintNote("Kiwi keeps its user " + name + " and its password");
     return {};
   }
   if (YieldsToKiwi(name, rules, is_first)) return {};
@@ -174,7 +176,7 @@ Status UserCopier::CopyUser(const std::string& name, const Rules& rules) {
   }
   KIWI_RETURN_IF_ERROR(SetUser(name, rules));
   if (name == kDefaultUser && !NeedsNoPassword(rules)) {
-    ImportReport::Say("Kiwi now demands the passwords of the source");
+    PrintNote("Kiwi now demands the passwords of the source");
     if (logs_in_anew) kiwi_->SetPassword(options_.default_password);
   }
   return {};

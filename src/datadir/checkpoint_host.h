@@ -5,8 +5,10 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <tuple>
 
 #include "base/status.h"
+#include "keyspace/checkpoint_file.h"
 #include "raft/core/types.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/snapshot.h"
@@ -17,8 +19,15 @@ namespace kiwi::datadir {
 struct CheckpointHost {
   raft::SnapshotMeta meta;  // the index is CheckpointMeta's own
   raft::EntryTime clock;    // the replicated clock at that index
+
+  static auto Fields(auto& h) {
+    return std::tie(h.meta.term, h.clock.now_ms, h.clock.unix_offset_ms, h.meta.membership);
+  }
 };
+
 std::string EncodeCheckpointHost(const CheckpointHost& host);
 Result<CheckpointHost> DecodeCheckpointHost(uint64_t applied_index, std::string_view bytes);
+// Returns the keyspace::Records in the file, encoded, or nothing.
+Result<std::string> ReadRecords(const keyspace::CheckpointFile& file);
 
 }  // namespace kiwi::datadir

@@ -5,13 +5,13 @@
 #include <algorithm>
 #include <vector>
 
-#include "base/coding.h"
 #include "base/function_ref.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "datadir/log_summary.h"
 #include "datadir/small_file.h"
 #include "datadir/state_store.h"
+#include "datadir/unclean_shutdown_marker.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
@@ -20,8 +20,6 @@ namespace {
 using Phase = DataLabel::Phase;
 
 constexpr SmallFileFormat kLabelFormat{.name = "data label", .magic = "KIWI-DATA"};
-constexpr uint8_t kRepairingBit = 0x80;  // It shares a byte with the phase.
-constexpr uint64_t kOwnerBits = ~uint64_t{0} << 32;
 
 Status Refuse(std::string why) { return {StatusCode::kConfig, std::move(why)}; }
 
@@ -47,10 +45,6 @@ Status RefuseUnlabelled(const DataPlace& place, bool has_states) {
 }
 
 Status CheckLabel(const DataPlace& place, const DataLabel& label) {
-  if (label.phase == Phase::kRestoring) {
-    return Refuse(
-        fmt::format("a restore into {} was cut short: repeat it with --restore-from", place.dir));
-  }
   if (label.log_engine != place.log_engine) {
     return Refuse(fmt::format(
         "the data in {} were written by the engine {}, and storage.backend is {}: set it to {}. To "
@@ -111,54 +105,11 @@ Status RefuseLostLog(const DataPlace& place, const DataLabel& label) {
     where += fmt::format(", and the log was last in {}",
                          label.log_path.empty() ? DefaultLogPath(place.dir) : label.log_path);
   }
-  return Refuse(fmt::format(
-      "{}. Mount that folder, or correct raft.log-dir. If the log is lost, so are the writes since "
-      "the last checkpoint: to continue without them, start once with --accept-lost-log {:016x}",
-      where, label.incarnation));
+  return {StatusCode::kNotFound,
+          where + ". Unless it is lost, mount that folder or correct raft.log-dir, and restart"};
 }
 
 }  // namespace
-
-uint64_t OwnerOf(uint64_t incarnation) { return incarnation & kOwnerBits; }
-
-std::string EncodeDataLabel(const DataLabel& label) {
-  std::string body;
-  body.push_back(
-      static_cast<char>(static_cast<uint8_t>(label.phase) | (label.repairing ? kRepairingBit : 0)));
-  PutFixed(&body, label.incarnation);
-  PutVarint(&body, label.node_id);
-  PutLengthPrefixed(&body, label.log_engine);
-  PutLengthPrefixed(&body, label.log_path);
-  if (label.keys != DataLabel().keys) {
-    for (const storage::KeyId key : label.keys) PutFixed(&body, key);
-  }
-  return kLabelFormat.Wrap(body);
-}
-
-Result<DataLabel> DecodeDataLabel(std::string_view bytes) {
-  KIWI_ASSIGN_OR_RETURN(std::string_view body, kLabelFormat.Unwrap(bytes));
-  DataLabel label;
-  uint8_t phase = 0;
-  std::string_view log_engine;
-  std::string_view log_path;
-  if (!GetFixed(&body, &phase) || !GetFixed(&body, &label.incarnation) ||
-      !GetVarint(&body, &label.node_id) || !GetLengthPrefixed(&body, &log_engine) ||
-      !GetLengthPrefixed(&body, &log_path) || body.size() % sizeof(storage::KeyId) != 0) {
-    return kLabelFormat.Damaged();
-  }
-  if (!body.empty()) label.keys.clear();
-  for (storage::KeyId key = 0; GetFixed(&body, &key);) label.keys.push_back(key);
-  label.repairing = (phase & kRepairingBit) != 0;
-  phase &= static_cast<uint8_t>(~kRepairingBit);
-  if (phase < static_cast<uint8_t>(Phase::kRestoring) ||
-      phase > static_cast<uint8_t>(Phase::kQuarantining)) {
-    return kLabelFormat.Damaged();
-  }
-  label.phase = static_cast<Phase>(phase);
-  label.log_engine = log_engine;
-  label.log_path = log_path;
-  return label;
-}
 
 Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& dir) {
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(dir));
@@ -166,22 +117,15 @@ Result<std::unique_ptr<storage::DirectoryLock>> LockDataDir(const std::string& d
 }
 
 Result<std::optional<DataLabel>> ReadDataLabel(const std::string& dir) {
-  const std::string path = dir + "/" + kDataLabelFileName;
-  KIWI_ASSIGN_OR_RETURN(const std::optional<std::string> bytes, ReadMirrored(path));
-  if (!bytes) return std::optional<DataLabel>();
-  Result<DataLabel> label = DecodeDataLabel(*bytes);
-  if (!label.ok()) return label.status().WithContext(path);
-  return std::optional<DataLabel>(*std::move(label));
+  return kLabelFormat.Read<DataLabel>(dir + "/" + kDataLabelFileName, &ReadMirrored);
 }
 
 Status WriteDataLabel(const std::string& dir, const DataLabel& label) {
-  return WriteMirrored(dir + "/" + kDataLabelFileName, EncodeDataLabel(label));
+  return WriteMirrored(dir + "/" + kDataLabelFileName, kLabelFormat.Pack(label));
 }
 
-DataLabel NewDataLabel(const DataPlace& place, Phase phase) {
-  const bool first = phase == Phase::kBeginning && place.incarnation != 0;
-  return {.phase = phase,
-          .incarnation = first ? place.incarnation : EntropySeed() | 1,
+DataLabel NewDataLabel(const DataPlace& place) {
+  return {.incarnation = place.incarnation != 0 ? place.incarnation : EntropySeed() | 1,
           .node_id = place.node_id,
           .log_engine = place.log_engine,
           .log_path = LabelledLogPath(place),
@@ -192,27 +136,15 @@ Result<DataLabel> ClaimData(const DataPlace& place) {
   KIWI_ASSIGN_OR_RETURN(std::optional<DataLabel> label, ReadDataLabel(place.dir));
   if (label) {
     KIWI_RETURN_IF_ERROR(CheckLabel(place, *label));
-    const bool new_key = AddKey(place.keys->current(), &*label);
-    if (label->phase != Phase::kComplete || HoldsLog(place)) {
-      if (new_key) {
-        KIWI_RETURN_IF_ERROR(WriteDataLabel(place.dir, *label).WithContext(kNewKeyAdvice));
-      }
-      return *std::move(label);
-    }
-    if (place.accepted_loss != label->incarnation) return RefuseLostLog(place, *label);
-    KIWI_LOG(kWarn,
-             "continuing from the last checkpoint: the operator has accepted the loss of the log");
-    DataLabel lost = *std::move(label);
-    label = NewDataLabel(place, Phase::kLogLost);
-    label->incarnation = OwnerOf(lost.incarnation) | (label->incarnation & ~kOwnerBits);
-    label->keys = std::move(lost.keys);
-  } else {
-    const bool has_states = !ListStateDirs(place.dir).empty();
-    if (has_states || HoldsFiles(place.log_path)) return RefuseUnlabelled(place, has_states);
-    label = NewDataLabel(place, Phase::kBeginning);
-    if (place.log_engine == "memory") return *std::move(label);
+    if (label->phase == Phase::kComplete && !HoldsLog(place)) return RefuseLostLog(place, *label);
+    if (AddKey(place.keys->current(), &*label))
+      KIWI_RETURN_IF_ERROR(WriteDataLabel(place.dir, *label).WithContext(kNewKeyAdvice));
+    return *std::move(label);
   }
-  KIWI_RETURN_IF_ERROR(WriteDataLabel(place.dir, *label));
+  const bool has_states = !ListStateDirs(place.dir).empty();
+  if (has_states || HoldsFiles(place.log_path)) return RefuseUnlabelled(place, has_states);
+  label = NewDataLabel(place);
+  if (place.log_engine != "memory") KIWI_RETURN_IF_ERROR(WriteDataLabel(place.dir, *label));
   return *std::move(label);
 }
 
@@ -267,14 +199,11 @@ Status RemoveData(const std::string& dir, const std::string& log_path) {
   for (const std::string& name : ListStateDirs(dir)) {
     KIWI_RETURN_IF_ERROR(RemoveStateDir(dir, name));
   }
-  // The folder itself stays: it may be a mount point.
-  if (storage::Exists(log_path)) {
-    KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, storage::ListDirectory(log_path));
-    for (const std::string& name : names) {
-      KIWI_RETURN_IF_ERROR(storage::RemoveAll(log_path + "/" + name));
-    }
+  // The folder may be a mount point, whose lost+found only root can remove.
+  for (const std::string& name : storage::NamesIn(log_path)) {
+    if (name != "lost+found") KIWI_RETURN_IF_ERROR(storage::RemoveAll(log_path + "/" + name));
   }
-  for (const char* name : {kVoidedRecordFileName, kLogSummaryFileName}) {
+  for (const char* name : {kVoidedRecordFileName, kLogSummaryFileName, kShutdownMarkerFileName}) {
     KIWI_RETURN_IF_ERROR(storage::RemoveAll(dir + "/" + name));
   }
   return RemoveMirrored(dir + "/" + kDataLabelFileName);

@@ -10,11 +10,10 @@
 //   none                   not empty    none     refuse: this log belongs to another data directory
 //   none                   any          there    refuse: an incomplete copy
 //   other engine or node   any          any      refuse
-//   restoring              any          any      refuse: a restore was interrupted; repeat it
 //   needs a missing key    any          any      refuse
-//   beginning, log lost    any          any      continue to create what is missing
+//   beginning              any          any      continue to create what is missing
 //   quarantining           any          any      continue to move the damaged data aside
-//   complete               empty        any      refuse; log lost, if the operator accepts the loss
+//   complete               empty        any      the log is lost
 //   complete               not empty    any      open
 //
 // Then the log is opened. It must have the label's incarnation, and its state must exist (Engine).
@@ -24,7 +23,7 @@
 #include <memory>
 #include <optional>
 #include <string>
-#include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/status.h"
@@ -39,14 +38,14 @@ inline constexpr char kVoidedRecordFileName[] = "voided-record";
 
 struct DataLabel {
   enum class Phase : uint8_t {
-    kRestoring = 1,  // a backup is being restored
-    kBeginning = 2,  // log and state are being created; nothing was acknowledged yet
-    kLogLost = 3,    // a new log is being created after the last checkpoint
-    kComplete = 4,
-    kQuarantining = 5,  // damaged data are being moved aside (repair.h)
+    kBeginning = 1,  // log and state are being created; nothing was acknowledged yet
+    kComplete = 2,
+    kQuarantining = 3,  // the data are being moved aside (repair.h)
   };
   Phase phase = Phase::kBeginning;
-  uint64_t incarnation = 0;  // of the log: raft::InitialState::incarnation
+  // The disk id. It is also the owner of the encrypted files, and encrypted entries authenticate it, so a forged label
+  // cannot pair a log with the files of another directory.
+  uint64_t incarnation = 0;
   raft::NodeId node_id = raft::kNoNode;
   std::string log_engine;
   std::string log_path;  // absolute; empty: log under the data directory
@@ -54,16 +53,14 @@ struct DataLabel {
   bool repairing = false;
   // The log, the checkpoint and the log summary may need these master keys. A key is listed before its first use.
   std::vector<storage::KeyId> keys = {storage::kNoKey};
+
+  bool Valid() const { return phase >= Phase::kBeginning && phase <= Phase::kQuarantining; }
+  static auto Fields(auto& l) {
+    return std::tie(l.phase, l.incarnation, l.node_id, l.log_engine, l.log_path, l.repairing,
+                    l.keys);
+  }
   bool operator==(const DataLabel&) const = default;
 };
-
-// Returns the owner of the encrypted files that belong to the log of this incarnation. It is the incarnation's upper
-// half, which the successor of a lost log inherits along with the checkpoint. Encrypted entries authenticate their
-// incarnation, so a forged label cannot pair a log with the files of another directory.
-uint64_t OwnerOf(uint64_t incarnation);
-
-std::string EncodeDataLabel(const DataLabel& label);
-Result<DataLabel> DecodeDataLabel(std::string_view bytes);
 
 // Location of a node's data according to the configuration.
 struct DataPlace {
@@ -71,8 +68,7 @@ struct DataPlace {
   std::string log_path;
   std::string log_engine;
   raft::NodeId node_id = raft::kNoNode;
-  uint64_t incarnation = 0;    // for the first log; 0: a random one
-  uint64_t accepted_loss = 0;  // incarnation of a log whose loss the operator accepts; 0: none
+  uint64_t incarnation = 0;  // for the first log; 0: a random one
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
 };
 
@@ -85,11 +81,12 @@ Result<std::optional<DataLabel>> ReadDataLabel(const std::string& dir);
 // Durable at return. After a crash, either the old or the new label exists.
 Status WriteDataLabel(const std::string& dir, const DataLabel& label);
 // Returns a label for new data at this place.
-DataLabel NewDataLabel(const DataPlace& place, DataLabel::Phase phase);
+DataLabel NewDataLabel(const DataPlace& place);
 
 // Decides by the table above, labels new data, and adds the current key to the label. The caller
 // must hold the directory's lock.
 // kConfig says what is wrong and what to do. kCorruption: the label or the default log folder is lost.
+// kNotFound: a log folder that may only be unmounted is empty.
 // For the engine `memory`, the label is not written.
 Result<DataLabel> ClaimData(const DataPlace& place);
 // Returns kConfig if the place lacks a key that the data need.

@@ -19,6 +19,9 @@ namespace kiwi::datadir {
 // into it.
 uint64_t ReserveBytes(const std::string& folder, uint64_t write_buffer_bytes);
 
+// Returns kNoSpace unless the disk of `folder` has room for a new log, which takes half a reserve.
+Status CheckRoom(const std::string& folder);
+
 // The class is thread-safe. All functions may wait for the disk.
 class DiskReserve {
  public:

@@ -1,68 +1,61 @@
 #include "datadir/identity.h"
 
-#include "base/coding.h"
-#include "base/log.h"
-#include "datadir/data_label.h"
+#include "datadir/repair.h"
 #include "datadir/small_file.h"
+#include "datadir/state_store.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
 namespace {
 
 constexpr SmallFileFormat kIdentityFormat{.name = "identity", .magic = "KIWI-ID"};
-constexpr uint8_t kWipe = 1;
 
 }  // namespace
 
-std::string EncodeIdentity(const Identity& identity) {
-  std::string body;
-  PutFixed<uint8_t>(&body, identity.wipe ? kWipe : 0);
-  PutVarint(&body, identity.node_id);
-  raft::EncodeMembership(identity.membership, &body);
-  return kIdentityFormat.Wrap(body);
+Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
+                     const identity::Ticket& ticket) {
+  const raft::NodeId id = identity::FindSeat(ticket, node)->node;
+  return {.disk = ticket.membership.Find(id)->incarnation,
+          .ticket = ticket,
+          .node_id = id,
+          .configured_id = configured_id,
+          .pending = true};
 }
 
-Result<Identity> DecodeIdentity(std::string_view bytes) {
-  KIWI_ASSIGN_OR_RETURN(std::string_view body, kIdentityFormat.Unwrap(bytes));
-  Identity identity;
-  uint8_t flags = 0;
-  if (!GetFixed(&body, &flags) || !GetVarint(&body, &identity.node_id) ||
-      identity.node_id == raft::kNoNode) {
-    return kIdentityFormat.Damaged();
-  }
-  identity.wipe = (flags & kWipe) != 0;
-  KIWI_ASSIGN_OR_RETURN(identity.membership, raft::DecodeMembership(&body));
-  if (!body.empty()) return kIdentityFormat.Damaged();
-  return identity;
-}
-
-Result<std::optional<Identity>> ReadIdentity(const std::string& dir) {
-  const std::string path = dir + "/" + kIdentityFileName;
-  const Result<std::optional<std::string>> bytes = ReadMirrored(path);
-  if (bytes.status().code() == StatusCode::kCorruption) {
-    return Status(StatusCode::kCorruption,
-                  std::string(bytes.status().message()) +
-                      "; without this file the node does not know its id: remove the node from its "
-                      "cluster, empty its data directory and let it join again");
-  }
-  KIWI_RETURN_IF_ERROR(bytes.status());
-  if (!*bytes) return std::optional<Identity>();
-  Result<Identity> identity = DecodeIdentity(**bytes);
-  if (!identity.ok()) return identity.status().WithContext(path);
-  return std::optional<Identity>(*std::move(identity));
+Result<Identity> ReadIdentity(const std::string& dir) {
+  KIWI_ASSIGN_OR_RETURN(
+      const std::optional<Identity> stored,
+      kIdentityFormat.Read<Identity>(dir + "/" + kIdentityFileName, &ReadMirrored));
+  return stored.value_or(Identity());
 }
 
 Status WriteIdentity(const std::string& dir, const Identity& identity) {
-  return WriteMirrored(dir + "/" + kIdentityFileName, EncodeIdentity(identity));
+  return WriteMirrored(dir + "/" + kIdentityFileName, kIdentityFormat.Pack(identity));
 }
 
-Status WipeIfMarked(const std::string& dir, const std::string& log_path) {
-  KIWI_ASSIGN_OR_RETURN(std::optional<Identity> identity, ReadIdentity(dir));
-  if (!identity || !identity->wipe) return {};
-  KIWI_LOG(kInfo, "joined a cluster, starting with an empty log and state node={} cluster={}",
-           identity->node_id, identity->membership.cluster_id);
-  KIWI_RETURN_IF_ERROR(RemoveData(dir, log_path));
-  identity->wipe = false;
-  return WriteIdentity(dir, *identity);
+bool IsBlank(const DataPlace& place) {
+  const std::string label = place.dir + "/" + kDataLabelFileName;
+  return !storage::Exists(label) && !storage::Exists(label + kMirrorSuffix) &&
+         ListStateDirs(place.dir).empty() && !HoldsFiles(place.log_path);
+}
+
+Status ClearForTicket(const DataPlace& place, const Identity& identity) {
+  const Result<std::optional<DataLabel>> read = ReadDataLabel(place.dir);
+  // The label is written first and removed last. A log without one is another node's, which ClaimData refuses.
+  if (read.ok() && !*read && ListStateDirs(place.dir).empty()) return {};
+  if (!read.ok() && read.status().code() != StatusCode::kCorruption) return read.status();
+  DataLabel label = NewDataLabel(place);
+  label.incarnation = 0;
+  if (read.ok() && *read) label = **read;
+  // The files in a folder that was named by mistake may be anybody's.
+  if (HoldsFiles(place.log_path)) KIWI_RETURN_IF_ERROR(CheckLogPath(place, label));
+  // Under the new id, the disk has only what an interrupted start has left.
+  if (label.incarnation != identity.disk) {
+    if (label.phase != DataLabel::Phase::kQuarantining)
+      KIWI_RETURN_IF_ERROR(BeginQuarantine(place, "the disk has taken a new ticket", &label));
+    KIWI_RETURN_IF_ERROR(MoveToQuarantine(place));
+  }
+  return RemoveData(place.dir, place.log_path);
 }
 
 }  // namespace kiwi::datadir

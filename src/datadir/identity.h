@@ -1,36 +1,52 @@
-// Identity of a node in the cluster that it has joined (RAFT.CLUSTER JOIN): a small file in the
-// data directory (docs/formats.md, "Identity"). A node that created its cluster has none, because
-// its configuration contains the identity.
+// The identity file: the ticket that a disk has taken, and whether it is barred (docs/formats.md, "Identity").
+// The caller must hold the directory's lock to change anything.
 #pragma once
 
+#include <cstdint>
 #include <optional>
 #include <string>
+#include <tuple>
 
 #include "base/status.h"
-#include "raft/core/message.h"
+#include "datadir/data_label.h"
+#include "identity/view.h"
 
 namespace kiwi::datadir {
 
+inline constexpr char kIdentityFileName[] = "identity";
+
 struct Identity {
+  uint64_t disk = 0;
+  std::optional<identity::Ticket> ticket;  // A blank disk has none.
   raft::NodeId node_id = raft::kNoNode;
-  // True: the log and the states are outdated, and the next start removes them.
-  bool wipe = false;
-  raft::Membership membership;  // at the time of joining
+  raft::NodeId configured_id = raft::kNoNode;  // raft.node-id when the ticket was taken.
+  bool pending = false;                        // A start has yet to carry out the ticket.
+  std::optional<raft::LogIndex> first_commit;  // The generation began with this commit index here.
+  uint64_t barred_by = 0;
+
+  bool donates() const { return ticket && ticket->donor == node_id; }
+  bool keeps_log() const { return donates() && ticket->staged.empty(); }
+  bool Valid() const { return ticket || !pending; }
+  static auto Fields(auto& i) {
+    return std::tie(i.disk, i.ticket, i.node_id, i.configured_id, i.pending, i.first_commit,
+                    i.barred_by);
+  }
   bool operator==(const Identity&) const = default;
 };
 
-inline constexpr char kIdentityFileName[] = "identity";
+// Returns the identity with which the node restarts. The ticket must have a seat for it.
+Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
+                     const identity::Ticket& ticket);
 
-std::string EncodeIdentity(const Identity& identity);
-Result<Identity> DecodeIdentity(std::string_view bytes);
-
-// Returns nothing if there is no such file. kCorruption names the file.
-Result<std::optional<Identity>> ReadIdentity(const std::string& dir);
+// Returns an empty identity if there is no file. kCorruption names the file.
+Result<Identity> ReadIdentity(const std::string& dir);
 // Durable at return. After a crash, either the old or the new file exists.
 Status WriteIdentity(const std::string& dir, const Identity& identity);
-// If the identity is marked with `wipe`, removes everything in log_path and all states in dir, then
-// clears the mark. The caller must hold the directory's lock. Can be repeated after an
-// interruption.
-Status WipeIfMarked(const std::string& dir, const std::string& log_path);
+
+// Returns true if the place has neither a label, nor a state, nor a log.
+bool IsBlank(const DataPlace& place);
+// Makes the place blank for a pending ticket. Data of an earlier disk id go into the quarantine. It can be repeated after
+// an interruption.
+Status ClearForTicket(const DataPlace& place, const Identity& identity);
 
 }  // namespace kiwi::datadir

@@ -1,9 +1,6 @@
 #include "datadir/log_summary.h"
 
-#include "base/coding.h"
-#include "datadir/data_label.h"
 #include "datadir/small_file.h"
-#include "raft/core/codec.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
@@ -11,41 +8,22 @@ namespace {
 
 constexpr SmallFileFormat kSummaryFormat{.name = "log summary", .magic = "KIWI-SUM"};
 
-Result<LogSummary> ReadAnySummary(const std::string& dir) {
-  KIWI_ASSIGN_OR_RETURN(const std::optional<std::string> bytes,
-                        ReadSmallFile(dir + "/" + kLogSummaryFileName));
-  LogSummary summary;
-  if (!bytes) return summary;
-  KIWI_ASSIGN_OR_RETURN(std::string_view body, kSummaryFormat.Unwrap(*bytes));
-  if (!GetFixed(&body, &summary.incarnation) || !GetVarint(&body, &summary.durable)) {
-    return kSummaryFormat.Damaged();
-  }
-  KIWI_ASSIGN_OR_RETURN(summary.membership, raft::DecodeMembership(&body));
-  summary.users = body;
-  return summary;
-}
-
 }  // namespace
 
 storage::Binding LogSummary::users_binding() const {
-  return {storage::FileRole::kUsers, OwnerOf(incarnation)};
+  return {storage::FileRole::kUsers, incarnation};
 }
 
 Result<LogSummary> ReadLogSummary(const std::string& dir, uint64_t incarnation) {
-  Result<LogSummary> summary = ReadAnySummary(dir);
-  const bool useless = summary.ok() ? summary->incarnation != incarnation
-                                    : summary.status().code() == StatusCode::kCorruption;
-  if (useless) return LogSummary{.incarnation = incarnation};
-  return summary;
+  const auto read = kSummaryFormat.Read<LogSummary>(dir + "/" + kLogSummaryFileName);
+  if (!read.ok() && read.status().code() != StatusCode::kCorruption) return read.status();
+  const std::optional<LogSummary> summary = read.ok() ? *read : std::nullopt;
+  if (summary && summary->incarnation == incarnation) return *summary;
+  return LogSummary{.incarnation = incarnation};
 }
 
 Status WriteLogSummary(const std::string& dir, const LogSummary& summary) {
-  std::string body;
-  PutFixed(&body, summary.incarnation);
-  PutVarint(&body, summary.durable);
-  raft::EncodeMembership(summary.membership, &body);
-  body += summary.users;
-  return storage::ReplaceFile(dir + "/" + kLogSummaryFileName, kSummaryFormat.Wrap(body));
+  return storage::ReplaceFile(dir + "/" + kLogSummaryFileName, kSummaryFormat.Pack(summary));
 }
 
 Status CheckLogEnd(const LogSummary& summary, const std::string& log_path, raft::LogIndex last) {
@@ -57,7 +35,7 @@ Status CheckLogEnd(const LogSummary& summary, const std::string& log_path, raft:
 
 const raft::Membership& NewerMembership(const raft::Membership& stored,
                                         const raft::Membership& remembered) {
-  const bool older = stored.cluster_id == remembered.cluster_id && stored.index < remembered.index;
+  const bool older = stored.generation == remembered.generation && stored.index < remembered.index;
   return older ? remembered : stored;
 }
 

@@ -5,6 +5,7 @@
 
 #include <cstdint>
 #include <string>
+#include <tuple>
 
 #include "base/status.h"
 #include "raft/core/types.h"
@@ -21,8 +22,12 @@ struct LogSummary {
   // These are the encoded records of the ACL users, or nothing. They guard a node that has lost its data.
   // They are stored as storage::SealText returns them.
   std::string users;
+  raft::LogIndex users_index = 0;  // Unlike `durable`, it survives a repair.
 
   storage::Binding users_binding() const;
+  static auto Fields(auto& s) {
+    return std::tie(s.incarnation, s.durable, s.users_index, s.membership, s.users);
+  }
   bool operator==(const LogSummary&) const = default;
 };
 

@@ -25,8 +25,8 @@ std::vector<std::string> DataFilesIn(const std::string& folder) {
   return names;
 }
 
-// Returns the numbers of the generations, ascending.
-std::vector<uint64_t> Generations(const std::string& dir) {
+// Returns the numbers of the folders in the quarantine, ascending.
+std::vector<uint64_t> QuarantineNumbers(const std::string& dir) {
   std::vector<uint64_t> numbers;
   for (const std::string& name : storage::NamesIn(dir + "/" + kQuarantineDir)) {
     uint64_t number = 0;
@@ -37,25 +37,25 @@ std::vector<uint64_t> Generations(const std::string& dir) {
   return numbers;
 }
 
-std::string GenerationPath(const std::string& dir, uint64_t number) {
+std::string QuarantinePath(const std::string& dir, uint64_t number) {
   return fmt::format("{}/{}/{}", dir, kQuarantineDir, number);
 }
 
-// Removes the earlier generations and creates the next. During a repair the oldest one stays, because
-// it holds what the node had acknowledged before.
-Status NewGeneration(const std::string& dir, bool keep_oldest, std::string_view reason) {
-  const std::vector<uint64_t> numbers = Generations(dir);
+// Removes the earlier folders and creates the next. While the node's data are incomplete, the oldest one
+// stays, because it holds what the node had acknowledged before.
+Status CreateQuarantine(const std::string& dir, bool keep_oldest, std::string_view reason) {
+  const std::vector<uint64_t> numbers = QuarantineNumbers(dir);
   for (size_t i = keep_oldest ? 1 : 0; i < numbers.size(); ++i) {
-    KIWI_RETURN_IF_ERROR(storage::RemoveAll(GenerationPath(dir, numbers[i])));
+    KIWI_RETURN_IF_ERROR(storage::RemoveAll(QuarantinePath(dir, numbers[i])));
   }
-  const std::string next = GenerationPath(dir, numbers.empty() ? 1 : numbers.back() + 1);
+  const std::string next = QuarantinePath(dir, numbers.empty() ? 1 : numbers.back() + 1);
   KIWI_RETURN_IF_ERROR(storage::CreateDirectories(next).WithContext(kCannotMoveAside));
   return storage::ReplaceFile(next + "/reason", std::string(reason) + "\n");
 }
 
-std::string NewestGeneration(const std::string& dir) {
-  const std::vector<uint64_t> numbers = Generations(dir);
-  return GenerationPath(dir, numbers.empty() ? 1 : numbers.back());
+std::string NewestQuarantine(const std::string& dir) {
+  const std::vector<uint64_t> numbers = QuarantineNumbers(dir);
+  return QuarantinePath(dir, numbers.empty() ? 1 : numbers.back());
 }
 
 Status MoveAside(const std::string& from, const std::vector<std::string>& names,
@@ -66,11 +66,6 @@ Status MoveAside(const std::string& from, const std::vector<std::string>& names,
     if (status.ok()) status = storage::Move(from + "/" + name, to + "/" + name);
   }
   return status.WithContext(kCannotMoveAside);
-}
-
-Status MoveLogAside(const DataPlace& place) {
-  return MoveAside(place.log_path, DataFilesIn(place.log_path),
-                   NewestGeneration(place.dir) + "/log");
 }
 
 Status ReadThrough(const storage::Files& files, const std::string& name) {
@@ -93,67 +88,64 @@ bool OthersMayLead(const raft::Membership& membership, raft::NodeId self) {
          std::ranges::any_of(membership.voters_outgoing, other);
 }
 
-Status RefuseDamage(const Damage& damage, const DataLabel& label) {
-  const std::string advice =
-      damage.in_log
-          ? fmt::format(
-                "The writes since the last checkpoint may be lost. Restore a backup, or continue "
-                "from that checkpoint: start once with --accept-lost-log {:016x}",
-                label.incarnation)
-          : "The log cannot be used without this checkpoint, so all data are affected. Move the "
-            "data "
-            "directory away, and then restore a backup with --restore-from, or start empty";
-  return {StatusCode::kCorruption, fmt::format("{}. No other node can repair this damage. {}",
-                                               damage.error.message(), advice)};
-}
-
 }  // namespace
 
-Status HandleDamage(const DataPlace& place, const Damage& damage) {
-  KIWI_ASSIGN_OR_RETURN(std::optional<DataLabel> label, ReadDataLabel(place.dir));
-  if (!label || (label->phase != DataLabel::Phase::kComplete && !label->repairing)) {
-    return damage.error;
-  }
+Result<bool> BeginRepair(const DataPlace& place, const Damage& damage) {
+  Result<std::optional<DataLabel>> read = ReadDataLabel(place.dir);
+  if (!read.ok() || !*read) return false;
+  DataLabel& label = **read;
+  if (label.phase != DataLabel::Phase::kComplete && !label.repairing) return false;
   // The files in a folder that was named by mistake may be anybody's.
-  KIWI_RETURN_IF_ERROR(CheckLogPath(place, *label).WithContext(damage.error.message()));
-  if (damage.in_log && place.accepted_loss == label->incarnation) {
-    KIWI_RETURN_IF_ERROR(NewGeneration(place.dir, label->repairing, damage.error.message()));
-    return MoveLogAside(place);
-  }
-  if (!OthersMayLead(damage.membership, place.node_id)) return RefuseDamage(damage, *label);
+  KIWI_RETURN_IF_ERROR(CheckLogPath(place, label).WithContext(damage.error.message()));
+  if (!OthersMayLead(damage.membership, place.node_id)) return false;
   KIWI_LOG(kError,
            "found damage, moving the log and the checkpoint aside to repair this node from its "
            "peers to={}/{} error=\"{}\"",
            place.dir, kQuarantineDir, damage.error.message());
-  return BeginRepair(place, damage.membership, damage.error.message(), &*label);
+  KIWI_RETURN_IF_ERROR(BeginQuarantine(place, damage.error.message(), &label));
+  KIWI_ASSIGN_OR_RETURN(LogSummary summary, ReadLogSummary(place.dir, label.incarnation));
+  summary.durable = 0;
+  summary.membership = damage.membership;
+  KIWI_RETURN_IF_ERROR(WriteLogSummary(place.dir, summary));
+  return true;
 }
 
 raft::Membership WithoutRoles(const raft::Membership& membership) {
-  raft::Membership known;
-  known.cluster_id = membership.cluster_id;
-  known.last_id = membership.last_id;
-  known.members = membership.members;
-  return known;
+  return {.cluster_id = membership.cluster_id,
+          .shard = membership.shard,
+          .generation = membership.generation,
+          .last_id = membership.last_id,
+          .members = membership.members};
 }
 
-Status BeginRepair(const DataPlace& place, const raft::Membership& membership,
-                   std::string_view reason, DataLabel* label) {
-  KIWI_RETURN_IF_ERROR(NewGeneration(place.dir, /*keep_oldest=*/label->repairing, reason));
+Status BeginQuarantine(const DataPlace& place, std::string_view reason, DataLabel* label) {
+  const bool incomplete = label->repairing || label->phase != DataLabel::Phase::kComplete;
+  KIWI_RETURN_IF_ERROR(CreateQuarantine(place.dir, /*keep_oldest=*/incomplete, reason));
+  // With a label, the folder is a data directory that kiwi-ctl can check and salvage.
+  DataLabel kept = *label;
+  kept.log_path.clear();
+  KIWI_RETURN_IF_ERROR(WriteDataLabel(NewestQuarantine(place.dir), kept));
   label->phase = DataLabel::Phase::kQuarantining;
   label->repairing = true;
-  KIWI_RETURN_IF_ERROR(WriteDataLabel(place.dir, *label));
-  KIWI_ASSIGN_OR_RETURN(LogSummary summary, ReadLogSummary(place.dir, label->incarnation));
-  summary.durable = 0;
-  summary.membership = membership;
-  return WriteLogSummary(place.dir, summary);
+  return WriteDataLabel(place.dir, *label);
+}
+
+Status MoveToQuarantine(const DataPlace& place) {
+  const std::string to = NewestQuarantine(place.dir);
+  KIWI_RETURN_IF_ERROR(MoveAside(place.log_path, DataFilesIn(place.log_path), to + "/log"));
+  return MoveAside(place.dir, ListStateDirs(place.dir), to);
 }
 
 Status FinishQuarantine(const DataPlace& place, DataLabel* label) {
   if (label->phase != DataLabel::Phase::kQuarantining) return {};
-  KIWI_RETURN_IF_ERROR(MoveLogAside(place));
-  KIWI_RETURN_IF_ERROR(MoveAside(place.dir, ListStateDirs(place.dir), NewestGeneration(place.dir)));
+  KIWI_RETURN_IF_ERROR(MoveToQuarantine(place));
   label->phase = DataLabel::Phase::kBeginning;
   return WriteDataLabel(place.dir, *label);
+}
+
+std::string OldestQuarantine(const std::string& dir) {
+  const std::vector<uint64_t> numbers = QuarantineNumbers(dir);
+  return QuarantinePath(dir, numbers.empty() ? 1 : numbers.front());
 }
 
 Status FindUnreadableFile(const std::string& folder) {

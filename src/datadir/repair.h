@@ -1,5 +1,5 @@
 // Moves damaged data aside, so that a node can start without them (docs/decisions/049). The files go
-// to quarantine/<number>/ in the data directory, which keeps at most two generations.
+// to quarantine/<number>/ in the data directory, which keeps at most two such folders.
 //
 // The label records each step of a member's repair, so a crash at any moment does no harm:
 //
@@ -28,20 +28,22 @@ struct Damage {
   raft::Membership membership;  // This is the newest one that is known.
 };
 
-// Decides what a start does about damage. Returns ok if the files have been set aside, and the data
-// can be opened again: a member gives up everything, and an operator may have accepted the loss of the
-// log. Otherwise it changes nothing, and the error says what is lost and what to do.
-Status HandleDamage(const DataPlace& place, const Damage& damage);
+// Returns true if a member has given up its data, which can then be opened again. Returns false, and changes nothing,
+// if no peer can repair the damage.
+Result<bool> BeginRepair(const DataPlace& place, const Damage& damage);
 
 // Returns the members without their roles. A node with this membership waits for a snapshot.
 raft::Membership WithoutRoles(const raft::Membership& membership);
 
-// Makes the next FinishQuarantine move the log and all states aside. `membership` names the peers that
-// will repair the node. `reason` is kept beside the files.
-Status BeginRepair(const DataPlace& place, const raft::Membership& membership,
-                   std::string_view reason, DataLabel* label);
+// Creates the next folder of the quarantine, and stores the label's phase. `reason` is kept beside the files.
+Status BeginQuarantine(const DataPlace& place, std::string_view reason, DataLabel* label);
+// Moves the log and all states into that folder. Nobody may use them.
+Status MoveToQuarantine(const DataPlace& place);
 // Moves the files if the label asks for it. Nobody may use them.
 Status FinishQuarantine(const DataPlace& place, DataLabel* label);
+
+// Returns the folder with what the node had before its present repair.
+std::string OldestQuarantine(const std::string& dir);
 
 // Reads all files in the folder. Returns kCorruption if the disk cannot return one of them.
 Status FindUnreadableFile(const std::string& folder);

@@ -110,12 +110,13 @@ void Scrubber::UpdateSummary(bool now) {
   const bool idle = std::exchange(seen_durable_, durable) == durable;
   const bool due = Time::now() - summary_time_ >= (idle ? kIdleSummaryInterval : kSummaryInterval);
   // A node under repair may have older users than the summary. The index waits, so that both advance together.
-  if (durable > next.durable && (now || due) && !node.log_identity().maybe_truncated()) {
+  if (durable > next.durable && (now || due) && !node.driver().log_maybe_truncated()) {
     Result<std::string> users = SealUsers(parts_.encode_users());
     if (!users.ok()) return;
     summary_time_ = Time::now();
     next.durable = durable;
     next.users = *std::move(users);
+    next.users_index = applied;
   }
   if (next == summary_ || !parts_.check_folders().ok()) return;
   // A failure only makes the summary lag further, and the log reports a failing disk itself.
@@ -188,8 +189,7 @@ void Scrubber::ScrubCheckpoint(bool paced) {
     paced = paced && !parts_.snapshots->TakeOffered();
     return paced ? Pace(bytes) : Status();
   });
-  // A node that waits to join a cluster has no checkpoint yet.
-  if (replaced() || parts_.node->membership() == raft::Membership()) return;
+  if (replaced()) return;
   Report(status.WithContext(store->name()), &checkpoint_damaged_);
 }
 

@@ -9,24 +9,14 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
 
+#include "base/fields.h"
 #include "base/status.h"
 
 namespace kiwi::datadir {
 
 inline constexpr char kMirrorSuffix[] = ".copy";
-
-struct SmallFileFormat {
-  std::string_view name;  // Error messages use it.
-  std::string_view magic;
-  uint8_t version = 1;
-
-  std::string Wrap(std::string_view body) const;
-  // Returns the body, which points into `bytes`. kCorruption: the bytes are damaged. kSerialization:
-  // they have another version.
-  Result<std::string_view> Unwrap(std::string_view bytes) const;
-  Status Damaged() const { return {StatusCode::kCorruption, "damaged " + std::string(name)}; }
-};
 
 // Returns nothing if the file is missing, and kCorruption if it is unreadable or fails its checksum.
 Result<std::optional<std::string>> ReadSmallFile(const std::string& path);
@@ -38,5 +28,37 @@ Status WriteMirrored(const std::string& path, std::string_view bytes);
 Status RemoveMirrored(const std::string& path);
 // Rewrites a copy that is damaged, missing or outdated from the other one. Returns true if it did.
 Result<bool> RestoreMirrored(const std::string& path);
+
+struct SmallFileFormat {
+  std::string_view name;  // Error messages use it.
+  std::string_view magic;
+  uint8_t version = 1;
+
+  std::string Wrap(std::string_view body) const;
+  // Returns the body, which points into `bytes`. kCorruption: the bytes are damaged. kSerialization:
+  // they have another version.
+  Result<std::string_view> Unwrap(std::string_view bytes) const;
+  Status Damaged() const { return {StatusCode::kCorruption, "damaged " + std::string(name)}; }
+
+  // These methods are for a body that is a struct of base/fields.h.
+  std::string Pack(const auto& value) const { return Wrap(Encode(value)); }
+  template <typename T>
+  Result<T> Unpack(std::string_view bytes) const {
+    KIWI_ASSIGN_OR_RETURN(const std::string_view body, Unwrap(bytes));
+    std::optional<T> value = Decode<T>(body);
+    if (!value) return Damaged();
+    return *std::move(value);
+  }
+  // Returns nothing if the file is missing. Errors name the file.
+  template <typename T>
+  Result<std::optional<T>> Read(const std::string& path,
+                                decltype(ReadSmallFile)* read = &ReadSmallFile) const {
+    KIWI_ASSIGN_OR_RETURN(const std::optional<std::string> bytes, read(path));
+    if (!bytes) return std::optional<T>();
+    Result<T> value = Unpack<T>(*bytes);
+    if (!value.ok()) return value.status().WithContext(path);
+    return std::optional<T>(*std::move(value));
+  }
+};
 
 }  // namespace kiwi::datadir

@@ -40,7 +40,7 @@ struct StateOptions {
   // plain files.
   std::optional<storage::BackendOptions> backend = std::nullopt;
   std::shared_ptr<const storage::Keyring> keys = storage::Keyring::Plain();
-  uint64_t owner = 0;  // See OwnerOf.
+  uint64_t owner = 0;  // The disk id.
 };
 
 // Shared by its users: the owner of the checkpointer, and snapshots that are being sent. Closes

@@ -1,9 +1,7 @@
 #include "datadir/unclean_shutdown_marker.h"
 
-#include <cstdint>
 #include <fstream>
 
-#include "base/coding.h"
 #include "datadir/small_file.h"
 #include "storage/fs/filesystem.h"
 
@@ -11,31 +9,8 @@ namespace kiwi::datadir {
 namespace {
 
 constexpr SmallFileFormat kMarkerFormat{.name = "run mark", .magic = "KIWI-RUN"};
-constexpr uint8_t kRunning = 1;
-constexpr uint8_t kLogMaybeTruncated = 2;
 
 }  // namespace
-
-std::string EncodeShutdownMarker(const ShutdownMarkerState& state) {
-  std::string body;
-  body.push_back(static_cast<char>((state.running ? kRunning : 0) |
-                                   (state.log_maybe_truncated ? kLogMaybeTruncated : 0)));
-  PutLengthPrefixed(&body, state.boot_id);
-  return kMarkerFormat.Wrap(body);
-}
-
-Result<ShutdownMarkerState> DecodeShutdownMarker(std::string_view bytes) {
-  KIWI_ASSIGN_OR_RETURN(std::string_view body, kMarkerFormat.Unwrap(bytes));
-  uint8_t flags = 0;
-  std::string_view boot_id;
-  if (!GetFixed(&body, &flags) || (flags & ~(kRunning | kLogMaybeTruncated)) != 0 ||
-      !GetLengthPrefixed(&body, &boot_id) || !body.empty()) {
-    return kMarkerFormat.Damaged();
-  }
-  return ShutdownMarkerState{.running = (flags & kRunning) != 0,
-                             .log_maybe_truncated = (flags & kLogMaybeTruncated) != 0,
-                             .boot_id = std::string(boot_id)};
-}
 
 Result<std::string> MachineBootId() {
   std::ifstream file("/proc/sys/kernel/random/boot_id");
@@ -46,13 +21,11 @@ Result<std::string> MachineBootId() {
 
 Result<std::optional<bool>> ReadLogMaybeTruncated(const std::string& dir,
                                                   const std::string& boot_id) {
-  const Result<std::optional<std::string>> bytes =
-      ReadSmallFile(dir + "/" + kShutdownMarkerFileName);
-  if (bytes.ok() && !*bytes) return std::optional<bool>();
-  const Result<ShutdownMarkerState> last =
-      bytes.ok() ? DecodeShutdownMarker(**bytes) : bytes.status();
-  if (last.status().code() == StatusCode::kCorruption) return std::optional(true);
-  KIWI_RETURN_IF_ERROR(last.status());
+  const auto read = kMarkerFormat.Read<ShutdownMarkerState>(dir + "/" + kShutdownMarkerFileName);
+  if (read.status().code() == StatusCode::kCorruption) return std::optional(true);
+  KIWI_RETURN_IF_ERROR(read.status());
+  const std::optional<ShutdownMarkerState>& last = *read;
+  if (!last) return std::optional<bool>();
   return std::optional(last->log_maybe_truncated || (last->running && last->boot_id != boot_id));
 }
 
@@ -70,12 +43,6 @@ Result<UncleanShutdownMarker> UncleanShutdownMarker::Begin(const std::string& di
   return mark;
 }
 
-Status UncleanShutdownMarker::MarkLogMaybeTruncated() {
-  ShutdownMarkerState state = state_;
-  state.log_maybe_truncated = true;
-  return Store(state);
-}
-
 Status UncleanShutdownMarker::MarkLogComplete() {
   ShutdownMarkerState state = state_;
   state.log_maybe_truncated = false;
@@ -87,7 +54,7 @@ Status UncleanShutdownMarker::End() {
 }
 
 Status UncleanShutdownMarker::Store(const ShutdownMarkerState& state) {
-  KIWI_RETURN_IF_ERROR(storage::ReplaceFile(path_, EncodeShutdownMarker(state)));
+  KIWI_RETURN_IF_ERROR(storage::ReplaceFile(path_, kMarkerFormat.Pack(state)));
   state_ = state;
   postponed_ = false;
   return {};

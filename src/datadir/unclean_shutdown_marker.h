@@ -6,7 +6,7 @@
 
 #include <optional>
 #include <string>
-#include <string_view>
+#include <tuple>
 #include <utility>
 
 #include "base/status.h"
@@ -19,11 +19,10 @@ struct ShutdownMarkerState {
   bool running = false;              // some writes may not be on disk
   bool log_maybe_truncated = false;  // writes may be lost, and no leader has restored them yet
   std::string boot_id;               // of the machine, while running
+
+  static auto Fields(auto& s) { return std::tie(s.running, s.log_maybe_truncated, s.boot_id); }
   bool operator==(const ShutdownMarkerState&) const = default;
 };
-
-std::string EncodeShutdownMarker(const ShutdownMarkerState& state);
-Result<ShutdownMarkerState> DecodeShutdownMarker(std::string_view bytes);
 
 // Returns an id that changes with each start of the machine. kUnavailable: the system does not
 // provide one.
@@ -48,8 +47,6 @@ class UncleanShutdownMarker {
 
   bool running() const { return state_.running; }
   bool log_maybe_truncated() const { return state_.log_maybe_truncated; }
-  // Records that acknowledged writes were lost for another reason.
-  Status MarkLogMaybeTruncated();
   // Records that the lost writes are restored and on disk.
   Status MarkLogComplete();
   // Records that the run ends with the whole log on disk.

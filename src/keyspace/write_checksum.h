@@ -11,6 +11,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/mutex.h"
@@ -33,10 +34,11 @@ struct ChecksumSample {
   bool Comparable(const ChecksumSample& other) const {
     return SameEntry(other) && since == other.since;
   }
+  static auto Fields(auto& s) { return std::tie(s.index, s.term, s.since, s.value); }
   bool operator==(const ChecksumSample&) const = default;
 };
 
-// These write and read a sample in checkpoints and messages. GetSample returns false if `in` is too short.
+// These write and read a sample in checkpoints. GetSample returns false if `in` is too short.
 void PutSample(std::string* out, const ChecksumSample& sample);
 bool GetSample(std::string_view* in, ChecksumSample* sample);
 

@@ -1,12 +1,14 @@
 #include "membership/address_book.h"
 
 #include <algorithm>
+#include <optional>
 #include <string>
 #include <utility>
 
+#include "base/fields.h"
 #include "base/log.h"
+#include "identity/view.h"
 #include "membership/impl.h"
-#include "membership/join_wire.h"
 #include "membership/service_kinds.h"
 
 namespace kiwi::membership {
@@ -24,15 +26,14 @@ AddressBook::AddressBook(const ClusterOptions* options, raft::Node* node,
 void AddressBook::SetMembership(const raft::Membership& membership, bool self_removed) {
   const bool leading = node_->is_leader();
   MutexLock lock(mu_);
+  if (cleared_) return;
   const std::vector<raft::Member> before = std::exchange(members_, membership.members);
   for (const raft::Member& old : before) {
     const raft::Member* const now = membership.Find(old.id);
     DropStaleRecord(old, now);
     if (!leading || old.id == options_.self.id || now != nullptr) continue;
     removed_.push_back({old, clock_->MonotonicNs() + kKeepRemovedMs * kNsPerMs});
-    std::string payload;
-    raft::EncodeMembership(membership, &payload);
-    (void)transport_->SendService(old.id, kRemovedKind, std::move(payload));
+    (void)transport_->SendService(old.id, kRemovedKind, Encode(membership));
   }
   last_id_ = self_removed ? raft::kNoNode : membership.last_id;
   membership_index_ = membership.index;
@@ -41,15 +42,15 @@ void AddressBook::SetMembership(const raft::Membership& membership, bool self_re
   });
   any_newer_ = !newer_.empty();
 
-  transport_->SetClusterId(membership.cluster_id);
+  transport_->SetGroup(membership.cluster_id, membership.generation);
   UpdateTransport();
-  // The transport must know which logs to expect before it claims that the cluster exists.
-  if (ClusterFormed()) transport_->SetBegun();
 }
 
 void AddressBook::Clear() {
   MutexLock lock(mu_);
+  cleared_ = true;
   members_.clear();
+  newer_.clear();
   removed_.clear();
   last_id_ = raft::kNoNode;
   UpdateTransport();
@@ -63,19 +64,19 @@ void AddressBook::ExpireRemoved() {
 }
 
 void AddressBook::SendRecords(raft::NodeId peer) {
-  (void)transport_->SendService(peer, kMemberKind, raft::EncodeMember(options_.self));
+  (void)transport_->SendService(peer, kMemberKind, Encode(options_.self));
   MutexLock lock(mu_);
   for (const raft::Member& record : reported_) {
     if (record.id != peer && HasMoved(record)) {
-      (void)transport_->SendService(peer, kMemberKind, raft::EncodeMember(record));
+      (void)transport_->SendService(peer, kMemberKind, Encode(record));
     }
   }
 }
 
 void AddressBook::OnRecord(raft::NodeId from, std::string_view payload) {
-  const Result<raft::Member> record = raft::DecodeMember(payload);
-  const Status valid = record.ok() ? CheckMember(*record) : record.status();
-  if (!valid.ok()) {
+  const std::optional<raft::Member> record = Decode<raft::Member>(payload);
+  const Status valid = record ? identity::CheckMember(*record) : Invalid("it is malformed");
+  if (!record || !valid.ok()) {
     KIWI_LOG(kWarn, "ignored an invalid member record node={} error=\"{}\"", from,
              valid.ToString());
     return;
@@ -106,7 +107,8 @@ void AddressBook::AddRecord(const raft::Member& member) {
 
 void AddressBook::AddIfNewer(const raft::PeerIdentity& peer) {
   MutexLock lock(mu_);
-  if (peer.membership <= membership_index_ || peer.knows != options_.self.incarnation) return;
+  if (cleared_ || peer.membership <= membership_index_ || peer.knows != options_.self.incarnation)
+    return;
   const bool known = std::ranges::any_of(members_, [&peer](const raft::Member& member) {
     return member.id == peer.id && member.incarnation == peer.incarnation;
   });
@@ -141,11 +143,6 @@ raft::LogIndex AddressBook::membership_index() const {
   return membership_index_;
 }
 
-// Until the cluster is formed, any new log may take a member's place.
-bool AddressBook::ClusterFormed() const {
-  return options_.joined.index > 0 || node_->log_identity().used();
-}
-
 // Returns true if the member is connected to this node and reports an address that the membership
 // lacks. Two members that have both moved can only find each other through a third one.
 bool AddressBook::HasMoved(const raft::Member& record) const {
@@ -160,7 +157,7 @@ void AddressBook::Relay(const raft::Member& record) {
   if (!HasMoved(record)) return;
   for (const raft::Member& other : members_) {
     if (other.id == record.id || other.id == options_.self.id) continue;
-    (void)transport_->SendService(other.id, kMemberKind, raft::EncodeMember(record));
+    (void)transport_->SendService(other.id, kMemberKind, Encode(record));
   }
 }
 
@@ -173,8 +170,7 @@ void AddressBook::DropStaleRecord(const raft::Member& before, const raft::Member
 }
 
 raft::PeerAddress AddressBook::AddressOf(const raft::Member& member) const {
-  raft::PeerAddress address{member.id, member.raft_host, member.raft_port};
-  if (ClusterFormed()) address.incarnation = member.incarnation;
+  raft::PeerAddress address{member.id, member.raft_host, member.raft_port, member.incarnation};
   for (const raft::Member& record : reported_) {
     if (record.id != member.id) continue;
     address.host = record.raft_host;

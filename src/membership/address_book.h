@@ -30,7 +30,7 @@ class AddressBook {
   // Replaces the members. A leader notifies the nodes that are no longer among them. A node that was
   // removed itself (`self_removed`) never tells others that they were removed.
   void SetMembership(const raft::Membership& membership, bool self_removed) KIWI_EXCLUDES(mu_);
-  // Disconnects from all members.
+  // Disconnects from all members for good.
   void Clear() KIWI_EXCLUDES(mu_);
   // Disconnects from removed nodes once they have had time to receive the notice.
   void ExpireRemoved() KIWI_EXCLUDES(mu_);
@@ -62,7 +62,6 @@ class AddressBook {
     int64_t until_ns = 0;
   };
 
-  bool ClusterFormed() const;
   bool HasMoved(const raft::Member& record) const KIWI_REQUIRES(mu_);
   void Relay(const raft::Member& record) KIWI_EXCLUDES(mu_);
   void DropStaleRecord(const raft::Member& before, const raft::Member* now) KIWI_REQUIRES(mu_);
@@ -76,6 +75,7 @@ class AddressBook {
   std::atomic<bool> any_newer_{false};  // It lets IsNewer skip the lock for almost all messages.
 
   mutable Mutex mu_;
+  bool cleared_ KIWI_GUARDED_BY(mu_) = false;
   std::vector<raft::Member> members_ KIWI_GUARDED_BY(mu_);
   raft::LogIndex membership_index_ KIWI_GUARDED_BY(mu_) = 0;
   raft::NodeId last_id_ KIWI_GUARDED_BY(mu_) = raft::kNoNode;  // No member ever had a higher id.

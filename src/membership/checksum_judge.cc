@@ -3,31 +3,9 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/coding.h"
-
 namespace kiwi::membership {
 
 using keyspace::ChecksumSample;
-
-std::string ChecksumReport::Encode() const {
-  std::string out;
-  PutFixed<uint8_t>(&out, diverged ? 1 : 0);
-  for (const ChecksumSample& sample : samples) keyspace::PutSample(&out, sample);
-  return out;
-}
-
-std::optional<ChecksumReport> ChecksumReport::Decode(std::string_view in) {
-  uint8_t flags = 0;
-  if (!GetFixed(&in, &flags) || flags > 1 || in.empty()) return std::nullopt;
-  ChecksumReport report{.diverged = flags == 1, .samples = {}};
-  while (!in.empty()) {
-    if (report.samples.size() == keyspace::WriteChecksum::kSamplesMax ||
-        !keyspace::GetSample(&in, &report.samples.emplace_back())) {
-      return std::nullopt;
-    }
-  }
-  return report;
-}
 
 void ChecksumJudge::OnReport(raft::NodeId from, ChecksumReport report, int64_t now_ms) {
   std::erase_if(reports_, [&](const auto& known) { return !IsWitness(known.first, now_ms); });

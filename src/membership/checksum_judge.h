@@ -5,8 +5,7 @@
 #include <cstdint>
 #include <map>
 #include <optional>
-#include <string>
-#include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "keyspace/write_checksum.h"
@@ -19,9 +18,10 @@ struct ChecksumReport {
   bool diverged = false;                          // The sender knows that its data are wrong.
   std::vector<keyspace::ChecksumSample> samples;  // There is at least one. The oldest comes first.
 
-  std::string Encode() const;
-  // Returns nullopt if the bytes are malformed.
-  static std::optional<ChecksumReport> Decode(std::string_view in);
+  bool Valid() const {
+    return !samples.empty() && samples.size() <= keyspace::WriteChecksum::kSamplesMax;
+  }
+  static auto Fields(auto& r) { return std::tie(r.diverged, r.samples); }
 };
 
 class ChecksumJudge {

@@ -1,7 +1,5 @@
 #include "membership/cluster.h"
 
-#include <limits>
-
 #include "membership/health_check.h"
 #include "membership/impl.h"
 
@@ -32,49 +30,31 @@ Cluster::Cluster(const ClusterOptions& options, raft::Node* node, raft::Storage*
                           .snapshots = &snapshot_transfer_,
                           .addresses = &addresses_,
                           .removal = &removal_,
-                          .verifier = &verifier_,
-                          .joins = &joins_,
                           .checksums = &checksums_,
                           .health = health,
                           .pubsub = pubsub}),
       transport_(options_.transport, &router_),
       snapshot_transfer_(options_.transfer, machine, &router_, &router_, clock),
       addresses_(&options_, node, &transport_, clock),
-      removal_(options_.self.id, node, &transport_, &addresses_),
-      verifier_(&options_.self, node, &addresses_, &set_, &removal_, clock),
+      removal_(options_.self.id, node, &addresses_),
       manager_(&options_, {.node = node,
                            .log = log,
                            .transport = &transport_,
                            .addresses = &addresses_,
                            .set = &set_,
-                           .gate = &gate_,
-                           .admin = &admin_,
                            .clock = clock,
-                           .stopping = &stopping_}),
-      joins_(&options_, {.node = node,
-                         .transport = &transport_,
-                         .manager = &manager_,
-                         .verifier = &verifier_,
-                         .set = &set_,
-                         .gate = &gate_,
-                         .admin = &admin_,
-                         .clock = clock,
-                         .stopping = &stopping_}) {
+                           .stopping = &stopping_}) {
   node_->SetPeers(&router_);
 }
 
 Cluster::~Cluster() { Stop(); }
 
 Status Cluster::Start() {
-  verifier_.Start();
   KIWI_RETURN_IF_ERROR(snapshot_transfer_.Start());
-  KIWI_RETURN_IF_ERROR(admin_.Start());
+  KIWI_RETURN_IF_ERROR(admin_.Start("kiwi-admin", /*period_ms=*/1000, [this] {
+    if (set_.enabled()) set_.Refresh();
+  }));
   return transport_.Start();
-}
-
-void Cluster::Interrupt() {
-  stopping_ = true;
-  joins_.WakeWaiters();
 }
 
 void Cluster::Stop() {
@@ -84,27 +64,12 @@ void Cluster::Stop() {
   transport_.Stop();
 }
 
-void Cluster::RefreshSet() {
-  constexpr int64_t kIntervalNs = 1000 * kNsPerMs;
-  if (!set_.enabled() || SystemClock().MonotonicNs() < refresh_set_ns_) return;
-  refresh_set_ns_ = std::numeric_limits<int64_t>::max();
-  const bool posted = admin_.Post([this] {
-    set_.Refresh();
-    refresh_set_ns_ = SystemClock().MonotonicNs() + kIntervalNs;
-  });
-  if (!posted) refresh_set_ns_ = 0;
-}
-
 void Cluster::Maintain() {
   addresses_.ExpireRemoved();
-  RefreshSet();
-  verifier_.RejoinIfRemoved();
-  if (!node_->log_identity().verified()) return verifier_.Maintain();
   const raft::NodeStatus status = node_->GetStatus();
   lag_times_.AddSample(TransportNowMs(), status.last_index);
   if (status.role != raft::Role::kLeader) return;
   health_->ObserveCommits(status);
-  joins_.InviteLearners(status);
   manager_.Maintain(status);
 }
 

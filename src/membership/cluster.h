@@ -6,15 +6,12 @@
 #include <cstddef>
 
 #include "base/clock.h"
+#include "base/service_thread.h"
 #include "base/status.h"
 #include "membership/address_book.h"
-#include "membership/admin_thread.h"
 #include "membership/checksum_exchange.h"
 #include "membership/cluster_options.h"
-#include "membership/join_gate.h"
-#include "membership/join_service.h"
 #include "membership/lag_times.h"
-#include "membership/log_verifier.h"
 #include "membership/membership_manager.h"
 #include "membership/node_set.h"
 #include "membership/peer_router.h"
@@ -36,7 +33,7 @@ class Cluster {
   // Starts to exchange messages with other nodes. Call this after the node's Start.
   Status Start();
   // Makes all waiting calls return kAborted. Any thread may call it; it never waits.
-  void Interrupt();
+  void Interrupt() { stopping_ = true; }
   // Ends all threads. Call this before the node's Stop.
   void Stop();
   // Runs the periodic work of the parts. Call this a few times per second, on one thread.
@@ -47,27 +44,26 @@ class Cluster {
   PeerRouter& router() { return router_; }
   raft::Transport& transport() { return transport_; }
   raft::SnapshotTransfer& transfer() { return snapshot_transfer_; }
-  LogVerifier& verifier() { return verifier_; }
+  // Runs the rare tasks that may wait.
+  ServiceThread& admin() { return admin_; }
+  const NodeSet& set() const { return set_; }
   MembershipManager& manager() { return manager_; }
-  JoinService& joins() { return joins_; }
-  JoinGate& gate() { return gate_; }
   ChecksumExchange& checksums() { return checksums_; }
   const raft::Member& self() const { return options_.self; }
   size_t voters_max() const { return options_.voters_max; }
+  bool has_secret() const { return !options_.transport.secrets.empty(); }
   bool removed() const { return removal_.removed(); }
+  const std::atomic<bool>& stopping() const { return stopping_; }
+  // Disconnects from all members for good.
+  void Disconnect() { addresses_.Clear(); }
 
  private:
-  void RefreshSet();
-
   const ClusterOptions options_;
   raft::Node* const node_;
   HealthCheck* const health_;
   std::atomic<bool> stopping_{false};
   NodeSet set_{options_.node_set};
-  // This is the monotonic time of the next refresh. It is infinite while a refresh is under way.
-  std::atomic<int64_t> refresh_set_ns_{0};
-  AdminThread admin_;
-  JoinGate gate_;
+  ServiceThread admin_{/*tasks_max=*/64};
   LagTimes lag_times_;
   PeerRouter router_;
   raft::Transport transport_;
@@ -75,9 +71,7 @@ class Cluster {
   raft::SnapshotTransfer snapshot_transfer_;
   AddressBook addresses_;
   RemovalDetector removal_;
-  LogVerifier verifier_;
   MembershipManager manager_;
-  JoinService joins_;
 };
 
 }  // namespace kiwi::membership

@@ -17,11 +17,10 @@ struct ClusterOptions {
   raft::SnapshotTransferOptions transfer;
   // The node tries these addresses (raft.initial-members) in turn with the recorded ones.
   std::vector<raft::PeerAddress> addresses;
-  // The node received this membership when it joined. The index is 0 if it never joined.
-  raft::Membership joined;
+  // The newest membership that is known outside the log.
+  raft::Membership remembered;
   NodeSetOptions node_set;
   size_t voters_max = 0;  // Automatic promotion stops at this many voters; 0 means no limit.
-  bool accept_invitations = true;
 };
 
 }  // namespace kiwi::membership

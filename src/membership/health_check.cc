@@ -47,16 +47,12 @@ class HealthCheck::ReadProbe final : public raft::ReadWaiter {
 std::string HealthCheck::FindLocalFault() const {
   const raft::Node& node = local_.node();
   if (local_.draining()) return "shutting down";
-  if (local_.node().log_identity().diverged()) {
-    return "this node keeps committed entries that the leader lacks; RAFT.ACCEPT_LOSS discards "
-           "them";
-  }
-  if (std::string why = node.poison().Explain(); !why.empty()) return why;
+  if (std::string why = node.poison().Explain(); !why.empty()) return "waiting: " + why;
+  if (!local_.gate->open()) return local_.gate->condition().ToString();
   if (local_.engine->repairing() && node.leader() == raft::kNoNode) {
     return "this node has lost data on its disk, and waits for a majority of intact members to "
            "elect a leader that repairs it";
   }
-  if (!local_.gate->open()) return local_.gate->Explain();
   if (local_.engine->snapshots().disputed()) return "a divergence alarm refuses writes";
   // A node that is only short of space must stay in service, so that clients can delete keys.
   if (node.storage_failed()) return "the Raft log cannot be written: " + node.storage_error();
@@ -122,7 +118,7 @@ std::string HealthCheck::FindFault() {
 // A learner that is about to be promoted does not count for a majority yet.
 bool HealthCheck::HasFinalRole() const {
   raft::Node& node = local_.node();
-  if (!node.log_identity().verified() || node.log_identity().maybe_truncated()) return false;
+  if (node.driver().log_maybe_truncated()) return false;
   const std::vector<raft::NodeId> voters = node.membership().voters;
   if (std::ranges::binary_search(voters, node.id())) return true;
   const size_t voters_max = local_.cluster != nullptr ? local_.cluster->voters_max() : 0;

@@ -13,10 +13,6 @@
 namespace kiwi::membership {
 
 inline constexpr int64_t kNsPerMs = 1'000'000;
-// Admitting a node may take this long for the checkpoint, and again for the membership change.
-inline constexpr int64_t kAdmitMemberMs = 10'000;
-// The id of a new node may exceed the highest id so far by at most this much.
-inline constexpr raft::NodeId kIdStrideMax = 1'000'000;
 
 inline std::string Named(raft::NodeId id) { return "node " + std::to_string(id); }
 

@@ -1,4 +1,4 @@
-// Bundles the parts of this server that joining, health checks and the RAFT commands use.
+// Bundles the parts of this server that the identity service, health checks and the RAFT commands use.
 #pragma once
 
 #include "base/clock.h"
@@ -21,6 +21,11 @@ struct LocalNode {
   raft::Node& node() const { return engine->node(); }
   // Returns true while the server shuts down.
   bool draining() const { return dispatcher->draining(); }
+  // Ends this node's part in its group. It never waits.
+  void Retire() const {
+    node().driver().Retire();
+    if (cluster != nullptr) cluster->Disconnect();
+  }
   // Returns kUnavailable without a raft.port.
   Result<Cluster*> RequireCluster() const {
     if (cluster != nullptr) return cluster;

@@ -1,41 +1,32 @@
 #include "membership/membership_admin.h"
 
-#include <algorithm>
-#include <chrono>
-#include <thread>
 #include <utility>
 
 #include "base/log.h"
+#include "membership/impl.h"
+#include "raft/core/quorum.h"
 
 namespace kiwi::membership {
 namespace {
 
-constexpr int64_t kChangeMs = 10'000;
-constexpr int64_t kTransferMs = 5'000;
-
-bool Contains(const std::vector<raft::NodeId>& ids, raft::NodeId id) {
-  return std::binary_search(ids.begin(), ids.end(), id);
-}
-
-std::string ParticipationOf(const raft::NodeStatus& status, bool removed) {
+std::string ParticipationOf(const raft::NodeStatus& status, bool barred) {
   const raft::Membership& conf = status.membership;
-  if (removed) return "removed";
-  if (!status.log_identity_verified) return "waiting";
+  if (barred) return "removed";
   if (status.diverged) return "log_diverged";
   if (status.log_maybe_truncated) return "log_maybe_truncated";
-  if (Contains(conf.voters, status.id) || Contains(conf.voters_outgoing, status.id)) return "voter";
-  if (Contains(conf.learners, status.id)) return "learner";
+  if (raft::IsVoter(conf, status.id)) return "voter";
+  if (raft::Contains(conf.learners, status.id)) return "learner";
   return conf.voters.empty() ? "joining" : "removed";
 }
 
 }  // namespace
 
 MembershipAdmin::MembershipAdmin(const LocalNode& local, const HealthCheck* health,
-                                 std::function<void()> request_restart)
+                                 IdentityService* identity, std::function<void()> request_restart)
     : local_(local),
       health_(health),
-      request_restart_(std::move(request_restart)),
-      joiner_(local, request_restart_) {}
+      identity_(identity),
+      request_restart_(std::move(request_restart)) {}
 
 // --- reports ---
 
@@ -43,10 +34,18 @@ commands::ClusterReport MembershipAdmin::Report(bool tls) {
   const raft::NodeStatus status = local_.node().GetStatus();
   Cluster* const cluster = local_.cluster;
   commands::ClusterReport report;
-  report.cluster_id = status.membership.cluster_id;
+  const raft::Membership& group = status.membership.cluster_id != 0
+                                      ? status.membership
+                                      : local_.engine->remembered_membership();
+  report.cluster_id = group.cluster_id;
+  report.shard = group.shard;
+  report.generation = identity::GenerationNumber(group.generation);
+  report.generation_id = group.generation;
+  report.state = identity::NameOf(local_.gate->state());
+  report.raft = {identity_->self().raft_host, identity_->self().raft_port};
   report.node_id = status.id;
   report.leader_id = status.leader;
-  report.part = ParticipationOf(status, cluster != nullptr && cluster->removed());
+  report.part = ParticipationOf(status, local_.gate->barred());
   report.write_fault = health_->FindLocalFault();
   DescribeMembers(status, tls, &report);
   if (cluster == nullptr) return report;
@@ -64,8 +63,6 @@ commands::ClusterReport MembershipAdmin::Report(bool tls) {
 void MembershipAdmin::DescribeMembers(const raft::NodeStatus& status, bool tls,
                                       commands::ClusterReport* report) {
   Cluster* const cluster = local_.cluster;
-  const int64_t link_now_ms =
-      SystemClock().MonotonicNs() / 1'000'000;  // The transport uses this clock.
   std::vector<raft::PeerLinkStats> links;
   if (cluster != nullptr) links = cluster->transport().stats();
   for (const raft::Member& known : status.membership.members) {
@@ -73,14 +70,12 @@ void MembershipAdmin::DescribeMembers(const raft::NodeStatus& status, bool tls,
                                   .raft = {known.raft_host, known.raft_port},
                                   .client = {known.client_host, known.ClientPort(tls)}};
     if (known.id == status.leader) report->leader_client = member.client;
-    const bool voter = Contains(status.membership.voters, known.id);
+    const bool voter = raft::Contains(status.membership.voters, known.id);
     member.role = known.id == status.leader ? "leader" : voter ? "voter" : "learner";
     for (const raft::PeerLinkStats& link : links) {
       if (link.id != known.id) continue;
       member.connected = link.connected;
-      if (link.last_contact_ms >= 0) {
-        member.last_contact_ms = std::max<int64_t>(0, link_now_ms - link.last_contact_ms);
-      }
+      member.last_contact_ms = link.SilentMs();
     }
     if (known.id == status.id) {
       member.connected = true;
@@ -102,53 +97,40 @@ void MembershipAdmin::DescribeMembers(const raft::NodeStatus& status, bool tls,
 
 Status MembershipAdmin::TransferLeader(uint64_t id) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
-  raft::Node& node = local_.node();
-  if (!node.is_leader()) return cluster->manager().NotLeader();
-  if (id == node.id()) return {};
-  const Status begun = node.handover().Transfer(id);
-  if (begun.code() == StatusCode::kNotLeader) return cluster->manager().NotLeader();
-  KIWI_RETURN_IF_ERROR(begun);
-  const int64_t deadline_ns = local_.clock->MonotonicNs() + kTransferMs * 1'000'000;
-  while (node.is_leader() || node.leader() == raft::kNoNode) {
-    if (local_.draining() || local_.clock->MonotonicNs() > deadline_ns) {
-      return {StatusCode::kAborted, "no other node took over the leadership in time"};
-    }
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  }
-  return {};
+  return cluster->manager().HandOver(id);
 }
 
-Status MembershipAdmin::AddNode(uint64_t id, const commands::HostPort& raft,
-                                const commands::HostPort& client) {
+Status MembershipAdmin::AddNode(uint64_t id, const Address& raft, const Address& client) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
   return cluster->manager().AddNode({.id = id,
                                      .raft_host = raft.host,
                                      .raft_port = raft.port,
                                      .client_host = client.host,
-                                     .client_port = client.port},
-                                    kChangeMs);
+                                     .client_port = client.port});
 }
 
 Status MembershipAdmin::PromoteNode(uint64_t id, bool force) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
-  return cluster->manager().PromoteNode(id, force, kChangeMs);
+  return cluster->manager().PromoteNode(id, force);
 }
 
 Status MembershipAdmin::RemoveNode(uint64_t id, bool force) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
   KIWI_LOG(kInfo, "removing a node id={} force={}", id, force);
-  return cluster->manager().RemoveNode(id, force, kChangeMs);
+  return cluster->manager().RemoveNode(id, force);
 }
 
-Status MembershipAdmin::SetAddress(uint64_t id, const commands::HostPort& raft) {
+Status MembershipAdmin::SetAddress(uint64_t id, const Address& raft) {
   KIWI_ASSIGN_OR_RETURN(Cluster* const cluster, local_.RequireCluster());
-  return cluster->manager().SetAddress(id, raft.host, raft.port, kChangeMs);
+  return cluster->manager().SetAddress(id, raft);
 }
 
-Status MembershipAdmin::AcceptLoss() {
-  Cluster* const cluster = local_.cluster;
-  const bool forming = cluster != nullptr && !local_.node().log_identity().verified();
-  return forming ? cluster->verifier().FormWithoutMissing() : local_.engine->AcceptLoss();
+Result<std::string> MembershipAdmin::Call(std::string_view request) {
+  // Where there is a raft port, only its secret gives this authority.
+  if (local_.cluster != nullptr) return Invalid("this node takes such requests on its raft.port");
+  const std::optional<identity::Request> decoded = Decode<identity::Request>(request);
+  if (!decoded) return Invalid("the request is malformed");
+  return identity_->Serve(*decoded);
 }
 
 Status MembershipAdmin::Void(std::string_view position) {

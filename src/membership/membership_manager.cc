@@ -7,17 +7,26 @@
 #include <vector>
 
 #include "base/log.h"
+#include "identity/view.h"
 #include "membership/impl.h"
-#include "membership/join_wire.h"
 #include "raft/core/confchange.h"
+#include "raft/core/quorum.h"
 
 namespace kiwi::membership {
 namespace {
+
+using identity::CheckMember;
+using identity::kIdStrideMax;
+using identity::kMembersMax;
 
 // A learner at most this many entries behind the leader can vote without delaying commits.
 constexpr raft::LogIndex kPromoteLag = 1000;
 // A node counts as reachable for this long after its last message. Its transport pings twice a second.
 constexpr int64_t kContactMs = 1500;
+constexpr int64_t kCommitMs = 10'000;
+constexpr int64_t kTransferMs = 5'000;
+// The leader appends some changes by itself, so a request waits this long for a pending one.
+constexpr int64_t kBusyWaitMs = 500;
 // A leader that steps down waits this long for its successor to commit an open change.
 constexpr int64_t kAfterLeadingMs = 1000;
 
@@ -87,36 +96,15 @@ MembershipManager::MembershipManager(const ClusterOptions* options,
       transport_(collaborators.transport),
       addresses_(collaborators.addresses),
       set_(collaborators.set),
-      gate_(collaborators.gate),
-      admin_(collaborators.admin),
       clock_(collaborators.clock),
       stopping_(*collaborators.stopping) {}
 
 // --- changes that the leader makes by itself ---
 
 void MembershipManager::Maintain(const raft::NodeStatus& status) {
-  CompactForLearners(status);
   UpdateRecords(status.membership);
   RemoveSurplus(status);
   PromoteCaughtUp(status);
-}
-
-// The leader that added a learner has compacted its log, but a later leader may not have.
-void MembershipManager::CompactForLearners(const raft::NodeStatus& status) {
-  if (status.first_index > 1) return;
-  const bool waits = std::any_of(status.peers.begin(), status.peers.end(),
-                                 [](const auto& peer) { return peer.learner && peer.match == 0; });
-  if (!waits || compacting_.exchange(true)) return;
-  const bool posted = admin_->Post([this] {
-    if (const Status s = node_->persister().CheckpointAndCompact(kAdmitMemberMs, stopping_);
-        !s.ok()) {
-      KIWI_LOG(kWarn,
-               "cannot write the checkpoint that a new learner needs, trying again error=\"{}\"",
-               s.ToString());
-    }
-    compacting_ = false;
-  });
-  if (!posted) compacting_ = false;
 }
 
 // Proposes one update at a time. The next call repeats an update that fails.
@@ -136,8 +124,8 @@ std::optional<raft::Member> MembershipManager::NextUpdate(
   for (const raft::Member& record : records) {
     const raft::Member* const known = membership.Find(record.id);
     if (known == nullptr) continue;
-    // A member with another log must rejoin as a learner first.
-    if (known->incarnation != 0 && known->incarnation != record.incarnation) continue;
+    // Another disk needs a ticket.
+    if (known->incarnation != record.incarnation) continue;
     // Raft would refuse the record of a node that was rolled back too late, and it would block the others.
     if (!raft::CheckFeatureLevel(membership.FeatureLevel(), record.feature_level).ok()) continue;
     if (const raft::Member merged = Merged(*known, record); merged != *known) return merged;
@@ -173,35 +161,29 @@ void MembershipManager::RemoveSurplus(const raft::NodeStatus& status) {
 
 // --- requested changes ---
 
-Status MembershipManager::AddNode(const raft::Member& member, int64_t timeout_ms) {
-  const JoinGate::AdmissionGuard admission(*gate_);
-  KIWI_RETURN_IF_ERROR(admission.status());
+Status MembershipManager::AddNode(const raft::Member& member) {
   if (!node_->is_leader()) return NotLeader();
+  KIWI_RETURN_IF_ERROR(CheckNewMember(node_->membership(), member));
+  return PutLearner(member);
+}
+
+Status MembershipManager::PutLearner(raft::Member member) {
+  KIWI_RETURN_IF_ERROR(RecordOwnAddress());
   const raft::Membership now = node_->membership();
-  KIWI_RETURN_IF_ERROR(CheckNewMember(now, member));
-  KIWI_RETURN_IF_ERROR(RecordOwnAddress(timeout_ms));
-  KIWI_RETURN_IF_ERROR(EnsureCompacted(timeout_ms));
-  // An operator does not state the feature level. A node with an older build refuses to join.
-  raft::Member added = member;
-  if (added.feature_level == 0) added.feature_level = now.FeatureLevel();
-  return ProposeAndWait(OneStep(raft::ConfChangeType::kAddLearner, added), timeout_ms);
+  KIWI_RETURN_IF_ERROR(now.Find(member.id) == nullptr ? CheckNewMember(now, member)
+                                                      : CheckAddressIsFree(now.members, member));
+  KIWI_RETURN_IF_ERROR(CheckMember(member));
+  // An operator does not state the feature level. A node with an older build gets no ticket.
+  if (member.feature_level == 0) member.feature_level = now.FeatureLevel();
+  return ProposeAndWait(OneStep(raft::ConfChangeType::kAddLearner, member));
 }
 
-Status MembershipManager::ReplaceLog(const raft::Member& member, int64_t timeout_ms) {
-  const JoinGate::AdmissionGuard admission(*gate_);
-  KIWI_RETURN_IF_ERROR(admission.status());
-  KIWI_RETURN_IF_ERROR(EnsureCompacted(timeout_ms));
-  KIWI_LOG(kWarn, "a member has lost its log and rejoins as a learner node={} address={}:{}",
-           member.id, member.raft_host, member.raft_port);
-  return ProposeAndWait(OneStep(raft::ConfChangeType::kAddLearner, member), timeout_ms);
-}
-
-Status MembershipManager::PromoteNode(raft::NodeId id, bool force, int64_t timeout_ms) {
+Status MembershipManager::PromoteNode(raft::NodeId id, bool force) {
   if (!node_->is_leader()) return NotLeader();
   const raft::NodeStatus status = node_->GetStatus();
   if (status.membership.Find(id) == nullptr) return {StatusCode::kNotFound, "no " + Named(id)};
   const auto& voters = status.membership.voters;
-  if (std::binary_search(voters.begin(), voters.end(), id)) return {};
+  if (raft::Contains(voters, id)) return {};
   if (!force && HasEnoughVoters(status)) {
     return Invalid(std::to_string(voters.size()) +
                    " nodes vote, which is the limit (raft.replication-factor); " + Named(id) +
@@ -209,26 +191,24 @@ Status MembershipManager::PromoteNode(raft::NodeId id, bool force, int64_t timeo
   }
   const auto peer = std::find_if(status.peers.begin(), status.peers.end(),
                                  [id](const auto& p) { return p.id == id; });
-  // A learner that never answered has a match of 0, which is close to the end of a short log.
-  const bool caught_up = peer != status.peers.end() && peer->recently_active && peer->match > 0 &&
-                         peer->match + kPromoteLag >= status.last_index;
+  // A learner that has stored nothing yet does not count, although 0 is close to the end of a short log.
+  const bool answers = peer != status.peers.end() && peer->recently_active && peer->match > 0;
+  const bool caught_up = answers && peer->match + kPromoteLag >= status.last_index;
   if (!force && !caught_up) {
     return Invalid(Named(id) +
                    " has not caught up yet and would slow the cluster down; FORCE overrides");
   }
-  // A learner that has stored nothing yet does not count as reachable.
-  const bool answers = peer != status.peers.end() && peer->recently_active && peer->match > 0;
   KIWI_RETURN_IF_ERROR(
       CheckMajority(ReachableVoters(status, raft::kNoNode) + answers, voters.size() + 1));
-  return ProposeAndWait(OneStep(raft::ConfChangeType::kAddVoter, id), timeout_ms);
+  return ProposeAndWait(OneStep(raft::ConfChangeType::kAddVoter, id));
 }
 
-Status MembershipManager::RemoveNode(raft::NodeId id, bool force, int64_t timeout_ms) {
+Status MembershipManager::PrepareToLose(raft::NodeId id, bool force) {
   if (!node_->is_leader()) return NotLeader();
   const raft::NodeStatus status = node_->GetStatus();
   if (status.membership.Find(id) == nullptr) return {StatusCode::kNotFound, "no " + Named(id)};
   const auto& voters = status.membership.voters;
-  if (std::binary_search(voters.begin(), voters.end(), id)) {
+  if (raft::Contains(voters, id)) {
     const size_t remaining = voters.size() - 1;
     if (remaining == 0) return Invalid(Named(id) + " is the only voter");
     KIWI_RETURN_IF_ERROR(CheckMajority(ReachableVoters(status, id), remaining));
@@ -236,15 +216,19 @@ Status MembershipManager::RemoveNode(raft::NodeId id, bool force, int64_t timeou
   // A leader that removes itself leaves the cluster without a leader until an election timeout
   // ends.
   if (id == options_.self.id) {
-    const Status handed = HandOver(timeout_ms);
+    const Status handed = HandOver(raft::kNoNode);
     if (handed.ok()) return NotLeader();
     if (!force) return handed;
   }
-  return ProposeAndWait(OneStep(raft::ConfChangeType::kRemove, id), timeout_ms);
+  return {};
 }
 
-Status MembershipManager::SetAddress(raft::NodeId id, const std::string& host, int port,
-                                     int64_t timeout_ms) {
+Status MembershipManager::RemoveNode(raft::NodeId id, bool force) {
+  KIWI_RETURN_IF_ERROR(PrepareToLose(id, force));
+  return ProposeAndWait(OneStep(raft::ConfChangeType::kRemove, id));
+}
+
+Status MembershipManager::SetAddress(raft::NodeId id, const Address& address) {
   const raft::Membership membership = node_->membership();
   const raft::Member* const known = membership.Find(id);
   if (known == nullptr) return {StatusCode::kNotFound, "there is no node " + std::to_string(id)};
@@ -255,8 +239,8 @@ Status MembershipManager::SetAddress(raft::NodeId id, const std::string& host, i
                 "raft.announce-host, raft.announce-raft-port)"};
   }
   raft::Member moved = *known;
-  moved.raft_host = host;
-  moved.raft_port = port;
+  moved.raft_host = address.host;
+  moved.raft_port = address.port;
   KIWI_RETURN_IF_ERROR(CheckMember(moved));
   std::vector<raft::Member> others = membership.members;
   others.push_back(options_.self);
@@ -265,11 +249,10 @@ Status MembershipManager::SetAddress(raft::NodeId id, const std::string& host, i
   const bool leading = node_->is_leader();
   if (!leading && node_->leader() != raft::kNoNode) return NotLeader();
   addresses_->AddRecord(moved);
-  KIWI_LOG(kInfo, "an operator has set the address of a member node={} address={}:{}", id, host,
-           port);
+  KIWI_LOG(kInfo, "an operator has set the address of a member node={} address={}", id,
+           address.ToString());
   // Reaching the member may allow an election. The new leader then records the address.
-  return leading ? ProposeAndWait(OneStep(raft::ConfChangeType::kUpdate, moved), timeout_ms)
-                 : Status();
+  return leading ? ProposeAndWait(OneStep(raft::ConfChangeType::kUpdate, moved)) : Status();
 }
 
 Status MembershipManager::NotLeader() const {
@@ -295,9 +278,8 @@ bool MembershipManager::HasEnoughVoters(const raft::NodeStatus& status) const {
 bool MembershipManager::IsReachable(const raft::NodeStatus& status, raft::NodeId id) const {
   const auto active = [id](const auto& peer) { return peer.id == id && peer.recently_active; };
   if (id == options_.self.id || std::ranges::any_of(status.peers, active)) return true;
-  const int64_t now_ms = SystemClock().MonotonicNs() / kNsPerMs;  // The transport uses this clock.
-  return std::ranges::any_of(transport_->stats(), [&](const raft::PeerLinkStats& link) {
-    return link.id == id && link.last_contact_ms >= 0 && now_ms - link.last_contact_ms < kContactMs;
+  return std::ranges::any_of(transport_->stats(), [id](const raft::PeerLinkStats& link) {
+    return link.id == id && link.last_contact_ms >= 0 && link.SilentMs() < kContactMs;
   });
 }
 
@@ -308,54 +290,43 @@ size_t MembershipManager::ReachableVoters(const raft::NodeStatus& status,
   }));
 }
 
-// A joining node finds the leader at the address that the membership has.
-Status MembershipManager::RecordOwnAddress(int64_t timeout_ms) {
+// A new member finds the leader at the address that the membership has.
+Status MembershipManager::RecordOwnAddress() {
   const raft::Membership membership = node_->membership();
   const raft::Member* const known = membership.Find(options_.self.id);
   if (known == nullptr || SameRaftAddress(*known, options_.self)) return {};
-  return ProposeAndWait(OneStep(raft::ConfChangeType::kUpdate, Merged(*known, options_.self)),
-                        timeout_ms);
+  return ProposeAndWait(OneStep(raft::ConfChangeType::kUpdate, Merged(*known, options_.self)));
 }
 
-// A new log must start from a snapshot, because it lacks the state before the first entry. Raft sends
-// a snapshot only if that entry is gone.
-Status MembershipManager::EnsureCompacted(int64_t timeout_ms) {
-  if (log_->FirstIndex() > 1) return {};
-  return node_->persister().CheckpointAndCompact(timeout_ms, stopping_);
+Status MembershipManager::HandOver(raft::NodeId to) {
+  if (!node_->is_leader()) return NotLeader();
+  if (to == options_.self.id) return {};
+  const Status begun = node_->handover().Transfer(to);
+  if (!begun.ok()) return begun.code() == StatusCode::kNotLeader ? NotLeader() : begun;
+  if (Await(kTransferMs,
+            [this] { return !node_->is_leader() && node_->leader() != raft::kNoNode; }))
+    return {};
+  return {StatusCode::kAborted, "no other node took over the leadership in time"};
 }
 
-Status MembershipManager::HandOver(int64_t timeout_ms) {
-  KIWI_RETURN_IF_ERROR(node_->handover().Transfer(raft::kNoNode));
+bool MembershipManager::Await(int64_t timeout_ms, FunctionRef<bool()> done) {
   const int64_t deadline_ns = clock_->MonotonicNs() + timeout_ms * kNsPerMs;
-  while (node_->is_leader() || node_->leader() == raft::kNoNode) {
-    if (stopping_ || clock_->MonotonicNs() > deadline_ns) {
-      return {StatusCode::kAborted, "no other node took over the leadership in time"};
-    }
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  }
-  return {};
-}
-
-// The leader appends some changes by itself, so a request waits a moment for a pending one.
-Result<raft::ProposeResult> MembershipManager::ProposeWhenFree(const raft::ConfChange& change) {
-  constexpr int64_t kBusyWaitMs = 500;
-  const int64_t deadline_ns = clock_->MonotonicNs() + kBusyWaitMs * kNsPerMs;
-  while (true) {
-    Result<raft::ProposeResult> proposed = node_->driver().ProposeConfChange(change);
-    if (proposed.status().code() != StatusCode::kBusy || stopping_ ||
-        clock_->MonotonicNs() > deadline_ns)
-      return proposed;
+  while (!done()) {
+    if (stopping_ || clock_->MonotonicNs() > deadline_ns) return false;
     node_->ApplyCommitted(MayBlock::kYes);  // This thread may be the only worker.
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
   }
+  return true;
 }
 
-Status MembershipManager::ProposeAndWait(const raft::ConfChange& change, int64_t timeout_ms) {
-  const Result<raft::ProposeResult> proposed = ProposeWhenFree(change);
+Status MembershipManager::ProposeAndWait(const raft::ConfChange& change) {
+  Result<raft::ProposeResult> proposed = NotLeader();
+  Await(kBusyWaitMs, [&] {
+    proposed = node_->driver().ProposeConfChange(change);
+    return proposed.status().code() != StatusCode::kBusy;
+  });
   if (proposed.status().code() == StatusCode::kNotLeader) return NotLeader();
   KIWI_RETURN_IF_ERROR(proposed.status());
-  int64_t deadline_ns = clock_->MonotonicNs() + timeout_ms * kNsPerMs;
-  bool led = true;
   // A node that is stuck at a poison record applies membership changes, but its applied index stands still.
   const auto applied = [&] {
     return node_->applied_index() >= proposed->index ||
@@ -366,19 +337,14 @@ Status MembershipManager::ProposeAndWait(const raft::ConfChange& change, int64_t
     const Result<raft::InitialState> log = log_->GetInitialState();
     return log.ok() && log->membership.index >= proposed->index;
   };
-  while (!applied() || !stored()) {
-    const bool lost = !applied() && node_->GetStatus().term != proposed->term;
-    if (stopping_ || lost || clock_->MonotonicNs() > deadline_ns) {
-      return {StatusCode::kAborted,
-              "the change was proposed, but it is not known whether it takes effect"};
-    }
-    if (std::exchange(led, node_->is_leader()) && !led) {
-      deadline_ns = std::min(deadline_ns, clock_->MonotonicNs() + kAfterLeadingMs * kNsPerMs);
-    }
-    node_->ApplyCommitted(MayBlock::kYes);  // This thread may be the only worker.
-    std::this_thread::sleep_for(std::chrono::milliseconds(1));
-  }
-  return {};
+  const auto settled = [&] {
+    return applied() ? stored() : node_->GetStatus().term != proposed->term;
+  };
+  if (Await(kCommitMs, [&] { return settled() || !node_->is_leader(); }))
+    Await(kAfterLeadingMs, settled);
+  if (applied() && stored()) return {};
+  return {StatusCode::kAborted,
+          "the change was proposed, but it is not known whether it takes effect"};
 }
 
 }  // namespace kiwi::membership

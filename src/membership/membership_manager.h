@@ -5,14 +5,13 @@
 #include <atomic>
 #include <cstdint>
 #include <optional>
-#include <string>
 
+#include "base/address.h"
 #include "base/clock.h"
+#include "base/function_ref.h"
 #include "base/status.h"
 #include "membership/address_book.h"
-#include "membership/admin_thread.h"
 #include "membership/cluster_options.h"
-#include "membership/join_gate.h"
 #include "membership/node_set.h"
 #include "raft/node/node.h"
 #include "raft/transport/transport.h"
@@ -29,41 +28,42 @@ class MembershipManager {
     const raft::Transport* transport;
     AddressBook* addresses;
     const NodeSet* set;
-    JoinGate* gate;
-    AdminThread* admin;
     Clock* clock;
     const std::atomic<bool>* stopping;  // Waiting calls return kAborted once it is true.
   };
 
   MembershipManager(const ClusterOptions* options, const Collaborators& collaborators);
 
-  // Stores the records that members have reported, prepares a snapshot for new learners, promotes
-  // learners that have caught up, and removes members that a set has dropped. Call this a few times per second on the leader. It never waits.
+  // Stores the records that members have reported, promotes learners that have caught up, and removes
+  // members that a set has dropped. Call this a few times per second on the leader. It never waits.
   void Maintain(const raft::NodeStatus& status);
 
-  // The following five methods wait until this node has applied the change. They return kNotLeader
+  // The following methods wait until this node has applied the change. They return kNotLeader
   // on a follower, kBusy while another change is in progress, and kAborted if the outcome is unknown.
 
-  // Adds a learner, which Maintain promotes later.
-  Status AddNode(const raft::Member& member, int64_t timeout_ms);
-  // Makes a member that has lost its log a learner with the new log in `member`. The old log's
-  // acknowledgements and votes no longer count.
-  Status ReplaceLog(const raft::Member& member, int64_t timeout_ms);
+  // Adds a learner without a disk. A blank node at its address then asks for a ticket.
+  Status AddNode(const raft::Member& member);
+  // Adds a learner, or makes a member one, with the disk in `member`. The acknowledgements and votes of its old disk no
+  // longer count. Maintain promotes it later.
+  Status PutLearner(raft::Member member);
+  // Checks that a majority of the other voters is reachable. Asked about itself, the leader hands over and returns
+  // kNotLeader, so that the caller asks the next leader. With `force`, it goes on if the handover fails.
+  Status PrepareToLose(raft::NodeId id, bool force);
   // Makes a learner a voter, if a majority of the voters would be reachable. Without `force`, the
   // learner must have caught up, and the cluster must need another voter.
-  Status PromoteNode(raft::NodeId id, bool force, int64_t timeout_ms);
-  // Removes a member, if a majority of the remaining voters is reachable. Asked to remove itself, the
-  // leader hands over and returns kNotLeader, so that the caller asks the next leader.
-  Status RemoveNode(raft::NodeId id, bool force, int64_t timeout_ms);
+  Status PromoteNode(raft::NodeId id, bool force);
+  // Removes a member after PrepareToLose.
+  Status RemoveNode(raft::NodeId id, bool force);
   // Sets the address of a member that cannot report it. Without a leader, only this node uses the
   // address, which may be enough to elect one.
-  Status SetAddress(raft::NodeId id, const std::string& host, int port, int64_t timeout_ms);
+  Status SetAddress(raft::NodeId id, const Address& address);
 
+  // Waits until another node leads: `to`, or with kNoNode any voter. Returns kAborted if none takes over.
+  Status HandOver(raft::NodeId to);
   // Returns kNotLeader, with the leader's address in the message.
   Status NotLeader() const;
 
  private:
-  void CompactForLearners(const raft::NodeStatus& status);
   void UpdateRecords(const raft::Membership& membership);
   void PromoteCaughtUp(const raft::NodeStatus& status);
   void RemoveSurplus(const raft::NodeStatus& status);
@@ -71,11 +71,10 @@ class MembershipManager {
   bool HasEnoughVoters(const raft::NodeStatus& status) const;
   bool IsReachable(const raft::NodeStatus& status, raft::NodeId id) const;
   size_t ReachableVoters(const raft::NodeStatus& status, raft::NodeId without) const;
-  Status RecordOwnAddress(int64_t timeout_ms);
-  Status EnsureCompacted(int64_t timeout_ms);
-  Status HandOver(int64_t timeout_ms);
-  Result<raft::ProposeResult> ProposeWhenFree(const raft::ConfChange& change);
-  Status ProposeAndWait(const raft::ConfChange& change, int64_t timeout_ms);
+  Status RecordOwnAddress();
+  // Polls `done`, and returns false if the time is up or the node stops first.
+  bool Await(int64_t timeout_ms, FunctionRef<bool()> done);
+  Status ProposeAndWait(const raft::ConfChange& change);
 
   const ClusterOptions& options_;
   raft::Node* const node_;
@@ -83,11 +82,8 @@ class MembershipManager {
   const raft::Transport* const transport_;
   AddressBook* const addresses_;
   const NodeSet* const set_;
-  JoinGate* const gate_;
-  AdminThread* const admin_;
   Clock* const clock_;
   const std::atomic<bool>& stopping_;
-  std::atomic<bool> compacting_{false};
 };
 
 }  // namespace kiwi::membership

@@ -8,17 +8,19 @@
 #include "base/numbers.h"
 #include "config/ini_file.h"
 #include "config/members.h"
-#include "membership/join_wire.h"
+#include "identity/view.h"
 
 namespace kiwi::membership {
 
 Result<size_t> ReadNodeSetSize(const std::string& path) {
   KIWI_ASSIGN_OR_RETURN(const std::string text, config::ReadConfigFile(path));
   const std::string_view digits(text.data(), text.find_last_not_of(" \r\n") + 1);
+  using identity::kMembersMax;
+  constexpr size_t kMembersMin = 3;
   uint64_t size = 0;
-  if (ParseUint64(digits, &size) && size >= kFounders && size <= kMembersMax) return size_t{size};
+  if (ParseUint64(digits, &size) && size >= kMembersMin && size <= kMembersMax) return size_t{size};
   return Status(StatusCode::kConfig, path + " must hold a number of nodes from " +
-                                         std::to_string(kFounders) + " to " +
+                                         std::to_string(kMembersMin) + " to " +
                                          std::to_string(kMembersMax));
 }
 
@@ -39,9 +41,9 @@ bool NodeSet::IsSurplus(const std::string& host) const {
   return number && *number >= size();
 }
 
-std::vector<std::string> NodeSet::Hosts(size_t begin, size_t end) const {
+std::vector<std::string> NodeSet::Hosts() const {
   std::vector<std::string> hosts;
-  for (size_t number = begin; number < end; ++number) {
+  for (size_t number = 0, end = size(); number < end; ++number) {
     hosts.push_back(config::HostWithNumber(options_.host_pattern, number));
   }
   return hosts;

@@ -1,8 +1,7 @@
 // Describes a cluster whose nodes share one configuration and differ only by the number in their
 // host names, as the pods of a StatefulSet do (docs/decisions/069).
 //
-// Nodes 0 to 2 are the founders, which form the cluster. The others join it. A file says how many
-// nodes there should be.
+// A file says how many nodes there should be.
 #pragma once
 
 #include <atomic>
@@ -14,15 +13,13 @@
 
 namespace kiwi::membership {
 
-inline constexpr size_t kFounders = 3;
-
 struct NodeSetOptions {
   std::string host_pattern;  // It is empty if the node belongs to no set.
   std::string size_file;
   size_t size = 0;  // The file had this number at the start.
 };
 
-// Returns kConfig unless the file holds a number from kFounders to kMembersMax.
+// Returns kConfig unless the file holds a number from 3 to identity::kMembersMax.
 Result<size_t> ReadNodeSetSize(const std::string& path);
 
 // Thread-safe, except Refresh.
@@ -37,13 +34,10 @@ class NodeSet {
 
   // Returns true if the host fits the pattern, but its number is not below the size.
   bool IsSurplus(const std::string& host) const;
-  std::vector<std::string> FounderHosts() const { return Hosts(0, kFounders); }
-  // Returns the hosts that belong to the set, without the founders.
-  std::vector<std::string> JoiningHosts() const { return Hosts(kFounders, size()); }
+  // Returns all hosts below the size.
+  std::vector<std::string> Hosts() const;
 
  private:
-  std::vector<std::string> Hosts(size_t begin, size_t end) const;
-
   const NodeSetOptions options_;
   std::atomic<size_t> size_;
   std::string last_error_;  // Only Refresh uses it.

@@ -2,8 +2,9 @@
 
 #include <utility>
 
-#include "base/coding.h"
+#include "base/fields.h"
 #include "base/log.h"
+#include "datadir/log_summary.h"
 #include "membership/health_check.h"
 #include "membership/impl.h"
 #include "membership/service_kinds.h"
@@ -42,28 +43,23 @@ void PeerRouter::AnswerForward(raft::NodeId origin, std::string answer) {
 }
 
 void PeerRouter::MembersChanged(const raft::Membership& changed) {
-  // The first snapshot may be older than the membership that this node received when it joined.
-  const raft::Membership& membership =
-      changed.index < options_.joined.index ? options_.joined : changed;
+  // The first snapshot may be older than the membership in this node's ticket.
+  const raft::Membership& membership = datadir::NewerMembership(changed, options_.remembered);
   parts_.removal->OnMembership(membership);
   parts_.addresses->SetMembership(membership, parts_.removal->removed());
 }
 
 void PeerRouter::TellTime(int64_t leader_us) {
-  std::string payload;
-  PutFixed(&payload, leader_us);
   // The caller holds the node's lock, so the list of members comes from the transport. A member that
   // misses this message gets the next one.
   for (const raft::PeerLinkStats& link : parts_.transport->stats()) {
-    (void)parts_.transport->SendService(link.id, kTimeKind, payload);
+    (void)parts_.transport->SendService(link.id, kTimeKind, Encode(leader_us));
   }
 }
 
 void PeerRouter::AskSynced(raft::NodeId peer, raft::LogIndex wanted) {
-  std::string request;
-  PutFixed(&request, wanted);
   // The caller asks again if no answer arrives.
-  (void)parts_.transport->SendService(peer, kSyncedKind, std::move(request));
+  (void)parts_.transport->SendService(peer, kSyncedKind, Encode(wanted));
 }
 
 void PeerRouter::SendPoisonReport(raft::NodeId peer, const std::string& report) {
@@ -98,10 +94,6 @@ void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::strin
       return parts_.removal->OnRemovalNotice(from, payload);
     case kMemberKind:
       return parts_.addresses->OnRecord(from, payload);
-    case kJoinKind:
-      return parts_.joins->OnJoinRequest(from, std::move(payload));
-    case kInviteKind:
-      return parts_.joins->OnInvitation(from, payload);
     case kHealthKind:
       (void)parts_.transport->SendService(from, kHealthKind | raft::kServiceReply,
                                           parts_.health->Answer(payload));
@@ -132,21 +124,20 @@ void PeerRouter::OnService(raft::NodeId from, raft::ServiceKind kind, std::strin
 
 void PeerRouter::OnTime(raft::NodeId from, std::string_view payload) {
   int64_t leader_us = 0;
-  if (!GetFixed(&payload, &leader_us) || from != parts_.node->leader()) return;
+  if (!Get(&payload, &leader_us) || from != parts_.node->leader()) return;
   parts_.node->running_clock().Heard(leader_us);
 }
 
 void PeerRouter::OnSyncedRequest(raft::NodeId from, std::string_view payload) {
   raft::LogIndex wanted = 0;
-  if (!GetFixed(&payload, &wanted)) return;
-  std::string reply;
-  PutFixed(&reply, parts_.node->replicas().OwnSyncedIndex(wanted));
-  (void)parts_.transport->SendService(from, kSyncedKind | raft::kServiceReply, std::move(reply));
+  if (!Get(&payload, &wanted)) return;
+  const raft::LogIndex synced = parts_.node->replicas().OwnSyncedIndex(wanted);
+  (void)parts_.transport->SendService(from, kSyncedKind | raft::kServiceReply, Encode(synced));
 }
 
 void PeerRouter::OnSyncedReply(raft::NodeId from, std::string_view payload) {
   raft::LogIndex index = 0;
-  if (GetFixed(&payload, &index)) parts_.node->replicas().OnSyncedTold(from, index);
+  if (Get(&payload, &index)) parts_.node->replicas().OnSyncedTold(from, index);
 }
 
 void PeerRouter::OnServiceUp(raft::NodeId peer) {
@@ -154,11 +145,8 @@ void PeerRouter::OnServiceUp(raft::NodeId peer) {
   parts_.pubsub->OnPeerUp(peer);
   parts_.addresses->SendRecords(peer);
   // A node that was removed while it was down has missed the leader's notice.
-  if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer)) {
-    std::string payload;
-    raft::EncodeMembership(now, &payload);
-    (void)parts_.transport->SendService(peer, kRemovedKind, std::move(payload));
-  }
+  if (const raft::Membership now = parts_.node->membership(); WasRemoved(now, peer))
+    (void)parts_.transport->SendService(peer, kRemovedKind, Encode(now));
 }
 
 void PeerRouter::OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) {
@@ -173,16 +161,11 @@ void PeerRouter::OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) {
   parts_.snapshots->OnServiceDown(peer, end);
 }
 
-void PeerRouter::OnToldRemoved(raft::NodeId by) {
-  parts_.removal->OnRefused(by, RemovalDetector::Reason::kRemoved);
-}
-
-void PeerRouter::OnToldOtherLog(raft::NodeId by) { parts_.verifier->OnLogRefused(by); }
+void PeerRouter::OnToldRemoved(raft::NodeId by) { parts_.removal->OnRefused(by); }
 
 void PeerRouter::OnPeerIdentity(const raft::PeerIdentity& peer) {
   if (peer.knows == options_.self.incarnation) parts_.removal->OnAccepted(peer.id);
   parts_.addresses->AddIfNewer(peer);
-  parts_.verifier->OnPeerIdentity(peer);
 }
 
 // --- raft::SnapshotHost ---

@@ -11,8 +11,6 @@
 #include "membership/address_book.h"
 #include "membership/checksum_exchange.h"
 #include "membership/cluster_options.h"
-#include "membership/join_service.h"
-#include "membership/log_verifier.h"
 #include "membership/removal_detector.h"
 #include "raft/node/node.h"
 #include "raft/node/peers.h"
@@ -41,8 +39,6 @@ class PeerRouter final : public raft::Peers,
     raft::SnapshotTransfer* snapshots;
     AddressBook* addresses;
     RemovalDetector* removal;
-    LogVerifier* verifier;
-    JoinService* joins;
     ChecksumExchange* checksums;
     HealthCheck* health;
     pubsub::Pubsub* pubsub;
@@ -70,7 +66,6 @@ class PeerRouter final : public raft::Peers,
   void OnServiceUp(raft::NodeId peer) override;
   void OnServiceDown(raft::NodeId peer, raft::ServiceEnd end) override;
   void OnToldRemoved(raft::NodeId by) override;
-  void OnToldOtherLog(raft::NodeId by) override;
   void OnPeerIdentity(const raft::PeerIdentity& peer) override;
 
   // --- raft::SnapshotHost ---

@@ -1,15 +1,16 @@
 #include "membership/removal_detector.h"
 
+#include <optional>
 #include <vector>
 
+#include "base/fields.h"
 #include "base/log.h"
 #include "membership/impl.h"
 
 namespace kiwi::membership {
 
-RemovalDetector::RemovalDetector(raft::NodeId self, raft::Node* node,
-                                 const raft::Transport* transport, AddressBook* addresses)
-    : self_(self), node_(node), transport_(transport), addresses_(addresses) {}
+RemovalDetector::RemovalDetector(raft::NodeId self, raft::Node* node, AddressBook* addresses)
+    : self_(self), node_(node), addresses_(addresses) {}
 
 void RemovalDetector::OnMembership(const raft::Membership& membership) {
   if (!WasRemoved(membership, self_) || removed_.exchange(true)) return;
@@ -17,22 +18,22 @@ void RemovalDetector::OnMembership(const raft::Membership& membership) {
 }
 
 void RemovalDetector::OnRemovalNotice(raft::NodeId from, std::string_view payload) {
-  const Result<raft::Membership> now = raft::DecodeMembership(&payload);
-  if (!now.ok() || !WasRemoved(*now, self_)) return;
+  const std::optional<raft::Membership> now = Decode<raft::Membership>(payload);
+  if (!now || !WasRemoved(*now, self_)) return;
   if (now->index < addresses_->membership_index()) return;
-  if (now->cluster_id != transport_->cluster_id()) return;
+  if (now->generation != node_->membership().generation) return;
   // The leader's notice is trusted like its entries. Any other notice counts as one refusal.
-  if (from != node_->leader()) return OnRefused(from, Reason::kRemoved);
-  told_removed_ = true;
-  Retire(from, Reason::kRemoved);
+  from == node_->leader() ? Retire(from) : OnRefused(from);
 }
 
-void RemovalDetector::OnRefused(raft::NodeId by, Reason reason) {
-  // If a leader still accepts this node, the refusing peer is out of date.
-  if (node_->leader() != raft::kNoNode) return;
-  if (reason == Reason::kRemoved) told_removed_ = true;
+void RemovalDetector::OnRefused(raft::NodeId by) {
+  // If a leader still accepts this node, the refusing peer is out of date. A learner never forgets its leader.
+  if (const raft::NodeId leader = node_->leader(); leader != raft::kNoNode && leader != by) {
+    MutexLock lock(mu_);
+    if (!refused_by_.contains(leader)) return;
+  }
   // One peer may have been restored from old data, so its refusal alone proves nothing.
-  if (CountRefusal(by) || WasRemoved(node_->membership(), self_)) Retire(by, reason);
+  if (CountRefusal(by) || WasRemoved(node_->membership(), self_)) Retire(by);
 }
 
 void RemovalDetector::OnAccepted(raft::NodeId by) {
@@ -54,21 +55,12 @@ bool RemovalDetector::CountRefusal(raft::NodeId by) {
   return 2 * refusing > others;
 }
 
-void RemovalDetector::Retire(raft::NodeId told_by, Reason reason) {
+void RemovalDetector::Retire(raft::NodeId told_by) {
   if (retired_.exchange(true)) return;
   removed_ = true;
   node_->driver().Retire();
   addresses_->Clear();
-  if (reason == Reason::kLogReplaced) {
-    KIWI_LOG(kError,
-             "this node's data are outdated, because the cluster has a newer log for this node id. "
-             "To rejoin, restart the node with an empty data directory node={} told_by={}",
-             self_, told_by);
-    return;
-  }
-  KIWI_LOG(kWarn,
-           "the cluster has removed this node and will not reuse its id; to rejoin, empty its data "
-           "directory and join it as a new node node={} told_by={}",
+  KIWI_LOG(kWarn, "the cluster has removed this node, or has replaced its disk node={} told_by={}",
            self_, told_by);
 }
 

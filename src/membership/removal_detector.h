@@ -1,4 +1,4 @@
-// Detects that the cluster has removed this node, or has replaced its log, and then retires the node.
+// Detects that the cluster has removed this node, or has replaced its disk, and then retires the node.
 //
 // A removed node keeps answering until another member confirms the removal. The change may not be on
 // the others' disks yet, and after a restart they would need this node's vote.
@@ -12,18 +12,14 @@
 #include "base/mutex.h"
 #include "membership/address_book.h"
 #include "raft/node/node.h"
-#include "raft/transport/transport.h"
 
 namespace kiwi::membership {
 
 // Thread-safe. No method waits. Only OnMembership and removed may be called under the node's locks.
 class RemovalDetector {
  public:
-  enum class Reason : uint8_t { kRemoved, kLogReplaced };
-
   // All pointers must outlive the object.
-  RemovalDetector(raft::NodeId self, raft::Node* node, const raft::Transport* transport,
-                  AddressBook* addresses);
+  RemovalDetector(raft::NodeId self, raft::Node* node, AddressBook* addresses);
 
   // Checks whether this node's new membership still includes it.
   void OnMembership(const raft::Membership& membership);
@@ -31,26 +27,22 @@ class RemovalDetector {
   void OnRemovalNotice(raft::NodeId from, std::string_view payload) KIWI_EXCLUDES(mu_);
   // Notes that a peer has refused this node's connection. A node that was removed while it was down
   // learns of it this way.
-  void OnRefused(raft::NodeId by, Reason reason) KIWI_EXCLUDES(mu_);
+  void OnRefused(raft::NodeId by) KIWI_EXCLUDES(mu_);
   // Withdraws an earlier refusal of this peer.
   void OnAccepted(raft::NodeId by) KIWI_EXCLUDES(mu_);
 
   // Returns true once this node knows that it is no longer a member.
   bool removed() const { return removed_.load(std::memory_order_relaxed); }
-  // Returns true once another member has said that this node was removed.
-  bool told_removed() const { return told_removed_.load(std::memory_order_relaxed); }
 
  private:
   // Records the refusal, and returns true if most of the other members have refused this node.
   bool CountRefusal(raft::NodeId by) KIWI_EXCLUDES(mu_);
-  void Retire(raft::NodeId told_by, Reason reason);
+  void Retire(raft::NodeId told_by);
 
   const raft::NodeId self_;
   raft::Node* const node_;
-  const raft::Transport* const transport_;
   AddressBook* const addresses_;
   std::atomic<bool> removed_{false};
-  std::atomic<bool> told_removed_{false};
   std::atomic<bool> retired_{false};
 
   Mutex mu_;

@@ -3,26 +3,13 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/hash.h"
+#include "shard/core/generation.h"
 
 namespace kiwi::membership {
 namespace {
 
 // A peer counts as failed after this much silence. Its transport pings twice a second.
 constexpr int64_t kFailedAfterMs = 2'000;
-
-// Returns an id of 40 hexadecimal digits, as Redis has. All nodes compute the same id.
-std::string HexId(uint64_t cluster_id, std::string_view what) {
-  const std::string words = std::to_string(cluster_id) + "/" + std::string(what);
-  constexpr std::string_view kHex = "0123456789abcdef";
-  constexpr size_t kDigits = 40;
-  std::string id;
-  for (uint64_t seed = 1; id.size() < kDigits; ++seed) {
-    uint64_t bits = Hash64(words, seed);
-    for (int i = 0; i < 16 && id.size() < kDigits; ++i, bits >>= 4) id += kHex[bits & 15];
-  }
-  return id;
-}
 
 }  // namespace
 
@@ -38,20 +25,22 @@ Roster::Roster(raft::Node* node, ClientAddress own, bool cluster_enabled, Clock*
       cluster_enabled_(cluster_enabled),
       clock_(clock) {}
 
+ClientAddress Roster::AddressOf(raft::NodeId id) const {
+  if (id == node_->id()) return {.host = own_host_, .port = own_port_, .tls_port = own_tls_port_};
+  const std::optional<raft::Member> member = node_->FindMember(id);
+  return member ? ClientAddressOf(*member) : ClientAddress();
+}
+
 std::optional<LeaderChange> Roster::Maintain() {
   const raft::NodeId leader = node_->leader();
   const raft::NodeId last = last_leader_.load(std::memory_order_relaxed);
-  if (leader == raft::kNoNode || leader == last) return std::nullopt;
-  ClientAddress address = {.host = own_host_, .port = own_port_, .tls_port = own_tls_port_};
-  if (leader != node_->id()) {
-    const std::optional<raft::Member> member = node_->FindMember(leader);
-    // A new member reports its client address shortly after it has joined.
-    address = member ? ClientAddressOf(*member) : ClientAddress();
-    if (address.port == 0) return std::nullopt;
-  }
+  if (ClientAddress from = AddressOf(last); from.port != 0) last_address_ = std::move(from);
+  const ClientAddress to = AddressOf(leader);
+  // A new member reports its client address shortly after it has joined.
+  if (leader == last || to.port == 0) return std::nullopt;
   last_leader_.store(leader, std::memory_order_relaxed);
-  LeaderChange change{.from = std::exchange(last_address_, address), .to = address};
-  if (last == raft::kNoNode) return std::nullopt;
+  LeaderChange change{.from = std::exchange(last_address_, to), .to = to};
+  if (change.from.port == 0) return std::nullopt;
   return change;
 }
 
@@ -62,7 +51,10 @@ commands::ClusterState Roster::Describe(const raft::Transport* transport) const 
   cluster.ok = status.leader != raft::kNoNode;
   cluster.own = status.id;
   cluster.term = status.term;
-  cluster.replication_id = HexId(status.membership.cluster_id, "replication");
+  cluster.replication_id = shard::PublicName(status.membership);
+  // Clients hear of the first leader's successor, even if Maintain() has not seen the first.
+  raft::NodeId none = raft::kNoNode;
+  last_leader_.compare_exchange_strong(none, status.leader);
   const raft::NodeId leader = cluster.ok ? status.leader : last_leader_.load();
 
   raft::Membership membership = status.membership;
@@ -71,7 +63,7 @@ commands::ClusterState Roster::Describe(const raft::Transport* transport) const 
     commands::ClusterNode node;
     const bool self = member.id == status.id;
     node.node = member.id;
-    node.id = HexId(status.membership.cluster_id, std::to_string(member.id));
+    node.id = shard::PublicName(status.membership, member.id);
     node.host = self ? own_host_ : member.client_host;
     node.port = self ? own_port_.load() : member.ClientPort(/*tls=*/false);
     node.tls_port = self ? own_tls_port_.load() : member.client_tls_port;
@@ -98,9 +90,7 @@ commands::ClusterState Roster::Describe(const raft::Transport* transport) const 
       cluster.messages_received += link.messages_received;
       const auto node = find(link.id);
       if (node == cluster.nodes.end()) continue;
-      // A message may have arrived after `now_ms` was read.
-      const int64_t silent_ms =
-          link.last_contact_ms < 0 ? -1 : std::max<int64_t>(0, now_ms - link.last_contact_ms);
+      const int64_t silent_ms = link.SilentMs();
       node->linked = link.connected;
       node->failed = silent_ms < 0 || silent_ms > kFailedAfterMs;
       node->heard_ms = silent_ms < 0 ? 0 : clock_->WallMs() - silent_ms;

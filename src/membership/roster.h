@@ -43,6 +43,8 @@ class Roster {
   commands::ClusterState Describe(const raft::Transport* transport) const;
 
  private:
+  ClientAddress AddressOf(raft::NodeId id) const;
+
   raft::Node* const node_;
   const std::string own_host_;
   std::atomic<int> own_port_;
@@ -50,7 +52,7 @@ class Roster {
   const bool cluster_enabled_;
   Clock* const clock_;
   // While there is no leader, clients see the previous one as failed, as in Redis.
-  std::atomic<raft::NodeId> last_leader_{raft::kNoNode};
+  mutable std::atomic<raft::NodeId> last_leader_{raft::kNoNode};
   ClientAddress last_address_;  // Only Maintain uses this address of the last leader.
 };
 

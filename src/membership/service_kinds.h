@@ -9,13 +9,10 @@ namespace kiwi::membership {
 // A follower forwards proposals to the leader.
 inline constexpr raft::ServiceKind kForwardKind = 2;
 inline constexpr raft::ServiceKind kForwardAnswerKind = kForwardKind | raft::kServiceReply;
-// The leader sends the replicated clock, in microseconds as a fixed64.
+// The leader sends the replicated clock, in microseconds.
 inline constexpr raft::ServiceKind kTimeKind = 3;
 // A member sends the new membership to a node that was removed.
 inline constexpr raft::ServiceKind kRemovedKind = 4;
-// A node asks to join, or the leader invites a node to ask (join_wire.h).
-inline constexpr raft::ServiceKind kJoinKind = 5 | raft::kServiceJoin;
-inline constexpr raft::ServiceKind kInviteKind = 6 | raft::kServiceJoin;
 // A member sends its own raft::Member record, or relays that of a member that has moved.
 inline constexpr raft::ServiceKind kMemberKind = 7;
 // A follower asks whether the leader accepts writes.

@@ -1,6 +1,7 @@
 #include "net/listen_socket.h"
 
 #include <arpa/inet.h>
+#include <fcntl.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
 #include <sys/socket.h>
@@ -12,6 +13,7 @@
 #include <cstring>
 #include <string_view>
 #include <utility>
+#include <vector>
 
 namespace kiwi::net {
 namespace {
@@ -36,7 +38,8 @@ class OwnedSocket {
   int fd_;
 };
 
-bool ParseAddress(std::string_view text, int port, sockaddr_storage* storage, socklen_t* length) {
+bool ParseBindAddress(std::string_view text, int port, sockaddr_storage* storage,
+                      socklen_t* length) {
   const std::string address(text == "*" ? "0.0.0.0" : text == "::*" ? "::" : text);
   auto& in = reinterpret_cast<sockaddr_in&>(*storage);
   auto& in6 = reinterpret_cast<sockaddr_in6&>(*storage);
@@ -74,16 +77,56 @@ Status RemoveStaleSocketFile(const std::string& path, const sockaddr_un& address
   return Status::Ok();
 }
 
+constexpr int kInheritedFdLimit = 1024;
+
+// This process opens all its own sockets with close-on-exec.
+std::vector<int> InheritedListeners() {
+  std::vector<int> found;
+  for (int fd = STDERR_FILENO + 1; fd < kInheritedFdLimit; ++fd) {
+    int listens = 0;
+    socklen_t size = sizeof listens;
+    if (::fcntl(fd, F_GETFD) == 0 &&
+        ::getsockopt(fd, SOL_SOCKET, SO_ACCEPTCONN, &listens, &size) == 0 && listens != 0) {
+      found.push_back(fd);
+    }
+  }
+  return found;
+}
+
+// Returns -1 if no inherited socket listens at the address.
+int TakeInherited(const sockaddr_storage& address, socklen_t length) {
+  for (const int fd : InheritedListeners()) {
+    sockaddr_storage bound{};
+    socklen_t size = sizeof bound;
+    if (::getsockname(fd, reinterpret_cast<sockaddr*>(&bound), &size) == 0 &&
+        std::memcmp(&bound, &address, length) == 0 && ::fcntl(fd, F_SETFL, O_NONBLOCK) == 0 &&
+        ::fcntl(fd, F_SETFD, FD_CLOEXEC) == 0) {
+      return fd;
+    }
+  }
+  return -1;
+}
+
 }  // namespace
+
+void KeepAcrossExec(int fd) {
+  if (const int copy = ::fcntl(fd, F_DUPFD, STDERR_FILENO + 1); copy >= kInheritedFdLimit)
+    ::close(copy);
+}
+
+void CloseInheritedListeners() {
+  for (const int fd : InheritedListeners()) ::close(fd);
+}
 
 Result<int> ListenTcp(const std::string& address, int port, int backlog) {
   const std::string where = "cannot listen on " + address + " port " + std::to_string(port);
   sockaddr_storage storage;
   socklen_t length = 0;
-  if (!ParseAddress(address, port, &storage, &length)) {
+  if (!ParseBindAddress(address, port, &storage, &length)) {
     return Status(StatusCode::kInvalidArgument,
                   where + ": not a numeric IPv4 or IPv6 address, nor \"*\"");
   }
+  if (const int fd = TakeInherited(storage, length); fd >= 0) return fd;
   OwnedSocket socket(::socket(storage.ss_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   if (socket.fd() < 0) {
     return errno == EAFNOSUPPORT

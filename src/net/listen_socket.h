@@ -10,6 +10,11 @@ namespace kiwi::net {
 // address: numeric IPv4 or IPv6, "*" (all IPv4 addresses) or "::*" (all IPv6 addresses). Port 0:
 // any free port. kNotFound if this machine does not have the address.
 Result<int> ListenTcp(const std::string& address, int port, int backlog);
+// Leaves a copy of a TCP listener to the next image of this process, if a low descriptor is free. ListenTcp there takes it
+// over, with the connections that wait in its backlog.
+void KeepAcrossExec(int fd);
+// Closes those that ListenTcp has not taken over.
+void CloseInheritedListeners();
 
 // Replaces the socket file of a server that no longer runs. Refuses a file on which another server
 // listens, and files that are not sockets. permissions 0: determined by the umask.

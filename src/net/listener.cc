@@ -231,6 +231,12 @@ void Listener::Close() {
   while (!impl_->closed) impl_->ended.Wait(impl_->mu);
 }
 
+void Listener::KeepAcrossExec() const {
+  for (const Impl::Source& source : impl_->sources) {
+    if (!source.is_unix) net::KeepAcrossExec(source.fd);
+  }
+}
+
 std::vector<std::string> Listener::addresses() const { return impl_->addresses; }
 int Listener::port() const { return impl_->port; }
 

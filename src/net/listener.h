@@ -39,6 +39,8 @@ class Listener {
   // Any thread. No connection is accepted after it returns. Removes the unix socket file.
   // Idempotent.
   void Close();
+  // Leaves the TCP sockets to the next image of this process. Call it before Close.
+  void KeepAcrossExec() const;
   std::vector<std::string> addresses() const;  // "127.0.0.1:6379", "/path" for unix
   int port() const;                            // the TCP port, 0 without one
 

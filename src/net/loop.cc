@@ -226,7 +226,6 @@ void Loop::Impl::CloseHandles() {
   }
   for (Timer& timer : timers) uv_close(reinterpret_cast<uv_handle_t*>(&timer.handle), nullptr);
   uv_run(&uv, UV_RUN_DEFAULT);
-  KIWI_CHECK(uv_loop_close(&uv) == 0, "a handle was left open on a loop that stops");
 }
 
 // --- Loop ---
@@ -235,7 +234,12 @@ Loop::Loop(const LoopOptions& options) : impl_(std::make_unique<Impl>(this, opti
   AddTimer(kLingerCheckMs, [impl = impl_.get()] { impl->CloseLingerers(); });
 }
 
-Loop::~Loop() { Stop(); }
+// The descriptors stay open after Stop: another thread may be about to wake the loop, and libuv aborts if that write fails.
+Loop::~Loop() {
+  Stop();
+  if (impl_->unusable.ok())
+    KIWI_CHECK(uv_loop_close(&impl_->uv) == 0, "a handle was left open on a loop that stops");
+}
 
 void Loop::SetEndOfIteration(std::function<bool()> hook) { impl_->hook = std::move(hook); }
 void Loop::SetContext(std::shared_ptr<void> context) { impl_->context = std::move(context); }

@@ -53,7 +53,7 @@ uint64_t Pubsub::Publish(SubscriptionKind kind, std::string_view channel,
     here = channels_.Receivers(kind, channel);
     holdback_.PushDirect({kind, channel, message}, last_logged_.load(std::memory_order_relaxed));
   }
-  if (relay_ != nullptr && kind == SubscriptionKind::kChannel) relay_->Pass(channel, message);
+  if (relay_ && kind == SubscriptionKind::kChannel) relay_(channel, message);
   if (!any_peer_.load(std::memory_order_relaxed)) return here;
   SendToPeers(kind, channel, message);
   return here + (counts_all_nodes_ ? ReceiversElsewhere(kind, channel) : 0);
@@ -73,8 +73,7 @@ void Pubsub::PublishLogged(SubscriptionKind kind, std::string_view channel,
                            std::string_view message, uint64_t barrier) {
   last_logged_.store(applying_, std::memory_order_relaxed);
   holdback_.PushLogged({kind, channel, message}, applying_, barrier);
-  if (relay_ != nullptr && kind == SubscriptionKind::kChannel)
-    relay_->PassLogged(channel, message, applying_term_);
+  if (relay_ && own_records_ && kind == SubscriptionKind::kChannel) relay_(channel, message);
 }
 
 uint64_t Pubsub::Receivers(SubscriptionKind kind, std::string_view channel) const {

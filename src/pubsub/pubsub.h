@@ -15,6 +15,7 @@
 #include <string>
 #include <string_view>
 #include <unordered_map>
+#include <utility>
 #include <vector>
 
 #include "base/mutex.h"
@@ -32,16 +33,6 @@ inline constexpr raft::ServiceKind kPublishKind = 9;
 inline constexpr raft::ServiceKind kSubscribersKind = 10;
 inline constexpr raft::ServiceKind kBarrierKind = 12;
 
-// Takes the messages of PUBLISH to other shards. The methods must not wait.
-class Relay {
- public:
-  virtual ~Relay() = default;
-  // Any thread calls this for a message of this node's clients.
-  virtual void Pass(std::string_view channel, std::string_view message) = 0;
-  // The applier of every node calls this for a message in an entry of `term`, even in a replay.
-  virtual void PassLogged(std::string_view channel, std::string_view message, raft::Term term) = 0;
-};
-
 // Thread-safe.
 class Pubsub final : public commands::PubsubView {
  public:
@@ -52,8 +43,11 @@ class Pubsub final : public commands::PubsubView {
   Channels& channels() { return channels_; }
   // Before clients; it outlives their use. It gets all messages.
   void SetFeed(replication::ReplicationFeed* feed) { feed_ = feed; }
-  // Call this before the node starts. The relay must exist until the node has stopped.
-  void SetRelay(Relay* relay) { relay_ = relay; }
+  // Takes the messages of this node's clients to other shards, whether they travel in the log or not,
+  // so that each connection's messages have one route. Any thread calls it, and it must not wait.
+  using Relay = std::function<void(std::string_view channel, std::string_view message)>;
+  // Call this before the node starts.
+  void SetRelay(Relay relay) { relay_ = std::move(relay); }
   // Delivers a message of another shard to this node's clients. PushQueue::Wake must follow.
   void DeliverRelayed(std::string_view channel, std::string_view message) {
     Deliver(SubscriptionKind::kChannel, channel, message);
@@ -75,10 +69,9 @@ class Pubsub final : public commands::PubsubView {
   // Delivers a message of the present entry to this node's clients. `barrier` is what Barrier returned to its proposer.
   void PublishLogged(SubscriptionKind kind, std::string_view channel, std::string_view message,
                      uint64_t barrier);
-  void OnEntryBegun(raft::LogIndex index, raft::Term term) {
-    applying_ = index;
-    applying_term_ = term;
-  }
+  void OnEntryBegun(raft::LogIndex index) { applying_ = index; }
+  // Says whether the next records come from a client of this process.
+  void SetOwnRecords(bool own) { own_records_ = own; }
   // Makes later messages wait for the present entry on other nodes, because it may close subscribers there.
   void OnUserChanged() { last_logged_.store(applying_, std::memory_order_relaxed); }
   void OnEntryApplied(raft::LogIndex index) { holdback_.Advance(index); }
@@ -122,12 +115,12 @@ class Pubsub final : public commands::PubsubView {
   const bool counts_all_nodes_;
   raft::SnapshotWire* wire_ = nullptr;
   replication::ReplicationFeed* feed_ = nullptr;
-  Relay* relay_ = nullptr;
+  Relay relay_;
   const std::function<raft::LogIndex()> applied_index_;
   Channels channels_;
   HoldbackQueue holdback_;
-  raft::LogIndex applying_ = 0;  // Only the applier uses this index and its term.
-  raft::Term applying_term_ = 0;
+  raft::LogIndex applying_ = 0;  // Only the applier uses this field and the next.
+  bool own_records_ = false;
   std::atomic<uint64_t> dropped_{0};
   // This is the last entry that published a message or changed a user.
   std::atomic<raft::LogIndex> last_logged_{0};

@@ -205,9 +205,14 @@ void ReplicationFeed::ResetCounts() {
 
 // --- the applier ---
 
-void ReplicationFeed::NoteExpired(int db, std::string_view key) { expired_.emplace_back(db, key); }
+// A deletion never overtakes earlier commands of its record, because they may have moved the key.
+// Without any, it is sent on its own, so that expiry makes no transactions.
+void ReplicationFeed::NoteExpired(int db, std::string_view key) {
+  const std::string_view command[] = {"unlink", key};
+  if (noted_.size() != 0) return noted_.Add(db, command);
+  expired_.emplace_back(db, key);
+}
 
-// The deletion keeps its place in a transaction, because an earlier command may have renamed the hash.
 void ReplicationFeed::NoteExpiredFields(int db, std::string_view key,
                                         const keyspace::ExpiredFields& fields) {
   std::vector<std::string_view> command = {fields.with_key ? "unlink" : "hdel", key};

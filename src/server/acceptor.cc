@@ -43,9 +43,9 @@ Acceptor::Acceptor(connection::ClientRegistry* registry, BackupFetches* backup_f
 }
 
 Status Acceptor::Listen(net::Loop* loop, const net::ListenerOptions& options,
-                        const PortNumbers& ports) {
-  ports_ = std::make_unique<ClientPorts>(loop, options,
-                                         [this](PortKind kind, int fd) { Accept(kind, fd); });
+                        const PortNumbers& ports, std::function<bool()> accepts) {
+  ports_ = std::make_unique<ClientPorts>(
+      loop, options, [this](PortKind kind, int fd) { Accept(kind, fd); }, std::move(accepts));
   return ports_->Start(ports);
 }
 

@@ -3,6 +3,7 @@
 
 #include <atomic>
 #include <cstdint>
+#include <functional>
 #include <memory>
 #include <string>
 
@@ -26,8 +27,9 @@ class Acceptor {
            SentinelService* sentinel, const tls::Store* tls, Clock* clock,
            request::SessionServices services);
 
-  // Binds the client ports. Clients are accepted once `loop` runs. Call it once.
-  Status Listen(net::Loop* loop, const net::ListenerOptions& options, const PortNumbers& ports);
+  // Binds the client ports. Clients are accepted once `loop` runs, and while `accepts` returns true. Call it once.
+  Status Listen(net::Loop* loop, const net::ListenerOptions& options, const PortNumbers& ports,
+                std::function<bool()> accepts);
   // Stops accepting; connected clients stay. Call it before the loop is destroyed.
   void Close();
   // Returns the listening sockets, which exist only after Listen.

@@ -12,15 +12,19 @@ constexpr PortKind kPortKinds[] = {PortKind::kPlain, PortKind::kTls, PortKind::k
 
 }  // namespace
 
-ClientPorts::ClientPorts(net::Loop* loop, net::ListenerOptions options, Accept accept)
-    : loop_(loop), options_(std::move(options)), accept_(std::move(accept)) {}
+ClientPorts::ClientPorts(net::Loop* loop, net::ListenerOptions options, Accept accept,
+                         std::function<bool()> accepts)
+    : loop_(loop),
+      options_(std::move(options)),
+      accept_(std::move(accept)),
+      accepts_(std::move(accepts)) {}
 
 ClientPorts::~ClientPorts() { Close(); }
 
 Result<ClientPorts::Listener> ClientPorts::Listen(PortKind kind,
                                                   const net::ListenerOptions& options) const {
   auto listener = std::make_unique<net::Listener>(
-      loop_, options, [accept = accept_, kind](int fd) { accept(kind, fd); });
+      loop_, options, [accept = accept_, kind](int fd) { accept(kind, fd); }, accepts_);
   KIWI_RETURN_IF_ERROR(listener->Start());
   return listener;
 }
@@ -86,6 +90,11 @@ Status ClientPorts::Reopen(const std::vector<std::string>& addresses) {
     tcp_[kind] = std::move(fresh);
   }
   return {};
+}
+
+void ClientPorts::KeepAcrossExec() const {
+  MutexLock lock(mu_);
+  for (const auto& [kind, listener] : tcp_) listener->KeepAcrossExec();
 }
 
 void ClientPorts::Close() {

@@ -31,8 +31,10 @@ class ClientPorts {
   // Clients of the unix socket count as kPlain.
   using Accept = std::function<void(PortKind kind, int fd)>;
 
-  // Accepts on `loop`, which must outlive this object. The port in `options` is not used.
-  ClientPorts(net::Loop* loop, net::ListenerOptions options, Accept accept);
+  // Accepts on `loop`, which must outlive this object. The port in `options` is not used. While `accepts`
+  // returns false, clients wait in the backlog.
+  ClientPorts(net::Loop* loop, net::ListenerOptions options, Accept accept,
+              std::function<bool()> accepts = nullptr);
   ~ClientPorts();  // Calls Close.
 
   // Binds all sockets. Call it once.
@@ -43,6 +45,8 @@ class ClientPorts {
   // Moves all TCP listeners to other addresses. New clients are refused for a moment, and connected
   // ones stay. After an error, the old addresses are bound again. It must not run beside MoveTo.
   Status Rebind(const std::vector<std::string>& addresses) KIWI_EXCLUDES(mu_);
+  // Lets clients go on connecting to the TCP ports while the process restarts. Call it before Close.
+  void KeepAcrossExec() const KIWI_EXCLUDES(mu_);
   // No client is accepted after it returns. Further calls do nothing.
   void Close() KIWI_EXCLUDES(mu_);
 
@@ -59,6 +63,7 @@ class ClientPorts {
   net::Loop* const loop_;
   const net::ListenerOptions options_;
   const Accept accept_;
+  const std::function<bool()> accepts_;
 
   mutable Mutex mu_;  // It is not held while a listener closes, which waits for the loop.
   std::vector<std::string> bind_ KIWI_GUARDED_BY(mu_) = options_.bind;

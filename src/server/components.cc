@@ -5,6 +5,7 @@
 
 #include "request/execute/upload.h"
 #include "request/execute/urgent.h"
+#include "server/settings/cluster_settings.h"
 
 namespace kiwi::server {
 
@@ -22,7 +23,7 @@ std::unique_ptr<membership::Cluster> MakeCluster(const ServerOptions& options,
   if (!options.cluster) return nullptr;
   membership::ClusterOptions cluster = *options.cluster;
   cluster.transport.tls = options.tls.get();
-  if (engine.repairing()) cluster.joined = engine.remembered_membership();
+  cluster.remembered = engine.remembered_membership();
   return std::make_unique<membership::Cluster>(cluster, &engine.node(), &engine.log(),
                                                &engine.applier(), health, pubsub, clock);
 }
@@ -60,7 +61,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       scripts(&engine->keyspace(), &pubsub, &admission, &memory, &reads, &recorder),
       once(&admission, &memory, &scripts, &recorder),
       transactions(&engine->keyspace(), &engine->node(), &admission, &memory, &reads, &scripts,
-                   &recorder),
+                   &recorder, SettingsWriteOf),
       blocking(&engine->keyspace(), &blocked_clients, &replica_waits, &dispatcher, &reads,
                &recorder, &engine->node().running_clock()),
       runner({.node = &engine->node(),
@@ -126,11 +127,12 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       autoscaler(options.autoscaler),
       data_files(&engine->node(), &engine->snapshots()),
       health(local_node()),
+      identity(local_node(), options.engine.self, options.peers, &audit),
       span_exporter(options.tracing, &Spans()),
       metrics(options.metrics, this, clock),
       apply_dispatcher(&engine->node(), &dispatcher, &loops, &channel),
-      cluster_watch(&roster, &dispatcher, &admission, &pubsub, &sentinel, &feed, local_node(),
-                    options.sentinel_master_name),
+      cluster_watch(&roster, &dispatcher, &admission, &pubsub, &sentinel, &feed, &identity,
+                    local_node(), options.sentinel_master_name),
       isolation_watch(&engine->node(), &registry, &breaker, clock),
       divergence_watch(local_node(), &admission, &registry, &channel),
       key_watch(engine.get()),
@@ -151,6 +153,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .memory_peak = &memory_peak,
             .tracking = &tracking,
             .client_evictor = &client_evictor,
+            .admission = &admission,
             .blocked = &blocked_clients,
             .slot_waits = &slot_waits,
             .expirer = &expirer,

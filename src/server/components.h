@@ -9,6 +9,7 @@
 #include "connection/client_settings.h"
 #include "membership/cluster.h"
 #include "membership/health_check.h"
+#include "membership/identity_service.h"
 #include "membership/local_node.h"
 #include "membership/roster.h"
 #include "net/loop_pool.h"
@@ -123,6 +124,7 @@ struct Components {
   PoolAutoscaler autoscaler;
   replication::DataFileMaker data_files;
   membership::HealthCheck health;
+  membership::IdentityService identity;
   metrics::OtlpExporter span_exporter;
   MetricsService metrics;
   ApplyDispatcher apply_dispatcher;

@@ -140,28 +140,12 @@ int CheckConfig(const config::CommandLine& line) {
   return 0;
 }
 
-Status CheckRestorable(const config::Config& config) {
-  for (const std::string_view option : {"raft.join", "raft.host-pattern"}) {
-    if (config.Find(option).value_or("").empty()) continue;
-    return {StatusCode::kConfig, config.Where(option) +
-                                     ": a restored node creates a new cluster and cannot join "
-                                     "another; remove this line"};
-  }
-  return {};
-}
-
-Status MaybeRestore(const config::CommandLine& line, const config::Config& config,
-                    const ServerOptions& options, Clock* clock) {
+Status MaybeRestore(const config::CommandLine& line, const ServerOptions& options, Clock* clock) {
   if (line.restore_from.empty()) return {};
-  KIWI_RETURN_IF_ERROR(CheckRestorable(config));
   KIWI_ASSIGN_OR_RETURN(const archive::Target until,
                         archive::ParseTarget(line.until_index, line.until_time));
-  return RestoreBackup(options.engine,
-                       {.path = line.restore_from,
-                        .until = until,
-                        .keep_ttl = line.keep_ttl,
-                        .may_be_shard = options.cluster_enabled && options.cluster.has_value()},
-                       clock);
+  return StageClone(options.engine, {line.restore_from, until, line.keep_ttl},
+                    options.peers.sets_users ? &options.users : nullptr, clock);
 }
 
 // Replaces the process by a new run of this program. Nothing of the old run is left, save the blocked signals, which
@@ -185,7 +169,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   sigaddset(&signals, SIGTERM);
   sigaddset(&signals, SIGINT);
   sigaddset(&signals, SIGHUP);
-  sigaddset(&signals, SIGUSR1);  // from this process: restart, see Joiner and Scrubber
+  sigaddset(&signals, SIGUSR1);  // from this process: restart, see IdentityService and Scrubber
   pthread_sigmask(SIG_BLOCK, &signals, nullptr);
   std::signal(SIGPIPE, SIG_IGN);
   std::signal(SIGXFSZ, SIG_IGN);  // A file that reaches `ulimit -f` then gets an error.
@@ -219,16 +203,12 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   }
   Clock& clock = faults ? faults->clock() : SystemClock();
   options.engine.restart_now = [&restart_args] { StartAnew(restart_args); };
-  options.engine.accepted_loss = line.accept_lost_log;
-  options.engine.recover_as_new_cluster = line.recover_as_new_cluster;
-  if (const Status s = MaybeRestore(line, config, options, &clock); !s.ok()) return Fail(s);
+  if (const Status s = MaybeRestore(line, options, &clock); !s.ok()) return Fail(s);
   Result<std::unique_ptr<request::Engine>> engine = request::Engine::Open(options.engine, &clock);
   if (!engine.ok()) return Fail(engine.status());
   (*engine)->StartWatch(restart_args);
   if (config.Get<"fault.poison">()) fault::EnablePoison();
-  Result<std::vector<commands::HostPort>> contacts = FindContacts(config, **engine);
-  if (!contacts.ok()) return Fail(contacts.status());
-  if (const Status s = KeepHostName(config, (*engine)->log(), &options); !s.ok()) return Fail(s);
+  KeepHostName(config, (*engine)->remembered_membership(), &options);
   if (const Status s = ConfigureTls(config, options); !s.ok()) return Fail(s);
   net::Resolver resolver;
   WarnIfNotListening(options, &resolver);
@@ -241,14 +221,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
                  .faults = faults.get()});
   Components& parts = server.parts();
   BindSettings(&config, &server);
-  const bool joins = !contacts->empty();
-  if (joins) parts.client_gate.Close(request::ClientGate::kMustJoin);
   if (const Status s = server.Start(); !s.ok()) return Fail(s);
-  membership::Joiner& joiner = server.membership_admin().joiner();
-  if (joins) {
-    joiner.JoinInBackground(parts.cluster->self(), *std::move(contacts),
-                            membership::Joiner::Precondition::kNeverUsed);
-  }
   if (const Status s = service.AnnounceReady(); !s.ok()) return Fail(s);
   for (const std::string& address : parts.acceptor.ports().addresses()) {
     KIWI_LOG(kInfo, "ready to accept connections address={}", address);
@@ -262,13 +235,9 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
     deadline.Begin(std::max(server.shutdown_timeout_ms(), kClosingMs));
     service.AnnounceStopping();
   }
+  if (received == SIGUSR1) parts.acceptor.ports().KeepAcrossExec();
   server.Stop();
-  if (received == SIGUSR1) {
-    if (const Status s = joiner.Commit(); !s.ok()) {
-      KIWI_LOG(kWarn, "restarting without joining a cluster reason=\"{}\"", s.ToString());
-    }
-    return kStartAnew;
-  }
+  if (received == SIGUSR1) return kStartAnew;
   if (parts.engine->node().stopped_clean()) deadline.LogIsClosed();
   parts.engine->LeaveMemory();
   KIWI_LOG(kInfo, "stopped");

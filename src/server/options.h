@@ -26,12 +26,13 @@ namespace kiwi::server {
 struct ServerOptions {
   request::EngineOptions engine;
   std::optional<membership::ClusterOptions> cluster;  // A node without it never has peers.
-  membership::ClientAddress client_address;           // The node announces it to clients.
-  std::string backup_dir;                             // RAFT.BACKUP writes here.
-  int64_t min_replicas = 0;                           // This is min-replicas-to-write at the start.
-  bool cluster_enabled = false;                       // Followers redirect clients to the leader.
-  keyspace::KeyspaceOptions settings;                 // The cluster's settings take precedence.
-  acl::AclUserTable users;                            // The cluster's users take precedence.
+  identity::Peers peers;
+  membership::ClientAddress client_address;  // The node announces it to clients.
+  std::string backup_dir;                    // RAFT.BACKUP writes here.
+  int64_t min_replicas = 0;                  // This is min-replicas-to-write at the start.
+  bool cluster_enabled = false;              // Followers redirect clients to the leader.
+  keyspace::KeyspaceOptions settings;        // The cluster's settings take precedence.
+  acl::AclUserTable users;                   // The cluster's users take precedence.
   acl::AuditOptions audit;
   net::ListenerOptions listener;
   PortNumbers ports;

@@ -6,7 +6,9 @@
 #include <utility>
 
 #include "base/log.h"
+#include "net/listen_socket.h"
 #include "server/sharding.h"
+#include "shard/node/bus.h"
 
 namespace kiwi::server {
 
@@ -22,7 +24,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
                options.sentinel_master_name),
       info_(&parts_, config, &cluster_, &clients_, &keyspace_),
       diagnostics_(&info_, &parts_.stats, &parts_.command_logs, &parts_.latency),
-      membership_(parts_.local_node(), &parts_.health, hooks.request_restart),
+      membership_(parts_.local_node(), &parts_.health, &parts_.identity, hooks.request_restart),
       debug_(parts_.local_node(), &keyspace_, &parts_.cron, &parts_.expirer),
       hooks_(hooks) {
   view_ = {.clock = clock,
@@ -40,8 +42,15 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
            .debug = &debug_,
            .tls = parts_.options.tls.get(),
            .faults = hooks.faults};
-  if (options.cluster_enabled && parts_.cluster)
+  if (options.cluster_enabled && parts_.cluster) {
     sharding_ = std::make_unique<Sharding>(&parts_, config, &view_);
+  } else if (parts_.cluster) {
+    no_sharding_ = std::make_unique<shard::RefusingBus>(
+        &parts_.cluster->transport().calls(), [this](const shard::Group& caller) {
+          if (caller.cluster_id == parts_.engine->node().membership().cluster_id)
+            parts_.cluster_watch.RefuseAsShard();
+        });
+  }
   parts_.cluster_users.Configure(
       parts_.options.users, config->Get<"requirepass">(),
       /*complete=*/!config->Get<"aclfile">().empty() || !config->Get<"user">().empty());
@@ -97,7 +106,9 @@ Status Server::StartComponents() {
   parts_.cron.Attach(first);
   // Binding comes first, so that a port in use costs no replay. Accepting starts with the loops.
   KIWI_RETURN_IF_ERROR(
-      parts_.acceptor.Listen(&first, parts_.options.listener, parts_.options.ports));
+      parts_.acceptor.Listen(&first, parts_.options.listener, parts_.options.ports,
+                             [this] { return !parts_.identity.ExpectsRestart(); }));
+  net::CloseInheritedListeners();
   const runtime::ScalerOptions pools = parts_.autoscaler.options().scaler;
   parts_.workers.Resize(pools.storage.min);
   if (parts_.workers.alive() == 0) {
@@ -111,9 +122,7 @@ Status Server::StartComponents() {
     return {StatusCode::kInvalidArgument,
             "the data directory belongs to a shard; set cluster-enabled yes and raft.port"};
   }
-  if (parts_.engine->node().GetStatus().membership.voters.empty()) {
-    parts_.client_gate.Close(request::ClientGate::kNoData);
-  }
+  parts_.identity.Start(hooks_.request_restart);
   if (parts_.cluster) KIWI_RETURN_IF_ERROR(parts_.cluster->Start());
   if (sharding_) KIWI_RETURN_IF_ERROR(sharding_->Start());
   KIWI_RETURN_IF_ERROR(parts_.engine->StartScrubber(hooks_.request_restart));

@@ -19,6 +19,10 @@
 #include "server/stats/diagnostics.h"
 #include "server/stats/info_collector.h"
 
+namespace kiwi::shard {
+class RefusingBus;
+}
+
 namespace kiwi::server {
 
 class Sharding;
@@ -29,7 +33,7 @@ inline constexpr int64_t kClosingMs = 3000;
 // Connects a server to its process. Any thread may call the functions, so they must not block.
 struct ProcessHooks {
   std::function<void()> request_shutdown;
-  std::function<void()> request_restart;  // The node restarts to join another cluster.
+  std::function<void()> request_restart;
   // Start calls it once the data are loaded, before it binds the metrics port. It may wait.
   std::function<void()> loaded = [] {};
   commands::FaultView* faults = nullptr;  // It is null unless fault injection is enabled.
@@ -55,7 +59,6 @@ class Server {
   int64_t shutdown_timeout_ms() const { return shutdown_timeout_ms_; }
 
   Components& parts() { return parts_; }
-  membership::MembershipAdmin& membership_admin() { return membership_; }
 
  private:
   void FollowUsers();
@@ -75,6 +78,7 @@ class Server {
   membership::MembershipAdmin membership_;
   DebugHooks debug_;
   std::unique_ptr<Sharding> sharding_;  // It may be null.
+  std::unique_ptr<shard::RefusingBus> no_sharding_;
 
   const ProcessHooks hooks_;
   std::atomic<int64_t> shutdown_timeout_ms_{10'000};

@@ -10,8 +10,6 @@
 #include <system_error>
 #include <thread>
 
-#include "membership/client_writes.h"
-#include "server/components.h"
 #include "server/stats/system_memory.h"
 #include "storage/fs/filesystem.h"
 
@@ -66,16 +64,6 @@ shard::Vitals MeasureMachine(const config::Config& config) {
           .load_percent = MachineLoadPercent(),
           .memory = MachineMemory(),
           .disk = FullestDisk(config)};
-}
-
-Status CheckInvitable(Components& parts) {
-  if (parts.engine->node().membership().members.size() != 1) {
-    return {StatusCode::kInvalidArgument, "this node is a member of a cluster, or is joining one"};
-  }
-  if (!parts.cluster->joins().accept_invitations()) {
-    return {StatusCode::kInvalidArgument, "raft.accept-invitations is no on this node"};
-  }
-  return membership::CheckNoClientWrites(parts.engine->log());
 }
 
 }  // namespace kiwi::server

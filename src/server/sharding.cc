@@ -6,60 +6,43 @@
 #include "server/shard_vitals.h"
 
 namespace kiwi::server {
-namespace {
-
-void CloseDefaultUser(Components& parts) {
-  parts.registry.CloseUser(
-      std::string(acl::kDefaultUser),
-      [](uint64_t, const connection::ClientRecord&) { return false; },
-      parts.clock->MonotonicNs() / 1'000'000);
-}
-
-shard::LossGuard::Host LossGuardHost(Components* parts, const config::Config& config) {
-  const auto refuse_clients = [parts](bool refuse) {
-    constexpr auto kReason = request::ClientGate::kNoShardData;
-    refuse ? parts->client_gate.Close(kReason) : parts->client_gate.Open(kReason);
-  };
-  return {.shard_required = config.Get<"shard.required">(),
-          .await_shard = [parts](bool on) { parts->redirect.AwaitShard(on); },
-          .refuse_clients = refuse_clients};
-}
-
-}  // namespace
 
 Sharding::Sharding(Components* parts, const config::Config* config, commands::ServerView* view)
     : parts_(*parts),
-      shard_required_(config->Get<"shard.required">()),
       store_(&parts->engine->keyspace().records(), &parts->engine->node()),
-      self_(&store_, &parts->engine->node(), [parts] { return parts->cluster->removed(); }),
+      self_(&store_, &parts->engine->node(), [parts] { return parts->client_gate.barred(); }),
       bus_(&parts->cluster->transport().calls(), &self_),
       router_(&self_, &bus_, parts->clock),
-      waiter_(&parts->engine->node(), parts->clock, &store_, &bus_, &router_),
-      directory_(
-          local(), view->cluster,
-          {.accepts_invitations = [parts] { return parts->cluster->joins().accept_invitations(); },
-           .loss_guard = LossGuardHost(parts, *config)}),
-      publish_sender_(local(), &self_, &parts->pubsub),
-      publish_receiver_(local(), &self_, &parts->pubsub),
+      waiter_(&parts->engine->node(), parts->clock, &store_, &router_),
+      directory_(local(), view->cluster),
+      publish_sender_(local(), &parts->pubsub),
+      publish_receiver_(local(), &parts->pubsub),
       migrator_(local()),
       step_server_(local(), &parts->memory.budget(),
                    [parts](uint64_t bytes) { return parts->evictor.MakeRoom(bytes); }),
-      shared_copy_(local(), [parts] { CloseDefaultUser(*parts); }),
-      distributor_(local(), &shared_copy_),
-      change_forwarder_(local(), &shared_copy_),
+      distributor_(local()),
+      change_forwarder_(local()),
       health_cache_(local()),
-      balancer_(local(),
-                {.membership = view->membership,
-                 .migration = &migrator_,
-                 .measure_machine = [config] { return MeasureMachine(*config); },
-                 .check_invitable = [parts] { return CheckInvitable(*parts); }},
-                {.reports = [this] { return directory_.reporter().Reports(); },
-                 .policy = [config] { return BalancerPolicyOf(*config); }}) {
-  directory_.reporter().SetVitals([this] { return balancer_.vitals(); });
-  bus_.Watch([this] { launcher_.Trigger(); });
-  store_.Subscribe([this] {
-    if (sharded()) launcher_.Trigger();
-  });
+      agent_(local(), {.membership = view->membership,
+                       .migration = &migrator_,
+                       .measure_machine = [config] { return MeasureMachine(*config); },
+                       .view = [parts] { return parts->identity.View(); }}),
+      balancer_(local(), {.reports = [this] { return directory_.reporter().Reports(); },
+                          .policy = [config] { return BalancerPolicyOf(*config); }}),
+      check_in_(local(),
+                {.bar = [parts](const identity::Bar& bar) { (void)parts->identity.Serve(bar); },
+                 .on_condition =
+                     [this](const identity::Condition& condition) {
+                       serving_ = condition.state == identity::State::kServing;
+                       parts_.client_gate.Set(request::ClientGate::kShard, condition);
+                     },
+                 // A thread that cannot start now is tried again at the next call.
+                 .on_sharded = [this] { (void)StartServices(); }}) {
+  directory_.reporter().SetVitals([this] { return agent_.vitals(); });
+  parts->identity.SetShardView([this] { return Encode(check_in_.View()); });
+  parts->identity.SetWaiveHandler([this] { return check_in_.Waive(); });
+  parts->identity.SetSharedReader([this] { return Encode(local().ReadShared()); });
+  bus_.WatchWhileBlank([parts](shard::ShardId id) { parts->identity.NoteCalledAs(id); });
   parts->sharding = this;
   view->balancer = &balancer_;
   view->shards = &directory_;
@@ -70,13 +53,15 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
 }
 
 Status Sharding::Start() {
-  if (sharded() || shard_required_) return StartServices();
-  return launcher_.Start([this] { return StartServices(); });
+  KIWI_RETURN_IF_ERROR(agent_.Start());  // A blank node needs it, to be a spare.
+  KIWI_RETURN_IF_ERROR(directory_.Start());
+  if (sharded()) KIWI_RETURN_IF_ERROR(StartServices());
+  return check_in_.Start(parts_.identity.View().peers.bootstrap);
 }
 
 Status Sharding::StartServices() {
   KIWI_RETURN_IF_ERROR(balancer_.Start());
-  KIWI_RETURN_IF_ERROR(directory_.Start());
+  KIWI_RETURN_IF_ERROR(directory_.reporter().Start());
   KIWI_RETURN_IF_ERROR(publish_sender_.Start());
   KIWI_RETURN_IF_ERROR(migrator_.Start());
   KIWI_RETURN_IF_ERROR(step_server_.Start());
@@ -86,11 +71,12 @@ Status Sharding::StartServices() {
 
 void Sharding::Stop() {
   waiter_.Interrupt();
-  launcher_.Stop();
+  check_in_.Stop();
   publish_sender_.Stop();
   migrator_.Stop();
   step_server_.Stop();
   balancer_.Stop();
+  agent_.Stop();
   directory_.Stop();
   distributor_.Stop();
 }
@@ -99,9 +85,9 @@ ShardFigures Sharding::ReadFigures() {
   return {.known = directory_.Describe(),
           .migrations = migrator_.stats(),
           .actions = balancer_.action_counts(),
-          .shared_version = shared_copy_.stamp().version,
+          .shared_version = store_.users_version(),
           .first_shard_silence_ms = directory_.reporter().FirstShardSilenceMs(),
-          .score = balancer_.score()};
+          .score = agent_.score()};
 }
 
 std::string Sharding::OwnerAddress(uint16_t slot, bool tls) const {
@@ -120,7 +106,10 @@ shard::LocalShard Sharding::local() {
           .store = &store_,
           .bus = &bus_,
           .router = &router_,
-          .waiter = &waiter_};
+          .waiter = &waiter_,
+          .self = &self_,
+          .nodes = &parts_.identity.nodes(),
+          .serving = &serving_};
 }
 
 }  // namespace kiwi::server

@@ -1,8 +1,9 @@
 // Creates, connects, starts and stops the services of a shard (shard/README.md). A node has them if
-// cluster-enabled and raft.port are set, so that it can become part of a shard while it runs. Their threads start
-// only when it does, or when it first gets a request over the bus, such as an invitation.
+// cluster-enabled and raft.port are set, so that it can become part of a shard while it runs. Most of their threads
+// start only when the cluster has a directory.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
 #include <memory>
 #include <string>
@@ -12,18 +13,18 @@
 #include "commands/views/server_view.h"
 #include "config/config.h"
 #include "server/stats/shard_stats.h"
-#include "shard/balancer/balancer_service.h"
+#include "shard/balancer/agent.h"
+#include "shard/balancer/balancer.h"
 #include "shard/balancer/health_cache.h"
+#include "shard/directory/check_in_service.h"
 #include "shard/directory/directory_service.h"
 #include "shard/migration/migrator.h"
 #include "shard/migration/step_server.h"
-#include "shard/node/launcher.h"
 #include "shard/node/service.h"
 #include "shard/publish/receiver.h"
 #include "shard/publish/sender.h"
 #include "shard/shared/change_forwarder.h"
 #include "shard/shared/distributor.h"
-#include "shard/shared/local_copy.h"
 
 namespace kiwi::server {
 
@@ -52,7 +53,7 @@ class Sharding {
   std::string OwnerAddress(uint16_t slot, bool tls) const;
 
   Components& parts_;
-  const bool shard_required_;
+  std::atomic<bool> serving_{false};
   shard::Store store_;
   const shard::RaftSelf self_;
   shard::Bus bus_;
@@ -63,12 +64,12 @@ class Sharding {
   shard::PublishReceiver publish_receiver_;
   shard::Migrator migrator_;
   shard::StepServer step_server_;
-  shard::LocalCopy shared_copy_;
   shard::Distributor distributor_;
   shard::ChangeForwarder change_forwarder_;
   shard::HealthCache health_cache_;
-  shard::BalancerService balancer_;
-  shard::Launcher launcher_;  // It comes last, because its thread uses all other fields.
+  shard::BalancerAgent agent_;
+  shard::Balancer balancer_;
+  shard::CheckInService check_in_;  // It comes last, because its threads use all other fields.
 };
 
 }  // namespace kiwi::server

@@ -21,7 +21,7 @@ struct Policy {
   bool migrate = false;           // MIGRATE connects with TLS.
   bool between_nodes = false;     // This node connects to others with TLS, and demands it of them.
   bool nodes_may_differ = false;  // Other nodes may connect with or without TLS.
-  // A certificate with one of these names belongs to a node. If empty, the members' hosts apply.
+  // A certificate with one of these names belongs to a node. If empty, raft.secret decides alone.
   std::vector<std::string> node_names = {};
   int64_t handshake_timeout_ms = 10'000;
 };

@@ -145,7 +145,8 @@ def processor_times(args, folder):
     """
     with contextlib.ExitStack() as stack:
         shards = stack.enter_context(Shards(3, folder=folder / "three"))
-        separate = [stack.enter_context(Server({"cluster-enabled": "yes", "raft.port": free_port()},
+        separate = [stack.enter_context(Server({"cluster-enabled": "yes", "raft.port": free_port(),
+                                                "raft.bootstrap": "yes"},
                                                folder=folder / f"separate{i}")) for i in range(3)]
         tags = [shards.key_on(i) for i in range(3)]
         rounds = [[microseconds_per_write(servers, tags, args.writes)

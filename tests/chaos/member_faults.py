@@ -90,7 +90,7 @@ class DamagedDisk(Fault):
 
 
 class RestoredBackup(EmptiedDisk):
-    """One member restores a backup, and so forms a harmless cluster of its own. It rejoins after it is emptied."""
+    """One member is emptied and started with a backup. It founds no cluster, but rejoins and drops the file."""
 
     def start(self):
         voters = self.cluster.voters()
@@ -112,12 +112,8 @@ class RestoredBackup(EmptiedDisk):
         return f"restore a backup on {self.name_of([victim])}"
 
     def heal(self):
-        victim = self.victim
-        victim.kill()
-        del victim.args["restore-from"]
-        shutil.rmtree(victim.folder)
-        victim.folder.mkdir()
         super().heal()
+        del self.victim.args["restore-from"]
 
 
 class Replacement(Fault):

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from testing import certificates, full_cache, npm, paths
+from testing import certificates, full_cache, leader_changes, npm, paths
 from testing.cluster import STEADY, Cluster
 from testing.relay import Relay
 from testing.resp import ok
@@ -211,6 +211,29 @@ def test_programs_see_no_error_from_one_to_three_to_two_shards(start_shards, nod
         work()
         assert [shard["id"] for shard in shard_status(shards.leader(0))["shards"]] == [1, 3]
         assert not any([script.finish() for script in scripts])
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("script, library", [("redis_py.py", "redis"), ("writers.js", "ioredis"),
+                                             ("writers.js", "redis"), ("writers.js", "glide")])
+def test_default_settings_see_no_error_in_planned_changes(start_shards, node_modules, script, library):
+    shards = start_shards(3, 3, args=STEADY)
+    ports = [server.port for server in shards.servers]
+    with Script(Program(script, library, "defaults"), node_modules, ports) as program:
+        program.work()
+        for n in range(50):
+            cluster = shards.clusters[n % 3]
+            leader_changes.depose(cluster.leader(), cluster.followers(), "transfer")
+            program.work()
+        for cluster in shards.clusters:
+            for server in cluster.servers:
+                server.stop()
+                server.start()
+                cluster.wait_serving()
+                program.work()
+        shards.migrate(0, 1, 0, SLOTS // 4)
+        program.work()
+        assert not program.finish()
 
 
 class LosingRelay(Relay):

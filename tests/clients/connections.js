@@ -1,6 +1,7 @@
 // Opens a client of each library in each mode, with the options that a careful user sets and no more.
 //   plain     one address, that of a follower
 //   cluster   Redis Cluster; the servers need cluster-enabled yes
+//   defaults  Redis Cluster, with no option at all
 //   sentinel  every node is a sentinel, and the master's name is the default
 'use strict';
 
@@ -20,6 +21,8 @@ const ioredis = {
     slotsRefreshTimeout: 2000,
     redisOptions: { tls, connectTimeout: 1000, commandTimeout: 3000, ...settings },
   }),
+
+  defaults: ({ Cluster }, ports) => new Cluster(ports.map((port) => ({ host, port }))),
 
   sentinel: ({ default: Redis }, ports, settings) => new Redis({
     sentinels: ports.map((port) => ({ host, port })),
@@ -43,6 +46,8 @@ const nodeRedis = {
     defaults: { socket, ...settings },
   }),
 
+  defaults: ({ createCluster }, ports) => createCluster({ rootNodes: ports.map((port) => ({ url: `redis://${host}:${port}` })) }),
+
   sentinel: ({ createSentinel }, ports, settings) => createSentinel({
     name,
     sentinelRootNodes: ports.map((port) => ({ host, port })),
@@ -51,12 +56,26 @@ const nodeRedis = {
   }),
 };
 
-// library: ioredis, ioredis-5, redis, redis-5 or redis-4. onError gets errors that no command returns.
+async function connectGlide(ports) {
+  const { GlideClusterClient, Logger } = require('@valkey/valkey-glide');
+  Logger.init('off'); // it would write to stdout
+  const client = await GlideClusterClient.createClient({ addresses: ports.map((port) => ({ host, port })) });
+  return {
+    hset: (key, field, value) => client.hset(key, { [field]: value }),
+    hexists: (key, field) => client.hexists(key, field),
+    hkeys: (key) => client.hkeys(key),
+  };
+}
+
+// library: ioredis, ioredis-5, redis, redis-5, redis-4 or glide. onError gets errors that no command returns, except with
+// the defaults, where only those of commands count.
 async function connect(library, mode, ports, onError, settings = {}) {
+  if (library === 'glide') return connectGlide(ports);
   const isIoredis = library.startsWith('ioredis');
   const client = (isIoredis ? ioredis : nodeRedis)[mode](require(library), ports, settings);
-  for (const event of ['error', 'node error', 'node-error']) client.on(event, onError);
-  client.on('reconnecting', () => onError(new Error('reconnecting')));
+  const note = mode === 'defaults' ? () => {} : onError;
+  for (const event of ['error', 'node error', 'node-error']) client.on(event, note);
+  client.on('reconnecting', () => note(new Error('reconnecting')));
   if (!isIoredis) await client.connect();
   return client;
 }

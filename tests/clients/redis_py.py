@@ -25,7 +25,9 @@ class Writer:
         if "TLS_CA" in os.environ:
             options |= {"ssl": True, "ssl_ca_certs": os.environ["TLS_CA"], "ssl_certfile": os.environ["TLS_CERT"],
                         "ssl_keyfile": os.environ["TLS_KEY"]}
-        if mode == "cluster":
+        if mode == "defaults":
+            self.master = self.replica = RedisCluster("127.0.0.1", ports[0])
+        elif mode == "cluster":
             self.master = self.replica = RedisCluster("127.0.0.1", ports[0], **options)
         else:
             sentinel = Sentinel([("127.0.0.1", port) for port in ports], sentinel_kwargs=options)

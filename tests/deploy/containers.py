@@ -1,82 +1,90 @@
-"""Stands in for a container engine: bubblewrap gives a process its files, and `ip netns` its own address."""
+"""Runs Podman with crun in its own namespaces, so that its bridges, firewall rules, mounts and processes end with it.
+
+It needs neither cgroups nor systemd.
+"""
 import contextlib
+import itertools
 import os
-import signal
+import resource
 import subprocess
+import threading
 
 from testing.debian import child_of, run
+from testing.wait import join_all, wait_until
 
 SECONDS = 120
+# Podman would raise these limits, which needs a capability that root may lack.
+LIMITS = {"nofile": resource.getrlimit(resource.RLIMIT_NOFILE)[1], "nproc": 4096}
 
 
-class Network:
-    """A bridge that connects named hosts, and nothing else. `hosts_file` holds their addresses."""
+class Podman:
+    """Keeps all images, containers and volumes in `folder`. A `with` block runs the engine."""
 
-    def __init__(self, names, hosts_file):
-        self.addresses = {name: f"192.0.2.{number}" for number, name in enumerate(names, 1)}
-        self.hosts_file = hosts_file
-        hosts_file.write_text("127.0.0.1 localhost\n" + "".join(f"{self.addresses[name]} {name}\n" for name in names))
-        with contextlib.ExitStack() as self._cleanup:
-            for name in ("bridge", *names):
-                run("ip", "netns", "add", self._namespace(name))
-                self._cleanup.callback(run, "ip", "netns", "delete", self._namespace(name))
-            self._ip("bridge", "link add name br0 up type bridge")
-            for name, address in self.addresses.items():
-                self._ip(name, f"link add eth0 type veth peer {name} netns {self._namespace('bridge')}",
-                         f"address add {address}/24 dev eth0", "link set eth0 up", "link set lo up")
-                self._ip("bridge", f"link set {name} master br0 up")
-            self._cleanup = self._cleanup.pop_all()
+    def __init__(self, folder):
+        self._folder, self._socket = folder, folder / "socket"
+        (folder / "storage.conf").write_text(
+            f'[storage]\ndriver = "overlay"\ngraphroot = "{folder}/storage"\nrunroot = "{folder}/run"\n'
+            '[storage.options.overlay]\nskip_mount_home = "true"\n')
+        (folder / "containers.conf").write_text(f"""
+            [containers]
+            cgroups = "disabled"
+            default_ulimits = {[f"{name}={limit}:{limit}" for name, limit in LIMITS.items()]}
+            # No server answers for the name of a container that is absent.
+            dns_options = ["timeout:1", "attempts:1"]
+            log_driver = "k8s-file"
+            [network]
+            network_backend = "netavark"
+            network_config_dir = "{folder}/networks"
+            [engine]
+            runtime = "crun"
+            cgroup_manager = "cgroupfs"
+            events_logger = "file"
+            lock_type = "file"
+            """)
+        # buildah reads these variables as well. It runs outside of the namespaces, because a build needs the network.
+        self.environment = os.environ | {
+            "CONTAINERS_STORAGE_CONF": str(folder / "storage.conf"), "CONTAINERS_CONF": str(folder / "containers.conf"),
+            "BUILDAH_ISOLATION": "chroot", "DOCKER_HOST": f"unix://{self._socket}"}
 
-    def close(self):
-        self._cleanup.close()
+    def __enter__(self):
+        # crun refuses a mixture of both versions of cgroups, even if it is to use none.
+        script = f"""mount -t tmpfs run /run
+            mount -t cgroup2 -o ro none /sys/fs/cgroup
+            ip link set lo up
+            podman system service --time=0 unix://{self._socket} & wait"""
+        with open(self._folder / "engine.log", "wb") as log:
+            self._process = subprocess.Popen(
+                ["unshare", "--net", "--mount", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", script],
+                env=self.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        wait_until("Podman listens", lambda: self._socket.exists() or self._process.poll() is not None, SECONDS)
+        assert self._process.poll() is None, (self._folder / "engine.log").read_text()
+        self._inside = ["nsenter", "--target", child_of(self._process.pid), "--net", "--mount", "--pid"]
+        return self
 
-    def on(self, name):
-        """Returns the words that run a command on a host."""
-        return ["nsenter", f"--net=/run/netns/{self._namespace(name)}"]
+    def __exit__(self, *unused):
+        self._process.kill()
+        self._process.wait()
 
-    @staticmethod
-    def _namespace(name):
-        return f"kiwi-{os.getpid()}-{name}"
+    def __call__(self, *words, check=True):
+        return self.beside("podman", "--log-level=fatal", *words, check=check)
 
-    def _ip(self, name, *commands):
-        for command in commands:
-            run("ip", "-n", self._namespace(name), *command.split())
+    def beside(self, *command, check=True, variables=None):
+        """Runs a program of the host where it reaches the engine and its published ports."""
+        return run(*self._inside, *command, env=self.environment | (variables or {}), check=check, timeout=5 * SECONDS)
 
+    def healthy(self, container):
+        return self("healthcheck", "run", container, check=False) == ""
 
-class Container:
-    """Runs commands as process 1 in the read-only files of an image, as its user and without capabilities.
-
-    `image` has `root` and Docker's `config`. `mounts` maps paths in the container to those of the host.
-    """
-
-    def __init__(self, image, network, name, environment, mounts):
-        self.process = None
-        self._log = network.hosts_file.with_name(f"{name}.log")
-        self._environment = dict(entry.split("=", 1) for entry in image.config["Env"]) | environment
-        self._health_check = image.config["Healthcheck"]["Test"][1]
-        user, group = image.config["User"].split(":")
-        binds = {"/": image.root, "/etc/hosts": network.hosts_file} | mounts
-        for target in mounts:  # bubblewrap would create these folders for root alone.
-            (image.root / target.lstrip("/")).parent.mkdir(parents=True, exist_ok=True)
-        self._prefix = [*network.on(name), "bwrap", "--unshare-pid", "--as-pid-1",
-                        *(word for target, source in binds.items() for word in ("--bind", source, target)),
-                        "--proc", "/proc", "--dev", "/dev", "--remount-ro", "/", "--chdir", image.config["WorkingDir"],
-                        "setpriv", "--reuid", user, "--regid", group, "--clear-groups", "--bounding-set=-all"]
-
-    def start(self, command):
-        with open(self._log, "ab") as log:
-            self.process = subprocess.Popen([*self._prefix, *command], env=self._environment,
-                                            stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def run(self, *command):
-        return run(*self._prefix, *command, env=self._environment, check=False)
-
-    def healthy(self):
-        assert self.process.poll() is None, self._log.read_text()
-        return self.run("sh", "-c", f"{self._health_check} >/dev/null && echo healthy") == "healthy"
-
-    def stop(self, by=signal.SIGTERM):
-        """Sends a signal to process 1, if that still runs, and returns its exit code."""
-        if self.process.poll() is None and (first := child_of(self.process.pid)):
-            os.kill(first, by)
-        return self.process.wait(SECONDS)
+    @contextlib.contextmanager
+    def health_checks(self, containers):
+        """Repeats the health checks during a `with` block. Podman would use systemd's timers for that."""
+        def repeat():
+            for name in itertools.takewhile(lambda _: not stopping.wait(0.5), itertools.cycle(containers)):
+                self.healthy(name)
+        stopping, thread = threading.Event(), threading.Thread(target=repeat)
+        thread.start()
+        try:
+            yield
+        finally:
+            stopping.set()
+            join_all([thread])

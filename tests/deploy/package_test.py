@@ -138,7 +138,7 @@ def test_the_service_serves_rotates_upgrades_and_leaves_its_data(system):
     assert system.cli("GET", "greeting") == "hello"
 
 
-def test_the_sandbox_allows_tls_key_commands_sockets_and_restores(system):
+def test_the_sandbox_allows_tls_key_commands_sockets_and_recovery(system):
     certificate = certificates.node()
     for file in (certificate.cert, certificate.key, certificate.ca):
         shutil.copy(file, system.root / "etc/kiwi")
@@ -161,11 +161,22 @@ def test_the_sandbox_allows_tls_key_commands_sockets_and_restores(system):
     assert system.cli("-s", socket, "GET", "greeting") == "hello"
     assert re.search(r"^Seccomp:\s+2$", system.sh(f"cat /proc/{system.show('MainPID')}/status"), re.M)
 
-    # docs/operations.md restores in this way.
-    system.sh("""kiwi-ctl backup /var/backups/monday
-                 chown kiwi /var/backups/monday
-                 systemctl stop kiwi
-                 mv /var/lib/kiwi /var/lib/kiwi.old
-                 systemctl set-environment KIWI_ARGS='--restore-from /var/backups/monday'""")
-    system.start()
+    system.sh("kiwi-ctl backup --key-file=/etc/kiwi/keys /var/backups/monday")
+    assert system.cli("FLUSHALL") == "OK"
+    system.sh("kiwi-ctl recover --key-file=/etc/kiwi/keys --from=/var/backups/monday --yes")
+    assert system.cli("GET", "greeting") == "hello"
+
+
+def test_the_service_stays_up_while_its_node_is_blank_and_takes_a_ticket(system):
+    system.sh("sed -i -e 's/^port = 0$/port = 16379/' -e 's/^.*bootstrap =.*/bootstrap = no/' /etc/kiwi/kiwi.conf")
+    system.sh("timeout 60 systemctl start kiwi")
+    pid = system.show("MainPID")
+    assert "LOADING blank" in system.cli("SET", "greeting", "hello")
+    system.sh("kiwi-ctl create 127.0.0.1:16379")
+    assert system.cli("SET", "greeting", "hello") == "OK"
+    assert [system.show(name) for name in ("ActiveState", "MainPID", "NRestarts")] == ["active", pid, "0"]
+
+    system.sh("kiwi-ctl backup /var/backups/monday; systemctl stop kiwi; rm -r /var/lib/kiwi; systemctl start kiwi")
+    assert "LOADING blank" in system.cli("GET", "greeting")
+    system.sh("kiwi-ctl recover --from=/var/backups/monday --yes")
     assert system.cli("GET", "greeting") == "hello"

@@ -31,7 +31,7 @@ void FuzzFrame(std::string_view bytes) {
   if (!entries.ok()) return;
   const archive::FrameHead& head = frame->head;
   if (entries->size() != head.last_index - head.previous_index) std::abort();
-  const std::string again = archive::EncodeFrame(head.cluster_id, head.previous_term,
+  const std::string again = archive::EncodeFrame(head.generation, head.previous_term,
                                                  head.previous_fingerprint, *entries, keys)
                                 .value();
   if (archive::ParseFrame(again).value().head != head) std::abort();

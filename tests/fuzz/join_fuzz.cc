@@ -1,61 +1,87 @@
-// What a node that joins says and is told, what it remembers of it, and how its last run ended: any bytes
-// are one of these or are refused, with the checksum right as well as wrong; what was read is written and
-// read back the same.
+// Any bytes are refused, or are a request about identity, a node's view, a ticket or the body of a small file. Values that
+// decode survive a round trip, and the rules of src/identity accept them without a crash.
 #include <cstdint>
 #include <cstdlib>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <utility>
+#include <vector>
 
-#include "base/coding.h"
-#include "base/crc32c.h"
+#include "base/random.h"
 #include "datadir/identity.h"
 #include "datadir/unclean_shutdown_marker.h"
-#include "membership/join_wire.h"
+#include "identity/admission.h"
+#include "identity/founding.h"
+#include "identity/protocol.h"
+#include "identity/recovery.h"
 
+namespace kiwi::identity {
 namespace {
 
-using kiwi::datadir::DecodeIdentity;
-using kiwi::datadir::DecodeShutdownMarker;
-using kiwi::membership::DecodeInvitation;
-using kiwi::membership::DecodeJoinAnswer;
-using kiwi::membership::DecodeJoinRequest;
-
-void FuzzFiles(const std::string& bytes) {
-  if (const auto identity = DecodeIdentity(bytes); identity.ok()) {
-    const auto again = DecodeIdentity(EncodeIdentity(*identity));
-    if (!again.ok() || !(*again == *identity)) std::abort();
-  }
-  if (const auto mark = DecodeShutdownMarker(bytes); mark.ok()) {
-    const auto again = DecodeShutdownMarker(EncodeShutdownMarker(*mark));
-    if (!again.ok() || !(*again == *mark)) std::abort();
-  }
+template <typename T>
+std::optional<T> RoundTrip(std::string_view bytes) {
+  std::optional<T> value = Decode<T>(bytes);
+  if (!value) return value;
+  const std::string encoded = Encode(*value);
+  const std::optional<T> again = Decode<T>(encoded);
+  if (!again || Encode(*again) != encoded) std::abort();
+  return value;
 }
 
-void FuzzMessages(std::string_view bytes) {
-  if (const auto request = DecodeJoinRequest(bytes); request.ok()) {
-    const auto again = DecodeJoinRequest(kiwi::membership::EncodeJoinRequest(*request));
-    if (!again.ok() || !(*again == *request)) std::abort();
+void Offer(const NodeView& self, const Ticket& ticket) {
+  (void)HasTaken(self, ticket);
+  if (CheckTicket(self, ticket).ok()) (void)datadir::IdentityFor(self, self.self.id, ticket);
+}
+
+void Meet(const NodeView& self, const NodeView& other, Entropy entropy) {
+  if (const Ticket* const record = OfferedRecord(self, other); record != nullptr)
+    Offer(self, *record);
+  (void)IsBarredBy(self, NewestKnown(other));
+  (void)IsCaller(self, other);
+  const raft::Member* const known = FindMember(self.membership, AddressOf(other.self));
+  const Result<Ticket> ticket =
+      Admit(self.membership, self.self.id, other, known, /*running=*/false, entropy);
+  if (ticket.ok()) Offer(other, *ticket);
+}
+
+void FuzzRules(const std::vector<NodeView>& views, const std::optional<Ticket>& ticket) {
+  Random random(1);
+  const auto entropy = [&random] { return random.Next(); };
+  std::vector<Surveyed> nodes;
+  nodes.reserve(views.size());
+  for (const NodeView& view : views)
+    nodes.push_back({.address = AddressOf(view.self), .view = view});
+  for (const NodeView& self : views) {
+    (void)ConditionOf(self).ToString();
+    (void)ContactsOf(self);
+    (void)NextStep(self, nodes);
+    if (ticket) Offer(self, *ticket);
+    Meet(self, views.back(), entropy);
   }
-  if (const auto invitation = DecodeInvitation(bytes); invitation.ok()) {
-    const auto again = DecodeInvitation(EncodeInvitation(*invitation));
-    if (!again.ok() || !(again->as == invitation->as) || again->host != invitation->host) {
-      std::abort();
-    }
-  }
-  if (const auto answer = DecodeJoinAnswer(bytes); answer.ok()) {
-    const std::string once = EncodeJoinAnswer(*answer);
-    const auto again = DecodeJoinAnswer(once);
-    if (!again.ok() || EncodeJoinAnswer(*again) != once) std::abort();
+  (void)PlanFounding(nodes, 0, 1, entropy);
+  (void)CanGoOn(nodes, {});
+  for (const Source source : {Source::kSurvivors, Source::kFile, Source::kNothing})
+    (void)PlanRecovery({.source = source}, nodes, entropy);
+}
+
+void Fuzz(std::string_view bytes) {
+  (void)RoundTrip<Request>(bytes);
+  (void)RoundTrip<datadir::Identity>(bytes);
+  (void)RoundTrip<datadir::DataLabel>(bytes);
+  (void)RoundTrip<datadir::ShutdownMarkerState>(bytes);
+  // The rules get a list of views, and the ticket that may follow it.
+  std::string_view rest = bytes;
+  if (std::vector<NodeView> views; Get(&rest, &views)) {
+    for (const NodeView& view : views) (void)RoundTrip<NodeView>(Encode(view));
+    FuzzRules(views, RoundTrip<Ticket>(rest));
   }
 }
 
 }  // namespace
+}  // namespace kiwi::identity
 
 extern "C" int LLVMFuzzerTestOneInput(const uint8_t* data, size_t size) {
-  std::string bytes(reinterpret_cast<const char*>(data), size);
-  FuzzMessages(bytes);
-  FuzzFiles(bytes);
-  kiwi::PutFixed<uint32_t>(&bytes, kiwi::ExtendCrc32c(0, bytes));
-  FuzzFiles(bytes);
+  kiwi::identity::Fuzz({reinterpret_cast<const char*>(data), size});
   return 0;
 }

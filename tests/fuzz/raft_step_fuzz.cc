@@ -46,7 +46,7 @@ Message Draw(Input& in, Term term) {
   m.reject = (bits & 16) != 0;
   m.force = (bits & 32) != 0;
   m.vote_lost = m.in_every_quorum = (bits & 64) != 0;
-  m.wants_snapshot = m.loss_accepted = (bits & 128) != 0;
+  m.wants_snapshot = (bits & 128) != 0;
   m.index = in.Number();
   m.log_term = in.Number();
   m.commit = in.Number();

@@ -7,10 +7,12 @@
 #include <string_view>
 #include <vector>
 
+#include "base/fields.h"
 #include "raft/core/codec.h"
 #include "raft/transport/frame.h"
 #include "raft/transport/handshake.h"
 #include "raft/transport/message_body.h"
+#include "raft/transport/transport.h"
 
 namespace {
 
@@ -99,8 +101,9 @@ void FuzzHandshake(const uint8_t* data, size_t size) {
     }
   }
   const std::string_view bytes(reinterpret_cast<const char*>(data), size);
-  const auto identity = kiwi::raft::DecodePeerIdentity(bytes);
-  if (identity.ok() && kiwi::raft::EncodePeerIdentity(*identity) != bytes) std::abort();
+  using kiwi::raft::PeerIdentity;
+  const auto identity = kiwi::Decode<PeerIdentity>(bytes);
+  if (identity && kiwi::Decode<PeerIdentity>(kiwi::Encode(*identity)) != identity) std::abort();
 }
 
 }  // namespace

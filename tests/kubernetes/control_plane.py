@@ -9,7 +9,8 @@ from manifests import TOOLS
 from testing import certificates
 from testing.wait import wait_until
 
-PORT = 6443
+PORT = 443
+HOST = "kubernetes.default.svc"  # Pods reach the API server by this name.
 TOKEN = "administrator"
 CONTROLLERS = ("statefulset-controller", "job-controller", "disruption-controller",
                "persistentvolumeclaim-protection-controller", "garbage-collector-controller")
@@ -39,7 +40,7 @@ class ControlPlane:
         self._stack.close()
 
     def _start(self):
-        own = certificates.authority().issue("api-server", use_rsa=True)
+        own = certificates.authority().issue("api-server", ["127.0.0.1", HOST], use_rsa=True)
         (self.folder / "tokens").write_text(f"{TOKEN},admin,admin,system:masters\n")
         (self.folder / "kubeconfig").write_text(json.dumps({
             "apiVersion": "v1", "kind": "Config", "current-context": "test",
@@ -52,7 +53,8 @@ class ControlPlane:
                     f"--tls-cert-file={own.cert}", f"--tls-private-key-file={own.key}", "--token-auth-file=tokens",
                     "--service-account-issuer=test", f"--service-account-key-file={own.key}",
                     f"--service-account-signing-key-file={own.key}", "--disable-admission-plugins=ServiceAccount",
-                    "--advertise-address=192.0.2.1", "--service-cluster-ip-range=10.96.0.0/24")
+                    "--authorization-mode=RBAC", "--advertise-address=192.0.2.1",
+                    "--service-cluster-ip-range=10.96.0.0/24")
         wait_until("the API server is ready", self._ready, 300, 0.5)
         self._spawn("kube-controller-manager", "--kubeconfig=kubeconfig", "--leader-elect=false", "--secure-port=0",
                     "--controllers=" + ",".join(CONTROLLERS))
@@ -65,12 +67,12 @@ class ControlPlane:
 
     def _ready(self):
         try:
-            return self.request("GET", "/api/v1/namespaces/kube-system")
+            return self.request("GET", "/readyz")
         except (OSError, ApiError):
             return False
 
     def request(self, method, path, body=None):
-        """Returns the answer as an object, or None for 404. PATCH merges."""
+        """Returns the answer as an object or as bytes, or None for 404. PATCH merges."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         connection = http.client.HTTPSConnection("127.0.0.1", PORT, context=self._context, timeout=120)
         with contextlib.closing(connection):
@@ -82,7 +84,7 @@ class ControlPlane:
             return None
         if answer.status >= 300:
             raise ApiError(f"{method} {path}: {text.decode()}")
-        return json.loads(text)
+        return json.loads(text) if "json" in answer.headers["Content-Type"] else text
 
     def namespace(self, name):
         """Creates a namespace that admits only restricted pods."""
@@ -95,7 +97,8 @@ class Namespace:
     """Reads and writes the objects of one namespace."""
 
     VERSIONS = {"StatefulSet": "apps/v1", "CronJob": "batch/v1", "Job": "batch/v1", "PodDisruptionBudget": "policy/v1",
-                "ServiceMonitor": "monitoring.coreos.com/v1"}
+                "ServiceMonitor": "monitoring.coreos.com/v1", "Role": "rbac.authorization.k8s.io/v1",
+                "RoleBinding": "rbac.authorization.k8s.io/v1"}
 
     def __init__(self, plane, name):
         self._plane, self.name = plane, name

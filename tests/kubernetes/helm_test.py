@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import os
 import random
+import re
 import ssl
 import subprocess
 import threading
@@ -24,7 +25,7 @@ from testing.wait import join_all, wait_until
 soak = pytest.mark.soak
 SECONDS = 300
 KEYS = range(100)
-SECRETS = {"password": "p4ss", "raft-secret": "r" * 64, "cluster-name": "name", "metrics-token": "t0ken"}
+SECRETS = {"password": "p4ss", "raft-secret": "r" * 64, "metrics-token": "t0ken"}
 EVERYTHING = ("users.existingSecret=users,"
               "tls.existingSecret=tls,tls.authClients=true,encryption.existingSecret=keys,backup.enabled=true,"
               "serviceMonitor.enabled=true,networkPolicy.enabled=true")
@@ -49,17 +50,10 @@ def helm_set(api, values):
 
 
 def create_job(api, cron_job):
-    """Does what `kubectl create job --from` does. The job gets the name of the CronJob."""
-    spec = api.get("CronJob", cron_job)["spec"]["jobTemplate"]["spec"]
-    api.create({"kind": "Job", "metadata": {"name": cron_job}, "spec": spec})
-
-
-def run_job(api, cron_job):
-    def outcome():
-        status = api.get("Job", cron_job)["status"]
-        return status.keys() & {"succeeded", "failed"}
-    create_job(api, cron_job)
-    assert wait_until(f"the job {cron_job} ends", outcome, SECONDS, 1) == {"succeeded"}
+    """Does what `kubectl create job --from` does, and returns the name of the job."""
+    name, spec = f"{cron_job}-{len(api.list('Job'))}", api.get("CronJob", cron_job)["spec"]["jobTemplate"]["spec"]
+    api.create({"kind": "Job", "metadata": {"name": name}, "spec": spec | {"backoffLimit": 0}})
+    return name
 
 
 class Release:
@@ -95,6 +89,41 @@ class Release:
 
     def volume(self, claim):
         return self.kubelet.folder / self.api.get("PersistentVolumeClaim", claim)["metadata"]["uid"]
+
+    def await_job(self, name, phase):
+        """Waits until an attempt of the job has ended in `phase`, and returns its output."""
+        def ended():
+            return [pod["metadata"]["name"] for pod in self.api.list("Pod")
+                    if pod["metadata"]["labels"].get("job-name") == name and pod["status"]["phase"] == phase]
+        return self.kubelet.log_of(wait_until(f"the job {name} has {phase}", ended, SECONDS, 1)[0])
+
+    def back_up(self, phase="Succeeded"):
+        return self.await_job(create_job(self.api, "kiwi-backup"), phase)
+
+    def upgrade(self, values, phase="Succeeded"):
+        """Returns the output of the new revision's setup job."""
+        succeeded(helm_set(self.api, values))
+        job = re.search(r"name: (kiwi-setup-\w+)", succeeded(self.api.helm("get", "manifest", "kiwi")))[1]
+        return self.await_job(job, phase)
+
+    def lose(self, *names):
+        """Deletes pods with their volumes, and waits until they have stopped."""
+        pods = [self.kubelet.servers()[name] for name in names]
+        # No new pod may meet an old one, which would give it the data.
+        with self.kubelet.starting:
+            for name in names:
+                self.api.delete("PersistentVolumeClaim", f"data-{name}")
+                self.api.delete("Pod", name)
+            for pod in pods:
+                pod.deleted.set()
+            join_all(pods)
+
+    def await_blank(self, *names):
+        def blank():
+            pods = self.kubelet.servers()
+            return all(name in pods and not pods[name].ready
+                       and str(self.ask(pods[name], "GET", "key")).startswith("LOADING blank") for name in names)
+        wait_until(f"{names} are blank", blank, SECONDS, 1)
 
 
 class Load(threading.Thread):
@@ -148,7 +177,8 @@ def test_the_chart_passes_lint_and_renders_the_manifests():
 @soak
 @pytest.mark.parametrize("name, values", [
     ("tls", "tls.existingSecret=tls,backup.enabled=true,serviceMonitor.enabled=true"),
-    ("secrets", "existingSecret=own,backup.enabled=true,backup.existingClaim=own,serviceMonitor.enabled=true"),
+    ("secrets", "existingSecret=own,backup.enabled=true,backup.existingClaim=own,serviceMonitor.enabled=true,"
+                "recover.generation=4,recover.from=backup"),
     ("placement", "antiAffinity=preferred,nodeSelector.disk=ssd,tolerations[0].operator=Exists,backup.enabled=true,"
                   "image.pullSecrets={registry},service.type=LoadBalancer,persistence.storageClass=fast,"
                   "networkPolicy.enabled=true,networkPolicy.monitors[0].podSelector.matchLabels.app=prometheus")])
@@ -156,17 +186,18 @@ def test_the_api_server_admits_the_pods_of_a_variant(plane, name, values):
     api = plane.namespace(name)
     succeeded(helm_set(api, values))
     create_job(api, "kiwi-backup")
-    create_job(api, "kiwi-restore")
     wait_until("three servers and both jobs are admitted", lambda: len(api.list("Pod")) == 5, SECONDS, 0.5)
     assert len(api.list("ServiceMonitor")) == ("serviceMonitor" in values)
 
 
 @soak
-def test_unsafe_scaling_is_refused(plane):
+def test_unsafe_values_are_refused(plane):
     api = plane.namespace("refusals")
     succeeded(helm_set(api, "replicas=7"))
     for values, reason in [("replicas=3", "Scale to 4 first"), ("replicas=1", "between a single node and a cluster"),
-                           ("replicas=2", "schema"), ("replica=5", "schema")]:
+                           ("replicas=2", "schema"), ("replica=5", "schema"),
+                           ("recover.from=empty", "recover.generation"),
+                           ("recover.generation=1,recover.backup=monday", "recover.from=backup")]:
         assert reason in helm_set(api, values).stderr
     assert api.get("StatefulSet", "kiwi")["spec"]["replicas"] == 7
 
@@ -191,6 +222,11 @@ def test_a_single_node_serves_and_cannot_grow(plane, tmp_path):
         assert release.ask(pod, "CONFIG", "GET", "maxmemory") == [b"maxmemory", b"3000000000"]
         assert release.ask(pod, "CONFIG", "GET", "timeout") == [b"timeout", b"77"]
         assert "between a single node and a cluster" in helm_set(api, "replicas=3").stderr
+
+        release.lose("kiwi-0")
+        release.await_blank("kiwi-0")
+        release.upgrade("recover.generation=1,recover.from=empty")
+        assert release.ask(release.settle(1)["kiwi-0"], "SET", "key", 1) == "OK"
 
 
 @soak
@@ -219,6 +255,7 @@ def install_everything(api, *values):
     own = certificates.authority().issue("pods", names)
     api.create_secret("tls", {"tls.crt": own.cert.read_text(), "tls.key": own.key.read_text(),
                               "ca.crt": own.ca.read_text()})
+    api.create_secret("users", {"users.acl": "user reader on >reader ~* +get\n"})
     api.create_secret("keys", {"keys": os.urandom(32).hex() + "\n"})
     succeeded(helm_set(api, ",".join([EVERYTHING, *values])))
     context = certificates.client().context()
@@ -226,20 +263,10 @@ def install_everything(api, *values):
     return context
 
 
-def reinstall_empty(api, pods, values):
-    """Replaces the release by one without data, as the guide says before a restore."""
-    succeeded(api.helm("uninstall", "kiwi"))
-    for name in pods:
-        api.delete("PersistentVolumeClaim", f"data-{name}")
-    wait_until("only the claim of the backups is left", lambda: len(api.list("PersistentVolumeClaim")) == 1, SECONDS, 1)
-    succeeded(helm_set(api, values))
-
-
 @soak
-def test_a_backup_brings_the_data_back_after_the_loss_of_all_volumes(plane, tmp_path):
+def test_a_release_that_has_lost_all_volumes_stays_blank_until_it_is_recovered(plane, tmp_path):
     api = plane.namespace("restore")
-    tls = install_everything(api)
-    succeeded(helm_set(api, "backup.keep=2"))
+    tls = install_everything(api, "backup.keep=2")
     with kubelet_of(api, tmp_path) as kubelet:
         release = Release(kubelet, tls)
         with Load(release) as load:
@@ -251,27 +278,68 @@ def test_a_backup_brings_the_data_back_after_the_loss_of_all_volumes(plane, tmp_
         for name, days in [("oldest.kiwi", 41), ("old.kiwi", 40), ("killed.kiwi.partial", 1)]:
             (volume / f"kiwi-backup-{name}").touch()
             os.utime(volume / f"kiwi-backup-{name}", (time.time() - days * 86400,) * 2)
-        run_job(api, "kiwi-backup")
-        assert [path.name for path in sorted(volume.glob("kiwi-*"))][1:] == ["kiwi-backup-old.kiwi"]
+        release.back_up()
+        backups = sorted(volume.glob("kiwi-*"))
+        assert [path.name for path in backups][1:] == ["kiwi-backup-old.kiwi"]
 
-        reinstall_empty(api, pods, f"{EVERYTHING},replicas=3")
-        pod = release.settle(3, without=pods.values())["kiwi-0"]
-        assert release.ask(pod, "DBSIZE") == 0
-        run_job(api, "kiwi-restore")
+        print("recovering from a damaged backup")
+        release.upgrade("recover.generation=1,recover.from=backup,recover.backup=kiwi-backup-old.kiwi", "Failed")
+        assert release.ask(pods["kiwi-0"], "EXISTS", *load.acknowledged) == len(load.acknowledged)
+
+        print("installing again without the volumes")
+        succeeded(api.helm("uninstall", "kiwi"))
+        for name in pods:
+            api.delete("PersistentVolumeClaim", f"data-{name}")
+        wait_until("only the backups are left", lambda: len(api.list("PersistentVolumeClaim")) == 1, SECONDS, 1)
+        assert "was created before" in release.upgrade(f"{EVERYTHING},backup.keep=1", "Failed")
+        release.await_blank(*pods)
+        release.back_up("Failed")
+        assert sorted(volume.glob("kiwi-*")) == backups
+
+        release.upgrade("recover.generation=1,recover.from=backup")
+        pod = release.settle(3)["kiwi-0"]
         assert release.ask(pod, "EXISTS", *load.acknowledged) == len(load.acknowledged)
         assert b"app" in release.ask(pod, "ACL", "USERS")
+
+        print("keeping the value")
+        assert release.ask(pod, "SET", "later", 1) == "OK"
+        release.upgrade("backup.keep=3")
+        assert release.ask(pod, "EXISTS", "later") == 1
+        release.lose(*pods)
+        release.await_blank(*pods)
+        release.upgrade("backup.keep=4")
+        release.await_blank(*pods)
+
+
+@soak
+def test_one_value_recovers_from_the_loss_of_a_majority(plane, tmp_path):
+    api = plane.namespace("majority")
+    with kubelet_of(api, tmp_path) as kubelet:
+        succeeded(api.helm("install", "kiwi", CHART, "--wait"))
+        release = Release(kubelet)
+        with Load(release) as load:
+            load.check(release.settle(3))
+        release.lose("kiwi-0", "kiwi-1")
+        release.await_blank("kiwi-0", "kiwi-1")
+        release.upgrade("recover.generation=1")
+        for pod in release.settle(3).values():
+            assert release.ask(pod, "EXISTS", *load.acknowledged) == len(load.acknowledged)
+
+        print("losing one more volume")
+        release.lose("kiwi-2")
+        assert release.ask(release.settle(3)["kiwi-2"], "EXISTS", *load.acknowledged) == len(load.acknowledged)
 
 
 @soak
 def test_a_mistake_in_the_configuration_reaches_only_one_pod(plane):
     api = plane.namespace("mistake")
     succeeded(helm_set(api, "replicas=3"))
-    wait_until("the pods exist", lambda: len(api.list("Pod")) == 3, SECONDS, 0.5)
+    wait_until("the pods exist", lambda: all(api.get("Pod", f"kiwi-{number}") for number in range(3)), SECONDS, 0.5)
     succeeded(helm_set(api, "config.maxmemory=mistake"))
 
     def mistaken():
         return [pod["metadata"]["name"] for pod in api.list("Pod")
-                if "maxmemory mistake" in pod["metadata"]["annotations"]["kiwi.conf"]]
+                if "maxmemory mistake" in pod["metadata"].get("annotations", {}).get("kiwi.conf", "")]
     assert wait_until("a pod is replaced", mistaken, SECONDS, 0.5) == ["kiwi-2"]
 
 
@@ -293,11 +361,8 @@ def test_a_release_keeps_every_write_through_its_life(plane, tmp_path):
         ids = release.members(pods["kiwi-0"]).keys()
 
         print("losing the volumes of pods 0 and 4")
-        for name in ("kiwi-0", "kiwi-4"):
-            api.delete("PersistentVolumeClaim", f"data-{name}")
-            api.delete("Pod", name)
-        pods = load.check(release.settle(5, without=[pods["kiwi-0"], pods["kiwi-4"]]))
-        assert "lost or replaced" in pods["kiwi-0"].log.read_text()
+        release.lose("kiwi-0", "kiwi-4")
+        pods = load.check(release.settle(5))
 
         print("rolling out a new configuration")
         succeeded(helm_set(api, "config.timeout=3600"))
@@ -319,7 +384,6 @@ def test_unsafe_sharding_is_refused(plane):
     assert "config.cluster-enabled=true first" in helm_set(api, "shards=2").stderr
     api = plane.namespace("sharded")
     succeeded(api.helm("install", "--no-hooks", "kiwi", CHART, "--set", "shards=2"))
-    assert "shard init" not in succeeded(api.helm("get", "hooks", "kiwi")), "a wiped shard 1 would take all slots"
     assert "set shards=1" in helm_set(api, "shards=0").stderr
     assert "remove config.cluster-enabled" in helm_set(api, "config.cluster-enabled=false").stderr
 
@@ -342,7 +406,8 @@ class ShardedRelease(Release):
             status = self.follow("SHARD", "STATUS")
             shards = [as_dict(shard) for shard in as_dict(status).get("shards", [])]
             sets = self.api.list("StatefulSet")
-            return ([shard["id"] for shard in shards] == ids
+            # A cluster lists no shards until it has had a second one.
+            return (isinstance(status, list) and ([shard["id"] for shard in shards] or [1]) == ids
                     and all(shard["keys"] and not shard["migrating"] for shard in shards)
                     and all(s["status"].get("updatedReplicas") == s["spec"]["replicas"] for s in sets)
                     and [pod.ready for pod in self.kubelet.servers().values()] == [True] * pods)
@@ -377,7 +442,7 @@ def test_a_release_gains_and_loses_a_shard(plane, tmp_path, replicas):
         scale([1])
         first = kubelet.servers()
         scale([1, 2])
-        run_job(api, "kiwi-backup")
+        release.back_up()
         assert sorted(path.name for path in release.volume("kiwi-backup").glob("*.kiwi/shard-*")) == [
             "shard-1", "shard-2"]
         scale([1])
@@ -402,34 +467,39 @@ def test_a_release_gains_and_loses_a_shard(plane, tmp_path, replicas):
 
 
 @soak
-@pytest.mark.parametrize("replicas, ids", [(1, [1, 2, 3]), (3, [1, 2])])
-def test_a_backup_of_shards_fills_a_new_release(plane, tmp_path, replicas, ids):
-    api = plane.namespace(f"restore-shards-of-{replicas}")
-    values = f"replicas={replicas},config.shard\\.rest-ms=500"
-    library = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_a_backup_recovers_one_shard_or_all(plane, tmp_path, replicas):
+    api = plane.namespace(f"recover-shards-of-{replicas}")
+    tls = install_everything(api, f"replicas={replicas},config.shard\\.rest-ms=500,shards=2")
     with kubelet_of(api, tmp_path) as kubelet:
-        tls = install_everything(api, values, "shards=2")
         release = ShardedRelease(kubelet, tls)
         release.fill()
         release.check([1, 2], replicas)
-        assert release.follow("SET", "expiring", 1, "EX", 86400) == "OK"
         assert release.follow("ACL", "SETUSER", "app", "on", ">app") == "OK"
-        wait_until("a leader loads the library", lambda: b"lib" in (
-            release.ask(pod, "FUNCTION", "LOAD", "REPLACE", library) for pod in kubelet.servers().values()))
-        run_job(api, "kiwi-backup")
+        release.back_up()
+
+        second = [f"kiwi-shard2-{number}" for number in range(replicas)]
+        release.lose(*second)
+        release.await_blank(*second)
+        release.upgrade("recover.shard=2,recover.generation=1,recover.from=backup")
+        release.check([1, 2], replicas)
+        release.back_up()
         assert release.follow("SET", "later", 1) == "OK"
 
-        reinstall_empty(api, kubelet.servers(), f"{EVERYTHING},{values},shards={len(ids)}")
-        assert release.follow("EXISTS", "expiring") == 0
-
-        run_job(api, "kiwi-restore")
-        release.check(ids, replicas)
-        assert 0 < release.follow("TTL", "expiring") <= 86400
+        print("losing all volumes")
+        release.lose(*kubelet.servers())
+        release.upgrade("recover.shard=0,recover.generation=2")
+        release.check([1, 2], replicas)
         assert release.follow("EXISTS", "later") == 0
-        for key in KEYS:
-            assert release.follow("FCALL", "echo", 1, key) == b"%d" % key
         assert b"app" in release.ask(kubelet.servers()["kiwi-shard2-0"], "ACL", "USERS")
-        assert as_dict(release.follow("SHARD", "STATUS"))["balancing"] == 1
+
+
+@soak
+def test_helm_can_wait_for_new_shards(plane, tmp_path):
+    api = plane.namespace("waiting")
+    with kubelet_of(api, tmp_path) as kubelet:
+        succeeded(api.helm("install", "kiwi", CHART, "--wait", "--wait-for-jobs", "--set=replicas=1,shards=2"))
+        assert len(as_dict(ShardedRelease(kubelet).follow("SHARD", "STATUS"))["shards"]) == 2
 
 
 @soak
@@ -450,7 +520,7 @@ def test_a_rollback_brings_back_shards_that_were_deleted_with_their_slots(plane,
             """A node without cluster mode exits if it knows at its start that it belongs to a shard."""
             if pod.exited:
                 return "belongs to a shard" in pod.log.read_text()
-            return str(release.ask(pod, "GET", 0)).startswith("MISCONF")
+            return "lacks cluster-enabled" in str(release.ask(pod, "GET", 0))
 
         kubelet.tolerates_exits = True
         # Revision 2 has no shards, and revision 1 has no cluster mode either.

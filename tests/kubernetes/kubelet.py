@@ -11,12 +11,15 @@ import itertools
 import os
 import re
 import shlex
+import signal
 import ssl
 import subprocess
 import threading
 import time
 
-from testing import paths
+import control_plane
+from testing import certificates, paths
+from testing.debian import child_of
 from testing.server import FATAL_REPORT
 from testing.wait import join_all
 
@@ -61,12 +64,31 @@ class Pod(threading.Thread):
         self._api.request("POST", "Pod", f"/{self.name}/binding",
                           {"metadata": {"name": self.name}, "target": {"name": MACHINE}})
         if self._spec["restartPolicy"] == "Never":
-            # As in a container, the end of the first process ends all others.
-            process = self._start(*self._spec["containers"], wrapper=["unshare", "--pid", "--kill-child"])
-            self._report("Succeeded" if process.wait() == 0 else "Failed")
+            self._run_once(*self._spec["containers"])
         else:
             self._serve(*self._spec["containers"])
+        if self.deleted.is_set():
             self._api.request("DELETE", "Pod", f"/{self.name}?gracePeriodSeconds=0")
+
+    def _run_once(self, container):
+        # As in a container, the end of the first process ends all others.
+        process = self._start(container, wrapper=["unshare", "--pid", "--kill-child"])
+        while process.poll() is None:
+            if self.deleted.wait(0.2):
+                if first := child_of(process.pid):
+                    os.kill(first, signal.SIGKILL)
+                process.kill()
+                process.wait()
+        self._report("Succeeded" if process.returncode == 0 else "Failed")
+
+    def _account_folder(self):
+        """Returns a folder with the credentials of the pod's service account."""
+        folder = self._folder / "account"
+        folder.mkdir(exist_ok=True)
+        answer = self._api.request("POST", "ServiceAccount", f"/{self._spec['serviceAccountName']}/token", {"spec": {}})
+        (folder / "token").write_text(answer["status"]["token"])
+        (folder / "ca.crt").write_text(certificates.authority().file.read_text())
+        return folder
 
     def _mount_volumes(self):
         """Brings the files of all volumes up to date. Returns false if a claim is not usable yet."""
@@ -96,8 +118,10 @@ class Pod(threading.Thread):
             config_map = self._api.get("ConfigMap", source["name"]) or {"data": {}}
             return {key: text.encode() for key, text in config_map["data"].items()}
         source = volume["secret"]
-        files = {key: base64.b64decode(text)
-                 for key, text in self._api.get("Secret", source["secretName"])["data"].items()}
+        secret = self._api.get("Secret", source["secretName"])
+        if not secret and source.get("optional"):
+            return {}
+        files = {key: base64.b64decode(text) for key, text in secret["data"].items()}
         return {item["path"]: files[item["key"]] for item in source["items"]} if "items" in source else files
 
     def _project(self, volume):
@@ -128,8 +152,6 @@ class Pod(threading.Thread):
                 if value is None:
                     assert reference["optional"]
                     continue
-            elif reference := source.get("secretKeyRef"):
-                value = base64.b64decode(self._api.get("Secret", reference["name"])["data"][reference["key"]]).decode()
             else:
                 value = _expand(variable["value"], env)
             env[variable["name"]] = value
@@ -144,6 +166,8 @@ class Pod(threading.Thread):
         mounts += [(paths.kiwi_server().parent, "/opt/kiwi", "ro"), ("/dev", "/dev", "rw"), ("/proc", "/proc", "rw")]
         mounts += [(self._volumes[mount["name"]], mount["mountPath"], "ro" if mount.get("readOnly") else "rw")
                    for mount in container["volumeMounts"]]
+        if self._spec["automountServiceAccountToken"]:
+            mounts.append((self._account_folder(), "/var/run/secrets/kubernetes.io/serviceaccount", "ro"))
         mac = "02:00:00:01:{:02x}:{:02x}".format(*divmod(self._number, 256))
         script = [f"ip link add eth0 address {mac} type veth peer {link} netns {os.getpid()}",
                   f"nsenter --target {os.getpid()} --net ip link set {link} master pods up",
@@ -226,6 +250,7 @@ class Kubelet(threading.Thread):
         self.hosts = folder / "hosts"
         self.hosts.touch()
         self.tolerates_exits = False
+        self.starting = threading.Lock()  # No new pod starts while a test holds it.
         self._pods = {}
         self._stopping = threading.Event()
 
@@ -244,13 +269,18 @@ class Kubelet(threading.Thread):
         """Returns the running pods of all StatefulSets by name."""
         return {pod.name: pod for pod in list(self._pods.values()) if pod.host and pod.is_alive()}
 
+    def log_of(self, name):
+        """Returns the output of the pod that has last had this name."""
+        return [pod for pod in list(self._pods.values()) if pod.name == name][-1].log.read_text()
+
     def run(self):
         while not self._stopping.wait(0.5):
             for manifest in self.api.list("Pod"):
                 uid = manifest["metadata"]["uid"]
                 if uid not in self._pods:
-                    self._pods[uid] = Pod(self, manifest)
-                    self._pods[uid].start()
+                    with self.starting:
+                        self._pods[uid] = Pod(self, manifest)
+                        self._pods[uid].start()
                 if "deletionTimestamp" in manifest["metadata"]:
                     self._pods[uid].deleted.set()
             self._publish_names()
@@ -258,7 +288,8 @@ class Kubelet(threading.Thread):
     def _publish_names(self):
         """A pod's name exists only while the pod does. The name of the client Service leads to a ready pod."""
         pods = self.servers().values()
-        lines = [f"{pod.address} {pod.host}\n" for pod in pods]
+        lines = [f"{'fd77::1' if self.ipv6 else '10.77.0.1'} {control_plane.HOST}\n"]
+        lines += [f"{pod.address} {pod.host}\n" for pod in pods]
         service = self.api.get("Service", "kiwi")
         selector = service["spec"]["selector"] if service else {}
         lines += [f"{pod.address} kiwi.{self.api.name}.{DOMAIN}\n"

@@ -13,6 +13,7 @@ import pytest
 
 from testing import paths
 from testing.cluster import Cluster
+from testing.ctl import ctl, succeeded
 from testing.resp import RespError, ok
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.wait import join_all, wait_until
@@ -166,6 +167,36 @@ def test_the_rules_use_only_documented_metrics():
 
 def test_the_rules_pass_their_unit_tests():
     subprocess.run(["promtool", "test", "rules", RULES.with_name("kiwi_test.yml")], check=True)
+
+
+def test_old_disks_raise_a_critical_alert_until_they_meet_their_successor_and_are_barred(start_cluster):
+    cluster = start_cluster({"raft.secret": "s" * 32}, metrics=True)
+    *old, survivor = cluster.servers
+    for server in old:
+        server.kill()
+    succeeded(ctl("recover", "--yes", node=survivor, env={"KIWI_RAFT_SECRET": "s" * 32}))
+
+    def restart_old(secret):
+        for server in old:
+            server.args["raft.secret"] = secret
+            server.start(wait=False)
+    with Prometheus(cluster) as prometheus:
+        restart_old("x" * 32)  # This secret keeps the generations apart.
+        wait_until("two leaders are noticed", lambda: prometheus.query(
+            'ALERTS{alertname="KiwiTwoLeaders", severity="critical"}'))
+        for server in old:
+            server.kill()
+        restart_old("s" * 32)
+        wait_until("both are barred", lambda: len(prometheus.query('kiwi_node_state{state="barred"} == 1')) == 2)
+        wait_until("only that is reported", lambda: prometheus.alerts("") & {"KiwiTwoLeaders", "KiwiNodeOutOfService"}
+                   == {"KiwiNodeOutOfService"})
+
+
+def test_a_second_cluster_among_the_same_targets_raises_a_critical_alert(start_cluster):
+    cluster = start_cluster(metrics=True)
+    cluster.nodes[4] = start_cluster(size=1, metrics=True).servers[0]
+    with Prometheus(cluster) as prometheus:
+        wait_until("two leaders are noticed", lambda: "KiwiTwoLeaders" in prometheus.alerts(""))
 
 
 @pytest.mark.soak

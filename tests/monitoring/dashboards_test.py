@@ -73,7 +73,7 @@ def test_every_panel_shows_data(start_cluster):
 @pytest.mark.slow
 def test_every_panel_of_the_shards_shows_data(start_shards):
     shards = start_shards(metrics=True)
-    left = list(queries(of_shards=True, sharded_cluster=shard_status(shards.leader(0))["sharded-cluster"]))
+    left = list(queries(of_shards=True, sharded_cluster=shard_status(shards.leader(0))["cluster-id"]))
     assert len(left) > 10, "the dashboard is gone"
     with Prometheus(shards) as prometheus:
         wait_for_data(prometheus, left)

@@ -1,7 +1,7 @@
 """What happens before the power is cut, and what must hold afterwards.
 
 The constructor of a scenario creates its servers. record() runs once. check(when) runs on the files that a cut at the
-time `when` has left, and must succeed without an operator.
+time `when` has left. It must succeed without an operator, except that an interrupted command may be repeated.
 """
 import contextlib
 import math
@@ -12,12 +12,12 @@ import time
 
 from power.load import Load
 from testing.cluster import ELECTION, Cluster
-from testing.ctl import ctl, succeeded
+from testing.ctl import ctl, recover, succeeded
 from testing.keys import KEY_FILE, NONE, key_id, new_key, write_keys
 from testing.ports import free_port
 from testing.resp import RespError, encode, ok
 from testing.server import ConfiguredServer, Reference, Server, Supervisor
-from testing.shards import SLOTS, Shards, raft_address
+from testing.shards import SLOTS, Shards, await_state, raft_address
 from testing.wait import wait_until
 
 # Small limits bring rolled segments and checkpoints into a short run. The fault options only replace the boot id.
@@ -570,6 +570,85 @@ class Repair(ThreeNodes):
         self.await_repair()
 
 
+class Founding(ThreeNodes):
+    """Three blank nodes found a cluster. Once a node has shown its id, there is never another one."""
+
+    def record(self):
+        self.machine.settle()
+        for node in self.nodes:
+            node.start(wait=False)
+        with self.step("found"):
+            self.cluster_id = wait_until("a node has a cluster", lambda: any(ids := self.ids()) and max(ids))
+        self.form()
+        self.load.run(6, *self.nodes)
+
+    def ids(self):
+        return {int(node.status().get("cluster_id", 0)) for node in self.nodes}
+
+    def check(self, when):
+        super().check(when)
+        (cluster_id,) = self.ids()
+        assert cluster_id == self.cluster_id or when <= self.finished("found")
+
+
+class Replace(ThreeNodes):
+    """A follower with data is replaced. If that has not reported success, it is repeated. Logs have their own disks."""
+
+    def record(self):
+        for node in self.nodes:
+            node.args["raft.log-dir"] = self.new_folder(f"log{node.id}/log")
+        self.form()
+        self.load.run(30, *self.nodes)
+        self.replaced = self.cluster.followers()[0]
+        self.others = [node for node in self.nodes if node is not self.replaced]
+        self.machine.settle()
+        with self.load.running(*self.others, pause=0.05), self.step("replace"):
+            self.replace()
+
+    def replace(self):
+        succeeded(ctl("replace", self.replaced.id, node=self.others[0]))
+
+    def check(self, when):
+        self.check_servers(when, *self.others)
+        await_reply(self.replaced.start(wait=False), "RAFT.STATUS")
+        if when <= self.finished("replace"):
+            self.replace()
+        self.check_servers(when, *self.nodes)
+
+
+class Recover(ThreeNodes):
+    """All nodes are recovered from one's log. The command names its generation, so that it can be repeated."""
+
+    def source(self):
+        return "--from-node", self.cluster.leader().id
+
+    def record(self):
+        self.form()
+        self.load.run(30, *self.nodes)
+        self.flags = "--generation", 1, *self.source()
+        self.machine.settle()
+        with self.step("recover"):
+            recover(self.nodes, *self.flags)
+        self.load.run(6, *self.nodes)
+
+    def check(self, when):
+        for node in self.nodes:
+            node.start(wait=False)
+        for node in self.nodes:
+            await_reply(node, "RAFT.STATUS")
+        if when <= self.finished("recover"):
+            recover(self.nodes, *self.flags)
+        self.check_servers(when, *self.nodes)
+
+
+class RecoverBackup(Recover):
+    """All nodes are recovered from a backup, which has all writes."""
+
+    def source(self):
+        succeeded(ctl("backup", self.machine.scratch / "backup", node=self.nodes[0]))
+        return "--from", self.machine.scratch / "backup"
+
+
 class Deposed(ThreeNodes):
     """A former leader that does not sync its log replaces its uncommitted entries, and writes a checkpoint."""
 
@@ -607,6 +686,7 @@ class Join(Scenario):
     def __init__(self, machine, args):
         super().__init__(machine, args)
         self.nodes = [self.new_node(f"node{number}/data", {"raft.port": free_port()}) for number in (1, 2, 3)]
+        self.nodes[0].args["raft.bootstrap"] = "yes"
         for node in self.nodes[1:]:
             node.args["raft.join"] = raft_address(self.nodes[0])
 
@@ -624,19 +704,20 @@ class Join(Scenario):
         self.check_servers(when, *self.nodes)
 
 
-class Invited(Scenario):
-    """A node that runs alone is told to join, and so wipes its files. Its log has a disk of its own."""
+class ToldToJoin(Scenario):
+    """A blank node is told to join. Its log has a disk of its own."""
 
     def __init__(self, machine, args):
         super().__init__(machine, args)
         self.host, self.guest = (
             self.new_node(f"node{n}/data", {"raft.port": free_port(), "raft.log-dir": self.new_folder(f"log{n}/log")})
             for n in (1, 2))
+        self.host.args["raft.bootstrap"] = "yes"
 
     def record(self):
         serve(self.host)
         self.load.run(100, self.host)
-        self.guest.start()
+        await_state(self.guest.start(wait=False), "blank")
         self.machine.settle()
         with self.step("join"):
             ok(self.guest.command("RAFT.CLUSTER", "JOIN", raft_address(self.host)))
@@ -645,7 +726,7 @@ class Invited(Scenario):
 
     def check(self, when):
         self.host.start(wait=False)
-        await_reply(self.guest.start(wait=False), "DBSIZE")
+        await_reply(self.guest.start(wait=False), "RAFT.STATUS")
         self.check_servers(when, self.host, *[self.guest] * (self.finished("join") < when))
         self.check_undamaged(self.guest)
 
@@ -656,8 +737,8 @@ class Migration(Scenario):
     KEYS, VALUE_BYTES = [f"key{number}" for number in range(100)], 3000
 
     def record(self):
-        shards = Shards(1, args=self.args | {"shard.required": "yes"}, folder=self.root).start()
-        second = shards.new_cluster().start()
+        shards = Shards(1, args=self.args, folder=self.root).start()
+        second = shards.new_cluster()
         self.nodes = shards.servers + second.servers
         for key in self.KEYS:
             await_reply(self.nodes[0], "SET", key, "x" * self.VALUE_BYTES)
@@ -687,4 +768,5 @@ class Migration(Scenario):
 
 
 SCENARIOS = [First, Fresh, LogDir, Steady, WaitAof, Killed, SyncFails, Config, Rotate, NewKey, RetireKey, UnsyncedKey,
-             Backup, Archive, LaxArchive, Restore, Failover, Votes, Snapshot, Repair, Deposed, Join, Invited, Migration]
+             Backup, Archive, LaxArchive, Restore, Failover, Votes, Snapshot, Repair, Founding, Replace, Recover,
+             RecoverBackup, Deposed, Join, ToldToJoin, Migration]

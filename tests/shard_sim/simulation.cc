@@ -7,6 +7,14 @@ namespace kiwi::shard::sim {
 
 using Verb = ExportDriver::Verb;
 
+namespace {
+
+ShardId WitnessFor(const Step& step) {
+  return step.migration.source == kFirstShard ? 2 : kFirstShard;
+}
+
+}  // namespace
+
 void Simulation::Shard::Append(Replica next) {
   log.push_back(std::move(next));
   ++index;
@@ -43,8 +51,12 @@ Status Simulation::Apply(ShardId id, const Step& step, const Chunk& chunk) {
   KIWI_RETURN_IF_ERROR(
       ApplyStep(next.state, step, {shard.index + 1, now_ms_ + skew_ms, next.last_flush}));
   if (stores) next.values[chunk.key] = chunk.value;
-  if (step.kind == StepKind::kActivate && next.state.owned != shard.now().state.owned)
+  if (step.kind == StepKind::kActivate && next.state.owned != shard.now().state.owned) {
     ++activations_;
+    const SlotMap& known = At(WitnessFor(step)).log.front().state.directory.slots;
+    if (known.At(step.migration.slots.ranges().front().first).epoch < step.migration.epoch)
+      Fail("slots are active before the witness has logged it");
+  }
   shard.Append(std::move(next));
   return {};
 }
@@ -58,7 +70,9 @@ void Simulation::Propose(ShardId id, const Step& step, const Done& done) {
 
 void Simulation::Send(const Step& step, const Chunk& chunk, const Done& done) {
   in_flight_.push_back({.is_message = true, .run = [=, this] {
-                          const ShardId to = step.migration.target;
+                          const ShardId to = step.kind == StepKind::kWitness
+                                                 ? WitnessFor(step)
+                                                 : step.migration.target;
                           const Status status = Apply(to, step, chunk);
                           if (step.kind != StepKind::kBegin && step.kind != StepKind::kChunk)
                             At(to).Sync();
@@ -114,7 +128,7 @@ void Simulation::Maintain(ShardId id, bool purges) {
     if (next.state.garbage.Contains(SlotOf(key))) next.values[key] = 0;
   }
   if (purges) next.state.garbage = {};
-  next.state.MergeSlots(At(AnyShard()).log.front().state.directory.slots);
+  next.state.directory.slots.Merge(At(AnyShard()).log.front().state.directory.slots);
   if (next.state != At(id).now().state) At(id).Append(std::move(next));
 }
 

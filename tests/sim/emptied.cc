@@ -28,7 +28,8 @@ void Simulation::EmptyDisk(Node& node) {
   if (emptied_ != raft::kNoNode) return;
   // Whoever has not heard of the last change yet may need this very node.
   for (const auto& each : nodes_) {
-    if (!each->up || !Affordable(each->raw->membership(), node.id)) return;
+    if (!each->up || each->raw->membership().voters.empty()) return;
+    if (!Affordable(each->raw->membership(), node.id)) return;
   }
   CrashNode(node, true);
   ++report_.disks_emptied;

@@ -18,7 +18,12 @@ Simulation::Node& Simulation::AddNode() {
   nodes_.push_back(std::move(owned));
   node.id = nodes_.size();
   DiskBatch first;
-  first.membership = first_conf_;
+  if (!donated_ || node.id == 1) first.membership = first_conf_;
+  if (donated_ && node.id == 1) {
+    for (LogIndex i = 1; i <= first_conf_.index; ++i)
+      first.entries.push_back({.term = 1, .index = i});
+    first.hard_state = {.term = 1, .commit = first_conf_.index};
+  }
   node.disk.SyncTo(node.disk.Write(first));
   StartNode(node);
   return node;

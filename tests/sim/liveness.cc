@@ -28,10 +28,10 @@ bool Simulation::Disturbs(const Node& suspect) const {
   });
 }
 
-// Whether a node is down, or its log holds a membership change that it has not applied yet.
+// Whether a node is down, awaits its first membership, or its log holds a membership change that it has not applied yet.
 bool Simulation::MembershipMayChange() const {
   return std::any_of(nodes_.begin(), nodes_.end(), [this](const auto& node) {
-    if (!node->up) return true;
+    if (!node->up || (donated_ && node->raw->membership().voters.empty())) return true;
     const auto& log = node->raw->log();
     std::vector<Entry> entries;
     const LogIndex from = std::max(node->raw->applied_index() + 1, log.FirstIndex());

@@ -4,8 +4,8 @@
 
 #include "base/check.h"
 #include "base/coding.h"
+#include "base/fields.h"
 #include "base/hash.h"
-#include "raft/core/codec.h"
 
 namespace kiwi::sim {
 namespace {
@@ -20,62 +20,39 @@ constexpr uint8_t kHasMembership = 2;
 constexpr uint8_t kHasSnapshot = 4;
 constexpr uint8_t kHasCheckpoint = 8;
 
-void PutMeta(const SnapshotMeta& meta, std::string* out) {
-  PutVarint(out, meta.index);
-  PutVarint(out, meta.term);
-  raft::EncodeMembership(meta.membership, out);
-}
-
-bool GetMeta(std::string_view* in, SnapshotMeta* meta) {
-  if (!GetVarint(in, &meta->index) || !GetVarint(in, &meta->term)) return false;
-  auto conf = raft::DecodeMembership(in);
-  if (!conf.ok()) return false;
-  meta->membership = *conf;
-  return true;
-}
-
 std::string EncodeBatch(const DiskBatch& b) {
   std::string out;
   out.push_back(
       static_cast<char>((b.hard_state ? kHasHardState : 0) | (b.membership ? kHasMembership : 0) |
                         (b.snapshot ? kHasSnapshot : 0) | (b.checkpoint ? kHasCheckpoint : 0)));
-  if (b.hard_state) {
-    for (uint64_t v : {b.hard_state->term, b.hard_state->vote, b.hard_state->commit}) {
-      PutVarint(&out, v);
-    }
-  }
-  if (b.membership) raft::EncodeMembership(*b.membership, &out);
+  if (b.hard_state) Put(&out, *b.hard_state);
+  if (b.membership) Put(&out, *b.membership);
   if (b.snapshot) {
-    PutMeta(*b.snapshot, &out);
+    Put(&out, *b.snapshot);
     PutFixed(&out, b.snapshot_state->applied);
     PutFixed(&out, b.snapshot_state->digest);
     for (uint64_t v : b.snapshot_state->values) PutFixed(&out, v);
   }
-  if (b.checkpoint) PutMeta(*b.checkpoint, &out);
+  if (b.checkpoint) Put(&out, *b.checkpoint);
   PutVarint(&out, b.compact_to);
   PutVarint(&out, b.entries.size());
-  for (const Entry& e : b.entries) raft::EncodeEntry(e, &out);
+  for (const Entry& e : b.entries) {
+    Put(&out, e.term);
+    Put(&out, e.index);
+    Put(&out, e.type);
+    PutLengthPrefixed(&out, e.bytes());
+  }
   return out;
 }
 
 bool DecodeBatch(std::string_view in, DiskBatch* b) {
   uint8_t flags = 0;
   if (!GetFixed(&in, &flags)) return false;
-  if (flags & kHasHardState) {
-    b->hard_state.emplace();
-    if (!GetVarint(&in, &b->hard_state->term) || !GetVarint(&in, &b->hard_state->vote) ||
-        !GetVarint(&in, &b->hard_state->commit)) {
-      return false;
-    }
-  }
-  if (flags & kHasMembership) {
-    auto conf = raft::DecodeMembership(&in);
-    if (!conf.ok()) return false;
-    b->membership = *conf;
-  }
+  if ((flags & kHasHardState) && !Get(&in, &b->hard_state.emplace())) return false;
+  if ((flags & kHasMembership) && !Get(&in, &b->membership.emplace())) return false;
   if (flags & kHasSnapshot) {
     Machine state;
-    if (!GetMeta(&in, &b->snapshot.emplace()) || !GetFixed(&in, &state.applied) ||
+    if (!Get(&in, &b->snapshot.emplace()) || !GetFixed(&in, &state.applied) ||
         !GetFixed(&in, &state.digest)) {
       return false;
     }
@@ -84,13 +61,15 @@ bool DecodeBatch(std::string_view in, DiskBatch* b) {
     }
     b->snapshot_state = std::make_shared<const Machine>(state);
   }
-  if ((flags & kHasCheckpoint) && !GetMeta(&in, &b->checkpoint.emplace())) return false;
+  if ((flags & kHasCheckpoint) && !Get(&in, &b->checkpoint.emplace())) return false;
   uint64_t count = 0;
   if (!GetVarint(&in, &b->compact_to) || !GetVarint(&in, &count)) return false;
   for (uint64_t i = 0; i < count; ++i) {
-    auto entry = raft::DecodeEntry(&in);
-    if (!entry.ok()) return false;
-    b->entries.push_back(std::move(*entry));
+    Entry& e = b->entries.emplace_back();
+    std::string data;
+    if (!Get(&in, &e.term) || !Get(&in, &e.index) || !Get(&in, &e.type) || !Get(&in, &data))
+      return false;
+    if (!data.empty()) e.data = std::make_shared<const std::string>(std::move(data));
   }
   return in.empty();
 }
@@ -210,12 +189,16 @@ bool SimDisk::LoseEnd(Random* random) {
   while (GetRecord(&rest, &payload)) {
     DiskBatch batch;
     if (!DecodeBatch(payload, &batch)) return false;
+    // A start replaces a log that contradicts its checkpoint before the core sees it (Engine).
+    const bool corrects =
+        !batch.entries.empty() &&
+        batch.entries.front().index <= std::min(log.LastIndex(), checkpoint_->applied);
     log.Apply(batch);
     const raft::HardState now = log.hard_state();
     const bool change = std::any_of(batch.entries.begin(), batch.entries.end(), [](const Entry& e) {
       return e.type == raft::EntryType::kConfChange;
     });
-    if (now.term != hard.term || now.vote != hard.vote || batch.snapshot || change) {
+    if (now.term != hard.term || now.vote != hard.vote || batch.snapshot || change || corrects) {
       ends.clear();
     }
     hard = now;

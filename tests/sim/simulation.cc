@@ -60,7 +60,8 @@ Simulation::Simulation(uint64_t seed, uint64_t max_events, bool trace)
       lax_(Random(~seed).OneIn(4)),
       slow_reads_(Random(~seed + 1).OneIn(3)),
       empties_(!lax_ && Random(~seed + 2).OneIn(3)),
-      damages_(!lax_ && !empties_ && Random(~seed + 3).OneIn(2)) {
+      damages_(!lax_ && !empties_ && Random(~seed + 3).OneIn(2)),
+      donated_(!lax_ && !damages_ && Random(~seed + 4).OneIn(2)) {
   profile_ = DrawProfile(&random_);
   if (damages_) {
     profile_.bit_flips = false;
@@ -70,6 +71,10 @@ Simulation::Simulation(uint64_t seed, uint64_t max_events, bool trace)
   if (empties_) {
     profile_.membership = profile_.bit_flips = false;
     profile_.first_voters = std::max<size_t>(profile_.first_voters, 3);
+  }
+  if (donated_) {
+    profile_.bit_flips = false;
+    first_conf_.index = 1 + random_.Below(5);
   }
   raft::NodeInvariants::SetHandler(
       [](const char* violated) { throw Violation(std::string("node invariant: ") + violated); });
@@ -312,8 +317,6 @@ void Simulation::Deliver(uint32_t slot) {
   }
   CatchUp(*to);
   if (!to->up) return;
-  const bool waits = to->raw->membership().voters.empty();  // for a snapshot, as Node::Step does
-  if (waits && f.message.type == raft::MessageType::kAppend && f.message.index == 0) return;
   if (snapshot) to->staged[{f.message.snapshot.index, f.message.snapshot.term}] = f.state;
   const Status status = to->raw->Step(std::move(f.message));
   if (!status.ok()) throw Violation("step: " + status.ToString());

@@ -325,16 +325,17 @@ class Simulation {
   const bool trace_;
   Random random_;
   Profile profile_;
-  const bool lax_;                  // nodes sync votes and terms only; machines crash
-  const bool slow_reads_;           // of logs: the core has to ask again
-  const bool empties_;              // disks, one at a time; no other changes of membership
-  const bool damages_;              // Disks lose what was synced.
+  const bool lax_;         // nodes sync votes and terms only; machines crash
+  const bool slow_reads_;  // of logs: the core has to ask again
+  const bool empties_;     // disks, one at a time; no other changes of membership
+  const bool damages_;     // Disks lose what was synced.
+  const bool donated_;     // node 1 brings committed entries, and the others begin without roles
   NodeId emptied_ = raft::kNoNode;  // and not a voter again yet
   Report report_;
   Time now_ = 0;
   uint64_t sequence_ = 0;
   std::priority_queue<Event> events_;
-  raft::Membership first_conf_;  // what every node begins with, those that join as well
+  raft::Membership first_conf_;  // what nodes begin with, those that join as well
   std::vector<std::unique_ptr<Node>> nodes_;
   std::vector<InFlight> in_flight_;
   std::vector<uint32_t> free_in_flight_;

@@ -15,7 +15,8 @@ class Cluster:
     """Servers that share the options `args`. A `with` block starts and closes them.
 
     `nodes` maps the ids of the members to their servers; a test that changes the membership updates it.
-    A cluster of size 1 is a standalone server. With `metrics`, each node gets a metrics port.
+    A cluster of size 1 is a standalone server, which founds its cluster at the first start even if it has a raft.port.
+    With `metrics`, each node gets a metrics port.
     """
 
     def __init__(self, args=None, size=3, *, metrics=False, binary=None, folder=None, tls=None):
@@ -58,6 +59,8 @@ class Cluster:
         """Starts all members, waits until they know the leader and each other's addresses, and returns self."""
         for node in self.servers:
             node.start(wait=False)
+        if len(self.nodes) == 1 or self.servers[0].args.get("raft.bootstrap") == "no":
+            create(self.servers)
         for node in self.servers:
             node.wait_ready()
         self.leader()
@@ -136,6 +139,38 @@ class Cluster:
             return wait_until(what, condition, seconds, 0.03)
         except TimeoutError as error:
             raise TimeoutError(f"{error}; {self.describe()}") from None
+
+
+def create(servers):
+    """Makes a cluster of started servers that are blank, and waits until they answer. It does nothing to members."""
+    first, *others = servers
+    addresses = [f"127.0.0.1:{server.raft_port}" for server in others]
+
+    def created():
+        reply = all(server.check_alive() for server in servers) and first.ask("RAFT.CLUSTER", "INIT", *addresses)
+        return isinstance(reply, (list, dict))
+    wait_until("the cluster exists", created, pause=0.03)
+    for server in servers:
+        server.wait_ready()
+    return first
+
+
+def join(server, contact):
+    """Starts a blank server, and returns it once the cluster of `contact` has admitted it."""
+    wait_state(server.start(wait=False), "blank")
+    assert server.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{contact.raft_port}", timeout=60) == "OK"
+    return server
+
+
+def wait_state(server, state, reason=""):
+    """Waits until RAFT.STATUS names this state, and a fault that contains `reason`."""
+    def reached():
+        status = server.check_alive() and server.status()
+        return status.get("state") == state and reason in status["write_fault"]
+    try:
+        wait_until(f"{server} is {state}: {reason}", reached, pause=0.03)
+    except TimeoutError as error:
+        raise TimeoutError(f"{error}; it reports {server.status().get('write_fault')!r}") from None
 
 
 def wait_equal(servers):

@@ -6,6 +6,7 @@ import signal
 import subprocess
 
 from testing import certificates, paths
+from testing.keys import KEY_FILE
 from testing.ports import CTL_PORTS, is_free
 from testing.resp import Client
 from testing.server import PROCESS_SECONDS
@@ -22,7 +23,37 @@ def ctl_command(*words, node=None):
 def ctl(*words, node=None, timeout=60, env=None):
     """Runs kiwi-ctl and returns the CompletedProcess. `env` adds to the environment."""
     return subprocess.run(ctl_command(*words, node=node), capture_output=True, text=True, timeout=timeout,
-                          check=False, env=os.environ | (env or {}))
+                          check=False, stdin=subprocess.DEVNULL, env=os.environ | (env or {}))
+
+
+def on_raft_ports(servers, *words):
+    """Returns a command line of kiwi-ctl for the servers' raft ports, and an environment with their secret and keys.
+
+    A single server without that port is reached on its client port.
+    """
+    first = servers[0]
+    addresses = [f"127.0.0.1:{server.raft_port}" for server in servers if "raft.port" in server.args]
+    flags = certificates.node().cli_args() if first.tls else []
+    names = {"KIWI_RAFT_SECRET": "raft.secret", "KIWI_KEY_FILE": KEY_FILE, "REDISCLI_AUTH": "requirepass"}
+    env = {name: str(first.args[option]) for name, option in names.items() if option in first.args}
+    return ["--node", f"127.0.0.1:{first.port}", *flags, *words, *addresses], env
+
+
+def try_recover(servers, *args):
+    """Runs `kiwi-ctl recover` on the servers, and returns the CompletedProcess."""
+    words, env = on_raft_ports(servers, "recover", *args)
+    return ctl(*words, env=env, timeout=120)
+
+
+def recover(servers, *args):
+    """Runs `kiwi-ctl recover --yes` on the servers, asserts that it succeeds, and returns its output."""
+    return succeeded(try_recover(servers, "--yes", *args))
+
+
+def refusal(result):
+    """Asserts that a CompletedProcess has exit code 1, and returns its message."""
+    assert result.returncode == 1, result
+    return result.stderr
 
 
 def succeeded(result):

@@ -5,5 +5,4 @@ import re
 def pattern(line):
     """A whole line; … stands for anything, also for nothing."""
     parts = [r"\s+".join(map(re.escape, part.split())) for part in line.split("…")]
-    return r"^\s*" + r".*".join(parts).replace("CLUSTER_ID", r"(?P<cluster>\d+)").replace(
-        "NODE_ID", r"(?P<node>\d+)") + r"\s*$"
+    return r"^\s*" + r".*".join(parts) + r"\s*$"

@@ -18,7 +18,8 @@ LONG_FRACTION = re.compile(rb"-?\d+\.\d{6,}(e[+-]\d+)?")
 # LOLWUT reads no key: in Kiwi it is no read that would wait for a linearizable point.
 # FAILOVER waits for other nodes, which it cannot inside MULTI.
 # CLUSTER REPLICATE and SCRIPT DEBUG take more arguments in Valkey 9.1.
-DESCRIBED_OTHERWISE = {b"failover", b"lolwut", b"cluster|replicate", b"script|debug"}
+# ACL SETUSER and DELUSER reach all nodes by themselves, so no tip tells clients to repeat them.
+DESCRIBED_OTHERWISE = {b"failover", b"lolwut", b"cluster|replicate", b"script|debug", b"acl|setuser", b"acl|deluser"}
 
 
 # Kiwi lacks these fields. Most describe Valkey's threads, its event loop or its hash tables.

@@ -43,19 +43,18 @@ class Machines:
         self.root = root
         (self.root / "backup").mkdir()
         self.ports, self.servers, self.environment = collections.defaultdict(free_port), {}, {}
-        self.seen = {}  # NODE_ID and CLUSTER_ID of the page, as a status has shown them
         for machine in range(1, 5):
             etc = self.root / str(machine) / "etc" / "kiwi"
             etc.mkdir(parents=True)
             own = re.sub(r"^(node-id =|bind = 10\.0\.0\.)( ?)1", rf"\g<1>\g<2>{machine}", conf, flags=re.M)
             (etc / "kiwi.conf").write_text(own)
+            (etc / "secret").write_text("0123456789abcdef" * 4)
 
     def port(self, host, port):
         return self.ports[str(host), port]
 
     def translate(self, machine, text):
         """Addresses and folders of the page, as they are here."""
-        text = text.replace("NODE_ID@CLUSTER_ID", f"{self.seen.get('node')}@{self.seen.get('cluster')}")
         text = re.sub(r"10\.0\.0\.(\d):(\d+)", lambda m: f"127.0.0.1:{self.port(m[1], m[2])}", text)
         text = re.sub(r"127\.0\.0\.1:(6379|9722)\b", lambda m: f"127.0.0.1:{self.port(self.host(machine), m[1])}", text)
         text = re.sub(r"(?<![\w/])/(var/lib|etc)/", rf"{self.root}/{machine}/\1/", text)
@@ -116,10 +115,7 @@ def follow(machines, section, machine, command, shown):
 
     def agrees():
         said[0] = machines.run(machine, command)
-        found = [re.search(pattern(machines.translate(machine, line)), said[0], re.M) for line in shown]
-        for line in found:
-            machines.seen.update(line.groupdict() if line else {})
-        return all(found)
+        return all(re.search(pattern(machines.translate(machine, line)), said[0], re.M) for line in shown)
     if command.startswith(LOOKS):
         try:
             wait_until("", agrees, SECONDS, 0.2)

@@ -32,6 +32,22 @@ def raft_address(server):
     return f"127.0.0.1:{server.raft_port}"
 
 
+def start_blank(servers):
+    """Starts those of the servers that do not run, waits until they answer, and returns their raft addresses."""
+    for server in servers:
+        if not server.alive():
+            server.start(wait=False)
+    for server in servers:
+        wait_until(f"{server} listens", lambda: server.check_alive() and server.status())
+    return [raft_address(server) for server in servers]
+
+
+def await_state(server, state):
+    """Waits until the server refuses clients in this state, and returns its error."""
+    return wait_until(f"{server} is {state}",
+                      lambda: str(reply := server.ask("DBSIZE")).startswith(f"LOADING {state}: ") and reply)
+
+
 def slot_counts(server):
     """Returns the number of slots for the id of each shard."""
     return {shard["id"]: shard["slot-count"] for shard in shard_status(server)["shards"]}
@@ -74,7 +90,7 @@ class Shards:
 
     def __init__(self, shards=2, nodes=1, balanced=True, args=None, **options):
         self._count, self._nodes, self._balanced = shards, nodes, balanced
-        self._args, self._options = {"cluster-enabled": "yes", **(args or {})}, options
+        self._args, self._options = {"cluster-enabled": "yes", "raft.bootstrap": "no", **(args or {})}, options
         self._created = []
         self.clusters = []
 
@@ -93,12 +109,11 @@ class Shards:
         return [server for cluster in self.clusters for server in cluster.servers]
 
     def new_cluster(self, nodes=None, args=None):
-        """Returns a cluster with the options of the shards, which is neither started nor a shard."""
+        """Returns a cluster with the options of the shards, which is not started. Pass it to add_shard."""
         options = dict(self._options)
         if options.get("folder"):
             options["folder"] /= f"shard{len(self._created) + 1}"
-        name = {"raft.cluster-name": f"shard{len(self._created) + 1}"}
-        cluster = Cluster(name | self._args | (args or {}), nodes or self._nodes, **options)
+        cluster = Cluster(self._args | (args or {}), nodes or self._nodes, **options)
         for server in cluster.servers:
             server.args.setdefault("raft.port", free_port())
         self._created.append(cluster)
@@ -107,7 +122,6 @@ class Shards:
     def start(self):
         """Starts the shards, waits until all nodes agree on the slots, and returns self."""
         self.clusters.append(self.new_cluster().start())
-        ok(self.admin("SHARD", "INIT"))
         ok(self.admin("SHARD", "BALANCER", "OFF"))
         for _ in range(1, self._count):
             self.add_shard()
@@ -130,11 +144,13 @@ class Shards:
         return wait_until(f"{command} is accepted", attempt, pause=0.05)[0]
 
     def add_shard(self, cluster=None):
-        """Adds a running cluster, or else a new one, as a shard without slots. Returns the cluster."""
-        cluster = cluster or self.new_cluster().start()
-        number = self.admin("SHARD", "ADD", raft_address(cluster.servers[0]))
+        """Makes a shard without slots of the blank nodes of a cluster, or else of a new one. Returns the cluster."""
+        cluster = cluster or self.new_cluster()
+        number = self.admin("SHARD", "ADD", *start_blank(cluster.servers))
         assert isinstance(number, int), number
         self.clusters.append(cluster)
+        for server in cluster.servers:
+            server.wait_ready()
         self.await_agreement()
         return cluster
 

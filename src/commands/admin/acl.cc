@@ -355,6 +355,8 @@ constexpr CommandSpec AclSpec(std::string_view name, Handler handler, int arity,
           .summary = summary};
 }
 
+// Each node has its own file. DELUSER and SETUSER lack Valkey's tip, because one call reaches all
+// nodes, and a second one may fail or add a selector again.
 constexpr CommandSpec ForAllNodes(CommandSpec spec) {
   spec.tips = kTipsForAllNodes;
   return spec;
@@ -365,10 +367,9 @@ constexpr std::string_view kPerUser = "O(N). Where N is the number of configured
 constexpr CommandSpec kAclSubcommands[] = {
     AclSpec("cat", Cat, -2, kOpen, "O(1) since the categories and commands are a fixed set.",
             "Answers the categories of commands, or the commands of one."),
-    ForAllNodes(AclSpec("deluser", DelUser, -3, kAdminOnly,
-                        "O(1) amortized time considering the typical user.",
-                        "Deletes users and closes their connections.")
-                    .WithRedact(redact::AclUser)),
+    AclSpec("deluser", DelUser, -3, kAdminOnly, "O(1) amortized time considering the typical user.",
+            "Deletes users and closes their connections.")
+        .WithRedact(redact::AclUser),
     AclSpec("dryrun", DryRun, -4, kAdminOnly | kReadsKeyspace, "O(1).",
             "Answers whether a user may run a command, without running it.", "7.0.0"),
     AclSpec("genpass", GenPass, -2, kOpen, "O(1)", "Answers a random password."),
@@ -384,10 +385,9 @@ constexpr CommandSpec kAclSubcommands[] = {
             "Answers what this node has refused lately."),
     ForAllNodes(AclSpec("save", AclSave, 2, kAdminOnly | kReadsKeyspace, kPerUser,
                         "Writes all users to the ACL file.")),
-    ForAllNodes(AclSpec("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace,
-                        "O(N). Where N is the number of rules provided.",
-                        "Creates or changes a user.")
-                    .WithRedact(redact::AclUser)),
+    AclSpec("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace,
+            "O(N). Where N is the number of rules provided.", "Creates or changes a user.")
+        .WithRedact(redact::AclUser),
     AclSpec("users", Users, 2, kAdminOnly | kReadsKeyspace, kPerUser,
             "Answers the names of the users."),
     AclSpec("whoami", WhoAmI, 2, kOpen, "O(1)", "Answers the user of the connection."),

@@ -10,7 +10,6 @@
 #include "base/numbers.h"
 #include "commands/cluster/cluster_scan.h"
 #include "commands/cluster/cluster_topology.h"
-#include "commands/cluster/deployment.h"
 #include "commands/cluster/migration.h"
 #include "commands/cluster/slot_stats.h"
 #include "commands/core/args.h"
@@ -35,35 +34,34 @@ bool Enabled(Context& ctx) {
 
 // --- the shape ---
 
-Deployment DeploymentFor(Context& ctx, bool tls) {
+ClusterTopology TopologyFor(Context& ctx, bool tls) {
   const ClusterState own = ctx.server->cluster->Describe();
-  if (ctx.server->shards == nullptr) return DescribeDeployment(own, nullptr, tls);
+  if (ctx.server->shards == nullptr) return DescribeTopology(own, nullptr, tls);
   const KnownShards known = ctx.server->shards->Describe();
-  return DescribeDeployment(own, &known, tls);
+  return DescribeTopology(own, &known, tls);
 }
 
-Deployment DeploymentFor(Context& ctx) { return DeploymentFor(ctx, UsesTls(ctx.session)); }
+ClusterTopology TopologyFor(Context& ctx) { return TopologyFor(ctx, UsesTls(ctx.session)); }
 
 void Slots(Context& ctx) {
-  if (Enabled(ctx)) WriteClusterSlots(DeploymentFor(ctx), ctx.reply);
+  if (Enabled(ctx)) WriteClusterSlots(TopologyFor(ctx), ctx.reply);
 }
 
 // The reply names both ports of each node.
 void ClusterShards(Context& ctx) {
-  if (Enabled(ctx)) WriteClusterShards(DeploymentFor(ctx, /*tls=*/false), ctx.reply);
+  if (Enabled(ctx)) WriteClusterShards(TopologyFor(ctx, /*tls=*/false), ctx.reply);
 }
 
 void Nodes(Context& ctx) {
-  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterNodesText(DeploymentFor(ctx)));
+  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterNodesText(TopologyFor(ctx)));
 }
 
 void Info(Context& ctx) {
-  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterInfoText(DeploymentFor(ctx)));
+  if (Enabled(ctx)) ctx.reply.Verbatim(ClusterInfoText(TopologyFor(ctx)));
 }
 
 void Links(Context& ctx) {
-  if (Enabled(ctx))
-    WriteClusterLinks(ctx.server->cluster->Describe().For(UsesTls(ctx.session)), ctx.reply);
+  if (Enabled(ctx)) WriteClusterLinks(TopologyFor(ctx), ctx.reply);
 }
 
 void MyId(Context& ctx) {
@@ -80,29 +78,29 @@ void MyShardId(Context& ctx) {
 
 // Calls `reply` with the node that the first argument names, or replies with an error.
 void WithNamedNode(Context& ctx,
-                   FunctionRef<void(const DeployedShard&, const ClusterNode&)> reply) {
+                   FunctionRef<void(const ShardTopology&, const ClusterNode&)> reply) {
   if (!Enabled(ctx)) return;
-  const Deployment deployment = DeploymentFor(ctx);
-  for (const DeployedShard& deployed : deployment.shards) {
-    for (const ClusterNode& node : deployed.cluster.nodes) {
-      if (node.id == ctx.args[2]) return reply(deployed, node);
+  const ClusterTopology topology = TopologyFor(ctx);
+  for (const ShardTopology& part : topology.shards) {
+    for (const ClusterNode& node : part.cluster.nodes) {
+      if (node.id == ctx.args[2]) return reply(part, node);
     }
   }
   ctx.reply.Error("ERR Unknown node " + std::string(UpToNul(ctx.args[2])));
 }
 
 void Replicas(Context& ctx) {
-  WithNamedNode(ctx, [&ctx](const DeployedShard& deployed, const ClusterNode& master) {
+  WithNamedNode(ctx, [&ctx](const ShardTopology& part, const ClusterNode& master) {
     if (!master.leader) return ctx.reply.Error("ERR The specified node is not a master");
-    ctx.reply.Array(deployed.cluster.nodes.size() - 1);
-    for (const ClusterNode& node : deployed.cluster.nodes) {
-      if (!node.leader) ctx.reply.Bulk(ClusterNodeLine(deployed, node));
+    ctx.reply.Array(part.cluster.nodes.size() - 1);
+    for (const ClusterNode& node : part.cluster.nodes) {
+      if (!node.leader) ctx.reply.Bulk(ClusterNodeLine(part, node));
     }
   });
 }
 
 void CountFailureReports(Context& ctx) {
-  WithNamedNode(ctx, [&ctx](const DeployedShard&, const ClusterNode& node) {
+  WithNamedNode(ctx, [&ctx](const ShardTopology&, const ClusterNode& node) {
     ctx.reply.Integer(node.failed ? 1 : 0);
   });
 }
@@ -252,23 +250,41 @@ constexpr std::string_view kVaries = "nondeterministic_output";
 constexpr std::string_view kPerNode = "O(N) where N is the number of nodes";
 constexpr std::string_view kConstant = "O(1)";
 
+constexpr CommandSpec RefusedChange(std::string_view name, Handler handler, int arity,
+                                    std::string_view since, std::string_view summary) {
+  return {.name = name,
+          .handler = handler,
+          .arity = arity,
+          .flags = kChange,
+          .group = Group::kCluster,
+          .since = since,
+          .complexity = kConstant,
+          .summary = summary};
+}
+
+constexpr CommandSpec RefusedSlotChange(std::string_view name, int arity, std::string_view since) {
+  return RefusedChange(name, RefuseSlots, arity, since,
+                       "Refused: CLUSTER MIGRATESLOTS moves slots.");
+}
+
+// Returns the row of a subcommand that shows the nodes as this one sees them.
+constexpr CommandSpec NodesView(std::string_view name, Handler handler, int arity, uint32_t flags,
+                                std::string_view since, std::string_view summary) {
+  return {.name = name,
+          .handler = handler,
+          .arity = arity,
+          .flags = flags,
+          .group = Group::kCluster,
+          .since = since,
+          .complexity = kPerNode,
+          .summary = summary,
+          .tips = kVaries,
+          .special = Special::kSlotMap};
+}
+
 constexpr CommandSpec kClusterSubcommands[] = {
-    {.name = "addslots",
-     .handler = RefuseSlots,
-     .arity = -3,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
-    {.name = "addslotsrange",
-     .handler = RefuseSlots,
-     .arity = -4,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "7.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
+    RefusedSlotChange("addslots", -3, "3.0.0"),
+    RefusedSlotChange("addslotsrange", -4, "7.0.0"),
     {.name = "bumpepoch",
      .handler = RefuseEpochs,
      .arity = 2,
@@ -286,15 +302,8 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .since = "9.0.0",
      .complexity = "O(N) where N is the number of migrations",
      .summary = "Aborts the migrations from this shard that are not committed."},
-    {.name = "count-failure-reports",
-     .handler = CountFailureReports,
-     .arity = 3,
-     .flags = kAdmin | kStale,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kPerNode,
-     .summary = "Answers 1 if this node takes a node for failed.",
-     .tips = kVaries},
+    NodesView("count-failure-reports", CountFailureReports, 3, kAdmin | kStale, "3.0.0",
+              "Answers 1 if this node takes a node for failed."),
     {.name = "countkeysinslot",
      .handler = CountKeysInSlot,
      .arity = 3,
@@ -303,46 +312,12 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .since = "3.0.0",
      .complexity = kConstant,
      .summary = "Answers the number of keys in a slot."},
-    {.name = "delslots",
-     .handler = RefuseSlots,
-     .arity = -3,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
-    {.name = "delslotsrange",
-     .handler = RefuseSlots,
-     .arity = -4,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "7.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
-    {.name = "failover",
-     .handler = RefuseRoles,
-     .arity = -2,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: RAFT.TRANSFER_LEADER moves the leadership."},
-    {.name = "flushslots",
-     .handler = RefuseSlots,
-     .arity = 2,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
-    {.name = "forget",
-     .handler = RefuseMembers,
-     .arity = 3,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: RAFT.NODE REMOVE removes a node."},
+    RefusedSlotChange("delslots", -3, "3.0.0"),
+    RefusedSlotChange("delslotsrange", -4, "7.0.0"),
+    RefusedChange("failover", RefuseRoles, -2, "3.0.0",
+                  "Refused: RAFT.TRANSFER_LEADER moves the leadership."),
+    RefusedSlotChange("flushslots", 2, "3.0.0"),
+    RefusedChange("forget", RefuseMembers, 3, "3.0.0", "Refused: RAFT.NODE REMOVE removes a node."),
     {.name = "getkeysinslot",
      .handler = GetKeysInSlot,
      .arity = 4,
@@ -368,15 +343,7 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .since = "5.0.0",
      .complexity = kConstant,
      .summary = kHelpSummary},
-    {.name = "info",
-     .handler = Info,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kPerNode,
-     .summary = "Answers the state of the cluster.",
-     .tips = kVaries},
+    NodesView("info", Info, 2, kLoading | kStale, "3.0.0", "Answers the state of the cluster."),
     {.name = "keyslot",
      .handler = KeySlotOf,
      .arity = 3,
@@ -385,23 +352,9 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .since = "3.0.0",
      .complexity = "O(N) where N is the length of the key",
      .summary = "Answers the slot of a key."},
-    {.name = "links",
-     .handler = Links,
-     .arity = 2,
-     .flags = kStale,
-     .group = Group::kCluster,
-     .since = "7.0.0",
-     .complexity = kPerNode,
-     .summary = "Answers this node's links to the others.",
-     .tips = kVaries},
-    {.name = "meet",
-     .handler = RefuseMembers,
-     .arity = -4,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: RAFT.CLUSTER JOIN adds a node, and SHARD ADD a shard."},
+    NodesView("links", Links, 2, kStale, "7.0.0", "Answers this node's links to the others."),
+    RefusedChange("meet", RefuseMembers, -4, "3.0.0",
+                  "Refused: RAFT.CLUSTER JOIN adds a node, and SHARD ADD a shard."),
     {.name = "migrateslots",
      .handler = MigrateSlots,
      .arity = -4,
@@ -427,32 +380,11 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .complexity = kConstant,
      .summary = "Returns the id of this node's shard.",
      .tips = kVaries},
-    {.name = "nodes",
-     .handler = Nodes,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kPerNode,
-     .summary = "Answers the cluster as this node sees it, a line a node.",
-     .tips = kVaries},
-    {.name = "replicas",
-     .handler = Replicas,
-     .arity = 3,
-     .flags = kAdmin | kStale,
-     .group = Group::kCluster,
-     .since = "5.0.0",
-     .complexity = kPerNode,
-     .summary = "Answers the replicas of a node.",
-     .tips = kVaries},
-    {.name = "replicate",
-     .handler = RefuseRoles,
-     .arity = -3,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: RAFT.TRANSFER_LEADER changes the leader."},
+    NodesView("nodes", Nodes, 2, kLoading | kStale, "3.0.0",
+              "Answers the cluster as this node sees it, a line a node."),
+    NodesView("replicas", Replicas, 3, kAdmin | kStale, "5.0.0", "Answers the replicas of a node."),
+    RefusedChange("replicate", RefuseRoles, -3, "3.0.0",
+                  "Refused: RAFT.TRANSFER_LEADER changes the leader."),
     {.name = "reset",
      .handler = RefuseMembers,
      .arity = -2,
@@ -469,40 +401,13 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .since = "3.0.0",
      .complexity = kConstant,
      .summary = "Answers OK: the membership is always durable."},
-    {.name = "set-config-epoch",
-     .handler = RefuseEpochs,
-     .arity = 3,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: epochs are Raft's terms."},
-    {.name = "setslot",
-     .handler = RefuseSlots,
-     .arity = -4,
-     .flags = kChange,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kConstant,
-     .summary = "Refused: CLUSTER MIGRATESLOTS moves slots."},
-    {.name = "shards",
-     .handler = ClusterShards,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kCluster,
-     .since = "7.0.0",
-     .complexity = kPerNode,
-     .summary = "Answers the ranges of slots with their nodes.",
-     .tips = kVaries},
-    {.name = "slaves",
-     .handler = Replicas,
-     .arity = 3,
-     .flags = kAdmin | kStale,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kPerNode,
-     .summary = "The older name of CLUSTER REPLICAS.",
-     .tips = kVaries},
+    RefusedChange("set-config-epoch", RefuseEpochs, 3, "3.0.0",
+                  "Refused: epochs are Raft's terms."),
+    RefusedSlotChange("setslot", -4, "3.0.0"),
+    NodesView("shards", ClusterShards, 2, kLoading | kStale, "7.0.0",
+              "Answers the ranges of slots with their nodes."),
+    NodesView("slaves", Replicas, 3, kAdmin | kStale, "3.0.0",
+              "The older name of CLUSTER REPLICAS."),
     {.name = "slot-stats",
      .handler = SlotStats,
      .arity = -4,
@@ -512,15 +417,8 @@ constexpr CommandSpec kClusterSubcommands[] = {
      .complexity = "O(N) where N is the number of slots, O(N log N) with ORDERBY",
      .summary = "Returns the number of keys, the memory and the traffic of this shard's slots.",
      .tips = "nondeterministic_output request_policy:all_shards"},
-    {.name = "slots",
-     .handler = Slots,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kCluster,
-     .since = "3.0.0",
-     .complexity = kPerNode,
-     .summary = "Answers the ranges of slots with the addresses of their nodes.",
-     .tips = kVaries},
+    NodesView("slots", Slots, 2, kLoading | kStale, "3.0.0",
+              "Answers the ranges of slots with the addresses of their nodes."),
 };
 
 constexpr CommandSpec kClusterCommands[] = {

@@ -11,6 +11,7 @@
 #include "base/numbers.h"
 #include "base/sha1.h"
 #include "commands/cluster/cluster.h"
+#include "commands/cluster/map_reply.h"
 #include "commands/cluster/shard_state.h"
 #include "commands/core/args.h"
 #include "commands/views/migration_view.h"
@@ -111,31 +112,21 @@ std::string_view StateName(const Migration& migration) {
 
 void WriteMigration(const MigrationView& migrations, const shard::ShardState& state,
                     const Migration& migration, protocol::ReplyWriter& reply) {
-  const std::string identity = std::to_string(state.directory.deployment) + "/" +
-                               std::to_string(migration.source) + "/" +
-                               std::to_string(migration.number);
-  const auto text = [&reply](std::string_view name, std::string_view value) {
-    reply.Bulk(name);
-    reply.Bulk(value);
-  };
-  const auto number = [&reply](std::string_view name, int64_t value) {
-    reply.Bulk(name);
-    reply.Integer(value);
-  };
-  reply.Map(12);
-  text("name", Sha1Hex(identity));
-  text("operation", migration.source == state.id ? "EXPORT" : "IMPORT");
-  text("slot_ranges", migration.slots.ToString());
-  text("target_node", migrations.LeaderName(migration.target));
-  text("source_node", migrations.LeaderName(migration.source));
-  number("create_time", migration.created_unix_ms / 1000);
-  number("last_update_time", migration.updated_unix_ms / 1000);
-  number("last_ack_time", migration.updated_unix_ms / 1000);
-  text("state", StateName(migration));
-  text("message", migration.error);
-  // Kiwi neither forks nor streams commands.
-  number("cow_size", 0);
-  number("remaining_repl_size", 0);
+  const std::string identity =
+      std::to_string(migration.source) + "/" + std::to_string(migration.number);
+  // The last two figures are 0, because Kiwi neither forks nor streams commands.
+  ReplyMap(reply, {{"name", Sha1Hex(identity)},
+                   {"operation", migration.source == state.id ? "EXPORT" : "IMPORT"},
+                   {"slot_ranges", migration.slots.ToString()},
+                   {"target_node", migrations.LeaderName(migration.target)},
+                   {"source_node", migrations.LeaderName(migration.source)},
+                   {"create_time", migration.created_unix_ms / 1000},
+                   {"last_update_time", migration.updated_unix_ms / 1000},
+                   {"last_ack_time", migration.updated_unix_ms / 1000},
+                   {"state", StateName(migration)},
+                   {"message", migration.error},
+                   {"cow_size", 0},
+                   {"remaining_repl_size", 0}});
 }
 
 }  // namespace

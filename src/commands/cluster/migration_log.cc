@@ -6,9 +6,9 @@
 #include <utility>
 
 #include "base/coding.h"
+#include "base/fields.h"
 #include "commands/cluster/shard_state.h"
 #include "commands/keys/value_transfer.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::commands {
 namespace {
@@ -65,7 +65,7 @@ bool StoreChunk(keyspace::Db& db, const shard::SlotSet& slots, std::string_view 
 
 void ApplyMigrationStep(Context& ctx) {
   ChangeShardState(ctx, [&ctx](shard::ShardState& state) -> Status {
-    std::optional<shard::Step> step = shard::Decode<shard::Step>(ctx.args[1]);
+    std::optional<shard::Step> step = kiwi::Decode<shard::Step>(ctx.args[1]);
     if (!step) return {StatusCode::kInvalidArgument, "the step is malformed"};
     const keyspace::AccessContext& access = ctx.db.access();
     const shard::Moment moment{.index = access.log_index,
@@ -101,7 +101,7 @@ constexpr CommandSpec kMigrationLogCommands[] = {
 }  // namespace
 
 std::vector<std::string> MakeStepCommand(const shard::Step& step, std::string keys) {
-  std::vector<std::string> args = {std::string(kStepCommand), shard::Encode(step)};
+  std::vector<std::string> args = {std::string(kStepCommand), kiwi::Encode(step)};
   args.push_back(std::move(keys));
   return args;
 }

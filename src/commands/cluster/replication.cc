@@ -74,8 +74,7 @@ void ReplicaOf(Context& ctx) {
     return ctx.reply.Error("ERR Invalid master port");
   ctx.reply.Error(
       "ERR Kiwi replicates within its own cluster only: RAFT.CLUSTER JOIN makes this node a member "
-      "of "
-      "another one, and RAFT.TRANSFER_LEADER changes the leader");
+      "of another one, and RAFT.TRANSFER_LEADER changes the leader");
 }
 
 void ModuleList(Context& ctx) { ctx.reply.Array(0); }
@@ -93,6 +92,28 @@ void ModuleHelp(Context& ctx) {
 }
 
 constexpr uint32_t kRoleChange = kAdmin | kNoScript | kNoAsyncLoading;
+
+constexpr CommandSpec RefusedModuleRow(std::string_view name, int arity, std::string_view since) {
+  return {.name = name,
+          .handler = RefuseModule,
+          .arity = arity,
+          .flags = kRoleChange,
+          .group = Group::kServer,
+          .since = since,
+          .complexity = "O(1)",
+          .summary = "Refused: there are no modules."};
+}
+
+constexpr CommandSpec ReplicaOfRow(std::string_view name, std::string_view since) {
+  return {.name = name,
+          .handler = ReplicaOf,
+          .arity = 3,
+          .flags = kRoleChange | kStale,
+          .group = Group::kServer,
+          .since = since,
+          .complexity = "O(1)",
+          .summary = "Refused but for NO ONE: nodes replicate within their cluster."};
+}
 
 constexpr CommandSpec kModuleSubcommands[] = {
     {.name = "help",
@@ -112,30 +133,9 @@ constexpr CommandSpec kModuleSubcommands[] = {
      .complexity = "O(1)",
      .summary = "Returns an empty list: there are no modules.",
      .tips = "nondeterministic_output_order"},
-    {.name = "load",
-     .handler = RefuseModule,
-     .arity = -3,
-     .flags = kRoleChange,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "O(1)",
-     .summary = "Refused: there are no modules."},
-    {.name = "loadex",
-     .handler = RefuseModule,
-     .arity = -3,
-     .flags = kRoleChange,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Refused: there are no modules."},
-    {.name = "unload",
-     .handler = RefuseModule,
-     .arity = 3,
-     .flags = kRoleChange,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "O(1)",
-     .summary = "Refused: there are no modules."},
+    RefusedModuleRow("load", -3, "4.0.0"),
+    RefusedModuleRow("loadex", -3, "7.0.0"),
+    RefusedModuleRow("unload", 3, "4.0.0"),
 };
 
 constexpr CommandSpec kReplicationCommands[] = {
@@ -154,22 +154,8 @@ constexpr CommandSpec kReplicationCommands[] = {
      .complexity = "Depends on subcommand.",
      .summary = "Shows that there are no modules.",
      .subcommands = kModuleSubcommands},
-    {.name = "replicaof",
-     .handler = ReplicaOf,
-     .arity = 3,
-     .flags = kAdmin | kNoScript | kStale | kNoAsyncLoading,
-     .group = Group::kServer,
-     .since = "5.0.0",
-     .complexity = "O(1)",
-     .summary = "Refused but for NO ONE: nodes replicate within their cluster."},
-    {.name = "slaveof",
-     .handler = ReplicaOf,
-     .arity = 3,
-     .flags = kAdmin | kNoScript | kStale | kNoAsyncLoading,
-     .group = Group::kServer,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Refused but for NO ONE: nodes replicate within their cluster."},
+    ReplicaOfRow("replicaof", "5.0.0"),
+    ReplicaOfRow("slaveof", "1.0.0"),
 };
 
 }  // namespace

@@ -1,22 +1,24 @@
 // SHARD: shows and changes the shards of a sharded cluster.
-#include "commands/cluster/shard.h"
 
 #include <algorithm>
 #include <memory>
 #include <optional>
 #include <span>
 #include <string>
+#include <vector>
 
+#include "base/fields.h"
 #include "commands/cluster/address_arg.h"
-#include "commands/cluster/shard_balancer.h"
+#include "commands/cluster/map_reply.h"
+#include "commands/cluster/operator_rows.h"
 #include "commands/cluster/shard_state.h"
 #include "commands/core/args.h"
 #include "commands/core/command.h"
 #include "commands/core/help.h"
+#include "commands/views/balancer_view.h"
 #include "commands/views/migration_view.h"
 #include "commands/views/server_view.h"
 #include "commands/views/shards_view.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::commands {
 namespace {
@@ -38,17 +40,29 @@ bool ShardAndWordArgs(Context& ctx, std::string_view word, shard::ShardId* id, b
   return ShardIdArg(ctx, ctx.args[2], id);
 }
 
-// --- changes ---
-
-void ShardInit(Context& ctx) {
-  if (ShardsView* const shards = ShardsOf(ctx)) ReplyShardStatus(ctx.reply, shards->Init());
+// Returns null, with the error written, on a node that cannot be part of a shard.
+ShardsView* ShardsOf(Context& ctx) {
+  if (ctx.server->shards == nullptr)
+    ctx.reply.Error("ERR This node cannot be part of a shard: set cluster-enabled and raft.port");
+  return ctx.server->shards;
 }
 
+// Passes the order on, and replies with OK or the error.
+void OrderShards(Context& ctx, const ShardOrder& order) {
+  if (ShardsView* const shards = ShardsOf(ctx))
+    ReplyShardStatus(ctx.reply, shards->Order(order).status());
+}
+
+// --- changes ---
+
 void ShardAdd(Context& ctx) {
-  HostPort address;
   ShardsView* const shards = ShardsOf(ctx);
-  if (shards == nullptr || !AddressArg(ctx, ctx.args[2], &address)) return;
-  const Result<shard::ShardId> id = shards->Add({.host = address.host, .port = address.port});
+  if (shards == nullptr) return;
+  AddShard order;
+  for (const std::string_view text : ctx.args.subspan(2)) {
+    if (!AddressArg(ctx, text, &order.addresses.emplace_back())) return;
+  }
+  const Result<shard::ShardId> id = shards->Order(order);
   if (!id.ok()) return ReplyShardStatus(ctx.reply, id.status());
   ctx.reply.Integer(*id);
 }
@@ -56,17 +70,13 @@ void ShardAdd(Context& ctx) {
 void ShardDrain(Context& ctx) {
   shard::ShardId id = shard::kNoShard;
   bool cancel = false;
-  ShardsView* const shards = ShardsOf(ctx);
-  if (shards == nullptr || !ShardAndWordArgs(ctx, "cancel", &id, &cancel)) return;
-  ReplyShardStatus(ctx.reply, shards->SetDraining(id, !cancel));
+  if (ShardAndWordArgs(ctx, "cancel", &id, &cancel))
+    OrderShards(ctx, shard::DrainShard{.shard = id, .draining = !cancel});
 }
 
 void ShardRemove(Context& ctx) {
-  shard::ShardId id = shard::kNoShard;
-  bool force = false;
-  ShardsView* const shards = ShardsOf(ctx);
-  if (shards == nullptr || !ShardAndWordArgs(ctx, "force", &id, &force)) return;
-  ReplyShardStatus(ctx.reply, shards->Remove(id, force));
+  RemoveShard order;
+  if (ShardAndWordArgs(ctx, "force", &order.shard, &order.force)) OrderShards(ctx, order);
 }
 
 void ShardHold(Context& ctx) {
@@ -81,34 +91,101 @@ void ShardHold(Context& ctx) {
 }
 
 void ChangeDirectory(Context& ctx) {
-  const std::optional change = shard::Decode<shard::DirectoryChange>(ctx.args[1]);
+  const std::optional change = kiwi::Decode<shard::DirectoryChange>(ctx.args[1]);
   if (!change) return ctx.reply.Error("ERR the change of the directory is malformed");
-  ChangeShardState(ctx, [&](shard::ShardState& state) {
-    const shard::StoredKeys keys =
-        state.sharded() ? shard::StoredKeys() : FindStoredKeys(ctx.keyspace);
-    return shard::ApplyDirectoryChange(state, *change, keys);
+  ChangeShardState(ctx, [&](shard::ShardState& state) -> Status {
+    for (int db = 1; !state.sharded() && db < ctx.keyspace.databases(); ++db) {
+      if (keyspace::Db(ctx.keyspace, db, {}).size() == 0) continue;
+      return {StatusCode::kInvalidArgument,
+              "this cluster has keys outside of database 0, which shards do not serve"};
+    }
+    return shard::ApplyDirectoryChange(state, *change);
   });
 }
 
-// --- the steps of kiwi-ctl shard reconnect ---
-
 void DumpShard(Context& ctx) {
-  if (ShardsView* const shards = ShardsOf(ctx)) ctx.reply.Bulk(shard::Encode(shards->Dump()));
+  if (ShardsView* const shards = ShardsOf(ctx)) {
+    const KnownShards known = shards->Describe();
+    ctx.reply.Bulk(kiwi::Encode(shard::ShardDump{known.cluster_id, *known.state}));
+  }
 }
 
-void ShardIsolate(Context& ctx) {
-  int64_t deployment = 0;
-  ShardsView* const shards = ShardsOf(ctx);
-  if (shards == nullptr || !RangeArg(ctx, ctx.args[2], 1, INT64_MAX, &deployment)) return;
-  ReplyShardStatus(ctx.reply, shards->Isolate(static_cast<uint64_t>(deployment)));
+// --- the balancer ---
+
+void ReplyRow(Context& ctx, const NodeHealth& node) {
+  ReplyMap(ctx.reply, {{"shard", node.shard},
+                       {"node", node.node},
+                       {"address", node.address.ToString()},
+                       {"host", node.host},
+                       {"zone", node.zone},
+                       {"score", node.score},
+                       {"reason", node.reason}});
 }
 
-void ShardReconnect(Context& ctx) {
-  ShardsView* const shards = ShardsOf(ctx);
-  if (shards == nullptr) return;
-  const std::optional plan = shard::Decode<shard::Reconnection>(ctx.args[2]);
-  if (!plan || plan->directory.deployment == 0) return ctx.reply.Error("ERR the plan is malformed");
-  ReplyShardStatus(ctx.reply, shards->Reconnect(*plan));
+void ReplyRow(Context& ctx, const PlanStep& step) {
+  if (step.source == shard::kNoShard)
+    return ReplyMap(ctx.reply, {{"action", step.action}, {"description", step.description}});
+  ReplyMap(ctx.reply, {{"action", step.action},
+                       {"description", step.description},
+                       {"source", step.source},
+                       {"target", step.target},
+                       {"slots", step.slots.ToString()},
+                       {"bytes", step.bytes}});
+}
+
+void ReplyRow(Context& ctx, const SpareStatus& status) {
+  const bool reserved = status.spare.shard != shard::kNoShard;
+  ReplyMap(ctx.reply, {{"address", status.spare.address.ToString()},
+                       {"host", status.host},
+                       {"zone", status.zone},
+                       {"state", reserved                 ? "reserved"
+                                 : status.problem.empty() ? "ready"
+                                                          : "unusable"},
+                       {"reason", status.problem},
+                       {"shard", status.spare.shard},
+                       {"replaces", status.spare.replaces}});
+}
+
+template <typename Row>
+void AskBalancer(Context& ctx, BalancerQuestion question, std::vector<Row> BalancerAnswer::* rows) {
+  const Result<BalancerAnswer> answer = ctx.server->balancer->Ask(question);
+  if (!answer.ok()) return ReplyShardStatus(ctx.reply, answer.status());
+  ctx.reply.Array((*answer.*rows).size());
+  for (const Row& row : *answer.*rows) ReplyRow(ctx, row);
+}
+
+void ShardBalancer(Context& ctx) {
+  const bool on = EqualsIgnoreCase(ctx.args[2], "on");
+  if (!on && !EqualsIgnoreCase(ctx.args[2], "off")) return ctx.reply.Error(kSyntaxError);
+  OrderShards(ctx, shard::SwitchBalancer{on});
+}
+
+void ShardHealth(Context& ctx) {
+  if (ShardsOf(ctx) != nullptr) AskBalancer(ctx, BalancerQuestion::kHealth, &BalancerAnswer::nodes);
+}
+
+void ShardPlan(Context& ctx) {
+  if (ShardsOf(ctx) == nullptr) return;
+  if (ctx.args.size() == 2)
+    return AskBalancer(ctx, BalancerQuestion::kPlan, &BalancerAnswer::steps);
+  if (ctx.args.size() > 3 || !EqualsIgnoreCase(ctx.args[2], "slots")) {
+    return ctx.reply.Error(kSyntaxError);
+  }
+  AskBalancer(ctx, BalancerQuestion::kMigrations, &BalancerAnswer::steps);
+}
+
+void ShardSpare(Context& ctx) {
+  if (ShardsOf(ctx) == nullptr) return;
+  if (ctx.args.size() == 3 && EqualsIgnoreCase(ctx.args[2], "list")) {
+    return AskBalancer(ctx, BalancerQuestion::kSpares, &BalancerAnswer::spares);
+  }
+  const bool adds = EqualsIgnoreCase(ctx.args[2], "add");
+  if (ctx.args.size() != 4 || (!adds && !EqualsIgnoreCase(ctx.args[2], "remove"))) {
+    return ctx.reply.Error(kSyntaxError);
+  }
+  Address address;
+  if (!AddressArg(ctx, ctx.args[3], &address)) return;
+  OrderShards(ctx, adds ? ShardOrder(shard::ListSpare{address}) : shard::UnlistSpare{address});
 }
 
 // --- SHARD STATUS ---
@@ -117,30 +194,31 @@ void ReplyListedNode(Context& ctx, const shard::NodeInfo& node,
                      const shard::ShardSummary& summary) {
   const bool failed =
       std::ranges::count(summary.failed, node.id) > 0 || (!summary.ok && node.id == summary.leader);
-  ctx.reply.Map(8);
-  ShardNumber(ctx, "id", node.id);
-  ShardText(ctx, "name", node.name);
-  ShardText(ctx, "host", node.client_host);
-  ShardNumber(ctx, "port", static_cast<uint64_t>(node.client_port));
-  ShardNumber(ctx, "tls-port", static_cast<uint64_t>(node.client_tls_port));
-  ShardText(ctx, "raft-address", node.address.ToString());
-  ShardNumber(ctx, "voter", node.voter);
-  ShardNumber(ctx, "failed", failed);
+  ReplyMap(ctx.reply, {{"id", node.id},
+                       {"name", node.name},
+                       {"host", node.client_host},
+                       {"port", node.client_port},
+                       {"tls-port", node.client_tls_port},
+                       {"raft-address", node.address.ToString()},
+                       {"voter", node.voter},
+                       {"failed", failed}});
 }
 
 void ReplyListedShard(Context& ctx, const shard::ShardInfo& info, const shard::SlotSet& slots,
                       const shard::ShardSummary& summary) {
-  ctx.reply.Map(11);
-  ShardNumber(ctx, "id", info.id);
-  ShardText(ctx, "name", info.name);
-  ShardText(ctx, "slots", slots.ToString());
-  ShardNumber(ctx, "slot-count", slots.size());
-  ShardNumber(ctx, "draining", info.draining);
-  ShardText(ctx, "state", summary.ok ? "ok" : "fail");
-  ShardNumber(ctx, "leader", summary.ok ? summary.leader : 0);
-  ShardNumber(ctx, "keys", summary.keys);
-  ShardNumber(ctx, "bytes", summary.bytes);
-  ShardNumber(ctx, "migrating", summary.migrating);
+  ReplyMap(ctx.reply,
+           {{"id", info.id},
+            {"name", info.name},
+            {"generation", identity::GenerationNumber(info.generation)},
+            {"slots", slots.ToString()},
+            {"slot-count", slots.size()},
+            {"draining", info.draining},
+            {"state", summary.ok ? "ok" : "fail"},
+            {"leader", summary.ok ? summary.leader : 0},
+            {"keys", summary.keys},
+            {"bytes", summary.bytes},
+            {"migrating", summary.migrating}},
+           /*further=*/1);
   ctx.reply.Bulk("nodes");
   ctx.reply.Array(info.nodes.size());
   for (const shard::NodeInfo& node : info.nodes) ReplyListedNode(ctx, node, summary);
@@ -151,12 +229,12 @@ void ShardStatus(Context& ctx) {
                                 ? ctx.server->shards->Describe()
                                 : KnownShards{std::make_shared<const shard::ShardState>(), {}};
   const shard::Directory& directory = known.state->directory;
-  ctx.reply.Map(6);
-  ShardText(ctx, "sharded-cluster", std::to_string(directory.deployment));
-  ShardNumber(ctx, "version", directory.version);
-  ShardNumber(ctx, "shard", known.state->id);
-  ShardNumber(ctx, "balancing", known.state->sharded() && directory.balancing);
-  ShardNumber(ctx, "detached", known.state->detached());
+  ReplyMap(ctx.reply,
+           {{"cluster-id", std::to_string(known.cluster_id)},
+            {"version", directory.version},
+            {"shard", known.state->id},
+            {"balancing", known.state->sharded() && directory.balancing}},
+           /*further=*/1);
   ctx.reply.Bulk("shards");
   ctx.reply.Array(directory.shards.size());
   for (size_t i = 0; i < directory.shards.size(); ++i) {
@@ -167,142 +245,68 @@ void ShardStatus(Context& ctx) {
 
 void ShardHelp(Context& ctx) {
   static constexpr std::string_view kLines[] = {
-      "ADD <host:port>",
-      "    Add the empty cluster of the node with this raft address as a shard without slots, and",
-      "    return its number. A cluster without shards becomes shard 1 first.",
+      "ADD <host:port> [<host:port> ...]",
+      "    Make a shard without slots of the blank nodes with these raft addresses, and return its",
+      "    number. It may be repeated.",
       "BALANCER <ON|OFF>",
       "    Let the balancer carry out its plans, or keep it from beginning further actions.",
       "DRAIN <id> [CANCEL]",
       "    Mark a shard that is to give up its slots, or remove the mark.",
       "DUMP",
-      "    Return the encoded state of this shard, for `kiwi-ctl shard reconnect`.",
+      "    Return the encoded state of this shard, for `kiwi-ctl backup`.",
       "HEALTH",
       "    Show the health score of each node, from 0 to 100, with its reason.",
       "HOLD <id> <milliseconds>",
       "    Keep this node from giving slots away for up to a minute; 0 ends the hold <id>. The",
       "    reply is TRYAGAIN until an earlier handover has ended. `kiwi-ctl backup` calls it.",
-      "INIT",
-      "    Make this cluster shard 1, with all slots and its data in place.",
-      "ISOLATE <id>",
-      "    Begin to reconnect this shard. Use `kiwi-ctl shard reconnect` instead.",
       "PLAN [SLOTS]",
       "    Show the balancer's next action, or all migrations that would even out the data.",
-      "RECONNECT <plan>",
-      "    Finish reconnecting this shard. Use `kiwi-ctl shard reconnect` instead.",
       "REMOVE <id> [FORCE]",
       "    Remove a shard that has no slots. With FORCE it may be dead, if all others answer.",
       "SPARE <ADD <host:port>|REMOVE <host:port>|LIST>",
-      "    Manage the running, empty nodes that may replace members, by their raft addresses.",
+      "    Manage the blank nodes that may replace members, by their raft addresses.",
       "STATUS",
       "    Show the shards, their slots and their nodes, as this node knows them.",
   };
   ReplyHelp(ctx, "SHARD", kLines);
 }
 
-// These subcommands wait for the first shard's leader, and so run on workers.
 constexpr CommandSpec ShardOperation(std::string_view name, Handler handler, int arity,
                                      std::string_view summary) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti | kStale,
-          .group = Group::kRaft,
-          .categories = kCatAdmin | kCatDangerous,
-          .since = "7.0.0",
-          .complexity = "Waits until the change is replicated",
-          .summary = summary};
+  return OperatorRow(name, handler, arity, kWithData, kReplicated, summary);
 }
 
 constexpr CommandSpec ShardQuestion(std::string_view name, Handler handler, int arity,
                                     std::string_view summary) {
-  CommandSpec spec = ShardOperation(name, handler, arity, summary);
-  spec.complexity = "Waits for the first shard's leader";
-  spec.tips = "nondeterministic_output";
-  return spec;
+  return Varying(
+      OperatorRow(name, handler, arity, kWithData, "Waits for the first shard's leader", summary));
 }
 
 constexpr CommandSpec kShardSubcommands[] = {
-    ShardOperation("add", ShardAdd, 3, "Adds an empty cluster as a shard without slots."),
+    ShardOperation("add", ShardAdd, -3, "Makes a shard without slots of blank nodes."),
     ShardOperation("balancer", ShardBalancer, 3, "Turns the balancer on or off."),
     ShardOperation("drain", ShardDrain, -3, "Marks a shard that is to give up its slots."),
     ShardOperation("dump", DumpShard, 2, "Returns the encoded state of this shard."),
     ShardQuestion("health", ShardHealth, 2, "Returns the health score of each node."),
-    {.name = "help",
-     .handler = ShardHelp,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kRaft,
-     .categories = kCatAdmin | kCatDangerous,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = kHelpSummary},
-    {.name = "hold",
-     .handler = ShardHold,
-     .arity = 4,
-     .flags = kAdmin | kNoScript | kNoMulti | kStale,
-     .group = Group::kRaft,
-     .categories = kCatAdmin | kCatDangerous,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Keeps this node from giving slots away for a while."},
-    ShardOperation("init", ShardInit, 2, "Makes this cluster the first shard."),
-    ShardOperation("isolate", ShardIsolate, 3, "Cuts this shard off, to reconnect it."),
+    OperatorHelp(ShardHelp),
+    OperatorRow("hold", ShardHold, 4, kAdmin | kNoScript | kNoMulti | kStale, "O(1)",
+                "Keeps this node from giving slots away for a while."),
     ShardQuestion("plan", ShardPlan, -2, "Returns what the balancer would do, without doing it."),
-    ShardOperation("reconnect", ShardReconnect, 3, "Gives an isolated shard a new directory."),
     ShardOperation("remove", ShardRemove, -3, "Removes a shard that has no slots."),
     ShardOperation("spare", ShardSpare, -3,
                    "Adds, removes or lists the nodes that may replace members."),
-    {.name = "status",
-     .handler = ShardStatus,
-     .arity = 2,
-     .flags = kLoading | kStale | kNoScript,
-     .group = Group::kRaft,
-     .categories = kCatAdmin | kCatDangerous,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the number of nodes",
-     .summary = "Returns the shards with their slots, leaders, sizes and nodes.",
-     .tips = "nondeterministic_output"},
+    Varying(OperatorRow("status", ShardStatus, 2, kAtOnce, "O(N) where N is the number of nodes",
+                        "Returns the shards with their slots, leaders, sizes and nodes.")),
 };
 
 constexpr CommandSpec kShardCommands[] = {
-    {.name = "shard",
-     .arity = -2,
-     .group = Group::kRaft,
-     .categories = kCatAdmin | kCatDangerous,
-     .since = "7.0.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows and changes the shards of a sharded cluster.",
-     .subcommands = kShardSubcommands},
+    OperatorContainer("shard", kShardSubcommands,
+                      "Shows and changes the shards of a sharded cluster."),
     ShardWriteRow(kDirectoryCommand, ChangeDirectory, 2, "O(N) where N is the number of nodes",
                   "Changes the directory of shards, or this shard's copy of it."),
 };
 
 }  // namespace
-
-ShardsView* ShardsOf(Context& ctx) {
-  if (ctx.server->shards == nullptr)
-    ctx.reply.Error("ERR This node cannot be part of a shard: set cluster-enabled and raft.port");
-  return ctx.server->shards;
-}
-
-void ShardText(Context& ctx, std::string_view name, std::string_view value) {
-  ctx.reply.Bulk(name);
-  ctx.reply.Bulk(value);
-}
-
-void ShardNumber(Context& ctx, std::string_view name, uint64_t value) {
-  ctx.reply.Bulk(name);
-  ctx.reply.Integer(static_cast<int64_t>(value));
-}
-
-shard::StoredKeys FindStoredKeys(keyspace::Keyspace& keyspace) {
-  shard::StoredKeys keys;
-  for (int index = 0; index < keyspace.databases(); ++index) {
-    if (keyspace::Db(keyspace, index, {}).size() == 0) continue;
-    (index == 0 ? keys.in_first_database : keys.in_other_databases) = true;
-  }
-  return keys;
-}
 
 std::span<const CommandSpec> ShardCommands() { return kShardCommands; }
 

@@ -3,16 +3,15 @@
 #include <algorithm>
 #include <string>
 
-#include "commands/cluster/shared_state.h"
+#include "base/fields.h"
 #include "keyspace/slot_states.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::commands {
 
 shard::ShardState LoadShardState(const keyspace::Records& records) {
   const keyspace::Records::Text text = records.Find(kShardRecord);
   if (text == nullptr) return {};
-  return shard::Decode<shard::ShardState>(*text).value_or(shard::ShardState());
+  return kiwi::Decode<shard::ShardState>(*text).value_or(shard::ShardState());
 }
 
 void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& state,
@@ -20,14 +19,14 @@ void StoreShardState(keyspace::Keyspace& keyspace, const shard::ShardState& stat
   using keyspace::SlotState;
   if (!state.sharded()) return;
   // Commands that the new slot states wake are redirected by the new directory.
-  keyspace.records().Set(kShardRecord, shard::Encode(state));
+  keyspace.records().Set(kShardRecord, kiwi::Encode(state));
   keyspace::SlotStates::Table table;
   table.fill(SlotState::kForeign);
   const auto mark = [&table](const shard::SlotSet& slots, SlotState as) {
     for (const auto [first, last] : slots.ranges()) std::fill(&table[first], &table[last] + 1, as);
   };
   mark(state.Arriving(), SlotState::kArriving);
-  mark(state.owned, AwaitsSharedCopy(keyspace.records()) ? SlotState::kFrozen : SlotState::kServed);
+  mark(state.owned, SlotState::kServed);
   mark(state.Frozen(), SlotState::kFrozen);
   keyspace.slots().Set(table, log_index);
 }

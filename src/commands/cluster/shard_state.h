@@ -13,6 +13,9 @@
 namespace kiwi::commands {
 
 inline constexpr std::string_view kShardRecord = "shard:state";
+// This internal command applies its argument, an encoded shard::DirectoryChange.
+inline constexpr std::string_view kDirectoryCommand = "_shard-directory";
+
 // The internal commands that change the state have these flags.
 inline constexpr uint32_t kShardWriteFlags = kWrite | kInternal | kAllStripes;
 

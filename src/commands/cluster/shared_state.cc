@@ -10,7 +10,7 @@
 #include "acl/rules.h"
 #include "acl/users.h"
 #include "acl/writes.h"
-#include "base/hash.h"
+#include "base/fields.h"
 #include "base/numbers.h"
 #include "commands/admin/settings.h"
 #include "commands/cluster/shard_state.h"
@@ -21,14 +21,13 @@
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
 #include "keyspace/slot_states.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::commands {
 namespace {
 
 using keyspace::Records;
 
-constexpr std::string_view kSharedChecksumRecord = "shard:shared-checksum";
+constexpr std::string_view kGenerationCommand = "_shard-generation";
 // A record with this prefix holds the version that created a user. It tells a shard that has missed some
 // versions whether the user was deleted and created again. Users from before version 1 have none.
 constexpr std::string_view kUserSinceRecords = "shard:user-since:";
@@ -101,14 +100,9 @@ SharedState CaptureSharedState(keyspace::Keyspace& keyspace) {
 
 // Stores the users and the version. It touches only users that differ, so the others keep their connections.
 void InstallUsers(Records& records, const std::vector<SharedUser>& users, uint64_t version) {
-  // A user of a cluster that joins is not the first shard's user of that name, unless their rules are equal.
-  const bool joins = SharedVersion(records) == 0;
   for (const SharedUser& present : CaptureUsers(records)) {
     const SharedUser* const wanted = FindSharedUser(users, present.name);
-    if (wanted != nullptr &&
-        (joins ? wanted->record == present.record : wanted->since == present.since)) {
-      continue;
-    }
+    if (wanted != nullptr && wanted->since == present.since) continue;
     if (present.name != acl::kDefaultUser) acl::DeleteUser(records, present.name);
     records.Remove(SinceRecord(present.name));
   }
@@ -136,10 +130,8 @@ Status InstallSettings(keyspace::Keyspace& keyspace, const std::vector<SharedSet
 
 void SharedCopy(Context& ctx) {
   Records& records = ctx.keyspace.records();
-  if (LoadShardState(records).id <= shard::kFirstShard)
-    return ctx.reply.Error("ERR this cluster takes no copy of users, functions and settings");
   uint64_t version = 0;
-  const std::optional<SharedState> state = shard::Decode<SharedState>(ctx.args[2]);
+  const std::optional<SharedState> state = kiwi::Decode<SharedState>(ctx.args[2]);
   if (!ParseUint64(ctx.args[1], &version) || !state) return ctx.reply.Error(kSyntaxError);
   if (version <= SharedVersion(records)) return ctx.reply.Ok();
 
@@ -149,24 +141,25 @@ void SharedCopy(Context& ctx) {
   const Status status =
       libraries.ok() ? InstallSettings(ctx.keyspace, state->settings) : libraries.status();
   if (status.ok()) {
-    const bool awaited = AwaitsSharedCopy(records);
     ctx.keyspace.scripts().SetLibraries(std::move(*libraries));
-    records.Set(kSharedChecksumRecord, std::to_string(Checksum64(ctx.args[2])));
     InstallUsers(records, state->users, version);
-    if (awaited) StoreShardState(ctx.keyspace, LoadShardState(records), ctx.db.access().log_index);
   }
   ReplyShardStatus(ctx.reply, status);
 }
 
-void SharedRaise(Context& ctx) {
+void BeginGeneration(Context& ctx) {
+  const std::optional start = kiwi::Decode<shard::GenerationStart>(ctx.args[1]);
+  if (!start) return ctx.reply.Error(kSyntaxError);
+  ChangeShardState(ctx, [&start](shard::ShardState& state) {
+    shard::BeginGeneration(state, *start);
+    return Status();
+  });
+  if (start->id != shard::kFirstShard) return;
+  // A lost shard that returns must take these users, whatever version it has.
   Records& records = ctx.keyspace.records();
-  int64_t seen = 0;
-  if (!IntArg(ctx, ctx.args[1], &seen)) return;
-  if (LoadShardState(records).id == shard::kFirstShard &&
-      std::cmp_greater_equal(seen, SharedVersion(records))) {
-    records.Set(kSharedVersionRecord, std::to_string(static_cast<uint64_t>(seen) + 1));
-  }
-  ctx.reply.Ok();
+  const uint64_t generation = start->directory.Find(start->id)->generation;
+  records.Set(kSharedVersionRecord,
+              std::to_string(shard::NextNumber(SharedVersion(records), generation)));
 }
 
 constexpr CommandSpec kSharedStateCommands[] = {
@@ -180,8 +173,8 @@ constexpr CommandSpec kSharedStateCommands[] = {
      .summary = "Gives a shard the users, functions and settings of the first shard.",
      .effect = effects::Functions,
      .redact = redact::AclUser},
-    ShardWriteRow(kSharedRaiseCommand, SharedRaise, 2, "O(1)",
-                  "Makes the first shard's users, functions and settings newer than a copy."),
+    ShardWriteRow(kGenerationCommand, BeginGeneration, 2, "O(N) where N is the number of nodes",
+                  "Gives a new or recovered shard its directory and its slots."),
 };
 
 }  // namespace
@@ -191,20 +184,19 @@ uint64_t SharedVersion(const Records& records) {
   return LoadShardState(records).id == shard::kFirstShard ? 1 : 0;
 }
 
-uint64_t SharedChecksum(const Records& records) {
-  return NumberInRecord(records, kSharedChecksumRecord);
-}
-
-void DistrustSharedCopy(Records& records) { records.Remove(kSharedChecksumRecord); }
-
-bool AwaitsSharedCopy(const Records& records) {
-  return records.Find(kSharedChecksumRecord) == nullptr &&
-         records.Find(kSharedVersionRecord) != nullptr &&
-         LoadShardState(records).id != shard::kFirstShard;
-}
-
 std::string EncodeSharedState(keyspace::Keyspace& keyspace) {
-  return shard::Encode(CaptureSharedState(keyspace));
+  return kiwi::Encode(CaptureSharedState(keyspace));
+}
+
+std::vector<std::string> MakeSharedCopyCommand(const shard::SharedCopy& copy) {
+  return {std::string(kSharedCopyCommand), std::to_string(copy.version), copy.state};
+}
+
+std::vector<std::vector<std::string>> MakeGenerationCommands(const shard::GenerationStart& start) {
+  std::vector<std::vector<std::string>> commands;
+  if (start.users.version != 0) commands.push_back(MakeSharedCopyCommand(start.users));
+  commands.push_back({std::string(kGenerationCommand), kiwi::Encode(start)});
+  return commands;
 }
 
 bool IsSharedChange(const std::vector<std::string>& args) {
@@ -242,7 +234,7 @@ void CopySharedUsers(Records& records, Args args) {
   uint64_t version = 0;
   if (args.size() != 3 || !ParseUint64(args[1], &version) || version <= SharedVersion(records))
     return;
-  if (const auto state = shard::Decode<SharedState>(args[2]))
+  if (const auto state = kiwi::Decode<SharedState>(args[2]))
     InstallUsers(records, state->users, version);
 }
 

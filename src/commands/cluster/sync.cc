@@ -39,13 +39,6 @@ bool HasExpiringFields(Context& ctx) {
                              [](const DbStats& db) { return db.expiring_hashes != 0; });
 }
 
-// Returns true if the file would lack the keys of this node's shard, of which the replica may have the last copy.
-bool LacksKeysOfShard(const Context& ctx) {
-  if (ctx.server->shards == nullptr) return false;
-  const KnownShards known = ctx.server->shards->Describe();
-  return known.may_be_wiped() || known.state->detached();
-}
-
 // Leaves the file to be read in pieces, each when the client is about to take it.
 void SendFile(Context& ctx, const DataFile& file) {
   constexpr uint64_t kPieceBytes = 1 << 20;
@@ -68,8 +61,6 @@ void Synchronize(Context& ctx, bool partial_form) {
   if (!ctx.server->persistence->CatchUp().ok()) {
     return ctx.reply.Error("NOMASTERLINK Can't SYNC while not connected with my master");
   }
-  if (LacksKeysOfShard(ctx))
-    return ctx.reply.Error("NOMASTERLINK Can't SYNC while this shard is detached or not set up");
   ReplicaView& replica = ctx.session->replica();
   ReplicaOptions& options = replica.options();
   // Tools that use SYNC or want only the file get everything, as they do from Valkey.

@@ -249,6 +249,7 @@ enum class Special : uint8_t {
   kHello,        // may carry a password
   kTracking,     // makes the connection receive the names of changed keys
   kRecovery,     // an operator needs it on a member that has no majority
+  kSlotMap,      // tells cluster clients which nodes serve the slots
   kFault,        // controls injected faults, and so never waits for another node
 };
 

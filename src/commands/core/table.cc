@@ -72,7 +72,6 @@ namespace kiwi::commands {
   ROW(Upload)              \
   ROW(Once)                \
   ROW(MigrationLog)        \
-  ROW(ReconnectLog)        \
   ROW(Cluster)             \
   ROW(Shard)               \
   ROW(Acl)                 \

@@ -22,7 +22,7 @@ namespace {
 constexpr int kTries = 16;
 
 struct Migration {
-  client::Address target;
+  Address target;
   int64_t db = 0;
   int64_t timeout_ms = 0;
   bool copy = false;

@@ -7,6 +7,7 @@
 #include <string>
 #include <vector>
 
+#include "base/fields.h"
 #include "base/glob.h"
 #include "base/hash.h"
 #include "base/text.h"
@@ -25,7 +26,6 @@
 #include "rdb/values/encoder.h"
 #include "script/pool.h"
 #include "script/watch.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::commands {
 namespace {
@@ -174,11 +174,11 @@ bool TrackDeletion(keyspace::Records& records, std::string_view name, bool remov
   constexpr size_t kNamesMax = 256;
   using Checksums = std::vector<uint64_t>;
   const keyspace::Records::Text text = records.Find(kRecord);
-  Checksums names = text ? shard::Decode<Checksums>(*text).value_or(Checksums()) : Checksums();
+  Checksums names = text ? kiwi::Decode<Checksums>(*text).value_or(Checksums()) : Checksums();
   if (!removed) return std::ranges::count(names, Checksum64(name)) != 0;
   if (names.size() >= kNamesMax) names.erase(names.begin());
   names.push_back(Checksum64(name));
-  records.Set(kRecord, shard::Encode(names));
+  records.Set(kRecord, kiwi::Encode(names));
   return true;
 }
 

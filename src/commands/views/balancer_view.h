@@ -1,4 +1,4 @@
-// Shows the health of all nodes and the balancer's plans, and changes its spares.
+// Shows the health of all nodes and the balancer's plans and spares.
 #pragma once
 
 #include <cstdint>
@@ -16,7 +16,7 @@ namespace kiwi::commands {
 struct NodeHealth {
   shard::ShardId shard = shard::kNoShard;
   uint64_t node = 0;
-  shard::Address address;  // It has the raft.port.
+  Address address;  // It has the raft.port.
   std::string host;
   std::string zone;
   int score = 0;  // It ranges from 0 to 100.
@@ -56,23 +56,30 @@ struct ActionCount {
   uint64_t failed = 0;
 };
 
+// The numbers are part of the wire format.
+enum class BalancerQuestion : uint8_t {
+  kHealth,
+  kPlan,        // The next action and the first obstacle, regardless of the switch and the rests.
+  kMigrations,  // All that would even out the data, in the order in which they can run.
+  kSpares,
+};
+
+// Only the list that was asked for is filled.
+struct BalancerAnswer {
+  std::vector<NodeHealth> nodes;
+  std::vector<PlanStep> steps;
+  std::vector<SpareStatus> spares;
+
+  static auto Fields(auto& a) { return std::tie(a.nodes, a.steps, a.spares); }
+};
+
 // Implementations are thread-safe.
 class BalancerView {
  public:
   virtual ~BalancerView() = default;
 
-  // All methods wait for the first shard's leader. They return kBusy if a later call may succeed, and
-  // kInvalidArgument on a node without shards.
-  virtual Result<std::vector<NodeHealth>> ListHealth() = 0;
-  // Returns the next action and the first obstacle, if there are any. It ignores the switch and the rests.
-  virtual Result<std::vector<PlanStep>> Plan() = 0;
-  // Returns all migrations that would even out the data, in the order in which they can run.
-  virtual Result<std::vector<PlanStep>> PlanMigrations() = 0;
-  virtual Result<std::vector<SpareStatus>> ListSpares() = 0;
-  // A spare is added only if it runs and is empty. It is listed under the address that it announces.
-  virtual Status AddSpare(const shard::Address& address) = 0;
-  // This also ends a replacement that uses the spare, at whichever step it is.
-  virtual Status RemoveSpare(const shard::Address& address) = 0;
+  // Waits for the first shard's leader. Returns kBusy if a later call may succeed, and kInvalidArgument without shards.
+  virtual Result<BalancerAnswer> Ask(BalancerQuestion question) = 0;
 };
 
 }  // namespace kiwi::commands

@@ -6,19 +6,15 @@
 #include <string>
 #include <vector>
 
+#include "base/address.h"
 #include "base/status.h"
 
 namespace kiwi::commands {
 
-struct HostPort {
-  std::string host;
-  int port = 0;  // 0: not known, or none
-};
-
 struct MemberReport {
   uint64_t id = 0;
-  HostPort raft;
-  HostPort client;
+  Address raft;
+  Address client;
   std::string role;              // leader, voter, learner
   bool connected = false;        // itself: true
   int64_t last_contact_ms = -1;  // ago; itself 0; -1: never, or not known
@@ -39,9 +35,14 @@ struct SnapshotReport {
 
 struct ClusterReport {
   uint64_t cluster_id = 0;
+  uint64_t shard = 0;
+  uint64_t generation = 0;  // its number
+  uint64_t generation_id = 0;
+  std::string state;  // identity::NameOf
+  Address raft;
   uint64_t node_id = 0;
   uint64_t leader_id = 0;  // 0: none is known
-  HostPort leader_client;
+  Address leader_client;
   // This node's part: voter, learner; joining (it has not received its cluster's data yet), removed,
   // log_diverged (it keeps committed entries that the leader lacks), or
   // log_maybe_truncated (it may have lost acknowledged writes, and takes no part in elections).
@@ -62,17 +63,21 @@ class MembershipView {
   // Ok: another node leads. 0: whoever is furthest.
   virtual Status TransferLeader(uint64_t id) = 0;
   // A learner, promoted by itself once it has caught up. client.port 0: it tells by itself.
-  virtual Status AddNode(uint64_t id, const HostPort& raft, const HostPort& client) = 0;
+  virtual Status AddNode(uint64_t id, const Address& raft, const Address& client) = 0;
   // force: even if it holds the cluster up for a while; never if no majority would be reachable.
   virtual Status PromoteNode(uint64_t id, bool force) = 0;
   virtual Status RemoveNode(uint64_t id, bool force) = 0;
   // Records the raft address of a member that cannot announce it itself.
-  virtual Status SetAddress(uint64_t id, const HostPort& raft) = 0;
-  // This node, alone and empty, asks to be taken into the cluster of any of these raft addresses. Ok:
-  // it was; the server is about to start anew as that member.
-  virtual Status Join(const std::vector<HostPort>& contacts) = 0;
-  // This node votes again although it may have lost acknowledged writes. kInvalidArgument: it has not.
-  virtual Status AcceptLoss() = 0;
+  virtual Status SetAddress(uint64_t id, const Address& raft) = 0;
+  // Bars the member's disk, and appoints the node at this raft address. Port 0: at the member's.
+  virtual Status ReplaceNode(uint64_t id, const Address& raft) = 0;
+  // This blank node founds a cluster with the blank nodes at these raft addresses, or else with its listed peers.
+  // After success here and in Join, the server restarts as a member.
+  virtual Status Create(const std::vector<Address>& others) = 0;
+  // This blank node asks the cluster of any of these raft addresses to admit it.
+  virtual Status Join(const std::vector<Address>& contacts) = 0;
+  // Serves an encoded identity::Request on a node without a raft port.
+  virtual Result<std::string> Call(std::string_view request) = 0;
   // Voids the record INDEX:RECORD, at which this leader is stuck.
   virtual Status Void(std::string_view position) = 0;
 };

@@ -66,8 +66,8 @@ class PersistenceView {
   virtual Result<BackupPiece> FetchBackup(uint64_t client_id, uint64_t position) = 0;
   // Records that the archive of a cluster reaches `index`, so that compaction keeps the later entries for a while.
   // FetchEntries also returns the first of them. Both return kConfig if this node does not continue that archive.
-  virtual Result<ArchivePiece> FetchEntries(uint64_t cluster_id, uint64_t index) = 0;
-  virtual Status MarkArchived(uint64_t cluster_id, uint64_t index) = 0;
+  virtual Result<ArchivePiece> FetchEntries(uint64_t generation, uint64_t index) = 0;
+  virtual Status MarkArchived(uint64_t generation, uint64_t index) = 0;
   virtual Status ForgetArchive() = 0;
   // Writes the current data to a file for a replica. The call may block for minutes.
   virtual Result<DataFile> MakeDataFile(const ReplicaOptions& options) = 0;

@@ -1,29 +1,47 @@
-// Lets commands describe the shards of a deployment, and change its directory.
+// Lets commands describe the shards and change their directory.
 #pragma once
 
 #include <cstdint>
 #include <memory>
+#include <tuple>
+#include <variant>
 #include <vector>
 
 #include "base/status.h"
 #include "shard/core/directory.h"
-#include "shard/core/reconnect.h"
+#include "shard/core/directory_change.h"
 #include "shard/core/report.h"
 #include "shard/core/slots.h"
 #include "shard/core/state.h"
 
 namespace kiwi::commands {
 
-// Holds what one node knows of its deployment.
+// Holds what one node knows of the shards.
 struct KnownShards {
   std::shared_ptr<const shard::ShardState> state;  // It is never null.
   // There is one for each shard of the state's directory, in the same order.
   std::vector<shard::ShardSummary> summaries;
-  bool awaits_shard = false;  // The cluster serves no slots until it is a shard (shard.required).
-
-  // Returns true if the cluster may be a shard that has lost its disks. Its empty data must not replace a copy.
-  bool may_be_wiped() const { return awaits_shard && !state->sharded(); }
+  uint64_t cluster_id = 0;
 };
+
+// Makes a shard without slots of the blank nodes at these raft addresses.
+struct AddShard {
+  std::vector<Address> addresses;
+
+  static auto Fields(auto& o) { return std::tie(o.addresses); }
+};
+
+// With `force`, all other shards must confirm the removal instead of this one, which may be dead.
+struct RemoveShard {
+  shard::ShardId shard = shard::kNoShard;
+  bool force = false;
+
+  static auto Fields(auto& o) { return std::tie(o.shard, o.force); }
+};
+
+// The order is part of the wire format. AddShard, SwitchBalancer and ListSpare create the directory if there is none.
+using ShardOrder = std::variant<AddShard, RemoveShard, shard::DrainShard, shard::SwitchBalancer,
+                                shard::ListSpare, shard::UnlistSpare>;
 
 // Implementations are thread-safe.
 class ShardsView {
@@ -33,23 +51,10 @@ class ShardsView {
   // Answers from memory, and never waits.
   virtual KnownShards Describe() = 0;
 
-  // The following calls wait for the first shard's leader, so a net loop must not make them. Each may be
-  // repeated. After kBusy, a call may have taken effect and should be repeated; other errors are final.
-
-  // Makes this cluster the first shard, unless it is a shard already.
-  virtual Status Init() = 0;
-  // Adds the empty cluster of the node at `address` as a shard without slots, and returns its number.
-  virtual Result<shard::ShardId> Add(const shard::Address& address) = 0;
-  virtual Status SetDraining(shard::ShardId id, bool on) = 0;
-  // With `force`, all other shards are asked instead of this one, which may be dead.
-  virtual Status Remove(shard::ShardId id, bool force) = 0;
-  virtual Status SetBalancing(bool on) = 0;
-
-  // These calls concern only this node's own shard (shard/core/reconnect.h). The changes wait until a majority
-  // has synced them, and have the errors of the calls above.
-  virtual shard::ShardDump Dump() = 0;
-  virtual Status Isolate(uint64_t deployment) = 0;
-  virtual Status Reconnect(const shard::Reconnection& plan) = 0;
+  // Has the first shard's leader carry out the order for the client that this thread serves, and returns the number of
+  // an added shard. It waits, so a net loop must not call it. After kBusy, the order may have taken effect and should be
+  // repeated; other errors are final.
+  virtual Result<shard::ShardId> Order(const ShardOrder& order) = 0;
 };
 
 }  // namespace kiwi::commands

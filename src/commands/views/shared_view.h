@@ -3,6 +3,7 @@
 
 #include <cstdint>
 #include <string>
+#include <tuple>
 #include <vector>
 
 namespace kiwi::commands {
@@ -12,6 +13,8 @@ struct SharedChange {
   // The write has no effect unless the first shard's record of the client's user has this digest.
   std::string user;
   uint64_t user_digest = 0;
+
+  static auto Fields(auto& c) { return std::tie(c.args, c.user, c.user_digest); }
 };
 
 struct SharedOutcome {

@@ -4,15 +4,23 @@
 
 #include <algorithm>
 #include <optional>
+#include <set>
+#include <string_view>
 #include <utility>
 #include <vector>
 
 #include "archive/reader.h"
 #include "archive/target.h"
+#include "base/sha1.h"
+#include "base/text.h"
+#include "commands/admin/bans.h"
+#include "commands/scripting/script_call.h"
 #include "ctl/offline/logged_command.h"
 #include "ctl/offline/stored_checkpoint.h"
-#include "ctl/offline/text_search.h"
 #include "datadir/identity.h"
+#include "identity/view.h"
+#include "keyspace/checkpoint_file.h"
+#include "keyspace/scripts.h"
 #include "request/apply/apply_watch.h"
 
 namespace kiwi::ctl {
@@ -39,8 +47,10 @@ std::optional<raft::SnapshotMeta> CheckCheckpoint(const OfflineSource& source,
   const Result<CheckpointReport> report = InspectCheckpoint(path, source.keys, owner);
   faults->Add(report.ok() ? report->Loads().WithContext(path) : report.status());
   if (!report.ok()) return std::nullopt;
-  fmt::print("checkpoint {} index={} keys={}\n{}", path, report->meta.index, report->keys,
-             report->salvage_record);
+  const raft::Membership& group = report->meta.membership;
+  fmt::print("checkpoint {} index={} keys={} cluster={} shard={} generation={}\n{}", path,
+             report->meta.index, report->keys, group.cluster_id, group.shard,
+             identity::GenerationNumber(group.generation), report->salvage_record);
   if (report->shard.sharded()) {
     fmt::print("these are the data of shard {} alone\n", report->shard.id);
   }
@@ -101,7 +111,8 @@ Status CheckArchive(const OfflineSource& source, Faults* faults) {
   KIWI_ASSIGN_OR_RETURN(const archive::Reader reader,
                         archive::Reader::Open(source.path, source.keys));
   const archive::Manifest& manifest = reader.manifest();
-  fmt::print("archive cluster={} last={}\n", manifest.cluster_id, manifest.last_index);
+  fmt::print("archive cluster={} shard={} generation={} last={}\n", manifest.cluster_id,
+             manifest.shard, identity::GenerationNumber(manifest.generation), manifest.last_index);
   if (manifest.backups.empty())
     faults->Add({StatusCode::kNotFound, "the archive has no backup yet"});
   for (const archive::Backup& backup : manifest.backups) {
@@ -118,6 +129,76 @@ Status CheckArchive(const OfflineSource& source, Faults* faults) {
     }));
   }
   return {};
+}
+
+// Finds the logged commands that mention a word, such as FLUSHALL. The log holds a script's call, but not the commands
+// that the script runs. So a call also counts if the text of its script or library has the word.
+// The search ignores case. The class is not thread-safe.
+class TextSearch {
+ public:
+  explicit TextSearch(std::string_view word);
+
+  // Learns the scripts and libraries that the checkpoint stores.
+  Status AddPrograms(const keyspace::CheckpointFile& checkpoint);
+  // Also learns the script or library that the command stores, so pass all commands in the order of the log.
+  bool Matches(const LoggedCommand& command);
+
+ private:
+  bool IsIn(std::string_view text) const;
+  void AddScript(std::string_view text);
+  void AddLibrary(std::string_view text);
+
+  const std::string word_;
+  // These hold only the programs that have the word, in lower case.
+  std::set<std::string> script_shas_;
+  std::set<std::string> library_texts_;
+};
+
+TextSearch::TextSearch(std::string_view word) : word_(AsciiLower(word)) {}
+
+bool TextSearch::IsIn(std::string_view text) const {
+  return AsciiLower(text).find(word_) != std::string::npos;
+}
+
+void TextSearch::AddScript(std::string_view text) {
+  if (IsIn(text)) script_shas_.insert(Sha1Hex(text));
+}
+
+void TextSearch::AddLibrary(std::string_view text) {
+  if (IsIn(text)) library_texts_.insert(AsciiLower(text));
+}
+
+Status TextSearch::AddPrograms(const keyspace::CheckpointFile& checkpoint) {
+  KIWI_ASSIGN_OR_RETURN(const auto runs, checkpoint.Runs());
+  const auto run =
+      std::ranges::find(runs, keyspace::BlockKind::kScripts, &keyspace::CheckpointFile::Run::kind);
+  if (run == runs.end()) return {};
+  KIWI_ASSIGN_OR_RETURN(const std::string bytes, checkpoint.ReadAll(*run));
+  keyspace::ScriptStore::State programs;
+  KIWI_RETURN_IF_ERROR(keyspace::ScriptStore::Decode(bytes, &programs));
+  for (const keyspace::ScriptRef& script : programs.scripts) AddScript(script->text);
+  for (const keyspace::LibraryRef& library : programs.libraries) AddLibrary(library->text);
+  return {};
+}
+
+bool TextSearch::Matches(const LoggedCommand& command) {
+  const raft::ArgSpan args = commands::InnerArgs(command.args);
+  const std::string name = AsciiLower(args[0]);
+  const std::string_view program = name == commands::kLoggedScript && args.size() > 1
+                                       ? commands::LoggedProgram(args[1])
+                                       : std::string_view();
+  if (std::ranges::any_of(command.args, [this](std::string_view arg) { return IsIn(arg); })) {
+    if (name == "function") AddLibrary(args.back());
+    AddScript(name == "script" ? args.back() : program);
+    return true;
+  }
+  if (program.empty()) return false;
+  // The text of a library has the names of its functions.
+  const std::string called = AsciiLower(program);
+  return script_shas_.contains(called) ||
+         std::ranges::any_of(library_texts_, [&called](const std::string& text) {
+           return text.find(called) != std::string::npos;
+         });
 }
 
 // Prints the commands that pass a filter.

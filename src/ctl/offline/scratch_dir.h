@@ -1,11 +1,13 @@
-// A private directory that is removed, with all its contents, when its owner is destroyed.
+// A private directory that is removed, with all its contents, when its owner is destroyed or its process is killed.
 #pragma once
+
+#include <sys/types.h>
 
 #include <memory>
 #include <string>
-#include <utility>
 
 #include "base/status.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 
@@ -24,8 +26,10 @@ class ScratchDir {
   Status CopyFilesOf(const std::string& folder, const std::string& subfolder = "") const;
 
  private:
-  explicit ScratchDir(std::string path) : path_(std::move(path)) {}
+  explicit ScratchDir(std::string path);
   const std::string path_;
+  storage::Descriptor alive_;  // A pipe to the child that removes the directory once it closes.
+  pid_t child_ = -1;
 };
 
 }  // namespace kiwi::ctl

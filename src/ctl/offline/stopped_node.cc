@@ -45,8 +45,6 @@ Result<std::unique_ptr<StoppedNode>> StoppedNode::Open(const OfflineSource& sour
                   fmt::format("{} is not a data directory, or an incomplete one: it has no file {}",
                               dir, datadir::kDataLabelFileName));
   }
-  if (label->phase == datadir::DataLabel::Phase::kRestoring)
-    return Status(StatusCode::kCorruption, "a restore into " + dir + " was cut short");
 
   std::string log_path = source.log_dir.empty() ? label->log_path : source.log_dir;
   if (log_path.empty()) log_path = dir + "/log";

@@ -1,7 +1,7 @@
 // Backs up all shards into a folder, and checks such a folder (docs/formats.md, "Shards").
 //
 // The shards write their checkpoints at slightly different moments, so migrations are held meanwhile. A folder is
-// complete if its files together have the newest copy of every slot (shard/core/reconnect.h).
+// complete if its files together have the newest copy of every slot.
 #pragma once
 
 #include <memory>

@@ -27,10 +27,6 @@ Value MemberOf(const Value& raft, const ShardNode& node) {
   return {};
 }
 
-std::string Cell(const Value& value) {
-  return value.text.empty() || value.text == "-1" ? "-" : value.text;
-}
-
 std::string NameOfOwner(const Topology& topology, const std::string& node_name) {
   for (const Shard& shard : topology.shards) {
     if (std::ranges::count(shard.nodes, node_name, &ShardNode::name) != 0) return shard.Label();
@@ -38,15 +34,12 @@ std::string NameOfOwner(const Topology& topology, const std::string& node_name) 
   return "node " + node_name;
 }
 
-// Returns why a shard that has a leader is no working part of `deployment`, or an empty string.
-std::string ConnectionFault(const ClusterClientOptions& shard, const std::string& deployment,
-                            Clock* clock) {
-  const Result<Value> status = ClusterClient(shard, clock).TellLeader({"SHARD", "STATUS"});
-  if (!status.ok()) return std::string(status.status().message());
-  if (status->error) return status->text;
-  if ((*status)["detached"].number() != 0) return "it is detached; run kiwi-ctl shard reconnect";
-  if ((*status)["sharded-cluster"].text == deployment) return {};
-  return "it is cut off from the shard of --node; see kiwi-ctl shard reconnect";
+// Returns why the node does not serve as a shard of this cluster, or an empty string.
+std::string ServiceFault(const Value& raft, const std::string& cluster_id) {
+  const std::string& state = raft["state"].text;
+  if (state != "blank" && raft["cluster_id"].text != cluster_id)
+    return "another cluster answers at its address";
+  return state == "serving" ? WriteFault(raft) : "it is " + state + "; see kiwi-ctl recover";
 }
 
 OrderedJson ObjectOf(const Value& map) { return OrderedJson::parse(JsonOfMap(map)); }
@@ -59,7 +52,7 @@ Overview Overview::Collect(Topology topology, const ClusterClientOptions& option
   std::vector<std::future<Report>> reports;
   reports.reserve(topology.shards.size());
   for (const Shard& shard : topology.shards) {
-    reports.push_back(std::async(Ask, OptionsFor(shard, brief), topology.deployment, clock));
+    reports.push_back(std::async(Ask, OptionsFor(shard, brief), topology.cluster_id, clock));
   }
   Overview overview;
   for (std::future<Report>& report : reports) overview.reports_.push_back(report.get());
@@ -79,17 +72,16 @@ Overview Overview::Collect(Topology topology, const ClusterClientOptions& option
   return overview;
 }
 
-Overview::Report Overview::Ask(const ClusterClientOptions& shard, const std::string& deployment,
+Overview::Report Overview::Ask(const ClusterClientOptions& shard, const std::string& cluster_id,
                                Clock* clock) {
   const Result<Value> raft = ClusterClient(shard, clock).Status(/*any=*/true);
   if (!raft.ok()) return {.fault = std::string(raft.status().message())};
-  Report report{.raft = *raft, .fault = WriteFault(*raft)};
+  Report report{.raft = *raft, .fault = ServiceFault(*raft, cluster_id)};
   AddWarnings(shard, &report.raft);
   if ((*raft)["role"].text != "leader") {
     if (report.fault.empty()) report.fault = "its leader cannot be reached from here";
     return report;
   }
-  if (report.fault.empty()) report.fault = ConnectionFault(shard, deployment, clock);
   const Result<Value> migrations =
       ClusterClient(shard, clock).TellLeader({"CLUSTER", "GETSLOTMIGRATIONS"});
   if (migrations.ok()) report.migrations = RunningExports(*migrations);
@@ -198,7 +190,7 @@ std::string Overview::Json() const {
                       {"health", std::move(health)},
                       {"migrations", std::move(migrations)}});
   }
-  const OrderedJson all = {{"sharded_cluster", topology_.deployment},
+  const OrderedJson all = {{"cluster_id", topology_.cluster_id},
                            {"shard", topology_.own},
                            {"balancing", topology_.balancing},
                            {"faults", Faults()},

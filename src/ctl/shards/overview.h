@@ -1,4 +1,4 @@
-// `kiwi-ctl status` for all shards of a deployment.
+// `kiwi-ctl status` for all shards of a cluster.
 #pragma once
 
 #include <string>
@@ -28,7 +28,7 @@ class Overview {
     std::vector<Value> migrations;  // These exports are running.
   };
 
-  static Report Ask(const ClusterClientOptions& shard, const std::string& deployment, Clock* clock);
+  static Report Ask(const ClusterClientOptions& shard, const std::string& cluster_id, Clock* clock);
   // Returns the entry of SHARD HEALTH for a node, or an empty value.
   Value HealthOf(const Shard& shard, const ShardNode& node) const;
   std::string ShardTable() const;

@@ -20,8 +20,8 @@ bool HasEnded(const Value& migration) {
 // An Attempt asks the source for one migration, and follows it to its end.
 class Attempt {
  public:
-  Attempt(DeploymentClient* deployment, Shard source, Shard target, shard::SlotSet slots)
-      : deployment_(*deployment),
+  Attempt(DirectoryClient* directory, Shard source, Shard target, shard::SlotSet slots)
+      : directory_(*directory),
         source_(std::move(source)),
         target_(std::move(target)),
         slots_(std::move(slots)) {}
@@ -33,7 +33,7 @@ class Attempt {
     for (const Value& migration : before.items) earlier_.insert(migration["name"].text);
 
     // A request whose reply was lost is sent again and then refused, so only the list tells the outcome.
-    const Status asked = deployment_.Tell(source_, Request()).status();
+    const Status asked = directory_.Tell(source_, Request()).status();
     if (!asked.ok() && asked.code() != StatusCode::kInvalidArgument) return asked;
     KIWI_ASSIGN_OR_RETURN(const Value migration, AwaitEnd(report));
     if (migration["state"].text == "success") return {};
@@ -50,20 +50,20 @@ class Attempt {
 
  private:
   Result<int64_t> Term() {
-    KIWI_ASSIGN_OR_RETURN(const Value status, deployment_.Tell(source_, {"RAFT.STATUS"}));
+    KIWI_ASSIGN_OR_RETURN(const Value status, directory_.Tell(source_, {"RAFT.STATUS"}));
     return status["term"].number();
   }
 
   // The target may be unreachable, so only the first shard is asked about it.
   Result<bool> HasElected(int64_t source_term) {
     KIWI_ASSIGN_OR_RETURN(const int64_t term, Term());
-    KIWI_ASSIGN_OR_RETURN(const Topology topology, deployment_.Read());
+    KIWI_ASSIGN_OR_RETURN(const Topology topology, directory_.Read());
     const Shard* const target = topology.Find(target_.id);
     return term != source_term ||
            (target != nullptr && target->ok && target->leader != target_.leader);
   }
 
-  Result<Value> Migrations() { return deployment_.Tell(source_, {"CLUSTER", "GETSLOTMIGRATIONS"}); }
+  Result<Value> Migrations() { return directory_.Tell(source_, {"CLUSTER", "GETSLOTMIGRATIONS"}); }
 
   std::vector<std::string> Request() const {
     std::vector<std::string> words = {"CLUSTER", "MIGRATESLOTS", "SLOTSRANGE"};
@@ -106,11 +106,11 @@ class Attempt {
       if (std::exchange(reported, state) != state) report(state);
       return false;
     };
-    KIWI_RETURN_IF_ERROR(deployment_.Await(ended).status());
+    KIWI_RETURN_IF_ERROR(directory_.Await(ended).status());
     return own;
   }
 
-  DeploymentClient& deployment_;
+  DirectoryClient& directory_;
   const Shard source_;
   const Shard target_;
   const shard::SlotSet slots_;
@@ -131,28 +131,31 @@ std::vector<Value> RunningExports(const Value& migrations) {
   return running;
 }
 
-Result<Topology> AwaitNoMigration(DeploymentClient* deployment) {
-  return deployment->Await([](const Topology& topology) {
+Result<Topology> AwaitNoMigration(DirectoryClient* directory) {
+  return directory->Await([](const Topology& topology) {
     return std::ranges::none_of(topology.shards, &Shard::migrating);
   });
 }
 
-Status MoveSlots(DeploymentClient* deployment, const SlotMove& move,
+Status MoveSlots(DirectoryClient* directory, const SlotMove& move,
                  FunctionRef<void(const std::string&)> report) {
   for (int attempt = 1;; ++attempt) {
-    KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(deployment));
+    KIWI_ASSIGN_OR_RETURN(const Topology topology, AwaitNoMigration(directory));
     const Shard* const source = topology.Find(move.source);
     const Shard* const target = topology.Find(move.target);
     if (target != nullptr && target->slots.Contains(move.slots)) return {};
     if (source == nullptr || target == nullptr || !source->slots.Contains(move.slots)) {
       return {StatusCode::kBusy, "the slots have moved meanwhile"};
     }
-    Status status = Attempt(deployment, *source, *target, move.slots).Run(report);
+    Status status = Attempt(directory, *source, *target, move.slots).Run(report);
     if (status.ok()) break;
+    // The balancer may have been faster.
+    if (const Result<Topology> now = directory->Read(); now.ok() && HasArrived(*now, move))
+      continue;
     if (status.code() != StatusCode::kNotLeader || attempt == kMigrationAttemptsMax) return status;
     report(std::string(status.message()) + "; trying again");
   }
-  return deployment->Await([&move](const Topology& now) { return HasArrived(now, move); }).status();
+  return directory->Await([&move](const Topology& now) { return HasArrived(now, move); }).status();
 }
 
 }  // namespace kiwi::ctl

@@ -15,9 +15,7 @@ ShardNode ParseNode(const Value& map, bool tls) {
           .name = map["name"].text,
           .address = {.host = map["host"].text,
                       .port = static_cast<int>(map[tls ? "tls-port" : "port"].number())},
-          .raft_address = map["raft-address"].text,
-          .voter = map["voter"].number() != 0,
-          .failed = map["failed"].number() != 0};
+          .raft_address = map["raft-address"].text};
 }
 
 Result<Shard> ParseShard(const Value& map, bool tls) {
@@ -42,12 +40,6 @@ Result<Shard> ParseShard(const Value& map, bool tls) {
 
 const Shard* Topology::Find(shard::ShardId id) const {
   const auto found = std::ranges::find(shards, id, &Shard::id);
-  return found == shards.end() ? nullptr : &*found;
-}
-
-const Shard* Topology::Owner(uint16_t slot) const {
-  const auto found =
-      std::ranges::find_if(shards, [slot](const Shard& s) { return s.slots.Contains(slot); });
   return found == shards.end() ? nullptr : &*found;
 }
 
@@ -78,11 +70,7 @@ Result<Topology> ParseTopology(const Value& reply, bool tls) {
     if (reply.text.starts_with("ERR")) return topology;
     return Status(StatusCode::kInvalidArgument, reply.text);
   }
-  if (reply["detached"].number() != 0) {
-    return Status(StatusCode::kInvalidArgument,
-                  "shard " + reply["shard"].text + " is detached: run kiwi-ctl shard reconnect");
-  }
-  topology.deployment = reply["sharded-cluster"].text;
+  topology.cluster_id = reply["cluster-id"].text;
   topology.version = reply["version"].number();
   topology.own = static_cast<shard::ShardId>(reply["shard"].number());
   topology.balancing = reply["balancing"].number() != 0;
@@ -103,9 +91,8 @@ Result<Topology> ReadTopology(const ClusterClientOptions& options, Clock* clock)
 
 Result<Topology> PeekTopology(const Address& node, const ClusterClientOptions& options) {
   KIWI_ASSIGN_OR_RETURN(
-      const std::unique_ptr<Client> client,
-      Client::Connect(node, options.connect, std::min(options.timeout_ms, kPeekMs)));
-  KIWI_ASSIGN_OR_RETURN(const Value reply, client->Command({"SHARD", "STATUS"}));
+      const Value reply,
+      AskNode(node, options.connect, std::min(options.timeout_ms, kPeekMs), {"SHARD", "STATUS"}));
   return ParseTopology(reply, options.connect.tls != nullptr);
 }
 
@@ -116,13 +103,6 @@ ClusterClientOptions OptionsFor(const Shard& shard, ClusterClientOptions options
     options.nodes.insert(place, node.address);
   }
   return options;
-}
-
-Result<std::unique_ptr<Client>> ConnectToLeader(const Shard& shard,
-                                                const ClusterClientOptions& options, Clock* clock) {
-  auto leader = ClusterClient(OptionsFor(shard, options), clock).ConnectToLeader();
-  if (!leader.ok()) return leader.status().WithContext(shard.Label());
-  return leader;
 }
 
 }  // namespace kiwi::ctl

@@ -1,4 +1,4 @@
-// Reads the shards of a deployment, their slots and their nodes from SHARD STATUS, and finds their leaders.
+// Reads the shards of a cluster, their slots and their nodes from SHARD STATUS.
 #pragma once
 
 #include <cstdint>
@@ -19,8 +19,6 @@ struct ShardNode {
   std::string name;  // These are the 40 hexadecimal digits of CLUSTER MYID.
   Address address;   // It has the TLS port if kiwi-ctl uses TLS.
   std::string raft_address;
-  bool voter = true;
-  bool failed = false;
 };
 
 struct Shard {
@@ -40,16 +38,15 @@ struct Shard {
 
 // A Topology is a plain value. It holds what one node knew at one moment, so it may be out of date.
 struct Topology {
-  std::string deployment;
+  std::string cluster_id;
   int64_t version = 0;
   shard::ShardId own = shard::kNoShard;  // The node that answered belongs to this shard.
   bool balancing = false;
   std::vector<Shard> shards;  // They ascend by id. A cluster without shards has none.
 
   bool sharded() const { return !shards.empty(); }
-  // Both return null if there is no such shard.
+  // Returns null if there is no such shard.
   const Shard* Find(shard::ShardId id) const;
-  const Shard* Owner(uint16_t slot) const;
 };
 
 // Parses text such as "0-99 200-200". Returns kInvalidArgument for anything else.
@@ -71,9 +68,5 @@ Result<Topology> PeekTopology(const Address& node, const ClusterClientOptions& o
 // Returns `options` with the nodes of `shard` in place of its own, the leader first. A ClusterClient with
 // these options acts on that shard.
 ClusterClientOptions OptionsFor(const Shard& shard, ClusterClientOptions options);
-
-// Connects to the present leader of `shard`. Waits for an election for up to `options.timeout_ms`.
-Result<std::unique_ptr<Client>> ConnectToLeader(const Shard& shard,
-                                                const ClusterClientOptions& options, Clock* clock);
 
 }  // namespace kiwi::ctl

@@ -1,9 +1,12 @@
 #include "raft/core/codec.h"
 
+#include <algorithm>
 #include <memory>
+#include <optional>
 #include <utility>
 
 #include "base/coding.h"
+#include "base/fields.h"
 #include "base/hash.h"
 #include "raft/core/confchange.h"
 
@@ -11,25 +14,18 @@ namespace kiwi::raft {
 namespace {
 
 constexpr char kMessageVersion = 1;
-constexpr char kEntryVersion = 1;
 constexpr char kConfChangeVersion = 1;
-constexpr char kMembershipVersion = 1;
-constexpr char kMemberVersion = 1;
 
 constexpr uint8_t kFlagSnapshot = 4;
-constexpr uint8_t kFlagsKnown = 127;
-constexpr std::pair<uint8_t, bool Message::*> kMessageFlags[] = {
-    {1, &Message::reject},     {2, &Message::force},           {8, &Message::in_every_quorum},
-    {16, &Message::vote_lost}, {32, &Message::wants_snapshot}, {64, &Message::loss_accepted}};
-
-// These are the flags of a membership.
-constexpr uint8_t kFlagAutoLeave = 1;
-constexpr uint8_t kFlagLossAccepted = 2;
+constexpr uint8_t kFlagsKnown = 63;
+constexpr std::pair<uint8_t, bool Message::*> kMessageFlags[] = {{1, &Message::reject},
+                                                                 {2, &Message::force},
+                                                                 {8, &Message::in_every_quorum},
+                                                                 {16, &Message::vote_lost},
+                                                                 {32, &Message::wants_snapshot}};
 
 // term, index, type and length take a byte each at least.
 constexpr size_t kEntryBytesMin = 4;
-constexpr size_t kMemberBytesMin = 14;
-constexpr uint64_t kPortMax = 65535;
 
 Status Corrupt(const char* what) {
   return {StatusCode::kCorruption, std::string(what) + " does not decode"};
@@ -44,34 +40,20 @@ Status CheckVersion(std::string_view bytes, char version, const char* what) {
                                           std::to_string(version)};
 }
 
-// Records that are small or lie inside others end in four bytes of checksum.
-void PutChecksum32(std::string* out, size_t begin) {
-  PutFixed<uint32_t>(out, static_cast<uint32_t>(Checksum64(std::string_view(*out).substr(begin))));
+void PutChecksum(std::string* out, size_t begin) {
+  PutFixed<uint64_t>(out, Checksum64(std::string_view(*out).substr(begin)));
 }
 
-// `rest` is what follows the record's body in `whole`; takes the checksum off it.
-bool TakeChecksum32(std::string_view whole, std::string_view* rest) {
-  const std::string_view body = whole.substr(0, whole.size() - rest->size());
-  uint32_t stored = 0;
-  return GetFixed(rest, &stored) && stored == static_cast<uint32_t>(Checksum64(body));
+// Returns the bytes between the version and the checksum.
+Result<std::string_view> BodyOf(std::string_view bytes, char version, const char* what) {
+  KIWI_RETURN_IF_ERROR(CheckVersion(bytes, version, what));
+  if (bytes.size() <= sizeof(uint64_t)) return Corrupt(what);
+  const std::string_view covered = bytes.substr(0, bytes.size() - sizeof(uint64_t));
+  bytes.remove_prefix(covered.size());
+  uint64_t stored = 0;
+  if (!GetFixed(&bytes, &stored) || stored != Checksum64(covered)) return Corrupt(what);
+  return covered.substr(1);
 }
-
-void PutNodes(std::string* out, const std::vector<NodeId>& nodes) {
-  PutVarint(out, nodes.size());
-  for (NodeId id : nodes) PutVarint(out, id);
-}
-
-bool GetNodes(std::string_view* in, std::vector<NodeId>* nodes) {
-  uint64_t count = 0;
-  if (!GetVarint(in, &count) || count > in->size()) return false;
-  nodes->resize(count);
-  for (NodeId& id : *nodes) {
-    if (!GetVarint(in, &id)) return false;
-  }
-  return true;
-}
-
-bool GetByte(std::string_view* in, uint8_t* byte) { return GetFixed(in, byte); }
 
 void PutEntryBody(const Entry& e, std::string* out) {
   PutVarint(out, e.term);
@@ -83,7 +65,7 @@ void PutEntryBody(const Entry& e, std::string* out) {
 bool GetEntryBody(std::string_view* in, Entry* e) {
   uint8_t type = 0;
   std::string_view data;
-  if (!GetVarint(in, &e->term) || !GetVarint(in, &e->index) || !GetByte(in, &type) ||
+  if (!GetVarint(in, &e->term) || !GetVarint(in, &e->index) || !GetFixed(in, &type) ||
       type > static_cast<uint8_t>(EntryType::kConfChange) || !GetLengthPrefixed(in, &data)) {
     return false;
   }
@@ -92,190 +74,32 @@ bool GetEntryBody(std::string_view* in, Entry* e) {
   return true;
 }
 
-bool GetMembership(std::string_view* in, Membership* membership) {
-  auto decoded = DecodeMembership(in);
-  if (!decoded.ok()) return false;
-  *membership = std::move(*decoded);
-  return true;
-}
-
-void PutAddress(std::string* out, const std::string& host, int port) {
-  PutLengthPrefixed(out, host);
-  PutVarint(out, static_cast<uint64_t>(port));
-}
-
-bool GetAddress(std::string_view* in, std::string* host, int* port) {
-  std::string_view text;
-  uint64_t number = 0;
-  if (!GetLengthPrefixed(in, &text) || !GetVarint(in, &number) || number > kPortMax) return false;
-  *host = text;
-  *port = static_cast<int>(number);
-  return true;
-}
-
-// One number holds both client ports: the TLS port is in its upper 16 bits.
-void PutClientAddress(std::string* out, const Member& member) {
-  PutLengthPrefixed(out, member.client_host);
-  PutVarint(out, static_cast<uint64_t>(member.client_tls_port) << 16 |
-                     static_cast<uint64_t>(member.client_port));
-}
-
-bool GetClientAddress(std::string_view* in, Member* member) {
-  std::string_view host;
-  uint64_t ports = 0;
-  if (!GetLengthPrefixed(in, &host) || !GetVarint(in, &ports) || ports >> 16 > kPortMax)
-    return false;
-  member->client_host = host;
-  member->client_port = static_cast<int>(ports & kPortMax);
-  member->client_tls_port = static_cast<int>(ports >> 16);
-  return true;
-}
-
-void PutMember(std::string* out, const Member& member) {
-  PutVarint(out, member.id);
-  PutAddress(out, member.raft_host, member.raft_port);
-  PutClientAddress(out, member);
-  PutFixed<uint64_t>(out, member.incarnation);
-  PutVarint(out, member.feature_level);
-}
-
-bool GetMember(std::string_view* in, Member* member) {
-  return GetVarint(in, &member->id) && member->id != kNoNode &&
-         GetAddress(in, &member->raft_host, &member->raft_port) && GetClientAddress(in, member) &&
-         GetFixed(in, &member->incarnation) && GetVarint(in, &member->feature_level);
-}
-
-void PutMembers(std::string* out, const std::vector<Member>& members) {
-  PutVarint(out, members.size());
-  for (const Member& member : members) PutMember(out, member);
-}
-
-bool GetMembers(std::string_view* in, std::vector<Member>* members) {
-  uint64_t count = 0;
-  if (!GetVarint(in, &count) || count > in->size() / kMemberBytesMin) return false;
-  members->resize(count);
-  for (Member& member : *members) {
-    if (!GetMember(in, &member)) return false;
-  }
-  return true;
-}
-
 }  // namespace
 
+bool Member::Valid() const {
+  const auto is_port = [](int port) { return port >= 0 && port <= UINT16_MAX; };
+  return is_port(raft_port) && is_port(client_port) && is_port(client_tls_port);
+}
+
+bool Membership::Valid() const { return CheckMembership(*this).ok(); }
+
+bool ConfChange::Valid() const {
+  return transition <= ConfChangeTransition::kJointExplicit &&
+         std::ranges::count(members, kNoNode, &Member::id) == 0;
+}
+
 std::string EncodeConfChange(const ConfChange& change) {
-  std::string out(1, kConfChangeVersion);
-  out.push_back(static_cast<char>(change.transition));
-  PutVarint(&out, change.steps.size());
-  for (const ConfChangeStep& step : change.steps) {
-    out.push_back(static_cast<char>(step.type));
-    PutVarint(&out, step.node);
-  }
-  PutMembers(&out, change.members);
-  PutChecksum32(&out, 0);
+  std::string out = kConfChangeVersion + Encode(change);
+  PutChecksum(&out, 0);
   return out;
 }
 
 Result<ConfChange> DecodeConfChange(std::string_view bytes) {
   constexpr const char* kWhat = "a membership change";
-  KIWI_RETURN_IF_ERROR(CheckVersion(bytes, kConfChangeVersion, kWhat));
-  std::string_view in = bytes.substr(1);
-  ConfChange change;
-  uint8_t transition = 0;
-  uint64_t count = 0;
-  if (!GetByte(&in, &transition) ||
-      transition > static_cast<uint8_t>(ConfChangeTransition::kJointExplicit) ||
-      !GetVarint(&in, &count) || count > in.size() / 2) {
-    return Corrupt(kWhat);
-  }
-  change.transition = static_cast<ConfChangeTransition>(transition);
-  change.steps.resize(count);
-  for (ConfChangeStep& step : change.steps) {
-    uint8_t type = 0;
-    if (!GetByte(&in, &type) || type > static_cast<uint8_t>(ConfChangeType::kAcceptLoss) ||
-        !GetVarint(&in, &step.node) || step.node == kNoNode) {
-      return Corrupt(kWhat);
-    }
-    step.type = static_cast<ConfChangeType>(type);
-  }
-  if (!GetMembers(&in, &change.members) || !TakeChecksum32(bytes, &in) || !in.empty()) {
-    return Corrupt(kWhat);
-  }
-  return change;
-}
-
-void EncodeMembership(const Membership& membership, std::string* out) {
-  const size_t begin = out->size();
-  out->push_back(kMembershipVersion);
-  PutNodes(out, membership.voters);
-  PutNodes(out, membership.learners);
-  PutNodes(out, membership.voters_outgoing);
-  PutNodes(out, membership.learners_next);
-  const bool loss_accepted = membership.loss_accepted_term != 0;
-  out->push_back(static_cast<char>((membership.auto_leave ? kFlagAutoLeave : 0) |
-                                   (loss_accepted ? kFlagLossAccepted : 0)));
-  if (loss_accepted) PutVarint(out, membership.loss_accepted_term);
-  PutVarint(out, membership.index);
-  PutVarint(out, membership.voters_term);
-  PutFixed<uint64_t>(out, membership.cluster_id);
-  PutVarint(out, membership.last_id);
-  PutMembers(out, membership.members);
-  PutChecksum32(out, begin);
-}
-
-Result<Membership> DecodeMembership(std::string_view* bytes) {
-  constexpr const char* kWhat = "a membership";
-  KIWI_RETURN_IF_ERROR(CheckVersion(*bytes, kMembershipVersion, kWhat));
-  std::string_view in = bytes->substr(1);
-  Membership membership;
-  uint8_t flags = 0;
-  if (!GetNodes(&in, &membership.voters) || !GetNodes(&in, &membership.learners) ||
-      !GetNodes(&in, &membership.voters_outgoing) || !GetNodes(&in, &membership.learners_next) ||
-      !GetByte(&in, &flags) || flags > (kFlagAutoLeave | kFlagLossAccepted) ||
-      ((flags & kFlagLossAccepted) != 0 && !GetVarint(&in, &membership.loss_accepted_term)) ||
-      !GetVarint(&in, &membership.index) || !GetVarint(&in, &membership.voters_term) ||
-      !GetFixed(&in, &membership.cluster_id) || !GetVarint(&in, &membership.last_id) ||
-      !GetMembers(&in, &membership.members) || !TakeChecksum32(*bytes, &in)) {
-    return Corrupt(kWhat);
-  }
-  membership.auto_leave = (flags & kFlagAutoLeave) != 0;
-  if (!CheckMembership(membership).ok()) return Corrupt(kWhat);
-  *bytes = in;
-  return membership;
-}
-
-std::string EncodeMember(const Member& member) {
-  std::string out(1, kMemberVersion);
-  PutMember(&out, member);
-  PutChecksum32(&out, 0);
-  return out;
-}
-
-Result<Member> DecodeMember(std::string_view bytes) {
-  constexpr const char* kWhat = "a member";
-  KIWI_RETURN_IF_ERROR(CheckVersion(bytes, kMemberVersion, kWhat));
-  std::string_view in = bytes.substr(1);
-  Member member;
-  if (!GetMember(&in, &member) || !TakeChecksum32(bytes, &in) || !in.empty()) {
-    return Corrupt(kWhat);
-  }
-  return member;
-}
-
-void EncodeEntry(const Entry& entry, std::string* out) {
-  const size_t begin = out->size();
-  out->push_back(kEntryVersion);
-  PutEntryBody(entry, out);
-  PutChecksum32(out, begin);
-}
-
-Result<Entry> DecodeEntry(std::string_view* bytes) {
-  constexpr const char* kWhat = "a log entry";
-  KIWI_RETURN_IF_ERROR(CheckVersion(*bytes, kEntryVersion, kWhat));
-  std::string_view in = bytes->substr(1);
-  Entry entry;
-  if (!GetEntryBody(&in, &entry) || !TakeChecksum32(*bytes, &in)) return Corrupt(kWhat);
-  *bytes = in;
-  return entry;
+  KIWI_ASSIGN_OR_RETURN(const std::string_view body, BodyOf(bytes, kConfChangeVersion, kWhat));
+  std::optional<ConfChange> change = Decode<ConfChange>(body);
+  if (!change) return Corrupt(kWhat);
+  return *std::move(change);
 }
 
 void EncodeMessage(const Message& m, std::string* out) {
@@ -292,31 +116,20 @@ void EncodeMessage(const Message& m, std::string* out) {
                      m.promise_ms}) {
     PutVarint(out, v);
   }
-  if (has_snapshot) {
-    PutVarint(out, m.snapshot.index);
-    PutVarint(out, m.snapshot.term);
-    EncodeMembership(m.snapshot.membership, out);
-  }
+  if (has_snapshot) Put(out, m.snapshot);
   PutVarint(out, m.entries.size());
   for (const Entry& e : m.entries) PutEntryBody(e, out);
-  PutFixed<uint64_t>(out, Checksum64(std::string_view(*out).substr(begin)));
+  PutChecksum(out, begin);
 }
 
 Result<Message> DecodeMessage(std::string_view bytes) {
   constexpr const char* kWhat = "a Raft message";
-  KIWI_RETURN_IF_ERROR(CheckVersion(bytes, kMessageVersion, kWhat));
-  if (bytes.size() < sizeof(uint64_t)) return Corrupt(kWhat);
-  std::string_view in = bytes.substr(0, bytes.size() - sizeof(uint64_t));
-  std::string_view tail = bytes.substr(in.size());
-  uint64_t stored = 0;
-  if (!GetFixed(&tail, &stored) || stored != Checksum64(in)) return Corrupt(kWhat);
-  in.remove_prefix(1);
-
+  KIWI_ASSIGN_OR_RETURN(std::string_view in, BodyOf(bytes, kMessageVersion, kWhat));
   Message m;
   uint8_t type = 0;
   uint8_t flags = 0;
-  if (!GetByte(&in, &type) || type < static_cast<uint8_t>(MessageType::kAppend) ||
-      type > static_cast<uint8_t>(MessageType::kDiverged) || !GetByte(&in, &flags) ||
+  if (!GetFixed(&in, &type) || type < static_cast<uint8_t>(MessageType::kAppend) ||
+      type > static_cast<uint8_t>(MessageType::kDiverged) || !GetFixed(&in, &flags) ||
       (flags & ~kFlagsKnown) != 0) {
     return Corrupt(kWhat);
   }
@@ -326,11 +139,7 @@ Result<Message> DecodeMessage(std::string_view bytes) {
                       &m.context, &m.promise_ms}) {
     if (!GetVarint(&in, v)) return Corrupt(kWhat);
   }
-  if ((flags & kFlagSnapshot) != 0 &&
-      (!GetVarint(&in, &m.snapshot.index) || !GetVarint(&in, &m.snapshot.term) ||
-       !GetMembership(&in, &m.snapshot.membership))) {
-    return Corrupt(kWhat);
-  }
+  if ((flags & kFlagSnapshot) != 0 && !Get(&in, &m.snapshot)) return Corrupt(kWhat);
   uint64_t count = 0;
   if (!GetVarint(&in, &count) || count > in.size() / kEntryBytesMin) return Corrupt(kWhat);
   m.entries.resize(count);

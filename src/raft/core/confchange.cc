@@ -44,7 +44,6 @@ void ApplyStep(const ConfChangeStep& step, Membership* conf) {
       Erase(&conf->learners_next, step.node);
       break;
     case ConfChangeType::kUpdate:
-    case ConfChangeType::kAcceptLoss:
       break;
   }
 }

@@ -141,7 +141,6 @@ void Core::ResetForTerm(Term term) {
   DrawElectionTimeout();
   votes_.clear();
   forced_election_ = false;
-  elected_with_loss_ = false;
   progress_.clear();
   appends_wanted_ = false;
   committed_in_term_ = false;
@@ -157,19 +156,26 @@ void Core::BecomeFollower(Term term, NodeId leader) {
   leader_ = leader;
 }
 
+void Core::Retire() {
+  retired_ = true;
+  committed_alone_ = kNoLimit;
+  BecomeFollower(term_, kNoNode);
+}
+
+void Core::CommitRetired() {
+  if (retired_) commit_ = std::max(commit_, log_.persisted());
+}
+
 void Core::BecomeLeader() {
   KIWI_CHECK(role_ == Role::kCandidate, "only a candidate becomes leader");
-  const bool with_loss = elected_with_loss_ || loss_accepted_;
   ResetForTerm(term_);
-  elected_with_loss_ = with_loss;
-  divergence_ = Divergence::kNone;
+  diverged_ = false;
   role_ = Role::kLeader;
   leader_ = id();
   RestartElectionTimer();
   RebuildProgress();
   own_from_ = log_.LastIndex() + 1;
-  const bool tells_loss = with_loss && options_.loss_notice != nullptr;
-  AppendOwn(EntryType::kNormal, tells_loss ? options_.loss_notice(conf_) : nullptr);
+  AppendOwn(EntryType::kNormal, nullptr);
   AckOwnLog();
   round_wanted_ = true;  // followers promise nothing to a leader before its first heartbeat
 }

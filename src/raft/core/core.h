@@ -22,7 +22,6 @@
 #pragma once
 
 #include <cstdint>
-#include <functional>
 #include <memory>
 #include <optional>
 #include <string>
@@ -80,9 +79,6 @@ struct CoreOptions {
   // node also acknowledges nothing until a leader has proved that its term is safe.
   bool vote_maybe_lost = false;
   uint64_t random_seed = 1;
-  // A leader that was elected because an operator has accepted a loss begins its term with the result, instead of an
-  // empty entry. So the state machine hears of the loss before any read or write. The function may be null.
-  std::function<Payload(const Membership&)> loss_notice = nullptr;
 
   int election_ticks_end() const {
     return election_ticks_max != 0 ? election_ticks_max : 2 * election_ticks;
@@ -96,18 +92,11 @@ enum class StateTrust : uint8_t {
   kReplace,  // The node also asks its leader for a snapshot. It is kDistrusted once it has taken one.
 };
 
-// Tells whether a follower has committed entries that its leader lacks (divergence.cc).
-enum class Divergence : uint8_t {
-  kNone,
-  kKeepingData,       // Nobody has accepted the loss of these entries.
-  kAwaitingSnapshot,  // The leader's snapshot will replace the state machine.
-};
-
 class Core {
  public:
-  // `log` must outlive the node. All nodes of a cluster start with the same stored Membership
-  // (index 0), also those that join later, or with a snapshot, because membership changes build on
-  // it. Fails if the stored state cannot be read or is inconsistent (kCorruption), or if options
+  // `log` must outlive the node. The founders of a group start with the same stored Membership, or
+  // without roles and with an empty log. Such a node votes, but never campaigns, and begins with a
+  // snapshot. Fails if the stored state cannot be read or is inconsistent (kCorruption), or if options
   // are out of range (kConfig). A node that lost its log must return as a learner with a new
   // incarnation in its record, because the leader relies on what the old log acknowledged.
   static Result<std::unique_ptr<Core>> Create(const CoreOptions& options, const LogReader* log);
@@ -131,9 +120,6 @@ class Core {
   // kNotLeader; kBusy: the leader has committed nothing in its term yet, or another change is
   // pending; kInvalidArgument: the change is invalid, for example because no voter would remain.
   Result<ProposeResult> ProposeConfChange(const ConfChange& change);
-  // Sets the membership that the members agreed on before the cluster starts. Allowed only in term
-  // 0, while nothing has changed the membership with which the node was created.
-  void SetFirstMembership(const Membership& first);
   // Call for each kConfChange entry of a Ready, in order, before OnApplied of its index. Returns
   // the resulting configuration, which the host persists with the next batch. A change that is
   // already included (replayed after a restart, or covered by a snapshot) has no effect.
@@ -164,6 +150,11 @@ class Core {
   void ReportSnapshot(NodeId id, bool success);
   // A leader keeps leading; the host must transfer the leadership.
   void SetStateTrust(StateTrust trust) { state_trust_ = trust; }
+  // Makes this node a follower without a leader for good. It ignores all messages and commits nothing more, but still
+  // hands out what was committed.
+  void Retire();
+  // Commits the whole durable log of a retired node, whose group must have ended.
+  void CommitRetired();
 
   bool HasReady() const;
   Ready TakeReady();
@@ -192,15 +183,9 @@ class Core {
   bool log_maybe_truncated() const { return recovery_.has_value(); }
   // True during a recovery that includes the term and vote.
   bool vote_maybe_lost() const { return recovery_ && recovery_->vote_lost; }
-  // Accepts, by an operator's decision, that acknowledged entries are lost for good. A recovering node votes again with
-  // the log that it has. A diverged node gives up its data for the leader's.
-  void AcceptLoss();
-  // True from an AcceptLoss that has ended a recovery until a leader has committed an entry of its term. Only this
-  // object knows of the acceptance, so the host must still start a recovery if it restarts meanwhile.
-  bool loss_accepted() const { return loss_accepted_; }
-  Divergence divergence() const { return divergence_; }
-  bool diverged() const { return divergence_ != Divergence::kNone; }
-  // Leader only: some follower needs a snapshot taken after this index. 0: none does.
+  // True while this node has committed entries that its leader lacks (divergence.cc).
+  bool diverged() const { return diverged_; }
+  // Leader only: some follower needs a new snapshot that covers this index. 0: none does.
   LogIndex SnapshotWanted() const;
   // The first error while reading the log, or ok. After an error, no more entries are handed out to
   // be applied. The host stops the node, or calls ReadAgain once the log may be readable.
@@ -319,6 +304,8 @@ class Core {
   // entries.
   bool SendAppend(Progress& pr, bool force, bool entries = true);
   void SendSnapshot(Progress& pr);
+  bool MaySend(const SnapshotMeta& snapshot) const;
+  void RequireSnapshot(Progress& pr, LogIndex index);
   void SendHeartbeats();
   bool MaybeCommit();
   void CommitTo(LogIndex index);
@@ -372,14 +359,12 @@ class Core {
 
   // divergence.cc
   bool ConflictsWithCommitted(const Message& m) const;
-  void MarkDiverged();
   void AttachCommitted(Message* m) const;
   void AckCommitted(NodeId leader);
   void HandleDiverged(const Message& m);
   bool LacksEntry(LogIndex index, Term term) const;
   void OnFollowerDiverged(Progress& pr, LogIndex index, Term term);
   void CheckDivergence(Progress& pr, const Message& response);
-  void RequireSnapshot(Progress& pr, LogIndex index);
 
   // state_trust.cc
   bool ReplacesState() const;
@@ -421,10 +406,8 @@ class Core {
   uint64_t promise_end_ = 0;
 
   std::optional<Recovery> recovery_;
-  Divergence divergence_ = Divergence::kNone;
-  bool loss_accepted_ = false;
-  // This candidate or leader has the vote of a node whose loss was accepted, and has yet to record that in the log.
-  bool elected_with_loss_ = false;
+  bool diverged_ = false;
+  bool retired_ = false;
 
   StateTrust state_trust_ = StateTrust::kTrusted;
 

@@ -28,7 +28,7 @@ Status Core::Campaign() {
 
 bool Core::Promotable() const {
   if (KIWI_MUTANT(kRemovedCampaigns)) return true;
-  if (state_trust_ != StateTrust::kTrusted) return false;
+  if (retired_ || state_trust_ != StateTrust::kTrusted) return false;
   return IsVoter(conf_, id()) && !log_.snapshot_pending() && !recovery_;
 }
 
@@ -84,8 +84,7 @@ void Core::StartElection(ElectionKind kind) {
     m.index = log_.LastIndex();
     m.log_term = log_.LastTerm();
     m.force = forced_election_;
-    // A node whose loss was accepted may lack entries that the other voter still has.
-    m.in_every_quorum = InEveryQuorum() && !loss_accepted_;
+    m.in_every_quorum = InEveryQuorum();
     TellCommit(&m);
     Send(std::move(m));
   }
@@ -140,7 +139,6 @@ void Core::HandleVote(const Message& m) {
   response.type = pre ? MessageType::kPreVoteResponse : MessageType::kVoteResponse;
   response.to = m.from;
   response.reject = !grant;
-  response.loss_accepted = grant && loss_accepted_;
   response.term = grant ? m.term : term_;
   if (!grant) TellCommit(&response);
   Send(std::move(response));
@@ -164,8 +162,7 @@ void Core::TellCommit(Message* m) const {
 void Core::LearnCommit(const Message& m) {
   if (role_ == Role::kLeader || m.commit <= commit_ || m.context == 0) return;
   if (!log_.Matches(m.commit, m.context)) return;
-  // Unlike CommitTo, this keeps an accepted loss, because the entry may have been committed before the loss.
-  commit_ = m.commit;
+  CommitTo(m.commit);
   if (role_ != Role::kFollower && HasUnappliedCommittedChange()) BecomeFollower(term_, kNoNode);
 }
 
@@ -174,7 +171,6 @@ void Core::HandleVoteResponse(const Message& m) {
   const bool pre = m.type == MessageType::kPreVoteResponse;
   if (role_ != (pre ? Role::kPreCandidate : Role::kCandidate)) return;
   if (pre && !m.reject && m.term != term_ + 1) return;
-  if (!pre && m.loss_accepted) elected_with_loss_ = true;
   RecordVote(m.from, !m.reject);
   CountVotes();
 }

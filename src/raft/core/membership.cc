@@ -2,7 +2,6 @@
 // entry is applied; one change at a time.
 #include <algorithm>
 
-#include "base/check.h"
 #include "raft/core/confchange.h"
 #include "raft/core/core.h"
 #include "raft/core/mutants.h"
@@ -48,11 +47,6 @@ Result<Membership> Core::ApplyConfChange(const ConfChange& change) {
   return conf_;
 }
 
-void Core::SetFirstMembership(const Membership& first) {
-  KIWI_CHECK(vote_ == kNoNode && conf_.index == 0 && first.index == 0, "the cluster has begun");
-  conf_ = first;
-}
-
 Result<Membership> Core::MembershipAfter(const ConfChange& change, LogIndex index) const {
   KIWI_ASSIGN_OR_RETURN(Membership next, NextMembership(conf_, change));
   next.index = index;
@@ -61,8 +55,6 @@ Result<Membership> Core::MembershipAfter(const ConfChange& change, LogIndex inde
   } else if (HasTwoVoters(next)) {
     next.voters_term = 0;
   }
-  if (std::ranges::count(change.steps, ConfChangeType::kAcceptLoss, &ConfChangeStep::type) > 0)
-    next.loss_accepted_term = log_.TermAt(index).value_or(term_);
   return next;
 }
 
@@ -132,13 +124,8 @@ bool Core::MayAppendChange() const {
 }
 
 void Core::MaybeAppendOwnChange() {
-  if (!MayAppendChange()) return;
-  if (conf_.auto_leave && !KIWI_MUTANT(kNoAutoLeave)) {
+  if (conf_.auto_leave && MayAppendChange() && !KIWI_MUTANT(kNoAutoLeave))
     AppendOwn(EntryType::kConfChange, Encoded({}));
-  } else if (elected_with_loss_ && !IsJoint(conf_)) {
-    elected_with_loss_ = false;
-    AppendOwn(EntryType::kConfChange, Encoded({.steps = {{ConfChangeType::kAcceptLoss, id()}}}));
-  }
 }
 
 // A node counts by a membership that is at most one change old. So after one more change, which changes nothing, no

@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/status.h"
@@ -55,20 +56,21 @@ struct Message {
   bool in_every_quorum = false;  // kVote, kPreVote: nothing can be committed without the candidate
   bool vote_lost = false;        // kRecovery: the node may have lost its term and vote
   bool wants_snapshot = false;   // kHeartbeatResponse: entries cannot help the node
-  bool loss_accepted = false;    // kVoteResponse, kDiverged: an operator has accepted a loss
 };
 
 enum class ConfChangeType : uint8_t {
   kAddVoter = 0,
   kRemove = 1,
   kAddLearner = 2,
-  kUpdate = 3,      // keeps the role; `members` has the node's new record
-  kAcceptLoss = 4,  // sets Membership::loss_accepted_term; `node` is the leader
+  kUpdate = 3,  // keeps the role; `members` has the node's new record
 };
 
 struct ConfChangeStep {
   ConfChangeType type = ConfChangeType::kAddVoter;
   NodeId node = kNoNode;
+
+  bool Valid() const { return type <= ConfChangeType::kUpdate && node != kNoNode; }
+  static auto Fields(auto& s) { return std::tie(s.type, s.node); }
   bool operator==(const ConfChangeStep&) const = default;
 };
 
@@ -86,15 +88,13 @@ struct ConfChange {
   // whole log again.
   std::vector<Member> members;
 
+  bool Valid() const;
+  static auto Fields(auto& c) { return std::tie(c.transition, c.steps, c.members); }
   bool operator==(const ConfChange&) const = default;
 };
 
-// Versioned encodings (docs/formats.md). Decoders check every length.
+// The payload of a kConfChange entry (docs/formats.md). The errors are those of DecodeMessage.
 std::string EncodeConfChange(const ConfChange& change);
 Result<ConfChange> DecodeConfChange(std::string_view bytes);
-void EncodeMembership(const Membership& membership, std::string* out);
-Result<Membership> DecodeMembership(std::string_view* bytes);
-std::string EncodeMember(const Member& member);
-Result<Member> DecodeMember(std::string_view bytes);
 
 }  // namespace kiwi::raft

@@ -74,8 +74,8 @@ struct Progress {
   bool probe_sent = false;        // probe: one append is not answered yet
   LogIndex pending_snapshot = 0;  // snapshot: the one being sent
   LogIndex sent_commit = 0;       // the commit index of the last append sent
-  // The follower needs a snapshot taken after this index (divergence.cc). 0: entries are enough.
-  LogIndex snapshot_after = 0;
+  // The follower needs a snapshot that covers this index. 0: entries are enough.
+  LogIndex snapshot_from = 0;
   bool diverged = false;  // It keeps committed entries that the leader lacks, and is sent nothing.
   // The recovery with this nonce is answered once the entry at `barrier` is committed (recovery.cc). 0: none.
   uint64_t recovery_nonce = 0;

@@ -29,7 +29,7 @@ Result<uint64_t> Core::ReadIndex() {
   if (role_ != Role::kLeader && leader_ == kNoNode) {
     return Status(StatusCode::kNotLeader, "no leader is known");
   }
-  if (divergence_ == Divergence::kKeepingData)
+  if (diverged_)
     return Status(StatusCode::kNotLeader, "the leader lacks entries that are committed here");
   if (reads_.size() + early_reads_.size() + forwarded_reads_.size() >= kMaxPendingReads) {
     return Status(StatusCode::kBusy,
@@ -149,7 +149,7 @@ uint64_t Core::LeaseTicks(uint64_t promise_ms) const {
 // Every quorum is this node, and it has voted for itself since it became the only voter. So no other
 // node leads, and its next term would commit the same entries.
 void Core::CommitAlone() {
-  if (!LedAloneBefore() || recovery_) return;
+  if (!LedAloneBefore() || recovery_ || retired_) return;
   LogIndex end = log_.persisted();
   for (size_t i = 0; i < conf_entries_.size(); ++i) {
     if (conf_entries_[i] > conf_.index) end = std::min(end, conf_entries_[i]);
@@ -208,7 +208,7 @@ void Core::HandleReadIndexResponse(const Message& m) {
                                [&m](const ForwardedRead& read) { return read.token == m.context; });
   if (it == forwarded_reads_.end()) return;
   forwarded_reads_.erase(it);
-  // The data of a diverged node are not the leader's: the read waits for the snapshot.
+  // The data of a diverged node are not the leader's: the read waits for an entry of the leader.
   read_states_.push_back({m.context, diverged() ? std::max(m.index, commit_ + 1) : m.index});
 }
 

@@ -29,12 +29,6 @@ void Core::StartRecovery(bool vote_lost) {
   recovery_ = Recovery{.vote_lost = vote_lost, .term_known = !vote_lost, .nonce = random_.Next()};
 }
 
-void Core::AcceptLoss() {
-  if (divergence_ == Divergence::kKeepingData) divergence_ = Divergence::kAwaitingSnapshot;
-  if (recovery_) loss_accepted_ = true;
-  recovery_.reset();
-}
-
 // A heartbeat names the last entry that this node has acknowledged to the leader. If that entry is missing, the disk
 // has gone back in time unnoticed, and may have lost a vote as well.
 void Core::DetectLostEntries(const Message& heartbeat) {

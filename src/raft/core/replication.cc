@@ -71,7 +71,6 @@ void Core::CommitTo(LogIndex index) {
     appends_wanted_ |= progress_.size() > 1;
   }
   commit_ = index;
-  if (loss_accepted_ && log_.Matches(index, term_)) loss_accepted_ = false;
   if (role_ == Role::kLeader && !committed_in_term_ && log_.Matches(index, term_)) {
     committed_in_term_ = true;
     ReleaseEarlyReads();
@@ -103,7 +102,7 @@ bool Core::SendAppend(Progress& pr, bool force, bool entries) {
   m.index = pr.next - 1;
   m.commit = commit_;
   const std::optional<Term> term = log_.TermAt(m.index);
-  if (!term || pr.next < log_.FirstIndex() || pr.snapshot_after != 0) {
+  if (!term || pr.next < log_.FirstIndex() || pr.snapshot_from != 0) {
     SendSnapshot(pr);
     return false;
   }
@@ -136,13 +135,43 @@ void Core::SendSnapshot(Progress& pr) {
   if (log_.snapshot_pending()) return;
   auto meta = log_.Snapshot();
   // None yet, or one being made: the next heartbeat's answer asks again.
-  if (!meta.ok() || meta->index <= pr.snapshot_after) return;
+  if (!meta.ok()) return;
+  if (!MaySend(*meta)) return RequireSnapshot(pr, std::max<LogIndex>(conf_.index, 1));
+  if (meta->index < pr.snapshot_from) return;
   pr.BecomeSnapshot(meta->index);
   Message m;
   m.type = MessageType::kSnapshot;
   m.to = pr.id;
   m.snapshot = std::move(*meta);
   Send(std::move(m));
+}
+
+// Only the donor of a group has the entries up to its first membership, which no entry holds. A follower that began with
+// an earlier snapshot would keep a membership of another group, or could be elected without those entries.
+bool Core::MaySend(const SnapshotMeta& snapshot) const {
+  const Membership& m = snapshot.membership;
+  return m.cluster_id == conf_.cluster_id && m.generation == conf_.generation &&
+         snapshot.index >= m.index;
+}
+
+// Sends the follower nothing but a snapshot that covers `index`.
+void Core::RequireSnapshot(Progress& pr, LogIndex index) {
+  if (pr.snapshot_from >= index) return;
+  pr.match = 0;
+  if (pr.pending_snapshot < index) pr.BecomeProbe();
+  pr.snapshot_from = index;
+  // An empty entry makes such a snapshot possible even if no client writes.
+  if (log_.LastIndex() < index) AppendOwn(EntryType::kNormal, nullptr);
+  appends_wanted_ = true;
+}
+
+LogIndex Core::SnapshotWanted() const {
+  LogIndex wanted = 0;
+  for (const Progress& pr : progress_) wanted = std::max(wanted, pr.snapshot_from);
+  if (wanted == 0) return 0;
+  const auto snapshot = log_.Snapshot();
+  if (snapshot.ok() && MaySend(*snapshot) && snapshot->index >= wanted) return 0;
+  return std::max(wanted, conf_.index);
 }
 
 void Core::SendHeartbeats() {
@@ -161,9 +190,10 @@ void Core::SendHeartbeats() {
 }
 
 void Core::AppendEntries(Message& m) {
-  if (!TermKnown()) return;
+  // A node without roles begins with a snapshot, because no entry holds the first membership.
+  if (!TermKnown() || (m.index == 0 && conf_.voters.empty())) return;
   if (ConflictsWithCommitted(m)) {
-    MarkDiverged();
+    diverged_ = true;
     return AckCommitted(m.from);
   }
   if (AwaitsReplacement()) return RequestReplacement();
@@ -185,7 +215,7 @@ void Core::AppendEntries(Message& m) {
     return;
   }
   MergeEntries(m);
-  divergence_ = Divergence::kNone;
+  diverged_ = false;
   const LogIndex last_new = m.index + m.entries.size();
   const LogIndex proven = KIWI_MUTANT(kCommitBeyondAppend) ? log_.LastIndex() : last_new;
   CommitTo(std::min(m.commit, proven));
@@ -246,8 +276,7 @@ void Core::HandleHeartbeat(const Message& m) {
     response.context = m.context;
     response.promise_ms = promise_ms;
     response.reject = diverged();
-    // No entry holds the first membership, so an empty node needs a snapshot, too.
-    response.wants_snapshot = divergence_ == Divergence::kAwaitingSnapshot || conf_.voters.empty();
+    response.wants_snapshot = conf_.voters.empty();
     AttachCommitted(&response);
     Send(std::move(response));
     RequestReplacement();
@@ -257,15 +286,11 @@ void Core::HandleHeartbeat(const Message& m) {
 
 void Core::HandleSnapshot(const Message& m) {
   const SnapshotMeta& meta = m.snapshot;
-  if (ConflictsWithCommitted(m)) {
-    MarkDiverged();
-    return AckCommitted(m.from);
-  }
-  if (divergence_ == Divergence::kKeepingData) return AckCommitted(m.from);
+  if (ConflictsWithCommitted(m)) diverged_ = true;
+  if (diverged_) return AckCommitted(m.from);
   const bool stale = meta.index <= commit_ && !KIWI_MUTANT(kSnapshotRegress);
   const bool replaces = AwaitsReplacement() && meta.index >= log_.LastIndex();
   if (!stale || replaces) {
-    divergence_ = Divergence::kNone;
     if (log_.Matches(meta.index, meta.term) && !replaces) {
       CommitTo(meta.index);  // the entries are here: cheaper than the state
     } else {
@@ -302,8 +327,8 @@ void Core::HandleAppendResponse(const Message& m) {
       m.reject ? std::pair(m.commit, m.context) : std::pair(m.index, m.log_term);
   if (LacksEntry(committed, committed_term))
     return OnFollowerDiverged(*pr, committed, committed_term);
-  if (m.index > log_.LastIndex()) return;  // of a log that is not ours
-  if (pr->snapshot_after != 0 && m.index <= pr->snapshot_after) return;  // not of the snapshot
+  if (m.index > log_.LastIndex()) return;   // of a log that is not ours
+  if (m.index < pr->snapshot_from) return;  // not of the snapshot
   if (m.reject) {
     LogIndex hint = std::min(m.reject_hint, log_.LastIndex());
     // The follower's last entry that may agree is of log_term: in this log, everything of a later
@@ -312,7 +337,7 @@ void Core::HandleAppendResponse(const Message& m) {
     if (pr->OnReject(m.index, hint)) appends_wanted_ = true;
     return;
   }
-  pr->snapshot_after = 0;
+  pr->snapshot_from = 0;
   const bool advanced = pr->OnAck(m.index);
   if (!advanced && !(pr->state == ProgressState::kProbe && pr->match == m.index)) return;
   switch (pr->state) {

@@ -41,10 +41,10 @@ void Core::HandleReplacementRequest(Progress& pr, const Message& m) {
       AppendOwn(EntryType::kNormal, nullptr);
     return;
   }
-  if (pr.state == ProgressState::kSnapshot || pr.snapshot_after == m.index - 1) return;
+  if (pr.state == ProgressState::kSnapshot || pr.snapshot_from == m.index) return;
   pr.OnAck(m.index);
   pr.BecomeProbe();
-  pr.snapshot_after = m.index - 1;
+  pr.snapshot_from = m.index;
   appends_wanted_ = true;
   MaybeCommit();
 }

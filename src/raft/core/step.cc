@@ -58,7 +58,7 @@ Status Core::Check(const Message& m) const {
 
 Status Core::Step(Message m) {
   KIWI_RETURN_IF_ERROR(Check(m));
-  if (!StepTerm(m)) return Status::Ok();
+  if (retired_ || !StepTerm(m)) return Status::Ok();
   if (IsVoteRequest(m.type)) {
     HandleVote(m);
     return Status::Ok();

@@ -28,8 +28,7 @@ struct InitialState {
   // Directory with the state machine's checkpoints, from the last LogBatch::state_dir. Empty: the
   // directory that a new node starts with.
   std::string state_dir;
-  // Random id, drawn when this log was created. A node that lost its log returns with a new one,
-  // which shows that its earlier acknowledgements and votes are lost. 0: not written yet.
+  // The id of the disk (Member::incarnation). 0: not written yet.
   uint64_t incarnation = 0;
 };
 
@@ -104,11 +103,13 @@ class Storage : public LogReader {
   }
 
   // Shortcuts for Write(), synced.
-  Status Append(const std::vector<Entry>& entries);
-  Status SetHardState(const HardState& hard_state);
-  Status SetMembership(const Membership& membership);
+  Status Append(const std::vector<Entry>& entries) { return Write({.entries = &entries}); }
+  Status SetHardState(const HardState& hard_state) { return Write({.hard_state = &hard_state}); }
+  Status SetMembership(const Membership& membership) { return Write({.membership = &membership}); }
   // state_dir: null leaves it unchanged.
-  Status ApplySnapshot(const SnapshotMeta& meta, const std::string* state_dir = nullptr);
+  Status ApplySnapshot(const SnapshotMeta& meta, const std::string* state_dir = nullptr) {
+    return Write({.snapshot = &meta, .state_dir = state_dir});
+  }
 };
 
 }  // namespace kiwi::raft

@@ -5,6 +5,7 @@
 #include <memory>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 namespace kiwi::raft {
@@ -46,6 +47,7 @@ struct HardState {
   NodeId vote = kNoNode;
   LogIndex commit = 0;
 
+  static auto Fields(auto& h) { return std::tie(h.term, h.vote, h.commit); }
   bool operator==(const HardState&) const = default;
 };
 
@@ -56,14 +58,19 @@ struct Member {
   int raft_port = 0;        // 0: it listens for no peers (a cluster of one)
   std::string client_host;  // address for clients, in redirections and CLUSTER SLOTS
   int client_port = 0;
-  // Random id of the member's log, drawn when the log was created; 0: not known yet. A new value
-  // under the same id means that the member lost everything that it had acknowledged.
+  // Id of the member's disk; 0: it has none yet. A new value under the same node id means that the
+  // member lost everything that it had acknowledged.
   uint64_t incarnation = 0;
   uint64_t feature_level = 0;  // highest level that its build supports; 0: not known yet
   int client_tls_port = 0;     // for clients that use TLS; 0: none
 
   // Returns the port to which a client is sent; 0: none. A TLS client is never sent to a plain port.
   int ClientPort(bool tls) const { return tls || client_port == 0 ? client_tls_port : client_port; }
+  bool Valid() const;
+  static auto Fields(auto& m) {
+    return std::tie(m.id, m.raft_host, m.raft_port, m.client_host, m.client_port, m.incarnation,
+                    m.feature_level, m.client_tls_port);
+  }
   bool operator==(const Member&) const = default;
 };
 
@@ -77,15 +84,15 @@ struct Membership {
   std::vector<NodeId> voters_outgoing;  // not empty: in a joint configuration
   std::vector<NodeId> learners_next;    // become learners when the joint configuration is left
   bool auto_leave = false;
-  // Index of the entry whose change produced this record; 0: none (bootstrap). Changes at or below
+  // Index of the entry whose change produced this record; 0: none (founding). Changes at or below
   // this index are already included, and have no effect when they are replayed after a restart.
   LogIndex index = 0;
   // Term of the entry that last changed the voters. 0: none did, or there are two and a later change has kept them.
   Term voters_term = 0;
-  // Latest term whose leader was elected after an operator had accepted a loss; 0: none. Nodes give up committed entries
-  // of earlier terms that the leader lacks.
-  Term loss_accepted_term = 0;
+  // These three name the group, and never change within it (docs/decisions/080).
   uint64_t cluster_id = 0;
+  uint32_t shard = 1;
+  uint64_t generation = 0;
   NodeId last_id = kNoNode;     // greatest id ever used: ids of removed nodes are not used again
   std::vector<Member> members;  // records of the nodes above, as far as known
 
@@ -96,6 +103,11 @@ struct Membership {
   // Feature level of the cluster: the highest that all members support. A change that would lower
   // it has no effect, because the log may contain commands that need it.
   uint64_t FeatureLevel() const;
+  bool Valid() const;
+  static auto Fields(auto& m) {
+    return std::tie(m.voters, m.learners, m.voters_outgoing, m.learners_next, m.auto_leave, m.index,
+                    m.voters_term, m.cluster_id, m.shard, m.generation, m.last_id, m.members);
+  }
   bool operator==(const Membership&) const = default;
 };
 
@@ -104,6 +116,7 @@ struct SnapshotMeta {
   Term term = 0;       // that entry's term
   Membership membership;
 
+  static auto Fields(auto& s) { return std::tie(s.index, s.term, s.membership); }
   bool operator==(const SnapshotMeta&) const = default;
 };
 

@@ -54,7 +54,7 @@ void AbandonProposals(const Committed& committed) {
 Status ApplyScheduler::Open() {
   MutexLock lock(mu_);
   tracker_ = PoisonTracker(options_.last_run, parts_.applied->index(), parts_.log->LastIndex(),
-                           !parts_.identity->maybe_truncated());
+                           !parts_.driver->log_maybe_truncated());
   return StoreMark();
 }
 
@@ -207,11 +207,11 @@ bool ApplyScheduler::Prepare(MayBlock may_block) {
 }
 
 bool ApplyScheduler::MarkDue() const {
-  return !mark_stored_ || tracker_.log_complete() == parts_.identity->maybe_truncated();
+  return !mark_stored_ || tracker_.log_complete() == parts_.driver->log_maybe_truncated();
 }
 
 Status ApplyScheduler::StoreMark() {
-  if (parts_.identity->maybe_truncated()) {
+  if (parts_.driver->log_maybe_truncated()) {
     if (tracker_.log_complete()) tracker_.OnLogIncomplete();
   } else if (!tracker_.log_complete()) {
     tracker_.OnLogComplete(parts_.log->LastIndex());

@@ -33,7 +33,6 @@ class ApplyScheduler {
   struct Parts {
     StateMachine* machine = nullptr;
     const LogReader* log = nullptr;
-    const LogIdentity* identity = nullptr;
     PoisonResolver* poison = nullptr;
     EntryClock* entry_clock = nullptr;
     AppliedState* applied = nullptr;

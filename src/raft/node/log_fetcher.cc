@@ -4,8 +4,6 @@
 #include <string>
 #include <utility>
 
-#include "base/thread.h"
-
 namespace kiwi::raft {
 namespace {
 
@@ -22,22 +20,15 @@ Result<std::vector<Entry>> BusyIsIo(Result<std::vector<Entry>> entries) {
 
 }  // namespace
 
-LogFetcher::~LogFetcher() { Stop(); }
-
 Status LogFetcher::Start(std::function<void()> fetched) {
   fetched_ = std::move(fetched);
   running_ = true;
-  return StartThread("kiwi-log-read", &thread_, [this] { Thread(); });
+  return thread_.Start("kiwi-log-read");
 }
 
 void LogFetcher::Stop() {
   running_ = false;
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    wanted_changed_.NotifyAll();
-  }
-  if (thread_.joinable()) thread_.join();
+  thread_.Stop();
 }
 
 Result<std::vector<Entry>> LogFetcher::Entries(LogIndex lo, LogIndex hi, uint64_t max_bytes) const {
@@ -51,7 +42,7 @@ Result<std::vector<Entry>> LogFetcher::Entries(LogIndex lo, LogIndex hi, uint64_
   const auto same = [lo](const Read& other) { return other.lo == lo; };
   if (std::none_of(wanted_.begin(), wanted_.end(), same) && wanted_.size() < kWantedMax) {
     wanted_.push_back(read);
-    wanted_changed_.NotifyOne();
+    thread_.Post([this] { FetchNext(); });
   }
   return Status(StatusCode::kBusy, "the entries are still being read from disk");
 }
@@ -80,29 +71,25 @@ std::optional<Result<std::vector<Entry>>> LogFetcher::TakeFetched(const Read& re
   return Result<std::vector<Entry>>(std::move(entries));
 }
 
-void LogFetcher::Thread() {
-  for (;;) {
-    Read read;
-    {
-      MutexLock lock(mu_);
-      while (wanted_.empty() && !stopping_) wanted_changed_.Wait(mu_);
-      if (stopping_) return;
-      read = wanted_.front();
-    }
-    Result<std::vector<Entry>> entries = ReadLog(read);
-    {
-      MutexLock lock(mu_);
-      wanted_.pop_front();
-      fetched_from_ = read.lo;
-      fetch_status_ = entries.status();
-      if (entries.ok()) fetched_entries_ = *std::move(entries);
-    }
-    fetched_();
-    std::vector<Entry> done;  // These are freed outside the lock.
+void LogFetcher::FetchNext() const {
+  Read read;
+  {
     MutexLock lock(mu_);
-    fetched_from_ = 0;
-    done.swap(fetched_entries_);
+    read = wanted_.front();
   }
+  Result<std::vector<Entry>> entries = ReadLog(read);
+  {
+    MutexLock lock(mu_);
+    wanted_.pop_front();
+    fetched_from_ = read.lo;
+    fetch_status_ = entries.status();
+    if (entries.ok()) fetched_entries_ = *std::move(entries);
+  }
+  fetched_();
+  std::vector<Entry> done;  // These are freed outside the lock.
+  MutexLock lock(mu_);
+  fetched_from_ = 0;
+  done.swap(fetched_entries_);
 }
 
 }  // namespace kiwi::raft

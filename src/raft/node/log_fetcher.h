@@ -9,10 +9,10 @@
 #include <deque>
 #include <functional>
 #include <optional>
-#include <thread>
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/service_thread.h"
 #include "raft/core/storage.h"
 
 namespace kiwi::raft {
@@ -21,7 +21,6 @@ class LogFetcher final : public LogReader {
  public:
   // The log must outlive the fetcher.
   explicit LogFetcher(const Storage* log) : log_(log) {}
-  ~LogFetcher() override;
 
   // Makes Entries refuse long reads. The fetcher's thread completes each refused read, and then calls `fetched`.
   // The core must ask for the entries during that call, or they are read once more.
@@ -49,23 +48,21 @@ class LogFetcher final : public LogReader {
     uint64_t max_bytes = 0;
   };
 
-  void Thread();
+  void FetchNext() const KIWI_EXCLUDES(mu_);
   Result<std::vector<Entry>> ReadLog(const Read& read) const;
   std::optional<Result<std::vector<Entry>>> TakeFetched(const Read& read) const KIWI_REQUIRES(mu_);
 
   const Storage* const log_;
   std::function<void()> fetched_;
   std::atomic<bool> running_{false};
-  std::thread thread_;
 
   mutable Mutex mu_;
-  mutable CondVar wanted_changed_;
-  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
   mutable std::deque<Read> wanted_ KIWI_GUARDED_BY(mu_);
   // These hold the entries that were read for the running call of fetched_, and their first index.
-  LogIndex fetched_from_ KIWI_GUARDED_BY(mu_) = 0;  // 0 means that there are none.
-  Status fetch_status_ KIWI_GUARDED_BY(mu_);
-  std::vector<Entry> fetched_entries_ KIWI_GUARDED_BY(mu_);
+  mutable LogIndex fetched_from_ KIWI_GUARDED_BY(mu_) = 0;  // 0 means that there are none.
+  mutable Status fetch_status_ KIWI_GUARDED_BY(mu_);
+  mutable std::vector<Entry> fetched_entries_ KIWI_GUARDED_BY(mu_);
+  mutable ServiceThread thread_;  // Comes last, because its tasks use the other fields.
 };
 
 }  // namespace kiwi::raft

@@ -210,20 +210,6 @@ Status LogPersister::OnCheckpointWritten(const SnapshotMeta& meta) {
   return {};
 }
 
-Status LogPersister::CheckpointAndCompact(int64_t timeout_ms, const std::atomic<bool>& given_up) {
-  const int64_t deadline_ns = parts_.clock->MonotonicNs() + timeout_ms * 1'000'000;
-  KIWI_RETURN_IF_ERROR(parts_.applier->WaitCheckpoint(given_up));
-  while (parts_.log->FirstIndex() <= 1) {
-    if (given_up) return {StatusCode::kAborted, "the server is shutting down"};
-    if (parts_.clock->MonotonicNs() > deadline_ns) {
-      return {StatusCode::kUnavailable, "the log was not compacted in time"};
-    }
-    parts_.writer->Wake();
-    std::this_thread::sleep_for(kPollInterval);
-  }
-  return {};
-}
-
 LogIndex LogPersister::ArchiverHold() const {
   const LogIndex index = archived();
   return index == 0 || index < parts_.log->FirstIndex() - 1 ? kNoLimit : index;

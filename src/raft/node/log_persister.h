@@ -65,9 +65,6 @@ class LogPersister {
   void AwaitSynced(LogIndex index);
   // Compacts the log up to a checkpoint that has become durable. An error means that the checkpoint does not count.
   Status OnCheckpointWritten(const SnapshotMeta& meta) KIWI_EXCLUDES(mu_);
-  // Waits until the log starts behind index 1, so that a joining node gets a snapshot. Returns kAborted soon after
-  // `given_up` is set.
-  Status CheckpointAndCompact(int64_t timeout_ms, const std::atomic<bool>& given_up);
 
   // Makes compaction keep the entries behind `index` for an archiver, within the same bound as for peers. 0 means
   // that there is no archiver.

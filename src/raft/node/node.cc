@@ -13,7 +13,6 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
       log_(log),
       fetcher_(log),
       entry_clock_(clock, options.clock),
-      identity_(options.core.id, options.incarnation),
       checkpoints_(options_, machine, clock),
       writer_(options_, log, clock),
       reads_(options_, &applied_, clock),
@@ -27,7 +26,6 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
                          .clock = clock,
                          .entry_clock = &entry_clock_,
                          .applied = &applied_,
-                         .identity = &identity_,
                          .proposer = &proposer_,
                          .reads = &reads_,
                          .writer = &writer_,
@@ -35,7 +33,6 @@ Node::Node(const NodeOptions& options, Storage* log, std::function<Status()> res
       poison_(options_, &driver_, &applied_, clock),
       applier_(options_, {.machine = machine,
                           .log = log,
-                          .identity = &identity_,
                           .poison = &poison_,
                           .entry_clock = &entry_clock_,
                           .applied = &applied_,
@@ -89,7 +86,7 @@ Status Node::ServeAlone() {
       alone = core.votes_alone() && !core.log_maybe_truncated();
       last_index = core.last_index();
     });
-    if (!alone || poison_.waits()) return {};
+    if (!alone || driver_.retired() || poison_.waits()) return {};
     if (const Status failure = driver_.storage_status(); !failure.ok()) {
       if (failure.code() != StatusCode::kNoSpace)
         return failure.WithContext("cannot write this node's vote to the Raft log");
@@ -190,18 +187,17 @@ NodeStatus Node::GetStatus() const {
     status.term = core.term();
     status.first_index = core.first_index();
     status.last_index = core.last_index();
+    status.last_term = core.log().LastTerm();
     status.commit_index = core.commit_index();
     status.membership = membership;
     status.peers = core.GetProgress();
     status.log_maybe_truncated = core.log_maybe_truncated();
-    status.diverged = core.divergence() == Divergence::kKeepingData;
+    status.diverged = core.diverged();
     if (status.diverged) status.leader = kNoNode;
   });
-  if (driver_.retired()) status.role = Role::kFollower;
   status.storage_error = storage_error();
   status.applied_index = applied_index();
   status.stuck = poison_.holds();
-  status.log_identity_verified = identity_.verified();
   status.repairing = status.log_maybe_truncated || damage_.unhealed.load();
   status.damage_found = damage_.found.load();
   status.scrubs = damage_.scrubs.load();

@@ -49,6 +49,7 @@ struct NodeStatus {
   Term term = 0;
   LogIndex first_index = 0;
   LogIndex last_index = 0;
+  Term last_term = 0;
   LogIndex commit_index = 0;
   LogIndex applied_index = 0;
   LogIndex snapshot_index = 0;
@@ -66,9 +67,8 @@ struct NodeStatus {
   std::vector<Core::PeerProgress> peers;  // Only a leader has these.
   uint64_t forwarded_bytes = 0;
   bool log_maybe_truncated = false;
-  bool diverged = false;  // The node keeps committed entries that its leader lacks.
-  bool stuck = false;     // The node applies no commands because of a poison record.
-  bool log_identity_verified = true;
+  bool diverged = false;   // The node keeps committed entries that its leader lacks.
+  bool stuck = false;      // The node applies no commands because of a poison record.
   bool repairing = false;  // The node has lost data or has a damaged file, and is not healed yet.
   uint64_t damage_found = 0;
   uint64_t scrubs = 0;
@@ -150,7 +150,6 @@ class Node {
   Handover& handover() { return handover_; }
   PoisonResolver& poison() { return poison_; }
   const PoisonResolver& poison() const { return poison_; }
-  LogIdentity& log_identity() { return identity_; }
   DamageStats& damage() { return damage_; }
   LogWriter& log_writer() { return writer_; }
   const LogWriter& log_writer() const { return writer_; }
@@ -169,7 +168,6 @@ class Node {
   LogFetcher fetcher_;
   EntryClock entry_clock_;
   AppliedState applied_;
-  LogIdentity identity_;
   Checkpointer checkpoints_;
   LogWriter writer_;
   ReadIndexTracker reads_;

@@ -4,6 +4,7 @@
 #include <thread>
 #include <utility>
 
+#include "base/fields.h"
 #include "base/log.h"
 
 namespace kiwi::raft {
@@ -45,13 +46,13 @@ std::map<NodeId, PoisonReport> PoisonResolver::FreshReports() const {
 }
 
 void PoisonResolver::OnReport(NodeId from, std::string_view bytes) {
-  const std::optional<PoisonReport> report = PoisonReport::Decode(bytes);
+  const std::optional<PoisonReport> report = Decode<PoisonReport>(bytes);
   if (!report) return;
   MutexLock lock(mu_);
   if (hold_) {
     heard_[from] = {.report = *report, .at_ns = clock_->MonotonicNs()};
   } else if (report->holds()) {
-    peers_->SendPoisonReport(from, OwnReport().Encode());
+    peers_->SendPoisonReport(from, Encode(OwnReport()));
   }
 }
 
@@ -66,7 +67,7 @@ void PoisonResolver::Resolve(Core& core) {
   if (!hold_) return;
   for (const Member& member : core.membership().members) {
     if (peers_ != nullptr && member.id != core.id())
-      peers_->SendPoisonReport(member.id, OwnReport().Encode());
+      peers_->SendPoisonReport(member.id, Encode(OwnReport()));
   }
   const std::map<NodeId, PoisonReport> reports = FreshReports();
   const PoisonVerdict verdict = JudgePoison(core.id(), *hold_, core.membership(), reports);

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <limits>
 
-#include "base/coding.h"
 #include "raft/core/message.h"
 #include "raft/core/mutants.h"
 #include "raft/core/quorum.h"
@@ -14,8 +13,6 @@ namespace {
 // A single failure may have a cause outside the record.
 constexpr uint32_t kFailuresMax = 2;
 constexpr RecordPosition kNoBound = {.index = std::numeric_limits<LogIndex>::max()};
-constexpr uint8_t kReportProof = 1;
-constexpr uint8_t kReportSpoiled = 2;
 
 // A new log of a member enters as a learner, and a change without steps drops the outgoing voters.
 bool MayDropDisk(const Entry& entry) {
@@ -60,27 +57,6 @@ ApplyMark MarkRule::Failure(RecordPosition position, Term term, bool certain) co
 PoisonReport PoisonReport::WithApplied(LogIndex index, LogIndex void_index) const {
   PoisonReport report = *this;
   if (!holds() && index >= void_index) report.applied = index;
-  return report;
-}
-
-std::string PoisonReport::Encode() const {
-  std::string out;
-  for (const uint64_t field : {incarnation, applied, stuck.index, stuck.record, term})
-    PutVarint(&out, field);
-  PutFixed<uint8_t>(&out, (proof ? kReportProof : 0) | (spoiled ? kReportSpoiled : 0));
-  return out;
-}
-
-std::optional<PoisonReport> PoisonReport::Decode(std::string_view bytes) {
-  PoisonReport report;
-  for (uint64_t* const field : {&report.incarnation, &report.applied, &report.stuck.index,
-                                &report.stuck.record, &report.term}) {
-    if (!GetVarint(&bytes, field)) return std::nullopt;
-  }
-  uint8_t flags = 0;
-  if (!GetFixed(&bytes, &flags)) return std::nullopt;
-  report.proof = (flags & kReportProof) != 0;
-  report.spoiled = (flags & kReportSpoiled) != 0;
   return report;
 }
 

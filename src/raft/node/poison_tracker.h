@@ -21,6 +21,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <utility>
 #include <vector>
 
@@ -77,8 +78,10 @@ struct PoisonReport {
   bool holds() const { return stuck.index != 0 || spoiled; }
   // Sets `applied`, unless the node holds or has yet to apply its newest void entry: no snapshot of it would help.
   PoisonReport WithApplied(LogIndex index, LogIndex void_index) const;
-  std::string Encode() const;
-  static std::optional<PoisonReport> Decode(std::string_view bytes);
+  static auto Fields(auto& r) {
+    return std::tie(r.incarnation, r.applied, r.stuck.index, r.stuck.record, r.term, r.proof,
+                    r.spoiled);
+  }
 };
 
 struct PoisonVerdict {

@@ -50,12 +50,8 @@ Status RaftDriver::Open(Peers* peers) {
   tick_base_ns_ = parts_.clock->MonotonicNs();
   meter_.Begin(tick_base_ns_);
 
-  LogIdentity& identity = *parts_.identity;
-  identity.SetMaybeTruncated(core_->log_maybe_truncated());
-  identity.SetRecoversAtRestart(core_->log_maybe_truncated());
-  identity.SetVerified(core_->votes_alone() || identity.IsNamedIn(membership_));
-  if (!identity.verified() && membership_.index == 0) unused_term_ = core_->term();
-  if (core_->term() > unused_term_) identity.MarkUsed();
+  log_maybe_truncated_ = core_->log_maybe_truncated();
+  if (retired()) core_->Retire();
   // If the campaign cannot begin yet, a later tick begins it.
   if (core_->votes_alone()) (void)core_->Campaign();
   if (peers_ != nullptr) peers_->MembersChanged(membership_);
@@ -99,7 +95,6 @@ ClusterStats RaftDriver::stats() const {
 
 PendingActions RaftDriver::ProcessReady() {
   NoteLogState();
-  NoteDivergence();
   while (core_->HasReady()) TakeReady();
   if (parts_.reads->WantsToAsk()) {
     if (peers_ != nullptr) CatchUpTicks();  // The lease must be judged by the present time.
@@ -165,6 +160,7 @@ void RaftDriver::QueueCommitted(Entry entry) {
 }
 
 void RaftDriver::Send(std::vector<Message> messages) {
+  if (retired()) return;
   for (Message& message : messages) {
     meter_.OnSent(message);
     message.type == MessageType::kSnapshot ? peers_->SendSnapshot(std::move(message))
@@ -175,7 +171,7 @@ void RaftDriver::Send(std::vector<Message> messages) {
 // Tells the proposer of each new leader or term, because one node can lead consecutive terms.
 void RaftDriver::NoteLeader() {
   // A node that keeps diverged data would never apply the writes that it forwards, so it serves as if it had no leader.
-  const NodeId now = core_->divergence() == Divergence::kKeepingData ? kNoNode : core_->leader();
+  const NodeId now = core_->diverged() ? kNoNode : core_->leader();
   const bool new_leader = now != leader();
   if (!new_leader && core_->term() == term_) return;
   term_ = core_->term();
@@ -188,46 +184,24 @@ void RaftDriver::NoteLeader() {
 }
 
 void RaftDriver::NoteLogState() {
-  LogIdentity& identity = *parts_.identity;
-  // The peers must learn that the log is in use before they get a vote of this node.
-  if (!identity.used() && core_->term() > unused_term_) {
-    identity.MarkUsed();
-    if (peers_ != nullptr) peers_->MembersChanged(membership_);
+  if (const bool truncated = core_->log_maybe_truncated(); truncated != log_maybe_truncated_) {
+    log_maybe_truncated_ = truncated;
+    if (truncated) {
+      KIWI_LOG(
+          kError,
+          "this node lacks entries that it has acknowledged, its data directory may be an older "
+          "copy. It does not vote until the leader has caught it up last_index={} leader={}",
+          core_->last_index(), core_->leader());
+    } else {
+      KIWI_LOG(kInfo, "this node votes again term={}", core_->term());
+    }
   }
-  if (identity.maybe_truncated() && !core_->log_maybe_truncated()) {
-    KIWI_LOG(kInfo, "this node votes again term={}", core_->term());
-    identity.SetMaybeTruncated(false);
-  }
-  if (!identity.maybe_truncated() && core_->log_maybe_truncated()) {
-    KIWI_LOG(kError,
-             "this node lacks entries that it has acknowledged, its data directory may be an older "
-             "copy. It does not "
-             "vote until the leader has caught it up last_index={} leader={}",
-             core_->last_index(), core_->leader());
-    identity.SetMaybeTruncated(true);
-  }
-  const bool recovers = core_->log_maybe_truncated() || core_->loss_accepted();
-  if (identity.recovers_at_restart() != recovers) identity.SetRecoversAtRestart(recovers);
-}
-
-void RaftDriver::NoteDivergence() {
-  if (std::exchange(divergence_, core_->divergence()) == core_->divergence()) return;
-  parts_.identity->SetDiverged(divergence_ == Divergence::kKeepingData);
-  if (divergence_ == Divergence::kKeepingData) {
-    KIWI_LOG(
-        kError,
-        "the leader lacks entries that this node has as committed. This node keeps its data and "
-        "refuses clients "
-        "unless an operator accepts the loss committed={} leader={}. To discard these entries, run "
-        "RAFT.ACCEPT_LOSS on this node. To keep them, see \"Diverged log\" in docs/operations.md",
-        core_->commit_index(), core_->leader());
-  } else if (divergence_ == Divergence::kAwaitingSnapshot) {
-    KIWI_LOG(kWarn,
-             "the leader lacks entries that this node has as committed, and an operator accepted "
-             "their loss: the "
-             "leader's data will replace those of this node committed={} leader={}",
-             core_->commit_index(), core_->leader());
-  }
+  if (std::exchange(diverged_, core_->diverged()) || !diverged_) return;
+  KIWI_LOG(kError,
+           "the leader lacks entries that this node has as committed. This node keeps its data and "
+           "refuses clients committed={} leader={}. Choose the data to keep with 'kiwi-ctl "
+           "recover'; see \"Diverged log\" in docs/operations.md",
+           core_->commit_index(), core_->leader());
 }
 
 // A new leader builds no entry until it has applied those of earlier terms, because its time stamps follow from them.
@@ -271,10 +245,13 @@ bool RaftDriver::Tick() {
     MutexLock lock(mu_);
     CatchUpTicks();
     if (const LogIndex wanted = core_->SnapshotWanted();
-        wanted != 0 && parts_.applied->index() > wanted) {
+        wanted != 0 && parts_.applied->index() >= wanted) {
       snapshot_wanted = std::exchange(snapshot_requested_, wanted) != wanted;
     }
-    if (std::exchange(campaign_due_, false)) (void)core_->Campaign();
+    // A new cluster has no leader to wait for, so its first voter campaigns at once.
+    if (core_->term() == 0 && !membership_.voters.empty() &&
+        membership_.voters.front() == core_->id())
+      (void)core_->Campaign();
     if (ticks_ % kTicksBetweenTimeMessages == 0) TellTime();
     actions = ProcessReady();
     parts_.reads->TakeExpired(/*may_catch_up=*/leader() != kNoNode && !storage_failed(),
@@ -296,9 +273,6 @@ void RaftDriver::Step(Message message) {
     meter_.OnReceived(message, core.term(), parts_.clock->MonotonicNs());
     KIWI_LOG(kTrace, "message received from={} type={} term={} index={} entries={}", from,
              static_cast<int>(message.type), message.term, message.index, message.entries.size());
-    // A node that has joined begins with a snapshot, because no entry holds the seed of the keyspace's order.
-    if (message.type == MessageType::kAppend && message.index == 0 && membership_.voters.empty())
-      return;
     if (const Status status = core.Step(std::move(message)); !status.ok()) {
       KIWI_LOG(kWarn, "ignored an invalid Raft message from={} error=\"{}\"", from,
                status.ToString());
@@ -308,12 +282,12 @@ void RaftDriver::Step(Message message) {
 
 Status RaftDriver::OfferSnapshot(Message message, std::unique_ptr<SnapshotStage> stage) {
   const std::shared_ptr<SnapshotStage> offered = std::move(stage);
-  Status status(StatusCode::kAborted, "the server is shutting down");
+  Status status(StatusCode::kAborted, "this node is shutting down, or has left its group");
   PendingActions actions;
   bool accepted = false;
   {
     MutexLock lock(mu_);
-    if (!stopping()) {
+    if (participates()) {
       CatchUpTicks();
       offered_ = offered;
       status = core_->Step(std::move(message));
@@ -330,19 +304,21 @@ Status RaftDriver::OfferSnapshot(Message message, std::unique_ptr<SnapshotStage>
 void RaftDriver::AwaitRead(ReadWaiter* waiter) {
   bool added = false;
   Update([&](Core&) {
-    added = !stopping();
+    added = participates();
     if (added) parts_.reads->Add(waiter);
   });
   if (!added) waiter->ReadRefused();
 }
 
-void RaftDriver::BeginCluster(const Membership& first) {
-  Update([&](Core& core) KIWI_NO_THREAD_SAFETY_ANALYSIS {
-    if (core.term() > unused_term_ || membership_.index > 0) return;
-    core.SetFirstMembership(first);
-    SetMembership(first);
-    log_work_.AddMembership(first);
-  });
+void RaftDriver::Retire() {
+  retired_.store(true);
+  {
+    MutexLock lock(mu_);
+    if (core_ == nullptr) return;
+    core_->Retire();
+  }
+  RefuseClients();
+  parts_.proposer->AbandonAppended();
 }
 
 Result<ProposeResult> RaftDriver::ProposeConfChange(const ConfChange& change) {
@@ -403,12 +379,6 @@ void RaftDriver::OnPersisted(LogWork work) {
     if (work.snapshot)
       committed_.push_back({.stage = std::move(work.stage), .snapshot = *work.snapshot});
     if (!work.entries.empty()) parts_.proposer->OnSynced(work.entries.back().index);
-    if (work.membership && !parts_.identity->verified() &&
-        parts_.identity->IsNamedIn(membership_)) {
-      parts_.identity->SetVerified(true);
-      // A new cluster has no leader to wait for, so its first voter campaigns at once.
-      campaign_due_ = membership_.index == 0 && membership_.voters.front() == core_->id();
-    }
     if (work.membership && peers_ != nullptr) peers_->MembersChanged(*work.membership);
     core_->OnPersisted(work.ready_number);
     Send(std::move(work.messages));
@@ -472,8 +442,14 @@ bool RaftDriver::ApplyConfChange(const Entry& entry) {
   }
   if (next->index <= membership_.index) return false;  // The change was applied before a restart.
   const bool removed = membership_.HasRole(core_->id()) && !next->HasRole(core_->id());
+  const bool replaces_disk = std::ranges::any_of(membership_.members, [&next](const Member& old) {
+    const Member* const now = next->Find(old.id);
+    return now != nullptr && now->incarnation != old.incarnation;
+  });
   SetMembership(*next);
-  log_work_.AddMembership(*next);  // The peers hear of it once it is durable.
+  // From now on the core would take the old disk's acknowledgements for those of the new one.
+  if (replaces_disk && peers_ != nullptr) peers_->MembersChanged(membership_);
+  log_work_.AddMembership(*next);  // The peers hear of other changes once they are durable.
   PublishLease();                  // This must happen before a new member can acknowledge a write.
   KIWI_LOG(kInfo, "membership changed index={} voters={} learners={}", entry.index,
            membership_.voters.size(), membership_.learners.size());

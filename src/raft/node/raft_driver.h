@@ -20,7 +20,6 @@
 #include "raft/node/applied_state.h"
 #include "raft/node/cluster_meter.h"
 #include "raft/node/entry_clock.h"
-#include "raft/node/log_identity.h"
 #include "raft/node/log_work.h"
 #include "raft/node/log_writer.h"
 #include "raft/node/node_options.h"
@@ -61,7 +60,6 @@ class RaftDriver {
     Clock* clock = nullptr;
     EntryClock* entry_clock = nullptr;
     AppliedState* applied = nullptr;
-    LogIdentity* identity = nullptr;
     Proposer* proposer = nullptr;
     ReadIndexTracker* reads = nullptr;
     LogWriter* writer = nullptr;
@@ -105,10 +103,10 @@ class RaftDriver {
   Status OfferSnapshot(Message message, std::unique_ptr<SnapshotStage> stage) KIWI_EXCLUDES(mu_);
   // Calls the waiter once a linearizable read may run on this node, or the wait has timed out.
   void AwaitRead(ReadWaiter* waiter) KIWI_EXCLUDES(mu_);
-  // Sets the membership with which a cluster begins. It may be called again until the log is used.
-  void BeginCluster(const Membership& first) KIWI_EXCLUDES(mu_);
-  // Stops campaigning and listening for good, because the cluster has removed this node.
-  void Retire() { retired_.store(true); }
+  // Leaves the group for good: once this returns, the node neither votes, acknowledges, commits, proposes nor serves
+  // linearizable reads, and knows no leader. It still applies what was committed, and writes checkpoints. It may be
+  // called before Open, but not from a method of Peers.
+  void Retire() KIWI_EXCLUDES(mu_);
   bool retired() const { return retired_.load(); }
   // Fails the waiting reads and proposals, because no other node will answer them.
   void RefuseClients() KIWI_EXCLUDES(mu_);
@@ -127,6 +125,8 @@ class RaftDriver {
   void SetStorageStatus(const Status& status) KIWI_EXCLUDES(mu_);
   Status storage_status() const KIWI_EXCLUDES(mu_);
   bool storage_failed() const { return storage_failed_.load(std::memory_order_acquire); }
+  // Returns true while the log may lack acknowledged entries, until a leader has caught this node up.
+  bool log_maybe_truncated() const { return log_maybe_truncated_.load(); }
 
   // --- Only the thread that applies entries calls these. ---
   // Swaps the committed entries with the empty `out`.
@@ -144,13 +144,12 @@ class RaftDriver {
   void Send(std::vector<Message> messages) KIWI_REQUIRES(mu_);
   void NoteLeader() KIWI_REQUIRES(mu_);
   void NoteLogState() KIWI_REQUIRES(mu_);
-  void NoteDivergence() KIWI_REQUIRES(mu_);
   void BeginLeading() KIWI_REQUIRES(mu_);
   void TellTime() KIWI_REQUIRES(mu_);
   void CatchUpTicks() KIWI_REQUIRES(mu_);
   void SetMembership(const Membership& membership) KIWI_REQUIRES(mu_);
   void PublishLease() KIWI_REQUIRES(mu_);
-  bool participates() const { return !stopping() && !retired() && parts_.identity->verified(); }
+  bool participates() const { return !stopping() && !retired(); }
 
   const NodeOptions& options_;
   const Parts parts_;
@@ -158,6 +157,7 @@ class RaftDriver {
   std::atomic<bool> stopping_{false};
   std::atomic<bool> retired_{false};
   std::atomic<bool> storage_failed_{false};
+  std::atomic<bool> log_maybe_truncated_{false};
   std::atomic<NodeId> leader_{kNoNode};
   metrics::Peak slowest_commit_ns_;
 
@@ -168,13 +168,10 @@ class RaftDriver {
   std::deque<Committed> committed_ KIWI_GUARDED_BY(mu_);
   std::shared_ptr<SnapshotStage> offered_ KIWI_GUARDED_BY(mu_);  // It is set during OfferSnapshot.
   ClusterMeter meter_ KIWI_GUARDED_BY(mu_);
+  bool diverged_ KIWI_GUARDED_BY(mu_) = false;  // As last logged.
   Status storage_status_ KIWI_GUARDED_BY(mu_);
   Term term_ KIWI_GUARDED_BY(mu_) = 0;          // The proposer knows this term.
   Term leading_term_ KIWI_GUARDED_BY(mu_) = 0;  // This node may build entries in this term.
-  // An unused log has this term, which is above 0 after a restore from a backup.
-  Term unused_term_ KIWI_GUARDED_BY(mu_) = 0;
-  Divergence divergence_ KIWI_GUARDED_BY(mu_) = Divergence::kNone;
-  bool campaign_due_ KIWI_GUARDED_BY(mu_) = false;
   LogIndex snapshot_requested_ KIWI_GUARDED_BY(mu_) = 0;
   int64_t tick_base_ns_ KIWI_GUARDED_BY(mu_) = 0;  // This is the monotonic time of tick 0.
   uint64_t ticks_ KIWI_GUARDED_BY(mu_) = 0;

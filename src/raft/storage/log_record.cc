@@ -6,7 +6,6 @@
 
 #include "base/coding.h"
 #include "base/hash.h"
-#include "raft/core/message.h"
 
 namespace kiwi::raft {
 
@@ -16,7 +15,6 @@ Status CorruptLog(std::string message) {
 namespace {
 
 constexpr size_t kChecksumOffset = 10;  // in an entry's header
-constexpr size_t kRecordHeaderBytes = 9;
 
 // The engines have checksums of their own, so another version is no damage.
 Status WrongVersion(std::string_view what, uint8_t version) {
@@ -37,38 +35,12 @@ uint64_t RecordChecksum(std::string_view key, std::string_view payload) {
   return Hash64(payload, Hash64(key, kLogFormatVersion));
 }
 
-// A record's payload is appended between these two.
-void BeginRecord(std::string* out) {
-  out->assign(kRecordHeaderBytes, '\0');
-  (*out)[0] = static_cast<char>(kLogFormatVersion);
-}
-void FinishRecord(std::string_view key, std::string* out) {
-  const uint64_t checksum = RecordChecksum(key, std::string_view(*out).substr(kRecordHeaderBytes));
-  std::memcpy(out->data() + 1, &checksum, sizeof(checksum));
-}
-
-// Checks the header and leaves the payload in *in.
-Status OpenRecord(std::string_view key, std::string_view name, std::string_view* in) {
-  uint8_t version = 0;
-  uint64_t checksum = 0;
-  if (!GetFixed(in, &version)) return CorruptLog(fmt::format("the {} is empty", name));
-  if (version != kLogFormatVersion) return WrongVersion(fmt::format("the {}", name), version);
-  if (!GetFixed(in, &checksum) || checksum != RecordChecksum(key, *in)) {
-    return CorruptLog(fmt::format("the {} (key '{}') fails its checksum", name, key));
-  }
-  return {};
-}
-
-Status CloseRecord(std::string_view name, bool decoded, std::string_view rest) {
-  if (decoded && rest.empty()) return {};
-  return CorruptLog(fmt::format("the {} does not decode", name));
-}
-
-bool GetMembership(std::string_view* in, Membership* membership) {
-  Result<Membership> decoded = DecodeMembership(in);
-  if (!decoded.ok()) return false;
-  *membership = std::move(*decoded);
-  return true;
+std::string_view RecordName(std::string_view key) {
+  if (key == kBaseKey) return "the log's base";
+  if (key == kMembershipKey) return "the membership";
+  if (key == kStateDirKey) return "the state directory";
+  if (key == kHardStateKey) return "the hard state";
+  return key == kIncarnationKey ? "the incarnation" : "the snapshot meta";
 }
 
 }  // namespace
@@ -115,84 +87,24 @@ Result<Entry> DecodeEntry(std::string_view key, std::string_view value) {
   return entry;
 }
 
-void EncodeRecord(const LogBase& base, std::string* out) {
-  BeginRecord(out);
-  PutVarint(out, base.index);
-  PutVarint(out, base.term);
-  FinishRecord(kBaseKey, out);
+std::string WrapRecord(std::string_view key, std::string_view payload) {
+  std::string value(1, static_cast<char>(kLogFormatVersion));
+  PutFixed(&value, RecordChecksum(key, payload));
+  value += payload;
+  return value;
 }
 
-void EncodeRecord(const Membership& membership, std::string* out) {
-  BeginRecord(out);
-  EncodeMembership(membership, out);
-  FinishRecord(kMembershipKey, out);
+Result<std::string_view> UnwrapRecord(std::string_view key, std::string_view value) {
+  uint8_t version = 0;
+  uint64_t checksum = 0;
+  if (!GetFixed(&value, &version)) return CorruptLog(fmt::format("{} is empty", RecordName(key)));
+  if (version != kLogFormatVersion) return WrongVersion(RecordName(key), version);
+  if (GetFixed(&value, &checksum) && checksum == RecordChecksum(key, value)) return value;
+  return CorruptLog(fmt::format("{} (key '{}') fails its checksum", RecordName(key), key));
 }
 
-void EncodeRecord(const StateDir& state_dir, std::string* out) {
-  BeginRecord(out);
-  PutLengthPrefixed(out, state_dir.name);
-  FinishRecord(kStateDirKey, out);
-}
-
-void EncodeRecord(const HardState& hard_state, std::string* out) {
-  BeginRecord(out);
-  PutVarint(out, hard_state.term);
-  PutVarint(out, hard_state.vote);
-  PutVarint(out, hard_state.commit);
-  FinishRecord(kHardStateKey, out);
-}
-
-void EncodeRecord(const Incarnation& incarnation, std::string* out) {
-  BeginRecord(out);
-  PutFixed(out, incarnation.id);
-  FinishRecord(kIncarnationKey, out);
-}
-
-void EncodeRecord(const SnapshotMeta& snapshot, std::string* out) {
-  BeginRecord(out);
-  PutVarint(out, snapshot.index);
-  PutVarint(out, snapshot.term);
-  EncodeMembership(snapshot.membership, out);
-  FinishRecord(kSnapshotKey, out);
-}
-
-Status DecodeRecord(std::string_view value, LogBase* base) {
-  KIWI_RETURN_IF_ERROR(OpenRecord(kBaseKey, "log's base", &value));
-  const bool decoded = GetVarint(&value, &base->index) && GetVarint(&value, &base->term);
-  return CloseRecord("log's base", decoded, value);
-}
-
-Status DecodeRecord(std::string_view value, Membership* membership) {
-  KIWI_RETURN_IF_ERROR(OpenRecord(kMembershipKey, "membership", &value));
-  return CloseRecord("membership", GetMembership(&value, membership), value);
-}
-
-Status DecodeRecord(std::string_view value, StateDir* state_dir) {
-  KIWI_RETURN_IF_ERROR(OpenRecord(kStateDirKey, "state directory", &value));
-  std::string_view name;
-  const bool decoded = GetLengthPrefixed(&value, &name);
-  state_dir->name = name;
-  return CloseRecord("state directory", decoded, value);
-}
-
-Status DecodeRecord(std::string_view value, HardState* hard_state) {
-  KIWI_RETURN_IF_ERROR(OpenRecord(kHardStateKey, "hard state", &value));
-  const bool decoded = GetVarint(&value, &hard_state->term) &&
-                       GetVarint(&value, &hard_state->vote) &&
-                       GetVarint(&value, &hard_state->commit);
-  return CloseRecord("hard state", decoded, value);
-}
-
-Status DecodeRecord(std::string_view value, Incarnation* incarnation) {
-  KIWI_RETURN_IF_ERROR(OpenRecord(kIncarnationKey, "incarnation", &value));
-  return CloseRecord("incarnation", GetFixed(&value, &incarnation->id), value);
-}
-
-Status DecodeRecord(std::string_view value, SnapshotMeta* snapshot) {
-  KIWI_RETURN_IF_ERROR(OpenRecord(kSnapshotKey, "snapshot meta", &value));
-  const bool decoded = GetVarint(&value, &snapshot->index) && GetVarint(&value, &snapshot->term) &&
-                       GetMembership(&value, &snapshot->membership);
-  return CloseRecord("snapshot meta", decoded, value);
+Status MalformedRecord(std::string_view key) {
+  return CorruptLog(fmt::format("{} does not decode", RecordName(key)));
 }
 
 }  // namespace kiwi::raft

@@ -3,12 +3,12 @@
 //   key                     value
 //   'e' + index, 8 bytes    version u8, type u8, term u64, checksum u64; then the payload as it is
 //       big-endian
-//   'b'  base               version u8, checksum u64; then varints: index, term
-//   'c'  membership             "            "         as raft/core encodes it
-//   'd'  state directory        "            "         its name
-//   'h'  hard state             "            "         term, vote, commit
-//   'i'  incarnation            "            "         u64 (not a varint)
-//   's'  snapshot meta          "            "         index, term, then a membership
+//   'b'  base               version u8, checksum u64; then the value, encoded by base/fields.h
+//   'c'  membership             "
+//   'd'  state directory        "
+//   'h'  hard state             "
+//   'i'  incarnation            "
+//   's'  snapshot meta          "
 //
 // Integers of fixed size are little-endian, except in keys. A checksum covers the rest of its
 // record and the record's purpose (index or key), so that no record is mistaken for another.
@@ -16,9 +16,13 @@
 #pragma once
 
 #include <array>
+#include <optional>
 #include <string>
 #include <string_view>
+#include <tuple>
+#include <utility>
 
+#include "base/fields.h"
 #include "base/status.h"
 #include "raft/core/storage.h"
 #include "raft/core/types.h"
@@ -47,16 +51,8 @@ inline constexpr std::string_view kEntriesEnd = "f";
 struct LogBase {
   LogIndex index = 0;
   Term term = 0;
-};
 
-// Directory of the state machine's checkpoints.
-struct StateDir {
-  std::string name;
-};
-
-// See InitialState::incarnation.
-struct Incarnation {
-  uint64_t id = 0;
+  static auto Fields(auto& b) { return std::tie(b.index, b.term); }
 };
 
 class EntryKey {
@@ -81,32 +77,35 @@ class EntryHeader {
 
 Result<Entry> DecodeEntry(std::string_view key, std::string_view value);
 
-// Each function clears *out first, so that the buffer can be reused.
-void EncodeRecord(const LogBase& base, std::string* out);
-void EncodeRecord(const Membership& membership, std::string* out);
-void EncodeRecord(const StateDir& state_dir, std::string* out);
-void EncodeRecord(const HardState& hard_state, std::string* out);
-void EncodeRecord(const Incarnation& incarnation, std::string* out);
-void EncodeRecord(const SnapshotMeta& snapshot, std::string* out);
+// These two add and check the version and the checksum of the record with this key.
+std::string WrapRecord(std::string_view key, std::string_view payload);
+Result<std::string_view> UnwrapRecord(std::string_view key, std::string_view value);
+Status MalformedRecord(std::string_view key);
 
-Status DecodeRecord(std::string_view value, LogBase* base);
-Status DecodeRecord(std::string_view value, Membership* membership);
-Status DecodeRecord(std::string_view value, StateDir* state_dir);
-Status DecodeRecord(std::string_view value, HardState* hard_state);
-Status DecodeRecord(std::string_view value, Incarnation* incarnation);
-Status DecodeRecord(std::string_view value, SnapshotMeta* snapshot);
+template <typename Record>
+std::string EncodeRecord(std::string_view key, const Record& record) {
+  return WrapRecord(key, Encode(record));
+}
+
+template <typename Record>
+Status DecodeRecord(std::string_view key, std::string_view value, Record* record) {
+  KIWI_ASSIGN_OR_RETURN(const std::string_view payload, UnwrapRecord(key, value));
+  std::optional<Record> decoded = Decode<Record>(payload);
+  if (!decoded) return MalformedRecord(key);
+  *record = *std::move(decoded);
+  return {};
+}
 
 // Calls put(key, record) for each record that the batch changes. Its entries are no records.
-template <typename Put>
-void ForEachRecord(const LogBatch& batch, Put put) {
+void ForEachRecord(const LogBatch& batch, auto put) {
   if (batch.snapshot != nullptr) {
     put(kBaseKey, LogBase{batch.snapshot->index, batch.snapshot->term});
     put(kSnapshotKey, *batch.snapshot);
     if (batch.membership == nullptr) put(kMembershipKey, batch.snapshot->membership);
   }
   if (batch.membership != nullptr) put(kMembershipKey, *batch.membership);
-  if (batch.state_dir != nullptr) put(kStateDirKey, StateDir{*batch.state_dir});
-  if (batch.incarnation != nullptr) put(kIncarnationKey, Incarnation{*batch.incarnation});
+  if (batch.state_dir != nullptr) put(kStateDirKey, *batch.state_dir);
+  if (batch.incarnation != nullptr) put(kIncarnationKey, *batch.incarnation);
   if (batch.hard_state != nullptr) put(kHardStateKey, *batch.hard_state);
 }
 

@@ -185,21 +185,11 @@ void LogState::Restore(LogIndex base_index, Term base_term) {
 }
 
 Status LogState::SetRecord(std::string_view key, std::string_view value) {
-  if (key == kMembershipKey) return DecodeRecord(value, &membership_);
-  if (key == kHardStateKey) return DecodeRecord(value, &hard_state_);
-  if (key == kSnapshotKey) return DecodeRecord(value, &snapshot_);
-  if (key == kStateDirKey) {
-    StateDir state_dir;
-    KIWI_RETURN_IF_ERROR(DecodeRecord(value, &state_dir));
-    state_dir_ = std::move(state_dir.name);
-    return {};
-  }
-  if (key == kIncarnationKey) {
-    Incarnation incarnation;
-    KIWI_RETURN_IF_ERROR(DecodeRecord(value, &incarnation));
-    incarnation_ = incarnation.id;
-    return {};
-  }
+  if (key == kMembershipKey) return DecodeRecord(key, value, &membership_);
+  if (key == kHardStateKey) return DecodeRecord(key, value, &hard_state_);
+  if (key == kSnapshotKey) return DecodeRecord(key, value, &snapshot_);
+  if (key == kStateDirKey) return DecodeRecord(key, value, &state_dir_);
+  if (key == kIncarnationKey) return DecodeRecord(key, value, &incarnation_);
   return CorruptLog(fmt::format("there is a record with the unknown key '{}'", key));
 }
 

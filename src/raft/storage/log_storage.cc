@@ -51,7 +51,7 @@ Status LogStorage::RecoverRecords(LogState* state) const {
   std::string value;
   LogBase base;
   KIWI_ASSIGN_OR_RETURN(bool found, ReadRecord(kBaseKey, &value));
-  if (found) KIWI_RETURN_IF_ERROR(DecodeRecord(value, &base));
+  if (found) KIWI_RETURN_IF_ERROR(DecodeRecord(kBaseKey, value, &base));
   state->Restore(base.index, base.term);
   for (const std::string_view key :
        {kMembershipKey, kStateDirKey, kHardStateKey, kIncarnationKey, kSnapshotKey}) {
@@ -92,8 +92,7 @@ Status LogStorage::ReadStored(LogIndex lo, LogIndex end, std::vector<Entry>* ent
 
 template <typename Record>
 void LogStorage::PutRecord(std::string_view key, const Record& record) {
-  EncodeRecord(record, &scratch_);
-  batch_->Put(key, scratch_);
+  batch_->Put(key, EncodeRecord(key, record));
 }
 
 void LogStorage::PutEntry(const Entry& entry) {

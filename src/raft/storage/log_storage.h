@@ -64,7 +64,6 @@ class LogStorage final : public DurableLog {
 
   // Used only by the mutating thread. They are members to avoid allocations.
   std::unique_ptr<storage::WriteBatch> batch_;
-  std::string scratch_;
 };
 
 }  // namespace kiwi::raft

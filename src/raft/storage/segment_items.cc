@@ -40,9 +40,8 @@ void AppendEntryItem(const Entry& entry, storage::SectorWriter* writer) {
 
 std::string StateItems(const LogState& state) {
   std::string items;
-  std::string value;
   const auto put = [&](std::string_view key, const auto& record) {
-    EncodeRecord(record, &value);
+    const std::string value = EncodeRecord(key, record);
     PutItemHead(key, value.size(), &items);
     items += value;
   };
@@ -50,8 +49,8 @@ std::string StateItems(const LogState& state) {
   put(kBaseKey, LogBase{state.base_index(), state.base_term()});
   put(kSnapshotKey, state.snapshot());
   put(kMembershipKey, initial.membership);
-  put(kStateDirKey, StateDir{initial.state_dir});
-  put(kIncarnationKey, Incarnation{initial.incarnation});
+  put(kStateDirKey, initial.state_dir);
+  put(kIncarnationKey, initial.incarnation);
   put(kHardStateKey, initial.hard_state);
   return items;
 }

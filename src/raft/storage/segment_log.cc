@@ -103,9 +103,9 @@ storage::Stats SegmentLog::GetStats() const {
 
 template <typename Record>
 void SegmentLog::AddRecord(std::string_view key, const Record& record) {
-  EncodeRecord(record, &scratch_);
-  PutItemHead(key, scratch_.size(), &records_);
-  records_ += scratch_;
+  const std::string value = EncodeRecord(key, record);
+  PutItemHead(key, value.size(), &records_);
+  records_ += value;
 }
 
 Status SegmentLog::Store(const LogBatch& batch, const LogState::Plan& plan, LogIndex /*first*/,

@@ -133,7 +133,6 @@ class SegmentLog final : public DurableLog {
   bool seal_due_ = false;     // SealPrevious must follow once the newest segment is durable.
   std::string records_;       // items of the next frame that are no entries
   uint64_t frame_begin_ = 0;  // position of the last one
-  std::string scratch_;
 
   mutable Mutex places_mu_;
   EntryPlaces places_ KIWI_GUARDED_BY(places_mu_);

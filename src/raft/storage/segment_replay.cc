@@ -82,7 +82,7 @@ Status SegmentReplay::AddItem(std::string_view key, std::string_view value, bool
     return AddEntry(entry);
   }
   if (key != kBaseKey) return state_->SetRecord(key, value);
-  KIWI_RETURN_IF_ERROR(DecodeRecord(value, &base_));
+  KIWI_RETURN_IF_ERROR(DecodeRecord(key, value, &base_));
   if (replaces_log) {
     state_->Restore(base_.index, base_.term);
     places_->Clear();

@@ -7,7 +7,7 @@
 #include <string_view>
 #include <utility>
 
-#include "base/coding.h"
+#include "base/fields.h"
 #include "net/connection.h"
 #include "raft/transport/send_queue.h"
 
@@ -28,6 +28,7 @@ size_t UnsentIn(const Link* link, bool bulk) {
 }
 
 Status CutByFault() { return {StatusCode::kNetwork, "cut by an injected fault"}; }
+Status NoCallee() { return {StatusCode::kConfig, "it takes no calls"}; }
 Status NodeStops() { return {StatusCode::kNetwork, "this node is shutting down"}; }
 
 }  // namespace
@@ -78,6 +79,7 @@ void CallHub::Begin(OpenCall call) {
                             "a request of " + std::to_string(bytes) + " bytes is too long"),
                      false);
   }
+  if (Separated(call.request.peer)) return call.done(CutByFault(), false);
   const Result<ChannelPtr> found = ChannelTo(call.request.host, call.request.port);
   if (!found.ok()) return call.done(found.status(), false);
   Channel& channel = **found;
@@ -94,14 +96,14 @@ void CallHub::Begin(OpenCall call) {
 
 Result<CallHub::ChannelPtr> CallHub::ChannelTo(const std::string& host, int port) {
   const bool local =
-      callee_ != nullptr && host == options_.announced_host && port == options_.announced_port;
+      !callees_.empty() && host == options_.announced_host && port == options_.announced_port;
   if (!mailbox_->open()) return NodeStops();
   if (!local && Isolated()) return CutByFault();
   const std::string address = host + ":" + std::to_string(port);
   if (const auto known = dialed_.find(address); known != dialed_.end()) return known->second;
   if (dialed_.size() >= options_.call_links_max && !CloseIdlest(/*dialed=*/true)) {
     return Status(StatusCode::kBusy,
-                  "too many connections to other clusters are in use; raise 'ulimit -n'");
+                  "too many connections to other nodes are in use; raise 'ulimit -n'");
   }
   const ChannelPtr channel = dialed_[address] = std::make_shared<Channel>();
   channel->address = address;
@@ -135,17 +137,28 @@ void CallHub::OnConnected(const ChannelPtr& channel, const net::ConnectResult& r
 void CallHub::SendRequest(const ChannelPtr& channel, uint64_t id, CallRequest& request) {
   std::shared_ptr<const std::string> body = std::exchange(request.body, nullptr);
   channel->waiting_bytes[request.bulk] -= body->size();
-  if (channel->local) return Serve(channel, id, request.bulk, {request.head, *body});
-  Write(*channel->link, request.bulk ? kServiceBulk : 0, id, request.head, std::move(body));
+  Header header = {.id = id,
+                   .service = request.service,
+                   .from = request.peer == kNoNode ? kNoNode : options_.self,
+                   .head = request.head};
+  if (channel->local) return Serve(channel, request.bulk, std::move(header), *body);
+  Write(*channel->link, request.bulk ? kServiceBulk : 0, header, std::move(body));
 }
 
-void CallHub::Finish(Channel& channel, uint64_t id, Result<CallMessage> reply) {
+void CallHub::OnReply(Channel& channel, Header header, std::string body) {
+  if (header.verdict == Verdict::kServed)
+    return Finish(channel, header.id, CallMessage{std::move(header.head), std::move(body)});
+  const Status refusal = header.verdict == Verdict::kCut ? CutByFault() : NoCallee();
+  Finish(channel, header.id, refusal.WithContext("node " + channel.address), /*arrived=*/false);
+}
+
+void CallHub::Finish(Channel& channel, uint64_t id, Result<CallMessage> reply, bool arrived) {
   const auto found = channel.calls.extract(id);
   if (found.empty()) return;  // The call has timed out.
   const CallRequest& request = found.mapped().request;
   const bool sent = request.body == nullptr;
   if (!sent) channel.waiting_bytes[request.bulk] -= request.body->size();
-  found.mapped().done(std::move(reply), sent);
+  found.mapped().done(std::move(reply), sent && arrived);
 }
 
 void CallHub::Fail(Channel& channel, const Status& reason) {
@@ -166,24 +179,32 @@ void CallHub::Adopt(std::unique_ptr<Link> link) {
   OnEstablished(*channel->link);
 }
 
-void CallHub::Serve(const ChannelPtr& channel, uint64_t id, bool bulk, CallMessage request) {
-  auto reply = [this, mailbox = mailbox_, weak = std::weak_ptr(channel), id,
+void CallHub::Serve(const ChannelPtr& channel, bool bulk, Header header, std::string body) {
+  const auto callee = callees_.find(header.service);
+  if (callee == callees_.end() || Separated(header.from)) {
+    const Verdict verdict = callee == callees_.end() ? Verdict::kNoCallee : Verdict::kCut;
+    return SendReply(*channel, bulk,
+                     {.id = header.id, .service = header.service, .verdict = verdict}, {});
+  }
+  auto reply = [this, mailbox = mailbox_, weak = std::weak_ptr(channel), id = header.id,
                 bulk](CallMessage message) {
     mailbox->Post([this, weak, id, bulk, message = std::move(message)]() mutable {
-      if (const ChannelPtr alive = weak.lock()) SendReply(*alive, id, bulk, std::move(message));
+      if (const ChannelPtr alive = weak.lock())
+        SendReply(*alive, bulk, {.id = id, .head = std::move(message.head)},
+                  std::move(message.body));
     });
   };
-  callee_->OnCall(std::move(request), std::move(reply));
+  callee->second->OnCall({std::move(header.head), std::move(body)}, std::move(reply));
 }
 
-void CallHub::SendReply(Channel& channel, uint64_t id, bool bulk, CallMessage reply) {
-  if (channel.local) return Finish(channel, id, std::move(reply));
+void CallHub::SendReply(Channel& channel, bool bulk, Header header, std::string body) {
+  if (channel.local) return OnReply(channel, std::move(header), std::move(body));
   Link& link = *channel.link;
   if (!link.established()) return;
   if (UnsentIn(&link, bulk) >= kCallLaneBytes)
     return link.Close(LinkError::kReset, Status(StatusCode::kBusy, "the caller reads too slowly"));
-  Write(link, bulk ? kServiceReply | kServiceBulk : kServiceReply, id, reply.head,
-        std::make_shared<const std::string>(std::move(reply.body)));
+  Write(link, bulk ? kServiceReply | kServiceBulk : kServiceReply, header,
+        std::make_shared<const std::string>(std::move(body)));
 }
 
 // --- connections ---
@@ -200,12 +221,9 @@ void CallHub::OnEstablished(Link& link) {
   for (auto& [id, call] : channel->calls) SendRequest(channel, id, call.request);
 }
 
-void CallHub::Write(Link& link, ServiceKind bits, uint64_t id, const std::string& head,
+void CallHub::Write(Link& link, ServiceKind bits, const Header& header,
                     std::shared_ptr<const std::string> body) {
-  std::string first;
-  PutVarint(&first, id);
-  PutVarint(&first, body->size());
-  first += head;
+  std::string first = Encode(header) + Encode(body->size());
   const fault::LinkVerdict verdict{.delay_ms = faults_.ServiceDelayMs(options_.self, kStranger)};
   SendQueue& queue = *link.queue();
   const bool queued = queue.Push(bits | kCallHead, std::move(first), verdict).ok() &&
@@ -220,22 +238,21 @@ void CallHub::OnLinkService(Link& link, ServiceKind kind, std::string&& payload)
   channel->used_ms = MonotonicMs();
   const bool bulk = (kind & kServiceBulk) != 0;
   const int part = kind & ~(kServiceReply | kServiceBulk);
-  std::optional<Announced>& announced = channel->announced[bulk];
+  std::optional<Header>& announced = channel->announced[bulk];
   if (part == kCallBody && announced) {
-    const uint64_t id = announced->id;
-    CallMessage message = {std::move(announced->head), std::move(payload)};
+    Header header = std::move(*announced);
     announced.reset();
-    if (link.dialed()) return Finish(*channel, id, std::move(message));
-    return Serve(channel, id, bulk, std::move(message));
+    if (link.dialed()) return OnReply(*channel, std::move(header), std::move(payload));
+    return Serve(channel, bulk, std::move(header), std::move(payload));
   }
   std::string_view in = payload;
-  uint64_t id = 0;
+  Header header;
   uint64_t bytes = 0;
-  if (part != kCallHead || announced || !GetVarint(&in, &id) || !GetVarint(&in, &bytes) ||
+  if (part != kCallHead || announced || !Get(&in, &header) || !Get(&in, &bytes) ||
       bytes > options_.max_message_bytes) {
     return link.Close(LinkError::kCorrupt, Status(StatusCode::kCorruption, "a call is malformed"));
   }
-  announced = Announced{id, std::string(in)};
+  announced = std::move(header);
   link.ExpectService(bulk ? Lane::kLow : Lane::kHigh, bytes);
 }
 
@@ -244,12 +261,9 @@ void CallHub::OnLinkDown(Link& link, LinkError error, const Status& reason) {
     --accepted_count_;
     return;
   }
-  std::string message(reason.message());
-  if (!link.was_established() && error == LinkError::kReset)
-    message += " during the handshake; check tls-cluster and tls.node-names on both nodes";
   const StatusCode code =
       error == LinkError::kHandshake ? StatusCode::kConfig : StatusCode::kNetwork;
-  Fail(*linked_.at(&link), Status(code, std::move(message)));
+  Fail(*linked_.at(&link), Status(code, std::string(reason.message())));
 }
 
 void CallHub::OnLinkGone(Link& link) {

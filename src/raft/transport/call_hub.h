@@ -9,8 +9,10 @@
 #include <memory>
 #include <optional>
 #include <string>
+#include <tuple>
 #include <unordered_map>
 #include <unordered_set>
+#include <vector>
 
 #include "base/mutex.h"
 #include "base/status.h"
@@ -34,11 +36,10 @@ class CallHub final : public Calls, private LinkOwner {
   CallHub(const TransportOptions& options, fault::LinkFaults* faults, net::Loop* loop,
           LinkSecurity* security);
 
-  void SetCallee(Callee* callee) override { callee_ = callee; }
+  void SetCallee(CallService service, Callee* callee) override { callees_[service] = callee; }
   void Call(CallRequest request, Done done) override;
-  const Callee* callee() const { return callee_; }
 
-  // Takes over an accepted link whose handshake has just ended. It needs a callee.
+  // Takes over an accepted link whose handshake has just ended.
   void Adopt(std::unique_ptr<Link> link);
   void Pump(int64_t now_ms);
   bool WantsPump() const;
@@ -65,10 +66,16 @@ class CallHub final : public Calls, private LinkOwner {
     int64_t deadline_ms = 0;
     Done done;
   };
-  // The head of a message whose body comes next in its lane.
-  struct Announced {
+  enum class Verdict : uint8_t { kServed, kNoCallee, kCut };
+  // The part of a message that precedes its body in the lane.
+  struct Header {
     uint64_t id = 0;
-    std::string head;
+    CallService service = CallService::kIdentity;
+    NodeId from = kNoNode;  // The caller, if it has named a CallRequest::peer.
+    Verdict verdict = Verdict::kServed;
+    std::string head = {};
+
+    static auto Fields(auto& h) { return std::tie(h.id, h.service, h.from, h.verdict, h.head); }
   };
   // A connection, from the first attempt to open it. Calls of this node to itself have one without a link.
   struct Channel {
@@ -77,7 +84,7 @@ class CallHub final : public Calls, private LinkOwner {
     std::unique_ptr<Link> link;
     std::map<uint64_t, OpenCall> calls;  // The ids ascend in the order of the calls.
     size_t waiting_bytes[2] = {};        // These bodies wait for the connection, by lane.
-    std::optional<Announced> announced[2];
+    std::optional<Header> announced[2];
     int64_t used_ms = 0;
   };
   using ChannelPtr = std::shared_ptr<Channel>;
@@ -87,19 +94,23 @@ class CallHub final : public Calls, private LinkOwner {
   Result<ChannelPtr> ChannelTo(const std::string& host, int port);
   void OnConnected(const ChannelPtr& channel, const net::ConnectResult& result);
   void SendRequest(const ChannelPtr& channel, uint64_t id, CallRequest& request);
-  static void Finish(Channel& channel, uint64_t id, Result<CallMessage> reply);
+  static void Finish(Channel& channel, uint64_t id, Result<CallMessage> reply, bool arrived = true);
+  static void OnReply(Channel& channel, Header header, std::string body);
   void Fail(Channel& channel, const Status& reason);
 
   // The callee's side.
-  void Serve(const ChannelPtr& channel, uint64_t id, bool bulk, CallMessage request);
-  void SendReply(Channel& channel, uint64_t id, bool bulk, CallMessage reply);
+  void Serve(const ChannelPtr& channel, bool bulk, Header header, std::string body);
+  void SendReply(Channel& channel, bool bulk, Header header, std::string body);
 
-  void Write(Link& link, ServiceKind bits, uint64_t id, const std::string& head,
+  void Write(Link& link, ServiceKind bits, const Header& header,
              std::shared_ptr<const std::string> body);
   // Closes the least recently used connection without open calls. Returns false if there is none.
   bool CloseIdlest(bool dialed);
   void TickLinks(int64_t now_ms);
-  bool Isolated() const { return faults_.Separated(options_.self, kStranger); }
+  bool Separated(NodeId peer) const {
+    return peer != kNoNode && faults_.Separated(options_.self, peer);
+  }
+  bool Isolated() const { return Separated(kStranger); }
 
   PeerIdentity Introduce(const Link& /*link*/) override { return {.id = kStranger}; }
   Status OnIntroduced(Link& /*link*/, const PeerIdentity& /*peer*/) override { return {}; }
@@ -114,7 +125,7 @@ class CallHub final : public Calls, private LinkOwner {
   net::Loop& loop_;
   LinkSecurity& security_;
   const std::shared_ptr<Mailbox> mailbox_;
-  Callee* callee_ = nullptr;
+  std::map<CallService, Callee*> callees_;
 
   std::map<std::string, ChannelPtr> dialed_;  // The keys are the addresses.
   std::unordered_map<const Link*, ChannelPtr> linked_;

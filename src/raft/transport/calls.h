@@ -1,7 +1,8 @@
-// Calls are requests with one reply each, between nodes of any clusters that share a secret. They go to an
+// Calls are requests with one reply each, between any nodes and tools that share a secret. They go to an
 // address, and the ids of nodes and clusters play no part in them. See docs/formats.md, "Between nodes".
 //
-// The first call to an address opens a connection, which stays open until it has been idle for a while.
+// The first call to an address opens a connection, which stays open until it has been idle for a while. A failed
+// connection is not logged, and the next call tries again at once.
 // Requests keep their order within a lane, and are never sent twice. Injected faults that name "any node" as
 // one end also hit calls, except those of a node to its own announced address.
 #pragma once
@@ -10,9 +11,9 @@
 #include <functional>
 #include <memory>
 #include <string>
-#include <vector>
 
 #include "base/status.h"
+#include "raft/core/types.h"
 
 namespace kiwi::raft {
 
@@ -22,6 +23,8 @@ struct CallMessage {
   std::string body;
 };
 
+enum class CallService : uint8_t { kIdentity, kShards };
+
 struct CallRequest {
   std::string host;
   int port = 0;
@@ -29,6 +32,9 @@ struct CallRequest {
   std::shared_ptr<const std::string> body;  // It must not be null.
   bool bulk = false;                        // The request and its reply yield to other calls.
   int64_t timeout_ms = 0;
+  CallService service = CallService::kShards;
+  // The member of this node's group at that address, if any. An injected partition between the two fails the call.
+  NodeId peer = kNoNode;
 };
 
 // Serves calls. The methods run on the transport's thread, and must not wait.
@@ -39,23 +45,20 @@ class Callee {
 
   virtual ~Callee() = default;
   virtual void OnCall(CallMessage request, Reply reply) = 0;
-  // Returns the hosts whose certificates count as those of nodes, in addition to the hosts of the members.
-  virtual std::vector<std::string> CallerHosts() const = 0;
 };
 
 class Calls {
  public:
-  // If `sent` is false, the request has surely not arrived and never will.
+  // If `sent` is false, the request has surely not reached a callee and never will.
   using Done = std::function<void(Result<CallMessage> reply, bool sent)>;
 
   virtual ~Calls() = default;
 
-  // Call this before the transport starts. Without a callee, the node refuses the connections of callers.
-  // The callee must exist until the transport has stopped.
-  virtual void SetCallee(Callee* callee) = 0;
+  // Call this before the transport starts. The callee must exist until the transport has stopped.
+  virtual void SetCallee(CallService service, Callee* callee) = 0;
   // Calls `done` exactly once: on the transport's thread, in its Stop, or after that within this call. Any
-  // thread may call. The errors are kBusy if too much is queued for the address, kConfig if a handshake fails,
-  // kInvalidArgument if the body is too long, and otherwise kNetwork.
+  // thread may call. The errors are kBusy if too much is queued for the address, kConfig if a handshake fails or
+  // the service has no callee, kInvalidArgument if the body is too long, and otherwise kNetwork.
   virtual void Call(CallRequest request, Done done) = 0;
 };
 

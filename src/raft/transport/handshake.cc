@@ -11,7 +11,6 @@
 namespace kiwi::raft {
 namespace {
 
-constexpr size_t kHostMax = 255;
 constexpr std::string_view kMagic = "KIWIPEER";
 
 Status Corrupt(const char* what) { return {StatusCode::kCorruption, what}; }
@@ -146,35 +145,6 @@ std::string Handshake::Mac(const std::string& secret, Side writer, FrameType typ
            reinterpret_cast<unsigned char*>(mac.data()), nullptr);
   KIWI_CHECK(made != nullptr, "OpenSSL computes no HMAC-SHA256");
   return mac;
-}
-
-std::string EncodePeerIdentity(const PeerIdentity& identity) {
-  std::string out;
-  PutFixed<uint64_t>(&out, identity.cluster_id);
-  PutFixed<uint64_t>(&out, identity.id);
-  PutFixed<uint64_t>(&out, identity.incarnation);
-  PutFixed<uint8_t>(&out, identity.begun ? 1 : 0);
-  PutFixed<uint64_t>(&out, identity.knows);
-  PutFixed<uint64_t>(&out, identity.membership);
-  PutFixed<uint16_t>(&out, static_cast<uint16_t>(identity.port));
-  out += identity.host;
-  return out;
-}
-
-Result<PeerIdentity> DecodePeerIdentity(std::string_view in) {
-  PeerIdentity identity;
-  uint8_t begun = 0;
-  uint16_t port = 0;
-  if (!GetFixed(&in, &identity.cluster_id) || !GetFixed(&in, &identity.id) ||
-      !GetFixed(&in, &identity.incarnation) || !GetFixed(&in, &begun) || begun > 1 ||
-      !GetFixed(&in, &identity.knows) || !GetFixed(&in, &identity.membership) ||
-      !GetFixed(&in, &port) || in.size() > kHostMax || identity.id == kNoNode) {
-    return Corrupt("the identity of a peer does not decode");
-  }
-  identity.begun = begun == 1;
-  identity.port = port;
-  identity.host = in;
-  return identity;
 }
 
 }  // namespace kiwi::raft

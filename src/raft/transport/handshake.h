@@ -17,7 +17,6 @@
 #include "base/status.h"
 #include "raft/core/types.h"
 #include "raft/transport/frame.h"
-#include "raft/transport/transport.h"
 
 namespace kiwi::raft {
 
@@ -25,8 +24,7 @@ namespace kiwi::raft {
 enum class Refusal : uint8_t {
   kOther = 0,
   kVersion = 1,   // another protocol version
-  kRemoved = 2,   // the node was removed from the cluster
-  kOtherLog = 3,  // the cluster expects another log for this id
+  kNoMember = 2,  // the cluster has removed the node, or has replaced its disk
 };
 
 // Creates and checks the frames of one side. No I/O; not thread-safe.
@@ -69,8 +67,5 @@ class Handshake {
   FrameType awaited_;
   std::string nonces_[2];
 };
-
-std::string EncodePeerIdentity(const PeerIdentity& identity);
-Result<PeerIdentity> DecodePeerIdentity(std::string_view in);
 
 }  // namespace kiwi::raft

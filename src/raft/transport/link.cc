@@ -5,10 +5,12 @@
 #include <sys/socket.h>
 
 #include <algorithm>
+#include <optional>
 #include <utility>
 
 #include "base/clock.h"
 #include "base/coding.h"
+#include "base/fields.h"
 #include "raft/core/codec.h"
 
 namespace kiwi::raft {
@@ -249,7 +251,7 @@ Status Link::OnHandshakeFrame(const Frame& frame) {
     case FrameType::kProof:
       if (dialed_) {
         WriteHandshake(FrameType::kIdentity, static_cast<uint8_t>(stream_),
-                       EncodePeerIdentity(owner_->Introduce(*this)));
+                       Encode(owner_->Introduce(*this)));
       } else {
         WriteHandshake(FrameType::kProof);
       }
@@ -263,7 +265,9 @@ Status Link::OnHandshakeFrame(const Frame& frame) {
 }
 
 Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
-  KIWI_ASSIGN_OR_RETURN(const PeerIdentity peer, DecodePeerIdentity(content));
+  const std::optional<PeerIdentity> decoded = Decode<PeerIdentity>(content);
+  if (!decoded) return {StatusCode::kCorruption, "the identity of a peer does not decode"};
+  const PeerIdentity& peer = *decoded;
   if (dialed_ && peer_ != kNoNode && peer.id != peer_) {
     return Unexpected("a node answers under another id than it has proven");
   }
@@ -274,14 +278,14 @@ Status Link::OnIdentityFrame(const Frame& frame, std::string_view content) {
     }
   }
   peer_ = peer.id;
-  peer_incarnation_ = peer.incarnation;
+  identity_ = peer;
   stalled_ =
       !dialed_ && options_.faults != nullptr && options_.faults->Separated(options_.self, peer_);
   if (stalled_) return {};
   const Status allowed = owner_->OnIntroduced(*this, peer);
   if (!allowed.ok()) return dialed_ ? allowed : Refuse(refusal_, allowed);
   if (!dialed_) {
-    WriteHandshake(FrameType::kWelcome, 0, EncodePeerIdentity(owner_->Introduce(*this)));
+    WriteHandshake(FrameType::kWelcome, 0, Encode(owner_->Introduce(*this)));
   }
   Establish();
   return {};
@@ -366,15 +370,10 @@ Status Link::OnServiceFrame(const Frame& frame, Assembly& lane) {
   if (reply != dialed_ || bulk != ((frame.flags & kFrameLow) != 0)) {
     return Unexpected("a service message in the wrong direction or lane");
   }
-  if (join_only_ && (frame.kind & kServiceJoin) == 0) {
-    return Unexpected("a service message that needs membership, from a node without a cluster");
-  }
   if (lane.in_service && lane.kind != frame.kind)
     return Unexpected("a service message within another");
   KIWI_ASSIGN_OR_RETURN(const std::string_view payload, FramePayload(frame, &scratch_));
-  // Data of unknown nodes may not use more memory than an answer to them needs.
-  const size_t bytes_max =
-      join_only_ ? std::min(kJoinBytesMax, options_.max_message_bytes) : options_.max_message_bytes;
+  const size_t bytes_max = options_.max_message_bytes;
   if (lane.payload.size() + payload.size() > bytes_max) {
     return Status(StatusCode::kCorruption,
                   "a service message exceeds the limit of " + std::to_string(bytes_max) + " bytes");
@@ -421,6 +420,15 @@ void Link::Down(LinkError error, const Status& reason) {
 }
 
 void Link::OnClosed(net::Connection& /*connection*/, const Status& reason) {
+  // A peer that refuses a certificate, or the lack of one, can only close the connection.
+  if (!down_ && dialed_ && !established_) {
+    const char* const hint = encrypted() ? " during the handshake; the peer may find that this "
+                                           "certificate is not a node's: check "
+                                           "tls.node-names there, and tls-cluster on both nodes"
+                                         : " during the handshake; check tls-cluster on both nodes";
+    Down(encrypted() ? LinkError::kHandshake : LinkError::kReset,
+         Status(StatusCode::kNetwork, std::string(reason.message()) + hint));
+  }
   if (!down_) Down(LinkError::kReset, reason);
   connection_ = nullptr;
   owner_->OnLinkGone(*this);

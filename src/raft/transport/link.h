@@ -71,17 +71,14 @@ class Link final : public net::Connection::Handler {
   // The agreed values. Before the handshake: what this node wants (if it opened the connection).
   StreamKind stream() const { return stream_; }
   NodeId peer() const { return peer_; }
-  bool join_only() const { return join_only_; }
-  // Id of the peer's log; 0 until the peer has sent it.
-  uint64_t peer_incarnation() const { return peer_incarnation_; }
-  // For accepted connections: the node that the peer wants to reach; kNoNode: any.
+  // What the peer has told about itself; empty until then.
+  const PeerIdentity& identity() const { return identity_; }
+  // The node that the dialer wants to reach; kNoNode: any.
   NodeId wanted() const { return handshake_.wanted(); }
   // Reason for which the peer refused this node.
   Refusal told() const { return told_; }
   const std::string& address() const { return address_; }
 
-  // Call from OnIntroduced: allows only join messages on this link.
-  void SetJoinOnly() { join_only_ = true; }
   // Call from OnIntroduced before returning an error: the reason that the peer is told.
   void SetRefusal(Refusal refusal) { refusal_ = refusal; }
   // Call from OnEstablished.
@@ -159,8 +156,7 @@ class Link final : public net::Connection::Handler {
   StreamKind stream_ = StreamKind::kMessages;
   NodeId peer_ = kNoNode;
   Handshake handshake_;
-  uint64_t peer_incarnation_ = 0;
-  bool join_only_ = false;
+  PeerIdentity identity_;
   Refusal refusal_ = Refusal::kOther;
   Refusal told_ = Refusal::kOther;
   bool established_ = false;

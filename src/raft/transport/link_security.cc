@@ -4,17 +4,16 @@
 
 #include <algorithm>
 #include <utility>
+#include <vector>
 
 namespace kiwi::raft {
 
 LinkSecurity::LinkSecurity(const TransportOptions& options, net::Loop* loop,
-                           net::Resolver* resolver,
-                           std::function<std::vector<std::string>()> member_hosts)
+                           net::Resolver* resolver)
     : options_(options),
       store_(options.tls != nullptr ? *options.tls : no_tls_),
       loop_(loop),
       resolver_(resolver),
-      member_hosts_(std::move(member_hosts)),
       handshaker_("kiwi-raft-tls", options.incoming_max) {}
 
 void LinkSecurity::Handshake(net::Handshaker::Request request, net::Handshaker::Done done) {
@@ -52,8 +51,7 @@ void LinkSecurity::Accept(int fd, std::function<void(Result<net::Socket>)> done)
               }
               ::close(socket->fd);
               done(Status(StatusCode::kInvalidArgument,
-                          "its certificate is not a node's: it has no name of tls.node-names, "
-                          "which by default are the hosts of the members"));
+                          "its certificate is not a node's: it has no name of tls.node-names"));
             });
 }
 
@@ -63,8 +61,9 @@ bool LinkSecurity::Permits(bool dialed, bool encrypted) const {
 }
 
 bool LinkSecurity::IsNode(const tls::Session& session) const {
-  std::vector<std::string> names = store_.current()->policy.node_names;
-  if (names.empty()) names = member_hosts_();
+  const std::vector<std::string> names = store_.current()->policy.node_names;
+  // Without names, the secret tells nodes from clients. The empty one is known to everybody.
+  if (names.empty()) return std::ranges::none_of(options_.secrets, &std::string::empty);
   return std::ranges::any_of(names, [&](const std::string& name) { return session.PeerIs(name); });
 }
 

@@ -5,7 +5,6 @@
 #include <cstdint>
 #include <functional>
 #include <string>
-#include <vector>
 
 #include "base/status.h"
 #include "net/connector.h"
@@ -18,14 +17,13 @@ namespace kiwi::raft {
 // Only the transport's loop calls the methods, except Stop. All callbacks run on that loop.
 class LinkSecurity {
  public:
-  // The arguments must outlive the object. `member_hosts` returns the hosts of all members.
-  LinkSecurity(const TransportOptions& options, net::Loop* loop, net::Resolver* resolver,
-               std::function<std::vector<std::string>()> member_hosts);
+  // The arguments must outlive the object.
+  LinkSecurity(const TransportOptions& options, net::Loop* loop, net::Resolver* resolver);
 
   // Works like net::ConnectTcp. With TLS, the peer has proven that it is `host`.
   void Connect(const std::string& host, int port, int64_t timeout_ms,
                std::function<void(net::ConnectResult)> done);
-  // Takes ownership of an accepted descriptor. With TLS, the peer has shown a node's certificate.
+  // Takes ownership of an accepted descriptor. With TLS, the peer's certificate may be a node's.
   void Accept(int fd, std::function<void(Result<net::Socket>)> done);
   // Returns false while Accept should not be called.
   bool has_room() const { return handshaker_.has_room(); }
@@ -44,7 +42,6 @@ class LinkSecurity {
   const tls::Store& store_;
   net::Loop* const loop_;
   net::Resolver* const resolver_;
-  const std::function<std::vector<std::string>()> member_hosts_;
   net::Handshaker handshaker_;
 };
 

@@ -30,7 +30,6 @@ struct SendQueueOptions {
   bool window_for_high = false;
   size_t count_max[2] = {1 << 20, 1 << 20};
   BodyOptions body;
-  bool join_only = false;  // accepts only kServiceJoin
 };
 
 class SendQueue {
@@ -46,8 +45,7 @@ class SendQueue {
   Status Push(ServiceKind kind, std::shared_ptr<const std::string> payload,
               const fault::LinkVerdict& verdict);
   size_t unsent(Lane lane) const;  // bytes not given to the socket yet
-  bool join_only() const { return options_.join_only; }
-  void Close();  // drops all items and accepts no more
+  void Close();                    // drops all items and accepts no more
 
   // --- the loop's thread ---
   // Gives frames to the connection until it has `backlog` unsent bytes or the window is full.

@@ -58,6 +58,10 @@ std::string_view MessageTypeName(MessageType type) {
 
 std::string_view LinkErrorName(LinkError error) { return kErrorNames[static_cast<size_t>(error)]; }
 
+int64_t PeerLinkStats::SilentMs() const {
+  return last_contact_ms < 0 ? -1 : std::max<int64_t>(0, MonotonicMs() - last_contact_ms);
+}
+
 // --- Impl: what any thread calls ---
 
 Transport::Impl::Impl(const TransportOptions& options, TransportHandler* handler)
@@ -67,7 +71,7 @@ Transport::Impl::Impl(const TransportOptions& options, TransportHandler* handler
       bodies_({options_.frame_bytes, options_.compress_min_bytes}),
       random_(EntropySeed()),
       loop_(LoopFor(options_)),
-      security_(options_, &loop_, &resolver_, [this] { return MemberHosts(); }) {
+      security_(options_, &loop_, &resolver_) {
   loop_.SetEndOfIteration([this] { return EndIteration(); });
   loop_.AddTimer(kTickMs, [this] { Tick(); });
 }
@@ -101,8 +105,16 @@ void Transport::Impl::Stop() {
 
 int Transport::Impl::port() const { return listener_ != nullptr ? listener_->port() : 0; }
 
-void Transport::Impl::SetClusterId(uint64_t cluster_id) {
-  if (cluster_id_.exchange(cluster_id, std::memory_order_acq_rel) == cluster_id) return;
+Transport::Impl::Group Transport::Impl::group() const {
+  MutexLock lock(mu_);
+  return group_;
+}
+
+void Transport::Impl::SetGroup(Group group) {
+  {
+    MutexLock lock(mu_);
+    if (std::exchange(group_, group) == group) return;
+  }
   restart_.store(true, std::memory_order_release);
   loop_.Wake();
 }
@@ -177,9 +189,6 @@ void Transport::Impl::Send(Message message) {
 std::shared_ptr<SendQueue> Transport::Impl::ServiceQueue(NodeId to, ServiceKind kind) const {
   const bool reply = (kind & kServiceReply) != 0;
   MutexLock lock(mu_);
-  if (reply && (kind & kServiceJoin) != 0) {
-    if (const auto it = join_replies_.find(to); it != join_replies_.end()) return it->second;
-  }
   const auto it = peers_.find(to);
   if (it == peers_.end()) return nullptr;
   return it->second->queue(reply ? QueueUse::kReplies : QueueUse::kRequests);
@@ -195,10 +204,6 @@ Status Transport::Impl::SendService(NodeId to, ServiceKind kind, std::string pay
   if (queue == nullptr || faults_.Partitioned(options_.self, to)) {
     return Status(StatusCode::kNetwork, "not connected to node " + std::to_string(to));
   }
-  if (queue->join_only() && (kind & kServiceJoin) == 0) {
-    return Status(StatusCode::kInvalidArgument,
-                  "node " + std::to_string(to) + " is not in a cluster with this node yet");
-  }
   fault::LinkVerdict verdict;
   verdict.delay_ms = faults_.ServiceDelayMs(options_.self, to);
   KIWI_RETURN_IF_ERROR(queue->Push(kind, std::move(payload), verdict));
@@ -210,22 +215,6 @@ size_t Transport::Impl::service_unsent(NodeId to, ServiceKind kind) const {
   const std::shared_ptr<SendQueue> queue = ServiceQueue(to, kind);
   if (queue == nullptr) return 0;
   return queue->unsent((kind & kServiceBulk) != 0 ? Lane::kLow : Lane::kHigh);
-}
-
-void Transport::Impl::AskToJoin(const std::string& host, int port, ServiceKind kind,
-                                std::string payload, int64_t timeout_ms,
-                                std::function<void(Result<std::string>)> done) {
-  auto ask = std::make_shared<Ask>();
-  ask->kind = kind;
-  ask->payload = std::move(payload);
-  ask->deadline_ms = MonotonicMs() + timeout_ms;
-  ask->done = std::move(done);
-  if ((kind & kServiceJoin) == 0 || (kind & (kServiceReply | kServiceBulk)) != 0) {
-    return EndAsk(*ask, Status(StatusCode::kInvalidArgument, "not a request of a join kind"));
-  }
-  if (!loop_.PostFunction([this, host, port, ask] { BeginAsk(host, port, ask); })) {
-    EndAsk(*ask, Status(StatusCode::kAborted, "the transport has stopped"));
-  }
 }
 
 std::vector<PeerLinkStats> Transport::Impl::stats() const {
@@ -274,9 +263,9 @@ Transport::~Transport() = default;
 Status Transport::Start() { return impl_->Start(); }
 void Transport::Stop() { impl_->Stop(); }
 int Transport::port() const { return impl_->port(); }
-void Transport::SetClusterId(uint64_t cluster_id) { impl_->SetClusterId(cluster_id); }
-uint64_t Transport::cluster_id() const { return impl_->cluster_id(); }
-void Transport::SetBegun() { impl_->SetBegun(); }
+void Transport::SetGroup(uint64_t cluster_id, uint64_t generation) {
+  impl_->SetGroup({cluster_id, generation});
+}
 void Transport::SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id,
                          LogIndex membership) {
   impl_->SetPeers(peers, last_id, membership);
@@ -287,10 +276,6 @@ Status Transport::SendService(NodeId to, ServiceKind kind, std::string payload) 
 }
 size_t Transport::service_unsent(NodeId to, ServiceKind kind) const {
   return impl_->service_unsent(to, kind);
-}
-void Transport::AskToJoin(const std::string& host, int port, ServiceKind kind, std::string payload,
-                          int64_t timeout_ms, std::function<void(Result<std::string>)> done) {
-  impl_->AskToJoin(host, port, kind, std::move(payload), timeout_ms, std::move(done));
 }
 Calls& Transport::calls() { return impl_->calls(); }
 std::vector<PeerLinkStats> Transport::stats() const { return impl_->stats(); }

@@ -10,7 +10,7 @@
 //   the peer, and its replies on the same connection. Nothing is lost or reordered while it is
 //   connected. When it breaks, both ends get one OnServiceDown, before anything from a later
 //   connection. The results of unfinished requests are then unknown, and nothing is sent again.
-// Nodes of other clusters use connections of a third kind (calls.h).
+// All others use connections of a third kind (calls.h).
 //
 // Every queue has a limit: beyond it, Send drops the message and reports the peer unreachable, and
 // SendService refuses. Data handed to the socket but not sent yet stay below socket_backlog_bytes,
@@ -21,10 +21,10 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
-#include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/status.h"
@@ -53,14 +53,20 @@ struct PeerAddress {
 
 // What a node tells about itself, once the other side has proven that it knows the secret.
 struct PeerIdentity {
-  uint64_t cluster_id = 0;  // 0: it belongs to no cluster yet, or to another one
+  uint64_t cluster_id = 0;
+  uint64_t generation = 0;
   NodeId id = kNoNode;
   uint64_t incarnation = 0;  // id of its log
-  bool begun = false;
-  uint64_t knows = 0;       // incarnation that it expects of the other side; 0: any
-  LogIndex membership = 0;  // index of the newest membership change that it has applied
-  std::string host;         // address for other nodes
+  uint64_t knows = 0;        // incarnation that it expects of the other side; 0: any
+  LogIndex membership = 0;   // index of the newest membership change that it has applied
+  std::string host;          // address for other nodes
   int port = 0;
+
+  bool Valid() const { return id != kNoNode && host.size() <= 255 && port >= 0 && port <= 65535; }
+  static auto Fields(auto& p) {
+    return std::tie(p.cluster_id, p.generation, p.id, p.incarnation, p.knows, p.membership, p.host,
+                    p.port);
+  }
   bool operator==(const PeerIdentity&) const = default;
 };
 
@@ -72,13 +78,8 @@ using ServiceKind = uint8_t;
 inline constexpr ServiceKind kServiceReply = 0x80;
 // Uses the low-priority lane for bulk data (snapshot chunks) instead of the command lane.
 inline constexpr ServiceKind kServiceBulk = 0x40;
-// Allowed even if one of the nodes belongs to no cluster yet. All other kinds need a common cluster
-// id and a sender that SetPeers named.
-inline constexpr ServiceKind kServiceJoin = 0x20;
 // A message can hold at least one entry of any size, or as many forwarded bytes, and its headers.
 inline constexpr size_t kMessageBytesMax = kEntryBytesMax + (64 << 10);
-// Maximum size of service messages between nodes without a common cluster.
-inline constexpr size_t kJoinBytesMax = size_t{1} << 20;
 
 struct TransportOptions {
   NodeId self = kNoNode;
@@ -144,13 +145,10 @@ class TransportHandler {
   virtual void OnServiceDown(NodeId peer, ServiceEnd end) = 0;
   // The stream that this node opened is connected and accepts requests.
   virtual void OnServiceUp(NodeId /*peer*/) {}
-  virtual void OnPeerUp(NodeId /*peer*/) {}  // the message stream is connected
-  // A peer refused this node because it was removed from the cluster. Called for each refusal.
-  virtual void OnToldRemoved(NodeId /*by*/) {}
-  // A peer refused this node because the cluster expects another log for its id. Called for each
+  // A peer refused this node because the cluster has removed it, or has replaced its disk. Called for each
   // refusal.
-  virtual void OnToldOtherLog(NodeId /*by*/) {}
-  // A node of this cluster has connected, or this node connected to it. It is refused afterwards if
+  virtual void OnToldRemoved(NodeId /*by*/) {}
+  // A node of this group has connected, or this node connected to it. It is refused afterwards if
   // SetPeers does not name it, or names another log.
   virtual void OnPeerIdentity(const PeerIdentity& /*peer*/) {}
 };
@@ -188,11 +186,14 @@ struct PeerLinkStats {
   uint64_t reconnects = 0;    // connections established after the first of each stream
   uint64_t bytes_queued = 0;  // now, all lanes
   uint64_t errors[kLinkErrors] = {};
+
+  // Returns the time since last_contact_ms, or -1 if there was no contact.
+  int64_t SilentMs() const;
 };
 
 class Transport {
  public:
-  // The handler must outlive the transport.
+  // The handler must outlive the transport. It may be null if the transport only carries calls.
   Transport(const TransportOptions& options, TransportHandler* handler);
   ~Transport();  // Stop()
   Transport(const Transport&) = delete;
@@ -205,12 +206,9 @@ class Transport {
   int port() const;  // port that it listens on, after Start; 0: none
 
   // --- any thread, before Start as well ---
-  // 0 (initially): this node belongs to no cluster. It then connects to no peer, and exchanges only
-  // kServiceJoin messages on streams that others open. A change closes all connections.
-  void SetClusterId(uint64_t cluster_id);
-  uint64_t cluster_id() const;
-  // Sets PeerIdentity::begun from now on.
-  void SetBegun();
+  // Only nodes that agree in both values connect as members. With cluster id 0, as initially, the transport only
+  // carries calls. A change closes the connections of all members.
+  void SetGroup(uint64_t cluster_id, uint64_t generation);
   // Sets all peers; this node itself is ignored. Connections to nodes that are missing or have
   // another address are closed. Ids up to last_id that are missing belong to removed nodes, which
   // are told so when they connect. `membership`: PeerIdentity::membership.
@@ -222,18 +220,12 @@ class Transport {
   void Send(Message message);
   // If ok, the message arrives in order within its lane, or OnServiceDown follows. Otherwise it was
   // not sent: kBusy (the lane is full), kNetwork (no such stream is connected), kInvalidArgument
-  // (longer than max_message_bytes, or not allowed on this stream).
+  // (longer than max_message_bytes).
   Status SendService(NodeId to, ServiceKind kind, std::string payload);
   // Bytes in the kind's lane that were not handed to the socket yet, for pacing. 0 without a
   // stream.
   size_t service_unsent(NodeId to, ServiceKind kind) const;
-  // For a node without a cluster: sends one kServiceJoin request to the node that listens at this
-  // address. Calls done(reply or error) once, on the transport's thread (or during this call, if
-  // the transport is stopped). The other side gets OnService from an id created for this request,
-  // and replies with kind | kServiceReply.
-  void AskToJoin(const std::string& host, int port, ServiceKind kind, std::string payload,
-                 int64_t timeout_ms, std::function<void(Result<std::string>)> done);
-  // Returns the way to nodes of other clusters.
+  // Returns the way to any node by its address.
   Calls& calls();
 
   std::vector<PeerLinkStats> stats() const;  // ascending by id

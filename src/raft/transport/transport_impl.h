@@ -4,13 +4,12 @@
 
 #include <array>
 #include <atomic>
-#include <functional>
 #include <map>
 #include <memory>
 #include <string>
 #include <string_view>
-#include <tuple>
 #include <unordered_map>
+#include <utility>
 #include <vector>
 
 #include "base/mutex.h"
@@ -29,6 +28,12 @@ namespace kiwi::raft {
 
 class Transport::Impl final : public LinkOwner {
  public:
+  struct Group {
+    uint64_t cluster_id = 0;
+    uint64_t generation = 0;
+    bool operator==(const Group&) const = default;
+  };
+
   Impl(const TransportOptions& options, TransportHandler* handler);
   ~Impl() override;
 
@@ -36,15 +41,11 @@ class Transport::Impl final : public LinkOwner {
   Status Start();
   void Stop();
   int port() const;
-  void SetClusterId(uint64_t cluster_id);
-  uint64_t cluster_id() const { return cluster_id_.load(std::memory_order_acquire); }
-  void SetBegun() { begun_.store(true, std::memory_order_release); }
+  void SetGroup(Group group);
   void SetPeers(const std::vector<PeerAddress>& peers, NodeId last_id, LogIndex membership);
   void Send(Message message);
   Status SendService(NodeId to, ServiceKind kind, std::string payload);
   size_t service_unsent(NodeId to, ServiceKind kind) const;
-  void AskToJoin(const std::string& host, int port, ServiceKind kind, std::string payload,
-                 int64_t timeout_ms, std::function<void(Result<std::string>)> done);
   Calls& calls() { return calls_; }
   std::vector<PeerLinkStats> stats() const;
   std::array<uint64_t, kLinkErrors> refused() const;
@@ -59,13 +60,6 @@ class Transport::Impl final : public LinkOwner {
   void OnLinkGone(Link& link) override;
 
  private:
-  // A request to a node that may not be a peer.
-  struct Ask {
-    ServiceKind kind = 0;
-    std::string payload;
-    int64_t deadline_ms = 0;
-    std::function<void(Result<std::string>)> done;  // null once called
-  };
   // An incoming message that a fault delays.
   struct Incoming {
     bool is_message = false;
@@ -75,17 +69,16 @@ class Transport::Impl final : public LinkOwner {
   };
   struct Record {
     std::unique_ptr<Link> link;
-    // null: an ask, a node without a cluster, or accepted and not identified yet
+    // null: accepted and not identified yet
     std::shared_ptr<Peer> peer;
-    std::shared_ptr<Ask> ask;
     DelayLine<Incoming> held;
   };
-  using AcceptedKey = std::tuple<NodeId, StreamKind, bool>;  // bool: join_only
+  using AcceptedKey = std::pair<NodeId, StreamKind>;
 
   // --- any thread ---
+  Group group() const;
   std::shared_ptr<Peer> FindPeer(NodeId id) const;
   std::shared_ptr<SendQueue> ServiceQueue(NodeId to, ServiceKind kind) const;
-  std::vector<std::string> MemberHosts() const;
   void Unreachable(NodeId id, Peer* peer);
 
   // --- the loop's thread: transport_loop.cc ---
@@ -100,11 +93,10 @@ class Transport::Impl final : public LinkOwner {
   void ReleaseHeld(int64_t now_ms);
   void DeliverHeld(Record& record, Incoming&& incoming);
   void HoldUp(Link& link, Incoming&& incoming, const fault::LinkVerdict& verdict);
-  void DeliverService(Record& record, ServiceKind kind, std::string&& payload);
-  std::shared_ptr<SendQueue> MakeQueue(StreamKind stream, bool join_only);
+  std::shared_ptr<SendQueue> MakeQueue(StreamKind stream);
 
   // --- the loop's thread: transport_peers.cc ---
-  Status CheckDialer(Link& link, const PeerIdentity& peer);
+  Status CheckNotCopy(const PeerIdentity& peer) const;
   Status CheckMember(Link& link, const PeerIdentity& peer);
 
   // --- the loop's thread: transport_links.cc ---
@@ -112,14 +104,12 @@ class Transport::Impl final : public LinkOwner {
   void AddAccepted(const net::Socket& socket);
   bool EvictOne();
   void MaybeDial(const std::shared_ptr<Peer>& peer, StreamKind stream, int64_t now_ms);
-  void OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream, uint64_t cluster_id,
+  void OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream,
                    const net::ConnectResult& result);
   void DialFailed(Peer& peer, StreamKind stream, LinkError error, const Status& reason);
   void DialBroke(Peer& peer, StreamKind stream, LinkError error, const Status& reason);
   void BackOff(Dial& dial);
   void UpdateBreaker(Peer& peer);
-  void BeginAsk(const std::string& host, int port, const std::shared_ptr<Ask>& ask);
-  static void EndAsk(Ask& ask, Result<std::string> result);
   void EstablishDialed(Record& record);
   void EstablishAccepted(Record& record);
   void DownDialed(Record& record, LinkError error, const Status& reason);
@@ -131,20 +121,17 @@ class Transport::Impl final : public LinkOwner {
   TransportHandler* const handler_;
   fault::LinkFaults no_faults_;
   fault::LinkFaults& faults_;
-  std::atomic<uint64_t> cluster_id_{0};
-  std::atomic<bool> begun_{false};
   std::atomic<LogIndex> membership_{0};     // from SetPeers
   std::atomic<NodeId> last_id_{kNoNode};    // from SetPeers
-  std::atomic<bool> restart_{false};        // the cluster id changed
+  std::atomic<bool> restart_{false};        // the group changed
   std::atomic<bool> peers_changed_{false};  // the table of peers changed
   std::atomic<bool> stopping_{false};
   bool started_ = false;
   bool stopped_ = false;
 
   mutable Mutex mu_;
+  Group group_ KIWI_GUARDED_BY(mu_);
   std::map<NodeId, std::shared_ptr<Peer>> peers_ KIWI_GUARDED_BY(mu_);
-  // Queues to nodes without a common cluster, by the id that they claim.
-  std::map<NodeId, std::shared_ptr<SendQueue>> join_replies_ KIWI_GUARDED_BY(mu_);
   // unknown nodes to which messages were sent, for OnUnreachable
   std::vector<NodeId> unknown_ KIWI_GUARDED_BY(mu_);
 

@@ -44,8 +44,7 @@ void Transport::Impl::MaybeDial(const std::shared_ptr<Peer>& peer, StreamKind st
                                 int64_t now_ms) {
   Dial& dial = peer->dial(stream);
   if (dial.link != nullptr || dial.connecting || now_ms < dial.next_ms) return;
-  const uint64_t cluster_id = this->cluster_id();
-  if (cluster_id == 0 || stopping_.load(std::memory_order_acquire)) return;
+  if (group().cluster_id == 0 || stopping_.load(std::memory_order_acquire)) return;
   if (faults_.Separated(options_.self, peer->address.id)) {
     Count(peer, LinkError::kTimeout);
     return DialFailed(*peer, stream, LinkError::kTimeout,
@@ -57,17 +56,16 @@ void Transport::Impl::MaybeDial(const std::shared_ptr<Peer>& peer, StreamKind st
   dial.elsewhere = address.other_port != 0 && dial.failures % 2 != 0;
   security_.Connect(dial.elsewhere ? address.other_host : address.host,
                     dial.elsewhere ? address.other_port : address.port, options_.connect_timeout_ms,
-                    [this, peer, stream, cluster_id](const net::ConnectResult& result) {
-                      OnConnected(peer, stream, cluster_id, result);
+                    [this, peer, stream](const net::ConnectResult& result) {
+                      OnConnected(peer, stream, result);
                     });
 }
 
 void Transport::Impl::OnConnected(const std::shared_ptr<Peer>& peer, StreamKind stream,
-                                  uint64_t cluster_id, const net::ConnectResult& result) {
+                                  const net::ConnectResult& result) {
   Dial& dial = peer->dial(stream);
   dial.connecting = false;
-  const bool wanted =
-      !peer->gone && cluster_id == this->cluster_id() && !stopping_.load(std::memory_order_acquire);
+  const bool wanted = !peer->gone && !stopping_.load(std::memory_order_acquire);
   if (result.failure != net::ConnectFailure::kNone) {
     if (!wanted || result.failure == net::ConnectFailure::kAborted) return;
     Count(peer, ErrorOf(result.failure));
@@ -141,36 +139,6 @@ void Transport::Impl::UpdateBreaker(Peer& peer) {
   peer.breaker.store(state, std::memory_order_relaxed);
 }
 
-// --- asking ---
-
-void Transport::Impl::BeginAsk(const std::string& host, int port, const std::shared_ptr<Ask>& ask) {
-  if (stopping_.load(std::memory_order_acquire)) {
-    return EndAsk(*ask, Status(StatusCode::kAborted, "the transport is shutting down"));
-  }
-  const int64_t timeout_ms =
-      std::min(options_.connect_timeout_ms, ask->deadline_ms - MonotonicMs());
-  security_.Connect(host, port, timeout_ms, [this, ask](const net::ConnectResult& result) {
-    if (result.failure != net::ConnectFailure::kNone) return EndAsk(*ask, result.status);
-    net::Connection* connection = stopping_.load(std::memory_order_acquire)
-                                      ? (::close(result.fd), nullptr)
-                                      : net::AdoptDescriptor(loop_, result.fd, result.tls);
-    if (connection == nullptr) {
-      return EndAsk(*ask, Status(StatusCode::kNetwork, "cannot watch the socket for events"));
-    }
-    Record record;
-    record.link = std::make_unique<Link>(this, options_, connection, StreamKind::kService,
-                                         /*to=*/kNoNode);
-    record.link->SetJoinOnly();
-    record.ask = ask;
-    const Link* key = record.link.get();
-    links_.emplace(key, std::move(record));
-  });
-}
-
-void Transport::Impl::EndAsk(Ask& ask, Result<std::string> result) {
-  if (const auto done = std::exchange(ask.done, nullptr)) done(std::move(result));
-}
-
 // --- accepting ---
 
 // Strangers must not keep members out: a link that has shown no membership makes room for a new one.
@@ -178,7 +146,7 @@ bool Transport::Impl::EvictOne() {
   std::vector<Link*> links;
   for (auto& [key, record] : links_) {
     Link& link = *record.link;
-    if (link.dialed() || link.evicted() || (link.established() && !link.join_only())) continue;
+    if (link.dialed() || link.evicted() || link.established()) continue;
     links.push_back(&link);
   }
   if (links.empty()) return false;
@@ -248,10 +216,6 @@ void Transport::Impl::OnEstablished(Link& link) {
     calls_.Adopt(std::move(record.link));
     return OnLinkGone(link);
   }
-  if (link.stream() == StreamKind::kMessages && link.join_only()) {
-    return link.Close(LinkError::kHandshake,
-                      Status(StatusCode::kInvalidArgument, "the peer belongs to another cluster"));
-  }
   if (link.dialed()) {
     EstablishDialed(record);
   } else {
@@ -261,13 +225,6 @@ void Transport::Impl::OnEstablished(Link& link) {
 
 void Transport::Impl::EstablishDialed(Record& record) {
   Link& link = *record.link;
-  if (record.ask != nullptr) {
-    auto queue = MakeQueue(StreamKind::kService, /*join_only=*/true);
-    const Status status = queue->Push(record.ask->kind, std::move(record.ask->payload), {});
-    KIWI_CHECK(status.ok(), "an empty queue refused a question");
-    link.SetQueue(std::move(queue));
-    return;
-  }
   Peer& peer = *record.peer;
   Dial& dial = peer.dial(link.stream());
   dial.failures = 0;
@@ -281,43 +238,32 @@ void Transport::Impl::EstablishDialed(Record& record) {
   if (messages) {
     peer.counters->connected_since_ms.store(dial.stands_since_ms, std::memory_order_relaxed);
   }
-  link.SetQueue(MakeQueue(link.stream(), link.join_only()));
+  link.SetQueue(MakeQueue(link.stream()));
   peer.SetQueue(messages ? QueueUse::kMessages : QueueUse::kRequests, link.queue());
   KIWI_LOG(kInfo, "connected to another node peer={} address={}:{} stream={}", peer.address.id,
            peer.address.host, peer.address.port, StreamName(link.stream()));
-  if (messages) {
-    handler_->OnPeerUp(peer.address.id);
-  } else {
-    handler_->OnServiceUp(peer.address.id);
-  }
+  if (!messages) handler_->OnServiceUp(peer.address.id);
 }
 
 void Transport::Impl::EstablishAccepted(Record& record) {
   Link& link = *record.link;
-  const AcceptedKey key{link.peer(), link.stream(), link.join_only()};
+  const AcceptedKey key{link.peer(), link.stream()};
   if (const auto old = accepted_.find(key); old != accepted_.end()) {
     old->second->Close(LinkError::kReset,
                        Status(StatusCode::kNetwork, "replaced by a newer connection"));
   }
   accepted_[key] = &link;
-  if (!link.join_only()) {
-    record.peer = FindPeer(link.peer());
-    if (record.peer == nullptr) {  // it left between its hello and now
-      return link.Close(LinkError::kReset,
-                        Status(StatusCode::kAborted, "the peer was removed from the cluster"));
-    }
-    link.SetCounters(record.peer->counters);
-    // Who dials is there: no need to wait before dialling it.
-    for (Dial& dial : record.peer->dials) dial.next_ms = 0;
+  record.peer = FindPeer(link.peer());
+  if (record.peer == nullptr) {  // it left between its hello and now
+    return link.Close(LinkError::kReset,
+                      Status(StatusCode::kAborted, "the peer was removed from the cluster"));
   }
+  link.SetCounters(record.peer->counters);
+  // Who dials is there: no need to wait before dialling it.
+  for (Dial& dial : record.peer->dials) dial.next_ms = 0;
   if (link.stream() != StreamKind::kService) return;
-  link.SetQueue(MakeQueue(StreamKind::kService, link.join_only()));
-  if (record.peer != nullptr) {
-    record.peer->SetQueue(QueueUse::kReplies, link.queue());
-  } else {
-    MutexLock lock(mu_);
-    join_replies_[link.peer()] = link.queue();
-  }
+  link.SetQueue(MakeQueue(StreamKind::kService));
+  record.peer->SetQueue(QueueUse::kReplies, link.queue());
 }
 
 // --- down ---
@@ -336,11 +282,9 @@ void Transport::Impl::OnLinkDown(Link& link, LinkError error, const Status& reas
 
 void Transport::Impl::DownDialed(Record& record, LinkError error, const Status& reason) {
   Link& link = *record.link;
-  if (record.ask != nullptr) return EndAsk(*record.ask, reason);
   Peer& peer = *record.peer;
   peer.dial(link.stream()).link = nullptr;
-  if (link.told() == Refusal::kRemoved) handler_->OnToldRemoved(peer.address.id);
-  if (link.told() == Refusal::kOtherLog) handler_->OnToldOtherLog(peer.address.id);
+  if (link.told() == Refusal::kNoMember) handler_->OnToldRemoved(peer.address.id);
   if (!link.was_established()) return DialFailed(peer, link.stream(), error, reason);
   DialBroke(peer, link.stream(), error, reason);
   if (link.stream() == StreamKind::kMessages) {
@@ -361,7 +305,7 @@ void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status
                        " reason=\"" + std::string(reason.message()) + "\"");
     return;
   }
-  const AcceptedKey key{link.peer(), link.stream(), link.join_only()};
+  const AcceptedKey key{link.peer(), link.stream()};
   if (const auto it = accepted_.find(key); it != accepted_.end() && it->second == &link) {
     accepted_.erase(it);
   }
@@ -373,11 +317,7 @@ void Transport::Impl::DownAccepted(Record& record, LinkError error, const Status
   }
   // All that the peer sent on it has been delivered.
   if (link.stream() == StreamKind::kMessages) return handler_->OnUnreachable(link.peer());
-  if (link.join_only()) {
-    MutexLock lock(mu_);
-    const auto it = join_replies_.find(link.peer());
-    if (it != join_replies_.end() && it->second == link.queue()) join_replies_.erase(it);
-  } else if (record.peer != nullptr) {
+  if (record.peer != nullptr) {
     record.peer->DropQueue(QueueUse::kReplies, link.queue());
     handler_->OnServiceDown(link.peer(), ServiceEnd::kTheirs);
   }

@@ -15,7 +15,7 @@ constexpr size_t kHeldMax = 65536;
 
 bool Transport::Impl::EndIteration() {
   if (restart_.exchange(false, std::memory_order_acq_rel)) {
-    CloseAllLinks(Status(StatusCode::kAborted, "the cluster id changed"));
+    CloseAllLinks(Status(StatusCode::kAborted, "this node's group changed"));
   }
   if (peers_changed_.exchange(false, std::memory_order_acq_rel)) ReconcilePeers();
   const int64_t now_ms = MonotonicMs();
@@ -47,10 +47,6 @@ void Transport::Impl::Tick() {
       record.link->Close(LinkError::kReset,
                          Status(StatusCode::kAborted, "TLS between nodes was turned on or off"));
     }
-    if (record.ask != nullptr && now_ms > record.ask->deadline_ms) {
-      record.link->Close(LinkError::kTimeout,
-                         Status(StatusCode::kNetwork, "the peer did not answer in time"));
-    }
   }
   for (const auto& peer : loop_peers_) {
     MaybeDial(peer, StreamKind::kMessages, now_ms);
@@ -76,7 +72,7 @@ void Transport::Impl::ReconcilePeers() {
                          Status(StatusCode::kAborted,
                                 "the peer's address changed, or it was removed from the cluster"));
     } else if (record.link->established() &&
-               !record.peer->Accepts(record.link->peer_incarnation())) {
+               !record.peer->Accepts(record.link->identity().incarnation)) {
       record.link->Close(
           LinkError::kReset,
           Status(StatusCode::kAborted, "the cluster has recorded a new log for the peer"));
@@ -90,9 +86,7 @@ void Transport::Impl::ReconcilePeers() {
 }
 
 void Transport::Impl::CloseAllLinks(const Status& reason) {
-  for (auto& [key, record] : links_) {
-    if (record.ask == nullptr) record.link->Close(LinkError::kReset, reason);
-  }
+  for (auto& [key, record] : links_) record.link->Close(LinkError::kReset, reason);
   for (const auto& peer : loop_peers_) {
     for (Dial& dial : peer->dials) dial.next_ms = dial.backoff_ms = 0;
   }
@@ -163,20 +157,14 @@ void Transport::Impl::DeliverHeld(Record& record, Incoming&& incoming) {
   if (incoming.is_message) {
     handler_->OnMessage(std::move(incoming.message));
   } else {
-    DeliverService(record, incoming.kind, std::move(incoming.payload));
+    handler_->OnService(record.link->peer(), incoming.kind, std::move(incoming.payload));
   }
-}
-
-void Transport::Impl::DeliverService(Record& record, ServiceKind kind, std::string&& payload) {
-  if (record.ask == nullptr) {
-    handler_->OnService(record.link->peer(), kind, std::move(payload));
-    return;
-  }
-  EndAsk(*record.ask, std::move(payload));
-  record.link->Close(LinkError::kReset, Status(StatusCode::kAborted, "answered"));
 }
 
 void Transport::Impl::OnLinkMessage(Link& link, Message&& message) {
+  // The link of a disk that was just replaced is closed only in the next iteration.
+  const std::shared_ptr<Peer>& peer = RecordOf(link).peer;
+  if (peer != nullptr && !peer->Accepts(link.identity().incarnation)) return;
   if (!faults_.active() && held_count_ == 0) {
     handler_->OnMessage(std::move(message));
     return;
@@ -193,7 +181,7 @@ void Transport::Impl::OnLinkMessage(Link& link, Message&& message) {
 
 void Transport::Impl::OnLinkService(Link& link, ServiceKind kind, std::string&& payload) {
   if (!faults_.active() && held_count_ == 0) {
-    return DeliverService(RecordOf(link), kind, std::move(payload));
+    return handler_->OnService(link.peer(), kind, std::move(payload));
   }
   if (Cut(link)) {
     link.Close(LinkError::kReset, Status(StatusCode::kNetwork, "cut by an injected fault"));
@@ -207,10 +195,9 @@ void Transport::Impl::OnLinkService(Link& link, ServiceKind kind, std::string&& 
   HoldUp(link, std::move(incoming), verdict);
 }
 
-std::shared_ptr<SendQueue> Transport::Impl::MakeQueue(StreamKind stream, bool join_only) {
+std::shared_ptr<SendQueue> Transport::Impl::MakeQueue(StreamKind stream) {
   SendQueueOptions o;
   o.body = {options_.frame_bytes, options_.compress_min_bytes};
-  o.join_only = join_only;
   if (stream == StreamKind::kMessages) {
     o.count_max[0] = options_.control_queue_count;
     o.bytes_max[1] = options_.data_queue_bytes;

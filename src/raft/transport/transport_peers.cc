@@ -14,29 +14,14 @@ std::string Named(NodeId id) { return "node " + std::to_string(id); }
 
 }  // namespace
 
-std::vector<std::string> Transport::Impl::MemberHosts() const {
-  std::vector<std::string> hosts = {options_.announced_host};
-  if (const Callee* const callee = calls_.callee()) {
-    for (std::string& host : callee->CallerHosts()) hosts.push_back(std::move(host));
-  }
-  MutexLock lock(mu_);
-  for (const auto& [id, peer] : peers_) {
-    hosts.push_back(peer->address.host);
-    hosts.push_back(peer->address.other_host);
-  }
-  return hosts;
-}
-
 PeerIdentity Transport::Impl::Introduce(const Link& link) {
   if (link.stream() == StreamKind::kCalls) return {.id = CallHub::kStranger};
-  // Who asks to join has no id yet that means anything there: answers need one that nobody else
-  // has.
-  if (RecordOf(link).ask != nullptr) return {.id = random_.Next() | (uint64_t{1} << 63)};
+  const Group own = group();
   const std::shared_ptr<Peer> peer = FindPeer(link.peer());
-  return {.cluster_id = link.join_only() ? 0 : cluster_id(),
+  return {.cluster_id = own.cluster_id,
+          .generation = own.generation,
           .id = options_.self,
           .incarnation = options_.incarnation,
-          .begun = begun_.load(std::memory_order_acquire),
           .knows = peer != nullptr ? peer->incarnation.load(std::memory_order_acquire) : 0,
           .membership = membership_.load(std::memory_order_acquire),
           .host = options_.announced_host,
@@ -44,33 +29,35 @@ PeerIdentity Transport::Impl::Introduce(const Link& link) {
 }
 
 Status Transport::Impl::OnIntroduced(Link& link, const PeerIdentity& peer) {
-  if (!link.dialed()) return CheckDialer(link, peer);
-  if (link.join_only()) return {};
-  if (peer.cluster_id == cluster_id()) return CheckMember(link, peer);
-  link.SetJoinOnly();
-  return {};
-}
-
-Status Transport::Impl::CheckDialer(Link& link, const PeerIdentity& peer) {
-  if (link.stream() == StreamKind::kCalls) {
-    if (calls_.callee() != nullptr) return {};
-    return Deny("this node takes no calls of other clusters, because cluster-enabled is off");
+  if (link.stream() == StreamKind::kCalls) return {};
+  const Group own = group();
+  if (own.cluster_id == 0) return Deny("this node belongs to no cluster yet");
+  if (peer.cluster_id != own.cluster_id) return Deny("this node belongs to another cluster");
+  if (peer.generation != own.generation) {
+    return Deny(Named(options_.self) + " is of generation " + std::to_string(own.generation) +
+                ", but " + Named(peer.id) + " is of generation " + std::to_string(peer.generation));
   }
-  const uint64_t cluster_id = this->cluster_id();
   if (peer.id == options_.self) return Deny(Named(peer.id) + " is this node itself");
-  if (link.wanted() == kNoNode && peer.cluster_id != 0) {
-    return Deny("a member must say which node it wants to reach");
-  }
-  if (link.stream() == StreamKind::kService && (cluster_id == 0 || peer.cluster_id == 0)) {
-    link.SetJoinOnly();
-    return {};
-  }
-  if (cluster_id == 0) return Deny("this node belongs to no cluster yet");
-  if (peer.cluster_id != cluster_id) return Deny("this node belongs to another cluster");
+  if (link.wanted() == kNoNode) return Deny("a member must say which node it wants to reach");
   return CheckMember(link, peer);
 }
 
+// One disk cannot run at two addresses. A member that has moved gets in once its old links are down.
+Status Transport::Impl::CheckNotCopy(const PeerIdentity& peer) const {
+  for (const auto& [link, record] : links_) {
+    const PeerIdentity& running = link->identity();
+    if (!link->established() || running.id != peer.id || running.incarnation != peer.incarnation)
+      continue;
+    if (running.host == peer.host && running.port == peer.port) continue;
+    return Deny(Named(peer.id) + " is still running at " + running.host + ":" +
+                std::to_string(running.port) + ", so the node at " + peer.host + ":" +
+                std::to_string(peer.port) + " has a copy of its data directory");
+  }
+  return {};
+}
+
 Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
+  KIWI_RETURN_IF_ERROR(CheckNotCopy(peer));
   handler_->OnPeerIdentity(peer);
   // One of the two has data of another life of the cluster, and no one can say which: neither
   // believes the other what it says of members.
@@ -79,12 +66,12 @@ Status Transport::Impl::CheckMember(Link& link, const PeerIdentity& peer) {
   }
   const std::shared_ptr<Peer> known = FindPeer(peer.id);
   if (known == nullptr && peer.id <= last_id_.load(std::memory_order_acquire)) {
-    link.SetRefusal(Refusal::kRemoved);
+    link.SetRefusal(Refusal::kNoMember);
     return Deny(Named(peer.id) + " was removed from this cluster");
   }
   if (known == nullptr) return Deny(Named(peer.id) + " is not a member known to this node");
   if (!known->Accepts(peer.incarnation)) {
-    link.SetRefusal(Refusal::kOtherLog);
+    link.SetRefusal(Refusal::kNoMember);
     return Deny("the cluster expects another log of " + Named(peer.id));
   }
   return {};

@@ -1,6 +1,7 @@
 #include "request/admission/admission.h"
 
 #include <algorithm>
+#include <limits>
 #include <utility>
 
 #include "commands/core/cluster_mode.h"
@@ -97,14 +98,12 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
 
   // Check that this is the right node.
   if (!gate_->open() && (gate_->Refuses(command) || UsesKeyspace(session, request))) {
-    if (gate_->removed() || gate_->Has(ClientGate::kDiverged)) session.CloseAfterReply();
+    if (gate_->hopeless()) session.CloseAfterReply();
     return reject(gate_->Error());
   }
   if (lacks_shard_options() && UsesKeyspace(session, request)) return reject(kNotAShardError);
   if (redirect_ != nullptr) {
-    const Placement placement = redirect_->Check(session, command, args);
-    if (!placement.error.empty()) return recorder_->RejectVerbatim(batch, request, placement.error);
-    if (placement.waits) return AwaitSlots(batch, request);
+    if (const std::optional<Step> step = Place(batch, request)) return step;
   }
   if (session.provisional() || !IsOnKeyspace(command)) {
     if (const std::optional<Step> step = authorizer_->AwaitCurrentUsers(batch, request))
@@ -127,6 +126,36 @@ std::optional<Step> Admission::Admit(Batch& batch, Request& request) {
   return std::nullopt;
 }
 
+// An election or a restart is no outage. The request waits it out as a read of a plain client does.
+std::optional<Step> Admission::Place(Batch& batch, Request& request) {
+  using Wait = Placement::Wait;
+  const Command& command = *request.command;
+  Placement placement = redirect_->Check(batch.session(), command, batch.ArgsOf(request));
+  if (command.Is(commands::Special::kSlotMap) && MayLackSlotMap()) placement.wait = Wait::kCatchUp;
+  if (placement.wait == Wait::kLeader ||
+      (placement.wait == Wait::kCatchUp && batch.pass.read_grant < ReadGrant::kQuorum)) {
+    if (!batch.pass.reads_refused)
+      return batch.has_pending_writes() ? Step::kEndPass : Step::kAwaitRead;
+    batch.outcome.end = BatchEnd::kProvedNothing;
+  }
+  if (!placement.error.empty()) return recorder_->RejectVerbatim(batch, request, placement.error);
+  if (placement.wait == Wait::kHandover) return AwaitSlots(batch, request);
+  request.on_replica = placement.on_replica;
+  return std::nullopt;
+}
+
+// Returns true until a node that has started has caught up once.
+bool Admission::MayLackSlotMap() const {
+  return gate_->open() && !node_->ReadAllowed() &&
+         !node_->FreshWithin(std::numeric_limits<int64_t>::max());
+}
+
+bool Admission::Serves(const Batch& batch) const {
+  const Command& command = *batch.requests[batch.pass.next].command;
+  return gate_->open() &&
+         (!cluster_enabled() || redirect_->Serves(batch.session(), IsDataWrite(command)));
+}
+
 Step Admission::AwaitSlots(Batch& batch, Request& request) {
   Pass& pass = batch.pass;
   // A blocked client goes on waiting for its keys, where its own timeout applies.
@@ -146,7 +175,7 @@ Placement Admission::RecheckSlots(const Batch& batch, const Request& request) co
   const Placement placement =
       redirect_->Recheck(batch.session(), *request.command, batch.ArgsOf(request),
                          request.is_exec() ? &request.transaction->queue : nullptr);
-  if (placement.waits && batch.pass.gave_up_on_slots())
+  if (placement.wait == Placement::Wait::kHandover && batch.pass.gave_up_on_slots())
     return {.error = std::string(commands::kSlotMovingError)};
   return placement;
 }
@@ -226,18 +255,17 @@ bool Admission::IsFreshEnough(Batch& batch) const {
 }
 
 std::optional<Step> Admission::AdmitWrite(Batch& batch, Request& request) {
-  const std::string_view error = WriteError(MayAddData(batch.session(), request));
+  const std::string_view error = WriteError(request, MayAddData(batch.session(), request));
   if (error.empty()) return std::nullopt;
   if (node_->storage_failed() || node_->short_of_space())
     batch.outcome.end = BatchEnd::kProvedNothing;
   return recorder_->Reject(batch, request, error);
 }
 
-std::string_view Admission::WriteError(bool adds_data) const {
+std::string_view Admission::WriteError(const Request& request, bool adds_data) const {
   if (node_->storage_failed()) return kStorageFailedError;
   if (adds_data && node_->short_of_space()) return kShortOfSpaceError;
-  // In cluster mode, a follower runs only the scripts that Redirect has let through as reads.
-  if (cluster_enabled() && !node_->is_leader()) return kReadOnlyError;
+  if (request.on_replica) return kReadOnlyError;
   const uint8_t why = no_writes_.load(std::memory_order_relaxed);
   if (why == 0) return {};
   if ((why & kDisputed) != 0) return kDisputedError;

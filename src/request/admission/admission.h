@@ -51,8 +51,12 @@ class Admission {
   std::optional<Step> AdmitRead(Batch& batch, Request& request);
   // Checks that this node takes writes. Admit does so too, but cannot know whether a script writes.
   std::optional<Step> AdmitWrite(Batch& batch, Request& request);
-  // Returns the error with which AdmitWrite would reject a request now, or an empty string.
-  std::string_view WriteError() const { return WriteError(/*adds_data=*/true); }
+  // Returns the error with which AdmitWrite would reject the request now, or an empty string.
+  std::string_view WriteError(const Request& request, bool adds_data = true) const;
+  // Returns false if Admit would send the batch's blocked command elsewhere. Neither method takes a lock.
+  bool Serves(const Batch& batch) const;
+  // Returns true if Serves holds for all batches.
+  bool ServesAll() const { return gate_->open() && (!cluster_enabled() || node_->is_leader()); }
   // Checks that the request fits into one log record after `used_bytes`, so that all nodes accept it.
   std::optional<Step> AdmitSize(Batch& batch, Request& request, size_t used_bytes);
   // Checks a request of a skipped pass against the present slot states.
@@ -69,9 +73,10 @@ class Admission {
   bool cluster_enabled() const { return redirect_ != nullptr; }
 
  private:
-  std::string_view WriteError(bool adds_data) const;
   // Returns the text of an error, or an empty string.
   std::string CheckSession(Batch& batch, const commands::Command& command, commands::Args args);
+  std::optional<Step> Place(Batch& batch, Request& request);
+  bool MayLackSlotMap() const;
   Step AwaitSlots(Batch& batch, Request& request);
   bool IsFreshEnough(Batch& batch) const;
 

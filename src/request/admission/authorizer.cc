@@ -57,6 +57,7 @@ std::string DeniedInExecError(const acl::Denied& denied) {
 }  // namespace
 
 void Authorizer::ConfirmLogin(Batch& batch) {
+  if (!gate_->checked_in()) return;
   if (batch.pass.read_grant < ReadGrant::kQuorum && !node_->ReadAllowed()) return;
   users_->NoteCaughtUp();
   if (batch.session().FollowUser()) batch.session().ConfirmLogin();
@@ -88,7 +89,7 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
       (sensitive || command.Is(Special::kRecovery)) && !IsTrusted(batch.session());
   if (!needs_proof && !MayCarryPassword(command, batch.ArgsOf(request))) return std::nullopt;
 
-  if (sensitive && !users_->caught_up()) {
+  if (sensitive && !CaughtUp()) {
     if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());
     if (!batch.pass.reads_refused) return Step::kAwaitRead;
     batch.outcome.end = BatchEnd::kProvedNothing;

@@ -5,7 +5,8 @@
 // acknowledged before it. Until then, the connection may do the following:
 //
 // - It may always run commands that reveal no data.
-// - It may run nothing else but the recovery commands before the node has caught up after its start.
+// - It may run nothing else but the recovery commands before the node has caught up after its start,
+//   or while its shard has not checked in.
 // - Later, it may read and write. A write is guarded by its user's record (raft::Guard), and a
 //   linearizable read confirms the login first. A weak read shows only data from a log position at
 //   which the login was valid.
@@ -36,7 +37,7 @@ class Authorizer {
       : node_(node), keyspace_(keyspace), users_(users), gate_(gate), recorder_(recorder) {}
 
   // Returns true if this node's users include every acknowledged change.
-  bool UsersAreCurrent() const { return users_->caught_up() && node_->ReadAllowed(); }
+  bool UsersAreCurrent() const { return CaughtUp() && node_->ReadAllowed(); }
   // Logs a new connection in as the first enabled user that its certificate names; without one, it
   // stays the default user. Returns kAwaitRead if the batch must wait for current users, or else kDone.
   Step LogInByCertificate(Batch& batch);
@@ -60,6 +61,7 @@ class Authorizer {
   void RecheckQueued(const SessionState& session, QueuedCommands& queue, int db);
 
  private:
+  bool CaughtUp() const { return users_->caught_up() && gate_->checked_in(); }
   bool MayAwaitLeader(const Batch& batch) const;
 
   raft::Node* const node_;

@@ -13,6 +13,7 @@ namespace kiwi::request {
 using commands::Args;
 using commands::Command;
 using commands::kNoSlot;
+using Wait = Placement::Wait;
 
 namespace {
 
@@ -51,8 +52,9 @@ Placement Redirect::Check(const SessionState& session, const Command& command, A
   // Every node delivers messages to all nodes.
   if (!command.Is(commands::kPubsub)) {
     const bool write = exec ? session.queue().has_data_write() : IsDataWrite(command);
-    if (std::string error = CheckNode(session, needs.slot, write); !error.empty())
-      return {.error = std::move(error)};
+    Placement on_node = CheckNode(session, needs.slot, write);
+    if (!on_node.error.empty()) return on_node;
+    placement.on_replica = on_node.on_replica;
   }
   // EXEC waits for a queued command, and gives it the error of cluster mode.
   if (session.Queues(command)) return {};
@@ -71,37 +73,36 @@ Placement Redirect::Recheck(const SessionState& session, const Command& command,
 
 Placement Redirect::CheckShard(const SessionState& session, const Needs& needs) const {
   using keyspace::SlotState;
-  if (!slots_.sharded()) {
-    const bool uses_slots = needs.slot != kNoSlot || needs.any_slot;
-    if (!uses_slots || !awaits_shard_.load(std::memory_order_relaxed)) return {};
-    return {.error = std::string(kSlotUnserved)};
-  }
+  if (!slots_.sharded()) return {};
   const auto slot = static_cast<uint16_t>(needs.slot);
   const SlotState state = needs.slot == kNoSlot ? SlotState::kServed : slots_.of(slot);
-  if (state != SlotState::kForeign)
-    return {.waits = state != SlotState::kServed || (needs.any_slot && slots_.handing_over())};
+  if (state != SlotState::kForeign) {
+    const bool waits = state != SlotState::kServed || (needs.any_slot && slots_.handing_over());
+    return {.wait = waits ? Wait::kHandover : Wait::kNone};
+  }
   const std::string owner = knows_shards() ? find_owner_(slot, session.uses_tls()) : "";
-  if (owner.empty()) return {.error = std::string(kSlotUnserved)};
+  if (owner.empty()) return {.error = std::string(kSlotUnserved), .wait = Wait::kCatchUp};
   return {.error = "MOVED " + std::to_string(slot) + " " + owner};
 }
 
-std::string Redirect::CheckNode(const SessionState& session, int slot, bool write) const {
-  if (slot == kNoSlot && !write) return {};
+bool Redirect::Serves(raft::NodeId leader, const SessionState& session, bool write) const {
+  if (leader == node_->id()) return true;
+  const bool weak = session.consistency().level != commands::ReadLevel::kLinearizable;
+  return !write && session.read_only() && (leader != raft::kNoNode || weak);
+}
+
+Placement Redirect::CheckNode(const SessionState& session, int slot, bool write) const {
   const raft::NodeId leader = node_->leader();
-  if (leader == node_->id()) return {};
+  if ((slot == kNoSlot && !write) || Serves(leader, session, write))
+    return {.on_replica = leader != node_->id()};
+  if (leader == raft::kNoNode) return {.error = std::string(kClusterDown), .wait = Wait::kLeader};
   // A write without keys, such as FLUSHALL, has no slot to redirect to.
-  if (slot == kNoSlot) return std::string(kReadOnlyError);
-  const bool known = leader != raft::kNoNode;
-  if (!write && session.read_only()) {
-    const bool weak = session.consistency().level != commands::ReadLevel::kLinearizable;
-    if (known || weak) return {};
-  }
-  if (!known) return std::string(kClusterDown);
+  if (slot == kNoSlot) return {.error = std::string(kReadOnlyError)};
   const std::optional<raft::Member> member = node_->FindMember(leader);
-  // The leader may not have announced its client address yet.
   const int port = member ? member->ClientPort(session.uses_tls()) : 0;
-  if (port == 0) return std::string(kClusterDown);
-  return "MOVED " + std::to_string(slot) + " " + member->client_host + ":" + std::to_string(port);
+  if (port == 0) return {.error = std::string(kClusterDown), .wait = Wait::kCatchUp};
+  return {.error = "MOVED " + std::to_string(slot) + " " + member->client_host + ":" +
+                   std::to_string(port)};
 }
 
 }  // namespace kiwi::request

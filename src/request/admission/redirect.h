@@ -5,7 +5,6 @@
 // READONLY connections. While no leader is known, those reads run only if they need not be linearizable.
 #pragma once
 
-#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <string>
@@ -21,10 +20,18 @@ namespace kiwi::request {
 class QueuedCommands;
 class SessionState;
 
-// A command may go on if it has no error and does not wait.
+// Tells where a command runs. It may go on here if it has no error and needs no wait.
 struct Placement {
+  enum class Wait : uint8_t {
+    kNone,
+    kLeader,    // The error holds only if no leader appears in time.
+    kCatchUp,   // The error holds only if this node has applied all that is committed.
+    kHandover,  // A slot that the command needs is being handed over.
+  };
+
   std::string error;
-  bool waits = false;  // A slot that it needs is being handed over.
+  Wait wait = Wait::kNone;
+  bool on_replica = false;  // The command was let through as a read, so it must not write.
 };
 
 // Any thread may call the const methods.
@@ -40,12 +47,14 @@ class Redirect {
   // Call this before the first command, if the node can be part of a shard.
   void SetOwnerLookup(OwnerLookup lookup) { find_owner_ = std::move(lookup); }
   bool knows_shards() const { return find_owner_ != nullptr; }
-  // While this is on, a cluster that is no shard serves no slots instead of all. Any thread may call it.
-  void AwaitShard(bool on) { awaits_shard_.store(on, std::memory_order_relaxed); }
 
   // Tells whether the command may run or be queued on this node.
   Placement Check(const SessionState& session, const commands::Command& command,
                   commands::Args args) const;
+  // Returns true if this node runs commands on the keys of its shard. It takes no lock.
+  bool Serves(const SessionState& session, bool write) const {
+    return Serves(node_->leader(), session, write);
+  }
   // Tells whether a command that has passed Check may still run in this shard. `queue` is null
   // unless the command is EXEC.
   Placement Recheck(const SessionState& session, const commands::Command& command,
@@ -63,12 +72,12 @@ class Redirect {
   };
 
   Placement CheckShard(const SessionState& session, const Needs& needs) const;
-  std::string CheckNode(const SessionState& session, int slot, bool write) const;
+  Placement CheckNode(const SessionState& session, int slot, bool write) const;
+  bool Serves(raft::NodeId leader, const SessionState& session, bool write) const;
 
   const raft::Node* const node_;
   const keyspace::SlotStates& slots_;
   OwnerLookup find_owner_;
-  std::atomic<bool> awaits_shard_{false};
 };
 
 }  // namespace kiwi::request

@@ -4,6 +4,7 @@
 
 #include "acl/users.h"
 #include "base/log.h"
+#include "commands/admin/settings.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/handler_call.h"
@@ -91,7 +92,7 @@ Status Applier::Apply(const raft::Entry& entry, std::span<raft::Proposal* const>
   KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&records, &envelope));
   if (progress_.index != entry.index) {
     if (envelope.time != raft::EntryTime()) AdvanceClock(envelope.time);
-    if (path_.pubsub != nullptr) path_.pubsub->OnEntryBegun(entry.index, entry.term);
+    if (path_.pubsub != nullptr) path_.pubsub->OnEntryBegun(entry.index);
     progress_ = {.index = entry.index,
                  .position = {.access = {.now_ms = clock_.now_ms,
                                          .unix_offset_ms = clock_.unix_offset_ms,
@@ -144,12 +145,19 @@ Status Applier::ApplyRecords(std::string_view records, std::span<raft::Proposal*
     if (proposal->remote()) {
       KIWI_RETURN_IF_ERROR(Replay(position, proposal->records()));
       proposal->Release();
-    } else if (!static_cast<LocalProposal*>(proposal)->ApplyLocal(*this, position)) {
+    } else if (!ApplyOwn(position, proposal)) {
       return WouldWait();
     }
     progress_.replayed = 0;
   }
   return {};
+}
+
+bool Applier::ApplyOwn(ApplyPosition& position, raft::Proposal* proposal) {
+  if (path_.pubsub != nullptr) path_.pubsub->SetOwnRecords(true);
+  const bool applied = static_cast<LocalProposal*>(proposal)->ApplyLocal(*this, position);
+  if (path_.pubsub != nullptr) path_.pubsub->SetOwnRecords(false);
+  return applied;
 }
 
 Status Applier::Replay(ApplyPosition& position, std::string_view all) {
@@ -176,7 +184,7 @@ Status Applier::Replay(ApplyPosition& position, std::string_view all) {
                                   : nullptr;
       if (ours == nullptr) continue;  // The records are replayed like any others.
       records.remove_prefix(origin.length);
-      static_cast<LocalProposal*>(ours)->ApplyLocal(*this, position);
+      ApplyOwn(position, ours);
       continue;
     }
     KIWI_RETURN_IF_ERROR(ReplayRecord(position, rest.substr(0, rest.size() - records.size())));
@@ -366,7 +374,7 @@ Status Applier::CheckForwarded(const raft::RecordReader& record, uint64_t featur
     const Command* const command = CommandTable::Get().Find(c.args);
     std::string why = ValidateWrite(command, c.args, feature_level);
     if (why.empty() && command->Is(excluded) && !command->Is(commands::kScript) &&
-        !command->Is(commands::Special::kPublish))
+        !command->Is(commands::Special::kPublish) && command->full_name != commands::kConfigCommand)
       why = "ERR Command not allowed inside a transaction";
     if (why.empty() && !commands::HasDatabase(*keyspace_, c.db)) why = commands::kDbOutOfRange;
     return why.empty() ? Status() : Status(StatusCode::kInvalidArgument, std::move(why));
@@ -492,6 +500,7 @@ size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
   for (; i < batch.pass.next && !prefetch.full(); ++i) {
     const Request& request = batch.requests[i];
     if (request.state != RequestState::kWrite && request.state != RequestState::kRead) continue;
+    if (batch.IsUploaded(i)) continue;  // Its element may take long to hash.
     const Args args = batch.ArgsOf(request);
     size_t key = static_cast<size_t>(request.command->spec->keys.first);
     if (request.command->Is(commands::kScript) && args.size() > 3 && args[2] != "0") key = 3;

@@ -152,6 +152,7 @@ class Applier final : public raft::StateMachine {
   void AdvanceClock(const raft::EntryTime& time);
   Status ApplyRecords(std::string_view records, std::span<raft::Proposal* const> local);
   // Decodes and applies records. Returns kBusy if the thread would have to block and must not.
+  bool ApplyOwn(ApplyPosition& position, raft::Proposal* proposal);
   Status Replay(ApplyPosition& position, std::string_view records);
   // Applies the command or transaction at which reader_ stands, and which consists of `bytes`.
   Status ReplayRecord(ApplyPosition& position, std::string_view bytes);

@@ -1,21 +1,24 @@
 #include "request/apply/engine.h"
 
 #include <algorithm>
+#include <chrono>
 #include <cstdio>
 #include <memory>
 #include <optional>
 #include <string>
 #include <string_view>
+#include <thread>
 #include <utility>
 #include <vector>
 
 #include "acl/users.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "commands/cluster/reconnect_log.h"
 #include "datadir/checkpoint_host.h"
-#include "datadir/identity.h"
+#include "datadir/small_file.h"
+#include "identity/founding.h"
 #include "keyspace/checkpoint_file.h"
+#include "keyspace/checkpoint_loader.h"
 #include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
 #include "raft/storage/segment_log.h"
@@ -25,9 +28,6 @@
 namespace kiwi::request {
 namespace {
 
-// A node that has lost its log skips this many terms. No cluster holds that many elections between
-// two checkpoints.
-constexpr raft::Term kTermsForgotten = 1'000'000;
 constexpr int64_t kTellNs = 10'000'000'000;
 // The log is compacted in whole segments, so each checkpoint interval should span a few of them.
 constexpr uint64_t kSegmentBytesMin = 1 << 20;
@@ -47,41 +47,27 @@ constexpr double kHangNsPerByte = 50;
 // The keyspace that is never freed. The pointer also keeps leak checkers quiet, so the compiler must keep the stores.
 const keyspace::Keyspace* volatile g_left_keyspace = nullptr;
 
-// Returns the applied index of the checkpoint in the state directory `name`, or 0 if there is none.
-uint64_t CheckpointIndex(const datadir::StateOptions& options, const std::string& name) {
-  const auto store = datadir::StateStore::Open(options, name);
-  if (!store.ok()) return 0;
-  const auto file = keyspace::CheckpointFile::Open((*store)->files());
-  return file.ok() ? (*file)->meta().applied_index : 0;
-}
-
 uint64_t ReserveBytesOf(const EngineOptions& options) {
   return datadir::ReserveBytes(options.log_dir.empty() ? options.dir : options.log_dir,
                                options.log_buffer_bytes);
 }
 
-// Returns the argument that --recover-as-new-cluster needs for this node.
-std::string NodeInCluster(raft::NodeId node, const raft::Membership& membership) {
-  return std::to_string(node) + "@" + std::to_string(membership.cluster_id);
-}
-
-// A node that waits to join persists nothing, so it can still be restarted with a configuration
-// that bootstraps a cluster.
-bool WaitsToJoin(const EngineOptions& options) {
-  return options.bootstrap.membership == raft::Membership();
-}
-
-// Returns the data of the entry that follows a gap in the cluster's history. A shard may have forgotten migrations
-// there, so the entry detaches it. It does nothing in a cluster without shards.
-//
 // The entry has no time, because the entries before it may not be applied yet, and may change the clock's offset.
-raft::Payload MakeLossNotice(const raft::Membership& membership) {
-  const std::string cluster_id = std::to_string(membership.cluster_id);
-  const std::string_view args[] = {commands::kShardDetachCommand, cluster_id, "0"};
+raft::Payload EncodeFirstEntry(const identity::Ticket& ticket) {
+  if (ticket.commands.empty()) return nullptr;
   auto data = std::make_shared<std::string>();
   raft::AppendEnvelope({.time = {}}, data.get());
-  raft::AppendCommand(/*db=*/0, args, data.get());
+  for (const std::vector<std::string>& command : ticket.commands) {
+    raft::AppendCommand(/*db=*/0, std::vector<std::string_view>(command.begin(), command.end()),
+                        data.get());
+  }
   return data;
+}
+
+// Returns true if the ticket continues the disk's log. The log of the engine `memory` does not outlive the restart, so
+// such a donor stages its data.
+bool KeepsLog(const datadir::Identity& identity, bool persistent) {
+  return persistent && identity.keeps_log();
 }
 
 std::string EncodeUsers(keyspace::Keyspace& keyspace) {
@@ -96,6 +82,27 @@ std::string EncodeUsers(keyspace::Keyspace& keyspace) {
         });
   }
   return users.empty() ? std::string() : keyspace::Records::Encode(users);
+}
+
+Status ReplaceUsers(std::string_view encoded, keyspace::Records& records) {
+  keyspace::Records users;
+  KIWI_RETURN_IF_ERROR(users.Load(encoded));
+  for (const auto& [name, text] : records.Freeze()) {
+    if (name.starts_with(acl::kUserRecords)) records.Remove(name);
+  }
+  for (const auto& [name, text] : users.Freeze()) records.Set(name, *text);
+  return {};
+}
+
+Status SaveKeyspace(keyspace::Keyspace& keyspace, keyspace::Checkpointer& checkpointer,
+                    keyspace::CheckpointMeta meta) {
+  keyspace::StripeSet all;
+  all.AddAll();
+  {
+    const keyspace::StripeLock lock(keyspace, all, keyspace::LockMode::kExclusive);
+    checkpointer.Begin(std::move(meta));
+  }
+  return checkpointer.Run();
 }
 
 }  // namespace
@@ -125,7 +132,7 @@ datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t inca
                               .in_memory = options.log_engine == "memory",
                               .fault_fs = options.fault_fs,
                               .keys = options.keys,
-                              .owner = datadir::OwnerOf(incarnation)};
+                              .owner = incarnation};
   if (state.in_memory || options.log_engine == raft::kSegmentsEngine) return state;
   storage::BackendOptions& backend = state.backend.emplace();
   backend.name = options.log_engine;
@@ -137,30 +144,45 @@ datadir::StateOptions StateOptionsOf(const EngineOptions& options, uint64_t inca
 }
 
 datadir::DataPlace PlaceOf(const EngineOptions& options) {
-  // A joining node has already told the cluster the incarnation of its new log.
-  const raft::Member* const self = options.bootstrap.membership.Find(options.node.core.id);
   return {.dir = options.dir,
           .log_path = LogOptionsOf(options).backend.path,
           .log_engine = options.log_engine,
           .node_id = options.node.core.id,
-          .incarnation = self != nullptr ? self->incarnation : 0,
-          .accepted_loss = options.accepted_loss,
           .keys = options.keys};
 }
 
-Result<std::unique_ptr<Engine>> Engine::Open(const EngineOptions& options, Clock* clock) {
-  const datadir::DataPlace place = PlaceOf(options);
+Engine::Engine(const EngineOptions& options, Clock* clock)
+    : dir_(options.dir),
+      log_path_(PlaceOf(options).log_path),
+      keys_(options.keys),
+      clock_(clock),
+      configured_id_(options.self.id != raft::kNoNode ? options.self.id : options.node.core.id),
+      feature_level_(options.node.feature_level),
+      staged_(dir_, keys_),
+      persistent_(options.log_engine != "memory") {}
+
+Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock) {
   KIWI_ASSIGN_OR_RETURN(auto lock, datadir::LockDataDir(options.dir));
-  KIWI_RETURN_IF_ERROR(datadir::WipeIfMarked(options.dir, place.log_path));
   std::unique_ptr<Engine> engine(new Engine(options, clock));
-  const Status opened = engine->OpenData(options);
+  Status opened = engine->ChooseIdentity(options);
+  if (opened.ok()) {
+    const bool blank = !engine->identity_.pending && datadir::IsBlank(PlaceOf(options));
+    opened = blank ? engine->OpenEmpty(&options, nullptr) : engine->OpenData(options);
+  }
   if (!opened.ok()) {
     const std::optional<datadir::Damage> damage = engine->FindDamage(options, opened);
     if (!damage) return opened;
+    const datadir::Identity identity = engine->identity_;
     engine.reset(new Engine(options, clock));                    // This closes all files.
     if (options.fault_fs != nullptr) options.fault_fs->Crash();  // It must forget them, too.
-    KIWI_RETURN_IF_ERROR(datadir::HandleDamage(place, *damage));
-    KIWI_RETURN_IF_ERROR(engine->OpenData(options));
+    engine->identity_ = identity;
+    bool repairs = identity.ticket && !identity.pending && identity.barred_by == 0 &&
+                   damage->error.code() == StatusCode::kCorruption;
+    if (repairs) {
+      KIWI_ASSIGN_OR_RETURN(repairs, datadir::BeginRepair(PlaceOf(options), *damage));
+    }
+    KIWI_RETURN_IF_ERROR(repairs ? engine->OpenData(options)
+                                 : engine->OpenEmpty(&options, &*damage));
   }
   engine->lock_ = std::move(lock);
   engine->CreateNode(options);
@@ -172,20 +194,65 @@ Result<std::unique_ptr<Engine>> Engine::Open(const EngineOptions& options, Clock
   return engine;
 }
 
-Status Engine::OpenData(EngineOptions options) {
-  KIWI_RETURN_IF_ERROR(ClaimDirectory(&options));
+// Reads the identity file. A directory without data gets a new one, whatever is left of the old.
+Status Engine::ChooseIdentity(const EngineOptions& options) {
+  const datadir::DataPlace place = PlaceOf(options);
+  const Result<datadir::Identity> stored = datadir::ReadIdentity(dir_);
+  if (stored.ok()) identity_ = *stored;
+  if (identity_.pending && !KeepsLog(identity_, persistent_))
+    return datadir::ClearForTicket(place, identity_);
+  if (!datadir::IsBlank(place)) {
+    if (identity_.ticket) return {};
+    // A wrong option is the likelier cause, and ClaimData names it.
+    KIWI_RETURN_IF_ERROR(datadir::ClaimData(place).status());
+    KIWI_RETURN_IF_ERROR(stored.status());
+    return {StatusCode::kCorruption,
+            dir_ + "/" + datadir::kIdentityFileName +
+                " is missing; kiwi-ctl salvage makes a backup of the other files"};
+  }
+  const auto entropy = [] { return EntropySeed(); };
+  if (identity_.ticket || identity_.disk == 0) identity_ = {.disk = identity::NewId(entropy)};
+  const Result<std::string> staged = staged_.Name(feature_level_);
+  KIWI_RETURN_IF_ERROR(staged.status().WithContext(staged_.path()));
+  staged_name_ = *staged;
+  // A clone with cluster-enabled waits for an operator, because clients of the original may be sent here.
+  if (options.self.raft_port == 0 && (staged_name_.empty() || !options.cluster_enabled)) {
+    identity::NodeView self{.self = options.self, .staged = staged_name_};
+    self.self.id = options.node.core.id;
+    self.self.incarnation = identity_.disk;
+    const identity::Surveyed alone[] = {{.view = self}};
+    KIWI_ASSIGN_OR_RETURN(const identity::Ticket record,
+                          identity::PlanFounding(alone, 0, 1, entropy));
+    identity_ = datadir::IdentityFor(self, configured_id_, record);
+  }
+  if (!persistent_ || (stored.ok() && identity_ == *stored)) return {};
+  return datadir::WriteIdentity(dir_, identity_);
+}
+
+Status Engine::OpenData(const EngineOptions& options) {
+  KIWI_RETURN_IF_ERROR(ClaimDirectory(options));
   KIWI_RETURN_IF_ERROR(OpenLog(options));
   suspect_ = Suspect::kState;
-  KIWI_RETURN_IF_ERROR(CheckInitialMembers(options));
   KIWI_RETURN_IF_ERROR(OpenState(options));
   KIWI_RETURN_IF_ERROR(MarkRun(options));
   const int64_t start_ns = clock_->MonotonicNs();
   KIWI_RETURN_IF_ERROR(Load(options));
-  if (!WaitsToJoin(options))
-    KIWI_RETURN_IF_ERROR(datadir::CompleteDataLabel(PlaceOf(options), &label_));
+  KIWI_RETURN_IF_ERROR(datadir::CompleteDataLabel(PlaceOf(options), &label_));
+  remembered_ = datadir::NewerMembership(remembered_, initial_.membership);
+  if (std::exchange(identity_.pending, false)) KIWI_RETURN_IF_ERROR(SetIdentity(identity()));
   KIWI_LOG(kInfo, "state loaded applied={} ms={}", applied_index_,
            (clock_->MonotonicNs() - start_ns) / 1'000'000);
-  if (options.log_engine == "memory") return {};
+  if (label_.repairing && initial_.membership.voters.empty()) {
+    datadir::StateOptions quarantined = StateOptionsOf(options, identity_.disk);
+    quarantined.data_dir = datadir::OldestQuarantine(dir_);
+    quarantined.fault_fs = nullptr;
+    FindRemnant(quarantined);
+    if (remnant_ && remnant_->meta.membership.generation != remembered_.generation)
+      remnant_.reset();
+  }
+  staged_name_.clear();
+  KIWI_RETURN_IF_ERROR(staged_.Remove());
+  if (!persistent_) return {};
   for (const std::string& name : datadir::ListStateDirs(dir_)) {
     if (name == store_->name()) continue;
     KIWI_LOG(kInfo, "removing unreferenced state directory dir={}", name);
@@ -194,26 +261,78 @@ Status Engine::OpenData(EngineOptions options) {
   return {};
 }
 
-// A node that has set its data aside begins like one that has just joined, with the same incarnation.
-Status Engine::ClaimDirectory(EngineOptions* options) {
-  const datadir::DataPlace place = PlaceOf(*options);
-  KIWI_ASSIGN_OR_RETURN(const auto stored, datadir::ReadDataLabel(dir_));
-  if (stored) {
-    KIWI_ASSIGN_OR_RETURN(summary_, datadir::ReadLogSummary(dir_, stored->incarnation));
+Status Engine::OpenEmpty(EngineOptions* options, const datadir::Damage* damage) {
+  identity::NodeView& disk = unopened_.emplace();
+  if (damage != nullptr) {
+    disk.disk = identity::Disk::kDamaged;
+    disk.damage = damage->error.message();
+    disk.membership = damage->membership;
+    if (identity_.disk == 0) {
+      const auto label = datadir::ReadDataLabel(dir_);
+      identity_.disk = label.ok() && *label ? (*label)->incarnation : EntropySeed() | 1;
+    }
+    KIWI_ASSIGN_OR_RETURN(summary_, datadir::ReadLogSummary(dir_, identity_.disk));
+    if (damage->in_log) FindRemnant(StateOptionsOf(*options, identity_.disk));
+    const raft::SnapshotMeta checkpoint = remnant_ ? remnant_->meta : raft::SnapshotMeta();
+    if (disk.membership.cluster_id == 0) {
+      const bool summarised = summary_.membership.generation >= checkpoint.membership.generation;
+      disk.membership = summarised
+                            ? datadir::NewerMembership(summary_.membership, checkpoint.membership)
+                            : checkpoint.membership;
+    }
+    remembered_ = disk.membership;
   }
+  options->log_engine = "memory";
+  datadir::DataPlace place = PlaceOf(*options);
+  place.incarnation = identity_.disk;
+  label_ = datadir::NewDataLabel(place);
+  KIWI_RETURN_IF_ERROR(OpenLog(*options));
+  KIWI_RETURN_IF_ERROR(OpenState(*options));
+  return Load(*options);
+}
+
+// The newest state may be a snapshot that was about to be installed.
+void Engine::FindRemnant(const datadir::StateOptions& options) {
+  const auto read = [&options](const std::string& name) -> Result<Remnant> {
+    KIWI_ASSIGN_OR_RETURN(const auto store, datadir::StateStore::Open(options, name));
+    KIWI_RETURN_IF_ERROR(
+        datadir::VerifyCheckpoint(store->files(), [](uint64_t) { return Status(); }));
+    KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(store->files()));
+    KIWI_ASSIGN_OR_RETURN(const auto host, datadir::DecodeCheckpointHost(file->meta().applied_index,
+                                                                         file->meta().host));
+    KIWI_ASSIGN_OR_RETURN(std::string records, datadir::ReadRecords(*file));
+    return Remnant{options, name, host.meta, std::move(records)};
+  };
+  for (const std::string& name : datadir::ListStateDirs(options.data_dir)) {
+    Result<Remnant> found = read(name);
+    if (found.ok() && (!remnant_ || found->meta.index > remnant_->meta.index))
+      remnant_ = *std::move(found);
+  }
+}
+
+Status Engine::ClaimDirectory(const EngineOptions& options) {
+  datadir::DataPlace place = PlaceOf(options);
+  place.incarnation = identity_.disk;
+  const identity::Ticket& ticket = identity_.ticket.value();
+  KIWI_ASSIGN_OR_RETURN(summary_, datadir::ReadLogSummary(dir_, identity_.disk));
+  const bool current = summary_.membership.generation == ticket.membership.generation &&
+                       summary_.membership.index >= ticket.membership.index;
+  remembered_ = current ? summary_.membership : ticket.membership;
   KIWI_ASSIGN_OR_RETURN(label_, datadir::ClaimData(place));
+  if (label_.incarnation != identity_.disk) {
+    return {StatusCode::kConfig,
+            dir_ + "/" + datadir::kIdentityFileName + " belongs to another data directory"};
+  }
   {
     MutexLock lock(needed_keys_mu_);
     needed_keys_ = label_.keys;
   }
-  if (summary_.incarnation != label_.incarnation) summary_ = {.incarnation = label_.incarnation};
   KIWI_RETURN_IF_ERROR(datadir::FinishQuarantine(place, &label_));
+  // A node that has set its data aside begins like one that has just joined, with the same disk id.
+  const bool begins_group =
+      identity_.pending && (ticket.donor == raft::kNoNode || identity_.donates());
+  first_membership_ = begins_group ? ticket.membership : datadir::WithoutRoles(remembered_);
   if (!label_.repairing || label_.phase == datadir::DataLabel::Phase::kComplete) return {};
-  raft::Membership& known = options->bootstrap.membership;
-  known = datadir::WithoutRoles(summary_.membership.members.empty() ? known : summary_.membership);
-  for (raft::Member& member : known.members) {
-    if (member.id == place.node_id) member.incarnation = label_.incarnation;
-  }
   summary_.durable = 0;
   return datadir::WriteLogSummary(dir_, summary_);
 }
@@ -225,12 +344,16 @@ std::optional<datadir::Damage> Engine::FindDamage(const EngineOptions& options,
   if (in_log && error.code() == StatusCode::kIo) {
     error = datadir::FindUnreadableFile(PlaceOf(options).log_path);
   }
-  if (error.code() != StatusCode::kCorruption || suspect_ == Suspect::kNone) return std::nullopt;
-  raft::Membership known = summary_.membership;
-  if (!in_log) known = datadir::NewerMembership(initial_.membership, known);
-  if (known.members.empty()) known = options.bootstrap.membership;
-  // A survivor that is told to continue alone has no peers left.
-  if (options.recover_as_new_cluster == NodeInCluster(options.node.core.id, known)) known = {};
+  const bool lost_log = in_log && error.code() == StatusCode::kNotFound;
+  // A donor that cannot take in its file stays up for another attempt, which may bring a smaller one.
+  const bool bad_file = !in_log && identity_.pending && identity_.donates() &&
+                        !KeepsLog(identity_, persistent_) && error.code() != StatusCode::kConfig;
+  if (suspect_ == Suspect::kNone ||
+      (error.code() != StatusCode::kCorruption && !lost_log && !bad_file))
+    return std::nullopt;
+  raft::Membership known = remembered_;
+  if (!in_log && initial_.membership.generation == known.generation)
+    known = datadir::NewerMembership(initial_.membership, known);
   return datadir::Damage{
       .error = std::move(error), .in_log = in_log, .membership = std::move(known)};
 }
@@ -252,8 +375,7 @@ void Engine::CreateNode(const EngineOptions& options) {
   if (log_on_disk())
     node.last_run = applier_->watch().Open(dir_, label_.incarnation, log_->LastIndex());
   node.core.random_seed = EntropySeed();
-  node.core.loss_notice = MakeLossNotice;
-  repairing_ = label_.repairing;
+  repairing_ = label_.repairing || (unopened_ && !unopened_->blank());
   loss_marked_ = label_.repairing || (shutdown_marker_ && shutdown_marker_->log_maybe_truncated());
   node.core.log_maybe_truncated = loss_marked_;
   node.core.vote_maybe_lost = label_.repairing;
@@ -321,8 +443,17 @@ Status Engine::ResealSummary() {
   return log_on_disk() ? Status(StatusCode::kAborted, "the server is shutting down") : Status();
 }
 
+Status Engine::CheckRoom() const {
+  KIWI_RETURN_IF_ERROR(datadir::CheckRoom(dir_));
+  return datadir::CheckRoom(log_path_);
+}
+
+bool Engine::SummaryHasNewerUsers() const {
+  return !summary_.users.empty() && (!remnant_ || remnant_->meta.index < summary_.users_index);
+}
+
 Result<std::string> Engine::RememberedUsers() const {
-  if (summary_.users.empty()) return std::string();
+  if (!SummaryHasNewerUsers()) return remnant_ ? remnant_->records : std::string();
   Result<std::string> users = storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
   if (!users.ok()) return users.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName);
   return users;
@@ -366,21 +497,95 @@ Engine::~Engine() {
   if (keyspace_.get() == g_left_keyspace) g_left_keyspace = keyspace_.release();
 }
 
-bool Engine::HoldsKeys() {
-  keyspace::StripeSet all;
-  all.AddAll();
-  const keyspace::StripeLock lock(*keyspace_, all, keyspace::LockMode::kShared);
-  for (int i = 0; i < keyspace_->databases(); ++i) {
-    const keyspace::Db db(*keyspace_, i, {});
-    // Db::size would miss hidden keys.
-    for (uint16_t slot = 0; slot < kSlotCount; ++slot) {
-      if (db.CountInSlot(slot) != 0) return true;
-    }
+identity::NodeView Engine::Describe(const raft::Member& self) const {
+  identity::NodeView view = unopened_.value_or(identity::NodeView());
+  raft::NodeStatus status = node_->GetStatus();
+  if (!unopened_) {
+    view.disk = status.membership.voters.empty() ? identity::Disk::kEmpty : identity::Disk::kIntact;
+    view.membership = datadir::NewerMembership(status.membership, remembered_);
+    view.maybe_short = status.log_maybe_truncated;
+    view.diverged = status.diverged;
+    view.distrusted = snapshots_->store()->diverged();
+    view.leader = status.leader;
+    view.last_term = status.last_term;
+    view.last_index = status.last_index;
+    view.applied_index = status.applied_index;
   }
-  return false;
+  if (remnant_ && view.disk != identity::Disk::kIntact) {
+    view.last_term = remnant_->meta.term;
+    view.last_index = view.applied_index = remnant_->meta.index;
+  }
+  view.self = self;
+  view.self.id = status.id;
+  view.self.incarnation = node_->incarnation();
+  MutexLock lock(identity_mu_);
+  view.barred_by = identity_.barred_by;
+  view.staged = staged_name_;
+  if (!unopened_ && identity_.first_commit && status.commit_index <= *identity_.first_commit)
+    view.record = identity_.ticket;
+  return view;
 }
 
-// Threads that end with their owners, such as that of the joiner, may use the keyspace until the engine is destroyed.
+datadir::Identity Engine::identity() const {
+  MutexLock lock(identity_mu_);
+  return identity_;
+}
+
+// Without a disk, only a pending ticket must outlive the process.
+Status Engine::SetIdentity(const datadir::Identity& identity) {
+  {
+    MutexLock lock(identity_mu_);
+    identity_ = identity;
+  }
+  if (persistent_ || identity.pending) return datadir::WriteIdentity(dir_, identity);
+  return datadir::RemoveMirrored(dir_ + "/" + datadir::kIdentityFileName);
+}
+
+Status Engine::StageRemnant() {
+  if (!remnant_) return {StatusCode::kInvalidArgument, "the node has no checkpoint"};
+  KIWI_ASSIGN_OR_RETURN(const auto store,
+                        datadir::StateStore::Open(remnant_->options, remnant_->name));
+  KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(store->files()));
+  if (!SummaryHasNewerUsers()) return staged_.CopyFrom(file->stored());
+
+  keyspace::Keyspace data(file->meta().options);
+  KIWI_RETURN_IF_ERROR(keyspace::CheckpointLoader(&data, file.get()).Load(/*threads=*/1));
+  KIWI_ASSIGN_OR_RETURN(const std::string users, RememberedUsers());
+  KIWI_RETURN_IF_ERROR(ReplaceUsers(users, data.records()));
+  KIWI_RETURN_IF_ERROR(staged_.Remove());
+  KIWI_ASSIGN_OR_RETURN(const auto files, staged_.OpenDecrypted());
+  keyspace::Checkpointer checkpointer(&data, files.get());
+  return SaveKeyspace(data, checkpointer, {remnant_->meta.index, file->meta().host});
+}
+
+Status Engine::StageOwn() {
+  if (node_->membership().voters.empty()) return StageRemnant();
+  // After a crash, a node does not know that the last writes which it has acknowledged are committed.
+  if (identity().barred_by != 0) {
+    node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
+    const raft::LogIndex commit = node_->GetStatus().commit_index;
+    while (node_->applied_index() < commit && !node_->poison().holds() &&
+           !node_->storage_failed() && !node_->driver().stopping()) {
+      node_->ApplyCommitted(MayBlock::kYes);
+      std::this_thread::sleep_for(std::chrono::milliseconds(1));
+    }
+  }
+  KIWI_RETURN_IF_ERROR(node_->applier().WaitCheckpoint());
+  // Even distrusted data may be the last copy.
+  const std::shared_ptr<datadir::StateStore> store = snapshots_->store();
+  KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(store->files()));
+  return staged_.CopyFrom(file->stored());
+}
+
+Result<std::string> Engine::RefreshStaged() {
+  Result<std::string> name = staged_.Name(feature_level_);
+  if (!name.ok()) (void)staged_.Remove();  // It would prevent the next start of a blank node.
+  MutexLock lock(identity_mu_);
+  staged_name_ = name.ok() ? *name : std::string();
+  return name;
+}
+
+// Threads that end with their owners may use the keyspace until the engine is destroyed.
 void Engine::LeaveMemory() { g_left_keyspace = keyspace_.get(); }
 
 Status Engine::OpenLog(const EngineOptions& options) {
@@ -388,8 +593,7 @@ Status Engine::OpenLog(const EngineOptions& options) {
   log_options.must_exist = label_.phase == datadir::DataLabel::Phase::kComplete;
   KIWI_ASSIGN_OR_RETURN(log_, raft::OpenLog(log_options));
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
-  KIWI_RETURN_IF_ERROR(
-      raft::CheckFeatureLevel(initial_.membership.FeatureLevel(), options.node.feature_level));
+  KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(initial_.membership.FeatureLevel(), feature_level_));
   if (initial_.incarnation == 0 && label_.phase != datadir::DataLabel::Phase::kComplete) {
     initial_.incarnation = label_.incarnation;
     raft::LogBatch batch;
@@ -401,80 +605,8 @@ Status Engine::OpenLog(const EngineOptions& options) {
     folders_ = {storage::FolderWatch(place.dir), storage::FolderWatch(place.log_path)};
   }
   KIWI_RETURN_IF_ERROR(datadir::CheckIncarnation(place, label_, initial_.incarnation));
+  if (unopened_) return {};
   return datadir::CheckLogEnd(summary_, place.log_path, log_->LastIndex());
-}
-
-// Members of a cluster ignore raft.initial-members, which may remain in their configuration. A node
-// that has always been alone must reject it, because the others would form a cluster without it.
-Status Engine::CheckInitialMembers(const EngineOptions& options) const {
-  const raft::NodeId self = options.node.core.id;
-  const raft::Membership& stored = initial_.membership;
-  const bool always_alone = stored.voters == std::vector<raft::NodeId>{self} &&
-                            stored.voters_term == 0 && stored.last_id <= self;
-  const size_t wanted = options.bootstrap.membership.voters.size();
-  if (wanted < 2 || !always_alone) return {};
-  return {StatusCode::kConfig,
-          "raft.initial-members names " + std::to_string(wanted) +
-              " nodes for a new cluster, but " + options.dir +
-              " holds the data of a single node. To keep the data, remove the option here and let "
-              "the other nodes join this one (RAFT.CLUSTER JOIN). To start without the data, use "
-              "an empty dir"};
-}
-
-// Makes the survivor of a lost majority the only member of a new cluster. Its whole log counts as
-// committed, and the new membership supersedes all membership changes in that log. The option names
-// the old cluster's id, so it takes effect only once, however often the server restarts.
-Status Engine::MaybeRecover(const EngineOptions& options) {
-  if (options.recover_as_new_cluster.empty()) return {};
-  const raft::NodeId self = options.node.core.id;
-  const raft::Membership old = initial_.membership;
-  const std::string own = NodeInCluster(self, old);
-  if (options.recover_as_new_cluster != own) {
-    KIWI_LOG(kWarn,
-             "--recover-as-new-cluster has no effect, it names another node or cluster given={} "
-             "this_node={}",
-             options.recover_as_new_cluster, own);
-    return {};
-  }
-  // Initial members derive the cluster's id from their configuration, so the old id returns when
-  // they lose their data. An option that was left in place would then split the cluster.
-  const raft::LogIndex last = log_->LastIndex();
-  if (old.voters.empty() || last == 0) {
-    return {StatusCode::kConfig,
-            "there is nothing to recover: this node has not received any data from its cluster; "
-            "remove --recover-as-new-cluster"};
-  }
-  raft::Membership alone;
-  alone.voters = {self};
-  alone.index = last;
-  KIWI_ASSIGN_OR_RETURN(alone.voters_term, log_->TermAt(last));
-  alone.cluster_id = EntropySeed() | 1;
-  alone.last_id = old.last_id;
-  if (const raft::Member* const known = old.Find(self); known != nullptr) {
-    raft::Member member = *known;
-    member.incarnation = label_.incarnation;  // It is new if the log was lost.
-    alone.Put(member);
-  }
-  const raft::HardState hard_state{
-      .term = std::max(initial_.hard_state.term, alone.voters_term) + 1,
-      .vote = self,
-      .commit = last};
-  const std::vector<raft::Entry> notice = {
-      {.term = hard_state.term, .index = last + 1, .data = MakeLossNotice(alone)}};
-  raft::LogBatch batch;
-  batch.membership = &alone;
-  batch.hard_state = &hard_state;
-  batch.entries = &notice;
-  // With its proof, this node alone would void a record that the lost members may have acknowledged.
-  if (ReadApplyMark(dir_, label_.incarnation).mark.proof)
-    KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
-  KIWI_RETURN_IF_ERROR(log_->Write(batch));
-  KIWI_LOG(
-      kWarn,
-      "continuing alone as a new cluster old_cluster={} new_cluster={} entries={} committed={}",
-      old.cluster_id, alone.cluster_id, last, initial_.hard_state.commit);
-  KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
-  return shutdown_marker_ ? ClearLossMarks() : Status();
 }
 
 Status Engine::CheckFolders() const {
@@ -507,16 +639,13 @@ Status Engine::MarkRun(const EngineOptions& options) {
   const bool lax = options.node.fsync != raft::FsyncMode::kAlways;
   KIWI_ASSIGN_OR_RETURN(shutdown_marker_,
                         datadir::UncleanShutdownMarker::Begin(options.dir, lax, boot_id));
-  if (label_.phase == datadir::DataLabel::Phase::kLogLost)
-    return shutdown_marker_->MarkLogMaybeTruncated();
   return {};
 }
 
 bool Engine::CheckLossMark() {
-  const raft::LogIdentity& identity = node_->log_identity();
-  if (identity.recovers_at_restart() != loss_marked_.load(std::memory_order_relaxed))
-    return log_on_disk();
-  if (!identity.maybe_truncated()) return false;
+  const bool lost = node_->driver().log_maybe_truncated();
+  if (lost != loss_marked_.load(std::memory_order_relaxed)) return log_on_disk();
+  if (!lost) return false;
   const int64_t now_ns = clock_->MonotonicNs();
   if (node_->leader() != raft::kNoNode) told_ns_ = now_ns;
   if (told_ns_ != 0 && now_ns - told_ns_ < kTellNs) return false;
@@ -525,7 +654,7 @@ bool Engine::CheckLossMark() {
            "this node may have lost acknowledged writes: {}. It neither votes nor leads until a "
            "leader has caught it up, and no leader is known node={}. If a majority of the nodes is "
            "in this state, none can lead. To continue with the remaining data, run "
-           "RAFT.ACCEPT_LOSS on each node of a majority",
+           "kiwi-ctl recover",
            repairing() ? "its files were damaged"
                        : "the machine has restarted, and raft.fsync was not always",
            node_->id());
@@ -533,7 +662,7 @@ bool Engine::CheckLossMark() {
 }
 
 void Engine::PersistLossMark() {
-  const bool lost = node_->log_identity().recovers_at_restart();
+  const bool lost = node_->driver().log_maybe_truncated();
   if (lost == loss_marked_) return;
   Status status = lost ? MarkRepairing(true) : log().Sync();
   if (status.ok() && !lost) status = ClearLossMarks();
@@ -561,170 +690,137 @@ Status Engine::ClearLossMarks() {
   return MarkRepairing(false);
 }
 
-Status Engine::AcceptLoss() {
-  if (!node_->log_identity().maybe_truncated() && !node_->log_identity().diverged()) {
-    return {StatusCode::kInvalidArgument, "nothing to accept: this node has not lost any writes"};
-  }
-  KIWI_LOG(kWarn, "an operator accepts that acknowledged writes may be lost node={}", node_->id());
-  node_->driver().Update([](raft::Core& core) { core.AcceptLoss(); });
-  return {};
-}
-
 Status Engine::OpenState(const EngineOptions& options) {
-  KIWI_ASSIGN_OR_RETURN(const std::string name, ChooseState(options));
+  const std::string name =
+      initial_.state_dir.empty() ? datadir::kFirstStateDir : initial_.state_dir;
+  if (label_.phase != datadir::DataLabel::Phase::kBeginning &&
+      !storage::IsDirectory(dir_ + "/" + name)) {
+    return {StatusCode::kCorruption, "the log in " + PlaceOf(options).log_path + " names " + dir_ +
+                                         "/" + name + " as the state directory, which is missing"};
+  }
   KIWI_ASSIGN_OR_RETURN(
       store_, datadir::StateStore::Open(StateOptionsOf(options, label_.incarnation), name));
-  return {};
-}
-
-Result<std::string> Engine::ChooseState(const EngineOptions& options) const {
-  if (options.log_engine == "memory") return std::string(datadir::kFirstStateDir);
-  const std::vector<std::string> found = datadir::ListStateDirs(options.dir);
-  const bool log_begun = !initial_.membership.voters.empty() || log_->LastIndex() != 0;
-  if (label_.phase == datadir::DataLabel::Phase::kLogLost && !log_begun) {
-    // Choose the newest state, which may be a snapshot that was about to be installed.
-    std::pair<uint64_t, std::string> newest = {0, datadir::kFirstStateDir};
-    for (const std::string& name : found) {
-      newest = std::max(newest,
-                        {CheckpointIndex(StateOptionsOf(options, label_.incarnation), name), name});
-    }
-    return newest.second;
-  }
-  const std::string named =
-      initial_.state_dir.empty() ? datadir::kFirstStateDir : initial_.state_dir;
-  const bool there = std::find(found.begin(), found.end(), named) != found.end();
-  if (there || label_.phase == datadir::DataLabel::Phase::kBeginning) return named;
-  return Status(StatusCode::kCorruption, "the log in " + PlaceOf(options).log_path + " names " +
-                                             options.dir + "/" + named +
-                                             " as the state directory, which is missing");
+  if (unopened_ || !identity_.pending || !identity_.donates() || KeepsLog(identity_, persistent_))
+    return {};
+  const Result<std::string> found = staged_.Name(feature_level_);
+  KIWI_RETURN_IF_ERROR(found.status());
+  // A node that could not carry out its ticket may have staged a file for the next attempt.
+  if (!identity_.keeps_log() && *found != identity_.ticket.value().staged)
+    return {StatusCode::kCorruption, staged_.path() + " is not the file that the ticket names"};
+  return staged_.CopyTo(store_->files()).WithContext(staged_.path());
 }
 
 Status Engine::Load(const EngineOptions& options) {
-  keyspace::KeyspaceOptions keyspace = options.keyspace;
-  keyspace.hash_seed = options.bootstrap.hash_seed != 0
-                           ? options.bootstrap.hash_seed
-                           : EntropySeed();  // A checkpoint replaces this with its stored seed.
+  const bool founds = identity_.pending && !first_membership_.voters.empty();
+  const bool begins_empty = founds && !identity_.donates();
+  // The files of the founders may differ, and they must begin alike.
+  keyspace::KeyspaceOptions keyspace = begins_empty && first_membership_.members.size() > 1
+                                           ? keyspace::KeyspaceOptions{.settled = false}
+                                           : options.keyspace;
+  // A checkpoint replaces the seed by its own.
+  keyspace.hash_seed = begins_empty ? identity_.ticket.value().hash_seed : EntropySeed();
   keyspace_ = std::make_unique<keyspace::Keyspace>(keyspace);
   checkpointer_ = std::make_unique<keyspace::Checkpointer>(keyspace_.get(), &store_->files());
   const Result<keyspace::CheckpointMeta> loaded = checkpointer_->Load(options.load_threads);
-  if (loaded.status().code() == StatusCode::kCorruption &&
+  if (loaded.status().code() == StatusCode::kCorruption && !identity_.pending &&
       datadir::VerifyCheckpoint(store_->files(), [](uint64_t) { return Status(); }).ok()) {
     suspect_ = Suspect::kNone;
   }
   KIWI_RETURN_IF_ERROR(loaded.status().WithContext(options.dir + "/" + store_->name() + "/" +
                                                    keyspace::kCheckpointName));
-  const keyspace::CheckpointMeta& meta = *loaded;
-  applied_index_ = meta.applied_index;
-  const bool fresh_log = initial_.membership.voters.empty();
-  const std::string* const state_dir =
-      initial_.state_dir.empty() && store_->name() != datadir::kFirstStateDir ? &store_->name()
-                                                                              : nullptr;
+  if (unopened_) return {};
+  applied_index_ = loaded->applied_index;
   datadir::CheckpointHost host;
-  if (!meta.host.empty()) {
-    KIWI_ASSIGN_OR_RETURN(host, datadir::DecodeCheckpointHost(applied_index_, meta.host));
+  if (!loaded->host.empty()) {
+    KIWI_ASSIGN_OR_RETURN(host, datadir::DecodeCheckpointHost(applied_index_, loaded->host));
     entry_time_ = host.clock;
   }
-  const auto write_checkpoint = [&] {
-    keyspace::StripeSet all;
-    all.AddAll();
-    {
-      const keyspace::StripeLock lock(*keyspace_, all, keyspace::LockMode::kExclusive);
-      checkpointer_->Begin(
-          {.applied_index = applied_index_, .host = datadir::EncodeCheckpointHost(host)});
-    }
-    return checkpointer_->Run();
-  };
-
-  if (meta.host.empty() && !WaitsToJoin(options)) {
-    if (label_.phase == datadir::DataLabel::Phase::kComplete) {
-      return {StatusCode::kCorruption, options.dir + "/" + store_->name() + " holds no checkpoint"};
-    }
+  if (label_.phase == datadir::DataLabel::Phase::kBeginning) {
+    host.meta.membership = first_membership_;
+    // Until BeginGeneration has added its entry, this checkpoint is not fit for other members.
+    host.meta.membership.index = applied_index_ + (founds && identity_.donates() ? 1 : 0);
     // The seed must be on disk before the first entry: replay depends on it.
-    host.meta.membership = options.bootstrap.membership;
-    KIWI_RETURN_IF_ERROR(write_checkpoint());
+    KIWI_RETURN_IF_ERROR(
+        SaveKeyspace(*keyspace_, *checkpointer_,
+                     {applied_index_, datadir::EncodeCheckpointHost({host.meta, entry_time_})}));
+    KIWI_RETURN_IF_ERROR(BeginLog(host.meta));
+  } else if (loaded->host.empty()) {
+    return {StatusCode::kCorruption, options.dir + "/" + store_->name() + " holds no checkpoint"};
+  } else {
+    KIWI_RETURN_IF_ERROR(AlignLog(host.meta, options.node.core.id));
   }
-  if (fresh_log && applied_index_ == 0) {
-    KIWI_RETURN_IF_ERROR(BeginLog(host.meta.membership, state_dir));
-    KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
-    return MaybeRecover(options);
-  }
-  KIWI_RETURN_IF_ERROR(AlignLog(host.meta, options.node.core.id, state_dir));
   KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
-  KIWI_RETURN_IF_ERROR(MaybeRecover(options));
-  if (host.meta.membership.cluster_id == initial_.membership.cluster_id) return {};
-  // This node has left its cluster since the checkpoint. Write a new one, or joining nodes would get
-  // the old membership from it.
-  host.meta.membership = initial_.membership;
-  return write_checkpoint();
+  return founds ? BeginGeneration() : Status();
+}
+
+Status Engine::BeginLog(const raft::SnapshotMeta& checkpoint) {
+  const raft::HardState hard_state{.term = checkpoint.term, .commit = checkpoint.index};
+  return checkpoint.index == 0 ? log_->SetMembership(checkpoint.membership)
+                               : log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
 }
 
 // Gives the log what only the checkpoint has, because only the log is consulted from here on.
-Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id,
-                        const std::string* state_dir) {
+Status Engine::AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id) {
   if (applied_index_ + 1 < log_->FirstIndex()) {
     return {StatusCode::kCorruption, "the log begins at " + std::to_string(log_->FirstIndex()) +
                                          ", but the checkpoint ends at " +
                                          std::to_string(applied_index_)};
   }
-  // The log lacks the checkpoint's last entry: it was lost, or could not be synced when the checkpoint was written.
-  // Uncommitted entries of another term may stand in its place. The checkpoint is then the newest state.
   const Result<raft::Term> term = log_->TermAt(applied_index_);
   const bool stale =
       term.ok() && *term != checkpoint.term && applied_index_ > initial_.hard_state.commit;
-  if (log_->LastIndex() < applied_index_ || stale)
-    return BeginLogBehind(checkpoint, node_id, state_dir);
-  // After a crash the log may lack the newest membership.
-  const raft::Membership& newest =
-      datadir::NewerMembership(initial_.membership, checkpoint.membership);
-  return newest == initial_.membership ? Status() : log_->SetMembership(newest);
-}
-
-Status Engine::BeginLog(const raft::Membership& membership, const std::string* state_dir) {
-  raft::LogBatch batch;
-  batch.membership = &membership;
-  batch.state_dir = state_dir;
-  // A member that lost its log before its first checkpoint skips terms, as in BeginLogBehind.
-  const raft::HardState forgotten{.term = kTermsForgotten};
-  if (label_.phase == datadir::DataLabel::Phase::kLogLost && membership.voters.size() > 1) {
-    batch.hard_state = &forgotten;
+  if (log_->LastIndex() >= applied_index_ && !stale) {
+    // After a crash the log may lack the newest membership.
+    const raft::Membership& newest =
+        datadir::NewerMembership(initial_.membership, checkpoint.membership);
+    return newest == initial_.membership ? Status() : log_->SetMembership(newest);
   }
-  return log_->Write(batch);
-}
-
-Status Engine::BeginLogBehind(const raft::SnapshotMeta& snapshot, raft::NodeId node_id,
-                              const std::string* state_dir) {
+  // The log lacks the checkpoint's last entry, which could not be synced when the checkpoint was written. Uncommitted
+  // entries of another term may stand in its place. The checkpoint is then the newest state.
   KIWI_LOG(
       kWarn,
       "log is older than the checkpoint, continuing from the checkpoint log_end={} checkpoint={}",
       log_->LastIndex(), applied_index_);
   raft::HardState hard_state = initial_.hard_state;
-  const bool alone = snapshot.membership.voters == std::vector<raft::NodeId>{node_id};
-  if (alone && hard_state.term < snapshot.term) {
-    hard_state = {.term = snapshot.term, .vote = node_id};
-  } else if (!alone && hard_state.term < snapshot.term) {
-    // Terms and votes are always synced, so an older term means that the whole log is gone, along
-    // with this node's votes. The node skips every term in which it may have voted.
-    KIWI_LOG(
-        kError,
-        "the log is lost, this node will not vote until it has caught up with a leader node={}",
-        node_id);
-    hard_state.term = snapshot.term + kTermsForgotten;
-    if (shutdown_marker_) KIWI_RETURN_IF_ERROR(shutdown_marker_->MarkLogMaybeTruncated());
+  if (hard_state.term < checkpoint.term) {
+    // Terms and votes are always synced, so this log is an older copy, and lacks votes as well.
+    if (checkpoint.membership.voters != std::vector<raft::NodeId>{node_id}) {
+      suspect_ = Suspect::kLog;
+      return {StatusCode::kCorruption, "the log is from an earlier term than the checkpoint"};
+    }
+    hard_state = {.term = checkpoint.term, .vote = node_id};
   }
-  hard_state.commit = snapshot.index;
-  raft::LogBatch batch;
-  std::vector<raft::Entry> notice;
-  if (alone && label_.phase == datadir::DataLabel::Phase::kLogLost) {
-    ++hard_state.term;
-    notice.push_back({.term = hard_state.term,
-                      .index = snapshot.index + 1,
-                      .data = MakeLossNotice(snapshot.membership)});
-    batch.entries = &notice;
-  }
-  batch.hard_state = &hard_state;
-  batch.snapshot = &snapshot;
-  batch.state_dir = state_dir;
-  return log_->Write(batch);
+  hard_state.commit = checkpoint.index;
+  return log_->Write({.hard_state = &hard_state, .snapshot = &checkpoint});
+}
+
+// Commits the whole log under the ticket's membership, which supersedes all changes in it, and then the ticket's commands.
+// A start that has to repeat this only adds these commands again.
+Status Engine::BeginGeneration() {
+  const identity::Ticket& ticket = identity_.ticket.value();
+  identity_.first_commit = 0;
+  if (!identity_.donates() && ticket.commands.empty()) return {};
+  const std::vector<raft::Entry> first = {{.term = initial_.hard_state.term + 1,
+                                           .index = log_->LastIndex() + 1,
+                                           .data = EncodeFirstEntry(ticket)}};
+  raft::Membership membership = ticket.membership;
+  // No snapshot from before the membership's index is sent, so whoever can lead has this entry.
+  identity_.first_commit = membership.index = first.front().index;
+  // An only voter owes nobody the silence of a follower.
+  const raft::HardState hard_state{
+      .term = first.front().term,
+      .vote = membership.voters.size() == 1 ? membership.voters.front() : raft::kNoNode,
+      .commit = membership.index};
+  // With its proof, this node would void a record that the lost members may have acknowledged.
+  if (log_on_disk() && ReadApplyMark(dir_, label_.incarnation).mark.proof)
+    KIWI_RETURN_IF_ERROR(RemoveApplyMark(dir_));
+  KIWI_RETURN_IF_ERROR(
+      log_->Write({.hard_state = &hard_state, .membership = &membership, .entries = &first}));
+  KIWI_ASSIGN_OR_RETURN(initial_, log_->GetInitialState());
+  KIWI_LOG(kInfo, "began a generation cluster={} shard={} generation={} index={}",
+           membership.cluster_id, membership.shard,
+           identity::GenerationNumber(membership.generation), membership.index);
+  return log_on_disk() ? ClearLossMarks() : Status();
 }
 
 }  // namespace kiwi::request

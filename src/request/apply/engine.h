@@ -15,10 +15,12 @@
 #include "base/status.h"
 #include "datadir/data_label.h"
 #include "datadir/disk_reserve.h"
+#include "datadir/identity.h"
 #include "datadir/log_summary.h"
 #include "datadir/repair.h"
 #include "datadir/scrubber.h"
 #include "datadir/snapshot_keeper.h"
+#include "datadir/staged_file.h"
 #include "datadir/state_store.h"
 #include "datadir/unclean_shutdown_marker.h"
 #include "keyspace/checkpoint.h"
@@ -33,18 +35,10 @@
 
 namespace kiwi::request {
 
-// Describes the cluster in which a node with an empty directory starts.
-struct InitialCluster {
-  InitialCluster() { membership.voters = {1}; }
-  // A membership without voters means that the node has joined a cluster and waits for a snapshot.
-  // An entirely empty membership means that it waits to join one.
-  raft::Membership membership;
-  // All founding members need the same seed. 0 picks a random one, which suits only a single node.
-  uint64_t hash_seed = 0;
-};
-
 struct EngineOptions {
-  InitialCluster bootstrap;
+  // The record of this node. A blank one founds a cluster of its own unless it has a raft port.
+  raft::Member self;
+  bool cluster_enabled = false;
   std::string dir = "data";
   std::string log_dir;  // The default is <dir>/log.
   // Names the engine of the log and the checkpoints. With "memory", nothing is stored on disk.
@@ -57,10 +51,6 @@ struct EngineOptions {
   int max_open_files = 256;
   int background_threads = 2;
   int load_threads = 2;
-  uint64_t accepted_loss = 0;  // See DataPlace::accepted_loss.
-  // If this equals the node's "<node id>@<cluster id>", the node leaves its cluster and continues
-  // alone.
-  std::string recover_as_new_cluster;
   // Identifies the current boot of the machine. If it is empty, the engine asks the system.
   std::string boot_id;
   storage::FaultInjectionFs* fault_fs = nullptr;  // Tests set this. It must outlive the engine.
@@ -76,11 +66,12 @@ datadir::DataPlace PlaceOf(const EngineOptions& options);
 
 class Engine {
  public:
-  // Locks the directory, checks whose data it holds (data_label.h), opens the log and its state,
-  // loads the last checkpoint, and removes state directories left by a crash. The Raft node is
-  // created but not started. A member sets damaged data aside, and opens without them (repair.h).
+  // Locks the directory, carries out a pending ticket (identity.h), checks whose data it holds (data_label.h), opens the
+  // log and its state, and loads the last checkpoint. The Raft node is created but not started. A member sets damaged
+  // data aside, and opens without them (repair.h). A blank node, and one with damage that no peer can repair, gets an empty
+  // engine in memory, which belongs to no group.
   // Returns kBusy if another server holds the lock. `clock` must outlive the engine.
-  static Result<std::unique_ptr<Engine>> Open(const EngineOptions& options, Clock* clock);
+  static Result<std::unique_ptr<Engine>> Open(EngineOptions options, Clock* clock);
   ~Engine();  // Stops the node.
 
   keyspace::Keyspace& keyspace() { return *keyspace_; }
@@ -93,12 +84,29 @@ class Engine {
   // Returns the last entry that the checkpoint loaded by Open contains.
   raft::LogIndex loaded_index() const { return applied_index_; }
   bool log_on_disk() const { return shutdown_marker_.has_value(); }
-  bool HoldsKeys();  // Returns true if any database has a key.
   // Returns true from the moment when this node finds data lost or damaged until it is caught up.
   bool repairing() const { return repairing_.load(); }
-  // Returns the newest membership that was known outside the log at the start.
-  const raft::Membership& remembered_membership() const { return summary_.membership; }
-  // Returns LogSummary::users as of the start, decrypted. Call it before any key rotation.
+  // Returns the newest membership that was known at the start, also outside the log.
+  const raft::Membership& remembered_membership() const { return remembered_; }
+  raft::NodeId configured_id() const { return configured_id_; }
+  // Fills in what the disk and the Raft node know. It never waits for the disk.
+  identity::NodeView Describe(const raft::Member& self) const KIWI_EXCLUDES(identity_mu_);
+  datadir::Identity identity() const KIWI_EXCLUDES(identity_mu_);
+
+  // The following four methods wait for the disk, and their calls must not overlap.
+
+  // The identity holds from now on, even if it cannot be stored.
+  Status SetIdentity(const datadir::Identity& identity) KIWI_EXCLUDES(identity_mu_);
+  datadir::StagedFile& staged() { return staged_; }
+  // Stages what the node has applied: its whole log if it is barred, and after damage the remaining checkpoint
+  // with the newest users.
+  Status StageOwn();
+  // Returns the name of the staged file, which Describe gives from now on.
+  Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
+
+  // Returns kNoSpace if a start could not carry out a ticket.
+  Status CheckRoom() const;
+  // Returns the newest records of users that damage has spared, or nothing. Call it before any key rotation.
   Result<std::string> RememberedUsers() const;
   storage::Keyring& keys() { return *keys_; }
   std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
@@ -126,33 +134,29 @@ class Engine {
   // Leaks the keyspace on purpose before the process exits, because freeing a large one key by key
   // would take seconds.
   void LeaveMemory();
-  // Declares the log complete although it may have lost acknowledged writes (RAFT.ACCEPT_LOSS).
-  // Returns kInvalidArgument if no loss is suspected.
-  Status AcceptLoss();
 
  private:
   // Tells which files a kCorruption during OpenData is about. kNone means that the disk has returned
   // what was written, so other nodes would fail alike.
   enum class Suspect : uint8_t { kLog, kState, kNone };
 
-  Engine(const EngineOptions& options, Clock* clock)
-      : dir_(options.dir), keys_(options.keys), clock_(clock) {}
-  Status OpenData(EngineOptions options);
-  Status ClaimDirectory(EngineOptions* options);
+  Engine(const EngineOptions& options, Clock* clock);
+  Status ChooseIdentity(const EngineOptions& options);
+  Status OpenData(const EngineOptions& options);
+  Status OpenEmpty(EngineOptions* options, const datadir::Damage* damage);
+  void FindRemnant(const datadir::StateOptions& options);
+  bool SummaryHasNewerUsers() const;
+  Status StageRemnant();
+  Status ClaimDirectory(const EngineOptions& options);
   // Returns nothing if this error of OpenData is no damage.
   std::optional<datadir::Damage> FindDamage(const EngineOptions& options, Status error) const;
   void CreateNode(const EngineOptions& options);
   Status OpenLog(const EngineOptions& options);
-  Status CheckInitialMembers(const EngineOptions& options) const;
-  Status MaybeRecover(const EngineOptions& options);
   Status OpenState(const EngineOptions& options);
-  Result<std::string> ChooseState(const EngineOptions& options) const;
   Status Load(const EngineOptions& options);
-  Status AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id,
-                  const std::string* state_dir);
-  Status BeginLog(const raft::Membership& membership, const std::string* state_dir);
-  Status BeginLogBehind(const raft::SnapshotMeta& snapshot, raft::NodeId node_id,
-                        const std::string* state_dir);
+  Status BeginLog(const raft::SnapshotMeta& checkpoint);
+  Status AlignLog(const raft::SnapshotMeta& checkpoint, raft::NodeId node_id);
+  Status BeginGeneration();
 
   // Stores what the start could not, and makes a failed log writable again.
   Status ResumeLog();
@@ -164,9 +168,29 @@ class Engine {
   Status CheckFolders() const;
 
   std::string dir_;
+  const std::string log_path_;
   const std::shared_ptr<storage::Keyring> keys_;
   Clock* clock_ = nullptr;
+  const raft::NodeId configured_id_;
+  const uint64_t feature_level_;
   std::unique_ptr<storage::DirectoryLock> lock_;
+  mutable Mutex identity_mu_;  // After Open, it guards the next two fields.
+  datadir::Identity identity_;
+  std::string staged_name_;
+  datadir::StagedFile staged_;
+  raft::Membership first_membership_;  // A new log begins with it.
+  raft::Membership remembered_;
+  // What is known of a blank or damaged disk, which the engine in memory stands in for.
+  std::optional<identity::NodeView> unopened_;
+  // The newest checkpoint that damage has spared, which may be in the quarantine.
+  struct Remnant {
+    datadir::StateOptions options;
+    std::string name;
+    raft::SnapshotMeta meta;
+    std::string records;
+  };
+  std::optional<Remnant> remnant_;
+  bool persistent_ = true;                     // The configured engine uses the disk.
   std::vector<storage::FolderWatch> folders_;  // Watches the data and log directories.
   Mutex label_mu_;  // After Open, it guards label_ and is held while the label is stored.
   datadir::DataLabel label_;

@@ -164,14 +164,20 @@ BlockedClients::KeyCounts BlockedClients::CountKeys() {
   return counts;
 }
 
-void BlockedClients::ResumeAfterPause() {
+void BlockedClients::ResumeIf(FunctionRef<bool(const Batch&)> selects) {
   std::map<uint64_t, uint64_t> ids_by_place;
   {
     MutexLock lock(mu_);
-    if (!std::exchange(any_paused_, false)) return;
-    for (const auto& [id, waiter] : waiters_) ids_by_place[waiter.batch->wait.place_] = id;
+    for (const auto& [id, waiter] : waiters_) {
+      if (selects(*waiter.batch)) ids_by_place[waiter.batch->wait.place_] = id;
+    }
   }
   for (const auto& [place, id] : ids_by_place) End(id, WaitEnd::kNone);
+}
+
+void BlockedClients::ResumeAfterPause() {
+  if (MutexLock lock(mu_); !std::exchange(any_paused_, false)) return;
+  ResumeIf([](const Batch&) { return true; });
 }
 
 void BlockedClients::Stop() {

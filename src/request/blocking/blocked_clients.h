@@ -22,6 +22,7 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/function_ref.h"
 #include "base/mutex.h"
 #include "base/string_hash.h"
 #include "commands/core/blocking.h"
@@ -66,6 +67,8 @@ class BlockedClients final : public keyspace::ChangeListener {
   // Removes the client without resuming its batch, which the caller then owns. Returns false if the
   // client does not wait.
   bool Withdraw(uint64_t client_id) KIWI_EXCLUDES(mu_);
+  // Resumes the batches for which `selects` returns true, in order of arrival. It runs under the lock.
+  void ResumeIf(FunctionRef<bool(const Batch&)> selects) KIWI_EXCLUDES(mu_);
   // Makes all clients check their keys again if CLIENT PAUSE has kept one from being served.
   void ResumeAfterPause() KIWI_EXCLUDES(mu_);
   // Ends all waits. Later waits end immediately.

@@ -122,7 +122,9 @@ std::optional<Step> BlockingController::AwaitKeys(Batch& batch, Request& request
   const std::optional<int64_t> timeout_ms = blocking.timeout_ms(args);
   if (!timeout_ms) return std::nullopt;
   // The command gets a pass of its own, so that earlier replies are sent however long it waits.
-  if (batch.has_pending_writes() || batch.pass.next != batch.pass.begin) return Step::kEndPass;
+  if (batch.pass.next != batch.pass.begin || batch.has_pending_writes() ||
+      !batch.outcome.replies.empty())
+    return Step::kEndPass;
   if (!batch.next_blocks()) {
     batch.wait = {};
     batch.wait.request = batch.pass.next;

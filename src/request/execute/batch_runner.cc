@@ -119,8 +119,8 @@ Step BatchRunner::Execute(Batch& batch, Request& request) {
   // Continue a request that was admitted before. A blocked client is admitted again only when there
   // is something to take, or when this node has stopped serving.
   if (batch.IsUploaded(batch.pass.next)) return parts_.writes->FinishUpload(batch, request);
-  if (batch.next_blocks() &&
-      (batch.wait.end() != WaitEnd::kNone || (batch.wait.waited() && parts_.gate->open()))) {
+  if (batch.next_blocks() && (batch.wait.end() != WaitEnd::kNone ||
+                              (batch.wait.waited() && parts_.admission->Serves(batch)))) {
     if (const auto step = parts_.blocking->AwaitKeys(batch, request)) return *step;
   }
 
@@ -210,8 +210,8 @@ void BatchRunner::RunWoken(Batch& batch, Batch* cause) {
   batch.session().SetBlocked(false);
   Request& request = batch.requests[batch.pass.next];
   const std::optional<Step> step = parts_.admission->Admit(batch, request);
-  // The client's slot is frozen. An ordinary pass blocks it again.
-  if (step == Step::kEndPass) return parts_.dispatcher->Resume(batch);
+  // The client's slot is frozen, or the leader is changing. An ordinary pass waits for that.
+  if (step && step != Step::kDone) return parts_.dispatcher->Resume(batch);
   if (!step) parts_.writes->Execute(batch, request);
   if (!batch.has_pending_writes()) {  // The command was rejected.
     Advance(batch);
@@ -286,7 +286,7 @@ bool BatchRunner::MustAwaitSlots(const Batch& batch) const {
   for (size_t i = batch.pass.begin; i < batch.pass.next; ++i) {
     const Request& request = batch.requests[i];
     if (request.state != RequestState::kAnswered &&
-        parts_.admission->RecheckSlots(batch, request).waits) {
+        parts_.admission->RecheckSlots(batch, request).wait == Placement::Wait::kHandover) {
       return true;
     }
   }
@@ -349,8 +349,8 @@ void BatchRunner::OnFailed(Batch& batch, ProposalError error) {
   // If a client has left, its later writes must not run without this one.
   if (error == ProposalError::kNotLeader && !batch.WantsRetry()) batch.session().CloseAfterReply();
   std::string text(ProposalErrorText(error));
-  if (parts_.gate->removed()) {
-    text = unknown ? text + "; this node was removed from its cluster" : parts_.gate->Error();
+  if (parts_.gate->barred()) {
+    text = unknown ? text + "; this node is barred from its cluster" : parts_.gate->Error();
     batch.session().CloseAfterReply();
   }
   parts_.recorder->NoteFailedPass(batch, text, unknown);

@@ -38,18 +38,10 @@ int64_t RequestBytes(commands::Args args) {
   return static_cast<int64_t>(bytes);
 }
 
-// Returns how many bytes of the request its arguments have lost by being uploaded.
-int64_t UploadedBytes(const Batch& batch, const Call& call) {
-  if (batch.large_args == nullptr ||
-      batch.ArgsOf(batch.requests[batch.large_request]).data() != call.args.data()) {
-    return 0;
-  }
-  int64_t bytes = 0;
-  for (const LargeArgs::Argument& argument : batch.large_args->arguments) {
-    bytes +=
-        RequestBytes({&argument.bytes, 1}) - RequestBytes(call.args.subspan(argument.place, 1));
-  }
-  return bytes;
+// Returns true if an upload has freed the call's arguments. It began before any monitor did.
+bool HasLostInput(const Batch& batch, const Call& call) {
+  return batch.large_args != nullptr && !batch.large_args->keeps_input &&
+         batch.ArgsOf(batch.requests[batch.large_request]).data() == call.args.data();
 }
 
 // Returns the length of MULTI and of the queued commands that have keys, and sets `*slot` to their slot.
@@ -239,7 +231,7 @@ void CommandRecorder::Scope::ReportSize(int64_t elapsed_ns) {
   const size_t written = replies_.size() + batch_.outcome.deferred.bytes() + unwritten_bytes_;
   const CallSize size{
       .elapsed_ns = elapsed_ns,
-      .request_bytes = RequestBytes(call_.args) + UploadedBytes(batch_, call_),
+      .request_bytes = RequestBytes(call_.args),
       .reply_bytes = static_cast<int64_t>(written - std::min(written, begin_ + deferred_before_))};
   if (recorder_->ReachesThreshold(size)) {
     recorder_->on_slow_(call_.command, batch_.session(), call_.args, size);
@@ -293,7 +285,7 @@ void CommandRecorder::Scope::Finish(uint64_t log_index) {
         script_ != nullptr ? std::move(script_->audited) : std::vector<acl::AuditCall>());
   }
   ReportSize(static_cast<int64_t>(elapsed_ns));
-  if (recorder_->monitored() && !HasWaited(batch_, call_)) {
+  if (recorder_->monitored() && !HasWaited(batch_, call_) && !HasLostInput(batch_, call_)) {
     // MONITOR shows the database after the call, which only commands without keys can change.
     const int db = command.Is(commands::kWrite | commands::kReadOnly) ? call_.db : session.db();
     recorder_->monitors_->Tell(command, call_.args, db, session.address());

@@ -8,11 +8,6 @@
 #include "commands/keys/upload.h"
 
 namespace kiwi::request {
-namespace {
-
-constexpr size_t kBeginningBytes = 256;
-
-}  // namespace
 
 std::unique_ptr<LargeArgs> LargeArgs::Of(const commands::Command& command, commands::Args args) {
   const bool any = std::any_of(args.begin(), args.end(),
@@ -28,10 +23,7 @@ std::unique_ptr<LargeArgs> LargeArgs::Of(const commands::Command& command, comma
     const bool is_key = std::find(keys.begin(), keys.end(), static_cast<int>(i)) != keys.end();
     if (args[i].size() < kUploadBytesMin || is_key) continue;
     const std::string id = std::to_string(EntropySeed());
-    large->arguments.push_back({.place = i,
-                                .id = id,
-                                .bytes = args[i],
-                                .beginning = std::string(args[i].substr(0, kBeginningBytes))});
+    large->arguments.push_back({.place = i, .id = id, .bytes = args[i]});
     large->texts.push_back(std::to_string(i));
     large->texts.push_back(id);
   }

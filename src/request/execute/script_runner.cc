@@ -60,7 +60,7 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   const bool may_write = target.program != nullptr && AllowsWrites(*request.command, target);
   if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
   if (may_write && target.program->habits.writes.load(std::memory_order_relaxed) &&
-      admission_->WriteError().empty()) {
+      admission_->WriteError(request).empty()) {
     return Log(batch, request, target);
   }
 
@@ -91,7 +91,7 @@ std::optional<Step> ScriptRunner::AdmitFlags(Batch& batch, Request& request,
 }
 
 std::optional<Step> ScriptRunner::AdmitQueued(Batch& batch, Request& request) {
-  if (admission_->WriteError().empty() ||
+  if (admission_->WriteError(request).empty() ||
       !DeclaresWrites(commands::FindScript(batch.ArgsOf(request), keyspace_->scripts()))) {
     return std::nullopt;
   }
@@ -159,7 +159,7 @@ ScriptAdmission ScriptRunner::AdmissionOf(const Request& request) const {
   return {.out_of_memory = request.out_of_memory,
           .cluster_mode = admission_->cluster_enabled(),
           .allow_all = commands::ScriptHost::AllowsAll(),
-          .write_error = admission_->WriteError(),
+          .write_error = admission_->WriteError(request),
           .renames = commands::Renames::Local().encoded()};
 }
 

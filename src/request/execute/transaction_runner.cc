@@ -8,6 +8,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/handler_call.h"
+#include "keyspace/slot_states.h"
 #include "request/admission/errors.h"
 #include "request/apply/apply_watch.h"
 #include "request/thread_state.h"
@@ -78,9 +79,12 @@ Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
     if (const auto step = admission_->AdmitSize(batch, request, session.transaction_bytes()))
       return *step;
     const commands::Args args = batch.ArgsOf(request);
+    // Shards share their settings, and no transaction spans shards.
+    const bool may_set = request.command->Is(commands::kAdmin) && !keyspace_->slots().sharded();
     session.queue().Add(
         request.command, args,
-        admission_->cluster_enabled() ? ClusterModeError(*request.command, args) : "");
+        admission_->cluster_enabled() ? ClusterModeError(*request.command, args) : "",
+        may_set ? settings_write_of_(*request.command, args) : std::vector<std::string>());
   }
   return batch.Answer(request, [](ReplyWriter& reply) { reply.Simple("QUEUED"); });
 }

@@ -3,6 +3,9 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
+#include <string_view>
+#include <vector>
 
 #include "keyspace/keyspace.h"
 #include "raft/node/node.h"
@@ -18,17 +21,21 @@ namespace kiwi::request {
 // The class is thread-safe. Only the owner of a batch may pass it in.
 class TransactionRunner {
  public:
+  // Returns the internal write that has the whole effect of a call, or nothing if there is none.
+  using SettingsWriteOf = std::vector<std::string> (*)(const commands::Command&, commands::Args);
+
   // The collaborators must outlive every call.
   TransactionRunner(keyspace::Keyspace* keyspace, const raft::Node* node, Admission* admission,
                     MemoryLimiter* memory, ReadPath* reads, ScriptRunner* scripts,
-                    CommandRecorder* recorder)
+                    CommandRecorder* recorder, SettingsWriteOf settings_write_of)
       : keyspace_(keyspace),
         node_(node),
         admission_(admission),
         memory_(memory),
         reads_(reads),
         scripts_(scripts),
-        recorder_(recorder) {}
+        recorder_(recorder),
+        settings_write_of_(settings_write_of) {}
 
   // Runs an admitted transaction command.
   Step Execute(Batch& batch, Request& request);
@@ -57,6 +64,7 @@ class TransactionRunner {
   ReadPath* const reads_;
   ScriptRunner* const scripts_;
   CommandRecorder* const recorder_;
+  const SettingsWriteOf settings_write_of_;
 };
 
 }  // namespace kiwi::request

@@ -78,7 +78,10 @@ bool Upload::TakeNext(Piece* piece) {
   }
   const uint64_t size = args_.arguments[argument_].bytes.size();
   const uint64_t end = std::min<uint64_t>(next_ + kPieceBytes, size);
-  *piece = {.argument = argument_, .begin = std::exchange(next_, end), .end = end};
+  const uint64_t growth = std::min(end - next_, batch_.pass.reservation.growth);
+  batch_.pass.reservation.growth -= growth;
+  *piece = {
+      .argument = argument_, .begin = std::exchange(next_, end), .end = end, .growth = growth};
   return true;
 }
 
@@ -86,7 +89,7 @@ void Upload::Propose(const Piece& piece) {
   const LargeArgs::Argument& argument = args_.arguments[piece.argument];
   const std::string_view bytes = argument.bytes.substr(piece.begin, piece.end - piece.begin);
   InternalWrite::ProposeBulk(
-      node_, batch_.priority(), bytes.size(),
+      node_, batch_.priority(), piece.growth,
       {std::string(commands::kUploadCommand), argument.id, std::to_string(argument.bytes.size()),
        std::to_string(piece.begin), std::string(bytes)},
       [this, piece](const std::string& reply) { OnReply(piece, reply); });
@@ -129,15 +132,16 @@ bool Upload::Repeat() {
 // Returns uploaded bytes to the memory budget, because the keyspace counts them now.
 void Upload::ReleaseMemory(uint64_t bytes) {
   Pass::Reservation& reservation = batch_.pass.reservation;
-  reservation.growth -= std::min(bytes, reservation.growth);
   bytes = std::min(bytes, reservation.taken);
   reservation.taken -= bytes;
   budget_.Return(bytes);
 }
 
+// At least the first page stays, because the command logs show how an argument begins.
 void Upload::GiveBackInput() {
+  if (args_.keeps_input) return;
   const auto begin = reinterpret_cast<uintptr_t>(args_.arguments[argument_].bytes.data());
-  if (given_back_ == 0) given_back_ = (begin + kPageBytes - 1) / kPageBytes * kPageBytes;
+  if (given_back_ == 0) given_back_ = (begin / kPageBytes + 2) * kPageBytes;
   const uintptr_t end = (begin + held_) / kPageBytes * kPageBytes;
   if (end <= given_back_) return;
   (void)madvise(reinterpret_cast<void*>(given_back_), end - given_back_, MADV_DONTNEED);

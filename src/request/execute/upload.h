@@ -32,6 +32,7 @@ class Upload {
     size_t argument = 0;
     uint64_t begin = 0;
     uint64_t end = 0;
+    uint64_t growth = 0;  // Its share of the memory that admission has reserved for the command.
   };
 
   Upload(raft::Node& node, MemoryBudget& budget, Dispatcher& dispatcher, Batch& batch);
@@ -62,7 +63,7 @@ class Upload {
   // This is set if pieces were lost. Once none is in flight, the upload resumes from held_.
   bool repeats_ KIWI_GUARDED_BY(mu_) = false;
   int repeats_left_ KIWI_GUARDED_BY(mu_);
-  // The argument's pages below this address have been returned to the system.
+  // The end of the argument's pages that have been returned to the system.
   uintptr_t given_back_ KIWI_GUARDED_BY(mu_) = 0;
 };
 

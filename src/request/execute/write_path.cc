@@ -33,6 +33,7 @@ std::optional<Step> WritePath::BeginUpload(Batch& batch, const Request& request)
   if (large == nullptr) return std::nullopt;
   // Earlier requests are applied and answered first.
   if (batch.has_pending_writes() || !batch.outcome.replies.empty()) return Step::kEndPass;
+  large->keeps_input = recorder_->monitored();
   batch.large_args = std::move(large);
   batch.large_request = batch.pass.next;
   return Step::kUpload;
@@ -40,9 +41,6 @@ std::optional<Step> WritePath::BeginUpload(Batch& batch, const Request& request)
 
 Step WritePath::FinishUpload(Batch& batch, Request& request) {
   const LargeArgs& large = *batch.large_args;
-  for (const LargeArgs::Argument& argument : large.arguments) {
-    batch.requests.ReplaceArg(request, argument.place, argument.beginning);
-  }
   if (!large.error.empty()) return recorder_->Reject(batch, request, large.error);
   request.logged_args = large.logged;
   batch.pass.slow = true;

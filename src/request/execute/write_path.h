@@ -26,7 +26,7 @@ class WritePath {
   static Step Log(Batch& batch, Request& request);
 
  private:
-  static std::optional<Step> BeginUpload(Batch& batch, const Request& request);
+  std::optional<Step> BeginUpload(Batch& batch, const Request& request);
 
   Admission* const admission_;
   MemoryLimiter* const memory_;

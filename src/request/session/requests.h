@@ -46,6 +46,7 @@ struct Request {
   bool tracking_decided = false;
   bool tracked = false;        // CLIENT TRACKING reports changes of the keys that it reads.
   bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
+  bool on_replica = false;     // See Placement::on_replica.
   int db = 0;                  // The session had selected this database at execution.
   uint32_t side_begin = 0;
   uint32_t side_end = 0;

@@ -30,9 +30,12 @@ size_t QueuedCommands::BytesOf(Args args) {
   return bytes;
 }
 
-void QueuedCommands::Add(const Command* command, Args args, std::string_view refusal) {
-  Queued queued{
-      .command = command, .args = {args.begin(), args.end()}, .refusal = std::string(refusal)};
+void QueuedCommands::Add(const Command* command, Args args, std::string_view refusal,
+                         std::vector<std::string> settings_write) {
+  Queued queued{.command = command,
+                .args = {args.begin(), args.end()},
+                .refusal = std::string(refusal),
+                .settings_write = std::move(settings_write)};
   bytes_ += BytesOf(args);
   arguments_ += args.size();
   Count(queued);

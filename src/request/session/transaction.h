@@ -26,9 +26,12 @@ class QueuedCommands {
     std::string refusal;  // If this is set, EXEC replies with it and skips the command.
     // Scripts and messages have another form in the log. For other commands this is empty.
     std::vector<std::string_view> logged_args;
+    // The internal write that stands for a change of replicated settings, or else empty.
+    std::vector<std::string> settings_write;
 
     std::vector<std::string_view> Args() const { return {args.begin(), args.end()}; }
     std::vector<std::string_view> LoggedArgs() const {
+      if (!settings_write.empty()) return {settings_write.begin(), settings_write.end()};
       return logged_args.empty() ? Args() : logged_args;
     }
     // Returns the database that the command selects if there are `databases`, or else nullopt.
@@ -37,12 +40,14 @@ class QueuedCommands {
       return is_write() && command->Is(commands::kDenyOom | commands::kScript);
     }
     bool is_write() const {
-      return refusal.empty() && (command->Is(commands::kWrite) || !logged_args.empty());
+      return refusal.empty() &&
+             (command->Is(commands::kWrite) || !logged_args.empty() || !settings_write.empty());
     }
   };
 
   // EXEC answers the command with `refusal` instead of running it, unless that is empty.
-  void Add(const commands::Command* command, commands::Args args, std::string_view refusal);
+  void Add(const commands::Command* command, commands::Args args, std::string_view refusal,
+           std::vector<std::string> settings_write = {});
   // Returns how much a command adds to bytes(), which is never less than its size in the record.
   static size_t BytesOf(commands::Args args);
   // Follows the queued SELECTs, starting from `db`, to assign each command its database before

@@ -4,12 +4,13 @@
 
 #include <algorithm>
 #include <chrono>
+#include <optional>
 #include <thread>
+#include <tuple>
 #include <utility>
 
 #include "archive/frame.h"
 #include "base/build.h"
-#include "base/coding.h"
 #include "base/log.h"
 #include "datadir/small_file.h"
 #include "storage/fs/filesystem.h"
@@ -22,6 +23,14 @@ constexpr char kBackupMarkName[] = "/backup-mark";
 constexpr uint64_t kFrameBytes = 4 << 20;  // A single entry may be larger.
 // An older position in the file only keeps more entries after a restart.
 constexpr int64_t kStoreIntervalNs = 10'000'000'000;
+
+struct BackupMark {
+  uint64_t generation = 0;
+  int64_t backup_unix_s = 0;
+  raft::LogIndex archived = 0;
+
+  static auto Fields(auto& m) { return std::tie(m.generation, m.backup_unix_s, m.archived); }
+};
 
 Result<uint64_t> ReadFingerprint(const raft::DurableLog& log, raft::LogIndex index) {
   const Result<std::vector<raft::Entry>> entries = log.Entries(index, index + 1, raft::kNoLimit);
@@ -50,33 +59,23 @@ ArchiveService::ArchiveService(request::Engine* engine, Clock* clock)
   if (engine_.log_on_disk()) Load();
 }
 
-// A file that is damaged, or is left from another cluster, counts as missing.
+// A file that is damaged, or is left from another generation, counts as missing.
 void ArchiveService::Load() {
-  const auto bytes = datadir::ReadSmallFile(engine_.dir() + kBackupMarkName);
-  if (!bytes.ok() || !bytes->has_value()) return;
-  Result<std::string_view> in = kBackupMarkFormat.Unwrap(**bytes);
+  const auto read = kBackupMarkFormat.Read<BackupMark>(engine_.dir() + kBackupMarkName);
+  const std::optional<BackupMark> mark = read.ok() ? *read : std::nullopt;
   const Result<raft::InitialState> state = engine_.log().GetInitialState();
-  uint64_t cluster_id = 0;
-  int64_t backup_unix_s = 0;
-  raft::LogIndex archived = 0;
-  if (!in.ok() || !state.ok() || !GetFixed(&*in, &cluster_id) || !GetFixed(&*in, &backup_unix_s) ||
-      !GetFixed(&*in, &archived) || cluster_id != state->membership.cluster_id) {
-    return;
-  }
-  last_backup_unix_s_ = backup_unix_s;
-  node_.persister().SetArchived(archived);
+  if (!mark || !state.ok() || mark->generation != state->membership.generation) return;
+  last_backup_unix_s_ = mark->backup_unix_s;
+  node_.persister().SetArchived(mark->archived);
 }
 
 Status ArchiveService::Store() {
   if (!engine_.log_on_disk()) return {};
   const raft::LogIndex archived = node_.persister().archived();
-  std::string body;
-  PutFixed(&body, node_.membership().cluster_id);
-  PutFixed(&body, last_backup_unix_s_.load());
-  PutFixed(&body, archived);
+  const BackupMark mark = {node_.membership().generation, last_backup_unix_s_.load(), archived};
   stored_ns_ = clock_->MonotonicNs();
   const Status status =
-      storage::ReplaceFile(engine_.dir() + kBackupMarkName, kBackupMarkFormat.Wrap(body));
+      storage::ReplaceFile(engine_.dir() + kBackupMarkName, kBackupMarkFormat.Pack(mark));
   if (status.ok()) {
     stored_index_ = archived;
   } else {
@@ -92,17 +91,13 @@ void ArchiveService::SetArchived(raft::LogIndex index) {
   if (due && index != stored_index_) (void)Store();
 }
 
-Status ArchiveService::CheckCluster(uint64_t cluster_id) const {
-  const uint64_t own = node_.membership().cluster_id;
-  if (own == cluster_id) return {};
-  return {StatusCode::kConfig,
-          fmt::format("the archive belongs to another cluster ({}) than this node ({}). Archive "
-                      "into a new directory",
-                      cluster_id, own)};
+Status ArchiveService::CheckGeneration(uint64_t generation) const {
+  if (node_.membership().generation == generation) return {};
+  return {StatusCode::kConfig, "the archive belongs to another cluster or generation"};
 }
 
-Result<commands::ArchivePiece> ArchiveService::Fetch(uint64_t cluster_id, raft::LogIndex index) {
-  KIWI_RETURN_IF_ERROR(CheckCluster(cluster_id));
+Result<commands::ArchivePiece> ArchiveService::Fetch(uint64_t generation, raft::LogIndex index) {
+  KIWI_RETURN_IF_ERROR(CheckGeneration(generation));
   const raft::NodeStatus status = node_.GetStatus();
   if (status.diverged) return Status(StatusCode::kBusy, "the log of this node has diverged");
   commands::ArchivePiece piece;
@@ -123,14 +118,14 @@ Result<commands::ArchivePiece> ArchiveService::Fetch(uint64_t cluster_id, raft::
   }
   const raft::LogIndex last = std::min(status.commit_index, engine_.log().LastIndex());
   if (index >= last) return piece;
-  Result<std::string> frame = ReadFrame(cluster_id, index, last);
+  Result<std::string> frame = ReadFrame(generation, index, last);
   piece.compacted = frame.status().code() == StatusCode::kCompacted;
   if (piece.compacted) return piece;
   KIWI_ASSIGN_OR_RETURN(piece.frame, std::move(frame));
   return piece;
 }
 
-Result<std::string> ArchiveService::ReadFrame(uint64_t cluster_id, raft::LogIndex index,
+Result<std::string> ArchiveService::ReadFrame(uint64_t generation, raft::LogIndex index,
                                               raft::LogIndex last) {
   KIWI_ASSIGN_OR_RETURN(const raft::Term previous_term, engine_.log().TermAt(index));
   KIWI_ASSIGN_OR_RETURN(const uint64_t previous_fingerprint, ReadFingerprint(engine_.log(), index));
@@ -143,12 +138,12 @@ Result<std::string> ArchiveService::ReadFrame(uint64_t cluster_id, raft::LogInde
                 core.log().Matches(entries.back().index, entries.back().term);
   });
   if (!committed || !AwaitMajoritySynced(node_, entries.back().index)) return std::string();
-  return archive::EncodeFrame(cluster_id, previous_term, previous_fingerprint, entries,
+  return archive::EncodeFrame(generation, previous_term, previous_fingerprint, entries,
                               engine_.shared_keys());
 }
 
-Status ArchiveService::Mark(uint64_t cluster_id, raft::LogIndex index) {
-  KIWI_RETURN_IF_ERROR(CheckCluster(cluster_id));
+Status ArchiveService::Mark(uint64_t generation, raft::LogIndex index) {
+  KIWI_RETURN_IF_ERROR(CheckGeneration(generation));
   MutexLock lock(mu_);
   SetArchived(std::max(index, node_.persister().archived()));  // A fetch may have overtaken it.
   return {};

@@ -21,9 +21,9 @@ class ArchiveService {
   ArchiveService(request::Engine* engine, Clock* clock);
 
   // See commands::PersistenceView.
-  Result<commands::ArchivePiece> Fetch(uint64_t cluster_id, raft::LogIndex index)
+  Result<commands::ArchivePiece> Fetch(uint64_t generation, raft::LogIndex index)
       KIWI_EXCLUDES(mu_);
-  Status Mark(uint64_t cluster_id, raft::LogIndex index) KIWI_EXCLUDES(mu_);
+  Status Mark(uint64_t generation, raft::LogIndex index) KIWI_EXCLUDES(mu_);
   Status Forget() KIWI_EXCLUDES(mu_);
 
   // Call this when a backup is complete.
@@ -36,9 +36,9 @@ class ArchiveService {
 
  private:
   void Load();
-  Status CheckCluster(uint64_t cluster_id) const;
+  Status CheckGeneration(uint64_t generation) const;
   // Returns the frame after `index`, or kCompacted. The frame is empty until a majority has synced its entries.
-  Result<std::string> ReadFrame(uint64_t cluster_id, raft::LogIndex index, raft::LogIndex last);
+  Result<std::string> ReadFrame(uint64_t generation, raft::LogIndex index, raft::LogIndex last);
   void SetArchived(raft::LogIndex index) KIWI_REQUIRES(mu_);
   // Writes the file, and logs a failure.
   Status Store() KIWI_REQUIRES(mu_);

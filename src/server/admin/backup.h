@@ -1,10 +1,11 @@
-// Backups: a snapshot stream (docs/formats.md) in a file, and a data directory made of one.
+// Backups: a snapshot stream (docs/formats.md) in a file, and clones that begin with one.
 #pragma once
 
 #include <cstdint>
 #include <string>
 
-#include "archive/target.h"
+#include "acl/writes.h"
+#include "archive/restore.h"
 #include "base/clock.h"
 #include "base/status.h"
 #include "datadir/snapshot_keeper.h"
@@ -28,18 +29,10 @@ Result<std::string> BackupPath(const std::string& folder, const std::string& nam
 // path unless it is whole. kInvalidArgument: there is a file already.
 Result<BackupInfo> WriteBackup(datadir::SnapshotKeeper& snapshots, const std::string& path);
 
-struct RestoreOptions {
-  std::string path;       // This is a backup or an archive.
-  archive::Target until;  // It needs an archive.
-  bool keep_ttl = false;  // The time since the restored point does not count against times to live.
-  bool may_be_shard = false;  // The node has cluster-enabled and raft.port.
-};
-
-// Makes a data directory of a backup or an archive, to be opened as a new cluster with a log that begins
-// behind it. Returns kInvalidArgument if the directory is not empty. It refuses damaged files, and data
-// above options.node.feature_level, and then leaves the directory empty. A shard comes back detached
-// (shard/core/reconnect.h).
-Status RestoreBackup(const request::EngineOptions& options, const RestoreOptions& restore,
-                     Clock* clock);
+// Stages a backup or an archive in a blank data directory, as the data of a new cluster. `users` may be null, and
+// otherwise take precedence over the restored ones. Returns kInvalidArgument if the directory has data. After any error
+// the directory is still blank.
+Status StageClone(const request::EngineOptions& options, const archive::RestoreSource& source,
+                  const acl::AclUserTable* users, Clock* clock);
 
 }  // namespace kiwi::server

@@ -27,11 +27,11 @@ class PersistenceAdmin final : public commands::PersistenceView {
   Status Checkpoint(bool wait) override;
   Result<commands::BackupReport> Backup(std::string_view name) override;
   Result<commands::BackupPiece> FetchBackup(uint64_t client_id, uint64_t position) override;
-  Result<commands::ArchivePiece> FetchEntries(uint64_t cluster_id, uint64_t index) override {
-    return archive_->Fetch(cluster_id, index);
+  Result<commands::ArchivePiece> FetchEntries(uint64_t generation, uint64_t index) override {
+    return archive_->Fetch(generation, index);
   }
-  Status MarkArchived(uint64_t cluster_id, uint64_t index) override {
-    return archive_->Mark(cluster_id, index);
+  Status MarkArchived(uint64_t generation, uint64_t index) override {
+    return archive_->Mark(generation, index);
   }
   Status ForgetArchive() override { return archive_->Forget(); }
   Result<commands::DataFile> MakeDataFile(const commands::ReplicaOptions& options) override;

@@ -7,43 +7,37 @@
 
 namespace kiwi::server {
 
-namespace {
-
-std::string ClientAddresses(const raft::Membership& membership, raft::NodeId without) {
-  std::string addresses;
-  for (const raft::Member& member : membership.members) {
-    const int port = member.ClientPort(/*tls=*/false);
-    if (member.id == without || port == 0) continue;
-    if (!addresses.empty()) addresses += ", ";
-    addresses += member.client_host + ":" + std::to_string(port);
-  }
-  return addresses;
-}
-
-}  // namespace
-
 ClusterWatch::ClusterWatch(membership::Roster* roster, request::Dispatcher* dispatcher,
                            request::Admission* admission, pubsub::Pubsub* pubsub,
                            SentinelService* sentinel, replication::ReplicationFeed* feed,
-                           const membership::LocalNode& own, std::string sentinel_name)
+                           membership::IdentityService* identity, const membership::LocalNode& own,
+                           std::string sentinel_name)
     : roster_(roster),
       dispatcher_(dispatcher),
       admission_(admission),
       pubsub_(pubsub),
       sentinel_(sentinel),
       feed_(feed),
+      identity_(identity),
       own_(own),
       sentinel_name_(std::move(sentinel_name)) {}
 
 void ClusterWatch::Tick() {
+  identity_->Maintain();
   UpdateGate();
   if (own_.cluster) own_.cluster->Maintain();
   if (const auto change = roster_->Maintain()) AnnounceLeader(*change);
   if (MutexLock lock(replicas_mu_); min_replicas_ > 0) CountReplicas();
   if (admission_->lacks_shard_options()) {
-    own_.gate->Close(request::ClientGate::kNoShardOptions);
+    RefuseAsShard();
     HandOverShard();
   }
+}
+
+void ClusterWatch::RefuseAsShard() const {
+  own_.gate->Set(
+      request::ClientGate::kShard,
+      {identity::State::kWaiting, "this node is part of a shard, but lacks cluster-enabled yes"});
 }
 
 void ClusterWatch::HandOverShard() {
@@ -71,21 +65,13 @@ void ClusterWatch::SetMinReplicas(int64_t count) {
 
 void ClusterWatch::UpdateGate() {
   raft::Node& node = own_.node();
-  node.poison().holds() ? own_.gate->Close(request::ClientGate::kStuck)
-                        : own_.gate->Open(request::ClientGate::kStuck);
-  if (own_.cluster == nullptr) return;
-  if (own_.cluster->removed()) {
-    if (!own_.gate->removed()) {
-      own_.gate->CloseAsRemoved(ClientAddresses(node.membership(), node.id()),
-                                own_.clock->MonotonicNs() / 1'000'000);
-      dispatcher_->Unpause();
-    }
-    return node.driver().RefuseClients();
-  }
-  if (!own_.gate->Has(request::ClientGate::kNoData) || node.GetStatus().membership.voters.empty())
-    return;
-  own_.gate->Open(request::ClientGate::kNoData);
-  KIWI_LOG(kInfo, "received the cluster's data, accepting clients node={}", node.id());
+  const identity::Condition stuck = {identity::State::kWaiting,
+                                     "this node is stuck at a record; see RAFT.STATUS"};
+  own_.gate->Set(request::ClientGate::kPoison,
+                 node.poison().holds() ? stuck : identity::Condition());
+  if (!own_.gate->barred()) return;
+  dispatcher_->Unpause();
+  node.driver().RefuseClients();
 }
 
 void ClusterWatch::CountReplicas() {

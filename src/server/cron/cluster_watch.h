@@ -7,6 +7,7 @@
 #include <string>
 
 #include "base/mutex.h"
+#include "membership/identity_service.h"
 #include "membership/local_node.h"
 #include "membership/roster.h"
 #include "pubsub/pubsub.h"
@@ -24,11 +25,13 @@ class ClusterWatch {
   // The collaborators must outlive every call.
   ClusterWatch(membership::Roster* roster, request::Dispatcher* dispatcher,
                request::Admission* admission, pubsub::Pubsub* pubsub, SentinelService* sentinel,
-               replication::ReplicationFeed* feed, const membership::LocalNode& own,
-               std::string sentinel_name);
+               replication::ReplicationFeed* feed, membership::IdentityService* identity,
+               const membership::LocalNode& own, std::string sentinel_name);
 
   // Runs the periodic work of the cluster and the roster, and reacts to their changes.
   void Tick();
+  // Closes the gate of a node that lacks cluster mode, until it restarts. Any thread may call it.
+  void RefuseAsShard() const;
   // Opens the gate once this node has its cluster's data. If the node was removed, it closes the
   // gate permanently and fails the requests that wait for the cluster.
   void UpdateGate();
@@ -49,6 +52,7 @@ class ClusterWatch {
   pubsub::Pubsub* const pubsub_;
   SentinelService* const sentinel_;
   replication::ReplicationFeed* const feed_;
+  membership::IdentityService* const identity_;
   const membership::LocalNode own_;
   const std::string sentinel_name_;
   // Held until a count takes effect, so that a verdict on the old minimum cannot follow that on the new one.

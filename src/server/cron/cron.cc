@@ -38,6 +38,9 @@ void Cron::Tick() {
   const int64_t now_ms = clock_->MonotonicNs() / 1'000'000;
   dispatcher_->EndPauseInTime(now_ms);
   if (!dispatcher_->paused()) jobs_.blocked->ResumeAfterPause();
+  if (!jobs_.admission->ServesAll())
+    jobs_.blocked->ResumeIf(
+        [this](const request::Batch& b) { return !jobs_.admission->Serves(b); });
   jobs_.slot_waits->EndOverdue();
   if (engine_->CheckLossMark()) loss_mark_task_.Schedule();
   jobs_.cluster_watch->Tick();

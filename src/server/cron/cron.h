@@ -7,6 +7,7 @@
 #include "base/clock.h"
 #include "net/loop.h"
 #include "pubsub/tracking.h"
+#include "request/admission/admission.h"
 #include "request/admission/dispatcher.h"
 #include "request/admission/memory_limiter.h"
 #include "request/apply/engine.h"
@@ -46,6 +47,7 @@ class Cron {
     MemoryPeak* memory_peak = nullptr;
     pubsub::Tracking* tracking = nullptr;
     ClientEvictor* client_evictor = nullptr;
+    const request::Admission* admission = nullptr;
     request::BlockedClients* blocked = nullptr;
     request::SlotWaits* slot_waits = nullptr;
     ActiveExpirer* expirer = nullptr;

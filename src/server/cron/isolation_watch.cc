@@ -13,11 +13,13 @@ void IsolationWatch::Tick() {
   breaker_->NoteLeaderless(now_ns);
   if (now_ns - connected_ns_ < node_->options().isolated_after_ns()) return;
   connected_ns_ = now_ns;
-  const size_t closed =
-      clients_->CloseIf([](const connection::ClientRecord& client) { return client.listens(); });
+  const size_t closed = clients_->CloseIf([](const connection::ClientRecord& client) {
+    return client.listens() || client.Has(connection::ClientRecord::kBlocked);
+  });
   if (closed != 0)
     KIWI_LOG(kWarn,
-             "closed subscribers, replicas and tracking clients, because this node knows no leader "
+             "closed subscribers, replicas, and tracking or blocked clients, because this node "
+             "knows no leader "
              "clients={}",
              closed);
 }

@@ -1,7 +1,7 @@
 // Notices when this node has lost its cluster, and tells the clients that only listen.
 //
-// Subscribers, Redis replicas and tracking clients send no request that could fail. They would miss messages and serve stale caches for
-// ever, so they are disconnected, which makes them drop their caches and look for another node.
+// Subscribers, Redis replicas, and tracking or blocked clients send no request that could fail. They would miss messages and jobs, and
+// serve stale caches for ever, so they are disconnected, which makes them drop their caches and look for another node.
 // The watch also tells the circuit breaker of every time without a leader.
 #pragma once
 

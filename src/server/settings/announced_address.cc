@@ -41,9 +41,9 @@ bool AcceptsAt(std::string bind, const std::string& host) {
          std::memcmp(&bound->storage, &wanted->storage, bound->length) == 0;
 }
 
-void CheckAnnouncedHost(const char* audience, const std::string& host, const char* option,
+void CheckAnnouncedHost(const char* audience, const std::string& host, const char* options,
                         std::vector<std::string> binds, net::Resolver* resolver) {
-  resolver->Resolve(host, [audience, host, option,
+  resolver->Resolve(host, [audience, host, options,
                            binds = std::move(binds)](const Result<net::HostAddresses>& found) {
     if (!found.ok()) {
       KIWI_LOG(kWarn, "cannot resolve the host that this node announces to {} host={} error=\"{}\"",
@@ -56,22 +56,20 @@ void CheckAnnouncedHost(const char* audience, const std::string& host, const cha
     KIWI_LOG(
         kWarn,
         "this node announces an address to {} on which it does not listen; unless the address is "
-        "forwarded here, change {} or raft.announce-host host={} address={}",
-        audience, option, host, found->front());
+        "forwarded here, change {} host={} address={}",
+        audience, options, host, found->front());
   });
 }
 
 }  // namespace
 
-Status KeepHostName(const config::Config& config, const raft::Storage& log,
-                    ServerOptions* options) {
-  if (!options->cluster || !config.Get<"raft.announce-host">().empty()) return {};
+void KeepHostName(const config::Config& config, const raft::Membership& stored,
+                  ServerOptions* options) {
+  if (!options->cluster || !config.Get<"raft.announce-host">().empty()) return;
   membership::ClusterOptions& cluster = *options->cluster;
   raft::Member& self = cluster.self;
-  KIWI_ASSIGN_OR_RETURN(const raft::InitialState stored, log.GetInitialState());
   std::vector<raft::PeerAddress> known = cluster.addresses;
-  const raft::Member* record = stored.membership.Find(self.id);
-  if (record == nullptr) record = cluster.joined.Find(self.id);
+  const raft::Member* record = stored.Find(self.id);
   if (record != nullptr) known.push_back({self.id, record->raft_host, record->raft_port});
   // A name with another port belongs to a proxy, or to an earlier configuration.
   const auto named = std::ranges::find_if(known, [&self](const raft::PeerAddress& address) {
@@ -79,16 +77,16 @@ Status KeepHostName(const config::Config& config, const raft::Storage& log,
            !config::IsNumericAddress(address.host);
   });
   if (named != known.end()) self.raft_host = named->host;
-  return {};
 }
 
 void WarnIfNotListening(const ServerOptions& options, net::Resolver* resolver) {
   if (!options.cluster) return;
   const raft::Member& self = options.cluster->self;
-  CheckAnnouncedHost("other nodes", self.raft_host, "raft.bind", {options.cluster->transport.bind},
-                     resolver);
+  CheckAnnouncedHost("other nodes", self.raft_host, "raft.bind or raft.announce-host",
+                     {options.cluster->transport.bind}, resolver);
   if (self.ClientPort(/*tls=*/false) == 0) return;
-  CheckAnnouncedHost("clients", self.client_host, "bind", options.listener.bind, resolver);
+  CheckAnnouncedHost("clients", self.client_host, "bind or cluster-announce-ip",
+                     options.listener.bind, resolver);
 }
 
 }  // namespace kiwi::server

@@ -4,7 +4,7 @@
 #include "base/status.h"
 #include "config/config.h"
 #include "net/resolver.h"
-#include "raft/core/storage.h"
+#include "raft/core/types.h"
 #include "server/options.h"
 
 namespace kiwi::server {
@@ -12,7 +12,8 @@ namespace kiwi::server {
 // Makes the node announce the host name under which its cluster knows it, instead of raft.bind. A name
 // stays valid when the machine gets another address. The name comes from raft.initial-members or from
 // the stored membership. Does nothing if raft.announce-host is set.
-Status KeepHostName(const config::Config& config, const raft::Storage& log, ServerOptions* options);
+void KeepHostName(const config::Config& config, const raft::Membership& stored,
+                  ServerOptions* options);
 
 // Logs a warning for each announced host at which this node does not listen. It does not wait for
 // lookups; warnings about names may follow for as long as the resolver exists.

@@ -1,5 +1,6 @@
 #include "server/settings/cluster_settings.h"
 
+#include <algorithm>
 #include <chrono>
 #include <optional>
 #include <string>
@@ -8,6 +9,8 @@
 
 #include "base/log.h"
 #include "commands/admin/settings.h"
+#include "config/option_table.h"
+#include "config/value.h"
 #include "keyspace/slot_states.h"
 #include "request/execute/client_write_scope.h"
 #include "request/execute/internal_write.h"
@@ -50,8 +53,10 @@ void RecordFeatureLevel(raft::Node& node) {
 
 }  // namespace
 
-bool IsAlone(const raft::NodeStatus& status) {
-  return status.membership.voters == std::vector<raft::NodeId>{status.id} &&
+bool IsAlone(request::Engine& engine) {
+  const raft::NodeStatus status = engine.node().GetStatus();
+  return engine.identity().barred_by == 0 &&
+         status.membership.voters == std::vector<raft::NodeId>{status.id} &&
          status.membership.learners.empty() && !status.log_maybe_truncated && !status.stuck;
 }
 
@@ -72,8 +77,24 @@ Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,
   return {StatusCode::kUnavailable, std::move(error)};
 }
 
+std::vector<std::string> SettingsWriteOf(const commands::Command& command, commands::Args args) {
+  if (command.full_name != "config|set" || args.size() % 2 != 0) return {};
+  std::vector<std::string> write = {std::string(commands::kConfigCommand)};
+  for (size_t i = 2; i < args.size(); i += 2) {
+    const std::optional<size_t> option = config::FindOption(args[i]);
+    if (!option) return {};
+    const config::OptionSpec& row = config::kOptions[*option];
+    const Setting* const setting = keyspace::FindSetting(config::DisplayName(row));
+    if (setting == nullptr || setting->value == &KeyspaceOptions::databases) return {};
+    const auto value = config::ParseValueText(row, args[i + 1], /*verbatim=*/true, {});
+    if (!value.ok() || std::ranges::count(write, setting->name) != 0) return {};
+    write.insert(write.end(), {std::string(setting->name), std::to_string(value->number)});
+  }
+  return write;
+}
+
 void ClusterSettings::ApplyFileIfAlone() {
-  if (!IsAlone(engine_.node().GetStatus())) return;
+  if (!IsAlone(engine_)) return;
   RecordFeatureLevel(engine_.node());
   if (engine_.keyspace().slots().sharded()) return;
   step_ = Step::kDone;

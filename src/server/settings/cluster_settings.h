@@ -5,8 +5,11 @@
 #pragma once
 
 #include <atomic>
+#include <string>
+#include <vector>
 
 #include "base/status.h"
+#include "commands/core/command.h"
 #include "keyspace/settings.h"
 #include "raft/node/read_queue.h"
 #include "request/apply/engine.h"
@@ -40,11 +43,16 @@ class ClusterSettings final : private raft::ReadWaiter {
 };
 
 // True for a node that is the only member of its cluster.
-bool IsAlone(const raft::NodeStatus& status);
+bool IsAlone(request::Engine& engine);
 
 // Changes settings through the log and waits for it: all of them, or none with an error. Not on a net
 // loop, nor while stripe locks are held. `named` is a setting that the caller was asked to set.
 Status ChangeSettings(request::Engine& engine, const keyspace::KeyspaceOptions& wanted,
                       const keyspace::Setting& named);
+
+// Returns the internal write for a valid CONFIG SET that names only replicated settings, so that a
+// transaction can contain it. Returns nothing for other calls, and for `databases`, on which the
+// transaction's other commands depend.
+std::vector<std::string> SettingsWriteOf(const commands::Command& command, commands::Args args);
 
 }  // namespace kiwi::server

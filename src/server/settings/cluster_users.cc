@@ -111,7 +111,7 @@ Status ClusterUsers::PresumeNewest() {
 }
 
 void ClusterUsers::ApplyFileIfAlone() {
-  const bool alone = IsAlone(engine_.node().GetStatus());
+  const bool alone = IsAlone(engine_);
   if (alone) users_.NoteCaughtUp();
   if (!alone || engine_.keyspace().slots().sharded()) {
     // Until the cluster has a default user, this node would otherwise let everybody do everything.

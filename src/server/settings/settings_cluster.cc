@@ -1,16 +1,15 @@
 #include "server/settings/settings_cluster.h"
 
+#include <spdlog/fmt/fmt.h>
+
 #include <algorithm>
+#include <initializer_list>
 #include <optional>
 #include <string>
 
-#include "base/hash.h"
 #include "base/log.h"
-#include "base/random.h"
 #include "config/members.h"
 #include "datadir/identity.h"
-#include "datadir/repair.h"
-#include "membership/client_writes.h"
 #include "server/settings/settings.h"
 
 namespace kiwi::server {
@@ -25,10 +24,6 @@ std::optional<uint64_t> NumberInSet(const Config& config) {
                               config.Get<"raft.announce-host">());
 }
 
-bool JoinsSet(const Config& config) { return NumberInSet(config) >= membership::kFounders; }
-
-bool Joins(const Config& config) { return JoinsSet(config) || !config.Get<"raft.join">().empty(); }
-
 raft::NodeId ConfiguredId(const Config& config) {
   const std::optional<uint64_t> number = NumberInSet(config);
   return number ? *number + 1 : static_cast<raft::NodeId>(config.Get<"raft.node-id">());
@@ -40,17 +35,6 @@ int AnnouncedRaftPort(const Config& config) {
   return port != 0 && announced != 0 ? announced : port;
 }
 
-std::vector<PeerAddress> FoundersOfSet(const Config& config) {
-  std::vector<PeerAddress> founders;
-  founders.reserve(membership::kFounders);
-  for (uint64_t number = 0; number < membership::kFounders; ++number) {
-    founders.push_back({.id = number + 1,
-                        .host = config::HostWithNumber(config.Get<"raft.host-pattern">(), number),
-                        .port = AnnouncedRaftPort(config)});
-  }
-  return founders;
-}
-
 Result<membership::NodeSetOptions> NodeSetOf(const Config& config) {
   if (!NumberInSet(config)) return membership::NodeSetOptions();
   const std::string file = config.Get<"raft.size-file">();
@@ -60,22 +44,7 @@ Result<membership::NodeSetOptions> NodeSetOf(const Config& config) {
       .host_pattern = config.Get<"raft.host-pattern">(), .size_file = file, .size = *size};
 }
 
-Result<std::vector<commands::HostPort>> ContactsOf(const Config& config) {
-  KIWI_ASSIGN_OR_RETURN(const std::vector<config::Contact> named,
-                        config::ParseContacts(config.Get<"raft.join">()));
-  std::vector<commands::HostPort> contacts;
-  contacts.reserve(named.size());
-  for (const config::Contact& contact : named) contacts.push_back({contact.host, contact.port});
-  if (!JoinsSet(config)) return contacts;
-  for (const PeerAddress& founder : FoundersOfSet(config)) {
-    contacts.push_back({founder.host, founder.port});
-  }
-  return contacts;
-}
-
-// As the configuration's check has found them in order.
 Result<std::vector<PeerAddress>> MembersOf(const Config& config) {
-  if (NumberInSet(config) && !JoinsSet(config)) return FoundersOfSet(config);
   KIWI_ASSIGN_OR_RETURN(const std::vector<config::MemberAddress> named,
                         config::ParseMembers(config.Get<"raft.initial-members">()));
   std::vector<PeerAddress> members;
@@ -98,49 +67,67 @@ std::string AnnouncedHost(const Config& config, const std::vector<PeerAddress>& 
   return {};
 }
 
-raft::Member Self(const Config& config, const std::vector<PeerAddress>& members) {
-  const std::string host = AnnouncedHost(config, members);
-  const auto announced_port = static_cast<int>(config.Get<"raft.announce-port">());
-  const auto announced_tls_port = static_cast<int>(config.Get<"raft.announce-tls-port">());
-  return {
-      .id = ConfiguredId(config),
-      .raft_host = host,
-      .raft_port = AnnouncedRaftPort(config),
-      .client_host = host,
-      .client_port = announced_port != 0 ? announced_port : static_cast<int>(config.Get<"port">()),
-      .feature_level = FeatureLevelMax(config),
-      .client_tls_port = announced_tls_port != 0 ? announced_tls_port
-                                                 : static_cast<int>(config.Get<"tls-port">())};
+// Returns the first value that is not 0 or empty, if there is one.
+template <typename T>
+T FirstSet(std::initializer_list<T> values) {
+  const auto set = std::ranges::find_if(values, [](const T& value) { return value != T(); });
+  return set != values.end() ? *set : T();
 }
 
-request::InitialCluster InitialClusterOf(const Config& config, std::vector<PeerAddress> members,
-                                         const raft::Member& self) {
-  std::sort(members.begin(), members.end(),
-            [](const PeerAddress& a, const PeerAddress& b) { return a.id < b.id; });
-  request::InitialCluster bootstrap;
-  raft::Membership& membership = bootstrap.membership;
-  if (members.empty() && Joins(config)) {
-    membership = {};  // it leads nobody, and belongs to no cluster yet
-    return bootstrap;
-  }
-  if (members.empty()) {
-    membership.voters = {self.id};
-    membership.cluster_id = EntropySeed() | 1;
-    membership.Put(self);
-    return bootstrap;
-  }
-  // All of them draw the same from what they share, before they have spoken.
-  std::string shared = config.Get<"raft.cluster-name">();
-  membership.voters.clear();
+raft::Member Self(const Config& c, const std::vector<PeerAddress>& members) {
+  const std::string host = AnnouncedHost(c, members);
+  const std::string name = c.Get<"cluster-announce-hostname">();
+  const bool prefers_name = c.Get<"cluster-preferred-endpoint-type">() == "hostname";
+  return {
+      .id = ConfiguredId(c),
+      .raft_host = host,
+      .raft_port = AnnouncedRaftPort(c),
+      .client_host = FirstSet<std::string>(
+          {prefers_name ? name : "", c.Get<"cluster-announce-client-ipv4">(),
+           c.Get<"cluster-announce-client-ipv6">(), c.Get<"cluster-announce-ip">(), name, host}),
+      .client_port =
+          static_cast<int>(FirstSet({c.Get<"cluster-announce-client-port">(),
+                                     c.Get<"cluster-announce-port">(), c.Get<"port">()})),
+      .feature_level = FeatureLevelMax(c),
+      .client_tls_port =
+          static_cast<int>(FirstSet({c.Get<"cluster-announce-client-tls-port">(),
+                                     c.Get<"cluster-announce-tls-port">(), c.Get<"tls-port">()}))};
+}
+
+// The hosts of a set are missing from the list, because they change while the node runs.
+Result<identity::Peers> PeersOf(const Config& config, const std::vector<PeerAddress>& members,
+                                const raft::Member& self) {
+  const std::string bootstrap = config.Get<"raft.bootstrap">();
+  identity::Peers peers{
+      .bootstrap = bootstrap == "auto" ? members.size() > 1 : bootstrap == "yes",
+      .first = NumberInSet(config).value_or(0) == 0,
+      .cluster_enabled = config.Get<"cluster-enabled">(),
+      .voters_max = static_cast<uint64_t>(config.Get<"raft.replication-factor">()),
+      .sets_users = !config.Get<"requirepass">().empty() || !config.Get<"aclfile">().empty() ||
+                    !config.Get<"user">().empty()};
   for (const PeerAddress& member : members) {
-    shared += "," + std::to_string(member.id);
-    membership.voters.push_back(member.id);
-    // Each node reports the rest of its record itself (membership/address_book.h).
-    membership.Put({.id = member.id, .raft_host = member.host, .raft_port = member.port});
+    (member.id == self.id ? peers.listed_as : peers.listed.emplace_back()) = {member.host,
+                                                                              member.port};
+    peers.first = peers.first && member.id >= self.id;
   }
-  membership.cluster_id = Hash64(shared, 1) | 1;
-  bootstrap.hash_seed = Hash64(shared, 2) | 1;
-  return bootstrap;
+  KIWI_ASSIGN_OR_RETURN(const std::vector<Address> contacts,
+                        config::ParseContacts(config.Get<"raft.join">()));
+  for (const Address& address : contacts) {
+    if (address != identity::AddressOf(self)) peers.listed.push_back(address);
+  }
+  peers.may_add = !contacts.empty() || NumberInSet(config);
+  return peers;
+}
+
+// Returns the id that the node's ticket has given it, or else the configured one.
+Result<raft::NodeId> OwnId(const std::string& dir, raft::NodeId configured) {
+  const Result<datadir::Identity> stored = datadir::ReadIdentity(dir);
+  if (!stored.ok() || !stored->ticket) return configured;  // The engine deals with damage.
+  if (configured == stored->node_id || configured == stored->configured_id) return stored->node_id;
+  return Status(StatusCode::kConfig,
+                fmt::format("{} holds the data of node {}, and this is node {}: correct dir or "
+                            "raft.node-id",
+                            dir, stored->node_id, configured));
 }
 
 commands::ReadConsistency DefaultConsistency(const Config& config) {
@@ -163,45 +150,26 @@ membership::ClientAddress AnnouncedClientAddress(const Config& config) {
 Status SetUpCluster(const Config& config, ServerOptions* options) {
   KIWI_ASSIGN_OR_RETURN(const std::vector<PeerAddress> members, MembersOf(config));
   raft::Member self = Self(config, members);
-  KIWI_ASSIGN_OR_RETURN(const std::optional<datadir::Identity> joined,
-                        datadir::ReadIdentity(options->engine.dir));
-  if (joined) {
-    if (joined->node_id != self.id) {
-      KIWI_LOG(kInfo,
-               "using the node id that the cluster gave this node, not raft.node-id id={} "
-               "raft.node-id={}",
-               joined->node_id, self.id);
-    }
-    if (self.raft_port == 0) {
-      return {StatusCode::kConfig, config.Where("raft.port") +
-                                       ": this node is a member of a cluster, whose other nodes "
-                                       "connect to this port; allowed: 1 to 65535"};
-    }
-    self.id = joined->node_id;
-    options->engine.bootstrap.membership = datadir::WithoutRoles(joined->membership);
-  } else {
-    options->engine.bootstrap = InitialClusterOf(config, members, self);
-    // Their files may differ, and they must begin alike.
-    if (members.size() > 1) options->engine.keyspace = {.settled = false};
-  }
+  KIWI_ASSIGN_OR_RETURN(options->peers, PeersOf(config, members, self));
+  options->engine.self = self;
+  KIWI_ASSIGN_OR_RETURN(self.id, OwnId(options->engine.dir, self.id));
   options->engine.node.core.id = self.id;
   options->audit.node_id = self.id;
   options->client_address = membership::ClientAddressOf(self);
-  options->cluster_enabled = config.Get<"cluster-enabled">();
-  if (config.Get<"shard.required">() && (!options->cluster_enabled || self.raft_port == 0)) {
-    return {StatusCode::kConfig,
-            config.Where("shard.required") + ": a shard needs cluster-enabled yes and raft.port"};
-  }
+  options->cluster_enabled = options->engine.cluster_enabled = options->peers.cluster_enabled;
   if (self.raft_port == 0) return {};
   membership::ClusterOptions cluster;
-  if (joined) cluster.joined = joined->membership;
   cluster.self = self;
   cluster.transport.self = self.id;
   cluster.transport.secrets = config.Get<"raft.secret">();
+  if (cluster.transport.secrets.empty() && options->peers.sets_users) {
+    KIWI_LOG(kWarn,
+             "clients need a password, but without raft.secret any process that reaches "
+             "raft.port can join the cluster and copy its data");
+  }
   cluster.transport.bind = config.Get<"raft.bind">();
   cluster.transport.port = static_cast<int>(config.Get<"raft.port">());
   cluster.voters_max = static_cast<size_t>(config.Get<"raft.replication-factor">());
-  cluster.accept_invitations = config.Get<"raft.accept-invitations">();
   cluster.transfer.self = self.id;
   cluster.transfer.bytes_per_second =
       static_cast<uint64_t>(config.Get<"raft.snapshot-bytes-per-second">());
@@ -209,31 +177,6 @@ Status SetUpCluster(const Config& config, ServerOptions* options) {
   KIWI_ASSIGN_OR_RETURN(cluster.node_set, NodeSetOf(config));
   options->cluster = std::move(cluster);
   return {};
-}
-
-Result<std::vector<commands::HostPort>> FindContacts(const Config& config,
-                                                     request::Engine& engine) {
-  if (!Joins(config)) return std::vector<commands::HostPort>();
-  KIWI_ASSIGN_OR_RETURN(const raft::InitialState log, engine.log().GetInitialState());
-  KIWI_ASSIGN_OR_RETURN(const std::optional<datadir::Identity> joined,
-                        datadir::ReadIdentity(engine.dir()));
-  const raft::Membership& members = log.membership;
-  const bool alone =
-      members.voters == std::vector<raft::NodeId>{engine.node().id()} && members.learners.empty();
-  if (joined || engine.repairing() || !(alone || members.voters.empty())) {
-    if (!JoinsSet(config)) {
-      KIWI_LOG(kInfo, "raft.join has no effect: this node is already a member of a cluster");
-    }
-    return std::vector<commands::HostPort>();
-  }
-  if (const Status unused = membership::CheckNoClientWrites(engine.log()); !unused.ok()) {
-    return Status(StatusCode::kConfig,
-                  config.Where(JoinsSet(config) ? "raft.host-pattern" : "raft.join") + ": " +
-                      std::string(unused.message()) + ", as a cluster of its own in " +
-                      engine.dir() +
-                      ". To keep its data, remove this line; to join, empty the data directory");
-  }
-  return ContactsOf(config);
 }
 
 void BindCluster(Config* config, Components* parts) {
@@ -257,12 +200,6 @@ void BindCluster(Config* config, Components* parts) {
   };
   (void)divergence(*config);
   config->OnChange({"raft.checksum-interval-ms", "raft.auto-repair-divergence"}, divergence);
-  config->OnChange({"raft.accept-invitations"}, [parts](const Config& c) {
-    if (membership::Cluster* cluster = parts->cluster.get(); cluster != nullptr) {
-      cluster->joins().SetAcceptInvitations(c.Get<"raft.accept-invitations">());
-    }
-    return Status::Ok();
-  });
   config->OnChange({"raft.snapshot-bytes-per-second"}, [parts](const Config& c) {
     if (membership::Cluster* cluster = parts->cluster.get(); cluster != nullptr) {
       cluster->transfer().SetRate(static_cast<uint64_t>(c.Get<"raft.snapshot-bytes-per-second">()));

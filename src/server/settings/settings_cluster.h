@@ -1,10 +1,7 @@
 // The part of settings.h about the cluster: who begins or joins it, and how its nodes reach each other.
 #pragma once
 
-#include <vector>
-
 #include "base/status.h"
-#include "commands/views/membership_view.h"
 #include "config/config.h"
 #include "membership/cluster.h"
 #include "server/components.h"
@@ -14,10 +11,6 @@ namespace kiwi::server {
 // Fills what a node of a group needs: the beginnings of the group, and the transport where raft.port
 // is set. kConfig: what the node has become since does not fit the configuration.
 Status SetUpCluster(const config::Config& config, ServerOptions* options);
-// Whom this node has to ask, as raft.join says, to be accepted by a cluster; empty: nobody. kConfig: it
-// has data of its own, which joining would remove. Before the node starts.
-Result<std::vector<commands::HostPort>> FindContacts(const config::Config& config,
-                                                     request::Engine& engine);
 // Applies these options to the components whenever they change. BindSettings calls it.
 void BindCluster(config::Config* config, Components* parts);
 

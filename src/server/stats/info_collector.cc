@@ -142,7 +142,7 @@ void InfoCollector::CollectBasics(InfoStats* stats) {
 
   auto& persistence = stats->persistence;
   const request::ClientGate& gate = parts_->client_gate;
-  persistence.loading = !gate.open() && !gate.removed();
+  persistence.loading = !gate.open() && !gate.barred();
   persistence.checkpoint_running = node.checkpoint_running;
   persistence.last_checkpoint_ok = node.checkpoint_ok;
   // Redis counts from its start as well: alarms on the age of the last save work from the beginning.

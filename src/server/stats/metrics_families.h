@@ -206,6 +206,10 @@ inline constexpr FamilySpec kRaftFamilies[] = {
     {"kiwi_raft_scrubs_total", Kind::kCounter, "node",
      "Passes in which the log and the checkpoint were read from the disk and checked."},
 
+    {"kiwi_node_state", Kind::kGauge, "node,state",
+     "1 for the node's state: serving, or else blank, waiting, behind or barred."},
+    {"kiwi_raft_generation", Kind::kGauge, "node,cluster_id,shard",
+     "Generation of the node's group, which each recovery raises; 0 on a blank node."},
     {"kiwi_raft_member", Kind::kGauge, "node,member,role,address",
      "Always 1 for each member that this node knows: a voter or a learner, with its Raft address."},
     {"kiwi_raft_peer_lag_entries", Kind::kGauge, "node,peer",

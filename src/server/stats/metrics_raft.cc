@@ -57,6 +57,21 @@ void AddReads(Components& parts, std::string_view node, Scrape* out) {
            D(parts.stats.SinceStart(request::Counter::kStaleReadsRefused)));
 }
 
+void AddIdentity(Components& parts, const raft::Membership& group, std::string_view node,
+                 Scrape* out) {
+  using identity::State;
+  for (const State state :
+       {State::kServing, State::kWaiting, State::kBlank, State::kBehind, State::kBarred}) {
+    out->Add(RaftFamily("kiwi_node_state"), {{"node", node}, {"state", identity::NameOf(state)}},
+             state == parts.client_gate.state() ? 1.0 : 0.0);
+  }
+  const std::string cluster_id = std::to_string(group.cluster_id);
+  const std::string shard = std::to_string(group.shard);
+  out->Add(RaftFamily("kiwi_raft_generation"),
+           {{"node", node}, {"cluster_id", cluster_id}, {"shard", shard}},
+           D(identity::GenerationNumber(group.generation)));
+}
+
 void AddMembers(const raft::Membership& membership, std::string_view node, Scrape* out) {
   // During a change of the voters, a member may be in both of their lists.
   std::map<raft::NodeId, std::string_view> roles;
@@ -96,11 +111,8 @@ void AddLink(const raft::PeerLinkStats& link, std::string_view node, Scrape* out
   };
   add(RaftFamily("kiwi_raft_link_up"), D(link.connected));
   if (link.rtt_us >= 0) add(RaftFamily("kiwi_raft_link_rtt_seconds"), D(link.rtt_us) / 1e6);
-  if (link.last_contact_ms >= 0) {
-    const int64_t now_ms = SystemClock().MonotonicNs() / 1'000'000;  // as the transport's
-    add(RaftFamily("kiwi_raft_link_silence_seconds"),
-        D(std::max<int64_t>(0, now_ms - link.last_contact_ms)) / 1000);
-  }
+  if (link.last_contact_ms >= 0)
+    add(RaftFamily("kiwi_raft_link_silence_seconds"), D(link.SilentMs()) / 1000);
   const size_t bytes = RaftFamily("kiwi_raft_link_bytes_total");
   out->Add(bytes, {{"node", node}, {"peer", peer}, {"direction", "out"}}, D(link.bytes_sent));
   out->Add(bytes, {{"node", node}, {"peer", peer}, {"direction", "in"}}, D(link.bytes_received));
@@ -158,6 +170,7 @@ std::vector<prometheus::MetricFamily> CollectRaftMetrics(Components& parts) {
           D(parts.engine->applier().bans().voided()));
   AddGroup(parts.engine->node().GetStats(), node, &out);
   AddReads(parts, node, &out);
+  AddIdentity(parts, status.membership, node, &out);
   AddMembers(status.membership, node, &out);
   AddPeers(parts, status, node, &out);
   if (membership::Cluster* const cluster = parts.cluster.get(); cluster != nullptr) {

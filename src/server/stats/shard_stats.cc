@@ -154,27 +154,27 @@ std::vector<prometheus::MetricFamily> CollectShardMetrics(Components& parts) {
   if (!IsSharded(parts)) return out.Take();
   const ShardFigures figures = parts.sharding->ReadFigures();
   const shard::ShardState& state = *figures.known.state;
-  const std::string deployment_id = std::to_string(state.directory.deployment);
+  const std::string cluster_id = std::to_string(figures.known.cluster_id);
   const std::string shard_id = std::to_string(state.id);
-  const metrics::Label deployment("sharded_cluster", deployment_id);
+  const metrics::Label cluster("sharded_cluster", cluster_id);
   const metrics::Label own("shard", shard_id);
 
-  const metrics::Label common[] = {deployment, own};
+  const metrics::Label common[] = {cluster, own};
   AddToScrape<ShardFigures>(kShardRows, figures, common, &out);
   for (const shard::ShardSummary& summary : figures.known.summaries) {
     if (summary.ok) continue;
     const std::string failed = std::to_string(summary.id);
-    out.Add(ShardFamily("kiwi_shard_failed"), {deployment, own, {"failed", failed}}, 1.0);
+    out.Add(ShardFamily("kiwi_shard_failed"), {cluster, own, {"failed", failed}}, 1.0);
   }
   for (const auto& [phase, name] : kRunningPhases) {
-    out.Add(ShardFamily("kiwi_shard_migrations_running"), {deployment, own, {"phase", name}},
+    out.Add(ShardFamily("kiwi_shard_migrations_running"), {cluster, own, {"phase", name}},
             D(MigrationsIn(state, phase).size()));
   }
   const size_t actions = ShardFamily("kiwi_shard_balancer_actions_total");
   for (const commands::ActionCount& count : figures.actions) {
     const metrics::Label action("action", count.action);
-    out.Add(actions, {deployment, own, action, {"result", "succeeded"}}, D(count.succeeded));
-    out.Add(actions, {deployment, own, action, {"result", "failed"}}, D(count.failed));
+    out.Add(actions, {cluster, own, action, {"result", "succeeded"}}, D(count.succeeded));
+    out.Add(actions, {cluster, own, action, {"result", "failed"}}, D(count.failed));
   }
   return out.Take();
 }

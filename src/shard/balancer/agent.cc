@@ -5,8 +5,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/fields.h"
 #include "base/log.h"
-#include "shard/core/codec.h"
+#include "shard/core/check_in.h"
 #include "shard/plan/health.h"
 
 namespace kiwi::shard {
@@ -44,10 +45,12 @@ BalancerAgent::BalancerAgent(const LocalShard& local, Collaborators collaborator
     : local_(local),
       parts_(std::move(collaborators)),
       meter_(local, parts_.membership, parts_.measure_machine) {
-  local_.router->HandleOnLeader(Method::kBalancerAction, OnThread(&BalancerAgent::AnswerAction));
-  local_.router->HandleOnLeader(Method::kSlotSizes, OnThread(&BalancerAgent::AnswerSizes));
-  local_.bus->Handle(Method::kSpareState, OnThread(&BalancerAgent::AnswerSpare),
-                     Bus::Access::kOpen);
+  local_.bus->HandleOnLeader(Method::kBalancerAction,
+                             thread_.Handler(std::bind_front(&BalancerAgent::AnswerAction, this)));
+  local_.bus->HandleOnLeader(Method::kSlotSizes,
+                             thread_.Handler(std::bind_front(&BalancerAgent::AnswerSizes, this)));
+  local_.bus->Handle(Method::kSpareState,
+                     thread_.Handler(std::bind_front(&BalancerAgent::AnswerSpare, this)));
   local_.bus->Handle(Method::kScore, [this](const std::string& request, const Bus::Reply& reply) {
     NoteScore(request);
     reply(std::string());
@@ -55,7 +58,8 @@ BalancerAgent::BalancerAgent(const LocalShard& local, Collaborators collaborator
 }
 
 Status BalancerAgent::Start() {
-  if (!thread_.started()) meter_.Refresh();  // The first report already names the host.
+  if (local_.store->state()->sharded())
+    meter_.Refresh();  // The first report already names the host.
   return thread_.Start("kiwi-vitals", kMeasurePeriodMs, [this] {
     if (local_.store->state()->sharded()) meter_.Refresh();
   });
@@ -75,28 +79,17 @@ void BalancerAgent::NoteScore(const std::string& request) {
   told_until_ns_ = now_ns + kScoreHoldsNs;
 }
 
-Bus::Handler BalancerAgent::OnThread(
-    Result<std::string> (BalancerAgent::*answer)(const std::string&)) {
-  return [this, answer](std::string request, const Bus::Reply& reply) {
-    thread_.Answer(
-        reply, [this, answer, request = std::move(request)] { return (this->*answer)(request); });
-  };
-}
-
 Result<std::string> BalancerAgent::AnswerSizes(const std::string& /*request*/) {
   meter_.Refresh();
   return Encode(meter_.ReadSizes());
 }
 
 Result<std::string> BalancerAgent::AnswerSpare(const std::string& /*request*/) {
-  if (local_.store->state()->sharded()) {
-    return Encode(SpareState{.refusal = "this node belongs to a shard already"});
-  }
+  const std::string refusal = WhyNoSpare(parts_.view());
+  if (!refusal.empty()) return Encode(SpareState{.refusal = refusal});
   meter_.Refresh();
-  SpareState state{.refusal = std::string(parts_.check_invitable().message()), .vitals = vitals()};
-  if (const std::optional<raft::Member> self = local_.node->FindMember(local_.node->id())) {
-    state.address = {self->raft_host, self->raft_port};
-  }
+  SpareState state = {.vitals = vitals()};
+  state.vitals.fault.clear();  // It only says that the node is blank.
   return Encode(state);
 }
 
@@ -105,6 +98,7 @@ Result<std::string> BalancerAgent::AnswerAction(const std::string& request) {
   if (!action) return Status(StatusCode::kInvalidArgument, "this build does not know the action");
   KIWI_LOG(kInfo, "carrying out an action of the balancer action={} description=\"{}\"",
            action->name(), action->description);
+  KIWI_RETURN_IF_ERROR(local_.CheckServes());
   KIWI_RETURN_IF_ERROR(CarryOut(*action));
   return std::string();
 }

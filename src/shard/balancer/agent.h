@@ -1,5 +1,5 @@
 // Does on each node what the balancer asks of it. A shard's leader carries out actions and lists the sizes of its
-// slots, and a node outside the deployment says whether it could be a spare.
+// slots, and a blank node says whether it could be a spare.
 //
 // Plans rest on reports, which may be old. So the agent checks each action against the shard's real members.
 #pragma once
@@ -26,8 +26,7 @@ class BalancerAgent {
     commands::MembershipView* membership = nullptr;
     commands::MigrationView* migration = nullptr;
     std::function<Vitals()> measure_machine;  // See VitalsMeter.
-    // Returns ok if this node would join a cluster that adds it.
-    std::function<Status()> check_invitable;
+    std::function<identity::NodeView()> view;
   };
 
   // Registers the agent's methods with the bus.
@@ -38,11 +37,10 @@ class BalancerAgent {
 
   // These methods never wait.
   Vitals vitals() const { return meter_.Read(); }
+  // Returns this node's health score. While the first shard has no leader, it lacks the comparison with peers.
   int score() const KIWI_EXCLUDES(mu_);
 
  private:
-  // Returns a handler that runs `answer` on the agent's thread.
-  Bus::Handler OnThread(Result<std::string> (BalancerAgent::*answer)(const std::string&));
   Result<std::string> AnswerAction(const std::string& request);
   Result<std::string> AnswerSizes(const std::string& request);
   Result<std::string> AnswerSpare(const std::string& request);

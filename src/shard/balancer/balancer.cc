@@ -4,10 +4,9 @@
 #include <optional>
 #include <utility>
 
+#include "base/fields.h"
 #include "base/log.h"
-#include "shard/core/codec.h"
 #include "shard/core/directory_change.h"
-#include "shard/directory/log_change.h"
 
 namespace kiwi::shard {
 namespace {
@@ -15,6 +14,7 @@ namespace {
 constexpr int64_t kBalancerTickMs = 250;
 constexpr int64_t kRoundMs = 1000;  // Rounds are more frequent if the rest is shorter.
 constexpr int64_t kQuestionMs = 2000;
+constexpr int64_t kOperatorMs = 10'000;
 constexpr int64_t kActionMs = 30'000;
 constexpr int64_t kSizesHoldMs = 10'000;
 
@@ -50,11 +50,9 @@ SpareState SpareStateOf(const Result<std::string>& reply) {
 }  // namespace
 
 Balancer::Balancer(const LocalShard& local, Sources sources)
-    : local_(local), waiter_(*local.waiter), sources_(std::move(sources)) {
-  local_.router->HandleOnLeader(
-      Method::kBalancerRequest, [this](std::string request, const Bus::Reply& reply) {
-        thread_.Answer(reply, [this, request = std::move(request)] { return Answer(request); });
-      });
+    : local_(local), sources_(std::move(sources)) {
+  local_.bus->HandleOnLeader(Method::kBalancerRequest,
+                             thread_.Handler(std::bind_front(&Balancer::Answer, this)));
 }
 
 Status Balancer::Start() {
@@ -162,6 +160,11 @@ void Balancer::Balance(Snapshot* snapshot, const std::vector<ShardSurvey>& shard
 // Each fetch adds a shard to the sizes, so the loop ends.
 Decision Balancer::Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& shards,
                           const Policy& policy) {
+  // A shard that does not serve may be about to be recovered, and moved slots would spoil that.
+  for (const ShardSurvey& shard : shards) {
+    if (shard.Leader() == nullptr)
+      return {.obstacle = ShardName(shard.info->id) + " does not serve"};
+  }
   while (true) {
     Decision decision = PlanNext(*snapshot, shards, tenure_.history, policy);
     if (decision.needs_sizes == kNoShard) return decision;
@@ -171,8 +174,8 @@ Decision Balancer::Decide(Snapshot* snapshot, const std::vector<ShardSurvey>& sh
 }
 
 Status Balancer::FetchSizes(ShardId shard, Snapshot* snapshot) {
-  Result<SlotSizes> sizes =
-      DecodeMessage<SlotSizes>(waiter_.CallLeader(shard, Method::kSlotSizes, {}, kQuestionMs));
+  Result<SlotSizes> sizes = DecodeMessage<SlotSizes>(
+      local_.waiter->CallLeader(shard, Method::kSlotSizes, {}, kQuestionMs));
   if (!sizes.ok()) {
     return {StatusCode::kBusy, fmt::format("cannot get the sizes of the slots of shard {}: {}",
                                            shard, sizes.status().message())};
@@ -198,7 +201,7 @@ void Balancer::Begin(const Action& action) {
 void Balancer::Finish(const Action& action, Status status) {
   tenure_.acting = false;
   const std::optional<DirectoryChange> change = DirectoryChangeOf(action);
-  if (status.ok() && change) status = LogChangeDurably(waiter_, *change);
+  if (status.ok() && change) status = local_.LogDurably(*change);
   tenure_.history.Note(action, status.ok(), local_.NowMs());
   // A migration that has begun counts when it ends.
   if (!status.ok() || action.kind != ActionKind::kMigrate) Count(action, status);
@@ -214,27 +217,37 @@ void Balancer::Count(const Action& action, const Status& status) {
 
 // --- requests of operators ---
 
+// All questions may be repeated, so an unknown outcome is a reason to try again.
+Result<commands::BalancerAnswer> Balancer::Ask(commands::BalancerQuestion question) {
+  if (!local_.store->state()->sharded())
+    return Status(StatusCode::kInvalidArgument, "this cluster has no shards");
+  const Result<std::string> reply = local_.waiter->CallLeader(kFirstShard, Method::kBalancerRequest,
+                                                              Encode(question), kOperatorMs);
+  const StatusCode code = reply.status().code();
+  if (code != StatusCode::kNotLeader && code != StatusCode::kNetwork &&
+      code != StatusCode::kUnavailable) {
+    return DecodeMessage<commands::BalancerAnswer>(reply);
+  }
+  return Status(StatusCode::kBusy, "the first shard's leader has not answered: " +
+                                       std::string(reply.status().message()));
+}
+
 Result<std::string> Balancer::Answer(const std::string& bytes) {
+  using commands::BalancerAnswer;
+  using commands::BalancerQuestion;
   if (!Leads()) return Status(StatusCode::kBusy, "the first shard is changing its leader");
-  const std::optional<BalancerRequest> request = Decode<BalancerRequest>(bytes);
-  if (!request) return Status(StatusCode::kInvalidArgument, "the request is malformed");
-  switch (request->kind) {
-    case BalancerRequest::Kind::kListHealth:
-      return Encode(ListHealth());
-    case BalancerRequest::Kind::kPlan:
-      return Encode(Plan());
-    case BalancerRequest::Kind::kPlanMigrations: {
-      KIWI_ASSIGN_OR_RETURN(const std::vector<commands::PlanStep> steps, PlanMigrations());
-      return Encode(steps);
+  KIWI_ASSIGN_OR_RETURN(const auto question, DecodeMessage<BalancerQuestion>(bytes));
+  switch (question) {
+    case BalancerQuestion::kHealth:
+      return Encode(BalancerAnswer{.nodes = ListHealth()});
+    case BalancerQuestion::kPlan:
+      return Encode(BalancerAnswer{.steps = Plan()});
+    case BalancerQuestion::kMigrations: {
+      KIWI_ASSIGN_OR_RETURN(auto steps, PlanMigrations());
+      return Encode(BalancerAnswer{.steps = std::move(steps)});
     }
-    case BalancerRequest::Kind::kListSpares:
-      return Encode(ListSpares());
-    case BalancerRequest::Kind::kAddSpare:
-      KIWI_RETURN_IF_ERROR(AddSpare(request->spare));
-      return std::string();
-    case BalancerRequest::Kind::kRemoveSpare:
-      KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, UnlistSpare{request->spare}));
-      return std::string();
+    case BalancerQuestion::kSpares:
+      return Encode(BalancerAnswer{.spares = ListSpares()});
   }
   return Status(StatusCode::kInvalidArgument, "the first shard's leader does not know the request");
 }
@@ -292,20 +305,6 @@ std::vector<commands::SpareStatus> Balancer::ListSpares() const {
                       .problem = spare.shard == kNoShard ? ProblemOf(answer) : ""});
   }
   return spares;
-}
-
-// The shard's members will know the spare by the address that it announces, and the planner looks for it there.
-Status Balancer::AddSpare(Address address) {
-  const SpareState state =
-      SpareStateOf(waiter_.Call(address, Method::kSpareState, {}, kQuestionMs));
-  if (!state.refusal.empty()) {
-    return {StatusCode::kInvalidArgument,
-            address.ToString() + " cannot be a spare: " + state.refusal};
-  }
-  if (!state.address.host.empty()) address = state.address;
-  KIWI_RETURN_IF_ERROR(LogChangeDurably(waiter_, ListSpare{address}));
-  tenure_.spares[address] = state;
-  return {};
 }
 
 }  // namespace kiwi::shard

@@ -1,5 +1,5 @@
 // Runs the planner (shard/plan/planner.h) on the first shard's leader, and has the agents carry out its actions,
-// one at a time. It also answers the SHARD commands that other nodes pass on. On all other nodes it is idle.
+// one at a time. On all other nodes it only passes the questions of operators there.
 #pragma once
 
 #include <array>
@@ -8,7 +8,6 @@
 #include <functional>
 #include <map>
 #include <string>
-#include <tuple>
 #include <vector>
 
 #include "base/status.h"
@@ -19,26 +18,8 @@
 
 namespace kiwi::shard {
 
-// Method::kBalancerRequest carries this. The reply is the encoded result of the method of commands::BalancerView.
-struct BalancerRequest {
-  // The numbers are part of the wire format.
-  enum class Kind : uint8_t {
-    kListHealth,
-    kPlan,
-    kPlanMigrations,
-    kListSpares,
-    kAddSpare,
-    kRemoveSpare
-  };
-
-  Kind kind = Kind::kListHealth;
-  Address spare;
-
-  static auto Fields(auto& r) { return std::tie(r.kind, r.spare); }
-};
-
 // The class is thread-safe.
-class Balancer {
+class Balancer final : public commands::BalancerView {
  public:
   // The balancer's thread calls these functions.
   struct Sources {
@@ -52,7 +33,9 @@ class Balancer {
   Status Start();
   void Stop() { thread_.Stop(); }
 
+  // Returns how many actions of each kind have ended while this node led the first shard. It never waits.
   std::vector<commands::ActionCount> action_counts() const;
+  Result<commands::BalancerAnswer> Ask(commands::BalancerQuestion question) override;
 
  private:
   // Holds what the balancer has learned while this node has led.
@@ -93,10 +76,8 @@ class Balancer {
   std::vector<commands::PlanStep> Plan();
   Result<std::vector<commands::PlanStep>> PlanMigrations();
   std::vector<commands::SpareStatus> ListSpares() const;
-  Status AddSpare(Address address);
 
   const LocalShard local_;
-  Waiter& waiter_;
   const Sources sources_;
   Tenure tenure_;  // Only the balancer's thread uses it.
   std::array<Counts, std::size(kActionNames)> counts_;

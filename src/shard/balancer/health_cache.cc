@@ -3,9 +3,8 @@
 #include <string>
 #include <utility>
 
+#include "base/fields.h"
 #include "base/status.h"
-#include "shard/balancer/balancer.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::shard {
 namespace {
@@ -30,15 +29,15 @@ std::vector<commands::NodeHealth> HealthCache::Read() {
 
 void HealthCache::Ask() {
   auto on_reply = [this](const Result<std::string>& reply) {
-    auto nodes = DecodeMessage<std::vector<commands::NodeHealth>>(reply);
-    if (!nodes.ok()) return;
+    auto answer = DecodeMessage<commands::BalancerAnswer>(reply);
+    if (!answer.ok()) return;
     MutexLock lock(mu_);
-    nodes_ = std::move(*nodes);
+    nodes_ = std::move(answer->nodes);
     valid_until_ns_ = local_.clock->MonotonicNs() + kHealthValidNs;
   };
   local_.router->CallLeader(kFirstShard, Method::kBalancerRequest,
-                            Encode(BalancerRequest{BalancerRequest::Kind::kListHealth}),
-                            kHealthQuestionMs, std::move(on_reply));
+                            Encode(commands::BalancerQuestion::kHealth), kHealthQuestionMs,
+                            std::move(on_reply));
 }
 
 }  // namespace kiwi::shard

@@ -2,11 +2,10 @@
 
 #include <algorithm>
 #include <string>
+#include <tuple>
 #include <utility>
 #include <variant>
 #include <vector>
-
-#include "shard/core/reconnect.h"
 
 namespace kiwi::shard {
 namespace {
@@ -23,23 +22,8 @@ Status NoSuchSpare(const Address& address) {
   return Refusal(address.ToString() + " is no spare: SHARD SPARE LIST shows their addresses");
 }
 
-void PutShard(Directory& directory, ShardInfo shard) {
-  const auto at = std::ranges::lower_bound(directory.shards, shard.id, {}, &ShardInfo::id);
-  if (at != directory.shards.end() && at->id == shard.id) {
-    *at = std::move(shard);
-  } else {
-    directory.shards.insert(at, std::move(shard));
-  }
-}
-
 void EraseShard(Directory& directory, ShardId id) {
   std::erase_if(directory.shards, [id](const ShardInfo& shard) { return shard.id == id; });
-}
-
-// Replaces the shard's directory, but keeps the epochs that the shard knows better.
-void ReplaceCopy(ShardState& state, Directory directory) {
-  const SlotMap known = std::exchange(state.directory, std::move(directory)).slots;
-  state.MergeSlots(known);
 }
 
 // Returns an error unless this shard knows that shard `id` has no slots and is not about to get any.
@@ -58,83 +42,67 @@ Status CheckUnused(const ShardState& state, const SlotMap& slots, ShardId id) {
   return {};
 }
 
-Status ApplyChange(ShardState& state, const FoundDeployment& change, StoredKeys keys) {
+Status ApplyChange(ShardState& state, const CreateDirectory& change) {
   if (state.sharded()) return {};
-  if (keys.in_other_databases)
-    return Refusal("this cluster has keys outside of database 0, which shards do not serve");
-  if (change.deployment == 0) return Refusal("a sharded cluster needs an id");
+  if (change.founder.id != kFirstShard) return Refusal("only shard 1 creates the directory");
   state.id = kFirstShard;
   state.owned = SlotSet::All();
-  state.directory.deployment = change.deployment;
-  state.directory.version = 1;
-  state.directory.last_id = kFirstShard;
-  state.directory.shards = {change.founder};
-  state.directory.shards.front().id = kFirstShard;
+  state.directory = {.version = NextNumber(0, change.founder.generation),
+                     .last_id = kFirstShard,
+                     .shards = {change.founder}};
   state.directory.slots.Assign(state.owned, kFirstShard, 1);
   return {};
 }
 
-// A copy knows more than the first shard if it has newer epochs, or if the first shard was restored.
-void LearnFromCopy(ShardState& state, const Directory& copy) {
-  Directory& own = state.directory;
-  const Directory before = own;
-  state.MergeSlots(copy.slots);
-  for (const ShardInfo& shard : copy.shards) {
-    if (shard.id > before.last_id) PutShard(own, shard);
-  }
-  own.last_id = std::max(own.last_id, copy.last_id);
-  // Only a higher version replaces a copy that differs.
-  const bool differs =
-      copy.shards != own.shards || copy.balancing != own.balancing || copy.spares != own.spares;
-  if (own != before || copy.version > own.version || (copy.version == own.version && differs))
-    own.version = std::max(own.version, copy.version) + 1;
-}
-
-Status LearnFrom(ShardState& state, const Directory& other) {
-  if (other.deployment != state.directory.deployment)
-    return Refusal("the cluster is a shard of another sharded cluster");
-  if (state.HasForgotten(other.slots)) {
-    const ShardInfo* const own = state.directory.Find(state.id);
-    Detach(state, own != nullptr ? own->cluster_id : 0);
-  } else if (state.id == kFirstShard) {
-    LearnFromCopy(state, other);
-  } else if (other.version > state.directory.version && other.last_id >= state.directory.last_id) {
-    ReplaceCopy(state, other);
-  } else {
-    state.MergeSlots(other.slots);
-  }
+Status ApplyChange(ShardState& state, const UpdateShard& change) {
+  const ShardInfo& entry = change.entry;
+  const ShardInfo* const listed = state.directory.Find(entry.id);
+  const auto age = [](const ShardInfo& s) {
+    return std::tie(s.generation, s.membership_index, s.users_version);
+  };
+  if (listed != nullptr && !entry.nodes.empty() && age(entry) >= age(*listed))
+    state.directory.Put(entry);
   return {};
 }
 
-Status ApplyChange(ShardState& state, const JoinDeployment& change, StoredKeys keys) {
-  if (state.sharded()) return LearnFrom(state, change.directory);
-  if (keys.in_first_database || keys.in_other_databases)
-    return Refusal("the cluster has keys, and only an empty one can become a further shard");
-  if (change.shard <= kFirstShard || change.directory.deployment == 0)
-    return Refusal("the invitation is malformed");
-  state.id = change.shard;
-  state.directory = change.directory;
-  return {};
-}
-
-Status ApplyChange(ShardState& state, const MergeDirectory& change, StoredKeys /*keys*/) {
-  return state.sharded() ? LearnFrom(state, change.directory) : NoShards();
-}
-
-Status ApplyChange(ShardState& state, const ForgetShard& change, StoredKeys /*keys*/) {
+Status ApplyChange(ShardState& state, const MergeDirectory& change) {
   if (!state.sharded()) return NoShards();
-  if (state.id == kFirstShard || change.directory.deployment != state.directory.deployment)
-    return Refusal("the request is meant for another shard");
+  if (state.HasForgotten(change.directory.slots) ||
+      (state.id == kFirstShard && change.directory.version > state.directory.version)) {
+    return {StatusCode::kBusy, "this shard is behind"};
+  }
+  Directory& own = state.directory;
+  // Only a higher version replaces a copy that differs, as after an interrupted removal.
+  const bool outdates = state.id == kFirstShard && change.directory.version == own.version &&
+                        change.directory.shards != own.shards;
+  // A target learns of the commit only by kActivate. Before the witness has it, a recovery of the source may undo it.
+  SlotMap slots = own.slots;
+  const SlotSet arriving = state.Arriving();
+  for (const SlotMap::Run& run : change.directory.slots.runs()) {
+    if (arriving.empty()) break;
+    const SlotSet range(run.range);
+    slots.Assign(run.owner == state.id ? range - arriving : range, run.owner, run.epoch);
+  }
+  own.Merge(change.directory);
+  if (!arriving.empty()) own.slots = std::move(slots);
+  if (outdates) ++own.version;
+  return {};
+}
+
+Status ApplyChange(ShardState& state, const ForgetShard& change) {
+  if (!state.sharded()) return NoShards();
+  if (state.id == kFirstShard) return Refusal("the request is meant for another shard");
   if (state.directory.version > change.directory.version ||
       state.HasForgotten(change.directory.slots)) {
     return DirectoryHasChanged();
   }
-  SlotMap slots = state.directory.slots;
-  slots.Merge(change.directory.slots);
-  KIWI_RETURN_IF_ERROR(CheckUnused(state, slots, change.shard));
+  Directory merged = change.directory;
+  merged.Merge(state.directory);
+  KIWI_RETURN_IF_ERROR(CheckUnused(state, merged.slots, change.shard));
   // A shard must not leave with epochs that the first shard has yet to learn.
-  if (change.shard == state.id && slots != change.directory.slots) return DirectoryHasChanged();
-  ReplaceCopy(state, change.directory);
+  if (change.shard == state.id && merged.slots != change.directory.slots)
+    return DirectoryHasChanged();
+  state.directory = std::move(merged);
   EraseShard(state.directory, change.shard);
   return {};
 }
@@ -149,23 +117,11 @@ Status EditDirectory(ShardState& state, const ReserveShardId& change) {
 
 Status EditDirectory(ShardState& state, const ListShard& change) {
   Directory& directory = state.directory;
-  ShardInfo shard = change.entry;
+  const ShardInfo& shard = change.entry;
   if (shard.id == kNoShard || shard.id > directory.last_id || shard.nodes.empty())
     return Refusal("the entry of " + ShardName(shard.id) + " is malformed");
-  for (const ShardInfo& listed : directory.shards) {
-    if (listed.id == shard.id) {
-      shard.draining = listed.draining;
-    } else if (listed.cluster_id == shard.cluster_id) {
-      return Refusal("the cluster has the same cluster id as " + ShardName(listed.id));
-    }
-  }
-  PutShard(directory, std::move(shard));
+  if (directory.Find(shard.id) == nullptr) directory.Put(shard);
   return {};
-}
-
-Status EditDirectory(ShardState& state, const UpdateShard& change) {
-  if (state.directory.Find(change.entry.id) == nullptr) return {};
-  return EditDirectory(state, ListShard{change.entry});
 }
 
 Status EditDirectory(ShardState& state, const UnlistShard& change) {
@@ -223,21 +179,22 @@ Status EditDirectory(ShardState& state, const UnlistSpare& change) {
   return {};
 }
 
-// Applies a change that only the first shard accepts, and raises the version if it has an effect.
 template <typename Change>
-Status ApplyChange(ShardState& state, const Change& change, StoredKeys /*keys*/) {
+Status ApplyChange(ShardState& state, const Change& change) {
   if (!state.sharded()) return NoShards();
   if (state.id != kFirstShard) return Refusal("only shard 1 changes the directory");
-  const Directory before = state.directory;
-  KIWI_RETURN_IF_ERROR(EditDirectory(state, change));
-  if (state.directory != before) ++state.directory.version;
-  return {};
+  return EditDirectory(state, change);
 }
 
 }  // namespace
 
-Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change, StoredKeys keys) {
-  return std::visit([&](const auto& one) { return ApplyChange(state, one, keys); }, change);
+Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change) {
+  const bool keeps_directory = state.id == kFirstShard;
+  const Directory before = state.directory;
+  KIWI_RETURN_IF_ERROR(
+      std::visit([&](const auto& one) { return ApplyChange(state, one); }, change));
+  if (keeps_directory && state.directory != before) state.directory.version = before.version + 1;
+  return {};
 }
 
 }  // namespace kiwi::shard

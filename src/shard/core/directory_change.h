@@ -1,8 +1,7 @@
 // The rules by which a shard's log changes the directory, or its copy of it. They are pure functions.
 //
-// Adding a shard takes three entries. The first shard reserves a number, the invited cluster joins under it,
-// and the first shard lists it. A shard that is not listed gets no slots, so the steps may end anywhere, and
-// be repeated.
+// Adding a shard takes two entries. The first shard reserves a number, founds a group of blank nodes under it, and
+// lists it. A shard that is not listed neither serves nor gets slots, so the steps may end anywhere, and be repeated.
 //
 // Removing a shard takes two entries. The shard forgets itself, which it does only while it has no slots and
 // no migrations. From then on it refuses imports. The first shard then unlists it, unless the directory has
@@ -21,27 +20,24 @@
 
 namespace kiwi::shard {
 
-// --- changes that any cluster accepts ---
-
-// Makes this cluster the first shard, with all slots.
-struct FoundDeployment {
-  uint64_t deployment = 0;
+// Gives a cluster its directory, in which it is the first shard, with all slots.
+struct CreateDirectory {
   ShardInfo founder;
 
-  static auto Fields(auto& c) { return std::tie(c.deployment, c.founder); }
-};
-
-// Makes this empty cluster a further shard. A shard treats it like MergeDirectory.
-struct JoinDeployment {
-  ShardId shard = kNoShard;
-  Directory directory;
-
-  static auto Fields(auto& c) { return std::tie(c.shard, c.directory); }
+  static auto Fields(auto& c) { return std::tie(c.founder); }
 };
 
 // --- changes that any shard accepts ---
 
-// Takes over the parts of another shard's directory that are newer.
+// Replaces the entry of a listed shard that has checked in, unless the entry is newer.
+struct UpdateShard {
+  ShardInfo entry;
+
+  static auto Fields(auto& c) { return std::tie(c.entry); }
+};
+
+// Takes over the parts of another shard's directory that are newer. A shard that is behind refuses it, so that it
+// remains behind.
 struct MergeDirectory {
   Directory directory;
 
@@ -65,15 +61,8 @@ struct ReserveShardId {
   static auto Fields(auto& c) { return std::tie(c.shard); }
 };
 
-// Adds or replaces the entry of a shard.
+// Adds the entry of a shard, unless it is listed.
 struct ListShard {
-  ShardInfo entry;
-
-  static auto Fields(auto& c) { return std::tie(c.entry); }
-};
-
-// Replaces the entry of a shard if it is listed.
-struct UpdateShard {
   ShardInfo entry;
 
   static auto Fields(auto& c) { return std::tie(c.entry); }
@@ -123,19 +112,12 @@ struct UnlistSpare {
 };
 
 // The order is part of the log's format.
-using DirectoryChange =
-    std::variant<FoundDeployment, JoinDeployment, MergeDirectory, ForgetShard, ReserveShardId,
-                 ListShard, UpdateShard, UnlistShard, DrainShard, SwitchBalancer, ListSpare,
-                 UpdateSpare, UnlistSpare>;
-
-// Says where a cluster has keys. Only FoundDeployment and JoinDeployment depend on it.
-struct StoredKeys {
-  bool in_first_database = false;
-  bool in_other_databases = false;
-};
+using DirectoryChange = std::variant<CreateDirectory, UpdateShard, MergeDirectory, ForgetShard,
+                                     ReserveShardId, ListShard, UnlistShard, DrainShard,
+                                     SwitchBalancer, ListSpare, UpdateSpare, UnlistSpare>;
 
 // Applies the change, which may be a repeated or late one. Returns kBusy if a later attempt may succeed, and
 // otherwise kInvalidArgument; the state is unchanged then.
-Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change, StoredKeys keys = {});
+Status ApplyDirectoryChange(ShardState& state, const DirectoryChange& change);
 
 }  // namespace kiwi::shard

@@ -68,10 +68,8 @@ Status Enqueue(ShardState& state, Migration wanted, const Moment& moment) {
   }
   if (std::ranges::count(state.exports, false, &Migration::ended) >= kOpenExportsMax)
     return Refuse("Too many migrations are waiting.");
-  // The time keeps the numbers rising after a restore from a backup.
   wanted.source = state.id;
-  wanted.number = std::max(HighestNumber(state.exports, state.id) + 1,
-                           static_cast<uint64_t>(std::max<int64_t>(moment.unix_ms, 0)));
+  wanted.number = NextNumber(HighestNumber(state.exports, state.id), state.generation());
   AddRecord(state.exports, wanted, moment);
   return {};
 }
@@ -94,8 +92,9 @@ Status Cancel(ShardState& state, const Moment& moment) {
 
 Status Commit(ShardState& state, Migration& migration, const Moment& moment) {
   if (!state.owned.Contains(migration.slots)) return Refuse("the source no longer owns the slots");
+  const uint64_t highest = state.directory.slots.HighestEpoch();
   migration.epoch =
-      state.directory.slots.HighestEpoch() + (KIWI_SHARD_MUTANT(kEpochNotRaised) ? 0 : 1);
+      KIWI_SHARD_MUTANT(kEpochNotRaised) ? highest : NextNumber(highest, state.generation());
   state.directory.slots.Assign(migration.slots, migration.target, migration.epoch);
   state.owned = state.owned - migration.slots;
   state.garbage = state.garbage | migration.slots;
@@ -103,25 +102,12 @@ Status Commit(ShardState& state, Migration& migration, const Moment& moment) {
   return {};
 }
 
-// The source has forgotten the migration, so only the slot map can tell its outcome.
-void Recall(ShardState& state, const Migration& forgotten, const Moment& moment) {
-  Migration& migration = AddRecord(state.exports, forgotten, moment);
-  if (!migration.slots.empty() &&
-      state.directory.slots.SlotsOf(migration.target).Contains(migration.slots)) {
-    migration.epoch = state.directory.slots.At(migration.slots.ranges().front().first).epoch;
-    migration.phase = Phase::kCommitted;
-  } else {
-    migration.error = "the source has lost its record of the migration";
-    migration.phase = Phase::kAborting;
-  }
-}
-
 Status ApplyToExport(ShardState& state, const Step& step, const Moment& moment) {
   if (step.migration.source != state.id) return Refuse("the step is meant for another shard");
   Migration* const migration = FindRecord(state.exports, step.migration);
   if (step.kind == StepKind::kInquire) {
     if (migration == nullptr) {
-      Recall(state, step.migration, moment);
+      InferOutcome(state.directory.slots, AddRecord(state.exports, step.migration, moment));
     } else if (migration->ended() && step.migration.phase == Phase::kReady) {
       // The target has forgotten the outcome, so it is told again.
       migration->phase = migration->epoch != 0 ? Phase::kCommitted : Phase::kAborting;
@@ -199,6 +185,7 @@ Status Activate(ShardState& state, Migration& migration, const Migration& commit
   migration.epoch = committed.epoch;
   state.directory.slots.Assign(migration.slots, state.id, migration.epoch);
   state.owned = (state.owned | migration.slots) & state.directory.slots.SlotsOf(state.id);
+  state.garbage = state.garbage | (migration.slots - state.owned);
   Enter(migration, Phase::kSucceeded, moment);
   return {};
 }
@@ -230,7 +217,11 @@ Status ApplyToImport(ShardState& state, const Step& step, const Moment& moment) 
   if (migration == nullptr) return ApplyToUnknownImport(state, step, moment);
   switch (step.kind) {
     case StepKind::kBegin:
-      return migration->phase == Phase::kFailed ? Refuse(migration->error) : Status();
+      if (migration->phase == Phase::kFailed) return Refuse(migration->error);
+      // A source that was rolled back may use a number again.
+      if (migration->chunks != 0)
+        return Refuse("the target knows another migration by this number");
+      return {};
     case StepKind::kChunk:
     case StepKind::kReady:
       return Receive(state, *migration, step, moment);
@@ -249,12 +240,33 @@ Status ApplyToImport(ShardState& state, const Step& step, const Moment& moment) 
   }
 }
 
+// --- the witness ---
+
+Status Witness(ShardState& state, const Migration& committed) {
+  SlotMap slots = state.directory.slots;
+  slots.Assign(committed.slots, committed.target, committed.epoch);
+  if (state.HasForgotten(slots)) return Later("the witness is behind");
+  state.directory.slots = std::move(slots);
+  return {};
+}
+
 }  // namespace
+
+void InferOutcome(const SlotMap& slots, Migration& migration) {
+  if (!migration.slots.empty() && slots.SlotsOf(migration.target).Contains(migration.slots)) {
+    migration.epoch = slots.At(migration.slots.ranges().front().first).epoch;
+    migration.phase = Phase::kCommitted;
+  } else if (migration.phase != Phase::kCommitted) {
+    migration.error = "the source has lost its record of the migration";
+    migration.phase = Phase::kAborting;
+  }
+}
 
 Status ApplyStep(ShardState& state, const Step& step, const Moment& moment) {
   if (!state.sharded()) return Refuse("This cluster has no shards.");
   if (step.kind == StepKind::kEnqueue) return Enqueue(state, step.migration, moment);
   if (step.kind == StepKind::kCancel) return Cancel(state, moment);
+  if (step.kind == StepKind::kWitness) return Witness(state, step.migration);
   return step.kind < StepKind::kBegin ? ApplyToExport(state, step, moment)
                                       : ApplyToImport(state, step, moment);
 }
@@ -267,7 +279,10 @@ bool IsNextChunk(const ShardState& state, const Step& step) {
 
 const Migration* FindMigration(const std::vector<Migration>& list, const Migration& wanted) {
   const auto found = std::ranges::find_if(list, [&](const Migration& migration) {
-    return migration.source == wanted.source && migration.number == wanted.number;
+    // A source that was rolled back may use a number again. Chunks name no slots.
+    return migration.source == wanted.source && migration.number == wanted.number &&
+           migration.target == wanted.target &&
+           (wanted.slots.empty() || migration.slots == wanted.slots);
   });
   return found == list.end() ? nullptr : &*found;
 }
@@ -324,7 +339,9 @@ ExportDriver::Action ExportDriver::NextDecided(const Migration& migration) const
     step.migration.error = *answer_;
     return {Verb::kLog, std::move(step)};
   }
-  step.kind = migration.phase == Phase::kCommitted ? StepKind::kActivate : StepKind::kDrop;
+  step.kind =
+      witnessed_ || KIWI_SHARD_MUTANT(kWitnessSkipped) ? StepKind::kActivate : StepKind::kWitness;
+  if (migration.phase != Phase::kCommitted) step.kind = StepKind::kDrop;
   return {Verb::kSend, std::move(step)};
 }
 
@@ -333,6 +350,8 @@ void ExportDriver::OnDone(const Action& action, const Status& status, uint64_t c
   const StepKind kind = action.step.kind;
   if (action.verb == Verb::kSync && kind == StepKind::kFinish) {
     synced_ = status.ok();
+  } else if (kind == StepKind::kWitness) {
+    witnessed_ = status.ok();
   } else if (kind == StepKind::kActivate || kind == StepKind::kDrop) {
     if (status.ok() || status.code() == StatusCode::kInvalidArgument) answer_ = status.message();
   } else if (kind != StepKind::kAbort && kind != StepKind::kFinish) {

@@ -5,7 +5,8 @@
 //   kCopying     -- kBegin -------------->   kCopying    stores the keys, hidden from clients
 //                -- kChunk, kChunk, ... ->
 //   kFrozen      -- kChunk, ..., kReady ->   kReady      may no longer give up by itself
-//   kCommitted   -- kActivate ----------->   kSucceeded  serves the slots
+//   kCommitted   -- kWitness --> the source's witness (check_in.h), which then notices if the source forgets the commit
+//                -- kActivate ----------->   kSucceeded  serves the slots
 //   kSucceeded
 //
 // The source's commit is the only decision. Until then the source can abort instead, and the first of the two
@@ -47,6 +48,8 @@ enum class StepKind : uint8_t {
   kActivate = 19,
   kDrop = 20,
   kGiveUp = 21,  // The target ends a copy by itself.
+  // This step goes into the log of the source's witness.
+  kWitness = 32,
 };
 
 struct Step {
@@ -74,6 +77,9 @@ struct Moment {
 Status ApplyStep(ShardState& state, const Step& step, const Moment& moment);
 bool IsNextChunk(const ShardState& state, const Step& step);
 
+// Decides an export whose outcome the source has lost, by the slot map.
+void InferOutcome(const SlotMap& slots, Migration& migration);
+
 // Returns the record of the migration in `list`, or null.
 const Migration* FindMigration(const std::vector<Migration>& list, const Migration& wanted);
 // Returns the export that the source works on or starts next, or null.
@@ -87,7 +93,7 @@ class ExportDriver {
  public:
   enum class Verb : uint8_t {
     kLog,       // Apply the step through the source's log.
-    kSend,      // Have the target apply the step and sync it.
+    kSend,      // Have the target or the witness apply the step and sync it.
     kCopy,      // Send all keys, and then the changed ones until few are left.
     kCopyRest,  // Send the keys that have changed since.
     kSync,      // Wait until a majority of the source has synced all that this node has applied.
@@ -111,6 +117,7 @@ class ExportDriver {
   uint64_t chunks_ = 0;
   std::string error_;
   bool synced_ = false;
+  bool witnessed_ = false;
   // It is set once the target knows the outcome. The text is its refusal, if any.
   std::optional<std::string> answer_;
 };

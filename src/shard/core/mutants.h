@@ -14,6 +14,7 @@
   X(kLateBeginAccepted, "the target forgets an abort of a migration that it has not begun") \
   X(kOldKeysKept, "the target keeps the keys of an aborted copy")                           \
   X(kFlushIgnored, "the target does not notice that its copy was flushed")                  \
+  X(kWitnessSkipped, "the target activates before the witness has logged the commit")       \
   X(kEpochNotRaised, "the commit keeps the epoch of the slots")
 
 #ifdef KIWI_MUTANTS

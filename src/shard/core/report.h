@@ -58,28 +58,24 @@ struct Vitals {
 
 struct Report {
   ShardId shard = kNoShard;
-  uint64_t cluster_id = 0;
+  bool serves = false;  // Others learn nothing from a node that has not checked in.
   uint64_t node = 0;
   uint64_t term = 0;
-  uint64_t leader = 0;  // It is 0 if the node knows no leader of this term.
-  uint64_t directory_version = 0;
+  uint64_t leader = 0;            // It is 0 if the node knows no leader of this term.
   uint64_t directory_digest = 0;  // It covers the slots too, which can be ahead of the version.
   uint64_t table_digest = 0;      // The reply leaves out a table that has this digest.
   std::vector<uint64_t> failed;   // These members of the shard look failed to the node.
   uint64_t keys = 0;
   uint64_t bytes = 0;
   bool migrating = false;
-  // A leader lists its shard's members while they differ from those in its directory.
-  std::optional<ShardInfo> members;
   // A leader sends its directory, with its slot map, while the receiver has a different one.
   std::optional<Directory> directory;
   Vitals vitals;
 
   bool leads() const { return leader != 0 && leader == node; }
   static auto Fields(auto& r) {
-    return std::tie(r.shard, r.cluster_id, r.node, r.term, r.leader, r.directory_version,
-                    r.directory_digest, r.table_digest, r.failed, r.keys, r.bytes, r.migrating,
-                    r.members, r.directory, r.vitals);
+    return std::tie(r.shard, r.serves, r.node, r.term, r.leader, r.directory_digest, r.table_digest,
+                    r.failed, r.keys, r.bytes, r.migrating, r.directory, r.vitals);
   }
 };
 

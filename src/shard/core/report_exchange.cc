@@ -2,8 +2,8 @@
 
 #include <tuple>
 
+#include "base/fields.h"
 #include "base/hash.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::shard {
 namespace {
@@ -23,12 +23,6 @@ ShardSummary SummaryOf(const Report& leader) {
           .bytes = leader.bytes};
 }
 
-bool IsListedAs(const Directory& directory, ShardInfo members) {
-  const ShardInfo* const listed = directory.Find(members.id);
-  if (listed != nullptr) members.draining = listed->draining;
-  return listed == nullptr || *listed == members;
-}
-
 bool KnowsMore(const Directory& own, const Directory& other) {
   SlotMap slots = other.slots;
   slots.Merge(own.slots);
@@ -38,8 +32,6 @@ bool KnowsMore(const Directory& own, const Directory& other) {
 }  // namespace
 
 void ReportExchange::SetOwn(Report own, const Directory& directory, int64_t now_ms) {
-  if (own_.shard == kNoShard) started_ms_ = now_ms;
-  own.directory_version = directory.version;
   own.directory_digest = own_.directory_digest;
   if (directory != directory_) {
     directory_ = directory;
@@ -49,10 +41,9 @@ void ReportExchange::SetOwn(Report own, const Directory& directory, int64_t now_
       return shard == nullptr || shard->FindNode(kept.first.second) == nullptr;
     });
   }
-  if (own.members && (!own.leads() || IsListedAs(directory, *own.members))) own.members.reset();
 
   const auto news = [](const Report& r) {
-    return std::tie(r.leader, r.directory_digest, r.migrating, r.members);
+    return std::tie(r.leader, r.directory_digest, r.migrating, r.serves);
   };
   if (news(own) != news(own_)) {
     for (auto& [id, link] : links_) link.due = true;
@@ -86,7 +77,8 @@ void ReportExchange::SendIfDue(ShardId to, int64_t period_ms, int64_t now_ms,
   link.sent_ms = now_ms;
 
   Report report = own_;
-  if (own_.leads() && link.digest != own_.directory_digest) report.directory = directory_;
+  if (own_.leads() && own_.serves && link.digest != own_.directory_digest)
+    report.directory = directory_;
   const auto shards = static_cast<int64_t>(directory_.shards.size());
   if (link.answers && now_ms - sizes_asked_ms_ >= shards * kSizesPeriodMsPerShard) {
     sizes_asked_ms_ = now_ms;
@@ -117,7 +109,7 @@ std::optional<ReportReply> ReportExchange::OnReport(Report report, int64_t now_m
   if (!own_.leads()) return std::nullopt;
   ReportReply reply;
   reply.directory_digest = own_.directory_digest;
-  if (report.leads() && report.directory_digest != own_.directory_digest &&
+  if (own_.serves && report.leads() && report.directory_digest != own_.directory_digest &&
       (!report.directory || KnowsMore(directory_, *report.directory))) {
     reply.directory = directory_;
   }
@@ -131,31 +123,19 @@ std::optional<ReportReply> ReportExchange::OnReport(Report report, int64_t now_m
 }
 
 std::optional<Report> ReportExchange::TakeAnnouncement() {
-  if (!own_.leads() || announced_term_ == own_.term) return std::nullopt;
+  if (!own_.leads() || !own_.serves || announced_term_ == own_.term) return std::nullopt;
   announced_term_ = own_.term;
   return own_;
 }
 
 void ReportExchange::OnAnnouncement(const Report& report, int64_t now_ms) {
-  if (!report.leads() || report.shard == own_.shard || report.shard > directory_.last_id ||
-      !Believes(report, now_ms)) {
-    return;
-  }
+  if (!report.leads() || report.shard == own_.shard || report.shard > directory_.last_id) return;
   table_.Note(SummaryOf(report), now_ms);
   links_[report.shard].due = true;
 }
 
-// A recovered or restored shard has a new cluster id. It takes the place of the listed cluster only while
-// that is silent, so that a copy made from a backup cannot displace a running shard.
-bool ReportExchange::Believes(const Report& report, int64_t now_ms) const {
-  if (report.shard == own_.shard) return report.cluster_id == own_.cluster_id;
-  const ShardInfo* const listed = directory_.Find(report.shard);
-  if (listed == nullptr || listed->cluster_id == report.cluster_id) return true;
-  return now_ms - started_ms_ > kLeaderSilenceMs && !table_.Of(report.shard, now_ms).ok;
-}
-
 void ReportExchange::Learn(Report report, int64_t now_ms) {
-  if (!Believes(report, now_ms)) return;
+  if (!report.serves) return;
   // All unknown shards share one place, which bounds the map.
   const ShardId sender = report.shard <= directory_.last_id ? report.shard : kNoShard;
   if (report.directory) {
@@ -168,13 +148,7 @@ void ReportExchange::Learn(Report report, int64_t now_ms) {
   const ShardInfo* const listed = directory_.Find(sender);
   if (report.leads()) {
     links_[sender].digest = report.directory_digest;
-    // A cluster that replaces the listed one stays out of the table. Otherwise Believes would take the listed
-    // cluster for alive, and reject the next report of the new one.
-    const bool replaces = listed != nullptr && listed->cluster_id != report.cluster_id;
-    if (!replaces || sender == own_.shard) table_.Note(SummaryOf(report), now_ms);
-    const bool current = replaces || table_.Of(sender, now_ms).term == report.term;
-    if (keeps_directory() && current && report.members && report.members->id == sender)
-      members_[sender] = *report.members;
+    table_.Note(SummaryOf(report), now_ms);
   }
   if (listed == nullptr || listed->FindNode(report.node) == nullptr) return;
   const std::pair key(sender, report.node);
@@ -185,8 +159,6 @@ std::vector<DirectoryChange> ReportExchange::TakeChanges() {
   std::vector<DirectoryChange> changes;
   for (auto& [id, directory] : std::exchange(directories_, {}))
     changes.emplace_back(MergeDirectory{std::move(directory)});
-  for (auto& [id, members] : std::exchange(members_, {}))
-    changes.emplace_back(UpdateShard{std::move(members)});
   return changes;
 }
 

@@ -32,8 +32,8 @@ class ReportExchange {
     Report report;
   };
 
-  // Sets what this node knows of itself. `own.members` lists the shard's present members. On a leader, a
-  // majority must have `directory` on its disks. Call this first, after changes, and once in each period.
+  // Sets what this node knows of itself. On a leader, a majority must have `directory` on its disks.
+  // Call this first, after changes, and once in each period.
   void SetOwn(Report own, const Directory& directory, int64_t now_ms);
 
   // Returns the reports to send now. Call OnReply once for each of them.
@@ -49,7 +49,7 @@ class ReportExchange {
 
   // Returns the changes that this leader should log. One that gets lost comes up again.
   std::vector<DirectoryChange> TakeChanges();
-  bool has_changes() const { return !directories_.empty() || !members_.empty(); }
+  bool has_changes() const { return !directories_.empty(); }
 
   const Directory& directory() const { return directory_; }
   const SummaryTable& table() const { return table_; }
@@ -72,20 +72,17 @@ class ReportExchange {
 
   bool keeps_directory() const { return own_.shard == kFirstShard && own_.leads(); }
   void SendIfDue(ShardId to, int64_t period_ms, int64_t now_ms, std::vector<Outgoing>* out);
-  bool Believes(const Report& report, int64_t now_ms) const;
   void Learn(Report report, int64_t now_ms);
 
   Report own_;
   Directory directory_;
-  int64_t started_ms_ = 0;
   int64_t sizes_asked_ms_ = 0;
   uint64_t announced_term_ = 0;
   SummaryTable table_;
   std::map<ShardId, Link> links_;
   std::map<std::pair<ShardId, uint64_t>, Kept> reports_;
-  // These hold the latest news from each shard, until TakeChanges.
+  // The latest directory from each shard, until TakeChanges.
   std::map<ShardId, Directory> directories_;
-  std::map<ShardId, ShardInfo> members_;
 };
 
 }  // namespace kiwi::shard

@@ -24,23 +24,23 @@ SlotSet ShardState::Frozen() const { return SlotsInPhase(exports, Phase::kFrozen
 
 SlotSet ShardState::Arriving() const { return SlotsInPhase(imports, Phase::kReady); }
 
-// Only the owner raises a slot's epoch, and only after the next owner has synced that it is ready.
+// Only the owner raises a slot's epoch, and only after the next owner has synced that it is ready. A source that was
+// rolled back together with its witness may use an epoch again. The directory of shard 1 then decides.
 bool ShardState::HasForgotten(const SlotMap& map) const {
   const SlotSet arriving = Arriving();
   for (int first = 0, last = 0; first < kSlotCount; first = last + 1) {
     const SlotMap::Run& ours = directory.slots.At(static_cast<uint16_t>(first));
     const SlotMap::Run& theirs = map.At(static_cast<uint16_t>(first));
     last = std::min(ours.range.last, theirs.range.last);
-    if (theirs.epoch <= ours.epoch) continue;
+    const bool newer = theirs.epoch > ours.epoch;
+    const bool rival =
+        theirs.epoch == ours.epoch && theirs.owner != ours.owner && id != kFirstShard;
+    if (!newer && !rival) continue;
     const SlotSet slots({static_cast<uint16_t>(first), static_cast<uint16_t>(last)});
-    if (owned.Overlaps(slots) || (theirs.owner == id && !arriving.Contains(slots))) return true;
+    if (owned.Overlaps(slots) || (newer && theirs.owner == id && !arriving.Contains(slots)))
+      return true;
   }
   return false;
-}
-
-void ShardState::MergeSlots(const SlotMap& map) {
-  directory.slots.Merge(map);
-  owned = owned & directory.slots.SlotsOf(id);
 }
 
 }  // namespace kiwi::shard

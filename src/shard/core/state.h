@@ -54,14 +54,13 @@ struct ShardState {
   // Both lists ascend by age, and keep some migrations that have ended.
   std::vector<Migration> exports;
   std::vector<Migration> imports;
-  // A detached shard keeps its former state here, encoded (reconnect.h).
-  std::string detached_from;
-  bool isolated = false;  // A reconnection has begun, and has not ended here.
-  // The shard has served under these deployment ids before its latest reconnections.
-  std::vector<uint64_t> former_deployments;
 
   bool sharded() const { return id != kNoShard; }
-  bool detached() const { return !detached_from.empty(); }
+  // Returns the shard's generation, or 0 if it is not listed.
+  uint64_t generation() const {
+    const ShardInfo* const own = directory.Find(id);
+    return own != nullptr ? own->generation : 0;
+  }
   // Returns true if a migration from or to this shard has not ended.
   bool migrating() const;
   SlotSet Frozen() const;
@@ -69,15 +68,19 @@ struct ShardState {
 
   // Returns true if `map` shows a migration from or to this shard that the shard has forgotten.
   bool HasForgotten(const SlotMap& map) const;
-  // Takes over what `map` knows better. The shard never gains slots in this way, and keeps none that have a
-  // newer owner.
-  void MergeSlots(const SlotMap& map);
 
   static auto Fields(auto& s) {
-    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports, s.detached_from,
-                    s.isolated, s.former_deployments);
+    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports);
   }
   bool operator==(const ShardState&) const = default;
+};
+
+// The reply to SHARD DUMP.
+struct ShardDump {
+  uint64_t cluster_id = 0;
+  ShardState state;
+
+  static auto Fields(auto& d) { return std::tie(d.cluster_id, d.state); }
 };
 
 }  // namespace kiwi::shard

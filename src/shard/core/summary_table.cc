@@ -1,7 +1,7 @@
 #include "shard/core/summary_table.h"
 
+#include "base/fields.h"
 #include "base/hash.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::shard {
 

@@ -1,135 +1,265 @@
 #include "shard/directory/directory_service.h"
 
-#include <string>
+#include <algorithm>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <tuple>
 #include <utility>
 #include <variant>
+#include <vector>
 
+#include "base/fields.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "commands/cluster/reconnect_log.h"
-#include "shard/core/codec.h"
-#include "shard/core/reconnect.h"
-#include "shard/directory/candidate.h"
-#include "shard/directory/log_change.h"
-#include "shard/directory/own_shard.h"
+#include "commands/cluster/shared_state.h"
+#include "config/members.h"
+#include "identity/admission.h"
+#include "identity/founding.h"
+#include "request/execute/client_write_scope.h"
+#include "shard/core/check_in.h"
+#include "shard/core/generation.h"
 
 namespace kiwi::shard {
 namespace {
 
 constexpr int64_t kAdminTimeoutMs = 20'000;
+constexpr int64_t kDirectoryTickMs = 60'000;  // The reporter wakes the thread.
+constexpr int64_t kForgetTimeoutMs = 5000;
+
+// The request of Method::kAdminister. The reply is a ShardId.
+struct AdminRequest {
+  Actor actor;
+  commands::ShardOrder order;
+
+  static auto Fields(auto& r) { return std::tie(r.actor, r.order); }
+};
+
+Status Unfit(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
+
+// Returns an error unless clients and the other shards can reach the nodes.
+Status CheckReachable(const raft::Membership& group, const raft::Membership& first) {
+  const auto loopback = [](const raft::Member& m) {
+    return config::IsLoopbackAddress(m.raft_host);
+  };
+  for (const raft::Member& member : group.members) {
+    const std::string node = "the node at " + identity::AddressOf(member).ToString();
+    KIWI_RETURN_IF_ERROR(identity::CheckMember(member));
+    if (member.ClientPort(/*tls=*/false) == 0)
+      return Unfit(node + " has no TCP port to which clients could be sent");
+    if (loopback(member) != std::ranges::any_of(first.members, loopback)) {
+      return Unfit("either shard 1 or " + node +
+                   " announces a loopback address, which the other cannot use: set "
+                   "raft.announce-host");
+    }
+  }
+  return {};
+}
+
+// Returns the shard that an earlier request has made of the nodes, or nullopt if none of them belongs to one.
+Result<std::optional<ShardInfo>> FindShardOf(std::span<const identity::Surveyed> nodes,
+                                             const raft::Membership& first,
+                                             const Directory& directory) {
+  std::vector<ShardInfo> shards = directory.shards;
+  shards.push_back(DescribeShard(first));
+  for (const identity::Surveyed& node : nodes) {
+    if (node.view && node.view->membership.cluster_id == first.cluster_id && !node.view->barred())
+      shards.push_back(DescribeShard(node.view->membership));
+  }
+  for (const ShardInfo& shard : shards) {
+    const auto belongs = [&shard](const identity::Surveyed& node) {
+      const Address at = node.view ? identity::AddressOf(node.view->self) : node.address;
+      return std::ranges::count(shard.nodes, at, &NodeInfo::address) != 0;
+    };
+    const auto member = std::ranges::find_if(nodes, belongs);
+    if (member == nodes.end()) continue;
+    const std::string belonging = member->address.ToString() + " belongs to " + ShardName(shard.id);
+    if (shard.id == kFirstShard || !std::ranges::all_of(nodes, belongs)) return Unfit(belonging);
+    const auto blank = [](const identity::Surveyed& n) { return n.view && n.view->blank(); };
+    if (std::ranges::all_of(nodes, blank))
+      return Unfit(belonging + ", which has lost its data; kiwi-ctl recover shows how to go on");
+    return std::optional(shard);
+  }
+  return std::optional<ShardInfo>();
+}
 
 }  // namespace
 
-DirectoryService::DirectoryService(const LocalShard& local, commands::ClusterView* cluster,
-                                   Host host)
-    : store_(*local.store),
-      waiter_(*local.waiter),
-      loss_guard_(local, std::move(host.loss_guard)),
-      reporter_(local, cluster, [this] { keeper_.Wake(); }),
-      keeper_(local, cluster, &reporter_, std::move(host.accepts_invitations)) {}
+DirectoryService::DirectoryService(const LocalShard& local, commands::ClusterView* cluster)
+    : local_(local), reporter_(local, cluster, [this] { thread_.Wake(); }) {
+  local_.bus->HandleOnLeader(Method::kForget,
+                             thread_.Handler(std::bind_front(&DirectoryService::Forget, this)));
+  local_.bus->HandleOnLeader(Method::kAdminister,
+                             thread_.Handler(std::bind_front(&DirectoryService::Administer, this)));
+}
 
 Status DirectoryService::Start() {
-  KIWI_RETURN_IF_ERROR(loss_guard_.Start());
-  KIWI_RETURN_IF_ERROR(keeper_.Start());
-  return reporter_.Start();
+  return thread_.Start("kiwi-directory", kDirectoryTickMs, [this] { LogReportedChanges(); });
 }
 
 void DirectoryService::Stop() {
-  loss_guard_.Stop();
   reporter_.Stop();
-  keeper_.Stop();
+  thread_.Stop();
 }
 
 commands::KnownShards DirectoryService::Describe() {
   commands::KnownShards known;
-  known.state = store_.state();
+  known.cluster_id = local_.self->group().cluster_id;
+  known.state = local_.store->state();
   known.summaries = reporter_.Summaries(known.state->directory);
-  known.awaits_shard = loss_guard_.awaits_shard();
   return known;
 }
 
-Status DirectoryService::Init() {
-  if (store_.state()->sharded()) return {};
-  const ShardInfo own = keeper_.OwnShard();
-  KIWI_RETURN_IF_ERROR(ExamineFounder(waiter_, own));
-  const uint64_t deployment = DeploymentIdFrom(EntropySeed());
-  KIWI_RETURN_IF_ERROR(
-      LogChange(waiter_, FoundDeployment{.deployment = deployment, .founder = own}));
-  KIWI_LOG(kInfo, "became a shard shard={} sharded_cluster={}", store_.state()->id,
-           store_.state()->directory.deployment);
-  return {};
-}
-
-Result<ShardId> DirectoryService::Add(const Address& address) {
-  if (!store_.state()->sharded()) {
-    // Becoming a shard cannot be undone, so a wrong address must not cause it.
-    Directory alone;
-    alone.shards = {keeper_.OwnShard()};
-    alone.shards.front().id = kFirstShard;
-    KIWI_RETURN_IF_ERROR(ExamineCandidate(waiter_, address, alone).status());
-    KIWI_RETURN_IF_ERROR(Init());
-  }
-  return DecodeMessage<ShardId>(AskFirstShard(AddShard{address}));
-}
-
-Status DirectoryService::SetDraining(ShardId id, bool on) {
-  return AskFirstShard(DrainShard{.shard = id, .draining = on}).status();
-}
-
-Status DirectoryService::Remove(ShardId id, bool force) {
-  return AskFirstShard(RemoveShard{.shard = id, .force = force}).status();
-}
-
-Status DirectoryService::SetBalancing(bool on) {
-  return AskFirstShard(SwitchBalancer{.balancing = on}).status();
-}
-
-ShardDump DirectoryService::Dump() {
-  return {.state = *store_.state(), .self = keeper_.OwnShard()};
-}
-
-Status DirectoryService::Isolate(uint64_t deployment) {
-  KIWI_RETURN_IF_ERROR(CheckListed(Undetached(*store_.state())));
-  KIWI_RETURN_IF_ERROR(LogCommand(
-      waiter_, {std::string(commands::kShardIsolateCommand), std::to_string(deployment)}));
-  return SyncChanges(waiter_);
-}
-
-Status DirectoryService::Reconnect(const Reconnection& plan) {
-  KIWI_RETURN_IF_ERROR(CheckListed(Undetached(*store_.state())));
-  if (store_.state()->directory.deployment != plan.directory.deployment) {
-    KIWI_RETURN_IF_ERROR(
-        LogCommand(waiter_, {std::string(commands::kShardReconnectCommand), Encode(plan)}));
-    KIWI_LOG(kInfo, "reconnected shard={} sharded_cluster={}", plan.id, plan.directory.deployment);
-  }
-  return SyncChanges(waiter_);
-}
-
-Result<std::string> DirectoryService::AskFirstShard(const AdminRequest& request) {
-  if (store_.state()->detached()) {
-    return Status(StatusCode::kInvalidArgument,
-                  "this shard is detached: run kiwi-ctl shard reconnect first");
-  }
-  if (!store_.state()->sharded()) {
-    return Status(StatusCode::kInvalidArgument,
-                  "this cluster has no shards: run SHARD INIT or SHARD ADD first");
-  }
-  // A removal may be repeated through the shard that it removes.
-  const auto* const removal = std::get_if<RemoveShard>(&request);
-  if (removal == nullptr || removal->shard != store_.state()->id)
-    KIWI_RETURN_IF_ERROR(CheckListed(*store_.state()));
-  Result<std::string> reply =
-      waiter_.CallLeader(kFirstShard, Method::kAdminister, Encode(request), kAdminTimeoutMs);
+Result<ShardId> DirectoryService::Order(const commands::ShardOrder& order) {
+  AdminRequest admin = {.order = order};
+  if (const auto* const client = request::ClientWriteScope::Current())
+    admin.actor = {client->user().name, client->user().digest};
+  const Result<std::string> reply =
+      local_.waiter->CallLeader(kFirstShard, Method::kAdminister, Encode(admin), kAdminTimeoutMs);
   const Status& error = reply.status();
   if (error.code() == StatusCode::kBusy || error.code() == StatusCode::kInvalidArgument)
     return error;
   if (!error.ok()) {
     return Status(StatusCode::kBusy,
-                  "the leader of shard 1, which keeps the directory, does not "
-                  "answer: " +
+                  "the leader of shard 1, which keeps the directory, does not answer: " +
                       std::string(error.message()));
   }
-  return reply;
+  return DecodeMessage<ShardId>(reply);
+}
+
+// The first shard raises the version with each change, which must not hide that it is behind.
+void DirectoryService::LogReportedChanges() {
+  for (const DirectoryChange& change : reporter_.TakeChanges()) {
+    if (!local_.node->is_leader() || (local_.store->state()->id == kFirstShard && !local_.serves()))
+      return;
+    (void)local_.LogIfNew(change);  // A change that gets lost is reported again.
+  }
+}
+
+// --- requests of other nodes ---
+
+Result<std::string> DirectoryService::Forget(const std::string& request) {
+  KIWI_ASSIGN_OR_RETURN(const ForgetShard change, DecodeMessage<ForgetShard>(request));
+  KIWI_RETURN_IF_ERROR(local_.CheckServes());
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(change));
+  return std::string();
+}
+
+Result<std::string> DirectoryService::Administer(const std::string& request) {
+  KIWI_ASSIGN_OR_RETURN(const AdminRequest admin, DecodeMessage<AdminRequest>(request));
+  KIWI_RETURN_IF_ERROR(local_.CheckServes());
+  if (!local_.node->is_leader()) return Status(StatusCode::kBusy, "shard 1 has changed its leader");
+  if (std::holds_alternative<SwitchBalancer>(admin.order))
+    KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/false, admin.actor));
+  const auto serve = [&](const auto& order) { return Serve(order, admin.actor); };
+  KIWI_ASSIGN_OR_RETURN(const ShardId id, std::visit(serve, admin.order));
+  return Encode(id);
+}
+
+// --- requests of operators ---
+
+Result<ShardId> DirectoryService::Serve(const DirectoryChange& change, const Actor& actor) {
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(change, actor));
+  return kNoShard;
+}
+
+Status DirectoryService::Prepare(bool grows, const Actor& actor) {
+  const size_t shards = local_.store->state()->directory.shards.size();
+  if (shards > (grows ? 1 : 0)) return {};
+  const raft::Membership group = local_.node->membership();
+  KIWI_RETURN_IF_ERROR(CheckReachable(group, group));
+  std::vector<Address> members(group.members.size());
+  std::ranges::transform(group.members, members.begin(), identity::AddressOf);
+  for (const identity::Surveyed& node : identity::Survey(*local_.nodes, members)) {
+    const std::string member = "the member at " + node.address.ToString();
+    if (node.view && !node.view->peers.cluster_enabled)
+      return Unfit(member + " needs cluster-enabled yes");
+    if (!grows || (node.view && !node.view->peers.bootstrap)) continue;
+    return Unfit("before a second shard is added, all members need raft.bootstrap no, but " +
+                 member + (node.view ? " has it on" : " does not answer"));
+  }
+  return local_.LogDurably(CreateDirectory{DescribeShard(group)}, actor);
+}
+
+// The shard's members will know the spare by the address that it announces, and the planner looks for it there.
+Result<ShardId> DirectoryService::Serve(const ListSpare& order, const Actor& actor) {
+  const identity::Surveyed node = identity::Survey(*local_.nodes, {&order.address, 1}).front();
+  const std::string refusal = node.view ? WhyNoSpare(*node.view) : node.error;
+  if (!refusal.empty()) return Unfit(order.address.ToString() + " cannot be a spare: " + refusal);
+  KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/false, actor));
+  return Serve(DirectoryChange(ListSpare{identity::AddressOf(node.view->self)}), actor);
+}
+
+Result<ShardId> DirectoryService::Serve(const commands::AddShard& order, const Actor& actor) {
+  const std::vector<identity::Surveyed> nodes = identity::Survey(*local_.nodes, order.addresses);
+  KIWI_ASSIGN_OR_RETURN(
+      std::optional<ShardInfo> shard,
+      FindShardOf(nodes, local_.node->membership(), local_.store->state()->directory));
+  if (!shard) {
+    KIWI_ASSIGN_OR_RETURN(const raft::Membership group, Found(nodes, actor));
+    shard = DescribeShard(group);
+  }
+  KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/true, actor));
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(ListShard{*shard}, actor));
+  KIWI_LOG(kInfo, "added a shard shard={}", shard->id);
+  return shard->id;
+}
+
+// Creating the directory cannot be undone, so all checks of the nodes come first.
+Result<raft::Membership> DirectoryService::Found(std::span<const identity::Surveyed> nodes,
+                                                 const Actor& actor) {
+  const raft::Membership first = local_.node->membership();
+  const ShardId id = std::max(local_.store->state()->directory.last_id, kFirstShard) + 1;
+  const auto entropy = [] { return EntropySeed(); };
+  KIWI_ASSIGN_OR_RETURN(identity::Ticket record,
+                        identity::PlanFounding(nodes, first.cluster_id, id, entropy));
+  KIWI_RETURN_IF_ERROR(CheckReachable(record.membership, first));
+  for (const identity::Surveyed& node : nodes) {
+    if (const Status fit = identity::CheckTicket(*node.view, record); !fit.ok())
+      return fit.WithContext(node.address.ToString());
+  }
+  KIWI_RETURN_IF_ERROR(Prepare(/*grows=*/true, actor));
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(ReserveShardId{id}, actor));
+  GenerationStart start = {.id = id, .directory = local_.store->state()->directory};
+  start.directory.Put(DescribeShard(record.membership));
+  start.users = local_.ReadShared();
+  KIWI_RETURN_IF_ERROR(local_.SyncChanges());
+  record.commands = commands::MakeGenerationCommands(start);
+  if (const Status status = identity::Deliver(*local_.nodes, nodes, record); !status.ok())
+    return Status(StatusCode::kBusy, std::string(status.message()));
+  return record.membership;
+}
+
+Result<ShardId> DirectoryService::Serve(const commands::RemoveShard& request, const Actor& actor) {
+  const ShardId id = request.shard;
+  ShardState state = *local_.store->state();
+  const ForgetShard forget = {.shard = id, .directory = state.directory};
+  const UnlistShard unlist = {.shard = id, .expected_version = state.directory.version};
+  KIWI_RETURN_IF_ERROR(ApplyDirectoryChange(state, unlist));
+  // This entry changes nothing, but checks the user before other shards act.
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(CreateDirectory(), actor));
+  if (forget.directory.Find(id) == nullptr) return id;
+
+  for (const ShardInfo& shard : forget.directory.shards) {
+    if (shard.id != kFirstShard && (shard.id == id) != request.force)
+      KIWI_RETURN_IF_ERROR(AskToForget(shard.id, forget));
+  }
+  KIWI_RETURN_IF_ERROR(local_.LogDurably(unlist, actor));
+  KIWI_LOG(kInfo, "removed a shard shard={} force={}", id, request.force);
+  return id;
+}
+
+Status DirectoryService::AskToForget(ShardId asked, const ForgetShard& change) {
+  Status status =
+      local_.waiter->CallLeader(asked, Method::kForget, Encode(change), kForgetTimeoutMs).status();
+  if (status.ok() || status.code() == StatusCode::kBusy ||
+      status.code() == StatusCode::kInvalidArgument) {
+    return status;
+  }
+  return {StatusCode::kInvalidArgument,
+          fmt::format("shard {} cannot confirm that shard {} has no slots ({}){}", asked,
+                      change.shard, status.message(),
+                      asked == change.shard ? "; if it is lost for good, add FORCE" : "")};
 }
 
 }  // namespace kiwi::shard

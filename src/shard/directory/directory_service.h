@@ -1,14 +1,13 @@
-// Keeps this node's knowledge of the deployment up to date, and serves the SHARD command (README.md).
+// Keeps this node's knowledge of the shards up to date, and serves the SHARD command (README.md).
 #pragma once
 
-#include <functional>
+#include <span>
 #include <string>
 
 #include "base/status.h"
 #include "commands/views/cluster_view.h"
 #include "commands/views/shards_view.h"
-#include "shard/directory/keeper.h"
-#include "shard/directory/loss_guard.h"
+#include "shard/core/directory_change.h"
 #include "shard/directory/reporter.h"
 #include "shard/node/service.h"
 
@@ -17,15 +16,10 @@ namespace kiwi::shard {
 // The class is thread-safe.
 class DirectoryService final : public commands::ShardsView {
  public:
-  // The service's threads call these functions of the server.
-  struct Host {
-    std::function<bool()> accepts_invitations;
-    LossGuard::Host loss_guard;
-  };
-
   // Create the service before the server starts. `cluster` must outlive it.
-  DirectoryService(const LocalShard& local, commands::ClusterView* cluster, Host host);
+  DirectoryService(const LocalShard& local, commands::ClusterView* cluster);
 
+  // Starts answering operators. The reporter is started once there is a directory.
   Status Start();
   void Stop();
 
@@ -33,23 +27,28 @@ class DirectoryService final : public commands::ShardsView {
   Reporter& reporter() { return reporter_; }
 
   commands::KnownShards Describe() override;
-  Status Init() override;
-  Result<ShardId> Add(const Address& address) override;
-  Status SetDraining(ShardId id, bool on) override;
-  Status Remove(ShardId id, bool force) override;
-  Status SetBalancing(bool on) override;
-  ShardDump Dump() override;
-  Status Isolate(uint64_t deployment) override;
-  Status Reconnect(const Reconnection& plan) override;
+  Result<ShardId> Order(const commands::ShardOrder& order) override;
 
  private:
-  Result<std::string> AskFirstShard(const AdminRequest& request);
+  void LogReportedChanges();
 
-  const Store& store_;
-  Waiter& waiter_;
-  LossGuard loss_guard_;
+  // These answer other nodes.
+  Result<std::string> Forget(const std::string& request);
+  Result<std::string> Administer(const std::string& request);
+
+  // These run on the first shard's leader.
+  Result<ShardId> Serve(const commands::AddShard& order, const Actor& actor);
+  Result<ShardId> Serve(const commands::RemoveShard& order, const Actor& actor);
+  Result<ShardId> Serve(const ListSpare& order, const Actor& actor);
+  Result<ShardId> Serve(const DirectoryChange& change, const Actor& actor);
+  // Creates the directory unless it exists. With `grows`, the members must be fit for a second shard.
+  Status Prepare(bool grows, const Actor& actor);
+  Result<raft::Membership> Found(std::span<const identity::Surveyed> nodes, const Actor& actor);
+  Status AskToForget(ShardId asked, const ForgetShard& change);
+
+  const LocalShard local_;
   Reporter reporter_;
-  Keeper keeper_;
+  ServiceThread thread_;  // Logs the changes of the directory one after the other.
 };
 
 }  // namespace kiwi::shard

@@ -3,8 +3,7 @@
 #include <numeric>
 #include <optional>
 
-#include "shard/core/codec.h"
-#include "shard/directory/own_shard.h"
+#include "base/fields.h"
 
 namespace kiwi::shard {
 namespace {
@@ -12,15 +11,13 @@ namespace {
 constexpr int64_t kReporterTickMs = 100;  // A new leader is noticed within this time.
 constexpr int64_t kReportTimeoutMs = kReportPeriodMs;
 
-Status MalformedReport() { return {StatusCode::kSerialization, "the report is malformed"}; }
-
 }  // namespace
 
 Reporter::Reporter(const LocalShard& local, commands::ClusterView* cluster,
                    std::function<void()> on_changes)
     : local_(local), cluster_(*cluster), on_changes_(std::move(on_changes)) {
   local_.store->Subscribe([this] { thread_.Wake(); });
-  local_.router->HandleOnLeader(
+  local_.bus->HandleOnLeader(
       Method::kReport,
       [this](const std::string& request, const Bus::Reply& reply) { reply(OnReport(request)); });
   local_.bus->Handle(Method::kAnnounce,
@@ -57,6 +54,7 @@ void Reporter::Tick() {
   const std::shared_ptr<const ShardState> state = local_.store->state();
   if (!state->sharded()) return;
   if (reported_ == nullptr || local_.node->leader() != reported_leader_ ||
+      local_.serves() != reported_serves_ ||
       local_.NowMs() - refreshed_ms_ >= kReportPeriodMs / 2 ||
       state->migrating() != reported_->migrating() ||
       (state != reported_ && state->directory != reported_->directory)) {
@@ -94,7 +92,7 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
   const commands::ClusterState roster = cluster_.Describe();
   Report own;
   own.shard = state->id;
-  own.cluster_id = status.membership.cluster_id;
+  own.serves = reported_serves_ = local_.serves();
   own.node = status.id;
   own.term = status.term;
   own.leader = status.leader;
@@ -104,7 +102,6 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
   own.keys = CountKeys();
   own.bytes = local_.keyspace->memory_bytes();
   own.migrating = state->migrating();
-  own.members = DescribeOwnShard(state->id, status.membership, roster);
   if (vitals_) own.vitals = vitals_();
 
   reported_ = state;
@@ -155,20 +152,18 @@ void Reporter::Send(const ReportExchange::Outgoing& outgoing) {
 }
 
 Result<std::string> Reporter::OnReport(const std::string& request) {
-  std::optional<Report> report = Decode<Report>(request);
-  if (!report) return MalformedReport();
+  KIWI_ASSIGN_OR_RETURN(Report report, DecodeMessage<Report>(request));
   MutexLock lock(mu_);
-  const std::optional<ReportReply> reply = exchange_.OnReport(*std::move(report), local_.NowMs());
+  const std::optional<ReportReply> reply = exchange_.OnReport(std::move(report), local_.NowMs());
   if (!reply || exchange_.has_changes()) thread_.Wake();
   if (!reply) return Status(StatusCode::kBusy, "this node has only just been elected");
   return Encode(*reply);
 }
 
 Result<std::string> Reporter::OnAnnouncement(const std::string& request) {
-  const std::optional<Report> report = Decode<Report>(request);
-  if (!report) return MalformedReport();
+  KIWI_ASSIGN_OR_RETURN(const Report report, DecodeMessage<Report>(request));
   MutexLock lock(mu_);
-  exchange_.OnAnnouncement(*report, local_.NowMs());
+  exchange_.OnAnnouncement(report, local_.NowMs());
   thread_.Wake();
   return std::string();
 }

@@ -45,10 +45,6 @@ class Reporter {
   // That leader itself returns nearly 0.
   int64_t FirstShardSilenceMs() const KIWI_EXCLUDES(mu_);
   std::vector<DirectoryChange> TakeChanges() KIWI_EXCLUDES(mu_);
-  // Answers a request on the reporter's thread, which never waits for another shard. `work` must be short.
-  void Answer(const Bus::Reply& reply, std::function<Result<std::string>()> work) {
-    thread_.Answer(reply, std::move(work));
-  }
 
  private:
   void Tick() KIWI_EXCLUDES(mu_);
@@ -69,6 +65,7 @@ class Reporter {
   std::shared_ptr<const ShardState> reported_;  // The exchange knows this state.
   std::shared_ptr<const ShardState> synced_;  // A majority has this state's directory on its disks.
   uint64_t reported_leader_ = 0;
+  bool reported_serves_ = false;
   int64_t refreshed_ms_ = 0;
   std::array<uint64_t, keyspace::kStripeCount> stripe_keys_{};
 

@@ -2,9 +2,9 @@
 
 #include <utility>
 
+#include "base/fields.h"
 #include "commands/cluster/migration_log.h"
-#include "commands/cluster/shared_state.h"
-#include "shard/core/codec.h"
+#include "shard/core/check_in.h"
 
 namespace kiwi::shard {
 
@@ -28,9 +28,17 @@ Channel::Pending Channel::Send(const StepRequest& request, std::string_view keys
   return local_.waiter->SendToLeader(to, method, std::move(bytes), timeout_ms);
 }
 
-uint64_t Channel::SharedVersion() const {
-  const keyspace::StripeLock lock(*local_.keyspace, StripeOfSlot(0), keyspace::LockMode::kShared);
-  return commands::SharedVersion(local_.keyspace->records());
+// A target that is the witness logs the commit when it activates.
+Status Channel::TellWitness(const Migration& migration) const {
+  constexpr int64_t kTimeoutMs = 2000;
+  const ShardId witness = WitnessOf(migration.source, local_.store->state()->directory);
+  if (witness == migration.target || witness == kNoShard) return {};
+  const StepRequest request = {.step = {StepKind::kWitness, migration}};
+  const Result<std::string> reply =
+      local_.waiter->CallLeader(witness, Method::kMigrationStep, Encode(request), kTimeoutMs);
+  if (reply.ok()) return {};
+  return {StatusCode::kBusy, "the witness, " + ShardName(witness) +
+                                 ", does not answer: " + std::string(reply.status().message())};
 }
 
 }  // namespace kiwi::shard

@@ -44,8 +44,9 @@ class Channel {
   Pending Send(const StepRequest& request, std::string_view keys, int64_t timeout_ms) const;
   Result<std::string> Await(Pending& pending) const { return local_.waiter->Await(pending); }
 
-  // Returns the version of the users, functions and settings that this node has applied.
-  uint64_t SharedVersion() const;
+  // Has this shard's witness log and sync a committed migration. All errors are kBusy.
+  Status TellWitness(const Migration& migration) const;
+
   int64_t NowMs() const { return local_.NowMs(); }
   int64_t UnixMs() const { return local_.node->running_clock().UnixUs() / 1000; }
 

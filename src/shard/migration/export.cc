@@ -8,9 +8,9 @@
 #include <thread>
 #include <utility>
 
+#include "base/fields.h"
 #include "base/log.h"
 #include "raft/node/proposal.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::shard {
 namespace {
@@ -54,7 +54,7 @@ void Export::Run() {
 }
 
 std::optional<Migration> Export::Undecided() const {
-  if (thread_.stopping() || !local_.node->is_leader()) return std::nullopt;
+  if (thread_.stopping() || !local_.node->is_leader() || !local_.serves()) return std::nullopt;
   const std::shared_ptr<const ShardState> state = local_.store->state();
   const Migration* const current = CurrentExport(*state);
   if (current == nullptr || current->number != migration_.number) return std::nullopt;
@@ -92,6 +92,8 @@ Status Export::Copy() {
   KIWI_RETURN_IF_ERROR(SendRound());
   AwaitResume(Phase::kCopying);
   for (;;) {
+    // Without the witness, committed slots would stay down. Before the commit, the step tells it nothing.
+    KIWI_RETURN_IF_ERROR(channel_.TellWitness(migration_));
     KIWI_RETURN_IF_ERROR(CatchUp());
     if (controls_.gate.Enter(channel_.NowMs())) return {};
     KIWI_RETURN_IF_ERROR(AwaitGate());
@@ -181,7 +183,7 @@ Status Export::SendStep(const Step& step) {
   const StepRequest request{.step = {step.kind, step.migration, acknowledged_},
                             .growth_bytes = reader_.Bytes(),
                             .feature_level = local_.node->feature_level(),
-                            .shared_version = channel_.SharedVersion()};
+                            .shared_version = local_.store->users_version()};
   for (;;) {
     const int64_t sent_unix_ms = channel_.UnixMs();
     Channel::Pending pending = channel_.Send(request, {}, TimeoutMs(0));

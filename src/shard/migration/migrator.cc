@@ -61,7 +61,7 @@ commands::MigrationStats Migrator::stats() const {
 }
 
 void Migrator::RunCurrentExport() {
-  if (!local_.node->is_leader()) return;
+  if (!local_.node->is_leader() || !local_.serves()) return;
   const std::shared_ptr<const ShardState> now = state();
   if (const Migration* const migration = CurrentExport(*now))
     Export(local_, &exporter_, *migration, &controls_).Run();
@@ -70,7 +70,7 @@ void Migrator::RunCurrentExport() {
 // Clients wait for committed migrations, so those come first.
 void Migrator::FinishDecided() {
   constexpr int64_t kRetryMs = 2000;
-  if (!local_.node->is_leader()) return;
+  if (!local_.node->is_leader() || !local_.serves()) return;
   const std::shared_ptr<const ShardState> now = state();
   for (const Migration& migration : now->exports) {
     if (migration.phase == Phase::kCommitted) (void)Finish(migration);
@@ -111,6 +111,7 @@ Status Migrator::Finish(const Migration& migration) {
 
 Status Migrator::TellTarget(const Step& step) {
   constexpr int64_t kTimeoutMs = 2000;
+  if (step.kind == StepKind::kWitness) return channel_.TellWitness(step.migration);
   if (state()->directory.Find(step.migration.target) == nullptr)
     return {StatusCode::kInvalidArgument, "the target has been removed"};
   // The target is busy for a moment if its clock is behind.

@@ -6,9 +6,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/fields.h"
 #include "commands/cluster/migration_log.h"
 #include "request/admission/removal.h"
-#include "shard/core/codec.h"
 #include "shard/node/stored_data.h"
 
 namespace kiwi::shard {
@@ -31,8 +31,8 @@ StepServer::StepServer(const LocalShard& local, request::MemoryBudget* memory, E
         }))
       reply(Status(StatusCode::kUnavailable, "the node takes no requests now"));
   };
-  local.router->HandleOnLeader(Method::kMigrationStep, post);
-  local.router->HandleOnLeader(Method::kMigrationChunk, post);
+  local.bus->HandleOnLeader(Method::kMigrationStep, post);
+  local.bus->HandleOnLeader(Method::kMigrationChunk, post);
   local.store->Subscribe([this] { thread_.Wake(); });
 }
 
@@ -45,6 +45,8 @@ void StepServer::Serve(std::string bytes, const Bus::Reply& reply) {
   StepRequest request;
   if (!Get(&rest, &request) || request.step.kind < StepKind::kInquire)
     return reply(Status(StatusCode::kInvalidArgument, "the request is malformed"));
+  if (request.step.kind != StepKind::kWitness && !local_.serves())
+    return reply(local_.CheckServes());
   if (request.step.kind == StepKind::kChunk) {
     bytes.erase(0, bytes.size() - rest.size());
     return StoreChunk(request, std::move(bytes), reply);
@@ -89,7 +91,7 @@ Status StepServer::CheckOffer(const StepRequest& request) const {
   if (local_.node->feature_level() < request.feature_level)
     return {StatusCode::kInvalidArgument, "the target runs an older version; upgrade it first"};
   if (request.step.kind == StepKind::kBegin) KIWI_RETURN_IF_ERROR(CheckRoom(request.growth_bytes));
-  if (channel_.SharedVersion() < std::max<uint64_t>(request.shared_version, 1))
+  if (local_.store->users_version() < std::max<uint64_t>(request.shared_version, 1))
     return {StatusCode::kBusy, "the target lacks the latest users, functions or settings"};
   return {};
 }
@@ -127,7 +129,7 @@ uint64_t StepServer::MemoryLimit() const {
 }
 
 void StepServer::Tick() {
-  if (!local_.node->is_leader()) return;
+  if (!local_.node->is_leader() || !local_.serves()) return;
   const std::shared_ptr<const ShardState> state = local_.store->state();
   if (!state->garbage.empty()) Purge();
   if (const Migration* const import = CurrentImport(*state)) WatchImport(*import);

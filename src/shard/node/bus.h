@@ -7,10 +7,13 @@
 #include <functional>
 #include <map>
 #include <memory>
+#include <optional>
+#include <set>
 #include <string>
 #include <utility>
 #include <vector>
 
+#include "base/mutex.h"
 #include "base/status.h"
 #include "raft/transport/calls.h"
 #include "shard/core/directory.h"
@@ -21,11 +24,12 @@ namespace kiwi::shard {
 // The numbers are part of the wire format.
 enum class Method : uint8_t {
   // shard/directory uses 1 to 9.
-  kInvite = 1,  // A node accepts it from outside its deployment.
+  kCheckIn = 1,
   kReport = 2,
   kAnnounce = 3,
   kAdminister = 4,
   kForget = 5,
+  kVouch = 6,
   // shard/migration uses 10 to 19.
   kMigrationStep = 10,
   kMigrationChunk = 11,  // It travels in the lane for bulk data.
@@ -39,9 +43,11 @@ enum class Method : uint8_t {
   kBalancerRequest = 30,
   kBalancerAction = 31,
   kSlotSizes = 32,
-  kSpareState = 33,  // A node accepts it from outside its deployment.
+  kSpareState = 33,  // A blank node serves only this one.
   kScore = 34,
 };
+
+struct RequestHead;
 
 // The class is thread-safe. Handlers and callbacks run on the transport's thread or within Call, so they must
 // not wait.
@@ -51,26 +57,26 @@ class Bus final : private raft::Callee {
   using Reply = std::function<void(Result<std::string>)>;
   // A handler calls `reply` at most once, on any thread, at once or later, even after the bus is gone.
   using Handler = std::function<void(std::string request, Reply reply)>;
-  // If `maybe_handled` is false, no handler has got the request, and none ever will.
-  using Outcome = std::function<void(Result<std::string>, bool maybe_handled)>;
-
-  enum class Access : uint8_t {
-    kDeployment,  // Both nodes must belong to the same deployment.
-    kOpen,        // Any node that knows raft.secret may call.
+  struct Delivery {
+    bool maybe_handled =
+        false;  // If it is false, no handler has got the request, and none ever will.
+    std::optional<Leadership> leader;  // Set if a node has admitted a request for a leader.
   };
+  using Outcome = std::function<void(Result<std::string>, const Delivery&)>;
 
   // Create the bus before the transport starts, and destroy it after that has stopped. The pointers must
   // outlive it.
   Bus(raft::Calls* calls, const Self* self);
 
-  // Call this before the server starts.
-  void Handle(Method method, Handler handler, Access access = Access::kDeployment);
-  // Sets a function that is called for each request that arrives, even a refused one. It must not wait. Call this
-  // before the server starts.
-  void Watch(std::function<void()> on_request) { on_request_ = std::move(on_request); }
+  // Call these before the server starts. The second handler runs only on the shard's leader, which may have lost its
+  // leadership without knowing it. Other nodes reply with kNotLeader.
+  void Handle(Method method, Handler handler);
+  void HandleOnLeader(Method method, Handler handler);
+  // Sets a function that gets the shard for which a caller takes this blank node. Call this before the server starts.
+  void WatchWhileBlank(std::function<void(ShardId)> watch) { watch_ = std::move(watch); }
   // Sends a request to a node, which may be this one, and calls `done` exactly once. Requests of one method
   // to one address arrive in order. The bus's own errors are kBusy if too much is queued for the address,
-  // kConfig if the node refuses this one or belongs to another deployment, or if this one was removed, and kNetwork
+  // kConfig if the node refuses this one or belongs to another cluster, or if this one is barred, and kNetwork
   // if no reply has come in time or the connection has failed. After kNetwork, the request may have arrived.
   void Call(const Address& to, Method method, std::string request, int64_t timeout_ms, Reply done);
   // Works like Call for callers that try several nodes. The request is not copied. A node that does not
@@ -78,36 +84,43 @@ class Bus final : private raft::Callee {
   void Try(const Address& to, ShardId shard, Method method,
            std::shared_ptr<const std::string> request, int64_t timeout_ms, Outcome done);
 
-  // Returns true if, since the last call, a node has taken this one for a member of a shard although it has no
-  // shard state.
-  bool TakeMistaken() { return mistaken_.exchange(false); }
-  // Returns a deployment id that another node has called superseded since the last call (reconnect.h), or 0.
-  uint64_t TakeSuperseded() { return superseded_->exchange(0); }
+  // Returns a generation of this shard that another node has named since the last call, if it is a later one, or else 0.
+  uint64_t TakeSuccessor() { return successor_->exchange(0); }
+  // Returns the node of another shard that has last called this one, while this one knew no other shard.
+  std::optional<Address> LastCaller() const KIWI_EXCLUDES(mu_);
 
  private:
-  struct Service {
-    Handler handler;
-    Access access = Access::kDeployment;
-  };
-  struct RequestHead;
-
-  // Returns the service that may handle the request, or the reason for refusing it.
-  Result<const Service*> Admit(const RequestHead& head) const;
+  // Returns the reason for refusing the request, if there is one.
+  Status Admit(const RequestHead& head) const;
   void OnCall(raft::CallMessage request, raft::Callee::Reply reply) override;
-  std::vector<std::string> CallerHosts() const override;
 
   raft::Calls& calls_;
   const Self& self_;
-  std::atomic<bool> mistaken_{false};
   // Calls share it, because they may end after the bus is destroyed.
-  const std::shared_ptr<std::atomic<uint64_t>> superseded_ =
+  const std::shared_ptr<std::atomic<uint64_t>> successor_ =
       std::make_shared<std::atomic<uint64_t>>(0);
-  // These two are constant once the transport runs.
-  std::map<Method, Service> services_;
-  std::function<void()> on_request_;
+  mutable Mutex mu_;
+  std::optional<Address> last_caller_ KIWI_GUARDED_BY(mu_);
+  // These are constant once the transport runs.
+  std::map<Method, Handler> handlers_;
+  std::set<Method> for_leader_;
+  std::function<void(ShardId)> watch_;
 };
 
-// Returns the error with a code that came from another node, which may be out of range.
-Status RemoteError(StatusCode code, std::string message);
+// Refuses all requests in a node without cluster mode. Its disk may be older than the cluster's other shards, and only
+// their calls can tell.
+class RefusingBus final : private raft::Callee {
+ public:
+  // Gets the group of each caller from another shard, on the transport's thread.
+  using Watch = std::function<void(const Group&)>;
+
+  // It has the lifetime of a Bus.
+  RefusingBus(raft::Calls* calls, Watch watch);
+
+ private:
+  void OnCall(raft::CallMessage request, raft::Callee::Reply reply) override;
+
+  const Watch watch_;
+};
 
 }  // namespace kiwi::shard

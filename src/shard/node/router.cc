@@ -1,46 +1,14 @@
 #include "shard/node/router.h"
 
 #include <algorithm>
-#include <string_view>
-#include <tuple>
 #include <utility>
 #include <vector>
-
-#include "base/coding.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::shard {
 namespace {
 
 // Hints may name nodes that the directory lacks, so its size does not bound a search.
 constexpr size_t kTriedNodesMax = 32;
-
-// It follows the handler's result or error message, so that these need not move, and ends with its length.
-struct RouterTrailer {
-  bool handled = false;  // It is false if the node does not lead.
-  StatusCode code = StatusCode::kOk;
-  Leadership leader;
-
-  static auto Fields(auto& t) { return std::tie(t.handled, t.code, t.leader); }
-};
-
-std::string WithTrailer(std::string body, const RouterTrailer& trailer) {
-  const std::string encoded = Encode(trailer);
-  body += encoded;
-  PutFixed(&body, static_cast<uint32_t>(encoded.size()));
-  return body;
-}
-
-std::optional<RouterTrailer> TakeTrailer(std::string* body) {
-  uint32_t bytes = 0;
-  if (body->size() < sizeof bytes) return std::nullopt;
-  const size_t end = body->size() - sizeof bytes;
-  std::string_view length = std::string_view(*body).substr(end);
-  if (!GetFixed(&length, &bytes) || bytes > end) return std::nullopt;
-  auto trailer = Decode<RouterTrailer>(std::string_view(*body).substr(end - bytes, bytes));
-  body->resize(end - bytes);
-  return trailer;
-}
 
 }  // namespace
 
@@ -94,18 +62,6 @@ std::optional<NodeInfo> Router::OwnerOf(uint16_t slot) const {
   return LeaderOf(self_.state()->directory.slots.At(slot).owner);
 }
 
-void Router::HandleOnLeader(Method method, Bus::Handler handler) {
-  bus_.Handle(method, [this, handler = std::move(handler)](std::string request, Bus::Reply reply) {
-    const Leadership leader = self_.leadership();
-    if (leader.node != self_.id()) return reply(WithTrailer({}, {.leader = leader}));
-    handler(std::move(request), [leader, reply = std::move(reply)](Result<std::string> result) {
-      const Status status = result.status();
-      reply(WithTrailer(status.ok() ? *std::move(result) : std::string(status.message()),
-                        {.handled = true, .code = status.code(), .leader = leader}));
-    });
-  });
-}
-
 void Router::CallLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms,
                         Bus::Reply done) {
   const std::shared_ptr<const ShardState> state = self_.state();
@@ -117,11 +73,14 @@ void Router::CallLeader(ShardId shard, Method method, std::string request, int64
       .deadline_ms = NowMs() + timeout_ms,
       .done = std::move(done),
       .error = {StatusCode::kNotFound, "the directory has no shard " + std::to_string(shard)}});
-  TryNext(search, info != nullptr ? FirstChoice(*info, shard == state->id) : Address());
+  if (shard == self_.group().shard) {
+    search->error = {StatusCode::kNotLeader, ShardName(shard) + " has no leader within reach"};
+    return TryNext(search, self_.leadership().address);
+  }
+  TryNext(search, info != nullptr ? FirstChoice(*info) : Address());
 }
 
-Address Router::FirstChoice(const ShardInfo& shard, bool own) const {
-  if (own) return self_.leadership().address;
+Address Router::FirstChoice(const ShardInfo& shard) const {
   MutexLock lock(mu_);
   const auto found = routes_.find(shard.id);
   if (found == routes_.end()) return {};
@@ -151,31 +110,26 @@ void Router::TryNext(const std::shared_ptr<Search>& search, Address choice) {
   if (!usable(choice) || exhausted) return search->done(search->error);
   search->tried.push_back(choice);
   bus_.Try(choice, search->shard, search->method, search->request, left_ms,
-           [this, search](Result<std::string> result, bool maybe_handled) {
-             OnOutcome(search, std::move(result), maybe_handled);
+           [this, search](Result<std::string> result, const Bus::Delivery& delivery) {
+             OnOutcome(search, std::move(result), delivery);
            });
 }
 
 void Router::OnOutcome(const std::shared_ptr<Search>& search, Result<std::string> result,
-                       bool maybe_handled) {
-  if (!result.ok()) {
+                       const Bus::Delivery& delivery) {
+  if (!delivery.leader) {
     if (result.status().code() == StatusCode::kBusy) return search->done(result.status());
     SetSilent(search->shard, search->tried.back());
-    if (maybe_handled) return search->done(result.status());
+    if (delivery.maybe_handled) return search->done(std::move(result));
     if (search->error.code() != StatusCode::kNotLeader) search->error = result.status();
     return TryNext(search, {});
   }
-  const std::optional<RouterTrailer> trailer = TakeTrailer(&*result);
-  if (!trailer) return search->done(Status(StatusCode::kSerialization, "a reply is malformed"));
   SetSilent(search->shard, std::nullopt);
-  Note(search->shard, trailer->leader);
-  if (!trailer->handled) {
-    search->error = {StatusCode::kNotLeader,
-                     ShardName(search->shard) + " has no leader within reach"};
-    return TryNext(search, trailer->leader.address);
-  }
-  if (trailer->code == StatusCode::kOk) return search->done(std::move(result));
-  search->done(RemoteError(trailer->code, *std::move(result)));
+  Note(search->shard, *delivery.leader);
+  if (delivery.maybe_handled) return search->done(std::move(result));
+  search->error = {StatusCode::kNotLeader,
+                   ShardName(search->shard) + " has no leader within reach"};
+  TryNext(search, delivery.leader->address);
 }
 
 }  // namespace kiwi::shard

@@ -33,10 +33,7 @@ class Router {
   // Returns LeaderOf the shard that owns the slot.
   std::optional<NodeInfo> OwnerOf(uint16_t slot) const;
 
-  // Registers a handler that runs only on the leader of the shard that the request is meant for. That node
-  // may have lost its leadership without knowing it.
-  void HandleOnLeader(Method method, Bus::Handler handler);
-  // Calls such a handler, like Bus::Call. The shard may be this node's own. The router follows the hints of
+  // Calls a handler of Bus::HandleOnLeader, like Bus::Call. The shard may be this node's own. The router follows the hints of
   // nodes that do not lead, and fails with kNotLeader if none does, or with kNotFound for an unknown shard.
   // It tries another node only if the request has surely not been handled. After any other kNetwork, it begins
   // the next call with another node. Requests keep their order only while their first node is the leader.
@@ -53,11 +50,11 @@ class Router {
 
   void Note(ShardId shard, const Leadership& leader);
   // Returns the node with which a call begins. Its port is 0 if any node will do.
-  Address FirstChoice(const ShardInfo& shard, bool own) const;
+  Address FirstChoice(const ShardInfo& shard) const;
   // Sends the request to `choice`, or else to any node that has not been tried.
   void TryNext(const std::shared_ptr<Search>& search, Address choice);
   void OnOutcome(const std::shared_ptr<Search>& search, Result<std::string> result,
-                 bool maybe_handled);
+                 const Bus::Delivery& delivery);
   void SetSilent(ShardId shard, std::optional<Address> node);
   int64_t NowMs() const { return clock_.MonotonicNs() / 1'000'000; }
 

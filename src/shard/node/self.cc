@@ -11,6 +11,14 @@ uint64_t RaftSelf::id() const { return node_.id(); }
 
 uint64_t RaftSelf::leader() const { return node_.leader(); }
 
+Group RaftSelf::group() const {
+  Group group;
+  node_.driver().Inspect([&](const raft::Core& /*core*/, const raft::Membership& membership) {
+    group = {membership.cluster_id, membership.shard, membership.generation};
+  });
+  return group;
+}
+
 Leadership RaftSelf::leadership() const {
   Leadership leadership;
   node_.driver().Inspect([&](const raft::Core& core, const raft::Membership& /*membership*/) {

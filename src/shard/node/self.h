@@ -27,6 +27,15 @@ struct Leadership {
   static auto Fields(auto& l) { return std::tie(l.node, l.term, l.address); }
 };
 
+// Names the node's Raft group. The cluster id of a blank node is 0.
+struct Group {
+  uint64_t cluster_id = 0;
+  ShardId shard = kNoShard;
+  uint64_t generation = 0;
+
+  static auto Fields(auto& g) { return std::tie(g.cluster_id, g.shard, g.generation); }
+};
+
 // Implementations are thread-safe, and never wait for a disk.
 class Self {
  public:
@@ -36,9 +45,10 @@ class Self {
   virtual uint64_t id() const = 0;
   // Returns the id of the shard's leader, or 0. It takes no lock.
   virtual uint64_t leader() const = 0;
-  // Returns true once this node knows that it was removed from its cluster. It takes no lock.
-  virtual bool removed() const = 0;
-  // These two take the lock of the Raft core.
+  // Returns true once this node knows that it was removed, or that its generation has ended. It takes no lock.
+  virtual bool barred() const = 0;
+  // These take the lock of the Raft core.
+  virtual Group group() const = 0;
   virtual Leadership leadership() const = 0;
   virtual std::vector<Address> peers() const = 0;  // Returns the other members of the shard.
 };
@@ -46,20 +56,21 @@ class Self {
 class RaftSelf final : public Self {
  public:
   // The pointers must outlive this object.
-  RaftSelf(const Store* store, raft::Node* node, std::function<bool()> removed)
-      : store_(*store), node_(*node), removed_(std::move(removed)) {}
+  RaftSelf(const Store* store, raft::Node* node, std::function<bool()> barred)
+      : store_(*store), node_(*node), barred_(std::move(barred)) {}
 
   std::shared_ptr<const ShardState> state() const override;
   uint64_t id() const override;
   uint64_t leader() const override;
-  bool removed() const override { return removed_(); }
+  bool barred() const override { return barred_(); }
+  Group group() const override;
   Leadership leadership() const override;
   std::vector<Address> peers() const override;
 
  private:
   const Store& store_;
   raft::Node& node_;
-  const std::function<bool()> removed_;
+  const std::function<bool()> barred_;
 };
 
 }  // namespace kiwi::shard

@@ -1,75 +1,60 @@
 #include "shard/node/service.h"
 
-#include <chrono>
+#include <memory>
 #include <utility>
+#include <vector>
 
-#include "base/thread.h"
+#include "acl/writes.h"
+#include "base/fields.h"
+#include "commands/cluster/shard_state.h"
+#include "commands/cluster/shared_state.h"
 
 namespace kiwi::shard {
+namespace {
 
-Status ServiceThread::Start(const std::string& name, int64_t period_ms,
-                            std::function<void()> tick) {
-  if (started()) return {};
-  return StartThread(name, &thread_,
-                     [this, period_ms, tick = std::move(tick)] { Run(period_ms, tick); });
+constexpr int64_t kDirectorySyncTimeoutMs = 3000;
+
+Status AsRepeatable(const Status& status) {
+  if (status.code() != StatusCode::kUnavailable) return status;
+  return {StatusCode::kBusy, std::string(status.message())};
 }
 
-void ServiceThread::Stop() {
-  std::deque<std::function<void()>> dropped;
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    dropped.swap(tasks_);
-    changed_.NotifyAll();
+std::vector<std::string> CommandOf(const DirectoryChange& change) {
+  return {std::string(commands::kDirectoryCommand), Encode(change)};
+}
+
+}  // namespace
+
+Status LocalShard::CheckServes() const {
+  if (serves()) return {};
+  return {StatusCode::kBusy, ShardName(self->group().shard) + " does not serve"};
+}
+
+SharedCopy LocalShard::ReadShared() const {
+  const keyspace::StripeLock lock(*keyspace, StripeOfSlot(0), keyspace::LockMode::kShared);
+  const uint64_t version = commands::SharedVersion(keyspace->records());
+  if (version <= 1 && store->state()->id == kFirstShard &&
+      (!acl::UsersAreSettled(keyspace->records()) || !keyspace->settled())) {
+    return {};
   }
-  if (thread_.joinable()) thread_.join();
+  return {version, commands::EncodeSharedState(*keyspace)};
 }
 
-bool ServiceThread::Post(std::function<void()> task) {
-  MutexLock lock(mu_);
-  if (stopping_ || tasks_.size() >= kTasksMax) return false;
-  tasks_.push_back(std::move(task));
-  changed_.NotifyOne();
+Status LocalShard::SyncChanges() const {
+  return AsRepeatable(waiter->AwaitSynced(kDirectorySyncTimeoutMs));
+}
+
+Result<bool> LocalShard::LogIfNew(const DirectoryChange& change) const {
+  const std::shared_ptr<const ShardState> before = store->state();
+  ShardState after = *before;
+  if (!ApplyDirectoryChange(after, change).ok() || after == *before) return false;
+  KIWI_RETURN_IF_ERROR(AsRepeatable(waiter->Log(CommandOf(change))));
   return true;
 }
 
-void ServiceThread::Answer(const Bus::Reply& reply, std::function<Result<std::string>()> work) {
-  if (!Post([reply, work = std::move(work)] { reply(work()); }))
-    reply(Status(StatusCode::kBusy, "the node is overloaded or shutting down"));
-}
-
-void ServiceThread::Wake() {
-  MutexLock lock(mu_);
-  woken_ = true;
-  changed_.NotifyOne();
-}
-
-bool ServiceThread::stopping() const {
-  MutexLock lock(mu_);
-  return stopping_;
-}
-
-void ServiceThread::Run(int64_t period_ms, const std::function<void()>& tick) {
-  using std::chrono::steady_clock;
-  for (steady_clock::time_point next_tick = steady_clock::now();;) {
-    std::function<void()> task;
-    bool ticks = false;
-    {
-      MutexLock lock(mu_);
-      if (tasks_.empty() && !woken_ && !stopping_)
-        changed_.WaitFor(mu_, next_tick - steady_clock::now());
-      if (stopping_) return;
-      ticks = std::exchange(woken_, false) || steady_clock::now() >= next_tick;
-      if (!tasks_.empty()) {
-        task = std::move(tasks_.front());
-        tasks_.pop_front();
-      }
-    }
-    if (task) task();
-    if (!ticks) continue;
-    next_tick = steady_clock::now() + std::chrono::milliseconds(period_ms);
-    tick();
-  }
+Status LocalShard::LogDurably(const DirectoryChange& change, const Actor& actor) const {
+  KIWI_RETURN_IF_ERROR(AsRepeatable(waiter->Log(CommandOf(change), actor)));
+  return SyncChanges();
 }
 
 }  // namespace kiwi::shard

@@ -1,17 +1,19 @@
 // The parts that the services of a shard have in common.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
-#include <deque>
 #include <functional>
 #include <string>
-#include <thread>
 
 #include "base/clock.h"
-#include "base/mutex.h"
+#include "base/service_thread.h"
 #include "base/status.h"
+#include "identity/protocol.h"
 #include "keyspace/keyspace.h"
 #include "raft/node/node.h"
+#include "shard/core/directory_change.h"
+#include "shard/core/generation.h"
 #include "shard/node/bus.h"
 #include "shard/node/router.h"
 #include "shard/node/store.h"
@@ -29,8 +31,24 @@ struct LocalShard {
   Bus* bus = nullptr;
   Router* router = nullptr;
   Waiter* waiter = nullptr;  // It is interrupted before the services stop.
+  const Self* self = nullptr;
+  identity::Nodes* nodes = nullptr;
+  const std::atomic<bool>* serving = nullptr;
 
+  // A shard that has not checked in may be an older copy. It acts only as a witness.
+  bool serves() const { return *serving; }
+  Status CheckServes() const;  // Returns kBusy otherwise.
+  // Returns version 0 while a new cluster lacks the users of its configuration. It waits for a stripe.
+  SharedCopy ReadShared() const;
   int64_t NowMs() const { return clock->MonotonicNs() / 1'000'000; }  // The time is monotonic.
+
+  // The following methods wait, and return kBusy if a later attempt may succeed.
+  // Returns once a majority has all that this leader has applied on its disks.
+  Status SyncChanges() const;
+  // Logs a change that would have an effect, and returns whether it did. It does not wait for the disks.
+  Result<bool> LogIfNew(const DirectoryChange& change) const;
+  // Returns once a majority has synced the change. It passes on the errors of ApplyDirectoryChange.
+  Status LogDurably(const DirectoryChange& change, const Actor& actor = {}) const;
 };
 
 inline keyspace::StripeSet StripeOfSlot(int slot) {
@@ -38,38 +56,5 @@ inline keyspace::StripeSet StripeOfSlot(int slot) {
   stripe.AddSlot(static_cast<uint16_t>(slot));
   return stripe;
 }
-
-// Runs a service's tasks in order, and its periodic work. State that only they use needs no lock. The class
-// is thread-safe.
-class ServiceThread {
- public:
-  static constexpr size_t kTasksMax = 4096;
-
-  ~ServiceThread() { Stop(); }
-
-  // Calls `tick` every `period_ms`, and soon after each Wake. Tasks that were posted earlier run now. After a
-  // success, further calls do nothing. Start, started and Stop must not run at the same time.
-  Status Start(const std::string& name, int64_t period_ms, std::function<void()> tick);
-  bool started() const { return thread_.joinable(); }
-  // Finishes the current task, and drops the others. It may be called repeatedly.
-  void Stop();
-
-  // Queues a task. Returns false if kTasksMax tasks are waiting, or after Stop.
-  bool Post(std::function<void()> task);
-  // Queues `work`, and passes its result to `reply`. Replies with kBusy if it cannot be queued.
-  void Answer(const Bus::Reply& reply, std::function<Result<std::string>()> work);
-  void Wake();
-  bool stopping() const;
-
- private:
-  void Run(int64_t period_ms, const std::function<void()>& tick);
-
-  mutable Mutex mu_;
-  CondVar changed_;
-  std::deque<std::function<void()>> tasks_ KIWI_GUARDED_BY(mu_);
-  bool woken_ KIWI_GUARDED_BY(mu_) = false;
-  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
-  std::thread thread_;
-};
 
 }  // namespace kiwi::shard

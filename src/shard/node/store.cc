@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "commands/cluster/shard_state.h"
+#include "commands/cluster/shared_state.h"
 #include "request/execute/internal_write.h"
 
 namespace kiwi::shard {
@@ -31,6 +32,7 @@ bool IsAwaited(const ShardState& before, const ShardState& after) {
 Store::Store(keyspace::Records* records, raft::Node* node)
     : records_(*records),
       node_(*node),
+      users_version_(commands::SharedVersion(*records)),
       state_(std::make_shared<const ShardState>(commands::LoadShardState(*records))) {
   records->AddListener(this);
 }
@@ -53,17 +55,31 @@ void Store::Propose(std::vector<std::string> args, Done done, uint64_t growth) {
   node_.WakeLog();
 }
 
+void Store::ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done) {
+  if (actor.user.empty()) return Propose(args, std::move(done));
+  request::InternalWrite::ProposeForUser(
+      node_, args, actor.user, actor.digest, [done = std::move(done)](const std::string& reply) {
+        done(reply.empty()
+                 ? Status(StatusCode::kBusy,
+                          "nothing was changed, because this node's users are out of date")
+                 : StatusOfReply(reply));
+      });
+  node_.WakeLog();
+}
+
 Status Store::Execute(const std::vector<std::string>& args) {
   return StatusOfReply(request::ExecuteInternalWrite(node_, 0, args));
 }
 
 void Store::OnRecordChanged(std::string_view name, const std::string* /*text*/) {
-  if (name == commands::kShardRecord) OnRecordsReplaced();
+  if (name == commands::kShardRecord || name == commands::kSharedVersionRecord) OnRecordsReplaced();
 }
 
 void Store::OnRecordsReplaced() {
   auto loaded = std::make_shared<const ShardState>(commands::LoadShardState(records_));
-  if (IsAwaited(*state(), *loaded)) node_.log_writer().SyncNow();
+  const uint64_t users = commands::SharedVersion(records_);
+  if (users_version_.exchange(users) != users || IsAwaited(*state(), *loaded))
+    node_.log_writer().SyncNow();
   {
     MutexLock lock(mu_);
     state_.swap(loaded);

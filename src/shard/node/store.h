@@ -1,10 +1,13 @@
 // Gives the parts of this node the state of its shard, and changes that state through the log.
 #pragma once
 
+#include <atomic>
+#include <cstdint>
 #include <functional>
 #include <memory>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <utility>
 #include <vector>
 
@@ -16,6 +19,15 @@
 
 namespace kiwi::shard {
 
+// The user for whom a change is logged, with the digest of its record on the client's node. The server's own changes
+// have no user.
+struct Actor {
+  std::string user;
+  uint64_t digest = 0;
+
+  static auto Fields(auto& a) { return std::tie(a.user, a.digest); }
+};
+
 // The class is thread-safe.
 class Store final : public keyspace::RecordListener {
  public:
@@ -26,6 +38,8 @@ class Store final : public keyspace::RecordListener {
 
   // Returns the state that this node has applied, which may lag behind the log. It is never null.
   std::shared_ptr<const ShardState> state() const;
+  // Returns the applied version of the users, functions and settings (commands::SharedVersion).
+  uint64_t users_version() const { return users_version_; }
   // Adds a function that is called after each change, with all stripes held. It must be quick and take no
   // stripe lock. Call this before the node starts.
   void Subscribe(std::function<void()> on_change) { subscribers_.push_back(std::move(on_change)); }
@@ -36,6 +50,8 @@ class Store final : public keyspace::RecordListener {
   // - kUnavailable, if the proposal has failed. It may take effect all the same.
   // A command that adds `growth` bytes of keys yields to the writes of clients.
   void Propose(std::vector<std::string> args, Done done, uint64_t growth = 0);
+  // Works like Propose, but `done` gets kBusy if the user has changed by the time the command is applied.
+  void ProposeFor(const Actor& actor, const std::vector<std::string>& args, Done done);
   // Proposes a command for the client that this thread serves, so that the log checks its user's rights. It
   // waits for the same results. The caller must hold no stripe, and be no net loop.
   Status Execute(const std::vector<std::string>& args);
@@ -47,6 +63,7 @@ class Store final : public keyspace::RecordListener {
   const keyspace::Records& records_;
   raft::Node& node_;
   std::vector<std::function<void()>> subscribers_;
+  std::atomic<uint64_t> users_version_;
   mutable Mutex mu_;
   std::shared_ptr<const ShardState> state_ KIWI_GUARDED_BY(mu_);
 };

@@ -16,15 +16,23 @@ constexpr int64_t kPauseStepUs = 500;
 
 Status Interrupted() { return {StatusCode::kUnavailable, "this node is shutting down"}; }
 
-}  // namespace
+// It deletes itself with the answer.
+class AppliedWaiter final : public raft::ReadWaiter {
+ public:
+  explicit AppliedWaiter(Bus::Reply done) : done_(std::move(done)) {}
 
-Result<std::string> Waiter::Call(const Address& to, Method method, std::string request,
-                                 int64_t timeout_ms) {
-  Pending pending = Begin([&](Bus::Reply done) {
-    bus_.Call(to, method, std::move(request), timeout_ms, std::move(done));
-  });
-  return Await(pending);
-}
+ private:
+  void ReadReady(raft::ReadProof /*proof*/) override { Finish(std::string()); }
+  void ReadRefused() override { Finish(Status(StatusCode::kBusy, "the shard has no majority")); }
+  void Finish(Result<std::string> result) {
+    const std::unique_ptr<AppliedWaiter> self(this);
+    done_(std::move(result));
+  }
+
+  const Bus::Reply done_;
+};
+
+}  // namespace
 
 Result<std::string> Waiter::CallLeader(ShardId shard, Method method, std::string request,
                                        int64_t timeout_ms) {
@@ -32,9 +40,9 @@ Result<std::string> Waiter::CallLeader(ShardId shard, Method method, std::string
   return Await(pending);
 }
 
-Status Waiter::Log(std::vector<std::string> args) {
+Status Waiter::Log(const std::vector<std::string>& args, const Actor& actor) {
   Pending pending = Begin([&](Bus::Reply done) {
-    store_.Propose(std::move(args), [done = std::move(done)](const Status& status) {
+    store_.ProposeFor(actor, args, [done = std::move(done)](const Status& status) {
       status.ok() ? done(std::string()) : done(status);
     });
   });
@@ -54,6 +62,13 @@ Result<std::string> Waiter::Await(Pending& pending) {
   };
   if (!Repeat(ready)) return Interrupted();
   return pending.get();
+}
+
+Status Waiter::AwaitApplied() {
+  Pending pending = Begin([&](Bus::Reply done) {
+    node_.AwaitRead(std::make_unique<AppliedWaiter>(std::move(done)).release());
+  });
+  return Await(pending).status();
 }
 
 // The commit index covers the entry that this node is still applying.

@@ -1,4 +1,4 @@
-// Waits for the bus, the router and the store, until the services of this node stop.
+// Waits for the router and the store, until the services of this node stop.
 #pragma once
 
 #include <atomic>
@@ -10,10 +10,10 @@
 #include <vector>
 
 #include "base/clock.h"
+#include "base/fields.h"
 #include "base/function_ref.h"
 #include "base/status.h"
 #include "raft/node/node.h"
-#include "shard/core/codec.h"
 #include "shard/node/bus.h"
 #include "shard/node/router.h"
 #include "shard/node/store.h"
@@ -27,23 +27,23 @@ class Waiter {
   using Pending = std::future<Result<std::string>>;
 
   // The pointers must outlive the waiter.
-  Waiter(raft::Node* node, Clock* clock, Store* store, Bus* bus, Router* router)
-      : node_(*node), clock_(*clock), store_(*store), bus_(*bus), router_(*router) {}
+  Waiter(raft::Node* node, Clock* clock, Store* store, Router* router)
+      : node_(*node), clock_(*clock), store_(*store), router_(*router) {}
 
   // Makes all present and later waits fail with kUnavailable. Their requests may take effect all the same.
   void Interrupt() { interrupted_ = true; }
 
-  // These return the results of Bus::Call, Router::CallLeader and Store::Propose.
-  Result<std::string> Call(const Address& to, Method method, std::string request,
-                           int64_t timeout_ms);
+  // These return the results of Router::CallLeader and Store::ProposeFor.
   Result<std::string> CallLeader(ShardId shard, Method method, std::string request,
                                  int64_t timeout_ms);
-  Status Log(std::vector<std::string> args);
+  Status Log(const std::vector<std::string>& args, const Actor& actor = {});
 
   // These are the two halves of CallLeader, for callers that have several requests on their way.
   Pending SendToLeader(ShardId shard, Method method, std::string request, int64_t timeout_ms);
   Result<std::string> Await(Pending& pending);
 
+  // Waits until this node has applied all that its shard has committed, or fails with kBusy or kUnavailable.
+  Status AwaitApplied();
   // Waits until a majority has synced all that this node has applied, or fails with kUnavailable.
   Status AwaitSynced(int64_t timeout_ms);
   // Calls `done` until it returns true, with pauses that grow to `pause_ms_max`. Returns false if the time is
@@ -59,7 +59,6 @@ class Waiter {
   raft::Node& node_;
   Clock& clock_;
   Store& store_;
-  Bus& bus_;
   Router& router_;
   std::atomic<bool> interrupted_{false};
 };

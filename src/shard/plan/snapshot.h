@@ -23,11 +23,10 @@ struct Policy {
 
 // A node answers this when it is asked whether it could be a spare.
 struct SpareState {
-  Address address;      // The node announces this address. Its host may be empty.
   std::string refusal;  // It says why the node cannot join a shard now, or is empty.
   Vitals vitals;
 
-  static auto Fields(auto& s) { return std::tie(s.address, s.refusal, s.vitals); }
+  static auto Fields(auto& s) { return std::tie(s.refusal, s.vitals); }
 };
 
 // Lists the slots that a shard owns, and their sizes in the same order.

@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "shard/core/codec.h"
+#include "base/fields.h"
 
 namespace kiwi::shard {
 namespace {

@@ -4,8 +4,8 @@
 #include <vector>
 
 #include "base/coding.h"
+#include "base/fields.h"
 #include "connection/push_queue.h"
-#include "shard/core/codec.h"
 
 namespace kiwi::shard {
 namespace {
@@ -16,10 +16,11 @@ constexpr int64_t kSkipMemberMs = 50;
 
 }  // namespace
 
-PublishReceiver::PublishReceiver(const LocalShard& local, const Self* self, pubsub::Pubsub* pubsub)
-    : local_(local), self_(*self), pubsub_(*pubsub) {
+PublishReceiver::PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub)
+    : local_(local), pubsub_(*pubsub) {
   local_.bus->Handle(Method::kPublish, [this](const std::string& request, const Bus::Reply& reply) {
-    reply(OnBatch(request));
+    // The subscribers of a shard that does not serve may be users that were deleted.
+    reply(local_.serves() ? OnBatch(request) : local_.CheckServes());
   });
 }
 
@@ -52,7 +53,7 @@ bool PublishReceiver::IsNew(const PublishHead& head) {
 }
 
 void PublishReceiver::PassOn(PublishHead head, std::string_view messages, uint64_t count) {
-  const std::vector<Address> peers = self_.peers();
+  const std::vector<Address> peers = local_.self->peers();
   if (peers.empty()) return;
   head.passed_on = true;
   const auto batch = std::make_shared<std::string>(Encode(head));
@@ -60,18 +61,19 @@ void PublishReceiver::PassOn(PublishHead head, std::string_view messages, uint64
   const int64_t now_ms = local_.NowMs();
   std::erase_if(skipped_until_ms_,
                 [now_ms](const auto& member) { return member.second <= now_ms; });
-  const ShardId shard = self_.state()->id;
+  const ShardId shard = local_.self->state()->id;
   for (const Address& peer : peers) {
     if (skipped_until_ms_.contains(peer)) {
       pubsub_.CountDropped(count);
       continue;
     }
-    local_.bus->Try(peer, shard, Method::kPublish, batch, PublishTimeoutMs(batch->size()),
-                    [this, peer, count](const Result<std::string>& answer, bool maybe_handled) {
-                      if (answer.ok() || maybe_handled) return;
-                      pubsub_.CountDropped(count);
-                      skipped_until_ms_[peer] = local_.NowMs() + kSkipMemberMs;
-                    });
+    local_.bus->Try(
+        peer, shard, Method::kPublish, batch, PublishTimeoutMs(batch->size()),
+        [this, peer, count](const Result<std::string>& answer, const Bus::Delivery& delivery) {
+          if (answer.ok() || delivery.maybe_handled) return;
+          pubsub_.CountDropped(count);
+          skipped_until_ms_[peer] = local_.NowMs() + kSkipMemberMs;
+        });
   }
 }
 

@@ -19,8 +19,8 @@ namespace kiwi::shard {
 // Only the transport's thread uses the object.
 class PublishReceiver {
  public:
-  // Create the receiver before the transport starts. The pointers must outlive it.
-  PublishReceiver(const LocalShard& local, const Self* self, pubsub::Pubsub* pubsub);
+  // Create the receiver before the transport starts. `pubsub` must outlive it.
+  PublishReceiver(const LocalShard& local, pubsub::Pubsub* pubsub);
 
  private:
   Result<std::string> OnBatch(std::string_view request);
@@ -29,7 +29,6 @@ class PublishReceiver {
   void PassOn(PublishHead head, std::string_view messages, uint64_t count);
 
   const LocalShard local_;
-  const Self& self_;
   pubsub::Pubsub& pubsub_;
   std::map<std::pair<ShardId, uint64_t>, PublishHead> last_;  // The keys are shard and node.
   std::map<Address, int64_t> skipped_until_ms_;               // These members are unreachable.

@@ -18,14 +18,12 @@ constexpr int64_t kPublishRetryMs = 100;
 
 }  // namespace
 
-PublishSender::PublishSender(const LocalShard& local, const Self* self, pubsub::Pubsub* pubsub)
-    : local_(local),
-      self_(*self),
-      pubsub_(*pubsub),
-      head_{.node = self->id(), .run = EntropySeed()} {
+PublishSender::PublishSender(const LocalShard& local, pubsub::Pubsub* pubsub)
+    : local_(local), pubsub_(*pubsub), head_{.node = local.self->id(), .run = EntropySeed()} {
   NoteState();
   local_.store->Subscribe([this] { NoteState(); });
-  pubsub_.SetRelay(this);
+  pubsub_.SetRelay(
+      [this](std::string_view channel, std::string_view message) { Pass(channel, message); });
 }
 
 Status PublishSender::Start() {
@@ -33,13 +31,13 @@ Status PublishSender::Start() {
 }
 
 void PublishSender::NoteState() {
-  const std::shared_ptr<const ShardState> state = self_.state();
+  const std::shared_ptr<const ShardState> state = local_.self->state();
   // A shard that is not listed misses changes of users, so its clients must not reach the others.
   active_ = state->directory.Find(state->id) != nullptr && state->directory.shards.size() > 1;
 }
 
 void PublishSender::Pass(std::string_view channel, std::string_view message) {
-  if (!active_.load(std::memory_order_relaxed)) return;
+  if (!active_.load(std::memory_order_relaxed) || !local_.serves()) return;
   {
     MutexLock lock(mu_);
     if (fresh_bytes_ >= Outbox::kBytesMax) return pubsub_.CountDropped(1);
@@ -57,17 +55,6 @@ void PublishSender::Pass(std::string_view channel, std::string_view message) {
   thread_.Wake();
 }
 
-// Only the process that wrote an entry sends its messages. A later leader or a replay would repeat them.
-void PublishSender::PassLogged(std::string_view channel, std::string_view message,
-                               raft::Term term) {
-  if (!active_.load(std::memory_order_relaxed)) return;
-  if (term > led_term_ && self_.leader() == self_.id()) {
-    const Leadership leadership = self_.leadership();
-    if (leadership.node == self_.id()) led_term_ = leadership.term;
-  }
-  if (term == led_term_) Pass(channel, message);
-}
-
 void PublishSender::Tick() {
   std::vector<Parcel> fresh;
   {
@@ -79,7 +66,7 @@ void PublishSender::Tick() {
   parcels.reserve(fresh.size());
   for (Parcel& parcel : fresh) parcels.push_back(std::make_shared<const Parcel>(std::move(parcel)));
 
-  const std::shared_ptr<const ShardState> state = self_.state();
+  const std::shared_ptr<const ShardState> state = local_.self->state();
   head_.shard = state->id;
   std::erase_if(targets_, [&](const auto& target) {
     return !target.second.sending && state->directory.Find(target.first) == nullptr;
@@ -111,7 +98,7 @@ void PublishSender::Send(const ShardInfo& shard, Target& target) {
   target.sending = true;
   const std::shared_ptr<const std::string> batch = target.outbox.Batch(&head_);
   local_.bus->Try(node->address, shard.id, Method::kPublish, batch, PublishTimeoutMs(batch->size()),
-                  [this, id = shard.id](const Result<std::string>& answer, bool /*maybe_handled*/) {
+                  [this, id = shard.id](const Result<std::string>& answer, const Bus::Delivery&) {
                     thread_.Post([this, id, confirmed = answer.ok()] { OnAnswer(id, confirmed); });
                   });
 }
@@ -121,7 +108,7 @@ void PublishSender::OnAnswer(ShardId id, bool confirmed) {
   target.sending = false;
   if (confirmed) target.outbox.PopBatch();
   target.failures = confirmed ? 0 : target.failures + 1;
-  const std::shared_ptr<const ShardState> state = self_.state();
+  const std::shared_ptr<const ShardState> state = local_.self->state();
   const ShardInfo* const shard = state->directory.Find(id);
   if (shard == nullptr) return;
   if (target.failures >= shard->nodes.size()) target.retry_ms = local_.NowMs() + kPublishRetryMs;

@@ -20,10 +20,10 @@
 namespace kiwi::shard {
 
 // The class is thread-safe.
-class PublishSender final : private pubsub::Relay {
+class PublishSender {
  public:
-  // Create the sender before the node starts. The pointers must outlive it.
-  PublishSender(const LocalShard& local, const Self* self, pubsub::Pubsub* pubsub);
+  // Create the sender before the node starts. `pubsub` must outlive it.
+  PublishSender(const LocalShard& local, pubsub::Pubsub* pubsub);
 
   Status Start();
   void Stop() { thread_.Stop(); }
@@ -37,8 +37,7 @@ class PublishSender final : private pubsub::Relay {
     int64_t retry_ms = 0;  // The next attempt waits until then.
   };
 
-  void Pass(std::string_view channel, std::string_view message) override;
-  void PassLogged(std::string_view channel, std::string_view message, raft::Term term) override;
+  void Pass(std::string_view channel, std::string_view message);
   void NoteState();
 
   // These run on the sender's thread.
@@ -48,10 +47,8 @@ class PublishSender final : private pubsub::Relay {
   void CountDropped(uint64_t count, ShardId shard);
 
   const LocalShard local_;
-  const Self& self_;
   pubsub::Pubsub& pubsub_;
   std::atomic<bool> active_{false};  // It is true if there are other shards.
-  raft::Term led_term_ = 0;          // This process has led in this term. Only the applier uses it.
 
   Mutex mu_;
   std::vector<Parcel> fresh_ KIWI_GUARDED_BY(mu_);

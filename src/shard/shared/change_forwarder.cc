@@ -34,10 +34,8 @@ commands::SharedOutcome ChangeForwarder::Change(const commands::SharedChange& ch
         reached.message()));
   }
   const Result<SharedChangeReply> applied =
-      DecodeMessage<SharedChangeReply>(local_.waiter->CallLeader(
-          kFirstShard, Method::kSharedChange,
-          Encode(SharedChangeRequest{change.args, change.user, change.user_digest}),
-          kChangeTimeoutMs));
+      DecodeMessage<SharedChangeReply>(local_.waiter->CallLeader(kFirstShard, Method::kSharedChange,
+                                                                 Encode(change), kChangeTimeoutMs));
   if (!applied.ok()) {
     const StatusCode code = applied.status().code();
     if (code == StatusCode::kNetwork || code == StatusCode::kSerialization ||
@@ -87,7 +85,8 @@ std::string ChangeForwarder::AwaitShards(uint64_t version) {
 }
 
 bool ChangeForwarder::AwaitOwnNode(uint64_t version) {
-  return local_.waiter->Poll(kPatienceMs, 1, [&] { return own_.stamp().version >= version; });
+  return local_.waiter->Poll(kPatienceMs, 1,
+                             [&] { return local_.store->users_version() >= version; });
 }
 
 Result<std::vector<ShardId>> ChangeForwarder::AskLacking(uint64_t version) {

@@ -9,15 +9,13 @@
 #include "commands/views/shared_view.h"
 #include "keyspace/slot_states.h"
 #include "shard/node/service.h"
-#include "shard/shared/local_copy.h"
 
 namespace kiwi::shard {
 
 // The class is thread-safe. It works on the threads of its callers.
 class ChangeForwarder final : public commands::SharedView {
  public:
-  // `own` must outlive it.
-  ChangeForwarder(const LocalShard& local, const LocalCopy* own) : local_(local), own_(*own) {}
+  explicit ChangeForwarder(const LocalShard& local) : local_(local) {}
 
   bool active() const override { return local_.keyspace->slots().sharded(); }
   commands::SharedOutcome Change(const commands::SharedChange& change) override;
@@ -30,7 +28,6 @@ class ChangeForwarder final : public commands::SharedView {
   Result<std::vector<ShardId>> AskLacking(uint64_t version);
 
   const LocalShard local_;
-  const LocalCopy& own_;
 };
 
 }  // namespace kiwi::shard

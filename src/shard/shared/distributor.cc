@@ -1,13 +1,12 @@
 #include "shard/shared/distributor.h"
 
-#include <algorithm>
 #include <utility>
 
-#include "acl/writes.h"
-#include "base/hash.h"
 #include "base/log.h"
 #include "commands/cluster/shared_state.h"
+#include "commands/views/shared_view.h"
 #include "request/execute/internal_write.h"
+#include "shard/shared/messages.h"
 
 namespace kiwi::shard {
 namespace {
@@ -27,14 +26,17 @@ constexpr size_t kSmallChangeBytes = 1024;
 
 }  // namespace
 
-Distributor::Distributor(const LocalShard& local, const LocalCopy* own)
-    : local_(local), own_(*own) {
+Distributor::Distributor(const LocalShard& local) : local_(local) {
   local_.store->Subscribe([this] { thread_.Wake(); });
-  local_.router->HandleOnLeader(
+  local_.bus->HandleOnLeader(
       Method::kSharedChange,
       [this](const std::string& request, const Bus::Reply& reply) { OnChange(request, reply); });
-  local_.router->HandleOnLeader(
+  local_.bus->HandleOnLeader(
+      Method::kSharedCopy,
+      [this](const std::string& request, const Bus::Reply& reply) { OnCopy(request, reply); });
+  local_.bus->HandleOnLeader(
       Method::kSharedLacking, [this](const std::string& request, const Bus::Reply& reply) {
+        if (!local_.serves()) return reply(local_.CheckServes());
         const Result<uint64_t> version = DecodeMessage<uint64_t>(request);
         version.ok() ? reply(Encode(Lacking(*version))) : reply(version.status());
       });
@@ -45,9 +47,10 @@ Status Distributor::Start() {
 }
 
 void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) {
-  const Result<SharedChangeRequest> change = DecodeMessage<SharedChangeRequest>(request);
+  const auto change = DecodeMessage<commands::SharedChange>(request);
   if (!change.ok() || !commands::IsSharedChange(change->args))
     return reply(Status(StatusCode::kInvalidArgument, "the first shard knows no such change"));
+  if (!local_.serves()) return reply(local_.CheckServes());
   bool too_large = request.size() > kSmallChangeBytes;
   {
     MutexLock lock(mu_);
@@ -61,9 +64,21 @@ void Distributor::OnChange(const std::string& request, const Bus::Reply& reply) 
       *local_.node, change->args, change->user, change->user_digest,
       [this, reply](std::string text) {
         thread_.Wake();
-        reply(Encode(SharedChangeReply{std::move(text), own_.stamp().version}));
+        reply(Encode(SharedChangeReply{std::move(text), local_.store->users_version()}));
       });
   local_.node->WakeLog();
+}
+
+// A shard that has not checked in takes no copy, which would hide that it is behind.
+void Distributor::OnCopy(const std::string& request, const Bus::Reply& reply) {
+  const Result<SharedCopy> copy = DecodeMessage<SharedCopy>(request);
+  const auto done = [this, reply](const Status& status) {
+    status.ok() ? reply(Encode(local_.store->users_version())) : reply(status);
+  };
+  if (!copy.ok()) return done(copy.status());
+  if (!local_.serves() || copy->version <= local_.store->users_version())
+    return done(local_.CheckServes());
+  local_.store->Propose(commands::MakeSharedCopyCommand(*copy), done);
 }
 
 std::vector<ShardId> Distributor::Lacking(uint64_t version) const {
@@ -73,20 +88,16 @@ std::vector<ShardId> Distributor::Lacking(uint64_t version) const {
   for (const ShardInfo& shard : state->directory.shards) {
     if (shard.id == kFirstShard) continue;
     const auto peer = peers_.find(shard.id);
-    if (peer == peers_.end() || peer->second.version < version) lacking.push_back(shard.id);
+    if (peer == peers_.end() || peer->second.confirmed < version) lacking.push_back(shard.id);
   }
   return lacking;
 }
 
 void Distributor::Tick() {
   const auto state = local_.store->state();
-  const bool leads = state->id == kFirstShard && local_.node->is_leader();
+  const bool leads = state->id == kFirstShard && local_.node->is_leader() && local_.serves();
   {
     MutexLock lock(mu_);
-    // Reconnected shards wait for a copy, so they are asked at once.
-    if (std::exchange(deployment_, state->directory.deployment) != state->directory.deployment) {
-      for (auto& [id, peer] : peers_) peer.next_call_ns = 0;
-    }
     std::erase_if(peers_, [&](const auto& peer) {
       return !peer.second.calling && (!leads || state->directory.Find(peer.first) == nullptr);
     });
@@ -99,75 +110,52 @@ void Distributor::Tick() {
 
 // Returns false if the state must not be sent yet.
 bool Distributor::RenewSnapshot() {
-  if (snapshot_.stamp.version == own_.stamp().version) return snapshot_.stamp.version != 0;
-  SharedCopyRequest copy;
-  {
-    keyspace::Keyspace& keyspace = *local_.keyspace;
-    const keyspace::StripeLock lock(keyspace, StripeOfSlot(0), keyspace::LockMode::kShared);
-    // A new cluster has no password until its first leader has logged the users of its configuration.
-    if (!acl::UsersAreSettled(keyspace.records()) || !keyspace.settled()) return false;
-    copy = {commands::SharedVersion(keyspace.records()), commands::EncodeSharedState(keyspace)};
-  }
-  if (!local_.waiter->AwaitSynced(kSyncTimeoutMs).ok()) return false;
-  snapshot_ = {{copy.version, Checksum64(copy.state)}, Encode(copy)};
+  if (snapshot_.version == local_.store->users_version()) return true;
+  const SharedCopy copy = local_.ReadShared();
+  if (copy.version == 0 || !local_.waiter->AwaitSynced(kSyncTimeoutMs).ok()) return false;
+  snapshot_ = {copy.version, Encode(copy)};
   MutexLock lock(mu_);
   state_bytes_ = copy.state.size();
   return true;
 }
 
-// Sends a shard the state if it lacks it, or else asks for its stamp from time to time.
+// Sends a shard the state if it lacks it, or else asks for its version from time to time.
 void Distributor::Visit(ShardId shard) {
-  std::optional<SharedStamp> stamp;
+  bool sends = false;
   {
     MutexLock lock(mu_);
     Peer& peer = peers_[shard];
-    if (peer.calling) return;
-    if (peer.stamp == snapshot_.stamp) peer.version = snapshot_.stamp.version;
-    const bool differs = peer.stamp && peer.stamp != snapshot_.stamp;
-    if (!differs && local_.clock->MonotonicNs() < peer.next_call_ns) return;
-    if (differs) stamp = peer.stamp;
+    sends = peer.version && *peer.version < snapshot_.version;
+    if (peer.calling || (!sends && local_.clock->MonotonicNs() < peer.next_call_ns)) return;
     peer.calling = true;
   }
-
-  if (stamp && stamp->version >= snapshot_.stamp.version) {
-    // The copy stems from a history that the first shard has lost, as after a restore. The first shard wins.
-    return local_.store->Propose(
-        {std::string(commands::kSharedRaiseCommand), std::to_string(stamp->version)},
-        [this, shard, seen = *stamp](const Status& status) {
-          OnAnswer(shard, 0, status.ok() ? Result<SharedStamp>(seen) : status);
-        });
-  }
-  const std::string request = stamp ? snapshot_.request : Encode(SharedCopyRequest());
+  const std::string request = sends ? snapshot_.request : Encode(SharedCopy());
   const int64_t timeout_ms =
-      stamp ? kCopyTimeoutMs + std::ssize(request) / kCopyBytesPerMs : kStampTimeoutMs;
-  const uint64_t sent_version = stamp ? snapshot_.stamp.version : 0;
+      sends ? kCopyTimeoutMs + std::ssize(request) / kCopyBytesPerMs : kStampTimeoutMs;
   local_.router->CallLeader(shard, Method::kSharedCopy, request, timeout_ms,
-                            [this, shard, sent_version](const Result<std::string>& reply) {
-                              OnAnswer(shard, sent_version, DecodeMessage<SharedStamp>(reply));
+                            [this, shard, sends](const Result<std::string>& reply) {
+                              OnAnswer(shard, sends, DecodeMessage<uint64_t>(reply));
                             });
 }
 
-void Distributor::OnAnswer(ShardId shard, uint64_t sent_version, const Result<SharedStamp>& stamp) {
+void Distributor::OnAnswer(ShardId shard, bool sent, const Result<uint64_t>& version) {
   MutexLock lock(mu_);
   Peer& peer = peers_[shard];
   peer.calling = false;
-  peer.stamp = stamp.ok() ? std::optional(*stamp) : std::nullopt;
+  peer.version = version.ok() ? std::optional(*version) : std::nullopt;
   // Each copy that a shard refuses has passed through its log.
-  const bool refused = sent_version != 0 && stamp.status().code() == StatusCode::kInvalidArgument;
+  const bool refused = sent && version.status().code() == StatusCode::kInvalidArgument;
   peer.next_call_ns =
-      local_.clock->MonotonicNs() + (stamp.ok() || refused ? kRecheckPauseNs : kRetryPauseNs);
-  if (stamp.ok()) {
-    peer.version = std::min(peer.version, stamp->version);
+      local_.clock->MonotonicNs() + (version.ok() || refused ? kRecheckPauseNs : kRetryPauseNs);
+  if (version.ok()) {
+    peer.confirmed = *version;
     thread_.Wake();
   }
-  if (sent_version == 0) return;
-
-  if (stamp.ok() && stamp->version == sent_version) peer.version = sent_version;
-  if (!std::exchange(peer.failing, !stamp.ok()) && !stamp.ok()) {
+  if (sent && !std::exchange(peer.failing, !version.ok()) && !version.ok()) {
     KIWI_LOG(kWarn,
              "cannot copy users, functions and settings to a shard, trying again shard={} "
              "error=\"{}\"",
-             shard, stamp.status().message());
+             shard, version.status().message());
   }
 }
 

@@ -14,7 +14,7 @@ enum class FileRole : uint8_t {
   kArchiveFrame = 4,
 };
 
-// Names a data directory (datadir::OwnerOf), or the cluster of an archive frame. A reader without an owner accepts
+// Names a data directory by its disk id, or the cluster of an archive frame. A reader without an owner accepts
 // the files of all owners. Only such a reader accepts the files of a writer without one.
 using FileOwner = std::optional<uint64_t>;
 

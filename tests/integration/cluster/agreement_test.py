@@ -2,7 +2,8 @@
 import pytest
 
 from testing.cluster import STEADY, Cluster, wait_equal
-from testing.resp import error_of
+from testing.contexts import in_multi
+from testing.resp import error_of, ok
 from testing.wait import wait_until
 
 
@@ -76,13 +77,30 @@ def test_nodes_with_different_files_agree():
 
 def test_a_transaction_cannot_wait_for_the_log(node, client):
     """CONFIG SET of what is replicated, inside EXEC, once waited for locks that EXEC itself held."""
-    assert client.command("MULTI") == "OK"
-    assert client.command("CONFIG", "SET", "hash-max-listpack-entries", 5) == "QUEUED"
-    assert client.command("CONFIG", "SET", "timeout", 5) == "QUEUED"
-    replies = client.command("EXEC")
-    assert "inside a transaction" in error_of(replies[0]), replies
-    assert replies[1] == "OK", replies
+    mixed, databases, local = client.pipeline(in_multi(
+        ("CONFIG", "SET", "hash-max-listpack-entries", 5, "timeout", 5), ("CONFIG", "SET", "databases", 20),
+        ("CONFIG", "SET", "timeout", 5)))[-1]
+    assert "inside a transaction" in error_of(mixed) and "inside a transaction" in error_of(databases)
+    assert local == "OK"
     assert setting(node, "hash-max-listpack-entries") == "512"
+
+
+def test_a_setting_changes_at_its_place_in_a_transaction(cluster):
+    with cluster.followers()[0].client() as client:
+        replies = client.pipeline(in_multi(
+            ("HSET", "before", "a", 1, "b", 2), ("CONFIG", "SET", "HASH-max-ziplist-entries", 1, "maxmemory", "1gb"),
+            ("HSET", "after", "a", 1, "b", 2), ("CONFIG", "SET", "maxmemory", "much"),
+            ("CONFIG", "SET", "maxmemory", 1, "maxmemory", 2)))[-1]
+        assert replies[:3] == [2, "OK", 2]
+        assert "memory value" in error_of(replies[3]) and "duplicate" in error_of(replies[4])
+        assert client.pipeline(in_multi(("CONFIG", "SET", "lfu-log-factor", 7)))[-1] == ["OK"]
+        ok(client.command("WATCH", "before"))
+        ok(cluster.leader().command("HSET", "before", "a", 2))
+        assert client.pipeline(in_multi(("CONFIG", "SET", "maxmemory", 1)))[-1] is None
+    for node in cluster.servers:
+        assert node.command("OBJECT", "ENCODING", "after") == b"hashtable"
+        assert (setting(node, "maxmemory"), setting(node, "lfu-log-factor")) == (str(1 << 30), "7")
+    wait_equal(cluster.servers)
 
 
 @pytest.mark.slow

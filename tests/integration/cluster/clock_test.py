@@ -4,6 +4,7 @@ import time
 import pytest
 
 from testing.cluster import STEADY
+from testing.ctl import ctl, succeeded
 from testing.resp import RespError, encode, ok
 from testing.wait import wait_until
 
@@ -82,9 +83,8 @@ def test_a_recovery_keeps_a_correction_that_came_after_the_checkpoint(start_node
         ok(client.command("SAVE"))
         set_clock(client, 0)
         ok(client.command("SET", "lives", "v", "PX", DAY_MS // 2))
-    node.args["recover-as-new-cluster"] = "{node_id}@{cluster_id}".format(**node.status())
-    node.kill()
-    node.start()
+    succeeded(ctl("recover", "--from-node", 1, "--yes", node=node))
+    wait_until("it has begun a generation", lambda: node.status().get("generation") == 2 and node.answers())
     ok(node.command("SET", "anything", 2))
     assert node.command("PTTL", "lives") > 0.4 * DAY_MS
 

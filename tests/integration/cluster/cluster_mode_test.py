@@ -107,7 +107,7 @@ def test_all_nodes_report_the_same_topology(cluster):
             assert "cluster_state:ok" in client.command("CLUSTER", "INFO").decode()
             replids.add(info(client, "replication")["master_replid"])
             links = client.command("CLUSTER", "LINKS")
-            assert len(links) == 2
+            assert sorted(link[1] for link in links) == [b"from", b"from", b"to", b"to"]
             assert all(abs(time.time() * 1000 - link[5]) < 60_000 for link in links), links
     assert len(set(ids.values())) == 3, "ids differ"
     assert len(replids) == 1, "one replication id"

@@ -1,8 +1,9 @@
 """A planted divergence is detected, contained and repaired as docs/guides/divergence.md says."""
 import itertools
+import shutil
 
 from testing.cluster import STEADY, wait_equal
-from testing.ctl import ctl, succeeded
+from testing.ctl import ctl, succeeded, try_recover
 from testing.resp import error_of, info, ok
 from testing.wait import wait_until
 
@@ -96,6 +97,23 @@ def test_without_a_majority_writes_wait_for_the_operator(start_cluster):
     absent.args["raft.auto-repair-divergence"] = "yes"
     absent.start(wait=False)
     wait_until("the third node has the chosen data", lambda: absent.ask("EXISTS", PLANTED) == 1)
+    wait_healthy(cluster)
+
+
+def test_a_diverged_last_survivor_can_be_recovered(start_cluster):
+    cluster = start_cluster(QUICK | STEADY)
+    survivor = cluster.followers()[0]
+    plant(survivor)
+    wait_state([survivor], "diverged")
+    lost = [node for node in cluster.servers if node is not survivor]
+    for node in lost:
+        node.kill()
+    for node in lost:
+        shutil.rmtree(node.folder)
+        node.start(wait=False)
+    wait_until("they are blank", lambda: all(node.status().get("state") == "blank" for node in lost))
+    assert "have diverged" in try_recover([survivor], "--yes", "--timeout", 3).stdout
+    wait_until("it accepts its data", lambda: survivor.ask("RAFT.DIVERGENCE", "ACCEPT") == "OK")
     wait_healthy(cluster)
 
 

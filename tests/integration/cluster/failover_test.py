@@ -5,11 +5,11 @@ import time
 
 import pytest
 
-from testing.cluster import ELECTION, STEADY, wait_equal
+from testing.cluster import ELECTION, STEADY, join, wait_equal
 from testing.ctl import ctl
 from testing.ports import free_port
 from testing.resp import RespError, encode, error_of, info, ok
-from testing.server import FAULTS, Server
+from testing.server import FAULTS
 from testing.wait import wait_until
 
 BACK_SECONDS = 30  # service is back at the latest after this; on an idle machine it takes three
@@ -21,19 +21,6 @@ def cluster(start_cluster):
     cluster = start_cluster(FAULTS | STEADY)
     yield cluster
     wait_equal(cluster.servers)
-
-
-def join(cluster, contact):
-    """A fresh node joins through `contact`; returns it once it votes and serves clients."""
-    node = cluster.new_node(4).start()
-    try:
-        ok(node.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{contact.raft_port}"))
-        wait_until(f"node {node.id} votes",
-                   lambda: contact.members().get(node.id) == "voter", 30, 0.05)
-        node.wait_ready()  # it votes some milliseconds earlier
-    finally:
-        cluster.nodes[node.id] = node
-    return node
 
 
 def test_every_node_accepts_writes(cluster):
@@ -90,16 +77,12 @@ def test_nodes_come_and_go(cluster):
     follower = cluster.followers()[0]
     with leader.client() as client:
         client.pipeline([("SET", f"bulk{i}", "x" * 100) for i in range(2000)])
-    busy = cluster.new_node(99).start()
-    ok(busy.command("SET", "mine", "yes"))
-    refused = busy.ask("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{follower.raft_port}")
-    assert "holds keys" in refused, refused
-    busy.kill()
-    new = join(cluster, follower)
+    new = cluster.nodes[4] = join(cluster.new_node(4), follower)
+    wait_until("it votes", lambda: follower.members().get(4) == "voter" and new.answers())
     wait_equal(cluster.servers)
     assert new.command("GET", "bulk1999") == b"x" * 100
     refused = new.ask("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{follower.raft_port}")
-    assert "member of a cluster already" in refused, refused
+    assert "only a blank node" in refused, refused
 
     # Its identity outlives a crash.
     new.kill()
@@ -212,22 +195,6 @@ def test_kiwi_ctl_finds_the_leader_from_any_node(cluster):
     assert follower.leads()
     refused = run("remove", 98)
     assert refused.returncode == 1 and "no node 98" in refused.stderr, refused
-    cluster.wait_serving()
-
-
-@pytest.mark.slow
-def test_a_node_of_another_cluster_is_refused(cluster):
-    """A node of another cluster-name with the same ids and addresses takes no part, and is told why."""
-    victim = next(n for n in cluster.servers if n is not cluster.leader() and
-                  "raft.initial-members" in n.args)
-    victim.kill()
-    stranger = Server({**victim.args, "raft.cluster-name": "another"}, port=victim.port)
-    try:
-        stranger.start(wait=False)
-        wait_until("the log of the stranger says why", lambda: "another cluster" in stranger.log_tail(50), 20, 0.1)
-    finally:
-        stranger.stop()
-    victim.start(wait=False)
     cluster.wait_serving()
 
 

@@ -5,6 +5,7 @@ import pytest
 
 from testing.cluster import Cluster
 from testing.ports import free_port
+from testing.resp import as_dict
 from testing.server import Server
 from testing.wait import wait_until
 
@@ -48,10 +49,35 @@ def test_members_keep_their_names():
     ({"raft.announce-host": "192.0.2.1"}, ["other nodes", "clients"]),
 ])
 def test_a_node_warns_about_announced_addresses_without_a_listener(args, audiences):
-    with Server({"raft.port": free_port(), **args}) as node:
+    with Server({"raft.port": free_port(), "raft.bootstrap": "yes", **args}) as node:
         def warned():
             log = node.log.read_text()
             return [to for to in ("other nodes", "clients") if f"address to {to} on which it does not listen" in log]
         wait_until("the warnings are logged", lambda: warned() == audiences)
         node.stop()
         assert warned() == audiences
+
+
+@pytest.mark.parametrize("options, host, port", [
+    ({"announce-ip": "192.0.2.7", "announce-port": 7001, "announce-hostname": "a.test"}, "192.0.2.7", 7001),
+    ({"announce-ip": "192.0.2.7", "announce-hostname": "a.test", "preferred-endpoint-type": "hostname"}, "a.test", 0),
+    ({"announce-hostname": "a.test"}, "a.test", 0),
+    ({"announce-ip": "192.0.2.7", "announce-client-ipv4": "192.0.2.8", "announce-port": 1, "announce-client-port": 2},
+     "192.0.2.8", 2),
+])
+def test_clients_get_the_announced_address(start_node, options, host, port):
+    node = start_node({"cluster-enabled": "yes"} | {f"cluster-{name}": value for name, value in options.items()})
+    assert node.command("CLUSTER", "SLOTS")[0][2][:2] == [host.encode(), port or node.port]
+
+
+def test_other_shards_send_clients_to_an_address_that_nodes_do_not_use(start_shards):
+    shards = start_shards(2, args={"cluster-announce-tls-port": 7002})
+    key = shards.key_on(1)
+    moved = shards.leader(1)
+    moved.stop()
+    moved.args |= {"cluster-announce-ip": "192.0.2.7", "cluster-announce-port": 7001}
+    moved.start()
+    wait_until("the other shard knows the address",
+               lambda: shards.leader(0).command("GET", key).endswith(" 192.0.2.7:7001"))
+    [node] = as_dict(shards.leader(0).command("CLUSTER", "SHARDS")[1])["nodes"]
+    assert as_dict(node)["tls-port"] == 7002

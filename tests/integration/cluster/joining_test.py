@@ -1,24 +1,26 @@
 """Nodes that join a cluster or leave it: whom they serve meanwhile, and what they tell the others."""
 import contextlib
+import json
 import socket
 import threading
 import time
 
 import pytest
 
-from testing.cluster import STEADY
+from testing.cluster import STEADY, create, join, wait_state
+from testing.ctl import ctl, succeeded
 from testing.exposition import health
 from testing.ports import free_port
-from testing.resp import RespError, info
+from testing.resp import RespError, info, ok
 from testing.server import FAULTS, Server
 from testing.wait import wait_until
 
-LOADING = "LOADING Kiwi is joining a cluster"
+LOADING = ("LOADING blank: ", "LOADING waiting: ")
 
 
-def status(server):
-    reply = server.ask("RAFT.STATUS", "TEXT")
-    return dict(line.split(":", 1) for line in reply.decode().splitlines()) if reply else {}
+def lone(options=None):
+    """Returns a running cluster of one node, which others can join."""
+    return create([Server({"raft.port": free_port(), **(options or {})}).start(wait=False)])
 
 
 def joiner(contacts, raft_port=None):
@@ -30,7 +32,7 @@ def serves(server):
     return server.ask("SET", "probe", server.port) == "OK" and health(server) == (200, "ok")
 
 
-def test_a_node_joins_by_itself(start_node):
+def test_a_node_joins_by_itself():
     """Until it has the cluster's data it serves nobody, and says so; nothing is written or read before."""
     raft_port = free_port()
     node = joiner(f"127.0.0.1:{free_port()},127.0.0.1:{raft_port}")
@@ -45,11 +47,10 @@ def test_a_node_joins_by_itself(start_node):
         assert client.command("EXEC").startswith("EXECABORT")
         assert info(client)["loading"] == "1"
         assert client.command("CONFIG", "GET", "raft.join")[1] != b""
-    assert status(node)["part"] == "joining"
-    code, reason = health(node)
-    assert code == 503 and "join" in reason, (code, reason)
+    assert node.status()["part"] == "joining"
+    wait_state(node, "blank", "does not answer")
 
-    first = start_node({"raft.port": raft_port})
+    first = lone({"raft.port": raft_port})
     assert first.ask("SET", "a", "b") == "OK"
     wait_until("it serves", lambda: serves(node))
     assert node.ask("GET", "a") == b"b"
@@ -58,31 +59,22 @@ def test_a_node_joins_by_itself(start_node):
     node.stop()
     node.start()
     wait_until("it serves after a restart", lambda: serves(node))
-    assert "raft.join has no effect" in node.log_tail(50)
 
 
-@pytest.mark.slow
 def test_nodes_report_that_nobody_created_the_cluster():
-    """Nobody began the cluster: each says what it waits for. Once one node has begun it, all become members."""
     ports = [free_port() for _ in range(3)]
-    contacts = ",".join(f"127.0.0.1:{p}" for p in ports)
-    nodes = [joiner(contacts, p) for p in ports]
+    nodes = [joiner(",".join(f"127.0.0.1:{p}" for p in ports), port).start(wait=False) for port in ports]
     for node in nodes:
-        node.start(wait=False)
-    for node in nodes:
-        wait_until("the reason", lambda n=node: "start one node without raft.join" in health(n)[1])
-    first = nodes[0]
-    first.stop()
-    del first.args["raft.join"]
-    first.start()
+        wait_state(node, "blank", "run kiwi-ctl create")
+    ok(nodes[0].command("RAFT.CLUSTER", "INIT"))
     for node in nodes:
         wait_until("it serves", lambda n=node: serves(n))
 
 
 @pytest.mark.slow
-def test_a_node_killed_while_joining_still_joins(start_node):
+def test_a_node_killed_while_joining_still_joins():
     """Killed at any moment of it, a node is a member in the end, and served nobody before."""
-    first = start_node({"raft.port": free_port()})
+    first = lone()
     for i in range(200):
         assert first.ask("SET", f"key{i}", "x" * 1000) == "OK"
     node = joiner(f"127.0.0.1:{first.args['raft.port']}")
@@ -99,66 +91,80 @@ def test_a_node_killed_while_joining_still_joins(start_node):
     assert node.ask("GET", "key199") == b"x" * 1000
 
 
-def test_a_node_with_data_refuses_to_join():
-    """raft.join is no way to lose data: a node that has taken writes does not start with it."""
-    node = joiner(f"127.0.0.1:{free_port()}")
-    contacts = node.args.pop("raft.join")
-    node.start()
+def test_a_node_with_data_joins_no_other_cluster():
+    node, other = lone(), lone()
+    ok(node.command("SET", "a", "b"))
+    assert "only a blank node" in node.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{other.raft_port}")
     node.stop()
-    node.args["raft.join"] = contacts  # it was never used: it may join
-    node.start(wait=False)
-    wait_until("it waits", lambda: (node.ask("GET", "a") or "").startswith(LOADING))
-    node.stop()
-    del node.args["raft.join"]
-    node.start()
-    assert node.ask("SET", "a", "b") == "OK"
-    node.stop()
-    node.args["raft.join"] = contacts
-    node.start(wait=False)
-    node.expect_exit(1)
-    assert "empty the data directory" in node.log_tail(3), node.log_tail(3)
-    del node.args["raft.join"]
-    node.start()
-    assert node.ask("GET", "a") == b"b"
-    node.stop()
-    node.args.update({"raft.join": contacts, "restore-from": node.folder / "backup"})
-    node.start(wait=False)
-    node.expect_exit(1)
-    assert "a restored node creates a new cluster" in node.log_tail(3), node.log_tail(3)
+    node.args["raft.join"] = f"127.0.0.1:{other.raft_port}"
+    assert node.start().command("GET", "a") == b"b"
+    assert list(other.members()) == [1]
 
 
-@pytest.mark.slow
-def test_a_node_refuses_clients_from_the_join_command_on(start_node):
-    """RAFT.CLUSTER JOIN: from the moment when the operator says so, nothing is acknowledged that joining removes."""
-    options = {"raft.port": free_port(), "metrics.port": free_port()}
-    node = start_node(options)
+def test_a_join_is_stored_before_it_is_acknowledged():
+    first = lone(FAULTS)
+    ok(first.command("SET", "a", "theirs"))
+    node = join(Server({"raft.port": free_port(), **FAULTS}), first)
+    node.kill()
+    first.kill()
+    node.start(wait=False)
+    assert wait_until("it answers", node.status)["node_id"] == 2
+    for command in (["GET", "a"], ["SET", "a", "mine"]):
+        assert isinstance(node.command(*command), RespError)
+    first.start()
+    wait_until("it has the cluster's data", lambda: node.ask("GET", "a") == b"theirs")
+
+
+@pytest.mark.parametrize("secret", [{}, {"raft.secret": "shared"}])
+def test_an_admission_is_audited_and_warns_without_a_secret(tmp_path, secret):
+    audit = tmp_path / "audit.log"
+    first = lone({"log.audit-file": audit} | secret)
+    node = Server({"raft.port": free_port(), "raft.join": f"127.0.0.1:{first.raft_port}"} | secret).start()
+    line = wait_until("the audit log has it", lambda: [x for x in audit.read_text().splitlines() if "admission" in x])
+    assert json.loads(line[0]).items() >= {"member": 2, "address": f"127.0.0.1:{node.raft_port}"}.items()
+    first.stop()
+    assert ("without raft.secret" in first.log.read_text()) == (not secret)
+
+
+@pytest.mark.parametrize("secret", [None, "secret", "secret-file"])
+def test_a_password_without_a_secret_causes_a_warning(tmp_path, secret):
+    (tmp_path / "secret").write_text("shared")
+    secrets = {f"raft.{secret}": tmp_path / "secret"} if secret else {}
+    node = Server({"raft.port": free_port(), "requirepass": "word"} | secrets)
+    node.start(wait=False).stop()
+    assert ("without raft.secret" in node.log.read_text()) == (not secret)
+
+
+def test_a_silent_contact_delays_neither_a_join_nor_a_shutdown():
+    first = lone()
+    node, stopped = (Server({"raft.port": free_port()}).start(wait=False) for _ in range(2))
     with socket.create_server(("127.0.0.1", free_port())) as silent:
-        contact = f"127.0.0.1:{silent.getsockname()[1]}"  # accepts connections and says nothing
-        answer = []
-        joining = threading.Thread(target=lambda: answer.append(node.ask("RAFT.CLUSTER", "JOIN", contact, timeout=90)),
-                                   daemon=True)
-        joining.start()
-        # A write that came first would be kept, and the node with it.
-        wait_until("it refuses clients", lambda: str(node.ask("GET", "a")).startswith(LOADING))
-        assert node.ask("SET", "a", "b").startswith(LOADING)
-        assert health(node)[0] == 503
-        joining.join()
-        assert isinstance(answer[0], RespError), answer
-        assert node.ask("SET", "a", "b") == "OK", "it goes on alone"
-        assert node.ask("FLUSHALL") == "OK"
+        silent.settimeout(60)
+        command = ["RAFT.CLUSTER", "JOIN", f"127.0.0.1:{silent.getsockname()[1]}"]
+        wait_state(stopped, "blank")
+        asking = threading.Thread(target=stopped.ask, args=command)
+        asking.start()
+        with silent.accept()[0]:
+            stopped.stop()
+        asking.join()
+        wait_state(node, "blank")
+        ok(node.command(*command, f"127.0.0.1:{first.raft_port}"))
+    node.wait_ready()
 
-        with Server({"raft.port": free_port()}) as first:
-            assert first.ask("SET", "a", "theirs") == "OK"
-            assert node.ask("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{first.args['raft.port']}") == "OK"
 
-            def joined():
-                """Nobody is told that there is no key a, and no write is acknowledged that is gone later."""
-                with contextlib.suppress(OSError), node.client() as client:
-                    value, written = client.pipeline([["GET", "a"], ["SET", "b", "c"]])
-                    assert value == b"theirs" or value.startswith(LOADING), value
-                    return value == b"theirs" and written == "OK"
-            wait_until("it is a member", joined, 60, 0)
-            assert first.ask("GET", "b") == b"c"
+def test_an_added_node_joins_when_it_is_called():
+    first = lone()
+    ok(first.command("SET", "a", "b"))
+    node = Server({"raft.port": free_port()}).start(wait=False)
+    succeeded(ctl("add", 7, f"127.0.0.1:{node.raft_port}", node=first))
+    wait_until("it has the data", lambda: node.ask("GET", "a") == b"b")
+    assert node.status()["node_id"] == 7
+
+
+def test_kiwi_ctl_joins_a_blank_node():
+    first, node = lone(), Server({"raft.port": free_port()}).start(wait=False)
+    succeeded(ctl("join", f"127.0.0.1:{first.raft_port}", node=node))
+    wait_until("it votes", lambda: first.members().get(2) == "voter")
 
 
 @pytest.mark.slow
@@ -201,8 +207,6 @@ def test_a_removed_node_sends_its_clients_away(start_cluster):
     leader, removed = cluster.leader(), cluster.followers()[0]
     wait_until("it is healthy", lambda: health(removed) == (200, "ok"))
     others = [f"127.0.0.1:{s.port}" for s in cluster.servers if s is not removed]
-    wait_until("it knows where the others serve clients", lambda: all(
-        any(f"client_address={other}" in text for text in status(removed).values()) for other in others), 60)
 
     idle, waits = removed.client(), [removed.client() for _ in range(2)]
     assert idle.command("PING") == "PONG"
@@ -215,17 +219,15 @@ def test_a_removed_node_sends_its_clients_away(start_cluster):
     assert leader.ask("RAFT.NODE", "REMOVE", node_id) == "OK"
     for client in waits:
         reply = client.read()
-        assert isinstance(reply, RespError) and "removed from its cluster" in reply, reply
+        assert isinstance(reply, RespError) and reply.startswith("LOADING barred: "), reply
         expect_end(client)
     expect_end(idle)
 
     def refuses():
         reply = removed.ask("GET", "a")
-        return reply and reply.startswith("LOADING This node was removed") and all(o in reply for o in others)
+        return reply and reply.startswith("LOADING barred: the cluster has removed") and all(o in reply for o in others)
     assert refuses(), removed.ask("GET", "a")
-    assert status(removed)["part"] == "removed"
-    assert health(removed) == (503, "this node was removed from its cluster")
+    assert removed.status()["part"] == "removed"
     removed.stop()
     removed.start(wait=False)
     wait_until("it stays removed", refuses)
-    assert health(removed) == (503, "this node was removed from its cluster")

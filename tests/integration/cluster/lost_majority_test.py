@@ -1,75 +1,224 @@
-"""The survivor of a lost majority becomes a new cluster from all that it has."""
+"""`kiwi-ctl recover` goes on with what the nodes still have, and old disks are barred (docs/operations.md)."""
+import os
+import pty
+import re
 import shutil
+import subprocess
 
 import pytest
 
-from testing.resp import ok
+from testing.cluster import STEADY, wait_equal
+from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
+from testing.resp import encode, error_of, ok
+from testing.server import PROCESS_SECONDS
 from testing.wait import wait_until
 
-KEYS = 200
+
+def await_state(server, state):
+    wait_until(f"{server} is {state}", lambda: server.status().get("state") == state)
 
 
-def name_of(server):
-    state = server.status()
-    return f"{state['node_id']}@{state['cluster_id']}"
+def wipe(server):
+    server.kill()
+    shutil.rmtree(server.folder)
+    server.start(wait=False)
 
 
-def test_the_survivor_recovers_as_a_new_cluster(start_cluster):
-    """With what was never committed, too; what is left of the old cluster is refused, and can join empty."""
-    # So long the leader goes on appending after the others are gone.
-    cluster = start_cluster({"raft.election-timeout-min-ms": 3000})
-    survivor = cluster.leader()
-    lost = [server for server in cluster.servers if server is not survivor]
+def lose_majority(cluster):
+    """Returns the survivor, and then the killed nodes."""
+    survivor, lost = cluster.wait_serving(), cluster.followers()
+    ok(survivor.command("SET", "key", "precious"))
+    for server in lost:
+        server.kill()
+    return survivor, *lost
+
+
+def test_one_command_goes_on_with_the_survivor_and_bars_old_disks(start_cluster):
+    cluster = start_cluster(STEADY)
+    cluster_id = cluster.leader().status()["cluster_id"]
+    survivor, (first, second) = cluster.wait_serving(), cluster.followers()
+    ok(survivor.command("SET", "key", "precious"))
     with survivor.client() as client:
-        assert all(reply == "OK" for reply in client.pipeline([("SET", f"k{i}", i) for i in range(KEYS)]))
-        # Whoever joins later must not get the old members out of this checkpoint.
-        assert client.command("RAFT.SNAPSHOT") == "OK"
-        for server in lost:
+        for server in (first, second):
+            server.pause()  # Unlike a kill, this takes no time in which the leader could step down.
+        client.send(encode("SET", "never committed", "yes"))
+        for server in (first, second):
             server.kill()
         with pytest.raises(ConnectionError):  # The outcome is unknown.
-            client.command("SET", "never committed", "yes")
-    old = name_of(survivor)
+            client.read()
 
+    plan = succeeded(ctl("recover", "--yes", node=survivor))
+    assert f"stop   node {first.id} at" in plan and f"only node {first.id} and node {second.id}" in plan
+    assert survivor.command("MGET", "key", "never committed") == [b"precious", b"yes"]
+    assert (survivor.status()["cluster_id"], survivor.status()["generation"]) == (cluster_id, 2)
+
+    # The two would be a majority of the old generation.
+    for server in (first, second):
+        server.start(wait=False)
+    for server in (first, second):
+        await_state(server, "barred")
+        assert error_of(server.command("SET", "key", "old")).startswith("LOADING barred")
+    advice = succeeded(try_recover([first], "--yes"))
+    assert "nothing to recover" in advice and f"replace {first.id}" in advice
+    for server in (first, second):
+        succeeded(ctl("replace", server.id, node=survivor))
+    assert cluster.voters() == {1, 2, 3}
+    wait_equal(cluster.servers)
+
+
+@pytest.mark.parametrize("line", ["raft.initial-members", "raft.join"])
+def test_wiped_members_found_no_second_cluster_beside_the_survivor(cluster, line):
+    survivor, *lost = lose_majority(cluster)
+    if line == "raft.join":
+        for server in cluster.servers:
+            server.args[line] = re.sub(r"\d@", "", server.args.pop("raft.initial-members"))
     survivor.stop()
-    survivor.args["recover-as-new-cluster"] = "9" + old
-    survivor.start()
-    assert name_of(survivor) == old, "another one was meant"
-    survivor.kill()
-    survivor.args["recover-as-new-cluster"] = old
-    survivor.start()
-    new = name_of(survivor)
-    assert new != old and new.split("@")[0] == old.split("@")[0], (old, new)
-    assert survivor.command("GET", "never committed") == b"yes"
-    assert survivor.command("DBSIZE") == KEYS + 1
-    assert survivor.command("SET", "after", "yes") == "OK"
-    survivor.kill()
-    survivor.start()  # with the option still there, and raft.initial-members
-    assert name_of(survivor) == new and ok(survivor.command("GET", "after")) == b"yes"
-
-    back = lost[0]
-    back.start()
-    wait_until("the old member is refused", lambda: "another cluster" in back.log_tail(100))
-    assert survivor.command("SET", "still", "alone") == "OK"
-    back.stop()
-    shutil.rmtree(back.folder)
-    del back.args["raft.initial-members"]
-    back.start()
-    contact = f"127.0.0.1:{survivor.args['raft.port']}"
-    assert back.command("RAFT.CLUSTER", "JOIN", contact) == "OK"
-
-    wait_until("it has joined",
-               lambda: back.ask("GET", "never committed") == b"yes" and back.status().get("part") == "voter")
+    survivor.start(wait=False)
+    wipe(lost[0])
+    await_state(lost[0], "blank")
+    recover([lost[0]])
+    wipe(lost[1])
+    for server in cluster.servers:
+        wait_until(f"{server} has the data", lambda: server.ask("GET", "key") == b"precious")
 
 
-def test_a_node_without_data_refuses_to_recover(start_cluster):
-    """The emptied node has the old cluster's id again, and would serve as a second, empty cluster."""
-    node = start_cluster().servers[0]
-    old = name_of(node)
+def test_nothing_changes_without_consent_to_the_present_plan(cluster):
+    survivor, first, second = lose_majority(cluster)
+    plan = re.search(r"--plan (\w+)", refusal(try_recover([survivor])))[1]
+    assert "not the plan" in refusal(try_recover([survivor], "--plan", plan, "--empty"))
+    assert "generation 1, not 2" in refusal(try_recover([survivor], "--yes", "--generation", 2))
+    assert survivor.status()["generation"] == 1 and survivor.status()["state"] != "barred"
+    succeeded(try_recover([survivor], "--plan", plan))
+    assert "nothing to recover" in recover([survivor], "--generation", 1, "--from", "/an/expired/backup")
+
+    # A job that was left in Git must not end a later generation.
+    wipe(first)
+    wipe(second)
+    wait_until("all vote", lambda: len(cluster.voters()) == 3)
+    first.kill()
+    second.kill()
+    assert "generation 2, not 1" in refusal(try_recover([survivor], "--yes", "--generation", 1))
+
+
+@pytest.mark.parametrize(("answer", "generation"), [("no", 1), ("yes", 2)])
+def test_a_terminal_is_asked(node, answer, generation):
+    keyboard, terminal = pty.openpty()
+    os.write(keyboard, f"{answer}\n".encode())
+    subprocess.run(ctl_command("recover", "--empty", node=node), stdin=terminal, timeout=PROCESS_SECONDS, check=False)
+    os.close(keyboard)
+    os.close(terminal)
+    assert node.status()["generation"] == generation
+
+
+def test_a_plan_that_has_waited_does_not_end_a_later_generation(node):
+    keyboard, terminal = pty.openpty()
+    with subprocess.Popen(ctl_command("recover", "--empty", node=node), stdin=terminal, stdout=subprocess.PIPE,
+                          stderr=subprocess.STDOUT) as waiting:
+        try:
+            shown = b""
+            while b"Type yes" not in shown:
+                shown += waiting.stdout.read1() or pytest.fail(shown.decode())
+            recover([node], "--empty")
+            ok(node.command("SET", "key", "of generation 2"))
+            os.write(keyboard, b"yes\n")
+            assert b"another recovery has ended" in waiting.communicate(timeout=PROCESS_SECONDS)[0]
+        finally:
+            waiting.kill()
+            os.close(keyboard)
+            os.close(terminal)
+    assert node.command("GET", "key") == b"of generation 2"
+
+
+def test_a_majority_that_may_have_lost_the_end_of_its_log_goes_on(start_cluster):
+    cluster = start_cluster({"raft.fsync": "everysec", "fault.enabled": "yes", "fault.boot-id": "one"})
+    ok(cluster.wait_serving().command("SET", "key", 1))
+    ok(cluster.leader().command("SAVE"))
+    for server in cluster.servers:
+        server.kill()
+    for server in cluster.servers:
+        server.args["fault.boot-id"] = "two"
+        server.start(wait=False)
+    wait_until("all nodes answer", lambda: all(server.status() for server in cluster.servers))
+    assert "loses" in recover(cluster.servers)
+    assert cluster.wait_serving().command("GET", "key") == b"1"
+
+
+def test_the_operator_chooses_the_history_of_a_diverged_member(cluster, tmp_path):
+    keeper, older = cluster.wait_serving(), cluster.followers()
+    for server in older:
+        server.stop()
+        shutil.copytree(server.folder, tmp_path / str(server.id))
+        server.start()
+    wait_until("it takes a write", lambda: keeper.ask("SET", "key", "first history") == "OK")
+    for server in cluster.servers:
+        server.stop()
+    for server in older:
+        shutil.rmtree(server.folder)
+        shutil.copytree(tmp_path / str(server.id), server.folder)
+        server.start(wait=False)
+    wait_until("they take a write", lambda: older[0].ask("SET", "key", "second history") == "OK")
+    keeper.start(wait=False)
+    await_state(keeper, "behind")
+    assert "loses" in recover(cluster.servers, "--from-node", keeper.id)
+    assert [server.command("GET", "key") for server in cluster.servers] == [b"first history"] * 3
+
+
+def test_a_single_node_with_a_damaged_log_goes_on_from_its_checkpoint(node):
+    ok(node.command("SET", "saved", 1))
+    ok(node.command("SAVE"))
+    ok(node.command("SET", "later", 1))
     node.kill()
-    shutil.rmtree(node.folder)
-    node.args["recover-as-new-cluster"] = old
-    for _ in range(2):  # The second start finds the files of the first.
-        assert "nothing to recover" in node.refused_start()
-    del node.args["recover-as-new-cluster"]
-    node.start(wait=False)
-    wait_until("it has rejoined", lambda: node.ask("SET", "key", 1) == "OK")
+    shutil.rmtree(node.folder / "log")
+    await_state(node.start(wait=False), "behind")
+    assert "its log is damaged" in recover([node])
+    assert node.command("MGET", "saved", "later") == [b"1", None]
+
+
+def test_create_founds_once_with_a_record(start_cluster, tmp_path):
+    cluster, record = start_cluster({"raft.bootstrap": "no"}), tmp_path / "record"
+
+    def create(*args):
+        words, env = on_raft_ports(cluster.servers, "create", *args)
+        return ctl(*words, env=env)
+
+    def wipe_all():
+        for server in cluster.servers:
+            server.kill()
+        for server in cluster.servers:
+            wipe(server)
+        for server in cluster.servers:
+            await_state(server, "blank")
+
+    assert "the nodes form" in succeeded(create("--record", tmp_path / "late"))
+    wipe_all()
+    assert "was created before" in refusal(create("--record", tmp_path / "late"))
+    succeeded(create("--record", record, "--record-only"))
+    assert cluster.servers[0].status()["state"] == "blank"
+    assert "created" in succeeded(create("--record", record))
+    ok(cluster.servers[2].command("SET", "key", 1))
+    assert "the nodes form" in succeeded(create("--record", record))
+    wipe_all()
+    assert "was created before" in refusal(create("--record", record))
+    assert "no node that answers has data" in refusal(try_recover(cluster.servers, "--yes"))
+    recover(cluster.servers, "--empty", "--generation", 1)
+    assert cluster.wait_serving().status()["generation"] == 2
+    succeeded(create("--record", record))
+
+
+def test_a_wiped_member_starts_no_empty_rival_of_its_silent_peers(cluster):
+    first, *others = cluster.servers
+    for server in others:
+        server.kill()
+    wipe(first)
+    await_state(first, "blank")
+    assert "no node knows the cluster" in refusal(try_recover([first], "--empty", "--yes"))
+
+
+def test_blank_nodes_lead_no_recovery_to_a_cluster_that_only_calls_them(cluster):
+    leader, (gone, _) = cluster.wait_serving(), cluster.followers()
+    gone.args["raft.initial-members"] = f"{gone.id}@127.0.0.1:{gone.raft_port}"
+    gone.args["raft.bootstrap"] = "no"
+    wipe(gone)
+    wait_until("it is called", lambda: "calls this node" in str(gone.ask("DBSIZE")))
+    assert "name one of its nodes" in refusal(try_recover([gone], "--empty", "--yes"))
+    assert leader.command("DBSIZE") == 1

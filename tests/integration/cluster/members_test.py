@@ -1,20 +1,17 @@
 """A cluster whose members changed comes back after restarts of some and of all nodes."""
 import pytest
 
-from testing.cluster import STEADY, Cluster
+from testing.cluster import STEADY, Cluster, join
 from testing.ports import free_port
 from testing.resp import RespError
 from testing.server import FAULTS
 from testing.wait import wait_until
 
 
-def join(cluster, node_id, votes=True):
+def grow(cluster, node_id, votes=True):
     """Starts an empty node and lets it join; returns it once it votes and takes clients, or has the data."""
     contact = next(iter(cluster.servers))
-    node = cluster.new_node(node_id).start()
-    cluster.nodes[node_id] = node
-    reply = node.ask("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{contact.raft_port}", timeout=60)
-    assert reply == "OK", reply
+    node = cluster.nodes[node_id] = join(cluster.new_node(node_id), contact)
 
     def arrived():
         role = contact.members().get(node_id)
@@ -28,10 +25,10 @@ def join(cluster, node_id, votes=True):
 def grown(size, options=None):
     """Returns a cluster that began as a single node and grew by joins."""
     cluster = Cluster(FAULTS | STEADY | (options or {}), size=0)
-    cluster.nodes[1] = cluster.new_node(1).start()
-    assert cluster.nodes[1].ask("SET", "first", "1") == "OK"
+    cluster.nodes[1] = cluster.new_node(1)
+    assert cluster.start().nodes[1].ask("SET", "first", "1") == "OK"
     for node_id in range(2, size + 1):
-        join(cluster, node_id)
+        grow(cluster, node_id)
     cluster.wait_serving()
     return cluster
 
@@ -72,7 +69,7 @@ def test_a_member_is_replaced(checkpoint):
     assert leader.ask("RAFT.NODE", "REMOVE", gone.id) == "OK"
     del cluster.nodes[gone.id]
     gone.kill()
-    join(cluster, 4)
+    grow(cluster, 4)
     if checkpoint:
         checkpoint_all(cluster)
     for node in cluster.servers:
@@ -106,7 +103,7 @@ def test_the_only_voter_beside_a_learner_restarts():
     """With a replication factor of 1 the second node stays a learner: the first needs nobody to lead."""
     cluster = grown(1, {"raft.replication-factor": 1})
     only = cluster.nodes[1]
-    learner = join(cluster, 2, votes=False)
+    learner = grow(cluster, 2, votes=False)
     for end in ("kill", "stop"):
         learner.kill()
         getattr(only, end)()

@@ -1,11 +1,9 @@
 """Nodes that share one configuration (raft.host-pattern) and follow a size, as the pods of a StatefulSet do."""
-import re
 import shutil
 
 import pytest
 
-from testing.cluster import STEADY
-from testing.ctl import ctl, succeeded
+from testing.cluster import STEADY, wait_state
 from testing.ports import free_port
 from testing.resp import RespError, as_dict
 from testing.server import Server
@@ -31,6 +29,12 @@ class NodeSet:
     def start(self, *numbers):
         for number in numbers:
             self.nodes[number].start(wait=False)
+
+    def create(self, *numbers):
+        """Starts these nodes, and founds a cluster of the first three."""
+        self.start(*numbers)
+        others = [f"{PATTERN.replace('*', str(number))}:{self.nodes[0].raft_port}" for number in (1, 2)]
+        wait_until("the cluster exists", lambda: isinstance(self.nodes[0].ask("RAFT.CLUSTER", "INIT", *others), list))
 
     def kill(self, *numbers, lose_disk=False):
         for number in numbers:
@@ -67,7 +71,7 @@ def read(node):
 
 def test_a_set_grows_shrinks_and_reuses_old_disks(tmp_path):
     nodes = NodeSet(tmp_path, 3)
-    nodes.start(0, 1, 2, 3)
+    nodes.create(0, 1, 2, 3)
     assert nodes.settle(3) == [1, 2, 3]
     nodes.write()
     nodes.wait_log(3, "allows only 3 nodes")
@@ -88,24 +92,24 @@ def test_a_set_grows_shrinks_and_reuses_old_disks(tmp_path):
 
 def test_founders_without_disks_form_no_second_cluster(tmp_path):
     nodes = NodeSet(tmp_path, 4)
-    nodes.start(0, 1, 2, 3)
+    nodes.create(0, 1, 2, 3)
     nodes.settle(4)
     nodes.write()
     nodes.kill(3)
     nodes.kill(0, 1, 2, lose_disk=True)
     nodes.start(0, 1, 2)
     for number in range(3):
-        nodes.wait_log(number, "127.0.0.13. ")  # The node waits for this host.
+        wait_state(nodes.nodes[number], "blank", "127.0.0.13:")
     nodes.start(3)
     for number in range(3):
-        nodes.wait_log(number, "this node's log was lost or replaced")
+        wait_state(nodes.nodes[number], "blank", "has no leader")
         assert isinstance(nodes.nodes[number].command("GET", "key"), RespError)
 
 
 @pytest.mark.slow
 def test_stopped_nodes_stay_members_and_lost_disks_are_replaced(tmp_path):
     nodes = NodeSet(tmp_path, 5)
-    nodes.start(*range(5))
+    nodes.create(*range(5))
     ids = nodes.settle(5)
     nodes.write()
     nodes.kill(0, 4, lose_disk=True)
@@ -120,59 +124,42 @@ def test_stopped_nodes_stay_members_and_lost_disks_are_replaced(tmp_path):
 @pytest.mark.slow
 def test_a_disk_of_an_earlier_cluster_is_not_deleted(tmp_path):
     nodes = NodeSet(tmp_path, 4)
-    nodes.start(0, 1, 2, 3)
+    nodes.create(0, 1, 2, 3)
     nodes.settle(4)
     nodes.write()
     nodes.check(4)
+    cluster_id = nodes.nodes[3].status()["cluster_id"]
     nodes.kill(3)
     nodes.kill(0, 1, 2, lose_disk=True)
     nodes.resize(3)
-    nodes.start(0, 1, 2)
+    nodes.create(0, 1, 2)
     nodes.settle(3)
     nodes.resize(4)
     nodes.start(3)
-    nodes.wait_log(3, "expects another log")
-
-    # The data return as docs/guides/kubernetes.md describes.
-    survivor = nodes.nodes[3]
-    survivor.args["recover-as-new-cluster"] = "{node_id}@{cluster_id}".format(**survivor.status())
-    survivor.stop()
-    survivor.start()
-    # These nodes announce addresses on which they take no clients.
-    leader = wait_until("a node leads", lambda: next((node for node in nodes.nodes[:3] if node.leads()), None))
-    succeeded(ctl("import", "--flush", f"redis://127.0.0.1:{survivor.port}", node=leader))
-    nodes.check(3)
+    nodes.wait_log(3, "another cluster")
+    assert nodes.nodes[3].status()["cluster_id"] == cluster_id
 
 
 @pytest.mark.slow
 def test_a_removed_node_keeps_its_data_from_a_later_cluster(tmp_path):
     nodes = NodeSet(tmp_path, 4)
-    nodes.start(0, 1, 2, 3)
+    nodes.create(0, 1, 2, 3)
     nodes.settle(4)
     nodes.kill(3)
     nodes.resize(3)
     nodes.settle(3)
     nodes.start(3)
     nodes.wait_log(3, "allows only 3 nodes")
-
-    # The node asks to join, but the founders must not take it for an empty one.
-    nodes.kill(0, 1, 2, lose_disk=True)
-    nodes.resize(4)
-    for founder in nodes.nodes[:3]:
-        founder.log.write_text("")
-    nodes.start(0, 1, 2)
-    for founder in nodes.nodes[:3]:
-        wait_until("the founder forms no cluster",
-                   lambda: re.search(r"127.0.0.13\. |lost or replaced", founder.log.read_text()))
+    cluster_id = nodes.nodes[3].status()["cluster_id"]
 
     nodes.nodes[3].pause()
-    nodes.kill(0, 1, 2)
-    nodes.resize(3)
-    nodes.start(0, 1, 2)
+    nodes.kill(0, 1, 2, lose_disk=True)
+    nodes.create(0, 1, 2)
     nodes.settle(3)
     nodes.resize(4)
     nodes.nodes[3].resume()
-    nodes.wait_log(3, "may be the only copy")
+    wait_state(nodes.nodes[3], "barred", "is not blank")
+    assert nodes.nodes[3].status()["cluster_id"] == cluster_id
 
 
 @pytest.mark.parametrize("args, size, reason", [

@@ -3,6 +3,7 @@ import contextlib
 import functools
 import re
 import shlex
+import shutil
 import socket
 import ssl
 import subprocess
@@ -10,7 +11,8 @@ import subprocess
 import pytest
 
 from testing import certificates, paths
-from testing.cluster import STEADY, Cluster, wait_equal
+from testing.cluster import STEADY, Cluster, wait_equal, wait_state
+from testing.ctl import ctl, refusal, succeeded
 from testing.ports import free_port
 from testing.relay import Relay
 from testing.resp import Client, as_dict, info, ok
@@ -147,10 +149,77 @@ def test_only_certificates_of_nodes_pass_the_raft_port(start_node, tmp_path):
              "subject": issue("kiwi.example.com", hosts=()).context(),
              "foreign": certificates.Certificate(foreign.cert, foreign.key, certificates.authority().file).context(),
              "anonymous": ssl.create_default_context(cafile=certificates.authority().file)}
-    node = start_node({"raft.port": free_port(), "tls-auth-clients": "no"}, tls=True)
-    for names, accepted in (("", {"node"}), (".example.com", {"web"})):
+    node = start_node({"raft.port": free_port(), "raft.bootstrap": "yes", "tls-auth-clients": "no"}, tls=True)
+    for names, accepted in (("127.0.0.1", {"node"}), (".example.com", {"web"})):
         ok(node.command("CONFIG", "SET", "tls.node-names", names))
         assert {name for name, context in peers.items() if answers_on_raft_port(node, context)} == accepted
+    assert "needs raft.secret or tls.node-names" in node.command("CONFIG", "SET", "tls.node-names", "")
+
+
+SECRET = "the-secret-of-the-nodes"
+
+
+def machine(number, args=None):
+    """Returns a server, not started yet, with a raft host and a certificate of its own."""
+    host = f"127.0.0.{number + 1}"
+    certificate = certificates.authority().issue(host, [host, *certificates.LOOPBACK])
+    own = {"raft.node-id": number, "raft.bind": host, "raft.port": free_port(), "raft.secret": SECRET}
+    return Server(own | certificate.server_args() | (args or {}), tls=True)
+
+
+def address(node):
+    return f"{node.args['raft.bind']}:{node.raft_port}"
+
+
+def founder(args=None):
+    node = machine(1, {"raft.bootstrap": "yes"} | (args or {})).start()
+    ok(node.command("SET", "key", "kept"))
+    return node
+
+
+def wait_member(node):
+    wait_until(f"{node} votes and has the data",
+               lambda: node.status().get("part") == "voter" and node.ask("GET", "key") == b"kept")
+
+
+def test_a_client_certificate_without_the_secret_opens_nothing():
+    node = founder()
+    result = ctl("--timeout", 1, *certificates.client().cli_args(), "recover", address(node))
+    assert "another raft.secret" in refusal(result)
+
+
+def test_unknown_hosts_join_and_a_wiped_founder_rejoins():
+    first = founder()
+    joined = machine(2, {"raft.join": address(first)}).start(wait=False)
+    wait_member(joined)
+    added = machine(3).start(wait=False)
+    succeeded(ctl("add", 3, address(added), node=first))
+    wait_member(added)
+    first.kill()
+    shutil.rmtree(first.folder)
+    wait_member(first.start(wait=False))
+
+
+def test_a_removed_host_joins_again_with_its_certificate():
+    first = founder()
+    node = machine(2, {"raft.join": address(first)}).start(wait=False)
+    wait_member(node)
+    succeeded(ctl("remove", 2, node=first))
+    node.kill()
+    shutil.rmtree(node.folder)
+    wait_until("it has the data", lambda n=node.start(wait=False): n.ask("GET", "key") == b"kept")
+
+
+@pytest.mark.parametrize("args, reason", [({}, "still has a node"),
+                                          ({"tls.node-names": "localhost.example"}, "may still run"),
+                                          ({"raft.secret": "another"}, "may still run")])
+def test_a_restore_elsewhere_notices_the_running_original(tmp_path, args, reason):
+    succeeded(ctl("backup", tmp_path / "backup", node=founder(args)))
+    blank = machine(2).start(wait=False)
+    wait_state(blank, "blank")
+    certificate = certificates.authority().issue("operator", [blank.args["raft.bind"]])
+    words = ["recover", "--yes", "--from", tmp_path / "backup", address(blank)]
+    assert reason in refusal(ctl(*certificate.cli_args(), *words, env={"KIWI_RAFT_SECRET": SECRET}))
 
 
 @pytest.mark.parametrize("fault, reason", [("name", "IP address mismatch"), ("expired", "certificate has expired"),
@@ -205,7 +274,7 @@ def test_a_running_cluster_turns_tls_on_as_the_guide_says(start_cluster):
     first, last = (dict(re.findall(r"^(\S+) = (.*)$", text, re.M)) for text in files)
     commands = [shlex.split(line) for line in re.findall(r"`(CONFIG SET .*?)`", guide)]
     assert len(commands) == 2
-    cluster = start_cluster(STEADY, tls=False)
+    cluster = start_cluster(STEADY | {"raft.secret": SECRET}, tls=False)
     acknowledged = []
 
     def node_by_node(change):

@@ -3,9 +3,9 @@ import shutil
 
 import pytest
 
-from testing.cluster import STEADY, Cluster
+from testing.cluster import STEADY, Cluster, join, wait_state
 from testing.ports import free_port
-from testing.resp import RespError
+from testing.resp import RespError, ok
 from testing.server import FAULTS, Server
 from testing.wait import wait_until
 
@@ -68,8 +68,7 @@ def test_an_emptied_member_does_not_vote(cluster):
     empty(emptied)
     late.start(wait=False)
     emptied.start(wait=False)
-    wait_until("the emptied node knows that it has lost its log",
-               lambda: says(emptied, "this node's log was lost or replaced"), 60, 0.05)
+    wait_state(emptied, "blank", "has no leader")
     for _ in range(3):  # each waits for a leader for longer than an election takes
         refuses(late)
         refuses(emptied)
@@ -115,9 +114,7 @@ def test_a_returning_member_follows_an_unknown_leader(start_cluster):
     empty(emptied)
     emptied.start(wait=False)
     leader = wait_voter(cluster, emptied.id)
-    joined = cluster.new_node(6).start()
-    cluster.nodes[6] = joined
-    assert joined.ask("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{leader.raft_port}", timeout=60) == "OK"
+    joined = cluster.nodes[6] = join(cluster.new_node(6), leader)
     wait_voter(cluster, 6)
     cluster.nodes = {**everybody, 6: joined}
     for unknown in (emptied, joined):
@@ -129,23 +126,42 @@ def test_a_returning_member_follows_an_unknown_leader(start_cluster):
                    lambda: asleep.ask("GET", "led-by") == str(unknown.id).encode(), 60, 0.1)
 
 
-@pytest.mark.slow
 def test_a_cluster_begins_with_all_its_members():
-    """Two of three new nodes wait for the third, until an operator gives it up; then it has to join."""
     cluster = Cluster(FAULTS | STEADY)
-    third = cluster.nodes.pop(3)
-    for node in cluster.servers:
+    *present, third = cluster.servers
+    for node in present:
         node.start(wait=False)
-    for node in cluster.servers:
-        wait_until("it says who is missing", lambda: says(node, "missing=3"), 60, 0.1)
+    for node in present:
+        wait_state(node, "blank", f"127.0.0.1:{third.raft_port} does not answer")
         refuses(node)
-    for node in cluster.servers:
-        assert node.ask("RAFT.ACCEPT_LOSS") == "OK"
-    cluster.wait_serving(60)
-    assert cluster.leader().ask("SET", "acked", "yes") == "OK"
-    cluster.nodes[3] = third
+    assert "name all nodes" in present[0].command("RAFT.CLUSTER", "INIT", *(
+        f"127.0.0.1:{node.raft_port}" for node in present[:1]))
     third.start(wait=False)
-    wait_voter(cluster, 3)
+    cluster.wait_serving()
+
+
+@pytest.mark.parametrize("others_run", [True, False])
+def test_the_emptied_first_node_of_a_grown_cluster_founds_no_other(others_run):
+    """That node has no list of peers."""
+    cluster = Cluster(STEADY, size=0)
+    first = cluster.nodes[1] = cluster.new_node(1)
+    ok(cluster.start().leader().command("SET", "acked", "yes"))
+    for node_id in (2, 3):
+        cluster.nodes[node_id] = join(cluster.new_node(node_id), first)
+        wait_voter(cluster, node_id)
+    others = [] if others_run else cluster.servers[1:]
+    for node in others:
+        wait_until("it knows that all vote", lambda: "learner" not in node.members().values())
+    for node in others:
+        node.stop()
+    empty(first)
+    first.start(wait=False)
+    if not others_run:
+        wait_state(first, "blank", "kiwi-ctl recover")
+        refuses(first)
+    for node in others:
+        node.start(wait=False)
+    wait_voter(cluster, 1)
     check_data(cluster, acked="yes")
 
 
@@ -159,8 +175,6 @@ def test_a_joined_member_is_emptied(cluster):
     wait_voter(cluster, 4)
     empty(joined)
     joined.start(wait=False)
-    wait_until("it comes back as a learner first", lambda: any(
-        says(n, "rejoins as a learner node=4") for n in cluster.servers), 60, 0.05)
     wait_voter(cluster, 4)
     assert set(cluster.leader().members()) == {1, 2, 3, 4}, cluster.leader().members()
     check_data(cluster, first="1")
@@ -168,24 +182,21 @@ def test_a_joined_member_is_emptied(cluster):
 
 @pytest.mark.slow
 def test_a_duplicate_node_id_does_no_harm(cluster):
-    """The second one is told so and harms nobody; once the first one is gone, it takes its place."""
+    """The second one harms nobody. Once the first one is gone, it takes its place."""
     first = cluster.followers()[0]
-    second = Server({**first.args, "raft.port": free_port()})
-    second.start(wait=False)
-    wait_until("it says why it does not join", lambda: says(second, "do two nodes have the same"), 60, 0.1)
+    second = Server({**first.args, "raft.port": free_port()}).start(wait=False)
+    wait_state(second, "blank", f"node {first.id} is running")
     cluster.wait_serving(60)
     first.stop()
     cluster.nodes[first.id] = second
     wait_voter(cluster, first.id)
-    first.start(wait=False)
-    wait_until("the first one knows that its data are old", lambda: says(first, "this node's data are outdated"), 60,
-               0.1)
+    wait_state(first.start(wait=False), "barred")
     cluster.wait_serving(60)
 
 
 @pytest.mark.slow
 def test_a_disk_of_an_earlier_cluster_is_refused(cluster):
-    """From a cluster of the same name that began earlier: it must not mix its entries with the new ones."""
+    """From an earlier cluster with the same configuration: it must not mix its entries with the new ones."""
     assert cluster.leader().ask("SET", "old", "1") == "OK"
     for node in cluster.servers:
         node.stop()
@@ -199,7 +210,7 @@ def test_a_disk_of_an_earlier_cluster_is_refused(cluster):
     empty(third)
     kept.rename(third.folder)
     third.start(wait=False)
-    wait_until("nobody knows its log", lambda: says(third, "another log"), 60, 0.1)
+    wait_until("nobody knows its log", lambda: says(third, "another cluster"), 60, 0.1)
     refuses(third)
     cluster.wait_serving(60)
     check_data(cluster, new="1")

@@ -1,10 +1,13 @@
 """Clients that wait for a key: in which order they are served, by which node, and what ends their wait."""
+import re
 import threading
 import time
 
 import pytest
 
-from testing.resp import RespError, encode, info
+from testing import leader_changes
+from testing.cluster import STEADY
+from testing.resp import RespError, encode, info, ok
 from testing.server import FAULTS, REPORT_UNKNOWN
 from testing.wait import wait_until
 
@@ -285,6 +288,39 @@ def test_swapdb_move_and_rename_wake_blocked_clients(node, client):
     client.command("SELECT", 0)
     client.command("RENAME", "p", "q")
     assert waits.read() == [b"q", b"y"]
+
+
+def test_earlier_replies_leave_before_a_follower_blocks(cluster):
+    with cluster.followers()[0].client() as client:
+        client.send(encode("ECHO", "first") + encode("BLPOP", "q", 0))
+        assert client.read() == b"first"
+
+
+def test_a_handover_redirects_the_blocked_clients_of_cluster_mode(start_cluster):
+    cluster = start_cluster({"cluster-enabled": "yes", **STEADY, **leader_changes.OPTIONS})
+    old, followers = cluster.leader(), cluster.followers()
+    ok(old.command("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM"))
+    redirected = [waiting(old, *command) for command in [
+        ("BLPOP", "q", 0), ("XREAD", "BLOCK", 0, "STREAMS", "s", "$"),
+        ("XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">")]]
+    with old.client() as reader:
+        ok(reader.command("READONLY"))
+        reader.send(encode("XREAD", "BLOCK", 0, "STREAMS", "s", "$"))
+        wait_blocked(old, 4)
+        leader_changes.depose(old, followers, "transfer")
+        for client in redirected:
+            assert re.fullmatch(rf"MOVED \d+ 127.0.0.1:{followers[0].port}", client.read())
+        ok(followers[0].command("XADD", "s", "1-1", "f", "v"))
+        assert reader.read() == [[b"s", [[b"1-1", [b"f", b"v"]]]]], "a replica goes on serving reads"
+
+
+@pytest.mark.slow
+def test_a_node_that_is_cut_off_releases_its_blocked_clients(start_cluster):
+    follower = start_cluster(FAULTS).followers()[0]
+    waits = waiting(follower, "BLPOP", "q", 0)
+    ok(follower.command("FAULT.INJECT", "partition"))
+    with pytest.raises(ConnectionError):
+        waits.read()
 
 
 def test_a_wait_begins_before_later_commands(start_node):

@@ -1,5 +1,6 @@
 """An archive restores the data before any command, or fails clearly (docs/guides/restore.md)."""
 import contextlib
+import io
 import os
 import re
 import shutil
@@ -11,7 +12,7 @@ import pytest
 from testing import paths
 from testing.cluster import STEADY, Cluster
 from testing.crc32c import crc32c
-from testing.ctl import ctl, ctl_command, succeeded
+from testing.ctl import ctl, ctl_command, recover, succeeded
 from testing.exposition import scrape, value
 from testing.keys import KEY_FILE, key_id, new_key, write_keys
 from testing.ports import free_port
@@ -30,6 +31,30 @@ FLUSH = "return redis.call('FlushAll')"
 @pytest.fixture
 def archive(tmp_path):
     return tmp_path / "archive"
+
+
+def varint(number):
+    return bytes([number]) if number < 128 else bytes([number % 128 + 128]) + varint(number // 128)
+
+
+def read_varint(stream):
+    (byte,) = stream.read(1)
+    return byte if byte < 128 else byte - 128 + 128 * read_varint(stream)
+
+
+@contextlib.contextmanager
+def listed_backups(archive):
+    """Yields the index, term, time and encoded stamp of each backup in the manifest, and stores the changed list."""
+    stream = io.BytesIO((archive / "manifest").read_bytes()[:-4])
+    heading = stream.read(len(b"KIWI-ARCHIVE\x01"))
+    _, *numbers, count = (read_varint(stream) for _ in range(8))
+    records = [io.BytesIO(stream.read(read_varint(stream))) for _ in range(count)]
+    backups = [[read_varint(r), read_varint(r), read_varint(r) // 2, r.read()] for r in records]
+    yield backups
+    records = [varint(index) + varint(term) + varint(2 * time) + stamp for index, term, time, stamp in backups]
+    fields = b"".join([*map(varint, [*numbers, len(records)]), *(varint(len(r)) + r for r in records), stream.read()])
+    manifest = heading + varint(len(fields)) + fields
+    (archive / "manifest").write_bytes(manifest + struct.pack("<I", crc32c(0, manifest)))
 
 
 def catch_up(node, archive, *options):
@@ -226,22 +251,22 @@ def test_a_cluster_that_has_lost_writes_does_not_continue_the_archive(start_node
     assert "lost committed writes" in ctl("archive", archive, node=rolled_back).stderr
 
 
-def test_a_cluster_that_is_set_up_anew_does_not_continue_the_archive(archive):
-    port = free_port()
-    same = NO_CHECKS | {"raft.node-id": 1, "raft.port": port, "raft.initial-members": f"1@127.0.0.1:{port}"}
+def test_the_archiver_goes_on_after_a_recovery_and_keeps_the_histories_apart(node, archive):
+    def flush():
+        ok(node.command("FLUSHALL"))
+        return wait_until("it is archived", lambda: said() and listed(archive, "--command", "flushall"))[0].split()[0]
 
-    def write(node, count):
-        for _ in range(count):
-            wait_until("the node takes a write", lambda: node.ask("SET", "key", 1) == "OK")
-    with Server(same) as old:
-        write(old, 1)
-        catch_up(old, archive)
-        cluster_id = old.status()["cluster_id"]
-    with Server(same) as new:
-        write(new, 20)
-        assert new.status()["cluster_id"] == cluster_id
-        refused = ctl("archive", archive, "--once", node=new)
-        assert refused.returncode == 1 and "set up anew" in refused.stderr
+    with archiver(node, archive) as said:
+        for generation in (1, 2):
+            wait_until("it has a backup", lambda: said().count("stored a backup") == generation)
+            assert node.command("INCR", "counter") == generation
+            position = flush()
+            recover([node], "--from", archive, "--until-index", position)
+        wait_until("it has a backup", lambda: said().count("stored a backup") == 3)
+    assert "generation=3" in succeeded(ctl("check", archive))
+    assert "generation-2" in refusal(archive, {"until-index": position})
+    recover([node], "--from", archive / "generation-2", "--until-index", position)
+    assert node.command("GET", "counter") == b"2"
 
 
 def test_a_restore_refuses_data_of_a_higher_feature_level(archive, tmp_path):
@@ -264,14 +289,17 @@ def test_a_restore_refuses_data_of_a_higher_feature_level(archive, tmp_path):
 def test_an_older_backup_does_not_pass_for_a_lost_one_that_was_ahead_of_the_entries(start_node, archive):
     node = start_node(NO_CHECKS)
     catch_up(node, archive)
-    manifest = (archive / "manifest").read_bytes()[:-4]
-    (backup,) = archive.glob("backup-*")
-    at = manifest.index(struct.pack("<q", int(backup.name.split("-")[2]))) - 2  # Index and term precede the time.
-    end = at + 11 + manifest[at + 10]
-    lost = b"\x7f" + manifest[at + 1:end]  # This lists a second backup at index 127, without a file.
-    manifest = manifest[:at - 1] + b"\x02" + manifest[at:end] + lost + manifest[end:]
-    (archive / "manifest").write_bytes(manifest + struct.pack("<I", crc32c(0, manifest)))
+    with listed_backups(archive) as backups:
+        backups.append([127, *backups[0][1:]])  # This one has no file.
     assert "the archive ends with entry" in refusal(archive)
+
+
+def test_one_run_takes_a_backup_although_a_follower_gave_the_entries(start_cluster, archive):
+    leader = start_cluster(STEADY | NO_CHECKS).wait_serving()
+    ok(leader.command("SET", "key", 1))
+    wait_until("the leader has compacted its log", lambda: leader.command("RAFT.SNAPSHOT") == "OK"
+               and leader.status()["first_index"] > leader.status()["last_index"])
+    assert "stored a backup" in catch_up(leader, archive)
 
 
 def test_a_dead_archiver_holds_the_log_only_within_a_bound(start_node, archive):
@@ -333,12 +361,12 @@ def test_retention_outlasts_jumps_of_the_clock(start_node, archive):
 
     def backups_after_jump(jump_ms):
         """Moves the times of the stored backups instead of the archiver's clock."""
-        manifest = (archive / "manifest").read_bytes()[:-4]
+        with listed_backups(archive) as backups:
+            for backup in backups:
+                backup[2] -= jump_ms
         for backup in list(archive.glob("backup-*")):
             name, time = backup.name.rsplit("-", 1)
-            manifest = manifest.replace(struct.pack("<q", int(time)), struct.pack("<q", int(time) - jump_ms))
             backup.rename(archive / f"{name}-{int(time) - jump_ms}")
-        (archive / "manifest").write_bytes(manifest + struct.pack("<I", crc32c(0, manifest)))
         ok(node.command("INCR", "counter"))
         catch_up(node, archive, "--retain", "2d")
         return len(list(archive.glob("backup-*")))
@@ -443,9 +471,8 @@ def test_the_archive_never_runs_ahead_of_the_disks(size, archive):
         for node in survivors:
             node.args["fault.boot-id"] = "after the cut"
             node.start(wait=False)
-        for node in survivors:
-            wait_until("the node has a leader, or votes again",
-                       lambda n=node: n.status().get("leader_id") or n.ask("RAFT.ACCEPT_LOSS") == "OK")
+        wait_until("the nodes answer", lambda: all(node.status() for node in survivors))
+        recover(survivors)
         wait_until("the cluster serves", lambda: survivors[0].ask("SET", "later", 1) == "OK")
         assert survivors[0].command("GET", "archived") == b"1"
         catch_up(survivors[0], archive)

@@ -1,17 +1,18 @@
-"""A node whose machine lost unsynced data does not vote until it has caught up or an operator accepts the loss."""
+"""A node whose machine lost unsynced data does not vote until it has caught up or the cluster is recovered."""
 import contextlib
 import time
 
 import pytest
 
-from testing.ctl import ctl, succeeded
+from testing.ctl import ctl, recover, succeeded
 from testing.disk_damage import lose_log_summary
 from testing.resp import encode, ok
 from testing.server import FAULTS
+from testing.shards import await_state
 from testing.wait import wait_until
 
 LAX = {**FAULTS, "raft.fsync": "everysec", "fault.boot-id": "one"}
-TOLD = "RAFT.ACCEPT_LOSS"
+TOLD = "run kiwi-ctl recover"
 
 
 @pytest.fixture
@@ -80,8 +81,8 @@ def test_a_crashed_machine_votes_only_after_catching_up(cluster):
 
 
 @pytest.mark.slow
-def test_an_operator_must_accept_the_loss_when_all_machines_crash(cluster):
-    """A majority may have lost writes: an operator decides, node by node."""
+def test_an_operator_must_recover_when_all_machines_crash(cluster):
+    """A majority may have lost writes: an operator decides."""
     leader = cluster.leader()
     assert leader.ask("SET", "kept", "yes") == "OK"
     syncs = {n.id: n.status()["log_syncs"] for n in cluster.servers}
@@ -97,29 +98,23 @@ def test_an_operator_must_accept_the_loss_when_all_machines_crash(cluster):
     nodes = cluster.servers
     for node in nodes:
         wait_until("the log may be truncated", lambda: part(node) == "log_maybe_truncated")
-    succeeded(ctl("accept-loss", node=nodes[0]))
     time.sleep(2)  # several election timeouts
     assert not any(n.status().get("leader_id") for n in nodes), cluster.describe()
-    # A restart forgets the acceptance, so it must not forget the loss.
-    nodes[0].kill()
-    nodes[0].start(wait=False)
-    wait_until("the log may be truncated again", lambda: part(nodes[0]) == "log_maybe_truncated")
-    succeeded(ctl("accept-loss", node=nodes[0]))
-    succeeded(ctl("accept-loss", node=nodes[1]))
+    assert "loses" in recover(nodes)
     cluster.wait_serving()
-    wait_until("the third is caught up", lambda: part(nodes[2]) == "voter")
+    wait_until("all vote", lambda: all(part(node) == "voter" for node in nodes))
     assert nodes[2].ask("GET", "kept") == b"yes"
     for node in nodes:
         node.stop()
     for node in nodes:
         node.start(wait=False)
-    assert cluster.wait_serving().ask("GET", "kept") == b"yes", "the cluster needs no second acceptance"
+    assert cluster.wait_serving().ask("GET", "kept") == b"yes", "the cluster needs no second recovery"
 
 
 @pytest.mark.parametrize("compacted", [False, True])
 @pytest.mark.slow
-def test_a_node_discards_writes_whose_loss_was_accepted(cluster, compacted):
-    """Two machines lose acknowledged writes and an operator accepts that, so the third discards them too."""
+def test_a_node_with_writes_that_a_recovery_lost_is_barred(cluster, compacted):
+    """Two machines lose acknowledged writes and are recovered. The third keeps them until it is replaced."""
     keeper, *others = cluster.servers
     keeper.stop()
     keeper.args["fault.file-layer"] = "no"  # what the process has written outlives it
@@ -139,14 +134,16 @@ def test_a_node_discards_writes_whose_loss_was_accepted(cluster, compacted):
         crash_machine(node, "two")
     for node in others:
         wait_until("the log may be truncated", lambda n=node: part(n) == "log_maybe_truncated")
-        succeeded(ctl("accept-loss", node=node))
+    recover(others)
     wait_until("the two go on", lambda: others[0].ask("SET", "after", "yes") == "OK")
     assert others[0].ask("GET", "lost99") is None
 
     keeper.start(wait=False)
+    await_state(keeper, "barred")
+    succeeded(ctl("replace", keeper.id, node=others[0]))
     wait_until("it is caught up", lambda: keeper.ask("GET", "after") == b"yes", 30, 0.1)
     assert keeper.ask("GET", "lost99") is None
-    assert "an operator accepted their loss" in keeper.log_tail(100)
+    assert (keeper.folder / "quarantine/1/log").exists()
     others[0].kill()
     assert wait_until("it counts again", lambda: keeper.ask("SET", "with", "two") == "OK")
 

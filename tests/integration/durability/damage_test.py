@@ -1,5 +1,5 @@
-"""Flips bits in the files of a data directory: all that was acknowledged is served, or the start is
-refused with a message that names a file. Never is something else served in silence.
+"""Flips bits in the files of a data directory: all that was acknowledged is served, or the node
+refuses with a message that names a file. Never is something else served in silence.
 
 The one case that no checksum can tell from a crash is damage in the last record of the newest log: it
 looks like a torn write and is cut off (docs/formats.md). So the last writes of the test are markers
@@ -12,7 +12,7 @@ import shutil
 import pytest
 
 from testing.resp import RespError
-from testing.server import LOG_ENGINES, Server, ServerFailure
+from testing.server import LOG_ENGINES, Server
 from testing.wait import wait_until
 
 KEYS = 2000
@@ -79,9 +79,11 @@ def test_a_flipped_bit_is_harmless_or_refused(start_node, engine, chance):
         shutil.copytree(original.folder, copy.folder, dirs_exist_ok=True)
         victim = chance.choice(victims(copy.folder))
         print(f"flipped a bit of {victim} at offset {flip(victim, chance)}")
-        try:
-            check_served(copy.start())
-        except ServerFailure:
-            copy.expect_exit(1)
-            assert re.search(NAMES_THE_DAMAGE, copy.log_tail(40))
+        copy.start(wait=False)
+        reply = wait_until("the node serves, or reports damage", lambda: copy.check_alive() and re.match(
+            r"PONG|LOADING behind: .*", str(copy.ask("PING"))))[0]
+        if reply == "PONG":
+            check_served(copy)
+        else:
+            assert re.search(NAMES_THE_DAMAGE, reply)
         copy.close()

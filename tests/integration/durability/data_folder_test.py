@@ -1,13 +1,14 @@
 """Data that are missing, replaced or somebody else's are never taken for a first start."""
-import re
 import shutil
 
 import pytest
 
+from testing.ctl import recover
 from testing.exposition import get
 from testing.ports import free_port
 from testing.resp import RespError
 from testing.server import REPORT_UNKNOWN, Server
+from testing.shards import await_state
 from testing.wait import wait_until
 
 KEYS = 1000
@@ -26,35 +27,40 @@ def keys(server):
         return client.command("DBSIZE")
 
 
-def test_a_missing_log_folder_stops_the_start(tmp_path):
-    """The start is refused until the folder is back, or the operator accepts this very loss."""
+def behind(server):
+    """Starts a server that must refuse its clients, and returns their error."""
+    return await_state(server.start(wait=False), "behind")
+
+
+def test_a_node_without_its_log_folder_is_behind(tmp_path):
+    """It serves nothing until the folder is back, or the operator recovers it."""
     log, away = tmp_path / "log", tmp_path / "away"
     server = Server({"raft.log-dir": log})
     fill(server.start())
     server.stop()
     log.rename(away)
     log.mkdir()
-    said = server.refused_start()
+    said = behind(server)
     assert str(log) in said and str(server.folder) in said, said
+    server.stop()
     assert list(log.iterdir()) == [], "nothing is created below a mount point"
     server.args["raft.log-dir"] = ""
-    assert f"was last in {log}" in server.refused_start()
+    assert f"was last in {log}" in behind(server)
+    server.stop()
 
     server.args["raft.log-dir"] = away  # it may move
     assert keys(server.start()) == KEYS + 1
     server.kill()
 
     server.args["raft.log-dir"] = log
-    lost = re.search(r"--accept-lost-log (\w+)", server.refused_start()).group(1)
-    assert "--accept-lost-log" in server.refused_start([*server.command_line(), "--accept-lost-log", "1"]), \
-        "another one"
-    server.args["accept-lost-log"] = lost
-    assert keys(server.start()) == 1
+    behind(server)
+    recover([server])
+    assert keys(server) == 1
     server.kill()
-    assert keys(server.start()) == 1, "the loss is accepted, the new log is not lost"
+    assert keys(server.start()) == 1, "the new log is not lost"
     server.kill()
     shutil.rmtree(log)
-    assert "--accept-lost-log" in server.refused_start(), "it was accepted once"
+    behind(server)
 
 
 def test_a_log_of_another_data_folder_is_refused(tmp_path):
@@ -121,13 +127,11 @@ def test_writes_fail_while_a_folder_is_missing(tmp_path):
     assert keys(server.start()) == KEYS + 2
 
 
-def test_initial_members_are_refused_for_standalone_data():
+def test_initial_members_do_not_replace_standalone_data():
     server = Server()
     fill(server.start())
     server.stop()
     ports = [free_port() for _ in range(3)]
     server.args.update({"raft.port": ports[0], "raft.initial-members":
                         ",".join(f"{i + 1}@127.0.0.1:{port}" for i, port in enumerate(ports))})
-    assert "the data of a single node" in server.refused_start()
-    del server.args["raft.initial-members"]
     assert keys(server.start()) == KEYS + 1

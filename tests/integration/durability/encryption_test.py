@@ -12,7 +12,7 @@ import pytest
 from testing import paths
 from testing.cluster import STEADY, Cluster, wait_equal
 from testing.crc32c import crc32c
-from testing.ctl import ctl, succeeded
+from testing.ctl import ctl, recover, succeeded
 from testing.disk_damage import damage_file, find_file
 from testing.exposition import scrape, value
 from testing.keys import KEY_FILE, NONE, key_id, new_key, write_keys
@@ -21,6 +21,7 @@ from testing.replication import follow as follow_as_replica
 from testing.resp import RespError, as_dict, error_of, info, ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.server import FAULTS, LOG_ENGINES, Server
+from testing.shards import await_state
 from testing.small_disk import SmallDisk, SmallDiskServer
 from testing.wait import wait_until
 
@@ -188,7 +189,7 @@ def test_the_checkpoint_of_another_node_with_the_same_key_is_refused(tmp_path, s
     shutil.copy(find_file(other.folder, "checkpoint"), find_file(own.folder, "checkpoint"))
     for command in (("check", own.folder), ("salvage", own.folder, tmp_path / "salvaged")):
         assert "belongs to another node" in ctl(*command, "--key-file", own.args[KEY_FILE]).stderr
-    assert "belongs to another node" in own.refused_start()
+    assert "belongs to another node" in await_state(own.start(wait=False), "behind")
 
 
 def test_the_checkpoint_outlives_a_lost_log(tmp_path, start_node):
@@ -196,8 +197,10 @@ def test_the_checkpoint_outlives_a_lost_log(tmp_path, start_node):
     fill(node)
     node.stop()
     shutil.rmtree(node.folder / "log")
-    node.args["accept-lost-log"] = re.search(r"--accept-lost-log (\w+)", node.refused_start())[1]
-    node.start().stop()
+    await_state(node.start(wait=False), "behind")
+    assert "LOADING" in error_of(node.command("RAFT.ROTATE_KEY")), "its files still need the key"
+    recover([node])
+    node.stop()
     assert node.start().command("GET", word("saved key")) == word("saved value")
 
 
@@ -329,7 +332,8 @@ class Shells(Machines):
 
 
 def test_the_procedures_of_the_guide_work(tmp_path):
-    machines = Shells(tmp_path, re.sub(r"^initial-members.*\n", "", Page(OPERATIONS.read_text()).conf, flags=re.M))
+    conf = Page(OPERATIONS.read_text()).conf
+    machines = Shells(tmp_path, re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M))
     machines.start(1)
     node = machines.servers[1]
     node.wait_ready()

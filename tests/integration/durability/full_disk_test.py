@@ -9,6 +9,7 @@ import re
 import pytest
 
 from testing.cluster import STEADY, Cluster, wait_equal
+from testing.ctl import ctl, recover, refusal, succeeded, try_recover
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.load import Writer
 from testing.resp import as_dict
@@ -269,6 +270,18 @@ def test_a_full_leader_hands_over(cluster):
     goes_on(writers)
     judge(writers, others[0])
     wait_equal(cluster.servers)
+
+
+def test_a_full_follower_stops_a_recovery_before_anything_is_barred(cluster, tmp_path):
+    node, source = cluster.nodes[3], ("--from", tmp_path / "backup")
+    leader = lead(cluster, node, False)
+    succeeded(ctl("backup", source[1], node=leader))
+    node.disk.fill()
+    assert "is full" in refusal(try_recover(cluster.servers, "--yes", *source))
+    assert "is full" in refusal(ctl("replace", node.id, node=leader))
+    assert leader.command("SET", "later", 1) == "OK"
+    node.disk.give_back()
+    recover(cluster.servers, *source)
 
 
 def test_a_leader_without_its_reserve_hands_over(cluster):

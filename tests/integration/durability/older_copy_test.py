@@ -4,7 +4,8 @@ import shutil
 import pytest
 
 from testing.cluster import STEADY
-from testing.ctl import ctl, succeeded
+from testing.ctl import ctl, recover
+from testing.shards import await_state
 from testing.wait import wait_until
 
 
@@ -41,7 +42,7 @@ def test_a_follower_with_an_older_copy_catches_up(start_cluster, tmp_path):
 
 
 @pytest.mark.slow
-def test_an_intact_node_keeps_its_writes_until_the_loss_is_accepted(start_cluster, tmp_path):
+def test_an_intact_node_keeps_its_writes_until_a_recovery(start_cluster, tmp_path):
     cluster = start_cluster(STEADY)
     intact = cluster.leader()
     rolled_back, behind = cluster.followers()
@@ -55,8 +56,9 @@ def test_an_intact_node_keeps_its_writes_until_the_loss_is_accepted(start_cluste
     intact.start(wait=False)
 
     wait_until("it reports the divergence", lambda: part(intact) == "log_diverged")
-    assert "RAFT.ACCEPT_LOSS" in intact.status()["write_fault"]
+    assert "kiwi-ctl recover" in await_state(intact, "behind")
     assert intact.status()["commit_index"] > 10
-    succeeded(ctl("accept-loss", node=intact))
-    wait_until("it has the leader's data", lambda: intact.ask("GET", "later") == b"1")
-    assert intact.ask("GET", "key0") is None
+    assert "has writes that the leader lacks" in ctl("replace", intact.id, node=behind).stderr
+    recover(cluster.servers, "--from-node", intact.id)
+    cluster.wait_serving()
+    assert behind.ask("MGET", "key19", "later") == [b"19", None]

@@ -8,11 +8,12 @@ import shutil
 
 import pytest
 
-from testing.cluster import Cluster, wait_equal
-from testing.ctl import ctl
+from testing.cluster import Cluster, create, wait_equal
+from testing.ctl import ctl, recover, succeeded
 from testing.disk_damage import BLOCK, DAMAGES, allow_read_errors, damage_file, find_file, segments, used_bytes
 from testing.resp import RespError
-from testing.server import FAULTS, ServerFailure
+from testing.server import FAULTS
+from testing.shards import await_state
 from testing.wait import wait_until
 
 OPTIONS = {"raft.snapshot-bytes": "4mb", "raft.log-cache-bytes": "64kb"}  # Segments then have 1 MB.
@@ -72,7 +73,7 @@ def wait_healed(server):
 
 
 def start_members(size, args, joined):
-    """Returns a running cluster. If `joined`, the first node begins alone, and the others have an identity."""
+    """Returns a running cluster. If `joined`, the first node begins alone."""
     cluster = Cluster(args, size=size)
     if not joined:
         return cluster.start()
@@ -81,7 +82,9 @@ def start_members(size, args, joined):
         del node.args["raft.initial-members"]
     for node in others:
         node.args["raft.join"] = f"127.0.0.1:{first.raft_port}"
-    cluster.start()
+    create([first.start(wait=False)])
+    for node in others:
+        node.start()
     wait_until("all nodes vote", lambda: len(cluster.voters()) == size)
     return cluster
 
@@ -117,11 +120,12 @@ def damage_single_node(victim, damage, tmp_path):
     """Checks a refusal, and then undoes the damage."""
     shutil.copytree(victim.folder, tmp_path / "intact", dirs_exist_ok=True)
     damage()
-    try:
-        victim.start()
-    except ServerFailure:
-        victim.expect_exit(1)
-        assert re.search("No other node can repair.*(--accept-lost-log|--restore-from)", victim.log_tail(1))
+    victim.start(wait=False)
+    reply = wait_until("the node serves, or reports damage", lambda: victim.check_alive() and re.match(
+        r"PONG|LOADING behind: .*", str(victim.ask("PING"))))[0]
+    if reply != "PONG":
+        assert "kiwi-ctl recover" in reply
+        victim.stop()
         assert not (victim.folder / "quarantine").exists()
         shutil.rmtree(victim.folder)
         shutil.copytree(tmp_path / "intact", victim.folder)
@@ -131,7 +135,8 @@ def damage_single_node(victim, damage, tmp_path):
 
 def run_table(kind, situation, damages, chance, tmp_path):
     args = OPTIONS | KINDS[kind] | (SCRUB if "running" in situation else {})
-    cluster = start_members(1 if "single" in situation else 3, args, joined=kind == "identity")
+    size = 1 if "single" in situation else 3
+    cluster = start_members(size, args, joined=kind == "identity" and size > 1)
     if "read error" in damages:
         victim = cast(cluster, situation)[1]
         allow_read_errors(victim)
@@ -181,9 +186,8 @@ def test_sample_of_the_table(kind, situation, damages, chance, tmp_path):
 
 
 def is_in_table(kind, situation):
-    # A single node has no identity, and the scrub reads neither write-ahead logs nor manifests.
-    unscrubbed = kind.endswith(("write-ahead log", "manifest"))
-    return not (kind == "identity" and "single" in situation or unscrubbed and "running" in situation)
+    # The scrub reads neither write-ahead logs nor manifests.
+    return not (kind.endswith(("write-ahead log", "manifest")) and "running" in situation)
 
 
 @pytest.mark.soak
@@ -232,11 +236,26 @@ def test_a_log_folder_that_is_not_mounted_is_no_damage(start_cluster, tmp_path):
     log.symlink_to(tmp_path / "mount")
     for prepare in (lambda: None, (tmp_path / "mount").mkdir, (tmp_path / "mount/NOT_MOUNTED").touch):
         prepare()
-        assert "Mount that folder" in node.refused_start()
+        assert "mount that folder" in await_state(node.start(wait=False), "behind")
+        node.stop()
     log.unlink()
     log.symlink_to(tmp_path / "disk")
     node.start()
     assert not (node.folder / "quarantine").exists()
+
+
+def test_a_member_with_a_wiped_log_folder_is_behind_until_it_is_replaced(tmp_path):
+    cluster = Cluster(OPTIONS)
+    for node in cluster.servers:
+        node.args["raft.log-dir"] = tmp_path / f"log{node.id}"
+    leader = cluster.start().wait_serving()
+    node = cluster.followers()[0]
+    node.kill()
+    shutil.rmtree(node.args["raft.log-dir"])
+    await_state(node.start(wait=False), "behind")
+    succeeded(ctl("replace", node.id, node=leader))
+    cluster.wait_serving()
+    wait_equal(cluster.servers)
 
 
 def damage_last_node(cluster, node):
@@ -256,9 +275,9 @@ def test_a_node_under_repair_demands_the_password_of_its_cluster(start_cluster):
     assert node.command("CONFIG", "SET", "requirepass", "secret") == "OK"
     damage_last_node(cluster, node)
     with node.client() as client:
-        assert "NOAUTH" in str(client.command("RAFT.ACCEPT_LOSS"))
+        assert "NOAUTH" in str(client.command("RAFT.STATUS"))
         assert client.command("AUTH", "secret") == "OK"
-        assert client.command("RAFT.ACCEPT_LOSS") == "OK"
+        assert isinstance(client.command("RAFT.STATUS"), list)
 
 
 def test_the_last_node_continues_from_its_quarantine(start_cluster, tmp_path):
@@ -266,19 +285,15 @@ def test_the_last_node_continues_from_its_quarantine(start_cluster, tmp_path):
     node = cluster.wait_serving()
     node.command("SET", "saved", 1)
     assert node.command("RAFT.SNAPSHOT") == "OK"
-    survivor = f"{node.id}@{node.status()['cluster_id']}"
     damage_last_node(cluster, node)
     node.kill()
     check, salvage = ctl("check", node.folder), ctl("salvage", node.folder, tmp_path / "backup")
     assert check.returncode == 1 and "may have lost acknowledged writes" in check.stdout
     assert salvage.returncode == 1 and "holds no data" in salvage.stderr
 
-    for name in ("log", "state"):
-        shutil.rmtree(node.folder / name)
-        (node.folder / "quarantine/1" / name).rename(node.folder / name)
-    node.args["recover-as-new-cluster"] = survivor
-    node.args["accept-lost-log"] = re.search(r"--accept-lost-log (\w+)", node.refused_start())[1]
-    assert node.start().command("GET", "saved") == b"1"
+    await_state(node.start(wait=False), "waiting")
+    assert "all later writes, because its log is damaged" in recover([node])
+    assert node.command("GET", "saved") == b"1"
     joiner = cluster.new_node()
     joiner.args["raft.join"] = f"127.0.0.1:{node.raft_port}"
     joiner.start(wait=False)
@@ -325,7 +340,7 @@ def test_a_leader_heals_damage_that_it_finds_for_a_follower(start_cluster, chanc
     wait_healed(leader)
 
 
-def test_a_single_node_continues_once_the_loss_is_accepted(start_node, chance):
+def test_a_single_node_continues_from_its_checkpoint_once_it_is_recovered(start_node, chance):
     node = start_node(OPTIONS)
     node.command("SET", "saved", 1)
     node.command("SAVE")
@@ -336,9 +351,10 @@ def test_a_single_node_continues_once_the_loss_is_accepted(start_node, chance):
     def files():
         return {path: path.read_bytes() for path in node.folder.rglob("*") if path.is_file() and path.suffix != ".lock"}
     before = files()
-    node.args["accept-lost-log"] = re.search(r"--accept-lost-log (\w+)", node.refused_start())[1]
+    await_state(node.start(wait=False), "behind")
     assert files() == before
-    assert node.start().command("KEYS", "*") == [b"saved"]
+    assert "all later writes" in recover([node])
+    assert node.command("KEYS", "*") == [b"saved"]
     assert list(node.folder.glob("quarantine/1/log/*.segment"))
 
 

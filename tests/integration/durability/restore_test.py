@@ -1,90 +1,194 @@
-"""A restored backup is a new cluster: no member of the old one listens to it, nor it to them."""
+"""`kiwi-ctl recover --from` takes a cluster back to a backup, and `--restore-from` makes a clone."""
+import os
+import re
 import shutil
+import subprocess
 
 import pytest
 
-from testing.cluster import wait_equal
-from testing.resp import RespError, fetch_backup, ok
+from testing.cluster import Cluster, wait_equal
+from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
+from testing.disk_damage import find_file, segments
+from testing.keys import KEY_FILE, key_id, new_key, write_keys
+from testing.resp import error_of, ok
+from testing.server import PROCESS_SECONDS
+from testing.shards import await_state
 from testing.wait import wait_until
 
 
-def all_serve(servers, key):
-    """Each takes a write, and all come to the same data."""
-    for i, server in enumerate(servers):
-        server.wait_ready()
-
-        def written():
-            with server.client() as client:
-                return client.command("SET", f"{key}{i}", "x") == "OK"
-        wait_until("it takes writes", written, pause=0.1)
-    wait_equal(servers)
+@pytest.fixture
+def file(tmp_path):
+    return tmp_path / "backup"
 
 
-def backup(cluster, path):
-    ok(cluster.servers[0].command("SET", "saved", "yes"))
-    with cluster.servers[0].client() as client:
-        fetch_backup(client, path)
-    ok(cluster.servers[0].command("SET", "later", "yes"))
+def back_up(server, file):
+    ok(server.command("SET", "saved", "yes"))
+    succeeded(ctl("backup", file, node=server))
+    ok(server.command("SET", "later", "yes"))
 
 
-@pytest.mark.slow
-def test_a_restore_on_one_member_does_not_affect_the_others(cluster, tmp_path):
-    """The others go on without a leader that they lost meanwhile, and nobody is served old data."""
-    file = tmp_path / "backup"
-    backup(cluster, file)
-    *healthy, third = cluster.servers
-    third.stop()
-    shutil.rmtree(third.folder)
-    third.args["restore-from"] = file
-    for server in healthy:
-        server.stop()
-    third.start()
-    for server in healthy:
-        server.start(wait=False)
-    all_serve(healthy, "after")
-    wait_until("they were told apart", lambda: "another cluster" in third.log_tail(100))
-    for server in healthy:
-        assert server.status()["part"] == "voter"
-        assert server.command("GET", "later") == b"yes"
-    with third.client() as client:
-        reply = client.command("GET", "saved")
-        assert isinstance(reply, RespError) and reply.startswith("LOADING"), reply
+def is_restored(server):
+    return server.ask("MGET", "saved", "later") == [b"yes", None]
 
 
-@pytest.mark.slow
-def test_a_restore_on_all_members_forms_a_new_cluster(cluster, tmp_path):
-    """With raft.initial-members and the same backup they form one cluster, which restarts as any other."""
-    file = tmp_path / "backup"
-    backup(cluster, file)
-    old = cluster.servers[0].status()["cluster_id"]
-    for server in cluster.servers:
-        server.stop()
+def wipe_all(servers):
+    for server in servers:
+        server.kill()
         shutil.rmtree(server.folder)
-        server.args["restore-from"] = file
+    for server in servers:
         server.start(wait=False)
-    all_serve(cluster.servers, "restored")
-    assert {server.status()["cluster_id"] for server in cluster.servers} != {old}
-    assert len({server.status()["cluster_id"] for server in cluster.servers}) == 1
-    for server in cluster.servers:
-        assert server.command("MGET", "saved", "later") == [b"yes", None]
+    wait_until("all nodes answer", lambda: all(server.status() for server in servers))
+
+
+def test_users_keep_their_newest_version(cluster, file):
+    leader = cluster.wait_serving()
+    ok(leader.command("ACL", "SETUSER", "former", "on", ">stolen", "+@all", "~*"))
+    back_up(leader, file)
+    ok(leader.command("ACL", "DELUSER", "former"))
+    ok(leader.command("ACL", "SETUSER", "recent", "on", ">secret"))
+    for source in (("--from", file), ("--empty",)):
+        assert "keep the newest version" in recover(cluster.servers[:1], *source)
+        for server in cluster.servers:
+            assert server.command("ACL", "USERS") == [b"default", b"recent"]
+            assert is_restored(server) if "--from" in source else server.command("DBSIZE") == 0
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_new_password_locks_out_all_stolen_users(start_cluster, file, tmp_path, size):
+    cluster = start_cluster(size=size)
+    first = cluster.wait_serving()
+    ok(first.command("ACL", "SETUSER", "other", "on", ">stolen", "+@all", "~*"))
+    back_up(first, file)
+    (tmp_path / "password").write_text("new\n")
+    recover(cluster.servers, "--from", file, "--set-password-file", tmp_path / "password")
     for server in cluster.servers:
         server.kill()
-    for server in cluster.servers:
-        del server.args["restore-from"]
         server.start(wait=False)
-    all_serve(cluster.servers, "restarted")
+
+    def read(*login):
+        with first.client() as client:
+            return client.pipeline([("AUTH", *login), ("GET", "saved")])
+    wait_until("the new password works", lambda: first.ask("PING") and read("new") == ["OK", b"yes"])
+    assert error_of(read("other", "stolen")[0]).startswith("WRONGPASS")
+    assert error_of(first.command("GET", "saved")).startswith("NOAUTH")
 
 
-def test_a_restore_without_members_serves_alone(cluster, start_node, tmp_path):
-    """Without raft.initial-members it serves at once, as a cluster of its own that others can join."""
-    file = tmp_path / "backup"
-    backup(cluster, file)
-    third = cluster.servers[2]
-    third.kill()
-    options = {name: value for name, value in third.args.items() if name != "raft.initial-members"}
-    alone = start_node({**options, "restore-from": file})
-    assert alone.command("MGET", "saved", "later") == [b"yes", None]
-    assert alone.command("SET", "mine", "yes") == "OK"
-    assert alone.status()["cluster_id"] != cluster.servers[0].status()["cluster_id"]
-    all_serve(cluster.servers[:2], "after")
-    assert ok(cluster.servers[0].command("GET", "mine")) is None
+def test_a_cluster_that_has_lost_all_disks_keeps_its_id(start_cluster, file):
+    cluster = start_cluster({"raft.bootstrap": "no"})
+    cluster_id = cluster.wait_serving().status()["cluster_id"]
+    back_up(cluster.leader(), file)
+    assert f"cluster={cluster_id} shard=1 generation=1" in succeeded(ctl("check", file))
+
+    # Blank nodes elsewhere must not take the place of a cluster that still runs.
+    stranger = cluster.new_node().start(wait=False)
+    wait_until("it answers", stranger.status)
+    assert "still has a node" in refusal(try_recover([stranger], "--yes", "--from", file))
+
+    wipe_all(cluster.servers)
+    assert "with old passwords" in recover(cluster.servers[:1], "--from", file)
+    assert all(is_restored(server) and server.status()["cluster_id"] == cluster_id for server in cluster.servers)
+
+
+def test_a_node_that_has_founded_a_new_cluster_takes_the_old_one_s_backup(node, file):
+    ok(node.command("ACL", "SETUSER", "app", "on"))
+    back_up(node, file)
+    wipe_all([node])
+    node.wait_ready()
+    assert "comes from another cluster" in recover([node], "--from", file)
+    assert is_restored(node) and b"app" in node.command("ACL", "USERS")
+
+
+def test_a_bad_source_or_key_bars_nothing(start_node, file, tmp_path):
+    old, new = new_key(), new_key()
+    keys = write_keys(tmp_path / "keys", old)
+    node = start_node({KEY_FILE: keys})
+    back_up(node, file)
+    os.truncate(shutil.copy(file, tmp_path / "cut"), file.stat().st_size - 1)
+    assert "cut" in refusal(try_recover([node], "--yes", "--from", tmp_path / "cut"))
+    write_keys(keys, new, old)
+    ok(node.command("RAFT.ROTATE_KEY"))
+    for only, missing in ((new, old), (old, new)):
+        some = write_keys(tmp_path / "some", only)
+        assert key_id(missing) in refusal(try_recover([node], "--yes", "--from", file, "--key-file", some))
+    assert node.command("SET", "still", "serving") == "OK" and node.status()["generation"] == 1
+
+
+@pytest.mark.parametrize("moment", ["a disk is barred", "taking a ticket"])
+def test_an_interrupted_recovery_can_be_repeated(cluster, file, moment):
+    ok(cluster.wait_serving().command("SET", "ballast", os.urandom(4 << 20)))
+    back_up(cluster.leader(), file)
+    plan = re.search(r"--plan (\w+)", refusal(try_recover(cluster.servers, "--from", file)))[1]
+    args = ("--from", file, "--generation", 1, "--plan", plan)
+    tickets = sum(server.log.read_text().count(moment) for server in cluster.servers)
+
+    def reached():
+        if moment == "a disk is barred":
+            return any(server.status().get("state") == "barred" for server in cluster.servers)
+        return sum(server.log.read_text().count(moment) for server in cluster.servers) > tickets
+    with subprocess.Popen(ctl_command(*on_raft_ports(cluster.servers, "recover", *args)[0])) as process:
+        wait_until(moment, lambda: reached() or process.poll() is not None, PROCESS_SECONDS, 0.002)
+        process.kill()
+    succeeded(try_recover(cluster.servers, *args))
+    wait_until("all have the backup", lambda: all(map(is_restored, cluster.servers)))
+    ok(cluster.servers[0].command("SET", "after", 1))
+    assert "nothing to recover" in succeeded(try_recover(cluster.servers, *args))
+    assert cluster.servers[0].command("GET", "after") == b"1"
+
+
+def test_a_killed_recovery_leaves_no_temporary_files(node, file, tmp_path):
+    back_up(node, file)
+    (scratch := tmp_path / "scratch").mkdir()
+    words, env = on_raft_ports([node], "recover", "--from", file)
+    keyboard, terminal = os.openpty()
+    with open(out := tmp_path / "out", "w") as stdout:
+        process = subprocess.Popen(ctl_command(*words), stdin=terminal, stdout=stdout,
+                                   env=os.environ | env | {"TMPDIR": str(scratch)})
+    try:
+        wait_until("it asks for consent", lambda: "Type yes" in out.read_text())
+        assert list(scratch.iterdir())
+    finally:
+        process.kill()
+        process.wait(PROCESS_SECONDS)
+        os.close(keyboard)
+        os.close(terminal)
+    wait_until("the files are gone", lambda: not list(scratch.iterdir()))
+
+
+@pytest.mark.parametrize("newest, from_file", [("summary", True), ("summary", False), ("checkpoint", False)])
+def test_a_damaged_node_keeps_its_newest_users(start_node, file, tmp_path, newest, from_file):
+    node = start_node({KEY_FILE: write_keys(tmp_path / "keys", new_key())})
+    ok(node.command("ACL", "SETUSER", "thief", "on", ">stolen", "+@all"))
+    back_up(node, file)
+    node.stop()
+    older = (node.folder / "log-summary").read_bytes()
+    assert node.start().command("ACL", "DELUSER", "thief") == 1
+    if newest == "checkpoint":
+        ok(node.command("SAVE"))
+    node.stop()
+    if newest == "checkpoint":
+        (node.folder / "log-summary").write_bytes(older)
+    segments(node.folder)[-1].unlink()
+    await_state(node.start(wait=False), "behind")
+    assert "WRONGPASS" in error_of(node.command("AUTH", "thief", "stolen"))
+    recover([node], *["--from", file] * from_file)
+    assert node.command("ACL", "USERS") == [b"default"] and node.command("GET", "saved") == b"yes"
+
+
+def test_the_plan_tells_if_a_node_without_a_checkpoint_gets_the_users_of_the_backup(node, file):
+    back_up(node, file)
+    node.stop()
+    find_file(node.folder, "checkpoint").unlink()
+    await_state(node.start(wait=False), "behind")
+    assert "return to the backup, with old passwords" in recover([node], "--from", file)
+
+
+def test_a_clone_is_a_cluster_of_its_own(cluster, start_node, file):
+    original = cluster.wait_serving()
+    back_up(original, file)
+    alone = start_node({"restore-from": file})
+    with Cluster({"restore-from": file}) as three:
+        three.wait_serving()
+        wait_equal(three.servers)
+        assert is_restored(alone) and is_restored(three.servers[0])
+        assert len({server.status()["cluster_id"] for server in (original, alone, three.servers[0])}) == 3
+    assert original.command("GET", "later") == b"yes"

@@ -2,6 +2,7 @@
 
 The random tests run one fixed seed. `make roundtrip` runs them with ever new seeds.
 """
+import contextlib
 import random
 import subprocess
 import time
@@ -10,7 +11,7 @@ import pytest
 
 from random_state import LIMITS, StateBuilder, sealed
 from testing import paths
-from testing.cluster import STEADY, Cluster, wait_equal
+from testing.cluster import STEADY, Cluster, create, wait_equal
 from testing.ctl import ctl, succeeded
 from testing.ports import free_port
 from testing.redis_diff import comparable_scores, without_times
@@ -172,7 +173,8 @@ def check_acl_file(seed, folder):
 def check_config_file(seed, _):
     chance = random.Random(seed)
     args = {"runtime.breaker.enabled": "no"} | ({"raft.port": free_port()} if seed % 2 else {})
-    with ConfiguredServer(chance.choice(["", "[network]\n"]), args) as server, server.client() as client:
+    server = ConfiguredServer(chance.choice(["", "[network]\n"]), args)
+    with contextlib.closing(server), create([server.start(wait=False)]).client() as client:
         add_odd_users(client, chance)
         # Other values of these options would lock the test out, or make it fail on a slow machine.
         names = sorted(pairs(client.command("CONFIG", "GET", "*")).keys() -

@@ -9,6 +9,7 @@ import time
 import pytest
 
 from testing import paths
+from testing.cluster import join
 from testing.resp import as_dict, encode
 from testing.wait import wait_until
 
@@ -105,8 +106,7 @@ def test_a_joiner_gets_a_large_value(start_cluster):
     term = leader.status()["term"]
     before = leader.rss_bytes()
     leader.forget_peak()
-    joiner = cluster.new_node(4).start()
-    assert joiner.ask("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{leader.raft_port}", timeout=60) == "OK"
+    joiner = join(cluster.new_node(4), leader)
 
     def votes():
         members = map(as_dict, leader.status().get("members", []))

@@ -115,7 +115,7 @@ def test_silent_connections_do_not_end_a_probe(node):
 def test_silent_connections_do_not_end_a_tls_handshake(start_node, option):
     # In TLS 1.2 the server has the last word, so a finished handshake shows that it has kept the connection.
     port = free_port()
-    start_node({option: port, "metrics.tls": "yes", "tls-protocols": "TLSv1.2"}, tls=True)
+    start_node({option: port, "raft.bootstrap": "yes", "metrics.tls": "yes", "tls-protocols": "TLSv1.2"}, tls=True)
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     tls = certificates.node().context().wrap_bio(incoming, outgoing, server_hostname="localhost")
     silent = None

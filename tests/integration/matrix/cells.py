@@ -8,7 +8,7 @@ import time
 
 from matrix.commands import NEWER_OPTIONS, Calls
 from matrix.conditions import CONDITIONS
-from matrix.sizes import SMALL, Size
+from matrix.sizes import SMALL, UPLOADED, Size
 from matrix.values import kind_of
 from testing.contexts import ALL_CONTEXTS, SCRIPT, in_multi
 
@@ -17,6 +17,7 @@ COUNTER = TAG + b"counter"
 STAGED = TAG + b"staged"
 FAR_AHEAD_MS = int(time.time() + 10**6) * 1000
 NOMINAL_CELLS = 8000  # A condition has about this many cells. Another number would change the slices.
+UPLOADS = 3  # A slice has at least this many forwarded uploads that add data, and as many that add none.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -29,6 +30,10 @@ class Cell:
     def __str__(self):
         return f"{self.calls.command.name}/{self.context}/{self.condition}/{self.size}"
 
+    @property
+    def forwards_upload(self):
+        return self.context == "follower" and self.size == UPLOADED and "write" in self.calls.command.flags
+
 
 def fraction(*names):
     """Returns a number in [0, 1) that seems random, but depends only on the names."""
@@ -39,7 +44,7 @@ def pairwise(calls, sizes, condition, seed):
     """Returns one command's cells under one condition. With the other conditions, they contain every pair.
 
     Each size is run once under each condition, and its context rotates from one condition to the next. The contexts
-    that remain get a small cell.
+    that remain get a small cell. Uploads through a follower have code of their own, so they meet every condition.
     """
     contexts = [name for name in ALL_CONTEXTS if name != "woken" or "blocking" in calls.command.flags]
     assert len(CONDITIONS) >= len(contexts)
@@ -48,7 +53,9 @@ def pairwise(calls, sizes, condition, seed):
         turn = int(fraction(seed, calls.command.name, size) * len(contexts)) + list(CONDITIONS).index(condition)
         cells.append(Cell(calls, contexts[turn % len(contexts)], condition, size))
     used = {cell.context for cell in cells}
-    return cells + [Cell(calls, context, condition, SMALL) for context in contexts if context not in used]
+    cells += [Cell(calls, context, condition, SMALL) for context in contexts if context not in used]
+    upload = Cell(calls, "follower", condition, UPLOADED)
+    return cells + [upload] * (upload.forwards_upload and calls.has_size(UPLOADED) and upload not in cells)
 
 
 def choose(table, sizes, condition, seed, pattern, count):
@@ -63,6 +70,9 @@ def choose(table, sizes, condition, seed, pattern, count):
     cells.sort(key=lambda cell: fraction(seed, cell))
     compared = [cell for cell in reversed(cells) if cell.calls.command.in_reference]
     needed = {*{cell.size: cell for cell in compared}.values(), *{cell.context: cell for cell in compared}.values()}
+    uploads = [cell for cell in reversed(compared) if cell.forwards_upload]
+    for adds_data in (True, False):
+        needed.update([cell for cell in uploads if ("denyoom" in cell.calls.command.flags) == adds_data][:UPLOADS])
     return [cell for cell in cells if cell in needed or fraction(seed, cell) < count / NOMINAL_CELLS]
 
 

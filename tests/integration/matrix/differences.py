@@ -64,8 +64,6 @@ DIFFERENCES = [
                erased=r"\\"),
     Difference("Valkey 8.1 omits the command that had to wait for the end of a pause. Valkey 9.1 shows it.",
                "/paused/", "monitor"),
-    Difference("An uploaded argument has left the client's buffer, except for its first 256 bytes.",
-               "_argument_bytes", "monitor slowlog", r"<256 A>|\(128 more bytes"),
     Difference("Kiwi hides the value of an unknown option, because the name may be a mistyped secret's.",
                r"^config\|set/", "monitor slowlog", r"(?s)\(redacted\).* <> "),
     Difference("Kiwi tracks XREAD BLOCK when it is served.", "^xread.*/woken/", "tracked monitor"),

@@ -33,14 +33,18 @@ def header_thresholds():
         if heading := re.match(r"// --- (\w+):", line):
             unit = heading[1]
         elif line.startswith("inline"):
-            constant = re.search(r"= (\d+)(?: << (\d+))?;", line)
+            constant = re.search(r"(\w+) = (\d+)(?: << (\d+))?;", line)
             assert constant and unit in UNITS, f"{HEADER}: cannot read {line!r}"
-            yield Size(unit, int(constant[1]) << int(constant[2] or 0))
+            yield constant[1], Size(unit, int(constant[2]) << int(constant[3] or 0))
+
+
+THRESHOLDS = dict(header_thresholds())
+UPLOADED = Size("argument_bytes", THRESHOLDS["kUploadBytesMin"].amount + 1)
 
 
 def all_sizes(server):
     """Returns the sizes in a fixed order. A command that adds to a value crosses the threshold from below."""
-    thresholds = set(header_thresholds())
+    thresholds = set(THRESHOLDS.values())
     for pattern, unit in OPTIONS.items():
         thresholds |= {Size(unit, int(value)) for value in server.command("CONFIG", "GET", pattern)[1::2]}
     return [SMALL] + [Size(unit, amount + side) for unit, amount in sorted(thresholds) for side in (-1, 1)]

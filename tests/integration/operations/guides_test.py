@@ -58,7 +58,7 @@ class Reader:
         self.shells = []
 
     def run(self, command):
-        translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123]|7101)\b",
+        translated = re.sub(r"(-p |127\.0\.0\.1[: ])(6379|9722|700[123]|1710[123])\b",
                             lambda m: m[1] + str(self.ports.get(int(m[2]), m[2])), command)
         if command.endswith("&"):
             self.shells.append(subprocess.Popen(["bash", "-c", f"exec {translated[:-1]}"], cwd=self.folder,
@@ -123,7 +123,8 @@ def test_the_guide_to_shards_shows_what_its_commands_print(tmp_path):
     options = [f"--{name}={value}" for name, value in STEADY.items()]
     with (LocalCluster(tmp_path, *options, flags=["--shards", 3], size=9) as cluster,
           LocalCluster(tmp_path, *options, flags=["--extra"]) as extra):
-        reader = Reader(tmp_path, {7001: cluster.ports[0], 7101: extra.ports[0]})
+        raft_ports = {17101 + i: port + 10_000 for i, port in enumerate(extra.ports)}
+        reader = Reader(tmp_path, {7001: cluster.ports[0], **raft_ports})
         for step in steps((GUIDES / "shards.md").read_text()):
             reader.follow("shards.md", *step)
 

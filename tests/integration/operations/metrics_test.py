@@ -468,7 +468,7 @@ def test_a_failover_shows_in_the_metrics(start_cluster):
 
 def test_errors_and_refused_peers_are_counted():
     """Errors by their first word, and connections to the raft port that came to nothing."""
-    server, port = metered_node({"raft.port": free_port()})
+    server, port = metered_node({"raft.port": free_port(), "raft.bootstrap": "yes"})
     client = server.client()
     client.command("SET", "text", "x")
     client.command("HSET", "text", "f", "v")

@@ -2,25 +2,30 @@
 import contextlib
 import os
 import random
-import re
 import socket
 import threading
 import time
 
 import pytest
 
-from testing.cluster import ELECTION, STEADY, Cluster
+from testing.cluster import ELECTION, STEADY, Cluster, create
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.ports import free_port
 from testing.relay import Relay
 from testing.resp import RespError, as_dict, info
 from testing.server import FAULTS, Server, refused_start
+from testing.shards import await_state
 from testing.wait import wait_until
 
 
 @pytest.fixture
 def cluster(start_cluster):
     return start_cluster(FAULTS | STEADY)
+
+
+def start_blank(server):
+    await_state(server.start(wait=False), "blank")
+    return server
 
 
 def test_kiwi_ctl_backs_up_and_restores(cluster, tmp_path):
@@ -48,7 +53,7 @@ def test_kiwi_ctl_changes_the_membership(cluster):
     """join, add, promote and remove, each told to any node."""
     follower = cluster.followers()[0]
     assert follower.ask("SET", "a", "b") == "OK"
-    new = cluster.new_node(4).start()
+    new = start_blank(cluster.new_node(4))
     succeeded(ctl("join", f"127.0.0.1:{follower.raft_port}", node=new))
     wait_until("node 4 votes", lambda: follower.members().get(4) == "voter")
     wait_until("node 4 serves", lambda: new.ask("GET", "a") == b"b")
@@ -63,8 +68,6 @@ def test_kiwi_ctl_changes_the_membership(cluster):
     assert refused.returncode == 1 and "used before" in refused.stderr, refused
     succeeded(ctl("remove", 4, node=follower))
     wait_until("node 4 knows", lambda: new.status().get("part") == "removed")
-    refused = ctl("accept-loss", node=follower)
-    assert refused.returncode == 1 and "nothing to accept" in refused.stderr, refused
     cluster.wait_serving()
 
 
@@ -75,7 +78,7 @@ def test_a_join_survives_a_change_of_leader(cluster):
     for i in range(20):
         assert leader.ask("SET", f"key{i}", value) == "OK"
     assert leader.ask("CONFIG", "SET", "raft.snapshot-bytes-per-second", "64kb") == "OK"  # half a minute
-    new = cluster.new_node(4).start()
+    new = start_blank(cluster.new_node(4))
     succeeded(ctl("join", f"127.0.0.1:{leader.raft_port}", node=new))
     wait_until("a snapshot comes", lambda: "receiving a snapshot" in new.log_tail(100))
     assert leader.status()["first_index"] > 1
@@ -118,9 +121,7 @@ def test_a_node_learns_that_it_was_removed_while_down(cluster):
     del gone.args[ELECTION]  # it would campaign soon
     gone.start(wait=False)
     wait_until("it knows", lambda: gone.status().get("part") == "removed")
-    assert "the cluster has removed this node" in gone.log_tail(50)
-    wait_until("it says so to clients",
-               lambda: str(gone.ask("SET", "x", "y")).startswith("LOADING"), 20)
+    assert "the cluster has removed this node" in await_state(gone, "barred")
     status = gone.status()
     time.sleep(2)  # several election timeouts: nothing moves
     assert gone.status()["term"] == status["term"] and gone.status()["role"] == "follower"
@@ -182,7 +183,7 @@ def test_raft_status_works_in_resp2_and_resp3(cluster):
 @pytest.mark.slow
 def test_a_node_that_cannot_write_answers_reads(cluster):
     """Its disk fails: it cannot apply what others write, and says so instead of letting clients wait."""
-    leader = cluster.leader()
+    leader = cluster.wait_serving()
     follower = cluster.followers()[0]
     assert not isinstance(follower.ask("FAULT.INJECT", "fsync-error"), RespError)
     assert leader.ask("SET", "a", "1") == "OK"
@@ -235,7 +236,7 @@ def test_strangers_at_the_raft_port_do_no_harm(cluster):
 
 
 def test_a_node_refuses_faults_on_the_links_of_others(start_node):
-    node = start_node({"fault.enabled": "yes", "raft.port": free_port(), "raft.node-id": "7"})
+    node = start_node({"fault.enabled": "yes", "raft.port": free_port(), "raft.node-id": "7", "raft.bootstrap": "yes"})
     for ends in ("from 1 to 2", "from 1 to *", "from *", "from * to *"):
         assert "only its own links" in node.command("FAULT.INJECT", "partition", *ends.split())
     assert "the same node" in node.command("FAULT.INJECT", "delay", "from", 7, "to", 7)
@@ -248,7 +249,8 @@ def test_a_node_refuses_faults_on_the_links_of_others(start_node):
 def test_faults_use_configured_defaults_and_are_logged(start_node):
     """fault.enabled enables every fault, omitted arguments come from the options, and FAULT.LOG lists all events."""
     defaults = {"fault.delay-ms": "3", "fault.probability-percent": "50", "fault.clock-skew-ms": "-250"}
-    node = start_node({"fault.enabled": "yes", "raft.port": free_port(), "raft.node-id": "7", **defaults})
+    node = start_node({"fault.enabled": "yes", "raft.port": free_port(), "raft.node-id": "7", "raft.bootstrap": "yes",
+                       **defaults})
     with node.client() as client:
         before = time.time() * 1000
         ids = [client.command("FAULT.INJECT", *words) for words in
@@ -307,29 +309,21 @@ def test_a_cluster_works_behind_address_translation():
 
 
 @pytest.mark.slow
-def test_an_added_node_is_invited(cluster):
-    """`add` is enough: the node learns of it, now or when it starts. One that holds keys, or did, waits to be told."""
+def test_an_added_node_joins_only_if_it_is_blank(cluster):
+    """`add` is enough: the node learns of it, now or when it starts."""
     leader = cluster.leader()
     assert leader.ask("SET", "a", "b") == "OK"
-    busy = cluster.new_node(99).start()
+    busy = create([cluster.new_node(99).start(wait=False)])
     assert busy.ask("SET", "mine", "yes") == "OK"
-    succeeded(ctl("add", 5, f"127.0.0.1:{busy.raft_port}", node=leader))
-    wait_until("the leader's log says why it does not come",
-               lambda: re.search("refuses to join id=5 .*holds keys", leader.log_tail(500)), 20)
-    assert busy.ask("GET", "mine") == b"yes" and leader.members()[5] == "learner"
-    assert busy.ask("FLUSHALL") == "OK"  # what it was told to do
-    wait_until("an invitation is not enough for it",
-               lambda: "joins a cluster only by RAFT.CLUSTER JOIN" in leader.log_tail(500), 20)
-    assert leader.members()[5] == "learner" and busy.status()["node_id"] == 99
-    succeeded(ctl("join", f"127.0.0.1:{leader.raft_port}", node=busy))
-    wait_until("it votes", lambda: leader.members().get(5) == "voter")
-    wait_until("it has the keys", lambda: busy.ask("GET", "a") == b"b")
-    assert busy.status()["node_id"] == 5
+    ctl("add", 5, f"127.0.0.1:{busy.raft_port}", node=leader)
+    assert "only a blank node" in ctl("join", f"127.0.0.1:{leader.raft_port}", node=busy).stderr
 
     late = Server({"raft.port": free_port()})
     succeeded(ctl("add", 8, f"127.0.0.1:{late.args['raft.port']}", node=leader))
     late.start()
     wait_until("it votes", lambda: leader.members().get(8) == "voter")
+    assert late.ask("GET", "a") == b"b"
+    assert busy.ask("MGET", "mine", "a") == [b"yes", None] and leader.members().get(5) != "voter"
 
 
 def test_a_single_node_grows():
@@ -347,13 +341,12 @@ def test_a_single_node_grows():
     first.args["raft.port"] = ports[0]
     first.start()
     for server in later:
-        server.start()
+        start_blank(server)
         succeeded(ctl("join", f"127.0.0.1:{ports[0]}", node=server))
     wait_until("all vote",
                lambda: list(first.members().values()).count("learner") == 0 and len(first.members()) == 3, 60)
     for server in later:
-        with server.client() as client:
-            wait_until("it has the key", lambda: client.command("GET", "a") == b"b")
+        wait_until("it has the key", lambda: server.ask("GET", "a") == b"b")
     # It has grown: without the raft port it would reach nobody, and its clients would wait for ever.
     first.stop()
     del first.args["raft.port"]
@@ -366,7 +359,7 @@ def test_spares_wait_for_a_vote(start_cluster):
     cluster = start_cluster({**FAULTS, **STEADY, "raft.replication-factor": "3"})
     leader = cluster.leader()
     assert leader.ask("SET", "a", "b") == "OK"
-    spare = cluster.new_node(4).start()
+    spare = start_blank(cluster.new_node(4))
     succeeded(ctl("join", f"127.0.0.1:{leader.raft_port}", node=spare))
     wait_until("it has all", lambda: spare.status().get("applied_index") == leader.status()["last_index"])
     time.sleep(0.5)  # several looks at learners

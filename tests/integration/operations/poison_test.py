@@ -11,7 +11,7 @@ import pytest
 
 from testing import paths
 from testing.cluster import wait_equal
-from testing.ctl import ctl, succeeded
+from testing.ctl import ctl, recover, succeeded
 from testing.exposition import health, scrape, value
 from testing.ports import free_port
 from testing.resp import RespError, as_dict, encode, error_of, ok
@@ -215,15 +215,16 @@ def test_the_survivor_of_a_lost_majority_does_not_void_what_the_others_acknowled
     survivor.start()
     others = [node for node in cluster.servers if node is not survivor]
     cluster.wait_serving()
-    own = f"{survivor.id}@{survivor.status()['cluster_id']}"
     for node in others:  # Without checkpoints, they cannot repair the survivor.
         checkpoint_blocker(node).mkdir()
     poison(others[0], CONTEXTS["alone"]("segfault"))
     stuck_at(survivor)
     for node in cluster.servers:
         node.kill()
-    survivor.args |= {"fault.poison": "no", "recover-as-new-cluster": own}
-    survivor.start()
+    survivor.args["fault.poison"] = "no"
+    survivor.start(wait=False)
+    wait_until("it listens", survivor.status)
+    recover([survivor])
     wait_until("it has the key", lambda: survivor.ask("GET", "poison:segfault") == b"alone")
 
 
@@ -248,7 +249,8 @@ def test_an_acknowledged_record_is_not_voided_without_consent(start_node):
 @pytest.mark.parametrize("size", [1, 3])
 def test_the_guide_voids_a_record_that_exhausts_memory(tmp_path, size):
     conf = Page(OPERATIONS.read_text()).conf
-    machines = Machines(tmp_path, conf if size == 3 else re.sub(r"^initial-members.*\n", "", conf, flags=re.M))
+    alone = re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M)
+    machines = Machines(tmp_path, conf if size == 3 else alone)
     for machine in range(1, size + 1):
         machines.start(machine)
     nodes = list(machines.servers.values())

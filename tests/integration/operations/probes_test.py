@@ -33,10 +33,10 @@ def test_the_endpoint_listens_on_ipv6(start_node):
 
 @pytest.mark.parametrize("https", [False, True])
 def test_a_loading_node_is_alive_but_not_ready(tmp_path, https):
-    """The node hangs before it opens its data, because its backup is a pipe without a writer."""
-    os.mkfifo(tmp_path / "backup")
+    """The node hangs before it opens its data, because its label is a pipe without a writer."""
+    os.mkfifo(tmp_path / "data-label")
     tls = {"metrics.tls": "yes", **certificates.node().server_args()} if https else {}
-    node = Server({"metrics.port": free_port(), "restore-from": tmp_path / "backup", **tls}).start(wait=False)
+    node = Server({"metrics.port": free_port(), **tls}, folder=tmp_path).start(wait=False)
 
     def status(path):
         address = "127.0.0.1", node.metrics_port

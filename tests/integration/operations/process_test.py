@@ -98,7 +98,7 @@ def test_the_port_changes_while_it_runs(start_node):
         assert answers(port) and not answers(node.port)
         assert client.command("PING") == "PONG", "who is connected stays"
         assert info(client, "server")["tcp_port"] == str(port)
-    node = start_node({"raft.port": free_port()})
+    node = start_node({"raft.port": free_port(), "raft.bootstrap": "yes"})
     client = node.client()
     refused = client.command("CONFIG", "SET", "port", free_port())
     assert "the other nodes send clients to the old port" in str(refused), refused

@@ -2,13 +2,14 @@
 import pytest
 
 from testing.runbook import OPERATIONS, Machines, Page, follow
+from testing.wait import wait_until
 
 
 def prepare(machines, section):
     """What has happened when somebody opens the page there."""
     key = f"before {section}"
     machines.ask(1, "SET", key, "yes")  # the cluster serves between all procedures
-    assert machines.ask(3, "GET", key) == b"yes"
+    wait_until("a new voter has opened to clients", lambda: machines.servers[3].ask("GET", key) == b"yes")
     if section == "Lost majority":
         machines.servers[1].kill()
         machines.servers[2].kill()

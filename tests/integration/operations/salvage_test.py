@@ -5,7 +5,6 @@ import pytest
 
 from testing import paths
 from testing.checkpoints import make_unloadable
-from testing.ctl import ctl, succeeded
 from testing.resp import ok
 from testing.runbook import OPERATIONS, Machines, Page, follow
 from testing.wait import wait_until
@@ -19,7 +18,7 @@ class Drill:
     def __init__(self, folder, size):
         conf = Page(OPERATIONS.read_text()).conf
         if size == 1:
-            conf = re.sub(r"^initial-members.*\n", "", conf, flags=re.M)
+            conf = re.sub(r"^(initial-members.*|port = 16379)\n", "", conf, flags=re.M)
         self.machines = Machines(folder, conf)
         self.ids = range(1, size + 1)
         self.names = {}  # The placeholders of the guide have these values.
@@ -71,23 +70,3 @@ def test_the_guide_drops_one_key(tmp_path, size):
     drill.copy_and_choose()
     drill.follow("3.", "4.")
     drill.expect_on_all_nodes({"kept": b"yes", "unloadable": None, "later": b"yes"})
-
-
-def test_a_forgotten_node_cannot_take_part_in_the_salvaged_cluster(cluster, tmp_path):
-    *others, forgotten = cluster.servers
-    ok(forgotten.command("SET", "kept", 1))
-    for node in cluster.servers:
-        node.stop()
-    succeeded(ctl("salvage", forgotten.folder, tmp_path / "salvaged"))
-
-    def restore(node):
-        node.args |= {"dir": tmp_path / str(node.id), "restore-from": tmp_path / "salvaged"}
-        node.start()
-    forgotten.start()
-    for node in others:
-        restore(node)
-    wait_until("the others refuse it", lambda: "belongs to another cluster" in forgotten.log.read_text())
-    forgotten.stop()
-    restore(forgotten)
-    cluster.wait_serving()
-    assert forgotten.command("GET", "kept") == b"1"

@@ -40,6 +40,16 @@ def test_secrets_of_every_origin_work_and_stay_hidden(tmp_path, monkeypatch):
     assert server.file.stat().st_mode & 0o777 == 0o640
 
 
+@pytest.mark.parametrize("option", [None, "--include", "--requirepass-file", "--aclfile", "--tls-key-file"])
+def test_a_pipe_is_refused_because_a_restart_would_find_it_empty(option):
+    server = Server()
+    program, *flags = server.command_line()
+    words = [program, *flags, option, "/dev/stdin"] if option else [program, "/dev/stdin", *flags]
+    result = subprocess.run([*words, "--check-config"], input="#\n", capture_output=True, text=True, timeout=60,
+                            check=False)
+    assert result.returncode == 1 and "is not a regular file" in result.stderr
+
+
 def test_a_local_cluster_hides_its_secrets(tmp_path):
     with LocalCluster(tmp_path, f"--requirepass={SECRET}1", "--raft.secret", f"{SECRET}2") as cluster:
         assert cluster.say(0, "AUTH", f"{SECRET}1") == "OK"
@@ -116,7 +126,7 @@ def test_files_are_private(backend, tmp_path):
     top.mkdir()
     with permissive_umask():
         with Server({"storage.backend": backend, "dir": top / "data", "raft.log-dir": top / "log",
-                     "raft.port": free_port()}) as node:
+                     "raft.port": free_port(), "raft.bootstrap": "yes"}) as node:
             ok(node.command("SET", "a", 1))
             ok(node.command("SAVE"))
             wait_until("the node has written a backup", lambda: isinstance(node.command("RAFT.BACKUP", "a"), list))

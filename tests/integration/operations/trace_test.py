@@ -96,7 +96,7 @@ def test_clients_cannot_fill_the_log(node, client):
 
 def test_a_trace_follows_a_write_through_all_nodes(cluster):
     """A write that a follower receives shows up on all nodes, in order, and kiwi-ctl shows them together."""
-    leader = cluster.leader()
+    leader = cluster.wait_serving()
     follower, other = cluster.followers()
     with follower.client() as client:
         ok(client.command("CLIENT", "TRACE", "order-17"))

@@ -1,9 +1,10 @@
 """The balancer scores nodes, moves slots and leaders, and replaces dead members."""
 import pytest
 
+from testing.cluster import create
 from testing.resp import as_dict, ok
 from testing.server import FAULTS
-from testing.shards import SLOTS, raft_address, shard_status, slot_counts
+from testing.shards import SLOTS, raft_address, shard_status, slot_counts, start_blank
 from testing.wait import wait_until
 
 QUICK = {"shard.rest-ms": 100, "shard.ill-after-ms": 500, "shard.replace-after-ms": 1000}
@@ -21,8 +22,8 @@ def members(shards):
 
 
 def add_spare(shards, args=None):
-    spare = shards.new_cluster(1, args).start().servers[0]
-    ok(shards.admin("SHARD", "SPARE", "ADD", raft_address(spare)))
+    spare = shards.new_cluster(1, args).servers[0]
+    ok(shards.admin("SHARD", "SPARE", "ADD", *start_blank([spare])))
     return spare
 
 
@@ -40,7 +41,8 @@ def test_new_shard_gets_its_share_and_a_draining_one_is_emptied(start_shards):
     wait_until("the next action is that migration", lambda: rows(shards, "PLAN") == [step])
     # The spare's state changes only in a round of the balancer.
     spare = add_spare(shards)
-    ok(spare.command("SET", "used", 1))
+    wait_until("the spare is ready", lambda: rows(shards, "SPARE", "LIST")[0]["state"] == "ready")
+    create([spare])
     wait_until("the balancer has run", lambda: rows(shards, "SPARE", "LIST")[0]["state"] == "unusable")
     assert slot_counts(shards.leader(0)) == {1: SLOTS, 2: 0}
     assert shards.leader(0).command("CLUSTER", "GETSLOTMIGRATIONS") == []
@@ -56,6 +58,13 @@ def test_new_shard_gets_its_share_and_a_draining_one_is_emptied(start_shards):
     ok(shards.admin("SHARD", "DRAIN", 2))
     wait_until("the draining shard is empty", lambda: slot_counts(shards.leader(0)) == {1: SLOTS, 2: 0})
     assert [shards.command("GET", key) for key in keys] == [key.encode() for key in keys]
+
+
+def test_balancer_starts_nothing_while_a_shard_does_not_serve(start_shards):
+    shards = start_shards(shards=3, balanced=False, args=QUICK)
+    shards.leader(2).kill()
+    wait_until("the plan names the obstacle",
+               lambda: rows(shards, "PLAN") == [{"action": "wait", "description": "shard 3 does not serve"}], pause=0.1)
 
 
 def test_ill_node_scores_low_and_dead_one_is_replaced(start_shards):
@@ -117,6 +126,6 @@ def test_next_first_leader_replaces_the_dead_one_by_a_restarted_spare(start_shar
     victim = shards.leader(0)
     victim.kill()
     wait_until("the plan names the obstacle", lambda: "is dead, and no spare" in str(rows(shards, "PLAN")), pause=0.1)
-    spare.start()
+    spare.start(wait=False)
     expected = {node: 1 for node in {1, 2, 3, 4} - {victim.id}}
     wait_until("the spare has replaced the dead node", lambda: members(shards) == expected, 90, 0.1)

@@ -1,15 +1,17 @@
 """The directory of shards: adding and removing shards, and how every node describes them."""
 import contextlib
+import re
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from testing import paths
-from testing.cluster import STEADY
+from testing.cluster import STEADY, create
 from testing.ports import free_port
 from testing.resp import as_dict, error_of, ok
-from testing.shards import SLOTS, Shards, key_slot, raft_address, shard_status
+from testing.shards import (SLOTS, Shards, await_migration, await_state, key_slot, migrate_command, raft_address,
+                            shard_status, start_blank)
 from testing.wait import wait_until
 
 
@@ -44,47 +46,74 @@ def check_with_valkey_cli(server):
 
 def test_running_cluster_becomes_the_first_shard():
     shards = Shards()
-    first, second = shards.new_cluster().start(), shards.new_cluster().start()
-    one, two = first.leader(), second.leader()
+    first, second = shards.new_cluster().start(), shards.new_cluster()
+    one, two = first.leader(), second.servers[0]
     shards.clusters.append(first)
     ok(one.command("SET", "old", "data"))
-    ok(two.command("SET", "stray", "key"))
     assert "kiwi-report" not in thread_names(one), "the services of a shard start only when they are needed"
 
-    assert "has keys" in error_of(shards.admin("SHARD", "ADD", raft_address(two)))
-    assert "itself" in error_of(shards.admin("SHARD", "ADD", raft_address(one)))
-    assert "cannot talk to" in error_of(shards.admin("SHARD", "ADD", f"127.0.0.1:{free_port()}"))
+    stranger = shards.new_cluster().start().leader()
+    assert "is not blank" in error_of(one.command("SHARD", "ADD", raft_address(stranger)))
+    assert "belongs to shard 1" in error_of(one.command("SHARD", "ADD", raft_address(one)))
+    assert "does not answer" in error_of(one.command("SHARD", "ADD", f"127.0.0.1:{free_port()}"))
     assert "no shards" in error_of(one.command("SHARD", "DRAIN", 1))
     assert (shard_status(one)["shard"], listed(one)) == (0, []), "a refused ADD must change nothing"
 
-    ok(two.command("FLUSHALL"))
     shards.add_shard(second)
     assert "kiwi-report" in thread_names(one)
+    assert two.status()["cluster_id"] == one.status()["cluster_id"]
     assert one.command("GET", "old") == b"data"
     assert two.command("GET", "old") == f"MOVED {key_slot('old')} 127.0.0.1:{one.port}"
     assert shards.admin("SHARD", "ADD", raft_address(two), index=1) == 2, "any node takes it, and again"
     assert listed(two, "slots") == ["0-16383", ""]
     wait_until("the sizes are known", lambda: listed(two, "keys") == [1, 0])
     check_with_valkey_cli(two)
-    assert "is a shard" in error_of(two.command("RAFT.CLUSTER", "JOIN", raft_address(one)))
 
 
-def test_unfit_clusters_are_refused(start_shards):
+def test_unfit_nodes_are_refused(start_shards):
     shards = start_shards(shards=1, args={"raft.secret": "the secret of the shards"})
-    other = start_shards(shards=1, args={"raft.secret": "the secret of the shards"})
-    assert "another sharded cluster" in error_of(shards.admin("SHARD", "ADD", raft_address(other.leader(0))))
-    for args in ({"raft.secret": "quite another secret"}, {"cluster-enabled": "no"}):
-        stranger = shards.new_cluster(args=args).start().leader()
-        assert "cannot talk to" in error_of(shards.admin("SHARD", "ADD", raft_address(stranger)))
-    private = shards.new_cluster(args={"raft.accept-invitations": "no"}).start().leader()
-    assert "accept-invitations" in error_of(shards.admin("SHARD", "ADD", raft_address(private)))
+    for args, reason in (({"raft.secret": "quite another secret"}, "raft.secret"),
+                         ({"cluster-enabled": "no"}, "cluster-enabled yes")):
+        blank = start_blank(shards.new_cluster(args=args).servers)
+        assert reason in error_of(shards.leader(0).command("SHARD", "ADD", *blank))
     assert listed(shards.leader(0)) == [1]
 
-    ok(stranger.command("SET", "key", "value", db=1))
-    assert "set cluster-enabled" in error_of(stranger.command("SHARD", "INIT"))
-    stranger.stop()
-    stranger.args["cluster-enabled"] = "yes"
-    assert "database 0" in error_of(stranger.start().command("SHARD", "INIT"))
+    plain = shards.new_cluster(args={"cluster-enabled": "no"}).start().leader()
+    ok(plain.command("SET", "key", "value", db=1))
+    assert "set cluster-enabled" in error_of(plain.command("SHARD", "BALANCER", "OFF"))
+    plain.stop()
+    plain.args["cluster-enabled"] = "yes"
+    assert "database 0" in error_of(plain.start().command("SHARD", "BALANCER", "OFF"))
+
+
+def test_second_shard_and_bootstrap_exclude_each_other():
+    shards = Shards(args=STEADY)
+    first, second = shards.new_cluster(3, {"raft.bootstrap": "yes"}).start(), shards.new_cluster()
+    shards.clusters.append(first)
+    assert "raft.bootstrap no" in error_of(shards.admin("SHARD", "ADD", *start_blank(second.servers)))
+    for server in first.servers:
+        server.stop()
+        server.args["raft.bootstrap"] = "no"
+        server.start()
+    shards.add_shard(second)
+    member = first.followers()[0]
+    ok(member.command("RAFT.SNAPSHOT"))
+    member.stop()
+    member.args["raft.bootstrap"] = "yes"
+    assert "needs raft.bootstrap no" in member.refused_start()
+
+
+def test_interrupted_addition_makes_one_shard(start_shards):
+    """Shard 1 stops after it has founded the shard, and before it has listed it."""
+    shards = start_shards(shards=1)
+    first = shards.leader(0)
+    second = shards.add_shard()
+    ok(shards.admin("SHARD", "REMOVE", 2))  # This leaves the same state.
+    second.servers[0].stop()
+    await_state(second.servers[0].start(wait=False), "waiting")
+    shards.clusters.remove(second)
+    shards.add_shard(second)
+    assert listed(first) == [1, 2]
 
 
 def test_every_node_describes_all_shards(start_shards):
@@ -107,6 +136,8 @@ def test_every_node_describes_all_shards(start_shards):
         assert [info[f"cluster_{name}"] for name in ("state", "slots_ok", "known_nodes", "size")] == [
             "ok", str(SLOTS), "3", "3"]
         assert server.command("CLUSTER", "REPLICAS", names[1]) == []
+        assert [(link[3].decode(), link[1]) for link in server.command("CLUSTER", "LINKS")] == [
+            (name, direction) for name in names if name != names[own] for direction in (b"to", b"from")]
     check_with_valkey_cli(two)
 
     key = shards.key_on(1)
@@ -115,7 +146,7 @@ def test_every_node_describes_all_shards(start_shards):
     for server in shards.servers:
         server.kill()
     for server in shards.servers:
-        server.start()
+        server.start(wait=False)
     shards.await_agreement()
     assert [masters(server) for server in shards.servers] == [before] * 3
     assert shards.command("GET", key) == b"kept"
@@ -149,7 +180,7 @@ def test_only_a_shard_without_slots_is_removed(start_shards):
 
 def test_other_shards_go_on_without_the_first():
     shards = Shards(shards=2, args=STEADY).start()
-    large = shards.add_shard(shards.new_cluster(nodes=3).start())
+    large = shards.add_shard(shards.new_cluster(nodes=3))
     shards.migrate(1, 2, 12000, SLOTS - 1)
     one, two = shards.leader(0), shards.leader(1)
     keys = [shards.key_on(i) for i in range(3)]
@@ -169,9 +200,11 @@ def test_other_shards_go_on_without_the_first():
         ok(shards.command("SET", key, "served"))
     assert error_of(two.command("SHARD", "DRAIN", 2)).startswith("TRYAGAIN")
 
-    shards.migrate(1, 2, 11000, 11999)
+    # A migration needs the witness, and fails without freezing the slots.
+    ok(two.command(*migrate_command(new, 11000, 11999)))
+    assert "witness" in await_migration(two, "failed")["message"]
     one.start()
-    shards.await_agreement()
+    shards.migrate(1, 2, 11000, 11999)
     assert masters(one)[-1] == (11000, SLOTS - 1, new.port)
 
 
@@ -200,10 +233,10 @@ def test_all_members_must_be_cluster_enabled(start_shards):
     shards = start_shards(shards=1, args=STEADY)
     mixed = shards.new_cluster(nodes=3)
     mixed.nodes[3].args["cluster-enabled"] = "no"
-    mixed.start()
-    refusal = f"cannot talk to the node at {raft_address(mixed.nodes[3])}"
-    assert refusal in error_of(shards.admin("SHARD", "ADD", raft_address(mixed.nodes[1])))
-    assert refusal in error_of(mixed.nodes[1].command("SHARD", "INIT"))
+    refusal = f"{raft_address(mixed.nodes[3])}.* needs cluster-enabled yes"
+    assert re.search(refusal, error_of(shards.admin("SHARD", "ADD", *start_blank(mixed.servers))))
+    create(mixed.servers)
+    assert re.search(refusal, error_of(mixed.nodes[1].command("SHARD", "BALANCER", "OFF")))
 
 
 @pytest.mark.soak
@@ -216,7 +249,8 @@ def test_directory_follows_members_and_addresses(start_shards):
         moved.start()
         wait_until("the new address is known",
                    lambda: listed(other, "nodes")[index][0]["raft-address"] == raft_address(moved))
-    member = shards.clusters[1].new_node().start()
+    member = shards.clusters[1].new_node()
+    start_blank([member])
     ok(member.command("RAFT.CLUSTER", "JOIN", raft_address(two)))
     wait_until("the new member is listed", lambda: len(one.command("CLUSTER", "SLOTS")[1]) == 4)
     wait_until("the new member knows the shards", lambda: shard_status(member).get("shard") == 2)

@@ -1,9 +1,8 @@
-"""A shard that is removed, silent or wiped does no harm to the others, nor to their clients."""
-import shutil
-
+"""A shard or node that is removed, silent or cut off does no harm to the others, nor to their clients."""
+from testing.cluster import STEADY
 from testing.ctl import ctl, succeeded
-from testing.ports import free_port
 from testing.resp import encode, error_of, ok, unanswered
+from testing.server import FAULTS
 from testing.shards import raft_address, shard_status
 from testing.wait import wait_until
 
@@ -20,17 +19,15 @@ def test_removed_shard_cannot_act_for_a_deleted_user(start_shards):
         listener.command("SUBSCRIBE", "news")
         former.command("PUBLISH", "news", "forged")
         address = raft_address(removed)
-        for change in (("ADD", address), ("BALANCER", "ON"), ("REMOVE", 3), ("SPARE", "ADD", address),
-                       ("ISOLATE", 5)):
-            assert "no longer part" in error_of(former.command("SHARD", *change))
-        ok(former.command("SHARD", "REMOVE", 2))
+        for change in (("ADD", address), ("BALANCER", "ON"), ("REMOVE", 2), ("SPARE", "REMOVE", address)):
+            assert "nothing was changed" in error_of(former.command("SHARD", *change))
         first.command("PUBLISH", "news", "genuine")
         assert listener.read() == [b"message", b"news", b"genuine"]
 
 
 def test_removed_member_cannot_act_for_a_deleted_user(start_shards):
     shards = start_shards(shards=1)
-    second = shards.add_shard(shards.new_cluster(3).start())
+    second = shards.add_shard(shards.new_cluster(3))
     first, removed = shards.leader(0), second.followers()[0]
     ok(first.command("ACL", "SETUSER", "former", "on", ">secret", "+@all", "&*"))
     wait_until("the node has the user", lambda: removed.ask("AUTH", "former", "secret") == "OK")
@@ -42,7 +39,7 @@ def test_removed_member_cannot_act_for_a_deleted_user(start_shards):
         ok(former.command("AUTH", "former", "secret"))
         listener.command("SUBSCRIBE", "news")
         former.command("PUBLISH", "news", "forged")
-        assert "this node was removed" in error_of(former.command("SHARD", "DRAIN", 2))
+        assert "barred" in error_of(former.command("SHARD", "DRAIN", 2))
         first.command("PUBLISH", "news", "genuine")
         assert listener.read() == [b"message", b"news", b"genuine"]
 
@@ -66,52 +63,16 @@ def test_commands_that_wait_for_the_first_shard_leave_a_worker_free(start_shards
     first.resume()
 
 
-def test_wiped_shard_serves_nothing(start_shards):
-    shards = start_shards(shards=2, args={"shard.required": "yes"})
-    first, wiped = shards.servers
-    key = shards.key_on(0)
-    first.pause()
-    wiped.kill()
-    shutil.rmtree(wiped.folder)
-    wiped.folder.mkdir()
-    wiped.start()
-    for command in (("SET", key, "lost"), ("GET", key), ("EVAL", f"redis.call('SET', '{key}', 'lost')", 0)):
-        assert error_of(wiped.command(*command)) == "CLUSTERDOWN Hash slot not served"
-    assert wiped.command("CLUSTER", "SLOTS") == [] and b"cluster_state:fail" in wiped.command("CLUSTER", "INFO")
-    assert error_of(wiped.command("PSYNC", "?", -1)).startswith("NOMASTERLINK")
-    assert "not yet a shard" in error_of(wiped.command("RAFT.FETCH_BACKUP", 0))
-
-    # The calls of another shard protect it even without the option.
-    first.resume()
-    wiped.stop()
-    del wiped.args["shard.required"]
-    wiped.start(wait=False)
-    wait_until("the node refuses clients", lambda: "lacks the data of its shard" in str(wiped.ask("GET", key)))
-    assert error_of(wiped.command("SHARD", "INIT")) and shard_status(wiped)["shard"] == 0
-    ok(first.command("SET", key, "value"))
-    assert "shard 2 is missing" in succeeded(ctl("shard", "reconnect", "--forget-missing", "--accept-loss", node=first))
-
-
-def test_wiped_first_shard_cannot_add_its_former_shard(start_shards):
-    """The Helm chart adds all shards at each upgrade."""
-    shards = start_shards(shards=2, args={"shard.required": "yes"})
-    wiped, second = shards.servers
-    second.pause()
-    wiped.kill()
-    shutil.rmtree(wiped.folder)
-    wiped.folder.mkdir()
-    wiped.start()
-    assert error_of(wiped.command("SHARD", "ADD", raft_address(second)))
-    second.resume()
-    assert error_of(wiped.command("SHARD", "ADD", raft_address(second)))
-    assert shard_status(wiped)["shard"] == 0
-
-
-def test_cluster_with_keys_serves_until_it_becomes_the_first_shard(start_node):
-    node = start_node({"cluster-enabled": "yes"})
-    ok(node.command("SET", "key", 1))
-    node.stop()
-    node.args["shard.required"] = "yes"
-    assert "a shard needs" in node.refused_start()
-    node.args["raft.port"] = free_port()
-    assert node.start().command("INCR", "key") == 2
+def test_deleted_admin_drains_no_shard_through_a_follower_that_is_cut_off(start_shards):
+    shards = start_shards(shards=1, args=FAULTS | STEADY)
+    first, second = shards.leader(0), shards.add_shard(shards.new_cluster(3))
+    follower = second.followers()[0]
+    ok(first.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
+    with follower.client() as leaver:
+        wait_until("the user logs in", lambda: leaver.command("AUTH", "leaver", "secret") == "OK")
+        for other in set(second.servers) - {follower}:
+            assert follower.command("FAULT.INJECT", "partition", "to", other.id)
+            assert other.command("FAULT.INJECT", "partition", "to", follower.id)
+        assert first.command("ACL", "DELUSER", "leaver") == 1
+        assert error_of(leaver.command("SHARD", "DRAIN", 2))
+    assert not shard_status(first)["shards"][1]["draining"]

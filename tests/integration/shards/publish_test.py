@@ -2,7 +2,7 @@
 import contextlib
 
 from testing.resp import RespError, info, ok
-from testing.shards import raft_address
+from testing.shards import start_blank
 from testing.wait import wait_until
 
 PUBLISH_IN_SCRIPT = ("EVAL", "return redis.call('PUBLISH', 'news', ARGV[1])", 0)
@@ -74,7 +74,7 @@ def test_messages_reach_all_shards_once(start_shards):
 
 def test_messages_survive_the_loss_of_nodes(start_shards):
     shards = start_shards(1)
-    cluster = shards.add_shard(shards.new_cluster(nodes=3).start())
+    cluster = shards.add_shard(shards.new_cluster(nodes=3))
     sender = shards.leader(0)
     with contextlib.ExitStack() as stack:
         # Each member applies a script, but only one sends its message.
@@ -111,6 +111,18 @@ def test_messages_survive_the_loss_of_nodes(start_shards):
         all_get(numbers(100, "b"), "alone", subscribers[2:])
 
 
+def test_a_client_of_a_follower_keeps_its_order_on_other_shards(start_shards):
+    shards = start_shards(1)
+    follower = shards.add_shard(shards.new_cluster(nodes=3)).followers()[0]
+    texts = numbers(300)
+    with contextlib.ExitStack() as stack:
+        subscriber = subscribe(stack, shards.leader(0))
+        stack.enter_context(follower.client()).pipeline(
+            [(*PUBLISH_IN_SCRIPT, text) if int(text) % 3 == 0 else ("PUBLISH", "news", text) for text in texts])
+        publish(follower, ["end"])
+        assert read_until(subscriber, "end") == texts
+
+
 def test_shards_need_the_secret_and_tls(start_shards):
     shards = start_shards(2, balanced=False, tls=True, args={"raft.secret": "the-secret-of-all-shards"})
     with contextlib.ExitStack() as stack:
@@ -119,8 +131,7 @@ def test_shards_need_the_secret_and_tls(start_shards):
         assert read_until(subscriber, "end") == ["hello"]
 
     def refusal(args):
-        stranger = shards.new_cluster(args=args).start().servers[0]
-        reply = shards.leader(0).command("SHARD", "ADD", raft_address(stranger))
+        reply = shards.leader(0).command("SHARD", "ADD", *start_blank(shards.new_cluster(args=args).servers))
         assert isinstance(reply, RespError), reply
         return reply
 

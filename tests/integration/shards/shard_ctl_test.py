@@ -12,7 +12,7 @@ from testing.ctl import LocalCluster, ctl, ctl_command, succeeded
 from testing.exposition import get
 from testing.ports import free_port
 from testing.resp import error_of, ok
-from testing.shards import SLOTS, key_slot, migrations, raft_address, shard_status, slot_counts
+from testing.shards import SLOTS, key_slot, migrations, raft_address, shard_status, slot_counts, start_blank
 from testing.wait import wait_until
 
 KEYS = [f"key{i}" for i in range(200)]
@@ -55,15 +55,16 @@ def test_a_cluster_grows_to_three_shards_and_shrinks_to_two(start_shards):
     shards = start_shards(shards=1)
     first = shards.leader(0)
     fill(shards)
-    second, third = shards.new_cluster().start(), shards.new_cluster().start()
-    assert "Would add" in succeeded(ctl("shard", "add", address(second.leader()), "--dry-run", node=first))
+    second, third = shards.new_cluster(), shards.new_cluster()
+    two, three = start_blank(second.servers + third.servers)
+    assert "Would make" in succeeded(ctl("shard", "add", two, "--dry-run", node=first))
     assert slot_counts(first) == {1: SLOTS}
 
     # A full target stops the command, which continues once there is room.
-    succeeded(ctl("shard", "add", "--no-rebalance", address(second.leader()), node=first))
+    succeeded(ctl("shard", "add", "--no-rebalance", two, node=first))
     shards.add_shard(second)
     ok(shards.admin("CONFIG", "SET", "maxmemory", 1))
-    full = ctl("shard", "add", address(second.leader()), node=first)
+    full = ctl("shard", "add", two, node=first)
     assert full.returncode == 1 and "full" in full.stderr, full
     # The report of the limit must not arrive after it is lifted.
     wait_until("the planner knows the limit", lambda: "too full" in ctl("rebalance", "--dry-run", node=first).stderr)
@@ -80,7 +81,7 @@ def test_a_cluster_grows_to_three_shards_and_shrinks_to_two(start_shards):
         ok(first.command("DEBUG", "SLOTMIGRATION", "RESUME"))
         assert tool.wait(60) == 0
 
-    assert "Shard 3 is in service" in succeeded(ctl("shard", "add", address(third.leader()), node=second.leader()))
+    assert "Shard 3 is in service" in succeeded(ctl("shard", "add", three, node=second.leader()))
     shards.clusters.append(third)
     check(shards, 3)
 
@@ -157,7 +158,7 @@ def test_a_migration_is_repeated_after_a_failover_and_ends_if_its_target_is_unre
     old.start()
     check(shards, 2)
 
-    third = shards.add_shard(shards.new_cluster(1).start()).leader()
+    third = shards.add_shard(shards.new_cluster(1)).leader()
     for index in 0, 1:
         ok(shards.leader(index).command("DEBUG", "SLOTMIGRATION", "PAUSE", "COPYING"))
     command = ctl_command("rebalance", node=third)
@@ -176,8 +177,8 @@ def test_commands_work_beside_the_running_balancer(start_shards):
     fill(shards)
     first = shards.leader(0)
     succeeded(ctl("shard", "balancer", "on", node=first))
-    third = shards.new_cluster().start()
-    succeeded(ctl("shard", "add", address(third.leader()), node=first, timeout=300))
+    third = shards.new_cluster()
+    succeeded(ctl("shard", "add", *start_blank(third.servers), node=first, timeout=300))
     shards.clusters.append(third)
     succeeded(ctl("shard", "remove", 2, node=first, timeout=300))
     del shards.clusters[1]
@@ -205,7 +206,7 @@ def test_a_member_without_cluster_enabled_is_unhealthy_and_does_not_lead(start_s
     plain.start(wait=False)
     wait_until("it votes", lambda: plain.id in cluster.voters())
     wait_until("it is unhealthy", lambda: "lacks cluster-enabled" in str(get(plain.args["metrics.port"], "/health")))
-    assert error_of(plain.command("GET", "key")).startswith("MISCONF")
+    assert error_of(plain.command("GET", "key")).startswith("LOADING waiting")
     term = first.status()["term"]
     assert error_of(first.command("RAFT.TRANSFER_LEADER", plain.id))
     assert plain.status()["term"] == term

@@ -2,6 +2,7 @@
 import collections
 import contextlib
 import itertools
+import shutil
 import signal
 import subprocess
 import threading
@@ -10,8 +11,8 @@ import pytest
 
 from testing.ctl import ctl, ctl_command, succeeded
 from testing.ports import free_port
-from testing.resp import RespError, info, ok, unanswered
-from testing.shards import SLOTS, form_valkey_cluster, key_slot, shard_status
+from testing.resp import RespError, error_of, info, ok, unanswered
+from testing.shards import SLOTS, await_state, form_valkey_cluster, key_slot
 from testing.wait import wait_until
 
 LIBRARY = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
@@ -216,18 +217,15 @@ def test_a_shard_is_not_imported_into_its_own_cluster(start_shards):
     assert shards.command("GET", key) == b"kept"
 
 
-def test_a_detached_shard_is_not_imported_as_empty(start_shards, node):
+def test_a_wiped_shard_is_not_imported_as_empty(start_shards, node):
     shards = start_shards(2)
-    serving, detached = shards.servers
-    name = f"{detached.id}@{detached.status()['cluster_id']}"
-    detached.stop()
-    detached.args["recover-as-new-cluster"] = name
-    detached.start()
-    wait_until("the shard is detached", lambda: shard_status(detached)["detached"])
-    for source, reason in ((serving, "lost or replaced a master"), (detached, "no node that serves slots")):
-        refused = ctl("import", url(source), node=node)
-        assert refused.returncode != 0 and reason in refused.stderr, refused
-    assert detached.command("PSYNC", "?", -1).startswith("NOMASTERLINK")
+    serving, wiped = shards.servers
+    wiped.stop()
+    shutil.rmtree(wiped.folder)
+    await_state(wiped.start(wait=False), "blank")
+    for source in (serving, wiped):
+        assert ctl("--timeout", 2, "import", url(source), node=node).returncode != 0
+    assert error_of(wiped.command("PSYNC", "?", -1)).startswith("LOADING blank")
 
 
 def test_a_slot_that_leaves_the_only_master_fails_the_import(start_reference, node, tmp_path):
@@ -263,7 +261,7 @@ def test_following_ends_with_the_only_master(start_reference, node, tmp_path):
 @pytest.mark.soak
 def test_a_replica_of_any_follower_is_not_imported_into_its_own_cluster(start_shards, start_reference):
     shards = start_shards(1)
-    follower = shards.add_shard(shards.new_cluster(3).start()).followers()[0]
+    follower = shards.add_shard(shards.new_cluster(3)).followers()[0]
     replica = start_reference(NO_DELAY)
     ok(replica.command("REPLICAOF", "127.0.0.1", follower.port))
     wait_until("the replica follows", lambda: b"master_link_status:up" in replica.command("INFO", "replication"))

@@ -3,9 +3,8 @@ import re
 
 from testing import paths
 from testing.exposition import scrape, value
-from testing.ports import free_port
 from testing.resp import ok
-from testing.shards import SLOTS, key_slot, migrate_command, raft_address, shard_status
+from testing.shards import SLOTS, Shards, key_slot, migrate_command, raft_address, shard_status
 from testing.wait import wait_until
 
 
@@ -36,8 +35,8 @@ def check_names_and_labels(node):
         assert set(re.findall(r"\w+", labels)) == families[name].label_names(), name
 
 
-def test_a_node_without_shards_has_no_such_figures(start_node):
-    node = start_node({"cluster-enabled": "yes", "raft.port": free_port(), "metrics.port": free_port()})
+def test_a_node_without_shards_has_no_such_figures():
+    node = Shards(metrics=True).new_cluster().start().leader()
     families = scrape(node.metrics_port, "/page/metrics")
     assert not any(family.samples for name, family in families.items() if re.match("kiwi_(shard|overview)_", name))
     assert b"raft_shard" not in node.command("INFO")
@@ -47,7 +46,7 @@ def test_the_figures_follow_a_migration_and_a_failure(start_shards):
     shards = start_shards(balanced=False, metrics=True, args={"metrics.rate-limit": 0})
     first, second = shards.leader(0), shards.leader(1)
     status = shard_status(first)
-    labels = {"sharded_cluster": str(status["sharded-cluster"]), "shard": "2"}
+    labels = {"sharded_cluster": str(status["cluster-id"]), "shard": "2"}
     assert value(scrape(second.metrics_port), "kiwi_shard_info", **labels) == 1
     assert (figure(first, "slots"), figure(second, "slots"), figure(second, "known_shards")) == (SLOTS, 0, 2)
     wait_until("it shows the version", lambda: figure(first, "directory_version") == shard_status(first)["version"])

@@ -1,12 +1,12 @@
 """Users, functions and settings hold on all shards."""
 import json
-import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis.cluster
 
 from testing.resp import RespError, as_dict, error_of, ok
+from testing.shards import start_blank
 from testing.wait import wait_until
 
 
@@ -49,13 +49,9 @@ def test_changes_through_any_shard_hold_everywhere(start_shards, tmp_path):
     assert first.command("FUNCTION", "LOAD", library("early")) == b"early"
     users, audit = tmp_path / "users.acl", tmp_path / "audit.log"
     users.write_text("user own on >secret +@all\nuser early on >other +@all\n")
-    joining = shards.new_cluster(args={"aclfile": users, "log.audit-file": audit, "maxmemory": "1gb"}).start()
-    second = joining.leader()
-    assert second.command("FUNCTION", "LOAD", library("own")) == b"own"
-    with logged_in(second, "own", "secret") as own, logged_in(second, "early", "other") as namesake:
-        shards.add_shard(joining)
-        wait_until("the new shard has its copy", lambda: shared_state(second) == shared_state(first))
-        assert is_closed(own) and is_closed(namesake)
+    joining = shards.new_cluster(args={"aclfile": users, "log.audit-file": audit, "maxmemory": "1gb"})
+    second = shards.add_shard(joining).leader()
+    assert shared_state(second) == shared_state(first)
     third = shards.add_shard().leader()
 
     with logged_in(first, "early", "secret") as kept:
@@ -101,18 +97,18 @@ def test_changes_through_any_shard_hold_everywhere(start_shards, tmp_path):
     assert_all_equal(shards.servers)
 
 
-def test_password_reaches_a_cluster_that_joins(start_shards):
+def test_new_shard_has_the_password_from_its_birth(start_shards):
     shards = start_shards(shards=2, balanced=False)
     first, second = shards.servers
-    third = shards.new_cluster().start().leader()
+    third = shards.new_cluster().servers[0]
     ok(second.command("CONFIG", "SET", "requirepass", "secret"))
     assert error_of(first.command("DBSIZE")).startswith("NOAUTH")
-    with third.client() as intruder, logged_in(first, "secret") as admin:
-        assert intruder.command("DBSIZE") == 0
-        assert admin.command("SHARD", "ADD", f"127.0.0.1:{third.raft_port}") == 3
-        wait_until("the connection without a password is closed", lambda: is_closed(intruder))
+    with logged_in(first, "secret") as admin:
+        assert admin.command("SHARD", "ADD", *start_blank([third])) == 3
+    wait_until("it has the password", lambda: third.ask("AUTH", "secret") == "OK")
     assert error_of(third.command("DBSIZE")).startswith("NOAUTH")
     with logged_in(third, "secret") as admin:
+        wait_until("it serves", lambda: admin.command("PING") == "PONG")
         ok(admin.command("CONFIG", "SET", "requirepass", ""))
     assert first.command("DBSIZE") == 0
 
@@ -137,6 +133,24 @@ def test_cluster_client_repeats_changes_on_every_master(start_shards):
     with ThreadPoolExecutor() as pool:
         assert set(pool.map(lambda s: s.command("FUNCTION", "LOAD", library("two")), shards.servers * 4)) == {b"two"}
     assert_all_equal(shards.servers)
+
+
+def test_clients_that_follow_the_tips_get_no_errors(start_shards):
+    shards = start_shards(shards=1)
+    shards.add_shard(shards.new_cluster(nodes=3))
+    leaders = [shards.leader(0), shards.leader(1)]
+    for command in [("ACL", "SETUSER", "app", "on", ">old", ">new", "~a*", "allkeys", "(+get ~b)"),
+                    ("ACL", "SETUSER", "app", "<old"), ("ACL", "DELUSER", "nobody"),
+                    ("FUNCTION", "LOAD", library("one")), ("FUNCTION", "DELETE", "one"), ("FUNCTION", "FLUSH"),
+                    ("SCRIPT", "LOAD", "return 1"), ("SCRIPT", "FLUSH"), ("CONFIG", "SET", "maxmemory", 10**9),
+                    ("CONFIG", "RESETSTAT"), ("SLOWLOG", "RESET"), ("MEMORY", "PURGE"), ("FLUSHALL",)]:
+        tips = leaders[0].command("COMMAND", "INFO", "|".join(command[:2]))[0][7]
+        targets = (shards.servers if b"request_policy:all_nodes" in tips else
+                   leaders if b"request_policy:all_shards" in tips else leaders[1:])
+        for server in targets:
+            ok(server.command(*command))
+    user = as_dict(leaders[0].command("ACL", "GETUSER", "app"))
+    assert (len(user["passwords"]), len(user["selectors"])) == (1, 1)
 
 
 def test_shards_that_are_down(start_shards):
@@ -167,26 +181,6 @@ def test_shards_that_are_down(start_shards):
     first.start()
     ok(second.command("ACL", "SETUSER", "found"))
     assert user_names(third) == ["default", "found", "kept", "reborn"]
-
-
-def test_first_shard_decides_after_it_has_lost_changes(start_shards, tmp_path):
-    shards = start_shards(shards=2, balanced=False)
-    first, second = shards.servers
-    first.stop()
-    shutil.copytree(first.folder, tmp_path / "old")
-    first.start()
-    for name in ("admin", "other"):
-        ok(second.command("ACL", "SETUSER", name, "on", ">secret", "+@all"))
-    with logged_in(second, "admin", "secret") as admin:
-        first.stop()
-        shutil.rmtree(first.folder)
-        shutil.copytree(tmp_path / "old", first.folder)
-        # The user exists only in the copy, so the first shard refuses its change.
-        admin.send(b"ACL SETUSER backdoor\r\n")
-        first.start()
-        wait_until("the copy is replaced", lambda: user_names(second) == ["default"])
-    ok(second.command("ACL", "SETUSER", "new"))
-    assert [user_names(server) for server in shards.servers] == [["default", "new"]] * 2
 
 
 @pytest.mark.soak

@@ -101,7 +101,7 @@ def test_a_lost_majority_is_reported(tmp_path):
 
 def test_the_last_answer_of_a_silent_node_is_reported():
     """It was heard before the time was over: what it said is told, not that the last try came to no answer."""
-    said = encode("node_id", "1", "role", "follower", "members", "")
+    said = encode("node_id", "1", "state", "serving", "role", "follower", "members", "")
     with socket.create_server(("127.0.0.1", 0)) as listener:
         def answer_twice():
             for _ in range(2):
@@ -161,7 +161,7 @@ def test_restore_passes_its_further_arguments_to_the_server(tmp_path, separator)
 
 
 def test_maps_are_readable(start_node):
-    node = start_node({"fault.enabled": "yes", "raft.port": free_port()})
+    node = start_node({"fault.enabled": "yes", "raft.port": free_port(), "raft.bootstrap": "yes"})
 
     def run(*words):
         return ctl("--node", f"127.0.0.1:{node.port}", *words).stdout

@@ -302,6 +302,17 @@ def test_a_replica_does_not_use_an_expired_source(node, client, reference, run):
         assert redis.command("SMEMBERS", "union") == [b"a"]
 
 
+def test_an_expiry_keeps_its_place_after_swapdb(node, client, reference):
+    assert client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0) == "OK"
+    follow(reference, node)
+    client.pipeline([("SELECT", 1), ("SET", "key", "brief", "PX", 20), ("SELECT", 0), ("SET", "key", "lasting")])
+    # A read of the key would have it removed.
+    client.command("SET", "clock", 1, "PX", 20)
+    wait_until("the key has expired", lambda: not client.command("EXISTS", "clock"))
+    client.pipeline([("MULTI",), ("SWAPDB", 0, 1), ("SET", "key", "new"), ("EXEC",)])
+    expect_equal(node, reference)
+
+
 def test_a_replica_follows_a_claim_that_only_moves_its_group(node, client, reference):
     follow(reference, node)
     client.pipeline([("XADD", "stream", "5-1", "f", "v"), ("XGROUP", "CREATE", "stream", "group", 0)])

@@ -328,14 +328,12 @@ TEST(ConfigSet, ReadersAndSettersDoNotDisturbEachOther) {
 }
 
 TEST(CommandLine, ActsAreNoOptions) {
-  const std::vector<std::string> args = {"--port", "7000", "--accept-lost-log=00ff",
-                                         "--restore-from", "monday"};
+  const std::vector<std::string> args = {"--port", "7000", "--restore-from", "monday"};
   const auto line = ParseCommandLine(args);
   ASSERT_TRUE(line.ok());
-  EXPECT_EQ(line->accept_lost_log, 255U);
   EXPECT_EQ(line->restore_from, "monday");
   EXPECT_EQ(line->overrides.size(), 1U);
-  for (const char* bad : {"--accept-lost-log", "--accept-lost-log=yes", "--restore-from="}) {
+  for (const char* bad : {"--restore-from", "--restore-from="}) {
     EXPECT_FALSE(ParseCommandLine(std::vector<std::string>{bad}).ok()) << bad;
   }
 }

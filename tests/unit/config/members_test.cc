@@ -57,8 +57,8 @@ TEST(Members, EachFaultIsNamed) {
       {"1@a:1,2@b:2,2@c:3", "node 2 is named twice"},
       {"1@a:1,2@b:2,3@b:2", "nodes 2 and 3 have the same address"},
       {"4@a:1,2@b:2,3@c:3", "this node, raft.node-id 1, is missing"},
-      {"1@a:1,2@b:0,3@c:3", "\"2@b:0\" has no port from 1 to 65535"},
-      {"1@a:1,2@b:65536,3@c:3", "has no port"},
+      {"1@a:1,2@b:0,3@c:3", "\"2@b:0\" is not host:port with a port from 1 to 65535"},
+      {"1@a:1,2@b:65536,3@c:3", "with a port from"},
       {"1@a:1,2@b,3@c:3", "is not id@host:port"},
       {"1@a:1,,3@c:3", "\"\" is not id@host:port"},
       {"1@a:1,2@300.1.2.3:2,3@c:3", "\"2@300.1.2.3:2\" has no valid address or host name"},
@@ -82,10 +82,8 @@ TEST(Members, AddressesOfThisNode) {
               HasSubstr("k.conf:3: [raft] announce-host =  (the default)"));
   EXPECT_EQ(MembersRefusal("bind = *\nannounce-host = node.example"), "");
   EXPECT_EQ(MembersRefusal("bind = *\ninitial-members = " + std::string(kThree)), "");
-  EXPECT_THAT(MembersRefusal("announce-host = 0.0.0.0"),
-              HasSubstr("other nodes can reach this node"));
-  EXPECT_THAT(MembersRefusal("announce-host = 1.2.3"),
-              HasSubstr("other nodes can reach this node"));
+  EXPECT_THAT(MembersRefusal("announce-host = 0.0.0.0"), HasSubstr("others can reach this node"));
+  EXPECT_THAT(MembersRefusal("announce-host = 1.2.3"), HasSubstr("others can reach this node"));
 }
 
 TEST(Members, OtherMachinesReachNoRaftPortWithoutASecret) {
@@ -126,11 +124,12 @@ TEST(Members, WhomANodeAsksToJoin) {
   EXPECT_EQ(MembersRefusal("join = 10.0.0.1:7000,[::1]:7000,node-3:7000"), "");
   EXPECT_THAT(MembersRefusal("join = 1@a:7000"), HasSubstr("\"1@a:7000\" is not host:port"));
   EXPECT_THAT(MembersRefusal("join = a:7000,b"), HasSubstr("\"b\" is not host:port"));
-  EXPECT_THAT(MembersRefusal("join = a:70000"), HasSubstr("has no port from 1 to 65535"));
+  EXPECT_THAT(MembersRefusal("join = a:70000"), HasSubstr("with a port from 1 to 65535"));
   EXPECT_THAT(MembersRefusal("join = 0.0.0.0:7000"),
               HasSubstr("is not an address at which other nodes can reach a node"));
   EXPECT_THAT(MembersRefusal("join = a:7000\ninitial-members = " + std::string(kThree)),
-              HasSubstr("raft.initial-members creates a new one"));
+              HasSubstr("as raft.initial-members does"));
+  EXPECT_THAT(MembersRefusal("join = a:7000\nbootstrap = yes"), HasSubstr("founds no cluster"));
   const auto no_port = Config::Parse("[raft]\njoin = a:7000", "k.conf", {});
   EXPECT_THAT(std::string(no_port.status().message()), HasSubstr("raft.join needs it"));
 }

@@ -9,6 +9,7 @@
 #include <string>
 #include <vector>
 
+#include "datadir/small_file.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::datadir {
@@ -34,8 +35,8 @@ struct Case {
   bool state = false;
   const char* refusal = nullptr;  // part of it; null: the data are taken
   Phase phase = Phase::kComplete;
-  uint64_t accepted_loss = 0;
   std::string log_engine = "rocksdb";
+  StatusCode code = StatusCode::kConfig;  // of the refusal
 };
 
 TEST(DataLabel, EveryCombinationIsDecided) {
@@ -50,11 +51,10 @@ TEST(DataLabel, EveryCombinationIsDecided) {
       {.name = "a first start, cut short",
        .label = Label(Phase::kBeginning),
        .phase = Phase::kBeginning},
-      {.name = "a restore, cut short",
-       .label = Label(Phase::kRestoring),
-       .log = true,
+      {.name = "a quarantine, cut short",
+       .label = Label(Phase::kQuarantining),
        .state = true,
-       .refusal = "--restore-from"},
+       .phase = Phase::kQuarantining},
       {.name = "as it was left", .label = Label(Phase::kComplete), .log = true, .state = true},
       {.name = "another engine",
        .label = Label(Phase::kComplete, "leveldb"),
@@ -75,26 +75,8 @@ TEST(DataLabel, EveryCombinationIsDecided) {
       {.name = "no log",
        .label = Label(Phase::kComplete),
        .state = true,
-       .refusal = "last in /mnt/log. Mount that folder"},
-      {.name = "no log, and another loss accepted",
-       .label = Label(Phase::kComplete),
-       .state = true,
-       .refusal = "--accept-lost-log 0123456789abcdef",
-       .accepted_loss = kIncarnation + 1},
-      {.name = "no log, accepted",
-       .label = Label(Phase::kComplete),
-       .state = true,
-       .phase = Phase::kLogLost,
-       .accepted_loss = kIncarnation},
-      {.name = "a loss accepted that did not happen",
-       .label = Label(Phase::kComplete),
-       .log = true,
-       .state = true,
-       .accepted_loss = kIncarnation},
-      {.name = "an accepted loss, cut short",
-       .label = Label(Phase::kLogLost),
-       .state = true,
-       .phase = Phase::kLogLost},
+       .refusal = "last in /mnt/log",
+       .code = StatusCode::kNotFound},
   };
   for (const Case& c : cases) {
     SCOPED_TRACE(c.name);
@@ -102,8 +84,7 @@ TEST(DataLabel, EveryCombinationIsDecided) {
     const DataPlace place{.dir = dir.path(),
                           .log_path = dir.path() + "/log",
                           .log_engine = c.log_engine,
-                          .node_id = 1,
-                          .accepted_loss = c.accepted_loss};
+                          .node_id = 1};
     testing::Touch(place.log_path + "/lost+found/x");
     testing::Touch(place.log_path + "/kiwi.lock");
     if (c.log) testing::Touch(place.log_path + "/CURRENT");
@@ -114,7 +95,7 @@ TEST(DataLabel, EveryCombinationIsDecided) {
     const Result<DataLabel> claimed = ClaimData(place);
     const std::optional<DataLabel> stored = *ReadDataLabel(dir.path());
     if (c.refusal != nullptr) {
-      EXPECT_EQ(claimed.status().code(), StatusCode::kConfig);
+      EXPECT_EQ(claimed.status().code(), c.code);
       EXPECT_THAT(std::string(claimed.status().message()), HasSubstr(c.refusal));
       EXPECT_EQ(stored, c.label) << "nothing is written";
       continue;
@@ -137,19 +118,14 @@ TEST(DataLabel, OnlyTheLogOfTheSameIncarnationBelongsToTheData) {
   }
 }
 
-// A node that joins tells the cluster which log it begins; a later one must not pass for it.
-TEST(DataLabel, OnlyTheFirstLogGetsTheIncarnationThatWasTold) {
+TEST(DataLabel, NewDataGetTheDiskId) {
   const testing::TempDir dir;
-  DataPlace place{.dir = dir.path(),
-                  .log_path = dir.path() + "/log",
-                  .log_engine = "rocksdb",
-                  .node_id = 1,
-                  .incarnation = kIncarnation};
-  DataLabel label = *ClaimData(place);
-  EXPECT_EQ(label.incarnation, kIncarnation);
-  ASSERT_TRUE(CompleteDataLabel(place, &label).ok());
-  place.accepted_loss = kIncarnation;
-  EXPECT_NE(ClaimData(place)->incarnation, kIncarnation);
+  const DataPlace place{.dir = dir.path(),
+                        .log_path = dir.path() + "/log",
+                        .log_engine = "rocksdb",
+                        .node_id = 1,
+                        .incarnation = kIncarnation};
+  EXPECT_EQ(ClaimData(place)->incarnation, kIncarnation);
 }
 
 TEST(DataLabel, NotesWhereTheLogLies) {
@@ -176,13 +152,21 @@ TEST(DataLabel, MemoryIsNotLabelled) {
 }
 
 TEST(DataLabel, DamageIsNoticedWhereverItIs) {
-  const std::string good = EncodeDataLabel(Label(Phase::kComplete));
-  EXPECT_EQ(*DecodeDataLabel(good), Label(Phase::kComplete));
+  const testing::TempDir dir;
+  DataLabel label = Label(Phase::kComplete);
+  label.keys = {7, 8};
+  ASSERT_TRUE(WriteDataLabel(dir.path(), label).ok());
+  EXPECT_EQ(*ReadDataLabel(dir.path()), label);
+  const std::string path = dir.path() + "/" + kDataLabelFileName;
+  const std::string good = ReadSmallFile(path)->value_or("");
+  std::filesystem::remove(path + kMirrorSuffix);
   for (size_t i = 0; i < good.size(); ++i) {
     std::string bad = good;
     bad[i] = static_cast<char>(bad[i] ^ 4);
-    EXPECT_FALSE(DecodeDataLabel(bad).ok()) << "byte " << i;
-    EXPECT_FALSE(DecodeDataLabel(good.substr(0, i)).ok()) << "cut at " << i;
+    for (const std::string& bytes : {bad, good.substr(0, i)}) {
+      std::ofstream(path) << bytes;
+      EXPECT_EQ(ReadDataLabel(dir.path()).status().code(), StatusCode::kCorruption) << i;
+    }
   }
 }
 

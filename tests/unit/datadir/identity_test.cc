@@ -1,69 +1,124 @@
+// The identity file, and how a start makes room for a ticket.
 #include "datadir/identity.h"
 
 #include <gtest/gtest.h>
 
 #include <filesystem>
 #include <fstream>
+#include <string>
 
+#include "datadir/repair.h"
+#include "datadir/small_file.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::datadir {
 namespace {
 
-Identity Sample() {
-  Identity identity{.node_id = 4, .wipe = true};
-  identity.membership.cluster_id = 77;
-  identity.membership.Put({.id = 1, .raft_host = "10.0.0.1", .raft_port = 7001});
-  identity.membership.Put(
-      {.id = 4, .raft_host = "::1", .raft_port = 7004, .client_host = "a", .client_port = 6379});
-  return identity;
+constexpr uint64_t kOldDisk = 11;
+constexpr uint64_t kNewDisk = 13;
+
+Identity Pending(uint64_t disk) {
+  const identity::NodeView node{.self = {.id = 1, .incarnation = kOldDisk}};
+  identity::Ticket ticket{.membership = {.cluster_id = 77, .shard = 1, .generation = 1}};
+  identity::AddSeat(node, 4, [disk] { return disk << 1; }, &ticket);
+  ticket.membership.voters = {4};
+  return IdentityFor(node, /*configured_id=*/1, ticket);
 }
 
-TEST(Identity, IsReadAsItWasWritten) {
-  const testing::TempDir dir;
-  const auto none = ReadIdentity(dir.path());
-  ASSERT_TRUE(none.ok());
-  EXPECT_FALSE(none->has_value());
-  ASSERT_TRUE(WriteIdentity(dir.path(), Sample()).ok());
-  const auto read = ReadIdentity(dir.path());
-  ASSERT_TRUE(read.ok()) << read.status().ToString();
-  EXPECT_EQ(**read, Sample());
-}
-
-TEST(Identity, DamageIsNoticedWhereverItIs) {
-  const std::string good = EncodeIdentity(Sample());
-  for (size_t i = 0; i < good.size(); ++i) {
-    std::string bad = good;
-    bad[i] = static_cast<char>(bad[i] ^ 0x20);
-    EXPECT_FALSE(DecodeIdentity(bad).ok()) << i;
-    EXPECT_FALSE(DecodeIdentity(good.substr(0, i)).ok()) << i;
+class IdentityTest : public ::testing::Test {
+ protected:
+  // Does what a start does, up to the point where it has files.
+  DataLabel Begin(uint64_t disk, const std::string& segment) {
+    place_.incarnation = disk;
+    DataLabel label = *ClaimData(place_);
+    testing::Touch(place_.log_path + "/" + segment);
+    testing::Touch(dir_.Child("state/checkpoint"));
+    return label;
   }
-  EXPECT_FALSE(DecodeIdentity(good + "x").ok());
+  void FillOldDisk() {
+    DataLabel label = Begin(kOldDisk, "1.old");
+    ASSERT_TRUE(CompleteDataLabel(place_, &label).ok());
+  }
+  void ExpectCleared(uint64_t disk = kNewDisk) {
+    const Status cleared = ClearForTicket(place_, Pending(disk));
+    ASSERT_TRUE(cleared.ok()) << cleared.ToString();
+    EXPECT_TRUE(IsBlank(place_));
+    EXPECT_TRUE(Has("quarantine/1/log/1.old") && Has("quarantine/1/state/checkpoint"));
+  }
+  bool Has(const std::string& name) const { return std::filesystem::exists(dir_.Child(name)); }
+
+  testing::TempDir dir_;
+  DataPlace place_{
+      .dir = dir_.path(), .log_path = dir_.Child("fast"), .log_engine = "segments", .node_id = 1};
+};
+
+TEST_F(IdentityTest, IsReadAsItWasWritten) {
+  EXPECT_EQ(*ReadIdentity(dir_.path()), Identity());
+  const Identity pending = Pending(kNewDisk);
+  EXPECT_EQ(pending.disk, kNewDisk);
+  EXPECT_EQ(pending.node_id, 4u);
+  ASSERT_TRUE(WriteIdentity(dir_.path(), pending).ok());
+  const Result<Identity> read = ReadIdentity(dir_.path());
+  ASSERT_TRUE(read.ok()) << read.status().ToString();
+  EXPECT_EQ(*read, pending);
 }
 
-TEST(Identity, TheWipeTakesTheOldLifeOnlyAndOnce) {
-  const testing::TempDir dir;
-  const std::string log = dir.path() + "/log";
-  const auto fill = [&] {
-    testing::Touch(dir.path() + "/state/1");
-    testing::Touch(dir.path() + "/state-0123456789abcdef/1");
-    testing::Touch(log + "/deep/1");
-  };
-  testing::Touch(dir.path() + "/mine");
-  fill();
-  ASSERT_TRUE(WipeIfMarked(dir.path(), log).ok()) << "no identity: nothing is removed";
-  EXPECT_TRUE(std::filesystem::exists(log + "/deep/1"));
+TEST_F(IdentityTest, DamageToBothCopiesIsNoticed) {
+  ASSERT_TRUE(WriteIdentity(dir_.path(), Pending(kNewDisk)).ok());
+  const std::string path = dir_.Child(kIdentityFileName);
+  std::ofstream(path) << "something else";
+  EXPECT_EQ(*ReadIdentity(dir_.path()), Pending(kNewDisk));
+  std::ofstream(path + kMirrorSuffix) << "something else";
+  EXPECT_EQ(ReadIdentity(dir_.path()).status().code(), StatusCode::kCorruption);
+}
 
-  ASSERT_TRUE(WriteIdentity(dir.path(), Sample()).ok());
-  ASSERT_TRUE(WipeIfMarked(dir.path(), log).ok());
-  EXPECT_FALSE(std::filesystem::exists(dir.path() + "/state"));
-  EXPECT_FALSE(std::filesystem::exists(dir.path() + "/state-0123456789abcdef"));
-  EXPECT_TRUE(std::filesystem::is_empty(log));
-  EXPECT_TRUE(std::filesystem::exists(dir.path() + "/mine"));
+TEST_F(IdentityTest, TicketMovesOldDataAsideOnce) {
+  FillOldDisk();
+  testing::Touch(dir_.Child("mine"));
+  testing::Touch(dir_.Child("fast/lost+found/x"));
+  ExpectCleared();
+  ExpectCleared();
+  Begin(kNewDisk, "1.new");
+  ExpectCleared();
+  EXPECT_FALSE(Has("quarantine/2"));
+  EXPECT_TRUE(Has("mine") && Has("fast/lost+found/x"));
+}
 
-  fill();
-  ASSERT_TRUE(WipeIfMarked(dir.path(), log).ok()) << "the mark is gone";
-  EXPECT_TRUE(std::filesystem::exists(dir.path() + "/state/1"));
+TEST_F(IdentityTest, MoveContinuesAfterCrash) {
+  FillOldDisk();
+  DataLabel label = **ReadDataLabel(dir_.path());
+  ASSERT_TRUE(BeginQuarantine(place_, "a ticket", &label).ok());
+  std::filesystem::rename(dir_.Child("state"), dir_.Child("quarantine/1/state"));
+  ExpectCleared();
+}
+
+TEST_F(IdentityTest, DataWithDamagedLabelAreKept) {
+  FillOldDisk();
+  const std::string label = dir_.Child(kDataLabelFileName);
+  for (const std::string& path : {label, label + kMirrorSuffix}) std::ofstream(path) << "damage";
+  ExpectCleared();
+}
+
+TEST_F(IdentityTest, FailedTicketDoesNotDisplaceTheQuarantine) {
+  FillOldDisk();
+  ExpectCleared();
+  Begin(kNewDisk, "1.new");
+  ExpectCleared(kNewDisk + 2);
+}
+
+TEST_F(IdentityTest, LogOfAnotherNodeIsLeftAlone) {
+  testing::Touch(dir_.Child("fast/1.foreign"));
+  ASSERT_TRUE(ClearForTicket(place_, Pending(kNewDisk)).ok());
+  EXPECT_TRUE(Has("fast/1.foreign"));
+  EXPECT_EQ(ClaimData(place_).status().code(), StatusCode::kConfig);
+}
+
+TEST_F(IdentityTest, WrongLogFolderIsLeftAlone) {
+  FillOldDisk();
+  place_.log_path = dir_.Child("home");
+  testing::Touch(dir_.Child("home/letter"));
+  EXPECT_EQ(ClearForTicket(place_, Pending(kNewDisk)).code(), StatusCode::kConfig);
+  EXPECT_TRUE(Has("home/letter") && Has("state/checkpoint"));
 }
 
 }  // namespace

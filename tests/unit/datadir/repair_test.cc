@@ -1,7 +1,6 @@
 // Checks what a start does about damaged files.
 #include "datadir/repair.h"
 
-#include <gmock/gmock.h>
 #include <gtest/gtest.h>
 
 #include <filesystem>
@@ -31,7 +30,7 @@ class RepairTest : public ::testing::Test {
   DataLabel Stored() const { return **ReadDataLabel(dir_.path()); }
   // Does what a start does after it has found damage, up to the point where it has new files.
   void Repair() {
-    ASSERT_TRUE(HandleDamage(place_, damage_).ok());
+    ASSERT_TRUE(*BeginRepair(place_, damage_));
     DataLabel label = *ClaimData(place_);
     ASSERT_TRUE(FinishQuarantine(place_, &label).ok());
     EXPECT_FALSE(Has("state") || HoldsFiles(place_.log_path));
@@ -55,7 +54,7 @@ TEST_F(RepairTest, MemberKeepsItsIncarnationAndItsPeers) {
 }
 
 TEST_F(RepairTest, MoveContinuesAfterCrash) {
-  ASSERT_TRUE(HandleDamage(place_, damage_).ok());
+  ASSERT_TRUE(*BeginRepair(place_, damage_));
   std::filesystem::rename(dir_.Child("log"), dir_.Child("quarantine/1/log"));
   DataLabel label = *ClaimData(place_);
   ASSERT_TRUE(FinishQuarantine(place_, &label).ok());
@@ -74,21 +73,18 @@ TEST_F(RepairTest, QuarantineIsBoundedAndKeepsOldestUntilHealed) {
   EXPECT_TRUE(!Has("quarantine/1") && !Has("quarantine/3") && Has("quarantine/4"));
 }
 
-TEST_F(RepairTest, OnlyVoterRefusesUntilLossIsAccepted) {
+TEST_F(RepairTest, OnlyVoterKeepsItsFiles) {
   damage_.membership.voters = {1};
-  EXPECT_THAT(std::string(HandleDamage(place_, damage_).message()),
-              ::testing::HasSubstr("--accept-lost-log"));
+  const DataLabel label = Stored();
+  EXPECT_FALSE(*BeginRepair(place_, damage_));
   EXPECT_FALSE(Has("quarantine"));
-  place_.accepted_loss = Stored().incarnation;
-  ASSERT_TRUE(HandleDamage(place_, damage_).ok());
-  EXPECT_TRUE(Has("quarantine/1/log/000001.segment") && Has("state/checkpoint"));
-  EXPECT_EQ(ClaimData(place_)->phase, DataLabel::Phase::kLogLost);
+  EXPECT_EQ(Stored(), label);
 }
 
 TEST_F(RepairTest, WrongLogFolderIsNoDamage) {
   place_.log_path = dir_.Child("home");
   testing::Touch(dir_.Child("home/letter"));
-  EXPECT_EQ(HandleDamage(place_, damage_).code(), StatusCode::kConfig);
+  EXPECT_EQ(BeginRepair(place_, damage_).status().code(), StatusCode::kConfig);
   EXPECT_TRUE(Has("home/letter") && !Has("quarantine"));
 }
 

@@ -5,6 +5,7 @@
 #include <filesystem>
 #include <fstream>
 
+#include "datadir/small_file.h"
 #include "testing/temp_dir.h"
 
 namespace kiwi::datadir {
@@ -19,16 +20,19 @@ UncleanShutdownMarker Begin(const std::string& dir, bool lax, const std::string&
   return *std::move(mark);
 }
 
-TEST(UncleanShutdownMarker, IsReadAsItWasWrittenAndDamageIsNoticedWhereverItIs) {
-  const ShutdownMarkerState state{
-      .running = true, .log_maybe_truncated = true, .boot_id = "boot 1"};
-  const std::string good = EncodeShutdownMarker(state);
-  EXPECT_EQ(*DecodeShutdownMarker(good), state);
+TEST(UncleanShutdownMarker, DamageCountsAsLostWritesWhereverItIs) {
+  const testing::TempDir dir;
+  Begin(dir.path(), kLax, "boot 1");
+  EXPECT_EQ(*ReadLogMaybeTruncated(dir.path(), "boot 1"), false);
+  const std::string path = dir.path() + "/" + kShutdownMarkerFileName;
+  const std::string good = ReadSmallFile(path)->value_or("");
   for (size_t i = 0; i < good.size(); ++i) {
     std::string bad = good;
     bad[i] = static_cast<char>(bad[i] ^ 4);
-    EXPECT_FALSE(DecodeShutdownMarker(bad).ok()) << "byte " << i;
-    EXPECT_FALSE(DecodeShutdownMarker(good.substr(0, i)).ok()) << "cut at " << i;
+    for (const std::string& bytes : {bad, good.substr(0, i)}) {
+      std::ofstream(path) << bytes;
+      EXPECT_EQ(*ReadLogMaybeTruncated(dir.path(), "boot 1"), true) << i;
+    }
   }
 }
 

@@ -2,6 +2,8 @@
 
 #include <gtest/gtest.h>
 
+#include "base/fields.h"
+
 namespace kiwi::membership {
 namespace {
 
@@ -88,15 +90,15 @@ TEST_F(ChecksumJudgeTest, RestartsAtDifferentEntriesNeedCommonOne) {
 
 TEST(ChecksumReport, MalformedReportsAreRefused) {
   ChecksumReport report{.diverged = true, .samples = {At(300, 1)}};
-  const std::string bytes = report.Encode();
-  const ChecksumReport decoded = ChecksumReport::Decode(bytes).value_or(ChecksumReport());
+  const std::string bytes = Encode(report);
+  const ChecksumReport decoded = Decode<ChecksumReport>(bytes).value_or(ChecksumReport());
   EXPECT_TRUE(decoded.diverged);
   EXPECT_EQ(decoded.samples, report.samples);
   for (size_t size = 0; size < bytes.size(); ++size) {
-    EXPECT_FALSE(ChecksumReport::Decode(bytes.substr(0, size))) << size;
+    EXPECT_FALSE(Decode<ChecksumReport>(bytes.substr(0, size))) << size;
   }
   report.samples.resize(keyspace::WriteChecksum::kSamplesMax + 1);
-  EXPECT_FALSE(ChecksumReport::Decode(report.Encode()));
+  EXPECT_FALSE(Decode<ChecksumReport>(Encode(report)));
 }
 
 }  // namespace

@@ -94,7 +94,7 @@ class PubsubTest : public ::testing::Test {
   // Applies an entry that publishes `text` on the channel "news".
   static void Apply(Pubsub& node, raft::LogIndex index, std::string_view text,
                     uint64_t barrier = 0) {
-    node.OnEntryBegun(index, /*term=*/1);
+    node.OnEntryBegun(index);
     node.PublishLogged(Kind::kChannel, "news", text, barrier);
     node.OnEntryApplied(index);
   }

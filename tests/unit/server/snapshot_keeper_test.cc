@@ -77,7 +77,6 @@ class SnapshotKeeperTest : public ::testing::TestWithParam<std::string> {
     options.dir = dir_.Child(name);
     options.log_engine = GetParam();
     options.node.core.id = 2;
-    options.bootstrap.membership.voters = {2};
     return options;
   }
   std::unique_ptr<request::Engine> Open(const std::string& name) {
@@ -251,6 +250,9 @@ class SnapshotCrash : public SnapshotKeeperTest {
     EXPECT_TRUE(engine.ok()) << engine.status().ToString();
     return engine.ok() ? std::move(*engine) : nullptr;
   }
+  Status Stage(const std::string& backup) {
+    return StageClone(Options("restored"), {.path = backup}, /*users=*/nullptr, &SystemClock());
+  }
   storage::FaultInjectionFs fault_fs_;
 };
 
@@ -314,7 +316,7 @@ TEST_P(SnapshotCrash, CheckpointsGoOnOnceAFullDiskHasSpace) {
   auto receiver = OpenOnFaultFs("receiver");
   WriteState(*receiver, "old", 300, 20, 2);
   raft::SnapshotMeta meta{.index = 21, .term = 2, .membership = {}};
-  meta.membership.voters = {1, 2, 3};
+  meta.membership.voters = {2};
   fault_fs_.faults().LimitSpace(10);
   receiver->applier().BeginCheckpoint(meta, MayBlock::kYes);
   EXPECT_EQ(receiver->applier().RunCheckpoint({}).code(), StatusCode::kNoSpace);
@@ -333,46 +335,7 @@ TEST_P(SnapshotCrash, CheckpointsGoOnOnceAFullDiskHasSpace) {
   EXPECT_EQ(DigestOf(*receiver), before);
 }
 
-// A cluster of which nobody is there.
-class Nobody final : public raft::Peers {
- public:
-  void Send(raft::Message) override {}
-  void SendSnapshot(raft::Message) override {}
-  Status Forward(raft::NodeId, std::string) override { return {StatusCode::kUnavailable, "gone"}; }
-  void AnswerForward(raft::NodeId, std::string) override {}
-  void MembersChanged(const raft::Membership&) override {}
-  void TellTime(int64_t) override {}
-};
-
-TEST_P(SnapshotCrash, ALostLogDoesNotLoseAStateThatASnapshotBrought) {
-  Nobody nobody;
-  {
-    auto receiver = Open("receiver");
-    auto stage = receiver->applier().StageSnapshot().value();
-    Transfer(*OpenSent(), *stage);
-    ASSERT_TRUE(stage->Finish().ok());
-    ASSERT_TRUE(Record(*receiver, *stage).ok());
-    ASSERT_TRUE(receiver->applier().InstallSnapshot(*stage).ok());
-  }
-  fs::remove_all(dir_.Child("receiver") + "/log");
-  request::EngineOptions options = Options("receiver");
-  options.accepted_loss = (*datadir::ReadDataLabel(options.dir))->incarnation;
-  for (int start = 0; start < 2; ++start) {
-    auto opened = request::Engine::Open(options, &SystemClock());
-    ASSERT_TRUE(opened.ok()) << opened.status().ToString();
-    const auto receiver = *std::move(opened);
-    EXPECT_EQ(DigestOf(*receiver), sent_);
-    EXPECT_EQ(receiver->log().FirstIndex(), 501u);
-    // What it voted in the terms since, it has forgotten.
-    EXPECT_GT(receiver->log().GetInitialState()->hard_state.term, 1000u);
-    receiver->node().SetScheduler([](bool) {});
-    receiver->node().SetPeers(&nobody);
-    EXPECT_TRUE(receiver->node().Start().ok());
-    EXPECT_TRUE(receiver->node().log_identity().maybe_truncated());
-  }
-}
-
-TEST_P(SnapshotCrash, AStateThatTheLogNamesAndIsNotThereIsRefused) {
+TEST_P(SnapshotCrash, AStateThatTheLogNamesAndIsNotThereIsDamage) {
   {
     auto receiver = Open("receiver");
     raft::SnapshotMeta meta{.index = 9, .term = 1, .membership = {}};
@@ -380,9 +343,10 @@ TEST_P(SnapshotCrash, AStateThatTheLogNamesAndIsNotThereIsRefused) {
     const std::string gone = "state-0123456789abcdef";
     ASSERT_TRUE(receiver->log().ApplySnapshot(meta, &gone).ok());
   }
-  const auto opened = request::Engine::Open(Options("receiver"), &SystemClock());
-  EXPECT_EQ(opened.status().code(), StatusCode::kCorruption);
-  EXPECT_NE(opened.status().message().find("state-0123456789abcdef"), std::string::npos);
+  const auto receiver = Open("receiver");
+  receiver->node().SetScheduler([](bool) {});
+  ASSERT_TRUE(receiver->node().Start().ok());
+  EXPECT_NE(receiver->Describe({}).damage.find("state-0123456789abcdef"), std::string::npos);
   EXPECT_EQ(States("receiver"), std::vector<std::string>{"state"}) << "and nothing is removed";
 }
 
@@ -414,11 +378,8 @@ TEST_P(SnapshotCrash, ABackupBecomesADataDirectoryOfItsOwn) {
   EXPECT_EQ(info.bytes, fs::file_size(file));
   EXPECT_EQ(WriteBackup(sender_->snapshots(), file).status().code(), StatusCode::kInvalidArgument);
 
-  const request::EngineOptions options = Options("restored");
-  const Status restored = RestoreBackup(options, {.path = file}, &SystemClock());
+  const Status restored = Stage(file);
   ASSERT_TRUE(restored.ok()) << restored.ToString();
-  EXPECT_EQ(RestoreBackup(options, {.path = file}, &SystemClock()).code(),
-            StatusCode::kInvalidArgument);
   for (int start = 0; start < 2; ++start) {
     auto engine = Open("restored");
     ASSERT_NE(engine, nullptr);
@@ -430,6 +391,7 @@ TEST_P(SnapshotCrash, ABackupBecomesADataDirectoryOfItsOwn) {
     EXPECT_GT(engine->node().GetStatus().term, 4u);
     EXPECT_TRUE(engine->node().ReadAllowed());
   }
+  EXPECT_EQ(Stage(file).code(), StatusCode::kInvalidArgument);
 }
 
 TEST_P(SnapshotCrash, ADamagedBackupIsRefusedAndLeavesTheDirectoryEmpty) {
@@ -444,13 +406,11 @@ TEST_P(SnapshotCrash, ADamagedBackupIsRefusedAndLeavesTheDirectoryEmpty) {
        {flipped, whole.substr(0, whole.size() - 1), whole.substr(0, 20), whole + "x", std::string(),
         std::string("*1\r\n$4\r\nPING\r\n and more bytes than a header has")}) {
     std::ofstream(bad, std::ios::binary) << bytes;
-    EXPECT_EQ(RestoreBackup(Options("restored"), {.path = bad}, &SystemClock()).code(),
-              StatusCode::kCorruption);
+    EXPECT_EQ(Stage(bad).code(), StatusCode::kCorruption);
     EXPECT_TRUE(States("restored").empty());
   }
-  EXPECT_EQ(RestoreBackup(Options("restored"), {.path = dir_.Child("none")}, &SystemClock()).code(),
-            StatusCode::kNotFound);
-  EXPECT_TRUE(RestoreBackup(Options("restored"), {.path = file}, &SystemClock()).ok());
+  EXPECT_EQ(Stage(dir_.Child("none")).code(), StatusCode::kNotFound);
+  EXPECT_TRUE(Stage(file).ok());
 }
 
 TEST(BackupPathTest, IsAPlainNameInTheFolder) {

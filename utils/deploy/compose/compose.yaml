@@ -19,6 +19,8 @@ x-options: &options
   KIWI_RAFT_BIND: 0.0.0.0
   KIWI_RAFT_PORT: 16379
   KIWI_RAFT_INITIAL_MEMBERS: 1@kiwi1:16379,2@kiwi2:16379,3@kiwi3:16379
+  # Nodes that have lost all their data stay blank, instead of founding an empty cluster.
+  KIWI_RAFT_BOOTSTRAP: "no"
   KIWI_METRICS_BIND: 0.0.0.0
   KIWI_METRICS_TOKEN: ${METRICS_TOKEN:?see docs/guides/install.md}
   # kiwi-ctl reads this variable.
@@ -41,6 +43,16 @@ services:
     ports: ["127.0.0.1:7003:6379"]
     volumes: ["kiwi3:/data"]
 
+  # This job runs at each `up`. Its volume keeps the founding record, so it founds the cluster only once.
+  create:
+    <<: *node
+    restart: "no"
+    entrypoint: [kiwi-ctl, --timeout=60, create, --record=/data/record, "kiwi1:16379", "kiwi2:16379", "kiwi3:16379"]
+    environment: {KIWI_RAFT_SECRET: "${RAFT_SECRET}"}
+    healthcheck: {disable: true}
+    depends_on: [kiwi1, kiwi2, kiwi3]
+    volumes: ["founding:/data"]
+
   prometheus:
     image: prom/prometheus:v3.5.0
     restart: unless-stopped
@@ -58,6 +70,8 @@ services:
     environment:
       GF_SECURITY_ADMIN_PASSWORD: ${GRAFANA_PASSWORD:?see docs/guides/install.md}
     ports: ["127.0.0.1:3000:3000"]
+    # `up --wait` takes the end of a job for a failure, unless a service waits for that end.
+    depends_on: {create: {condition: service_completed_successfully, required: false}}
     volumes:
       - ./grafana-datasource.yml:/etc/grafana/provisioning/datasources/kiwi.yml:ro
       - ./grafana-dashboards.yml:/etc/grafana/provisioning/dashboards/kiwi.yml:ro
@@ -67,4 +81,4 @@ services:
 secrets:
   metrics-token: {environment: METRICS_TOKEN}
 
-volumes: {kiwi1: {}, kiwi2: {}, kiwi3: {}, prometheus: {}, grafana: {}}
+volumes: {kiwi1: {}, kiwi2: {}, kiwi3: {}, founding: {}, prometheus: {}, grafana: {}}

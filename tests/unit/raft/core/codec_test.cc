@@ -7,6 +7,7 @@
 #include <string>
 
 #include "base/coding.h"
+#include "base/fields.h"
 #include "base/hash.h"
 #include "base/random.h"
 
@@ -22,7 +23,8 @@ Membership SampleConf() {
   conf.auto_leave = true;
   conf.index = 1000;
   conf.voters_term = 12;
-  conf.loss_accepted_term = 11;
+  conf.shard = 5;
+  conf.generation = 1ULL << 40;
   conf.cluster_id = ~0ULL;
   conf.last_id = 301;
   conf.members = {{.id = 1, .raft_host = "10.0.0.1", .raft_port = 7001},
@@ -91,27 +93,18 @@ TEST(CodecTest, RoundTripsMessages) {
   EXPECT_EQ(Encoded(*back), Encoded(m));
 }
 
-TEST(CodecTest, RoundTripsMembershipAndEntries) {
+TEST(CodecTest, RoundTripsMemberships) {
   EXPECT_EQ(*DecodeConfChange(EncodeConfChange(SampleChange())), SampleChange());
-  std::string bytes;
-  EncodeMembership(SampleConf(), &bytes);
-  EncodeEntry({.term = 3, .index = 4, .data = nullptr}, &bytes);
-  bytes += "rest";
-  std::string_view in = bytes;
-  EXPECT_EQ(*DecodeMembership(&in), SampleConf());
-  const auto entry = DecodeEntry(&in);
-  ASSERT_TRUE(entry.ok());
-  EXPECT_EQ(entry->index, 4u);
-  EXPECT_EQ(in, "rest");
+  EXPECT_EQ(Decode<Membership>(Encode(SampleConf())), SampleConf());
 }
 
-TEST(CodecTest, RoundTripsMember) {
-  const Member member = SampleConf().members.back();
-  const std::string bytes = EncodeMember(member);
-  EXPECT_EQ(*DecodeMember(bytes), member);
-  EXPECT_FALSE(DecodeMember(bytes + "x").ok());
-  for (size_t i = 0; i < bytes.size(); ++i)
-    EXPECT_FALSE(DecodeMember(bytes.substr(0, i)).ok()) << i;
+TEST(CodecTest, RefusesInvalidChanges) {
+  const ConfChange changes[] = {
+      {.transition = ConfChangeTransition{3}},         {.steps = {{ConfChangeType{4}, 1}}},
+      {.steps = {{ConfChangeType::kRemove, kNoNode}}}, {.members = {{.id = kNoNode}}},
+      {.members = {{.id = 1, .raft_port = 65536}}},    {.members = {{.id = 1, .client_port = -1}}}};
+  for (const ConfChange& change : changes)
+    EXPECT_EQ(DecodeConfChange(EncodeConfChange(change)).status().code(), StatusCode::kCorruption);
 }
 
 TEST(CodecTest, RefusesNewerVersion) {
@@ -157,28 +150,19 @@ TEST(CodecTest, SurvivesRandomBytesWithValidChecksum) {
     std::string whole = body;
     PutFixed<uint64_t>(&whole, Checksum64(body));
     (void)DecodeMessage(whole);
-    whole = body;
-    PutFixed<uint32_t>(&whole, static_cast<uint32_t>(Checksum64(body)));
     (void)DecodeConfChange(whole);
-    std::string_view in = whole;
-    (void)DecodeMembership(&in);
-    in = whole;
-    (void)DecodeEntry(&in);
+    (void)Decode<Membership>(body);
   }
 }
 
 TEST(CodecTest, RefusesInvalidMembership) {
-  for (Membership conf :
+  for (const Membership& conf :
        {Membership{.voters = {2, 1}}, Membership{.voters = {1, 1}}, Membership{.learners = {1}},
         Membership{.voters = {1}, .learners = {1}}, Membership{.voters = {1}, .learners_next = {2}},
         Membership{.voters = {1}, .auto_leave = true}, Membership{.voters = {0}},
         Membership{.voters = {1}, .last_id = 1, .members = {{.id = 2}}},
         Membership{.voters = {1}, .last_id = 2, .members = {{.id = 2}, {.id = 1}}}}) {
-    std::string bytes;
-    EncodeMembership(conf, &bytes);
-    std::string_view in = bytes;
-    EXPECT_EQ(DecodeMembership(&in).status().code(), StatusCode::kCorruption);
-    EXPECT_EQ(in.size(), bytes.size());
+    EXPECT_FALSE(Decode<Membership>(Encode(conf)));
   }
 }
 

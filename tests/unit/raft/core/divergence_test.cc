@@ -32,9 +32,7 @@ class DivergenceTest : public ::testing::Test {
     std::unique_ptr<Core> core;
   };
 
-  // `accepted`: the third node votes because an operator has accepted its loss.
-  void Elect(bool accepted) {
-    accepted_ = accepted;
+  void Elect() {
     for (int i = 0; i < 30; ++i) leader_.core->Tick();  // no old lease is left, and it campaigns
     Deliver();
   }
@@ -81,7 +79,6 @@ class DivergenceTest : public ::testing::Test {
       answer.type = MessageType::kPreVoteResponse;
     } else if (m.type == MessageType::kVote) {
       answer.type = MessageType::kVoteResponse;
-      answer.loss_accepted = accepted_;
     } else if (m.type == MessageType::kAppend) {
       answer.type = MessageType::kAppendResponse;
       answer.index = m.index + m.entries.size();
@@ -105,11 +102,10 @@ class DivergenceTest : public ::testing::Test {
   Node leader_{1, 3, 3};
   Node follower_{2, 6, 5};
   int snapshots_ = 0;
-  bool accepted_ = false;
 };
 
 TEST_F(DivergenceTest, LeaderCountsNothingOfTheFollower) {
-  Elect(/*accepted=*/true);
+  Elect();
   ASSERT_EQ(leader_.core->role(), Role::kLeader);
   EXPECT_TRUE(follower_.core->diverged());
   EXPECT_EQ(follower_.core->commit_index(), 5u);
@@ -119,8 +115,8 @@ TEST_F(DivergenceTest, LeaderCountsNothingOfTheFollower) {
   EXPECT_EQ(snapshots_, 0);
 }
 
-TEST_F(DivergenceTest, FollowerKeepsItsDataUntilTheLossIsAccepted) {
-  Elect(/*accepted=*/false);
+TEST_F(DivergenceTest, FollowerKeepsItsData) {
+  Elect();
   for (int i = 0; i < 5; ++i) ASSERT_TRUE(leader_.core->Propose(nullptr).ok());
   Deliver();
   leader_.log.CreateSnapshot(8, leader_.core->membership());
@@ -136,68 +132,7 @@ TEST_F(DivergenceTest, FollowerKeepsItsDataUntilTheLossIsAccepted) {
                          .snapshot = *leader_.log.GetSnapshot()};
   ASSERT_TRUE(follower_.core->Step(snapshot).ok());
   EXPECT_TRUE(follower_.core->log().Matches(6, 1));
-
-  follower_.core->AcceptLoss();
-  Beat();
-  EXPECT_FALSE(follower_.core->diverged());
-  EXPECT_EQ(Match(), leader_.core->last_index());
-}
-
-TEST_F(DivergenceTest, AcceptedLossIsTheFirstEntryOfTheTerm) {
-  const auto notice = [](const Membership&) { return std::make_shared<const std::string>("loss"); };
-  leader_.core =
-      std::move(*Core::Create({.id = 1, .applied = 3, .loss_notice = notice}, &leader_.log));
-  const LogIndex first = leader_.core->last_index() + 1;
-  Elect(/*accepted=*/true);
-  EXPECT_EQ(leader_.log.Entries(first, first + 1, UINT64_MAX)->front().bytes(), "loss");
-}
-
-TEST_F(DivergenceTest, EarlierAcceptanceDoesNotCoverLaterEntries) {
-  leader_.log.SetMembership({.voters = {1, 2, 3}, .loss_accepted_term = 1});
-  leader_.core = std::move(*Core::Create({.id = 1, .applied = 3}, &leader_.log));
-  Elect(/*accepted=*/false);
-  Beat();
-  EXPECT_EQ(follower_.core->divergence(), Divergence::kKeepingData);
-}
-
-TEST_F(DivergenceTest, LaterSnapshotReplacesCommittedEntries) {
-  Elect(/*accepted=*/true);
-  Beat();
-  Beat();
-  EXPECT_EQ(leader_.core->membership().loss_accepted_term, leader_.core->term());
-  EXPECT_EQ(leader_.core->SnapshotWanted(), 5u);
-  ASSERT_GT(leader_.core->commit_index(), 5u) << "else no snapshot could be later";
-  leader_.log.CreateSnapshot(5, leader_.core->membership());
-  Beat();
-  EXPECT_EQ(snapshots_, 0) << "it does not reach behind the follower's";
-  leader_.log.CreateSnapshot(6, leader_.core->membership());
-  Beat();
-  EXPECT_EQ(snapshots_, 1);
-  EXPECT_EQ(leader_.core->SnapshotWanted(), 0u);
-  EXPECT_FALSE(follower_.core->diverged());
-  EXPECT_EQ(Match(), leader_.core->last_index());
-  EXPECT_TRUE(follower_.core->log().Matches(6, leader_.core->term()));
-}
-
-TEST_F(DivergenceTest, FollowerAnswersNoReadsFromOldData) {
-  Elect(/*accepted=*/true);
-  Beat();
-  ASSERT_TRUE(follower_.core->ReadIndex().ok());
-  Ready ready = follower_.core->TakeReady();
-  follower_.core->Advance(ready.number);
-  ASSERT_EQ(ready.messages.size(), 1u);
-  const uint64_t token = ready.messages[0].context;
-  EXPECT_TRUE(follower_.core
-                  ->Step({.type = MessageType::kReadIndexResponse,
-                          .from = 1,
-                          .to = 2,
-                          .term = leader_.core->term(),
-                          .index = 4,
-                          .context = token})
-                  .ok());
-  ready = follower_.core->TakeReady();
-  ASSERT_EQ(ready.read_states.size(), 1u);
-  EXPECT_EQ(ready.read_states[0].index, 6u) << "it waits for the snapshot";
+  EXPECT_TRUE(follower_.core->diverged());
 }
 
 }  // namespace

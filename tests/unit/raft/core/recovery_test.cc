@@ -83,34 +83,6 @@ TEST_F(RecoveryTest, RecoveringNodeNeitherCampaignsNorVotes) {
   EXPECT_EQ(node_->role(), Role::kFollower);
   EXPECT_FALSE(node_->Campaign().ok());
   EXPECT_FALSE(Votes());
-  node_->AcceptLoss();
-  EXPECT_TRUE(Votes()) << "an operator has decided";
-}
-
-TEST_F(RecoveryTest, AcceptedLossOutlivesACommitIndexThatACandidateReports) {
-  for (int i = 0; i < 30; ++i) node_->Tick();  // No leader holds a lease any more.
-  node_->AcceptLoss();
-  Message pre_vote;
-  pre_vote.type = MessageType::kPreVote;
-  pre_vote.commit = 4;
-  pre_vote.context = kTerm;
-  (void)Hear(pre_vote);
-  ASSERT_EQ(node_->commit_index(), 4u);
-  EXPECT_TRUE(node_->loss_accepted());
-}
-
-TEST_F(RecoveryTest, AcceptedLossDoesNotOverruleTheOtherOfTwoVoters) {
-  node_.reset();
-  log_ = TestLog({1, 2});
-  log_.SetHardState({.term = kTerm, .vote = 1});
-  for (const bool lost : {false, true}) {
-    Start({.log_maybe_truncated = lost});
-    node_->AcceptLoss();
-    for (int i = 0; i < 100; ++i) node_->Tick();
-    const std::vector<Message> said = Take();
-    ASSERT_FALSE(said.empty());
-    EXPECT_EQ(said.front().in_every_quorum, !lost);
-  }
 }
 
 TEST_F(RecoveryTest, HeartbeatDoesNotCommitLostEntries) {

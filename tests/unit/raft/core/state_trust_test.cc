@@ -74,7 +74,7 @@ TEST_F(StateTrustTest, SnapshotCoversAllAcknowledgedEntries) {
   EXPECT_EQ(follower_.core->applied_index(), applied);
   EXPECT_EQ(follower_.core->last_index(), applied + 1);
   ASSERT_EQ(leader_.core->applied_index(), applied + 1);
-  ASSERT_EQ(leader_.core->SnapshotWanted(), applied);
+  ASSERT_EQ(leader_.core->SnapshotWanted(), applied + 1);
 
   leader_.log.CreateSnapshot(applied + 1, leader_.core->membership());
   Tick(leader_, 5);

@@ -56,6 +56,29 @@ TEST(GroupTest, WritesToAnyNodeApplyOnAllNodes) {
   EXPECT_GE(granted, 2U) << "a pre-vote and a vote of at least one other";
 }
 
+TEST(GroupTest, RetiredLeaderServesNothingButStillWritesACheckpoint) {
+  Write write("late");
+  TestCluster group(3, {}, /*leader_wait_ms=*/100);
+  const NodeId old = group.WaitForLeader();
+  Node& node = group.node(old);
+  node.driver().Retire();
+  const NodeStatus retired = node.GetStatus();
+  EXPECT_FALSE(node.ReadAllowed());
+  EXPECT_EQ(node.leader(), kNoNode);
+  EXPECT_EQ(retired.leader, kNoNode);
+  EXPECT_EQ(retired.last_term, retired.term);
+
+  Propose(node, write);
+  WaitUntil([&] { return write.failed.load(); }, "the write is refused");
+  group.WaitForLeader(old);
+  const std::atomic<bool> given_up{false};
+  EXPECT_TRUE(node.applier().WaitCheckpoint(given_up).ok());
+  const NodeStatus later = node.GetStatus();
+  EXPECT_EQ(later.term, retired.term);
+  EXPECT_EQ(later.last_index, retired.last_index);
+  EXPECT_EQ(later.commit_index, retired.commit_index);
+}
+
 TEST(GroupTest, LeaderRefusesInvalidForwardedWrite) {
   TestCluster group(3);
   const NodeId leader = group.WaitForLeader();

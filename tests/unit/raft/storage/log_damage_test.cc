@@ -266,15 +266,13 @@ TEST_P(BackendDamage, NamesWrongRecords) {
   expect(store("snapshot", [](auto* b) { b->Put(kSnapshotKey, ""); }), "snapshot meta is empty");
   expect(store("swapped",
                [](auto* b) {
-                 std::string record;
-                 EncodeRecord(LogBase{3, 2}, &record);
+                 const std::string record = EncodeRecord(kBaseKey, LogBase{3, 2});
                  b->Put(kHardStateKey, record);
                }),
          "hard state (key 'h') fails its checksum");
   expect(store("base",
                [](auto* b) {
-                 std::string record;
-                 EncodeRecord(LogBase{8, 3}, &record);
+                 const std::string record = EncodeRecord(kBaseKey, LogBase{8, 3});
                  b->Put(kBaseKey, record);
                }),
          "compacted, but the snapshot is at 3");

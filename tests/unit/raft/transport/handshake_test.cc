@@ -2,6 +2,7 @@
 #include "raft/transport/handshake.h"
 
 #include "base/coding.h"
+#include "base/fields.h"
 #include "unit/raft/transport/transport_test_util.h"
 
 namespace kiwi::raft {
@@ -70,7 +71,7 @@ TEST(Handshake, RefusesReflectedProof) {
 TEST(Handshake, RefusesFramesOutOfOrder) {
   Pair pair(2, 2, {"secret"});
   const std::string identity =
-      pair.dialer->Write(FrameType::kIdentity, 1, EncodePeerIdentity({.id = 1}));
+      pair.dialer->Write(FrameType::kIdentity, 1, Encode(PeerIdentity{.id = 1}));
   const Frame early{.type = FrameType::kIdentity, .kind = 1, .payload = identity};
   EXPECT_EQ(pair.listener->Read(early).status().code(), StatusCode::kCorruption);
 }
@@ -100,22 +101,6 @@ TEST(Strangers, LearnOnlyThatVersionDiffers) {
   peer.SendFrame(FrameType::kHello, hello + "whatever stands there in version 900");
   EXPECT_EQ(peer.Next(), (Answer{FrameType::kRefuse, ""}));
   EXPECT_TRUE(peer.Closes());
-}
-
-TEST(Strangers, CannotJoinOrInvite) {
-  TestNode member(1, Secrets({"right"}));
-  TestNode stranger(9, Secrets({"wrong"}));
-  member.Start();
-  stranger.Start(/*cluster=*/0);
-  std::atomic<bool> refused{false};
-  stranger.transport->AskToJoin("127.0.0.1", member.transport->port(), 1 | kServiceJoin, "me",
-                                30'000, [&](const Result<std::string>& reply) {
-                                  EXPECT_EQ(reply.status().message(),
-                                            "the peer has another raft.secret");
-                                  refused = true;
-                                });
-  ASSERT_TRUE(Eventually([&] { return refused.load(); }));
-  EXPECT_EQ(member.recorder.service_count(), 0u);
 }
 
 TEST(Members, ConnectOnlyWithSameSecret) {
@@ -155,7 +140,29 @@ TEST(Members, AreToldWhenTheyWereRemoved) {
   a.transport->SetPeers({}, /*last_id=*/2);
   removed.transport->SetPeers({a.address()});
   EXPECT_TRUE(Eventually([&] { return removed.recorder.told_count() > 0; }));
-  EXPECT_EQ(removed.recorder.told(), (std::pair<NodeId, Refusal>{1, Refusal::kRemoved}));
+  EXPECT_EQ(removed.recorder.told(), 1u);
+}
+
+TEST(Members, CopyOfADiskIsRefusedWhileTheOriginalRuns) {
+  const auto disk_at = [](int port) {
+    return [port](TransportOptions& o) {
+      o.incarnation = 22;
+      o.announced_port = port;
+    };
+  };
+  TestNode a(1), original(2, disk_at(7001)), copy(2, disk_at(7002));
+  a.Start();
+  original.Start();
+  copy.Start();
+  Introduce({&a, &original});
+  copy.transport->SetPeers({a.address()});
+  ASSERT_TRUE(Eventually([&] { return copy.errors(1, LinkError::kHandshake) > 2; }));
+  EXPECT_EQ(copy.recorder.told_count(), 0u);
+  EXPECT_EQ(a.recorder.identity(2).port, 7001);
+  EXPECT_EQ(original.stats(1).reconnects, 0u);
+
+  original.transport->Stop();
+  EXPECT_TRUE(Eventually([&] { return copy.Up(1); })) << "now it is a member that has moved";
 }
 
 TEST(Members, AreKnownByTheirLogs) {
@@ -163,9 +170,8 @@ TEST(Members, AreKnownByTheirLogs) {
   TestNode b(2, [](TransportOptions& o) { o.incarnation = 22; });
   a.Start();
   b.Start();
-  b.transport->SetBegun();
   Introduce({&a, &b});
-  const PeerIdentity expected{.cluster_id = kCluster, .id = 2, .incarnation = 22, .begun = true};
+  const PeerIdentity expected{.cluster_id = kCluster, .id = 2, .incarnation = 22};
   EXPECT_EQ(a.recorder.identity(2), expected);
 
   PeerAddress known = b.address();
@@ -178,7 +184,7 @@ TEST(Members, AreKnownByTheirLogs) {
   known.incarnation = 23;
   a.transport->SetPeers({known});
   EXPECT_TRUE(Eventually([&] { return b.recorder.told_count() > 0; }));
-  EXPECT_EQ(b.recorder.told(), (std::pair<NodeId, Refusal>{1, Refusal::kOtherLog}));
+  EXPECT_EQ(b.recorder.told(), 1u);
   EXPECT_TRUE(Eventually([&] { return a.errors(2, LinkError::kHandshake) > 0; }));
   EXPECT_FALSE(a.Up(2));
 }

@@ -136,21 +136,6 @@ TEST_F(Hostile, LimitsMessageSize) {
   EXPECT_EQ(a_.recorder.service_count(), 0u);
 }
 
-// Anybody may ask to join: nobody gets memory for more than such a question needs.
-TEST(Strangers, HaveLowerMessageLimits) {
-  TestNode node(1);
-  node.Start();
-  RawPeer stranger(node.transport->port());
-  EXPECT_EQ(stranger.Greet(8, 0, 0, StreamKind::kService).first, FrameType::kWelcome);
-  const std::string piece(200'000, 'x');
-  for (size_t sent = 0; sent <= kJoinBytesMax; sent += piece.size()) {
-    stranger.SendFrame(FrameType::kService, piece, kFrameMore, 1 | kServiceJoin);
-  }
-  stranger.SendFrame(FrameType::kService, "the end", 0, 1 | kServiceJoin);
-  EXPECT_TRUE(stranger.Closes());
-  EXPECT_EQ(node.recorder.service_count(), 0u);
-}
-
 TEST_F(Hostile, UnexpectedFrameClosesStream) {
   auto service_on_messages = Member();
   service_on_messages->SendFrame(FrameType::kService, "x", 0, 1);
@@ -161,10 +146,6 @@ TEST_F(Hostile, UnexpectedFrameClosesStream) {
   auto entries_alone = Member();
   entries_alone->SendFrame(FrameType::kEntries, std::string("\1\1\0\0", 4), kFrameLow);
   EXPECT_TRUE(entries_alone->Closes());
-  RawPeer joiner(port());
-  EXPECT_EQ(joiner.Greet(8, 1, 0, StreamKind::kService).first, FrameType::kWelcome);
-  joiner.SendFrame(FrameType::kService, "x", 0, 1);  // not a join kind
-  EXPECT_TRUE(joiner.Closes());
 }
 
 TEST_F(Hostile, NewConnectionReplacesOldOne) {
@@ -182,7 +163,7 @@ TEST_F(Hostile, ManyStrangersDoNotBlockMembers) {
   std::vector<std::unique_ptr<RawPeer>> crowd;
   for (int i = 0; i < 300; ++i) {  // more than the limit
     crowd.push_back(std::make_unique<RawPeer>(port()));
-    // Some say nothing, some are refused and stay, some pretend that they want to join.
+    // Some say nothing, some are refused and stay, some belong to no cluster.
     if (i % 3 == 1) (void)crowd.back()->Greet(8, 1);
     if (i % 3 == 2) {
       (void)crowd.back()->Greet(1000 + static_cast<NodeId>(i), 0, 0, StreamKind::kService);

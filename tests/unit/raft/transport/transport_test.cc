@@ -11,7 +11,6 @@ namespace {
 constexpr ServiceKind kRequest = 1;
 constexpr ServiceKind kReply = 1 | kServiceReply;
 constexpr ServiceKind kChunk = 2 | kServiceBulk;
-constexpr ServiceKind kJoin = 3 | kServiceJoin;
 
 TEST(Transport, DeliversMessagesInOrder) {
   TestNode a(1), b(2), c(3);
@@ -272,52 +271,24 @@ TEST(Transport, DisconnectsRemovedPeer) {
   EXPECT_FALSE(b.stats(1).connected);
 }
 
-TEST(Transport, NodeWithoutClusterAcceptsOnlyJoinServices) {
-  TestNode leader(1), joiner(2);
-  joiner.recorder.on_service = [&](NodeId from, ServiceKind kind, const std::string&) {
-    EXPECT_TRUE(joiner.transport->SendService(from, kind | kServiceReply, "willing").ok());
-  };
-  leader.Start();
-  joiner.Start(/*cluster=*/0);
-  joiner.transport->SetPeers({leader.address()});
-  leader.transport->SetPeers({joiner.address()});
-  ASSERT_TRUE(Eventually([&] { return leader.stats(2).service_connected; }));
-  EXPECT_EQ(leader.transport->SendService(2, kRequest, "x").code(), StatusCode::kInvalidArgument);
-  ASSERT_TRUE(leader.transport->SendService(2, kJoin, "come").ok());
-  ASSERT_TRUE(Eventually([&] { return leader.recorder.service_count() == 1; }));
-  EXPECT_EQ(leader.recorder.services()[0].payload, "willing");
-  EXPECT_FALSE(leader.stats(2).connected);  // no Raft messages yet
-  EXPECT_FALSE(joiner.stats(1).service_connected);
+TEST(Transport, MembersNeedTheSameClusterAndGeneration) {
+  TestNode a(1), b(2);
+  a.Start();
+  b.Start(/*cluster=*/0);
+  a.transport->SetPeers({b.address()});
+  b.transport->SetPeers({a.address()});
+  ASSERT_TRUE(Eventually([&] { return a.errors(2, LinkError::kHandshake) >= 2; }));
+  EXPECT_FALSE(a.stats(2).service_connected);
+  b.transport->SetGroup(kCluster, 0);
+  ASSERT_TRUE(Eventually([&] { return a.Up(2) && b.Up(1); }));
 
-  joiner.transport->SetClusterId(kCluster);
-  EXPECT_TRUE(Eventually([&] { return leader.Up(2) && joiner.Up(1); }));
-  EXPECT_TRUE(Eventually([&] { return leader.transport->SendService(2, kRequest, "x").ok(); }));
-}
-
-TEST(Transport, AcceptsJoinRequestOfUnknownNode) {
-  TestNode member(1), stranger(9);
-  member.recorder.on_service = [&](NodeId from, ServiceKind kind, const std::string& payload) {
-    EXPECT_TRUE(
-        member.transport->SendService(from, kind | kServiceReply, "you are " + payload).ok());
-  };
-  member.Start();
-  stranger.Start(/*cluster=*/0);
-  std::atomic<bool> answered{false};
-  stranger.transport->AskToJoin("127.0.0.1", member.transport->port(), kJoin, "nine", 30'000,
-                                [&](Result<std::string> reply) {
-                                  EXPECT_TRUE(reply.ok() && *reply == "you are nine");
-                                  answered = true;
-                                });
-  ASSERT_TRUE(Eventually([&] { return answered.load(); }));
-  EXPECT_GT(member.recorder.services()[0].from, uint64_t{1} << 62) << "no member's id";
-
-  std::atomic<bool> failed{false};
-  stranger.transport->AskToJoin("127.0.0.1", 1, kJoin, "x", 30'000,
-                                [&](const Result<std::string>& reply) {
-                                  EXPECT_EQ(reply.status().code(), StatusCode::kNetwork);
-                                  failed = true;
-                                });
-  EXPECT_TRUE(Eventually([&] { return failed.load(); }));
+  b.transport->SetGroup(kCluster, 1);
+  ASSERT_TRUE(Eventually([&] { return b.errors(1, LinkError::kHandshake) >= 2; }));
+  EXPECT_FALSE(b.stats(1).connected);
+  RawPeer old(b.transport->port());
+  EXPECT_NE(old.Greet(1, 2).second.find("generation 1"), std::string::npos);
+  a.transport->SetGroup(kCluster, 1);
+  EXPECT_TRUE(Eventually([&] { return a.Up(2) && b.Up(1); }));
 }
 
 TEST(Transport, StopsWithUnsentMessages) {

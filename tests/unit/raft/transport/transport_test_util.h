@@ -18,6 +18,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/fields.h"
 #include "base/mutex.h"
 #include "base/random.h"
 #include "raft/transport/frame.h"
@@ -59,15 +60,17 @@ class Recorder final : public TransportHandler {
     downs_.emplace_back(peer, end);
   }
 
-  void OnToldRemoved(NodeId by) override { Told(by, Refusal::kRemoved); }
-  void OnToldOtherLog(NodeId by) override { Told(by, Refusal::kOtherLog); }
+  void OnToldRemoved(NodeId by) override {
+    MutexLock lock(mu_);
+    told_.push_back(by);
+  }
   void OnPeerIdentity(const PeerIdentity& peer) override {
     MutexLock lock(mu_);
     identities_[peer.id] = peer;
   }
 
-  // The last refusal that was told, and by whom.
-  std::pair<NodeId, Refusal> told() const {
+  // Returns the last peer that has refused this node as no member.
+  NodeId told() const {
     MutexLock lock(mu_);
     return told_.back();
   }
@@ -110,13 +113,8 @@ class Recorder final : public TransportHandler {
   std::function<void(NodeId, ServiceKind, const std::string&)> on_service;  // set before Start
 
  private:
-  void Told(NodeId by, Refusal refusal) {
-    MutexLock lock(mu_);
-    told_.emplace_back(by, refusal);
-  }
-
   mutable Mutex mu_;
-  std::vector<std::pair<NodeId, Refusal>> told_ KIWI_GUARDED_BY(mu_);
+  std::vector<NodeId> told_ KIWI_GUARDED_BY(mu_);
   std::map<NodeId, PeerIdentity> identities_ KIWI_GUARDED_BY(mu_);
   std::vector<Message> messages_ KIWI_GUARDED_BY(mu_);
   std::vector<NodeId> unreachable_ KIWI_GUARDED_BY(mu_);
@@ -133,7 +131,7 @@ struct TestNode {
     transport = std::make_unique<Transport>(options, &recorder);
   }
   void Start(uint64_t cluster = kCluster) {
-    transport->SetClusterId(cluster);
+    transport->SetGroup(cluster, /*generation=*/0);
     ASSERT_TRUE(transport->Start().ok());
     options.port = transport->port();
   }
@@ -252,8 +250,8 @@ class RawPeer {
       SendFrame(FrameType::kProof, handshake.Write(FrameType::kProof));
     }
     const auto kind = static_cast<uint8_t>(stream);
-    SendFrame(FrameType::kIdentity,
-              handshake.Write(FrameType::kIdentity, kind, EncodePeerIdentity(self)), 0, kind);
+    SendFrame(FrameType::kIdentity, handshake.Write(FrameType::kIdentity, kind, Encode(self)), 0,
+              kind);
     return Next();
   }
   // The next frame's type and payload; kHello at the end of the stream.

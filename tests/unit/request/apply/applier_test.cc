@@ -128,7 +128,8 @@ TEST_F(ApplierTest, UnfitCommandsAreNotTakenFromOtherNodes) {
   for (const std::string& unfit : kUnfit) {
     EXPECT_EQ(check(unfit).code(), StatusCode::kInvalidArgument);
   }
-  EXPECT_FALSE(check(TransactionOf(0, 0, {"_config", "databases", "1"})).ok()) << "no client may";
+  EXPECT_FALSE(check(TransactionOf(0, 0, {"_config-first", "databases", "1"})).ok())
+      << "no client may";
   EXPECT_TRUE(check(Command(15, {"SET", "key:1", "x"})).ok());
   EXPECT_TRUE(check(Command(0, {"_config", "databases", "20"})).ok());
   EXPECT_TRUE(check(TransactionOf(15, 15, {"del", "key:1"})).ok());

@@ -1,5 +1,3 @@
-#include "shard/core/codec.h"
-
 #include <gtest/gtest.h>
 
 #include <cstdint>
@@ -9,6 +7,7 @@
 #include <variant>
 #include <vector>
 
+#include "base/fields.h"
 #include "shard/core/slots.h"
 
 namespace kiwi::shard {

@@ -13,9 +13,9 @@ namespace {
 class DirectoryChangeTest : public ::testing::Test {
  protected:
   // Returns the error, and checks that a refused change has no effect.
-  static std::string Try(ShardState& state, const DirectoryChange& change, StoredKeys keys = {}) {
+  static std::string Try(ShardState& state, const DirectoryChange& change) {
     const ShardState before = state;
-    const Status status = ApplyDirectoryChange(state, change, keys);
+    const Status status = ApplyDirectoryChange(state, change);
     EXPECT_TRUE(status.ok() || state == before);
     return status.ToString();
   }
@@ -44,38 +44,10 @@ class DirectoryChangeTest : public ::testing::Test {
   ShardState& three_ = shards_[2];
 };
 
-TEST_F(DirectoryChangeTest, FounderKeepsOnlyDatabaseZero) {
-  ShardState state;
-  FoundDeployment found = {.deployment = 5, .founder = ThreeMembers(1)};
-  EXPECT_THAT(Try(state, found, {.in_other_databases = true}), Says("database 0"));
-  EXPECT_EQ(Try(state, found, {.in_first_database = true}), "Ok");
-  EXPECT_EQ(state.owned.size(), size_t{kSlotCount});
-  found.deployment = 6;
-  EXPECT_EQ(Try(state, found), "Ok");
-  EXPECT_EQ(state.directory.deployment, 5U);
-}
-
-TEST_F(DirectoryChangeTest, FirstInvitationOfAnEmptyClusterWins) {
-  ShardState state;
-  JoinDeployment join = {.shard = 4, .directory = one_.directory};
-  EXPECT_THAT(Try(state, join, {.in_first_database = true}), Says("has keys"));
-  EXPECT_THAT(Try(state, join, {.in_other_databases = true}), Says("has keys"));
-  EXPECT_EQ(Try(state, join), "Ok");
-  join.shard = 5;
-  EXPECT_EQ(Try(state, join), "Ok");
-  EXPECT_EQ(state.id, 4U);
-  EXPECT_TRUE(state.owned.empty());
-  ++join.directory.deployment;
-  EXPECT_THAT(Try(state, join), Says("another sharded cluster"));
-}
-
-TEST_F(DirectoryChangeTest, NumbersAndClusterIdsAreUnique) {
+TEST_F(DirectoryChangeTest, NumbersAreUnique) {
   EXPECT_THAT(Try(one_, ReserveShardId{.shard = 3}), Says("Busy"));
   EXPECT_THAT(Try(one_, ListShard{.entry = ThreeMembers(4)}), Says("malformed"));
   EXPECT_EQ(Try(one_, ReserveShardId{.shard = 4}), "Ok");
-  ShardInfo twin = ThreeMembers(2);
-  twin.id = 4;
-  EXPECT_THAT(Try(one_, ListShard{.entry = twin}), Says("same cluster id as shard 2"));
   EXPECT_THAT(Try(two_, ReserveShardId{.shard = 4}), Says("only shard 1"));
 }
 
@@ -135,27 +107,24 @@ TEST_F(DirectoryChangeTest, FenceHoldsAsLongAsTheUnlistingCanSucceed) {
   EXPECT_THAT(Try(three_, forget), Says("Busy"));
 }
 
-TEST_F(DirectoryChangeTest, RestoredFirstShardLearnsWhatItHasLost) {
+TEST_F(DirectoryChangeTest, ShardThatIsBehindMergesNothing) {
   ShardState restored = ListedShards(2)[0];
-  for (int i = 0; i < 9; ++i) Try(restored, SwitchBalancer{.balancing = i % 2 == 1});
-  Tell(three_, restored);
-  EXPECT_NE(three_.directory.Find(3), nullptr) << "a higher version is not enough to drop a shard";
-
-  Tell(restored, three_);
-  Tell(three_, restored);
-  EXPECT_TRUE(three_.directory == restored.directory);
-  EXPECT_EQ(restored.directory.shards.size(), 3U);
-}
-
-TEST_F(DirectoryChangeTest, ShardThatHasForgottenAMigrationDetaches) {
+  EXPECT_THAT(Try(restored, MergeDirectory{three_.directory}), Says("behind"));
   std::vector<ShardState> older = {one_, three_};
   HandOver(one_, three_, {0, 99});
   Tell(two_, one_);
-  EXPECT_FALSE(two_.detached());
-  for (ShardState& state : older) {
-    Tell(state, two_);
-    EXPECT_TRUE(state.detached() && state.owned.empty());
-  }
+  for (ShardState& state : older)
+    EXPECT_THAT(Try(state, MergeDirectory{two_.directory}), Says("behind"));
+}
+
+TEST_F(DirectoryChangeTest, GenerationsNeverGoBack) {
+  ShardInfo recovered = ThreeMembers(1);
+  recovered.generation *= 2;
+  EXPECT_EQ(Try(two_, UpdateShard{recovered}), "Ok");
+  EXPECT_EQ(Try(two_, UpdateShard{ThreeMembers(1)}), "Ok");
+  EXPECT_EQ(Try(one_, SwitchBalancer{.balancing = false}), "Ok");
+  Tell(two_, one_);
+  EXPECT_EQ(two_.directory.Find(1)->generation, recovered.generation);
 }
 
 }  // namespace

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "shard/core/directory_change.h"
+#include "shard/core/generation.h"
 #include "shard/core/state.h"
 
 namespace kiwi::shard {
@@ -17,7 +18,7 @@ inline ShardInfo ThreeMembers(ShardId id) {
   ShardInfo shard;
   shard.id = id;
   shard.name = std::string(40, 'a');
-  shard.cluster_id = 0x9e3779b97f4a7c15ULL * id;
+  shard.generation = (uint64_t{1} << identity::kGenerationRandomBits) + id;
   for (uint64_t node = 1; node <= 3; ++node) {
     const std::string host = "10.0." + std::to_string(id) + "." + std::to_string(node);
     shard.nodes.push_back({.id = node,
@@ -35,13 +36,14 @@ inline std::vector<ShardState> ListedShards(ShardId count) {
   const auto apply = [](ShardState& state, const DirectoryChange& change) {
     EXPECT_EQ(ApplyDirectoryChange(state, change).message(), "");
   };
-  apply(shards[0], FoundDeployment{.deployment = 77, .founder = ThreeMembers(1)});
+  apply(shards[0], CreateDirectory{ThreeMembers(1)});
   for (ShardId id = 2; id <= count; ++id) {
     apply(shards[0], ReserveShardId{.shard = id});
     apply(shards[0], ListShard{.entry = ThreeMembers(id)});
   }
   for (ShardId id = 2; id <= count; ++id)
-    apply(shards[id - 1], JoinDeployment{.shard = id, .directory = shards[0].directory});
+    BeginGeneration(shards[id - 1], {.id = id, .directory = shards[0].directory});
+  for (ShardState& state : shards) state.garbage = {};
   return shards;
 }
 

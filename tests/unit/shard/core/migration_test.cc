@@ -64,5 +64,26 @@ TEST_F(MigrationTest, ATargetThatHasForgottenTheOutcomeIsToldAgain) {
   }
 }
 
+TEST_F(MigrationTest, AnInquiryIsNotAnsweredForAnotherMigrationWithItsNumber) {
+  const ShardState older = source_;
+  ASSERT_TRUE(Enqueue(0).ok());
+  Take({StepKind::kStart, StepKind::kBegin, StepKind::kFreeze, StepKind::kReady});
+  source_ = older;
+  ASSERT_TRUE(Enqueue(1).ok());
+  Take({StepKind::kCancel});
+  ASSERT_TRUE(ApplyStep(source_, {StepKind::kInquire, target_.imports.back()}, kMoment).ok());
+  EXPECT_EQ(source_.exports.back().slots, SlotSet({0, 0}));
+  Take({StepKind::kDrop});
+  EXPECT_FALSE(target_.migrating());
+}
+
+TEST_F(MigrationTest, NumbersFollowTheGenerationAndNotTheClock) {
+  ASSERT_TRUE(Enqueue(0).ok());
+  EXPECT_EQ(source_.exports.back().number, 1U);
+  source_.directory.shards.front().generation *= 2;
+  ASSERT_TRUE(Enqueue(1).ok());
+  EXPECT_EQ(source_.exports.back().number, 1'000'000'001U);
+}
+
 }  // namespace
 }  // namespace kiwi::shard

@@ -12,18 +12,17 @@
 #include <utility>
 #include <vector>
 
-#include "shard/core/codec.h"
+#include "base/fields.h"
 #include "unit/shard/core/directory_test_util.h"
 
 namespace kiwi::shard {
 namespace {
 
 struct ReportingShard {
-  ReportingShard(ShardState first_state, ShardInfo first_members)
-      : state(std::move(first_state)), members(std::move(first_members)) {}
+  explicit ReportingShard(ShardState first_state) : state(std::move(first_state)) {}
 
   ShardState state;
-  ShardInfo members;
+  bool serves = true;
   uint64_t term = 5;
   uint64_t leader = 1;  // With 0, all nodes are down.
   std::array<ReportExchange, 3> nodes;
@@ -35,17 +34,15 @@ class ReportWorld {
   static constexpr int64_t kStepMs = 500;
 
   explicit ReportWorld(ShardId count) {
-    for (const ShardState& state : ListedShards(count))
-      clusters_.emplace_back(state, ThreeMembers(state.id));
+    for (const ShardState& state : ListedShards(count)) clusters_.emplace_back(state);
     Run(3000);
   }
 
   ReportingShard& at(ShardId id) { return clusters_[id - 1]; }
-  // Starts a second cluster from a shard's state. No node calls it.
+  // Starts a second cluster from a shard's state. It has not checked in, and no node calls it.
   ReportingShard& Clone(ShardId id) {
-    ReportingShard& clone = clusters_.emplace_back(at(id).state, at(id).members);
-    clone.term = 1;
-    ++clone.members.cluster_id;
+    ReportingShard& clone = clusters_.emplace_back(at(id).state);
+    clone.serves = false;
     return clone;
   }
 
@@ -84,13 +81,12 @@ class ReportWorld {
     ReportExchange& exchange = cluster.nodes[node - 1];
     Report own;
     own.shard = cluster.state.id;
-    own.cluster_id = cluster.members.cluster_id;
+    own.serves = cluster.serves;
     own.node = node;
     own.term = cluster.term;
     own.leader = cluster.leader;
     own.keys = static_cast<uint64_t>(now_ms_) * 1000;
     own.bytes = own.keys * 1000;
-    own.members = cluster.members;
     exchange.SetOwn(own, cluster.state.directory, now_ms_);
     for (const ReportExchange::Outgoing& outgoing : exchange.TakeDue(now_ms_)) {
       ReportingShard& to = at(outgoing.to);
@@ -110,11 +106,12 @@ class ReportWorld {
 TEST(ReportExchange, FirstShardHasAllReports) {
   ReportWorld world(3);
   EXPECT_EQ(world.Reports().size(), 9U);
-  world.at(3).members.nodes.pop_back();
-  world.at(3).members.nodes[0].address.port = 1;
+  ShardInfo smaller = ThreeMembers(3);
+  smaller.nodes.pop_back();
+  ASSERT_TRUE(ApplyDirectoryChange(world.at(1).state, UpdateShard{smaller}).ok());
   world.Run(2000);
   EXPECT_EQ(world.Reports().size(), 8U);
-  EXPECT_TRUE(*world.at(2).state.directory.Find(3) == world.at(3).members);
+  EXPECT_TRUE(*world.at(2).state.directory.Find(3) == smaller);
 }
 
 TEST(ReportExchange, SilentShardFailsAndComesBack) {
@@ -163,16 +160,14 @@ TEST(ReportExchange, AnnouncementNamesTheLeaderAtOnce) {
   EXPECT_EQ(world.Seen(3, 2).leader, 3U);
 }
 
-TEST(ReportExchange, RestoredClusterReplacesOnlyASilentShard) {
-  for (const ShardId id : {1U, 2U}) {
-    ReportWorld world(3);
-    const uint64_t restored = world.Clone(id).members.cluster_id;
-    world.Run(3 * kLeaderSilenceMs);
-    EXPECT_NE(world.at(3).state.directory.Find(id)->cluster_id, restored);
-    world.at(id).leader = 0;
-    world.Run(3 * kLeaderSilenceMs);
-    EXPECT_EQ(world.at(3).state.directory.Find(id)->cluster_id, restored);
-  }
+TEST(ReportExchange, ShardThatHasNotCheckedInIsNotBelieved) {
+  ReportWorld world(3);
+  world.Clone(2).leader = 3;
+  world.Run(kLeaderSilenceMs);
+  EXPECT_EQ(world.Seen(3, 2).leader, 1U);
+  world.at(2).leader = 0;
+  world.Run(2 * kLeaderSilenceMs);
+  EXPECT_FALSE(world.Seen(3, 2).ok);
 }
 
 TEST(ReportExchange, TrafficOfOneHundredShardsStaysSmall) {

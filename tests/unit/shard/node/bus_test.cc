@@ -33,8 +33,8 @@ Tried TryOnce(BusNode& from, const Address& to, Method method = kEcho, int64_t t
               ShardId shard = kNoShard) {
   const auto promise = std::make_shared<std::promise<Tried>>();
   from.bus.Try(to, shard, method, std::make_shared<const std::string>("hello"), timeout_ms,
-               [promise](Result<std::string> result, bool maybe_handled) {
-                 promise->set_value({std::move(result), maybe_handled});
+               [promise](Result<std::string> result, const Bus::Delivery& delivery) {
+                 promise->set_value({std::move(result), delivery.maybe_handled});
                });
   return promise->get_future().get();
 }
@@ -51,8 +51,7 @@ class BusTest : public ::testing::Test {
   void SetUp() override {
     b_.bus.Handle(kEcho, Echo);
     b_.bus.Handle(kBulk, Echo);
-    b_.bus.Handle(Method::kInvite, Echo, Bus::Access::kOpen);
-    b_.bus.Handle(Method::kSpareState, Echo, Bus::Access::kOpen);
+    b_.bus.Handle(Method::kSpareState, Echo);
     b_.bus.Handle(
         kHeld, [this](const std::string&, Bus::Reply reply) { held_.set_value(std::move(reply)); });
     a_.Start();
@@ -113,14 +112,21 @@ TEST_F(BusTest, PassesOnTheErrorOfAHandler) {
   EXPECT_EQ(result.get().status().ToString(), Status(StatusCode::kNoSpace, "full").ToString());
 }
 
-TEST_F(BusTest, RefusesOtherDeploymentsExceptForOpenMethods) {
-  b_.self.Join(kTestDeployment + 1, 1);
-  ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "another sharded cluster");
-  a_.self.Join(0, kNoShard);
-  b_.self.Join(0, kNoShard);
-  ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "no sharded cluster");
-  EXPECT_EQ(Shown(Call(Method::kInvite, "join").get()), "join");
+TEST_F(BusTest, RefusesOtherClustersAndBlankNodeIsOnlyASpare) {
+  b_.self.Join(kTestCluster + 1, 1);
+  ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "another cluster");
+  b_.self.Join(0, 1);
+  ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "blank");
   EXPECT_EQ(Shown(Call(Method::kSpareState, "spare").get()), "spare");
+}
+
+TEST_F(BusTest, OlderGenerationLearnsOfItsSuccessorAsCallerAndAsCallee) {
+  b_.self.Join(kTestCluster, 2, {{.id = 1, .generation = 7}});
+  ExpectNotHandled(TryOnce(a_, b_.address()), StatusCode::kConfig, "later recovery");
+  EXPECT_EQ(a_.bus.TakeSuccessor(), 7U);
+  a_.self.Join(kTestCluster, 3, {{.id = 2, .generation = 9}});
+  ExpectNotHandled(TryOnce(a_, b_.address(), kEcho, kLongMs, 2), StatusCode::kConfig, "barred");
+  EXPECT_EQ(b_.bus.TakeSuccessor(), 9U);
 }
 
 TEST_F(BusTest, RefusesOtherShardsAndUnknownMethods) {
@@ -131,15 +137,14 @@ TEST_F(BusTest, RefusesOtherShardsAndUnknownMethods) {
 TEST_F(BusTest, RefusesAWrongSecret) {
   BusNode stranger(1, [](raft::TransportOptions& o) { o.secrets = {"wrong"}; });
   stranger.Start();
-  ExpectNotHandled(TryOnce(stranger, b_.address(), Method::kInvite), StatusCode::kConfig,
-                   "raft.secret");
+  ExpectNotHandled(TryOnce(stranger, b_.address()), StatusCode::kConfig, "raft.secret");
 }
 
 TEST_F(BusTest, NodeWithoutABusRefuses) {
   raft::TestNode plain(2);
   plain.Start();
   ExpectNotHandled(TryOnce(a_, {"127.0.0.1", plain.options.port}), StatusCode::kConfig,
-                   "cluster-enabled");
+                   "takes no calls");
 }
 
 TEST_F(BusTest, TimeoutLeavesTheResultOpen) {

@@ -19,7 +19,7 @@
 
 namespace kiwi::shard {
 
-inline constexpr uint64_t kTestDeployment = 5;
+inline constexpr uint64_t kTestCluster = 5;
 inline constexpr int64_t kLongMs = 60'000;
 
 class FakeSelf final : public Self {
@@ -32,17 +32,22 @@ class FakeSelf final : public Self {
   }
   uint64_t id() const override { return id_; }
   uint64_t leader() const override { return leadership().node; }
-  bool removed() const override { return false; }
+  bool barred() const override { return false; }
+  Group group() const override {
+    MutexLock lock(mu_);
+    return group_;
+  }
   Leadership leadership() const override {
     MutexLock lock(mu_);
     return leadership_;
   }
   std::vector<Address> peers() const override { return {}; }
 
-  void Join(uint64_t deployment, ShardId shard, std::vector<ShardInfo> shards = {}) {
+  void Join(uint64_t cluster_id, ShardId shard, std::vector<ShardInfo> shards = {}) {
     MutexLock lock(mu_);
-    state_ = std::make_shared<ShardState>(ShardState{
-        .id = shard, .directory = {.deployment = deployment, .shards = std::move(shards)}});
+    state_ = std::make_shared<ShardState>(
+        ShardState{.id = shard, .directory = {.shards = std::move(shards)}});
+    group_ = {.cluster_id = cluster_id, .shard = shard, .generation = 1};
   }
   void Follow(Leadership leadership) {
     MutexLock lock(mu_);
@@ -53,13 +58,14 @@ class FakeSelf final : public Self {
   const uint64_t id_;
   mutable Mutex mu_;
   std::shared_ptr<const ShardState> state_ KIWI_GUARDED_BY(mu_) = std::make_shared<ShardState>();
+  Group group_ KIWI_GUARDED_BY(mu_);
   Leadership leadership_ KIWI_GUARDED_BY(mu_);
 };
 
 struct BusNode {
   explicit BusNode(uint64_t id = 1, const std::function<void(raft::TransportOptions&)>& adjust = {})
       : raft(id, adjust), self(id) {
-    self.Join(kTestDeployment, 1);
+    self.Join(kTestCluster, 1);
   }
   ~BusNode() { raft.transport->Stop(); }
 

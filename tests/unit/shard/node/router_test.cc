@@ -19,11 +19,11 @@ class RouterTest : public ::testing::Test {
     const std::vector<ShardInfo> shards = {
         {.id = 1, .nodes = {caller_.info()}},
         {.id = 2, .nodes = {nodes_[0].info(), nodes_[1].info(), nodes_[2].info()}}};
-    caller_.self.Join(kTestDeployment, 1, shards);
-    for (BusNode& node : nodes_) node.self.Join(kTestDeployment, 2, shards);
+    caller_.self.Join(kTestCluster, 1, shards);
+    for (BusNode& node : nodes_) node.self.Join(kTestCluster, 2, shards);
   }
   void Serve(BusNode& node) {
-    node.router.HandleOnLeader(kMethod, [&](const std::string& request, const Bus::Reply& reply) {
+    node.bus.HandleOnLeader(kMethod, [&](const std::string& request, const Bus::Reply& reply) {
       ++handled_;
       if (request == "fail") return reply(Status(StatusCode::kConfig, "failed"));
       if (request != "hang") reply(request + std::to_string(node.self.id()));
@@ -81,7 +81,7 @@ TEST_F(RouterTest, FailsWithoutALeader) {
 
 TEST_F(RouterTest, SkipsTheLeaderOfAnotherShard) {
   Elect(2, 1);
-  nodes_[0].self.Join(kTestDeployment, 3);
+  nodes_[0].self.Join(kTestCluster, 3);
   nodes_[0].self.Follow({1, 7, nodes_[0].address()});
   EXPECT_EQ(Shown(Call()), "node 2");
 }

@@ -5,8 +5,8 @@
 #include <algorithm>
 #include <vector>
 
+#include "base/fields.h"
 #include "base/random.h"
-#include "shard/core/codec.h"
 #include "unit/shard/plan/world.h"
 
 namespace kiwi::shard {

@@ -8,7 +8,7 @@
 #include <utility>
 #include <vector>
 
-#include "shard/core/codec.h"
+#include "base/fields.h"
 #include "shard/core/directory_change.h"
 #include "shard/core/report_exchange.h"
 #include "shard/core/state.h"

@@ -5,7 +5,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "shard/core/codec.h"
+#include "base/fields.h"
 
 namespace kiwi::shard {
 namespace {
@@ -26,7 +26,6 @@ int64_t CopyMs(uint64_t bytes) {
 }  // namespace
 
 World::World(int shards, int nodes) {
-  snapshot_.directory.deployment = 0x9e3779b97f4a7c15;
   for (int i = 0; i < shards; ++i) {
     const ShardId id = AddShard(nodes);
     const SlotSet slots({static_cast<uint16_t>(i * kSlotCount / shards),
@@ -39,7 +38,7 @@ World::World(int shards, int nodes) {
 ShardId World::AddShard(int nodes) {
   Directory& directory = snapshot_.directory;
   const ShardId id = ++directory.last_id;
-  directory.shards.push_back({.id = id, .name = std::string(40, 'a'), .cluster_id = ~uint64_t{id}});
+  directory.shards.push_back({.id = id, .name = std::string(40, 'a'), .generation = ~uint64_t{id}});
   for (int i = 1; i <= nodes; ++i) {
     const std::string host = "kiwi-" + std::to_string(id) + "-" + std::to_string(i);
     AddNode(id, {host + ".example.com", 7379}, true, {.vitals = VitalsOn(host)});
@@ -62,7 +61,7 @@ void World::AddNode(ShardId id, const Address& address, bool voter, Node node) {
 Address World::AddSpare(const std::string& host, const std::string& zone) {
   Address address{host, 8000 + static_cast<int>(snapshot_.spares.size())};
   snapshot_.directory.spares.push_back({.address = address});
-  snapshot_.spares[address] = {.address = address, .vitals = VitalsOn(host, zone)};
+  snapshot_.spares[address] = {.vitals = VitalsOn(host, zone)};
   return address;
 }
 
@@ -155,11 +154,10 @@ void World::SendReports() {
 void World::FillReport(ShardId id, uint64_t node_id, Report* report) const {
   const Shard& shard = shards_.at(id);
   report->shard = id;
-  report->cluster_id = ~uint64_t{id};
+  report->serves = true;
   report->node = node_id;
   report->term = shard.term;
   report->leader = shard.leader;
-  report->directory_version = snapshot_.directory.version;
   report->keys = shard.bytes / 200;
   report->bytes = shard.bytes;
   report->migrating = shard.migrating;

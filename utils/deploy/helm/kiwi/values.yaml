@@ -18,7 +18,7 @@ config: {}
 # Further arguments of the server.
 extraArgs: []
 
-# A Secret with the keys password, raft-secret, cluster-name and metrics-token; raft-secret needs 32 characters.
+# A Secret with the keys password, raft-secret and metrics-token; raft-secret needs 32 characters.
 # Empty: the chart creates one with random values.
 existingSecret: ""
 
@@ -81,12 +81,22 @@ backup:
   # After a successful backup, the job deletes all but this many.
   keep: 7
   timeoutSeconds: 21600
-  # The restore job reads this file or folder of the claim. Empty: the newest backup.
-  restoreFile: ""
-  # The restore job holds all data in memory. Empty: the resources of a pod, without limits if there are several shards.
-  restoreResources: {}
   size: 50Gi
   storageClass: ""
   # Empty: the chart creates a claim, and keeps it when the release is uninstalled.
   existingClaim: ""
+  resources: {}
+
+# Runs `kiwi-ctl recover` once, which may lose writes. The values may stay afterwards.
+recover:
+  # The generation to end, as `kiwi-ctl recover` or RAFT.STATUS shows it. 0: no recovery.
+  generation: 0
+  # The shard's number in `kiwi-ctl status`. 0: the whole cluster.
+  shard: 0
+  # survivors, backup or empty.
+  from: survivors
+  # A file or folder in the claim of the backups. Empty: the newest backup.
+  backup: ""
+  # Further arguments, such as --from-node=2.
+  args: []
   resources: {}

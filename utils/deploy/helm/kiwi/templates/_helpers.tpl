@@ -31,7 +31,6 @@ app.kubernetes.io/component: server{{ include "kiwi.shardSuffix" . }}
 
 {{/* These fields of a pod satisfy the Pod Security Standard "restricted". */}}
 {{- define "kiwi.podBasics" -}}
-automountServiceAccountToken: false
 # The variables of a Service named kiwi would look like options of the server.
 enableServiceLinks: false
 securityContext:
@@ -98,20 +97,16 @@ requirepass-file /etc/kiwi/secrets/password
 metrics.bind {{ $any }}
 metrics.port 9722
 metrics.token-file /etc/kiwi/secrets/metrics-token
-{{- if .Values.shards }}
-cluster-enabled yes
-shard.required yes
-{{- end }}
-{{- if or .Values.shards (gt (int .Values.replicas) 1) }}
 raft.bind {{ $any }}
 raft.port 16379
 raft.secret-file /etc/kiwi/secrets/raft-secret
+raft.bootstrap no
 {{- if gt (int .Values.replicas) 1 }}
 raft.host-pattern {{ include "kiwi.shardName" . }}-*.{{ include "kiwi.nodesDomain" . }}
 raft.size-file /etc/kiwi/size/replicas
 {{- end }}
-{{- /* A further shard must accept the invitation that adds it. */}}
-raft.accept-invitations {{ if include "kiwi.shardSuffix" . }}yes{{ else }}no{{ end }}
+{{- if .Values.shards }}
+cluster-enabled yes
 {{- end }}
 {{- if .Values.tls.existingSecret }}
 port 0

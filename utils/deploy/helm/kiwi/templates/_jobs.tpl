@@ -2,64 +2,94 @@
 {{- define "kiwi.ctl" -}}
 kiwi-ctl --node={{ include "kiwi.clientHost" . }}:6379 --password-file=/etc/kiwi/secrets/password
 {{- if .Values.tls.existingSecret }} --tls --cacert=/etc/kiwi/tls/ca.crt
-{{- if .Values.tls.authClients }} --cert=/etc/kiwi/tls/tls.crt --key=/etc/kiwi/tls/tls.key{{ end }}
+{{- if or .Values.tls.authClients .AsNode }} --cert=/etc/kiwi/tls/tls.crt --key=/etc/kiwi/tls/tls.key{{ end }}
 {{- end }}
 {{- end }}
 
-{{/* These volumes hold the credentials of kiwi.ctl. */}}
-{{- define "kiwi.ctlVolumes" -}}
-- name: secrets
-  secret:
-    secretName: {{ include "kiwi.secretName" . }}
-    defaultMode: 0440
-    items:
-      - {key: password, path: password}
-{{- with .Values.tls.existingSecret }}
-- name: tls
-  secret:
-    secretName: {{ . }}
-    defaultMode: 0440
-    {{- if not $.Values.tls.authClients }}
-    items:
-      - {key: ca.crt, path: ca.crt}
-    {{- end }}
-{{- end }}
+{{- define "kiwi.keyFlag" -}}
+{{ if .Values.encryption.existingSecret }} --key-file=/etc/kiwi/encryption/keys{{ end }}
 {{- end }}
 
-{{/* Renders a pod that runs a shell script in the folder of the backups. The argument has the fields root, name, script
-and resources. */}}
+{{/* Renders a pod that runs a shell script. The argument has the fields root, name and script, and may have:
+  resources, env  those of the container;
+  backups         "read" or "write": the pod gets the claim of the backups, and the master keys;
+  record          the name of a Secret that may not exist yet. The pod gets it, the credentials of a node, and the
+                  service account that may create it. */}}
 {{- define "kiwi.jobPod" -}}
 {{- $values := .root.Values -}}
+{{- $release := include "kiwi.name" .root -}}
+{{- $keys := and .backups $values.encryption.existingSecret -}}
 metadata:
   labels:
     {{- include "kiwi.labels" .root | nindent 4 }}
     app.kubernetes.io/component: {{ .name }}
 spec:
+  automountServiceAccountToken: {{ not (empty .record) }}
+  {{- if .record }}
+  serviceAccountName: {{ $release }}-setup
+  {{- end }}
   {{- include "kiwi.podBasics" .root | nindent 2 }}
   restartPolicy: Never
   containers:
     - name: {{ .name }}
       {{- include "kiwi.containerBasics" .root | nindent 6 }}
       command:
-        - sh
+        - bash
         - -ec
         - |
-          cd /backups
           {{- .script | nindent 10 }}
+      {{- with .env }}
+      env: {{ toJson . }}
+      {{- end }}
       resources:
-        {{- toYaml .resources | nindent 8 }}
+        {{- .resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi")) | toYaml | nindent 8 }}
       volumeMounts:
-        - {name: data, mountPath: /data}
-        - {name: backups, mountPath: /backups, readOnly: {{ ne .name "backup" }}}
-        {{- include "kiwi.secretMounts" .root | nindent 8 }}
+        - {name: scratch, mountPath: /tmp}
+        - {name: secrets, mountPath: /etc/kiwi/secrets, readOnly: true}
+        {{- if $values.tls.existingSecret }}
+        - {name: tls, mountPath: /etc/kiwi/tls, readOnly: true}
+        {{- end }}
+        {{- if .record }}
+        - {name: record, mountPath: /etc/kiwi/record, readOnly: true}
+        {{- end }}
+        {{- if .backups }}
+        - {name: backups, mountPath: /backups, readOnly: {{ eq .backups "read" }}}
+        {{- end }}
+        {{- if $keys }}
+        - {name: encryption, mountPath: /etc/kiwi/encryption, readOnly: true}
+        {{- end }}
   volumes:
-    - name: data
+    - name: scratch
       emptyDir: {}
+    - name: secrets
+      secret:
+        secretName: {{ include "kiwi.secretName" .root }}
+        defaultMode: 0440
+        items:
+          - {key: password, path: password}
+          {{- if .record }}
+          - {key: raft-secret, path: raft-secret}
+          {{- end }}
+    {{- if $values.tls.existingSecret }}
+    - name: tls
+      secret:
+        secretName: {{ $values.tls.existingSecret }}
+        defaultMode: 0440
+        {{- if not (or $values.tls.authClients .record) }}
+        items:
+          - {key: ca.crt, path: ca.crt}
+        {{- end }}
+    {{- end }}
+    {{- with .record }}
+    - name: record
+      secret: {secretName: {{ . }}, defaultMode: 0440, optional: true}
+    {{- end }}
+    {{- if .backups }}
     - name: backups
       persistentVolumeClaim:
-        claimName: {{ $values.backup.existingClaim | default (printf "%s-backup" (include "kiwi.name" .root)) }}
-    {{- include "kiwi.ctlVolumes" .root | nindent 4 }}
-    {{- with $values.encryption.existingSecret }}
+        claimName: {{ $values.backup.existingClaim | default (printf "%s-backup" $release) }}
+    {{- end }}
+    {{- with $keys }}
     - name: encryption
       secret: {secretName: {{ . }}, defaultMode: 0440}
     {{- end }}
@@ -68,45 +98,80 @@ spec:
 {{/* The script prunes by count. By age, the first backup after a long outage would delete all others. A backup of
 shards is a folder. */}}
 {{- define "kiwi.backupScript" -}}
+cd /backups
 prefix={{ include "kiwi.name" . }}-backup
-find . -maxdepth 1 -name "$prefix-*.partial" -mmin +60 -print {{ if .Values.shards }}-exec rm -r {} +{{ else }}-delete{{ end }}
-{{ include "kiwi.ctl" . }} backup {{ if .Values.encryption.existingSecret }}--key-file=/etc/kiwi/encryption/keys {{ end -}}
-"$prefix-$(date -u +%Y%m%d-%H%M%S).kiwi"
-ls -t{{ if .Values.shards }}d{{ end }} "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -v{{ if .Values.shards }}r{{ end }}
+find . -maxdepth 1 -name "$prefix-*.partial" -mmin +60 -print -exec rm -r {} +
+{{ include "kiwi.ctl" . }} backup{{ include "kiwi.keyFlag" . }} "$prefix-$(date -u +%Y%m%d-%H%M%S).kiwi"
+ls -td "$prefix"-*.kiwi | tail -n +{{ add1 .Values.backup.keep }} | xargs -r rm -vr
 {{- end }}
 
-{{/* The script starts private servers from the backup, and imports their data. A new password overrides the one in a
-file, but shards keep theirs. The files of shards may overlap, so all of them must run together and agree on the slots. */}}
-{{- define "kiwi.restoreScript" -}}
-ls -lt
-backup={{ with .Values.backup.restoreFile }}{{ . }}{{ else }}$(ls -td {{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
-echo "restoring ${backup:?there is no backup}"
-serve() {
-  kiwi-server --bind=127.0.0.1 --metrics.port=0 --daemonize=yes
-  {{- if .Values.encryption.existingSecret }} --storage.encryption-key-file=/etc/kiwi/encryption/keys{{ end }} "$@"
-}
-if [ -d "$backup" ]; then
-  password=$(cat /etc/kiwi/secrets/password)
-  port=6379 nodes=
-  for file in "$backup"/shard-*; do
-    serve --restore-from="$file" --dir="/data/$port" --port="$port" --raft.port=$((port + 10000)) --cluster-enabled=yes
-    nodes="$nodes 127.0.0.1:$port" port=$((port + 1))
-  done
-  REDISCLI_AUTH=$password kiwi-ctl shard reconnect $nodes
-  REDISCLI_AUTH=$password kiwi-ctl shard balancer off
-else
-  password=$(cat /proc/sys/kernel/random/uuid)
-  serve --restore-from="$backup" --dir=/data/kiwi --requirepass="$password"
-fi
-ctl() {
-  {{ include "kiwi.ctl" . }} "$@"
-}
-{{- if .Values.shards }}
-# Each shard needs its slots before the keys arrive. The balancer would take a partial import for uneven data.
-trap 'ctl shard balancer on' EXIT
-ctl shard balancer off
-ctl rebalance
+{{/* Names the Secret by which the setup job knows that its founding, or its recovery, has happened. */}}
+{{- define "kiwi.recordName" -}}
+{{ include "kiwi.name" . }}-
+{{- with .Values.recover }}
+{{- if .generation }}recovery-{{ list .generation .shard .from .backup .args | toJson | sha256sum | trunc 8 }}{{ else }}founding{{ end }}
 {{- end }}
-export KIWI_IMPORT_AUTH="$password"
-ctl import redis://127.0.0.1:6379
+{{- end }}
+
+{{/* The script may run any number of times. The API server creates a Secret only once, so of two runs that both miss
+the record, one fails before it has delivered its own. A release that is to be recovered is not new, and founds nothing. */}}
+{{- define "kiwi.setupScript" -}}
+{{- $labels := set (include "kiwi.labels" . | fromYaml) "app.kubernetes.io/component" "record" -}}
+{{ include "kiwi.podsFunction" . }}
+ctl() {
+  KIWI_RAFT_SECRET_FILE=/etc/kiwi/secrets/raft-secret {{ include "kiwi.ctl" (set (pick . "Values" "Release") "AsNode" true) }} "$@"
+}
+keep() {
+  account=/var/run/secrets/kubernetes.io/serviceaccount
+  printf '{"metadata": %s, "immutable": true, "data": {"record": "%s"}}' \
+    '{{ dict "name" (include "kiwi.recordName" .) "labels" $labels | toJson }}' "$(base64 -w 0 "$1")" >/tmp/secret
+  echo "Authorization: Bearer $(cat $account/token)" |
+    curl -fsS --noproxy '*' --max-time 60 --cacert $account/ca.crt -H @- -H 'Content-Type: application/json' \
+      -d @/tmp/secret -o /dev/null https://kubernetes.default.svc/api/v1/namespaces/{{ .Release.Namespace }}/secrets
+}
+record=/etc/kiwi/record/record
+if [ ! -e $record ]; then
+  record=/tmp/record
+  {{- if .Values.recover.generation }}
+  {{- include "kiwi.recoverScript" . | nindent 2 }}
+  {{- else }}
+  ctl --timeout=600 create --record=$record --record-only $(pods 1)
+  {{- end }}
+  keep $record
+fi
+{{- if .Values.recover.generation }}
+echo "This recovery has happened, and is not repeated:"
+cat $record
+{{- else }}
+ctl --timeout=600 create --record=$record $(pods 1)
+{{- end }}
+{{- if gt (int .Values.shards) 1 }}
+# Pods may be starting or restarting.
+for ordinal in $(seq 2 {{ int .Values.shards }}); do
+  for attempt in $(seq 100); do
+    ctl shard add --no-rebalance $(pods "$ordinal") && continue 2
+    sleep 3
+  done
+  exit 1
+done
+{{- end }}
+{{- end }}
+
+{{/* Nobody reads the plan before it is carried out. So the script waits for all pods: one that only restarts is not lost. */}}
+{{- define "kiwi.recoverScript" -}}
+{{- $recover := .Values.recover -}}
+for pod in $(for ordinal in $(seq {{ max 1 .Values.shards }}); do pods "$ordinal"; done); do
+  until timeout 5 bash -c "</dev/tcp/${pod%:*}/6379" 2>/dev/null; do
+    echo "waiting for ${pod%:*}; if its machine or volume is lost, delete its claim and the pod"
+    sleep 3
+  done
+done
+{{- if eq $recover.from "backup" }}
+backup={{ with $recover.backup }}/backups/{{ . }}{{ else }}$(ls -td /backups/{{ include "kiwi.name" . }}-backup-*.kiwi | head -n 1){{ end }}
+{{- end }}
+ctl --timeout=600 recover --yes --generation={{ int $recover.generation }}
+{{- with $recover.shard }} --shard={{ int . }}{{ end }}
+{{- if eq $recover.from "backup" }} --from="${backup:?there is no backup}"{{ include "kiwi.keyFlag" . }}{{ end }}
+{{- if eq $recover.from "empty" }} --empty{{ end }}
+{{- range $recover.args }} {{ squote . }}{{ end }} $(pods 1) >$record || { cat $record; exit 1; }
 {{- end }}

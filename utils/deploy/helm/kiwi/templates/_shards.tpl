@@ -37,88 +37,22 @@ gives the shard. Without that field, the helpers describe the first shard, or a 
 {{- end }}
 {{- end }}
 
-{{/* This shell function prints the host name of pod $2 of the shard with the ordinal $1, which is at least 2. */}}
-{{- define "kiwi.podHostFunction" -}}
-pod_host() {
-  shard={{ include "kiwi.name" . }}-shard$1
-  echo "$shard-$2.$shard-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"
+{{/* This shell function prints the raft addresses of the pods of the shard with the ordinal $1. */}}
+{{- define "kiwi.podsFunction" -}}
+pods() {
+  shard={{ include "kiwi.name" . }}
+  [ "$1" = 1 ] || shard=$shard-shard$1
+  seq -f "$shard-%g.$shard-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:16379" 0 {{ sub .Values.replicas 1 }}
 }
-{{- end }}
-
-{{/* The script may run any number of times. It repeats each step, because pods may be starting or restarting. */}}
-{{- define "kiwi.addShardsScript" -}}
-{{ include "kiwi.podHostFunction" . }}
-ctl() {
-  for attempt in $(seq 20); do
-    {{ include "kiwi.ctl" . }} "$@" && return
-    sleep 5
-  done
-  return 1
-}
-{{- /* "shard add" founds the sharded cluster only after it has seen that the other shard belongs to none. "shard init"
-cannot know that, and would let a first shard that has lost its disks serve all slots. */}}
-{{- if eq (int .Values.shards) 1 }}
-ctl shard init
-{{- end }}
-for ordinal in $(seq 2 {{ int .Values.shards }}); do
-  ctl shard add --no-rebalance "$(pod_host "$ordinal" 0):6379"
-done
 {{- end }}
 
 {{/* The script contacts no server unless the number of shards falls, so it lets an upgrade repair a broken release.
 It names each pod of a shard, because some may not be members. */}}
 {{- define "kiwi.removeShardsScript" -}}
-{{ include "kiwi.podHostFunction" . }}
+{{ include "kiwi.podsFunction" . }}
 for ordinal in $(seq "${SHARDS_BEFORE:-0}" -1 {{ add1 .Values.shards }}); do
-  for pod in $(seq 0 {{ sub .Values.replicas 1 }}); do
-    {{ include "kiwi.ctl" . }} shard remove --at="$(pod_host "$ordinal" "$pod"):16379"
+  for pod in $(pods "$ordinal"); do
+    {{ include "kiwi.ctl" . }} shard remove --at="$pod"
   done
 done
-{{- end }}
-
-{{/* Renders a job that Helm runs and waits for. The argument has the fields root, name, events and script. */}}
-{{- define "kiwi.shardHook" -}}
-{{- $name := include "kiwi.name" .root -}}
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ $name }}-{{ .name }}
-  namespace: {{ .root.Release.Namespace }}
-  labels:
-    {{- include "kiwi.labels" .root | nindent 4 }}
-  annotations:
-    helm.sh/hook: {{ .events }}
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-spec:
-  backoffLimit: 2
-  template:
-    metadata:
-      labels:
-        {{- include "kiwi.labels" .root | nindent 8 }}
-        app.kubernetes.io/component: {{ .name }}
-    spec:
-      {{- include "kiwi.podBasics" .root | nindent 6 }}
-      restartPolicy: Never
-      containers:
-        - name: {{ .name }}
-          {{- include "kiwi.containerBasics" .root | nindent 10 }}
-          command:
-            - sh
-            - -ec
-            - |
-              {{- .script | nindent 14 }}
-          env:
-            # Before an upgrade or a rollback, the ConfigMap still describes the running release.
-            - name: SHARDS_BEFORE
-              valueFrom:
-                configMapKeyRef: {name: {{ $name }}, key: shards, optional: true}
-          resources:
-            requests: {cpu: 50m, memory: 64Mi}
-          volumeMounts:
-            - {name: secrets, mountPath: /etc/kiwi/secrets, readOnly: true}
-            {{- if .root.Values.tls.existingSecret }}
-            - {name: tls, mountPath: /etc/kiwi/tls, readOnly: true}
-            {{- end }}
-      volumes:
-        {{- include "kiwi.ctlVolumes" .root | nindent 8 }}
 {{- end }}

@@ -13,7 +13,7 @@ metadata:
 # A tool that only renders the chart draws new values each time. It must fail, and not lock the pods out of their cluster.
 immutable: true
 data:
-  {{- range list "password" "raft-secret" "cluster-name" "metrics-token" }}
+  {{- range list "password" "raft-secret" "metrics-token" }}
   {{ . }}: {{ get $old . | default (randAlphaNum 48 | b64enc) }}
   {{- end }}
 {{- end }}

@@ -1,5 +1,4 @@
-# Clients connect to this Service. Any ready node takes any command.
-{{- /* It selects only the first shard. Another one would accept all keys until it has been added. */}}
+# Clients connect to this Service. Any ready node of the first shard takes any command.
 apiVersion: v1
 kind: Service
 metadata:
@@ -20,7 +19,7 @@ spec:
 {{- include "kiwi.forEachShard" (list . "kiwi.nodesService") }}
 
 {{- define "kiwi.nodesService" -}}
-# This Service gives each pod its host name. Nodes must find each other before they can become ready.
+# This Service gives each pod its host name. Nodes and the setup job must find pods that are not ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,4 @@
 {{- define "kiwi.statefulSet" -}}
-{{- $suffix := include "kiwi.shardSuffix" . -}}
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.existingSecret) -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -32,6 +31,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      automountServiceAccountToken: false
       {{- include "kiwi.podBasics" . | nindent 6 }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . | quote }}
@@ -71,15 +71,6 @@ spec:
                   fieldPath: metadata.name
             - name: KIWI_RAFT_ANNOUNCE_HOST
               value: $(POD_NAME).{{ include "kiwi.nodesDomain" . }}
-            - name: {{ if $suffix }}CLUSTER_NAME{{ else }}KIWI_RAFT_CLUSTER_NAME{{ end }}
-              valueFrom:
-                secretKeyRef:
-                  name: {{ include "kiwi.secretName" . }}
-                  key: cluster-name
-            {{- if $suffix }}
-            - name: KIWI_RAFT_CLUSTER_NAME
-              value: $(CLUSTER_NAME){{ $suffix }}
-            {{- end }}
             {{- if .Values.shards }}
             - name: KIWI_SHARD_HOST
               valueFrom:
@@ -97,7 +88,7 @@ spec:
             - {name: redis, containerPort: 6379}
             - {name: raft, containerPort: 16379}
             - {name: metrics, containerPort: 9722}
-          # The node answers /livez while it loads, so it needs no startup probe.
+          # The node answers /livez while it loads or refuses clients, so it needs no startup probe.
           livenessProbe:
             httpGet: {path: /livez, port: metrics, scheme: {{ $scheme }}}
             periodSeconds: 10

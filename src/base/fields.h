@@ -1,0 +1,109 @@
+// Encodes structs as bytes, field by field (docs/formats.md, "Fields").
+//
+// Supported are integers, enumerations, strings, vectors, optionals, variants, and structs that list their fields:
+//
+//   struct Address {
+//     std::string host;
+//     int port = 0;
+//     static auto Fields(auto& a) { return std::tie(a.host, a.port); }
+//   };
+//
+// A new field goes to the end of the list. Older builds skip it, and newer ones keep its default if it is
+// missing. A struct with a method `bool Valid() const` decodes only if that returns true. An enumeration
+// decodes to any value of its underlying type. A new alternative goes to the end of its variant, and does not
+// decode in older builds.
+#pragma once
+
+#include <optional>
+#include <string>
+#include <string_view>
+#include <tuple>
+#include <type_traits>
+#include <utility>
+#include <variant>
+#include <vector>
+
+#include "base/coding.h"
+
+namespace kiwi {
+
+template <typename T>
+void Put(std::string* out, const T& value) {
+  if constexpr (std::is_enum_v<T> || std::is_unsigned_v<T>) {
+    PutVarint(out, static_cast<uint64_t>(value));
+  } else if constexpr (std::is_integral_v<T>) {
+    PutVarint(out, ZigZag(value));
+  } else if constexpr (std::is_same_v<T, std::string>) {
+    PutLengthPrefixed(out, value);
+  } else if constexpr (requires { T::Fields(value); }) {
+    std::string fields;
+    std::apply([&](const auto&... field) { (Put(&fields, field), ...); }, T::Fields(value));
+    PutLengthPrefixed(out, fields);
+  } else if constexpr (requires { value.has_value(); }) {
+    PutVarint(out, value.has_value());
+    if (value) Put(out, *value);
+  } else if constexpr (requires { std::variant_size<T>::value; }) {
+    PutVarint(out, value.index());
+    std::visit([out](const auto& alternative) { Put(out, alternative); }, value);
+  } else {
+    PutVarint(out, value.size());
+    for (const auto& item : value) Put(out, item);
+  }
+}
+
+// Reads a value from the start of `*in` into a default-constructed `*value`. Returns false if it is malformed.
+template <typename T>
+bool Get(std::string_view* in, T* value) {
+  uint64_t number = 0;
+  std::string_view bytes;
+  if constexpr (std::is_enum_v<T> || std::is_unsigned_v<T>) {
+    if (!GetVarint(in, &number)) return false;
+    *value = static_cast<T>(number);
+    return static_cast<uint64_t>(*value) == number;
+  } else if constexpr (std::is_integral_v<T>) {
+    if (!GetVarint(in, &number)) return false;
+    *value = static_cast<T>(UnZigZag(number));
+    return *value == UnZigZag(number);
+  } else if constexpr (std::is_same_v<T, std::string>) {
+    if (!GetLengthPrefixed(in, &bytes)) return false;
+    *value = bytes;
+    return true;
+  } else if constexpr (requires { T::Fields(*value); }) {
+    const auto get_all = [&](auto&... field) {
+      return ((bytes.empty() || Get(&bytes, &field)) && ...);
+    };
+    if (!GetLengthPrefixed(in, &bytes) || !std::apply(get_all, T::Fields(*value))) return false;
+    if constexpr (requires { value->Valid(); }) return value->Valid();
+    return true;
+  } else if constexpr (requires { value->has_value(); }) {
+    return GetVarint(in, &number) && (number == 0 || Get(in, &value->emplace()));
+  } else if constexpr (requires { std::variant_size<T>::value; }) {
+    const auto get_one = [&]<size_t... kIndex>(std::index_sequence<kIndex...>) {
+      return ((number == kIndex && Get(in, &value->template emplace<kIndex>())) || ...);
+    };
+    return GetVarint(in, &number) && get_one(std::make_index_sequence<std::variant_size_v<T>>());
+  } else {
+    if (!GetVarint(in, &number) || number > in->size()) return false;
+    for (value->clear(); number > 0; --number) {
+      if (!Get(in, &value->emplace_back())) return false;
+    }
+    return true;
+  }
+}
+
+template <typename T>
+std::string Encode(const T& value) {
+  std::string out;
+  Put(&out, value);
+  return out;
+}
+
+// Returns nullopt if the bytes are malformed.
+template <typename T>
+std::optional<T> Decode(std::string_view bytes) {
+  T value{};
+  if (!Get(&bytes, &value) || !bytes.empty()) return std::nullopt;
+  return value;
+}
+
+}  // namespace kiwi

@@ -1,0 +1,612 @@
+#include "ctl/recovery/recover.h"
+
+#include <spdlog/fmt/fmt.h>
+#include <spdlog/fmt/ranges.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cstdio>
+#include <iostream>
+#include <map>
+#include <optional>
+#include <utility>
+
+#include "acl/writes.h"
+#include "base/hash.h"
+#include "base/random.h"
+#include "ctl/recovery/sources.h"
+#include "ctl/recovery/survey.h"
+#include "ctl/shards/backup_folder.h"
+#include "ctl/status.h"
+#include "identity/admission.h"
+#include "raft/core/confchange.h"
+
+namespace kiwi::ctl {
+namespace {
+
+using identity::GenerationNumber;
+using identity::RecoveryPlan;
+using identity::Source;
+using shard::ShardId;
+using shard::ShardName;
+
+// A node that does not answer may only be restarting, for example after an interrupted recovery.
+constexpr int64_t kPatienceMs = 2000;
+constexpr auto kDrawEntropy = [] { return EntropySeed(); };
+
+Status RefuseRecovery(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
+
+bool Serves(const Group& group) {
+  return identity::CanGoOn(group.nodes, group.known) &&
+         group.CheckedIn().state != identity::State::kBehind;
+}
+
+std::string NameNode(const raft::Member& member) {
+  const std::string id =
+      member.id == raft::kNoNode ? "the node" : fmt::format("node {}", member.id);
+  return member.raft_port == 0 ? id : id + " at " + identity::AddressOf(member).ToString();
+}
+
+// Says which milder steps mend the nodes of a group that can go on.
+void AdviseOnMembers(const Group& group) {
+  const auto leader = std::ranges::find_if(group.nodes, [](const identity::Surveyed& node) {
+    return node.view && IsInService(*node.view);
+  });
+  for (const identity::Surveyed& node : group.nodes) {
+    if (leader == group.nodes.end()) break;
+    const raft::Member* const member = identity::FindMember(leader->view->membership, node.address);
+    if (member == nullptr || !node.view) continue;
+    if (!node.view->barred() && node.view->disk != identity::Disk::kDamaged) continue;
+    fmt::print("{} is barred or damaged: kiwi-ctl --node {}:{} replace {} gives it the data\n",
+               NameNode(*member), leader->view->self.client_host,
+               leader->view->self.ClientPort(false), member->id);
+  }
+  if (const identity::Condition check = group.CheckedIn();
+      check.state != identity::State::kServing) {
+    fmt::print("{} does not serve: {}\n", ShardName(group.known.shard), check.reason);
+    if (check.state == identity::State::kWaiting)
+      fmt::print("start or recover its witness; if that is impossible, see --waive\n");
+  }
+}
+
+// Returns an error that says how to void the record at which the leader is stuck, if there is one.
+Status CheckNotStuck(ClusterClientOptions options) {
+  options.timeout_ms = std::min(options.timeout_ms, kPatienceMs);
+  const Result<Value> status = ClusterClient(options, &SystemClock()).Status(/*any=*/true);
+  if (!status.ok() || (*status)["role"].text != "leader" || (*status)["stuck_at"].text.empty())
+    return {};
+  return RefuseRecovery(fmt::format(
+      "{}\n"
+      "If a node has finished the record, its client may have got an answer.\n"
+      "Voiding it then undoes an acknowledged write, and later commands may give other\n"
+      "results than their clients saw.\n"
+      "docs/guides/poison.md lists safer ways, such as starting the members that are down.\n"
+      "To void the record: kiwi-ctl recover --void {}",
+      WriteFault(*status), (*status)["stuck_at"].text));
+}
+
+// Returns true if the generation that the options name has ended. A recovery of all shards ends that of shard 1 first.
+bool HasEnded(const ClusterSurvey& cluster, const RecoverOptions& options) {
+  const auto group = cluster.groups.find(std::max(options.shard, shard::kFirstShard));
+  return options.generation != 0 && group != cluster.groups.end() &&
+         GenerationNumber(group->second.Generation()) > options.generation;
+}
+
+// Returns true if a recovery has barred these disks, and its generation may run on nodes that do not answer.
+bool MayHaveGoneOn(const Group& group, const RecoveryPlan& plan) {
+  return GenerationNumber(plan.ended) > GenerationNumber(group.Generation()) &&
+         !plan.absent.empty();
+}
+
+// The recovery of one shard.
+struct Job {
+  identity::RecoveryRequest request;
+  RecoveryPlan plan;
+  ShardStart start;
+  SlotSources slots;
+  shard::SlotSet arriving;  // The recovery drops the copies of these slots.
+
+  const raft::Membership& group() const { return plan.record.membership; }
+};
+
+class Recovery {
+ public:
+  // The pointers must outlive the recovery.
+  Recovery(RaftAccessOptions* access_options, const RecoverOptions* options, RaftAccess access,
+           Sources sources, std::string password)
+      : access_options_(*access_options),
+        options_(*options),
+        access_(std::move(access)),
+        nodes_(*access_.nodes),
+        sources_(std::move(sources)),
+        password_(std::move(password)),
+        lost_(options->lost) {}
+
+  Status Run() {
+    const Status surveyed = RetryWhileBusy(kPatienceMs, [this]() -> Status {
+      KIWI_RETURN_IF_ERROR(Survey());
+      const auto serves = [](const auto& group) { return Serves(group.second); };
+      return std::ranges::all_of(cluster_.groups, serves) ? Status()
+                                                          : Status(StatusCode::kBusy, "");
+    });
+    if (surveyed.code() != StatusCode::kBusy || cluster_.groups.empty())
+      KIWI_RETURN_IF_ERROR(surveyed);
+    KIWI_ASSIGN_OR_RETURN(const std::vector<ShardId> shards, ChooseShards());
+    if (shards.empty()) {
+      fmt::print("nothing to recover\n");
+      for (const auto& [id, group] : cluster_.groups) AdviseOnMembers(group);
+      return {};
+    }
+    if (options_.waive) return Waive(shards.front());
+    lost_.insert(lost_.end(), shards.begin(), shards.end());
+    std::vector<Job> jobs(shards.size());
+    for (size_t i = 0; i < jobs.size(); ++i) {
+      KIWI_RETURN_IF_ERROR(
+          Plan(cluster_.groups.at(shards[i]), &jobs[i]).WithContext(Label(shards[i])));
+      Describe(jobs[i]);
+    }
+    for (const Job& job : jobs) planned_ = planned_ | job.start.owned;
+    if (replaces_keys()) facts_ += planned_.ToString();
+    DescribeLeftSlots(shards);
+    KIWI_RETURN_IF_ERROR(AskConsent());
+    return CarryOut(jobs);
+  }
+
+ private:
+  int64_t timeout_ms() const { return access_options_.cluster.timeout_ms; }
+  bool replaces_keys() const { return options_.empty || !options_.from.empty(); }
+  // A backup folder also has the keys of shards that were added later.
+  bool restores_all() const { return std::ranges::any_of(options_.from, IsBackupFolder); }
+  std::string Label(ShardId id) const {
+    return cluster_.groups.size() == 1 && id == shard::kFirstShard ? "the cluster" : ShardName(id);
+  }
+
+  Status Survey() {
+    const std::vector<SourceFile>& files = sources_.files();
+    const ShardId of_file = files.size() == 1 ? files.front().meta.membership.shard : 0;
+    KIWI_ASSIGN_OR_RETURN(cluster_, SurveyCluster(nodes_, access_.addresses, files,
+                                                  options_.shard != 0 ? options_.shard : of_file));
+    return {};
+  }
+
+  // --- the plan ---
+
+  bool IsWanted(ShardId id, const Group& group) const {
+    if (options_.shard != 0 && options_.shard != id) return false;
+    if (id == shard::kFirstShard && !password_.empty()) return true;
+    if (options_.waive) return group.CheckedIn().state == identity::State::kWaiting;
+    if (options_.shard == 0 && std::ranges::count(options_.lost, id) != 0) return false;
+    if (options_.from.empty()) return options_.empty || options_.from_node != 0 || !Serves(group);
+    return options_.shard != 0 || sources_.IsForeign(group.known) || restores_all() ||
+           std::ranges::any_of(sources_.files(), [id](const SourceFile& file) {
+             return file.meta.membership.shard == id;
+           });
+  }
+
+  Result<std::vector<ShardId>> ChooseShards() const {
+    std::vector<ShardId> named = options_.lost;
+    named.push_back(options_.shard);
+    for (const ShardId id : named) {
+      if (id == shard::kNoShard || cluster_.groups.contains(id)) continue;
+      return RefuseRecovery("no node that answers knows of " + ShardName(id) +
+                            ": name a node of another shard, or a backup of the cluster");
+    }
+    const bool several = options_.shard == 0 && cluster_.groups.size() > 1;
+    if (several && !restores_all() &&
+        (options_.empty || options_.from_node != 0 || options_.waive || options_.generation != 0)) {
+      return RefuseRecovery("the cluster has several shards: give --shard");
+    }
+    if (!password_.empty() && options_.shard > shard::kFirstShard)
+      return RefuseRecovery("only a recovery of shard 1 can set a password");
+    std::vector<ShardId> shards;
+    for (const auto& [id, group] : cluster_.groups) {
+      const uint64_t number = GenerationNumber(group.Generation());
+      const bool done = Serves(group) || (number <= options_.generation && !AwaitsItsTurn(group));
+      if (!IsWanted(id, group) || (HasEnded(cluster_, options_) && done)) continue;
+      const bool too_early = number < options_.generation && !several && HasAnyData(group);
+      if (too_early || (options_.generation != 0 && number > options_.generation)) {
+        return RefuseRecovery(
+            fmt::format("{} is in generation {}, not {}", Label(id), number, options_.generation));
+      }
+      if (Serves(group) && !NamesCluster(group)) {
+        return RefuseRecovery(
+            "the named nodes are blank, and a cluster that serves has called them: name one of "
+            "its nodes to recover it");
+      }
+      shards.push_back(id);
+    }
+    return shards;
+  }
+
+  // Returns true if the operator has named a disk or a backup of the group's cluster.
+  bool NamesCluster(const Group& group) const {
+    const auto has_disk = [this](const Address& at) { return cluster_.HasDiskAt(at); };
+    return std::ranges::any_of(access_.addresses, has_disk) ||
+           (!sources_.files().empty() && !sources_.IsForeign(group.known));
+  }
+
+  // Returns true if an interrupted run may have left the group behind: it is barred, or all blank since the backup.
+  bool AwaitsItsTurn(const Group& group) const {
+    const uint64_t generation = group.Generation();
+    const auto barred = [generation](const identity::Surveyed& node) {
+      return node.view && node.view->barred_by > generation;
+    };
+    const auto blank = [](const identity::Surveyed& node) {
+      return node.view && node.view->blank();
+    };
+    const auto saved = [generation](const SourceFile& file) {
+      return file.meta.membership.generation == generation;
+    };
+    return std::ranges::any_of(group.nodes, barred) ||
+           (std::ranges::all_of(group.nodes, blank) &&
+            std::ranges::any_of(sources_.files(), saved));
+  }
+
+  static bool HasAnyData(const Group& group) {
+    return std::ranges::any_of(group.nodes, [](const identity::Surveyed& node) {
+      return node.view && node.view->last_index != 0;
+    });
+  }
+
+  Status Plan(const Group& group, Job* job) {
+    const bool from_file = !options_.from.empty() || (options_.empty && HasAnyData(group));
+    job->request = {.group = group.known,
+                    .source = from_file        ? Source::kFile
+                              : options_.empty ? Source::kNothing
+                                               : Source::kSurvivors,
+                    .donor = options_.from_node,
+                    .time_s = static_cast<uint32_t>(SystemClock().WallMs() / 1000)};
+    // If all disks are lost, only the operator may know the last generation.
+    if (const uint64_t known = GenerationNumber(group.Generation()); known < options_.generation) {
+      job->request.group.generation =
+          group.Generation() + ((options_.generation - known) << identity::kGenerationRandomBits);
+    }
+    KIWI_ASSIGN_OR_RETURN(job->plan,
+                          identity::PlanRecovery(job->request, group.nodes, kDrawEntropy));
+    if (options_.generation != 0 && options_.yes &&
+        GenerationNumber(job->plan.ended) > options_.generation &&
+        MayHaveGoneOn(group, job->plan)) {
+      return RefuseRecovery("that generation has ended, and the next may run on " +
+                            NameNode(job->plan.absent.front()) +
+                            "; without --yes, the plan says more");
+    }
+    std::map<uint64_t, std::string> disks;
+    for (const identity::Surveyed& founder : job->plan.founders) {
+      const std::string at = founder.address.ToString();
+      if (const auto [other, is_new] = disks.emplace(founder.view->self.incarnation, at);
+          !is_new && founder.view->last_index != 0) {
+        return RefuseRecovery(at + " and " + other->second + " have copies of one disk: stop one");
+      }
+      KIWI_RETURN_IF_ERROR(CheckFounder(*founder.view, job->group()).WithContext(at));
+    }
+    return PlanSlots(job->plan, shard::SlotSet::All(), job);
+  }
+
+  Status CheckFounder(const identity::NodeView& node, const raft::Membership& group) const {
+    const bool sharded = group.shard != shard::kFirstShard || cluster_.groups.size() > 1;
+    for (const SourceFile& file : sources_.files()) {
+      KIWI_RETURN_IF_ERROR(
+          raft::CheckFeatureLevel(file.meta.membership.FeatureLevel(), node.self.feature_level));
+      if (sharded && file.has_other_databases)
+        return RefuseRecovery(file.origin +
+                              " has keys outside of database 0, which shards do not serve");
+    }
+    if (sharded && (node.peers.bootstrap || !node.peers.cluster_enabled))
+      return RefuseRecovery("a node of a shard needs cluster-enabled yes and raft.bootstrap no");
+    if (!password_.empty() && !sharded && group.members.size() == 1 && node.peers.sets_users) {
+      return RefuseRecovery(
+          "a single node takes its users from its configuration at each start, "
+          "so set the new password there");
+    }
+    return {};
+  }
+
+  // Slots other than `replaceable` keep their present keys.
+  Status PlanSlots(const RecoveryPlan& plan, const shard::SlotSet& replaceable, Job* job) {
+    const raft::Membership& group = plan.record.membership;
+    KIWI_ASSIGN_OR_RETURN(job->start, PlanShardStart(nodes_, cluster_, group, lost_));
+    const bool own_log = job->request.source == Source::kSurvivors;
+    const Survivor survivor =
+        FindSurvivor(std::span(plan.founders).first(own_log ? 1 : plan.founders.size()));
+    const shard::SlotSet spared = (job->start.owned - replaceable) & survivor.slots;
+    KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->start.owned - spared, survivor));
+    job->slots.kept = job->slots.kept | spared;
+    if (replaces_keys()) job->arriving = survivor.arriving - job->start.owned;
+    if (own_log && job->start.commands.empty()) job->slots.emptied = {};
+    return {};
+  }
+
+  // Prints a line of the plan. The hash covers `fact`, which stays equal while the same losses are at stake.
+  void Tell(std::string_view label, const std::string& text, std::optional<std::string> fact = {}) {
+    fmt::print("  {:<7}{}\n", label, text);
+    facts_ += fmt::format("{} {}\n", label, fact ? *fact : text);
+  }
+
+  void Describe(const Job& job) {
+    const raft::Membership& group = job.group();
+    const Group& old = cluster_.groups.at(group.shard);
+    fmt::print("plan for {}\n", Label(group.shard));
+    Tell("ends",
+         fmt::format("generation {} of cluster {}", GenerationNumber(old.Generation()),
+                     group.cluster_id),
+         fmt::format("{} {}", group.shard, old.Generation()));
+    if (old.Generation() == 0)
+      Tell("note",
+           "this begins another cluster, which bars no disk and joins no shard of the old one");
+    DescribeKeys(job);
+    const uint64_t kept = job.plan.founders.front().view->membership.generation;
+    if (!replaces_keys() && kept < old.Generation())
+      Tell("loses", fmt::format("all writes after generation {}", GenerationNumber(kept)));
+    if (MayHaveGoneOn(old, job.plan))
+      Tell("loses",
+           "all writes of an earlier recovery, if the nodes that do not answer have gone on");
+    DescribeUsers(job);
+    for (const identity::Seat& seat : job.plan.record.seats)
+      fmt::print("  {:<7}{}\n", "uses", NameNode(*group.Find(seat.node)));
+    for (const raft::Member& member : job.plan.absent)
+      Tell("stop",
+           NameNode(member) + ", which does not answer; it may serve until it meets the others");
+    for (const ShardId id : options_.lost)
+      Tell("stop",
+           ShardName(id) + "; migrations and changes of users that only it knows of are lost");
+  }
+
+  void DescribeKeys(const Job& job) {
+    const auto in = [&job](const shard::SlotSet& slots) {
+      return slots == job.start.owned ? "" : " in the slots " + slots.ToString();
+    };
+    if (!replaces_keys()) {
+      const identity::NodeView& donor = *job.plan.founders.front().view;
+      const bool damaged = donor.disk != identity::Disk::kIntact;
+      Tell("keeps",
+           fmt::format("the data of {}, up to entry {}", NameNode(donor.self), donor.last_index),
+           damaged ? std::to_string(donor.applied_index) : std::to_string(options_.from_node));
+      const std::string ids = fmt::to_string(fmt::join(job.plan.lost_with, " and node "));
+      if (donor.distrusted)
+        Tell("note",
+             "these data have diverged; they are the only copy until RAFT.DIVERGENCE ACCEPT");
+      if (damaged) Tell("loses", "all later writes, because its log is damaged");
+      if (!damaged && !ids.empty()) Tell("loses", "writes that only node " + ids + " have stored");
+      // The hash leaves these out, so that it still holds after an interruption.
+      if (job.plan.ended > donor.membership.generation) {
+        fmt::print("  {:<7}all writes of generation {}, if it has begun on other nodes\n", "loses",
+                   GenerationNumber(job.plan.ended));
+      }
+      if (cluster_.groups.at(job.group().shard).CheckedIn().state == identity::State::kBehind)
+        fmt::print("  {:<7}all later writes, because these disks are an older copy\n", "loses");
+    }
+    for (size_t i = 0; i < sources_.files().size(); ++i) {
+      const SourceFile& file = sources_.files()[i];
+      if (job.slots.of_file[i].empty()) continue;
+      Tell("takes",
+           fmt::format("{} as of {} (entry {} of generation {}){}", file.origin,
+                       archive::FormatUtc(file.unix_ms), file.meta.index,
+                       GenerationNumber(file.meta.membership.generation), in(job.slots.of_file[i])),
+           "");
+      if (file.ends_early)
+        Tell("note", file.origin + " ends there: its shard was idle, or its archiver is behind");
+    }
+    for (const SourceFile& file : sources_.files()) facts_ += file.name;
+    if (!options_.from.empty())
+      Tell("loses", "all later writes", options_.keep_ttl ? "keep-ttl" : "");
+    if (sources_.IsForeign(job.group())) {
+      Tell("note", fmt::format("the backup comes from another cluster, {}",
+                               sources_.files().front().meta.membership.cluster_id));
+    }
+    if (replaces_keys() && !job.slots.kept.empty())
+      Tell("keeps", "the present keys" + in(job.slots.kept) + ", which no backup has", "");
+    if (!job.slots.later.empty()) Tell("takes", "the end of the archive" + in(job.slots.later));
+    if (!job.slots.emptied.empty()) Tell("loses", "all keys" + in(job.slots.emptied));
+    if (!job.arriving.empty())
+      Tell("loses", "all keys in the slots " + job.arriving.ToString() +
+                        ", if their source has handed them over");
+  }
+
+  void DescribeLeftSlots(const std::vector<ShardId>& shards) {
+    shard::SlotSet left;
+    for (const SourceFile& file : sources_.files()) {
+      const ShardId id = file.meta.membership.shard;
+      if (options_.shard == 0 || sources_.files().size() == 1 ||
+          std::ranges::count(shards, id) != 0)
+        left = left | (SlotsHeld(file.state) - planned_);
+    }
+    if (left.empty()) return;
+    Tell("leaves", "the slots " + left.ToString() +
+                       ", which other shards own now; --shard restores them there");
+  }
+
+  void DescribeUsers(const Job& job) {
+    const bool kept = job.start.commands.empty()
+                          ? sources_.KeepsUsers(job.group(), FindSurvivor(job.plan.founders))
+                          : job.start.has_users;
+    if (!password_.empty()) {
+      Tell("users", "default gets the new password and all rights; all others are deleted");
+    } else if (!replaces_keys() && job.start.commands.empty()) {
+      Tell("users", "are part of those data");
+    } else if (kept) {
+      Tell("users", sources_.IsForeign(job.group()) ? "stay, and those of the backup are added"
+                                                    : "keep the newest version that a node has");
+    } else {
+      Tell("users", replaces_keys() && !options_.empty
+                        ? "return to the backup, with old passwords; see --set-password-file"
+                        : "are lost; the configuration sets them");
+    }
+  }
+
+  Status AskConsent() const {
+    const std::string hash = fmt::format("{:012x}", Checksum64(facts_) >> 16);
+    fmt::print("plan {}\n", hash);
+    if (options_.yes || options_.plan == hash) return {};
+    if (!options_.plan.empty())
+      return RefuseRecovery("nothing was changed, because this is not the plan " + options_.plan);
+    if (isatty(STDIN_FILENO) == 1) {
+      fmt::print("Type yes to carry it out: ");
+      std::fflush(stdout);
+      if (std::string answer; std::getline(std::cin, answer) && answer == "yes") return {};
+    }
+    return RefuseRecovery("nothing was changed; to carry out the plan, add --plan " + hash);
+  }
+
+  // --- carrying it out ---
+
+  Status Waive(ShardId id) {
+    const Group& group = cluster_.groups.at(id);
+    fmt::print("plan for {}\n", Label(id));
+    Tell("waives", "the check-in, which waits: " + group.CheckedIn().reason,
+         fmt::format("{} {}", id, group.Generation()));
+    Tell("loses",
+         "the writes that it takes from now on, if its disks are an older or a second copy");
+    KIWI_RETURN_IF_ERROR(AskConsent());
+    for (const identity::Surveyed& node : group.nodes) {
+      if (node.view && node.view->leader == node.view->self.id)
+        KIWI_RETURN_IF_ERROR(nodes_.Call(node.address, identity::Waive{}).status());
+    }
+    return AwaitService(group.nodes, id, group.Generation());
+  }
+
+  Status CarryOut(std::vector<Job>& jobs) {
+    std::fflush(stdout);
+    // A rehearsal finds missing keys and full disks while the old generation still serves.
+    for (const Job& job : jobs) {
+      RecoveryPlan plan = job.plan;
+      KIWI_RETURN_IF_ERROR(Prepare(job, plan).WithContext("nothing was changed"));
+      for (const identity::Surveyed& node : plan.founders) {
+        const Status room = nodes_.Call(node.address, identity::CheckRoom{}).status();
+        KIWI_RETURN_IF_ERROR(room.WithContext("nothing was changed: " + node.address.ToString()));
+      }
+    }
+    // No slot may move from a shard that waits for its turn to one that has had it.
+    for (const Job& job : std::span(jobs).subspan(1)) {
+      for (const identity::Surveyed& node : job.plan.founders)
+        KIWI_RETURN_IF_ERROR(
+            nodes_.Call(node.address, identity::Bar{job.group(), job.plan.ended}).status());
+    }
+    for (Job& job : jobs) {
+      const auto prepare = [&](RecoveryPlan& plan) {
+        Job now = job;
+        if (!job.start.commands.empty()) {
+          // This makes the survivor apply its whole log, which may end with a change of users or slots.
+          const identity::Surveyed* const survivor = FindSurvivor(plan.founders).node;
+          if (survivor != nullptr && job.request.source == Source::kFile)
+            KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::StageOwn{}).status());
+          KIWI_RETURN_IF_ERROR(Survey());
+        }
+        // The balancer may have moved slots before the bar. Those that came from other shards stay as they are.
+        KIWI_RETURN_IF_ERROR(PlanSlots(plan, planned_, &now));
+        if ((job.slots.emptied | job.arriving).Contains(now.slots.emptied | now.arriving))
+          return Prepare(now, plan);
+        return Status(StatusCode::kBusy, "slots have moved since the plan was made");
+      };
+      Result<RecoveryPlan> done =
+          identity::Recover(nodes_, job.request, job.plan, kDrawEntropy, prepare);
+      KIWI_RETURN_IF_ERROR(done.status().WithContext("the recovery has not ended; run it again"));
+      job.plan = *std::move(done);
+      if (client::ConnectOptions& login = access_options_.cluster.connect; !password_.empty()) {
+        login.user.clear();
+        login.password = password_;
+      }
+      // Later shards need the users and the directory of this one, which needs them as its witness.
+      KIWI_RETURN_IF_ERROR(AwaitService(job.plan.founders, shard::kNoShard, job.group().generation,
+                                        &job.plan.record));
+    }
+    for (const Job& job : jobs)
+      KIWI_RETURN_IF_ERROR(
+          AwaitService(job.plan.founders, job.group().shard, job.group().generation));
+    return {};
+  }
+
+  // Completes the record.
+  Status Prepare(const Job& job, RecoveryPlan& plan) {
+    const bool first = job.group().shard == shard::kFirstShard;
+    std::vector<std::vector<std::string>>& commands = plan.record.commands;
+    commands = job.start.commands;
+    if (first && !password_.empty()) {
+      commands.push_back(acl::MakeSetUserCommand(
+          acl::kDefaultUser, {}, {"reset", "on", ">" + password_, "~*", "&*", "+@all"}));
+      commands.push_back(acl::MakeUsersCommand(acl::kReplaceUsersCommand, {}));
+    }
+    if (job.request.source != Source::kFile) return {};
+    std::optional<uint64_t> users_version;
+    if (job.start.commands.empty() || (first && sources_.IsForeign(job.group())))
+      users_version = job.start.next_users_version;
+    return sources_.Stage(nodes_, job.slots, FindSurvivor(plan.founders), users_version, &plan);
+  }
+
+  // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, they must also have checked in.
+  // A founder that has missed the donor's offer gets the `record` from here.
+  Status AwaitService(const std::vector<identity::Surveyed>& founders, ShardId id,
+                      uint64_t generation, const identity::Ticket* record = nullptr) {
+    std::vector<Address> addresses;
+    for (const identity::Surveyed& node : founders) {
+      if (node.view) addresses.push_back(node.address);
+    }
+    const Status status = RetryWhileBusy(timeout_ms(), [&]() -> Status {
+      const Group group = {.nodes = identity::Survey(nodes_, addresses)};
+      const auto& donor = group.nodes.front().view;
+      if (record != nullptr && donor && identity::HasTaken(*donor, *record) &&
+          donor->disk == identity::Disk::kIntact) {
+        nodes_.CallEach(std::span(addresses).subspan(1), identity::Adopt{*record});
+        record = nullptr;
+      }
+      for (const identity::Surveyed& node : group.nodes) {
+        if (node.view && node.view->membership.generation == generation && IsInService(*node.view))
+          continue;
+        return {StatusCode::kBusy,
+                node.address.ToString() + " has no data or no leader yet " + node.error};
+      }
+      const identity::Condition check = group.CheckedIn();
+      if (id == shard::kNoShard || check.state == identity::State::kServing) return {};
+      return {StatusCode::kBusy, check.reason};
+    });
+    const uint64_t number = GenerationNumber(generation);
+    if (status.ok() && id != shard::kNoShard)
+      fmt::print("{}: generation {} serves\n", Label(id), number);
+    if (status.ok()) return {};
+    return {StatusCode::kAborted,
+            fmt::format("generation {} has begun, but {}; see kiwi-ctl status", number,
+                        status.message())};
+  }
+
+  RaftAccessOptions& access_options_;
+  const RecoverOptions& options_;
+  const RaftAccess access_;
+  identity::Nodes& nodes_;
+  Sources sources_;
+  const std::string password_;  // Empty unless it is to be set.
+  std::vector<ShardId> lost_;   // These shards need not answer.
+  ClusterSurvey cluster_;
+  shard::SlotSet planned_;  // The slots whose keys the plan is about.
+  std::string facts_;       // See Tell.
+};
+
+}  // namespace
+
+Status Recover(RaftAccessOptions access_options, const RecoverOptions& options) {
+  const bool plain = options.from.empty() && options.from_node == 0 && !options.empty &&
+                     options.password_file.empty() && !options.waive;
+  if (plain && access_options.addresses.empty())
+    KIWI_RETURN_IF_ERROR(CheckNotStuck(access_options.cluster));
+  std::string password;
+  if (!options.password_file.empty()) {
+    KIWI_ASSIGN_OR_RETURN(password, FindPassword("", options.password_file));
+  }
+  KIWI_ASSIGN_OR_RETURN(RaftAccess access, OpenRaftAccess(access_options));
+  // A job that has done its work must not fail once its backup has expired.
+  if (options.generation != 0) {
+    const auto cluster = SurveyCluster(*access.nodes, access.addresses, {}, options.shard);
+    const auto is_fine = [&options](const auto& group) {
+      return (options.shard != 0 && group.first != options.shard) || Serves(group.second);
+    };
+    if (cluster.ok() && HasEnded(*cluster, options) &&
+        std::ranges::all_of(cluster->groups, is_fine)) {
+      fmt::print("nothing to recover: generation {} has ended\n", options.generation);
+      return {};
+    }
+  }
+  KIWI_ASSIGN_OR_RETURN(Sources sources, Sources::Read(options));
+  return Recovery(&access_options, &options, std::move(access), std::move(sources),
+                  std::move(password))
+      .Run();
+}
+
+}  // namespace kiwi::ctl

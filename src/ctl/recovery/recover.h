@@ -1,0 +1,36 @@
+// `kiwi-ctl recover` (docs/operations.md, "Recover"). It plans, asks for consent, and carries out identity/recovery.h
+// for each shard that needs it. It keeps no state, so a second run after an interruption simply plans again.
+#pragma once
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "archive/frame.h"
+#include "base/status.h"
+#include "ctl/recovery/raft_access.h"
+
+namespace kiwi::ctl {
+
+// The fields have the values of the flags. Numbers are 0 if their flag is missing.
+struct RecoverOptions {
+  uint32_t shard = 0;
+  std::vector<uint32_t> lost;
+  std::vector<std::string> from;
+  std::string until_index;
+  std::string until_time;
+  bool keep_ttl = false;
+  uint64_t from_node = 0;
+  bool empty = false;
+  std::string password_file;
+  uint64_t generation = 0;
+  bool waive = false;
+  bool yes = false;
+  std::string plan;
+  archive::Keys keys;
+};
+
+// Prints the plan and the outcome. Returns kAborted if a new generation has begun, but does not serve in time.
+Status Recover(RaftAccessOptions access, const RecoverOptions& options);
+
+}  // namespace kiwi::ctl

@@ -1,0 +1,57 @@
+// Finds the nodes of all shards of a cluster, and what they know, for `kiwi-ctl recover`.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "ctl/recovery/sources.h"
+#include "identity/condition.h"
+#include "identity/protocol.h"
+#include "shard/core/state.h"
+
+namespace kiwi::ctl {
+
+struct Group {
+  raft::Membership known;  // As far as other shards or a backup know it.
+  std::vector<identity::Surveyed> nodes;
+
+  // Returns the newest generation that has begun, as far as anybody knows.
+  uint64_t Generation() const;
+  // Returns the worst that the shard's leader has learned by checking in.
+  identity::Condition CheckedIn() const;
+};
+
+struct ClusterSurvey {
+  std::map<shard::ShardId, Group> groups;  // Not empty.
+  std::vector<shard::ShardState> stored;   // The states in backups of this cluster.
+
+  // Returns true if the node at this address answers with a disk of this cluster.
+  bool HasDiskAt(const Address& address) const;
+};
+
+// Begins at `addresses`. If all nodes there are blank, they are taken for the cluster of `files`, unless that still runs
+// elsewhere. Blank nodes that no shard expects go to `newcomers_shard`, or else to the only shard.
+// Returns kBusy if no node answers.
+Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const std::vector<Address>& addresses,
+                                    std::span<const SourceFile> files,
+                                    shard::ShardId newcomers_shard);
+
+// Returns the founder that has applied most.
+Survivor FindSurvivor(std::span<const identity::Surveyed> founders);
+
+struct ShardStart {
+  shard::SlotSet owned = shard::SlotSet::All();
+  std::vector<std::vector<std::string>> commands;  // For the founding record. Empty without shards.
+  bool has_users = false;                          // The commands bring users that a node has kept.
+  uint64_t next_users_version = 0;                 // It exceeds all others. It is 0 without shards.
+};
+
+// Plans the state with which `group`, the membership of a founding record, begins. It fails like shard::PlanGeneration.
+Result<ShardStart> PlanShardStart(identity::Nodes& nodes, const ClusterSurvey& cluster,
+                                  const raft::Membership& group,
+                                  std::span<const shard::ShardId> lost);
+
+}  // namespace kiwi::ctl

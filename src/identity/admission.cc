@@ -1,0 +1,161 @@
+#include "identity/admission.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+
+#include "raft/core/confchange.h"
+
+namespace kiwi::identity {
+namespace {
+
+Status Refused(std::string why) { return {StatusCode::kInvalidArgument, std::move(why)}; }
+
+Step Wait(std::string reason, Advice advice = Advice::kNone) {
+  return {.condition = {State::kBlank, std::move(reason), advice}};
+}
+
+// Returns the contact that knows most about the present leader, or null if none is a member. A cluster that expects
+// this node comes first, because another one may have got the address of a peer.
+const Surveyed* FindGuide(const NodeView& self, std::span<const Surveyed> contacts) {
+  const Surveyed* guide = nullptr;
+  const auto rank = [&self](const NodeView& v) {
+    return std::tuple(!v.barred(), FindMember(v.membership, AddressOf(self.self)) != nullptr,
+                      v.membership.generation, v.leader != raft::kNoNode, v.last_term);
+  };
+  for (const Surveyed& contact : contacts) {
+    if (!contact.view || contact.view->blank()) continue;
+    if (guide == nullptr || rank(*contact.view) > rank(*guide->view)) guide = &contact;
+  }
+  return guide;
+}
+
+}  // namespace
+
+std::vector<Address> ContactsOf(const NodeView& self) {
+  const bool has_list = !self.peers.listed.empty() || self.peers.listed_as.port != 0;
+  return has_list || !self.caller ? self.peers.listed : std::vector{*self.caller};
+}
+
+Step NextStep(const NodeView& self, std::span<const Surveyed> contacts) {
+  if (const Surveyed* const guide = FindGuide(self, contacts); guide != nullptr) {
+    const NodeView& view = *guide->view;
+    const raft::Member* const leader = view.barred() ? nullptr : view.membership.Find(view.leader);
+    const std::string cluster = "the cluster of " + guide->address.ToString();
+    if (leader == nullptr) return Wait(cluster + " has no leader", Advice::kRecover);
+    return {.action = Step::Action::kAsk,
+            .leader = leader->id == view.self.id ? guide->address : AddressOf(*leader),
+            .condition = {State::kBlank, "this node asks " + cluster + " to admit it"}};
+  }
+  if (self.caller) {
+    return Wait("the cluster of " + self.caller->ToString() +
+                    " calls this node, but no listed peer belongs to it",
+                Advice::kReplace);
+  }
+  if (self.called_as != 0) {
+    return Wait(fmt::format("another shard calls this node as one of shard {}", self.called_as),
+                Advice::kRecover);
+  }
+  for (const Surveyed& contact : contacts) {
+    const std::string at = contact.address.ToString();
+    if (!contact.view) return Wait(fmt::format("{} does not answer ({})", at, contact.error));
+    // The lists may name the same nodes by different addresses.
+    if (self.peers.bootstrap && contact.view->peers.listed.size() != self.peers.listed.size())
+      return Wait(at + " has another list of peers");
+  }
+  if (!self.peers.bootstrap) {
+    return Wait(contacts.empty() ? "this node has no data" : "this node and its peers have no data",
+                Advice::kCreate);
+  }
+  Step step = Wait("the listed node with the lowest id is about to create the cluster");
+  if (self.peers.first) step.action = Step::Action::kFound;
+  return step;
+}
+
+Result<Ticket> Admit(const raft::Membership& membership, raft::NodeId leader, const NodeView& node,
+                     const raft::Member* known, bool running, Entropy entropy) {
+  const std::string at = AddressOf(node.self).ToString();
+  // A disk with data gives them up unasked only if this group has all its writes.
+  if (!node.blank() && (!node.removed || node.membership.generation != membership.generation))
+    return Refused(at + " is not blank");
+  if (known != nullptr) {
+    if (!running && known->id != leader)
+      return Appoint(membership, leader, node, known->id, entropy);
+    return Status(StatusCode::kBusy, fmt::format("node {} is running at {}", known->id, at));
+  }
+  if (!node.peers.may_add) return Refused("the cluster has no member at " + at);
+  const raft::NodeId next = membership.last_id + 1;
+  const bool free = node.self.id >= next && node.self.id - next <= kIdStrideMax;
+  return Appoint(membership, leader, node, free ? node.self.id : next, entropy);
+}
+
+Result<Ticket> Appoint(const raft::Membership& membership, raft::NodeId leader,
+                       const NodeView& node, raft::NodeId id, Entropy entropy) {
+  for (const raft::Member& member : membership.members) {
+    if (member.id != id && member.incarnation == node.self.incarnation &&
+        AddressOf(member) == AddressOf(node.self))
+      return Refused(fmt::format("{} is node {}", AddressOf(member).ToString(), member.id));
+  }
+  Ticket ticket{.membership = membership, .donor = leader};
+  AddSeat(node, id, entropy, &ticket);
+  if (!membership.HasRole(id)) {
+    auto& learners = ticket.membership.learners;
+    learners.insert(std::ranges::lower_bound(learners, id), id);
+  }
+  KIWI_RETURN_IF_ERROR(CheckMember(*ticket.membership.Find(id)));
+  KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(membership.FeatureLevel(), node.self.feature_level));
+  KIWI_RETURN_IF_ERROR(CheckTicket(node, ticket));
+  return ticket;
+}
+
+Status CheckTicket(const NodeView& self, const Ticket& ticket) {
+  const Seat* const seat = FindSeat(ticket, self);
+  if (seat == nullptr) return Refused("the node has another disk by now");
+  const raft::Membership& group = ticket.membership;
+  KIWI_RETURN_IF_ERROR(raft::CheckFeatureLevel(group.FeatureLevel(), self.self.feature_level));
+  if (group.shard != 1 && (self.peers.bootstrap || !self.peers.cluster_enabled))
+    return Refused("a node of a shard needs cluster-enabled yes and raft.bootstrap no");
+  const bool donates = seat->node == ticket.donor;
+  const bool has_log = self.disk == Disk::kIntact && self.last_index >= ticket.donor_index;
+  if (donates && (ticket.staged.empty() ? !has_log : ticket.staged != self.staged))
+    return Refused("the node no longer has the planned data");
+  if (self.blank()) return {};
+  if (self.membership.cluster_id != 0 && !SameShard(self.membership, group))
+    return Refused("the node has the data of another cluster or shard");
+  if (NewestKnown(self).generation > group.generation)
+    return Refused("the node knows of a later recovery");
+  if (self.membership.generation == group.generation && (self.diverged || donates))
+    return Refused("the node has writes that the leader lacks; run kiwi-ctl recover");
+  return {};
+}
+
+bool HasTaken(const NodeView& self, const Ticket& ticket) {
+  const raft::Member* const member = ticket.membership.Find(self.self.id);
+  return self.membership.generation == ticket.membership.generation && member != nullptr &&
+         member->incarnation == self.self.incarnation &&
+         std::ranges::count(ticket.seats, member->id, &Seat::node) != 0;
+}
+
+const Ticket* OfferedRecord(const NodeView& self, const NodeView& other) {
+  if (!other.record || other.barred() || !CheckTicket(self, *other.record).ok()) return nullptr;
+  // Another node has the record only after the donor, so this is an older copy of the donor's disk.
+  return FindSeat(*other.record, self)->node == other.record->donor ? nullptr : &*other.record;
+}
+
+bool IsBarredBy(const NodeView& self, const raft::Membership& successor) {
+  return SameShard(self.membership, successor) &&
+         successor.generation > NewestKnown(self).generation;
+}
+
+bool IsCaller(const NodeView& self, const NodeView& other) {
+  return self.adrift() && !other.adrift() &&
+         (self.membership.cluster_id == 0 || SameShard(self.membership, other.membership));
+}
+
+raft::Membership NewestKnown(const NodeView& node) {
+  return {.cluster_id = node.membership.cluster_id,
+          .shard = node.membership.shard,
+          .generation = std::max(node.membership.generation, node.barred_by)};
+}
+
+}  // namespace kiwi::identity

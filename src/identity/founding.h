@@ -1,0 +1,23 @@
+// Makes a group of blank nodes: the first shard of a new cluster, or a further one.
+#pragma once
+
+#include <cstdint>
+#include <span>
+
+#include "base/status.h"
+#include "identity/view.h"
+
+namespace kiwi::identity {
+
+// Returns the founding record for the nodes, which must all have answered and be blank, and must include the
+// peers of their raft.initial-members. If one has a staged file, the group begins with it. Pass `cluster_id` 0 for a
+// new cluster. The errors are kBusy if a node has not answered, and otherwise kInvalidArgument.
+Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id, uint32_t shard,
+                            Entropy entropy);
+
+// Makes the holders of the first seats voters, at most `voters_max` unless that is 0. All other members are learners.
+void AssignRoles(uint64_t voters_max, Ticket* record);
+// Returns kInvalidArgument unless the members can reach each other at the addresses that they announce.
+Status CheckAddresses(const raft::Membership& membership);
+
+}  // namespace kiwi::identity

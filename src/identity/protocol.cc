@@ -1,0 +1,34 @@
+#include "identity/protocol.h"
+
+#include <algorithm>
+
+namespace kiwi::identity {
+
+std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses, const Hello& hello) {
+  const std::vector<Result<std::string>> replies = nodes.CallEach(addresses, hello);
+  std::vector<Surveyed> surveyed(addresses.size());
+  for (size_t i = 0; i < surveyed.size(); ++i) {
+    surveyed[i].address = addresses[i];
+    if (replies[i].ok()) surveyed[i].view = Decode<NodeView>(*replies[i]);
+    if (surveyed[i].view) continue;
+    surveyed[i].error = replies[i].ok() ? "its reply is malformed" : replies[i].status().message();
+    surveyed[i].refused = replies[i].status().code() == StatusCode::kConfig;
+  }
+  return surveyed;
+}
+
+Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const Ticket& record) {
+  std::vector<Address> addresses;
+  for (const Seat& seat : record.seats) {
+    const auto node = std::ranges::find_if(surveyed, [&seat](const Surveyed& s) {
+      return s.view && AddressOf(s.view->self) == seat.address;
+    });
+    addresses.push_back(node == surveyed.end() ? seat.address : node->address);
+  }
+  KIWI_RETURN_IF_ERROR(
+      nodes.Call(addresses.front(), Adopt{record}).status().WithContext(addresses[0].ToString()));
+  if (record.donor == raft::kNoNode) nodes.CallEach(std::span(addresses).subspan(1), Adopt{record});
+  return {};
+}
+
+}  // namespace kiwi::identity

@@ -1,0 +1,118 @@
+// The requests that nodes and kiwi-ctl send to a node about its identity (docs/formats.md, "Identity"). They travel
+// over the raft port, so the caller has proven the raft secret. Each of them may be repeated.
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
+#include <tuple>
+#include <variant>
+#include <vector>
+
+#include "base/fields.h"
+#include "base/status.h"
+#include "identity/view.h"
+
+namespace kiwi::identity {
+
+// Returns the node's NodeView. Members greet each member to which they are not connected, and give their own view.
+struct Hello {
+  std::optional<NodeView> from;
+
+  static auto Fields(auto& r) { return std::tie(r.from); }
+};
+
+// Asks a leader for a Ticket.
+struct Ask {
+  NodeView from;
+
+  static auto Fields(auto& r) { return std::tie(r.from); }
+};
+
+// Has the node take the ticket. The reply follows once that is durable, and the node then restarts.
+struct Adopt {
+  Ticket ticket;
+
+  static auto Fields(auto& r) { return std::tie(r.ticket); }
+};
+
+// Bars a disk of an earlier generation of this group. The reply follows once that is durable.
+struct Bar {
+  raft::Membership successor;
+  // The generation that the operator has agreed to end, or 0. A disk of a later one refuses.
+  uint64_t ended = 0;
+
+  bool IsStaleFor(const NodeView& node) const {
+    return ended != 0 && node.membership.generation > ended &&
+           node.membership.generation != successor.generation;
+  }
+  static auto Fields(auto& r) { return std::tie(r.successor, r.ended); }
+};
+
+// A node has at most one staged file, in the format of a backup. A ticket can make it the group's data.
+//
+// Stages what the node has applied, or the checkpoint of a damaged disk. Returns the file's name.
+struct StageOwn {
+  static auto Fields(auto&) { return std::tie(); }
+};
+
+// Returns the staged bytes from `offset` on, at most kStagedPieceBytes. They are empty at the end.
+struct ReadStaged {
+  uint64_t offset = 0;
+
+  static auto Fields(auto& r) { return std::tie(r.offset); }
+};
+
+// Stages a file piece by piece, in order. Offset 0 begins a new one. An empty piece ends it; the node then checks that
+// it can read the file, and returns its name.
+struct WriteStaged {
+  uint64_t offset = 0;
+  std::string bytes;
+
+  static auto Fields(auto& r) { return std::tie(r.offset, r.bytes); }
+};
+
+// Lets a cold shard serve without the confirmation of its witness, once.
+struct Waive {
+  static auto Fields(auto&) { return std::tie(); }
+};
+
+// Returns the users, functions and settings that a node of a shard has applied, as a shard::SharedCopy.
+struct ReadShared {
+  static auto Fields(auto&) { return std::tie(); }
+};
+
+// Fails if the node's disk is too full to be barred, or to carry out a ticket.
+struct CheckRoom {
+  static auto Fields(auto&) { return std::tie(); }
+};
+
+inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
+
+// The order is part of the wire format.
+using Request = std::variant<Hello, Ask, Adopt, Bar, StageOwn, ReadStaged, WriteStaged, Waive,
+                             ReadShared, CheckRoom>;
+
+// Reaches nodes by their addresses. Both methods wait for the replies, each for a time that suits the request.
+class Nodes {
+ public:
+  virtual ~Nodes() = default;
+
+  // Returns a reply or an error for each address. After kNetwork, the request may have arrived.
+  virtual std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
+                                                    const Request& request) = 0;
+  Result<std::string> Call(const Address& address, const Request& request) {
+    return std::move(CallEach({&address, 1}, request).front());
+  }
+};
+
+// Greets the nodes, and returns their answers in the same order.
+std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses,
+                             const Hello& hello = {});
+// Brings a founding record to the nodes of its seats, at the addresses of `surveyed`. The first seat decides: once it has
+// the record, the group exists and this returns ok, because the founders also pass the record to each other.
+// A donor does that alone, once it has begun the generation, so that nobody gives up data before it has loaded its own.
+Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const Ticket& record);
+
+}  // namespace kiwi::identity

@@ -1,0 +1,165 @@
+// What a node says about itself, and the ticket that gives disks their places in a group.
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <tuple>
+#include <vector>
+
+#include "base/address.h"
+#include "base/function_ref.h"
+#include "base/status.h"
+#include "raft/core/types.h"
+
+namespace kiwi::identity {
+
+inline constexpr size_t kMembersMax = 1000;
+// The id of a new node may exceed the highest id so far by at most this much.
+inline constexpr raft::NodeId kIdStrideMax = 1'000'000;
+
+// The name of a staged file begins with this if the file is for a clone, and so belongs to no cluster.
+inline constexpr std::string_view kClonePrefix = "clone-";
+
+// Returns 64 unpredictable bits at each call.
+using Entropy = FunctionRef<uint64_t()>;
+
+// A generation consists of a time, a counter and random bits, and a later one compares higher. The time orders two that
+// were begun without knowledge of each other. Operators see only the counter.
+inline constexpr int kGenerationRandomBits = 18;
+inline constexpr int kGenerationCounterBits = 14;
+inline uint64_t GenerationNumber(uint64_t generation) {
+  return (generation >> kGenerationRandomBits) % (1U << kGenerationCounterBits);
+}
+// `time_s` counts from 1970. A clock that is late does no harm.
+inline uint64_t NextGeneration(uint64_t after, uint32_t time_s, Entropy entropy) {
+  const uint64_t now = uint64_t{time_s} << kGenerationCounterBits | GenerationNumber(after);
+  return (std::max(after >> kGenerationRandomBits, now) + 1) << kGenerationRandomBits |
+         entropy() >> (64 - kGenerationRandomBits);
+}
+// Returns a cluster id or a disk id. It is not 0, and fits a signed integer of the protocol.
+inline uint64_t NewId(Entropy entropy) { return entropy() >> 1 | 1; }
+
+// The address of a node's raft.port. A node without one has port 0.
+inline Address AddressOf(const raft::Member& member) {
+  return {member.raft_host, member.raft_port};
+}
+// Returns null if no member has the address.
+const raft::Member* FindMember(const raft::Membership& membership, const Address& address);
+// Returns kInvalidArgument unless other nodes could reach a member with this record.
+Status CheckMember(const raft::Member& member);
+
+// Names the disk that may become a member.
+struct Seat {
+  raft::NodeId node = raft::kNoNode;
+  Address address;  // As the node announces it.
+  uint64_t disk = 0;
+
+  static auto Fields(auto& s) { return std::tie(s.node, s.address, s.disk); }
+  bool operator==(const Seat&) const = default;
+};
+
+// A disk becomes a member only by taking a ticket. A founding record is a ticket that begins a generation; a leader
+// issues all others. The disk then gets the id that the membership has for its node, so no ticket works twice.
+struct Ticket {
+  raft::Membership membership;
+  std::vector<Seat> seats;
+  // The member from which the others get the data. Without one, all begin empty.
+  raft::NodeId donor = raft::kNoNode;
+  // The name of the donor's staged file. Without one, the donor keeps its log and its disk id.
+  std::string staged;
+  uint64_t hash_seed = 0;  // Only for a group that begins empty.
+  // The generation begins with these commands, in their logged form. They count as committed.
+  std::vector<std::vector<std::string>> commands;
+  raft::LogIndex donor_index = 0;  // A donor that keeps its log must still have so many entries.
+
+  bool Valid() const;
+  static auto Fields(auto& t) {
+    return std::tie(t.membership, t.seats, t.donor, t.staged, t.hash_seed, t.commands,
+                    t.donor_index);
+  }
+  bool operator==(const Ticket&) const = default;
+};
+
+enum class Disk : uint8_t {
+  kBlank,    // It has never taken a ticket.
+  kEmpty,    // It belongs to a member that waits for its group's data, perhaps after damage.
+  kIntact,   // It has a checkpoint and a log.
+  kDamaged,  // It cannot be opened.
+};
+
+// What a node's configuration says about its peers.
+struct Peers {
+  std::vector<Address> listed;  // The other nodes that a blank node asks.
+  Address listed_as;            // This node's own entry in that list, if it has one.
+  bool may_add = false;         // It may become a new member, instead of only replacing one.
+  bool bootstrap = false;       // raft.bootstrap.
+  bool first = false;           // It has the lowest id in the list.
+  bool cluster_enabled = false;
+  uint64_t voters_max = 0;  // raft.replication-factor.
+  bool sets_users = false;  // The configuration has a password or users.
+
+  static auto Fields(auto& p) {
+    return std::tie(p.listed, p.listed_as, p.may_add, p.bootstrap, p.first, p.cluster_enabled,
+                    p.voters_max, p.sets_users);
+  }
+  bool operator==(const Peers&) const = default;
+};
+
+struct NodeView {
+  raft::Member self;  // Its incarnation is the disk id. A blank node gives its configured id.
+  Peers peers;
+  Disk disk = Disk::kBlank;
+  raft::Membership membership;  // Its cluster id is 0 if the node is blank, or too damaged to know.
+  uint64_t barred_by = 0;       // The newest generation that has superseded this disk's, or 0.
+  bool removed = false;         // The group has removed this member, or has replaced its disk.
+  bool maybe_short = false;     // The log may lack entries that the node has acknowledged.
+  bool diverged = false;        // The node keeps committed entries that its leader lacks.
+  bool distrusted = false;      // Its state differs from the group's, although its log does not.
+  raft::NodeId leader = raft::kNoNode;
+  raft::Term last_term = 0;
+  // Unless the disk is intact, that of a checkpoint that remains, or 0.
+  raft::LogIndex last_index = 0;
+  raft::LogIndex applied_index = 0;
+  std::string staged;  // The name of the staged file, which is equal for equal contents.
+  // The founding record, until the group has committed something. Founders get it from each other in this way.
+  std::optional<Ticket> record;
+  std::optional<Address> caller;  // A member has recently called from here (IsCaller).
+  std::string damage;             // The error of a damaged disk.
+  std::string shard;              // What the services of a shard add, encoded.
+  // The shard for one of whose nodes another shard has recently taken this blank node.
+  uint32_t called_as = 0;
+
+  bool blank() const { return disk == Disk::kBlank; }
+  bool barred() const { return barred_by != 0 || removed; }
+  // Returns true if its membership cannot tell where its group is now.
+  bool adrift() const { return membership.cluster_id == 0 || barred(); }
+  bool Valid() const;
+  static auto Fields(auto& v) {
+    return std::tie(v.self, v.peers, v.disk, v.membership, v.barred_by, v.removed, v.maybe_short,
+                    v.diverged, v.distrusted, v.leader, v.last_term, v.last_index, v.applied_index,
+                    v.staged, v.record, v.caller, v.damage, v.shard, v.called_as);
+  }
+  bool operator==(const NodeView&) const = default;
+};
+
+// Returns true if both are generations of one shard of one cluster.
+inline bool SameShard(const raft::Membership& a, const raft::Membership& b) {
+  return a.cluster_id != 0 && a.cluster_id == b.cluster_id && a.shard == b.shard;
+}
+// Returns the node's seat, or null.
+const Seat* FindSeat(const Ticket& ticket, const NodeView& node);
+// Gives the node a seat and a new disk id as member `id`.
+void AddSeat(const NodeView& node, raft::NodeId id, Entropy entropy, Ticket* ticket);
+
+// A node's answer to a survey, or the reason why there is none.
+struct Surveyed {
+  Address address;
+  std::optional<NodeView> view;
+  std::string error;
+  bool refused = false;  // Something runs there, but the handshake with it fails.
+};
+
+}  // namespace kiwi::identity

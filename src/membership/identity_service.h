@@ -1,0 +1,106 @@
+// Carries out the rules of src/identity on a running node. It serves the requests of identity/protocol.h, greets absent
+// members, lets a blank node ask or bootstrap, and closes the client gate while the disk has no authority.
+#pragma once
+
+#include <atomic>
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "acl/audit_log.h"
+#include "base/mutex.h"
+#include "identity/admission.h"
+#include "identity/protocol.h"
+#include "membership/local_node.h"
+#include "membership/remote_nodes.h"
+
+namespace kiwi::membership {
+
+// Thread-safe. Every node has one, also without a raft.port.
+class IdentityService final : private raft::Callee, private identity::Nodes {
+ public:
+  // `audit` must outlive the object. Create it before the transport starts, and destroy it after that has stopped.
+  IdentityService(const LocalNode& local, const raft::Member& self, identity::Peers peers,
+                  acl::AuditLog* audit);
+
+  // Call these before Start. `view` returns NodeView::shard, and must not wait.
+  void SetShardView(std::function<std::string()> view) { shard_view_ = std::move(view); }
+  void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
+  void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
+  // Call this after the Raft node's Start, and before the transport's. `restart` asks for a clean restart of the process.
+  void Start(std::function<void()> restart);
+  // Returns true while a new client had better wait in the backlog, because a restart would soon cut it off. That lasts
+  // at most a few seconds.
+  bool ExpectsRestart() const;
+  // Call this ten times a second, on one thread. It never waits.
+  void Maintain();
+
+  // Notes that another shard takes this blank node for one of `shard`. It never waits.
+  void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
+
+  const raft::Member& self() const { return self_; }
+  // It never waits for the disk.
+  identity::NodeView View() const;
+  // Reaches other nodes, and serves calls to this node's own address directly.
+  identity::Nodes& nodes() { return *this; }
+
+  // The following methods wait for the disk and for other nodes. They have the errors of MembershipView.
+
+  Result<std::string> Serve(const identity::Request& request);
+  // Founds a cluster of this blank node and `others`.
+  Status Create(std::vector<Address> others);
+  // Makes this blank node a member of the cluster of any of the contacts. It tries for 20 s.
+  Status Join(const std::vector<Address>& contacts);
+  // Bars the disk of a member, and appoints the node that answers at `address`, if any. Port 0 keeps the address.
+  Status Replace(raft::NodeId id, Address address);
+
+ private:
+  void OnCall(raft::CallMessage message, Reply reply) override;
+  std::vector<Result<std::string>> CallEach(std::span<const Address> addresses,
+                                            const identity::Request& request) override;
+
+  identity::Peers CurrentPeers() const;
+  identity::NodeView OwnView() const KIWI_EXCLUDES(mu_);  // Without NodeView::shard.
+  void UpdateGate(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
+  void Greet(const identity::NodeView& self);
+  void Meet(const identity::NodeView& other) KIWI_EXCLUDES(mu_);
+  Status Enter(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
+  Status Found(const identity::NodeView& self, std::span<const identity::Surveyed> others,
+               bool automatic);
+  Status Take(const identity::Ticket& ticket) KIWI_EXCLUDES(disk_mu_, mu_);
+  Status Bar(const raft::Membership& successor) KIWI_EXCLUDES(disk_mu_);
+  Result<std::string> Admit(const identity::NodeView& node);
+  Status Commit(identity::Ticket& ticket);
+  Result<std::string> Stage(const identity::Request& request) KIWI_EXCLUDES(disk_mu_);
+
+  const LocalNode local_;
+  const raft::Member self_;
+  const identity::Peers peers_;
+  acl::AuditLog* const audit_;
+  std::optional<RemoteNodes> remote_;  // Empty without a raft.port.
+  std::function<std::string()> shard_view_;
+  std::function<Status()> waive_;
+  std::function<std::string()> read_shared_;
+  std::function<void()> restart_;
+  int64_t started_ns_ = 0;
+  bool seeks_ticket_ = false;  // The node started blank, and needs no operator to become a member.
+  int64_t next_greeting_ns_ = 0;
+  std::atomic<bool> entering_{false};
+  std::atomic<bool> restarting_{false};  // The disk has a pending ticket.
+
+  Mutex disk_mu_;  // Serialises the changes of the identity file and of the staged file.
+  mutable Mutex mu_;
+  Address caller_ KIWI_GUARDED_BY(mu_);
+  int64_t caller_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  uint32_t called_as_ KIWI_GUARDED_BY(mu_) = 0;
+  int64_t called_until_ns_ KIWI_GUARDED_BY(mu_) = 0;
+  identity::Condition blank_ KIWI_GUARDED_BY(mu_) = {identity::State::kBlank,
+                                                     "this node has no data"};
+  identity::Condition logged_ KIWI_GUARDED_BY(mu_);
+  int64_t logged_ns_ KIWI_GUARDED_BY(mu_) = 0;
+};
+
+}  // namespace kiwi::membership

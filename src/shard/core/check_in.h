@@ -1,0 +1,74 @@
+// Keeps an older copy of a shard from serving. This file has the rules, without I/O.
+//
+// A shard cannot tell from its own disks whether they were rolled back or copied. So a shard that starts cold checks in:
+// its leader presents its Standing to the leader of its witness, and serves once that has confirmed it. The witness has
+// logged the shard's generation, members, slots and version of the users. A node that serves vouches for the other
+// members of its group, so a group that keeps running needs no witness.
+//
+// A running shard goes on checking in, with all others in turn while its witness is silent. Each of them also judges itself
+// by what it is shown. So whoever hears that it lacks something stops serving. Only `kiwi-ctl recover` ends that (generation.h).
+#pragma once
+
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
+#include <tuple>
+#include <vector>
+
+#include "identity/condition.h"
+#include "identity/view.h"
+#include "shard/core/report.h"
+#include "shard/core/state.h"
+
+namespace kiwi::shard {
+
+// Returns shard 1 for any other shard, and the lowest other one for shard 1. Returns kNoShard if there is none.
+ShardId WitnessOf(ShardId id, const Directory& directory);
+
+// What a shard's leader says about its shard. It has applied all that the shard has committed.
+struct Standing {
+  uint64_t cluster_id = 0;
+  ShardInfo shard;  // The entry that the directory should have.
+  ShardState state;
+  uint64_t node = 0;  // The leader.
+  uint64_t run = 0;   // Random for each start of the leader's process.
+  bool cold = false;  // The leader does not serve yet.
+
+  bool HasWitness(ShardId id) const { return WitnessOf(shard.id, state.directory) == id; }
+  bool Valid() const { return shard.id != kNoShard && shard.FindNode(node) != nullptr; }
+  static auto Fields(auto& s) {
+    return std::tie(s.cluster_id, s.shard, s.state, s.node, s.run, s.cold);
+  }
+  bool operator==(const Standing&) const = default;
+};
+
+// The content of identity::NodeView::shard.
+struct ShardView {
+  ShardState state;  // As far as the node has applied its log.
+  uint64_t users_version = 0;
+  identity::Condition condition;  // kServing once the node has checked in, or needs no witness.
+  uint64_t run = 0;
+  std::optional<Address> caller;  // See Bus::LastCaller.
+
+  static auto Fields(auto& v) {
+    return std::tie(v.state, v.users_version, v.condition, v.run, v.caller);
+  }
+};
+
+// Judges `subject` by what another shard knows. The state is kServing if it is confirmed, kWaiting, kBehind or kBarred. A
+// cold `knower` may be an older copy, so it confirms only its own witness. `subject` must not be older than `knower`. A
+// witness logs UpdateShard before it confirms, and a confirmed shard takes newer users from it before it serves.
+identity::Condition Judge(const Standing& subject, const Standing& knower);
+
+// Returns why the node cannot be a spare, or an empty string.
+std::string WhyNoSpare(const identity::NodeView& node);
+
+// Returns the addresses at which the witness must look for another copy of `subject`.
+std::vector<Address> PlacesOfCopies(const Standing& subject, const Directory& directory);
+// Returns kBarred if one of the nodes at these places belongs to another copy of `subject`, or else kServing. But a cold
+// `subject` gets kWaiting if a majority of its listed voters is silent, because these may be the original.
+identity::Condition JudgeCopies(const Standing& subject, const Directory& directory,
+                                std::span<const identity::Surveyed> nodes);
+
+}  // namespace kiwi::shard

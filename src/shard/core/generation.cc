@@ -1,0 +1,100 @@
+#include "shard/core/generation.h"
+
+#include <spdlog/fmt/fmt.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "base/hash.h"
+#include "shard/core/migration.h"
+
+namespace kiwi::shard {
+namespace {
+
+Status CheckAnswers(const GenerationStart& start, std::span<const ShardState> answering,
+                    std::span<const ShardId> lost) {
+  if (start.directory.Find(start.id) == nullptr)
+    return {StatusCode::kInvalidArgument, "the cluster has no " + ShardName(start.id)};
+  for (const ShardInfo& shard : start.directory.shards) {
+    const ShardId id = shard.id;
+    if (id != start.id && (start.id == kFirstShard || id == kFirstShard) &&
+        std::ranges::count(answering, id, &ShardState::id) == 0 &&
+        std::ranges::count(lost, id) == 0)
+      return {StatusCode::kInvalidArgument,
+              ShardName(id) + " must answer with a leader, or be named as lost"};
+  }
+  return {};
+}
+
+// A ready import may be the only copy, because the source's log may hold a commit that nobody has applied. So only the
+// source ends it, at kInquire.
+void EndImport(const ShardState& state, Migration& import) {
+  if (state.owned.Overlaps(import.slots)) {
+    import.phase = Phase::kSucceeded;
+  } else if (import.phase != Phase::kReady) {
+    import.phase = Phase::kFailed;
+    import.error = "the target was recovered";
+  }
+}
+
+}  // namespace
+
+std::string PublicName(const raft::Membership& group, raft::NodeId node) {
+  const std::string words = fmt::format("{}/{}/{}", group.cluster_id, group.shard, node);
+  return fmt::format("{:016x}{:016x}{:08x}", Hash64(words, 1), Hash64(words, 2),
+                     Hash64(words, 3) >> 32);
+}
+
+ShardInfo DescribeShard(const raft::Membership& group) {
+  ShardInfo shard = {.id = group.shard,
+                     .name = PublicName(group),
+                     .generation = group.generation,
+                     .membership_index = group.index};
+  for (const raft::Member& member : group.members) {
+    shard.nodes.push_back({.id = member.id,
+                           .name = PublicName(group, member.id),
+                           .address = identity::AddressOf(member),
+                           .client_host = member.client_host,
+                           .client_port = member.client_port,
+                           .client_tls_port = member.client_tls_port,
+                           .voter = std::ranges::binary_search(group.voters, member.id)});
+  }
+  return shard;
+}
+
+Directory NewestDirectory(std::span<const ShardState> states) {
+  Directory newest;
+  for (const ShardState& state : states) newest.Merge(state.directory);
+  return newest;
+}
+
+Result<GenerationStart> PlanGeneration(const raft::Membership& group,
+                                       std::span<const ShardState> answering,
+                                       std::span<const ShardState> stored,
+                                       std::span<const ShardId> lost) {
+  GenerationStart start = {.id = group.shard, .directory = NewestDirectory(answering)};
+  Directory& directory = start.directory;
+  directory.Merge(NewestDirectory(stored));
+  KIWI_RETURN_IF_ERROR(CheckAnswers(start, answering, lost));
+  directory.Put(DescribeShard(group));
+  if (start.id == kFirstShard) directory.version = NextNumber(directory.version, group.generation);
+  return start;
+}
+
+// The log may hold a commit or an activation that no node had applied when the plan was made.
+void BeginGeneration(ShardState& state, const GenerationStart& start) {
+  state.id = start.id;
+  // Of equal epochs, the plan has the owner that shard 1 knows.
+  Directory own = std::exchange(state.directory, start.directory);
+  state.directory.Merge(std::move(own));
+  state.owned = state.directory.slots.SlotsOf(state.id);
+  for (Migration& migration : state.exports) {
+    if (!migration.ended()) InferOutcome(state.directory.slots, migration);
+  }
+  for (Migration& migration : state.imports) {
+    if (!migration.ended()) EndImport(state, migration);
+  }
+  state.garbage = SlotSet::All() - state.owned - state.Arriving();
+}
+
+}  // namespace kiwi::shard

@@ -1,0 +1,74 @@
+// What happens to a cluster, as data that can be printed and replayed.
+#pragma once
+
+#include <array>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+
+#include "identity_sim/state.h"
+
+namespace kiwi::identity::sim {
+
+// As the machine `a`: each one for a fault, the layout's founders for create, or any with a leader for other commands.
+inline constexpr int kAll = -1;
+// As the machine `a` of a fault: those of a shard.
+constexpr int AllOf(int shard) { return kAll - shard; }
+
+enum class Verb : uint8_t {
+  kWipe,
+  kCrash,
+  kStart,     // Or restart.
+  kCut,       // Moves the machine to the other side of the cut.
+  kHeal,      // Ends the cut.
+  kDamage,    // b is 0 for the log, 1 also for the checkpoint, and 2 also for the identity.
+  kPowerCut,  // The log loses its end, and the node knows that.
+  kSnapshot,  // Copies the disk to the shelf.
+  kPutBack,
+  kClone,   // Copies the disk of a to b.
+  kReuse,   // Another cluster with the same secret gets the address.
+  kArrive,  // The late request arrives.
+  kBackup,
+  kCreate,
+  kJob,      // create --record, as a controller repeats it.
+  kAdd,      // Adds machine b.
+  kRemove,   // Removes node b.
+  kReplace,  // Replaces node b by machine c, or by whatever has its address.
+  kRecover,  // b is a Source, and c the chosen donor.
+  kAdvice,   // Does what machine a advises.
+  kMove,     // Migrates slot b to shard c.
+  kUsers,    // Changes a password.
+};
+inline constexpr std::array<std::string_view, 22> kVerbs = {
+    "wipe",     "crash",   "start",   "cut",    "heal",   "damage", "power-cut", "snapshot",
+    "put-back", "clone",   "reuse",   "arrive", "backup", "create", "job",       "add",
+    "remove",   "replace", "recover", "advice", "move",   "users"};
+
+// What goes wrong at one request of a command.
+enum class Slip : uint8_t {
+  kNone,
+  kStop,  // The command ends before it.
+  kLate,  // The command ends, and the request arrives with kArrive.
+  kLose,  // Its reply is lost.
+  kHeal,  // The cut ends, and the servers work, before it.
+};
+inline constexpr int kSlips = 5;
+
+inline constexpr int kUntilRest = 99;
+
+struct Action {
+  Verb verb = Verb::kHeal;
+  int a = kAll;
+  int b = 0;
+  int c = kNobody;
+  int rounds = kUntilRest;  // For which the servers work afterwards.
+  Slip slip = Slip::kNone;
+  int slip_at = 0;  // Counts the requests other than Hello.
+
+  // Returns the fields in this order, separated by colons, without the defaults at the end.
+  std::string ToString() const;
+  static std::optional<Action> Parse(std::string_view text);
+};
+
+}  // namespace kiwi::identity::sim

@@ -1,0 +1,240 @@
+#include "identity_sim/ledger.h"
+
+#include <algorithm>
+
+namespace kiwi::identity::sim {
+namespace {
+
+Generation& GenerationOf(State& state, const raft::Membership& group) {
+  for (Generation& generation : state.generations) {
+    if (generation.id == group.generation && generation.cluster_id == group.cluster_id)
+      return generation;
+  }
+  return state.generations.emplace_back(
+      Generation{.cluster_id = group.cluster_id, .shard = group.shard, .id = group.generation});
+}
+
+Writes WritesWhere(const State& state, FunctionRef<bool(const Write&)> wanted) {
+  Writes found;
+  for (size_t w = 0; w < state.writes.size(); ++w) found[w] = wanted(state.writes[w]);
+  return found;
+}
+
+Writes OwedBy(const State& state, const raft::Membership& group) {
+  return state.owed &
+         WritesWhere(state, [&](const Write& w) { return w.cluster_id == group.cluster_id; });
+}
+
+bool Names(const raft::Membership& group, int machine) {
+  return FindMember(group, AddressOfMachine(machine)) != nullptr;
+}
+
+// Returns the writes that a plan from the survivors must keep: those that a founder has stored whom it does not list as
+// lost, and those that it could keep by a better choice of the donor.
+Writes Promised(State& state, const RecoveryRequest& request, const RecoveryPlan& plan,
+                const raft::Membership& ended) {
+  Writes promised;
+  for (const Surveyed& founder : plan.founders) {
+    const Drive& drive = state.machines[MachineAt(founder.address)].drive;
+    if (std::ranges::count(ended.members, drive.id, &raft::Member::incarnation) != 0 &&
+        drive.group().generation == ended.generation && !GenerationOf(state, ended).copied &&
+        std::ranges::count(plan.lost_with, drive.node) == 0) {
+      promised |= drive.stored;
+    }
+    if (request.donor == raft::kNoNode && !GenerationOf(state, ended).copied)
+      promised |= drive.log.writes;
+  }
+  return promised;
+}
+
+void NoteForgetful(State& state, shard::ShardId id) {
+  if (state.layout->shard_size == 0) return;
+  state.forgetful.set(id);
+  state.beyond_limits |= state.forgetful.count() > 1;
+}
+
+shard::SlotSet HeldBy(const Log& log) {
+  return log.shard ? log.shard->owned | log.shard->Arriving() : shard::SlotSet::All();
+}
+
+// Returns the slots that are or may become those of the shard which begins with this log.
+shard::SlotSet AtStake(const State& state, const Log& log) {
+  if (!log.shard) return shard::SlotSet::All();
+  shard::SlotMap newest;
+  for (const Machine& m : state.machines) {
+    if (m.drive.log.shard) newest.Merge(m.drive.log.shard->directory.slots);
+  }
+  shard::SlotSet slots = HeldBy(log) | newest.SlotsOf(log.shard->id);
+  for (int slot = 0; slot < kSlots; ++slot) {
+    if (state.served[slot].shard == log.shard->id) slots = slots | RangeOf(slot);
+  }
+  return slots;
+}
+
+// A slot has one owner in each epoch, and epochs and users do not go back.
+void CheckShard(State& state, const Log& log, int slot) {
+  const uint64_t epoch = log.shard->directory.slots.At(RangeOf(slot).ranges()[0].first).epoch;
+  Service& served = state.served[slot];
+  state.Require(epoch > served.epoch || (epoch == served.epoch && served.shard == log.shard->id),
+                "3: a shard serves a slot that another one has served since");
+  served = {epoch, log.shard->id};
+  state.Require(log.users >= state.witnessed_users[log.shard->id],
+                "4: a shard serves with users that were changed since");
+}
+
+}  // namespace
+
+Writes WritesIn(const State& state, const shard::SlotSet& slots) {
+  Writes writes;
+  for (int slot = 0; slot < kSlots; ++slot) {
+    if (slots.Contains(slot * (kSlotCount / kSlots))) writes |= state.writes_in[slot];
+  }
+  return writes;
+}
+
+bool IsSuperseded(const State& state, const raft::Membership& group) {
+  return std::ranges::any_of(state.generations, [&group](const Generation& g) {
+    return g.born && g.cluster_id == group.cluster_id && g.shard == group.shard &&
+           g.id > group.generation;
+  });
+}
+
+void NoteFounding(State& state, const Ticket& record) {
+  for (const Seat& seat : record.seats) {
+    const int m = MachineAt(seat.address);
+    const Machine& founder = state.machines[m];
+    const Peers& peers = state.layout->peers[m];
+    for (const Address& peer : peers.listed) {
+      state.Require(founder.foreign || peers.may_add ||
+                        state.machines[MachineAt(peer)].drive.kind == Disk::kBlank,
+                    "2: a cluster is founded although a listed member has data");
+    }
+    for (const Machine& other : state.machines) {
+      state.Require(
+          other.leader == kNobody || other.cut != founder.cut || !Names(other.drive.group(), m),
+          "2: a cluster is founded by a node that a running one calls");
+    }
+  }
+}
+
+void NotePlan(State& state, const RecoveryRequest& request, const RecoveryPlan& plan) {
+  const raft::Membership& next = plan.record.membership;
+  const raft::Membership* newest = &request.group;
+  bool copies = false;
+  for (const Surveyed& founder : plan.founders) {
+    const Machine& machine = state.machines[MachineAt(founder.address)];
+    const raft::Membership& group = machine.drive.group();
+    state.Require(machine.leader == kNobody, "3: a founder still serves the old generation");
+    if (machine.drive.copy && group.cluster_id != 0) NoteCopy(state, machine.drive);
+    copies |= machine.drive.copy || (group.cluster_id != 0 && GenerationOf(state, group).copied);
+    if (std::tie(group.generation, group.index) > std::tie(newest->generation, newest->index))
+      newest = &group;
+  }
+  for (int m = 0; m < state.size(); ++m) {
+    const Drive& drive = state.machines[m].drive;
+    const raft::Member* const member = FindMember(*newest, AddressOfMachine(m));
+    if (member == nullptr || member->incarnation != drive.id) continue;
+    const auto has_it = [&](const Surveyed& s) { return s.view->self.incarnation == drive.id; };
+    state.Require(std::ranges::any_of(plan.founders, has_it) ||
+                      std::ranges::count(plan.absent, AddressOfMachine(m), AddressOf) != 0,
+                  "3: a plan does not name a machine that may serve on");
+  }
+  for (const Generation& g : state.generations) {
+    state.Require(g.cluster_id != next.cluster_id || g.shard != next.shard || !g.born ||
+                      g.id <= next.generation,
+                  "4: an earlier recovery prevails over a later one");
+  }
+  if (request.source != Source::kSurvivors) return;
+  const Writes promised = Promised(state, request, plan, *newest);
+  Generation& generation = GenerationOf(state, next);
+  generation.promised = promised;
+  generation.lossless_up_to =
+      plan.lost_with.empty() && !copies ? plan.founders.front().view->membership.generation : 0;
+}
+
+void NoteTicket(State& state, int machine, const Ticket& ticket, const Log& log) {
+  const raft::Membership& group = ticket.membership;
+  const Drive& drive = state.machines[machine].drive;
+  state.Require(drive.group().cluster_id == 0 || SameShard(drive.group(), group),
+                "4: a disk of another cluster gives up its data");
+  Generation& generation = GenerationOf(state, group);
+  const bool first_seat = ticket.seats.front().address == AddressOfMachine(machine);
+  if (generation.born) {
+    state.Require(!first_seat || drive.copy ||
+                      std::ranges::count(group.voters, ticket.seats.front().node) == 0,
+                  "2: a founding record works twice");
+    return;
+  }
+  state.Require(first_seat, "4: a disk gives up its data before the donor has the record");
+  if (!state.Has(log, state.newest_entry[group.shard])) NoteForgetful(state, group.shard);
+  const Writes lost = OwedBy(state, group) & WritesIn(state, AtStake(state, log)) & ~log.writes;
+  const Writes all = WritesWhere(state, [&](const Write& w) {
+    return log.shard ? generation.lossless_up_to != 0 && !IsSuperseded(state, drive.group())
+                     : w.generation <= generation.lossless_up_to;
+  });
+  // The plan lists the slots that the donor does not have.
+  const Writes kept = WritesIn(state, HeldBy(drive.log)) & (generation.promised | all);
+  state.Require((lost & kept).none() || state.beyond_limits,
+                "4: a recovery loses a write that its plan has not listed");
+  state.owed &= ~lost;
+  generation.born = true;
+}
+
+void NoteCopy(State& state, const Drive& copy) {
+  const raft::Membership& group = copy.group();
+  GenerationOf(state, group).copied = true;
+  NoteForgetful(state, group.shard);
+  // A node that has served vouches for its group, so the witness is not asked.
+  for (const Machine& m : state.machines) {
+    state.beyond_limits |= copy.log.shard && m.up &&
+                           m.drive.group().generation == group.generation &&
+                           m.checked.state == identity::State::kServing && m.drive.id != copy.id;
+  }
+  if (IsSuperseded(state, group)) return;
+  state.owed &= copy.log.writes | ~WritesWhere(state, [&group](const Write& w) {
+                  return w.generation == group.generation;
+                });
+}
+
+void NoteDealings(State& state, int leader) {
+  state.beyond_limits |= IsSuperseded(state, state.machines[leader].drive.group());
+}
+
+void NoteConfirmed(State& state, int witness, int leader) {
+  const Machine& subject = state.machines[leader];
+  const raft::Membership& group = subject.drive.group();
+  NoteDealings(state, witness);
+  if (IsSuperseded(state, group)) return;
+  uint64_t& users = state.witnessed_users[group.shard];
+  users = std::max(users, subject.drive.log.users);
+  for (const Machine& m : state.machines) {
+    state.beyond_limits |= m.up && m.cut != subject.cut && m.drive.id == subject.drive.id &&
+                           m.drive.group().generation == group.generation;
+  }
+}
+
+bool CheckService(State& state, int leader, int slot) {
+  const Drive& drive = state.machines[leader].drive;
+  const raft::Membership& group = drive.group();
+  state.Require(!drive.was_barred, "3: a disk serves although it was barred");
+  if (IsSuperseded(state, group) || state.beyond_limits) return false;
+  if (drive.log.shard) CheckShard(state, drive.log, slot);
+  const bool copied = GenerationOf(state, group).copied;
+  Writes missing = OwedBy(state, group) & state.writes_in[slot] & ~drive.log.writes;
+  if (copied) {
+    state.owed &= ~(missing & WritesWhere(state, [&group](const Write& w) {
+                      return w.generation == group.generation;
+                    }));
+    missing &= state.owed;
+  }
+  state.Require(missing.none(), "4: a group serves without a write that was acknowledged");
+  for (int m = 0; m < state.size(); ++m) {
+    const Machine& other = state.machines[m];
+    state.Require(copied || m == leader || other.leader != m ||
+                      other.drive.group().generation != group.generation,
+                  "3: two groups serve in one generation");
+  }
+  return !copied;
+}
+
+}  // namespace kiwi::identity::sim

@@ -1,0 +1,48 @@
+// Planted bugs, at least one for each rule. The simulator must find each. They distort what the real rules are told, or
+// how their decisions are carried out, so src/identity has no code for them.
+#pragma once
+
+#include <cstdint>
+
+// X(name, layout to search, description of the bug)
+#define KIWI_IDENTITY_MUTANTS(X)                                                               \
+  X(kSilentPeerIgnored, "files", "a blank node bootstraps although a peer does not answer")    \
+  X(kListIgnored, "five", "create leaves out a listed peer")                                   \
+  X(kCallerIgnored, "grown", "a blank node founds although a cluster calls it")                \
+  X(kWipeKeepsDiskId, "chart", "a wiped disk keeps its id, so a record works twice")           \
+  X(kRecordNotStored, "chart", "the job forgets its founding record")                          \
+  X(kAnyDiskVotes, "files", "a disk votes although the membership names another")              \
+  X(kClusterIdIgnored, "files", "a disk of another cluster takes a ticket")                    \
+  X(kAnyNodeAppointed, "files", "replace wipes another member")                                \
+  X(kBarIgnored, "files", "a barred node goes on")                                             \
+  X(kBarNotDurable, "files", "a restart lifts the bar")                                        \
+  X(kNoGreeting, "files", "old disks are not barred when they meet a later generation")        \
+  X(kDonorByLength, "files", "the longest log is the donor, whatever its term")                \
+  X(kShortLogTrusted, "files", "a plan relies on a log that may be short")                     \
+  X(kAbsentNotNamed, "files", "a plan does not name the machines that must be stopped")        \
+  X(kNoSecondPlan, "files", "a recovery chooses its donor before the logs stand still")        \
+  X(kDonorLast, "files", "disks give up their data before the donor has the record")           \
+  X(kRecoverAlways, "files", "recover ends a generation that can go on")                       \
+  X(kEmptyCanLead, "files", "voters without data pass for a group that can go on")             \
+  X(kEarlierRecoveryWins, "files", "of two unrelated recoveries, the earlier one may prevail") \
+  X(kNoCheckIn, "shards", "a shard that starts cold serves at once")                           \
+  X(kCommitNotWitnessed, "shards", "a target activates slots before the witness knows")        \
+  X(kUsersNotJudged, "shards", "the witness ignores the version of the users")                 \
+  X(kCopiesIgnored, "shards", "the witness does not look for another copy")                    \
+  X(kBackupOwnsSlots, "shards", "a recovery takes the owners of slots from the backup")        \
+  X(kOldUsersRestored, "shards", "a recovery takes the users from the backup")
+
+namespace kiwi::identity::sim {
+
+enum class Mutant : uint8_t {
+  kNone,
+#define KIWI_ROW(name, layout, what) name,
+  KIWI_IDENTITY_MUTANTS(KIWI_ROW)
+#undef KIWI_ROW
+};
+
+// The simulator has one thread.
+inline Mutant active_mutant = Mutant::kNone;
+inline bool Planted(Mutant mutant) { return active_mutant == mutant; }
+
+}  // namespace kiwi::identity::sim

@@ -1,0 +1,231 @@
+#include "identity_sim/search.h"
+
+#include <algorithm>
+#include <unordered_set>
+
+#include "identity/recovery.h"
+#include "identity_sim/operator.h"
+
+namespace kiwi::identity::sim {
+namespace {
+
+using Actions = std::vector<Action>;
+
+// Returns the peers of a machine that lists the machines from `first` on.
+Peers Listing(int machine, int first, int count, bool bootstrap) {
+  Peers peers{.listed_as = AddressOfMachine(machine),
+              .bootstrap = bootstrap,
+              .first = machine == first,
+              .cluster_enabled = true};
+  for (int m = first; m < first + count; ++m) {
+    if (m != machine) peers.listed.push_back(AddressOfMachine(m));
+  }
+  return peers;
+}
+
+// Shards of one node get a spare machine, for a copy.
+Layout Sharded(std::string_view name, int size) {
+  Layout layout{.name = name, .founded = true, .shard_size = size};
+  for (int m = 0; m < size * static_cast<int>(kShards); ++m) {
+    layout.peers.push_back(Listing(m, m - m % size, size, /*bootstrap=*/false));
+    if (m < size) layout.founders.push_back(m);
+  }
+  if (size == 1) layout.peers.push_back({.cluster_enabled = true});
+  return layout;
+}
+
+std::vector<Layout> MakeLayouts() {
+  Layout files{.name = "files", .founders = {0, 1, 2}, .founded = true};
+  Layout chart{.name = "chart", .founders = {0, 1, 2}, .hosts_by_pattern = true};
+  for (int m = 0; m < 3; ++m) {
+    files.peers.push_back(Listing(m, 0, 3, /*bootstrap=*/true));
+    chart.peers.push_back(Listing(m, 0, 3, /*bootstrap=*/false));
+    chart.peers.back().may_add = true;
+  }
+  const Peers joins{.listed = {AddressOfMachine(0)}, .may_add = true};
+  const Layout grown{"grown", {Listing(0, 0, 1, /*bootstrap=*/true), joins, joins}, {0}, true};
+  Layout five = files;
+  five.name = "five";
+  for (Peers& peers : five.peers) peers.bootstrap = false;
+  five.peers.insert(five.peers.end(), {joins, Peers{}});
+  return {files, chart, grown, five, Sharded("shards", 1), Sharded("nine", 3)};
+}
+
+Actions AlphabetOfShards() {
+  Actions actions = {
+      {Verb::kHeal},
+      {Verb::kStart},
+      {Verb::kSnapshot},
+      {Verb::kBackup},
+      {Verb::kUsers},
+      {Verb::kClone, 1, 3},
+      {Verb::kMove, kAll, 0, 2},
+      {Verb::kMove, kAll, 2, 3},
+      {.verb = Verb::kMove, .b = 2, .c = 3, .rounds = 9},  // Until the source has committed.
+  };
+  for (int m = 0; m < 3; ++m) {
+    for (const Verb verb : {Verb::kWipe, Verb::kCut, Verb::kPutBack, Verb::kAdvice})
+      actions.push_back({verb, m});
+    actions.push_back({Verb::kRecover, m, static_cast<int>(Source::kFile)});
+  }
+  return actions;
+}
+
+// The actions of the exhaustive search.
+Actions Alphabet(const Layout& layout) {
+  if (layout.shard_size != 0) return AlphabetOfShards();
+  constexpr auto kFile = static_cast<int>(Source::kFile);
+  constexpr auto kNothing = static_cast<int>(Source::kNothing);
+  Actions actions = {
+      {Verb::kHeal},
+      {Verb::kWipe},
+      {Verb::kStart},
+      {Verb::kSnapshot},
+      {Verb::kPutBack},
+      {Verb::kBackup},
+      {Verb::kCreate},
+      {Verb::kCreate, 0},
+      {Verb::kClone, 0, 1},
+      {Verb::kReuse, 1},
+      {Verb::kAdd, kAll, 2},
+      {Verb::kRemove, kAll, 3},
+      {Verb::kReplace, kAll, 3},
+      {Verb::kReplace, kAll, 3, 1},
+      {Verb::kRecover, 0, kFile},
+      {Verb::kRecover, 2, kNothing},
+      {Verb::kRecover, 1, 0, 2},
+      {.verb = Verb::kRecover, .a = 0, .slip = Slip::kStop, .slip_at = 1},
+      {.verb = Verb::kRecover, .a = 1, .rounds = 0},
+  };
+  if (!layout.founded) {
+    actions.push_back({Verb::kJob});
+    actions.push_back({.verb = Verb::kJob, .rounds = 0, .slip = Slip::kStop, .slip_at = 1});
+  }
+  for (int m = 0; m < 3; ++m) {
+    for (const Verb verb : {Verb::kWipe, Verb::kCrash, Verb::kCut, Verb::kDamage, Verb::kPowerCut,
+                            Verb::kPutBack, Verb::kRecover, Verb::kAdvice}) {
+      actions.push_back({verb, m});
+    }
+  }
+  return actions;
+}
+
+Action DrawAction(Random& random, int machines) {
+  const auto below = [&random](size_t bound) { return static_cast<int>(random.Below(bound)); };
+  constexpr std::array kOften = {Verb::kRecover, Verb::kAdvice, Verb::kCut, Verb::kStart};
+  Action x{random.OneIn(3) ? kOften[below(kOften.size())]
+                           : static_cast<Verb>(below(static_cast<size_t>(Verb::kMove)))};
+  const bool needs_one = x.verb == Verb::kClone || x.verb == Verb::kReuse;
+  const bool mostly_all = x.verb == Verb::kHeal || x.verb == Verb::kCreate ||
+                          x.verb == Verb::kSnapshot || x.verb == Verb::kStart;
+  if (needs_one || random.OneIn(5) == mostly_all) x.a = below(machines);
+  if (x.verb == Verb::kClone || x.verb == Verb::kAdd) x.b = below(machines);
+  if (x.verb == Verb::kRemove || x.verb == Verb::kReplace) x.b = 1 + below(machines);
+  if (x.verb == Verb::kDamage || (x.verb == Verb::kRecover && random.OneIn(2))) x.b = below(3);
+  if (x.verb == Verb::kReplace && random.OneIn(2)) x.c = below(machines);
+  if (x.verb == Verb::kRecover && x.b == 0 && random.OneIn(3)) x.c = 1 + below(machines);
+  if (random.OneIn(4)) x.rounds = below(3);
+  if (x.verb >= Verb::kCreate && random.OneIn(3)) {
+    x.slip = static_cast<Slip>(below(kSlips));
+    x.slip_at = below(6);
+  }
+  return x;
+}
+
+// Faults mostly hit whole shards, and each machine stays in its shard.
+Action DrawForShards(Random& random, const Layout& layout) {
+  const auto below = [&random](size_t bound) { return static_cast<int>(random.Below(bound)); };
+  const int size = layout.shard_size;
+  if (random.OneIn(4)) {
+    return {Verb::kMove, kAll, below(kSlots), 1 + below(kShards),
+            random.OneIn(2) ? below(14) : kUntilRest};
+  }
+  if (random.OneIn(6)) return {std::array{Verb::kUsers, Verb::kSnapshot, Verb::kBackup}[below(3)]};
+  if (random.OneIn(10)) return {Verb::kPutBack, AllOf(1 + below(kShards))};
+  Action x = DrawAction(random, size * static_cast<int>(kShards));
+  if (x.verb == Verb::kClone && size == 1) return {Verb::kClone, x.a, kShards};
+  if (x.verb == Verb::kReplace) x.c = kNobody;
+  if (x.verb == Verb::kClone || x.verb == Verb::kReuse || x.verb == Verb::kCreate ||
+      x.verb == Verb::kJob || x.verb == Verb::kAdd) {
+    return DrawForShards(random, layout);
+  }
+  const bool harms = x.verb <= Verb::kPutBack && x.verb != Verb::kHeal;
+  if (harms && (x.a == kAll ? x.verb != Verb::kStart : random.OneIn(2)))
+    x.a = AllOf(1 + below(kShards));
+  return x;
+}
+
+Finding Describe(const State& state, uint64_t seed, const Actions& actions) {
+  Finding finding{state.violation, "--replay " + std::string(state.layout->name)};
+  finding.replay += " " + std::to_string(seed);
+  for (const Action& action : actions) finding.replay += " " + action.ToString();
+  return finding;
+}
+
+State PlayAll(const Layout& layout, uint64_t seed, const Actions& actions) {
+  State state = Begin(layout, seed);
+  for (const Action& action : actions) Play(state, action);
+  Finish(state, [](const Action&) {});
+  return state;
+}
+
+}  // namespace
+
+std::span<const Layout> Layouts() {
+  static const std::vector<Layout> kLayouts = MakeLayouts();
+  return kLayouts;
+}
+
+Finding SearchAll(const Layout& layout, int depth, Counts* counts) {
+  struct Path {
+    State state;
+    Actions actions;
+  };
+  const Actions alphabet = Alphabet(layout);
+  std::vector<Path> paths{{Begin(layout, 1), {}}};
+  std::unordered_set<uint64_t> seen{paths.front().state.Fingerprint()};
+  uint64_t sequences = 1;
+  State state;
+  for (int length = 1; length <= depth; ++length) {
+    counts->sequences += sequences *= alphabet.size();
+    for (const Path& path : std::exchange(paths, {})) {
+      for (const Action& action : alphabet) {
+        state = path.state;
+        Play(state, action);
+        ++counts->actions;
+        if (state.violation.empty() && !seen.insert(state.Fingerprint()).second) continue;
+        ++counts->states;
+        Actions actions = path.actions;
+        actions.push_back(action);
+        if (length < depth) paths.push_back({state, actions});
+        Finish(state, [](const Action&) {});
+        if (!state.violation.empty()) return Describe(state, 1, actions);
+      }
+    }
+  }
+  return {};
+}
+
+Finding SearchSeed(const Layout& layout, uint64_t seed, Counts* counts) {
+  Random random(~seed);
+  Actions actions(6 + random.Below(20));
+  for (Action& action : actions) {
+    action = layout.shard_size != 0 ? DrawForShards(random, layout)
+                                    : DrawAction(random, static_cast<int>(layout.peers.size()));
+  }
+  ++counts->sequences;
+  counts->actions += actions.size();
+  const State state = PlayAll(layout, seed, actions);
+  if (state.violation.empty()) return {};
+  for (size_t before = 0; before != actions.size();) {
+    before = actions.size();
+    for (size_t i = actions.size(); i-- > 0;) {
+      Actions fewer = actions;
+      fewer.erase(fewer.begin() + static_cast<ptrdiff_t>(i));
+      if (PlayAll(layout, seed, fewer).violation == state.violation) actions = std::move(fewer);
+    }
+  }
+  return Describe(state, seed, actions);
+}
+
+}  // namespace kiwi::identity::sim

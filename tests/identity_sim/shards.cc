@@ -1,0 +1,320 @@
+#include "identity_sim/shards.h"
+
+#include <algorithm>
+
+#include "identity/founding.h"
+#include "identity_sim/action.h"
+#include "identity_sim/ledger.h"
+#include "identity_sim/mutant.h"
+
+namespace kiwi::identity::sim {
+namespace {
+
+using shard::kFirstShard;
+using shard::ShardId;
+using shard::ShardState;
+using shard::StepKind;
+using Verdict = identity::State;
+
+// Sums up what a round can change.
+uint64_t Progress(const State& state) {
+  uint64_t sum = state.parents.size();
+  for (const Machine& m : state.machines)
+    sum = sum * 31 + static_cast<uint64_t>(m.checked.state) + m.drive.barred_by;
+  return sum;
+}
+
+}  // namespace
+
+std::vector<std::vector<std::string>> CommandsFor(const shard::GenerationStart& start) {
+  return {{Encode(start), std::to_string(start.users.version)}};
+}
+
+void ApplyCommands(const Ticket& record, Log* log) {
+  for (const std::vector<std::string>& command : record.commands) {
+    auto next = std::make_shared<ShardState>(log->shard ? *log->shard : ShardState());
+    shard::BeginGeneration(*next, *Decode<shard::GenerationStart>(command[0]));
+    log->shard = std::move(next);
+    log->users = std::max<uint64_t>(log->users, std::stoull(command[1]));
+  }
+}
+
+void Shards::Found() {
+  const int first = state_.machines[0].leader;
+  const int size = state_.layout->shard_size;
+  (void)Apply(first, shard::CreateDirectory{shard::DescribeShard(*log(first).membership)});
+  for (ShardId id = 2; id <= kShards; ++id) {
+    std::vector<Surveyed> nodes;
+    for (int m = static_cast<int>(id - 1) * size; std::ssize(nodes) < size; ++m)
+      nodes.push_back({AddressOfMachine(m), servers_.View(m)});
+    Ticket record = *PlanFounding(nodes, log(first).membership->cluster_id, id, servers_);
+    (void)Apply(first, shard::ReserveShardId{id});
+    shard::GenerationStart start{.id = id, .directory = log(first).shard->directory};
+    start.directory.Put(shard::DescribeShard(record.membership));
+    record.commands = CommandsFor(start);
+    for (const Surveyed& node : nodes)
+      (void)servers_.Handle(MachineAt(node.address), Adopt{record});
+    (void)Apply(first, shard::ListShard{shard::DescribeShard(record.membership)});
+    servers_.Run(kUntilRest);
+    Move(static_cast<int>(id), id);
+    servers_.Run(kUntilRest);
+  }
+}
+
+bool Shards::Serves(int machine) const {
+  if (machine == kNobody) return false;
+  const Machine& m = state_.machines[machine];
+  return m.leader == machine && m.checked.state == Verdict::kServing && m.drive.log.shard;
+}
+
+// A connection bars a disk if the other side lists a later generation of its shard.
+int Shards::Route(int machine, ShardId id) {
+  const auto bars = [this](int knower, int other) {
+    const raft::Membership& group = *log(other).membership;
+    const shard::ShardInfo* const entry = log(knower).shard->directory.Find(group.shard);
+    if (entry == nullptr || entry->generation <= group.generation) return false;
+    (void)servers_.Handle(other, Bar{{.cluster_id = group.cluster_id,
+                                      .shard = group.shard,
+                                      .generation = entry->generation}});
+    return true;
+  };
+  const shard::ShardInfo* const listed = log(machine).shard->directory.Find(id);
+  int found = kNobody;
+  for (int m = 0; listed != nullptr && m < state_.size(); ++m) {
+    if (state_.machines[m].leader != m || !log(m).shard || log(m).shard->id != id ||
+        !servers_.Reaches(machine, m) || bars(machine, m)) {
+      continue;
+    }
+    if (bars(m, machine)) return kNobody;
+    const bool known =
+        std::ranges::count(listed->nodes, AddressOfMachine(m), &shard::NodeInfo::address) != 0;
+    if (found == kNobody || (known && !Serves(found)) || (Serves(m) && !Serves(found))) found = m;
+  }
+  return found;
+}
+
+Status Shards::Change(int leader, FunctionRef<Status(ShardState&, Writes&)> change) {
+  const Log& before = log(leader);
+  ShardState next = before.shard ? *before.shard : ShardState();
+  Writes writes = before.writes;
+  KIWI_RETURN_IF_ERROR(change(next, writes));
+  if (before.shard && next == *before.shard) return {};
+  servers_.Commit(leader, [&](Log& after) {
+    after.shard = std::make_shared<ShardState>(std::move(next));
+    after.writes = writes;
+  });
+  return {};
+}
+
+Status Shards::Apply(int leader, const shard::DirectoryChange& change) {
+  return Change(leader,
+                [&](ShardState& next, Writes&) { return ApplyDirectoryChange(next, change); });
+}
+
+Status Shards::Apply(int leader, const shard::Step& step, const Writes& chunk) {
+  NoteDealings(state_, leader);
+  return Change(leader, [&](ShardState& next, Writes& writes) {
+    if (IsNextChunk(next, step)) writes |= chunk;
+    return ApplyStep(next, step, {.index = log(leader).index + 1});
+  });
+}
+
+void Shards::GiveUsers(int from, int to) {
+  if (log(from).shard->id != kFirstShard || log(from).users <= log(to).users) return;
+  NoteDealings(state_, from);
+  servers_.Commit(to, [&](Log& next) { next.users = log(from).users; });
+}
+
+void Shards::Move(int slot, ShardId target) {
+  const shard::Step step{.migration = {.target = target, .slots = RangeOf(slot)}};
+  for (int m = 0; m < state_.size(); ++m) {
+    if (Serves(m) && log(m).shard->owned.Overlaps(step.migration.slots)) (void)Apply(m, step);
+  }
+}
+
+void Shards::ChangeUsers() {
+  for (int m = 0; m < state_.size(); ++m) {
+    if (!Serves(m) || log(m).shard->id != kFirstShard) continue;
+    servers_.Commit(m, [](Log& next) {
+      next.users = shard::NextNumber(next.users, next.membership->generation);
+    });
+  }
+}
+
+// --- checking in ---
+
+shard::Standing Shards::Present(int leader) const {
+  const Machine& m = state_.machines[leader];
+  shard::Standing standing{m.drive.group().cluster_id, shard::DescribeShard(m.drive.group()),
+                           *m.drive.log.shard, m.drive.node, static_cast<uint64_t>(leader)};
+  if (!Planted(Mutant::kUsersNotJudged)) standing.shard.users_version = m.drive.log.users;
+  standing.cold = m.checked.state != Verdict::kServing;
+  return standing;
+}
+
+// A node that serves does not go back to waiting, and only a restart or its leader ends a worse state.
+void Shards::Settle(int machine, const Condition& verdict) {
+  Condition& checked = state_.machines[machine].checked;
+  if (checked.state == Verdict::kWaiting ||
+      (checked.state == Verdict::kServing && verdict.state >= Verdict::kBehind)) {
+    checked = {verdict.state, "", verdict.advice};
+  }
+}
+
+void Shards::Vouch(int leader) {
+  Machine& head = state_.machines[leader];
+  for (const Machine& m : state_.machines) {
+    if (m.leader != leader || m.checked.state != Verdict::kServing ||
+        head.checked.state != Verdict::kWaiting) {
+      continue;
+    }
+    head.checked = {};
+  }
+  for (Machine& m : state_.machines) {
+    if (m.leader == leader &&
+        (m.checked.state != Verdict::kServing || head.checked.state != Verdict::kWaiting))
+      m.checked = head.checked;
+  }
+}
+
+void Shards::CheckIn(int leader) {
+  const ShardId id = log(leader).shard->id;
+  if (id == kFirstShard && Serves(leader))
+    (void)Apply(leader, shard::UpdateShard{Present(leader).shard});
+  const int witness = Route(leader, WitnessOf(id, log(leader).shard->directory));
+  if (Planted(Mutant::kNoCheckIn)) Settle(leader, {});
+  if (witness != kNobody) Settle(leader, Testify(witness, leader));
+}
+
+Condition Shards::Testify(int witness, int leader) {
+  const shard::Standing subject = Present(leader);
+  const shard::Standing own = Present(witness);
+  if (const Condition verdict = Judge(own, subject); verdict.state >= Verdict::kBehind)
+    Settle(witness, verdict);
+  if (state_.machines[witness].checked.state >= Verdict::kBehind) return Machine().checked;
+  std::vector<Surveyed> places;
+  for (const Address& address : PlacesOfCopies(subject, own.state.directory)) {
+    const int m = MachineAt(address);
+    if (m == leader || Planted(Mutant::kCopiesIgnored)) continue;
+    places.push_back({address});
+    if (!servers_.Reaches(witness, m)) continue;
+    places.back().view = servers_.View(m);
+    places.back().view->shard = Encode(
+        shard::ShardView{.condition = state_.machines[m].checked, .run = static_cast<uint64_t>(m)});
+  }
+  Condition verdict = std::ranges::max(JudgeCopies(subject, own.state.directory, places),
+                                       Judge(subject, own), {}, &Condition::state);
+  if (verdict.state != Verdict::kServing) return verdict;
+  (void)Apply(witness, shard::UpdateShard{subject.shard});
+  (void)Apply(witness, shard::MergeDirectory{{.slots = subject.state.directory.slots}});
+  NoteConfirmed(state_, witness, leader);
+  GiveUsers(witness, leader);
+  return verdict;
+}
+
+// --- migrating ---
+
+Status Shards::Send(int leader, const shard::Step& step) {
+  const ShardState& own = *log(leader).shard;
+  const bool witnesses = step.kind == StepKind::kWitness;
+  if (witnesses && Planted(Mutant::kCommitNotWitnessed)) return {};
+  const int to =
+      Route(leader, witnesses ? WitnessOf(own.id, own.directory) : step.migration.target);
+  if (to == kNobody || (!witnesses && !Serves(to))) return {StatusCode::kUnavailable, "no answer"};
+  NoteDealings(state_, leader);
+  return Apply(to, step, log(leader).writes & WritesIn(state_, step.migration.slots));
+}
+
+// Takes one step of the oldest open export.
+bool Shards::Export(int leader) {
+  using Do = shard::ExportDriver::Verb;
+  const std::shared_ptr<const ShardState> own = log(leader).shard;
+  const auto open = std::ranges::find_if_not(own->exports, &shard::Migration::ended);
+  Exporter& exporter = state_.machines[leader].exporter;
+  if (open == own->exports.end() || open->number != exporter.number) exporter = {};
+  if (open == own->exports.end()) return false;
+  exporter.number = open->number;
+  const shard::ExportDriver::Action action = *exporter.driver.Next(*open);
+  Status status;
+  if (action.verb == Do::kLog) {
+    status = Apply(leader, action.step);
+  } else if (action.verb != Do::kSync) {
+    status = Send(leader, action.step);
+  }
+  if (status.code() == StatusCode::kBusy && open->phase == shard::Phase::kCopying) return false;
+  exporter.chunks += status.ok() && action.step.kind == StepKind::kChunk;
+  exporter.driver.OnDone(action, status, exporter.chunks);
+  return status.ok() || status.code() == StatusCode::kInvalidArgument ||
+         open->phase < shard::Phase::kCommitted;
+}
+
+void Shards::WatchImport(int leader) {
+  const std::shared_ptr<const ShardState> own = log(leader).shard;
+  const shard::Migration* const import = CurrentImport(*own);
+  if (import == nullptr) return;
+  if (const int source = Route(leader, import->source); Serves(source)) {
+    NoteDealings(state_, leader);
+    (void)Apply(source, shard::Step{StepKind::kInquire, *import});
+  }
+  if (import->phase == shard::Phase::kCopying && Serves(leader))
+    (void)Apply(leader, shard::Step{StepKind::kGiveUp, *import});
+}
+
+// --- rounds ---
+
+bool Shards::Work() {
+  const uint64_t before = Progress(state_);
+  bool changed = false;
+  for (int l = 0; l < state_.size(); ++l) {
+    if (state_.machines[l].leader != l || !log(l).shard) continue;
+    Vouch(l);
+    if (state_.machines[l].checked.state == Verdict::kWaiting) CheckIn(l);
+    if (Serves(l) && !log(l).shard->garbage.empty()) {
+      (void)Change(l, [this](ShardState& next, Writes& writes) {
+        writes &= ~WritesIn(state_, std::exchange(next.garbage, {}));
+        return Status();
+      });
+    }
+    changed |= Serves(l) && Export(l);
+  }
+  return changed || Progress(state_) != before;
+}
+
+bool Shards::Gossip() {
+  const uint64_t before = Progress(state_);
+  for (int l = 0; l < state_.size(); ++l) {
+    if (Serves(l)) CheckIn(l);
+    for (ShardId id = kFirstShard; Serves(l) && id < log(l).shard->id; ++id) {
+      const int hub = Route(l, id);
+      if (!Serves(hub) || !Serves(l)) continue;
+      if (log(l).shard->directory != log(hub).shard->directory) {
+        NoteDealings(state_, l);
+        NoteDealings(state_, hub);
+        (void)Apply(hub, shard::MergeDirectory{log(l).shard->directory});
+        (void)Apply(l, shard::MergeDirectory{log(hub).shard->directory});
+      }
+      GiveUsers(hub, l);
+      break;
+    }
+  }
+  for (int l = 0; l < state_.size() && Progress(state_) == before; ++l) {
+    if (Serves(l)) WatchImport(l);
+  }
+  return Progress(state_) != before;
+}
+
+void Shards::CheckRest() {
+  std::array<int, kShards + 1> near_first{};  // The groups that serve on the side of shard 1.
+  int first = kNobody;
+  for (int l = 0; l < state_.size(); ++l) {
+    if (Serves(l) && log(l).shard->id == kFirstShard) first = l;
+  }
+  for (int l = 0; first != kNobody && l < state_.size(); ++l) {
+    if (Serves(l) && servers_.Reaches(first, l)) ++near_first[log(l).shard->id];
+  }
+  state_.Require(state_.beyond_limits || std::max(near_first[2], near_first[3]) <= 1,
+                 "3: two copies of a shard serve, and both reach its witness");
+  if (std::ranges::count(near_first, 1) == kShards) state_.forgetful.reset();
+}
+
+}  // namespace kiwi::identity::sim

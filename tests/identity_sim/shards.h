@@ -1,0 +1,59 @@
+// What the leaders of shards do by themselves: they carry out the rules of src/shard/core. They check in, act as witnesses,
+// exchange directories and users, and migrate slots.
+#pragma once
+
+#include "identity/condition.h"
+#include "identity_sim/servers.h"
+#include "identity_sim/state.h"
+#include "shard/core/check_in.h"
+#include "shard/core/directory_change.h"
+#include "shard/core/generation.h"
+#include "shard/core/migration.h"
+
+namespace kiwi::identity::sim {
+
+// Returns the commands of a founding record.
+std::vector<std::vector<std::string>> CommandsFor(const shard::GenerationStart& start);
+void ApplyCommands(const Ticket& record, Log* log);
+
+// Keeps a reference to the state, and has none of its own.
+class Shards {
+ public:
+  explicit Shards(State& state) : state_(state), servers_(state) {}
+
+  // Makes shards of the layout's other machines, and spreads the slots. Shard 1 must run.
+  void Found();
+  // Both return true if they have changed anything. Work is what happens at once, and Gossip what happens periodically.
+  bool Work();
+  bool Gossip();
+  void CheckRest();
+
+  void Move(int slot, shard::ShardId target);
+  void ChangeUsers();
+
+ private:
+  Log& log(int machine) const { return state_.machines[machine].drive.log; }
+  // Returns true if the machine leads a shard, and has checked in.
+  bool Serves(int machine) const;
+  // Returns the leader that the machine reaches under that number, or kNobody.
+  int Route(int machine, shard::ShardId id);
+  Status Change(int leader, FunctionRef<Status(shard::ShardState&, Writes&)> change);
+  Status Apply(int leader, const shard::DirectoryChange& change);
+  Status Apply(int leader, const shard::Step& step, const Writes& chunk = {});
+  void GiveUsers(int from, int to);
+
+  shard::Standing Present(int leader) const;
+  void Settle(int machine, const Condition& verdict);
+  void Vouch(int leader);
+  void CheckIn(int leader);
+  Condition Testify(int witness, int leader);
+
+  bool Export(int leader);
+  Status Send(int leader, const shard::Step& step);
+  void WatchImport(int leader);
+
+  State& state_;
+  Servers servers_;
+};
+
+}  // namespace kiwi::identity::sim

@@ -1,0 +1,204 @@
+"""A start carries out a ticket. No kill, full disk or slip on the way loses the donor's data, or founds twice."""
+import contextlib
+import itertools
+import shutil
+import signal
+import subprocess
+import time
+
+import pytest
+
+from testing.cluster import STEADY, Cluster, wait_equal
+from testing.ctl import ctl, on_raft_ports, recover, succeeded
+from testing.keys import KEY_FILE, new_key, write_keys
+from testing.ports import free_port
+from testing.resp import ok
+from testing.server import LOG_ENGINES, ConfiguredServer, Server
+from testing.shards import await_state
+from testing.wait import wait_until
+
+# With this library preloaded, the process kills itself at the sync with the number KIWI_FATAL_SYNC.
+FATAL_SYNC = r"""
+#include <signal.h>
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+static _Atomic int syncs;
+int fsync(int fd) {
+  if (++syncs == atoi(getenv("KIWI_FATAL_SYNC"))) kill(getpid(), SIGKILL);
+  return syscall(SYS_fsync, fd);
+}
+int fdatasync(int fd) { return fsync(fd); }
+"""
+
+
+def fill(node):
+    """Leaves one key in the checkpoint, and one only in the log."""
+    ok(node.command("SET", "saved", 1))
+    ok(node.command("SAVE"))
+    ok(node.command("INCR", "logged"))
+
+
+def data(node):
+    return wait_until(f"{node} serves", lambda: isinstance(got := node.ask("MGET", "saved", "logged"), list) and got)
+
+
+def leave_ticket_pending(node, *flags):
+    """Recovers a ConfiguredServer, whose restart then fails at its configuration."""
+    node.file.write_text("no-such-option yes\n")
+    words, env = on_raft_ports([node], "--timeout", 1, "recover", "--yes", *flags)
+    assert "has begun" in ctl(*words, env=env).stderr
+    node.expect_exit(1)
+    node.file.write_text("")
+
+
+def kill_at_each_sync(node, tmp_path):
+    """Starts the node again and again, and kills each run one sync later, until it gets to serve."""
+    library = tmp_path / "fatal_sync.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-", "-o", library], input=FATAL_SYNC, text=True, check=True)
+    for sync in itertools.count(1):
+        node.start(wait=False, command=["env", f"LD_PRELOAD={library}", f"KIWI_FATAL_SYNC={sync}",
+                                        "ASAN_OPTIONS=verify_asan_link_order=0", *node.command_line()])
+        wait_until("the node serves or is killed", lambda: not node.alive() or node.answers(), pause=0.005)
+        served = node.alive()
+        node.process.kill()
+        node.expect_exit(-signal.SIGKILL)
+        if served:
+            return
+
+
+@pytest.mark.parametrize("source", ["own log", "own checkpoint", "backup"])
+@pytest.mark.parametrize("engine", ["segments", *(pytest.param(e, marks=pytest.mark.slow) for e in LOG_ENGINES[1:])])
+def test_a_recovery_survives_a_kill_at_each_sync(tmp_path, engine, source):
+    old_key, log = new_key(), tmp_path / "log"
+    keys = write_keys(tmp_path / "keys", old_key)
+    node = ConfiguredServer("", {"storage.backend": engine, "raft.log-dir": log, KEY_FILE: keys}).start()
+    fill(node)
+    cluster_id = node.status()["cluster_id"]
+    flags = ["--from-node", 1]
+    if source == "backup":
+        succeeded(ctl("backup", tmp_path / "backup", node=node))
+        ok(node.command("INCR", "logged"))
+        flags = ["--from", tmp_path / "backup"]
+    elif source == "own checkpoint":
+        node.stop()
+        shutil.rmtree(log)
+        await_state(node.start(wait=False), "behind")
+    leave_ticket_pending(node, *flags)
+    write_keys(keys, new_key(), old_key)
+    kill_at_each_sync(node, tmp_path)
+
+    assert data(node.start()) == [b"1", None if source == "own checkpoint" else b"1"]
+    assert (node.status()["cluster_id"], node.status()["generation"]) == (cluster_id, 2)
+    assert bool(list(node.folder.glob("quarantine/*/state/checkpoint"))) == (source != "own log")
+    assert not (node.folder / "staged").exists()
+
+
+def test_the_data_that_a_ticket_has_replaced_can_be_salvaged(start_node, tmp_path):
+    node = start_node({"raft.log-dir": tmp_path / "log"})
+    fill(node)
+    recover([node], "--empty")
+    assert data(node) == [None, None]
+    succeeded(ctl("salvage", node.folder / "quarantine/1", tmp_path / "salvaged"))
+    recover([node], "--from", tmp_path / "salvaged")
+    assert data(node) == [b"1", b"1"]
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_recovery_keeps_the_data_of_the_engine_memory(start_cluster, size):
+    cluster = start_cluster({"storage.backend": "memory"}, size)
+    fill(cluster.leader())
+    recover(cluster.servers, "--from-node", cluster.leader().id)
+    for node in cluster.servers:
+        assert data(node) == [b"1", b"1"]
+        assert [file.name for file in node.folder.iterdir()] == ["kiwi.lock"]
+
+
+def test_a_donor_without_room_stays_up_and_continues_with_it(tmp_path, start_node, chance):
+    source = start_node()
+    fill(source)
+    ok(source.command("SET", "large", chance.randbytes(4 << 20)))
+    succeeded(ctl("backup", tmp_path / "backup", node=source))
+    node = ConfiguredServer("", {"raft.snapshot-bytes": "4mb"}).start()  # Segments then have 1 MB.
+    leave_ticket_pending(node, "--from", tmp_path / "backup")
+    node.start(wait=False, command=["prlimit", f"--fsize={2 << 20}", *node.command_line()])
+    assert "File too large" in await_state(node, "behind")
+    node.stop()
+    assert data(node.start()) == [b"1", b"1"]
+
+
+def test_a_backup_is_not_ignored_beside_a_ticket(tmp_path):
+    node = ConfiguredServer("").start()
+    succeeded(ctl("backup", tmp_path / "backup", node=node))
+    leave_ticket_pending(node, "--empty")
+    assert "empty data directory" in node.refused_start([*node.command_line(), "--restore-from", tmp_path / "backup"])
+
+
+def test_a_founder_does_not_take_the_log_folder_of_another(tmp_path):
+    cluster = Cluster({"raft.bootstrap": "no"})
+    first, second, third = cluster.servers
+    first.args["raft.log-dir"] = tmp_path / "log"
+    slip = ConfiguredServer("", second.args)
+    for node in first, slip, third:
+        await_state(node.start(wait=False), "blank")
+    slip.file.write_text("no-such-option yes\n")
+    ok(first.command("RAFT.CLUSTER", "INIT"))
+    slip.expect_exit(1)
+    first.wait_ready()
+    slip.file.write_text("")
+    slip.args["raft.log-dir"] = tmp_path / "log"
+    assert "belongs to another data directory" in slip.refused_start()
+    wait_until("the others take a write", lambda: first.ask("SET", "a", 1) == "OK")
+
+
+def lose_identity(node, damaged):
+    node.stop()
+    for file in list(node.folder.glob("identity*")):
+        file.write_text("damage") if damaged else file.unlink()
+
+
+@pytest.mark.parametrize("damaged", [False, True])
+def test_a_member_without_its_identity_is_behind_until_it_is_replaced(start_cluster, damaged):
+    cluster = start_cluster(STEADY)
+    leader, node = cluster.leader(), cluster.followers()[0]
+    fill(leader)
+    lose_identity(node, damaged)
+    assert "storage.backend is" in node.refused_start([*node.command_line(), "--storage.backend", "leveldb"])
+    assert "identity" in await_state(node.start(wait=False), "behind")
+    succeeded(ctl("replace", node.id, node=leader))
+    wait_equal(cluster.servers)
+
+
+def test_a_single_node_without_its_identity_is_salvaged(tmp_path):
+    node = Server().start()
+    fill(node)
+    lose_identity(node, damaged=False)
+    succeeded(ctl("salvage", node.folder, tmp_path / "salvaged"))
+    await_state(node.start(wait=False), "behind")
+    recover([node], "--from", tmp_path / "salvaged")
+    assert data(node) == [b"1", b"1"]
+
+
+def test_a_single_node_with_a_damaged_label_is_recovered(start_node):
+    node = start_node()
+    fill(node)
+    node.stop()
+    for file in node.folder.glob("data-label*"):
+        file.write_text("damage")
+    assert "data-label" in await_state(node.start(wait=False), "behind")
+    recover([node])
+    assert data(node)[0] == b"1"
+    assert list(node.folder.glob("quarantine/1/log/*.segment"))
+
+
+def test_a_client_that_connects_before_the_founding_keeps_its_connection():
+    def connect():
+        with contextlib.suppress(ConnectionError):
+            return server.client()
+    begin = time.monotonic()
+    server = Server({"raft.port": free_port(), "raft.bootstrap": "yes"}).start(wait=False)
+    with wait_until("it listens", connect) as client:
+        try:
+            wait_until("it serves", lambda: client.command("SET", "key", 1) == "OK")
+        except ConnectionError:
+            assert time.monotonic() - begin > 3, "only a founding that takes longer may cut clients off"

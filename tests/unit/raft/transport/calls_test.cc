@@ -1,0 +1,102 @@
+// Tests who can call whom, and which callee gets a call.
+#include "raft/transport/calls.h"
+
+#include <future>
+
+#include "unit/raft/transport/transport_test_util.h"
+
+namespace kiwi::raft {
+namespace {
+
+class Echo final : public Callee {
+ public:
+  explicit Echo(std::string name) : name_(std::move(name)) {}
+  void OnCall(CallMessage request, Reply reply) override {
+    reply({name_, request.head + request.body});
+  }
+
+ private:
+  const std::string name_;
+};
+
+struct Outcome {
+  Result<CallMessage> reply;
+  bool sent;
+};
+
+Outcome Call(Transport& from, const TestNode& to, CallService service, NodeId peer = kNoNode) {
+  const auto done = std::make_shared<std::promise<Outcome>>();
+  from.calls().Call(
+      {.host = "127.0.0.1",
+       .port = to.options.port,
+       .head = "head ",
+       .body = std::make_shared<const std::string>("body"),
+       .timeout_ms = 30'000,
+       .service = service,
+       .peer = peer},
+      [done](Result<CallMessage> reply, bool sent) { done->set_value({std::move(reply), sent}); });
+  return done->get_future().get();
+}
+
+class CallsTest : public ::testing::Test {
+ protected:
+  CallsTest() {
+    node_.transport->calls().SetCallee(CallService::kIdentity, &identity_);
+    EXPECT_TRUE(tool_.Start().ok());
+  }
+  static TransportOptions Unbound() {
+    TransportOptions options;
+    options.bind.clear();
+    return options;
+  }
+
+  Echo identity_{"identity"};
+  Echo shards_{"shards"};
+  TestNode node_{1};
+  Transport tool_{Unbound(), nullptr};
+};
+
+TEST_F(CallsTest, ToolReachesEachServiceOfABlankNode) {
+  node_.transport->calls().SetCallee(CallService::kShards, &shards_);
+  node_.Start(/*cluster=*/0);
+  const Outcome outcome = Call(tool_, node_, CallService::kIdentity);
+  ASSERT_TRUE(outcome.reply.ok());
+  EXPECT_EQ(outcome.reply->head, "identity");
+  EXPECT_EQ(outcome.reply->body, "head body");
+  EXPECT_EQ(Call(tool_, node_, CallService::kShards).reply->head, "shards");
+}
+
+TEST_F(CallsTest, ServiceWithoutCalleeIsRefused) {
+  node_.Start();
+  const Outcome outcome = Call(tool_, node_, CallService::kShards);
+  EXPECT_EQ(outcome.reply.status().code(), StatusCode::kConfig);
+  EXPECT_FALSE(outcome.sent);
+  EXPECT_TRUE(Call(tool_, node_, CallService::kIdentity).reply.ok());
+}
+
+TEST_F(CallsTest, CallerNeedsTheSecret) {
+  node_.Start();
+  TestNode stranger(9, [](TransportOptions& o) { o.secrets = {"wrong"}; });
+  stranger.Start();
+  const Outcome outcome = Call(*stranger.transport, node_, CallService::kIdentity);
+  EXPECT_EQ(outcome.reply.status().code(), StatusCode::kConfig);
+  EXPECT_FALSE(outcome.sent);
+}
+
+TEST_F(CallsTest, PartitionThatEitherMemberKnowsCutsTheirCalls) {
+  node_.Start();
+  TestNode member(2);
+  member.Start();
+  for (TestNode* const told : {&node_, &member}) {
+    const uint64_t rule =
+        told->faults.Inject({.from = 1, .to = 2, .kind = fault::LinkFaultKind::kPartition});
+    EXPECT_EQ(Call(*member.transport, node_, CallService::kIdentity, 1).reply.status().code(),
+              StatusCode::kNetwork);
+    EXPECT_TRUE(Call(tool_, node_, CallService::kIdentity).reply.ok());
+    told->faults.Clear(rule);
+    EXPECT_TRUE(Call(*member.transport, node_, CallService::kIdentity, 1).reply.ok());
+  }
+}
+
+}  // namespace
+}  // namespace kiwi::raft
