@@ -1,14 +1,20 @@
 #include "datadir/identity.h"
 
+#include <utility>
+#include <vector>
+
 #include "datadir/repair.h"
 #include "datadir/small_file.h"
 #include "datadir/state_store.h"
+#include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
 namespace {
 
 constexpr SmallFileFormat kIdentityFormat{.name = "identity", .magic = "KIWI-ID"};
+
+using Commands = decltype(identity::Ticket::commands);
 
 }  // namespace
 
@@ -22,14 +28,34 @@ Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
           .pending = true};
 }
 
-Result<Identity> ReadIdentity(const std::string& dir) {
-  KIWI_ASSIGN_OR_RETURN(
-      const std::optional<Identity> stored,
-      kIdentityFormat.Read<Identity>(dir + "/" + kIdentityFileName, &ReadMirrored));
-  return stored.value_or(Identity());
+Result<Identity> ReadIdentity(const std::string& dir,
+                              const std::shared_ptr<const storage::Keyring>& keys) {
+  const std::string path = dir + "/" + kIdentityFileName;
+  KIWI_ASSIGN_OR_RETURN(const auto stored, kIdentityFormat.Read<Identity>(path, &ReadMirrored));
+  Identity identity = stored.value_or(Identity());
+  if (!identity.ticket) return identity;
+  const Commands sealed = std::exchange(identity.ticket->commands, {});
+  if (sealed.empty() || !keys) return identity;
+  const Result<std::string> text =
+      storage::UnsealText(keys, {storage::FileRole::kUsers, identity.disk}, sealed[0][0]);
+  if (std::optional<Commands> commands = text.ok() ? Decode<Commands>(*text) : std::nullopt) {
+    identity.ticket->commands = *std::move(commands);
+  } else if (identity.pending) {
+    return text.ok() ? Status(StatusCode::kCorruption, path) : text.status().WithContext(path);
+  } else {
+    identity.first_commit.reset();  // An incomplete record must not be offered to others.
+  }
+  return identity;
 }
 
-Status WriteIdentity(const std::string& dir, const Identity& identity) {
+Status WriteIdentity(const std::string& dir, Identity identity,
+                     const std::shared_ptr<const storage::Keyring>& keys) {
+  if (identity.ticket && !identity.ticket->commands.empty()) {
+    KIWI_ASSIGN_OR_RETURN(std::string sealed,
+                          storage::SealText(keys, {storage::FileRole::kUsers, identity.disk},
+                                            Encode(identity.ticket->commands)));
+    identity.ticket->commands = {{std::move(sealed)}};
+  }
   return WriteMirrored(dir + "/" + kIdentityFileName, kIdentityFormat.Pack(identity));
 }
 

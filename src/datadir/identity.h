@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <tuple>
@@ -10,6 +11,7 @@
 #include "base/status.h"
 #include "datadir/data_label.h"
 #include "identity/view.h"
+#include "storage/crypt/keyring.h"
 
 namespace kiwi::datadir {
 
@@ -38,10 +40,14 @@ struct Identity {
 Identity IdentityFor(const identity::NodeView& node, raft::NodeId configured_id,
                      const identity::Ticket& ticket);
 
-// Returns an empty identity if there is no file. kCorruption names the file.
-Result<Identity> ReadIdentity(const std::string& dir);
-// Durable at return. After a crash, either the old or the new file exists.
-Status WriteIdentity(const std::string& dir, const Identity& identity);
+// Returns an empty identity if there is no file. kCorruption names the file. Without `keys`, the ticket lacks its commands.
+Result<Identity> ReadIdentity(const std::string& dir,
+                              const std::shared_ptr<const storage::Keyring>& keys = nullptr);
+// Encrypts the ticket's commands, which hold users and functions. The file is durable at return. After a crash, either
+// the old or the new one exists.
+Status WriteIdentity(
+    const std::string& dir, Identity identity,
+    const std::shared_ptr<const storage::Keyring>& keys = storage::Keyring::Plain());
 
 // Returns true if the place has neither a label, nor a state, nor a log.
 bool IsBlank(const DataPlace& place);

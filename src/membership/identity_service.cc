@@ -137,7 +137,7 @@ void IdentityService::NoteCalledAs(uint32_t shard) {
 
 NodeView IdentityService::View() const {
   NodeView view = OwnView();
-  if (shard_view_) view.shard = shard_view_();
+  if (shard_view_) view.shard = shard_view_(view.disk == identity::Disk::kIntact);
   return view;
 }
 
@@ -169,7 +169,8 @@ void IdentityService::Maintain() {
   UpdateGate(self);
   if (!remote_ || restarting_) return;
   if (!self.blank() && !AsksAgain(local_, self)) return Greet(self);
-  if (entering_.exchange(true)) return;
+  // A survey holds the admin thread while a peer hangs, and each piece of a staged file would wait for one.
+  if (local_.clock->MonotonicNs() < staging_until_ns_ || entering_.exchange(true)) return;
   const bool posted = local_.cluster->admin().Post([this] {
     if (!restarting_) (void)Enter(OwnView());
     entering_ = false;
@@ -374,6 +375,7 @@ Result<std::string> IdentityService::Stage(const identity::Request& request) {
   if (restarting_) return Restarting();
   if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
     return local_.engine->staged().Read(read->offset);
+  staging_until_ns_ = local_.clock->MonotonicNs() + kRestartNs;
   const auto* const write = std::get_if<identity::WriteStaged>(&request);
   const Status status = write != nullptr
                             ? local_.engine->staged().Write(write->offset, write->bytes)

@@ -26,8 +26,8 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   IdentityService(const LocalNode& local, const raft::Member& self, identity::Peers peers,
                   acl::AuditLog* audit);
 
-  // Call these before Start. `view` returns NodeView::shard, and must not wait.
-  void SetShardView(std::function<std::string()> view) { shard_view_ = std::move(view); }
+  // Call these before Start. `view` returns NodeView::shard, given whether the disk is intact. It must not wait.
+  void SetShardView(std::function<std::string(bool)> view) { shard_view_ = std::move(view); }
   void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
   void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
   // Call this after the Raft node's Start, and before the transport's. `restart` asks for a clean restart of the process.
@@ -81,7 +81,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   const identity::Peers peers_;
   acl::AuditLog* const audit_;
   std::optional<RemoteNodes> remote_;  // Empty without a raft.port.
-  std::function<std::string()> shard_view_;
+  std::function<std::string(bool)> shard_view_;
   std::function<Status()> waive_;
   std::function<std::string()> read_shared_;
   std::function<void()> restart_;
@@ -89,6 +89,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   bool seeks_ticket_ = false;  // The node started blank, and needs no operator to become a member.
   int64_t next_greeting_ns_ = 0;
   std::atomic<bool> entering_{false};
+  std::atomic<int64_t> staging_until_ns_{0};
   std::atomic<bool> restarting_{false};  // The disk has a pending ticket.
 
   Mutex disk_mu_;  // Serialises the changes of the identity file and of the staged file.

@@ -1,7 +1,10 @@
 #include "server/sharding.h"
 
 #include <optional>
+#include <tuple>
 
+#include "commands/cluster/shard_state.h"
+#include "commands/cluster/shared_state.h"
 #include "server/components.h"
 #include "server/shard_vitals.h"
 
@@ -39,7 +42,15 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
                  // A thread that cannot start now is tried again at the next call.
                  .on_sharded = [this] { (void)StartServices(); }}) {
   directory_.reporter().SetVitals([this] { return agent_.vitals(); });
-  parts->identity.SetShardView([this] { return Encode(check_in_.View()); });
+  // A recovery must know which slots and users are left on a disk that has lost its log.
+  keyspace::Records spared;
+  if (parts->engine->repairing()) (void)parts->engine->LoadSparedRecords(&spared);
+  parts->identity.SetShardView([this, state = commands::LoadShardState(spared),
+                                version = commands::SharedVersion(spared)](bool intact) {
+    shard::ShardView own = check_in_.View();
+    if (!intact) std::tie(own.state, own.users_version) = std::tie(state, version);
+    return Encode(own);
+  });
   parts->identity.SetWaiveHandler([this] { return check_in_.Waive(); });
   parts->identity.SetSharedReader([this] { return Encode(local().ReadShared()); });
   bus_.WatchWhileBlank([parts](shard::ShardId id) { parts->identity.NoteCalledAs(id); });

@@ -173,9 +173,9 @@ class Recovery {
 
   bool IsWanted(ShardId id, const Group& group) const {
     if (options_.shard != 0 && options_.shard != id) return false;
-    if (id == shard::kFirstShard && !password_.empty()) return true;
     if (options_.waive) return group.CheckedIn().state == identity::State::kWaiting;
     if (options_.shard == 0 && std::ranges::count(options_.lost, id) != 0) return false;
+    if (!password_.empty()) return true;  // The restart ends the connections of an intruder.
     if (options_.from.empty()) return options_.empty || options_.from_node != 0 || !Serves(group);
     return options_.shard != 0 || sources_.IsForeign(group.known) || restores_all() ||
            std::ranges::any_of(sources_.files(), [id](const SourceFile& file) {
@@ -196,8 +196,9 @@ class Recovery {
         (options_.empty || options_.from_node != 0 || options_.waive || options_.generation != 0)) {
       return RefuseRecovery("the cluster has several shards: give --shard");
     }
-    if (!password_.empty() && options_.shard > shard::kFirstShard)
-      return RefuseRecovery("only a recovery of shard 1 can set a password");
+    if (!password_.empty() && cluster_.groups.size() > 1 &&
+        (!several || std::ranges::count(options_.lost, shard::kFirstShard) != 0))
+      return RefuseRecovery("a new password needs a recovery of all shards, without --shard");
     std::vector<ShardId> shards;
     for (const auto& [id, group] : cluster_.groups) {
       const uint64_t number = GenerationNumber(group.Generation());
@@ -304,10 +305,10 @@ class Recovery {
   // Slots other than `replaceable` keep their present keys.
   Status PlanSlots(const RecoveryPlan& plan, const shard::SlotSet& replaceable, Job* job) {
     const raft::Membership& group = plan.record.membership;
-    KIWI_ASSIGN_OR_RETURN(job->start, PlanShardStart(nodes_, cluster_, group, lost_));
     const bool own_log = job->request.source == Source::kSurvivors;
     const Survivor survivor =
         FindSurvivor(std::span(plan.founders).first(own_log ? 1 : plan.founders.size()));
+    KIWI_ASSIGN_OR_RETURN(job->start, PlanShardStart(nodes_, cluster_, group, survivor, lost_));
     const shard::SlotSet spared = (job->start.owned - replaceable) & survivor.slots;
     KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->start.owned - spared, survivor));
     job->slots.kept = job->slots.kept | spared;
@@ -416,12 +417,12 @@ class Recovery {
   }
 
   void DescribeUsers(const Job& job) {
-    const bool kept = job.start.commands.empty()
-                          ? sources_.KeepsUsers(job.group(), FindSurvivor(job.plan.founders))
+    const bool own = job.group().shard == shard::kFirstShard && !job.start.has_users;
+    const bool kept = own ? sources_.KeepsUsers(job.group(), FindSurvivor(job.plan.founders))
                           : job.start.has_users;
     if (!password_.empty()) {
       Tell("users", "default gets the new password and all rights; all others are deleted");
-    } else if (!replaces_keys() && job.start.commands.empty()) {
+    } else if (!replaces_keys() && own) {
       Tell("users", "are part of those data");
     } else if (kept) {
       Tell("users", sources_.IsForeign(job.group()) ? "stay, and those of the backup are added"
@@ -527,7 +528,7 @@ class Recovery {
     }
     if (job.request.source != Source::kFile) return {};
     std::optional<uint64_t> users_version;
-    if (job.start.commands.empty() || (first && sources_.IsForeign(job.group())))
+    if (first && (!job.start.has_users || sources_.IsForeign(job.group())))
       users_version = job.start.next_users_version;
     return sources_.Stage(nodes_, job.slots, FindSurvivor(plan.founders), users_version, &plan);
   }

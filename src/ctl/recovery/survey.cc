@@ -268,7 +268,7 @@ Survivor FindSurvivor(std::span<const Surveyed> founders) {
 }
 
 Result<ShardStart> PlanShardStart(identity::Nodes& nodes, const ClusterSurvey& cluster,
-                                  const raft::Membership& group,
+                                  const raft::Membership& group, const Survivor& survivor,
                                   std::span<const shard::ShardId> lost) {
   // Only a leader knows all that its shard has acknowledged.
   std::vector<shard::ShardState> answering;
@@ -289,12 +289,18 @@ Result<ShardStart> PlanShardStart(identity::Nodes& nodes, const ClusterSurvey& c
                         shard::PlanGeneration(group, answering, stale, lost));
   for (const auto& [id, other] : cluster.groups) {
     for (const Surveyed& node : other.nodes) {
-      if (ShardViewOf(node).users_version <= start.users.version) continue;
+      if (ShardViewOf(node).users_version <= start.users.version ||
+          node.view->disk != identity::Disk::kIntact)
+        continue;
       KIWI_ASSIGN_OR_RETURN(const std::string bytes,
                             nodes.Call(node.address, identity::ReadShared{}));
       start.users = Decode<shard::SharedCopy>(bytes).value_or(start.users);
     }
   }
+  // A disk that has lost its log has no whole copy, but an older one must not replace its users.
+  if (group.shard == shard::kFirstShard && survivor.node != nullptr &&
+      ShardViewOf(*survivor.node).users_version > start.users.version)
+    start.users = {};
   return ShardStart{.owned = start.directory.slots.SlotsOf(start.id),
                     .commands = commands::MakeGenerationCommands(start),
                     .has_users = start.users.version != 0,

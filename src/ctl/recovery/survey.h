@@ -51,7 +51,7 @@ struct ShardStart {
 
 // Plans the state with which `group`, the membership of a founding record, begins. It fails like shard::PlanGeneration.
 Result<ShardStart> PlanShardStart(identity::Nodes& nodes, const ClusterSurvey& cluster,
-                                  const raft::Membership& group,
+                                  const raft::Membership& group, const Survivor& survivor,
                                   std::span<const shard::ShardId> lost);
 
 }  // namespace kiwi::ctl

@@ -14,6 +14,7 @@
 #include "acl/users.h"
 #include "base/log.h"
 #include "base/random.h"
+#include "commands/cluster/shared_state.h"
 #include "datadir/checkpoint_host.h"
 #include "datadir/small_file.h"
 #include "identity/founding.h"
@@ -80,18 +81,18 @@ std::string EncodeUsers(keyspace::Keyspace& keyspace) {
         acl::kUserRecords, [&users](std::string_view name, const keyspace::Records::Text& text) {
           users.emplace_back(name, text);
         });
+    if (const auto version = keyspace.records().Find(commands::kSharedVersionRecord))
+      users.emplace(users.begin(), commands::kSharedVersionRecord, version);
   }
   return users.empty() ? std::string() : keyspace::Records::Encode(users);
 }
 
-Status ReplaceUsers(std::string_view encoded, keyspace::Records& records) {
-  keyspace::Records users;
-  KIWI_RETURN_IF_ERROR(users.Load(encoded));
-  for (const auto& [name, text] : records.Freeze()) {
-    if (name.starts_with(acl::kUserRecords)) records.Remove(name);
+void ReplaceUsers(const keyspace::Records& users, keyspace::Records* records) {
+  for (const auto& [name, text] : records->Freeze()) {
+    if (name.starts_with(acl::kUserRecords)) records->Remove(name);
   }
-  for (const auto& [name, text] : users.Freeze()) records.Set(name, *text);
-  return {};
+  users.ForEach(acl::kUserRecords,
+                [records](std::string_view name, const auto& text) { records->Set(name, *text); });
 }
 
 Status SaveKeyspace(keyspace::Keyspace& keyspace, keyspace::Checkpointer& checkpointer,
@@ -197,7 +198,7 @@ Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock
 // Reads the identity file. A directory without data gets a new one, whatever is left of the old.
 Status Engine::ChooseIdentity(const EngineOptions& options) {
   const datadir::DataPlace place = PlaceOf(options);
-  const Result<datadir::Identity> stored = datadir::ReadIdentity(dir_);
+  const Result<datadir::Identity> stored = datadir::ReadIdentity(dir_, keys_);
   if (stored.ok()) identity_ = *stored;
   if (identity_.pending && !KeepsLog(identity_, persistent_))
     return datadir::ClearForTicket(place, identity_);
@@ -226,7 +227,7 @@ Status Engine::ChooseIdentity(const EngineOptions& options) {
     identity_ = datadir::IdentityFor(self, configured_id_, record);
   }
   if (!persistent_ || (stored.ok() && identity_ == *stored)) return {};
-  return datadir::WriteIdentity(dir_, identity_);
+  return datadir::WriteIdentity(dir_, identity_, keys_);
 }
 
 Status Engine::OpenData(const EngineOptions& options) {
@@ -437,7 +438,8 @@ void Engine::StopScrubber() {
   scrubber_.reset();
 }
 
-Status Engine::ResealSummary() {
+Status Engine::ResealUsers() {
+  KIWI_RETURN_IF_ERROR(StoreIdentity());
   MutexLock lock(scrubber_mu_);
   if (scrubber_) return scrubber_->ResealSummary();
   return log_on_disk() ? Status(StatusCode::kAborted, "the server is shutting down") : Status();
@@ -452,11 +454,18 @@ bool Engine::SummaryHasNewerUsers() const {
   return !summary_.users.empty() && (!remnant_ || remnant_->meta.index < summary_.users_index);
 }
 
-Result<std::string> Engine::RememberedUsers() const {
-  if (!SummaryHasNewerUsers()) return remnant_ ? remnant_->records : std::string();
-  Result<std::string> users = storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
-  if (!users.ok()) return users.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName);
-  return users;
+Status Engine::LoadSparedRecords(keyspace::Records* records) const {
+  if (remnant_ && !remnant_->records.empty()) KIWI_RETURN_IF_ERROR(records->Load(remnant_->records));
+  if (!SummaryHasNewerUsers()) return {};
+  const Result<std::string> encoded =
+      storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
+  KIWI_RETURN_IF_ERROR(encoded.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName));
+  keyspace::Records users;
+  KIWI_RETURN_IF_ERROR(users.Load(*encoded));
+  ReplaceUsers(users, records);
+  if (const auto version = users.Find(commands::kSharedVersionRecord))
+    records->Set(commands::kSharedVersionRecord, *version);
+  return {};
 }
 
 std::vector<storage::KeyId> Engine::needed_keys() const {
@@ -531,13 +540,19 @@ datadir::Identity Engine::identity() const {
   return identity_;
 }
 
-// Without a disk, only a pending ticket must outlive the process.
 Status Engine::SetIdentity(const datadir::Identity& identity) {
   {
     MutexLock lock(identity_mu_);
     identity_ = identity;
   }
-  if (persistent_ || identity.pending) return datadir::WriteIdentity(dir_, identity);
+  return StoreIdentity();
+}
+
+// Without a disk, only a pending ticket must outlive the process.
+Status Engine::StoreIdentity() {
+  MutexLock lock(label_mu_);
+  const datadir::Identity now = identity();
+  if (persistent_ || now.pending) return datadir::WriteIdentity(dir_, now, keys_);
   return datadir::RemoveMirrored(dir_ + "/" + datadir::kIdentityFileName);
 }
 
@@ -550,8 +565,10 @@ Status Engine::StageRemnant() {
 
   keyspace::Keyspace data(file->meta().options);
   KIWI_RETURN_IF_ERROR(keyspace::CheckpointLoader(&data, file.get()).Load(/*threads=*/1));
-  KIWI_ASSIGN_OR_RETURN(const std::string users, RememberedUsers());
-  KIWI_RETURN_IF_ERROR(ReplaceUsers(users, data.records()));
+  keyspace::Records spared;
+  KIWI_RETURN_IF_ERROR(LoadSparedRecords(&spared));
+  // The version stays the checkpoint's, because it also covers the functions.
+  ReplaceUsers(spared, &data.records());
   KIWI_RETURN_IF_ERROR(staged_.Remove());
   KIWI_ASSIGN_OR_RETURN(const auto files, staged_.OpenDecrypted());
   keyspace::Checkpointer checkpointer(&data, files.get());

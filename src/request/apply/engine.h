@@ -106,17 +106,17 @@ class Engine {
 
   // Returns kNoSpace if a start could not carry out a ticket.
   Status CheckRoom() const;
-  // Returns the newest records of users that damage has spared, or nothing. Call it before any key rotation.
-  Result<std::string> RememberedUsers() const;
+  // Loads the records that damage has spared: those of the remaining checkpoint, with the newest users and their
+  // version. Call it before any key rotation.
+  Status LoadSparedRecords(keyspace::Records* records) const;
   storage::Keyring& keys() { return *keys_; }
   std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
   // Returns DataLabel::keys. It never waits for the disk.
   std::vector<storage::KeyId> needed_keys() const KIWI_EXCLUDES(needed_keys_mu_);
   // Stores DataLabel::keys durably. Calls must not overlap.
   Status SetNeededKeys(std::vector<storage::KeyId> keys) KIWI_EXCLUDES(label_mu_, needed_keys_mu_);
-  // Rewrites the log summary, if there is one, under the current key. Returns kAborted after
-  // StopScrubber.
-  Status ResealSummary() KIWI_EXCLUDES(scrubber_mu_);
+  // Rewrites the identity file and the log summary under the current key. Returns kAborted after StopScrubber.
+  Status ResealUsers() KIWI_EXCLUDES(scrubber_mu_);
   // Starts the applier's watch, which executes this program with `restart_args` after a failure in a record.
   void StartWatch(std::vector<std::string> restart_args);
   // Keeps the bytes of a voided record for a bug report, unless the data are encrypted. It blocks.
@@ -147,6 +147,7 @@ class Engine {
   void FindRemnant(const datadir::StateOptions& options);
   bool SummaryHasNewerUsers() const;
   Status StageRemnant();
+  Status StoreIdentity() KIWI_EXCLUDES(label_mu_, identity_mu_);
   Status ClaimDirectory(const EngineOptions& options);
   // Returns nothing if this error of OpenData is no damage.
   std::optional<datadir::Damage> FindDamage(const EngineOptions& options, Status error) const;
@@ -192,7 +193,7 @@ class Engine {
   std::optional<Remnant> remnant_;
   bool persistent_ = true;                     // The configured engine uses the disk.
   std::vector<storage::FolderWatch> folders_;  // Watches the data and log directories.
-  Mutex label_mu_;  // After Open, it guards label_ and is held while the label is stored.
+  Mutex label_mu_;  // After Open, it guards label_, and is held while that or identity_ is stored.
   datadir::DataLabel label_;
   mutable Mutex needed_keys_mu_;
   std::vector<storage::KeyId> needed_keys_
@@ -213,7 +214,7 @@ class Engine {
   std::unique_ptr<Applier> applier_;
   std::unique_ptr<raft::Node> node_;
   std::unique_ptr<datadir::DiskReserve> reserve_;  // Null if nothing is stored on disk.
-  Mutex scrubber_mu_;  // It keeps StopScrubber from destroying the scrubber during ResealSummary.
+  Mutex scrubber_mu_;  // It keeps StopScrubber from destroying the scrubber during ResealUsers.
   std::unique_ptr<datadir::Scrubber> scrubber_;  // It is null if nothing is stored on disk.
   uint64_t applied_index_ = 0;
   raft::EntryTime entry_time_;  // This is the replicated clock of the loaded checkpoint.

@@ -78,7 +78,7 @@ Status KeyRotation::RewriteData() {
     status = datadir::RenewLog(engine_.node(), engine_.log(), engine_.snapshots(),
                                LastDroppableIndex(engine_));
   }
-  if (status.ok()) status = engine_.ResealSummary();
+  if (status.ok()) status = engine_.ResealUsers();
   // A snapshot has replaced the checkpoint, or the log has not yet written all that is applied.
   if (status.code() == StatusCode::kAborted || status.code() == StatusCode::kInvalidArgument)
     return {StatusCode::kBusy, std::string(status.message())};

@@ -84,10 +84,8 @@ bool ClusterUsers::DemandsPassword() const {
 
 Status ClusterUsers::PresumeNewest() {
   keyspace::Records newest;
-  KIWI_ASSIGN_OR_RETURN(const std::string remembered,
-                        engine_.repairing() ? engine_.RememberedUsers() : std::string());
-  if (!remembered.empty()) {
-    KIWI_RETURN_IF_ERROR(newest.Load(remembered));
+  if (engine_.repairing()) KIWI_RETURN_IF_ERROR(engine_.LoadSparedRecords(&newest));
+  if (!newest.Freeze().empty()) {
     users_.Presume(newest);
     return {};
   }

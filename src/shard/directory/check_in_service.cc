@@ -214,8 +214,10 @@ void CheckInService::Watch() {
   if (const uint64_t successor = local_.bus->TakeSuccessor(); successor > group.generation) {
     host_.bar({{.cluster_id = group.cluster_id, .shard = group.shard, .generation = successor}});
   }
-  if (const Status status = CheckBootstrap(bootstrap_, HasWitness()); !status.ok())
+  if (const Status status = CheckBootstrap(bootstrap_, HasWitness()); !status.ok()) {
+    local_.node->driver().Retire();  // As the leader, it would stop its whole shard.
     return Settle({State::kBarred, std::string(status.message())});
+  }
   AskGroup();
 }
 

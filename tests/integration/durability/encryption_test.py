@@ -145,6 +145,22 @@ def test_existing_data_are_encrypted_only_with_consent(tmp_path, start_node, eng
     check_filled(node.start())
 
 
+@pytest.mark.parametrize("at_first", [True, False])
+def test_the_founding_record_shows_no_password_hash(tmp_path, start_node, at_first):
+    node = start_node(keyed(tmp_path, NEW) if at_first else {})
+    (tmp_path / "password").write_text("new\n")
+    recover([node], "--set-password-file", tmp_path / "password")
+    hashed = {hashlib.sha256(b"new").hexdigest()[:24].encode()}
+    if not at_first:
+        assert found_in([(node.folder / "identity").read_bytes()], hashed)
+        node.stop()
+        node.args |= keyed(tmp_path, NEW, NONE)
+        node.start(wait=False)
+        wait_until("it rotates", lambda: ctl("rotate-key", node=node, env={"REDISCLI_AUTH": "new"}).returncode == 0)
+    node.kill()
+    assert not found_in(files_of(node.folder).values(), hashed)
+
+
 def test_a_node_warns_of_a_lost_key_and_rotates_away_from_it(tmp_path, start_node):
     node = start_node(keyed(tmp_path, OLD) | {"metrics.port": free_port()})
     fill(node)

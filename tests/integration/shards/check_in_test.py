@@ -10,6 +10,7 @@ import pytest
 
 from testing.cluster import STEADY, create
 from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
+from testing.disk_damage import segments
 from testing.exposition import get
 from testing.resp import error_of, ok
 from testing.shards import SLOTS, Shards, await_state, key_slot, raft_address, shard_status
@@ -239,6 +240,55 @@ def test_slot_that_arrives_while_the_plan_is_shown_keeps_its_keys(start_shards):
             os.close(keyboard)
             os.close(terminal)
     assert [shards.command("GET", name) for name in (key, doomed)] == [b"kept", None]
+
+
+def lose_log(server):
+    server.stop()
+    segments(server.folder)[-1].unlink()
+    await_state(server.start(wait=False), "behind")
+
+
+def test_plan_names_the_slots_that_a_remaining_checkpoint_lacks(start_shards):
+    shards = start_shards()
+    two = shards.leader(1)
+    ok(two.command("SAVE"))
+    shards.migrate(0, 1, 0, 99)
+    lose_log(two)
+    assert "loses  all keys in the slots 0-99\n" in recover(shards.servers)
+    shards.await_agreement()
+
+
+@pytest.mark.parametrize("from_file", [False, True])
+def test_older_users_of_another_shard_replace_none_that_damage_has_spared(start_shards, tmp_path, from_file):
+    shards = start_shards()
+    one, two = shards.servers
+    ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
+    succeeded(ctl("backup", tmp_path / "folder", node=one))
+    ok(one.command("SAVE"))
+    two.stop()
+    one.ask("ACL", "DELUSER", "leaver")
+    lose_log(one)
+    await_state(two.start(wait=False), "waiting")
+    recover(shards.servers, *["--shard", 1, "--from", tmp_path / "folder"] * from_file)
+    two.wait_ready()
+    assert [server.command("ACL", "USERS") for server in shards.servers] == [[b"default"]] * 2
+
+
+def test_new_password_ends_the_connections_to_all_shards(start_shards, tmp_path):
+    shards = start_shards()
+    key = shards.key_on(1)
+    ok(shards.command("SET", key, "kept"))
+    (tmp_path / "password").write_text("new\n")
+    password = ("--set-password-file", tmp_path / "password")
+    assert "all shards" in refusal(try_recover(shards.servers, "--shard", 1, "--yes", *password))
+    with shards.leader(1).client() as intruder:
+        assert intruder.command("GET", key) == b"kept"
+        recover(shards.servers, *password)
+        with pytest.raises(ConnectionError):
+            intruder.command("GET", key)
+    with shards.servers[1].client() as client:
+        assert error_of(client.command("GET", key)).startswith("NOAUTH")
+        assert client.pipeline([("AUTH", "new"), ("GET", key)]) == ["OK", b"kept"]
 
 
 def test_shards_take_no_backup_with_other_databases(start_shards, node, tmp_path):

@@ -1,6 +1,7 @@
 """The directory of shards: adding and removing shards, and how every node describes them."""
 import contextlib
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -101,6 +102,11 @@ def test_second_shard_and_bootstrap_exclude_each_other():
     member.stop()
     member.args["raft.bootstrap"] = "yes"
     assert "needs raft.bootstrap no" in member.refused_start()
+    # Without its disk, it learns of the second shard only as a member. It must not lead then.
+    shutil.rmtree(member.folder)
+    member.start(wait=False)
+    wait_until("it refuses", lambda: "needs raft.bootstrap no" in str(member.ask("DBSIZE")))
+    wait_until("it follows no leader", lambda: member.status()["leader_address"] == "")
 
 
 def test_interrupted_addition_makes_one_shard(start_shards):
