@@ -241,6 +241,7 @@ void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Rand
     if (keys(slot) == 0) continue;
     tables_[slot].ForEachLeaf(random.Next(), [&](uint64_t, const Leaf& leaf) {
       if (leaf.count() == 0 || (expiring && leaf.min_due() == kNeverDue)) return true;
+      for (size_t i = 0; i < leaf.count(); ++i) __builtin_prefetch(leaf.at(i));
       const size_t first = random.Below(leaf.count());
       for (size_t i = 0; i < leaf.count() && count > 0; ++i) {
         const Object& object = *leaf.at((first + i) % leaf.count());

@@ -61,7 +61,7 @@ void Batch::BeginRecords(uint64_t user_digest) {
 }
 
 void Batch::AppendRemovals() {
-  std::array<std::string_view, 3> args;
+  std::array<std::string_view, 2> args;
   for (const Removal& removal : pass.removals) {
     raft::AppendCommand(static_cast<uint64_t>(removal.db), removal.Args(&args), NextRecord());
   }

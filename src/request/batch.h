@@ -111,8 +111,7 @@ struct Pass {
   // The slot states had this version before the first request was admitted. The guard demands it too.
   uint64_t slots_version = 0;
   bool skipped = false;  // All nodes have skipped the records, which wait to be proposed again.
-  // The last records of the pass remove these keys before the next request runs. The keys have
-  // expired, or are evicted to free memory for that request.
+  // The last records of the pass remove these expired keys before the next request runs.
   std::vector<Removal> removals;
   // Describes the pass's share of the memory budget, in bytes. The pass has `taken` bytes from the
   // budget. Its writes may add `growth` bytes, and `left` bytes are still unassigned.
@@ -120,9 +119,8 @@ struct Pass {
     uint64_t taken = 0;
     uint64_t left = 0;
     uint64_t growth = 0;
-    uint64_t freeing = 0;     // `removals` will free this much.
     uint64_t overshoot = 0;   // The writes may exceed maxmemory by this much.
-    bool awaited = false;     // The pass only frees memory for the next request, or waits for it.
+    bool awaited = false;     // The pass only waits for memory for the next request.
     bool incomplete = false;  // A script of the pass may add more than the pass has taken.
   };
   Reservation reservation;

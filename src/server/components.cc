@@ -52,7 +52,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       workers(&channel, "kiwi-worker"),
       recorder(&stats, &monitors, &users.log(), &audit, clock,
                [this](const auto&... call) { slow_calls.Record(call...); }),
-      memory(&engine->keyspace(), &engine->node()),
+      memory(&engine->keyspace(), &engine->node(), &stats, [this] { reclaimer.Wake(); }),
       authorizer(&engine->node(), &engine->keyspace(), &users, &client_gate, &recorder),
       admission(&engine->node(), &authorizer, &client_gate, &engine->keyspace().slots(),
                 options.cluster_enabled ? &redirect : nullptr, &breaker, &memory, &recorder),
@@ -136,8 +136,10 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       isolation_watch(&engine->node(), &registry, &breaker, clock),
       divergence_watch(local_node(), &admission, &registry, &channel),
       key_watch(engine.get()),
-      expirer(engine.get(), &reads),
-      evictor(&engine->node(), &memory, &stats, &channel),
+      reclaimer(engine.get(), &reads, &memory.evictor(), &channel,
+                [this] {
+                  return dispatcher.draining() || dispatcher.paused() || cron.housekeeping_paused();
+                }),
       client_evictor(&registry, &memory, &stats),
       cron(engine.get(), &reads, &memory, &dispatcher, clock, &channel,
            {.stall_watch = &stall_watch,
@@ -156,8 +158,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .admission = &admission,
             .blocked = &blocked_clients,
             .slot_waits = &slot_waits,
-            .expirer = &expirer,
-            .evictor = &evictor}) {
+            .reclaimer = &reclaimer}) {
   if (cluster) pubsub.SetWire(&cluster->router());
   pubsub.SetFeed(&feed);
   pubsub.channels().FollowSlots(&engine->keyspace().slots());

@@ -133,8 +133,7 @@ struct Components {
   IsolationWatch isolation_watch;
   DivergenceWatch divergence_watch;
   KeyWatch key_watch;
-  ActiveExpirer expirer;
-  ActiveEvictor evictor;
+  Reclaimer reclaimer;
   ClientEvictor client_evictor;
   Cron cron;
 };

@@ -25,7 +25,7 @@ Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> en
       info_(&parts_, config, &cluster_, &clients_, &keyspace_),
       diagnostics_(&info_, &parts_.stats, &parts_.command_logs, &parts_.latency),
       membership_(parts_.local_node(), &parts_.health, &parts_.identity, hooks.request_restart),
-      debug_(parts_.local_node(), &keyspace_, &parts_.cron, &parts_.expirer),
+      debug_(parts_.local_node(), &keyspace_, &parts_.cron, &parts_.reclaimer),
       hooks_(hooks) {
   view_ = {.clock = clock,
            .users = &parts_.users,

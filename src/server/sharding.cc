@@ -21,8 +21,9 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
       publish_sender_(local(), &parts->pubsub),
       publish_receiver_(local(), &parts->pubsub),
       migrator_(local()),
-      step_server_(local(), &parts->memory.budget(),
-                   [parts](uint64_t bytes) { return parts->evictor.MakeRoom(bytes); }),
+      step_server_(
+          local(), &parts->memory.budget(),
+          [parts](uint64_t bytes) { return parts->memory.evictor().EvictFor(bytes).bytes != 0; }),
       distributor_(local()),
       change_forwarder_(local()),
       health_cache_(local()),

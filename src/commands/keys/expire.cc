@@ -54,20 +54,24 @@ void RemoveExpired(Context& ctx) {
   ctx.reply.Integer(gone);
 }
 
-// The evictor proposes this write. A key stays if it has changed since it was chosen, or if its slot is
-// not served any more.
-void Evict(Context& ctx) {
-  uint64_t chosen_at = 0;
-  const bool evicts =
-      ParseUint64(ctx.args[2], &chosen_at) && ctx.keyspace.slots().serves(KeySlot(ctx.args[1])) &&
-      !ctx.db.ChangedSince(ctx.args[1], chosen_at, /*existed=*/true) && ctx.db.Delete(ctx.args[1]);
-  ctx.reply.Integer(evicts);
+// A key stays if it has changed since the log index `since`, or if its slot is not served any more.
+void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
+  uint64_t index = 0;
+  if (!ParseUint64(since, &index)) return ctx.reply.Integer(0);
+  int64_t gone = 0;
+  for (const std::string_view key : keys) {
+    gone += ctx.keyspace.slots().serves(KeySlot(key)) &&
+            !ctx.db.ChangedSince(key, index, /*existed=*/true) && ctx.db.Delete(key);
+  }
+  ctx.reply.Integer(gone);
 }
+
+void Evict(Context& ctx) { DeleteUnchanged(ctx, ctx.args[1], ctx.args.subspan(2)); }
 
 // The slot may have begun to leave this shard since MIGRATE was admitted.
 void RemoveMigrated(Context& ctx) {
   if (!ctx.keyspace.slots().serves(KeySlot(ctx.args[1]))) return ctx.reply.Error(kSlotMovingError);
-  Evict(ctx);
+  DeleteUnchanged(ctx, ctx.args[2], ctx.args.subspan(1, 1));
 }
 
 constexpr CommandSpec kExpireCommands[] = {
@@ -178,12 +182,12 @@ constexpr CommandSpec kExpireCommands[] = {
      .events = {'g', "persist"}},
     {.name = "_evict",
      .handler = Evict,
-     .arity = 3,
-     .flags = kWrite | kFast | kInternal,
-     .keys = {1, 1, 1},
+     .arity = -3,
+     .flags = kWrite | kInternal,
+     .keys = {2, -1, 1},
      .categories = kCatKeyspace,
-     .complexity = "O(1)",
-     .summary = "Deletes a key that has not changed since a log index.",
+     .complexity = "O(N) where N is the number of keys",
+     .summary = "Deletes those of the keys that have not changed since a log index.",
      .key_flags = kKeyRM | kKeyDelete,
      .events = {'e', "evicted", EventRule::kEvicts}},
     {.name = "_migrated",

@@ -250,7 +250,7 @@ void RemoveExpiredFields(Context& ctx) {
     if (object == nullptr || !object->has_expiring_fields()) continue;
     left -= HashWriter(ctx.db, key).RemoveExpired(left);
   }
-  ctx.reply.Ok();
+  ctx.reply.Integer(static_cast<int64_t>(kExpiredFieldsMax - left));
 }
 
 constexpr CommandSpec kHashExpiryCommands[] = {

@@ -2,11 +2,15 @@
 
 #include <algorithm>
 #include <limits>
-#include <unordered_set>
+#include <map>
 #include <utility>
 
+#include "base/hash.h"
+#include "base/numbers.h"
 #include "base/ticks.h"
 #include "commands/keys/once.h"
+#include "request/admission/removal.h"
+#include "request/execute/internal_write.h"
 
 namespace kiwi::request {
 namespace {
@@ -14,20 +18,17 @@ namespace {
 using keyspace::EvictionPolicy;
 using keyspace::KeyspaceOptions;
 
-constexpr size_t kPoolSize = 16;
-// Choose frees an extra maxmemory / kShare bytes, clamped to the following range.
-constexpr uint64_t kShare = 1024;
-constexpr uint64_t kSpareBytesMin = 4 << 10;
-constexpr uint64_t kSpareBytesMax = 1 << 20;
-// These constants bound the work of one call to Choose.
-constexpr int64_t kChooseNsMax = 10'000'000;
-constexpr size_t kNameBytesMax = 256 << 10;
-// Choose gives up after this many consecutive samples without a new key.
-constexpr int kFruitlessMax = 16 * keyspace::kStripeCount;
+// A sample spans many stripes, because a hash tag may put all cold keys into one. A draw takes about one leaf.
+constexpr size_t kVictimsPerSample = 64;
+constexpr size_t kKeysPerDraw = 32;
+constexpr int kDrawsPerSampleMax = keyspace::kStripeCount;
+constexpr size_t kSampleBytesMax = 256 << 10;
+constexpr int kFruitlessSamplesMax = 16;
+constexpr int64_t kEvictNs = 1'000'000;
+constexpr uint64_t kSpareBytes = 4 << 10;
 
-bool InPool(EvictionPolicy policy) {
-  return policy != EvictionPolicy::kAllkeysRandom && policy != EvictionPolicy::kVolatileRandom;
-}
+// Eviction ahead of need begins at half of this distance below maxmemory, and ends at all of it.
+uint64_t Headroom(uint64_t limit) { return std::min<uint64_t>(limit / 128, 4 << 20); }
 
 uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options, uint32_t now_s) {
   switch (options.eviction_policy()) {
@@ -52,26 +53,60 @@ keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
 
 }  // namespace
 
-Evictor::Evictor(keyspace::Keyspace* keyspace, const raft::Node* node, MemoryBudget* budget)
-    : keyspace_(keyspace), node_(node), budget_(budget), random_(EntropySeed()) {}
+Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats)
+    : keyspace_(keyspace), node_(node), budget_(budget), stats_(stats), random_(EntropySeed()) {}
+
+uint64_t Evictor::limit() const {
+  return static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
+}
 
 bool Evictor::enabled() const {
   const auto policy =
       static_cast<EvictionPolicy>(keyspace_->Get(&KeyspaceOptions::maxmemory_policy));
-  return policy != EvictionPolicy::kNoEviction && keyspace_->Get(&KeyspaceOptions::maxmemory) != 0;
+  return policy != EvictionPolicy::kNoEviction && limit() != 0;
 }
 
-void Evictor::Consider(Candidate candidate) {
-  if (pool_.size() == kPoolSize && candidate.score <= pool_.front().score) return;
-  const bool known = std::any_of(pool_.begin(), pool_.end(), [&](const Candidate& other) {
-    return other.key.db == candidate.key.db && other.key.key == candidate.key.key;
-  });
-  if (known) return;
-  const auto place =
-      std::upper_bound(pool_.begin(), pool_.end(), candidate.score,
-                       [](uint64_t score, const Candidate& other) { return score < other.score; });
-  pool_.insert(place, std::move(candidate));
-  if (pool_.size() > kPoolSize) pool_.erase(pool_.begin());
+bool Evictor::OverLimit() const { return enabled() && budget_->Missing(limit(), 0) != 0; }
+
+bool Evictor::NearLimit() const {
+  const uint64_t bytes = limit();
+  return enabled() && budget_->Missing(bytes - Headroom(bytes) / 2, 0) != 0;
+}
+
+Evictor::Outcome Evictor::EvictFor(uint64_t bytes) {
+  MutexLock lock(mu_);
+  const uint64_t limit_bytes = limit();
+  const uint64_t missing = budget_->Missing(limit_bytes, bytes);
+  if (limit_bytes == 0 || missing == 0 || missing == UINT64_MAX) return {};
+  const Outcome outcome = Evict(std::min(bytes, missing), missing + kSpareBytes, nullptr);
+  node_->WakeLog();
+  return {.bytes = outcome.bytes, .exhausted = outcome.exhausted && outcome.bytes < missing};
+}
+
+bool Evictor::EvictAhead(const OnReply& on_reply) {
+  MutexLock lock(mu_);
+  const uint64_t limit_bytes = limit();
+  if (limit_bytes == 0) return false;
+  const uint64_t missing = budget_->Missing(limit_bytes - Headroom(limit_bytes), 0);
+  return Evict(0, missing, on_reply).bytes < missing;
+}
+
+Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) {
+  const auto policy =
+      static_cast<EvictionPolicy>(keyspace_->Get(&KeyspaceOptions::maxmemory_policy));
+  if (policy == EvictionPolicy::kNoEviction || bytes_max == 0) return {};
+  const KeyTotals totals = CountEvictable(policy);
+  Outcome outcome = {.exhausted = totals.back() == 0};
+  const uint64_t begin = Ticks::Now();
+  for (int fruitless = 0; !outcome.exhausted && outcome.bytes < bytes_max;) {
+    const uint64_t bytes = EvictWorst(policy, totals, bytes_max - outcome.bytes, on_reply);
+    outcome.bytes += bytes;
+    fruitless = bytes == 0 ? fruitless + 1 : 0;
+    outcome.exhausted = fruitless == kFruitlessSamplesMax;
+    if (bytes != 0 && outcome.bytes >= bytes_min && Ticks::ToNs(begin, Ticks::Now()) > kEvictNs)
+      break;
+  }
+  return outcome;
 }
 
 Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
@@ -85,68 +120,86 @@ Evictor::KeyTotals Evictor::CountEvictable(EvictionPolicy policy) const {
   return totals;
 }
 
-// Draws a stripe by its number of evictable keys, so that all keys have about the same chance.
-// Returns false if it finds no key there.
-bool Evictor::SampleStripe(EvictionPolicy policy, const KeyTotals& totals) {
-  const uint64_t rank = random_.Below(totals.back());
-  const auto stripe =
-      static_cast<int>(std::upper_bound(totals.begin(), totals.end(), rank) - totals.begin());
-  const std::string chosen_at = std::to_string(node_->applied_index());
+// Draws each stripe by its number of evictable keys, so that all keys have about the same chance.
+std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const KeyTotals& totals,
+                                                size_t count) {
   const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
-  const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
-  const KeyspaceOptions& options = keyspace_->options();
-  const size_t count = InPool(policy) ? static_cast<size_t>(options.maxmemory_samples) : 1;
-  std::vector<Candidate> found;
-  keyspace_->SampleKeys(stripe, count, IsVolatile(policy), random_,
-                        [&](int db, const keyspace::Object& object) {
-                          if (commands::IsReceipt(object)) return;
-                          found.push_back({.score = ScoreOf(object, options, now_s),
-                                           .key = {db, std::string(object.key()), chosen_at},
-                                           .bytes = object.memory_bytes()});
-                        });
-  for (Candidate& candidate : found) Consider(std::move(candidate));
-  return !found.empty();
+  std::vector<Candidate> sample;
+  sample.reserve(std::min(count, kKeysPerDraw * kDrawsPerSampleMax) + kKeysPerDraw);
+  std::string& names = names_;
+  names.clear();
+  names.shrink_to_fit();
+  for (int draw = 0;
+       draw < kDrawsPerSampleMax && sample.size() < count && names.size() < kSampleBytesMax;
+       ++draw) {
+    const auto stripe = static_cast<int>(
+        std::ranges::upper_bound(totals, random_.Below(totals.back())) - totals.begin());
+    const keyspace::StripeLock lock = LockForSampling(*keyspace_, stripe);
+    const KeyspaceOptions& options = keyspace_->options();
+    keyspace_->SampleKeys(
+        stripe, kKeysPerDraw, IsVolatile(policy), random_,
+        [&](int db, const keyspace::Object& object) {
+          if (commands::IsReceipt(object) || names.size() >= kSampleBytesMax) return;
+          sample.push_back({ScoreOf(object, options, now_s), object.memory_bytes(), db,
+                            names.size(), object.key().size()});
+          names.append(object.key());
+        });
+  }
+  return sample;
 }
 
-Evictor::Victims Evictor::Choose(uint64_t bytes) {
-  MutexLock lock(mu_);
-  Victims victims;
-  const auto limit = static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
-  const auto policy =
-      static_cast<EvictionPolicy>(keyspace_->Get(&KeyspaceOptions::maxmemory_policy));
-  const uint64_t missing = budget_->Missing(limit, bytes);
-  if (limit == 0 || missing == 0 || missing == UINT64_MAX) return victims;
-  if (std::exchange(pool_policy_, policy) != policy) pool_.clear();
-  const KeyTotals totals = CountEvictable(policy);
-  if (totals.back() == 0) return {.exhausted = true};
+uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uint64_t bytes_max,
+                             const OnReply& on_reply) {
+  struct Record {
+    std::vector<std::string> args;
+    std::vector<uint64_t> hashes;
+    uint64_t bytes = 0;
+  };
+  const bool ranks =
+      policy != EvictionPolicy::kAllkeysRandom && policy != EvictionPolicy::kVolatileRandom;
+  const auto one_in =
+      static_cast<size_t>(ranks ? keyspace_->Get(&KeyspaceOptions::maxmemory_samples) : 1);
+  const std::string chosen_at = std::to_string(node_->applied_index());
+  std::vector<Candidate> sample = Sample(policy, totals, one_in * kVictimsPerSample);
+  std::ranges::sort(sample, std::greater(), &Candidate::score);
 
-  const uint64_t wanted = missing + std::clamp(limit / kShare, kSpareBytesMin, kSpareBytesMax);
-  std::unordered_set<std::string> chosen;
-  size_t name_bytes = 0;
-  const uint64_t begin = Ticks::Now();
-  int fruitless = 0;
-  while (victims.bytes < wanted && name_bytes < kNameBytesMax) {
-    if (fruitless > kFruitlessMax) break;
-    if (!victims.keys.empty() && Ticks::ToNs(begin, Ticks::Now()) > kChooseNsMax) break;
-    if (!SampleStripe(policy, totals) && pool_.empty()) {
-      ++fruitless;
-      continue;
+  std::map<int, Record> by_db;
+  uint64_t bytes = 0;
+  {
+    MutexLock lock(chosen_mu_);
+    size_t left = (sample.size() + one_in - 1) / one_in;
+    for (const Candidate& victim : sample) {
+      if (left == 0 || bytes >= bytes_max) break;
+      const std::string_view key(names_.data() + victim.name_begin, victim.name_size);
+      const uint64_t hash = Hash64(key, static_cast<uint64_t>(victim.db));
+      if (!chosen_.insert(hash).second) continue;
+      Record& record = by_db[victim.db];
+      if (record.args.empty()) record.args = {std::string(kEvictCommand), chosen_at};
+      record.args.emplace_back(key);
+      record.hashes.push_back(hash);
+      record.bytes += victim.bytes;
+      bytes += victim.bytes;
+      --left;
     }
-    if (pool_.empty()) continue;
-    Candidate best = std::move(pool_.back());
-    pool_.pop_back();
-    if (!chosen.insert(std::to_string(best.key.db) + ":" + best.key.key).second) {
-      ++fruitless;
-      continue;
-    }
-    fruitless = 0;
-    name_bytes += best.key.key.size();
-    victims.bytes += best.bytes;
-    victims.keys.push_back(std::move(best.key));
   }
-  victims.exhausted = victims.keys.empty();
-  budget_->Freeing(victims.bytes);
-  return victims;
+  budget_->Freeing(bytes);
+  for (auto& [db, record] : by_db) {
+    auto done = [this, on_reply, hashes = std::move(record.hashes),
+                 freed = record.bytes](const std::string& reply) {
+      {
+        MutexLock lock(chosen_mu_);
+        for (const uint64_t hash : hashes) chosen_.erase(hash);
+      }
+      budget_->Freed(freed);
+      if (uint64_t count = 0;
+          reply.starts_with(':') &&
+          ParseUint64(std::string_view(reply).substr(1, reply.size() - 3), &count))
+        stats_->Local().Add(Counter::kEvictedKeys, count);
+      if (on_reply) on_reply(reply);
+    };
+    InternalWrite::Propose(*node_, runtime::Priority::kHigh, db, record.args, std::move(done));
+  }
+  return bytes;
 }
 
 }  // namespace kiwi::request

@@ -1,14 +1,14 @@
-// The evictor chooses the keys to evict when maxmemory is exceeded, following maxmemory-policy.
+// Evicts keys to keep maxmemory, following maxmemory-policy (decision 024).
 //
-// The node that admits a write chooses the keys from the accesses that it has seen. It logs their
-// removal before the write, so all nodes remove the same keys. A key that changes between the
-// choice and the removal is kept.
+// The node that admits writes chooses the keys from the accesses that it has seen, and logs their removal, so all nodes
+// remove the same keys. A key that changes between the choice and the removal is kept.
 #pragma once
 
 #include <array>
 #include <cstdint>
-#include <optional>
+#include <functional>
 #include <string>
+#include <unordered_set>
 #include <vector>
 
 #include "base/mutex.h"
@@ -16,56 +16,66 @@
 #include "keyspace/keyspace.h"
 #include "raft/node/node.h"
 #include "request/admission/memory_budget.h"
-#include "request/admission/removal.h"
+#include "request/stats.h"
 
 namespace kiwi::request {
 
-// The class is thread-safe.
+// The class is thread-safe. The methods that evict may block on stripe locks, so their caller must hold none. The
+// bytes of the keys count as free at once.
 class Evictor {
  public:
-  struct Victims {
-    std::vector<Removal> keys;
-    uint64_t bytes = 0;      // The caller must pass this to MemoryBudget::Freed afterwards.
-    bool exhausted = false;  // Memory is missing, but no key can be evicted.
+  using OnReply = std::function<void(const std::string& reply)>;
+  struct Outcome {
+    uint64_t bytes = 0;
+    bool exhausted = false;  // Memory is missing, but no further key can be evicted.
   };
 
   // The arguments must outlive the evictor.
-  Evictor(keyspace::Keyspace* keyspace, const raft::Node* node, MemoryBudget* budget);
+  Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats);
 
   // Returns false if the policy is noeviction or maxmemory is 0.
   bool enabled() const;
-  // Returns keys whose removal frees enough memory for a write that adds `bytes`, plus a margin for
-  // the next writes. Returns no keys if the write fits already or nothing can be evicted. Returns
-  // too few if the search takes long, so call it again after removing them. It may block on stripe
-  // locks, and the caller must hold none.
-  Victims Choose(uint64_t bytes) KIWI_EXCLUDES(mu_);
+  // Both return false unless the evictor is enabled.
+  bool OverLimit() const;
+  bool NearLimit() const;
+  // Evicts for a write that adds `bytes` and does not fit. If far more is missing, it stops soon after those bytes.
+  Outcome EvictFor(uint64_t bytes);
+  // Evicts for about a millisecond, towards a mark below maxmemory. `on_reply` gets the reply of each record, on the
+  // thread that applies or fails it. Returns true if more is to be evicted. Call Node::Kick afterwards.
+  bool EvictAhead(const OnReply& on_reply);
 
  private:
-  // A candidate is a sampled key. Keys with higher scores are evicted first.
+  // A sampled key. Those with higher scores are evicted first.
   struct Candidate {
     uint64_t score = 0;
-    Removal key;
     uint64_t bytes = 0;
+    int db = 0;
+    size_t name_begin = 0;  // In names_.
+    size_t name_size = 0;
   };
-
   // Element i is the number of evictable keys in the stripes 0 to i.
   using KeyTotals = std::array<uint64_t, keyspace::kStripeCount>;
 
+  uint64_t limit() const;
+  Outcome Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) KIWI_REQUIRES(mu_);
   KeyTotals CountEvictable(keyspace::EvictionPolicy policy) const;
-  bool SampleStripe(keyspace::EvictionPolicy policy, const KeyTotals& totals) KIWI_REQUIRES(mu_);
-  void Consider(Candidate candidate) KIWI_REQUIRES(mu_);
+  std::vector<Candidate> Sample(keyspace::EvictionPolicy policy, const KeyTotals& totals,
+                                size_t count) KIWI_REQUIRES(mu_);
+  // Proposes to evict the worst keys of a sample, up to about `bytes_max`. Returns their bytes.
+  uint64_t EvictWorst(keyspace::EvictionPolicy policy, const KeyTotals& totals, uint64_t bytes_max,
+                      const OnReply& on_reply) KIWI_REQUIRES(mu_) KIWI_EXCLUDES(chosen_mu_);
 
   keyspace::Keyspace* const keyspace_;
-  const raft::Node* const node_;
+  raft::Node* const node_;
   MemoryBudget* const budget_;
+  Stats* const stats_;
 
   Mutex mu_;
   Random random_ KIWI_GUARDED_BY(mu_);
-  // Keeps the best candidates across calls, by ascending score, so that a few samples are enough to
-  // find old keys.
-  std::vector<Candidate> pool_ KIWI_GUARDED_BY(mu_);
-  keyspace::EvictionPolicy pool_policy_ KIWI_GUARDED_BY(mu_) =
-      keyspace::EvictionPolicy::kNoEviction;
+  std::string names_ KIWI_GUARDED_BY(mu_);  // The keys of the last sample.
+  Mutex chosen_mu_;
+  // The hashes of the keys whose eviction is under way, so that no bytes count as free twice.
+  std::unordered_set<uint64_t> chosen_ KIWI_GUARDED_BY(chosen_mu_);
 };
 
 }  // namespace kiwi::request

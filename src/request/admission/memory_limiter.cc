@@ -164,7 +164,7 @@ uint64_t MemoryLimiter::RequiredBytes(const Growth& growth) const {
   return std::min(growth.input_bytes + kReservationBytesMin, growth.bytes_max);
 }
 
-bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth) {
+bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   if (NeverFits(growth)) return false;
   Pass::Reservation& reservation = batch.pass.reservation;
   const uint64_t bytes = RequiredBytes(growth);
@@ -179,7 +179,9 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth) {
   }
   if (bytes > reservation.left) {
     const uint64_t taken = std::max(bytes, kReservationBytesMin);
-    if (!budget_.Take(limit_bytes(), taken)) return false;
+    const bool fits = budget_.Take(paid ? 0 : limit_bytes(), taken);
+    if (evictor_.NearLimit()) near_limit_();
+    if (!fits) return false;
     reservation.taken += taken;
     reservation.left += taken;
   }
@@ -197,20 +199,18 @@ std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
   if (ThreadMayBlock() == MayBlock::kNo) return batch.MoveToWorker();
 
   const uint64_t changes = keyspace_->changes();
-  Evictor::Victims victims = evictor_.Choose(RequiredBytes(growth));
-  if (victims.keys.empty()) {
-    if (TryReserve(batch, growth)) return std::nullopt;
-    // Other writes and uploads under way may hold the memory. Their keys can be evicted once they
-    // are applied, which may have happened since the evictor looked.
-    request.out_of_memory = victims.exhausted &&
-                            !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth)) &&
-                            !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&
-                            keyspace_->changes() == changes;
-    if (request.out_of_memory) return std::nullopt;
-    Release(batch);
-  }
-  batch.pass.reservation = {.freeing = victims.bytes, .awaited = true};
-  return victims.keys.empty() ? batch.AwaitBarrier() : batch.RemoveFirst(std::move(victims.keys));
+  const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));
+  if (TryReserve(batch, growth, evicted.bytes != 0 && !evicted.exhausted)) return std::nullopt;
+  // Other writes and uploads under way may hold the memory. Their keys can be evicted once they
+  // are applied, which may have happened since the evictor looked.
+  request.out_of_memory = evicted.exhausted && evicted.bytes == 0 &&
+                          !budget_.FitsAlone(limit_bytes(), RequiredBytes(growth)) &&
+                          !keyspace_->uploads().AnyActive(node_->ReadTime().now_ms) &&
+                          keyspace_->changes() == changes;
+  if (request.out_of_memory) return std::nullopt;
+  Release(batch);
+  batch.pass.reservation = {.awaited = true};
+  return batch.AwaitBarrier();
 }
 
 void MemoryLimiter::Expect(Batch& batch, uint64_t bytes) {
@@ -226,7 +226,6 @@ void MemoryLimiter::Expect(Batch& batch, uint64_t bytes) {
 void MemoryLimiter::Release(Batch& batch) {
   const Pass::Reservation reservation = std::exchange(batch.pass.reservation, {});
   if (reservation.taken != 0) budget_.Return(reservation.taken);
-  if (reservation.freeing != 0) budget_.Freed(reservation.freeing);
   if (reservation.overshoot != 0) overshoot_bytes_ -= reservation.overshoot;
   // Growth that was not reserved has not reduced the budget's spare memory.
   if (reservation.incomplete) budget_.Measure(limit_bytes());

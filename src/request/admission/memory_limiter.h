@@ -10,7 +10,9 @@
 #include <algorithm>
 #include <atomic>
 #include <cstdint>
+#include <functional>
 #include <optional>
+#include <utility>
 
 #include "base/thresholds.h"
 #include "keyspace/keyspace.h"
@@ -25,8 +27,14 @@ namespace kiwi::request {
 class MemoryLimiter {
  public:
   // The collaborators must outlive every call.
-  MemoryLimiter(keyspace::Keyspace* keyspace, const raft::Node* node)
-      : keyspace_(keyspace), node_(node), budget_(keyspace), evictor_(keyspace, node, &budget_) {}
+  // `near_limit` is called often while a cache is nearly full, and must not wait.
+  MemoryLimiter(keyspace::Keyspace* keyspace, raft::Node* node, Stats* stats,
+                std::function<void()> near_limit)
+      : keyspace_(keyspace),
+        node_(node),
+        near_limit_(std::move(near_limit)),
+        budget_(keyspace),
+        evictor_(keyspace, node, &budget_, stats) {}
 
   // Reserves memory for the request, or for the queued commands if it is EXEC. Returns a step if
   // the request must run again later, for example after an eviction. Otherwise
@@ -63,11 +71,13 @@ class MemoryLimiter {
   uint64_t RequiredBytes(const Growth& growth) const;
   // A write that can add more than this would exceed the limit even on an empty server.
   uint64_t GrowthBytesMax() const { return std::max<uint64_t>(limit_bytes(), kSmallWriteBytes); }
-  bool TryReserve(Batch& batch, const Growth& growth);
+  // With `paid`, keys were evicted for these very bytes, so the limit does not apply.
+  bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
   std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);
 
   keyspace::Keyspace* const keyspace_;
   const raft::Node* const node_;
+  const std::function<void()> near_limit_;
   MemoryBudget budget_;
   Evictor evictor_;
   std::atomic<uint64_t> overshoot_bytes_{0};

@@ -587,7 +587,7 @@ bool Applier::ApplyExec(ApplyPosition& position, Batch& batch, const Request& re
 // Applies the removals at the end of a pass, which the next request waits for (Batch::RemoveFirst).
 bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
   Pass& pass = batch.pass;
-  std::array<std::string_view, 3> storage;
+  std::array<std::string_view, 2> storage;
   for (; pass.applied - pass.next < pass.removals.size(); ++pass.applied) {
     const Removal& removal = pass.removals[pass.applied - pass.next];
     const Args args = removal.Args(&storage);
@@ -597,9 +597,6 @@ bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
       return false;
     }
     keyspace_->TellRecordApplied();
-    if (removal.evicts() && discarded_replies_ == ":1\r\n") {
-      path_.recorder->counters().Add(Counter::kEvictedKeys);
-    }
   }
   return true;
 }

@@ -6,8 +6,8 @@
 #include "commands/views/debug_view.h"
 #include "commands/views/keyspace_view.h"
 #include "membership/local_node.h"
-#include "server/cron/active_expirer.h"
 #include "server/cron/cron.h"
+#include "server/cron/reclaimer.h"
 
 namespace kiwi::server {
 
@@ -16,10 +16,10 @@ class DebugHooks final : public commands::DebugView {
  public:
   // The collaborators must outlive every call.
   DebugHooks(const membership::LocalNode& own, commands::KeyspaceView* keyspace, Cron* cron,
-             ActiveExpirer* expirer)
-      : own_(own), keyspace_(keyspace), cron_(cron), expirer_(expirer) {}
+             Reclaimer* reclaimer)
+      : own_(own), keyspace_(keyspace), cron_(cron), reclaimer_(reclaimer) {}
 
-  void SetActiveExpire(bool on) override { expirer_->SetEnabled(on); }
+  void SetActiveExpire(bool on) override { reclaimer_->SetActiveExpire(on); }
   void PauseCron(bool on) override { cron_->PauseHousekeeping(on); }
   void PlantDivergence() override;
   Status Reload() override;
@@ -35,7 +35,7 @@ class DebugHooks final : public commands::DebugView {
   const membership::LocalNode own_;
   commands::KeyspaceView* const keyspace_;
   Cron* const cron_;
-  ActiveExpirer* const expirer_;
+  Reclaimer* const reclaimer_;
   std::atomic<bool> reads_pause_{false};
   std::atomic<int> paused_reads_{0};
   std::atomic<int> stripe_holders_{0};

@@ -63,9 +63,7 @@ void Cron::Housekeeping(int64_t now_ms) {
   }
   jobs_.tracking->Maintain();
   jobs_.client_evictor->RunCycle();
-  if (dispatcher_->draining() || dispatcher_->paused()) return;
-  jobs_.expirer->RunCycle();
-  jobs_.evictor->RunCycle();
+  jobs_.reclaimer->Tick();
 }
 
 void Cron::LogWallClock() {

@@ -15,12 +15,11 @@
 #include "request/blocking/slot_waits.h"
 #include "request/execute/read_path.h"
 #include "server/admin/backup_fetches.h"
-#include "server/cron/active_evictor.h"
-#include "server/cron/active_expirer.h"
 #include "server/cron/client_evictor.h"
 #include "server/cron/cluster_watch.h"
 #include "server/cron/divergence_watch.h"
 #include "server/cron/isolation_watch.h"
+#include "server/cron/reclaimer.h"
 #include "server/settings/cluster_settings.h"
 #include "server/settings/cluster_users.h"
 #include "server/stats/memory_peak.h"
@@ -29,7 +28,7 @@
 
 namespace kiwi::server {
 
-// The work runs on one net loop. Any thread may call PauseHousekeeping.
+// The work runs on one net loop. Any thread may pause the housekeeping, or ask for that.
 class Cron {
  public:
   // Lists the components that have periodic work, in the order in which they run.
@@ -50,8 +49,7 @@ class Cron {
     const request::Admission* admission = nullptr;
     request::BlockedClients* blocked = nullptr;
     request::SlotWaits* slot_waits = nullptr;
-    ActiveExpirer* expirer = nullptr;
-    ActiveEvictor* evictor = nullptr;
+    Reclaimer* reclaimer = nullptr;
   };
 
   // The collaborators must outlive every call.
@@ -63,6 +61,7 @@ class Cron {
   void Attach(net::Loop& loop);
   // Pauses the work that a standalone Redis also does, for DEBUG PAUSE-CRON. Cluster work continues.
   void PauseHousekeeping(bool on) { housekeeping_paused_ = on; }
+  bool housekeeping_paused() const { return housekeeping_paused_; }
 
  private:
   void Tick();
