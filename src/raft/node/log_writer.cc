@@ -48,7 +48,7 @@ Status LogWriter::Write(const LogWork& work, bool sync) {
   mark_.Written(last, sync);
   if (sync) {
     sync_times_.Record(static_cast<uint64_t>(std::max<int64_t>(0, ns)));
-    policy_.Note(ns, work.entry_bytes());
+    policy_.Note(ns);
   }
   writes_.fetch_add(1, std::memory_order_relaxed);
   if (sync) {
