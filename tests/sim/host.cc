@@ -104,6 +104,7 @@ void Simulation::StartNode(Node& node) {
   }
   if (!raw.ok()) throw Violation("restart: " + raw.status().ToString());
   node.raw = std::move(*raw);
+  node.raw->SetLeaseReads(options.random_seed % 2 == 0);
   StartProposer(node);
   node.log->SetSlow(slow_reads_);
   node.fetch_scheduled = false;

@@ -133,6 +133,8 @@ class Core {
   // leads, has committed an entry of its term, and holds a lease (which is always true with one
   // voter).
   bool LeaseReadAllowed() const;
+  // While this is on, a leader with a lease answers the reads of others without asking a quorum.
+  void SetLeaseReads(bool on) { lease_reads_ = on; }
   // Tick (since Create) until which LeaseReadAllowed stays true if no message arrives. 0: it is
   // false now; kNoLimit: as long as this node is the only voter.
   uint64_t LeaseEndTick() const;
@@ -434,6 +436,7 @@ class Core {
   std::vector<ForwardedRead> forwarded_reads_;
   uint64_t round_ = 0;
   bool round_wanted_ = false;
+  bool lease_reads_ = false;
   Ring<SentRound> sent_rounds_;  // the first round of each recent tick
   uint64_t lease_end_ = 0;       // a tick, or 0 without a lease
 

@@ -200,7 +200,8 @@ void Core::HandleReadIndex(const Message& m) {
   if (reads_.size() + early_reads_.size() >= kMaxPendingReads) return;
   if (LacksEntry(m.index, m.log_term))
     return;  // The follower may not know yet that it has diverged.
-  AddRead({.token = m.context, .from = m.from});
+  const PendingRead read = {.token = m.context, .from = m.from, .index = commit_};
+  lease_reads_&& LeaseReadAllowed() ? AnswerRead(read) : AddRead(read);
 }
 
 void Core::HandleReadIndexResponse(const Message& m) {

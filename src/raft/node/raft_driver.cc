@@ -273,6 +273,7 @@ void RaftDriver::Step(Message message) {
     meter_.OnReceived(message, core.term(), parts_.clock->MonotonicNs());
     KIWI_LOG(kTrace, "message received from={} type={} term={} index={} entries={}", from,
              static_cast<int>(message.type), message.term, message.index, message.entries.size());
+    core.SetLeaseReads(parts_.reads->mode() == ReadMode::kLease);
     if (const Status status = core.Step(std::move(message)); !status.ok()) {
       KIWI_LOG(kWarn, "ignored an invalid Raft message from={} error=\"{}\"", from,
                status.ToString());

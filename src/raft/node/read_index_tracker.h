@@ -42,6 +42,7 @@ class ReadIndexTracker {
   // Returns a commit index that is at least as high as any that this node has told another.
   LogIndex commit_index() const { return commit_index_.load(std::memory_order_acquire); }
   void SetMode(ReadMode mode) { mode_.store(mode); }
+  ReadMode mode() const { return mode_.load(); }
 
   // --- The driver calls these under the core's lock. ---
   void Add(ReadWaiter* waiter) { queue_.Add(waiter, clock_->MonotonicNs()); }
