@@ -14,7 +14,7 @@
 // An owner must not touch the batch after handing it on, because another thread may own it already.
 //
 // A batch is executed in passes. A pass walks the requests in order. It answers a request at once
-// if it can, and encodes writes for the log. A fast read that follows a write of the same pass is
+// if it can, and encodes writes for the log. A short read that follows a write of the same pass is
 // attached to that log position, and the applier runs it there. A pass ends in these cases:
 //   - A slow request must see the pass's writes.
 //   - The replies have grown too large.

@@ -40,8 +40,11 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
   const bool fast = !scans && IsFast(command, call.args);
 
   if (batch.has_pending_writes()) {
-    // The request must see the writes, but only a fast one may delay the applier.
-    if (!fast) return Step::kEndPass;
+    // The request must see the writes, but only a short one may delay the applier. If its values grow meanwhile, its
+    // reply is deferred.
+    if (!fast && (!command.Is(commands::kReadOnly) || command.Is(commands::kBlocking) ||
+                  !IsShort(batch, request)))
+      return Step::kEndPass;
     // The pending requests still use the connection's user, protocol and subscriptions. AUTH, RESET
     // and all other commands that change these are forbidden in scripts.
     if (command.Is(commands::kNoScript)) return Step::kEndPass;
