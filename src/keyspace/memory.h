@@ -5,6 +5,8 @@
 #include <bit>
 #include <cstddef>
 #include <cstdlib>
+#include <iterator>
+#include <vector>
 
 #include "base/check.h"
 
@@ -26,6 +28,17 @@ inline void* Allocate(size_t n) {
   void* p = std::malloc(AllocationSize(n));
   KIWI_CHECK(p != nullptr, "out of memory");
   return p;
+}
+
+// Halves the capacity of a vector that is down to a quarter of it, so that it does not move each time an element
+// comes and goes.
+template <typename T>
+void ShrinkIfSparse(std::vector<T>* items) {
+  if (items->size() * 4 > items->capacity()) return;
+  std::vector<T> smaller;
+  smaller.reserve(items->capacity() / 2);
+  smaller.assign(std::make_move_iterator(items->begin()), std::make_move_iterator(items->end()));
+  items->swap(smaller);
 }
 
 }  // namespace kiwi::keyspace

@@ -118,11 +118,15 @@ void FieldIndex::GrowFor(uint32_t hash) {
     segment = SegmentFor(hash);
     if (!Full(segment->count, segment->capacity)) return;
   }
-  Segment* larger = NewSegment(segment->bytes() * 2, segment->depth);
+  Resize(segment, segment->bytes() * 2);
+}
+
+void FieldIndex::Resize(Segment* segment, size_t bytes) {
+  Segment* resized = NewSegment(bytes, segment->depth);
   for (uint32_t i = 0; i < segment->capacity; ++i) {
-    if (segment->places()[i].position_plus_1 != 0) Put(larger, segment->places()[i]);
+    if (segment->places()[i].position_plus_1 != 0) Put(resized, segment->places()[i]);
   }
-  Replace(segment, larger, larger);
+  Replace(segment, resized, resized);
   FreeSegment(segment);
 }
 
@@ -147,6 +151,8 @@ void FieldIndex::Erase(uint32_t hash, uint32_t position) {
   segment->places()[gap] = {0, 0};
   --segment->count;
   --count_;
+  if (segment->count < segment->capacity / 4 && segment->bytes() > kSegmentBytesMin)
+    Resize(segment, segment->bytes() / 2);
 }
 
 void FieldIndex::Move(uint32_t hash, uint32_t from, uint32_t to) {

@@ -73,6 +73,7 @@ class FieldIndex {
   Place* PlaceOf(uint32_t hash, uint32_t position);
   static void Put(Segment* segment, Place place);
   void GrowFor(uint32_t hash);
+  void Resize(Segment* segment, size_t bytes);
   void Split(Segment* segment);
   void Replace(Segment* segment, Segment* lower, Segment* upper);
 

@@ -1,6 +1,7 @@
 #include "keyspace/types/hash_table.h"
 
 #include <algorithm>
+#include <bit>
 #include <new>
 
 #include "base/hash.h"
@@ -13,6 +14,7 @@ namespace {
 
 // A saved table has at least one field, so this count can announce that times follow the fields.
 constexpr uint64_t kWithExpiries = 0;
+constexpr size_t kScannedFieldsMax = 8;
 
 void SaveTableHead(size_t size, const FieldExpiries* expiries, ValueSink& out) {
   if (expiries != nullptr) out.AppendVarint(kWithExpiries);
@@ -96,23 +98,37 @@ uint32_t HashTable::HashOf(std::string_view field) const {
 }
 
 size_t HashTable::Find(std::string_view field) const {
-  const uint32_t position = index_.Find(
+  if (index_ == nullptr) {
+    for (size_t i = 0; i < size_; ++i) {
+      if (NodeAt(i)->field() == field) return i;
+    }
+    return kNotFound;
+  }
+  const uint32_t position = index_->Find(
       HashOf(field), [&](uint32_t candidate) { return NodeAt(candidate)->field() == field; });
   return position == FieldIndex::kNone ? kNotFound : position;
 }
 
 void HashTable::Prefetch(uint64_t element_hash, int step) const {
-  index_.PrefetchStep(element_hash, step, [this](size_t i) -> FieldNode* const& {
-    return (*chunks_[i / kPieceFields])[i % kPieceFields];
+  if (index_ == nullptr) return;
+  index_->PrefetchStep(element_hash, step, [this](size_t i) -> FieldNode* const& {
+    return chunks_[i / kPieceFields][i % kPieceFields];
   });
 }
 
 void HashTable::Append(FieldNode* node) {
-  if (size_ % kPieceFields == 0) chunks_.push_back(std::make_unique<Chunk>());
-  (*chunks_.back())[size_ % kPieceFields] = node;
-  index_.Insert(HashOf(node->field()), static_cast<uint32_t>(size_));
+  if (size_ % kPieceFields == 0) chunks_.emplace_back();
+  chunks_.back().reserve(std::bit_ceil(chunks_.back().size() + 1));
+  chunks_.back().push_back(node);
   node_bytes_ += node->memory_bytes();
-  ++size_;
+  size_t indexed = size_++;
+  if (index_ == nullptr) {
+    if (size_ <= kScannedFieldsMax) return;
+    index_ = std::make_unique<FieldIndex>();
+    indexed = 0;
+  }
+  for (; indexed < size_; ++indexed)
+    index_->Insert(HashOf(NodeAt(indexed)->field()), static_cast<uint32_t>(indexed));
 }
 
 void HashTable::Add(std::string_view field, std::string_view value) {
@@ -122,7 +138,7 @@ void HashTable::Add(std::string_view field, std::string_view value) {
 
 void HashTable::SetValue(size_t i, std::string_view value) {
   PieceChanging(i / kPieceFields);
-  FieldNode*& place = (*chunks_[i / kPieceFields])[i % kPieceFields];
+  FieldNode*& place = chunks_[i / kPieceFields][i % kPieceFields];
   FieldNode* old = place;
   place = FieldNode::New(old->field(), value);
   node_bytes_ += place->memory_bytes();
@@ -148,22 +164,28 @@ void HashTable::RemoveAt(size_t i) {
   PieceChanging(i / kPieceFields);
   PieceChanging(last / kPieceFields);
   FieldNode* gone = NodeAt(i);
-  index_.Erase(HashOf(gone->field()), static_cast<uint32_t>(i));
-  if (i != last) {
-    FieldNode* moved = NodeAt(last);
-    index_.Move(HashOf(moved->field()), static_cast<uint32_t>(last), static_cast<uint32_t>(i));
-    (*chunks_[i / kPieceFields])[i % kPieceFields] = moved;
+  FieldNode* moved = NodeAt(last);
+  if (--size_ <= kScannedFieldsMax / 2) index_.reset();
+  if (index_ != nullptr) {
+    index_->Erase(HashOf(gone->field()), static_cast<uint32_t>(i));
+    if (i != last)
+      index_->Move(HashOf(moved->field()), static_cast<uint32_t>(last), static_cast<uint32_t>(i));
   }
+  chunks_[i / kPieceFields][i % kPieceFields] = moved;
   node_bytes_ -= gone->memory_bytes();
   gone->Unref();
-  --size_;
-  if (last % kPieceFields == 0) chunks_.pop_back();
+  chunks_.back().pop_back();
+  ShrinkIfSparse(&chunks_.back());
+  if (chunks_.back().empty()) chunks_.pop_back();
+  ShrinkIfSparse(&chunks_);
 }
 
 size_t HashTable::memory_bytes() const {
-  return AllocationSize(sizeof(HashTable)) + node_bytes_ + index_.memory_bytes() +
-         chunks_.size() * AllocationSize(sizeof(Chunk)) +
-         chunks_.capacity() * sizeof(std::unique_ptr<Chunk>) +
+  const size_t places =
+      chunks_.empty() ? 0 : (chunks_.size() - 1) * kPieceFields + chunks_.back().capacity();
+  return AllocationSize(sizeof(HashTable)) + node_bytes_ + places * sizeof(FieldNode*) +
+         chunks_.capacity() * sizeof(Chunk) +
+         (index_ == nullptr ? 0 : AllocationSize(sizeof(FieldIndex)) + index_->memory_bytes()) +
          (expiries_ == nullptr ? 0 : expiries_->memory_bytes());
 }
 

@@ -2,7 +2,6 @@
 // made and reference counted, so that a cursor keeps a piece (64 fields) by holding on to them.
 #pragma once
 
-#include <array>
 #include <atomic>
 #include <cstdint>
 #include <memory>
@@ -104,17 +103,18 @@ class HashTable final : public PiecedBody {
   std::unique_ptr<PieceImage> Freeze(size_t piece) const override;
 
  private:
-  using Chunk = std::array<FieldNode*, kPieceFields>;
+  // Its capacity is a power of two. All but the last one are full.
+  using Chunk = std::vector<FieldNode*>;
 
-  FieldNode* NodeAt(size_t i) const { return (*chunks_[i / kPieceFields])[i % kPieceFields]; }
+  FieldNode* NodeAt(size_t i) const { return chunks_[i / kPieceFields][i % kPieceFields]; }
   uint32_t HashOf(std::string_view field) const;
   void Append(FieldNode* node);
 
   const uint64_t hash_seed_;
   size_t size_ = 0;
   size_t node_bytes_ = 0;
-  std::vector<std::unique_ptr<Chunk>> chunks_;
-  FieldIndex index_;
+  std::vector<Chunk> chunks_;
+  std::unique_ptr<FieldIndex> index_;  // Null while the fields are so few that a scan is as fast.
   std::unique_ptr<FieldExpiries> expiries_;  // This is null instead of empty.
 };
 

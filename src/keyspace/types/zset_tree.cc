@@ -21,7 +21,7 @@ constexpr size_t kFilled = NodeChunk::kMax * 3 / 4;
 // fetch four at once takes little longer than one.
 template <typename Before>
 size_t FirstNot(const NodeChunk& chunk, Before before) {
-  ScoredNode* const* nodes = chunk.nodes;
+  ScoredNode* const* nodes = chunk.nodes();
   size_t size = chunk.size;
   while (size > 0) {
     const size_t step = size / 5 + 1;
@@ -31,7 +31,7 @@ size_t FirstNot(const NodeChunk& chunk, Before before) {
     nodes += skip;
     size = std::min(size - skip, step - 1);
   }
-  return static_cast<size_t>(nodes - chunk.nodes);
+  return static_cast<size_t>(nodes - chunk.nodes());
 }
 
 void VisitRanks(const NodeOrder& order, size_t begin, size_t end, bool reverse,
@@ -44,8 +44,8 @@ void VisitRanks(const NodeOrder& order, size_t begin, size_t end, bool reverse,
       const NodeChunk& chunk = order.At(place);
       const size_t stop = std::min(end - place.first, chunk.count());
       for (size_t i = rank - place.first; i < stop; ++i, ++rank) {
-        if (i + kAhead < stop) __builtin_prefetch(chunk.nodes[i + kAhead]);
-        visit(chunk.nodes[i]->item());
+        if (i + kAhead < stop) __builtin_prefetch(chunk.nodes()[i + kAhead]);
+        visit(chunk.nodes()[i]->item());
       }
     }
     return;
@@ -54,8 +54,8 @@ void VisitRanks(const NodeOrder& order, size_t begin, size_t end, bool reverse,
     const NodeChunk& chunk = order.At(place);
     const size_t stop = begin > place.first ? begin - place.first : 0;
     for (size_t i = rank - place.first; i > stop; --i, --rank) {
-      if (i > stop + kAhead) __builtin_prefetch(chunk.nodes[i - 1 - kAhead]);
-      visit(chunk.nodes[i - 1]->item());
+      if (i > stop + kAhead) __builtin_prefetch(chunk.nodes()[i - 1 - kAhead]);
+      visit(chunk.nodes()[i - 1]->item());
     }
   }
 }
@@ -64,7 +64,7 @@ void SaveNodes(size_t size, const std::vector<NodeChunk*>& members, ValueSink& o
   out.AppendVarint(size);
   for (const NodeChunk* chunk : members) {
     for (uint32_t i = 0; i < chunk->size; ++i) {
-      const ScoredMember item = chunk->nodes[i]->item();
+      const ScoredMember item = chunk->nodes()[i]->item();
       out.AppendString(item.member);
       char score[sizeof(double)];
       std::memcpy(score, &item.score, sizeof(score));
@@ -107,36 +107,52 @@ void ScoredNode::Unref() {
 
 size_t ScoredNode::memory_bytes() const { return AllocationSize(sizeof(ScoredNode) + size_); }
 
+NodeChunk* NodeChunk::New(size_t count) {
+  const size_t bytes = AllocationSize(sizeof(NodeChunk) + count * sizeof(ScoredNode*));
+  auto* const chunk = new (Allocate(bytes)) NodeChunk;
+  chunk->capacity = static_cast<uint32_t>((bytes - sizeof(NodeChunk)) / sizeof(ScoredNode*));
+  return chunk;
+}
+
+NodeChunk* NodeChunk::Fit(NodeChunk* chunk, size_t count) {
+  if (count <= chunk->capacity && count * 4 >= chunk->capacity) return chunk;
+  NodeChunk* const fitted = New(std::min<size_t>(count * 2, kMax));
+  fitted->size = chunk->size;
+  std::copy_n(chunk->nodes(), chunk->size, fitted->nodes());
+  std::free(chunk);
+  return fitted;
+}
+
 size_t NodeChunk::Find(const ScoredMember& item) const {
   return FirstNot(*this, [&](const ScoredMember& other) { return other < item; });
 }
 
 void NodeChunk::Insert(size_t at, ScoredNode* node) {
-  std::copy_backward(nodes + at, nodes + size, nodes + size + 1);
-  nodes[at] = node;
+  std::copy_backward(nodes() + at, nodes() + size, nodes() + size + 1);
+  nodes()[at] = node;
   ++size;
   node->Ref();
 }
 
 void NodeChunk::Erase(size_t at) {
-  ScoredNode* const node = nodes[at];
-  std::copy(nodes + at + 1, nodes + size, nodes + at);
+  ScoredNode* const node = nodes()[at];
+  std::copy(nodes() + at + 1, nodes() + size, nodes() + at);
   --size;
   node->Unref();
 }
 
 NodeChunk* NodeChunk::Copy() const {
-  auto* copy = new NodeChunk;
+  NodeChunk* const copy = New(capacity);
   for (; copy->size < size; ++copy->size) {
-    copy->nodes[copy->size] = nodes[copy->size];
-    nodes[copy->size]->Ref();
+    copy->nodes()[copy->size] = nodes()[copy->size];
+    nodes()[copy->size]->Ref();
   }
   return copy;
 }
 
 void NodeChunk::Free(NodeChunk* chunk) {
-  for (uint32_t i = 0; i < chunk->size; ++i) chunk->nodes[i]->Unref();
-  delete chunk;
+  for (uint32_t i = 0; i < chunk->size; ++i) chunk->nodes()[i]->Unref();
+  std::free(chunk);
 }
 
 void NodeChunk::Unref(NodeChunk* chunk) {
@@ -181,7 +197,7 @@ const ScoredNode* ZsetTree::Find(std::string_view member) const {
 
 ScoredMember ZsetTree::At(size_t rank) const {
   const NodeOrder::Place place = order_.Find(rank);
-  return order_.At(place).nodes[rank - place.first]->item();
+  return order_.At(place).nodes()[rank - place.first]->item();
 }
 
 NodeOrder::Place ZsetTree::ChunkFor(const ScoredMember& item) const {
@@ -214,7 +230,7 @@ void ZsetTree::VisitFrom(double score, FunctionRef<bool(const ScoredMember&)> vi
   for (; !order_.AtEnd(place); place = order_.Next(place), i = 0) {
     const NodeChunk& chunk = order_.At(place);
     for (; i < chunk.size; ++i) {
-      if (!visit(chunk.nodes[i]->item())) return;
+      if (!visit(chunk.nodes()[i]->item())) return;
     }
   }
 }
@@ -230,20 +246,21 @@ void ZsetTree::InsertInOrder(ScoredNode* node) {
   if (order_.AtEnd(place)) {  // what comes in order fills chunks
     if (order_.size() > 0) place = order_.Last();
     if (order_.size() == 0 || order_.At(place).size == NodeChunk::kMax) {
-      auto* const first = new NodeChunk;
+      NodeChunk* const first = NodeChunk::New(1);
       first->Insert(0, node);
       order_.PushBack(first);
       return;
     }
   }
-  NodeChunk* const chunk = order_.Take(place);
+  NodeChunk* chunk = order_.Take(place);
   if (chunk->size < NodeChunk::kMax) {
+    chunk = NodeChunk::Fit(chunk, chunk->size + 1);
     chunk->Insert(chunk->Find(item), node);
     return order_.Put(place, chunk);
   }
-  auto* const upper = new NodeChunk;  // both halves get room
+  NodeChunk* const upper = NodeChunk::New(NodeChunk::kMax);  // both halves get room
   constexpr uint32_t kHalf = NodeChunk::kMax / 2;
-  std::copy(chunk->nodes + kHalf, chunk->nodes + chunk->size, upper->nodes);
+  std::copy(chunk->nodes() + kHalf, chunk->nodes() + chunk->size, upper->nodes());
   upper->size = chunk->size - kHalf;
   chunk->size = kHalf;
   NodeChunk* const half = chunk->last() < item ? upper : chunk;
@@ -260,7 +277,7 @@ void ZsetTree::EraseInOrder(const ScoredMember& item) {
   }
   NodeChunk* const chunk = order_.Take(place);
   chunk->Erase(chunk->Find(item));
-  order_.Put(place, chunk);
+  order_.Put(place, NodeChunk::Fit(chunk, chunk->size));
   // Small neighbours are put together, on either side: members often leave in ascending order.
   const auto fits_next = [this](const NodeOrder::Place& lower) {
     const NodeOrder::Place upper = order_.Next(lower);
@@ -269,18 +286,20 @@ void ZsetTree::EraseInOrder(const ScoredMember& item) {
   NodeOrder::Place lower = place;
   if (!order_.Retreat(&lower) || !fits_next(lower)) lower = place;
   if (!fits_next(lower)) return;
-  NodeChunk* const into = order_.Take(lower);
+  NodeChunk* into = order_.Take(lower);
   const NodeOrder::Place upper = order_.Next(lower);
   const NodeChunk& from = order_.At(upper);
-  for (uint32_t i = 0; i < from.size; ++i) into->Insert(into->size, from.nodes[i]);
+  into = NodeChunk::Fit(into, into->size + from.size);
+  for (uint32_t i = 0; i < from.size; ++i) into->Insert(into->size, from.nodes()[i]);
   order_.Put(lower, into);
   order_.Erase(upper);
 }
 
 void ZsetTree::Append(ScoredNode* node) {
-  if (size_ % NodeChunk::kMax == 0) members_.push_back(new NodeChunk);
-  NodeChunk& last = Own(members_.back());
-  last.Insert(last.size, node);
+  if (size_ % NodeChunk::kMax == 0) members_.push_back(NodeChunk::New(1));
+  NodeChunk*& last = members_.back();
+  last = NodeChunk::Fit(&Own(last), size_ % NodeChunk::kMax + 1);
+  last->Insert(last->size, node);
   index_.Insert(HashOf(node->item().member), static_cast<uint32_t>(size_));
   node_bytes_ += node->memory_bytes();
   ++size_;
@@ -324,14 +343,20 @@ void ZsetTree::Remove(std::string_view member) {
   if (chunk.size == 0) {
     NodeChunk::Unref(members_.back());
     members_.pop_back();
+    ShrinkIfSparse(&members_);
+  } else {
+    members_.back() = NodeChunk::Fit(&chunk, chunk.size);
   }
   --size_;
 }
 
 size_t ZsetTree::memory_bytes() const {
+  const size_t member_bytes = members_.empty()
+                                  ? 0
+                                  : (members_.size() - 1) * members_.front()->memory_bytes() +
+                                        members_.back()->memory_bytes();
   return AllocationSize(sizeof(ZsetTree)) + node_bytes_ + index_.memory_bytes() +
-         order_.memory_bytes() + members_.size() * AllocationSize(sizeof(NodeChunk)) +
-         members_.capacity() * sizeof(NodeChunk*);
+         order_.memory_bytes() + member_bytes + members_.capacity() * sizeof(NodeChunk*);
 }
 
 // --- copies ---
@@ -356,7 +381,7 @@ void ZsetTree::BuildOrder() {
   std::sort(sorted.begin(), sorted.end(),
             [](ScoredNode* a, ScoredNode* b) { return a->item() < b->item(); });
   for (size_t i = 0; i < sorted.size();) {
-    auto* const chunk = new NodeChunk;
+    NodeChunk* const chunk = NodeChunk::New(std::min(kFilled, sorted.size() - i));
     for (; chunk->size < kFilled && i < sorted.size(); ++i) chunk->Insert(chunk->size, sorted[i]);
     order_.PushBack(chunk);
   }

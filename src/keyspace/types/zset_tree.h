@@ -47,21 +47,29 @@ class ScoredNode {
   const double score_;
 };
 
-// Holds a reference to each of its nodes.
-struct NodeChunk {
+// One allocation: this header and the pointers to its nodes, to each of which it holds a reference.
+struct alignas(8) NodeChunk {
   using Bound = double;                  // the greatest score
-  static constexpr uint32_t kMax = 126;  // with the header just below a kilobyte
+  static constexpr uint32_t kMax = 126;  // with the header a kilobyte
   std::atomic<uint32_t> refs{1};
   uint32_t size = 0;
-  ScoredNode* nodes[kMax];
+  uint32_t capacity = 0;
 
+  // Returns an empty chunk with room for `count` nodes.
+  static NodeChunk* New(size_t count);
+  // Returns a chunk with the same nodes whose capacity suits `count`, which is at least its size. Nobody else may hold
+  // `chunk`, which may be freed.
+  [[nodiscard]] static NodeChunk* Fit(NodeChunk* chunk, size_t count);
+
+  ScoredNode** nodes() { return reinterpret_cast<ScoredNode**>(this + 1); }
+  ScoredNode* const* nodes() const { return reinterpret_cast<ScoredNode* const*>(this + 1); }
   size_t count() const { return size; }
-  size_t memory_bytes() const { return AllocationSize(sizeof(NodeChunk)); }
+  size_t memory_bytes() const { return sizeof(NodeChunk) + capacity * sizeof(ScoredNode*); }
   double bound() const { return last().score; }
-  ScoredMember last() const { return nodes[size - 1]->item(); }
+  ScoredMember last() const { return nodes()[size - 1]->item(); }
   // The position of the first node that is not before the item.
   size_t Find(const ScoredMember& item) const;
-  void Insert(size_t at, ScoredNode* node);
+  void Insert(size_t at, ScoredNode* node);  // size < capacity
   void Erase(size_t at);
   NodeChunk* Copy() const;
   static void Free(NodeChunk* chunk);
@@ -122,7 +130,7 @@ class ZsetTree final : public Body {
   // The chunk, copied if somebody else holds it.
   static NodeChunk& Own(NodeChunk*& chunk);
   ScoredNode*& NodeAt(size_t position) const {
-    return members_[position / NodeChunk::kMax]->nodes[position % NodeChunk::kMax];
+    return members_[position / NodeChunk::kMax]->nodes()[position % NodeChunk::kMax];
   }
   uint32_t HashOf(std::string_view member) const;
   uint32_t PositionOf(std::string_view member) const;
