@@ -1,6 +1,7 @@
 #include "commands/types/stream_removal.h"
 
 #include <algorithm>
+#include <iterator>
 #include <set>
 
 #include "base/numbers.h"
@@ -21,15 +22,16 @@ using keyspace::StreamWriter;
 
 namespace {
 
-// Calls `visit(group, id)` for each entry up to `last` that is pending in a group.
+// Calls `visit(group, id)` for each of the ascending `ids` that is pending in a group.
 template <typename Visit>
-void ForEachPendingUpTo(Context& ctx, const Stream& stream, StreamId last, Visit visit) {
+void ForEachPending(Context& ctx, const Stream& stream, const std::vector<StreamId>& ids,
+                    Visit visit) {
   stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
     Spend(ctx.budget, {.work = kElementWork});
-    group->pending().VisitFrom(stream.first_entry(), [&](const keyspace::PendingEntry& entry) {
-      if (entry.id > last) return false;
+    group->pending().VisitFrom(ids.front(), [&](const keyspace::PendingEntry& entry) {
+      if (entry.id > ids.back()) return false;
       Spend(ctx.budget, {.work = kElementWork});
-      visit(*group, entry.id);
+      if (std::ranges::binary_search(ids, entry.id)) visit(*group, entry.id);
       return true;
     });
   });
@@ -49,20 +51,25 @@ std::vector<StreamId> ChooseTrimmed(Context& ctx, const Stream& stream, const St
   if (trim.limit > 0) most = std::min(most, trim.limit);
   if (most == 0) return {};
 
-  std::vector<StreamId> pending;
-  if (policy == ReferencePolicy::kAcked) {
-    stream.groups().ForEach(
-        [&](const Cow<StreamGroup>& group) { range.to = std::min(range.to, group->last_id); });
-    ForEachPendingUpTo(ctx, stream, range.to,
-                       [&](const StreamGroup&, StreamId id) { pending.push_back(id); });
-    std::ranges::sort(pending);
-  }
-  range.limit = most + pending.size();
-  std::vector<StreamId> ids;
-  stream.ForEach(range, [&](const keyspace::StreamEntry& entry) {
-    if (ids.size() < most && !std::ranges::binary_search(pending, entry.id))
-      ids.push_back(entry.id);
+  const bool spares_pending = policy == ReferencePolicy::kAcked;
+  stream.groups().ForEach([&](const Cow<StreamGroup>& group) {
+    if (spares_pending) range.to = std::min(range.to, group->last_id);
   });
+  // The window doubles, so the cost follows the entries that are passed, and not all that are pending.
+  std::vector<StreamId> ids;
+  for (range.limit = most; ids.size() < most; range.limit *= 2) {
+    std::vector<StreamId> window;
+    stream.ForEach(range, [&](const keyspace::StreamEntry& entry) { window.push_back(entry.id); });
+    if (window.empty() || !spares_pending) return ids.empty() ? window : ids;
+    std::vector<StreamId> pending;
+    ForEachPending(ctx, stream, window,
+                   [&](const StreamGroup&, StreamId id) { pending.push_back(id); });
+    std::ranges::sort(pending);
+    std::ranges::set_difference(window, pending, std::back_inserter(ids));
+    range.from = window.back();
+    if (window.size() < range.limit || !range.from.Increment()) break;
+  }
+  ids.resize(std::min<size_t>(ids.size(), most));
   return ids;
 }
 
@@ -228,8 +235,8 @@ StreamRemoval PlanTrim(Context& ctx, const Stream& stream, const StreamTrim& tri
   StreamRemoval removal;
   if (ids.empty()) return removal;
   if (policy == ReferencePolicy::kDelete) {
-    ForEachPendingUpTo(ctx, stream, ids.back(), [&](const StreamGroup& group, StreamId id) {
-      if (std::ranges::binary_search(ids, id)) removal.acknowledged[group.name].push_back(id);
+    ForEachPending(ctx, stream, ids, [&](const StreamGroup& group, StreamId id) {
+      removal.acknowledged[group.name].push_back(id);
     });
   }
   // The first entries go by a trim, which leaves no gap. Those behind an entry that stays do.

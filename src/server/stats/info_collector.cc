@@ -196,22 +196,40 @@ void InfoCollector::CollectBasics(InfoStats* stats) {
   CollectClients(stats);
 }
 
+// Some libraries send INFO on each new connection. So with many connections, the sums may be a moment old, as in Redis.
+void InfoCollector::SumUpConnections(InfoStats* stats) {
+  constexpr size_t kExactConnectionsMax = 256;
+  constexpr int64_t kAgeNsMax = 100'000'000;
+  const int64_t now_ns = parts_->clock->MonotonicNs();
+  MutexLock lock(sums_mu_);
+  if (parts_->registry.count() <= kExactConnectionsMax || now_ns - summed_ns_ > kAgeNsMax) {
+    commands::ClientStats sums;
+    uint64_t bytes = 0;
+    parts_->registry.ForEach([&](connection::ClientRecord& record) {
+      const commands::ClientInfo client = record.Describe(0);
+      bytes += client.memory_bytes;
+      sums.blocked += client.blocked ? 1 : 0;
+      sums.tracking += client.tracking ? 1 : 0;
+      sums.subscribed += record.subscribed() ? 1 : 0;
+      sums.watching += client.watched_keys > 0 ? 1 : 0;
+      sums.largest_query_bytes =
+          std::max<uint64_t>(sums.largest_query_bytes, client.query_bytes + client.argument_bytes);
+      sums.largest_output_bytes =
+          std::max<uint64_t>(sums.largest_output_bytes, client.unsent_bytes);
+    });
+    sums_ = sums;
+    client_bytes_ = bytes;
+    summed_ns_ = now_ns;
+  }
+  stats->clients = sums_;
+  stats->memory.clients = client_bytes_;
+}
+
 void InfoCollector::CollectClients(InfoStats* stats) {
+  SumUpConnections(stats);
   auto& clients = stats->clients;
   clients.connected = parts_->registry.count();
   clients.maxclients = parts_->acceptor.max_clients();
-  parts_->registry.ForEach([&](connection::ClientRecord& record) {
-    const commands::ClientInfo client = record.Describe(0);
-    stats->memory.clients += client.memory_bytes;
-    clients.blocked += client.blocked ? 1 : 0;
-    clients.tracking += client.tracking ? 1 : 0;
-    clients.subscribed += record.subscribed() ? 1 : 0;
-    clients.watching += client.watched_keys > 0 ? 1 : 0;
-    clients.largest_query_bytes =
-        std::max<uint64_t>(clients.largest_query_bytes, client.query_bytes + client.argument_bytes);
-    clients.largest_output_bytes =
-        std::max<uint64_t>(clients.largest_output_bytes, client.unsent_bytes);
-  });
   const request::BlockedClients::KeyCounts keys = parts_->blocked_clients.CountKeys();
   clients.blocking_keys = keys.awaited;
   clients.blocking_keys_on_nokey = keys.needed;

@@ -5,8 +5,10 @@
 #include <cstdint>
 #include <string>
 
+#include "base/mutex.h"
 #include "commands/views/clients_view.h"
 #include "commands/views/cluster_view.h"
+#include "commands/views/info_stats.h"
 #include "commands/views/keyspace_view.h"
 #include "config/config.h"
 #include "server/components.h"
@@ -29,6 +31,7 @@ class InfoCollector {
   int64_t UptimeSeconds() const;
   void CollectBasics(commands::InfoStats* stats);
   void CollectClients(commands::InfoStats* stats);
+  void SumUpConnections(commands::InfoStats* stats) KIWI_EXCLUDES(sums_mu_);
   void CollectMemory(commands::MemoryStats* memory);
   void CollectDatabases(commands::InfoStats* stats);
   void CollectRaft(commands::InfoStats* stats);
@@ -43,6 +46,11 @@ class InfoCollector {
   std::atomic<uint64_t> frees_before_{0};  // Reset stores the count of background frees here.
   std::atomic<uint64_t> expired_keys_before_{0};
   std::atomic<uint64_t> expired_fields_before_{0};
+  // The last sums over all connections.
+  Mutex sums_mu_;
+  commands::ClientStats sums_ KIWI_GUARDED_BY(sums_mu_);
+  uint64_t client_bytes_ KIWI_GUARDED_BY(sums_mu_) = 0;
+  int64_t summed_ns_ KIWI_GUARDED_BY(sums_mu_) = 0;
 };
 
 }  // namespace kiwi::server
