@@ -173,11 +173,11 @@ inline constexpr OptionSpec kStorageOptions[] = {
           "on all nodes."),
     Enum("maxmemory-policy", "noeviction",
          "volatile-lru|volatile-lfu|volatile-random|volatile-ttl|allkeys-lru|allkeys-lfu|allkeys-"
-         "random|noeviction",
+         "random|noeviction|volatile-lrfu|allkeys-lrfu",
          kMutable,
-         "Keys that are removed to make room while maxmemory is exceeded: of all keys or of those "
-         "with a time to live, the least recently or least frequently used, any, or those that "
-         "expire soonest. noeviction: none. Equal on all nodes."),
+         "Keys that are evicted to keep maxmemory: of all keys or of those with a time to live, "
+         "the least recently used (lru), the least frequently used (lfu), by both (lrfu, which "
+         "misses least), any, or those that expire soonest. noeviction: none. Equal on all nodes."),
     Int("maxmemory-samples", "5", 1, 1000, kMutable,
         "Number of keys compared to find one to remove. Higher values choose better and cost more. "
         "Equal on all nodes."),

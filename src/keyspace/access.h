@@ -56,10 +56,26 @@ class Access {
     return Access(now_s, frequency);
   }
 
+  // The lrfu policies count up to seven uses in the place of the frequency. After the first, a second counts once.
+  Access Used(uint32_t now_s) const {
+    const bool counts = uses() == 0 || (uses() < kUsesMax && IdleSeconds(now_s) != 0);
+    return Access(now_s, static_cast<uint8_t>(kNewFrequency + uses() + (counts ? 1 : 0)));
+  }
+  // Returns the idle time divided by a weight that grows with the uses, in an arbitrary unit.
+  uint64_t WeightedIdle(uint32_t now_s) const {
+    const uint64_t weight = uses() == 0 ? 1 : 2 + 2 * static_cast<uint64_t>(uses());
+    return (uint64_t{IdleSeconds(now_s)} + 1) * 1024 / weight;
+  }
+
  private:
   static constexpr int kSecondBits = 24;
   static constexpr uint32_t kSecondMask = (1u << kSecondBits) - 1;
   static constexpr uint32_t kIdleMax = kSecondMask / 4 * 3;
+  static constexpr int kUsesMax = 7;
+
+  int uses() const {
+    return std::clamp(static_cast<int>(bits_ >> kSecondBits) - kNewFrequency, 0, kUsesMax);
+  }
 
   uint32_t bits_ = 0;
 };

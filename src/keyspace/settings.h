@@ -28,9 +28,14 @@ enum class EvictionPolicy : int64_t {
   kAllkeysLfu,
   kAllkeysRandom,
   kNoEviction,
+  kVolatileLrfu,
+  kAllkeysLrfu,
 };
 // Returns true if only keys with a time to live are evicted.
-constexpr bool IsVolatile(EvictionPolicy policy) { return policy < EvictionPolicy::kAllkeysLru; }
+constexpr bool IsVolatile(EvictionPolicy policy) {
+  return policy < EvictionPolicy::kAllkeysLru || policy == EvictionPolicy::kVolatileLrfu;
+}
+constexpr bool CountsUses(EvictionPolicy policy) { return policy > EvictionPolicy::kNoEviction; }
 constexpr bool CountsAccesses(EvictionPolicy policy) {
   return policy == EvictionPolicy::kVolatileLfu || policy == EvictionPolicy::kAllkeysLfu;
 }
@@ -106,7 +111,7 @@ inline constexpr Setting kSettings[] = {
      std::numeric_limits<int64_t>::max()},
     {"maxmemory", &KeyspaceOptions::maxmemory, 0, std::numeric_limits<int64_t>::max()},
     {"maxmemory-policy", &KeyspaceOptions::maxmemory_policy, 0,
-     static_cast<int64_t>(EvictionPolicy::kNoEviction)},
+     static_cast<int64_t>(EvictionPolicy::kAllkeysLrfu)},
     {"maxmemory-samples", &KeyspaceOptions::maxmemory_samples, 1, 1000},
     {"lfu-log-factor", &KeyspaceOptions::lfu_log_factor, 0, std::numeric_limits<int32_t>::max()},
     {"lfu-decay-time", &KeyspaceOptions::lfu_decay_time, 0, std::numeric_limits<int32_t>::max()},

@@ -38,6 +38,9 @@ uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options,
     case EvictionPolicy::kVolatileLfu:
     case EvictionPolicy::kAllkeysLfu:
       return UINT8_MAX - object.access().Frequency(now_s, options.frequency_scale());
+    case EvictionPolicy::kVolatileLrfu:
+    case EvictionPolicy::kAllkeysLrfu:
+      return object.access().WeightedIdle(now_s);
     case EvictionPolicy::kVolatileTtl:
       return static_cast<uint64_t>(std::numeric_limits<int64_t>::max() - object.expire_at_ms());
     default:
