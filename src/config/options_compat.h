@@ -15,15 +15,8 @@ inline constexpr std::string_view kForRedisTests = "It serves to debug Redis its
 
 inline constexpr OptionSpec kCompatOptions[] = {
     // [compat]
-    Bool("activedefrag", "no", kMutable | kNoEffect, "jemalloc keeps its own settings."),
-    Int("active-defrag-cycle-max", "25", 1, 99, kMutable | kNoEffect, "See activedefrag."),
-    Int("active-defrag-cycle-min", "1", 1, 99, kMutable | kNoEffect, "See activedefrag."),
-    Bytes("active-defrag-ignore-bytes", "100mb", 1, kNoLimit, kMutable | kNoEffect,
-          "See activedefrag."),
     Int("active-defrag-max-scan-fields", "1000", 1, kNoLimit, kMutable | kNoEffect,
-        "See activedefrag."),
-    Int("active-defrag-threshold-lower", "10", 0, 1000, kMutable | kNoEffect, "See activedefrag."),
-    Int("active-defrag-threshold-upper", "100", 0, 1000, kMutable | kNoEffect, "See activedefrag."),
+        "The elements of large values are not moved."),
     Int("active-expire-effort", "1", 1, 10, kMutable | kNoEffect,
         "Expired keys are removed as fast as they are due."),
     Bool("activerehashing", "yes", kMutable | kNoEffect,
@@ -180,7 +173,8 @@ inline constexpr OptionSpec kCompatOptions[] = {
     Bool("vset-force-single-threaded-execution", "no", kMutable | kNoEffect,
          "Kiwi has no vector sets."),
     Text("hash-seed", "", kNoEffect, "A cluster draws its own seed."),
-    Int("active-defrag-cycle-us", "500", 0, kNoLimit, kMutable | kNoEffect, "See activedefrag."),
+    Int("active-defrag-cycle-us", "500", 0, kNoLimit, kMutable | kNoEffect,
+        "A step is always shorter."),
 
     // Redis Cluster
     Text("cluster-announce-human-nodename", "", kMutable | kNoEffect, kNoRedisCluster),

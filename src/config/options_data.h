@@ -187,6 +187,19 @@ inline constexpr OptionSpec kStorageOptions[] = {
     Int("lfu-decay-time", "1", 0, kIntMax, kMutable,
         "Minutes without access that lower a key's frequency by one; 0: it never falls. Equal on "
         "all nodes."),
+    Bool("activedefrag", "no", kMutable,
+         "Moves keys and small values out of sparse pages, so that memory goes back to the system "
+         "after deletions."),
+    Bytes("active-defrag-ignore-bytes", "100mb", 1, kNoLimit, kMutable,
+          "Wasted memory below which activedefrag does nothing."),
+    Int("active-defrag-threshold-lower", "10", 0, 1000, kMutable,
+        "Wasted memory, in percent of the used one, at which activedefrag begins."),
+    Int("active-defrag-threshold-upper", "100", 0, 1000, kMutable,
+        "Wasted memory, in percent of the used one, at which activedefrag works hardest."),
+    Int("active-defrag-cycle-min", "1", 1, 99, kMutable,
+        "Percent of a core that activedefrag takes at the lower threshold."),
+    Int("active-defrag-cycle-max", "25", 1, 99, kMutable,
+        "Percent of a core that activedefrag takes at the upper threshold."),
     Int("apply-work-limit", "1000000000", 1000, int64_t{1} << 60, kOwn | kMutable,
         "Work that one script or transaction may do, or a single command beyond reading its keys. "
         "One unit is a Lua instruction; the default lasts 3 to 25 seconds. Equal on all nodes."),

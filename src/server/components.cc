@@ -140,6 +140,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                 [this] {
                   return dispatcher.draining() || dispatcher.paused() || cron.housekeeping_paused();
                 }),
+      defragmenter(engine.get(), &channel, clock),
       client_evictor(&registry, &memory, &stats),
       cron(engine.get(), &reads, &memory, &dispatcher, clock, &channel,
            {.stall_watch = &stall_watch,
@@ -158,7 +159,8 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
             .admission = &admission,
             .blocked = &blocked_clients,
             .slot_waits = &slot_waits,
-            .reclaimer = &reclaimer}) {
+            .reclaimer = &reclaimer,
+            .defragmenter = &defragmenter}) {
   if (cluster) pubsub.SetWire(&cluster->router());
   pubsub.SetFeed(&feed);
   pubsub.channels().FollowSlots(&engine->keyspace().slots());

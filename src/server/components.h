@@ -134,6 +134,7 @@ struct Components {
   DivergenceWatch divergence_watch;
   KeyWatch key_watch;
   Reclaimer reclaimer;
+  Defragmenter defragmenter;
   ClientEvictor client_evictor;
   Cron cron;
 };

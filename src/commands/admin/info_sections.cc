@@ -30,7 +30,7 @@ void WriteNamed(std::string_view prefix, const std::vector<NamedStat>& stats, In
   }
 }
 
-// Fields about what Kiwi does not have: Redis's defragmentation, forks, scripts and the like. Tools
+// Fields about what Kiwi does not have: Redis's forks, its Lua memory and the like. Tools
 // that expect them find what an idle Redis shows.
 void WriteZeros(std::initializer_list<std::string_view> names, InfoWriter& out) {
   for (const std::string_view name : names) out.Field(name, 0);
@@ -170,7 +170,7 @@ void WriteMemorySection(const InfoStats& stats, InfoWriter& out) {
   out.Field("mem_clients_normal", memory.clients);
   out.Field("mem_aof_buffer", 0);
   out.Field("mem_allocator", memory.allocator);
-  out.Field("active_defrag_running", 0);
+  out.Field("active_defrag_running", memory.defrag_percent);
   out.Field("lazyfree_pending_objects", memory.pending_frees);
   out.Field("lazyfreed_objects", memory.background_frees);
 }
@@ -226,6 +226,7 @@ void WriteStatsSection(const InfoStats& stats, InfoWriter& out) {
   out.Decimal("expired_stale_perc", general.expired_stale_percent, 2);
   out.Field("expired_time_cap_reached_count", general.expired_time_cap_reached);
   out.Field("evicted_keys", general.evicted_keys);
+  out.Field("active_defrag_hits", stats.memory.defrag_hits);
   out.Field("evicted_clients", general.evicted_clients);
   out.Field("keyspace_hits", general.keyspace_hits);
   out.Field("keyspace_misses", general.keyspace_misses);
@@ -249,11 +250,10 @@ void WriteStatsSection(const InfoStats& stats, InfoWriter& out) {
   WriteZeros(
       {"total_net_repl_input_bytes", "total_net_repl_output_bytes", "expire_cycle_cpu_milliseconds",
        "total_eviction_exceeded_time", "current_eviction_exceeded_time", "migrate_cached_sockets",
-       "slave_expires_tracked_keys", "active_defrag_hits", "active_defrag_misses",
-       "active_defrag_key_hits", "active_defrag_key_misses", "total_active_defrag_time",
-       "current_active_defrag_time", "dump_payload_sanitizations", "io_threaded_reads_processed",
-       "io_threaded_writes_processed", "reply_buffer_shrinks", "reply_buffer_expands",
-       "evicted_scripts"},
+       "slave_expires_tracked_keys", "active_defrag_misses", "active_defrag_key_hits",
+       "active_defrag_key_misses", "total_active_defrag_time", "current_active_defrag_time",
+       "dump_payload_sanitizations", "io_threaded_reads_processed", "io_threaded_writes_processed",
+       "reply_buffer_shrinks", "reply_buffer_expands", "evicted_scripts"},
       out);
 }
 

@@ -64,6 +64,8 @@ struct MemoryStats {
   uint64_t allocator_active = 0;
   uint64_t allocator_resident = 0;
   uint64_t system_total = 0;
+  int64_t defrag_percent = 0;  // of a core
+  uint64_t defrag_hits = 0;
   uint64_t pending_frees = 0;     // large values and databases that wait to be freed
   uint64_t background_frees = 0;  // and those that were
   uint64_t scripts = 0;           // texts of scripts and functions

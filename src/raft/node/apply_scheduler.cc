@@ -71,6 +71,13 @@ void ApplyScheduler::ApplyAll() {
   }
 }
 
+void ApplyScheduler::TryBetweenEntries(FunctionRef<void()> run) {
+  if (!mu_.TryLock()) return;
+  run();
+  mu_.Unlock();
+  if (apply_wanted_.load()) ApplyCommitted(MayBlock::kYes);
+}
+
 void ApplyScheduler::ApplyFor(int64_t budget_ns, MayBlock may_block) {
   ApplyBudget budget(budget_ns);
   apply_wanted_.store(true);

@@ -12,6 +12,7 @@
 #include <functional>
 #include <utility>
 
+#include "base/function_ref.h"
 #include "base/may_block.h"
 #include "base/mutex.h"
 #include "metrics/histogram.h"
@@ -51,6 +52,8 @@ class ApplyScheduler {
   void ApplyCommitted(MayBlock may_block) KIWI_EXCLUDES(mu_);
   // Applies all entries that are committed by now, and waits for another thread that applies them.
   void ApplyAll() KIWI_EXCLUDES(mu_);
+  // Calls `run` while no entry is applied, unless another thread is applying. It may block.
+  void TryBetweenEntries(FunctionRef<void()> run) KIWI_EXCLUDES(mu_);
 
   // Begins a checkpoint as soon as possible, and returns at once.
   void RequestCheckpoint(MayBlock may_block = MayBlock::kYes) KIWI_EXCLUDES(mu_);

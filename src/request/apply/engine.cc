@@ -455,7 +455,8 @@ bool Engine::SummaryHasNewerUsers() const {
 }
 
 Status Engine::LoadSparedRecords(keyspace::Records* records) const {
-  if (remnant_ && !remnant_->records.empty()) KIWI_RETURN_IF_ERROR(records->Load(remnant_->records));
+  if (remnant_ && !remnant_->records.empty())
+    KIWI_RETURN_IF_ERROR(records->Load(remnant_->records));
   if (!SummaryHasNewerUsers()) return {};
   const Result<std::string> encoded =
       storage::UnsealText(keys_, summary_.users_binding(), summary_.users);

@@ -64,6 +64,7 @@ void Cron::Housekeeping(int64_t now_ms) {
   jobs_.tracking->Maintain();
   jobs_.client_evictor->RunCycle();
   jobs_.reclaimer->Tick();
+  jobs_.defragmenter->Tick(kCronMs * 1'000'000);
 }
 
 void Cron::LogWallClock() {

@@ -17,6 +17,7 @@
 #include "server/admin/backup_fetches.h"
 #include "server/cron/client_evictor.h"
 #include "server/cron/cluster_watch.h"
+#include "server/cron/defragmenter.h"
 #include "server/cron/divergence_watch.h"
 #include "server/cron/isolation_watch.h"
 #include "server/cron/reclaimer.h"
@@ -50,6 +51,7 @@ class Cron {
     request::BlockedClients* blocked = nullptr;
     request::SlotWaits* slot_waits = nullptr;
     Reclaimer* reclaimer = nullptr;
+    Defragmenter* defragmenter = nullptr;
   };
 
   // The collaborators must outlive every call.

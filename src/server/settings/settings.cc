@@ -329,6 +329,17 @@ void BindSettings(Config* config, Server* server) {
     const config::Value limit = c.Get<"maxmemory-clients">();
     parts->client_evictor.SetLimit(limit.number, /*percent=*/limit.text.ends_with('%'));
   });
+  bind(
+      {"activedefrag", "active-defrag-ignore-bytes", "active-defrag-threshold-lower",
+       "active-defrag-threshold-upper", "active-defrag-cycle-min", "active-defrag-cycle-max"},
+      [parts](const Config& c) {
+        parts->defragmenter.SetOptions({.enabled = c.Get<"activedefrag">(),
+                                        .ignore_bytes = c.Get<"active-defrag-ignore-bytes">(),
+                                        .threshold_lower = c.Get<"active-defrag-threshold-lower">(),
+                                        .threshold_upper = c.Get<"active-defrag-threshold-upper">(),
+                                        .cycle_min = c.Get<"active-defrag-cycle-min">(),
+                                        .cycle_max = c.Get<"active-defrag-cycle-max">()});
+      });
   bind({"shutdown-timeout"}, [server](const Config& c) {
     server->SetShutdownTimeout(c.Get<"shutdown-timeout">() * 1000);
   });

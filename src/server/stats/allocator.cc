@@ -3,11 +3,14 @@
 #include <malloc.h>
 
 #include <cstddef>
+#include <cstring>
 
 // Of jemalloc, if it is linked in (sanitizer builds bring an allocator of their own).
 extern "C" {
 [[gnu::weak]] int mallctl(const char* name, void* old, size_t* old_length, void* fresh,
                           size_t fresh_length);
+[[gnu::weak]] void* mallocx(size_t size, int flags);
+[[gnu::weak]] void dallocx(void* block, int flags);
 [[gnu::weak]] void malloc_stats_print(void (*write)(void*, const char*), void* opaque,
                                       const char* options);
 }
@@ -43,6 +46,27 @@ AllocatorStats ReadAllocator() {
   stats.active = Read<size_t>("stats.active");
   stats.resident = Read<size_t>("stats.resident");
   return stats;
+}
+
+void* MoveIfSparse(void* block, size_t size) {
+  // MALLOCX_TCACHE_NONE: the thread's cache would hand out the holes that were just made.
+  constexpr int kNoThreadCache = 1 << 8;
+  struct {
+    size_t free_regions;
+    size_t regions;
+    size_t bytes;
+  } slab{};
+  size_t length = sizeof(slab);
+  if (mallctl == nullptr ||
+      mallctl("experimental.utilization.batch_query", &slab, &length, static_cast<void*>(&block),
+              sizeof(block)) != 0 ||
+      slab.free_regions * 4 <= slab.regions)
+    return block;
+  void* const moved = mallocx(size, kNoThreadCache);
+  if (moved == nullptr) return block;
+  std::memcpy(moved, block, size);
+  dallocx(block, kNoThreadCache);
+  return moved;
 }
 
 void RestartAllocatorThreads() {

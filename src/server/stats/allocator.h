@@ -2,6 +2,7 @@
 // C library's.
 #pragma once
 
+#include <cstddef>
 #include <cstdint>
 #include <string>
 
@@ -17,6 +18,8 @@ struct AllocatorStats {
 AllocatorStats ReadAllocator();
 // A report for people; empty when the allocator has none.
 std::string ReadAllocatorReport();
+// Moves a block of malloc out of a slab that is less than three quarters full, and returns where it is now.
+void* MoveIfSparse(void* block, size_t size);
 // Starts the allocator's background threads again, which a forked process has lost.
 void RestartAllocatorThreads();
 

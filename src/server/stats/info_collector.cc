@@ -257,6 +257,8 @@ void InfoCollector::CollectMemory(commands::MemoryStats* memory) {
   memory->allocator_active = allocator.active;
   memory->allocator_resident = allocator.resident;
   memory->used = allocator.allocated;
+  memory->defrag_percent = parts_->defragmenter.percent();
+  memory->defrag_hits = parts_->defragmenter.hits();
   parts_->memory_peak.Record(memory->used);
   request::Engine& engine = *parts_->engine;
   memory->dataset = engine.keyspace().memory_bytes();
