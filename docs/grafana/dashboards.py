@@ -70,6 +70,10 @@ def shard_rate(counter):
     return per_shard(f"{nodes} * on (job, instance) group_left (shard) kiwi_shard_info", "sum")
 
 
+def lookups(result):
+    return f'sum(rate(kiwi_keyspace_lookups_total{{result=~"{result}"}}{WINDOW}))'
+
+
 # --- panels ---
 
 def graph(title, unit, *queries, about=""):
@@ -217,6 +221,20 @@ DASHBOARDS = {
                 "{{instance}} {{folder}}", "min by (instance, folder) (kiwi_disk_free_bytes / kiwi_disk_size_bytes)")),
             graph("Size on disk", "bytes", total("kiwi_storage_disk_bytes", "instance")),
             graph("Buffers and caches", "bytes", total("kiwi_storage_memory_bytes", "instance")),
+        ],
+    }),
+    "cache": ("Kiwi: cache", {
+        "Hits": [
+            graph("Hit rate", "percentunit", called("all nodes", f"{lookups('hit')} / {lookups('.*')}")),
+            graph("Lookups", "ops", rate("kiwi_keyspace_lookups_total", "result")),
+            graph("Keys", "short", total("kiwi_keys", "instance")),
+        ],
+        "Memory": [
+            graph("Data and maxmemory", "bytes", total('kiwi_memory_bytes{kind="keyspace"}', "instance"),
+                  called("maxmemory", "max(kiwi_maxmemory_bytes)"), about="A maxmemory of 0 is no limit."),
+            graph("Evicted keys", "ops", rate("kiwi_evicted_keys_total", "instance"),
+                  about="Counted by the node that has chosen them."),
+            graph("Expired keys", "ops", rate("kiwi_expired_keys_total", "instance")),
         ],
     }),
     "shards": ("Kiwi: shards", {

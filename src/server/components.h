@@ -45,6 +45,7 @@
 #include "server/settings/cluster_settings.h"
 #include "server/settings/cluster_users.h"
 #include "server/stats/command_log.h"
+#include "server/stats/key_counter.h"
 #include "server/stats/latency.h"
 #include "server/stats/metrics_service.h"
 #include "server/stats/slow_call_recorder.h"
@@ -89,6 +90,7 @@ struct Components {
   CommandLogs command_logs;
   LatencyMonitor latency;
   MemoryPeak memory_peak;
+  KeyCounter key_counter;
   StallWatch stall_watch;
   connection::ClientRegistry registry;
   runtime::PriorityChannel channel;

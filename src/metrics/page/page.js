@@ -213,6 +213,20 @@ function showRequests(now, previous, oldest) {
   ]));
 }
 
+function showCache(now, oldest) {
+  const rate = (name, labels) => now.rate(oldest, name, labels);
+  const hits = rate('kiwi_keyspace_lookups_total', {result: 'hit'}) / rate('kiwi_keyspace_lookups_total');
+  const limit = now.sum('kiwi_maxmemory_bytes');
+  setRows('cache', [[
+    count(now.sum('kiwi_keys')),
+    bytes(now.sum('kiwi_memory_bytes', {kind: 'keyspace'})),
+    limit ? bytes(limit) : 'none',
+    Number.isFinite(hits) ? `${(100 * hits).toFixed(1)} %` : '–',
+    count(rate('kiwi_evicted_keys_total')),
+    count(rate('kiwi_expired_keys_total')),
+  ]]);
+}
+
 function showPools(now) {
   setRows('pools', ['network', 'storage'].map(runtime => {
     const figure = name => now.sum(`kiwi_runtime_${name}`, {runtime});
@@ -248,6 +262,7 @@ function show(now) {
   showMembers(now);
   showShards(now);
   showRequests(now, scrapes.at(-2) ?? now, scrapes[0]);
+  showCache(now, scrapes[0]);
   showPools(now);
   showFaults(now);
   setProblem(problemsOf(now), false);

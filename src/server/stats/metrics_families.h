@@ -114,6 +114,7 @@ inline constexpr FamilySpec kRuntimeFamilies[] = {
      "Error replies by their first word: LOADING, UNKNOWN, MISCONF …"},
     {"kiwi_keyspace_lookups_total", Kind::kCounter, "result",
      "Key lookups by reads: found or not found."},
+    {"kiwi_keys", Kind::kGauge, "", "Keys in all databases."},
     {"kiwi_expired_keys_total", Kind::kCounter, "", "Keys deleted because they expired."},
     {"kiwi_evicted_keys_total", Kind::kCounter, "", "Keys deleted to stay below maxmemory."},
     {"kiwi_pubsub_dropped_messages_total", Kind::kCounter, "",

@@ -215,6 +215,8 @@ void AddClients(Components& parts, Scrape* out) {
   const size_t lookups = RuntimeFamily("kiwi_keyspace_lookups_total");
   out->Add(lookups, {{"result", "hit"}}, count(request::Counter::kKeyspaceHits));
   out->Add(lookups, {{"result", "miss"}}, count(request::Counter::kKeyspaceMisses));
+  out->Add(RuntimeFamily("kiwi_keys"), {},
+           static_cast<double>(parts.key_counter.Count(parts.engine->keyspace())));
   out->Add(RuntimeFamily("kiwi_expired_keys_total"), {},
            static_cast<double>(parts.engine->keyspace().expired_keys()));
   out->Add(RuntimeFamily("kiwi_evicted_keys_total"), {}, count(request::Counter::kEvictedKeys));

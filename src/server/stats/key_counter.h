@@ -1,0 +1,33 @@
+// Counts the keys for the metrics, which must not wait for the keyspace.
+#pragma once
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+
+#include "keyspace/keyspace.h"
+
+namespace kiwi::server {
+
+// The class is thread-safe.
+class KeyCounter {
+ public:
+  // Returns the keys of all databases in the slots that are served. A locked stripe counts as it did the last time.
+  uint64_t Count(keyspace::Keyspace& keyspace) const {
+    uint64_t total = 0;
+    for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
+      std::atomic<uint64_t>& count = counts_[static_cast<size_t>(stripe)];
+      keyspace::StripeSet one;
+      one.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
+      const keyspace::StripeLock lock(keyspace, one, keyspace::LockMode::kShared, MayBlock::kNo);
+      if (lock.held()) count = keyspace.CountKeys(stripe, /*expiring=*/false);
+      total += count;
+    }
+    return total;
+  }
+
+ private:
+  mutable std::array<std::atomic<uint64_t>, keyspace::kStripeCount> counts_{};
+};
+
+}  // namespace kiwi::server
