@@ -1,0 +1,129 @@
+"""Work and memory follow what a cache holds, and nothing else."""
+import contextlib
+
+import pytest
+
+from testing.cluster import wait_equal
+from testing.exposition import scrape, value
+from testing.ports import free_port
+from testing.resp import info, ok
+from testing.wait import wait_until
+
+
+def figure(client, name):
+    return int(info(client)[name])
+
+
+@pytest.mark.parametrize("read_mode", ["lease", "readindex"])
+def test_expiry_keeps_up_under_one_hash_tag(start_cluster, read_mode):
+    cluster = start_cluster({"raft.read-mode": read_mode, "raft.fsync": "no"})
+    client = cluster.leader().client()
+    ok(client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0))
+    keys = 100_000
+    client.command("EVAL", f"for i = 1, {keys} do redis.call('SET', '{{app}}:' .. i, 1, 'PX', 1) end", 0)
+    before = figure(client, "raft_commit_index")
+    ok(client.command("DEBUG", "SET-ACTIVE-EXPIRE", 1))
+    wait_until("all keys are gone", lambda: figure(client, "expired_keys") == keys)
+    assert figure(client, "raft_commit_index") - before < keys / 400, "each round takes thousands of keys"
+    wait_equal(cluster.servers)
+
+
+def test_a_write_evicts_only_for_itself_after_the_limit_was_lowered(start_node):
+    client = start_node({"maxmemory-policy": "allkeys-lru"}).client()
+    keys = 200_000
+    ok(client.command("DEBUG", "POPULATE", keys))
+    ok(client.command("DEBUG", "PAUSE-CRON", 1))
+    limit = figure(client, "used_memory_dataset") // 4
+    ok(client.command("CONFIG", "SET", "maxmemory", limit))
+    ok(client.command("SET", "next", "value"))
+    assert 0 < figure(client, "evicted_keys") < keys / 4
+    ok(client.command("DEBUG", "PAUSE-CRON", 0))
+    wait_until("the rest goes in the background", lambda: figure(client, "used_memory_dataset") <= limit)
+    assert figure(client, "used_memory_dataset") > limit * 0.8
+
+
+def test_a_cache_evicts_before_its_writes_have_to(start_node):
+    client = start_node({"maxmemory-policy": "allkeys-lru"}).client()
+    ok(client.command("DEBUG", "POPULATE", 20_000, "key", 1000))
+    limit = figure(client, "used_memory_dataset") + 30_000
+    ok(client.command("CONFIG", "SET", "maxmemory", limit))
+    wait_until("it evicts", lambda: ok(client.command("SET", "next", "value")) and figure(client, "evicted_keys"))
+    assert figure(client, "used_memory_dataset") > limit * 0.98
+
+
+@pytest.mark.parametrize("policy", ["allkeys-lrfu", "volatile-lrfu"])
+def test_a_scan_flushes_no_key_that_was_read_from_an_lrfu_cache(start_node, policy):
+    client = start_node({"maxmemory": "4mb", "maxmemory-policy": policy}).client()
+    hot = [f"hot{i}" for i in range(200)]
+    client.pipeline([("SETEX", key, 1000, "x" * 1000) for key in hot])
+    for turn in range(30):
+        client.command("TOUCH", *hot)
+        client.pipeline([("SETEX", f"{turn}:{i}", 1000, "x" * 1000) for i in range(500)])
+    assert figure(client, "evicted_keys") > 10_000 and client.command("EXISTS", *hot) >= 198
+
+
+@pytest.mark.parametrize("write, read, reply", [
+    (("HSET", "f", "v"), ("HGETALL",), [b"f", b"v"]),
+    (("SADD", "a"), ("SMEMBERS",), [b"a"]),
+    (("PFADD", "a"), ("PFCOUNT",), 1),
+])
+def test_small_reads_share_the_commits_of_their_pipeline(client, write, read, reply):
+    before = figure(client, "raft_commit_index")
+    replies = client.pipeline([(words[0], i, *words[1:]) for i in range(100) for words in (write, read)])
+    assert replies == [1, reply] * 100
+    assert figure(client, "raft_commit_index") - before <= 20
+
+
+@pytest.mark.parametrize("add, remove", [("HSET", "HDEL"), ("ZADD", "ZREM"), ("SADD", "SREM")])
+def test_the_memory_of_a_collection_follows_its_elements(client, add, remove):
+    elements = [f"{i:080}" for i in range(600)]
+
+    def grow(some):
+        client.pipeline([{"HSET": (add, "k", e, 1), "ZADD": (add, "k", 1, e), "SADD": (add, "k", e)}[add] for e in some])
+        return client.command("MEMORY", "USAGE", "k", "SAMPLES", 0)
+
+    assert grow(elements[:2]) < 700
+    grow(elements)
+    client.command(remove, "k", *elements[2:])
+    assert client.command("MEMORY", "USAGE", "k", "SAMPLES", 0) < 1000
+
+
+def test_an_acked_trim_passes_only_the_pending_entries_before_its_end(client):
+    client.pipeline([("XADD", "s", f"{i}-0", "f", "v") for i in range(1, 5001)])
+    ok(client.command("XGROUP", "CREATE", "s", "g", 0))
+    client.command("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+    client.command("XACK", "s", "g", "3-0", "20-0", "21-0")
+    ok(client.command("CONFIG", "SET", "storage.apply-work-limit", 10_000))
+    assert client.command("XTRIM", "s", "MAXLEN", 4998, "ACKED") == 2
+    assert [entry[0] for entry in client.command("XRANGE", "s", 19, 21)] == [b"19-0", b"21-0"]
+
+
+def test_info_counts_many_connections(node, client):
+    with contextlib.ExitStack() as stack:
+        for _ in range(300):
+            stack.enter_context(node.client()).command("SUBSCRIBE", "news")
+        wait_until("all are counted", lambda: figure(client, "pubsub_clients") == 300)
+    wait_until("none is left", lambda: figure(client, "pubsub_clients") == 0)
+
+
+def test_activedefrag_returns_memory_and_changes_no_data(start_node):
+    node = start_node({"active-defrag-ignore-bytes": "1mb", "active-defrag-cycle-min": 25})
+    client = node.client()
+    jemalloc = "jemalloc" in info(client)["mem_allocator"]  # Sanitizers bring an allocator that wastes nothing.
+    ok(client.command("DEBUG", "POPULATE", 60_000, "key", 600))
+    client.command("EVAL", "for i = 0, 59999 do if i % 10 > 0 then redis.call('DEL', 'key:' .. i) end end", 0)
+    digest = client.command("DEBUG", "DIGEST")
+    wait_until("memory is wasted", lambda: not jemalloc or figure(client, "allocator_frag_bytes") > 25e6)
+    assert figure(client, "active_defrag_hits") == 0
+    ok(client.command("CONFIG", "SET", "activedefrag", "yes"))
+    wait_until("it is returned", lambda: ok(client.command("SET", "busy", 1, "PX", 1))
+               and figure(client, "allocator_frag_bytes") < 12e6)
+    client.command("DEL", "busy")
+    assert client.command("DEBUG", "DIGEST") == digest and bool(figure(client, "active_defrag_hits")) == jemalloc
+
+
+def test_the_metrics_count_the_keys_of_all_databases(start_node):
+    node = start_node({"metrics.port": free_port()})
+    node.command("MSET", "a", 1, "b", 2)
+    node.command("SET", "c", 3, db=1)
+    wait_until("they are counted", lambda: value(scrape(node.metrics_port), "kiwi_keys") == 3)
