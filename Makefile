@@ -268,6 +268,10 @@ bench-shards: test-deps programs ## migrate 1 GB beside Valkey, and measure the 
 	@deps/peers.sh
 	@$(PYTHON) tests/bench/shards.py $(ARGS)
 
+bench-traces: test-deps programs ## replay cache traces through Kiwi and Valkey, and count the misses (TRACES=folder ARGS="--seconds 60")
+	@deps/peers.sh
+	@$(PYTHON) tests/bench/traces.py $(TRACES) $(ARGS)
+
 bench-runtime: configure-bench ## measure priorities, thread pools and 10,000 connections (ARGS="--quick --only steps")
 	@deps/install.sh bench-extra
 	@$(NINJA) build kiwi-server kiwi-server-plain-queue runtime_load priority_channel_bench

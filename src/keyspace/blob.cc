@@ -39,7 +39,16 @@ class BlobImage final : public ValueImage {
 
 Blob::~Blob() { std::free(data_); }
 
+std::optional<int64_t> Blob::Memoize(
+    FunctionRef<std::optional<int64_t>(std::string_view)> compute) const {
+  if (const int64_t memo = memo_.load(std::memory_order_relaxed); memo != kNoMemo) return memo;
+  const std::optional<int64_t> figure = compute(bytes());
+  memo_.store(figure.value_or(kNoMemo), std::memory_order_relaxed);
+  return figure;
+}
+
 void Blob::Resize(size_t size, bool exact) {
+  memo_.store(kNoMemo, std::memory_order_relaxed);
   const size_t kept = std::min(size, size_);
   WillChange(kept, size_ - kept);  // what goes
   if (size > capacity_) {

@@ -1,6 +1,9 @@
 // A long run of bytes beside its object: strings, and packed blocks that outgrew a page.
 #pragma once
 
+#include <atomic>
+#include <cstdint>
+#include <optional>
 #include <string_view>
 
 #include "keyspace/pieced_body.h"
@@ -22,7 +25,14 @@ class Blob final : public PiecedBody {
   void Resize(size_t size, bool exact);
   // Call it before [offset, offset + size) changes, as far as it exists.
   void WillChange(size_t offset, size_t size);
-  char* mutable_data() { return data_; }
+  char* mutable_data() {
+    memo_.store(kNoMemo, std::memory_order_relaxed);
+    return data_;
+  }
+  // Returns what `compute` derives from the bytes, and remembers it until they change. The only such figure is the
+  // count of a HyperLogLog. The stripe is held, and shared is enough.
+  std::optional<int64_t> Memoize(
+      FunctionRef<std::optional<int64_t>(std::string_view)> compute) const;
 
   size_t memory_bytes() const override;
   size_t allocation_count() const override { return 1; }
@@ -36,6 +46,9 @@ class Blob final : public PiecedBody {
   std::unique_ptr<PieceImage> Freeze(size_t piece) const override;
 
  private:
+  static constexpr int64_t kNoMemo = -1;
+
+  mutable std::atomic<int64_t> memo_{kNoMemo};
   char* data_ = nullptr;
   size_t size_ = 0;
   size_t capacity_ = 0;

@@ -7,7 +7,6 @@
 #include <limits>
 
 #include "base/function_ref.h"
-#include "base/string_hash.h"
 
 namespace kiwi::commands {
 namespace {
@@ -180,25 +179,6 @@ int64_t Estimate(const Histogram& histogram) {
   return std::llround(estimate);
 }
 
-// A count takes ten times as long as a checksum, and no read can store it in the value: so each thread
-// remembers the counts of some values. The checksum has a secret seed, or else a client could make two
-// values collide, and their counts would depend on what a thread has seen.
-int64_t CountDense(std::string_view value) {
-  struct Known {
-    uint64_t checksum = 0;
-    int64_t count = 0;
-  };
-  thread_local std::array<Known, 64> memory;
-  const uint64_t checksum = StringHash()(value.substr(kHllHeaderBytes));
-  Known& known = memory[checksum % memory.size()];
-  if (known.checksum != checksum) {
-    HllRegisters registers;
-    Unpack(value, &registers);
-    known = {checksum, CountHll(registers)};
-  }
-  return known.count;
-}
-
 }  // namespace
 
 HllRegister HllRegisterOf(std::string_view element) {
@@ -222,7 +202,11 @@ std::optional<int64_t> CountHll(std::string_view value) {
     std::memcpy(&count, value.data() + kCountAt, sizeof(count));
     return count;
   }
-  if (IsDenseHll(value)) return CountDense(value);
+  if (IsDenseHll(value)) {
+    HllRegisters registers;
+    Unpack(value, &registers);
+    return CountHll(registers);
+  }
   Histogram histogram{};
   const bool valid = ForEachRun(
       value, [&](int, const Run& run) { histogram[static_cast<size_t>(run.value)] += run.length; });

@@ -16,6 +16,7 @@
 #include "commands/core/growth.h"
 #include "commands/core/large_reply.h"
 #include "commands/types/hll.h"
+#include "keyspace/blob.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
@@ -107,7 +108,9 @@ void CountOne(Context& ctx) {
   std::string_view value;
   if (!FindHll(ctx, ctx.args[1], &object, &value)) return;
   if (object == nullptr) return ctx.reply.Integer(0);
-  const std::optional<int64_t> count = CountHll(value);
+  const auto count_of = [](std::string_view bytes) { return CountHll(bytes); };
+  const auto* const blob = static_cast<const keyspace::Blob*>(object->body());
+  const std::optional<int64_t> count = blob != nullptr ? blob->Memoize(count_of) : count_of(value);
   count ? ctx.reply.Integer(*count) : ctx.reply.Error(kMalformed);
 }
 

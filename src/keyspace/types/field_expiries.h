@@ -7,6 +7,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "keyspace/object.h"
 #include "keyspace/types/sorted_chunks.h"
 #include "keyspace/value_stream.h"
@@ -17,13 +18,17 @@ namespace kiwi::keyspace {
 // once its time is at or before `now_ms`. A copy shares its chunks with the original, and needs no lock.
 class FieldExpiries {
  public:
-  size_t size() const { return by_time_.size(); }
+  FieldExpiries() = default;
+  FieldExpiries(const FieldExpiries& other);
+  FieldExpiries& operator=(const FieldExpiries&) = delete;
+
+  size_t size() const { return many_ ? many_->by_time.size() : few_.size(); }
   // These three require that size() is not 0. Of fields with equal times, the lowest position is first.
-  size_t first_position() const { return by_time_.front().position; }
-  int64_t first_ms() const { return by_time_.front().at_ms; }
-  int64_t last_ms() const { return by_time_.back().at_ms; }
+  size_t first_position() const { return first().position; }
+  int64_t first_ms() const { return first().at_ms; }
+  int64_t last_ms() const { return (many_ ? many_->by_time.back() : few_.back()).at_ms; }
   // Returns the sum of all times, modulo 2^64.
-  uint64_t sum_ms() const { return sum_ms_; }
+  uint64_t sum_ms() const;
   size_t memory_bytes() const;
 
   // Returns kNoExpiry if the field does not expire.
@@ -56,9 +61,21 @@ class FieldExpiries {
     }
   };
 
-  SortedChunks<Entry, PositionOf> by_position_;
-  SortedChunks<Entry, TimeOf> by_time_;
-  uint64_t sum_ms_ = 0;
+  struct Many {
+    SortedChunks<Entry, PositionOf> by_position;
+    SortedChunks<Entry, TimeOf> by_time;
+    uint64_t sum_ms = 0;
+
+    void Insert(const Entry& entry);
+  };
+
+  const Entry& first() const { return many_ ? many_->by_time.front() : few_.front(); }
+  // Visits the expired fields until `visit` returns false.
+  void VisitExpired(int64_t now_ms, FunctionRef<bool(const Entry&)> visit) const;
+
+  // The entries are in one of these. Two trees would be half of a small hash.
+  std::vector<Entry> few_;  // In the order of TimeOf.
+  std::unique_ptr<Many> many_;
 };
 
 }  // namespace kiwi::keyspace

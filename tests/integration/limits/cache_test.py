@@ -1,9 +1,10 @@
 """Work and memory follow what a cache holds, and nothing else."""
 import contextlib
+import time
 
 import pytest
 
-from testing.cluster import wait_equal
+from testing.cluster import STEADY, wait_equal
 from testing.exposition import scrape, value
 from testing.ports import free_port
 from testing.resp import info, ok
@@ -79,13 +80,43 @@ def test_the_memory_of_a_collection_follows_its_elements(client, add, remove):
     elements = [f"{i:080}" for i in range(600)]
 
     def grow(some):
-        client.pipeline([{"HSET": (add, "k", e, 1), "ZADD": (add, "k", 1, e), "SADD": (add, "k", e)}[add] for e in some])
+        client.pipeline([(add, "k", *{"HSET": (e, 1), "ZADD": (1, e), "SADD": (e,)}[add]) for e in some])
         return client.command("MEMORY", "USAGE", "k", "SAMPLES", 0)
 
     assert grow(elements[:2]) < 700
     grow(elements)
     client.command(remove, "k", *elements[2:])
     assert client.command("MEMORY", "USAGE", "k", "SAMPLES", 0) < 1000
+
+
+def test_few_fields_that_expire_take_little_memory(client):
+    client.command("HSETEX", "k", "EX", 1000, "FIELDS", 3, "a", 1, "b", 2, "c", 3)
+    assert client.command("MEMORY", "USAGE", "k", "SAMPLES", 0) < 400
+
+
+def test_a_remembered_count_ends_with_each_change_of_the_value(client):
+    client.pipeline([("PFADD", "small", *range(5000)), ("PFADD", "large", *range(9000)), ("COPY", "small", "k")])
+    small, large = client.pipeline([("PFCOUNT", "small"), ("PFCOUNT", "large")])
+    for change in (("PFADD", "k", *range(9000)), ("PFMERGE", "k", "large"),
+                   ("SETRANGE", "k", 0, client.command("GET", "large"))):
+        replies = client.pipeline([("COPY", "small", "k", "REPLACE"), ("PFCOUNT", "k"), change, ("PFCOUNT", "k")])
+        assert replies[1::2] == [small, large], change[0]
+
+
+@pytest.mark.parametrize("read_mode", ["lease", "readindex"])
+def test_only_a_leader_without_a_lease_asks_a_quorum_for_a_followers_read(start_cluster, read_mode):
+    cluster = start_cluster(STEADY | {"raft.read-mode": read_mode}, metrics=True)
+    leader, reader = cluster.leader(), cluster.followers()[0].client()
+
+    def sent():
+        return value(scrape(leader.metrics_port), "kiwi_raft_messages_total", node=str(leader.id), type="heartbeat",
+                     direction="out")
+
+    before, begin = sent(), time.monotonic()
+    for _ in range(500):
+        reader.command("GET", "key")
+    beyond_routine = sent() - before - 20 * (time.monotonic() - begin)
+    assert (beyond_routine > 250) == (read_mode == "readindex")
 
 
 def test_an_acked_trim_passes_only_the_pending_entries_before_its_end(client):
