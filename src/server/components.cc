@@ -3,6 +3,7 @@
 #include <string>
 #include <utility>
 
+#include "request/execute/internal_write.h"
 #include "request/execute/upload.h"
 #include "request/execute/urgent.h"
 #include "server/settings/cluster_settings.h"
@@ -52,7 +53,13 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
       workers(&channel, "kiwi-worker"),
       recorder(&stats, &monitors, &users.log(), &audit, clock,
                [this](const auto&... call) { slow_calls.Record(call...); }),
-      memory(&engine->keyspace(), &engine->node(), &stats, [this] { reclaimer.Wake(); }),
+      memory(
+          &engine->keyspace(), &engine->node(), &stats,
+          [this](int db, const auto& args, request::Evictor::OnReply done) {
+            request::InternalWrite::Propose(engine->node(), runtime::Priority::kHigh, db, args,
+                                            std::move(done));
+          },
+          [this] { reclaimer.Wake(); }),
       authorizer(&engine->node(), &engine->keyspace(), &users, &client_gate, &recorder),
       admission(&engine->node(), &authorizer, &client_gate, &engine->keyspace().slots(),
                 options.cluster_enabled ? &redirect : nullptr, &breaker, &memory, &recorder),

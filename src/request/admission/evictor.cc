@@ -10,7 +10,6 @@
 #include "base/ticks.h"
 #include "commands/keys/once.h"
 #include "request/admission/removal.h"
-#include "request/execute/internal_write.h"
 
 namespace kiwi::request {
 namespace {
@@ -56,8 +55,14 @@ keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
 
 }  // namespace
 
-Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats)
-    : keyspace_(keyspace), node_(node), budget_(budget), stats_(stats), random_(EntropySeed()) {}
+Evictor::Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats,
+                 Propose propose)
+    : keyspace_(keyspace),
+      node_(node),
+      budget_(budget),
+      stats_(stats),
+      propose_(std::move(propose)),
+      random_(EntropySeed()) {}
 
 uint64_t Evictor::limit() const {
   return static_cast<uint64_t>(keyspace_->Get(&KeyspaceOptions::maxmemory));
@@ -200,7 +205,7 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
         stats_->Local().Add(Counter::kEvictedKeys, count);
       if (on_reply) on_reply(reply);
     };
-    InternalWrite::Propose(*node_, runtime::Priority::kHigh, db, record.args, std::move(done));
+    propose_(db, record.args, std::move(done));
   }
   return bytes;
 }

@@ -25,13 +25,16 @@ namespace kiwi::request {
 class Evictor {
  public:
   using OnReply = std::function<void(const std::string& reply)>;
+  // Proposes an internal write, and calls `done` once with its reply.
+  using Propose = std::function<void(int db, const std::vector<std::string>& args, OnReply done)>;
   struct Outcome {
     uint64_t bytes = 0;
     bool exhausted = false;  // Memory is missing, but no further key can be evicted.
   };
 
   // The arguments must outlive the evictor.
-  Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats);
+  Evictor(keyspace::Keyspace* keyspace, raft::Node* node, MemoryBudget* budget, Stats* stats,
+          Propose propose);
 
   // Returns false if the policy is noeviction or maxmemory is 0.
   bool enabled() const;
@@ -69,6 +72,7 @@ class Evictor {
   raft::Node* const node_;
   MemoryBudget* const budget_;
   Stats* const stats_;
+  const Propose propose_;
 
   Mutex mu_;
   Random random_ KIWI_GUARDED_BY(mu_);

@@ -29,12 +29,12 @@ class MemoryLimiter {
   // The collaborators must outlive every call.
   // `near_limit` is called often while a cache is nearly full, and must not wait.
   MemoryLimiter(keyspace::Keyspace* keyspace, raft::Node* node, Stats* stats,
-                std::function<void()> near_limit)
+                Evictor::Propose propose, std::function<void()> near_limit)
       : keyspace_(keyspace),
         node_(node),
         near_limit_(std::move(near_limit)),
         budget_(keyspace),
-        evictor_(keyspace, node, &budget_, stats) {}
+        evictor_(keyspace, node, &budget_, stats, std::move(propose)) {}
 
   // Reserves memory for the request, or for the queued commands if it is EXEC. Returns a step if
   // the request must run again later, for example after an eviction. Otherwise
