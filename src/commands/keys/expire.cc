@@ -1,5 +1,6 @@
 // Times to live: the EXPIRE family, the TTL family, PERSIST, and the server's own expiry.
 #include <string>
+#include <vector>
 
 #include "base/hash.h"
 #include "base/numbers.h"
@@ -58,11 +59,15 @@ void RemoveExpired(Context& ctx) {
 void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
   uint64_t index = 0;
   if (!ParseUint64(since, &index)) return ctx.reply.Integer(0);
-  int64_t gone = 0;
+  // All are checked first, because a deletion looks like a change to the keys that share its cell.
+  std::vector<std::string_view> unchanged;
   for (const std::string_view key : keys) {
-    gone += ctx.keyspace.slots().serves(KeySlot(key)) &&
-            !ctx.db.ChangedSince(key, index, /*existed=*/true) && ctx.db.Delete(key);
+    if (ctx.keyspace.slots().serves(KeySlot(key)) &&
+        !ctx.db.ChangedSince(key, index, /*existed=*/true))
+      unchanged.push_back(key);
   }
+  int64_t gone = 0;
+  for (const std::string_view key : unchanged) gone += ctx.db.Delete(key);
   ctx.reply.Integer(gone);
 }
 

@@ -190,6 +190,16 @@ bool MemoryLimiter::TryReserve(Batch& batch, const Growth& growth, bool paid) {
   return true;
 }
 
+// Evictions can fail, and a write can add more than it has evicted. So writes pass above maxmemory only while the
+// data shrink: the ceiling begins at their size when the limit was set, and follows them down.
+bool MemoryLimiter::IsBelowCeiling() {
+  const uint64_t limit = limit_bytes();
+  const uint64_t used = keyspace_->memory_bytes();
+  const uint64_t ceiling = std::max(used, limit) + limit / 32;
+  if (ceiling_limit_.exchange(limit) != limit || ceiling < ceiling_bytes_) ceiling_bytes_ = ceiling;
+  return used <= ceiling_bytes_;
+}
+
 // Continues Reserve for a request that does not fit now. The return value means the same as there.
 std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
                                                const Growth& growth) {
@@ -200,7 +210,8 @@ std::optional<Step> MemoryLimiter::EvictOrWait(Batch& batch, Request& request,
 
   const uint64_t changes = keyspace_->changes();
   const Evictor::Outcome evicted = evictor_.EvictFor(RequiredBytes(growth));
-  if (TryReserve(batch, growth, evicted.bytes != 0 && !evicted.exhausted)) return std::nullopt;
+  const bool paid = IsBelowCeiling() && evicted.bytes != 0 && !evicted.exhausted;
+  if (TryReserve(batch, growth, paid)) return std::nullopt;
   // Other writes and uploads under way may hold the memory. Their keys can be evicted once they
   // are applied, which may have happened since the evictor looked.
   request.out_of_memory = evicted.exhausted && evicted.bytes == 0 &&

@@ -73,6 +73,7 @@ class MemoryLimiter {
   uint64_t GrowthBytesMax() const { return std::max<uint64_t>(limit_bytes(), kSmallWriteBytes); }
   // With `paid`, keys were evicted for these very bytes, so the limit does not apply.
   bool TryReserve(Batch& batch, const Growth& growth, bool paid = false);
+  bool IsBelowCeiling();
   std::optional<Step> EvictOrWait(Batch& batch, Request& request, const Growth& growth);
 
   keyspace::Keyspace* const keyspace_;
@@ -81,6 +82,9 @@ class MemoryLimiter {
   MemoryBudget budget_;
   Evictor evictor_;
   std::atomic<uint64_t> overshoot_bytes_{0};
+  // The most data beside which a write may pass after evicting for itself, and the maxmemory for which that holds.
+  std::atomic<uint64_t> ceiling_bytes_{0};
+  std::atomic<uint64_t> ceiling_limit_{0};
 };
 
 }  // namespace kiwi::request

@@ -104,6 +104,7 @@ def test_a_full_cache_without_a_leader_answers(start_cluster):
     wait_until("the limit is known", lambda: info(survivor, "memory")["maxmemory"] != "0")
     for node in others:
         node.kill()
+    wait_until("it knows no leader", lambda: not survivor.status()["leader_address"])
     assert error_of(survivor.command("SET", "new", VALUE * 1200)).startswith("LOADING")
 
 

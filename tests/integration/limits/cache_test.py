@@ -7,7 +7,7 @@ import pytest
 from testing.cluster import STEADY, wait_equal
 from testing.exposition import scrape, value
 from testing.ports import free_port
-from testing.resp import info, ok
+from testing.resp import encode, info, ok
 from testing.wait import wait_until
 
 
@@ -41,6 +41,17 @@ def test_a_write_evicts_only_for_itself_after_the_limit_was_lowered(start_node):
     ok(client.command("DEBUG", "PAUSE-CRON", 0))
     wait_until("the rest goes in the background", lambda: figure(client, "used_memory_dataset") <= limit)
     assert figure(client, "used_memory_dataset") > limit * 0.8
+
+
+def test_evictions_that_fail_let_no_writes_pass_the_limit(start_node):
+    limit = 4_000_000
+    node = start_node({"maxmemory": limit, "maxmemory-policy": "allkeys-lru", "raft.fsync": "no"})
+    clients = [node.client() for _ in range(6)]
+    for turn in range(15):
+        for n, client in enumerate(clients):
+            client.send(encode("MSET", *[word for i in range(1000) for word in (f"{{a}}{turn}:{n}:{i}", "x" * 200)]))
+        assert [client.read() for client in clients] == ["OK"] * len(clients)
+        assert figure(clients[0], "used_memory_dataset") < 2 * limit
 
 
 def test_a_cache_evicts_before_its_writes_have_to(start_node):
