@@ -40,11 +40,13 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
   const bool fast = !scans && IsFast(command, call.args);
 
   if (batch.has_pending_writes()) {
-    // The request must see the writes, but only a short one may delay the applier. If its values grow meanwhile, its
-    // reply is deferred.
-    if (!fast && (!command.Is(commands::kReadOnly) || command.Is(commands::kBlocking) ||
-                  !IsShort(batch, request)))
-      return Step::kEndPass;
+    // The request must see the writes, but only a short one may delay the applier. Its value may grow
+    // until then, so commands that combine several values are left out.
+    const bool reads_one_key = command.Is(commands::kReadOnly) &&
+                               !command.Is(commands::kBlocking) &&
+                               (command.spec->keys.last == 1 || call.args.size() == 2) &&
+                               command.spec->find_keys == nullptr;
+    if (!fast && !(reads_one_key && IsShort(batch, request))) return Step::kEndPass;
     // The pending requests still use the connection's user, protocol and subscriptions. AUTH, RESET
     // and all other commands that change these are forbidden in scripts.
     if (command.Is(commands::kNoScript)) return Step::kEndPass;
