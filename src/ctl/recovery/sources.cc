@@ -169,9 +169,10 @@ bool Sources::IsForeign(const raft::Membership& group) const {
 bool Sources::KeepsUsers(const raft::Membership& group, const Survivor& survivor) const {
   if (survivor.node == nullptr || !options_->password_file.empty()) return false;
   const identity::NodeView& view = *survivor.node->view;
-  return IsForeign(group) || std::ranges::all_of(files_, [&view](const SourceFile& file) {
-           return std::tie(file.meta.membership.generation, file.meta.index) <=
-                  std::tie(view.membership.generation, view.last_index);
+  return IsForeign(group) || std::ranges::all_of(files_, [&](const SourceFile& file) {
+           return file.meta.membership.shard != group.shard ||
+                  std::tie(file.meta.membership.generation, file.meta.index) <=
+                      std::tie(view.membership.generation, view.last_index);
          });
 }
 

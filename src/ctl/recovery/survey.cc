@@ -24,8 +24,10 @@ shard::ShardView ShardViewOf(const Surveyed& node) {
 // Returns true if the node knows no other shard, although one counts on it.
 bool HasLostDirectory(const Surveyed& node) {
   const shard::ShardView own = ShardViewOf(node);
-  return node.view && own.state.directory.shards.size() <= 1 &&
-         (node.view->called_as != 0 || own.condition.state == identity::State::kBehind);
+  if (!node.view || own.state.directory.shards.size() > 1) return false;
+  const bool lost_log = !node.view->blank() && node.view->disk != identity::Disk::kIntact;
+  return node.view->called_as != 0 || own.condition.state == identity::State::kBehind ||
+         (lost_log && own.caller);
 }
 
 void AddStates(const Group& group, std::vector<shard::ShardState>* states) {

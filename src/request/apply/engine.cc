@@ -199,6 +199,8 @@ Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock
 Status Engine::ChooseIdentity(const EngineOptions& options) {
   const datadir::DataPlace place = PlaceOf(options);
   const Result<datadir::Identity> stored = datadir::ReadIdentity(dir_, keys_);
+  // A ticket that only lacks its key stays for a start that has it.
+  if (stored.status().code() == StatusCode::kConfig) return stored.status();
   if (stored.ok()) identity_ = *stored;
   if (identity_.pending && !KeepsLog(identity_, persistent_))
     return datadir::ClearForTicket(place, identity_);
