@@ -201,7 +201,8 @@ void Core::HandleReadIndex(const Message& m) {
   if (LacksEntry(m.index, m.log_term))
     return;  // The follower may not know yet that it has diverged.
   const PendingRead read = {.token = m.context, .from = m.from, .index = commit_};
-  lease_reads_&& LeaseReadAllowed() ? AnswerRead(read) : AddRead(read);
+  if (lease_reads_ && LeaseReadAllowed()) return AnswerRead(read);
+  AddRead(read);
 }
 
 void Core::HandleReadIndexResponse(const Message& m) {

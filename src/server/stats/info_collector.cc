@@ -196,7 +196,7 @@ void InfoCollector::CollectBasics(InfoStats* stats) {
   CollectClients(stats);
 }
 
-// Some libraries send INFO on each new connection. So with many connections, the sums may be a moment old, as in Redis.
+// Some libraries send INFO on each new connection. So with many connections, the sums may be a moment old.
 void InfoCollector::SumUpConnections(InfoStats* stats) {
   constexpr size_t kExactConnectionsMax = 256;
   constexpr int64_t kAgeNsMax = 100'000'000;

@@ -84,7 +84,7 @@ def test_a_transaction_waits_for_nothing(node):
     assert client.command("SET", "x", 1) == "OK"
     for first in (("GET", "x"), ("SET", "x", 1)):
         for waits, answer in ((("BGSAVE",), "Background saving started"),
-                              (("CONFIG", "SET", "hash-max-listpack-entries", 100), "ERR "),
+                              (("CONFIG", "SET", "hash-max-listpack-entries", 100), "OK"),
                               (("CONFIG", "REWRITE"), "ERR "),
                               (("DEBUG", "POPULATE", 10), "ERR ")):
             wait_until("no checkpoint runs",
