@@ -134,9 +134,7 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const Key
   const auto now_s = static_cast<uint32_t>(node_->ReadTime().now_ms / 1000);
   std::vector<Candidate> sample;
   sample.reserve(std::min(count, kKeysPerDraw * kDrawsPerSampleMax) + kKeysPerDraw);
-  std::string& names = names_;
-  names.clear();
-  names.shrink_to_fit();
+  std::string names;
   for (int draw = 0;
        draw < kDrawsPerSampleMax && sample.size() < count && names.size() < kSampleBytesMax;
        ++draw) {
@@ -153,6 +151,7 @@ std::vector<Evictor::Candidate> Evictor::Sample(EvictionPolicy policy, const Key
           names.append(object.key());
         });
   }
+  names_ = std::move(names);
   return sample;
 }
 
