@@ -225,6 +225,10 @@ void ReplicationFeed::NoteCommand(const keyspace::Db& db,
   // The stream began while the command ran, which has noted no effects then.
   if (db.access().cause->effects == nullptr) return;
   const uint64_t index = db.access().log_index;
+  // Evicted keys leave one by one as expired ones do, and not as a transaction.
+  const bool evicts = db.access().cause->command == "_evict";
+  for (const commands::ChangedKey& change : changes.first(evicts ? changes.size() : 0))
+    expired_.emplace_back(db.index(), change.key);
   if (!expired_.empty()) {
     MutexLock lock(mu_);
     for (const auto& [place, key] : std::exchange(expired_, {})) {
@@ -233,6 +237,7 @@ void ReplicationFeed::NoteCommand(const keyspace::Db& db,
       Send(unit);
     }
   }
+  if (evicts) return;
   noted_index_ = index;
   noted_field_expiry_ = noted_field_expiry_ || LeavesExpiringFields(db, changes);
   commands::AddEffects(db, changes, &noted_);

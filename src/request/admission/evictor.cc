@@ -26,8 +26,11 @@ constexpr int kFruitlessSamplesMax = 16;
 constexpr int64_t kEvictNs = 1'000'000;
 constexpr uint64_t kSpareBytes = 4 << 10;
 
-// Eviction ahead of need begins at half of this distance below maxmemory, and ends at all of it.
-uint64_t Headroom(uint64_t limit) { return std::min<uint64_t>(limit / 128, 4 << 20); }
+// Eviction ahead of need begins at half of this distance below maxmemory, and ends at all of it. A tiny cache has none,
+// because the reservations of its writes would take most of it.
+uint64_t Headroom(uint64_t limit) {
+  return limit < (1 << 20) ? 0 : std::min<uint64_t>(limit / 128, 4 << 20);
+}
 
 uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options, uint32_t now_s) {
   switch (options.eviction_policy()) {
