@@ -465,17 +465,23 @@ class Recovery {
     return AwaitService(group.nodes, id, group.Generation());
   }
 
+  // Finds missing keys and full disks while the old generation still serves.
+  Status Rehearse(const Job& job) {
+    RecoveryPlan plan = job.plan;
+    const auto check_room = [this](const identity::Surveyed& node) {
+      return nodes_.Call(node.address, identity::CheckRoom{})
+          .status()
+          .WithContext(node.address.ToString());
+    };
+    for (const identity::Surveyed& node : plan.founders) KIWI_RETURN_IF_ERROR(check_room(node));
+    KIWI_RETURN_IF_ERROR(Prepare(job, plan));
+    return check_room(plan.founders.front());  // The staged file may have filled its disk.
+  }
+
   Status CarryOut(std::vector<Job>& jobs) {
     std::fflush(stdout);
-    // A rehearsal finds missing keys and full disks while the old generation still serves.
-    for (const Job& job : jobs) {
-      RecoveryPlan plan = job.plan;
-      KIWI_RETURN_IF_ERROR(Prepare(job, plan).WithContext("nothing was changed"));
-      for (const identity::Surveyed& node : plan.founders) {
-        const Status room = nodes_.Call(node.address, identity::CheckRoom{}).status();
-        KIWI_RETURN_IF_ERROR(room.WithContext("nothing was changed: " + node.address.ToString()));
-      }
-    }
+    for (const Job& job : jobs)
+      KIWI_RETURN_IF_ERROR(Rehearse(job).WithContext("nothing was changed"));
     // No slot may move from a shard that waits for its turn to one that has had it.
     for (const Job& job : std::span(jobs).subspan(1)) {
       for (const identity::Surveyed& node : job.plan.founders)
