@@ -72,14 +72,15 @@ int64_t Db::average_ttl_ms() const {
 void Db::NoteAllExpired() const {
   if (access_.due == nullptr) return;
   std::vector<const Object*> found;
-  for (const auto& stripe : keyspace_.impl().database(index_).stripes) {
-    if (stripe == nullptr || stripe->expiring() + stripe->expiring_hashes() == 0) continue;
+  ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
+    if (stripe.expiring() + stripe.expiring_hashes() == 0) return true;
     found.clear();
-    stripe->CollectDue(display_ms(), DueKeys::kMaxKeys, &found);
+    stripe.CollectDue(display_ms(), DueKeys::kMaxKeys, hidden, &found);
     for (const Object* object : found) {
       if (IsLiveExpiring(*object)) NoteAllFields(*object);
     }
-  }
+    return true;
+  });
 }
 
 // The keys of `contents` count as modified in this database.
@@ -106,7 +107,7 @@ void Db::Clear() {
   }
   auto dropped = std::exchange(place, std::make_shared<Database>(impl.next_database_id++));
   impl.reaper.Discard(std::move(dropped));
-  impl.slot_watch.GiveUp();
+  if (auto* const watch = impl.slot_watch.listener()) watch->OnKeysReplaced();
   if (impl.slots.sharded()) impl.records.Set(kLastFlushRecord, std::to_string(access_.log_index));
   impl.RaiseDatabaseChange(index_);
 }
@@ -214,6 +215,10 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
     });
   }
   return next;
+}
+
+bool ScanHasPassed(const Keyspace& keyspace, uint64_t cursor, std::string_view key) {
+  return cursor != 0 && MakeCursor(KeySlot(key), Hash64(key, keyspace.hash_seed())) < cursor;
 }
 
 uint64_t Db::CountInSlot(uint16_t slot) const {

@@ -204,11 +204,12 @@ const Object* DbStripe::Nth(uint64_t n, const SlotMask& without) const {
   return found;
 }
 
-void DbStripe::CollectDue(int64_t now_ms, size_t limit, std::vector<const Object*>* out) const {
+void DbStripe::CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
+                          std::vector<const Object*>* out) const {
   if (slot_due_ == nullptr) return;
   const uint32_t now_units = DueUnits(now_ms);
   for (size_t slot = 0; slot < tables_.size(); ++slot) {
-    if (slot_due_[slot].load(std::memory_order_relaxed) > now_units) continue;
+    if (slot_due_[slot].load(std::memory_order_relaxed) > now_units || without[slot]) continue;
     uint32_t slot_due = kNeverDue;
     bool whole = true;
     tables_[slot].ForEachLeaf(0, [&](uint64_t, const Leaf& leaf) {

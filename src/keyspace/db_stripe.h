@@ -74,7 +74,8 @@ class DbStripe {
   // Returns the n-th object in that order; n < Count(false, without).
   const Object* Nth(uint64_t n, const SlotMask& without) const;
   // Appends up to `limit` objects that have expired, or have a field that has.
-  void CollectDue(int64_t now_ms, size_t limit, std::vector<const Object*>* out) const;
+  void CollectDue(int64_t now_ms, size_t limit, const SlotMask& without,
+                  std::vector<const Object*>* out) const;
   // Implements Keyspace::SampleKeys. At least one key must qualify.
   void Sample(size_t count, bool expiring, const SlotMask& without, Random& random,
               FunctionRef<void(const Object&)> visit) const;

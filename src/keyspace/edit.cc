@@ -49,6 +49,7 @@ void Edit::RemoveExpired(int64_t now_ms) {
     impl_.expired_fields += object_->body()->size();
   }
   impl_.FreeObject(TakeOut());
+  if (auto* const watch = impl_.slot_watch.listener()) watch->OnKeyChanged(slot_, key_);
   if (impl_.listener == nullptr || IsHiddenSlot(impl_, slot_)) return;
   by_own_time ? impl_.listener->OnKeyExpired(db_index_, key_)
               : impl_.listener->OnHashExpired(db_index_, key_);
@@ -62,6 +63,7 @@ void Edit::FieldExpiriesChanged() {
 
 void Edit::ReportExpired(const ExpiredFields& fields) {
   impl_.expired_fields += fields.count;
+  if (auto* const watch = impl_.slot_watch.listener()) watch->OnFieldsExpired(key_, fields);
   if (impl_.listener == nullptr || IsHiddenSlot(impl_, slot_)) return;
   impl_.listener->OnFieldsExpired(db_index_, key_, fields);
 }
@@ -71,7 +73,8 @@ void Edit::RaiseChange() {
   const bool again = cause_ != nullptr && std::exchange(cause_->last_key, hash_) == hash_;
   if (!again) state.CountChanges(1);
   impl_.checksum.AddChange(log_index_, db_index_, hash_, object_);
-  impl_.slot_watch.NoteChange(slot_, key_);
+  if (auto* const watch = impl_.slot_watch.listener()) [[unlikely]]
+    watch->OnKeyChanged(slot_, key_);
   // WATCH sees the move of the whole slot instead (Db::ChangedSince).
   if (IsHiddenSlot(impl_, slot_)) [[unlikely]]
     return;

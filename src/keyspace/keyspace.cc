@@ -209,7 +209,7 @@ void Keyspace::TakeContents(Keyspace& loaded) {
     impl_->stripes[stripe].bytes.store(from.stripes[stripe].bytes.load());
     impl_->stripes[stripe].cells = std::move(from.stripes[stripe].cells);
   }
-  impl_->slot_watch.GiveUp();
+  if (auto* const watch = impl_->slot_watch.listener()) watch->OnKeysReplaced();
   impl_->records.TakeFrom(from.records);
   impl_->uploads.TakeFrom(from.uploads);
   if (impl_->listener != nullptr) impl_->listener->OnContentsReplaced();
@@ -249,7 +249,7 @@ void Keyspace::CollectExpired(int stripe, int64_t now_ms, size_t limit,
     const DbStripe* db_stripe = impl_->FindStripe(db, stripe);
     if (db_stripe == nullptr || db_stripe->expiring() + db_stripe->expiring_hashes() == 0) continue;
     found.clear();
-    db_stripe->CollectDue(now_ms, limit - due.size(), &found);
+    db_stripe->CollectDue(now_ms, limit - due.size(), impl_->slots.unserved(stripe), &found);
     for (const Object* object : found) due.push_back({object->due_at_ms(), db, object});
   }
   std::sort(due.begin(), due.end(), [](const Due& a, const Due& b) { return a.at_ms < b.at_ms; });

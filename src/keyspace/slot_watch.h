@@ -1,50 +1,46 @@
-// Collects the names of the keys that change in some slots, so that a migration can send them again.
-// It belongs to this node, and is no part of the replicated state. The class is thread-safe.
+// Tells a migration what the applier does to the keys, so that it can do the same on the target.
+// It belongs to this node, and is no part of the replicated state.
 #pragma once
 
 #include <atomic>
-#include <bitset>
 #include <cstdint>
-#include <optional>
-#include <string>
 #include <string_view>
-#include <unordered_set>
-#include <vector>
 
-#include "base/hash.h"
-#include "base/mutex.h"
+#include "keyspace/change.h"
+#include "keyspace/keyspace.h"
 
 namespace kiwi::keyspace {
 
 class SlotWatch {
  public:
-  // The watch gives up if the names take more memory than this.
-  static constexpr size_t kBytesMax = size_t{256} << 20;
+  // The applier calls a listener for all slots, while it holds their stripes exclusively. The listener must take
+  // no stripe.
+  class Listener {
+   public:
+    virtual ~Listener() = default;
+    // These two calls enclose the handler of a write, which the cause of db's moment names and notes effects for.
+    // The calls for a script enclose those for its writes. `complete` is false if the write may have run out of
+    // its budget.
+    virtual void BeginWrite(const Db& db) = 0;
+    virtual void EndWrite(const Db& db, bool complete) = 0;
+    // The key was changed, or removed because it had expired.
+    virtual void OnKeyChanged(uint16_t slot, std::string_view key) = 0;
+    // OnKeyChanged follows this call.
+    virtual void OnFieldsExpired(std::string_view key, const ExpiredFields& fields) = 0;
+    // Any key may have changed.
+    virtual void OnKeysReplaced() = 0;
+  };
 
-  // Begins to watch `slot`. The caller holds the slot's stripe.
-  void Add(uint16_t slot);
-  // Forgets all slots and keys.
-  void Reset();
-  // Returns and forgets the keys that have changed, or nullopt if the watch has given up.
-  std::optional<std::vector<std::string>> TakeChanged();
-
-  // The applier calls this while it holds the slot's stripe.
-  void NoteChange(uint16_t slot, std::string_view key) {
-    if (watching_.load(std::memory_order_relaxed)) [[unlikely]]
-      Note(slot, key);
-  }
-  // Notes that any key may have changed.
-  void GiveUp();
+  // Returns null if no slots migrate. The listener stays valid while the caller holds a stripe.
+  Listener* listener() const { return listener_.load(std::memory_order_relaxed); }
+  // The caller holds all stripes, at least shared.
+  void set_listener(Listener* listener) { listener_.store(listener, std::memory_order_relaxed); }
 
  private:
-  void Note(uint16_t slot, std::string_view key);
-
-  std::atomic<bool> watching_{false};
-  Mutex mu_;
-  std::bitset<kSlotCount> slots_ KIWI_GUARDED_BY(mu_);
-  std::unordered_set<std::string> changed_ KIWI_GUARDED_BY(mu_);
-  size_t bytes_ KIWI_GUARDED_BY(mu_) = 0;
-  bool gave_up_ KIWI_GUARDED_BY(mu_) = false;
+  std::atomic<Listener*> listener_{nullptr};
 };
+
+// Returns true if a Db::Scan that has returned `cursor` has passed the key's place.
+bool ScanHasPassed(const Keyspace& keyspace, uint64_t cursor, std::string_view key);
 
 }  // namespace kiwi::keyspace

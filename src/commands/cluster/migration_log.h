@@ -2,10 +2,13 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
-#include <string_view>
+#include <tuple>
+#include <variant>
 #include <vector>
 
+#include "commands/core/command.h"
 #include "keyspace/keyspace.h"
 #include "shard/core/migration.h"
 
@@ -16,19 +19,55 @@ std::vector<std::string> MakeStepCommand(const shard::Step& step, std::string ke
 // Returns the command that deletes some keys of the slots that are garbage.
 std::vector<std::string> MakePurgeCommand();
 
-// Describes a key apart from its value, independently of the shard's clock.
-struct KeyHeader {
-  // The caller holds the key's stripe.
-  static KeyHeader Of(const keyspace::Db& db, const keyspace::Object& object);
+// Returns a moment at which no key and no field has expired, and which notes no access.
+constexpr keyspace::AccessContext BeforeAllExpiry(int64_t unix_offset_ms) {
+  return {.now_ms = -1, .unix_offset_ms = unix_offset_ms, .notes_access = false};
+}
+
+// Replaces, extends or deletes a key.
+struct KeyPiece {
+  // Describes the key without its value. The caller holds its stripe. `now_ms` tells how long it has been idle.
+  static KeyPiece Of(const keyspace::Db& db, const keyspace::Object& object, int64_t now_ms);
 
   std::string key;
-  uint64_t expire_unix_ms = 0;  // It is 0 if the key does not expire.
+  std::string value = {};       // From rdb::EncodeValue. Empty to delete the key.
+  uint64_t expire_unix_ms = 0;  // 0 if the key does not expire.
   uint64_t idle_s = 0;
   uint8_t frequency = 0;
+  bool is_tree = false;    // A sorted set keeps its encoding, because only a tree can store -0.
   bool continues = false;  // The value is a further piece of the previous one.
+
+  static auto Fields(auto& p) {
+    return std::tie(p.key, p.value, p.expire_unix_ms, p.idle_s, p.frequency, p.is_tree,
+                    p.continues);
+  }
 };
 
-// Appends a key to the keys of a chunk. `value` comes from rdb::EncodeValue, or is empty to delete the key.
-void AppendToChunk(const KeyHeader& header, std::string_view value, std::string* keys);
+// A write that the source has applied. The target runs it at the same moment, so that the same keys have expired.
+struct RepeatedWrite {
+  std::vector<std::string> args = {};
+  std::optional<int64_t> unix_ms = {};  // Nullopt: BeforeAllExpiry.
+  int64_t drift_ms = 0;   // How far the source's wall clock was set since the migration began.
+  uint32_t settings = 0;  // The source's DigestOfSettings.
+
+  static auto Fields(auto& w) { return std::tie(w.args, w.unix_ms, w.drift_ms, w.settings); }
+};
+
+// A part of an encoded entry that is too large for a chunk, because it has a huge name or element.
+struct EntryFragment {
+  uint64_t entry_bytes = 0;
+  uint64_t offset = 0;
+  std::string bytes;
+
+  static auto Fields(auto& f) { return std::tie(f.entry_bytes, f.offset, f.bytes); }
+};
+
+// The keys of a chunk are a sequence of these entries (base/fields.h).
+using ChunkEntry = std::variant<KeyPiece, RepeatedWrite, EntryFragment>;
+
+// Returns true if the command may be a RepeatedWrite.
+bool IsRepeatable(const Command& command);
+// Returns a digest of the settings that decide what a RepeatedWrite stores.
+uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options);
 
 }  // namespace kiwi::commands

@@ -8,6 +8,7 @@
 #include "keyspace/change.h"
 #include "keyspace/declared_keys.h"
 #include "keyspace/slot_states.h"
+#include "keyspace/slot_watch.h"
 
 namespace kiwi::commands {
 
@@ -69,6 +70,15 @@ bool MayUseSlots(const keyspace::Keyspace& keyspace, const Command& command, Arg
   return ChangesAllSlots(command) ? !slots.handing_over() : ServesKeys(keyspace, command, args);
 }
 
+// Returns the listener of a migration that must hear of the call, or null.
+keyspace::SlotWatch::Listener* WatchOf(keyspace::Keyspace& keyspace, const Command& command,
+                                       const HandlerCall& call) {
+  keyspace::SlotWatch::Listener* const watch = keyspace.slot_watch().listener();
+  if (watch == nullptr || call.access.log_index == 0 || !command.Is(kWrite)) return nullptr;
+  // Only a held stripe keeps the listener alive.
+  return CommandTable::Stripes(command, call.args).empty() ? nullptr : watch;
+}
+
 }  // namespace
 
 bool HasDatabase(const keyspace::Keyspace& keyspace, uint64_t index) {
@@ -94,10 +104,18 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   }
   if (fault::PoisonEnabled()) [[unlikely]]
     fault::RunPoison(call.args);
-  keyspace::CommandCall scope(
-      keyspace, index, call.access,
-      {.command = command.full_name, .client_id = call.client_id, .args = call.args});
+  keyspace::SlotWatch::Listener* const watch = WatchOf(keyspace, command, call);
+  std::vector<std::vector<std::string>> effects;
+  keyspace::CommandCall scope(keyspace, index, call.access,
+                              {.command = command.full_name,
+                               .client_id = call.client_id,
+                               .args = call.args,
+                               .effects = watch != nullptr ? &effects : nullptr});
+  if (watch != nullptr) [[unlikely]]
+    watch->BeginWrite(scope.db());
   run(scope.db());
+  if (watch != nullptr) [[unlikely]]
+    watch->EndWrite(scope.db(), call.budget == nullptr || !call.budget->overdrawn());
 }
 
 bool AnswerNoOp(keyspace::Keyspace& keyspace, const Command& command, const HandlerCall& call,

@@ -48,10 +48,13 @@ void Persist(Context& ctx) { ctx.reply.Integer(ctx.db.ClearExpiry(ctx.args[1]));
 
 // Proposed for keys that a read or the leader's expiry cycle saw past their time. A key that was set
 // again in the meantime stays, as does one whose time the log does not see come. Without keys, proposed
-// when the leader's wall clock was set, it brings the time into the log.
+// when the leader's wall clock was set, it brings the time into the log. A key that is being handed over
+// stays too, so that only the shard that gets it raises its event.
 void RemoveExpired(Context& ctx) {
   int64_t gone = 0;
-  for (const std::string_view key : ctx.args.subspan(1)) gone += ctx.db.DeleteExpired(key);
+  for (const std::string_view key : ctx.args.subspan(1)) {
+    if (ctx.keyspace.slots().serves(KeySlot(key))) gone += ctx.db.DeleteExpired(key);
+  }
   ctx.reply.Integer(gone);
 }
 

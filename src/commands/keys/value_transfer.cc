@@ -13,6 +13,7 @@
 #include "keyspace/types/set_value.h"
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
+#include "keyspace/types/value_cursor.h"
 #include "keyspace/types/zset_value.h"
 #include "rdb/values/encoder.h"
 
@@ -22,6 +23,43 @@ namespace {
 using keyspace::Db;
 using keyspace::kNoExpiry;
 using keyspace::Object;
+using keyspace::Stream;
+
+// Adds the entries, groups, consumers and pending entries of `from` to `to`, whose entries come before them. Calls
+// `added` with the memory of each part; it may empty `to`. Returns false if the entries are out of order.
+bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)> added) {
+  constexpr size_t kPartBytes = 80;
+  bool ordered = true;
+  from.ForEachLeaf([&](const keyspace::StreamLeaf& leaf) {
+    ordered &= to.LoadLeaf(leaf.first(), leaf.live(), leaf.deleted(), leaf.block());
+    added(kPartBytes + leaf.block().size());
+  });
+  from.groups().ForEach([&](const auto& group) {
+    const auto add = [&](const keyspace::StreamConsumer* consumer, const keyspace::StreamId* id) {
+      size_t bytes = kPartBytes;
+      if (to.FindGroup(group->name) == nullptr) to.AddGroup(keyspace::StreamGroup(group->name));
+      to.ChangeGroup(group->name, [&](keyspace::StreamGroup& copy) {
+        copy.last_id = group->last_id;
+        copy.entries_read = group->entries_read;
+        if (consumer == nullptr) return void(bytes += copy.name.size());
+        keyspace::StreamConsumer& owner = copy.SeeConsumer(*consumer->name, consumer->seen_ms);
+        owner.active_ms = consumer->active_ms;
+        if (id == nullptr) return void(bytes += owner.name->size());
+        const keyspace::PendingEntry& original = *group->pending().Find(*id);
+        keyspace::PendingEntry& entry = copy.Assign(*id, owner);
+        entry.delivered_ms = original.delivered_ms;
+        entry.deliveries = original.deliveries;
+      });
+      added(bytes);
+    };
+    add(nullptr, nullptr);
+    group->consumers().ForEach([&](const auto& consumer) {
+      add(&*consumer, nullptr);
+      consumer->pending.ForEach([&](const keyspace::StreamId& id) { add(&*consumer, &id); });
+    });
+  });
+  return ordered;
+}
 
 // Only a string is written together with its time of expiry; Store sets that of the others.
 void StoreString(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms) {
@@ -63,12 +101,16 @@ void StoreHash(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) 
   }
 }
 
-void StoreStream(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+void ConvertUnixTimes(const Db& db, Stream& stream) {
   // Within this bound, the distance from now cannot overflow.
   static constexpr int64_t kTimeMaxMs = int64_t{1} << 62;
-  value.stream.ConvertTimes([&](int64_t unix_ms) {
+  stream.ConvertTimes([&](int64_t unix_ms) {
     return db.access().FromUnixMs(std::clamp(unix_ms, -kTimeMaxMs, kTimeMaxMs));
   });
+}
+
+void StoreStream(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t) {
+  ConvertUnixTimes(db, value.stream);
   const keyspace::StreamWriter stored(db, key, std::move(value.stream));
 }
 
@@ -87,27 +129,53 @@ void Store(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms
 // time counts as used at the beginning of it.
 void NoteUse(Db& db, std::string_view key, const KeyUsage& use) {
   if (use.idle_s < 0 && use.frequency < 0) return;
-  const int64_t now_s = db.access().now_ms / 1000;
+  const int64_t now_s = std::max<int64_t>(db.access().now_ms / 1000, db.access().access_s);
   const int64_t used_s = std::clamp<int64_t>(now_s - std::max<int64_t>(use.idle_s, 0), 1, now_s);
   const uint8_t frequency =
       use.frequency < 0 ? keyspace::Access::kNewFrequency : static_cast<uint8_t>(use.frequency);
   db.FindNoTouch(key)->NoteAccess(keyspace::Access(static_cast<uint32_t>(used_s), frequency));
 }
 
-// Encodes the elements as consecutive collections. The name of the key travels with each, so a long one makes
-// them larger.
-std::deque<std::string> EncodeInPieces(keyspace::Type type, const keyspace::ElementCursor& whole,
-                                       const keyspace::AccessContext& access, size_t key_bytes) {
+// The three functions below end a piece once it takes `bytes_max` of memory.
+void SplitString(keyspace::StringCursor& whole, size_t bytes_max, PieceSink sink) {
+  for (bool more = true; more;) {
+    std::string bytes;
+    while (more && bytes.size() < bytes_max) more = whole.Next(&bytes);
+    if (!sink(rdb::EncodeString(bytes), bytes.size())) return;
+  }
+}
+
+void SplitStream(const Stream& whole, const keyspace::AccessContext& access, size_t bytes_max,
+                 PieceSink sink) {
+  Stream piece;
+  size_t bytes = 0;
+  bool wanted = true;
+  const auto finish_piece = [&] {
+    piece.last_id = whole.last_id;
+    piece.max_deleted_id = whole.max_deleted_id;
+    piece.entries_added = whole.entries_added;
+    wanted = wanted && sink(rdb::EncodeStream(piece, access), bytes);
+    piece = {};
+    bytes = 0;
+  };
+  MergeStream(whole, piece, [&](size_t added) {
+    bytes += added;
+    if (bytes >= bytes_max) finish_piece();
+  });
+  finish_piece();
+}
+
+void SplitCollection(keyspace::Type type, const keyspace::ElementCursor& whole,
+                     const keyspace::AccessContext& access, size_t bytes_max, PieceSink sink) {
   struct CopiedElement {
     std::string text;
     std::string value;
     double score;
     int64_t expire_at_ms;
   };
-  const size_t bytes_max = std::max<size_t>(256 << 10, key_bytes);
-  std::deque<std::string> pieces;
   std::vector<CopiedElement> copies;
   size_t bytes = 0;
+  bool wanted = true;
   const auto visit_copies = [&](FunctionRef<void(const keyspace::Element&)> visit) {
     for (const auto& [text, value, score, at_ms] : copies) visit({text, value, score, at_ms});
   };
@@ -115,18 +183,18 @@ std::deque<std::string> EncodeInPieces(keyspace::Type type, const keyspace::Elem
     const keyspace::ElementCursor piece = {.size = copies.size(),
                                            .for_each = visit_copies,
                                            .has_expiring_fields = whole.has_expiring_fields};
-    pieces.push_back(rdb::EncodeCollection(type, piece, access));
+    wanted = wanted && sink(rdb::EncodeCollection(type, piece, access), bytes);
     copies.clear();
     bytes = 0;
   };
   whole.for_each([&](const keyspace::Element& element) {
     if (bytes >= bytes_max) finish_piece();
+    if (!wanted) return;
     copies.push_back({std::string(element.text), std::string(element.value), element.score,
                       element.expire_at_ms});
     bytes += sizeof(CopiedElement) + element.text.size() + element.value.size();
   });
   finish_piece();
-  return pieces;
 }
 
 }  // namespace
@@ -156,19 +224,27 @@ std::function<std::string()> HoldForDump(const Db& db, const Object& object) {
           access = db.access()] { return rdb::EncodeCollection(type, cursor, access); };
 }
 
-std::function<std::deque<std::string>()> HoldForDumpInPieces(const Db& db, const Object& object) {
+HeldPieces HoldForDumpInPieces(const Db& db, const Object& object) {
   const keyspace::Type type = object.type();
-  if (type == keyspace::Type::kString || type == keyspace::Type::kStream) {
-    return [encode = HoldForDump(db, object)] {
-      std::deque<std::string> pieces;
-      pieces.push_back(encode());
-      return pieces;
+  // The name of the key travels with each piece, so a long one makes them larger.
+  const size_t bytes_max = std::max<size_t>(256 << 10, object.key().size());
+  if (type == keyspace::Type::kString && !keyspace::StringCursor::Can(object)) {
+    return [value = rdb::EncodeValue(object, db.access()),
+            bytes = object.memory_bytes()](PieceSink sink) { sink(value, bytes); };
+  }
+  if (type == keyspace::Type::kString) {
+    const auto cursor =
+        std::make_shared<keyspace::StringCursor>(db.keyspace(), object, 0, StringLength(object));
+    return [cursor, bytes_max](PieceSink sink) { SplitString(*cursor, bytes_max, sink); };
+  }
+  if (type == keyspace::Type::kStream) {
+    return [stream = StreamOf(object), access = db.access(), bytes_max](PieceSink sink) {
+      SplitStream(stream, access, bytes_max, sink);
     };
   }
   return [type, cursor = HoldElements(db.keyspace(), object, rdb::EncodedRange(type)),
-          access = db.access(), key_bytes = object.key().size()] {
-    return EncodeInPieces(type, cursor, access, key_bytes);
-  };
+          access = db.access(),
+          bytes_max](PieceSink sink) { SplitCollection(type, cursor, access, bytes_max, sink); };
 }
 
 void RestoreValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
@@ -181,6 +257,16 @@ bool ExtendValue(Db& db, std::string_view key, rdb::DecodedValue& value, int64_t
                  const KeyUsage& use) {
   const Object* const present = db.FindNoTouch(key);
   if (present != nullptr && present->type() != value.type) return false;
+  if (present != nullptr && value.type == keyspace::Type::kString) {
+    StringAppend(db, key, value.elements.front());
+    return true;
+  }
+  if (present != nullptr && value.type == keyspace::Type::kStream) {
+    ConvertUnixTimes(db, value.stream);
+    const keyspace::StreamWriter stream(db, key);
+    return value.stream.last_id == stream->last_id &&
+           MergeStream(value.stream, *stream, [](size_t) {});
+  }
   if (keyspace::HasPassed(at_ms, db.access().now_ms) || HasNoLiveField(db, value)) return true;
   Store(db, key, value, at_ms);
   NoteUse(db, key, use);

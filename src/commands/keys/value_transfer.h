@@ -2,11 +2,11 @@
 #pragma once
 
 #include <cstdint>
-#include <deque>
 #include <functional>
 #include <string>
 #include <string_view>
 
+#include "base/function_ref.h"
 #include "keyspace/keyspace.h"
 #include "rdb/values/decoder.h"
 
@@ -16,10 +16,13 @@ namespace kiwi::commands {
 bool IsSlowToDump(const keyspace::Object& object);
 // Returns a function that encodes the value as it is now. The function needs no lock and runs once.
 std::function<std::string()> HoldForDump(const keyspace::Db& db, const keyspace::Object& object);
-// Is like HoldForDump, but splits a collection into small ones, which ExtendValue joins again. There is at least
-// one piece.
-std::function<std::deque<std::string>()> HoldForDumpInPieces(const keyspace::Db& db,
-                                                             const keyspace::Object& object);
+
+// Takes an encoded piece of a value, and an estimate of its memory. Returns false if it wants no more.
+using PieceSink = FunctionRef<bool(std::string piece, size_t memory_bytes)>;
+// Encodes one piece at a time, and at least one. It runs once. No stripe may be held when it runs or is destroyed.
+using HeldPieces = std::function<void(PieceSink)>;
+// Is like HoldForDump, but splits the value into small ones, which ExtendValue joins again.
+HeldPieces HoldForDumpInPieces(const keyspace::Db& db, const keyspace::Object& object);
 
 // Tells eviction how a key has been used. Negative numbers are unknown.
 struct KeyUsage {
@@ -31,7 +34,7 @@ struct KeyUsage {
 // value that has expired only deletes the key. The caller holds the key's stripe exclusively.
 void RestoreValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                   const KeyUsage& use);
-// Is like RestoreValue, but keeps the elements that the key has. Returns false if they are of another type.
+// Is like RestoreValue, but appends to the value that the key has. Returns false if the two do not fit together.
 bool ExtendValue(keyspace::Db& db, std::string_view key, rdb::DecodedValue& value, int64_t at_ms,
                  const KeyUsage& use);
 

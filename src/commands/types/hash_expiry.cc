@@ -3,12 +3,14 @@
 #include <string>
 #include <vector>
 
+#include "base/hash.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/expiry_args.h"
 #include "commands/core/key_events.h"
 #include "commands/types/effects.h"
 #include "commands/types/field_args.h"
+#include "keyspace/slot_states.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/live_hash.h"
 
@@ -242,10 +244,11 @@ void Hsetex(Context& ctx) {
   ctx.reply.Integer(1);
 }
 
-// The leader's expiry cycle proposes this write. The keys may have changed since.
+// The leader's expiry cycle proposes this write. The keys may have changed since, or their slots may be leaving.
 void RemoveExpiredFields(Context& ctx) {
   size_t left = kExpiredFieldsMax;
   for (const std::string_view key : ctx.args.subspan(1)) {
+    if (!ctx.keyspace.slots().serves(KeySlot(key))) continue;
     const Object* const object = ctx.db.FindNoTouch(key);
     if (object == nullptr || !object->has_expiring_fields()) continue;
     left -= HashWriter(ctx.db, key).RemoveExpired(left);

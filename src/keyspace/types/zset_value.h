@@ -72,12 +72,13 @@ class ZsetWriter {
   void Set(std::string_view member, double score) { Set(Find(member), score); }
   bool Remove(std::string_view member);        // true: it was there
   void RemoveRange(size_t begin, size_t end);  // ranks
+  // Replaces the members by a tree of `items`. If there are none, the caller adds one.
+  void ConvertToTree(const std::vector<ScoredMember>& items);
 
  private:
   ZsetTree* tree() const;
   PackedZset packed() const;  // without a tree
   void PutPacked(std::string_view block);
-  void ConvertToTree(const std::vector<ScoredMember>& items);
 
   Edit edit_;
 };

@@ -10,7 +10,6 @@
 
 #include "base/fields.h"
 #include "base/log.h"
-#include "raft/node/proposal.h"
 
 namespace kiwi::shard {
 namespace {
@@ -38,7 +37,7 @@ Export::Export(const LocalShard& local, const ServiceThread* thread, Migration m
       migration_(std::move(migration)),
       controls_(*controls),
       unix_offset_ms_(local.node->ReadTime().unix_offset_ms),
-      reader_(local, migration_.slots),
+      reader_(local, migration_.slots, unix_offset_ms_),
       heard_ms_(channel_.NowMs()),
       advanced_ms_(heard_ms_) {}
 
@@ -74,7 +73,6 @@ Status Export::Perform(const ExportDriver::Action& action) {
     case ExportDriver::Verb::kCopyRest:
       AwaitResume(Phase::kFrozen);
       thaw_ms_ = channel_.NowMs() + kFreezeMsMax;
-      KIWI_RETURN_IF_ERROR(reader_.BeginRound());
       return SendRound();
     case ExportDriver::Verb::kSync:
       break;
@@ -112,43 +110,36 @@ Status Export::AwaitGate() {
 
 // The last round before the freeze shows how long the freeze will take.
 Status Export::CatchUp() {
-  constexpr int kRoundsMax = 10;
+  constexpr int kSetbacksMax = 10;
   constexpr int64_t kShortRoundMs = 20;
   int64_t last_ms = INT64_MAX;
-  for (int round = 0; round < kRoundsMax; ++round) {
+  for (int setbacks = 0; setbacks < kSetbacksMax;) {
     const int64_t begin_ms = channel_.NowMs();
-    KIWI_RETURN_IF_ERROR(reader_.BeginRound());
     KIWI_RETURN_IF_ERROR(SendRound());
     const int64_t took_ms = channel_.NowMs() - begin_ms;
     // Further rounds do not help once they have stopped getting shorter.
-    const bool settled = took_ms >= std::exchange(last_ms, took_ms) && took_ms < kShortRoundMs * 5;
-    if (took_ms <= kShortRoundMs || settled) return {};
+    const bool shorter = took_ms < std::exchange(last_ms, took_ms);
+    if (took_ms <= kShortRoundMs || (!shorter && took_ms < kShortRoundMs * 5)) return {};
+    if (!shorter) ++setbacks;
   }
-  if (last_ms <= kFreezeMsMax / 3) return {};
-  return GiveUp(
-      "the keys change faster than they can be copied; look for a huge key that is written all the "
-      "time");
+  return last_ms <= kFreezeMsMax / 3 ? Status() : KeysChangeTooFast();
 }
 
 Status Export::SendRound() {
   heard_ms_ = advanced_ms_ = channel_.NowMs();
-  for (Chunk chunk = reader_.Next(); !chunk.keys.empty(); chunk = reader_.Next())
-    KIWI_RETURN_IF_ERROR(Push(std::move(chunk)));
+  KIWI_RETURN_IF_ERROR(reader_.SendRound([this](Chunk chunk) { return Push(std::move(chunk)); }));
   while (!in_flight_.empty()) KIWI_RETURN_IF_ERROR(AwaitOldest());
   return {};
 }
 
 Status Export::Push(Chunk chunk) {
   if (!Undecided()) return GiveUp("the leader of the source has changed");
-  if (chunk.keys.size() > raft::kRecordBytesMax)
-    return GiveUp("a stream is too large to migrate; the limit is 1 GB");
   controls_.keys_sent += chunk.count;
   controls_.bytes_sent += chunk.keys.size();
   const int64_t sent_unix_ms = channel_.UnixMs();
   Channel::Pending reply = SendChunk(chunk, acknowledged_ + in_flight_.size());
-  const bool large = chunk.keys.size() > (size_t{8} << 20);
   in_flight_.push_back({std::move(chunk), sent_unix_ms, std::move(reply)});
-  while (in_flight_.size() >= (large ? 1 : kChunksInFlight)) KIWI_RETURN_IF_ERROR(AwaitOldest());
+  while (in_flight_.size() >= kChunksInFlight) KIWI_RETURN_IF_ERROR(AwaitOldest());
   return {};
 }
 
@@ -176,7 +167,7 @@ Channel::Pending Export::SendChunk(const Chunk& chunk, uint64_t number) {
   return channel_.Send({.step = {StepKind::kChunk, named, acknowledged_},
                         .growth_bytes = chunk.growth_bytes,
                         .urgent = thaw_ms_ != 0},
-                       chunk.keys, TimeoutMs(chunk.keys.size()));
+                       chunk.keys, TimeoutMs());
 }
 
 Status Export::SendStep(const Step& step) {
@@ -186,7 +177,7 @@ Status Export::SendStep(const Step& step) {
                             .shared_version = local_.store->users_version()};
   for (;;) {
     const int64_t sent_unix_ms = channel_.UnixMs();
-    Channel::Pending pending = channel_.Send(request, {}, TimeoutMs(0));
+    Channel::Pending pending = channel_.Send(request, {}, TimeoutMs());
     const Result<std::string> reply = channel_.Await(pending);
     if (reply.ok()) return CheckClocks(sent_unix_ms, *reply);
     KIWI_RETURN_IF_ERROR(MayRetry(reply.status()));
@@ -216,10 +207,9 @@ Status Export::MayRetry(const Status& error) {
   return {};
 }
 
-int64_t Export::TimeoutMs(size_t bytes) const {
-  constexpr size_t kBytesPerMsMin = 5000;
+int64_t Export::TimeoutMs() const {
   if (thaw_ms_ != 0) return std::max<int64_t>(thaw_ms_ - channel_.NowMs(), 1);
-  return kSilenceMsMax / 2 + static_cast<int64_t>(bytes / kBytesPerMsMin);
+  return kSilenceMsMax / 2;
 }
 
 }  // namespace kiwi::shard

@@ -47,7 +47,7 @@ class Export {
 
   // Returns ok once the slots may be frozen.
   Status Copy();
-  // Sends the changed keys until few are left.
+  // Sends the changes until few are left.
   Status CatchUp();
   // Waits until no backup holds the gate, but at most for a second.
   Status AwaitGate();
@@ -62,7 +62,7 @@ class Export {
   Status CheckClocks(int64_t sent_unix_ms, std::string_view reply) const;
   // Returns ok after a pause if a request that has failed with `error` should be sent again.
   Status MayRetry(const Status& error);
-  int64_t TimeoutMs(size_t bytes) const;
+  int64_t TimeoutMs() const;
 
   const LocalShard local_;
   const ServiceThread& thread_;

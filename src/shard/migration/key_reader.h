@@ -1,59 +1,123 @@
-// Reads the keys of migrating slots for the target: first all of them, and then those that change.
+// Reads the keys of migrating slots, and their later changes, for the target.
+//
+// Everything goes through one queue, which the target applies in order. A key is *current* if the queue has had its
+// value and all its changes, and *stale* otherwise. At first all keys are stale, and a scan queues their values.
+//
+// A write to a large current key is queued as a command, and the target repeats it at the source's moment. The
+// other keys that it names are made current first. Any other change only makes its key stale, and the next round
+// queues the value again. That is right for every write, and costs little for a small key however often it changes.
 #pragma once
 
 #include <cstdint>
 #include <deque>
-#include <functional>
 #include <string>
+#include <string_view>
+#include <unordered_set>
 #include <vector>
 
+#include "base/function_ref.h"
+#include "base/mutex.h"
 #include "base/status.h"
+#include "base/string_hash.h"
 #include "commands/cluster/migration_log.h"
+#include "commands/keys/value_transfer.h"
+#include "keyspace/slot_watch.h"
 #include "shard/node/service.h"
 
 namespace kiwi::shard {
 
 struct Chunk {
-  std::string keys;  // commands::AppendToChunk has written them.
-  uint64_t count = 0;
+  std::string keys;    // Encoded commands::ChunkEntry values.
+  uint64_t count = 0;  // Keys that begin in this chunk.
   uint64_t growth_bytes = 0;
+  int64_t work_ns = 0;  // Estimated time for applying it.
 };
 
-// A reader belongs to one thread, which holds no stripe. Only one reader may exist for a keyspace at a time.
-class KeyReader {
+// Returns the error of a migration that cannot catch up with the writes.
+Status KeysChangeTooFast();
+
+// One thread calls the public methods, and holds no stripe. Only one reader may exist for a keyspace at a time.
+class KeyReader final : private keyspace::SlotWatch::Listener {
  public:
-  KeyReader(const LocalShard& local, const SlotSet& slots);
-  ~KeyReader();
+  using Send = FunctionRef<Status(Chunk)>;
+
+  // All times are converted to Unix times by `unix_offset_ms`, so that they keep their distances.
+  KeyReader(const LocalShard& local, SlotSet slots, int64_t unix_offset_ms);
+  ~KeyReader() override;
   KeyReader(const KeyReader&) = delete;
   KeyReader& operator=(const KeyReader&) = delete;
 
-  // Returns the memory that the slots take.
+  // Returns the memory that the slots take, or 0 after the first round.
   uint64_t Bytes() const;
-  // Returns the next keys of the round, or an empty chunk at its end. The first round has all keys.
-  Chunk Next();
-  // Begins a round with the keys that have changed since they were read. Call it at the end of a round.
-  Status BeginRound();
+  // Sends all that has changed before the call. The first round has all keys. An error ends the reader's use.
+  Status SendRound(Send send);
 
  private:
-  // A large value is encoded after its stripe is released. A collection travels in pieces, so that no entry of the
-  // target's log takes long.
-  struct HeldValue {
-    commands::KeyHeader header;
-    std::function<std::deque<std::string>()> encode;  // It is null once it has run.
-    std::deque<std::string> pieces = {};              // These are left to send.
+  using Keys = std::unordered_set<std::string, StringHash, std::equal_to<>>;
+  struct Item {
+    commands::ChunkEntry entry;
+    commands::HeldPieces pieces = nullptr;  // The value of a large key, which `entry` lacks.
+    uint64_t growth_bytes = 0;
+    int64_t work_ns = 0;
+    uint64_t charged_bytes = 0;  // Its share of backlog_bytes_.
   };
+  // How the changes of the write under way reach the target.
+  enum class Route : uint8_t { kValues, kCommand, kExpiredFields };
 
-  void Read(uint16_t slot, FunctionRef<void(const keyspace::Db&)> read) const;
-  void TakeHeldPiece(Chunk* chunk);
-  void ReadPage(Chunk* chunk);
-  void ReadChanged(Chunk* chunk);
-  void Add(const keyspace::Db& db, const keyspace::Object& object, Chunk* chunk);
+  void BeginWrite(const keyspace::Db& db) override;
+  void EndWrite(const keyspace::Db& db, bool complete) override;
+  void OnKeyChanged(uint16_t slot, std::string_view key) override;
+  void OnFieldsExpired(std::string_view key, const keyspace::ExpiredFields& fields) override;
+  void OnKeysReplaced() override;
+
+  bool IsCurrent(std::string_view key) const KIWI_REQUIRES(mu_);
+  void MakeStale(std::string_view key) KIWI_REQUIRES(mu_);
+  void MakeCurrent(std::string_view key) KIWI_REQUIRES(mu_);
+  void QueueWrite(commands::RepeatedWrite write, uint64_t growth_bytes, int64_t work_ns)
+      KIWI_REQUIRES(mu_);
+  void Queue(Item item, uint64_t bytes) KIWI_REQUIRES(mu_);
+  void Charge(uint64_t bytes) KIWI_REQUIRES(mu_);
+
+  void Listen(Listener* listener);
+  // Returns the stored keys, including those that have expired.
+  keyspace::Db StoredKeys() const;
+  // The caller holds the key's stripe. `object` is null for a missing key.
+  Item ReadKey(std::string_view key, const keyspace::Object* object) const;
+  void ReadPage();
+  // Returns false if the round has no stale key left.
+  bool ReadStaleKey();
+  // Sends the items that are queued now. The last ones may stay in chunk_.
+  Status SendQueued(Send send);
+  Status SendItem(Item item, Send send);
+  Status SendEntry(const commands::ChunkEntry& entry, uint64_t growth_bytes, int64_t work_ns,
+                   Send send);
 
   const LocalShard local_;
-  std::deque<uint16_t> unread_;  // The first round has yet to read these slots.
-  uint64_t cursor_ = 0;          // The scan of the first unread slot continues here.
-  std::vector<std::string> changed_;
-  std::deque<HeldValue> held_;
+  const SlotSet slots_;
+  const int64_t unix_offset_ms_;
+
+  // The reader's thread uses these.
+  std::deque<uint16_t> unread_;  // Slots that the scan has not finished.
+  Chunk chunk_;
+
+  // The applier uses these for the write under way.
+  Route route_ = Route::kValues;
+  bool changed_ = false;
+  std::vector<std::string_view> keys_;
+  uint64_t growth_bytes_ = 0;
+  int64_t begin_ns_ = 0;
+
+  // The state of a key changes only while its stripe is held, too.
+  mutable Mutex mu_;
+  uint32_t scan_slot_ KIWI_GUARDED_BY(mu_) = 0;  // The scan has finished all lower slots.
+  uint64_t cursor_ KIWI_GUARDED_BY(mu_) = 0;     // The scan's place in the next slot.
+  Keys early_ KIWI_GUARDED_BY(mu_);              // Keys that were queued before the scan came by.
+  Keys this_round_ KIWI_GUARDED_BY(mu_);         // Stale keys that were current before.
+  Keys next_round_ KIWI_GUARDED_BY(mu_);
+  std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);
+  uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // Memory of those names and of queued writes.
+  uint64_t backlog_bytes_max_ KIWI_GUARDED_BY(mu_) = 0;
+  Status error_ KIWI_GUARDED_BY(mu_);  // After an error no key is current.
 };
 
 }  // namespace kiwi::shard

@@ -200,8 +200,10 @@ def test_leaders_may_die_in_any_phase(start_shards):
         wait_until("the target has deleted its copy", lambda: used_memory(shards.leader(1)) < 1 << 20)
 
         begin_paused(shards.leader(0), shards.leader(1), "copying")
+        assert shards.command("APPEND", "{t}ballast", "y") == (1 << 20) + 1
         restart_leader(1)
         assert resume(shards.leader(0))["state"] == "success"
+        assert shards.command("GETRANGE", "{t}ballast", -2, -1) == b"xy"
         counts_on()
     finally:
         stop.set()
