@@ -285,9 +285,8 @@ Status Image::Save(const std::string& path, const Keys& keys) {
   KIWI_ASSIGN_OR_RETURN(const auto files, OpenBackupFiles(folder, keys));
   keyspace::Checkpointer checkpointer(keyspace_.get(), files.get());
   {
-    keyspace::StripeSet all;
-    all.AddAll();
-    const keyspace::StripeLock lock(*keyspace_, all, keyspace::LockMode::kExclusive);
+    const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::All(),
+                                    keyspace::LockMode::kExclusive);
     keyspace_->checksum().Restart(host_.meta.index);  // The data may have changed outside the log.
     checkpointer.Begin(
         {.applied_index = host_.meta.index, .host = datadir::EncodeCheckpointHost(host_)});

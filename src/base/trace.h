@@ -15,6 +15,8 @@
 namespace kiwi {
 
 inline constexpr size_t kTraceIdBytesMax = 64;
+// The first line of a trace begins with this, on the node that serves the client.
+inline constexpr std::string_view kTraceStart = "request received";
 using TraceId = std::shared_ptr<const std::string>;  // null: the request is not traced
 
 // True for ids of letters, digits and "-_.:", which need no quotes in a log line.

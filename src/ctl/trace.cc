@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/log_json.h"
+#include "base/trace.h"
 #include "ctl/output.h"
 #include "ctl/status.h"
 
@@ -106,7 +107,7 @@ Result<std::string> DescribeTrace(const ClusterClientOptions& options, const Top
   // The clocks of machines differ, so the node that received the request comes first, whatever they say.
   std::ranges::sort(nodes, {}, [](const NodeTrace& node) {
     const auto received = [](const Value& line) {
-      return line["line"].text.starts_with("request received");
+      return line["line"].text.starts_with(kTraceStart);
     };
     return std::pair(std::ranges::none_of(node.lines, received),
                      node.lines.front()["unix_us"].number());

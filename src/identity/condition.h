@@ -10,7 +10,7 @@
 
 namespace kiwi::identity {
 
-// Of two reasons, a node reports the one with the later state.
+// In order of severity. A node reports the most severe state that applies.
 enum class State : uint8_t {
   kServing,
   kWaiting,  // The node lacks something that may arrive by itself.

@@ -41,9 +41,7 @@ BodyCursor::~BodyCursor() {
 void BodyCursor::Held(FunctionRef<void()> run) {
   for (bool done = false; !done;) {
     const int home = body_.home();
-    StripeSet one;
-    one.AddSlot(static_cast<uint16_t>(home * kSlotsPerStripe));
-    const StripeLock lock(keyspace_, one, LockMode::kShared);
+    const StripeLock lock(keyspace_, StripeSet::Of(home), LockMode::kShared);
     done = body_.home() == home;
     if (done) run();
   }

@@ -74,9 +74,7 @@ Status Checkpointer::Reload(int threads) {
   KIWI_RETURN_IF_ERROR(file.status());
   Keyspace loaded(impl_->keyspace->options());
   KIWI_RETURN_IF_ERROR(CheckpointLoader(&loaded, file->get()).Load(threads));
-  StripeSet all;
-  all.AddAll();
-  const StripeLock stripes(*impl_->keyspace, all, LockMode::kExclusive);
+  const StripeLock stripes(*impl_->keyspace, StripeSet::All(), LockMode::kExclusive);
   MutexLock lock(impl_->mu);
   const auto records = [](const Keyspace& of) { return Records::Encode(of.records().Freeze()); };
   if (impl_->phase != Impl::Phase::kIdle || loaded.Digest(0) != impl_->keyspace->Digest(0) ||
@@ -138,13 +136,11 @@ void Checkpointer::TakeOver(Checkpointer& next, FunctionRef<void()> load) {
     while (impl_->phase == Impl::Phase::kRunning) impl_->ended.Wait(impl_->mu);
     if (impl_->phase == Impl::Phase::kBegun) impl_->phase = Impl::Phase::kGivenUp;
   }
-  StripeSet all;
-  all.AddAll();
 
   // The old writer may hold the old keys, so it goes first. No stripe may be held when it goes.
   auto writer = std::make_shared<CheckpointWriter>(impl_->keyspace, files, impl_->options);
   {
-    const StripeLock stripes(*impl_->keyspace, all, LockMode::kExclusive);
+    const StripeLock stripes(*impl_->keyspace, StripeSet::All(), LockMode::kExclusive);
     MutexLock lock(impl_->mu);
     impl_->writer->Detach();
     impl_->writer.swap(writer);
@@ -153,7 +149,7 @@ void Checkpointer::TakeOver(Checkpointer& next, FunctionRef<void()> load) {
   }
   writer.reset();
 
-  const StripeLock stripes(*impl_->keyspace, all, LockMode::kExclusive);
+  const StripeLock stripes(*impl_->keyspace, StripeSet::All(), LockMode::kExclusive);
   FreeAllKeys(impl_->keyspace->impl());
   load();
   impl_->keyspace->TakeContents(*next.impl_->keyspace);

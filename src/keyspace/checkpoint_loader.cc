@@ -40,12 +40,6 @@ Status InParallel(int threads, size_t count, FunctionRef<Status(size_t)> task) {
   return first_error;
 }
 
-StripeSet StripeOfSlot(uint16_t slot) {
-  StripeSet stripes;
-  stripes.AddSlot(slot);
-  return stripes;
-}
-
 bool HoldsKeys(const CheckpointFile::Run& run) {
   return run.kind == BlockKind::kPages || run.kind == BlockKind::kValues ||
          run.kind == BlockKind::kLargeValue;
@@ -170,7 +164,7 @@ Status CheckpointLoader::LoadPage(std::string_view* in) {
     if (head.database >= impl_.databases.size()) return Corrupt("a page of an unknown database");
     page = head;
     leaf = Leaf::New(head.depth, head.count);
-    const StripeLock lock(keyspace_, StripeOfSlot(head.slot), LockMode::kExclusive);
+    const StripeLock lock(keyspace_, StripeSet::OfSlot(head.slot), LockMode::kExclusive);
     stripe =
         &impl_.MakeStripe(impl_.database(static_cast<int>(head.database)), StripeOf(head.slot));
     return {};
@@ -190,7 +184,7 @@ Status CheckpointLoader::LoadPage(std::string_view* in) {
   Status status = TakePage(in, begin, add, malformed);
   if (leaf == nullptr) return status;
   if (status.ok()) {
-    const StripeLock lock(keyspace_, StripeOfSlot(page.slot), LockMode::kExclusive);
+    const StripeLock lock(keyspace_, StripeSet::OfSlot(page.slot), LockMode::kExclusive);
     if (!stripe->Install(page.slot, page.first_hash, leaf)) status = Corrupt("two pages overlap");
   }
   if (!status.ok()) FreeLeaf(leaf);
@@ -243,7 +237,7 @@ Status CheckpointLoader::LoadValue(ValueSource& in) {
   head.shape.has_body = true;
   Object* const object = Object::New(head.shape, head.key, sizeof(body));
   object->set_body(body);
-  const StripeLock lock(keyspace_, StripeOfSlot(slot), LockMode::kExclusive);
+  const StripeLock lock(keyspace_, StripeSet::OfSlot(slot), LockMode::kExclusive);
   DbStripe& stripe = impl_.MakeStripe(impl_.database(static_cast<int>(database)), home);
   const uint64_t hash = stripe.Hash(head.key);
   if (stripe.table(slot).Find(hash, head.key) != nullptr) {

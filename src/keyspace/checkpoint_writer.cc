@@ -20,12 +20,6 @@ constexpr auto kPauseMax = std::chrono::milliseconds(20);
 constexpr auto kQueuePollInterval = std::chrono::microseconds(100);
 constexpr int64_t kLongWaitNs = 1'000'000'000;  // A longer wait of the applier causes a warning.
 
-StripeSet OneStripe(int stripe) {
-  StripeSet stripes;
-  stripes.AddSlot(static_cast<uint16_t>(stripe * kSlotsPerStripe));
-  return stripes;
-}
-
 }  // namespace
 
 CheckpointWriter::CheckpointWriter(Keyspace* keyspace, storage::Files* files,
@@ -213,7 +207,7 @@ Status CheckpointWriter::WriteShard(uint32_t database, int stripe) {
   uint64_t from = 0;  // the first hash of the next leaf
   while (slot < kSlotsPerStripe) {
     {
-      const StripeLock lock(keyspace_, OneStripe(stripe), LockMode::kShared);
+      const StripeLock lock(keyspace_, StripeSet::Of(stripe), LockMode::kShared);
       const DbStripe* const keys = databases_[database]->stripes[static_cast<size_t>(stripe)].get();
       if (keys == nullptr) return {};
       for (int left = kLeavesPerHold; slot < kSlotsPerStripe && left > 0;) {

@@ -7,9 +7,7 @@ namespace kiwi::keyspace {
 bool DefragCursor::Step(Keyspace& keyspace, Move move) {
   constexpr int kObjectsPerStep = 256;
   const int stripe = slot_ / kSlotsPerStripe;
-  StripeSet one;
-  one.AddSlot(static_cast<uint16_t>(slot_));
-  const StripeLock lock(keyspace, one, LockMode::kExclusive, MayBlock::kNo);
+  const StripeLock lock(keyspace, StripeSet::OfSlot(slot_), LockMode::kExclusive, MayBlock::kNo);
   if (!lock.held()) return true;
   DbStripe* const keys =
       db_ < keyspace.databases() ? keyspace.impl().FindStripe(db_, stripe) : nullptr;

@@ -50,9 +50,7 @@ KeyCursor::KeyCursor(const Db& db, const KeyCursorLimits& limits)
 
 KeyCursor::~KeyCursor() {
   Keyspace::Impl& impl = keyspace_.impl();
-  StripeSet all;
-  all.AddAll();
-  const StripeLock stripes(keyspace_, all, LockMode::kShared);
+  const StripeLock stripes(keyspace_, StripeSet::All(), LockMode::kShared);
   MutexLock lock(impl.cursors_mu);
   std::erase(database_->key_cursors, this);
   if (std::find(impl.databases.begin(), impl.databases.end(), database_) == impl.databases.end()) {
@@ -71,9 +69,7 @@ KeyCursor::Step KeyCursor::Next(KeyList* keys) {
     Part& part = parts_[static_cast<size_t>(stripe_)];
     keyspace_.BetweenHolds();
     {
-      StripeSet one;
-      one.AddSlot(static_cast<uint16_t>(stripe_ * kSlotsPerStripe));
-      const StripeLock lock(keyspace_, one, LockMode::kShared);
+      const StripeLock lock(keyspace_, StripeSet::Of(stripe_), LockMode::kShared);
       if (overflowed_.load(std::memory_order_relaxed)) return Step::kOverflow;
       if (!Visit(part, keys)) continue;
       part.frontier = kPassed;

@@ -36,6 +36,11 @@ inline constexpr int kSlotsPerStripe = kSlotCount / kStripeCount;
 // A set of stripes, a bit each.
 class StripeSet {
  public:
+  static StripeSet All() { return StripeSet(~uint64_t{0}); }
+  static StripeSet Of(int stripe) { return StripeSet(uint64_t{1} << stripe); }
+  static StripeSet OfSlot(int slot) { return Of(slot / kSlotsPerStripe); }
+
+  StripeSet() = default;
   void AddKey(std::string_view key) { AddSlot(KeySlot(key)); }
   void AddSlot(uint16_t slot) { bits_ |= uint64_t{1} << (slot / kSlotsPerStripe); }
   void AddAll() { bits_ = ~uint64_t{0}; }
@@ -44,6 +49,8 @@ class StripeSet {
   uint64_t bits() const { return bits_; }
 
  private:
+  explicit StripeSet(uint64_t bits) : bits_(bits) {}
+
   uint64_t bits_ = 0;
 };
 

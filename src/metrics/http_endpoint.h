@@ -51,7 +51,7 @@ struct HttpStats {
   uint64_t refused = 0;       // 404 and 405
 };
 
-// What a gateway knows about the client whose bytes it passes on.
+// The client on whose behalf a gateway forwards bytes.
 struct GatewayClient {
   explicit GatewayClient(PeerSource from) : source(from) {}
   const PeerSource source;

@@ -4,6 +4,7 @@
 #include <utility>
 
 #include "base/log.h"
+#include "commands/core/expiry_args.h"
 
 namespace kiwi::replication {
 namespace {
@@ -226,7 +227,7 @@ void ReplicationFeed::NoteCommand(const keyspace::Db& db,
   if (db.access().cause->effects == nullptr) return;
   const uint64_t index = db.access().log_index;
   // Evicted keys leave one by one as expired ones do, and not as a transaction.
-  const bool evicts = db.access().cause->command == "_evict";
+  const bool evicts = db.access().cause->command == commands::kEvictCommand;
   for (const commands::ChangedKey& change : changes.first(evicts ? changes.size() : 0))
     expired_.emplace_back(db.index(), change.key);
   if (!expired_.empty()) {

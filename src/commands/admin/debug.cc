@@ -137,10 +137,8 @@ void DescribeObject(Context& ctx) {
 }
 
 void Digest(Context& ctx) {
-  StripeSet all;
-  all.AddAll();
   std::string hex;
-  ctx.server->keyspace->Read(ctx.db.index(), all,
+  ctx.server->keyspace->Read(ctx.db.index(), StripeSet::All(),
                              [&](Db& db) { hex = Hex(ctx.keyspace.Digest(db.access().now_ms)); });
   ctx.reply.Simple(hex);
 }
@@ -177,10 +175,8 @@ bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, in
     }
     strings.push_back(std::move(value));
   }
-  StripeSet all;
-  all.AddAll();
   std::vector<std::string_view> mset = {"MSET"};
-  ctx.server->keyspace->Read(ctx.db.index(), all, [&](Db& db) {
+  ctx.server->keyspace->Read(ctx.db.index(), StripeSet::All(), [&](Db& db) {
     for (size_t i = 0; i < strings.size(); i += 2) {
       if (!ctx.keyspace.slots().serves(KeySlot(strings[i]))) continue;
       if (db.FindNoTouch(strings[i]) != nullptr) continue;

@@ -121,9 +121,7 @@ void ReadSlot(Context& ctx, uint16_t slot, FunctionRef<void(keyspace::Db&)> read
     keyspace::Db db(ctx.keyspace, 0, ctx.db.access());
     return read_visible(db);
   }
-  keyspace::StripeSet stripes;
-  stripes.AddSlot(slot);
-  ctx.server->keyspace->Read(0, stripes, read_visible);
+  ctx.server->keyspace->Read(0, keyspace::StripeSet::OfSlot(slot), read_visible);
 }
 
 void CountKeysInSlot(Context& ctx) {

@@ -54,9 +54,7 @@ std::vector<SlotUsage> MeasureSlots(Context& ctx, const TrafficTable& traffic, u
   std::vector<SlotUsage> usages;
   for (uint16_t slot = first; slot <= last;) {
     const uint16_t stripe_last = std::min<uint16_t>(last, slot | (keyspace::kSlotsPerStripe - 1));
-    keyspace::StripeSet stripe;
-    stripe.AddSlot(slot);
-    ctx.server->keyspace->Read(0, stripe, [&](keyspace::Db& db) {
+    ctx.server->keyspace->Read(0, keyspace::StripeSet::OfSlot(slot), [&](keyspace::Db& db) {
       for (uint16_t each = slot; each <= stripe_last; ++each) {
         if (ctx.keyspace.slots().hides(each)) continue;
         const SlotTraffic counted = traffic.empty() ? SlotTraffic() : traffic[each];

@@ -4,6 +4,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <string>
+#include <string_view>
 
 #include "commands/core/args.h"
 
@@ -11,6 +12,14 @@ namespace kiwi::commands {
 
 // One internal write removes at most this many expired fields. All nodes must use the same number.
 inline constexpr size_t kExpiredFieldsMax = 256;
+
+// This internal write deletes those of its keys that have expired at its log position. Without
+// keys, it only advances the replicated clock.
+inline constexpr std::string_view kExpireCommand = "_expire";
+// This internal write deletes up to kExpiredFieldsMax expired fields from the hashes at its keys.
+inline constexpr std::string_view kExpireFieldsCommand = "_expire_fields";
+// <log index> <key>...: this internal write deletes those of the keys that have not changed since the index.
+inline constexpr std::string_view kEvictCommand = "_evict";
 
 // Holds the options NX, XX, GT and LT.
 class ExpireConditions {

@@ -153,8 +153,6 @@ void ScanInSteps(Keyspace& keyspace, int db_index, const AccessContext& access, 
                  ReplyWriter& reply) {
   options.match.Forget();
   ScanReply scan(reply);
-  keyspace::StripeSet all;
-  all.AddAll();
   KeyList keys;
   uint64_t cursor = options.cursor;
   size_t left = options.count;
@@ -163,7 +161,8 @@ void ScanInSteps(Keyspace& keyspace, int db_index, const AccessContext& access, 
     keys.Clear();
     keyspace.BetweenHolds();
     {
-      const keyspace::StripeLock lock(keyspace, all, keyspace::LockMode::kShared);
+      const keyspace::StripeLock lock(keyspace, keyspace::StripeSet::All(),
+                                      keyspace::LockMode::kShared);
       const keyspace::Db db(keyspace, db_index, access);
       const auto visit = [&](const Object& object) {
         ++visited;

@@ -87,9 +87,8 @@ class Rebuild {
   }
 
   void RecordLeftOut() {
-    keyspace::StripeSet all;
-    all.AddAll();
-    const keyspace::StripeLock lock(keyspace_, all, keyspace::LockMode::kExclusive);
+    const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::All(),
+                                    keyspace::LockMode::kExclusive);
     const auto earlier = keyspace_.records().Find(kSalvageRecord);
     keyspace_.records().Set(kSalvageRecord, (earlier ? *earlier : "") + left_out_);
     keyspace_.checksum().Restart(meta_.index);  // It no longer follows from the log.

@@ -86,7 +86,7 @@ void LogFetcher::FetchNext() const {
     if (entries.ok()) fetched_entries_ = *std::move(entries);
   }
   fetched_();
-  std::vector<Entry> done;  // These are freed outside the lock.
+  std::vector<Entry> done;  // Declared first, to be freed after the unlock.
   MutexLock lock(mu_);
   fetched_from_ = 0;
   done.swap(fetched_entries_);

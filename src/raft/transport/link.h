@@ -71,7 +71,7 @@ class Link final : public net::Connection::Handler {
   // The agreed values. Before the handshake: what this node wants (if it opened the connection).
   StreamKind stream() const { return stream_; }
   NodeId peer() const { return peer_; }
-  // What the peer has told about itself; empty until then.
+  // Empty until the handshake has completed.
   const PeerIdentity& identity() const { return identity_; }
   // The node that the dialer wants to reach; kNoNode: any.
   NodeId wanted() const { return handshake_.wanted(); }

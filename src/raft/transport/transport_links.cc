@@ -259,7 +259,7 @@ void Transport::Impl::EstablishAccepted(Record& record) {
                       Status(StatusCode::kAborted, "the peer was removed from the cluster"));
   }
   link.SetCounters(record.peer->counters);
-  // Who dials is there: no need to wait before dialling it.
+  // The peer is evidently up, so end the backoff of our own dials.
   for (Dial& dial : record.peer->dials) dial.next_ms = 0;
   if (link.stream() != StreamKind::kService) return;
   link.SetQueue(MakeQueue(StreamKind::kService));

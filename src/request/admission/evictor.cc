@@ -51,9 +51,7 @@ uint64_t ScoreOf(const keyspace::Object& object, const KeyspaceOptions& options,
 }
 
 keyspace::StripeLock LockForSampling(keyspace::Keyspace& keyspace, int stripe) {
-  keyspace::StripeSet one;
-  one.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
-  return {keyspace, one, keyspace::LockMode::kSharedBriefly};
+  return {keyspace, keyspace::StripeSet::Of(stripe), keyspace::LockMode::kSharedBriefly};
 }
 
 }  // namespace
@@ -184,7 +182,7 @@ uint64_t Evictor::EvictWorst(EvictionPolicy policy, const KeyTotals& totals, uin
       const uint64_t hash = Hash64(key, static_cast<uint64_t>(victim.db));
       if (!chosen_.insert(hash).second) continue;
       Record& record = by_db[victim.db];
-      if (record.args.empty()) record.args = {std::string(kEvictCommand), chosen_at};
+      if (record.args.empty()) record.args = {std::string(commands::kEvictCommand), chosen_at};
       record.args.emplace_back(key);
       record.hashes.push_back(hash);
       record.bytes += victim.bytes;

@@ -218,9 +218,7 @@ Status Applier::SkipVoided(ApplyPosition& position, std::string_view bytes) {
   const raft::RecordPosition here{.index = progress_.index, .record = position.ordinal};
   const std::vector<Args> calls = CallsOf(reader_);
   {
-    keyspace::StripeSet all;
-    all.AddAll();
-    const StripeLock lock(*keyspace_, all, LockMode::kExclusive, may_block_);
+    const StripeLock lock(*keyspace_, keyspace::StripeSet::All(), LockMode::kExclusive, may_block_);
     if (!lock.held()) return WouldWait();
     commands::Bans bans(records().Find(commands::kBansRecord));
     bans.Add(here.ToString(), calls);
@@ -427,9 +425,8 @@ bool Applier::RunWrite(ApplyPosition& position, const Command& command, Args arg
 bool Applier::AllStripes::Take() {
   if (lock_ && ++calls_ < kCallsMax) return true;
   Release();
-  keyspace::StripeSet all;
-  all.AddAll();
-  lock_.emplace(*applier_.keyspace_, all, LockMode::kExclusive, applier_.may_block_);
+  lock_.emplace(*applier_.keyspace_, keyspace::StripeSet::All(), LockMode::kExclusive,
+                applier_.may_block_);
   applier_.holds_all_ = lock_->held();
   return applier_.holds_all_;
 }
@@ -602,9 +599,7 @@ bool Applier::RemoveKeys(ApplyPosition& position, Batch& batch) {
 }
 
 bool Applier::BeginCheckpoint(const raft::SnapshotMeta& meta, MayBlock may_block) {
-  keyspace::StripeSet all;
-  all.AddAll();
-  const StripeLock lock(*keyspace_, all, LockMode::kExclusive, may_block);
+  const StripeLock lock(*keyspace_, keyspace::StripeSet::All(), LockMode::kExclusive, may_block);
   if (!lock.held()) return false;
   checkpointer_->Begin(
       {.applied_index = meta.index, .host = datadir::EncodeCheckpointHost({meta, clock_})});

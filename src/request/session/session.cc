@@ -233,7 +233,7 @@ void Session::BeginTrace() {
     return BeginSpan(*parent);
   batch_.trace_id = given;
   const Command* const first = batch_.requests[0].command;
-  KIWI_TRACE(*batch_.trace_id, "request received command={} commands={} bytes={} client={}",
+  KIWI_TRACE(*batch_.trace_id, "{} command={} commands={} bytes={} client={}", kTraceStart,
              first == nullptr ? "unknown" : first->full_name, batch_.requests.size(),
              batch_.requests.bytes_held(), record_->endpoint.address);
 }

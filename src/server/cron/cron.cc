@@ -73,7 +73,7 @@ void Cron::LogWallClock() {
     return;
   if (wall_clock_under_way_.exchange(true)) return;
   request::InternalWrite::Propose(node, runtime::Priority::kHigh, 0,
-                                  {std::string(request::kExpireCommand)},
+                                  {std::string(commands::kExpireCommand)},
                                   [this](const std::string&) { wall_clock_under_way_ = false; });
   node.Kick(request::ThreadMayBlock());
 }

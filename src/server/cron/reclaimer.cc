@@ -88,9 +88,8 @@ bool Reclaimer::Expire(const RoundRef& round) {
     const int stripe = std::exchange(next_stripe_, (next_stripe_ + 1) % keyspace::kStripeCount);
     expired.clear();
     {
-      keyspace::StripeSet one;
-      one.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
-      const keyspace::StripeLock lock(keyspace_, one, keyspace::LockMode::kSharedBriefly,
+      const keyspace::StripeLock lock(keyspace_, keyspace::StripeSet::Of(stripe),
+                                      keyspace::LockMode::kSharedBriefly,
                                       request::ThreadMayBlock());
       skipped = skipped || !lock.held();
       if (!lock.held()) continue;
@@ -114,7 +113,7 @@ void Reclaimer::ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired,
   size_t bytes = 0;
   for (auto& key : expired) {
     auto& args = by_db[key.db];
-    if (args.empty()) args.emplace_back(request::kExpireCommand);
+    if (args.empty()) args.emplace_back(commands::kExpireCommand);
     bytes += key.key.size();
     args.push_back(std::move(key.key));
     if (bytes < kRecordBytesMax && args.size() <= kRecordKeysMax) continue;
@@ -127,7 +126,7 @@ void Reclaimer::ProposeKeys(std::span<keyspace::Keyspace::ExpiredKey> expired,
 void Reclaimer::ProposeFields(std::span<const keyspace::Keyspace::ExpiredKey> hashes,
                               const RoundRef& round) {
   struct Write {
-    std::vector<std::string> args = {std::string(request::kExpireFieldsCommand)};
+    std::vector<std::string> args = {std::string(commands::kExpireFieldsCommand)};
     size_t room = commands::kExpiredFieldsMax;
   };
   std::unordered_map<int, Write> by_db;

@@ -285,11 +285,9 @@ void InfoCollector::CollectMemory(commands::MemoryStats* memory) {
 }
 
 void InfoCollector::CollectDatabases(InfoStats* stats) {
-  keyspace::StripeSet all;
-  all.AddAll();
   const int count = parts_->engine->keyspace().databases();
   for (int i = 0; i < count; ++i) {
-    keyspace_->Read(i, all, [&](keyspace::Db& db) {
+    keyspace_->Read(i, keyspace::StripeSet::All(), [&](keyspace::Db& db) {
       if (db.size() == 0) return;
       stats->databases.push_back({.index = i,
                                   .keys = db.size(),

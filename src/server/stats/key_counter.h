@@ -17,9 +17,8 @@ class KeyCounter {
     uint64_t total = 0;
     for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
       std::atomic<uint64_t>& count = counts_[static_cast<size_t>(stripe)];
-      keyspace::StripeSet one;
-      one.AddSlot(static_cast<uint16_t>(stripe * keyspace::kSlotsPerStripe));
-      const keyspace::StripeLock lock(keyspace, one, keyspace::LockMode::kShared, MayBlock::kNo);
+      const keyspace::StripeLock lock(keyspace, keyspace::StripeSet::Of(stripe),
+                                      keyspace::LockMode::kShared, MayBlock::kNo);
       if (lock.held()) count = keyspace.CountKeys(stripe, /*expiring=*/false);
       total += count;
     }

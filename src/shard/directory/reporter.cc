@@ -115,7 +115,7 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
 uint64_t Reporter::CountKeys() {
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
     const keyspace::StripeLock lock(*local_.keyspace,
-                                    StripeOfSlot(stripe * keyspace::kSlotsPerStripe),
+                                    keyspace::StripeSet::OfSlot(stripe * keyspace::kSlotsPerStripe),
                                     keyspace::LockMode::kShared, MayBlock::kNo);
     if (lock.held()) stripe_keys_[stripe] = local_.keyspace->CountKeys(stripe, /*expiring=*/false);
   }

@@ -33,9 +33,8 @@ KeyReader::KeyReader(const LocalShard& local, SlotSet slots, int64_t unix_offset
 KeyReader::~KeyReader() { Listen(nullptr); }
 
 void KeyReader::Listen(Listener* listener) {
-  keyspace::StripeSet all;
-  all.AddAll();
-  const keyspace::StripeLock lock(*local_.keyspace, all, keyspace::LockMode::kShared);
+  const keyspace::StripeLock lock(*local_.keyspace, keyspace::StripeSet::All(),
+                                  keyspace::LockMode::kShared);
   local_.keyspace->slot_watch().set_listener(listener);
 }
 
@@ -46,7 +45,7 @@ keyspace::Db KeyReader::StoredKeys() const {
 uint64_t KeyReader::Bytes() const {
   uint64_t bytes = 0;
   for (const uint16_t slot : unread_) {
-    const keyspace::StripeLock lock(*local_.keyspace, StripeOfSlot(slot),
+    const keyspace::StripeLock lock(*local_.keyspace, keyspace::StripeSet::OfSlot(slot),
                                     keyspace::LockMode::kShared);
     bytes += StoredKeys().BytesInSlot(slot);
   }
@@ -210,7 +209,7 @@ KeyReader::Item KeyReader::ReadKey(std::string_view key, const keyspace::Object*
 void KeyReader::ReadPage() {
   constexpr size_t kPageKeys = 32;
   const uint16_t slot = unread_.front();
-  const keyspace::StripeLock stripe(*local_.keyspace, StripeOfSlot(slot),
+  const keyspace::StripeLock stripe(*local_.keyspace, keyspace::StripeSet::OfSlot(slot),
                                     keyspace::LockMode::kShared);
   const auto queue = [this](const keyspace::Object& object) {
     {
@@ -241,7 +240,7 @@ bool KeyReader::ReadStaleKey() {
     if (this_round_.empty()) return false;
     key = *this_round_.begin();
   }
-  const keyspace::StripeLock stripe(*local_.keyspace, StripeOfSlot(KeySlot(key)),
+  const keyspace::StripeLock stripe(*local_.keyspace, keyspace::StripeSet::OfSlot(KeySlot(key)),
                                     keyspace::LockMode::kShared);
   MutexLock lock(mu_);
   MakeCurrent(key);

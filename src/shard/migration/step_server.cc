@@ -119,7 +119,7 @@ Status StepServer::Reserve(uint64_t bytes) {
     if (!evict_(bytes)) return memory_.Take(MemoryLimit(), bytes) ? Status() : TargetIsFull();
     // Wait for the evictions, by logging an empty record behind them. Otherwise the next attempt could choose
     // the same keys, and count their bytes twice.
-    KIWI_RETURN_IF_ERROR(local_.waiter->Log({std::string(request::kExpireCommand)}));
+    KIWI_RETURN_IF_ERROR(local_.waiter->Log({std::string(commands::kExpireCommand)}));
   }
   return {StatusCode::kBusy, "the target is evicting keys"};
 }

@@ -31,7 +31,8 @@ Status LocalShard::CheckServes() const {
 }
 
 SharedCopy LocalShard::ReadShared() const {
-  const keyspace::StripeLock lock(*keyspace, StripeOfSlot(0), keyspace::LockMode::kShared);
+  const keyspace::StripeLock lock(*keyspace, keyspace::StripeSet::OfSlot(0),
+                                  keyspace::LockMode::kShared);
   const uint64_t version = commands::SharedVersion(keyspace->records());
   if (version <= 1 && store->state()->id == kFirstShard &&
       (!acl::UsersAreSettled(keyspace->records()) || !keyspace->settled())) {

@@ -51,10 +51,4 @@ struct LocalShard {
   Status LogDurably(const DirectoryChange& change, const Actor& actor = {}) const;
 };
 
-inline keyspace::StripeSet StripeOfSlot(int slot) {
-  keyspace::StripeSet stripe;
-  stripe.AddSlot(static_cast<uint16_t>(slot));
-  return stripe;
-}
-
 }  // namespace kiwi::shard

@@ -10,7 +10,7 @@ namespace kiwi::shard {
 namespace {
 
 keyspace::StripeLock LockStripeOf(keyspace::Keyspace& keyspace, int slot) {
-  return {keyspace, StripeOfSlot(slot), keyspace::LockMode::kShared};
+  return {keyspace, keyspace::StripeSet::OfSlot(slot), keyspace::LockMode::kShared};
 }
 
 uint64_t CountServedKeys(keyspace::Keyspace& keyspace) {
