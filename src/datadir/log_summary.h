@@ -19,14 +19,15 @@ struct LogSummary {
   uint64_t incarnation = 0;    // It names the log.
   raft::LogIndex durable = 0;  // The entries up to this one were committed and on this disk.
   raft::Membership membership;
-  // These are the encoded records of the ACL users, or nothing. They guard a node that has lost its data.
-  // They are stored as storage::SealText returns them.
+  // commands::EncodeUsers, sealed by storage::SealText, or nothing. They guard a node that has lost its data.
   std::string users;
-  raft::LogIndex users_index = 0;  // Unlike `durable`, it survives a repair.
+  // The entry at which the users were read. Unlike `durable`, it survives a repair.
+  raft::LogIndex users_index = 0;
+  raft::Term users_term = 0;
 
   storage::Binding users_binding() const;
   static auto Fields(auto& s) {
-    return std::tie(s.incarnation, s.durable, s.users_index, s.membership, s.users);
+    return std::tie(s.incarnation, s.durable, s.users_index, s.membership, s.users, s.users_term);
   }
   bool operator==(const LogSummary&) const = default;
 };

@@ -105,6 +105,7 @@ void Scrubber::UpdateSummary(bool now) {
   MutexLock lock(summary_mu_);
   LogSummary next = summary_;
   next.membership = NewerMembership(node.membership(), summary_.membership);
+  const raft::Term term = node.applied_term();
   const raft::LogIndex applied = node.applied_index();
   const raft::LogIndex durable = std::min(applied, node.log_writer().synced());
   const bool idle = std::exchange(seen_durable_, durable) == durable;
@@ -117,6 +118,7 @@ void Scrubber::UpdateSummary(bool now) {
     next.durable = durable;
     next.users = *std::move(users);
     next.users_index = applied;
+    next.users_term = term;
   }
   if (next == summary_ || !parts_.check_folders().ok()) return;
   // A failure only makes the summary lag further, and the log reports a failing disk itself.

@@ -88,11 +88,16 @@ struct CheckRoom {
   static auto Fields(auto&) { return std::tie(); }
 };
 
+// Returns the node's newest users, as commands::EncodeUsers does. A barred node first applies its whole log.
+struct ReadUsers {
+  static auto Fields(auto&) { return std::tie(); }
+};
+
 inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
 
 // The order is part of the wire format.
 using Request = std::variant<Hello, Ask, Adopt, Bar, StageOwn, ReadStaged, WriteStaged, Waive,
-                             ReadShared, CheckRoom>;
+                             ReadShared, CheckRoom, ReadUsers>;
 
 // Reaches nodes by their addresses. Both methods wait for the replies, each for a time that suits the request.
 class Nodes {

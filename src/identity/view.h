@@ -1,4 +1,4 @@
-// What a node says about itself, and the ticket that gives disks their places in a group.
+// The view that a node reports of itself, and the ticket that gives disks their places in a group.
 #pragma once
 
 #include <algorithm>
@@ -90,7 +90,7 @@ enum class Disk : uint8_t {
   kDamaged,  // It cannot be opened.
 };
 
-// What a node's configuration says about its peers.
+// The options that decide how a node founds or joins a group.
 struct Peers {
   std::vector<Address> listed;  // The other nodes that a blank node asks.
   Address listed_as;            // This node's own entry in that list, if it has one.
@@ -128,9 +128,12 @@ struct NodeView {
   std::optional<Ticket> record;
   std::optional<Address> caller;  // A member has recently called from here (IsCaller).
   std::string damage;             // The error of a damaged disk.
-  std::string shard;              // What the services of a shard add, encoded.
+  std::string shard;              // An encoded shard::ShardView, or nothing.
   // The shard for one of whose nodes another shard has recently taken this blank node.
   uint32_t called_as = 0;
+  // The entry up to which ReadUsers knows the users, or 0. After damage it may follow the checkpoint.
+  raft::Term users_term = 0;
+  raft::LogIndex users_index = 0;
 
   bool blank() const { return disk == Disk::kBlank; }
   bool barred() const { return barred_by != 0 || removed; }
@@ -140,7 +143,8 @@ struct NodeView {
   static auto Fields(auto& v) {
     return std::tie(v.self, v.peers, v.disk, v.membership, v.barred_by, v.removed, v.maybe_short,
                     v.diverged, v.distrusted, v.leader, v.last_term, v.last_index, v.applied_index,
-                    v.staged, v.record, v.caller, v.damage, v.shard, v.called_as);
+                    v.staged, v.record, v.caller, v.damage, v.shard, v.called_as, v.users_term,
+                    v.users_index);
   }
   bool operator==(const NodeView&) const = default;
 };

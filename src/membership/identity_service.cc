@@ -44,7 +44,9 @@ Result<std::string> AsReply(const Status& status) {
 std::string_view AuditedName(const identity::Request& request) {
   if (const auto* const read = std::get_if<identity::ReadStaged>(&request))
     return read->offset == 0 ? "read-data" : "";
-  if (std::holds_alternative<identity::ReadShared>(request)) return "read-users";
+  if (std::holds_alternative<identity::ReadShared>(request) ||
+      std::holds_alternative<identity::ReadUsers>(request))
+    return "read-users";
   if (std::holds_alternative<identity::Adopt>(request)) return "adopt";
   if (std::holds_alternative<identity::Bar>(request)) return "bar";
   return std::holds_alternative<identity::Waive>(request) ? "waive" : "";
@@ -112,6 +114,7 @@ bool IdentityService::ExpectsRestart() const {
 
 identity::Peers IdentityService::CurrentPeers() const {
   identity::Peers peers = peers_;
+  peers.sets_users = peers.sets_users || wrote_users_;
   if (local_.cluster == nullptr) return peers;
   for (std::string& host : local_.cluster->set().Hosts()) {
     if (host != self_.raft_host) peers.listed.push_back({std::move(host), self_.raft_port});
@@ -252,6 +255,7 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
   }
   if (std::holds_alternative<identity::CheckRoom>(request))
     return AsReply(local_.engine->CheckRoom());
+  if (std::holds_alternative<identity::ReadUsers>(request)) return local_.engine->ReadUsers();
   if (std::holds_alternative<identity::Waive>(request))
     return AsReply(waive_ ? waive_() : Invalid("the node is no part of a shard"));
   if (std::holds_alternative<identity::ReadShared>(request))
@@ -338,6 +342,11 @@ Status IdentityService::Take(const Ticket& ticket) {
   if (restarting_) return stored.ticket == ticket ? Status() : Restarting();
   if (identity::HasTaken(self, ticket)) return {};
   KIWI_RETURN_IF_ERROR(identity::CheckTicket(self, ticket));
+  // No rotation reaches a blank node, so the key that it read at its start may be retired by now.
+  if (storage::Keyring& keys = local_.engine->keys(); self.blank()) {
+    KIWI_ASSIGN_OR_RETURN(const auto present, storage::Keyring::Load(keys.source()));
+    keys.Replace(*present);
+  }
   const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), ticket);
   if (next.keeps_log() && !local_.engine->log_on_disk())
     KIWI_RETURN_IF_ERROR(local_.engine->StageOwn());

@@ -41,6 +41,9 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   // Notes that another shard takes this blank node for one of `shard`. It never waits.
   void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
 
+  // Notes that this node's configuration file now names users.
+  void NoteUsersWritten() { wrote_users_ = true; }
+
   const raft::Member& self() const { return self_; }
   // It never waits for the disk.
   identity::NodeView View() const;
@@ -88,6 +91,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   int64_t started_ns_ = 0;
   bool seeks_ticket_ = false;  // The node started blank, and needs no operator to become a member.
   int64_t next_greeting_ns_ = 0;
+  std::atomic<bool> wrote_users_{false};
   std::atomic<bool> entering_{false};
   std::atomic<int64_t> staging_until_ns_{0};
   std::atomic<bool> restarting_{false};  // The disk has a pending ticket.

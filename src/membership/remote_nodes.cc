@@ -15,6 +15,7 @@ int64_t TimeoutMsOf(const identity::Request& request) {
   constexpr int64_t kWholeFileMs = 3'600'000;
   if (std::holds_alternative<identity::Hello>(request)) return kHelloMs;
   const bool whole_file = std::holds_alternative<identity::StageOwn>(request) ||
+                          std::holds_alternative<identity::ReadUsers>(request) ||
                           std::holds_alternative<identity::WriteStaged>(request);
   return whole_file ? kWholeFileMs : kRequestMs;
 }

@@ -44,8 +44,7 @@ Sharding::Sharding(Components* parts, const config::Config* config, commands::Se
                  .on_sharded = [this] { (void)StartServices(); }}) {
   directory_.reporter().SetVitals([this] { return agent_.vitals(); });
   // A recovery must know which slots and users are left on a disk that has lost its log.
-  keyspace::Records spared;
-  if (parts->engine->repairing()) (void)parts->engine->LoadSparedRecords(&spared);
+  const keyspace::Records& spared = parts->engine->spared_records();
   parts->identity.SetShardView([this, state = commands::LoadShardState(spared),
                                 version = commands::SharedVersion(spared)](bool intact) {
     shard::ShardView own = check_in_.View();

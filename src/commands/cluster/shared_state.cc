@@ -28,6 +28,10 @@ namespace {
 using keyspace::Records;
 
 constexpr std::string_view kGenerationCommand = "_shard-generation";
+constexpr std::string_view kKeepUsersCommand = "_keep-users";
+constexpr std::string_view kAddUsers = "add";
+// The prefix of acl::kUserRecords, and of the records about all users.
+constexpr std::string_view kAllUserRecords = "user";
 // A record with this prefix holds the version that created a user. It tells a shard that has missed some
 // versions whether the user was deleted and created again. Users from before version 1 have none.
 constexpr std::string_view kUserSinceRecords = "shard:user-since:";
@@ -147,6 +151,14 @@ void SharedCopy(Context& ctx) {
   ReplyShardStatus(ctx.reply, status);
 }
 
+Status KeepUsers(Records& records, Args args) {
+  Records kept;
+  KIWI_RETURN_IF_ERROR(kept.Load(args[2]));
+  const uint64_t version = SharedVersion(records);
+  if (version != 0 && version >= SharedVersion(kept)) return {};
+  return InstallEncodedUsers(records, args[2], args[1] == kAddUsers);
+}
+
 void BeginGeneration(Context& ctx) {
   const std::optional start = kiwi::Decode<shard::GenerationStart>(ctx.args[1]);
   if (!start) return ctx.reply.Error(kSyntaxError);
@@ -173,6 +185,16 @@ constexpr CommandSpec kSharedStateCommands[] = {
      .summary = "Gives a shard the users, functions and settings of the first shard.",
      .effect = effects::Functions,
      .redact = redact::AclUser},
+    {.name = kKeepUsersCommand,
+     .handler =
+         [](Context& c) { ReplyShardStatus(c.reply, KeepUsers(c.keyspace.records(), c.args)); },
+     .arity = 3,
+     .flags = kShardWriteFlags,
+     .group = Group::kCluster,
+     .since = "7.0.0",
+     .complexity = "O(N) where N is the size of all users",
+     .summary = "Gives a recovered cluster the newest users that any node had.",
+     .redact = redact::AclUser},
     ShardWriteRow(kGenerationCommand, BeginGeneration, 2, "O(N) where N is the number of nodes",
                   "Gives a new or recovered shard its directory and its slots."),
 };
@@ -192,11 +214,8 @@ std::vector<std::string> MakeSharedCopyCommand(const shard::SharedCopy& copy) {
   return {std::string(kSharedCopyCommand), std::to_string(copy.version), copy.state};
 }
 
-std::vector<std::vector<std::string>> MakeGenerationCommands(const shard::GenerationStart& start) {
-  std::vector<std::vector<std::string>> commands;
-  if (start.users.version != 0) commands.push_back(MakeSharedCopyCommand(start.users));
-  commands.push_back({std::string(kGenerationCommand), kiwi::Encode(start)});
-  return commands;
+std::vector<std::string> MakeGenerationCommand(const shard::GenerationStart& start) {
+  return {std::string(kGenerationCommand), kiwi::Encode(start)};
 }
 
 bool IsSharedChange(const std::vector<std::string>& args) {
@@ -230,9 +249,48 @@ void ChangeSharedState(Context& ctx, Handler change) {
   records.Set(kSharedVersionRecord, version);
 }
 
+std::string EncodeUsers(const Records& records) {
+  Records::Frozen users;
+  const auto add = [&users](std::string_view name, const Records::Text& text) {
+    users.emplace_back(name, text);
+  };
+  records.ForEach(kSharedVersionRecord, add);
+  records.ForEach(kAllUserRecords, add);
+  return Records::Encode(users);
+}
+
+Status InstallEncodedUsers(Records& records, std::string_view encoded, bool add) {
+  Records kept;
+  KIWI_RETURN_IF_ERROR(kept.Load(encoded));
+  const std::vector<SharedUser> users = CaptureUsers(kept);
+  if (!std::ranges::all_of(users, &SharedUser::Valid))
+    return {StatusCode::kCorruption, "the record of a user is malformed"};
+  for (const SharedUser& present : CaptureUsers(records)) {
+    if (!add && present.name != acl::kDefaultUser && FindSharedUser(users, present.name) == nullptr)
+      acl::DeleteUser(records, present.name);
+  }
+  for (const auto& [name, text] : kept.Freeze()) {
+    acl::AclUserRules rules;
+    const bool lifts_password = add && name.starts_with(acl::kUserRecords) &&
+                                records.Find(name) != nullptr &&
+                                acl::DecodeUser(*text, &rules).ok() && rules.nopass;
+    const bool known = name == kSharedVersionRecord || name.starts_with(kAllUserRecords);
+    if (known && !lifts_password && name != acl::kDeletedUsersRecord) records.Set(name, *text);
+  }
+  return {};
+}
+
+std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add) {
+  return {std::string(kKeepUsersCommand), std::string(add ? kAddUsers : "replace"),
+          std::move(encoded)};
+}
+
 void CopySharedUsers(Records& records, Args args) {
+  if (args.size() != 3) return;
+  if (args[0] == kKeepUsersCommand) (void)KeepUsers(records, args);
   uint64_t version = 0;
-  if (args.size() != 3 || !ParseUint64(args[1], &version) || version <= SharedVersion(records))
+  if (args[0] != kSharedCopyCommand || !ParseUint64(args[1], &version) ||
+      version <= SharedVersion(records))
     return;
   if (const auto state = kiwi::Decode<SharedState>(args[2]))
     InstallUsers(records, state->users, version);

@@ -27,8 +27,8 @@ uint64_t SharedVersion(const keyspace::Records& records);
 std::string EncodeSharedState(keyspace::Keyspace& keyspace);
 
 std::vector<std::string> MakeSharedCopyCommand(const shard::SharedCopy& copy);
-// Returns the commands with which a shard's generation begins, for identity::Ticket::commands.
-std::vector<std::vector<std::string>> MakeGenerationCommands(const shard::GenerationStart& start);
+// Returns the command with which a shard's generation begins, for identity::Ticket::commands. It follows those for users.
+std::vector<std::string> MakeGenerationCommand(const shard::GenerationStart& start);
 
 // Returns true for a well-formed internal write by which a client changes the shared state.
 bool IsSharedChange(const std::vector<std::string>& args);
@@ -36,7 +36,15 @@ bool IsSharedChange(const std::vector<std::string>& args);
 // its version if the state changes, and any other shard refuses the write. The caller holds all stripes.
 void ChangeSharedState(Context& ctx, Handler change);
 
-// Applies only the users and the version of a kSharedCopyCommand to `records`.
+// Returns the records of the ACL users and of their version, or nothing if there are none. The caller holds a stripe.
+std::string EncodeUsers(const keyspace::Records& records);
+// Replaces those records by `encoded`. With `add`, the other users stay, and an open default user lifts no password.
+Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
+// Returns the command by which a generation begins with encoded users. It has no effect on a shard that has their
+// version or a later one.
+std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
+
+// Applies only the users and the version of a kSharedCopyCommand or of the command above. It ignores other commands.
 void CopySharedUsers(keyspace::Records& records, Args args);
 
 }  // namespace kiwi::commands

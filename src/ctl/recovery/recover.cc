@@ -9,11 +9,13 @@
 #include <iostream>
 #include <map>
 #include <optional>
+#include <tuple>
 #include <utility>
 
 #include "acl/writes.h"
 #include "base/hash.h"
 #include "base/random.h"
+#include "commands/cluster/shared_state.h"
 #include "ctl/recovery/sources.h"
 #include "ctl/recovery/survey.h"
 #include "ctl/shards/backup_folder.h"
@@ -102,7 +104,8 @@ bool MayHaveGoneOn(const Group& group, const RecoveryPlan& plan) {
 struct Job {
   identity::RecoveryRequest request;
   RecoveryPlan plan;
-  ShardStart start;
+  std::optional<shard::GenerationStart> start;  // Only with shards.
+  shard::SlotSet owned;
   SlotSources slots;
   shard::SlotSet arriving;  // The recovery drops the copies of these slots.
 
@@ -145,7 +148,7 @@ class Recovery {
           Plan(cluster_.groups.at(shards[i]), &jobs[i]).WithContext(Label(shards[i])));
       Describe(jobs[i]);
     }
-    for (const Job& job : jobs) planned_ = planned_ | job.start.owned;
+    for (const Job& job : jobs) planned_ = planned_ | job.owned;
     if (replaces_keys()) facts_ += planned_.ToString();
     DescribeLeftSlots(shards);
     KIWI_RETURN_IF_ERROR(AskConsent());
@@ -192,13 +195,17 @@ class Recovery {
                             ": name a node of another shard, or a backup of the cluster");
     }
     const bool several = options_.shard == 0 && cluster_.groups.size() > 1;
-    if (several && !restores_all() &&
-        (options_.empty || options_.from_node != 0 || options_.waive || options_.generation != 0)) {
-      return RefuseRecovery("the cluster has several shards: give --shard");
-    }
+    const bool for_one_shard = !restores_all() && (options_.empty || options_.from_node != 0 ||
+                                                   options_.waive || options_.generation != 0);
     if (!password_.empty() && cluster_.groups.size() > 1 &&
-        (!several || std::ranges::count(options_.lost, shard::kFirstShard) != 0))
-      return RefuseRecovery("a new password needs a recovery of all shards, without --shard");
+        (!several || for_one_shard || std::ranges::count(options_.lost, shard::kFirstShard) != 0)) {
+      return RefuseRecovery(
+          "a new password needs a recovery of all shards: recover single shards first, and then "
+          "give "
+          "only --set-password-file");
+    }
+    if (several && for_one_shard)
+      return RefuseRecovery("the cluster has several shards: give --shard");
     std::vector<ShardId> shards;
     for (const auto& [id, group] : cluster_.groups) {
       const uint64_t number = GenerationNumber(group.Generation());
@@ -308,12 +315,14 @@ class Recovery {
     const bool own_log = job->request.source == Source::kSurvivors;
     const Survivor survivor =
         FindSurvivor(std::span(plan.founders).first(own_log ? 1 : plan.founders.size()));
-    KIWI_ASSIGN_OR_RETURN(job->start, PlanShardStart(nodes_, cluster_, group, survivor, lost_));
-    const shard::SlotSet spared = (job->start.owned - replaceable) & survivor.slots;
-    KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->start.owned - spared, survivor));
+    KIWI_ASSIGN_OR_RETURN(job->start, PlanShardStart(nodes_, cluster_, group, lost_));
+    job->owned =
+        job->start ? job->start->directory.slots.SlotsOf(group.shard) : shard::SlotSet::All();
+    const shard::SlotSet spared = (job->owned - replaceable) & survivor.slots;
+    KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->owned - spared, survivor));
     job->slots.kept = job->slots.kept | spared;
-    if (replaces_keys()) job->arriving = survivor.arriving - job->start.owned;
-    if (own_log && job->start.commands.empty()) job->slots.emptied = {};
+    if (replaces_keys()) job->arriving = survivor.arriving - job->owned;
+    if (own_log && !job->start) job->slots.emptied = {};
     return {};
   }
 
@@ -354,7 +363,7 @@ class Recovery {
 
   void DescribeKeys(const Job& job) {
     const auto in = [&job](const shard::SlotSet& slots) {
-      return slots == job.start.owned ? "" : " in the slots " + slots.ToString();
+      return slots == job.owned ? "" : " in the slots " + slots.ToString();
     };
     if (!replaces_keys()) {
       const identity::NodeView& donor = *job.plan.founders.front().view;
@@ -388,7 +397,7 @@ class Recovery {
         Tell("note", file.origin + " ends there: its shard was idle, or its archiver is behind");
     }
     for (const SourceFile& file : sources_.files()) facts_ += file.name;
-    if (!options_.from.empty())
+    if (!options_.from.empty() && job.slots.kept != job.owned)
       Tell("loses", "all later writes", options_.keep_ttl ? "keep-ttl" : "");
     if (sources_.IsForeign(job.group())) {
       Tell("note", fmt::format("the backup comes from another cluster, {}",
@@ -416,15 +425,29 @@ class Recovery {
                        ", which other shards own now; --shard restores them there");
   }
 
+  // Returns the node whose users the first shard begins with, or null if its data have newer ones or no node has any.
+  const identity::Surveyed* FindKeeperOfUsers(const Job& job) const {
+    const bool own_log = job.request.source == Source::kSurvivors;
+    const identity::NodeView& donor = *job.plan.founders.front().view;
+    const identity::Surveyed* const keeper =
+        FindNewestUsers(cluster_, own_log ? donor.self.id : raft::kNoNode);
+    if (keeper == nullptr || job.group().shard != shard::kFirstShard) return nullptr;
+    const identity::NodeView& view = *keeper->view;
+    if (own_log && donor.disk == identity::Disk::kIntact && view.self == donor.self) return nullptr;
+    // With shards, the command itself compares the versions.
+    if (job.start || sources_.IsForeign(job.group())) return keeper;
+    const auto is_newer = [&view](const SourceFile& file) {
+      return std::tie(file.meta.membership.generation, file.meta.term, file.meta.index) >
+             std::tie(view.membership.generation, view.users_term, view.users_index);
+    };
+    return std::ranges::any_of(sources_.files(), is_newer) ? nullptr : keeper;
+  }
+
   void DescribeUsers(const Job& job) {
-    const bool own = job.group().shard == shard::kFirstShard && !job.start.has_users;
-    const bool kept = own ? sources_.KeepsUsers(job.group(), FindSurvivor(job.plan.founders))
-                          : job.start.has_users;
     if (!password_.empty()) {
       Tell("users", "default gets the new password and all rights; all others are deleted");
-    } else if (!replaces_keys() && own) {
-      Tell("users", "are part of those data");
-    } else if (kept) {
+    } else if (!replaces_keys() || (job.start && job.start->users.version != 0) ||
+               FindKeeperOfUsers(job) != nullptr) {
       Tell("users", sources_.IsForeign(job.group()) ? "stay, and those of the backup are added"
                                                     : "keep the newest version that a node has");
     } else {
@@ -491,13 +514,12 @@ class Recovery {
     for (Job& job : jobs) {
       const auto prepare = [&](RecoveryPlan& plan) {
         Job now = job;
-        if (!job.start.commands.empty()) {
-          // This makes the survivor apply its whole log, which may end with a change of users or slots.
-          const identity::Surveyed* const survivor = FindSurvivor(plan.founders).node;
-          if (survivor != nullptr && job.request.source == Source::kFile)
-            KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::StageOwn{}).status());
-          KIWI_RETURN_IF_ERROR(Survey());
-        }
+        now.plan = plan;
+        // This makes the survivor apply its whole log, which may end with a change of users or slots.
+        const identity::Surveyed* const survivor = FindSurvivor(plan.founders).node;
+        if (survivor != nullptr && job.request.source == Source::kFile)
+          KIWI_RETURN_IF_ERROR(nodes_.Call(survivor->address, identity::ReadUsers{}).status());
+        KIWI_RETURN_IF_ERROR(Survey());
         // The balancer may have moved slots before the bar. Those that came from other shards stay as they are.
         KIWI_RETURN_IF_ERROR(PlanSlots(plan, planned_, &now));
         if ((job.slots.emptied | job.arriving).Contains(now.slots.emptied | now.arriving))
@@ -525,18 +547,27 @@ class Recovery {
   // Completes the record.
   Status Prepare(const Job& job, RecoveryPlan& plan) {
     const bool first = job.group().shard == shard::kFirstShard;
-    std::vector<std::vector<std::string>>& commands = plan.record.commands;
-    commands = job.start.commands;
+    std::vector<std::vector<std::string>>& logged = plan.record.commands;
+    const bool foreign = sources_.IsForeign(job.group());
+    logged.clear();
+    // The functions of another cluster's backup stay, and its users are added.
+    if (job.start && job.start->users.version != 0 && !(first && foreign))
+      logged.push_back(commands::MakeSharedCopyCommand(job.start->users));
+    if (const identity::Surveyed* const keeper = FindKeeperOfUsers(job);
+        keeper != nullptr && password_.empty()) {
+      Result<std::string> users = nodes_.Call(keeper->address, identity::ReadUsers{});
+      KIWI_RETURN_IF_ERROR(
+          users.status().WithContext("cannot read the users of " + keeper->address.ToString()));
+      logged.push_back(commands::MakeKeepUsersCommand(*std::move(users), foreign));
+    }
+    if (job.start) logged.push_back(commands::MakeGenerationCommand(*job.start));
     if (first && !password_.empty()) {
-      commands.push_back(acl::MakeSetUserCommand(
+      logged.push_back(acl::MakeSetUserCommand(
           acl::kDefaultUser, {}, {"reset", "on", ">" + password_, "~*", "&*", "+@all"}));
-      commands.push_back(acl::MakeUsersCommand(acl::kReplaceUsersCommand, {}));
+      logged.push_back(acl::MakeUsersCommand(acl::kReplaceUsersCommand, {}));
     }
     if (job.request.source != Source::kFile) return {};
-    std::optional<uint64_t> users_version;
-    if (first && (!job.start.has_users || sources_.IsForeign(job.group())))
-      users_version = job.start.next_users_version;
-    return sources_.Stage(nodes_, job.slots, FindSurvivor(plan.founders), users_version, &plan);
+    return sources_.Stage(nodes_, job.slots, FindSurvivor(plan.founders), &plan);
   }
 
   // Waits until the nodes have the data and a leader. Unless `id` is kNoShard, they must also have checked in.

@@ -3,15 +3,11 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
-#include <tuple>
 #include <utility>
 
-#include "acl/users.h"
 #include "commands/cluster/shard_state.h"
-#include "commands/cluster/shared_state.h"
 #include "commands/core/feature_level.h"
 #include "commands/keys/value_transfer.h"
-#include "ctl/offline/stored_checkpoint.h"
 #include "ctl/shards/backup_folder.h"
 #include "rdb/values/encoder.h"
 #include "script/pool.h"
@@ -48,28 +44,6 @@ Result<std::string> Upload(identity::Nodes& nodes, const Address& node, const st
     if (size == 0 || !name.ok()) return name;
     offset += size;
   }
-}
-
-// Takes the users of the backup at `path`. With `add`, the other users stay.
-Status TakeUsers(const std::string& path, const archive::Keys& keys, bool add,
-                 keyspace::Records& records) {
-  KIWI_ASSIGN_OR_RETURN(const StoredCheckpoint stored, OpenCheckpoint(path, keys));
-  KIWI_ASSIGN_OR_RETURN(const std::string bytes, datadir::ReadRecords(*stored.file));
-  keyspace::Records newest;
-  if (!bytes.empty()) KIWI_RETURN_IF_ERROR(newest.Load(bytes));
-  constexpr std::string_view kPrefix =
-      "user";  // Of acl::kUserRecords, and of the records about all users.
-  for (const auto& [name, text] : records.Freeze()) {
-    if (!add && name.starts_with(kPrefix)) records.Remove(name);
-  }
-  newest.ForEach(kPrefix, [&](std::string_view name, const keyspace::Records::Text& text) {
-    // The open default user of a new cluster must not lift the password of restored data.
-    acl::AclUserRules rules;
-    const bool open =
-        name.starts_with(acl::kUserRecords) && acl::DecodeUser(*text, &rules).ok() && rules.nopass;
-    if (!add || !open || records.Find(name) == nullptr) records.Set(name, *text);
-  });
-  return {};
 }
 
 Status CopySlots(const keyspace::Db& source, const SlotSet& slots, keyspace::Db target) {
@@ -166,16 +140,6 @@ bool Sources::IsForeign(const raft::Membership& group) const {
   return !files_.empty() && files_.front().meta.membership.cluster_id != group.cluster_id;
 }
 
-bool Sources::KeepsUsers(const raft::Membership& group, const Survivor& survivor) const {
-  if (survivor.node == nullptr || !options_->password_file.empty()) return false;
-  const identity::NodeView& view = *survivor.node->view;
-  return IsForeign(group) || std::ranges::all_of(files_, [&](const SourceFile& file) {
-           return file.meta.membership.shard != group.shard ||
-                  std::tie(file.meta.membership.generation, file.meta.index) <=
-                      std::tie(view.membership.generation, view.last_index);
-         });
-}
-
 Result<SlotSources> Sources::Assign(const raft::Membership& group, const SlotSet& owned,
                                     const Survivor& survivor) {
   // The owners in this map are positions in files_, from 1 on. A copy that has not been handed over counts least.
@@ -245,23 +209,15 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
 }
 
 Status Sources::Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
-                      std::optional<uint64_t> users_version, identity::RecoveryPlan* plan) {
+                      identity::RecoveryPlan* plan) {
   const raft::Membership& group = plan->record.membership;
   const std::string fetched = scratch_->path() + "/survivor";
-  const bool takes_users = users_version && KeepsUsers(group, survivor);
-  if (takes_users || files_.empty() || !slots.kept.empty()) {
+  if (files_.empty() || !slots.kept.empty()) {
     const Address& node = survivor.node->address;
     KIWI_RETURN_IF_ERROR(
         Download(nodes, node, fetched).WithContext("cannot read the data of " + node.ToString()));
   }
   KIWI_ASSIGN_OR_RETURN(Image image, Assemble(group, slots, fetched));
-  keyspace::Records& records = image.keyspace().records();
-  if (takes_users) {
-    KIWI_RETURN_IF_ERROR(TakeUsers(fetched, options_->keys, IsForeign(group), records)
-                             .WithContext("cannot read the present users"));
-  }
-  if (users_version.value_or(0) != 0)
-    records.Set(commands::kSharedVersionRecord, std::to_string(*users_version));
   const std::string built = scratch_->path() + "/built";
   KIWI_RETURN_IF_ERROR(image.Save(built, options_->keys));
   const Address& donor = plan->founders.front().address;

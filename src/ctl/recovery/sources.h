@@ -5,7 +5,6 @@
 #include <cstdint>
 #include <map>
 #include <memory>
-#include <optional>
 #include <string>
 #include <vector>
 
@@ -57,15 +56,12 @@ class Sources {
   const std::vector<SourceFile>& files() const { return files_; }
   // Returns true if the files come from another cluster than the group.
   bool IsForeign(const raft::Membership& group) const;
-  // Returns true if the survivor's users replace those of the files, or are added to those of another cluster.
-  bool KeepsUsers(const raft::Membership& group, const Survivor& survivor) const;
 
   Result<SlotSources> Assign(const raft::Membership& group, const shard::SlotSet& owned,
                              const Survivor& survivor);
-  // Builds the file, stages it at the plan's donor, and names it in the record. There must be a file or a survivor. Without
-  // `users_version`, the record's command brings the users. Otherwise the file does, with that version unless it is 0.
+  // Builds the file, stages it at the plan's donor, and names it in the record. There must be a file or a survivor.
   Status Stage(identity::Nodes& nodes, const SlotSources& slots, const Survivor& survivor,
-               std::optional<uint64_t> users_version, identity::RecoveryPlan* plan);
+               identity::RecoveryPlan* plan);
 
  private:
   explicit Sources(const RecoverOptions* options) : options_(options) {}

@@ -6,10 +6,8 @@
 #include <tuple>
 #include <utility>
 
-#include "commands/cluster/shared_state.h"
 #include "identity/recovery.h"
 #include "shard/core/check_in.h"
-#include "shard/core/generation.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -269,9 +267,28 @@ Survivor FindSurvivor(std::span<const Surveyed> founders) {
   return {.node = &best, .slots = SlotsHeld(state), .arriving = state.Arriving()};
 }
 
-Result<ShardStart> PlanShardStart(identity::Nodes& nodes, const ClusterSurvey& cluster,
-                                  const raft::Membership& group, const Survivor& survivor,
-                                  std::span<const shard::ShardId> lost) {
+const Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor) {
+  const auto rank = [donor](const Surveyed& node) {
+    const identity::NodeView& view = *node.view;
+    return std::tuple(ShardViewOf(node).users_version, view.membership.shard == shard::kFirstShard,
+                      view.membership.generation, !view.distrusted, view.users_term,
+                      view.users_index, view.self.id == donor);
+  };
+  const Surveyed* newest = nullptr;
+  for (const auto& [id, group] : cluster.groups) {
+    for (const Surveyed& node : group.nodes) {
+      if (node.view && node.view->users_index != 0 &&
+          (newest == nullptr || rank(node) > rank(*newest)))
+        newest = &node;
+    }
+  }
+  return newest;
+}
+
+Result<std::optional<shard::GenerationStart>> PlanShardStart(identity::Nodes& nodes,
+                                                             const ClusterSurvey& cluster,
+                                                             const raft::Membership& group,
+                                                             std::span<const shard::ShardId> lost) {
   // Only a leader knows all that its shard has acknowledged.
   std::vector<shard::ShardState> answering;
   std::vector<shard::ShardState> stale;
@@ -286,7 +303,7 @@ Result<ShardStart> PlanShardStart(identity::Nodes& nodes, const ClusterSurvey& c
       std::ranges::any_of(cluster.groups.begin()->second.nodes, HasLostDirectory);
   if (misses_shards || (!sharded && group.shard != shard::kFirstShard))
     return Status(StatusCode::kInvalidArgument, "name a node of another shard as well");
-  if (!sharded) return ShardStart();
+  if (!sharded) return std::optional<shard::GenerationStart>();
   KIWI_ASSIGN_OR_RETURN(shard::GenerationStart start,
                         shard::PlanGeneration(group, answering, stale, lost));
   for (const auto& [id, other] : cluster.groups) {
@@ -299,14 +316,7 @@ Result<ShardStart> PlanShardStart(identity::Nodes& nodes, const ClusterSurvey& c
       start.users = Decode<shard::SharedCopy>(bytes).value_or(start.users);
     }
   }
-  // A disk that has lost its log has no whole copy, but an older one must not replace its users.
-  if (group.shard == shard::kFirstShard && survivor.node != nullptr &&
-      ShardViewOf(*survivor.node).users_version > start.users.version)
-    start.users = {};
-  return ShardStart{.owned = start.directory.slots.SlotsOf(start.id),
-                    .commands = commands::MakeGenerationCommands(start),
-                    .has_users = start.users.version != 0,
-                    .next_users_version = shard::NextNumber(start.users.version, group.generation)};
+  return std::optional(std::move(start));
 }
 
 }  // namespace kiwi::ctl

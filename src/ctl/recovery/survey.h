@@ -3,14 +3,14 @@
 
 #include <cstdint>
 #include <map>
+#include <optional>
 #include <span>
-#include <string>
 #include <vector>
 
 #include "ctl/recovery/sources.h"
 #include "identity/condition.h"
 #include "identity/protocol.h"
-#include "shard/core/state.h"
+#include "shard/core/generation.h"
 
 namespace kiwi::ctl {
 
@@ -42,16 +42,15 @@ Result<ClusterSurvey> SurveyCluster(identity::Nodes& nodes, const std::vector<Ad
 // Returns the founder that has applied most.
 Survivor FindSurvivor(std::span<const identity::Surveyed> founders);
 
-struct ShardStart {
-  shard::SlotSet owned = shard::SlotSet::All();
-  std::vector<std::vector<std::string>> commands;  // For the founding record. Empty without shards.
-  bool has_users = false;                          // The commands bring users that a node has kept.
-  uint64_t next_users_version = 0;                 // It exceeds all others. It is 0 without shards.
-};
+// Returns the node of any shard that has the newest users, even on a damaged disk, or null. A donor that keeps its log
+// wins a tie.
+const identity::Surveyed* FindNewestUsers(const ClusterSurvey& cluster, raft::NodeId donor);
 
-// Plans the state with which `group`, the membership of a founding record, begins. It fails like shard::PlanGeneration.
-Result<ShardStart> PlanShardStart(identity::Nodes& nodes, const ClusterSurvey& cluster,
-                                  const raft::Membership& group, const Survivor& survivor,
-                                  std::span<const shard::ShardId> lost);
+// Plans the state with which `group`, the membership of a founding record, begins. It has the newest functions, settings
+// and users of an intact node. Returns nothing without shards, and fails like shard::PlanGeneration.
+Result<std::optional<shard::GenerationStart>> PlanShardStart(identity::Nodes& nodes,
+                                                             const ClusterSurvey& cluster,
+                                                             const raft::Membership& group,
+                                                             std::span<const shard::ShardId> lost);
 
 }  // namespace kiwi::ctl

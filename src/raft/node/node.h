@@ -132,6 +132,7 @@ class Node {
   NodeId leader() const { return driver_.leader(); }
   bool is_leader() const { return leader() == id(); }
   LogIndex applied_index() const { return applied_.index(); }
+  Term applied_term() const { return applied_.term(); }
   uint64_t feature_level() const { return applied_.feature_level(); }
   uint64_t checkpoints_done() const { return checkpoints_.stats().done; }
   Membership membership() const;

@@ -11,7 +11,6 @@
 #include <utility>
 #include <vector>
 
-#include "acl/users.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "commands/cluster/shared_state.h"
@@ -72,38 +71,9 @@ bool KeepsLog(const datadir::Identity& identity, bool persistent) {
 }
 
 std::string EncodeUsers(keyspace::Keyspace& keyspace) {
-  keyspace::Records::Frozen users;
-  {
-    keyspace::StripeSet one;
-    one.AddSlot(0);
-    const keyspace::StripeLock lock(keyspace, one, keyspace::LockMode::kShared);
-    keyspace.records().ForEach(
-        acl::kUserRecords, [&users](std::string_view name, const keyspace::Records::Text& text) {
-          users.emplace_back(name, text);
-        });
-    if (const auto version = keyspace.records().Find(commands::kSharedVersionRecord))
-      users.emplace(users.begin(), commands::kSharedVersionRecord, version);
-  }
-  return users.empty() ? std::string() : keyspace::Records::Encode(users);
-}
-
-void ReplaceUsers(const keyspace::Records& users, keyspace::Records* records) {
-  for (const auto& [name, text] : records->Freeze()) {
-    if (name.starts_with(acl::kUserRecords)) records->Remove(name);
-  }
-  users.ForEach(acl::kUserRecords,
-                [records](std::string_view name, const auto& text) { records->Set(name, *text); });
-}
-
-Status SaveKeyspace(keyspace::Keyspace& keyspace, keyspace::Checkpointer& checkpointer,
-                    keyspace::CheckpointMeta meta) {
-  keyspace::StripeSet all;
-  all.AddAll();
-  {
-    const keyspace::StripeLock lock(keyspace, all, keyspace::LockMode::kExclusive);
-    checkpointer.Begin(std::move(meta));
-  }
-  return checkpointer.Run();
+  const keyspace::StripeLock lock(keyspace, keyspace::StripeSet::Of(0),
+                                  keyspace::LockMode::kShared);
+  return commands::EncodeUsers(keyspace.records());
 }
 
 }  // namespace
@@ -187,6 +157,7 @@ Result<std::unique_ptr<Engine>> Engine::Open(EngineOptions options, Clock* clock
   }
   engine->lock_ = std::move(lock);
   engine->CreateNode(options);
+  if (engine->repairing()) KIWI_RETURN_IF_ERROR(engine->LoadSpared());
   if (const std::vector<storage::KeyId> needed = engine->needed_keys(); needed.size() > 1) {
     KIWI_LOG(kWarn, "the data need several keys until kiwi-ctl rotate-key has finished keys={}",
              storage::KeyNames(needed));
@@ -452,23 +423,19 @@ Status Engine::CheckRoom() const {
   return datadir::CheckRoom(log_path_);
 }
 
-bool Engine::SummaryHasNewerUsers() const {
-  return !summary_.users.empty() && (!remnant_ || remnant_->meta.index < summary_.users_index);
-}
-
-Status Engine::LoadSparedRecords(keyspace::Records* records) const {
-  if (remnant_ && !remnant_->records.empty())
-    KIWI_RETURN_IF_ERROR(records->Load(remnant_->records));
-  if (!SummaryHasNewerUsers()) return {};
-  const Result<std::string> encoded =
+Status Engine::LoadSpared() {
+  if (remnant_) {
+    KIWI_RETURN_IF_ERROR(spared_.records.Load(remnant_->records));
+    spared_.term = remnant_->meta.term;
+    spared_.index = remnant_->meta.index;
+  }
+  if (summary_.users.empty() || summary_.users_index <= spared_.index) return {};
+  const Result<std::string> users =
       storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
-  KIWI_RETURN_IF_ERROR(encoded.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName));
-  keyspace::Records users;
-  KIWI_RETURN_IF_ERROR(users.Load(*encoded));
-  ReplaceUsers(users, records);
-  if (const auto version = users.Find(commands::kSharedVersionRecord))
-    records->Set(commands::kSharedVersionRecord, *version);
-  return {};
+  KIWI_RETURN_IF_ERROR(users.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName));
+  spared_.term = summary_.users_term;
+  spared_.index = summary_.users_index;
+  return commands::InstallEncodedUsers(spared_.records, *users);
 }
 
 std::vector<storage::KeyId> Engine::needed_keys() const {
@@ -527,6 +494,9 @@ identity::NodeView Engine::Describe(const raft::Member& self) const {
     view.last_term = remnant_->meta.term;
     view.last_index = view.applied_index = remnant_->meta.index;
   }
+  const bool intact = view.disk == identity::Disk::kIntact;
+  view.users_term = intact ? view.last_term : spared_.term;
+  view.users_index = intact ? view.last_index : spared_.index;
   view.self = self;
   view.self.id = status.id;
   view.self.incarnation = node_->incarnation();
@@ -559,40 +529,35 @@ Status Engine::StoreIdentity() {
   return datadir::RemoveMirrored(dir_ + "/" + datadir::kIdentityFileName);
 }
 
-Status Engine::StageRemnant() {
-  if (!remnant_) return {StatusCode::kInvalidArgument, "the node has no checkpoint"};
-  KIWI_ASSIGN_OR_RETURN(const auto store,
-                        datadir::StateStore::Open(remnant_->options, remnant_->name));
-  KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(store->files()));
-  if (!SummaryHasNewerUsers()) return staged_.CopyFrom(file->stored());
+// After a crash, a node does not know that the last writes which it has acknowledged are committed.
+void Engine::ApplyLogIfBarred() {
+  if (identity().barred_by == 0) return;
+  node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
+  const raft::LogIndex commit = node_->GetStatus().commit_index;
+  while (node_->applied_index() < commit && !node_->poison().holds() && !node_->storage_failed() &&
+         !node_->driver().stopping()) {
+    node_->ApplyCommitted(MayBlock::kYes);
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+}
 
-  keyspace::Keyspace data(file->meta().options);
-  KIWI_RETURN_IF_ERROR(keyspace::CheckpointLoader(&data, file.get()).Load(/*threads=*/1));
-  keyspace::Records spared;
-  KIWI_RETURN_IF_ERROR(LoadSparedRecords(&spared));
-  // The version stays the checkpoint's, because it also covers the functions.
-  ReplaceUsers(spared, &data.records());
-  KIWI_RETURN_IF_ERROR(staged_.Remove());
-  KIWI_ASSIGN_OR_RETURN(const auto files, staged_.OpenDecrypted());
-  keyspace::Checkpointer checkpointer(&data, files.get());
-  return SaveKeyspace(data, checkpointer, {remnant_->meta.index, file->meta().host});
+std::string Engine::ReadUsers() {
+  if (node_->membership().voters.empty()) return commands::EncodeUsers(spared_.records);
+  ApplyLogIfBarred();
+  return EncodeUsers(*keyspace_);
 }
 
 Status Engine::StageOwn() {
-  if (node_->membership().voters.empty()) return StageRemnant();
-  // After a crash, a node does not know that the last writes which it has acknowledged are committed.
-  if (identity().barred_by != 0) {
-    node_->driver().Update([](raft::Core& core) { core.CommitRetired(); });
-    const raft::LogIndex commit = node_->GetStatus().commit_index;
-    while (node_->applied_index() < commit && !node_->poison().holds() &&
-           !node_->storage_failed() && !node_->driver().stopping()) {
-      node_->ApplyCommitted(MayBlock::kYes);
-      std::this_thread::sleep_for(std::chrono::milliseconds(1));
-    }
+  std::shared_ptr<datadir::StateStore> store;
+  if (!node_->membership().voters.empty()) {
+    ApplyLogIfBarred();
+    KIWI_RETURN_IF_ERROR(node_->applier().WaitCheckpoint());
+    store = snapshots_->store();  // Even distrusted data may be the last copy.
+  } else if (remnant_) {
+    KIWI_ASSIGN_OR_RETURN(store, datadir::StateStore::Open(remnant_->options, remnant_->name));
+  } else {
+    return {StatusCode::kInvalidArgument, "the node has no checkpoint"};
   }
-  KIWI_RETURN_IF_ERROR(node_->applier().WaitCheckpoint());
-  // Even distrusted data may be the last copy.
-  const std::shared_ptr<datadir::StateStore> store = snapshots_->store();
   KIWI_ASSIGN_OR_RETURN(const auto file, keyspace::CheckpointFile::Open(store->files()));
   return staged_.CopyFrom(file->stored());
 }
@@ -760,9 +725,13 @@ Status Engine::Load(const EngineOptions& options) {
     // Until BeginGeneration has added its entry, this checkpoint is not fit for other members.
     host.meta.membership.index = applied_index_ + (founds && identity_.donates() ? 1 : 0);
     // The seed must be on disk before the first entry: replay depends on it.
-    KIWI_RETURN_IF_ERROR(
-        SaveKeyspace(*keyspace_, *checkpointer_,
-                     {applied_index_, datadir::EncodeCheckpointHost({host.meta, entry_time_})}));
+    {
+      const keyspace::StripeLock lock(*keyspace_, keyspace::StripeSet::All(),
+                                      keyspace::LockMode::kExclusive);
+      checkpointer_->Begin(
+          {applied_index_, datadir::EncodeCheckpointHost({host.meta, entry_time_})});
+    }
+    KIWI_RETURN_IF_ERROR(checkpointer_->Run());
     KIWI_RETURN_IF_ERROR(BeginLog(host.meta));
   } else if (loaded->host.empty()) {
     return {StatusCode::kCorruption, options.dir + "/" + store_->name() + " holds no checkpoint"};

@@ -98,17 +98,17 @@ class Engine {
   // The identity holds from now on, even if it cannot be stored.
   Status SetIdentity(const datadir::Identity& identity) KIWI_EXCLUDES(identity_mu_);
   datadir::StagedFile& staged() { return staged_; }
-  // Stages what the node has applied: its whole log if it is barred, and after damage the remaining checkpoint
-  // with the newest users.
+  // Stages what the node has applied: its whole log if it is barred, and after damage the remaining checkpoint.
   Status StageOwn();
   // Returns the name of the staged file, which Describe gives from now on.
   Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
 
   // Returns kNoSpace if a start could not carry out a ticket.
   Status CheckRoom() const;
-  // Loads the records that damage has spared: those of the remaining checkpoint, with the newest users and their
-  // version. Call it before any key rotation.
-  Status LoadSparedRecords(keyspace::Records* records) const;
+  // Returns the records that damage has spared: those of the remaining checkpoint, with the newest users.
+  const keyspace::Records& spared_records() const { return spared_.records; }
+  // See identity::ReadUsers. It may wait.
+  std::string ReadUsers();
   storage::Keyring& keys() { return *keys_; }
   std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
   // Returns DataLabel::keys. It never waits for the disk.
@@ -145,8 +145,8 @@ class Engine {
   Status OpenData(const EngineOptions& options);
   Status OpenEmpty(EngineOptions* options, const datadir::Damage* damage);
   void FindRemnant(const datadir::StateOptions& options);
-  bool SummaryHasNewerUsers() const;
-  Status StageRemnant();
+  Status LoadSpared();
+  void ApplyLogIfBarred();
   Status StoreIdentity() KIWI_EXCLUDES(label_mu_, identity_mu_);
   Status ClaimDirectory(const EngineOptions& options);
   // Returns nothing if this error of OpenData is no damage.
@@ -191,6 +191,11 @@ class Engine {
     std::string records;
   };
   std::optional<Remnant> remnant_;
+  struct {
+    keyspace::Records records;
+    raft::Term term = 0;  // Of the entry at which the users were read, like `index`.
+    raft::LogIndex index = 0;
+  } spared_;
   bool persistent_ = true;                     // The configured engine uses the disk.
   std::vector<storage::FolderWatch> folders_;  // Watches the data and log directories.
   Mutex label_mu_;  // After Open, it guards label_, and is held while that or identity_ is stored.

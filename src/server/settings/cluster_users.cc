@@ -40,8 +40,7 @@ Status ApplyUserChanges(const raft::Entry& entry, keyspace::Records& records) {
     } else if (reader.kind() == raft::RecordKind::kCommand &&
                reader.command().args[0].starts_with(acl::kUsersCommandPrefix)) {
       ApplyUsersCommand(records, reader.command().args);
-    } else if (reader.kind() == raft::RecordKind::kCommand &&
-               reader.command().args[0] == commands::kSharedCopyCommand) {
+    } else if (reader.kind() == raft::RecordKind::kCommand) {
       commands::CopySharedUsers(records, reader.command().args);
     }
   }
@@ -83,12 +82,11 @@ bool ClusterUsers::DemandsPassword() const {
 }
 
 Status ClusterUsers::PresumeNewest() {
-  keyspace::Records newest;
-  if (engine_.repairing()) KIWI_RETURN_IF_ERROR(engine_.LoadSparedRecords(&newest));
-  if (!newest.Freeze().empty()) {
-    users_.Presume(newest);
+  if (!engine_.spared_records().Freeze().empty()) {
+    users_.Presume(engine_.spared_records());
     return {};
   }
+  keyspace::Records newest;
   const raft::LogReader& log = engine_.log();
   KIWI_ASSIGN_OR_RETURN(const raft::InitialState initial, log.GetInitialState());
   KIWI_RETURN_IF_ERROR(
@@ -148,10 +146,9 @@ void ClusterUsers::Maintain() {
 }
 
 void ClusterUsers::Compare() {
-  keyspace::StripeSet one;
-  one.AddSlot(0);
-  std::optional<keyspace::StripeLock> lock(std::in_place, engine_.keyspace(), one,
-                                           keyspace::LockMode::kShared, MayBlock::kNo);
+  std::optional<keyspace::StripeLock> lock(std::in_place, engine_.keyspace(),
+                                           keyspace::StripeSet::Of(0), keyspace::LockMode::kShared,
+                                           MayBlock::kNo);
   if (!lock->held()) return;  // the next round looks again
   if (!acl::UsersAreSettled(engine_.keyspace().records())) {
     lock.reset();

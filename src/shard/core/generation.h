@@ -1,10 +1,10 @@
 // Gives a shard its state when a generation begins, at its birth or in a recovery. This file has the rules, without I/O.
 //
-// The founding record has commands for this (commands::MakeGenerationCommands). They are applied after whatever the donor's
+// The founding record has commands for this (commands::MakeGenerationCommand). They are applied after whatever the donor's
 // log or a restored file holds, which may be nothing. A recovery never changes who owns a slot: the newest epoch that
 // anybody knows decides, and a lost shard keeps its slots until it is recovered itself.
 //
-// Users, functions and settings keep their newest version. `kiwi-ctl recover` reads it from the node with the highest
+// Users, functions and settings keep their newest version. `kiwi-ctl recover` reads it from the intact node with the highest
 // ShardView::users_version (identity::ReadShared), and the commands install it unless the data have a newer one. So old
 // passwords never come back. Only shard 1 accepts further commands that change users, and passes them on.
 #pragma once
@@ -32,7 +32,7 @@ struct SharedCopy {
 struct GenerationStart {
   ShardId id = kNoShard;
   Directory directory;  // The shard owns the slots that this gives it.
-  SharedCopy users;     // MakeGenerationCommands moves them into a command of their own.
+  SharedCopy users;     // Not encoded: a command of their own installs them.
 
   bool Valid() const { return id != kNoShard && directory.Find(kFirstShard) != nullptr; }
   static auto Fields(auto& s) { return std::tie(s.id, s.directory); }

@@ -224,7 +224,8 @@ Result<raft::Membership> DirectoryService::Found(std::span<const identity::Surve
   start.directory.Put(DescribeShard(record.membership));
   start.users = local_.ReadShared();
   KIWI_RETURN_IF_ERROR(local_.SyncChanges());
-  record.commands = commands::MakeGenerationCommands(start);
+  record.commands = {commands::MakeSharedCopyCommand(start.users),
+                     commands::MakeGenerationCommand(start)};
   if (const Status status = identity::Deliver(*local_.nodes, nodes, record); !status.ok())
     return Status(StatusCode::kBusy, std::string(status.message()));
   return record.membership;

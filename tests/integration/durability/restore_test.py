@@ -6,12 +6,12 @@ import subprocess
 
 import pytest
 
-from testing.cluster import Cluster, wait_equal
+from testing.cluster import STEADY, Cluster, wait_equal
 from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
 from testing.disk_damage import find_file, segments
 from testing.keys import KEY_FILE, key_id, new_key, write_keys
 from testing.resp import error_of, ok
-from testing.server import PROCESS_SECONDS
+from testing.server import PROCESS_SECONDS, ConfiguredServer
 from testing.shards import await_state
 from testing.wait import wait_until
 
@@ -174,12 +174,47 @@ def test_a_damaged_node_keeps_its_newest_users(start_node, file, tmp_path, newes
     assert node.command("ACL", "USERS") == [b"default"] and node.command("GET", "saved") == b"yes"
 
 
-def test_the_plan_tells_if_a_node_without_a_checkpoint_gets_the_users_of_the_backup(node, file):
+@pytest.mark.parametrize("from_file", [False, True])
+def test_the_users_on_damaged_disks_prevail_over_those_of_a_stale_node(start_cluster, file, from_file):
+    cluster = start_cluster(STEADY)
+    leader, (follower, stale) = cluster.leader(), cluster.followers()
+    ok(leader.command("ACL", "SETUSER", "thief", "on", ">stolen", "+@all"))
+    back_up(leader, file)
+    wait_equal(cluster.servers)
+    stale.stop()
+    assert leader.command("ACL", "DELUSER", "thief") == 1
+    for server in (follower, leader):
+        server.stop()
+        segments(server.folder)[-1].unlink()
+    for server in cluster.servers:
+        server.start(wait=False)
+    for server in (follower, leader):
+        await_state(server, "behind")
+    recover(cluster.servers, *["--from", file] * from_file)
+    assert [server.command("ACL", "USERS") for server in cluster.servers] == [[b"default"]] * 3
+
+
+@pytest.mark.parametrize("has_summary", [False, True])
+def test_a_node_without_a_checkpoint_gets_the_users_of_the_backup_only_as_a_last_resort(node, file, has_summary):
+    ok(node.command("ACL", "SETUSER", "thief", "on", ">stolen", "+@all"))
     back_up(node, file)
+    assert node.command("ACL", "DELUSER", "thief") == 1
     node.stop()
     find_file(node.folder, "checkpoint").unlink()
+    if not has_summary:
+        (node.folder / "log-summary").unlink()
     await_state(node.start(wait=False), "behind")
-    assert "return to the backup, with old passwords" in recover([node], "--from", file)
+    assert ("with old passwords" in recover([node], "--from", file)) != has_summary
+    assert (b"thief" in node.command("ACL", "USERS")) != has_summary
+
+
+def test_no_password_is_set_that_a_rewritten_configuration_would_undo(tmp_path):
+    (tmp_path / "password").write_text("new\n")
+    with ConfiguredServer("") as node:
+        ok(node.command("ACL", "SETUSER", "thief", "on", ">stolen", "+@all"))
+        ok(node.command("CONFIG", "REWRITE"))
+        done = ctl("recover", "--yes", "--set-password-file", tmp_path / "password", node=node)
+        assert "set the new password there" in refusal(done)
 
 
 def test_a_clone_is_a_cluster_of_its_own(cluster, start_node, file):

@@ -12,8 +12,9 @@ from testing.cluster import STEADY, create
 from testing.ctl import ctl, ctl_command, on_raft_ports, recover, refusal, succeeded, try_recover
 from testing.disk_damage import segments
 from testing.exposition import get
+from testing.keys import KEY_FILE, new_key, write_keys
 from testing.resp import error_of, ok
-from testing.shards import SLOTS, Shards, await_state, key_slot, raft_address, shard_status
+from testing.shards import SLOTS, Shards, await_state, key_slot, raft_address, shard_status, start_blank
 from testing.wait import wait_until
 
 
@@ -265,6 +266,7 @@ def test_older_users_of_another_shard_replace_none_that_damage_has_spared(start_
     ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
     succeeded(ctl("backup", tmp_path / "folder", node=one))
     ok(one.command("SAVE"))
+    assert one.command("FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 1 end)") == b"l"
     two.stop()
     one.ask("ACL", "DELUSER", "leaver")
     lose_log(one)
@@ -272,6 +274,55 @@ def test_older_users_of_another_shard_replace_none_that_damage_has_spared(start_
     recover(shards.servers, *["--shard", 1, "--from", tmp_path / "folder"] * from_file)
     two.wait_ready()
     assert [server.command("ACL", "USERS") for server in shards.servers] == [[b"default"]] * 2
+    assert [server.command("FCALL", "f", 0) for server in shards.servers] == [1, 1]
+
+
+def test_users_that_only_a_damaged_second_shard_has_prevail(start_shards, tmp_path):
+    shards = start_shards(shards=3)
+    one, two, three = shards.servers
+    ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
+    succeeded(ctl("backup", tmp_path / "folder", node=one))
+    three.stop()
+    one.ask("ACL", "DELUSER", "leaver")
+    wait_until("the second shard has the change", lambda: two.command("ACL", "USERS") == [b"default"])
+    restart(one)
+    lose_log(two)
+    three.start(wait=False)
+    wait_until("the third shard answers", three.status)
+    recover(shards.servers, "--from", tmp_path / "folder")
+    assert [server.command("ACL", "USERS") for server in shards.servers] == [[b"default"]] * 3
+
+
+def test_first_shard_with_damaged_logs_is_not_recovered_without_the_second(start_shards):
+    shards = start_shards(shards=1, nodes=3, args=STEADY)
+    first = shards.clusters[0].servers
+    for server in first:
+        ok(server.command("SAVE"))
+    two = shards.add_shard(shards.new_cluster(1)).servers[0]
+    shards.migrate(0, 1, 0, 8000)
+    key = shards.key_on(1)
+    ok(two.command("SET", key, "kept"))
+    for server in first:
+        server.pause()
+    for server in first:
+        server.kill()
+        segments(server.folder)[-1].unlink()
+    for server in first:
+        server.start(wait=False)
+    wait_until("the plan knows the second shard", lambda: "plan for shard 1" in try_recover(first).stdout)
+    recover(first)
+    assert shards.clusters[0].leader().command("GET", key) == f"MOVED {key_slot(key)} 127.0.0.1:{two.port}"
+
+
+def test_blank_node_takes_its_ticket_with_the_present_key(start_shards, tmp_path):
+    keys = write_keys(tmp_path / "keys", new_key())
+    shards = start_shards(shards=1, args={KEY_FILE: keys})
+    blank = shards.new_cluster().servers[0]
+    start_blank([blank])
+    write_keys(keys, new_key())
+    succeeded(ctl("rotate-key", node=shards.leader(0)))
+    assert shards.leader(0).command("SHARD", "ADD", raft_address(blank)) == 2
+    wait_until("it serves", lambda: blank.ask("DBSIZE") == 0)
 
 
 def test_new_password_ends_the_connections_to_all_shards(start_shards, tmp_path):
@@ -281,6 +332,7 @@ def test_new_password_ends_the_connections_to_all_shards(start_shards, tmp_path)
     (tmp_path / "password").write_text("new\n")
     password = ("--set-password-file", tmp_path / "password")
     assert "all shards" in refusal(try_recover(shards.servers, "--shard", 1, "--yes", *password))
+    assert "only --set-password-file" in refusal(try_recover(shards.servers, "--empty", "--yes", *password))
     with shards.leader(1).client() as intruder:
         assert intruder.command("GET", key) == b"kept"
         recover(shards.servers, *password)
