@@ -172,14 +172,12 @@ class LmdbCursor {
 
   bool Valid() const { return valid_; }
   void SeekToFirst() { Move(MDB_FIRST); }
-  void SeekToLast() { Move(MDB_LAST); }
   void Seek(std::string_view target) {
     const std::string stored = StoredKey(target);
     key_ = ToVal(stored);
     Move(MDB_SET_RANGE);
   }
   void Next() { Move(MDB_NEXT); }
-  void Prev() { Move(MDB_PREV); }
   std::string_view key() const { return ToView(key_).substr(1); }
   std::string_view value() const { return ToView(value_); }
   Status status() const { return status_; }

@@ -53,10 +53,8 @@ class Iterator {
   virtual ~Iterator() = default;
   virtual bool Valid() const = 0;
   virtual void SeekToFirst() = 0;
-  virtual void SeekToLast() = 0;
   virtual void Seek(std::string_view target) = 0;  // moves to the first key at or after target
   virtual void Next() = 0;
-  virtual void Prev() = 0;
   virtual std::string_view key() const = 0;  // valid until the next move
   virtual std::string_view value() const = 0;
   // Not ok: the iterator found damage or a read error. Valid() is false then.

@@ -27,20 +27,6 @@ class BoundedIterator final : public Iterator {
     CheckBounds();
   }
 
-  void SeekToLast() override {
-    if (upper_.empty()) {
-      cursor_.SeekToLast();
-    } else {
-      cursor_.Seek(upper_);
-      if (cursor_.Valid()) {
-        cursor_.Prev();
-      } else if (cursor_.status().ok()) {
-        cursor_.SeekToLast();
-      }
-    }
-    CheckBounds();
-  }
-
   void Seek(std::string_view target) override {
     cursor_.Seek(target < lower_ ? std::string_view(lower_) : target);
     CheckBounds();
@@ -48,10 +34,6 @@ class BoundedIterator final : public Iterator {
 
   void Next() override {
     cursor_.Next();
-    CheckBounds();
-  }
-  void Prev() override {
-    cursor_.Prev();
     CheckBounds();
   }
 

@@ -20,10 +20,8 @@ class ClosedIterator final : public Iterator {
  public:
   bool Valid() const override { return false; }
   void SeekToFirst() override {}
-  void SeekToLast() override {}
   void Seek(std::string_view) override {}
   void Next() override {}
-  void Prev() override {}
   std::string_view key() const override { return {}; }
   std::string_view value() const override { return {}; }
   Status status() const override { return ClosedError(); }

@@ -127,18 +127,6 @@ class Store {
     }
     return found;
   }
-  // The last visible key before target; before the end if there is none.
-  std::optional<Found> Before(std::optional<std::string_view> target, Sequence at) const
-      KIWI_EXCLUDES(mu_) {
-    std::optional<Found> found;
-    ReaderLock lock(mu_);
-    auto it = target ? map_.lower_bound(*target) : map_.end();
-    while (it != map_.begin() && !found) {
-      --it;
-      if (Value value = Visible(it->second, at)) found = Found{it->first, std::move(value)};
-    }
-    return found;
-  }
 
   uint64_t Bytes() const KIWI_EXCLUDES(mu_) {
     ReaderLock lock(mu_);
@@ -220,10 +208,8 @@ class MemoryCursor {
 
   bool Valid() const { return found_.has_value(); }
   void SeekToFirst() { found_ = store_->Ceiling("", false, at_); }
-  void SeekToLast() { found_ = store_->Before(std::nullopt, at_); }
   void Seek(std::string_view target) { found_ = store_->Ceiling(target, false, at_); }
   void Next() { found_ = store_->Ceiling(found_->key, true, at_); }
-  void Prev() { found_ = store_->Before(found_->key, at_); }
   std::string_view key() const { return found_->key; }
   std::string_view value() const { return *found_->value; }
   Status status() const { return {}; }

@@ -233,10 +233,8 @@ class LevelCursor {
   // LevelDB's iterator would walk on over a damaged block and only keep its error.
   bool Valid() const { return it_->Valid() && it_->status().ok(); }
   void SeekToFirst() { it_->SeekToFirst(); }
-  void SeekToLast() { it_->SeekToLast(); }
   void Seek(std::string_view target) { it_->Seek(S(target)); }
   void Next() { it_->Next(); }
-  void Prev() { it_->Prev(); }
   std::string_view key() const { return ToView(it_->key()); }
   std::string_view value() const { return ToView(it_->value()); }
   Status status() const { return resources_->Explain(it_->status()); }

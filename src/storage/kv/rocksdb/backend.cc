@@ -155,10 +155,8 @@ class RocksIterator final : public Iterator {
   }
   bool Valid() const override { return it_->Valid(); }
   void SeekToFirst() override { it_->SeekToFirst(); }
-  void SeekToLast() override { it_->SeekToLast(); }
   void Seek(std::string_view target) override { it_->Seek(S(target)); }
   void Next() override { it_->Next(); }
-  void Prev() override { it_->Prev(); }
   std::string_view key() const override { return ToView(it_->key()); }
   std::string_view value() const override { return ToView(it_->value()); }
   Status status() const override { return FromRocks(it_->status()); }

@@ -74,12 +74,6 @@ class BackendContract : public ::testing::TestWithParam<std::tuple<BackendKind, 
     EXPECT_TRUE(it->status().ok()) << it->status().ToString();
     return pairs;
   }
-  Pairs ScanBack(const ReadOptions& read = {}) {
-    Pairs pairs;
-    const auto it = backend_->NewIterator(read);
-    for (it->SeekToLast(); it->Valid(); it->Prev()) pairs.emplace_back(it->key(), it->value());
-    return pairs;
-  }
   static ReadOptions Between(std::string lower, std::string upper) {
     ReadOptions read;
     read.lower = std::move(lower);
@@ -127,8 +121,6 @@ TEST_P(BackendContract, OrdersKeysByUnsignedBytes) {
       EXPECT_EQ(pairs[i].first, keys[i]);
       EXPECT_EQ(pairs[i].second, "v" + keys[i]);
     }
-    const Pairs back = ScanBack();
-    EXPECT_EQ(Pairs(back.rbegin(), back.rend()), pairs);
     Reopen();
   }
 }
@@ -186,14 +178,11 @@ TEST_P(BackendContract, RangesAreHalfOpen) {
 TEST_P(BackendContract, IteratorsKeepTheirBounds) {
   for (char c = 'a'; c <= 'f'; ++c) ASSERT_TRUE(Put(std::string(1, c), std::string(1, c)).ok());
   EXPECT_EQ(Scan(Between("b", "d")), (Pairs{{"b", "b"}, {"c", "c"}}));
-  EXPECT_EQ(ScanBack(Between("b", "d")), (Pairs{{"c", "c"}, {"b", "b"}}));
   EXPECT_EQ(Scan(Between("aa", "cc")), (Pairs{{"b", "b"}, {"c", "c"}}));
-  EXPECT_EQ(ScanBack(Between("aa", "cc")), (Pairs{{"c", "c"}, {"b", "b"}}));
   EXPECT_EQ(Scan(Between("", "b")), (Pairs{{"a", "a"}}));
-  EXPECT_EQ(ScanBack(Between("e", "")), (Pairs{{"f", "f"}, {"e", "e"}}));
-  EXPECT_EQ(ScanBack(Between("", "zz")).size(), 6u);
+  EXPECT_EQ(Scan(Between("e", "")), (Pairs{{"e", "e"}, {"f", "f"}}));
+  EXPECT_EQ(Scan(Between("", "zz")).size(), 6u);
   EXPECT_TRUE(Scan(Between("g", "z")).empty());
-  EXPECT_TRUE(ScanBack(Between("g", "z")).empty());
   EXPECT_TRUE(Scan(Between("c", "c")).empty());
 
   const auto it = backend_->NewIterator(Between("b", "e"));
@@ -201,8 +190,6 @@ TEST_P(BackendContract, IteratorsKeepTheirBounds) {
   it->Seek("a");
   ASSERT_TRUE(it->Valid());
   EXPECT_EQ(it->key(), "b");
-  it->Prev();
-  EXPECT_FALSE(it->Valid());
   it->Seek("cc");
   ASSERT_TRUE(it->Valid());
   EXPECT_EQ(it->key(), "d");
@@ -299,7 +286,6 @@ TEST_P(BackendContract, BehavesLikeAMapUnderRandomUse) {
     if (random.OneIn(500)) Reopen();
     if (random.OneIn(100)) {
       ASSERT_EQ(Scan(), Pairs(model.begin(), model.end()));
-      ASSERT_EQ(ScanBack(), Pairs(model.rbegin(), model.rend()));
     }
     const std::string k = key();
     const auto expected = model.find(k);
