@@ -20,6 +20,7 @@
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
 #include "keyspace/slot_states.h"
+#include "protocol/reply_check.h"
 
 namespace kiwi::commands {
 namespace {
@@ -190,7 +191,7 @@ bool PopulateChunk(Context& ctx, const Population& population, int64_t begin, in
   if (reply.empty()) {
     ctx.reply.Error("ERR DEBUG POPULATE cannot write inside a transaction");
   } else {
-    ctx.reply.Error(std::string_view(reply).substr(1, reply.find('\r') - 1));
+    ctx.reply.Error(protocol::ErrorOf(reply));
   }
   return false;
 }

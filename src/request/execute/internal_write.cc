@@ -5,6 +5,7 @@
 
 #include "base/mutex.h"
 #include "commands/cluster/shared_state.h"
+#include "protocol/reply_check.h"
 #include "request/admission/errors.h"
 #include "request/thread_state.h"
 
@@ -164,6 +165,14 @@ std::string ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std
     if (!reply.empty()) return reply;
     if (const std::string error = client->Recheck(); !error.empty()) return "-" + error + "\r\n";
   }
+}
+
+Status ExecuteInternalChange(raft::Node& node, const std::vector<std::string>& args) {
+  const std::string reply = ExecuteInternalWrite(node, 0, args);
+  std::string_view error = protocol::ErrorOf(reply);
+  if (error.empty()) return {};
+  if (error.starts_with("ERR ")) error.remove_prefix(4);
+  return {StatusCode::kUnavailable, std::string(error)};
 }
 
 void InternalWrite::Finish(std::string reply) {

@@ -8,6 +8,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/status.h"
 #include "raft/node/node.h"
 #include "request/apply/applier.h"
 #include "request/execute/client_write_scope.h"
@@ -80,5 +81,7 @@ bool IsFailedProposal(std::string_view reply);
 // A thread that holds stripe locks gets an error reply. In a sharded cluster, a client's change of users,
 // functions or settings goes to the first shard instead (commands/views/shared_view.h).
 std::string ExecuteInternalWrite(raft::Node& node, int db, const std::vector<std::string>& args);
+// Runs ExecuteInternalWrite in database 0. An error reply becomes kUnavailable, without its "ERR ".
+Status ExecuteInternalChange(raft::Node& node, const std::vector<std::string>& args);
 
 }  // namespace kiwi::request

@@ -12,6 +12,7 @@
 #include "config/option_table.h"
 #include "config/value.h"
 #include "keyspace/slot_states.h"
+#include "protocol/reply_check.h"
 #include "request/execute/client_write_scope.h"
 #include "request/execute/internal_write.h"
 #include "request/thread_state.h"
@@ -70,11 +71,7 @@ Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,
   const std::vector<std::string> args =
       commands::MakeConfigCommand(commands::kConfigCommand, present, wanted);
   if (args.size() == 1) return {};
-  const std::string reply = request::ExecuteInternalWrite(engine.node(), 0, args);
-  if (!reply.starts_with('-')) return {};
-  std::string error = reply.substr(1, reply.find('\r') - 1);
-  if (error.starts_with("ERR ")) error.erase(0, 4);
-  return {StatusCode::kUnavailable, std::move(error)};
+  return request::ExecuteInternalChange(engine.node(), args);
 }
 
 std::vector<std::string> SettingsWriteOf(const commands::Command& command, commands::Args args) {
@@ -136,7 +133,7 @@ void ClusterSettings::ProposeFirst() {
       [this](const std::string& reply) {
         if (reply.starts_with('-')) {
           KIWI_LOG(kWarn, "cannot store the settings of the new cluster, trying again error=\"{}\"",
-                   reply.substr(1, reply.find('\r') - 1));
+                   protocol::ErrorOf(reply));
         }
         step_ = Step::kAsk;
       });

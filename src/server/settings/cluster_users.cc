@@ -7,6 +7,7 @@
 #include "base/log.h"
 #include "commands/cluster/shared_state.h"
 #include "keyspace/slot_states.h"
+#include "protocol/reply_check.h"
 #include "request/execute/internal_write.h"
 #include "request/thread_state.h"
 #include "server/settings/cluster_settings.h"
@@ -61,14 +62,6 @@ Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
 
 }  // namespace
 
-Status ChangeUsers(request::Engine& engine, const std::vector<std::string>& write) {
-  const std::string reply = request::ExecuteInternalWrite(engine.node(), 0, write);
-  if (!reply.starts_with('-')) return {};
-  std::string error = reply.substr(1, reply.find('\r') - 1);
-  if (error.starts_with("ERR ")) error.erase(0, 4);
-  return {StatusCode::kUnavailable, std::move(error)};
-}
-
 void ClusterUsers::Configure(acl::AclUserTable configured, std::string password, bool complete) {
   configured_ = std::move(configured);
   complete_ = complete;
@@ -119,7 +112,8 @@ void ClusterUsers::ApplyFileIfAlone() {
   const Status changed =
       acl::FileUsersInForce(engine_.keyspace().records(), configured_)
           ? Status()
-          : ChangeUsers(engine_, acl::MakeUsersCommand(acl::kFileUsersCommand, configured_));
+          : request::ExecuteInternalChange(
+                engine_.node(), acl::MakeUsersCommand(acl::kFileUsersCommand, configured_));
   if (!changed.ok()) {
     if (DemandsPassword() && users_.RecordsAreOpen()) {
       users_.HoldDefault(configured_.find(acl::kDefaultUser)->second);
@@ -231,7 +225,7 @@ void ClusterUsers::ProposeFirst() {
       [this](const std::string& reply) {
         if (reply.starts_with('-')) {
           KIWI_LOG(kWarn, "cannot store the users of the new cluster, trying again error=\"{}\"",
-                   reply.substr(1, reply.find('\r') - 1));
+                   protocol::ErrorOf(reply));
         }
         step_ = Step::kAsk;
       });

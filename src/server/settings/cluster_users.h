@@ -74,8 +74,4 @@ class ClusterUsers final : private raft::ReadWaiter {
   std::vector<std::string> unapplied_ KIWI_GUARDED_BY(mu_);
 };
 
-// Changes users by one of the writes of acl/writes.h and waits for it. Not on a net loop, nor while
-// stripe locks are held.
-Status ChangeUsers(request::Engine& engine, const std::vector<std::string>& write);
-
 }  // namespace kiwi::server

@@ -9,6 +9,7 @@
 
 #include "acl/file.h"
 #include "base/log.h"
+#include "request/execute/internal_write.h"
 #include "request/thread_state.h"
 #include "server/settings/cluster_users.h"
 #include "storage/fs/filesystem.h"
@@ -71,9 +72,9 @@ Status ChangePassword(const Config& config, Components* parts) {
   if (request::HoldsStripes()) {
     return {StatusCode::kInvalidArgument, "this setting cannot be changed inside a transaction"};
   }
-  KIWI_RETURN_IF_ERROR(
-      ChangeUsers(*parts->engine,
-                  acl::MakeSetUserCommand(kDefaultUser, ContextOf(config), PasswordRules(config))));
+  KIWI_RETURN_IF_ERROR(request::ExecuteInternalChange(
+      parts->engine->node(),
+      acl::MakeSetUserCommand(kDefaultUser, ContextOf(config), PasswordRules(config))));
   parts->users.ReleaseDefault();
   return {};
 }
@@ -140,8 +141,8 @@ Status LoadAclFile(const Config& config, acl::AclUsers& current, request::Engine
   AclUserTable users;
   std::string errors = ReadAclFile(config, &users);
   if (!errors.empty()) return {StatusCode::kInvalidArgument, std::move(errors)};
-  KIWI_RETURN_IF_ERROR(
-      ChangeUsers(engine, acl::MakeUsersCommand(acl::kReplaceUsersCommand, users)));
+  KIWI_RETURN_IF_ERROR(request::ExecuteInternalChange(
+      engine.node(), acl::MakeUsersCommand(acl::kReplaceUsersCommand, users)));
   if (users.contains(kDefaultUser)) current.ReleaseDefault();
   return {};
 }
