@@ -9,9 +9,11 @@ namespace kiwi {
 
 Status ServiceThread::Start(const std::string& name, int64_t period_ms,
                             std::function<void()> tick) {
-  if (thread_.joinable()) return {};
-  return StartThread(name, &thread_,
-                     [this, period_ms, tick = std::move(tick)] { Run(period_ms, tick); });
+  return StartLoop(name, [this, period_ms, tick = std::move(tick)] { Run(period_ms, tick); });
+}
+
+Status ServiceThread::StartLoop(const std::string& name, std::function<void()> loop) {
+  return thread_.joinable() ? Status() : StartThread(name, &thread_, std::move(loop));
 }
 
 void ServiceThread::Stop() {
@@ -47,9 +49,14 @@ void ServiceThread::Wake() {
   changed_.NotifyOne();
 }
 
-bool ServiceThread::stopping() const {
+bool ServiceThread::Sleep(std::chrono::nanoseconds duration) {
+  using std::chrono::steady_clock;
+  const auto end = steady_clock::now() + duration;
   MutexLock lock(mu_);
-  return stopping_;
+  while (!woken_ && !stopping_ && steady_clock::now() < end)
+    changed_.WaitFor(mu_, end - steady_clock::now());
+  woken_ = false;
+  return !stopping_;
 }
 
 void ServiceThread::Run(int64_t period_ms, const std::function<void()>& tick) {

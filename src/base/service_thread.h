@@ -1,7 +1,9 @@
-// Runs a service's tasks in order, and its periodic work. State that only they use needs no lock. The class
-// is thread-safe.
+// Runs a service's tasks in order and its periodic work, or else a loop that the service brings. State that only
+// this thread uses needs no lock. The class is thread-safe.
 #pragma once
 
+#include <atomic>
+#include <chrono>
 #include <cstddef>
 #include <cstdint>
 #include <deque>
@@ -18,6 +20,9 @@ class ServiceThread {
  public:
   using Reply = std::function<void(Result<std::string>)>;
 
+  // A duration for Sleep that only Wake or Stop should end.
+  static constexpr std::chrono::hours kUntilWoken{24};
+
   explicit ServiceThread(size_t tasks_max = 4096) : tasks_max_(tasks_max) {}
   ~ServiceThread() { Stop(); }
 
@@ -28,6 +33,8 @@ class ServiceThread {
   Status Start(const std::string& name) {
     return Start(name, /*period_ms=*/3'600'000, [] {});
   }
+  // Runs `loop` instead of tasks and ticks. It must return soon after Sleep has returned false.
+  Status StartLoop(const std::string& name, std::function<void()> loop);
   // Finishes the current task, and drops the others. It may be called repeatedly.
   void Stop();
 
@@ -37,17 +44,21 @@ class ServiceThread {
   std::function<void(std::string, Reply)> Handler(
       std::function<Result<std::string>(const std::string&)> answer);
   void Wake();
-  bool stopping() const;
+  // Pauses the loop of StartLoop until `duration` has passed, or until Wake or Stop. Returns false after Stop.
+  bool Sleep(std::chrono::nanoseconds duration);
+  bool stopping() const { return stopping_; }
+  // Returns the flag behind stopping(), for long calls that poll it.
+  const std::atomic<bool>& stop_flag() const { return stopping_; }
 
  private:
   void Run(int64_t period_ms, const std::function<void()>& tick);
 
   const size_t tasks_max_;
-  mutable Mutex mu_;
+  Mutex mu_;
   CondVar changed_;
   std::deque<std::function<void()>> tasks_ KIWI_GUARDED_BY(mu_);
   bool woken_ KIWI_GUARDED_BY(mu_) = false;
-  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
+  std::atomic<bool> stopping_{false};  // Set under mu_.
   std::thread thread_;
 };
 

@@ -15,7 +15,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
-#include "base/thread.h"
+#include "base/service_thread.h"
 #include "ctl/backup.h"
 #include "ctl/output.h"
 
@@ -105,7 +105,7 @@ Result<Value> ArchiveSource::Fetch(uint64_t generation, uint64_t index) {
 
 // Tells all members how far the archive reaches. Each of them then keeps the later entries, in case it becomes the
 // leader, and exports the lag. A thread does this, so that a dead member does not delay the archiver.
-// The class is thread-safe.
+// The destructor makes one last attempt to send the newest mark. The class is thread-safe.
 class ArchiveMarker {
  public:
   struct Mark {
@@ -117,8 +117,6 @@ class ArchiveMarker {
   // `clock` must outlive the marker.
   ArchiveMarker(client::ConnectOptions connect, Clock* clock)
       : connect_(std::move(connect)), clock_(clock) {}
-  // Makes one last attempt to send the newest mark.
-  ~ArchiveMarker();
 
   Status Start();
   // Makes the thread send this mark, in place of any earlier one. It never waits for a member.
@@ -136,47 +134,36 @@ class ArchiveMarker {
 
   const client::ConnectOptions connect_;
   Clock* const clock_;
-  std::thread thread_;
   std::map<std::string, Link> links_;  // Only the thread uses them. The key is the address.
 
   Mutex mu_;
-  CondVar changed_;
   Mark mark_ KIWI_GUARDED_BY(mu_);  // It has no nodes once the thread has taken it.
-  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
+  ServiceThread thread_;            // Comes last, because it uses the other fields.
 };
 
 constexpr int64_t kMarkTimeoutMs = 2000;
 // A member that has restarted gets an unchanged mark again after this time.
 constexpr int64_t kMarkRepeatNs = 10'000'000'000;
 
-ArchiveMarker::~ArchiveMarker() {
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    changed_.NotifyAll();
-  }
-  if (thread_.joinable()) thread_.join();
-}
-
 Status ArchiveMarker::Start() {
-  return StartThread("kiwi-mark", &thread_, [this] { Run(); });
+  return thread_.StartLoop("kiwi-mark", [this] { Run(); });
 }
 
 void ArchiveMarker::Set(Mark mark) {
   MutexLock lock(mu_);
   mark_ = std::move(mark);
-  changed_.NotifyAll();
+  thread_.Wake();
 }
 
 void ArchiveMarker::Run() {
-  for (;;) {
+  for (bool running = true; running;) {
+    running = thread_.Sleep(ServiceThread::kUntilWoken);
     Mark mark;
     {
       MutexLock lock(mu_);
-      while (mark_.nodes.empty() && !stopping_) changed_.Wait(mu_);
       mark = std::exchange(mark_, {});
     }
-    if (mark.nodes.empty()) return;
+    if (mark.nodes.empty()) continue;
     for (const Address& node : mark.nodes) Send(node, mark);
     std::erase_if(links_, [&mark](const auto& link) {
       return std::ranges::find(mark.nodes, link.first, &Address::ToString) == mark.nodes.end();

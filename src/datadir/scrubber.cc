@@ -4,7 +4,6 @@
 #include <utility>
 
 #include "base/log.h"
-#include "base/thread.h"
 #include "datadir/data_label.h"
 #include "datadir/identity.h"
 #include "datadir/small_file.h"
@@ -60,16 +59,7 @@ Scrubber::Scrubber(const ScrubOptions& options, Parts parts, LogSummary summary)
 Status Scrubber::Start(std::function<void()> restart) {
   restart_ = std::move(restart);
   summary_time_ = Time::now();
-  return StartThread("kiwi-scrub", &thread_, [this] { Run(); });
-}
-
-void Scrubber::Stop() {
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    stopped_.NotifyAll();
-  }
-  if (thread_.joinable()) thread_.join();
+  return thread_.StartLoop("kiwi-scrub", [this] { Run(); });
 }
 
 void Scrubber::Run() {
@@ -93,11 +83,9 @@ bool Scrubber::Sleep(Time::duration duration) {
   const Time::time_point end = Time::now() + duration;
   do {
     UpdateSummary(/*now=*/false);
-    MutexLock lock(mu_);
-    if (stopping_) return false;
-    stopped_.WaitFor(mu_, std::min<Time::duration>(end - Time::now(), kLookInterval));
+    if (!thread_.Sleep(std::min<Time::duration>(end - Time::now(), kLookInterval))) return false;
   } while (Time::now() < end);
-  return !stopping_;
+  return true;
 }
 
 void Scrubber::UpdateSummary(bool now) {
@@ -186,7 +174,7 @@ void Scrubber::ScrubCheckpoint(bool paced) {
   if (paced) store->files().DropCache(keyspace::kCheckpointName);
   const Status status = VerifyCheckpoint(store->files(), [&](uint64_t bytes) {
     // An open checkpoint that was replaced would keep its disk space.
-    if (stopping_ || replaced()) return PassAborted();
+    if (thread_.stopping() || replaced()) return PassAborted();
     // A peer that waits for this checkpoint must not wait for the pace.
     paced = paced && !parts_.snapshots->TakeOffered();
     return paced ? Pace(bytes) : Status();
@@ -208,7 +196,7 @@ Status Scrubber::Heal() {
   raft::Node& node = *parts_.node;
   KIWI_RETURN_IF_ERROR(parts_.check_folders());
   KIWI_RETURN_IF_ERROR(parts_.snapshots->store()->RestoreFolder());
-  KIWI_RETURN_IF_ERROR(node.applier().WaitCheckpoint(stopping_));
+  KIWI_RETURN_IF_ERROR(node.applier().WaitCheckpoint(thread_.stop_flag()));
   checkpoint_damaged_ = false;
   if (log_damaged_) {
     KIWI_RETURN_IF_ERROR(RenewLog(node, *parts_.log, *parts_.snapshots));
@@ -222,7 +210,7 @@ Status Scrubber::Heal() {
 
 void Scrubber::OnHealFailed(const Status& status) {
   raft::Node& node = *parts_.node;
-  if (stopping_ || node.driver().stopping()) return;
+  if (thread_.stopping() || node.driver().stopping()) return;
   KIWI_LOG(kError, "cannot replace the damaged files yet error=\"{}\"", status.ToString());
   ++failed_heals_;
   // The data in memory may be the only good copy, unless another node leads.

@@ -6,15 +6,14 @@
 // that keeps failing, a follower restarts, and so repairs itself from its leader (repair.h).
 #pragma once
 
-#include <atomic>
 #include <chrono>
 #include <cstdint>
 #include <functional>
 #include <memory>
 #include <string>
-#include <thread>
 
 #include "base/mutex.h"
+#include "base/service_thread.h"
 #include "base/status.h"
 #include "datadir/log_summary.h"
 #include "datadir/snapshot_keeper.h"
@@ -55,12 +54,11 @@ class Scrubber {
 
   // `summary` is the one on the disk.
   Scrubber(const ScrubOptions& options, Parts parts, LogSummary summary);
-  ~Scrubber() { Stop(); }
 
   // Call this after the node has started. `restart` asks the process to restart, and must not wait.
   Status Start(std::function<void()> restart);
   // Ends the thread, and writes the summary a last time.
-  void Stop() KIWI_EXCLUDES(mu_);
+  void Stop() { thread_.Stop(); }
   // Writes the summary again under the current key. Any thread may call this.
   Status ResealSummary() KIWI_EXCLUDES(summary_mu_);
 
@@ -70,7 +68,7 @@ class Scrubber {
 
   void Run();
   // Returns false if the scrubber stops.
-  bool Sleep(Time::duration duration) KIWI_EXCLUDES(mu_);
+  bool Sleep(Time::duration duration);
   void UpdateSummary(bool now) KIWI_EXCLUDES(summary_mu_);
   Result<std::string> SealUsers(const std::string& users) const KIWI_REQUIRES(summary_mu_);
   // Waits as long as these bytes take at the configured rate. Returns kAborted if the pass must end.
@@ -88,9 +86,6 @@ class Scrubber {
   const ScrubOptions options_;
   const Parts parts_;
   std::function<void()> restart_;
-  std::atomic<bool> stopping_{false};
-  Mutex mu_;
-  CondVar stopped_;
 
   Mutex summary_mu_;  // It is held while the summary is written.
   LogSummary summary_ KIWI_GUARDED_BY(summary_mu_);
@@ -103,7 +98,7 @@ class Scrubber {
   bool checkpoint_damaged_ = false;
   int failed_heals_ = 0;
 
-  std::thread thread_;
+  ServiceThread thread_;  // Comes last, because it uses the other fields.
 };
 
 }  // namespace kiwi::datadir

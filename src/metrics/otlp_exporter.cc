@@ -11,7 +11,6 @@
 #include "base/build.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "base/thread.h"
 #include "metrics/otlp_json.h"
 
 namespace kiwi::metrics {
@@ -49,26 +48,22 @@ Status OtlpExporter::Start(uint64_t node_id) {
   if (options_.target.url.empty()) return {};
   KIWI_ASSIGN_OR_RETURN(client_, OtlpClient::Create(options_.target));
   resource_ = DescribeNode(options_.service_name, node_id);
-  KIWI_RETURN_IF_ERROR(StartThread("kiwi-spans", &thread_, [this] { Run(); }));
+  KIWI_RETURN_IF_ERROR(thread_.StartLoop("kiwi-spans", [this] { Run(); }));
   queue_->SetEnabled(true);
   return {};
 }
 
 void OtlpExporter::Stop() {
-  if (!thread_.joinable()) return;
+  if (client_ == nullptr || thread_.stopping()) return;
   queue_->SetEnabled(false);
-  {
-    MutexLock lock(mu_);
-    deadline_ns_ = SystemClock().MonotonicNs() + kLastExportMs * 1'000'000;
-    stopping_.NotifyAll();
-  }
-  thread_.join();
+  deadline_ns_ = SystemClock().MonotonicNs() + kLastExportMs * 1'000'000;
+  thread_.Stop();
 }
 
 // The thread polls, so that adding a span never costs a wake-up.
 void OtlpExporter::Run() {
   for (bool running = true; running;) {
-    running = Pause(kExportIntervalMs);
+    running = thread_.Sleep(std::chrono::milliseconds(kExportIntervalMs));
     for (bool more = true; more && !overdue();) {
       const std::vector<Span> spans = queue_->Take(kSpansPerExport);
       if (!spans.empty()) Export(spans);
@@ -82,7 +77,7 @@ void OtlpExporter::Export(std::span<const Span> spans) {
   const auto post = [&] { return client_->Post(request, [this] { return overdue(); }); };
   OtlpAnswer answer = post();
   for (const int64_t pause_ms : kRetryPausesMs) {
-    if (!IsRetryable(answer.status) || !Pause(pause_ms)) break;
+    if (!IsRetryable(answer.status) || !thread_.Sleep(std::chrono::milliseconds(pause_ms))) break;
     answer = post();
   }
   const bool accepted = answer.status / 100 == 2 && answer.error.empty();
@@ -95,12 +90,6 @@ void OtlpExporter::Export(std::span<const Span> spans) {
              failed, answer.status,
              answer.error.empty() ? "the collector refused them" : answer.error);
   }
-}
-
-bool OtlpExporter::Pause(int64_t ms) {
-  MutexLock lock(mu_);
-  if (deadline_ns_ == kNever) stopping_.WaitFor(mu_, std::chrono::milliseconds(ms));
-  return deadline_ns_ == kNever;
 }
 
 bool OtlpExporter::overdue() const { return SystemClock().MonotonicNs() >= deadline_ns_; }

@@ -8,10 +8,9 @@
 #include <memory>
 #include <span>
 #include <string>
-#include <thread>
 
 #include "base/log_limiter.h"
-#include "base/mutex.h"
+#include "base/service_thread.h"
 #include "base/span.h"
 #include "base/status.h"
 #include "metrics/otlp_client.h"
@@ -38,7 +37,7 @@ class OtlpExporter {
   // Enables the queue, if the options name a collector.
   Status Start(uint64_t node_id);
   // Sends the remaining spans for at most a quarter of a second.
-  void Stop() KIWI_EXCLUDES(mu_);
+  void Stop();
 
   uint64_t exported_spans() const { return exported_.load(); }
   // Returns the number of spans that the collector has refused, or that did not reach it.
@@ -49,8 +48,6 @@ class OtlpExporter {
 
   void Run();
   void Export(std::span<const Span> spans);
-  // Returns false, at once, if the exporter is stopping.
-  bool Pause(int64_t ms) KIWI_EXCLUDES(mu_);
   bool overdue() const;
 
   const TracingOptions options_;
@@ -60,10 +57,8 @@ class OtlpExporter {
   LogLimiter warnings_{60'000};
   std::atomic<uint64_t> exported_{0};
   std::atomic<uint64_t> failed_{0};
-  std::atomic<int64_t> deadline_ns_{kNever};  // Stop sets it while it holds mu_.
-  Mutex mu_;
-  CondVar stopping_;
-  std::thread thread_;
+  std::atomic<int64_t> deadline_ns_{kNever};  // Set by Stop.
+  ServiceThread thread_;
 };
 
 }  // namespace kiwi::metrics

@@ -16,9 +16,8 @@
 
 #include "base/build.h"
 #include "base/log.h"
-#include "base/mutex.h"
 #include "base/process_list.h"
-#include "base/thread.h"
+#include "base/service_thread.h"
 #include "config/command_line.h"
 #include "config/config.h"
 #include "config/secrets.h"
@@ -58,20 +57,8 @@ int Fail(const Status& status) {
 // that hangs. What was acknowledged is in the log. Make it before whatever may hang.
 class ExitDeadline {
  public:
-  ExitDeadline() = default;
-  ~ExitDeadline() {
-    {
-      MutexLock lock(mu_);
-      done_ = true;
-      changed_.NotifyAll();
-    }
-    if (thread_.joinable()) thread_.join();
-  }
-  ExitDeadline(const ExitDeadline&) = delete;
-  ExitDeadline& operator=(const ExitDeadline&) = delete;
-
   void Begin(int64_t ms) {
-    const Status started = StartThread("kiwi-exit", &thread_, [this, ms] { Run(ms); });
+    const Status started = thread_.StartLoop("kiwi-exit", [this, ms] { Run(ms); });
     if (!started.ok()) {
       KIWI_LOG(kWarn, "cannot limit the duration of the shutdown error=\"{}\"", started.message());
     }
@@ -81,25 +68,15 @@ class ExitDeadline {
 
  private:
   void Run(int64_t ms) {
-    const auto end = std::chrono::steady_clock::now() + std::chrono::milliseconds(ms);
-    {
-      MutexLock lock(mu_);
-      while (!done_ && std::chrono::steady_clock::now() < end) {
-        changed_.WaitFor(mu_, end - std::chrono::steady_clock::now());
-      }
-      if (done_) return;
-    }
+    if (!thread_.Sleep(std::chrono::milliseconds(ms))) return;
     alarm(1);  // ends the process if the log file lies on the disk that hangs
     KIWI_LOG(kWarn, "shutdown takes longer than {} ms, exiting with work unfinished", ms);
     FlushLog();
     _exit(exit_code_);
   }
 
-  Mutex mu_;
-  CondVar changed_;
-  bool done_ KIWI_GUARDED_BY(mu_) = false;
   std::atomic<int> exit_code_{1};
-  std::thread thread_;
+  ServiceThread thread_;  // Comes last, because it uses exit_code_.
 };
 
 // Without this, a server started with a closed standard error would write its log into whatever file

@@ -4,35 +4,22 @@
 #include <chrono>
 
 #include "base/log.h"
-#include "base/thread.h"
 
 namespace kiwi::server {
 
 PoolAutoscaler::PoolAutoscaler(const AutoscalerOptions& options)
     : options_(options), scaler_(options.scaler) {}
 
-PoolAutoscaler::~PoolAutoscaler() { Stop(); }
-
 Status PoolAutoscaler::Start(const Sources& sources) {
   sources_ = sources;
-  return StartThread("kiwi-scaler", &thread_, [this] { Run(); });
-}
-
-void PoolAutoscaler::Stop() {
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    woken_.NotifyAll();
-  }
-  if (thread_.joinable()) thread_.join();
+  return thread_.StartLoop("kiwi-scaler", [this] { Run(); });
 }
 
 void PoolAutoscaler::SetOptions(const AutoscalerOptions& options) {
   MutexLock lock(mu_);
   options_ = options;
   scaler_.SetOptions(options.scaler);
-  changed_ = true;
-  woken_.NotifyAll();
+  thread_.Wake();
 }
 
 AutoscalerOptions PoolAutoscaler::options() const {
@@ -58,15 +45,10 @@ AutoscalerStatus PoolAutoscaler::status() const {
 }
 
 void PoolAutoscaler::Run() {
-  for (;;) {
+  while (thread_.Sleep(std::chrono::milliseconds(options().scaler.interval_ms))) {
     runtime::ScalerDecision decision;
     {
       MutexLock lock(mu_);
-      if (!stopping_ && !changed_) {
-        woken_.WaitFor(mu_, std::chrono::milliseconds(options_.scaler.interval_ms));
-      }
-      if (stopping_) return;
-      changed_ = false;
       seen_ = Observe();
       decided_ = decision = Decide();
     }

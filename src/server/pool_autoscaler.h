@@ -5,10 +5,10 @@
 #include <array>
 #include <cstdint>
 #include <deque>
-#include <thread>
 
 #include "base/clock.h"
 #include "base/mutex.h"
+#include "base/service_thread.h"
 #include "net/loop_pool.h"
 #include "raft/node/node.h"
 #include "request/admission/dispatcher.h"
@@ -54,11 +54,10 @@ class PoolAutoscaler {
   };
 
   explicit PoolAutoscaler(const AutoscalerOptions& options);
-  ~PoolAutoscaler();  // Stop()
 
   // The pools run, at their minimum or above.
   Status Start(const Sources& sources);
-  void Stop();
+  void Stop() { thread_.Stop(); }
   // Bounds take effect at once.
   void SetOptions(const AutoscalerOptions& options);
   AutoscalerOptions options() const;
@@ -71,20 +70,17 @@ class PoolAutoscaler {
   void Resize(const runtime::ScalerDecision& decision);
 
   Sources sources_;  // fixed by Start
-  std::thread thread_;
 
   mutable Mutex mu_;
-  CondVar woken_;
   AutoscalerOptions options_ KIWI_GUARDED_BY(mu_);
   runtime::Scaler scaler_ KIWI_GUARDED_BY(mu_);
-  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
-  bool changed_ KIWI_GUARDED_BY(mu_) = false;
   runtime::Observation seen_ KIWI_GUARDED_BY(mu_);
   runtime::ScalerDecision decided_ KIWI_GUARDED_BY(mu_);
   int64_t responded_us_ KIWI_GUARDED_BY(mu_) = 0;  // what came back last
   uint64_t tasks_run_ KIWI_GUARDED_BY(mu_) = 0;    // by the workers, as last seen
   // When the last task ended, or none waited.
   int64_t stuck_since_ms_ KIWI_GUARDED_BY(mu_) = 0;
+  ServiceThread thread_;  // Comes last, because it uses the other fields.
 };
 
 }  // namespace kiwi::server

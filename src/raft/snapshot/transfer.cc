@@ -5,7 +5,6 @@
 #include <limits>
 #include <utility>
 
-#include "base/thread.h"
 #include "raft/snapshot/receiver.h"
 #include "raft/snapshot/sender.h"
 
@@ -42,16 +41,11 @@ SnapshotTransfer::SnapshotTransfer(const SnapshotTransferOptions& options, State
 SnapshotTransfer::~SnapshotTransfer() { Stop(); }
 
 Status SnapshotTransfer::Start() {
-  return StartThread("kiwi-snapshot", &thread_, [this] { Run(); });
+  return thread_.StartLoop("kiwi-snapshot", [this] { Run(); });
 }
 
 void SnapshotTransfer::Stop() {
-  {
-    MutexLock lock(mu_);
-    stopping_.store(true);
-    wake_.NotifyAll();
-  }
-  if (thread_.joinable()) thread_.join();
+  thread_.Stop();
   // Readers and stages do not outlive the machine.
   sender_.reset();
   receiver_.reset();
@@ -61,27 +55,26 @@ void SnapshotTransfer::Send(Message message) {
   MutexLock lock(mu_);
   Message& order = orders_[message.to];
   if (order.term <= message.term) order = std::move(message);
-  Wake();
+  thread_.Wake();
 }
 
 void SnapshotTransfer::CancelSending() {
   MutexLock lock(mu_);
   cancel_ = true;
   orders_.clear();
-  Wake();
+  thread_.Wake();
 }
 
 void SnapshotTransfer::SetRate(uint64_t bytes_per_second) {
   const uint64_t rate =
       bytes_per_second == 0 ? 0 : std::max<uint64_t>(bytes_per_second, kMinBytesPerSecond);
   rate_.store(rate, std::memory_order_relaxed);
-  MutexLock lock(mu_);
-  Wake();
+  thread_.Wake();
 }
 
 void SnapshotTransfer::OnService(NodeId from, ServiceKind kind, std::string&& payload) {
   MutexLock lock(mu_);
-  if (stopping_.load()) return;
+  if (thread_.stopping()) return;
   PeerInbox& inbox = inboxes_[from];
   if (inbox.overflowed) return;
   Event event{EventType::kService, from, kind, ServiceEnd::kOurs, {}};
@@ -97,7 +90,7 @@ void SnapshotTransfer::OnService(NodeId from, ServiceKind kind, std::string&& pa
 
 void SnapshotTransfer::OnServiceDown(NodeId peer, ServiceEnd end) {
   MutexLock lock(mu_);
-  if (stopping_.load()) return;
+  if (thread_.stopping()) return;
   bool& told = inboxes_[peer].down_last[static_cast<size_t>(end)];
   if (told) return;
   told = true;
@@ -110,12 +103,7 @@ void SnapshotTransfer::Queue(Event event) {
   ++inbox.count;
   queued_bytes_ += event.payload.size();
   events_.push_back(std::move(event));
-  Wake();
-}
-
-void SnapshotTransfer::Wake() {
-  woken_ = true;
-  wake_.NotifyAll();
+  thread_.Wake();
 }
 
 bool SnapshotTransfer::TakeEvent(Event* event) {
@@ -180,35 +168,26 @@ void SnapshotTransfer::Publish() {
   progress_ = std::move(progress);
 }
 
-void SnapshotTransfer::WaitForWork(int64_t wait_ms) {
-  MutexLock lock(mu_);
-  if (!woken_ && !stopping_.load()) {
-    if (wait_ms == SnapshotSender::kForever) {
-      wake_.Wait(mu_);
-    } else {
-      wake_.WaitFor(mu_, std::chrono::milliseconds(std::min(wait_ms, kWaitMaxMs)));
-    }
-  }
-  woken_ = false;
-}
-
 void SnapshotTransfer::Run() {
-  while (!stopping_.load()) {
+  while (!thread_.stopping()) {
     TakeOrders();
     Event event;
     int events = 0;
-    while (events < kEventsPerRound && !stopping_.load() && TakeEvent(&event)) {
+    while (events < kEventsPerRound && !thread_.stopping() && TakeEvent(&event)) {
       Handle(event);
       ++events;
     }
-    if (stopping_.load()) return;
+    if (thread_.stopping()) return;
     int64_t wait = sender_->Poll(rate_.load(std::memory_order_relaxed));
     const int64_t receiver_wait = receiver_->Poll();
     if (wait == SnapshotSender::kForever || (receiver_wait >= 0 && receiver_wait < wait)) {
       wait = receiver_wait;
     }
     Publish();
-    if (wait != 0 && events < kEventsPerRound) WaitForWork(wait);
+    if (wait == 0 || events == kEventsPerRound) continue;
+    thread_.Sleep(wait == SnapshotSender::kForever
+                      ? ServiceThread::kUntilWoken
+                      : std::chrono::milliseconds(std::min(wait, kWaitMaxMs)));
   }
 }
 

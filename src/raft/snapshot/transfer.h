@@ -26,11 +26,11 @@
 #include <map>
 #include <memory>
 #include <string>
-#include <thread>
 #include <vector>
 
 #include "base/clock.h"
 #include "base/mutex.h"
+#include "base/service_thread.h"
 #include "raft/node/state_machine.h"
 #include "raft/snapshot/host.h"
 
@@ -96,17 +96,14 @@ class SnapshotTransfer {
 
   void Run();
   void Queue(Event event) KIWI_REQUIRES(mu_);
-  void Wake() KIWI_REQUIRES(mu_);
   bool TakeEvent(Event* event) KIWI_EXCLUDES(mu_);
   void Handle(const Event& event);
   void TakeOrders() KIWI_EXCLUDES(mu_);
   void Publish() KIWI_EXCLUDES(mu_);
-  void WaitForWork(int64_t wait_ms) KIWI_EXCLUDES(mu_);
 
   const SnapshotTransferOptions options_;
   const size_t inbox_bytes_max_;
   const size_t inbox_count_max_;
-  std::atomic<bool> stopping_{false};
   std::atomic<uint64_t> rate_;
   std::atomic<LogIndex> lowest_served_;
   // Used only by the thread.
@@ -114,8 +111,6 @@ class SnapshotTransfer {
   std::unique_ptr<SnapshotReceiver> receiver_;
 
   mutable Mutex mu_;
-  CondVar wake_;
-  bool woken_ KIWI_GUARDED_BY(mu_) = false;
   bool cancel_ KIWI_GUARDED_BY(mu_) = false;
   std::deque<Event> events_ KIWI_GUARDED_BY(mu_);
   std::map<NodeId, PeerInbox> inboxes_ KIWI_GUARDED_BY(mu_);  // peers with queued events
@@ -123,7 +118,7 @@ class SnapshotTransfer {
   size_t queued_bytes_ KIWI_GUARDED_BY(mu_) = 0;
   std::vector<SnapshotProgress> progress_ KIWI_GUARDED_BY(mu_);
 
-  std::thread thread_;
+  ServiceThread thread_;
 };
 
 }  // namespace kiwi::raft

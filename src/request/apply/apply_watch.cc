@@ -18,7 +18,6 @@
 #include "base/coding.h"
 #include "base/crc32c.h"
 #include "base/log.h"
-#include "base/thread.h"
 #include "datadir/small_file.h"
 #include "storage/fs/filesystem.h"
 
@@ -217,18 +216,8 @@ void ApplyWatch::Start(std::function<Probe()> probe, std::vector<std::string> re
     sigaction(HangSignal(), &action, nullptr);
   });
 
-  if (const Status s = StartThread("kiwi-watch", &thread_, [this] { Run(); }); !s.ok())
+  if (const Status s = thread_.StartLoop("kiwi-watch", [this] { Run(); }); !s.ok())
     KIWI_LOG(kWarn, "cannot watch for commands that hang error=\"{}\"", s.message());
-}
-
-void ApplyWatch::Stop() {
-  if (!thread_.joinable()) return;
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    stop_wanted_.NotifyAll();
-  }
-  thread_.join();
 }
 
 // --- The file ---
@@ -407,11 +396,7 @@ void ApplyWatch::Follow(const Sample& sample) {
   if (!traced) Mark({});
 }
 
-bool ApplyWatch::Pause() {
-  MutexLock lock(mu_);
-  if (!stopping_) stop_wanted_.WaitFor(mu_, std::chrono::milliseconds(kLookMs));
-  return !stopping_;
-}
+bool ApplyWatch::Pause() { return thread_.Sleep(std::chrono::milliseconds(kLookMs)); }
 
 void ApplyWatch::SetStall(std::optional<Stall> stall) {
   MutexLock lock(mu_);

@@ -18,10 +18,10 @@
 #include <functional>
 #include <optional>
 #include <string>
-#include <thread>
 #include <vector>
 
 #include "base/mutex.h"
+#include "base/service_thread.h"
 #include "base/status.h"
 #include "raft/node/poison_tracker.h"
 
@@ -65,7 +65,7 @@ class ApplyWatch {
   // Makes a later failure end the process, because it is shutting down. Any thread may call this.
   void CancelRestart() { restarts_ = false; }
   // Ends the calls of `probe`.
-  void Stop() KIWI_EXCLUDES(mu_);
+  void Stop() { thread_.Stop(); }
 
   // --- Only the thread that applies entries calls these. `name` must live as long as the process. ---
   // See StateMachine::StoreMark.
@@ -117,7 +117,7 @@ class ApplyWatch {
   // Returns when the slow record has ended.
   void Follow(const Sample& sample) KIWI_EXCLUDES(mu_, file_mu_);
   // Waits for the next look. Returns false if the thread is to end.
-  bool Pause() KIWI_EXCLUDES(mu_);
+  bool Pause();
   void SetStall(std::optional<Stall> stall) KIWI_EXCLUDES(mu_);
   // Marks the record in advance. A sample without a name clears the mark.
   void Mark(const Sample& sample) KIWI_EXCLUDES(file_mu_);
@@ -134,7 +134,7 @@ class ApplyWatch {
   std::function<Probe()> probe_;
   std::vector<std::string> restart_args_;
   std::vector<char*> restart_argv_;
-  std::thread thread_;
+  ServiceThread thread_;
   std::atomic<bool> restarts_{false};
 
   // The applying thread writes these.
@@ -157,8 +157,6 @@ class ApplyWatch {
   std::atomic<uint64_t> hung_record_{0};
 
   mutable Mutex mu_;
-  CondVar stop_wanted_;
-  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
   std::optional<Stall> stall_ KIWI_GUARDED_BY(mu_);
 };
 

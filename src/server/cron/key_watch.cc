@@ -5,7 +5,6 @@
 #include <vector>
 
 #include "base/log.h"
-#include "base/thread.h"
 
 namespace kiwi::server {
 namespace {
@@ -17,18 +16,10 @@ constexpr std::chrono::seconds kKeyCommandInterval{10};  // A command may call a
 
 Status KeyWatch::Start() {
   if (engine_.keys().source().empty()) return {};
-  return StartThread("kiwi-keys", &thread_, [this] {
-    while (AwaitNextCheck()) Check();
+  return thread_.StartLoop("kiwi-keys", [this] {
+    const bool file = !engine_.keys().source().file.empty();
+    while (thread_.Sleep(file ? kKeyFileInterval : kKeyCommandInterval)) Check();
   });
-}
-
-void KeyWatch::Stop() {
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    stopped_.NotifyAll();
-  }
-  if (thread_.joinable()) thread_.join();
 }
 
 std::string KeyWatch::fault() const {
@@ -36,17 +27,11 @@ std::string KeyWatch::fault() const {
   return fault_;
 }
 
-bool KeyWatch::AwaitNextCheck() {
-  const bool file = !engine_.keys().source().file.empty();
-  MutexLock lock(mu_);
-  if (!stopping_) stopped_.WaitFor(mu_, file ? kKeyFileInterval : kKeyCommandInterval);
-  return !stopping_;
-}
-
 void KeyWatch::Check() {
   const std::vector<storage::KeyId> needed = engine_.needed_keys();
-  const auto keys = storage::Keyring::Peek(engine_.keys().source(), &stopping_);
-  if (stopping_ || needed != engine_.needed_keys()) return;  // A rotation has overtaken this check.
+  const auto keys = storage::Keyring::Peek(engine_.keys().source(), &thread_.stop_flag());
+  if (thread_.stopping()) return;
+  if (needed != engine_.needed_keys()) return;  // A rotation has overtaken this check.
   const Status status = keys.ok() ? (*keys)->CheckHas(needed) : keys.status();
   {
     MutexLock lock(mu_);

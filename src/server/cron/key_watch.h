@@ -2,11 +2,10 @@
 // away from them. It has a thread of its own, because a key command may hang.
 #pragma once
 
-#include <atomic>
 #include <string>
-#include <thread>
 
 #include "base/mutex.h"
+#include "base/service_thread.h"
 #include "base/status.h"
 #include "request/apply/engine.h"
 
@@ -17,25 +16,20 @@ class KeyWatch {
  public:
   // `engine` must outlive the watch.
   explicit KeyWatch(request::Engine* engine) : engine_(*engine) {}
-  ~KeyWatch() { Stop(); }
 
   // Does nothing on a node without a key source.
   Status Start();
-  void Stop() KIWI_EXCLUDES(mu_);
+  void Stop() { thread_.Stop(); }
   // Returns the error with which a start would fail, or an empty string.
   std::string fault() const KIWI_EXCLUDES(mu_);
 
  private:
-  // Returns false once the watch is stopping.
-  bool AwaitNextCheck() KIWI_EXCLUDES(mu_);
   void Check() KIWI_EXCLUDES(mu_);
 
   request::Engine& engine_;
-  std::thread thread_;
-  std::atomic<bool> stopping_{false};  // Set under mu_.
   mutable Mutex mu_;
-  CondVar stopped_;
   std::string fault_ KIWI_GUARDED_BY(mu_);
+  ServiceThread thread_;  // Comes last, because it uses the other fields.
 };
 
 }  // namespace kiwi::server

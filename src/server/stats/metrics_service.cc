@@ -6,7 +6,6 @@
 #include <chrono>
 #include <utility>
 
-#include "base/thread.h"
 #include "metrics/status_page.h"
 #include "server/components.h"
 #include "server/stats/https_gateway.h"
@@ -91,25 +90,23 @@ Status MetricsService::Start() {
                                             parts_->options.tls.get(), http_.get());
     KIWI_RETURN_IF_ERROR(https_->Start());
   }
-  return StartThread("kiwi-metrics", &thread_, [this] { SampleThread(); });
+  return thread_.StartLoop("kiwi-metrics", [this] {
+    while (thread_.Sleep(std::chrono::nanoseconds(NsUntilSample()))) {
+      if (NsUntilSample() <= 0) Sample();
+    }
+  });
 }
 
 void MetricsService::Stop() {
-  {
-    MutexLock lock(mu_);
-    stopping_ = true;
-    changed_.NotifyAll();
-  }
-  if (thread_.joinable()) thread_.join();
+  thread_.Stop();
   https_.reset();
   if (http_ != nullptr) http_->Stop();
 }
 
 void MetricsService::SetHistory(int64_t interval_ms, int64_t retention_s) {
   history_.SetSize(SamplesFor(interval_ms, retention_s));
-  MutexLock lock(mu_);
   interval_ms_ = interval_ms;
-  changed_.NotifyAll();
+  thread_.Wake();
 }
 
 void MetricsService::SetRate(int64_t requests_per_second) {
@@ -132,18 +129,8 @@ HttpAnswer MetricsService::Health() const {
 
 // --- history ---
 
-void MetricsService::SampleThread() {
-  for (;;) {
-    {
-      MutexLock lock(mu_);
-      const int64_t due_ns = sampled_at_ns_ + interval_ms_ * 1'000'000;
-      const int64_t wait_ns = due_ns - clock_->MonotonicNs();
-      if (!stopping_ && wait_ns > 0) changed_.WaitFor(mu_, std::chrono::nanoseconds(wait_ns));
-      if (stopping_) return;
-      if (clock_->MonotonicNs() < sampled_at_ns_ + interval_ms_ * 1'000'000) continue;
-    }
-    Sample();
-  }
+int64_t MetricsService::NsUntilSample() const {
+  return sampled_at_ns_ + interval_ms_ * 1'000'000 - clock_->MonotonicNs();
 }
 
 void MetricsService::Sample() {

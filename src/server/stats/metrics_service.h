@@ -3,15 +3,15 @@
 #pragma once
 
 #include <array>
+#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <memory>
 #include <string_view>
-#include <thread>
 #include <vector>
 
 #include "base/clock.h"
-#include "base/mutex.h"
+#include "base/service_thread.h"
 #include "commands/views/info_stats.h"
 #include "metrics/history.h"
 #include "metrics/http_endpoint.h"
@@ -47,7 +47,7 @@ class MetricsService {
   Status Start();
   void Stop();
 
-  void SetHistory(int64_t interval_ms, int64_t retention_s) KIWI_EXCLUDES(mu_);
+  void SetHistory(int64_t interval_ms, int64_t retention_s);
   void SetRate(int64_t requests_per_second);
   Status SetCredentials(metrics::Credentials credentials);
 
@@ -55,7 +55,7 @@ class MetricsService {
   metrics::HttpStats http_stats() const;
 
  private:
-  void SampleThread() KIWI_EXCLUDES(mu_);
+  int64_t NsUntilSample() const;
   void Sample();
   metrics::HttpAnswer Health() const;
 
@@ -66,14 +66,11 @@ class MetricsService {
   std::unique_ptr<HttpsGateway> https_;          // It is null without TLS.
   metrics::History<commands::kHistoryStats.size()> history_;
 
-  Mutex mu_;
-  CondVar changed_;
-  int64_t interval_ms_ KIWI_GUARDED_BY(mu_);
-  bool stopping_ KIWI_GUARDED_BY(mu_) = false;
+  std::atomic<int64_t> interval_ms_;
   // Of the sampling thread.
   uint64_t commands_seen_ = 0;
   int64_t sampled_at_ns_ = 0;
-  std::thread thread_;
+  ServiceThread thread_;
 };
 
 // The samples of one path each; any thread.
