@@ -11,7 +11,7 @@
 // A new field goes to the end of the list. Older builds skip it, and newer ones keep its default if it is
 // missing. A struct with a method `bool Valid() const` decodes only if that returns true. An enumeration
 // decodes to any value of its underlying type. A new alternative goes to the end of its variant, and does not
-// decode in older builds.
+// decode in older builds. A decoded string_view points into the input.
 #pragma once
 
 #include <optional>
@@ -33,7 +33,7 @@ void Put(std::string* out, const T& value) {
     PutVarint(out, static_cast<uint64_t>(value));
   } else if constexpr (std::is_integral_v<T>) {
     PutVarint(out, ZigZag(value));
-  } else if constexpr (std::is_same_v<T, std::string>) {
+  } else if constexpr (std::is_same_v<T, std::string> || std::is_same_v<T, std::string_view>) {
     PutLengthPrefixed(out, value);
   } else if constexpr (requires { T::Fields(value); }) {
     std::string fields;
@@ -64,7 +64,7 @@ bool Get(std::string_view* in, T* value) {
     if (!GetVarint(in, &number)) return false;
     *value = static_cast<T>(UnZigZag(number));
     return *value == UnZigZag(number);
-  } else if constexpr (std::is_same_v<T, std::string>) {
+  } else if constexpr (std::is_same_v<T, std::string> || std::is_same_v<T, std::string_view>) {
     if (!GetLengthPrefixed(in, &bytes)) return false;
     *value = bytes;
     return true;
