@@ -10,7 +10,7 @@
 #include "acl/foreign_names.h"
 #include "base/ascii.h"
 #include "base/check.h"
-#include "base/coding.h"
+#include "base/fields.h"
 #include "base/split_args.h"
 #include "base/text.h"
 #include "commands/core/args.h"
@@ -216,52 +216,6 @@ AclError ChangePassword(std::string_view rule, AclUserRules* user) {
 
 constexpr uint8_t kRecordFormat = 1;
 
-enum UserFlag : uint8_t { kOn = 1, kNoPass = 2, kSkipSanitize = 8 };
-enum SelectorFlag : uint8_t { kAllKeys = 1, kAllChannels = 2, kListsDatabases = 4 };
-
-void PutStrings(std::string* out, const std::vector<std::string>& strings) {
-  PutVarint(out, strings.size());
-  for (const std::string& text : strings) PutLengthPrefixed(out, text);
-}
-
-bool GetStrings(std::string_view* in, std::vector<std::string>* strings) {
-  uint64_t count = 0;
-  if (!GetVarint(in, &count) || count > in->size()) return false;
-  for (uint64_t i = 0; i < count; ++i) {
-    std::string_view text;
-    if (!GetLengthPrefixed(in, &text)) return false;
-    strings->emplace_back(text);
-  }
-  return true;
-}
-
-bool GetDatabases(std::string_view* in, std::vector<int64_t>* databases) {
-  uint64_t count = 0;
-  if (!GetVarint(in, &count) || count > in->size()) return false;
-  for (uint64_t i = 0; i < count; ++i) {
-    uint64_t db = 0;
-    if (!GetVarint(in, &db) || db > INT32_MAX) return false;
-    databases->push_back(static_cast<int64_t>(db));
-  }
-  return std::ranges::is_sorted(*databases);
-}
-
-bool GetSelector(std::string_view* in, AclSelectorRules* selector) {
-  uint8_t flags = 0;
-  uint64_t keys = 0;
-  if (!GetFixed(in, &flags) || !GetVarint(in, &keys) || keys > in->size()) return false;
-  selector->all_keys = (flags & kAllKeys) != 0;
-  selector->all_channels = (flags & kAllChannels) != 0;
-  for (uint64_t i = 0; i < keys; ++i) {
-    uint8_t access = 0;
-    std::string_view pattern;
-    if (!GetFixed(in, &access) || !GetLengthPrefixed(in, &pattern)) return false;
-    selector->keys.push_back({.pattern = std::string(pattern), .access = access});
-  }
-  return GetStrings(in, &selector->channels) && GetStrings(in, &selector->commands) &&
-         ((flags & kListsDatabases) == 0 || GetDatabases(in, &selector->databases.emplace()));
-}
-
 }  // namespace
 
 std::string_view AclErrorText(AclError error) {
@@ -376,55 +330,25 @@ bool HasBlanks(std::string_view text) {
   return std::any_of(text.begin(), text.end(), [](char c) { return c == '\0' || IsSpace(c); });
 }
 
-std::string EncodeUser(const AclUserRules& user) {
-  std::string out;
-  PutFixed(&out, kRecordFormat);
-  uint8_t flags = (user.on ? kOn : 0) | (user.nopass ? kNoPass : 0);
-  if (user.skips_sanitize) flags |= kSkipSanitize;
-  PutFixed(&out, flags);
-  PutStrings(&out, user.passwords);
-  PutVarint(&out, user.selectors.size());
-  for (const AclSelectorRules& selector : user.selectors) {
-    PutFixed<uint8_t>(&out, static_cast<uint8_t>((selector.all_keys ? kAllKeys : 0) |
-                                                 (selector.all_channels ? kAllChannels : 0) |
-                                                 (selector.databases ? kListsDatabases : 0)));
-    PutVarint(&out, selector.keys.size());
-    for (const AclKeyPattern& key : selector.keys) {
-      PutFixed(&out, key.access);
-      PutLengthPrefixed(&out, key.pattern);
-    }
-    PutStrings(&out, selector.channels);
-    PutStrings(&out, selector.commands);
-    if (!selector.databases) continue;
-    PutVarint(&out, selector.databases->size());
-    for (const int64_t db : *selector.databases) PutVarint(&out, static_cast<uint64_t>(db));
-  }
-  return out;
+bool AclSelectorRules::Valid() const {
+  if (!databases || databases->empty()) return true;
+  return std::ranges::is_sorted(*databases) && databases->front() >= 0 &&
+         databases->back() <= INT32_MAX;
 }
+
+std::string EncodeUser(const AclUserRules& user) { return Encode(kRecordFormat) + Encode(user); }
 
 Status DecodeUser(std::string_view in, AclUserRules* user) {
   const Status malformed{StatusCode::kCorruption, "malformed record of an ACL user"};
   uint8_t format = 0;
-  uint8_t flags = 0;
-  if (!GetFixed(&in, &format)) return malformed;
+  if (!Get(&in, &format)) return malformed;
   if (format != kRecordFormat) {
     return {StatusCode::kSerialization, "an ACL user of format " + std::to_string(format) +
                                             ", but this build reads format " +
                                             std::to_string(kRecordFormat)};
   }
-  uint64_t selectors = 0;
-  if (!GetFixed(&in, &flags) || !GetStrings(&in, &user->passwords) || !GetVarint(&in, &selectors) ||
-      selectors == 0 || selectors > in.size()) {
-    return malformed;
-  }
-  user->on = (flags & kOn) != 0;
-  user->nopass = (flags & kNoPass) != 0;
-  user->skips_sanitize = (flags & kSkipSanitize) != 0;
-  user->selectors.assign(selectors, {});
-  for (AclSelectorRules& selector : user->selectors) {
-    if (!GetSelector(&in, &selector)) return malformed;
-  }
-  return in.empty() ? Status() : malformed;
+  *user = {};
+  return Get(&in, user) && in.empty() ? Status() : malformed;
 }
 
 std::vector<std::string> KeyPatternRules(const AclSelectorRules& selector, AclForm form) {

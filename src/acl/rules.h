@@ -7,6 +7,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/status.h"
@@ -23,6 +24,7 @@ enum KeyAccess : uint8_t { kReadsKeys = 1, kWritesKeys = 2, kReadsAndWritesKeys 
 struct AclKeyPattern {
   std::string pattern;
   uint8_t access = kReadsAndWritesKeys;
+  static auto Fields(auto& k) { return std::tie(k.pattern, k.access); }
   bool operator==(const AclKeyPattern&) const = default;
 };
 
@@ -36,6 +38,10 @@ struct AclSelectorRules {
   std::vector<std::string> commands;
   // These are the allowed databases in ascending order. Without a list, all are allowed.
   std::optional<std::vector<int64_t>> databases;
+  static auto Fields(auto& s) {
+    return std::tie(s.all_keys, s.all_channels, s.keys, s.channels, s.commands, s.databases);
+  }
+  bool Valid() const;
   bool operator==(const AclSelectorRules&) const = default;
 };
 
@@ -45,6 +51,10 @@ struct AclUserRules {
   bool skips_sanitize = false;                  // It is only shown; every payload is checked.
   std::vector<std::string> passwords;           // SHA-256, in 64 hexadecimal digits
   std::vector<AclSelectorRules> selectors{{}};  // the first is the user's own, without parentheses
+  static auto Fields(auto& u) {
+    return std::tie(u.on, u.nopass, u.skips_sanitize, u.passwords, u.selectors);
+  }
+  bool Valid() const { return !selectors.empty(); }
   bool operator==(const AclUserRules&) const = default;
 };
 
