@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/coding.h"
+#include "base/fields.h"
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "base/text.h"
@@ -47,7 +47,7 @@ void ApplyUnban(Context& ctx) {
   keyspace::Records& records = ctx.keyspace.records();
   Bans bans(records.Find(kBansRecord));
   if (!bans.Lift(ctx.args[1])) return ctx.reply.Error("ERR no such ban; RAFT.STATUS lists them");
-  records.Set(kBansRecord, bans.Encode());
+  records.Set(kBansRecord, Encode(bans));
   ctx.reply.Ok();
 }
 
@@ -89,33 +89,7 @@ std::string NameOfRecord(LoggedCalls calls) {
 }
 
 Bans::Bans(const keyspace::Records::Text& text) {
-  if (text == nullptr) return;
-  std::string_view in = *text;
-  if (!GetVarint(&in, &voided_)) return;
-  Ban ban;
-  std::string_view position;
-  std::string_view name;
-  for (uint8_t any_args = 0; GetLengthPrefixed(&in, &position) && GetLengthPrefixed(&in, &name) &&
-                             GetFixed(&in, &ban.call) && GetFixed(&in, &ban.program) &&
-                             GetFixed(&in, &any_args);) {
-    ban.position = position;
-    ban.name = name;
-    ban.any_args = any_args != 0;
-    bans_.push_back(ban);
-  }
-}
-
-std::string Bans::Encode() const {
-  std::string out;
-  PutVarint(&out, voided_);
-  for (const Ban& ban : bans_) {
-    PutLengthPrefixed(&out, ban.position);
-    PutLengthPrefixed(&out, ban.name);
-    PutFixed(&out, ban.call);
-    PutFixed(&out, ban.program);
-    PutFixed<uint8_t>(&out, ban.any_args ? 1 : 0);
-  }
-  return out;
+  if (text != nullptr) *this = Decode<Bans>(*text).value_or(Bans());
 }
 
 void Bans::Add(std::string position, LoggedCalls calls) {

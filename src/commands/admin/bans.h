@@ -6,6 +6,7 @@
 #include <span>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "commands/core/command.h"
@@ -33,7 +34,7 @@ class Bans {
   Bans() = default;
   // `text` is the record kBansRecord, or null.
   explicit Bans(const keyspace::Records::Text& text);
-  std::string Encode() const;
+  static auto Fields(auto& b) { return std::tie(b.voided_, b.bans_); }
 
   // Bans the record's call. If it calls a script that is banned with other arguments, it bans every call of the script.
   // The oldest ban ends if there are too many.
@@ -56,6 +57,9 @@ class Bans {
     uint64_t call = 0;     // A hash of all arguments.
     uint64_t program = 0;  // A hash of the script or function; 0 for other records.
     bool any_args = false;
+    static auto Fields(auto& b) {
+      return std::tie(b.position, b.name, b.call, b.program, b.any_args);
+    }
   };
 
   uint64_t voided_ = 0;

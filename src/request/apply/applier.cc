@@ -3,6 +3,7 @@
 #include <algorithm>
 
 #include "acl/users.h"
+#include "base/fields.h"
 #include "base/log.h"
 #include "commands/admin/settings.h"
 #include "commands/core/args.h"
@@ -222,7 +223,7 @@ Status Applier::SkipVoided(ApplyPosition& position, std::string_view bytes) {
     if (!lock.held()) return WouldWait();
     commands::Bans bans(records().Find(commands::kBansRecord));
     bans.Add(here.ToString(), calls);
-    keyspace_->records().Set(commands::kBansRecord, bans.Encode());
+    keyspace_->records().Set(commands::kBansRecord, Encode(bans));
     keyspace_->checksum().Restart(here.index);
   }
   RefreshBans();

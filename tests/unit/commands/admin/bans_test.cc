@@ -6,6 +6,8 @@
 #include <string>
 #include <vector>
 
+#include "base/fields.h"
+
 namespace kiwi::commands {
 namespace {
 
@@ -24,7 +26,7 @@ bool IsBanned(const Bans& bans, const BannedCall& call) {
 TEST(Bans, RefuseRetriesInAnotherForm) {
   Bans added;
   Ban(&added, "5:0", {"SET", "key", "1"});
-  const Bans bans(std::make_shared<const std::string>(added.Encode()));
+  const Bans bans(std::make_shared<const std::string>(Encode(added)));
   EXPECT_TRUE(IsBanned(bans, {"set", "key", "1"}));
   EXPECT_TRUE(IsBanned(bans, {"_once", "receipt", "60", "2", "print", "", "Set", "key", "1"}));
   EXPECT_FALSE(IsBanned(bans, {"SET", "key", "2"}));
