@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/coding.h"
+#include "base/fields.h"
 #include "base/hash.h"
 #include "base/text.h"
 
@@ -17,9 +17,19 @@ uint64_t NextProgramId() {
   return next.fetch_add(1, std::memory_order_relaxed);
 }
 
-bool GetCount(std::string_view* in, uint64_t* count) {
-  return GetVarint(in, count) && *count <= in->size();
-}
+struct ScriptImage {
+  std::string_view sha;
+  uint32_t flags = 0;
+  std::string_view text;
+  static auto Fields(auto& s) { return std::tie(s.sha, s.flags, s.text); }
+};
+
+struct LibraryImage {
+  std::string_view name;
+  std::string_view text;
+  std::vector<StoredFunction> functions;
+  static auto Fields(auto& l) { return std::tie(l.name, l.text, l.functions); }
+};
 
 }  // namespace
 
@@ -213,78 +223,28 @@ void ScriptStore::TakeState(State state) {
 }
 
 std::string ScriptStore::Encode(const State& state) {
-  std::string out;
-  PutVarint(&out, state.scripts.size());
-  for (const ScriptRef& script : state.scripts) {
-    PutLengthPrefixed(&out, script->sha);
-    PutVarint(&out, script->flags);
-    PutLengthPrefixed(&out, script->text);
-  }
-  PutVarint(&out, state.libraries.size());
-  for (const LibraryRef& library : state.libraries) {
-    PutLengthPrefixed(&out, library->name);
-    PutLengthPrefixed(&out, library->text);
-    PutVarint(&out, library->functions.size());
-    for (const StoredFunction& function : library->functions) {
-      PutLengthPrefixed(&out, function.name);
-      PutVarint(&out, function.flags);
-      PutVarint(&out, function.description.has_value() ? 1 : 0);
-      PutLengthPrefixed(&out, function.description.value_or(""));
-    }
-  }
-  PutVarint(&out, state.seen_once.size());
-  for (const std::string& sha : state.seen_once) PutLengthPrefixed(&out, sha);
-  return out;
+  std::vector<ScriptImage> scripts;
+  for (const ScriptRef& s : state.scripts) scripts.push_back({s->sha, s->flags, s->text});
+  std::vector<LibraryImage> libraries;
+  for (const LibraryRef& l : state.libraries) libraries.push_back({l->name, l->text, l->functions});
+  return kiwi::Encode(scripts) + kiwi::Encode(libraries) + kiwi::Encode(state.seen_once);
 }
 
 Status ScriptStore::Decode(std::string_view in, State* state) {
-  const Status malformed{StatusCode::kCorruption, "checkpoint: malformed scripts"};
-  uint64_t count = 0;
-  if (!GetCount(&in, &count)) return malformed;
-  for (; count > 0; --count) {
-    std::string_view sha;
-    std::string_view text;
-    uint64_t flags = 0;
-    if (!GetLengthPrefixed(&in, &sha) || !GetVarint(&in, &flags) ||
-        !GetLengthPrefixed(&in, &text)) {
-      return malformed;
-    }
-    state->scripts.push_back(
-        std::make_shared<StoredScript>(text, sha, static_cast<uint32_t>(flags)));
+  std::vector<ScriptImage> scripts;
+  std::vector<LibraryImage> libraries;
+  if (!Get(&in, &scripts) || !Get(&in, &libraries) || !Get(&in, &state->seen_once) || !in.empty()) {
+    return {StatusCode::kCorruption, "checkpoint: malformed scripts"};
   }
-  if (!GetCount(&in, &count)) return malformed;
-  for (; count > 0; --count) {
-    std::string_view name;
-    std::string_view text;
-    uint64_t functions = 0;
-    if (!GetLengthPrefixed(&in, &name) || !GetLengthPrefixed(&in, &text) ||
-        !GetCount(&in, &functions)) {
-      return malformed;
-    }
-    auto library = std::make_shared<StoredLibrary>(text, name);
-    for (; functions > 0; --functions) {
-      std::string_view function;
-      std::string_view description;
-      uint64_t flags = 0;
-      uint64_t described = 0;
-      if (!GetLengthPrefixed(&in, &function) || !GetVarint(&in, &flags) ||
-          !GetVarint(&in, &described) || !GetLengthPrefixed(&in, &description)) {
-        return malformed;
-      }
-      StoredFunction& added = library->functions.emplace_back();
-      added.name = function;
-      added.flags = static_cast<uint32_t>(flags);
-      if (described != 0) added.description = description;
-    }
+  for (const ScriptImage& image : scripts) {
+    state->scripts.push_back(std::make_shared<StoredScript>(image.text, image.sha, image.flags));
+  }
+  for (LibraryImage& image : libraries) {
+    auto library = std::make_shared<StoredLibrary>(image.text, image.name);
+    library->functions = std::move(image.functions);
     state->libraries.push_back(std::move(library));
   }
-  if (!GetCount(&in, &count)) return malformed;
-  for (; count > 0; --count) {
-    std::string_view sha;
-    if (!GetLengthPrefixed(&in, &sha)) return malformed;
-    state->seen_once.emplace_back(sha);
-  }
-  return in.empty() ? Status() : malformed;
+  return {};
 }
 
 }  // namespace kiwi::keyspace

@@ -14,6 +14,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <unordered_map>
 #include <vector>
 
@@ -52,6 +53,7 @@ struct StoredFunction {
   std::string name;
   std::optional<std::string> description;
   uint32_t flags = 0;
+  static auto Fields(auto& f) { return std::tie(f.name, f.flags, f.description); }
 };
 
 struct StoredLibrary : StoredProgram {
