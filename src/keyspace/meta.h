@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
 #include "base/status.h"
@@ -19,6 +20,7 @@ struct StoredMeta {
     uint64_t keys = 0;
     uint64_t flushed_floor = 0;  // as ModifiedFloors (impl.h)
     uint64_t swapped_floor = 0;
+    static auto Fields(auto& d) { return std::tie(d.keys, d.flushed_floor, d.swapped_floor); }
   };
 
   uint64_t id = 0;  // random, of this checkpoint and its copies
@@ -28,6 +30,12 @@ struct StoredMeta {
   std::string host;                       // opaque to the keyspace
   ChecksumSample checksum = {};
   bool has_expiring_fields = false;  // A field of some hash has a time to live.
+
+  // EncodeMeta writes the id and the settings before these.
+  static auto Fields(auto& m) {
+    return std::tie(m.applied_index, m.options.hash_seed, m.options.settled, m.databases, m.host,
+                    m.checksum, m.has_expiring_fields);
+  }
 };
 
 std::string EncodeMeta(const StoredMeta& meta);

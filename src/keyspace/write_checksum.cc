@@ -2,7 +2,6 @@
 
 #include <algorithm>
 
-#include "base/coding.h"
 #include "base/hash.h"
 #include "keyspace/body.h"
 #include "keyspace/object.h"
@@ -37,18 +36,6 @@ void PushBounded(std::deque<ChecksumSample>* samples, const ChecksumSample& samp
 }
 
 }  // namespace
-
-void PutSample(std::string* out, const ChecksumSample& sample) {
-  PutVarint(out, sample.index);
-  PutVarint(out, sample.term);
-  PutVarint(out, sample.since);
-  PutFixed(out, sample.value);
-}
-
-bool GetSample(std::string_view* in, ChecksumSample* sample) {
-  return GetVarint(in, &sample->index) && GetVarint(in, &sample->term) &&
-         GetVarint(in, &sample->since) && GetFixed(in, &sample->value);
-}
 
 void WriteChecksum::AddChange(uint64_t log_index, int db, uint64_t key_hash, const Object* object) {
   const uint64_t hash = Mix(key_hash + static_cast<uint64_t>(db), log_index);

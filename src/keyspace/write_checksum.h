@@ -38,10 +38,6 @@ struct ChecksumSample {
   bool operator==(const ChecksumSample&) const = default;
 };
 
-// These write and read a sample in checkpoints. GetSample returns false if `in` is too short.
-void PutSample(std::string* out, const ChecksumSample& sample);
-bool GetSample(std::string_view* in, ChecksumSample* sample);
-
 // Only the thread that applies entries calls the methods, except for history().
 class WriteChecksum {
  public:
