@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <string>
 #include <string_view>
+#include <tuple>
 
 #include "base/status.h"
 #include "raft/core/message.h"
@@ -16,6 +17,7 @@ namespace kiwi::raft {
 struct SnapshotStream {
   uint64_t id = 0;       // SnapshotReader::id()
   uint64_t attempt = 0;  // number of the sender's Begin, to recognise late answers to earlier ones
+  static auto Fields(auto& s) { return std::tie(s.id, s.attempt); }
   bool operator==(const SnapshotStream&) const = default;
 };
 
@@ -46,11 +48,12 @@ struct SnapshotAck {
   SnapshotStream stream;
   uint64_t position = 0;
   std::string reason;  // kRefused, kFailed; for the log
+  static auto Fields(auto& a) { return std::tie(a.state, a.stream, a.position, a.reason); }
 };
 
 inline constexpr size_t kSnapshotReasonMax = 512;
 // Maximum size of a chunk's message without its data.
-inline constexpr size_t kSnapshotChunkHeaderMax = 32;
+inline constexpr size_t kSnapshotChunkHeaderMax = 34;
 
 std::string EncodeSnapshotBegin(const SnapshotStream& stream, uint64_t estimated_bytes,
                                 const Message& message);
@@ -58,7 +61,7 @@ std::string EncodeSnapshotChunk(const SnapshotStream& stream, uint64_t position,
                                 std::string_view data);
 Result<SnapshotRequest> DecodeSnapshotRequest(std::string_view bytes);
 
-std::string EncodeSnapshotAck(const SnapshotAck& ack);
+std::string EncodeSnapshotAck(SnapshotAck ack);
 Result<SnapshotAck> DecodeSnapshotAck(std::string_view bytes);
 
 }  // namespace kiwi::raft

@@ -453,7 +453,7 @@ TEST(SnapshotWireTest, RefusesTruncatedOrNewerMessages) {
   newer[0] = 2;
   EXPECT_EQ(DecodeSnapshotRequest(newer).status().code(), StatusCode::kSerialization);
   newer = ack;
-  newer[1] = 7;
+  newer[3] = 7;  // The state follows the version and two bytes of length.
   EXPECT_EQ(DecodeSnapshotAck(newer).status().code(), StatusCode::kCorruption);
 }
 
