@@ -9,6 +9,7 @@
 #include <optional>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <unordered_map>
 #include <unordered_set>
 #include <vector>
@@ -50,6 +51,8 @@ struct SubscriberCount {
   SubscriptionKind kind = SubscriptionKind::kChannel;
   std::string name;
   uint64_t count = 0;
+  static auto Fields(auto& c) { return std::tie(c.kind, c.name, c.count); }
+  bool Valid() const { return static_cast<size_t>(kind) < commands::kSubscriptionKinds; }
 };
 
 // Thread-safe.

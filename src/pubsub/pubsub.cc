@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/coding.h"
+#include "base/fields.h"
 #include "base/glob.h"
 #include "base/log.h"
 #include "base/log_limiter.h"
@@ -17,13 +17,6 @@ constexpr size_t kUnsentMax = size_t{16} << 20;
 constexpr size_t kCountsBytes = 256 << 10;  // of one message, about
 
 enum CountsFlag : uint8_t { kForgetOthers = 1 };  // what was told before does not hold any more
-
-bool GetKind(std::string_view* in, SubscriptionKind* kind) {
-  uint8_t number = 0;
-  if (!GetFixed(in, &number) || number >= commands::kSubscriptionKinds) return false;
-  *kind = static_cast<SubscriptionKind>(number);
-  return true;
-}
 
 void WarnMalformed(raft::NodeId from) {
   static LogLimiter limiter(10'000);
@@ -244,9 +237,7 @@ void Pubsub::Maintain() {
 bool Pubsub::SendCounts(raft::NodeId to, const std::vector<SubscriberCount>& counts, bool all) {
   std::string payload(1, static_cast<char>(all ? kForgetOthers : 0));
   for (const SubscriberCount& channel : counts) {
-    PutFixed(&payload, static_cast<uint8_t>(channel.kind));
-    PutLengthPrefixed(&payload, channel.name);
-    PutVarint(&payload, channel.count);
+    Put(&payload, channel);
     if (payload.size() < kCountsBytes) continue;
     if (!wire_->Send(to, kSubscribersKind, std::exchange(payload, std::string(1, 0))).ok()) {
       return false;
@@ -272,8 +263,8 @@ void Pubsub::OnPublished(raft::NodeId from, std::string_view payload) {
   SubscriptionKind kind;
   raft::LogIndex after = 0;
   std::string_view channel;
-  if (!GetKind(&payload, &kind) || kind == SubscriptionKind::kPattern ||
-      !GetVarint(&payload, &after) || !GetLengthPrefixed(&payload, &channel)) {
+  if (!Get(&payload, &kind) || !Get(&payload, &after) || !Get(&payload, &channel) ||
+      (kind != SubscriptionKind::kChannel && kind != SubscriptionKind::kShardChannel)) {
     return WarnMalformed(from);
   }
   holdback_.PushDirect({kind, channel, payload}, after);
@@ -294,17 +285,12 @@ void Pubsub::OnCounts(raft::NodeId from, std::string_view payload) {
   Counts& counts = counts_[from];
   if ((flags & kForgetOthers) != 0) counts = {};
   while (!payload.empty()) {
-    SubscriptionKind kind;
-    std::string_view name;
-    uint64_t count = 0;
-    if (!GetKind(&payload, &kind) || !GetLengthPrefixed(&payload, &name) ||
-        !GetVarint(&payload, &count)) {
-      return WarnMalformed(from);
-    }
-    auto& names = counts[static_cast<size_t>(kind)];
-    if (count != 0) {
-      names.insert_or_assign(std::string(name), count);
-    } else if (const auto found = names.find(name); found != names.end()) {
+    SubscriberCount channel;
+    if (!Get(&payload, &channel)) return WarnMalformed(from);
+    auto& names = counts[static_cast<size_t>(channel.kind)];
+    if (channel.count != 0) {
+      names.insert_or_assign(std::move(channel.name), channel.count);
+    } else if (const auto found = names.find(channel.name); found != names.end()) {
       names.erase(found);
     }
   }
