@@ -4,9 +4,7 @@
 
 #include <algorithm>
 #include <optional>
-#include <utility>
 
-#include "base/fields.h"
 #include "datadir/small_file.h"
 #include "storage/fs/filesystem.h"
 
@@ -68,15 +66,10 @@ bool Manifest::Valid() const {
   return reached <= last_index;
 }
 
-std::string EncodeManifest(const Manifest& manifest) {
-  return kManifestFormat.Wrap(Encode(manifest));
-}
+std::string EncodeManifest(const Manifest& manifest) { return kManifestFormat.Pack(manifest); }
 
 Result<Manifest> DecodeManifest(std::string_view bytes) {
-  KIWI_ASSIGN_OR_RETURN(const std::string_view body, kManifestFormat.Unwrap(bytes));
-  std::optional<Manifest> manifest = Decode<Manifest>(body);
-  if (!manifest) return kManifestFormat.Damaged();
-  return *std::move(manifest);
+  return kManifestFormat.Unpack<Manifest>(bytes);
 }
 
 Result<Manifest> ReadManifest(const std::string& dir) {
