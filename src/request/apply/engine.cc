@@ -419,6 +419,9 @@ Status Engine::ResealUsers() {
 }
 
 Status Engine::CheckRoom() const {
+  // A start reads the key source again, which may have lost keys that this run still holds.
+  KIWI_ASSIGN_OR_RETURN(const auto next_keys, storage::Keyring::Load(keys_->source()));
+  KIWI_RETURN_IF_ERROR(next_keys->CheckHas(needed_keys()));
   KIWI_RETURN_IF_ERROR(datadir::CheckRoom(dir_));
   return datadir::CheckRoom(log_path_);
 }
@@ -563,7 +566,13 @@ Status Engine::StageOwn() {
 }
 
 Result<std::string> Engine::RefreshStaged() {
-  Result<std::string> name = staged_.Name(feature_level_);
+  Result<std::string> name = std::string();
+  if (storage::Exists(staged_.path())) {
+    // It is the next start that must read the file.
+    const auto next_keys = storage::Keyring::Load(keys_->source());
+    name = next_keys.ok() ? datadir::StagedFile(dir_, *next_keys).Name(feature_level_)
+                          : next_keys.status();
+  }
   if (!name.ok()) (void)staged_.Remove();  // It would prevent the next start of a blank node.
   MutexLock lock(identity_mu_);
   staged_name_ = name.ok() ? *name : std::string();

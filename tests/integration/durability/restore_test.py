@@ -107,9 +107,12 @@ def test_a_bad_source_or_key_bars_nothing(start_node, file, tmp_path):
     assert "cut" in refusal(try_recover([node], "--yes", "--from", tmp_path / "cut"))
     write_keys(keys, new, old)
     ok(node.command("RAFT.ROTATE_KEY"))
-    for only, missing in ((new, old), (old, new)):
-        some = write_keys(tmp_path / "some", only)
+    # First kiwi-ctl lacks a key. Then the node holds one that its next start would lack.
+    for of_tool, of_node, missing in ((new, [new, old], old), (old, [new], old), (old, [old], new)):
+        write_keys(keys, *of_node)
+        some = write_keys(tmp_path / "some", of_tool)
         assert key_id(missing) in refusal(try_recover([node], "--yes", "--from", file, "--key-file", some))
+    write_keys(keys, new)
     assert node.command("SET", "still", "serving") == "OK" and node.status()["generation"] == 1
 
 
@@ -188,8 +191,7 @@ def test_the_users_on_damaged_disks_prevail_over_those_of_a_stale_node(start_clu
         segments(server.folder)[-1].unlink()
     for server in cluster.servers:
         server.start(wait=False)
-    for server in (follower, leader):
-        await_state(server, "behind")
+    wait_until("all nodes answer", lambda: all(server.status() for server in cluster.servers))
     recover(cluster.servers, *["--from", file] * from_file)
     assert [server.command("ACL", "USERS") for server in cluster.servers] == [[b"default"]] * 3
 

@@ -266,7 +266,8 @@ def test_older_users_of_another_shard_replace_none_that_damage_has_spared(start_
     ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
     succeeded(ctl("backup", tmp_path / "folder", node=one))
     ok(one.command("SAVE"))
-    assert one.command("FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() return 1 end)") == b"l"
+    library = "#!lua name=l\nredis.register_function('f', function() return 1 end)"
+    assert one.command("FUNCTION", "LOAD", library) == b"l"
     two.stop()
     one.ask("ACL", "DELUSER", "leaver")
     lose_log(one)
