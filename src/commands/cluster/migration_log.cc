@@ -7,7 +7,9 @@
 
 #include "base/fields.h"
 #include "base/hash.h"
+#include "base/thresholds.h"
 #include "commands/cluster/shard_state.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/keys/value_transfer.h"
 #include "commands/types/effects.h"
 #include "keyspace/change.h"
@@ -137,7 +139,10 @@ class ChunkApplier {
     keyspace::Db db(ctx_.keyspace, 0, access);
     std::string ignored;
     protocol::ReplyWriter reply(&ignored, /*resp_version=*/2);
-    Context context = {.args = args, .db = db, .keyspace = ctx_.keyspace, .reply = reply};
+    reply.set_limit(kMaxBytesAtOnce);
+    DeferredReply unread = DeferredReply::Unread();
+    Context context = {
+        .args = args, .db = db, .keyspace = ctx_.keyspace, .reply = reply, .deferred = &unread};
     command->spec->handler(context);
     return {};
   }

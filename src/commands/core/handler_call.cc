@@ -105,12 +105,14 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   if (fault::PoisonEnabled()) [[unlikely]]
     fault::RunPoison(call.args);
   keyspace::SlotWatch::Listener* const watch = WatchOf(keyspace, command, call);
+  // SPOP picks by the order of the members, which differs on the target of a migration.
+  const bool notes_effects = watch != nullptr && command.spec->group == Group::kSet;
   std::vector<std::vector<std::string>> effects;
   keyspace::CommandCall scope(keyspace, index, call.access,
                               {.command = command.full_name,
                                .client_id = call.client_id,
                                .args = call.args,
-                               .effects = watch != nullptr ? &effects : nullptr});
+                               .effects = notes_effects ? &effects : nullptr});
   if (watch != nullptr) [[unlikely]]
     watch->BeginWrite(scope.db());
   run(scope.db());

@@ -25,39 +25,58 @@ using keyspace::kNoExpiry;
 using keyspace::Object;
 using keyspace::Stream;
 
+constexpr size_t kStreamPartBytes = 80;  // The memory of an entry or a consumer, without its names.
+
+// Each lookup compares whole names, which may be huge. So the consumers and pending entries are added in batches that
+// outweigh these names.
+void MergeGroup(const keyspace::StreamGroup& from, Stream& to, FunctionRef<void(size_t)> added) {
+  constexpr size_t kBatchBytes = 64 << 10;
+  std::vector<std::pair<const keyspace::StreamConsumer*, std::vector<keyspace::StreamId>>> batch;
+  size_t bytes = kStreamPartBytes;
+  const auto flush = [&] {
+    if (to.FindGroup(from.name) == nullptr) to.AddGroup(keyspace::StreamGroup(from.name));
+    to.ChangeGroup(from.name, [&](keyspace::StreamGroup& copy) {
+      copy.last_id = from.last_id;
+      copy.entries_read = from.entries_read;
+      for (const auto& [consumer, ids] : batch) {
+        keyspace::StreamConsumer& owner = copy.SeeConsumer(*consumer->name, consumer->seen_ms);
+        owner.active_ms = consumer->active_ms;
+        for (const keyspace::StreamId id : ids) {
+          const keyspace::PendingEntry& original = *from.pending().Find(id);
+          keyspace::PendingEntry& entry = copy.Assign(id, owner);
+          entry.delivered_ms = original.delivered_ms;
+          entry.deliveries = original.deliveries;
+        }
+      }
+    });
+    batch.clear();
+    added(std::exchange(bytes, 0) + from.name.size());
+  };
+  from.consumers().ForEach([&](const auto& consumer) {
+    const auto add = [&](const keyspace::StreamId* id) {
+      if (bytes >= kBatchBytes + from.name.size() + 2 * consumer->name->size()) flush();
+      if (batch.empty() || batch.back().first != &*consumer) {
+        batch.push_back({&*consumer, {}});
+        bytes += consumer->name->size();
+      }
+      if (id != nullptr) batch.back().second.push_back(*id);
+      bytes += kStreamPartBytes;
+    };
+    add(nullptr);
+    consumer->pending.ForEach([&](const keyspace::StreamId& id) { add(&id); });
+  });
+  flush();
+}
+
 // Adds the entries, groups, consumers and pending entries of `from` to `to`, whose entries come before them. Calls
 // `added` with the memory of each part; it may empty `to`. Returns false if the entries are out of order.
 bool MergeStream(const Stream& from, Stream& to, FunctionRef<void(size_t bytes)> added) {
-  constexpr size_t kPartBytes = 80;
   bool ordered = true;
   from.ForEachLeaf([&](const keyspace::StreamLeaf& leaf) {
     ordered &= to.LoadLeaf(leaf.first(), leaf.live(), leaf.deleted(), leaf.block());
-    added(kPartBytes + leaf.block().size());
+    added(kStreamPartBytes + leaf.block().size());
   });
-  from.groups().ForEach([&](const auto& group) {
-    const auto add = [&](const keyspace::StreamConsumer* consumer, const keyspace::StreamId* id) {
-      size_t bytes = kPartBytes;
-      if (to.FindGroup(group->name) == nullptr) to.AddGroup(keyspace::StreamGroup(group->name));
-      to.ChangeGroup(group->name, [&](keyspace::StreamGroup& copy) {
-        copy.last_id = group->last_id;
-        copy.entries_read = group->entries_read;
-        if (consumer == nullptr) return void(bytes += copy.name.size());
-        keyspace::StreamConsumer& owner = copy.SeeConsumer(*consumer->name, consumer->seen_ms);
-        owner.active_ms = consumer->active_ms;
-        if (id == nullptr) return void(bytes += owner.name->size());
-        const keyspace::PendingEntry& original = *group->pending().Find(*id);
-        keyspace::PendingEntry& entry = copy.Assign(*id, owner);
-        entry.delivered_ms = original.delivered_ms;
-        entry.deliveries = original.deliveries;
-      });
-      added(bytes);
-    };
-    add(nullptr, nullptr);
-    group->consumers().ForEach([&](const auto& consumer) {
-      add(&*consumer, nullptr);
-      consumer->pending.ForEach([&](const keyspace::StreamId& id) { add(&*consumer, &id); });
-    });
-  });
+  from.groups().ForEach([&](const auto& group) { MergeGroup(*group, to, added); });
   return ordered;
 }
 

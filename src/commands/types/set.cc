@@ -56,7 +56,11 @@ std::string PopRandom(Context& ctx, Random& random) {
   const SetReader reader(object);
   std::string member(reader.At(random.Below(reader.size())));
   SetWriter(ctx.db, ctx.args[1]).Remove(member);
-  NoteEffect(ctx, "srem", ctx.args[1], member);
+  if (WantsEffects(ctx)) {
+    auto& effects = *ctx.db.access().cause->effects;
+    if (effects.empty()) NoteEffect(ctx, "srem", ctx.args[1]);
+    effects.back().push_back(member);
+  }
   return member;
 }
 

@@ -6,6 +6,7 @@
 
 #include "base/fields.h"
 #include "commands/types/effects.h"
+#include "keyspace/types/zset_value.h"
 #include "rdb/values/encoder.h"
 
 namespace kiwi::shard {
@@ -13,6 +14,7 @@ namespace {
 
 // The target's applier holds all stripes while it applies a chunk.
 constexpr size_t kChunkBytes = 512 << 10;
+constexpr uint64_t kChunkGrowthBytes = 2 << 20;  // The target reserves this memory beforehand.
 constexpr int64_t kChunkWorkNs = 5'000'000;
 constexpr int64_t kKeyWorkNs = kChunkWorkNs / 2048;
 
@@ -22,6 +24,11 @@ constexpr uint64_t kBacklogBytes = uint64_t{256} << 20;
 constexpr size_t kResentBytesMax = 1024;
 
 uint64_t BytesOfName(std::string_view key) { return key.size() + 64; }
+
+// Under lowered limits the target may have made a tree of it, which would store the score -0 differently.
+bool IsPackedZset(const keyspace::Object& object) {
+  return object.type() == keyspace::Type::kZset && object.encoding() != keyspace::kZsetTree;
+}
 
 }  // namespace
 
@@ -72,6 +79,8 @@ void KeyReader::BeginWrite(const keyspace::Db& db) {
     // A script may name keys of a slot that stays.
     if (!slots_.Contains(KeySlot(keys_.back()))) return;
   }
+  std::ranges::sort(keys_);
+  keys_.erase(std::ranges::unique(keys_).begin(), keys_.end());
   size_t small_bytes = kResentBytesMax;
   for (const std::string_view arg : cause.args) small_bytes += arg.size();
 
@@ -79,14 +88,24 @@ void KeyReader::BeginWrite(const keyspace::Db& db) {
   bool worthwhile = false;
   for (const std::string_view key : keys_) {
     const keyspace::Object* const object = StoredKeys().FindNoTouch(key);
-    worthwhile |= object != nullptr && object->memory_bytes() > small_bytes && IsCurrent(key);
+    worthwhile |= object != nullptr && object->memory_bytes() > small_bytes &&
+                  !IsPackedZset(*object) && IsCurrent(key);
   }
   if (!worthwhile) return;
   for (const std::string_view key : keys_) MakeCurrent(key);
   route_ = Route::kCommand;
   changed_ = false;
-  growth_bytes_ = command.Is(commands::kDenyOom) ? GrowthOf(command, cause.args, &db) : 0;
+  bytes_before_ = BytesOfKeys();
   begin_ns_ = local_.clock->MonotonicNs();
+}
+
+uint64_t KeyReader::BytesOfKeys() const {
+  uint64_t bytes = 0;
+  for (const std::string_view key : keys_) {
+    if (const keyspace::Object* const object = StoredKeys().FindNoTouch(key))
+      bytes += object->memory_bytes();
+  }
+  return bytes;
 }
 
 void KeyReader::EndWrite(const keyspace::Db& db, bool complete) {
@@ -101,18 +120,17 @@ void KeyReader::EndWrite(const keyspace::Db& db, bool complete) {
     for (const std::string_view key : keys_) MakeStale(key);
     return;
   }
-  // SPOP picks by the order of the members, which differs on the target. It notes what it has removed.
-  if (!cause.effects->empty() &&
-      commands::CommandTable::Get().FindByName(cause.command)->spec->group ==
-          commands::Group::kSet) {
+  // A write to a set, such as SPOP, may have noted its one effect.
+  if (commands::CommandTable::Get().FindByName(cause.command)->spec->group ==
+          commands::Group::kSet &&
+      !cause.effects->empty()) {
     write.args = cause.effects->front();
-    for (size_t i = 1; i < cause.effects->size(); ++i)
-      write.args.push_back((*cause.effects)[i].back());
   } else {
     write.args.assign(cause.args.begin(), cause.args.end());
     write.args[0] = cause.command.substr(0, cause.command.find('|'));
   }
-  QueueWrite(std::move(write), growth_bytes_, work_ns);
+  const uint64_t bytes = BytesOfKeys();
+  QueueWrite(std::move(write), bytes - std::min(bytes, bytes_before_), work_ns);
 }
 
 void KeyReader::OnKeyChanged(uint16_t slot, std::string_view key) {
@@ -161,9 +179,12 @@ void KeyReader::MakeCurrent(std::string_view key) {
     Charge(BytesOfName(key));
   }
   Item item = ReadKey(key, StoredKeys().FindNoTouch(key));
-  // A held value shares the key's memory. Only a key that is replaced again and again leaves copies behind.
-  const uint64_t bytes = item.pieces && !again ? 0 : item.growth_bytes;
-  Queue(std::move(item), bytes + key.size());
+  // A held value shares the key's memory. Only keys that are replaced again and again leave copies behind.
+  const uint64_t shared =
+      item.pieces && !again ? std::min(item.growth_bytes, shared_bytes_left_) : 0;
+  shared_bytes_left_ -= shared;
+  const uint64_t bytes = item.growth_bytes - shared + key.size();
+  Queue(std::move(item), bytes);
 }
 
 void KeyReader::QueueWrite(commands::RepeatedWrite write, uint64_t growth_bytes, int64_t work_ns) {
@@ -254,6 +275,7 @@ Status KeyReader::SendRound(Send send) {
   {
     MutexLock lock(mu_);
     backlog_bytes_max_ = std::max({backlog_bytes_max_, kBacklogBytes, bytes / 2});
+    shared_bytes_left_ += bytes;
     this_round_.swap(next_round_);
   }
   if (!unread_.empty()) Listen(this);
@@ -315,7 +337,9 @@ Status KeyReader::SendEntry(const commands::ChunkEntry& entry, uint64_t growth_b
   }
   chunk_.growth_bytes += growth_bytes;
   chunk_.work_ns += work_ns;
-  if (chunk_.keys.size() < kChunkBytes && chunk_.work_ns < kChunkWorkNs) return {};
+  if (chunk_.keys.size() < kChunkBytes && chunk_.work_ns < kChunkWorkNs &&
+      chunk_.growth_bytes < kChunkGrowthBytes)
+    return {};
   return send(std::exchange(chunk_, {}));
 }
 

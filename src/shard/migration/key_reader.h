@@ -70,6 +70,8 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   void OnFieldsExpired(std::string_view key, const keyspace::ExpiredFields& fields) override;
   void OnKeysReplaced() override;
 
+  uint64_t BytesOfKeys() const;  // The memory of keys_.
+
   bool IsCurrent(std::string_view key) const KIWI_REQUIRES(mu_);
   void MakeStale(std::string_view key) KIWI_REQUIRES(mu_);
   void MakeCurrent(std::string_view key) KIWI_REQUIRES(mu_);
@@ -104,7 +106,7 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   Route route_ = Route::kValues;
   bool changed_ = false;
   std::vector<std::string_view> keys_;
-  uint64_t growth_bytes_ = 0;
+  uint64_t bytes_before_ = 0;
   int64_t begin_ns_ = 0;
 
   // The state of a key changes only while its stripe is held, too.
@@ -117,6 +119,8 @@ class KeyReader final : private keyspace::SlotWatch::Listener {
   std::deque<Item> queue_ KIWI_GUARDED_BY(mu_);
   uint64_t backlog_bytes_ KIWI_GUARDED_BY(mu_) = 0;  // Memory of those names and of queued writes.
   uint64_t backlog_bytes_max_ KIWI_GUARDED_BY(mu_) = 0;
+  // Held values are not charged until they add up to the slots' memory at the start.
+  uint64_t shared_bytes_left_ KIWI_GUARDED_BY(mu_) = 0;
   Status error_ KIWI_GUARDED_BY(mu_);  // After an error no key is current.
 };
 

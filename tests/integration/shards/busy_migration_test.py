@@ -7,7 +7,7 @@ import pytest
 
 from durability.random_state import StateBuilder
 from testing import command_generator as names
-from testing.resp import RespError, info, ok
+from testing.resp import RespError, encode, info, ok
 from testing.shards import ENDED, await_migration, key_slot, migrate_command, migrations
 from testing.wait import join_all, wait_until
 
@@ -322,3 +322,82 @@ def test_each_key_expires_on_one_shard(start_shards):
         assert server.command("PUBLISH", "__keyevent@0__:expired", f"end:{server.port}") >= 1
         events += [key for key in iter(lambda: listener.read()[2], b"end:%d" % server.port) if key.startswith(b"{t}")]
     assert sorted(events) == sorted(keys)
+
+
+# --- the cost of a write on the way to the target ---
+
+def peak_growth_mb(server, action):
+    server.forget_peak()
+    before = server.rss_bytes()
+    action()
+    return (server.peak_bytes() - before) >> 20
+
+
+def add_entries(server, key, count, field="f"):
+    server.command("EVAL", "for i = 1, tonumber(ARGV[1]) do redis.call('XADD', KEYS[1], '*', ARGV[2], 1) end",
+                   1, key, count, field)
+
+
+def test_the_target_builds_no_reply_of_a_repeated_write(start_shards):
+    source, target = start_shards(balanced=False).servers
+    for _ in range(10):
+        add_entries(source, "{t}s", 10_000, "f" * 1500)  # The field's name is stored once in a block.
+    ok(source.command("XGROUP", "CREATE", "{t}s", "g", 0))
+    begin_paused(source, target)
+    with source.client() as client:
+        client.send(encode("CLIENT", "REPLY", "SKIP"))
+        client.send(encode("XREADGROUP", "GROUP", "g", "c", "NOACK", "STREAMS", "{t}s", ">"))
+        assert client.command("PING") == "PONG"
+    assert peak_growth_mb(target, lambda: resume(source)) < 100
+
+
+def test_a_migration_repeats_no_name_for_each_element_of_a_write(start_shards):
+    source, target = start_shards(balanced=False).servers
+    name = "n" * 20_000
+    ok(source.command("SET", "{t}key", 1))
+    assert source.command("SADD", name, *range(10_001)) == 10_001
+    add_entries(source, "stream", 10_000)
+    ok(source.command("XGROUP", "CREATE", "stream", name, 0))
+    begin_paused(source, target)
+    assert peak_growth_mb(source, lambda: run_all(source, [
+        ("SPOP", name, 10_000), ("XREADGROUP", "GROUP", name, "c", "STREAMS", "stream", ">")])) < 100
+
+
+def test_a_huge_group_name_does_not_hang_the_target(start_shards):
+    shards = start_shards(balanced=False)
+    source, target = shards.servers
+    group = "g" * (6 << 20)
+    add_entries(source, "{t}s", 10_000)
+    ok(source.command("XGROUP", "CREATE", "{t}s", group, 0))
+    assert len(source.command("XREADGROUP", "GROUP", group, "c", "STREAMS", "{t}s", ">")[0][1]) == 10_000
+    source.command("XADD", "{t}s", "*", "f", "v" * (2 << 20))  # Only a large stream travels in pieces.
+    ok(shards.admin("CONFIG", "SET", "storage.apply-work-limit", 1000))  # A record now hangs after 5 s.
+    shards.migrate(0, 1, SLOT, SLOT)
+    assert target.command("XPENDING", "{t}s", group)[0] == 10_000
+
+
+def test_overwrites_evict_nothing_on_the_target(start_shards):
+    shards = start_shards()
+    other = 1 - shards.owner("{t}")
+    source, target = shards.leader(1 - other), shards.leader(other)
+    ok(shards.admin("CONFIG", "SET", "maxmemory", "50mb", "maxmemory-policy", "allkeys-lru"))
+    tag = shards.key_on(other)
+    run_all(target, [("SET", f"{{{tag}}}{i}", "v" * 10_000) for i in range(2000)])
+    run_all(source, [("RPUSH", "{t}list", *["x" * 200] * 1000)] * 5)
+    begin_paused(source, target)
+    for _ in range(100):
+        assert source.command("COPY", "{t}list", "{t}copy", "REPLACE") == 1
+    resume(source)
+    assert figure(target, "evicted_keys") == 0
+
+
+def test_a_packed_sorted_set_above_the_limits_keeps_its_scores(start_shards):
+    shards = start_shards(balanced=False)
+    source, target = shards.servers
+    source.command("ZADD", "{t}z", *[word for i in range(120) for word in (i, f"{i:050}")])
+    ok(shards.admin("CONFIG", "SET", "zset-max-listpack-entries", 16))
+    begin_paused(source, target)
+    source.command("ZADD", "{t}z", "-0", f"{5:050}")
+    score = source.command("ZSCORE", "{t}z", f"{5:050}")
+    resume(source)
+    assert target.command("ZSCORE", "{t}z", f"{5:050}") == score
