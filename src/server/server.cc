@@ -11,6 +11,39 @@
 #include "shard/node/bus.h"
 
 namespace kiwi::server {
+namespace {
+
+constexpr int64_t kCheckInPatienceNs = 3'000'000'000;
+constexpr int64_t kLameDuckNsMax = 1'000'000'000;
+constexpr std::chrono::milliseconds kQuietPeriod{100};
+
+bool HasOtherVoters(Components& parts) {
+  return parts.engine->node().membership().voters.size() > 1;
+}
+
+// A restart is no outage: until a member of a shard has heard from its group, clients wait in the backlog.
+bool AcceptsClients(Components& parts, int64_t started_ns) {
+  const bool checks_in =
+      !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
+      parts.clock->MonotonicNs() - started_ns < kCheckInPatienceNs && HasOtherVoters(parts);
+  return !checks_in && !parts.identity.ExpectsRestart();
+}
+
+// Cluster clients learn of a handover only by MOVED, and fail the commands that a closed connection leaves unanswered.
+// So a node that has stepped down goes on redirecting until they have left.
+void AwaitQuiet(Components& parts, int64_t deadline_ns) {
+  if (!parts.options.cluster_enabled || !HasOtherVoters(parts)) return;
+  deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kLameDuckNsMax);
+  while (parts.registry.count() != 0 && parts.clock->MonotonicNs() < deadline_ns) {
+    const uint64_t received = parts.stats.SinceStart(request::Counter::kInputBytes);
+    std::this_thread::sleep_for(kQuietPeriod);
+    if (parts.stats.SinceStart(request::Counter::kInputBytes) == received) break;
+  }
+  // The balancer may have handed the lead back meanwhile.
+  parts.engine->node().handover().StepDown(parts.options.step_down_timeout_ms);
+}
+
+}  // namespace
 
 Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine,
                config::Config* config, Clock* clock, const ProcessHooks& hooks)
@@ -105,9 +138,9 @@ Status Server::StartComponents() {
   net::Loop& first = parts_.loops.Prepare();
   parts_.cron.Attach(first);
   // Binding comes first, so that a port in use costs no replay. Accepting starts with the loops.
-  KIWI_RETURN_IF_ERROR(
-      parts_.acceptor.Listen(&first, parts_.options.listener, parts_.options.ports,
-                             [this] { return !parts_.identity.ExpectsRestart(); }));
+  KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(
+      &first, parts_.options.listener, parts_.options.ports,
+      [this, now_ns = parts_.clock->MonotonicNs()] { return AcceptsClients(parts_, now_ns); }));
   net::CloseInheritedListeners();
   const runtime::ScalerOptions pools = parts_.autoscaler.options().scaler;
   parts_.workers.Resize(pools.storage.min);
@@ -150,6 +183,7 @@ void Server::Stop() {
   const int64_t clients_ms = std::max<int64_t>(0, shutdown_timeout_ms_ - kClosingMs);
   const int64_t deadline_ns = parts_.clock->MonotonicNs() + clients_ms * 1'000'000;
   parts_.engine->node().handover().StepDown(parts_.options.step_down_timeout_ms);
+  AwaitQuiet(parts_, deadline_ns);
   parts_.dispatcher.Drain();
   if (parts_.cluster) parts_.cluster->Interrupt();
   if (sharding_) sharding_->Stop();

@@ -8,15 +8,18 @@ import re
 import shutil
 import subprocess
 import threading
+import time
 from dataclasses import dataclass
 
 import pytest
 
 from testing import certificates, full_cache, leader_changes, npm, paths
 from testing.cluster import STEADY, Cluster
+from testing.ports import free_port
 from testing.relay import Relay
-from testing.resp import ok
-from testing.shards import SLOTS, shard_status
+from testing.resp import info, ok
+from testing.server import Reference
+from testing.shards import SLOTS, form_valkey_cluster, shard_status
 from testing.wait import wait_until
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -213,9 +216,12 @@ def test_programs_see_no_error_from_one_to_three_to_two_shards(start_shards, nod
         assert not any([script.finish() for script in scripts])
 
 
+each_cluster_client = pytest.mark.parametrize("script, library", [("redis_py.py", "redis"), ("writers.js", "ioredis"),
+                                                                  ("writers.js", "redis"), ("writers.js", "glide")])
+
+
 @pytest.mark.soak
-@pytest.mark.parametrize("script, library", [("redis_py.py", "redis"), ("writers.js", "ioredis"),
-                                             ("writers.js", "redis"), ("writers.js", "glide")])
+@each_cluster_client
 def test_default_settings_see_no_error_in_planned_changes(start_shards, node_modules, script, library):
     shards = start_shards(3, 3, args=STEADY)
     ports = [server.port for server in shards.servers]
@@ -234,6 +240,42 @@ def test_default_settings_see_no_error_in_planned_changes(start_shards, node_mod
         shards.migrate(0, 1, 0, SLOTS // 4)
         program.work()
         assert not program.finish()
+
+
+@contextlib.contextmanager
+def valkey_cluster():
+    """Yields three primaries and then their replicas, with Valkey's default timeouts."""
+    with contextlib.ExitStack() as stack:
+        servers = [stack.enter_context(Reference({"cluster-enabled": "yes", "cluster-port": free_port()},
+                                                 binary=paths.peer("valkey"))) for _ in range(6)]
+        form_valkey_cluster(servers, [(SLOTS * i // 3, SLOTS * (i + 1) // 3 - 1) for i in range(3)])
+        for primary, replica in zip(servers, servers[3:]):
+            name = primary.command("CLUSTER", "MYID")
+            wait_until("the replica knows its primary", lambda: replica.command("CLUSTER", "REPLICATE", name) == "OK")
+        wait_until("the replicas follow", lambda: all(info(s)["master_link_status"] == "up" for s in servers[3:]))
+        yield servers
+
+
+@pytest.mark.soak
+@each_cluster_client
+def test_a_crash_of_a_leader_loses_nothing_and_is_reported_beside_valkey(start_shards, node_modules, script, library):
+    def crash(name, servers, victim, heirs):
+        with Script(Program(script, library, "defaults"), node_modules, [s.port for s in servers]) as program:
+            program.work()
+            victim.kill()
+            begin = time.monotonic()
+            wait_until("another node takes over", lambda: any(info(s)["role"] == "master" for s in heirs))
+            seconds = time.monotonic() - begin
+            victim.start()  # node-redis stays with a dead primary.
+            program.work()
+            verdict = program.ask("end")
+        print(f"\n{name}: failover {seconds:.1f} s, errors {verdict['errors']}, faults {verdict['faults']}")
+        return verdict["faults"]
+
+    with valkey_cluster() as servers:
+        crash("Valkey", servers, servers[0], [servers[3]])
+    shards = start_shards(3, 3)
+    assert not crash("Kiwi", shards.servers, shards.leader(0), shards.clusters[0].followers())
 
 
 class LosingRelay(Relay):

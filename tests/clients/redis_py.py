@@ -50,7 +50,7 @@ class Writer:
         while True:
             try:
                 return ask()
-            except redis.RedisError as error:
+            except Exception as error:  # The errors of RedisCluster have no common base.
                 self.note(error)
                 if time.monotonic() > deadline:
                     raise

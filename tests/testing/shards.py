@@ -72,9 +72,10 @@ def await_migration(server, *states):
 
 
 def form_valkey_cluster(servers, ranges):
-    """Joins Valkey servers that have a cluster-port. Each becomes the master of its range (first, last) of slots."""
-    for i, (server, slots) in enumerate(zip(servers, ranges)):
+    """Joins Valkey servers that have a cluster-port. The first ones get a range (first, last) of slots each."""
+    for server, slots in zip(servers, ranges):
         ok(server.command("CLUSTER", "ADDSLOTSRANGE", *slots))
+    for i, server in enumerate(servers):
         for other in servers[:i]:
             ok(server.command("CLUSTER", "MEET", "127.0.0.1", other.port, other.args["cluster-port"]))
     wait_until("the cluster serves", lambda: all(b"cluster_state:ok" in s.command("CLUSTER", "INFO") for s in servers))
