@@ -105,8 +105,9 @@ void CallHandler(keyspace::Keyspace& keyspace, const Command& command, const Han
   if (fault::PoisonEnabled()) [[unlikely]]
     fault::RunPoison(call.args);
   keyspace::SlotWatch::Listener* const watch = WatchOf(keyspace, command, call);
-  // SPOP picks by the order of the members, which differs on the target of a migration.
-  const bool notes_effects = watch != nullptr && command.spec->group == Group::kSet;
+  // The target of a migration cannot repeat the choices of SPOP and of the removal of expired fields.
+  const bool notes_effects =
+      watch != nullptr && (command.spec->group == Group::kSet || command.Is(kInternal));
   std::vector<std::vector<std::string>> effects;
   keyspace::CommandCall scope(keyspace, index, call.access,
                               {.command = command.full_name,
