@@ -151,11 +151,15 @@ void SharedCopy(Context& ctx) {
   ReplyShardStatus(ctx.reply, status);
 }
 
+bool NeedsNoPassword(std::string_view record) {
+  acl::AclUserRules rules;
+  return acl::DecodeUser(record, &rules).ok() && rules.on && rules.nopass;
+}
+
 Status KeepUsers(Records& records, Args args) {
   Records kept;
   KIWI_RETURN_IF_ERROR(kept.Load(args[2]));
-  const uint64_t version = SharedVersion(records);
-  if (version != 0 && version >= SharedVersion(kept)) return {};
+  if (SharedVersion(records) > SharedVersion(kept)) return {};
   return InstallEncodedUsers(records, args[2], args[1] == kAddUsers);
 }
 
@@ -270,10 +274,9 @@ Status InstallEncodedUsers(Records& records, std::string_view encoded, bool add)
       acl::DeleteUser(records, present.name);
   }
   for (const auto& [name, text] : kept.Freeze()) {
-    acl::AclUserRules rules;
-    const bool lifts_password = add && name.starts_with(acl::kUserRecords) &&
-                                records.Find(name) != nullptr &&
-                                acl::DecodeUser(*text, &rules).ok() && rules.nopass;
+    const Records::Text present = records.Find(name);
+    const bool lifts_password = add && present != nullptr && name.starts_with(acl::kUserRecords) &&
+                                NeedsNoPassword(*text) && !NeedsNoPassword(*present);
     const bool known = name == kSharedVersionRecord || name.starts_with(kAllUserRecords);
     if (known && !lifts_password && name != acl::kDeletedUsersRecord) records.Set(name, *text);
   }

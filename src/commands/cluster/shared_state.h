@@ -38,10 +38,10 @@ void ChangeSharedState(Context& ctx, Handler change);
 
 // Returns the records of the ACL users and of their version, or nothing if there are none. The caller holds a stripe.
 std::string EncodeUsers(const keyspace::Records& records);
-// Replaces those records by `encoded`. With `add`, the other users stay, and an open default user lifts no password.
+// Replaces those records by `encoded`. With `add`, the other users stay, and none of them loses its password.
 Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
-// Returns the command by which a generation begins with encoded users. It has no effect on a shard that has their
-// version or a later one.
+// Returns the command by which a generation begins with encoded users. It has no effect on a shard that has a
+// later version.
 std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
 
 // Applies only the users and the version of a kSharedCopyCommand or of the command above. It ignores other commands.

@@ -425,20 +425,21 @@ class Recovery {
                        ", which other shards own now; --shard restores them there");
   }
 
-  // Returns the node whose users the first shard begins with, or null if its data have newer ones or no node has any.
+  // Returns the node whose users the shard begins with, or null if its data have newer ones or no node has any.
   const identity::Surveyed* FindKeeperOfUsers(const Job& job) const {
     const bool own_log = job.request.source == Source::kSurvivors;
     const identity::NodeView& donor = *job.plan.founders.front().view;
     const identity::Surveyed* const keeper =
         FindNewestUsers(cluster_, own_log ? donor.self.id : raft::kNoNode);
-    if (keeper == nullptr || job.group().shard != shard::kFirstShard) return nullptr;
+    if (keeper == nullptr) return nullptr;
     const identity::NodeView& view = *keeper->view;
     if (own_log && donor.disk == identity::Disk::kIntact && view.self == donor.self) return nullptr;
     // With shards, the command itself compares the versions.
     if (job.start || sources_.IsForeign(job.group())) return keeper;
+    // Terms would mislead, because the start of an older copy of a disk raises its term.
     const auto is_newer = [&view](const SourceFile& file) {
-      return std::tie(file.meta.membership.generation, file.meta.term, file.meta.index) >
-             std::tie(view.membership.generation, view.users_term, view.users_index);
+      return std::tie(file.meta.membership.generation, file.meta.index) >
+             std::tie(view.membership.generation, view.users_index);
     };
     return std::ranges::any_of(sources_.files(), is_newer) ? nullptr : keeper;
   }
@@ -558,7 +559,7 @@ class Recovery {
       Result<std::string> users = nodes_.Call(keeper->address, identity::ReadUsers{});
       KIWI_RETURN_IF_ERROR(
           users.status().WithContext("cannot read the users of " + keeper->address.ToString()));
-      logged.push_back(commands::MakeKeepUsersCommand(*std::move(users), foreign));
+      logged.push_back(commands::MakeKeepUsersCommand(*std::move(users), first && foreign));
     }
     if (job.start) logged.push_back(commands::MakeGenerationCommand(*job.start));
     if (first && !password_.empty()) {

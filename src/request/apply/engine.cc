@@ -22,6 +22,7 @@
 #include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
 #include "raft/storage/segment_log.h"
+#include "request/apply/logged_users.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 
@@ -432,13 +433,20 @@ Status Engine::LoadSpared() {
     spared_.term = remnant_->meta.term;
     spared_.index = remnant_->meta.index;
   }
-  if (summary_.users.empty() || summary_.users_index <= spared_.index) return {};
-  const Result<std::string> users =
-      storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
-  KIWI_RETURN_IF_ERROR(users.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName));
-  spared_.term = summary_.users_term;
-  spared_.index = summary_.users_index;
-  return commands::InstallEncodedUsers(spared_.records, *users);
+  if (!summary_.users.empty() && summary_.users_index > spared_.index) {
+    const Result<std::string> users =
+        storage::UnsealText(keys_, summary_.users_binding(), summary_.users);
+    KIWI_RETURN_IF_ERROR(users.status().WithContext(dir_ + "/" + datadir::kLogSummaryFileName));
+    KIWI_RETURN_IF_ERROR(commands::InstallEncodedUsers(spared_.records, *users));
+    spared_.term = summary_.users_term;
+    spared_.index = summary_.users_index;
+  }
+  // The first checkpoint after a restore has the users of the backup, which the first entry replaces.
+  if (identity_.ticket && spared_.index < identity_.first_commit.value_or(0)) {
+    for (const auto& command : identity_.ticket->commands)
+      ApplyUserChange(command, spared_.records);
+  }
+  return {};
 }
 
 std::vector<storage::KeyId> Engine::needed_keys() const {
@@ -544,10 +552,15 @@ void Engine::ApplyLogIfBarred() {
   }
 }
 
-std::string Engine::ReadUsers() {
+Result<std::string> Engine::ReadUsers() {
   if (node_->membership().voters.empty()) return commands::EncodeUsers(spared_.records);
   ApplyLogIfBarred();
-  return EncodeUsers(*keyspace_);
+  const raft::LogIndex applied = node_->applied_index();
+  keyspace::Records users;
+  KIWI_RETURN_IF_ERROR(users.Load(EncodeUsers(*keyspace_)));
+  // A barred node that is stuck at a record has later entries, which it may have acknowledged.
+  if (identity().barred_by != 0) KIWI_RETURN_IF_ERROR(ApplyUserChanges(*log_, applied + 1, users));
+  return commands::EncodeUsers(users);
 }
 
 Status Engine::StageOwn() {

@@ -108,7 +108,7 @@ class Engine {
   // Returns the records that damage has spared: those of the remaining checkpoint, with the newest users.
   const keyspace::Records& spared_records() const { return spared_.records; }
   // See identity::ReadUsers. It may wait.
-  std::string ReadUsers();
+  Result<std::string> ReadUsers();
   storage::Keyring& keys() { return *keys_; }
   std::shared_ptr<const storage::Keyring> shared_keys() const { return keys_; }
   // Returns DataLabel::keys. It never waits for the disk.

@@ -5,9 +5,9 @@
 #include <utility>
 
 #include "base/log.h"
-#include "commands/cluster/shared_state.h"
 #include "keyspace/slot_states.h"
 #include "protocol/reply_check.h"
+#include "request/apply/logged_users.h"
 #include "request/execute/internal_write.h"
 #include "request/thread_state.h"
 #include "server/settings/cluster_settings.h"
@@ -15,52 +15,6 @@
 namespace kiwi::server {
 
 using acl::AclUserRef;
-
-namespace {
-
-constexpr uint64_t kLogPieceBytes = 1 << 20;
-
-void ApplyUsersCommand(keyspace::Records& records, commands::Args args) {
-  std::string unused;
-  protocol::ReplyWriter reply(&unused, 2);
-  acl::ApplyUsersCommand(records, args, reply);
-}
-
-// Applies the entry's changes of users to `records`, and nothing else.
-Status ApplyUserChanges(const raft::Entry& entry, keyspace::Records& records) {
-  std::string_view in = entry.bytes();
-  if (entry.type != raft::EntryType::kNormal || in.empty()) return {};
-  raft::Envelope envelope;
-  KIWI_RETURN_IF_ERROR(raft::ReadEnvelope(&in, &envelope));
-  raft::RecordReader reader;
-  while (reader.Next(&in)) {
-    // The guard of a change of users demands no version of the slot states.
-    if (reader.kind() == raft::RecordKind::kGuard &&
-        !request::GuardHolds(reader.guard(), records, /*slots_version=*/0)) {
-      in.remove_prefix(reader.guard().length);
-    } else if (reader.kind() == raft::RecordKind::kCommand &&
-               reader.command().args[0].starts_with(acl::kUsersCommandPrefix)) {
-      ApplyUsersCommand(records, reader.command().args);
-    } else if (reader.kind() == raft::RecordKind::kCommand) {
-      commands::CopySharedUsers(records, reader.command().args);
-    }
-  }
-  return reader.status();
-}
-
-// Applies the changes of users in the log from index `next` on.
-Status ApplyUserChanges(const raft::LogReader& log, raft::LogIndex next,
-                        keyspace::Records& records) {
-  for (const raft::LogIndex end = log.LastIndex() + 1; next < end;) {
-    KIWI_ASSIGN_OR_RETURN(const std::vector<raft::Entry> entries,
-                          log.Entries(next, end, kLogPieceBytes));
-    for (const raft::Entry& entry : entries) KIWI_RETURN_IF_ERROR(ApplyUserChanges(entry, records));
-    next += entries.size();
-  }
-  return {};
-}
-
-}  // namespace
 
 void ClusterUsers::Configure(acl::AclUserTable configured, std::string password, bool complete) {
   configured_ = std::move(configured);
@@ -88,13 +42,11 @@ Status ClusterUsers::PresumeNewest() {
   const raft::ApplyMark& last_run = engine_.node().options().last_run;
   if (initial.membership.voters != std::vector<raft::NodeId>{engine_.node().id()} ||
       last_run.void_index > engine_.loaded_index() || last_run.failures != 0) {
-    const Status read = ApplyUserChanges(log, engine_.loaded_index() + 1, newest);
+    const Status read = request::ApplyUserChanges(log, engine_.loaded_index() + 1, newest);
     if (!read.ok())
       KIWI_LOG(kWarn, "cannot read the newest users from the log error=\"{}\"", read.ToString());
   }
-  const std::vector<std::string> first =
-      acl::MakeUsersCommand(acl::kFirstUsersCommand, configured_);
-  ApplyUsersCommand(newest, std::vector<std::string_view>(first.begin(), first.end()));
+  request::ApplyUserChange(acl::MakeUsersCommand(acl::kFirstUsersCommand, configured_), newest);
   users_.Presume(newest);
   return {};
 }

@@ -210,6 +210,47 @@ def test_a_node_without_a_checkpoint_gets_the_users_of_the_backup_only_as_a_last
     assert (b"thief" in node.command("ACL", "USERS")) != has_summary
 
 
+@pytest.mark.parametrize("trouble", ["an older disk", "a poison record", "damage after the restore"])
+def test_no_trouble_brings_a_deleted_user_back(start_node, file, tmp_path, trouble):
+    node = start_node({"fault.enabled": "yes", "fault.file-layer": "no", "fault.poison": "no"})
+    ok(node.command("ACL", "SETUSER", "thief", "on", ">stolen", "+@all"))
+    back_up(node, file)
+    node.stop()
+    shutil.copytree(node.folder, tmp_path / "older")
+    node.start()
+    for name in (*range(10), "poison:segfault"):
+        ok(node.command("SET", name, 1))
+    assert node.command("ACL", "DELUSER", "thief") == 1
+    if trouble == "an older disk":
+        succeeded(ctl("backup", file := tmp_path / "newer", node=node))
+        node.kill()
+        shutil.rmtree(node.folder)
+        shutil.copytree(tmp_path / "older", node.folder)
+        node.start()
+    elif trouble == "a poison record":
+        node.kill()
+        node.args["fault.poison"] = "yes"
+        node.start(wait=False)
+        wait_until("it is stuck", lambda: node.status().get("stuck_at"))
+    recover([node], "--from", file)
+    if trouble == "damage after the restore":
+        node.kill()
+        segments(node.folder)[-1].unlink()
+        await_state(node.start(wait=False), "behind")
+        recover([node])
+    assert node.command("ACL", "USERS") == [b"default"]
+
+
+@pytest.mark.parametrize("rule", ["off", "-@all"])
+def test_a_backup_of_another_cluster_unlocks_no_default_user(start_node, file, rule):
+    other, node = start_node(), start_node()
+    back_up(other, file)
+    ok(node.command("ACL", "SETUSER", "admin", "on", ">secret", "+@all", "~*"))
+    ok(node.command("ACL", "SETUSER", "default", rule))
+    succeeded(ctl("--user", "admin", "recover", "--yes", "--from", file, node=node, env={"REDISCLI_AUTH": "secret"}))
+    assert error_of(node.command("GET", "saved")).startswith(("NOAUTH", "NOPERM"))
+
+
 def test_no_password_is_set_that_a_rewritten_configuration_would_undo(tmp_path):
     (tmp_path / "password").write_text("new\n")
     with ConfiguredServer("") as node:

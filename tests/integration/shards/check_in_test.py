@@ -294,6 +294,19 @@ def test_users_that_only_a_damaged_second_shard_has_prevail(start_shards, tmp_pa
     assert [server.command("ACL", "USERS") for server in shards.servers] == [[b"default"]] * 3
 
 
+def test_damaged_second_shard_keeps_its_users_without_the_first(start_shards):
+    one, two = start_shards().servers
+    ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
+    ok(two.command("SAVE"))
+    assert one.command("ACL", "DELUSER", "leaver") == 1
+    one.kill()
+    lose_log(two)
+    # The shard cannot serve before its witness is back.
+    try_recover([two], "--timeout", 3, "--yes", "--shard", 2, "--lost", 1)
+    wait_until("it has recovered", lambda: two.status().get("generation") == 2 and two.leads())
+    assert error_of(two.command("AUTH", "leaver", "secret")).startswith("WRONGPASS")
+
+
 def test_first_shard_with_damaged_logs_is_not_recovered_without_the_second(start_shards):
     shards = start_shards(shards=1, nodes=3, args=STEADY)
     first = shards.clusters[0].servers
