@@ -237,6 +237,7 @@ std::optional<SetError> Config::ParseAll(NameValues pairs, std::vector<size_t>* 
 }
 
 std::optional<SetError> Config::Notify(NameValues pairs, const std::vector<size_t>& touched) {
+  being_set_ = touched;
   for (const Subscription& subscription : subscriptions_) {
     for (size_t i = 0; i < touched.size(); ++i) {
       const auto& options = subscription.options;
@@ -295,6 +296,11 @@ std::optional<SetError> Config::SetLocked(NameValues pairs) {
     (void)Notify(pairs, touched);
   }
   return error;
+}
+
+bool Config::IsBeingSet(std::string_view name) const {
+  return std::ranges::any_of(being_set_,
+                             [name](size_t option) { return kOptions[option].name == name; });
 }
 
 void Config::OnChange(std::string_view name, Listener listener) {

@@ -104,6 +104,8 @@ class Config {
   // several of its options. Before threads start.
   void OnChange(std::string_view name, Listener listener);
   void OnChange(std::initializer_list<std::string_view> names, Listener listener);
+  // Returns true if the running Set names the option. Only for listeners.
+  bool IsBeingSet(std::string_view name) const;
 
   // CONFIG REWRITE: the file with its form, comments and order kept, and what differs from it changed or
   // added in its section; replaced atomically and synced. kNotFound: the server has no file.
@@ -152,6 +154,7 @@ class Config {
   std::vector<std::string> places_ KIWI_GUARDED_BY(mu_);  // of the start; empty: the default
   std::string origin_ KIWI_GUARDED_BY(mu_);               // file, or "command line"
   Mutex set_mu_;                                          // one Set or Rewrite at a time
+  std::vector<size_t> being_set_;                         // Used by the thread that holds set_mu_.
   std::vector<Subscription> subscriptions_ KIWI_GUARDED_BY(set_mu_);
   std::string file_;
   std::string working_directory_;  // See Loader::WorkingDirectory.

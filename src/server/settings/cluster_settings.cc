@@ -62,12 +62,17 @@ bool IsAlone(request::Engine& engine) {
 }
 
 Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,
-                      const Setting& named) {
+                      FunctionRef<bool(const Setting&)> named) {
   KeyspaceOptions present = InForce(engine);
   // This shard's copy may be out of date, or other shards may still lack the value.
   const request::ClientWriteScope* const client = request::ClientWriteScope::Current();
-  if (client != nullptr && client->shared() != nullptr && !client->made_shared_change())
-    present.*named.value = named.min - 1;
+  const bool repeats =
+      client != nullptr && client->shared() != nullptr && !client->made_shared_change();
+  for (const Setting& setting : keyspace::kSettings) {
+    // Others may have changed the rest since the caller looked.
+    if (!named(setting)) present.*setting.value = wanted.*setting.value;
+    if (named(setting) && repeats) present.*setting.value = setting.min - 1;
+  }
   const std::vector<std::string> args =
       commands::MakeConfigCommand(commands::kConfigCommand, present, wanted);
   if (args.size() == 1) return {};
@@ -99,7 +104,8 @@ void ClusterSettings::ApplyFileIfAlone() {
   for (const Setting& setting : keyspace::kSettings) {
     KeyspaceOptions wanted = InForce(engine_);
     wanted.*setting.value = configured_.*setting.value;
-    if (const Status changed = ChangeSettings(engine_, wanted, setting); !changed.ok()) {
+    const auto is_it = [&setting](const Setting& other) { return other.name == setting.name; };
+    if (const Status changed = ChangeSettings(engine_, wanted, is_it); !changed.ok()) {
       KIWI_LOG(kWarn,
                "cannot apply a setting of the configuration, keeping the previous value name={} "
                "configured={} in_force={} error=\"{}\"",

@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/status.h"
 #include "commands/core/command.h"
 #include "keyspace/settings.h"
@@ -45,10 +46,10 @@ class ClusterSettings final : private raft::ReadWaiter {
 // True for a node that is the only member of its cluster.
 bool IsAlone(request::Engine& engine);
 
-// Changes settings through the log and waits for it: all of them, or none with an error. Not on a net
-// loop, nor while stripe locks are held. `named` is a setting that the caller was asked to set.
+// Gives the settings that are `named` their wanted values through the log, and waits for it: all of them, or none with an
+// error. Not on a net loop, nor while stripe locks are held.
 Status ChangeSettings(request::Engine& engine, const keyspace::KeyspaceOptions& wanted,
-                      const keyspace::Setting& named);
+                      FunctionRef<bool(const keyspace::Setting&)> named);
 
 // Returns the internal write for a valid CONFIG SET that names only replicated settings, so that a
 // transaction can contain it. Returns nothing for other calls, and for `databases`, on which the

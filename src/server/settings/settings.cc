@@ -170,12 +170,14 @@ void BindClusterSettings(Config* config, Components* parts) {
     return values;
   });
   for (const keyspace::Setting& setting : keyspace::kSettings) {
-    config->OnChange(setting.name, [parts, &setting](const Config& changed) {
+    config->OnChange(setting.name, [parts](const Config& changed) {
       if (request::HoldsStripes()) {
         return Status(StatusCode::kInvalidArgument,
                       "this setting cannot be changed inside a transaction");
       }
-      return ChangeSettings(*parts->engine, SettingsOf(changed), setting);
+      return ChangeSettings(
+          *parts->engine, SettingsOf(changed),
+          [&changed](const keyspace::Setting& each) { return changed.IsBeingSet(each.name); });
     });
   }
 }

@@ -3,7 +3,7 @@ import pytest
 
 from testing.cluster import STEADY, Cluster, wait_equal
 from testing.contexts import in_multi
-from testing.resp import error_of, ok
+from testing.resp import encode, error_of, ok
 from testing.wait import wait_until
 
 
@@ -83,6 +83,16 @@ def test_a_transaction_cannot_wait_for_the_log(node, client):
     assert "inside a transaction" in error_of(mixed) and "inside a transaction" in error_of(databases)
     assert local == "OK"
     assert setting(node, "hash-max-listpack-entries") == "512"
+
+
+def test_config_set_undoes_no_concurrent_change_of_another_setting(start_node):
+    node = start_node({"raft.fsync": "no"})
+    with node.client() as one, node.client() as other:
+        for size in range(10**9, 10**9 + 1000):
+            other.send(b"".join(encode("CONFIG", "SET", "hash-max-listpack-entries", n) for n in range(10)))
+            assert one.pipeline([("MULTI",), ("CONFIG", "SET", "maxmemory", size), ("EXEC",)])[-1] == ["OK"]
+            assert [other.read() for _ in range(10)] == ["OK"] * 10
+            assert int(one.command("CONFIG", "GET", "maxmemory")[1]) == size
 
 
 def test_a_setting_changes_at_its_place_in_a_transaction(cluster):
