@@ -65,6 +65,11 @@ class ChunkApplier {
 
   // Some entries may have been applied after an error.
   Status ApplyAll(std::string_view entries) {
+    constexpr int64_t kShiftMsMax = 250;
+    const int64_t offset_ms = ctx_.db.access().unix_offset_ms;
+    if (offset_ms > access_.unix_offset_ms + kShiftMsMax ||
+        offset_ms < access_.unix_offset_ms - kShiftMsMax)
+      return {StatusCode::kAborted, "the clock of the target was set; try again"};
     while (!entries.empty()) {
       ChunkEntry entry;
       if (!Get(&entries, &entry)) return Malformed();

@@ -401,3 +401,18 @@ def test_a_packed_sorted_set_above_the_limits_keeps_its_scores(start_shards):
     score = source.command("ZSCORE", "{t}z", f"{5:050}")
     resume(source)
     assert target.command("ZSCORE", "{t}z", f"{5:050}") == score
+
+
+def test_a_step_of_the_clock_of_the_target_fails_the_migration(start_shards):
+    source, target = start_shards(balanced=False, args={"fault.enabled": "yes", "fault.file-layer": "no"}).servers
+    ok(source.command("SET", "{t}first", "v" * 100_000))
+    empty = figure(target, "used_memory_dataset")
+    begin_paused(source, target)
+    wait_until("the first chunk is stored", lambda: figure(target, "used_memory_dataset") > empty + 50_000)
+    target.command("FAULT.INJECT", "clock-skew", -3600_000)
+    wait_until("the step is logged", lambda: int(target.command("TIME")[0]) < time.time() - 3000)
+    target.kill()
+    target.start()  # Its wall clock is right again, so its replicated clock leaps.
+    ok(source.command("SET", "{t}session", 1, "EX", 1800))
+    assert "clock" in resume(source, "failed")
+    assert source.command("TTL", "{t}session") > 0
