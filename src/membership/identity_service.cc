@@ -253,8 +253,12 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
                        ? Invalid("another recovery has ended the generation of this plan")
                        : Bar(bar->successor));
   }
-  if (std::holds_alternative<identity::CheckRoom>(request))
+  if (std::holds_alternative<identity::CheckRoom>(request)) {
+    if (const Status start = check_start_(); !start.ok())
+      return Status(StatusCode::kConfig,
+                    "it could not start again: " + std::string(start.message()));
     return AsReply(local_.engine->CheckRoom());
+  }
   if (std::holds_alternative<identity::ReadUsers>(request)) return local_.engine->ReadUsers();
   if (std::holds_alternative<identity::Waive>(request))
     return AsReply(waive_ ? waive_() : Invalid("the node is no part of a shard"));
@@ -460,7 +464,7 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
   KIWI_ASSIGN_OR_RETURN(Ticket ticket,
                         identity::Appoint(membership, self_.id, *node, id, kEntropy));
   if (const Status room = Call(address, identity::CheckRoom{}).status();
-      room.code() == StatusCode::kNoSpace)
+      room.code() == StatusCode::kNoSpace || room.code() == StatusCode::kConfig)
     return Invalid(address.ToString() + ": " + std::string(room.message()));
   KIWI_RETURN_IF_ERROR(Commit(ticket));
   const Status taken = Call(address, identity::Adopt{ticket}).status();

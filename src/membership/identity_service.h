@@ -28,6 +28,8 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
 
   // Call these before Start. `view` returns NodeView::shard, given whether the disk is intact. It must not wait.
   void SetShardView(std::function<std::string(bool)> view) { shard_view_ = std::move(view); }
+  // `check` fails if the configuration would stop the next start. It may wait.
+  void SetStartCheck(std::function<Status()> check) { check_start_ = std::move(check); }
   void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
   void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
   // Call this after the Raft node's Start, and before the transport's. `restart` asks for a clean restart of the process.
@@ -85,6 +87,7 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   acl::AuditLog* const audit_;
   std::optional<RemoteNodes> remote_;  // Empty without a raft.port.
   std::function<std::string(bool)> shard_view_;
+  std::function<Status()> check_start_ = [] { return Status(); };
   std::function<Status()> waive_;
   std::function<std::string()> read_shared_;
   std::function<void()> restart_;

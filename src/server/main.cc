@@ -18,6 +18,7 @@
 #include "base/log.h"
 #include "base/process_list.h"
 #include "base/service_thread.h"
+#include "commands/core/renames.h"
 #include "config/command_line.h"
 #include "config/config.h"
 #include "config/secrets.h"
@@ -105,14 +106,17 @@ int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
 }
 
 // Runs the checks of a start that write nothing and open no port.
+Result<std::unique_ptr<config::Config>> LoadCheckedConfig(const config::CommandLine& line) {
+  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<config::Config> config, config::Config::Load(line));
+  KIWI_RETURN_IF_ERROR(CheckWriteAccess(*config));
+  KIWI_RETURN_IF_ERROR(CheckedServerOptions(*config).status());
+  return config;
+}
+
 int CheckConfig(const config::CommandLine& line) {
-  const Result<std::unique_ptr<config::Config>> loaded = config::Config::Load(line);
-  if (!loaded.ok()) return Fail(loaded.status());
-  const config::Config& config = **loaded;
-  if (const Status s = CheckWriteAccess(config); !s.ok()) return Fail(s);
-  if (const auto options = CheckedServerOptions(config); !options.ok())
-    return Fail(options.status());
-  for (const std::string& warning : config.warnings()) std::printf("%s\n", warning.c_str());
+  const Result<std::unique_ptr<config::Config>> config = LoadCheckedConfig(line);
+  if (!config.ok()) return Fail(config.status());
+  for (const std::string& warning : (*config)->warnings()) std::printf("%s\n", warning.c_str());
   std::puts("the configuration is valid");
   return 0;
 }
@@ -165,6 +169,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   Result<ServerOptions> checked = CheckedServerOptions(config);
   if (!checked.ok()) return Fail(checked.status());
   ServerOptions& options = *checked;
+  commands::Renames::SetLocal(*commands::Renames::Encode(config.Get<"rename-command">()));
   if (const Status s = CheckFolders(config); !s.ok()) return Fail(s);
   if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);
   if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
@@ -197,6 +202,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
                  .loaded = [&loading] { loading.Stop(); },
                  .faults = faults.get()});
   Components& parts = server.parts();
+  parts.identity.SetStartCheck([&line] { return LoadCheckedConfig(line).status(); });
   BindSettings(&config, &server);
   if (const Status s = server.Start(); !s.ok()) return Fail(s);
   if (const Status s = service.AnnounceReady(); !s.ok()) return Fail(s);

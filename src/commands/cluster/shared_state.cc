@@ -151,11 +151,6 @@ void SharedCopy(Context& ctx) {
   ReplyShardStatus(ctx.reply, status);
 }
 
-bool NeedsNoPassword(std::string_view record) {
-  acl::AclUserRules rules;
-  return acl::DecodeUser(record, &rules).ok() && rules.on && rules.nopass;
-}
-
 Status KeepUsers(Records& records, Args args) {
   Records kept;
   KIWI_RETURN_IF_ERROR(kept.Load(args[2]));
@@ -273,10 +268,10 @@ Status InstallEncodedUsers(Records& records, std::string_view encoded, bool add)
     if (!add && present.name != acl::kDefaultUser && FindSharedUser(users, present.name) == nullptr)
       acl::DeleteUser(records, present.name);
   }
+  const std::string default_record = std::string(acl::kUserRecords).append(acl::kDefaultUser);
   for (const auto& [name, text] : kept.Freeze()) {
-    const Records::Text present = records.Find(name);
-    const bool lifts_password = add && present != nullptr && name.starts_with(acl::kUserRecords) &&
-                                NeedsNoPassword(*text) && !NeedsNoPassword(*present);
+    const bool lifts_password = add && name == default_record && records.Find(name) != nullptr &&
+                                *text == acl::EncodeUser(acl::OpenUser());
     const bool known = name == kSharedVersionRecord || name.starts_with(kAllUserRecords);
     if (known && !lifts_password && name != acl::kDeletedUsersRecord) records.Set(name, *text);
   }

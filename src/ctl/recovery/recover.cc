@@ -403,8 +403,19 @@ class Recovery {
       Tell("note", fmt::format("the backup comes from another cluster, {}",
                                sources_.files().front().meta.membership.cluster_id));
     }
-    if (replaces_keys() && !job.slots.kept.empty())
-      Tell("keeps", "the present keys" + in(job.slots.kept) + ", which no backup has", "");
+    if (replaces_keys() && !job.slots.kept.empty()) {
+      const identity::NodeView& survivor = *FindSurvivor(job.plan.founders).node->view;
+      const Group& old = cluster_.groups.at(job.group().shard);
+      Tell("keeps",
+           "the keys of " + NameNode(survivor.self) + in(job.slots.kept) + ", which no backup has",
+           "");
+      if (Serves(old) && survivor.disk == identity::Disk::kIntact) {
+        Tell("loses", "writes to those keys only if that node is stuck at a record");
+      } else {
+        Tell("loses", fmt::format("all writes to those keys after entry {}", survivor.last_index),
+             "kept keys");
+      }
+    }
     if (!job.slots.later.empty()) Tell("takes", "the end of the archive" + in(job.slots.later));
     if (!job.slots.emptied.empty()) Tell("loses", "all keys" + in(job.slots.emptied));
     if (!job.arriving.empty())

@@ -65,9 +65,8 @@ Result<ServerOptions> CheckedServerOptions(const config::Config& config) {
   KIWI_RETURN_IF_ERROR(CheckPriorities(config));
   KIWI_RETURN_IF_ERROR(SetUpCluster(config, &options));
   KIWI_ASSIGN_OR_RETURN(options.users, ConfiguredUsers(config));
-  Result<std::string> renames = commands::Renames::Encode(config.Get<"rename-command">());
-  if (!renames.ok()) return renames.status().WithContext(config.Where("rename-command"));
-  commands::Renames::SetLocal(*std::move(renames));
+  const Status renames = commands::Renames::Encode(config.Get<"rename-command">()).status();
+  KIWI_RETURN_IF_ERROR(renames.WithContext(config.Where("rename-command")));
   return options;
 }
 

@@ -244,11 +244,28 @@ def test_no_trouble_brings_a_deleted_user_back(start_node, file, tmp_path, troub
 @pytest.mark.parametrize("rule", ["off", "-@all"])
 def test_a_backup_of_another_cluster_unlocks_no_default_user(start_node, file, rule):
     other, node = start_node(), start_node()
-    back_up(other, file)
+    ok(other.command("ACL", "SETUSER", "default", ">old"))
+    succeeded(ctl("backup", file, node=other, env={"REDISCLI_AUTH": "old"}))
     ok(node.command("ACL", "SETUSER", "admin", "on", ">secret", "+@all", "~*"))
     ok(node.command("ACL", "SETUSER", "default", rule))
     succeeded(ctl("--user", "admin", "recover", "--yes", "--from", file, node=node, env={"REDISCLI_AUTH": "secret"}))
-    assert error_of(node.command("GET", "saved")).startswith(("NOAUTH", "NOPERM"))
+    with node.client() as client:
+        assert error_of(client.pipeline([("AUTH", "default", "old"), ("DBSIZE",)])[1]).startswith(("NOAUTH", "NOPERM"))
+
+
+def test_no_node_is_restarted_that_could_not_start_again(start_cluster, file, tmp_path):
+    keys = write_keys(tmp_path / "keys", new_key())
+    (tmp_path / "users").write_text("user default on nopass ~* &* +@all\n")
+    cluster = start_cluster(STEADY | {KEY_FILE: keys, "aclfile": tmp_path / "users"})
+    leader, follower = cluster.wait_serving(), cluster.followers()[0]
+    back_up(leader, file)
+    keys.rename(tmp_path / "elsewhere")
+    assert "key file" in refusal(ctl("replace", follower.id, node=leader))
+    (tmp_path / "elsewhere").rename(keys)
+    (tmp_path / "users").write_text("user default on typo\n")
+    assert "could not start again" in refusal(try_recover(cluster.servers, "--yes", "--from", file))
+    assert "could not start again" in refusal(ctl("replace", follower.id, node=leader))
+    assert follower.command("GET", "later") == b"yes"
 
 
 def test_no_password_is_set_that_a_rewritten_configuration_would_undo(tmp_path):

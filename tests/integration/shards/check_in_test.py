@@ -259,6 +259,17 @@ def test_plan_names_the_slots_that_a_remaining_checkpoint_lacks(start_shards):
     shards.await_agreement()
 
 
+def test_plan_names_the_losses_in_slots_that_the_backup_lacks(start_shards, tmp_path):
+    shards = start_shards(balanced=False)
+    one, two = shards.servers
+    succeeded(ctl("backup", tmp_path / "folder", node=one))
+    shards.migrate(0, 1, 0, 8000)
+    ok(two.command("SAVE"))
+    lose_log(two)
+    plan = try_recover(shards.servers, "--from", tmp_path / "folder" / "shard-2").stdout
+    assert "loses  all writes to those keys after entry" in plan
+
+
 @pytest.mark.parametrize("from_file", [False, True])
 def test_older_users_of_another_shard_replace_none_that_damage_has_spared(start_shards, tmp_path, from_file):
     shards = start_shards()

@@ -108,7 +108,7 @@ def test_undoing_a_flush_keeps_the_slots_that_arrived_later(shards, tmp_path, su
     if not survives:
         wipe(second)
     plan = recover(shards.servers[:1], "--from", tmp_path / "archive", "--until-index", position)
-    assert ("the present keys" if survives else "the end of the archive") + " in the slots 0-2000" in plan
+    assert (" slots 0-2000, which no backup has" if survives else "end of the archive in the slots 0-2000") in plan
     assert contents(shards) == KEYS and shards.command("TTL", key_in(0, 2000)) > 0
 
 
