@@ -83,7 +83,7 @@ struct ReadShared {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Fails if the node's disk is too full to be barred, or to carry out a ticket.
+// Fails if a full disk, the configuration or the key source would keep the node from carrying out a ticket.
 struct CheckRoom {
   static auto Fields(auto&) { return std::tie(); }
 };

@@ -113,6 +113,16 @@ Result<std::unique_ptr<config::Config>> LoadCheckedConfig(const config::CommandL
   return config;
 }
 
+// A restart reads the configuration again, and must find the ticket that this run stores.
+Status CheckRestart(const config::CommandLine& line, const config::Config& running) {
+  KIWI_ASSIGN_OR_RETURN(const auto next, LoadCheckedConfig(line));
+  for (const std::string_view option : {"dir", "raft.log-dir", "storage.backend"}) {
+    if (next->Find(option) != running.Find(option))
+      return {StatusCode::kConfig, next->Where(option) + " has changed since the start"};
+  }
+  return {};
+}
+
 int CheckConfig(const config::CommandLine& line) {
   const Result<std::unique_ptr<config::Config>> config = LoadCheckedConfig(line);
   if (!config.ok()) return Fail(config.status());
@@ -202,7 +212,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
                  .loaded = [&loading] { loading.Stop(); },
                  .faults = faults.get()});
   Components& parts = server.parts();
-  parts.identity.SetStartCheck([&line] { return LoadCheckedConfig(line).status(); });
+  parts.identity.SetStartCheck([&line, &config] { return CheckRestart(line, config); });
   BindSettings(&config, &server);
   if (const Status s = server.Start(); !s.ok()) return Fail(s);
   if (const Status s = service.AnnounceReady(); !s.ok()) return Fail(s);

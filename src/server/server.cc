@@ -14,7 +14,7 @@ namespace kiwi::server {
 namespace {
 
 constexpr int64_t kCheckInPatienceNs = 3'000'000'000;
-constexpr int64_t kLameDuckNsMax = 1'000'000'000;
+constexpr int64_t kRedirectNsMax = 1'000'000'000;
 constexpr std::chrono::milliseconds kQuietPeriod{100};
 
 bool HasOtherVoters(Components& parts) {
@@ -23,17 +23,17 @@ bool HasOtherVoters(Components& parts) {
 
 // A restart is no outage: until a member of a shard has heard from its group, clients wait in the backlog.
 bool AcceptsClients(Components& parts, int64_t started_ns) {
-  const bool checks_in =
+  const bool awaits_check_in =
       !parts.client_gate.checked_in() && parts.client_gate.state() == identity::State::kWaiting &&
       parts.clock->MonotonicNs() - started_ns < kCheckInPatienceNs && HasOtherVoters(parts);
-  return !checks_in && !parts.identity.ExpectsRestart();
+  return !awaits_check_in && !parts.identity.ExpectsRestart();
 }
 
 // Cluster clients learn of a handover only by MOVED, and fail the commands that a closed connection leaves unanswered.
 // So a node that has stepped down goes on redirecting until they have left.
 void AwaitQuiet(Components& parts, int64_t deadline_ns) {
   if (!parts.options.cluster_enabled || !HasOtherVoters(parts)) return;
-  deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kLameDuckNsMax);
+  deadline_ns = std::min(deadline_ns, parts.clock->MonotonicNs() + kRedirectNsMax);
   while (parts.registry.count() != 0 && parts.clock->MonotonicNs() < deadline_ns) {
     const uint64_t received = parts.stats.SinceStart(request::Counter::kInputBytes);
     std::this_thread::sleep_for(kQuietPeriod);
@@ -140,7 +140,10 @@ Status Server::StartComponents() {
   // Binding comes first, so that a port in use costs no replay. Accepting starts with the loops.
   KIWI_RETURN_IF_ERROR(parts_.acceptor.Listen(
       &first, parts_.options.listener, parts_.options.ports,
-      [this, now_ns = parts_.clock->MonotonicNs()] { return AcceptsClients(parts_, now_ns); }));
+      [this, since_ns = int64_t{0}]() mutable {
+        if (since_ns == 0) since_ns = parts_.clock->MonotonicNs();  // The replay has ended by now.
+        return AcceptsClients(parts_, since_ns);
+      }));
   net::CloseInheritedListeners();
   const runtime::ScalerOptions pools = parts_.autoscaler.options().scaler;
   parts_.workers.Resize(pools.storage.min);

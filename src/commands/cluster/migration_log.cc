@@ -65,10 +65,9 @@ class ChunkApplier {
 
   // Some entries may have been applied after an error.
   Status ApplyAll(std::string_view entries) {
-    constexpr int64_t kShiftMsMax = 250;
     const int64_t offset_ms = ctx_.db.access().unix_offset_ms;
-    if (offset_ms > access_.unix_offset_ms + kShiftMsMax ||
-        offset_ms < access_.unix_offset_ms - kShiftMsMax)
+    if (offset_ms > access_.unix_offset_ms + kClockSkewMsMax ||
+        offset_ms < access_.unix_offset_ms - kClockSkewMsMax)
       return {StatusCode::kAborted, "the clock of the target was set; try again"};
     while (!entries.empty()) {
       ChunkEntry entry;
@@ -84,7 +83,8 @@ class ChunkApplier {
         size_t size = 0;
         const char* const bytes = loan.Take(kFragmentsUpload, &size);
         std::string_view whole(bytes, size);
-        if (!Get(&whole, &entry)) return Malformed();
+        if (!Get(&whole, &entry) || !whole.empty() || std::holds_alternative<EntryFragment>(entry))
+          return Malformed();
       }
       if (const auto* const piece = std::get_if<KeyPiece>(&entry)) {
         if (!Store(*piece)) return Malformed();

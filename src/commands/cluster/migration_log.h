@@ -14,6 +14,9 @@
 
 namespace kiwi::commands {
 
+// A migration fails if the clocks of its shards differ by more, or if one of them is set by more.
+inline constexpr int64_t kClockSkewMsMax = 250;
+
 // Returns the command that applies the step. Only a kChunk has `keys`.
 std::vector<std::string> MakeStepCommand(const shard::Step& step, std::string keys = {});
 // Returns the command that deletes some keys of the slots that are garbage.

@@ -154,8 +154,13 @@ void SharedCopy(Context& ctx) {
 Status KeepUsers(Records& records, Args args) {
   Records kept;
   KIWI_RETURN_IF_ERROR(kept.Load(args[2]));
-  if (SharedVersion(records) > SharedVersion(kept)) return {};
-  return InstallEncodedUsers(records, args[2], args[1] == kAddUsers);
+  const uint64_t own = SharedVersion(records);
+  const uint64_t newest = SharedVersion(kept);
+  if (own > newest) return {};
+  KIWI_RETURN_IF_ERROR(InstallEncodedUsers(records, args[2], args[1] == kAddUsers));
+  // The functions and settings of that version are still missing, so the shard must go on to accept its copy.
+  if (own < newest) records.Set(kSharedVersionRecord, std::to_string(newest - 1));
+  return {};
 }
 
 void BeginGeneration(Context& ctx) {

@@ -38,13 +38,13 @@ void ChangeSharedState(Context& ctx, Handler change);
 
 // Returns the records of the ACL users and of their version, or nothing if there are none. The caller holds a stripe.
 std::string EncodeUsers(const keyspace::Records& records);
-// Replaces those records by `encoded`. With `add`, the other users stay, and none of them loses its password.
+// Replaces those records by `encoded`. With `add`, users that it lacks stay, and an open default user replaces none.
 Status InstallEncodedUsers(keyspace::Records& records, std::string_view encoded, bool add = false);
 // Returns the command by which a generation begins with encoded users. It has no effect on a shard that has a
 // later version.
 std::vector<std::string> MakeKeepUsersCommand(std::string encoded, bool add);
 
-// Applies only the users and the version of a kSharedCopyCommand or of the command above. It ignores other commands.
+// Applies only the users and the version of `_shared-copy` or `_keep-users`. It ignores other commands.
 void CopySharedUsers(keyspace::Records& records, Args args);
 
 }  // namespace kiwi::commands

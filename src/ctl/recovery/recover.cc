@@ -200,9 +200,8 @@ class Recovery {
     if (!password_.empty() && cluster_.groups.size() > 1 &&
         (!several || for_one_shard || std::ranges::count(options_.lost, shard::kFirstShard) != 0)) {
       return RefuseRecovery(
-          "a new password needs a recovery of all shards: recover single shards first, and then "
-          "give "
-          "only --set-password-file");
+          "a new password needs a recovery of all shards: recover single shards first, "
+          "and then give only --set-password-file");
     }
     if (several && for_one_shard)
       return RefuseRecovery("the cluster has several shards: give --shard");

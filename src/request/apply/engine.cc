@@ -422,8 +422,8 @@ Status Engine::ResealUsers() {
 Status Engine::CheckRoom() const {
   KIWI_RETURN_IF_ERROR(datadir::CheckRoom(dir_));
   KIWI_RETURN_IF_ERROR(datadir::CheckRoom(log_path_));
-  // A start reads the key source again, which may have lost keys that this run still holds. Their code differs, because
-  // a node that is replaced can do without them.
+  // A start reads the key source again, which may have lost keys that this run still holds. That is kNotFound and not
+  // kConfig, because a node that is replaced needs no old keys.
   KIWI_ASSIGN_OR_RETURN(const auto next_keys, storage::Keyring::Load(keys_->source()));
   const Status has = next_keys->CheckHas(needed_keys());
   return has.ok() ? has : Status(StatusCode::kNotFound, std::string(has.message()));

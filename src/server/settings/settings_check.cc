@@ -80,6 +80,10 @@ Status CheckWriteAccess(const config::Config& config) {
               config.Where(option) + ": cannot be written to: " + std::strerror(error)};
     }
   }
+  // A start creates the other folders, but not this one.
+  const std::string socket = config.Get<"unixsocket">();
+  if (!socket.empty() && !storage::IsDirectory(storage::ParentPath(socket)))
+    return {StatusCode::kConfig, config.Where("unixsocket") + ": its folder does not exist"};
   return {};
 }
 

@@ -114,8 +114,7 @@ void Reporter::RefreshOwn(std::shared_ptr<const ShardState> state) {
 // A busy stripe keeps its last count, so that a long command does not silence the node.
 uint64_t Reporter::CountKeys() {
   for (int stripe = 0; stripe < keyspace::kStripeCount; ++stripe) {
-    const keyspace::StripeLock lock(*local_.keyspace,
-                                    keyspace::StripeSet::OfSlot(stripe * keyspace::kSlotsPerStripe),
+    const keyspace::StripeLock lock(*local_.keyspace, keyspace::StripeSet::Of(stripe),
                                     keyspace::LockMode::kShared, MayBlock::kNo);
     if (lock.held()) stripe_keys_[stripe] = local_.keyspace->CountKeys(stripe, /*expiring=*/false);
   }

@@ -21,7 +21,6 @@ constexpr int64_t kFreezeMsMax = 3000;
 constexpr int64_t kSilenceMsMax = 10'000;
 // A target may be busy for so long, for example with another import.
 constexpr int64_t kBusyMsMax = 300'000;
-constexpr int64_t kClockSkewMsMax = 250;
 
 Status GiveUp(std::string why) { return {StatusCode::kAborted, std::move(why)}; }
 
@@ -186,10 +185,12 @@ Status Export::SendStep(const Step& step) {
 
 // Times to live travel as Unix times, so a clock that is wrong for a single chunk can make keys vanish.
 Status Export::CheckClocks(int64_t sent_unix_ms, std::string_view reply) const {
-  if (std::abs(local_.node->ReadTime().unix_offset_ms - unix_offset_ms_) > kClockSkewMsMax)
+  if (std::abs(local_.node->ReadTime().unix_offset_ms - unix_offset_ms_) >
+      commands::kClockSkewMsMax)
     return GiveUp("the clock of the source was set");
   const int64_t target_ms = Decode<int64_t>(reply).value_or(0);
-  if (target_ms < sent_unix_ms - kClockSkewMsMax || target_ms > channel_.UnixMs() + kClockSkewMsMax)
+  if (target_ms < sent_unix_ms - commands::kClockSkewMsMax ||
+      target_ms > channel_.UnixMs() + commands::kClockSkewMsMax)
     return GiveUp("the clocks of the two shards differ by more than 250 ms; synchronise them");
   return {};
 }

@@ -123,7 +123,7 @@ void KeyReader::EndWrite(const keyspace::Db& db, bool complete) {
   // A write to a set, such as SPOP, may have noted its one effect.
   if (commands::CommandTable::Get().FindByName(cause.command)->spec->group ==
           commands::Group::kSet &&
-      !cause.effects->empty()) {
+      cause.effects != nullptr && !cause.effects->empty()) {
     write.args = cause.effects->front();
   } else {
     write.args.assign(cause.args.begin(), cause.args.end());

@@ -268,6 +268,14 @@ def test_no_node_is_restarted_that_could_not_start_again(start_cluster, file, tm
     assert follower.command("GET", "later") == b"yes"
 
 
+@pytest.mark.parametrize("option", ["raft.log-dir", "unixsocket"])
+def test_no_node_is_restarted_with_a_wrong_path(file, tmp_path, option):
+    with ConfiguredServer("") as node:
+        back_up(node, file)
+        node.file.write_text(f"{option} {tmp_path}/missing/name\n")
+        assert "could not start again" in refusal(ctl("recover", "--yes", "--from", file, node=node))
+
+
 def test_no_password_is_set_that_a_rewritten_configuration_would_undo(tmp_path):
     (tmp_path / "password").write_text("new\n")
     with ConfiguredServer("") as node:

@@ -394,7 +394,7 @@ def test_overwrites_evict_nothing_on_the_target(start_shards):
 def test_a_packed_sorted_set_above_the_limits_keeps_its_scores(start_shards):
     shards = start_shards(balanced=False)
     source, target = shards.servers
-    source.command("ZADD", "{t}z", *[word for i in range(120) for word in (i, f"{i:050}")])
+    assert source.command("ZADD", "{t}z", *[word for i in range(120) for word in (i, f"{i:050}")]) == 120
     ok(shards.admin("CONFIG", "SET", "zset-max-listpack-entries", 16))
     begin_paused(source, target)
     source.command("ZADD", "{t}z", "-0", f"{5:050}")

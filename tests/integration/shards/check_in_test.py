@@ -309,6 +309,8 @@ def test_damaged_second_shard_keeps_its_users_without_the_first(start_shards):
     one, two = start_shards().servers
     ok(one.command("ACL", "SETUSER", "leaver", "on", ">secret", "+@all"))
     ok(two.command("SAVE"))
+    library = "#!lua name=l\nredis.register_function('f', function() return 1 end)"
+    assert one.command("FUNCTION", "LOAD", library) == b"l"
     assert one.command("ACL", "DELUSER", "leaver") == 1
     one.kill()
     lose_log(two)
@@ -316,6 +318,8 @@ def test_damaged_second_shard_keeps_its_users_without_the_first(start_shards):
     try_recover([two], "--timeout", 3, "--yes", "--shard", 2, "--lost", 1)
     wait_until("it has recovered", lambda: two.status().get("generation") == 2 and two.leads())
     assert error_of(two.command("AUTH", "leaver", "secret")).startswith("WRONGPASS")
+    one.start(wait=False)
+    wait_until("it gets the function", lambda: two.ask("FCALL", "f", 0) == 1)
 
 
 def test_first_shard_with_damaged_logs_is_not_recovered_without_the_second(start_shards):
