@@ -193,11 +193,14 @@ struct Parcel {
   ServiceKind kind = 0;
   std::string payload;
   bool chunk() const {
-    return kind == kSnapshotRequestKind && payload.size() > 1 && payload[1] == 2;
+    if (kind != kSnapshotRequestKind) return false;
+    const Result<SnapshotRequest> request = DecodeSnapshotRequest(payload);
+    return request.ok() && request->type == SnapshotRequestType::kChunk;
   }
   bool ack(SnapshotAckState state) const {
-    return kind == kSnapshotReplyKind && payload.size() > 1 &&
-           payload[1] == static_cast<char>(state);
+    if (kind != kSnapshotReplyKind) return false;
+    const Result<SnapshotAck> answer = DecodeSnapshotAck(payload);
+    return answer.ok() && answer->state == state;
   }
 };
 
