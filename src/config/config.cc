@@ -299,8 +299,7 @@ std::optional<SetError> Config::SetLocked(NameValues pairs) {
 }
 
 bool Config::IsBeingSet(std::string_view name) const {
-  return std::ranges::any_of(being_set_,
-                             [name](size_t option) { return kOptions[option].name == name; });
+  return std::ranges::count(being_set_, IndexOf(name)) != 0;
 }
 
 void Config::OnChange(std::string_view name, Listener listener) {
