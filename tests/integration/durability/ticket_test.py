@@ -3,6 +3,7 @@ import contextlib
 import itertools
 import shutil
 import signal
+import socket
 import subprocess
 import time
 
@@ -44,11 +45,12 @@ def data(node):
 
 
 def leave_ticket_pending(node, *flags):
-    """Recovers a ConfiguredServer, whose restart then fails at its configuration."""
-    node.file.write_text("no-such-option yes\n")
+    """Recovers a ConfiguredServer, whose restart then fails at a port that is in use."""
     words, env = on_raft_ports([node], "--timeout", 1, "recover", "--yes", *flags)
-    assert "has begun" in ctl(*words, env=env).stderr
-    node.expect_exit(1)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        node.file.write_text(f"metrics.port {taken.getsockname()[1]}\n")
+        assert "has begun" in ctl(*words, env=env).stderr
+        node.expect_exit(1)
     node.file.write_text("")
 
 
