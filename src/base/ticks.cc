@@ -1,5 +1,7 @@
 #include "base/ticks.h"
 
+#include <utility>
+
 #include "base/clock.h"
 
 #if defined(__x86_64__)
@@ -7,6 +9,22 @@
 #endif
 
 namespace kiwi {
+namespace {
+
+#if defined(__x86_64__)
+// Returns the monotonic time and the counter of one moment. A preemption between the two would skew the rate for good.
+std::pair<int64_t, uint64_t> ReadBothClocks() {
+  constexpr int64_t kApartNsMax = 200;
+  for (int attempts_left = 100;; --attempts_left) {
+    const int64_t before_ns = SystemClock().MonotonicNs();
+    const uint64_t ticks = __builtin_ia32_rdtsc();
+    if (SystemClock().MonotonicNs() - before_ns <= kApartNsMax || attempts_left == 0)
+      return {before_ns, ticks};
+  }
+}
+#endif
+
+}  // namespace
 
 uint64_t Ticks::Fallback() { return static_cast<uint64_t>(SystemClock().MonotonicNs()); }
 
@@ -18,11 +36,10 @@ Ticks::Rate Ticks::Measure() {
   if (__get_cpuid(kAdvancedPowerManagement, &eax, &ebx, &ecx, &edx) != 0 &&
       (edx & kInvariantTsc) != 0) {
     constexpr int64_t kSpanNs = 2'000'000;
-    const int64_t start_ns = SystemClock().MonotonicNs();
-    const uint64_t start = __builtin_ia32_rdtsc();
-    int64_t now_ns = start_ns;
-    while (now_ns - start_ns < kSpanNs) now_ns = SystemClock().MonotonicNs();
-    const uint64_t ticks = __builtin_ia32_rdtsc() - start;
+    const auto [start_ns, start] = ReadBothClocks();
+    while (SystemClock().MonotonicNs() - start_ns < kSpanNs) continue;
+    const auto [now_ns, now] = ReadBothClocks();
+    const uint64_t ticks = now - start;
     if (ticks > 0) {
       return {true, static_cast<double>(now_ns - start_ns) / static_cast<double>(ticks)};
     }
