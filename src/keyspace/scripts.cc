@@ -224,8 +224,10 @@ void ScriptStore::TakeState(State state) {
 
 std::string ScriptStore::Encode(const State& state) {
   std::vector<ScriptImage> scripts;
+  scripts.reserve(state.scripts.size());
   for (const ScriptRef& s : state.scripts) scripts.push_back({s->sha, s->flags, s->text});
   std::vector<LibraryImage> libraries;
+  libraries.reserve(state.libraries.size());
   for (const LibraryRef& l : state.libraries) libraries.push_back({l->name, l->text, l->functions});
   return kiwi::Encode(scripts) + kiwi::Encode(libraries) + kiwi::Encode(state.seen_once);
 }
