@@ -279,7 +279,9 @@ std::optional<SetError> Config::Set(NameValues pairs, MayBlock may_block) {
 
 std::optional<SetError> Config::SetLocked(NameValues pairs) {
   std::vector<size_t> touched;
-  std::vector<Value> values = ValuesInForce();
+  // A rollback must restore these, and not values_, which lacks the changes that came through the log.
+  const std::vector<Value> before = ValuesInForce();
+  std::vector<Value> values = before;
   if (auto error = ParseAll(pairs, &touched, &values)) return error;
   {
     MutexLock lock(mu_);
@@ -290,7 +292,7 @@ std::optional<SetError> Config::SetLocked(NameValues pairs) {
   if (error) {
     {
       MutexLock lock(mu_);
-      values_.swap(values);
+      values_ = before;
     }
     // Those that took the new values are told the old ones, which they accepted before.
     (void)Notify(pairs, touched);

@@ -85,6 +85,14 @@ def test_a_transaction_cannot_wait_for_the_log(node, client):
     assert setting(node, "hash-max-listpack-entries") == "512"
 
 
+def test_a_refused_config_set_brings_back_no_older_value(cluster):
+    one, other = cluster.wait_serving(), cluster.followers()[0]
+    ok(one.command("CONFIG", "SET", "maxmemory", 10**8))
+    ok(other.command("CONFIG", "SET", "maxmemory", 10**9))
+    assert error_of(one.command("CONFIG", "SET", "maxmemory", 2 * 10**9, "maxclients", 2 * 10**9))
+    assert setting(one, "maxmemory") == str(10**9)
+
+
 def test_config_set_undoes_no_concurrent_change_of_another_setting(start_node):
     node = start_node({"raft.fsync": "no"})
     with node.client() as one, node.client() as other:
