@@ -27,6 +27,13 @@ constexpr size_t kPasswordsBeside = IndexOf("network.other-passwords");
 
 Status Error(std::string message) { return {StatusCode::kConfig, std::move(message)}; }
 
+// Attributes a failure to the option at this position of a CONFIG SET.
+std::optional<SetError> Blame(Config::NameValues pairs, ptrdiff_t position, const Status& status) {
+  if (status.ok()) return std::nullopt;
+  return SetError{.name = std::string(pairs[static_cast<size_t>(position)].first),
+                  .reason = std::string(status.message())};
+}
+
 // Returns what a start from the text of a configuration file finds for the option.
 Value ValueInFile(std::string_view text, size_t option) {
   Loader loader;
@@ -166,7 +173,6 @@ std::vector<Value> Config::ValuesInForce() const {
     MutexLock lock(mu_);
     values = values_;
   }
-  if (!in_force_) return values;
   for (const auto& [name, number] : in_force_()) {
     const size_t option = IndexOf(name);
     auto value = ParseNumber(kOptions[option], number);
@@ -236,33 +242,34 @@ std::optional<SetError> Config::ParseAll(NameValues pairs, std::vector<size_t>* 
   return fail(DisplayName(kOptions[conflict->option]), conflict->reason);
 }
 
-std::optional<SetError> Config::Notify(NameValues pairs, const std::vector<size_t>& touched) {
-  being_set_ = touched;
+std::optional<SetError> Config::Notify(NameValues pairs, std::vector<const Listener*>* called) {
   for (const Subscription& subscription : subscriptions_) {
-    for (size_t i = 0; i < touched.size(); ++i) {
-      const auto& options = subscription.options;
-      if (std::find(options.begin(), options.end(), touched[i]) == options.end()) continue;
-      const Status status = subscription.listener(*this);
-      if (status.ok()) break;
-      return SetError{.name = std::string(pairs[i].first), .reason = std::string(status.message())};
-    }
+    const auto named = std::ranges::find_first_of(being_set_, subscription.options);
+    if (named == being_set_.end()) continue;
+    called->push_back(&subscription.listener);
+    if (auto error = Blame(pairs, named - being_set_.begin(), subscription.listener(*this)))
+      return error;
   }
   return std::nullopt;
 }
 
-std::optional<SetError> Config::ChangePassword(NameValues pairs,
-                                               const std::vector<size_t>& touched) const {
-  auto named = std::ranges::find(touched, kPassword);
-  const bool replaced = named != touched.end();
-  if (!replaced) named = std::ranges::find(touched, kPasswordsBeside);
-  if (named == touched.end()) return std::nullopt;
-  const Status status =
-      replaced || password_in_force_(At(kPassword).text)
-          ? change_password_(*this)
-          : Error("set requirepass in the same command, because this node's is out of date");
-  if (status.ok()) return std::nullopt;
-  return SetError{.name = std::string(pairs[static_cast<size_t>(named - touched.begin())].first),
-                  .reason = std::string(status.message())};
+std::optional<SetError> Config::Commit(NameValues pairs) const {
+  const auto position = [this](size_t option) {
+    return std::ranges::find(being_set_, option) - being_set_.begin();
+  };
+  const ptrdiff_t none = std::ssize(being_set_);
+  const ptrdiff_t password = std::min(position(kPassword), position(kPasswordsBeside));
+  if (password != none && position(kPassword) == none && !password_in_force_(At(kPassword).text)) {
+    return Blame(pairs, password,
+                 Error("set requirepass in the same command, because this node's is out of date"));
+  }
+  ptrdiff_t replicated = none;
+  for (const auto& [name, value] : in_force_())
+    replicated = std::min(replicated, position(IndexOf(name)));
+  if (replicated != none) {
+    if (auto error = Blame(pairs, replicated, change_replicated_(*this))) return error;
+  }
+  return password == none ? std::nullopt : Blame(pairs, password, change_password_(*this));
 }
 
 std::optional<SetError> Config::Set(NameValues pairs, MayBlock may_block) {
@@ -278,25 +285,24 @@ std::optional<SetError> Config::Set(NameValues pairs, MayBlock may_block) {
 }
 
 std::optional<SetError> Config::SetLocked(NameValues pairs) {
-  std::vector<size_t> touched;
-  // A rollback must restore these, and not values_, which lacks the changes that came through the log.
+  being_set_.clear();
   const std::vector<Value> before = ValuesInForce();
   std::vector<Value> values = before;
-  if (auto error = ParseAll(pairs, &touched, &values)) return error;
+  if (auto error = ParseAll(pairs, &being_set_, &values)) return error;
   {
     MutexLock lock(mu_);
     values_.swap(values);
   }
-  auto error = Notify(pairs, touched);
-  if (!error) error = ChangePassword(pairs, touched);
-  if (error) {
-    {
-      MutexLock lock(mu_);
-      values_ = before;
-    }
-    // Those that took the new values are told the old ones, which they accepted before.
-    (void)Notify(pairs, touched);
+  std::vector<const Listener*> called;
+  auto error = Notify(pairs, &called);
+  if (!error) error = Commit(pairs);
+  if (!error) return error;
+  {
+    MutexLock lock(mu_);
+    values_ = before;
   }
+  // They have accepted the old values before.
+  for (const Listener* const listener : called) (void)(*listener)(*this);
   return error;
 }
 

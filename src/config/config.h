@@ -72,11 +72,15 @@ class Config {
   // only.
   int64_t GetNumber(std::string_view name) const;
 
-  // Options that something else decides (in a cluster, the log). What is shown, written to the file
-  // and changed begins with the values that `in_force` tells, by the names the options are shown
-  // under; Get tells those of the start, or of the last Set. Before threads start.
+  // Connects the options that the log decides. `in_force` returns their values, by the names that they are shown under.
+  // List, Rewrite and Set begin with those, while Get has the values of the start or of the last Set. Set calls `change`
+  // if it names one of them, and only after all listeners have agreed, so it never has to undo that call. Call this
+  // before threads start.
   using InForce = std::function<std::vector<std::pair<std::string_view, int64_t>>()>;
-  void SetInForce(InForce in_force) { in_force_ = std::move(in_force); }
+  void BindReplicated(InForce in_force, Listener change) {
+    in_force_ = std::move(in_force);
+    change_replicated_ = std::move(change);
+  }
 
   // What Rewrite writes as `user` lines. Before threads start.
   using UsersInForce = std::function<std::vector<std::string>()>;
@@ -140,11 +144,11 @@ class Config {
   std::optional<SetError> SetLocked(NameValues pairs) KIWI_REQUIRES(set_mu_);
   std::optional<SetError> ParseAll(NameValues pairs, std::vector<size_t>* touched,
                                    std::vector<Value>* values) const;
-  // The first listener that refuses, with the option it was called for.
-  std::optional<SetError> Notify(NameValues pairs, const std::vector<size_t>& touched)
+  // Calls the listeners of being_set_, up to the first that refuses. Appends those that it has called.
+  std::optional<SetError> Notify(NameValues pairs, std::vector<const Listener*>* called)
       KIWI_REQUIRES(set_mu_);
-  std::optional<SetError> ChangePassword(NameValues pairs,
-                                         const std::vector<size_t>& touched) const;
+  // Makes the changes that go through the log.
+  std::optional<SetError> Commit(NameValues pairs) const;
 
   // `with`: the option whose place stands for one that nobody gave.
   std::string WhereLocked(size_t option, std::optional<size_t> with) const KIWI_REQUIRES(mu_);
@@ -164,7 +168,8 @@ class Config {
   std::vector<size_t> external_;     // These came from the environment or the file of a secret.
   PasswordInForce password_in_force_ = [](const std::string&) { return true; };
   Listener change_password_ = [](const Config&) { return Status(); };
-  InForce in_force_;
+  InForce in_force_ = [] { return InForce::result_type(); };
+  Listener change_replicated_;
   UsersInForce users_in_force_;
 };
 

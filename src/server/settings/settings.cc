@@ -162,24 +162,22 @@ Status ChangeMaxClients(const Config& config, Components* parts) {
 
 // What is shown is in force, and CONFIG SET goes through the log.
 void BindClusterSettings(Config* config, Components* parts) {
-  config->SetInForce([parts] {
+  const auto in_force = [parts] {
     std::vector<std::pair<std::string_view, int64_t>> values;
     for (const keyspace::Setting& setting : keyspace::kSettings) {
       values.emplace_back(setting.name, parts->engine->keyspace().Get(setting.value));
     }
     return values;
+  };
+  config->BindReplicated(in_force, [parts](const Config& changed) {
+    if (request::HoldsStripes()) {
+      return Status(StatusCode::kInvalidArgument,
+                    "this setting cannot be changed inside a transaction");
+    }
+    return ChangeSettings(
+        *parts->engine, SettingsOf(changed),
+        [&changed](const keyspace::Setting& each) { return changed.IsBeingSet(each.name); });
   });
-  for (const keyspace::Setting& setting : keyspace::kSettings) {
-    config->OnChange(setting.name, [parts](const Config& changed) {
-      if (request::HoldsStripes()) {
-        return Status(StatusCode::kInvalidArgument,
-                      "this setting cannot be changed inside a transaction");
-      }
-      return ChangeSettings(
-          *parts->engine, SettingsOf(changed),
-          [&changed](const keyspace::Setting& each) { return changed.IsBeingSet(each.name); });
-    });
-  }
 }
 
 PortNumbers PortsOf(const Config& config) {

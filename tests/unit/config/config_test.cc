@@ -241,8 +241,8 @@ TEST(ConfigSet, WhatTheStartFixesStays) {
 TEST(ConfigSet, BeginsWithWhatIsInForce) {
   const auto config = Parsed("[storage]\ndatabases = 32\n");
   int64_t in_force = 20;
-  config->SetInForce(
-      [&] { return std::vector<std::pair<std::string_view, int64_t>>{{"databases", in_force}}; });
+  config->BindReplicated([&] { return Config::InForce::result_type{{"databases", in_force}}; },
+                         [](const Config&) { return Status(); });
   EXPECT_EQ(config->Find("databases"), "20");
   EXPECT_THAT(config->List(), Contains(Pair("databases", "20")));
   EXPECT_EQ(config->Get<"databases">(), 32) << "as the file says";
@@ -255,6 +255,31 @@ TEST(ConfigSet, BeginsWithWhatIsInForce) {
   EXPECT_EQ(wanted, 20) << "another option's change leaves it as it is";
   in_force = 21;
   EXPECT_EQ(config->Find("databases"), "21");
+}
+
+TEST(ConfigSet, ARefusedSetReachesNeitherTheLogNorLaterListeners) {
+  const auto config = Parsed("");
+  std::vector<std::string> calls;
+  const auto note = [&calls](const char* name) {
+    return [&calls, name](const Config&) {
+      calls.emplace_back(name);
+      return Status();
+    };
+  };
+  config->BindReplicated([] { return Config::InForce::result_type{{"maxmemory", 0}}; },
+                         note("log"));
+  config->OnChange("timeout", note("earlier"));
+  config->OnChange("maxclients", [](const Config&) { return Status(StatusCode::kConfig, "no"); });
+  config->OnChange("tcp-keepalive", note("later"));
+  EXPECT_THAT(
+      SetReply(
+          config.get(),
+          {{"maxmemory", "1mb"}, {"timeout", "1"}, {"maxclients", "9"}, {"tcp-keepalive", "1"}}),
+      HasSubstr("maxclients"));
+  EXPECT_THAT(calls, ::testing::ElementsAre("earlier", "earlier"));
+  calls.clear();
+  EXPECT_EQ(SetReply(config.get(), {{"maxmemory", "1mb"}, {"timeout", "1"}}), "OK");
+  EXPECT_THAT(calls, ::testing::ElementsAre("earlier", "log"));
 }
 
 TEST(ConfigSet, EveryValueShownCanBeSetAgain) {
