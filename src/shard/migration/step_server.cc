@@ -147,11 +147,14 @@ void StepServer::Purge() {
 void StepServer::WatchImport(const Migration& import) {
   constexpr int64_t kInquireMs = 5000;
   constexpr int64_t kAbandonMs = 600'000;
-  const int64_t idle_ms = channel_.UnixMs() - import.updated_unix_ms;
-  if (std::abs(idle_ms) < kInquireMs || channel_.NowMs() - inquired_ms_ < kInquireMs) return;
+  if (import != watched_) {
+    watched_ = import;
+    changed_ms_ = inquired_ms_ = channel_.NowMs();
+  }
+  if (channel_.NowMs() - inquired_ms_ < kInquireMs) return;
   inquired_ms_ = channel_.NowMs();
   (void)channel_.Send({.step = {StepKind::kInquire, import}}, {}, kInquireMs);
-  if (import.phase != Phase::kCopying || idle_ms < kAbandonMs) return;
+  if (import.phase != Phase::kCopying || inquired_ms_ - changed_ms_ < kAbandonMs) return;
   Step step{StepKind::kGiveUp, import};
   step.migration.error = "the source has sent nothing for ten minutes";
   (void)channel_.Log(step);

@@ -46,7 +46,9 @@ class StepServer {
   const Evict evict_;
   const Channel channel_{local_};
   std::atomic<bool> purging_{false};  // A purge is in the log.
-  int64_t inquired_ms_ = 0;           // This time is monotonic.
+  Migration watched_;                 // The current import, as last seen.
+  int64_t changed_ms_ = 0;            // Monotonic.
+  int64_t inquired_ms_ = 0;           // Monotonic.
   ServiceThread thread_;
 };
 
