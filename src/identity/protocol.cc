@@ -17,6 +17,17 @@ std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses, c
   return surveyed;
 }
 
+Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys) {
+  const Result<std::string> reply = nodes.Call(address, CheckRestart{needs_keys});
+  if (std::optional<Peers> peers = reply.ok() ? Decode<Peers>(*reply) : std::nullopt)
+    return *std::move(peers);
+  const StatusCode code = reply.status().code();
+  const bool passing = code == StatusCode::kBusy || code == StatusCode::kNetwork;
+  return Status(passing ? StatusCode::kBusy : StatusCode::kInvalidArgument,
+                address.ToString() + ": " +
+                    std::string(reply.ok() ? "its reply is malformed" : reply.status().message()));
+}
+
 Status Deliver(Nodes& nodes, std::span<const Surveyed> surveyed, const Ticket& record) {
   std::vector<Address> addresses;
   for (const Seat& seat : record.seats) {

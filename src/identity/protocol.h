@@ -19,8 +19,9 @@ namespace kiwi::identity {
 // Returns the node's NodeView. Members greet each member to which they are not connected, and give their own view.
 struct Hello {
   std::optional<NodeView> from;
+  bool whole_record = false;  // Asks for NodeView::record with its commands, which may be large.
 
-  static auto Fields(auto& r) { return std::tie(r.from); }
+  static auto Fields(auto& r) { return std::tie(r.from, r.whole_record); }
 };
 
 // Asks a leader for a Ticket.
@@ -83,9 +84,12 @@ struct ReadShared {
   static auto Fields(auto&) { return std::tie(); }
 };
 
-// Fails if a full disk, the configuration or the key source would keep the node from carrying out a ticket.
-struct CheckRoom {
-  static auto Fields(auto&) { return std::tie(); }
+// Returns the Peers that the node would have after a restart, which reads its configuration again. Fails if that, its keys
+// or a full disk would keep it from carrying out a ticket.
+struct CheckRestart {
+  bool needs_keys = true;  // False for a node whose data are replaced.
+
+  static auto Fields(auto& r) { return std::tie(r.needs_keys); }
 };
 
 // Returns the node's newest users, as commands::EncodeUsers does. A barred node first applies its whole log.
@@ -97,7 +101,7 @@ inline constexpr size_t kStagedPieceBytes = size_t{1} << 20;
 
 // The order is part of the wire format.
 using Request = std::variant<Hello, Ask, Adopt, Bar, StageOwn, ReadStaged, WriteStaged, Waive,
-                             ReadShared, CheckRoom, ReadUsers>;
+                             ReadShared, CheckRestart, ReadUsers>;
 
 // Reaches nodes by their addresses. Both methods wait for the replies, each for a time that suits the request.
 class Nodes {
@@ -115,6 +119,9 @@ class Nodes {
 // Greets the nodes, and returns their answers in the same order.
 std::vector<Surveyed> Survey(Nodes& nodes, std::span<const Address> addresses,
                              const Hello& hello = {});
+// Sends CheckRestart. The error names the address, and is kBusy if the node is silent or restarting, or else
+// kInvalidArgument.
+Result<Peers> SurveyRestart(Nodes& nodes, const Address& address, bool needs_keys);
 // Brings a founding record to the nodes of its seats, at the addresses of `surveyed`. The first seat decides: once it has
 // the record, the group exists and this returns ok, because the founders also pass the record to each other.
 // A donor does that alone, once it has begun the generation, so that nobody gives up data before it has loaded its own.

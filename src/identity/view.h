@@ -75,6 +75,9 @@ struct Ticket {
   std::vector<std::vector<std::string>> commands;
   raft::LogIndex donor_index = 0;  // A donor that keeps its log must still have so many entries.
 
+  Ticket WithoutCommands() const {
+    return {membership, seats, donor, staged, hash_seed, /*commands=*/{}, donor_index};
+  }
   bool Valid() const;
   static auto Fields(auto& t) {
     return std::tie(t.membership, t.seats, t.donor, t.staged, t.hash_seed, t.commands,
@@ -124,7 +127,8 @@ struct NodeView {
   raft::LogIndex last_index = 0;
   raft::LogIndex applied_index = 0;
   std::string staged;  // The name of the staged file, which is equal for equal contents.
-  // The founding record, until the group has committed something. Founders get it from each other in this way.
+  // The founding record, until the group has committed something. Founders get it from each other in this way. It has
+  // its commands only for Hello::whole_record.
   std::optional<Ticket> record;
   std::optional<Address> caller;  // A member has recently called from here (IsCaller).
   std::string damage;             // The error of a damaged disk.

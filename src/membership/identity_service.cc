@@ -114,7 +114,6 @@ bool IdentityService::ExpectsRestart() const {
 
 identity::Peers IdentityService::CurrentPeers() const {
   identity::Peers peers = peers_;
-  peers.sets_users = peers.sets_users || wrote_users_;
   if (local_.cluster == nullptr) return peers;
   for (std::string& host : local_.cluster->set().Hosts()) {
     if (host != self_.raft_host) peers.listed.push_back({std::move(host), self_.raft_port});
@@ -200,8 +199,8 @@ void IdentityService::Greet(const NodeView& self) {
 // Runs on the transport's thread. If the admin thread is too busy, the next greeting leads here again.
 void IdentityService::Meet(const NodeView& other) {
   const NodeView self = OwnView();
-  if (const Ticket* const record = identity::OfferedRecord(self, other); record != nullptr) {
-    local_.cluster->admin().Post([this, ticket = *record] { (void)Take(ticket); });
+  if (identity::OfferedRecord(self, other) != nullptr) {
+    local_.cluster->admin().Post([this, at = AddressOf(other.self)] { (void)TakeRecordOf(at); });
   } else if (const auto newest = identity::NewestKnown(other); identity::IsBarredBy(self, newest)) {
     local_.Retire();
     local_.cluster->admin().Post([this, newest] { (void)Bar(newest); });
@@ -243,8 +242,10 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
   if (const auto* const hello = std::get_if<identity::Hello>(&request)) {
     if (hello->from && remote_) Meet(*hello->from);
     // A caller that sees data here tells its user that the node serves, so don't wait for the next tick.
-    const NodeView view = View();
+    NodeView view = View();
     if (!local_.gate->open()) UpdateGate(view);
+    if (hello->whole_record && view.record) view.record = local_.engine->identity().ticket;
+    if (restarting_) return Restarting();  // That may have been the next ticket.
     return Encode(view);
   }
   if (const auto* const ask = std::get_if<identity::Ask>(&request)) return Admit(ask->from);
@@ -253,12 +254,8 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
                        ? Invalid("another recovery has ended the generation of this plan")
                        : Bar(bar->successor));
   }
-  if (std::holds_alternative<identity::CheckRoom>(request)) {
-    if (const Status start = check_start_(); !start.ok())
-      return Status(StatusCode::kConfig,
-                    "it could not start again: " + std::string(start.message()));
-    return AsReply(local_.engine->CheckRoom());
-  }
+  if (const auto* const check = std::get_if<identity::CheckRestart>(&request))
+    return CheckRestart(check->needs_keys);
   if (std::holds_alternative<identity::ReadUsers>(request)) return local_.engine->ReadUsers();
   if (std::holds_alternative<identity::Waive>(request))
     return AsReply(waive_ ? waive_() : Invalid("the node is no part of a shard"));
@@ -272,19 +269,16 @@ Result<std::string> IdentityService::Serve(const identity::Request& request) {
 Status IdentityService::Enter(const NodeView& self) {
   const std::vector<identity::Surveyed> contacts =
       identity::Survey(*this, identity::ContactsOf(self), {self});
-  for (const identity::Surveyed& contact : contacts) {
-    const Ticket* const record =
-        contact.view ? identity::OfferedRecord(self, *contact.view) : nullptr;
-    if (record != nullptr) return Take(*record);
-  }
+  const auto offer = std::ranges::find_if(contacts, [&self](const identity::Surveyed& contact) {
+    return contact.view && identity::OfferedRecord(self, *contact.view) != nullptr;
+  });
   identity::Step step = identity::NextStep(self, contacts);
   Status status(StatusCode::kBusy, step.condition.reason);
-  if (step.action == identity::Step::Action::kAsk) {
-    const Result<std::string> reply = Call(step.leader, identity::Ask{self});
-    const std::optional<Ticket> ticket = reply.ok() ? Decode<Ticket>(*reply) : std::nullopt;
-    status = ticket       ? Take(*ticket)
-             : reply.ok() ? Invalid("a ticket is malformed")
-                          : reply.status();
+  if (offer != contacts.end()) {
+    status = TakeRecordOf(offer->address);
+    step.condition = {State::kBlank, std::string(status.message())};
+  } else if (step.action == identity::Step::Action::kAsk) {
+    status = AskForTicket(self, step.leader);
     step.condition.reason += " (" + std::string(status.message()) + ")";
     if (status.code() == StatusCode::kInvalidArgument)
       step.condition.advice = identity::Advice::kAdd;
@@ -296,6 +290,24 @@ Status IdentityService::Enter(const NodeView& self) {
   MutexLock lock(mu_);
   if (!status.ok()) blank_ = std::move(step.condition);
   return status;
+}
+
+Status IdentityService::TakeRecordOf(const Address& founder) {
+  if (restarting_) return Restarting();
+  const auto other = identity::Survey(*this, {&founder, 1}, {.whole_record = true}).front().view;
+  const Ticket* const record = other ? identity::OfferedRecord(OwnView(), *other) : nullptr;
+  if (record != nullptr) return Take(*record);
+  return {StatusCode::kBusy, founder.ToString() + " no longer offers its founding record"};
+}
+
+// Each request changes the membership, so the node asks only for a ticket that it could take.
+Status IdentityService::AskForTicket(NodeView self, const Address& leader) {
+  KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
+  self.peers.cluster_enabled = start.peers.cluster_enabled;
+  self.peers.bootstrap = start.peers.bootstrap;
+  KIWI_ASSIGN_OR_RETURN(const std::string reply, Call(leader, identity::Ask{std::move(self)}));
+  const std::optional<Ticket> ticket = Decode<Ticket>(reply);
+  return ticket ? Take(*ticket) : Invalid("a ticket is malformed");
 }
 
 Status IdentityService::Found(const NodeView& self, std::span<const identity::Surveyed> others,
@@ -330,6 +342,7 @@ Status IdentityService::Join(const std::vector<Address>& contacts) {
     self.peers.may_add = true;
     self.peers.bootstrap = false;
     Status asked = Enter(self);
+    if (asked.code() == StatusCode::kConfig) return Invalid(std::string(asked.message()));
     if (asked.ok() || asked.code() == StatusCode::kInvalidArgument || local_.draining() ||
         local_.clock->MonotonicNs() > deadline_ns) {
       return asked;
@@ -339,18 +352,32 @@ Status IdentityService::Join(const std::vector<Address>& contacts) {
   return Restarting();
 }
 
+Result<NextStart> IdentityService::ReadNextStart() const {
+  Result<NextStart> start = next_start_();
+  if (start.ok()) return start;
+  return Status(StatusCode::kConfig,
+                "it could not start again: " + std::string(start.status().message()));
+}
+
+Result<std::string> IdentityService::CheckRestart(bool needs_keys) const {
+  KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
+  KIWI_RETURN_IF_ERROR(local_.engine->CheckRoom());
+  if (needs_keys) KIWI_RETURN_IF_ERROR(start.keys->CheckHas(local_.engine->needed_keys()));
+  return Encode(start.peers);
+}
+
 Status IdentityService::Take(const Ticket& ticket) {
   MutexLock lock(disk_mu_);
-  const NodeView self = OwnView();
+  NodeView self = OwnView();
   const datadir::Identity stored = local_.engine->identity();
   if (restarting_) return stored.ticket == ticket ? Status() : Restarting();
   if (identity::HasTaken(self, ticket)) return {};
+  // The next start carries the ticket out, so its options are the ones that count.
+  KIWI_ASSIGN_OR_RETURN(const NextStart start, ReadNextStart());
+  self.peers = start.peers;
   KIWI_RETURN_IF_ERROR(identity::CheckTicket(self, ticket));
   // No rotation reaches a blank node, so the key that it read at its start may be retired by now.
-  if (storage::Keyring& keys = local_.engine->keys(); self.blank()) {
-    KIWI_ASSIGN_OR_RETURN(const auto present, storage::Keyring::Load(keys.source()));
-    keys.Replace(*present);
-  }
+  if (self.blank()) local_.engine->keys().Replace(*start.keys);
   const datadir::Identity next = datadir::IdentityFor(self, local_.engine->configured_id(), ticket);
   if (next.keeps_log() && !local_.engine->log_on_disk())
     KIWI_RETURN_IF_ERROR(local_.engine->StageOwn());
@@ -461,11 +488,9 @@ Status IdentityService::Replace(raft::NodeId id, Address address) {
                                           .raft_port = address.port,
                                           .incarnation = identity::NewId(kEntropy)});
   }
+  KIWI_ASSIGN_OR_RETURN(node->peers, identity::SurveyRestart(*this, address, /*needs_keys=*/false));
   KIWI_ASSIGN_OR_RETURN(Ticket ticket,
                         identity::Appoint(membership, self_.id, *node, id, kEntropy));
-  if (const Status room = Call(address, identity::CheckRoom{}).status();
-      room.code() == StatusCode::kNoSpace || room.code() == StatusCode::kConfig)
-    return Invalid(address.ToString() + ": " + std::string(room.message()));
   KIWI_RETURN_IF_ERROR(Commit(ticket));
   const Status taken = Call(address, identity::Adopt{ticket}).status();
   // The node may have found its address in the membership, and got a later ticket by asking.

@@ -5,6 +5,7 @@
 #include <atomic>
 #include <cstdint>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string>
@@ -19,6 +20,12 @@
 
 namespace kiwi::membership {
 
+// What a restart would read from the node's configuration.
+struct NextStart {
+  identity::Peers peers;
+  std::shared_ptr<const storage::Keyring> keys;
+};
+
 // Thread-safe. Every node has one, also without a raft.port.
 class IdentityService final : private raft::Callee, private identity::Nodes {
  public:
@@ -28,8 +35,8 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
 
   // Call these before Start. `view` returns NodeView::shard, given whether the disk is intact. It must not wait.
   void SetShardView(std::function<std::string(bool)> view) { shard_view_ = std::move(view); }
-  // `check` fails if the configuration would stop the next start. It may wait.
-  void SetStartCheck(std::function<Status()> check) { check_start_ = std::move(check); }
+  // `read` fails if the configuration would stop the next start. It may wait.
+  void SetNextStart(std::function<Result<NextStart>()> read) { next_start_ = std::move(read); }
   void SetWaiveHandler(std::function<Status()> waive) { waive_ = std::move(waive); }
   void SetSharedReader(std::function<std::string()> read) { read_shared_ = std::move(read); }
   // Call this after the Raft node's Start, and before the transport's. `restart` asks for a clean restart of the process.
@@ -42,9 +49,6 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
 
   // Notes that another shard takes this blank node for one of `shard`. It never waits.
   void NoteCalledAs(uint32_t shard) KIWI_EXCLUDES(mu_);
-
-  // Notes that this node's configuration file now names users.
-  void NoteUsersWritten() { wrote_users_ = true; }
 
   const raft::Member& self() const { return self_; }
   // It never waits for the disk.
@@ -73,8 +77,12 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   void Greet(const identity::NodeView& self);
   void Meet(const identity::NodeView& other) KIWI_EXCLUDES(mu_);
   Status Enter(const identity::NodeView& self) KIWI_EXCLUDES(mu_);
+  Status TakeRecordOf(const Address& founder);
+  Status AskForTicket(identity::NodeView self, const Address& leader);
   Status Found(const identity::NodeView& self, std::span<const identity::Surveyed> others,
                bool automatic);
+  Result<NextStart> ReadNextStart() const;
+  Result<std::string> CheckRestart(bool needs_keys) const;
   Status Take(const identity::Ticket& ticket) KIWI_EXCLUDES(disk_mu_, mu_);
   Status Bar(const raft::Membership& successor) KIWI_EXCLUDES(disk_mu_);
   Result<std::string> Admit(const identity::NodeView& node);
@@ -87,14 +95,15 @@ class IdentityService final : private raft::Callee, private identity::Nodes {
   acl::AuditLog* const audit_;
   std::optional<RemoteNodes> remote_;  // Empty without a raft.port.
   std::function<std::string(bool)> shard_view_;
-  std::function<Status()> check_start_ = [] { return Status(); };
+  std::function<Result<NextStart>()> next_start_ = [this] {
+    return NextStart{peers_, local_.engine->shared_keys()};
+  };
   std::function<Status()> waive_;
   std::function<std::string()> read_shared_;
   std::function<void()> restart_;
   int64_t started_ns_ = 0;
   bool seeks_ticket_ = false;  // The node started blank, and needs no operator to become a member.
   int64_t next_greeting_ns_ = 0;
-  std::atomic<bool> wrote_users_{false};
   std::atomic<bool> entering_{false};
   std::atomic<int64_t> staging_until_ns_{0};
   std::atomic<bool> restarting_{false};  // The disk has a pending ticket.

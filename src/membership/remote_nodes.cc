@@ -13,7 +13,8 @@ int64_t TimeoutMsOf(const identity::Request& request) {
   constexpr int64_t kHelloMs = 2000;
   constexpr int64_t kRequestMs = 30'000;
   constexpr int64_t kWholeFileMs = 3'600'000;
-  if (std::holds_alternative<identity::Hello>(request)) return kHelloMs;
+  if (const auto* const hello = std::get_if<identity::Hello>(&request))
+    return hello->whole_record ? kRequestMs : kHelloMs;
   const bool whole_file = std::holds_alternative<identity::StageOwn>(request) ||
                           std::holds_alternative<identity::ReadUsers>(request) ||
                           std::holds_alternative<identity::WriteStaged>(request);

@@ -105,27 +105,28 @@ int WaitForEnd(const sigset_t& signals, tls::Store* certificates) {
   }
 }
 
-// Runs the checks of a start that write nothing and open no port.
-Result<std::unique_ptr<config::Config>> LoadCheckedConfig(const config::CommandLine& line) {
-  KIWI_ASSIGN_OR_RETURN(std::unique_ptr<config::Config> config, config::Config::Load(line));
-  KIWI_RETURN_IF_ERROR(CheckWriteAccess(*config));
-  KIWI_RETURN_IF_ERROR(CheckedServerOptions(*config).status());
-  return config;
-}
-
 // A restart reads the configuration again, and must find the ticket that this run stores.
-Status CheckRestart(const config::CommandLine& line, const config::Config& running) {
-  KIWI_ASSIGN_OR_RETURN(const auto next, LoadCheckedConfig(line));
-  for (const std::string_view option : {"dir", "raft.log-dir", "storage.backend"}) {
+Result<membership::NextStart> ReadNextStart(const config::CommandLine& line,
+                                            const config::Config& running,
+                                            const raft::Membership& remembered) {
+  KIWI_ASSIGN_OR_RETURN(const auto next, config::Config::Load(line));
+  KIWI_RETURN_IF_ERROR(CheckWriteAccess(*next));
+  for (const std::string_view option : {"dir", "raft.log-dir", "storage.backend", "raft.node-id"}) {
     if (next->Find(option) != running.Find(option))
-      return {StatusCode::kConfig, next->Where(option) + " has changed since the start"};
+      return Status(StatusCode::kConfig, next->Where(option) + " has changed since the start");
   }
-  return {};
+  KIWI_ASSIGN_OR_RETURN(ServerOptions options, CheckedServerOptions(*next));
+  KIWI_RETURN_IF_ERROR(LoadKeys(*next, &options));
+  KeepHostName(*next, remembered, &options);
+  KIWI_RETURN_IF_ERROR(ConfigureTls(*next, options));
+  return membership::NextStart{options.peers, options.engine.keys};
 }
 
 int CheckConfig(const config::CommandLine& line) {
-  const Result<std::unique_ptr<config::Config>> config = LoadCheckedConfig(line);
+  const Result<std::unique_ptr<config::Config>> config = config::Config::Load(line);
   if (!config.ok()) return Fail(config.status());
+  if (const Status s = CheckWriteAccess(**config); !s.ok()) return Fail(s);
+  if (const Status s = CheckedServerOptions(**config).status(); !s.ok()) return Fail(s);
   for (const std::string& warning : (*config)->warnings()) std::printf("%s\n", warning.c_str());
   std::puts("the configuration is valid");
   return 0;
@@ -179,7 +180,7 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
   Result<ServerOptions> checked = CheckedServerOptions(config);
   if (!checked.ok()) return Fail(checked.status());
   ServerOptions& options = *checked;
-  commands::Renames::SetLocal(*commands::Renames::Encode(config.Get<"rename-command">()));
+  commands::Renames::SetLocal(options.renames);
   if (const Status s = CheckFolders(config); !s.ok()) return Fail(s);
   if (const Status s = LoadKeys(config, &options); !s.ok()) return Fail(s);
   if (const Status s = ReserveDescriptors(&config, &options); !s.ok()) return Fail(s);
@@ -212,7 +213,8 @@ int Run(const config::CommandLine& line, const std::vector<std::string>& restart
                  .loaded = [&loading] { loading.Stop(); },
                  .faults = faults.get()});
   Components& parts = server.parts();
-  parts.identity.SetStartCheck([&line, &config] { return CheckRestart(line, config); });
+  parts.identity.SetNextStart(
+      [&] { return ReadNextStart(line, config, parts.engine->remembered_membership()); });
   BindSettings(&config, &server);
   if (const Status s = server.Start(); !s.ok()) return Fail(s);
   if (const Status s = service.AnnounceReady(); !s.ok()) return Fail(s);

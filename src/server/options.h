@@ -33,6 +33,7 @@ struct ServerOptions {
   bool cluster_enabled = false;              // Followers redirect clients to the leader.
   keyspace::KeyspaceOptions settings;        // The cluster's settings take precedence.
   acl::AclUserTable users;                   // The cluster's users take precedence.
+  std::string renames;                       // See commands::Renames.
   acl::AuditOptions audit;
   net::ListenerOptions listener;
   PortNumbers ports;

@@ -48,7 +48,7 @@ void AwaitQuiet(Components& parts, int64_t deadline_ns) {
 Server::Server(const ServerOptions& options, std::unique_ptr<request::Engine> engine,
                config::Config* config, Clock* clock, const ProcessHooks& hooks)
     : parts_(options, std::move(engine), clock, &view_),
-      config_(config, parts_.engine.get(), &parts_.users, &parts_.cluster_users, &parts_.identity),
+      config_(config, parts_.engine.get(), &parts_.users, &parts_.cluster_users),
       clients_(&parts_.registry, &parts_.blocked_clients, &parts_.dispatcher, clock),
       persistence_(parts_.engine.get(), &parts_.backup_fetches, &parts_.archive, &parts_.data_files,
                    options.backup_dir, hooks.request_shutdown),

@@ -499,17 +499,18 @@ class Recovery {
     return AwaitService(group.nodes, id, group.Generation());
   }
 
-  // Finds missing keys and full disks while the old generation still serves.
+  // Finds missing keys, full disks and edited configurations while the old generation still serves.
   Status Rehearse(const Job& job) {
     RecoveryPlan plan = job.plan;
-    const auto check_room = [this](const identity::Surveyed& node) {
-      return nodes_.Call(node.address, identity::CheckRoom{})
-          .status()
-          .WithContext(node.address.ToString());
+    const auto check_restart = [&](const identity::Surveyed& node) -> Status {
+      identity::NodeView next = *node.view;
+      KIWI_ASSIGN_OR_RETURN(next.peers,
+                            identity::SurveyRestart(nodes_, node.address, /*needs_keys=*/true));
+      return CheckFounder(next, job.group()).WithContext(node.address.ToString());
     };
-    for (const identity::Surveyed& node : plan.founders) KIWI_RETURN_IF_ERROR(check_room(node));
+    for (const identity::Surveyed& node : plan.founders) KIWI_RETURN_IF_ERROR(check_restart(node));
     KIWI_RETURN_IF_ERROR(Prepare(job, plan));
-    return check_room(plan.founders.front());  // The staged file may have filled its disk.
+    return check_restart(plan.founders.front());  // The staged file may have filled its disk.
   }
 
   Status CarryOut(std::vector<Job>& jobs) {

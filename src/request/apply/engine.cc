@@ -421,12 +421,7 @@ Status Engine::ResealUsers() {
 
 Status Engine::CheckRoom() const {
   KIWI_RETURN_IF_ERROR(datadir::CheckRoom(dir_));
-  KIWI_RETURN_IF_ERROR(datadir::CheckRoom(log_path_));
-  // A start reads the key source again, which may have lost keys that this run still holds. That is kNotFound and not
-  // kConfig, because a node that is replaced needs no old keys.
-  KIWI_ASSIGN_OR_RETURN(const auto next_keys, storage::Keyring::Load(keys_->source()));
-  const Status has = next_keys->CheckHas(needed_keys());
-  return has.ok() ? has : Status(StatusCode::kNotFound, std::string(has.message()));
+  return datadir::CheckRoom(log_path_);
 }
 
 Status Engine::LoadSpared() {
@@ -516,8 +511,10 @@ identity::NodeView Engine::Describe(const raft::Member& self) const {
   MutexLock lock(identity_mu_);
   view.barred_by = identity_.barred_by;
   view.staged = staged_name_;
-  if (!unopened_ && identity_.first_commit && status.commit_index <= *identity_.first_commit)
-    view.record = identity_.ticket;
+  if (!unopened_ && identity_.ticket && identity_.first_commit &&
+      status.commit_index <= *identity_.first_commit) {
+    view.record = identity_.ticket->WithoutCommands();
+  }
   return view;
 }
 
@@ -583,7 +580,7 @@ Status Engine::StageOwn() {
 Result<std::string> Engine::RefreshStaged() {
   Result<std::string> name = std::string();
   if (storage::Exists(staged_.path())) {
-    // It is the next start that must read the file.
+    // The next start reads the file, with the keys that the source gives then.
     const auto next_keys = storage::Keyring::Load(keys_->source());
     name = next_keys.ok() ? datadir::StagedFile(dir_, *next_keys).Name(feature_level_)
                           : next_keys.status();

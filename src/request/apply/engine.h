@@ -103,7 +103,7 @@ class Engine {
   // Returns the name of the staged file, which Describe gives from now on.
   Result<std::string> RefreshStaged() KIWI_EXCLUDES(identity_mu_);
 
-  // Returns kNoSpace if a start could not carry out a ticket, and kNotFound if it would lack a key. It may wait.
+  // Returns kNoSpace if a start could not carry out a ticket. It may wait.
   Status CheckRoom() const;
   // Returns the records that damage has spared: those of the remaining checkpoint, with the newest users.
   const keyspace::Records& spared_records() const { return spared_.records; }

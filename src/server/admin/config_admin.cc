@@ -22,12 +22,8 @@ std::optional<runtime::WorkerPool::LongWait> LongWaitIfSharded(request::Engine& 
 }  // namespace
 
 ConfigAdmin::ConfigAdmin(config::Config* config, request::Engine* engine, acl::AclUsers* users,
-                         ClusterUsers* cluster_users, membership::IdentityService* identity)
-    : config_(config),
-      engine_(engine),
-      users_(users),
-      cluster_users_(cluster_users),
-      identity_(identity) {}
+                         ClusterUsers* cluster_users)
+    : config_(config), engine_(engine), users_(users), cluster_users_(cluster_users) {}
 
 std::vector<commands::NameValue> ConfigAdmin::List() const { return config_->List(); }
 
@@ -49,7 +45,6 @@ Status ConfigAdmin::Rewrite() {
   }
   const auto wait = LongWaitIfSharded(*engine_);
   KIWI_RETURN_IF_ERROR(config_->Rewrite());
-  identity_->NoteUsersWritten();
   if (config_->Get<"aclfile">().empty())
     cluster_users_->NoteFilesInForce(config_->Get<"requirepass">());
   return {};

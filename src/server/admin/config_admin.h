@@ -7,7 +7,6 @@
 #include "acl/users.h"
 #include "commands/views/config_view.h"
 #include "config/config.h"
-#include "membership/identity_service.h"
 #include "request/apply/engine.h"
 #include "server/settings/cluster_users.h"
 
@@ -18,7 +17,7 @@ class ConfigAdmin final : public commands::ConfigView {
  public:
   // The collaborators must outlive every call.
   ConfigAdmin(config::Config* config, request::Engine* engine, acl::AclUsers* users,
-              ClusterUsers* cluster_users, membership::IdentityService* identity);
+              ClusterUsers* cluster_users);
 
   std::vector<commands::NameValue> List() const override;
   std::optional<commands::ConfigSetError> Set(commands::NameValueViews options) override;
@@ -32,7 +31,6 @@ class ConfigAdmin final : public commands::ConfigView {
   request::Engine* const engine_;
   acl::AclUsers* const users_;
   ClusterUsers* const cluster_users_;
-  membership::IdentityService* const identity_;
 };
 
 }  // namespace kiwi::server

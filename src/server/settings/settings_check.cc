@@ -65,8 +65,9 @@ Result<ServerOptions> CheckedServerOptions(const config::Config& config) {
   KIWI_RETURN_IF_ERROR(CheckPriorities(config));
   KIWI_RETURN_IF_ERROR(SetUpCluster(config, &options));
   KIWI_ASSIGN_OR_RETURN(options.users, ConfiguredUsers(config));
-  const Status renames = commands::Renames::Encode(config.Get<"rename-command">()).status();
-  KIWI_RETURN_IF_ERROR(renames.WithContext(config.Where("rename-command")));
+  Result<std::string> renames = commands::Renames::Encode(config.Get<"rename-command">());
+  KIWI_RETURN_IF_ERROR(renames.status().WithContext(config.Where("rename-command")));
+  options.renames = *std::move(renames);
   return options;
 }
 

@@ -285,6 +285,17 @@ def test_no_password_is_set_that_a_rewritten_configuration_would_undo(tmp_path):
         assert "set the new password there" in refusal(done)
 
 
+@pytest.mark.slow
+def test_a_restore_keeps_many_megabytes_of_users(start_cluster, file):
+    cluster = start_cluster(STEADY)
+    leader = cluster.wait_serving()
+    for number in range(20):
+        ok(leader.command("ACL", "SETUSER", f"user{number}", "~" + "x" * (1 << 20)))
+    back_up(leader, file)
+    recover(cluster.servers, "--from", file)
+    assert [len(node.command("ACL", "USERS")) for node in cluster.servers] == [21] * 3
+
+
 def test_a_clone_is_a_cluster_of_its_own(cluster, start_node, file):
     original = cluster.wait_serving()
     back_up(original, file)

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from testing.cluster import STEADY, Cluster, wait_equal
+from testing.cluster import STEADY, Cluster, create, wait_equal
 from testing.ctl import ctl, on_raft_ports, recover, succeeded
 from testing.keys import KEY_FILE, new_key, write_keys
 from testing.ports import free_port
@@ -44,14 +44,20 @@ def data(node):
     return wait_until(f"{node} serves", lambda: isinstance(got := node.ask("MGET", "saved", "logged"), list) and got)
 
 
-def leave_ticket_pending(node, *flags):
-    """Recovers a ConfiguredServer, whose restart then fails at a port that is in use."""
-    words, env = on_raft_ports([node], "--timeout", 1, "recover", "--yes", *flags)
+@contextlib.contextmanager
+def failed_restart(node):
+    """Lets the restart of a ConfiguredServer fail at a port that is in use."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
         node.file.write_text(f"metrics.port {taken.getsockname()[1]}\n")
-        assert "has begun" in ctl(*words, env=env).stderr
+        yield
         node.expect_exit(1)
     node.file.write_text("")
+
+
+def leave_ticket_pending(node, *flags):
+    words, env = on_raft_ports([node], "--timeout", 1, "recover", "--yes", *flags)
+    with failed_restart(node):
+        assert "has begun" in ctl(*words, env=env).stderr
 
 
 def kill_at_each_sync(node, tmp_path):
@@ -143,14 +149,26 @@ def test_a_founder_does_not_take_the_log_folder_of_another(tmp_path):
     slip = ConfiguredServer("", second.args)
     for node in first, slip, third:
         await_state(node.start(wait=False), "blank")
-    slip.file.write_text("no-such-option yes\n")
-    ok(first.command("RAFT.CLUSTER", "INIT"))
-    slip.expect_exit(1)
+    with failed_restart(slip):
+        ok(first.command("RAFT.CLUSTER", "INIT"))
     first.wait_ready()
-    slip.file.write_text("")
     slip.args["raft.log-dir"] = tmp_path / "log"
     assert "belongs to another data directory" in slip.refused_start()
     wait_until("the others take a write", lambda: first.ask("SET", "a", 1) == "OK")
+
+
+@pytest.mark.parametrize("slip", ["no-such-option yes", "raft.node-id 7", "metrics.tls yes\ntls-cert-file /dev/null"])
+def test_a_blank_node_takes_no_ticket_that_it_could_not_carry_out(slip):
+    first = create([Server({"raft.port": free_port()}).start(wait=False)])
+    node = ConfiguredServer("", {"raft.port": free_port()})
+    await_state(node.start(wait=False), "blank")
+    node.file.write_text(slip + "\n")
+    assert "could not start again" in node.command("RAFT.CLUSTER", "INIT")
+    assert "could not start again" in node.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{first.raft_port}")
+    assert len(first.status()["members"]) == 1
+    node.file.write_text("")
+    ok(node.command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{first.raft_port}"))
+    node.wait_ready()
 
 
 def lose_identity(node, damaged):
