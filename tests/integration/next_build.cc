@@ -1,7 +1,7 @@
 // What makes kiwi-server-next a build one feature level ahead of kiwi-server: the level, and a command
 // that the other does not know. See upgrade_test.py.
-#include "commands/core/command.h"
 #include "commands/core/feature_level.h"
+#include "commands/core/spec.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
@@ -13,23 +13,13 @@ void NextSet(Context& ctx) {
 }
 
 constexpr CommandSpec kNextBuildCommands[] = {
-    {.name = "nextset",
-     .handler = NextSet,
-     .arity = 3,
-     .flags = kWrite | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Stores a string, in the next version only.",
-     .key_flags = kKeyOW | kKeyUpdate,
-     .feature_level = 2},
+    Spec("nextset", NextSet, 3, kWrite | kFast, OneKey(kKeyOW | kKeyUpdate),
+         {"", "7.0.0", "O(1)", "Stores a string, in the next version only."}, {.feature_level = 2}),
 };
 
 }  // namespace
 
 uint64_t SupportedFeatureLevel() { return 2; }
-std::span<const CommandSpec> NextBuildCommands() { return kNextBuildCommands; }
+Family NextBuildCommands() { return {Group::kString, kNextBuildCommands}; }
 
 }  // namespace kiwi::commands

@@ -16,10 +16,9 @@
 #include "commands/cluster/shared_state.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/command.h"
 #include "commands/core/command_names.h"
-#include "commands/core/help.h"
 #include "commands/core/redact.h"
+#include "commands/core/spec.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
 
@@ -309,98 +308,51 @@ void AclShowLog(Context& ctx) {
   }
 }
 
-void AclHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "CAT [<category>]",
-      "    Return the categories of commands, or the commands of one category.",
-      "DELUSER <username> [<username> ...]",
-      "    Delete users and close their connections.",
-      "DRYRUN <username> <command> [<arg> ...]",
-      "    Check whether a user may run a command, without running it.",
-      "GENPASS [<bits>]",
-      "    Return a random password, of 256 bits by default.",
-      "GETUSER <username>",
-      "    Return the permissions of a user.",
-      "LIST",
-      "    Return all users with their rules, in the format of an ACL file.",
-      "LOAD",
-      "    Replace all users by those of the ACL file.",
-      "LOG [<count> | RESET]",
-      "    Return the commands that this node has refused recently.",
-      "SAVE",
-      "    Write all users to the ACL file.",
-      "SETUSER <username> [<rule> ...]",
-      "    Create or change a user.",
-      "USERS",
-      "    Return the names of the users.",
-      "WHOAMI",
-      "    Return the user of this connection.",
-  };
-  ReplyHelp(ctx, "ACL", kLines);
-}
-
 constexpr uint32_t kOpen = kNoScript | kLoading | kStale;
 constexpr uint32_t kAdminOnly = kOpen | kAdmin;
-
-constexpr CommandSpec AclSpec(std::string_view name, Handler handler, int arity, uint32_t flags,
-                              std::string_view complexity, std::string_view summary,
-                              std::string_view since = "6.0.0") {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = flags,
-          .group = Group::kServer,
-          .since = since,
-          .complexity = complexity,
-          .summary = summary};
-}
-
-// Each node has its own file. DELUSER and SETUSER lack Valkey's tip, because one call reaches all
-// nodes, and a second one may fail or add a selector again.
-constexpr CommandSpec ForAllNodes(CommandSpec spec) {
-  spec.tips = kTipsForAllNodes;
-  return spec;
-}
 
 constexpr std::string_view kPerUser = "O(N). Where N is the number of configured users.";
 
 constexpr CommandSpec kAclSubcommands[] = {
-    AclSpec("cat", Cat, -2, kOpen, "O(1) since the categories and commands are a fixed set.",
-            "Answers the categories of commands, or the commands of one."),
-    AclSpec("deluser", DelUser, -3, kAdminOnly, "O(1) amortized time considering the typical user.",
-            "Deletes users and closes their connections.")
-        .WithRedact(redact::AclUser),
-    AclSpec("dryrun", DryRun, -4, kAdminOnly | kReadsKeyspace, "O(1).",
-            "Answers whether a user may run a command, without running it.", "7.0.0"),
-    AclSpec("genpass", GenPass, -2, kOpen, "O(1)", "Answers a random password."),
-    AclSpec("getuser", GetUser, 3, kAdminOnly | kReadsKeyspace,
-            "O(N). Where N is the number of password, command and pattern rules that the user has.",
-            "Answers what a user may do.")
-        .WithRedact(redact::AclUser),
-    AclSpec("help", AclHelp, 2, kLoading | kStale, "O(1)", kHelpSummary),
-    AclSpec("list", AclList, 2, kAdminOnly | kReadsKeyspace, kPerUser,
-            "Answers all users with their rules."),
-    AclSpec("load", Load, 2, kAdminOnly, kPerUser, "Replaces all users by those of the ACL file."),
-    AclSpec("log", AclShowLog, -2, kAdminOnly, "O(N) with N being the number of entries shown.",
-            "Answers what this node has refused lately."),
-    ForAllNodes(AclSpec("save", AclSave, 2, kAdminOnly | kReadsKeyspace, kPerUser,
-                        "Writes all users to the ACL file.")),
-    AclSpec("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace,
-            "O(N). Where N is the number of rules provided.", "Creates or changes a user.")
-        .WithRedact(redact::AclUser),
-    AclSpec("users", Users, 2, kAdminOnly | kReadsKeyspace, kPerUser,
-            "Answers the names of the users."),
-    AclSpec("whoami", WhoAmI, 2, kOpen, "O(1)", "Answers the user of the connection."),
+    Spec("cat", Cat, -2, kOpen, kNoKeys,
+         {"[category]", "6.0.0", "O(1) since the categories and commands are a fixed set.",
+          "Answers the categories of commands, or the commands of one."}),
+    Spec("deluser", DelUser, -3, kAdminOnly, kNoKeys,
+         {"username...", "6.0.0", "O(1) amortized time considering the typical user.",
+          "Deletes users and closes their connections."},
+         {.redact = redact::AclUser}),
+    Spec("dryrun", DryRun, -4, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"username command [arg...]", "7.0.0", "O(1).",
+          "Answers whether a user may run a command, without running it."}),
+    Spec("genpass", GenPass, -2, kOpen, kNoKeys,
+         {"[bits]", "6.0.0", "O(1)", "Answers a random password."}),
+    Spec("getuser", GetUser, 3, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"username", "6.0.0",
+          "O(N). Where N is the number of password, command and pattern rules that the user has.",
+          "Answers what a user may do."},
+         {.redact = redact::AclUser}),
+    Help("6.0.0"),
+    Spec("list", AclList, 2, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"", "6.0.0", kPerUser, "Answers all users with their rules."}),
+    Spec("load", Load, 2, kAdminOnly, kNoKeys,
+         {"", "6.0.0", kPerUser, "Replaces all users by those of the ACL file."}),
+    Spec("log", AclShowLog, -2, kAdminOnly, kNoKeys,
+         {"[count | RESET]", "6.0.0", "O(N) with N being the number of entries shown.",
+          "Answers what this node has refused lately."}),
+    Spec("save", AclSave, 2, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"", "6.0.0", kPerUser, "Writes all users to the ACL file."}, {.tips = kTipsForAllNodes}),
+    Spec("setuser", SetUser, -3, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"username [rule...]", "6.0.0", "O(N). Where N is the number of rules provided.",
+          "Creates or changes a user."},
+         {.redact = redact::AclUser}),
+    Spec("users", Users, 2, kAdminOnly | kReadsKeyspace, kNoKeys,
+         {"", "6.0.0", kPerUser, "Answers the names of the users."}),
+    Spec("whoami", WhoAmI, 2, kOpen, kNoKeys,
+         {"", "6.0.0", "O(1)", "Answers the user of the connection."}),
 };
 
 constexpr CommandSpec kAclCommands[] = {
-    {.name = "acl",
-     .arity = -2,
-     .group = Group::kServer,
-     .since = "6.0.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows and changes users and what they may do.",
-     .subcommands = kAclSubcommands},
+    Container("acl", kAclSubcommands, "6.0.0", "Shows and changes users and what they may do."),
 };
 
 // --- the internal writes ---
@@ -410,22 +362,25 @@ void WriteUsers(Context& ctx) {
       ctx, [](Context& c) { acl::ApplyUsersCommand(c.keyspace.records(), c.args, c.reply); });
 }
 
-constexpr CommandSpec AclWriteSpec(std::string_view name, int arity, std::string_view summary) {
-  return AclSpec(name, WriteUsers, arity, kWrite | kInternal | kAllStripes,
-                 "O(N) where N is the size of the users' rules", summary, "7.0.0");
-}
-
 constexpr CommandSpec kAclWriteCommands[] = {
-    AclWriteSpec(acl::kSetUserCommand, -3, "Changes or creates an ACL user."),
-    AclWriteSpec(acl::kDeleteUsersCommand, -2, "Deletes ACL users."),
-    AclWriteSpec(acl::kReplaceUsersCommand, -1, "Replaces all ACL users."),
-    AclWriteSpec(acl::kFileUsersCommand, -1, "Applies the ACL users of a node's configuration."),
-    AclWriteSpec(acl::kFirstUsersCommand, -1, "Gives a new cluster the users of its first leader."),
+    Spec(acl::kSetUserCommand, WriteUsers, -3, kWrite | kInternal | kAllStripes, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Changes or creates an ACL user."}),
+    Spec(acl::kDeleteUsersCommand, WriteUsers, -2, kWrite | kInternal | kAllStripes, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules", "Deletes ACL users."}),
+    Spec(acl::kReplaceUsersCommand, WriteUsers, -1, kWrite | kInternal | kAllStripes, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules", "Replaces all ACL users."}),
+    Spec(acl::kFileUsersCommand, WriteUsers, -1, kWrite | kInternal | kAllStripes, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Applies the ACL users of a node's configuration."}),
+    Spec(acl::kFirstUsersCommand, WriteUsers, -1, kWrite | kInternal | kAllStripes, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the users' rules",
+          "Gives a new cluster the users of its first leader."}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> AclCommands() { return kAclCommands; }
-std::span<const CommandSpec> AclWriteCommands() { return kAclWriteCommands; }
+Family AclCommands() { return {Group::kServer, kAclCommands}; }
+Family AclWriteCommands() { return {Group::kServer, kAclWriteCommands}; }
 
 }  // namespace kiwi::commands

@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "base/text.h"
+#include "commands/core/spec.h"
 #include "commands/keys/once.h"
 #include "commands/keys/upload.h"
 #include "commands/scripting/script_call.h"
@@ -52,22 +53,10 @@ void ApplyUnban(Context& ctx) {
 }
 
 constexpr CommandSpec kBanCommands[] = {
-    {.name = "_void",
-     .handler = ApplyVoid,
-     .arity = 2,
-     .flags = kWrite | kFast | kInternal,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Makes all nodes skip an earlier record."},
-    {.name = kUnbanCommand,
-     .handler = ApplyUnban,
-     .arity = 2,
-     .flags = kWrite | kInternal | kAllStripes,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Lifts the ban of a voided record."},
+    Spec("_void", ApplyVoid, 2, kWrite | kFast | kInternal, kNoKeys,
+         {"", "7.0.0", "O(1)", "Makes all nodes skip an earlier record."}),
+    Spec(kUnbanCommand, ApplyUnban, 2, kWrite | kInternal | kAllStripes, kNoKeys,
+         {"", "7.0.0", "O(1)", "Lifts the ban of a voided record."}),
 };
 
 }  // namespace
@@ -130,6 +119,6 @@ std::string Bans::ToString() const {
   return text;
 }
 
-std::span<const CommandSpec> BanCommands() { return kBanCommands; }
+Family BanCommands() { return {Group::kServer, kBanCommands}; }
 
 }  // namespace kiwi::commands

@@ -2,7 +2,7 @@
 
 #include "base/numbers.h"
 #include "commands/core/args.h"
-#include "commands/core/command.h"
+#include "commands/core/spec.h"
 
 namespace kiwi::commands {
 namespace {
@@ -23,22 +23,10 @@ void Restart(Context& ctx) {
 }
 
 constexpr CommandSpec kChecksumCommands[] = {
-    {.name = kCheckCommand,
-     .handler = Check,
-     .arity = 5,
-     .flags = kWrite | kFast | kInternal,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Compares the leader's checksum of writes with that of each node."},
-    {.name = kCheckRestartCommand,
-     .handler = Restart,
-     .arity = 1,
-     .flags = kWrite | kFast | kInternal,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Restarts the checksum of writes on all nodes."},
+    Spec(kCheckCommand, Check, 5, kWrite | kFast | kInternal, kNoKeys,
+         {"", "7.0.0", "O(1)", "Compares the leader's checksum of writes with that of each node."}),
+    Spec(kCheckRestartCommand, Restart, 1, kWrite | kFast | kInternal, kNoKeys,
+         {"", "7.0.0", "O(1)", "Restarts the checksum of writes on all nodes."}),
 };
 
 }  // namespace
@@ -48,6 +36,6 @@ std::vector<std::string> MakeCheckCommand(const keyspace::ChecksumSample& sample
           std::to_string(sample.since), std::to_string(sample.value)};
 }
 
-std::span<const CommandSpec> ChecksumCommands() { return kChecksumCommands; }
+Family ChecksumCommands() { return {Group::kServer, kChecksumCommands}; }
 
 }  // namespace kiwi::commands

@@ -1,6 +1,4 @@
 // COMMAND: the table of commands, told to clients.
-#include "commands/core/command.h"
-
 #include <algorithm>
 #include <functional>
 #include <string>
@@ -9,8 +7,8 @@
 #include "commands/admin/command_docs.h"
 #include "commands/core/args.h"
 #include "commands/core/command_names.h"
-#include "commands/core/help.h"
 #include "commands/core/key_access.h"
+#include "commands/core/spec.h"
 
 namespace kiwi::commands {
 namespace {
@@ -163,78 +161,46 @@ void GetKeysAndFlags(Context& ctx) {
   }
 }
 
-void CommandHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "(no subcommand)",
-      "    Return the output of COMMAND INFO for all commands.",
-      "COUNT",
-      "    Return the number of commands.",
-      "DOCS [<command> [<command> ...]]",
-      "    Return the documentation of these commands (default: all).",
-      "GETKEYS <command> [<arg> ...]",
-      "    Return the keys among the arguments of a command.",
-      "GETKEYSANDFLAGS <command> [<arg> ...]",
-      "    Return the keys, and how the command accesses each of them.",
-      "INFO [<command> [<command> ...]]",
-      "    Return arity, flags, keys and categories of these commands (default: all).",
-      "LIST [FILTERBY (MODULE <name> | ACLCAT <category> | PATTERN <pattern>)]",
-      "    Return the names of the commands.",
-  };
-  ReplyHelp(ctx, "COMMAND", kLines);
-}
-
-constexpr CommandSpec IntrospectionSpec(std::string_view name, Handler handler, int arity,
-                                        std::string_view since, std::string_view complexity,
-                                        std::string_view summary, std::string_view tips = {}) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kLoading | kStale,
-          .group = Group::kServer,
-          .categories = kCatConnection,
-          .since = since,
-          .complexity = complexity,
-          .summary = summary,
-          .tips = tips};
-}
-
 constexpr std::string_view kAnyOrder = "nondeterministic_output_order";
 constexpr std::string_view kPerCommand = "O(N) where N is the number of commands to look up";
 constexpr std::string_view kPerArgumentCost =
     "O(N) where N is the number of arguments to the command";
 
 constexpr CommandSpec kCommandSubcommands[] = {
-    IntrospectionSpec("count", Count, 2, "2.8.13", "O(1)", "Answers how many commands there are."),
-    IntrospectionSpec("docs", Docs, -2, "7.0.0", kPerCommand, "Answers what commands are for.",
-                      kAnyOrder),
-    IntrospectionSpec("getkeys", GetKeys, -3, "2.8.13", kPerArgumentCost,
-                      "Answers the keys of a command."),
-    IntrospectionSpec("getkeysandflags", GetKeysAndFlags, -3, "7.0.0", kPerArgumentCost,
-                      "Answers the keys of a command, and what is done to them."),
-    IntrospectionSpec("help", CommandHelp, 2, "5.0.0", "O(1)", kHelpSummary),
-    IntrospectionSpec("info", CommandInfo, -2, "2.8.13", kPerCommand,
-                      "Answers arity, flags, keys and categories of commands.", kAnyOrder),
-    IntrospectionSpec("list", CommandList, -2, "7.0.0",
-                      "O(N) where N is the total number of commands",
-                      "Answers the names of the commands.", kAnyOrder),
+    Spec("count", Count, 2, kLoading | kStale, kNoKeys,
+         {"", "2.8.13", "O(1)", "Answers how many commands there are."},
+         {.categories = kCatConnection}),
+    Spec("docs", Docs, -2, kLoading | kStale, kNoKeys,
+         {"[command...]", "7.0.0", kPerCommand, "Answers what commands are for."},
+         {.categories = kCatConnection, .tips = kAnyOrder}),
+    Spec("getkeys", GetKeys, -3, kLoading | kStale, kNoKeys,
+         {"command [arg...]", "2.8.13", kPerArgumentCost, "Answers the keys of a command."},
+         {.categories = kCatConnection}),
+    Spec("getkeysandflags", GetKeysAndFlags, -3, kLoading | kStale, kNoKeys,
+         {"command [arg...]", "7.0.0", kPerArgumentCost,
+          "Answers the keys of a command, and what is done to them."},
+         {.categories = kCatConnection}),
+    Spec("help", ReplySubcommands, 2, kLoading | kStale, kNoKeys,
+         {"", "5.0.0", "O(1)", kHelpSummary}, {.categories = kCatConnection}),
+    Spec("info", CommandInfo, -2, kLoading | kStale, kNoKeys,
+         {"[command...]", "2.8.13", kPerCommand,
+          "Answers arity, flags, keys and categories of commands."},
+         {.categories = kCatConnection, .tips = kAnyOrder}),
+    Spec("list", CommandList, -2, kLoading | kStale, kNoKeys,
+         {"[FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)]", "7.0.0",
+          "O(N) where N is the total number of commands", "Answers the names of the commands."},
+         {.categories = kCatConnection, .tips = kAnyOrder}),
 };
 
 constexpr CommandSpec kCommandCommands[] = {
-    {.name = "command",
-     .handler = InfoOfAll,
-     .arity = -1,
-     .flags = kLoading | kStale,
-     .group = Group::kServer,
-     .categories = kCatConnection,
-     .since = "2.8.13",
-     .complexity = "O(N) where N is the total number of commands",
-     .summary = "Tells clients about the commands.",
-     .subcommands = kCommandSubcommands,
-     .tips = kAnyOrder},
+    Spec("command", InfoOfAll, -1, kLoading | kStale, kNoKeys,
+         {"", "2.8.13", "O(N) where N is the total number of commands",
+          "Tells clients about the commands."},
+         {.categories = kCatConnection, .subcommands = kCommandSubcommands, .tips = kAnyOrder}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> CommandCommands() { return kCommandCommands; }
+Family CommandCommands() { return {Group::kServer, kCommandCommands}; }
 
 }  // namespace kiwi::commands

@@ -162,7 +162,7 @@ void ReplyCommandInfo(ReplyWriter& reply, const Command& command) {
 void ReplyCommandDocs(ReplyWriter& reply, const Command& command) {
   const CommandSpec& spec = *command.spec;
   reply.Bulk(command.full_name);
-  const std::vector<ArgumentDoc> arguments = ArgumentDocs(command.full_name);
+  const std::vector<ArgumentDoc> arguments = ParseSyntax(spec.syntax);
   reply.Map(size_t{4} + !arguments.empty() + !command.subcommands.empty());
   ReplyPair(reply, "summary", spec.summary);
   ReplyPair(reply, "since", spec.since);

@@ -4,8 +4,7 @@
 
 #include "base/numbers.h"
 #include "commands/core/args.h"
-#include "commands/core/command.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/views/server_view.h"
 
 namespace kiwi::commands {
@@ -69,82 +68,46 @@ void CommandLogReset(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void CommandLogHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "GET <count> (SLOW|LARGE-REQUEST|LARGE-REPLY)",
-      "    Return the newest <count> entries of a log (-1 means all). An entry has its id, the",
-      "    Unix time, the microseconds or bytes, the arguments, the client's address and name.",
-      "LEN (SLOW|LARGE-REQUEST|LARGE-REPLY)",
-      "    Return the number of entries.",
-      "RESET (SLOW|LARGE-REQUEST|LARGE-REPLY)",
-      "    Remove all entries.",
-  };
-  ReplyHelp(ctx, "COMMANDLOG", kLines);
-}
+constexpr uint32_t kLogFlags = kAdmin | kLoading | kStale;
+constexpr std::string_view kPerEntry = "O(N) where N is the number of entries";
+constexpr std::string_view kGetTips = "request_policy:all_nodes nondeterministic_output";
+constexpr std::string_view kLenTips =
+    "request_policy:all_nodes response_policy:agg_sum nondeterministic_output";
+constexpr std::string_view kLogSyntax = "(SLOW | LARGE-REQUEST | LARGE-REPLY)";
 
-void SlowlogHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "GET [<count>]",
-      "    Return the newest <count> entries (default: 10, -1 means all). An entry has its id, the",
-      "    Unix time, the microseconds taken, the arguments, the client's address and name.",
-      "LEN",
-      "    Return the number of entries.",
-      "RESET",
-      "    Remove all entries.",
-  };
-  ReplyHelp(ctx, "SLOWLOG", kLines);
-}
+constexpr CommandSpec kSlowlogSubcommands[] = {
+    Spec("get", SlowlogGet, -2, kLogFlags, kNoKeys,
+         {"[count]", "2.2.12", kPerEntry, "Returns the newest entries of the log."},
+         {.tips = kGetTips}),
+    Help("2.2.12"),
+    Spec("len", CommandLogLen, 2, kLogFlags, kNoKeys,
+         {"", "2.2.12", "O(1)", "Returns the number of entries in the log."}, {.tips = kLenTips}),
+    Spec("reset", CommandLogReset, 2, kLogFlags, kNoKeys,
+         {"", "2.2.12", kPerEntry, "Removes all entries of the log."}, {.tips = kTipsForAllNodes}),
+};
 
-// Returns the subcommands of SLOWLOG, or of COMMANDLOG, which take the name of a log as well.
-constexpr std::array<CommandSpec, 4> LogSubcommands(bool names_log, std::string_view since) {
-  const auto spec = [&](std::string_view name, Handler handler, int arity, uint32_t flags,
-                        std::string_view complexity, std::string_view summary,
-                        std::string_view tips) -> CommandSpec {
-    return {.name = name,
-            .handler = handler,
-            .arity = arity,
-            .flags = flags | kLoading | kStale,
-            .group = Group::kServer,
-            .since = since,
-            .complexity = complexity,
-            .summary = summary,
-            .tips = tips};
-  };
-  constexpr std::string_view kPerEntry = "O(N) where N is the number of entries";
-  return {spec("get", names_log ? CommandLogGet : SlowlogGet, names_log ? 4 : -2, kAdmin, kPerEntry,
-               "Returns the newest entries of the log.",
-               "request_policy:all_nodes nondeterministic_output"),
-          spec("help", names_log ? CommandLogHelp : SlowlogHelp, 2, 0, "O(1)", kHelpSummary, ""),
-          spec("len", CommandLogLen, names_log ? 3 : 2, kAdmin, "O(1)",
-               "Returns the number of entries in the log.",
-               "request_policy:all_nodes response_policy:agg_sum nondeterministic_output"),
-          spec("reset", CommandLogReset, names_log ? 3 : 2, kAdmin, kPerEntry,
-               "Removes all entries of the log.",
-               "request_policy:all_nodes response_policy:all_succeeded")};
-}
-
-constexpr auto kSlowlogSubcommands = LogSubcommands(/*names_log=*/false, "2.2.12");
-constexpr auto kCommandLogSubcommands = LogSubcommands(/*names_log=*/true, "8.1.0");
+constexpr CommandSpec kCommandLogSubcommands[] = {
+    Spec("get", CommandLogGet, 4, kLogFlags, kNoKeys,
+         {"count (SLOW | LARGE-REQUEST | LARGE-REPLY)", "8.1.0", kPerEntry,
+          "Returns the newest entries of the log."},
+         {.tips = kGetTips}),
+    Help("8.1.0"),
+    Spec("len", CommandLogLen, 3, kLogFlags, kNoKeys,
+         {kLogSyntax, "8.1.0", "O(1)", "Returns the number of entries in the log."},
+         {.tips = kLenTips}),
+    Spec("reset", CommandLogReset, 3, kLogFlags, kNoKeys,
+         {kLogSyntax, "8.1.0", kPerEntry, "Removes all entries of the log."},
+         {.tips = kTipsForAllNodes}),
+};
 
 constexpr CommandSpec kCommandLogCommands[] = {
-    {.name = "commandlog",
-     .arity = -2,
-     .group = Group::kServer,
-     .since = "8.1.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows the commands that took long, or had large requests or replies.",
-     .subcommands = kCommandLogSubcommands},
-    {.name = "slowlog",
-     .arity = -2,
-     .group = Group::kServer,
-     .since = "2.2.12",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows the commands that took long.",
-     .subcommands = kSlowlogSubcommands},
+    Container("commandlog", kCommandLogSubcommands, "8.1.0",
+              "Shows the commands that took long, or had large requests or replies."),
+    Container("slowlog", kSlowlogSubcommands, "2.2.12", "Shows the commands that took long."),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> CommandLogCommands() { return kCommandLogCommands; }
+Family CommandLogCommands() { return {Group::kServer, kCommandLogCommands}; }
 
 }  // namespace kiwi::commands

@@ -17,7 +17,7 @@ struct ArgumentDoc {
   std::vector<ArgumentDoc> parts;  // A block and a oneof have parts.
 };
 
-// Returns the arguments behind a name such as "client|list". They are empty for unknown names.
-std::vector<ArgumentDoc> ArgumentDocs(std::string_view full_name);
+// Parses a CommandDocs::syntax, which must outlive the result.
+std::vector<ArgumentDoc> ParseSyntax(std::string_view syntax);
 
 }  // namespace kiwi::commands

@@ -9,9 +9,8 @@
 #include "base/string_hash.h"
 #include "base/text.h"
 #include "commands/core/args.h"
-#include "commands/core/command.h"
-#include "commands/core/help.h"
 #include "commands/core/redact.h"
+#include "commands/core/spec.h"
 #include "commands/views/server_view.h"
 
 namespace kiwi::commands {
@@ -81,83 +80,32 @@ void Rewrite(Context& ctx) {
   ctx.reply.Error("ERR Rewriting config file: " + std::string(status.message()));
 }
 
-void ConfigHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "GET <pattern> [<pattern> ...]",
-      "    Return the options whose names match a pattern, with their values.",
-      "SET <option> <value> [<option> <value> ...]",
-      "    Change options. If one is refused, none is changed.",
-      "RESETSTAT",
-      "    Reset the counters of INFO.",
-      "REWRITE",
-      "    Write the current values into the configuration file.",
-  };
-  ReplyHelp(ctx, "CONFIG", kLines);
-}
-
 constexpr uint32_t kConfigFlags = kAdmin | kNoScript | kLoading | kStale;
 constexpr std::string_view kPerOption =
     "O(N) when N is the number of configuration parameters provided";
 
 constexpr CommandSpec kConfigSubcommands[] = {
-    {.name = "get",
-     .handler = ConfigGet,
-     .arity = -3,
-     .flags = kConfigFlags,
-     .group = Group::kServer,
-     .since = "2.0.0",
-     .complexity = kPerOption,
-     .summary = "Answers options with their values."},
-    {.name = "help",
-     .handler = ConfigHelp,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kServer,
-     .since = "5.0.0",
-     .complexity = "O(1)",
-     .summary = kHelpSummary},
-    {.name = "resetstat",
-     .handler = ResetStat,
-     .arity = 2,
-     .flags = kConfigFlags,
-     .group = Group::kServer,
-     .since = "2.0.0",
-     .complexity = "O(1)",
-     .summary = "Lets the counters of INFO begin anew.",
-     .tips = kTipsForAllNodes},
-    {.name = "rewrite",
-     .handler = Rewrite,
-     .arity = 2,
-     .flags = kConfigFlags,
-     .group = Group::kServer,
-     .since = "2.8.0",
-     .complexity = "O(1)",
-     .summary = "Writes the options as they are into the configuration file.",
-     .tips = kTipsForAllNodes},
-    {.name = "set",
-     .handler = Set,
-     .arity = -4,
-     .flags = kConfigFlags,
-     .group = Group::kServer,
-     .since = "2.0.0",
-     .complexity = kPerOption,
-     .summary = "Changes options of the running server.",
-     .tips = kTipsForAllNodes,
-     .redact = redact::ConfigSet},
+    Spec("get", ConfigGet, -3, kConfigFlags, kNoKeys,
+         {"parameter...", "2.0.0", kPerOption, "Answers options with their values."}),
+    Help("5.0.0"),
+    Spec("resetstat", ResetStat, 2, kConfigFlags, kNoKeys,
+         {"", "2.0.0", "O(1)", "Lets the counters of INFO begin anew."},
+         {.tips = kTipsForAllNodes}),
+    Spec("rewrite", Rewrite, 2, kConfigFlags, kNoKeys,
+         {"", "2.8.0", "O(1)", "Writes the options as they are into the configuration file."},
+         {.tips = kTipsForAllNodes}),
+    Spec("set", Set, -4, kConfigFlags, kNoKeys,
+         {"(parameter value)...", "2.0.0", kPerOption, "Changes options of the running server."},
+         {.tips = kTipsForAllNodes, .redact = redact::ConfigSet}),
 };
 
 constexpr CommandSpec kConfigCommands[] = {
-    {.name = "config",
-     .arity = -2,
-     .group = Group::kServer,
-     .since = "2.0.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows and changes the configuration of the server.",
-     .subcommands = kConfigSubcommands},
+    Container("config", kConfigSubcommands, "2.0.0",
+              "Shows and changes the configuration of the server."),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> ConfigCommands() { return kConfigCommands; }
+Family ConfigCommands() { return {Group::kServer, kConfigCommands}; }
 
 }  // namespace kiwi::commands

@@ -15,7 +15,7 @@
 #include "base/numbers.h"
 #include "commands/cluster/migration.h"
 #include "commands/core/args.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/scripting/script_host.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
@@ -278,7 +278,7 @@ void DebugHelp(Context& ctx) {
       "SLEEP <seconds>",
       "    Occupy a worker for this time. Decimals are allowed.",
   };
-  ReplyHelp(ctx, "DEBUG", kLines);
+  ReplyHelp(ctx.reply, "DEBUG", kLines);
 }
 
 struct DebugCommand {
@@ -325,19 +325,14 @@ void Debug(Context& ctx) {
 }
 
 constexpr CommandSpec kDebugCommands[] = {
-    {.name = "debug",
-     .handler = Debug,
-     .arity = -2,
-     .flags = kAdmin | kNoScript | kLoading | kStale | kProtected,
-     .group = Group::kServer,
-     .since = "1.0.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Helps to test the server and client libraries.",
-     .special = Special::kRecovery},
+    Spec("debug", Debug, -2, kAdmin | kNoScript | kLoading | kStale | kProtected, kNoKeys,
+         {"subcommand [arg...]", "1.0.0", "Depends on subcommand.",
+          "Helps to test the server and client libraries."},
+         {.special = Special::kRecovery}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> DebugCommands() { return kDebugCommands; }
+Family DebugCommands() { return {Group::kServer, kDebugCommands}; }
 
 }  // namespace kiwi::commands

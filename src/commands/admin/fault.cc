@@ -5,7 +5,7 @@
 
 #include "base/numbers.h"
 #include "commands/core/args.h"
-#include "commands/core/command.h"
+#include "commands/core/spec.h"
 #include "commands/views/fault_view.h"
 #include "commands/views/server_view.h"
 
@@ -181,56 +181,32 @@ void Disk(Context& ctx) {
 constexpr uint32_t kFaultFlags = kAdmin | kNoScript | kLoading | kStale | kNoMulti;
 
 constexpr CommandSpec kFaultCommands[] = {
-    {.name = "fault.clear",
-     .handler = Clear,
-     .arity = -1,
-     .flags = kFaultFlags,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the number of faults",
-     .summary = "Ends one injected fault, or all.",
-     .special = Special::kFault},
-    {.name = "fault.disk",
-     .handler = Disk,
-     .arity = 3,
-     .flags = kAdmin | kNoScript | kLoading | kStale,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Makes the disk under this server fail, lie, fill up or slow down, for tests.",
-     .special = Special::kFault},
-    {.name = "fault.inject",
-     .handler = Inject,
-     .arity = -2,
-     .flags = kFaultFlags,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Breaks links, disk, clocks or the server itself, for tests; answers the fault's "
-                "id.",
-     .special = Special::kFault},
-    {.name = "fault.list",
-     .handler = FaultList,
-     .arity = 1,
-     .flags = kFaultFlags,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the number of faults",
-     .summary = "Lists the injected faults that hold.",
-     .special = Special::kFault},
-    {.name = "fault.log",
-     .handler = FaultLog,
-     .arity = -1,
-     .flags = kFaultFlags,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the number of events",
-     .summary = "Answers the last events of fault injection: what was done, and what it met.",
-     .special = Special::kFault},
+    Spec("fault.clear", Clear, -1, kFaultFlags, kNoKeys,
+         {"[id | ALL]", "7.0.0", "O(N) where N is the number of faults",
+          "Ends one injected fault, or all."},
+         {.special = Special::kFault}),
+    Spec("fault.disk", Disk, 3, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
+         {"(FAIL-SYNC | FAIL-ALL-SYNCS | LIE-SYNC | LIE-ALL-SYNCS | SPACE-LEFT | SLOW-SYNC-MS | "
+          "FLIP-READS | PATHS | CLEAR) value",
+          "7.0.0", "O(1)",
+          "Makes the disk under this server fail, lie, fill up or slow down, for tests."},
+         {.special = Special::kFault}),
+    Spec("fault.inject", Inject, -2, kFaultFlags, kNoKeys,
+         {"fault [amount] [FROM id] [TO id] [PROBABILITY p]", "7.0.0", "O(1)",
+          "Breaks links, disk, clocks or the server itself, for tests; answers the fault's id."},
+         {.special = Special::kFault}),
+    Spec("fault.list", FaultList, 1, kFaultFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of faults",
+          "Lists the injected faults that hold."},
+         {.special = Special::kFault}),
+    Spec("fault.log", FaultLog, -1, kFaultFlags, kNoKeys,
+         {"[count]", "7.0.0", "O(N) where N is the number of events",
+          "Answers the last events of fault injection: what was done, and what it met."},
+         {.special = Special::kFault}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> FaultCommands() { return kFaultCommands; }
+Family FaultCommands() { return {Group::kServer, kFaultCommands}; }
 
 }  // namespace kiwi::commands

@@ -5,6 +5,7 @@
 #include "commands/admin/info_sections.h"
 #include "commands/admin/info_writer.h"
 #include "commands/core/args.h"
+#include "commands/core/spec.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
 
@@ -62,16 +63,10 @@ void Info(Context& ctx) {
 }
 
 constexpr CommandSpec kInfoCommands[] = {
-    {.name = "info",
-     .handler = Info,
-     .arity = -1,
-     .flags = kLoading | kStale,
-     .group = Group::kServer,
-     .categories = kCatDangerous,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Answers the server's figures as text.",
-     .tips = "nondeterministic_output request_policy:all_shards response_policy:special"},
+    Spec("info", Info, -1, kLoading | kStale, kNoKeys,
+         {"[section...]", "1.0.0", "O(1)", "Answers the server's figures as text."},
+         {.categories = kCatDangerous,
+          .tips = "nondeterministic_output request_policy:all_shards response_policy:special"}),
 };
 
 }  // namespace
@@ -108,6 +103,6 @@ std::string FormatInfo(uint32_t sections, const InfoStats& stats) {
   return out.Take();
 }
 
-std::span<const CommandSpec> InfoCommands() { return kInfoCommands; }
+Family InfoCommands() { return {Group::kServer, kInfoCommands}; }
 
 }  // namespace kiwi::commands

@@ -4,8 +4,7 @@
 #include <unordered_set>
 
 #include "commands/core/args.h"
-#include "commands/core/command.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/views/server_view.h"
 
 namespace kiwi::commands {
@@ -157,77 +156,35 @@ void Histogram(Context& ctx) {
   }
 }
 
-void LatencyHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "DOCTOR",
-      "    Explain what was slow, and what helps.",
-      "GRAPH <event>",
-      "    Draw the samples of an event.",
-      "HISTORY <event>",
-      "    Return the samples of an event: Unix time and milliseconds.",
-      "LATEST",
-      "    Return the last and the worst sample of each event.",
-      "RESET [<event> [<event> ...]]",
-      "    Remove the samples of these events (default: all).",
-      "HISTOGRAM [<command> [<command> ...]]",
-      "    Return a cumulative histogram of the duration of commands (default: all).",
-  };
-  ReplyHelp(ctx, "LATENCY", kLines);
-}
-
-constexpr CommandSpec LatencySpec(std::string_view name, Handler handler, int arity,
-                                  std::string_view since, std::string_view complexity,
-                                  std::string_view summary, std::string_view tips) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kAdmin | kNoScript | kLoading | kStale,
-          .group = Group::kServer,
-          .since = since,
-          .complexity = complexity,
-          .summary = summary,
-          .tips = tips};
-}
-
 constexpr std::string_view kLatencyTips =
     "nondeterministic_output request_policy:all_nodes response_policy:special";
 
 constexpr CommandSpec kLatencySubcommands[] = {
-    LatencySpec("doctor", LatencyDoctor, 2, "2.8.13", "O(1)", "Says in words what was slow.",
-                kLatencyTips),
-    LatencySpec("graph", Graph, 3, "2.8.13", "O(1)", "Draws the samples of an event.",
-                kLatencyTips),
-    {.name = "help",
-     .handler = LatencyHelp,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kServer,
-     .since = "2.8.13",
-     .complexity = "O(1)",
-     .summary = kHelpSummary},
-    LatencySpec("histogram", Histogram, -2, "7.0.0",
-                "O(N) where N is the number of commands with latency information being retrieved.",
-                "Answers how long the calls of commands take.", kLatencyTips),
-    LatencySpec("history", History, 3, "2.8.13", "O(1)", "Answers the samples of an event.",
-                kLatencyTips),
-    LatencySpec("latest", Latest, 2, "2.8.13", "O(1)", "Answers the last sample of each event.",
-                kLatencyTips),
-    LatencySpec("reset", LatencyReset, -2, "2.8.13", "O(1)", "Forgets the samples of events.",
-                "request_policy:all_nodes response_policy:agg_sum"),
+    Spec("doctor", LatencyDoctor, 2, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
+         {"", "2.8.13", "O(1)", "Says in words what was slow."}, {.tips = kLatencyTips}),
+    Spec("graph", Graph, 3, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
+         {"event", "2.8.13", "O(1)", "Draws the samples of an event."}, {.tips = kLatencyTips}),
+    Help("2.8.13"),
+    Spec("histogram", Histogram, -2, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
+         {"[command...]", "7.0.0",
+          "O(N) where N is the number of commands with latency information being retrieved.",
+          "Answers how long the calls of commands take."},
+         {.tips = kLatencyTips}),
+    Spec("history", History, 3, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
+         {"event", "2.8.13", "O(1)", "Answers the samples of an event."}, {.tips = kLatencyTips}),
+    Spec("latest", Latest, 2, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
+         {"", "2.8.13", "O(1)", "Answers the last sample of each event."}, {.tips = kLatencyTips}),
+    Spec("reset", LatencyReset, -2, kAdmin | kNoScript | kLoading | kStale, kNoKeys,
+         {"[event...]", "2.8.13", "O(1)", "Forgets the samples of events."},
+         {.tips = "request_policy:all_nodes response_policy:agg_sum"}),
 };
 
 constexpr CommandSpec kLatencyCommands[] = {
-    {.name = "latency",
-     .arity = -2,
-     .group = Group::kServer,
-     .since = "2.8.13",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows what took long.",
-     .subcommands = kLatencySubcommands},
+    Container("latency", kLatencySubcommands, "2.8.13", "Shows what took long."),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> LatencyCommands() { return kLatencyCommands; }
+Family LatencyCommands() { return {Group::kServer, kLatencyCommands}; }
 
 }  // namespace kiwi::commands

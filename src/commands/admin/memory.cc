@@ -7,8 +7,7 @@
 #include "commands/admin/info_writer.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/command.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/views/server_view.h"
 
 namespace kiwi::commands {
@@ -149,93 +148,36 @@ void Purge(Context& ctx) {
   ctx.reply.Ok();
 }
 
-void MemoryHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "DOCTOR",
-      "    Explain memory problems of the server, and what helps.",
-      "MALLOC-STATS",
-      "    Return the allocator's report.",
-      "PURGE",
-      "    Ask the allocator to return free memory to the system.",
-      "STATS",
-      "    Return the memory figures of the server.",
-      "USAGE <key> [SAMPLES <count>]",
-      "    Return the exact size of a key with its value in bytes. <count> has no effect.",
-  };
-  ReplyHelp(ctx, "MEMORY", kLines);
-}
-
 constexpr std::string_view kMemoryTips =
     "nondeterministic_output request_policy:all_shards response_policy:special";
 
 constexpr CommandSpec kMemorySubcommands[] = {
-    {.name = "doctor",
-     .handler = MemoryDoctor,
-     .arity = 2,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "O(1)",
-     .summary = "Says in words what is wrong with the server's memory.",
-     .tips = kMemoryTips},
-    {.name = "help",
-     .handler = MemoryHelp,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "O(1)",
-     .summary = kHelpSummary},
-    {.name = "malloc-stats",
-     .handler = MallocStats,
-     .arity = 2,
-     .flags = kLoading,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "Depends on how much memory is allocated, could be slow",
-     .summary = "Answers the allocator's own report.",
-     .tips = kMemoryTips},
-    {.name = "purge",
-     .handler = Purge,
-     .arity = 2,
-     .flags = kLoading,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "Depends on how much memory is allocated, could be slow",
-     .summary = "Asks the allocator to give back what is free.",
-     .tips = "request_policy:all_shards response_policy:all_succeeded"},
-    {.name = "stats",
-     .handler = Stats,
-     .arity = 2,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "O(1)",
-     .summary = "Answers the memory figures of the server.",
-     .tips = kMemoryTips},
-    {.name = "usage",
-     .handler = Usage,
-     .arity = -3,
-     .flags = kReadOnly,
-     .keys = {2, 2, 1},
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "O(1)",
-     .summary = "Answers the bytes that a key takes with its value.",
-     .key_flags = kKeyRO,
-     .cost = NoCost},
+    Spec("doctor", MemoryDoctor, 2, 0, kNoKeys,
+         {"", "4.0.0", "O(1)", "Says in words what is wrong with the server's memory."},
+         {.tips = kMemoryTips}),
+    Help("4.0.0"),
+    Spec("malloc-stats", MallocStats, 2, kLoading, kNoKeys,
+         {"", "4.0.0", "Depends on how much memory is allocated, could be slow",
+          "Answers the allocator's own report."},
+         {.tips = kMemoryTips}),
+    Spec("purge", Purge, 2, kLoading, kNoKeys,
+         {"", "4.0.0", "Depends on how much memory is allocated, could be slow",
+          "Asks the allocator to give back what is free."},
+         {.tips = "request_policy:all_shards response_policy:all_succeeded"}),
+    Spec("stats", Stats, 2, 0, kNoKeys,
+         {"", "4.0.0", "O(1)", "Answers the memory figures of the server."}, {.tips = kMemoryTips}),
+    Spec("usage", Usage, -3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key [SAMPLES count]", "4.0.0", "O(1)",
+          "Answers the bytes that a key takes with its value."},
+         {.cost = NoCost}),
 };
 
 constexpr CommandSpec kMemoryCommands[] = {
-    {.name = "memory",
-     .arity = -2,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows what takes memory.",
-     .subcommands = kMemorySubcommands},
+    Container("memory", kMemorySubcommands, "4.0.0", "Shows what takes memory."),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> MemoryCommands() { return kMemoryCommands; }
+Family MemoryCommands() { return {Group::kServer, kMemoryCommands}; }
 
 }  // namespace kiwi::commands

@@ -3,7 +3,7 @@
 #include "base/numbers.h"
 #include "commands/cluster/shared_state.h"
 #include "commands/core/args.h"
-#include "commands/core/command.h"
+#include "commands/core/spec.h"
 
 namespace kiwi::commands {
 namespace {
@@ -37,22 +37,12 @@ void FirstConfig(Context& ctx) {
 constexpr uint32_t kFlags = kWrite | kInternal | kAllStripes;
 
 constexpr CommandSpec kSettingCommands[] = {
-    {.name = kConfigCommand,
-     .handler = Config,
-     .arity = -1,
-     .flags = kFlags,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the number of settings",
-     .summary = "Changes settings that are equal on all nodes."},
-    {.name = kFirstConfigCommand,
-     .handler = FirstConfig,
-     .arity = -1,
-     .flags = kFlags,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the number of settings",
-     .summary = "Gives a new cluster the settings of its first leader."},
+    Spec(kConfigCommand, Config, -1, kFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of settings",
+          "Changes settings that are equal on all nodes."}),
+    Spec(kFirstConfigCommand, FirstConfig, -1, kFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of settings",
+          "Gives a new cluster the settings of its first leader."}),
 };
 
 }  // namespace
@@ -68,6 +58,6 @@ std::vector<std::string> MakeConfigCommand(std::string_view name, const Keyspace
   return args;
 }
 
-std::span<const CommandSpec> SettingCommands() { return kSettingCommands; }
+Family SettingCommands() { return {Group::kServer, kSettingCommands}; }
 
 }  // namespace kiwi::commands

@@ -10,6 +10,7 @@
 #include "base/thresholds.h"
 #include "commands/cluster/shard_state.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/spec.h"
 #include "commands/keys/value_transfer.h"
 #include "commands/types/effects.h"
 #include "keyspace/change.h"
@@ -188,11 +189,11 @@ void PurgeGarbage(Context& ctx) {
 }
 
 constexpr CommandSpec kMigrationLogCommands[] = {
-    ShardWriteRow(kStepCommand, ApplyMigrationStep, 3,
-                  "O(N) where N is the size of the keys that come with the step",
-                  "Applies a step of a migration of slots."),
-    ShardWriteRow(kPurgeCommand, PurgeGarbage, 1, "O(1)",
-                  "Deletes some keys of slots that the shard does not own."),
+    Spec(kStepCommand, ApplyMigrationStep, 3, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the keys that come with the step",
+          "Applies a step of a migration of slots."}),
+    Spec(kPurgeCommand, PurgeGarbage, 1, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(1)", "Deletes some keys of slots that the shard does not own."}),
 };
 
 }  // namespace
@@ -235,6 +236,6 @@ uint32_t DigestOfSettings(const keyspace::KeyspaceOptions& options) {
   return static_cast<uint32_t>(Checksum64(bytes));
 }
 
-std::span<const CommandSpec> MigrationLogCommands() { return kMigrationLogCommands; }
+Family MigrationLogCommands() { return {Group::kCluster, kMigrationLogCommands}; }
 
 }  // namespace kiwi::commands

@@ -11,8 +11,7 @@
 #include "commands/cluster/map_reply.h"
 #include "commands/cluster/operator_rows.h"
 #include "commands/core/args.h"
-#include "commands/core/command.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/views/divergence_view.h"
 #include "commands/views/membership_view.h"
 #include "commands/views/server_view.h"
@@ -193,25 +192,6 @@ void NodeReplace(Context& ctx) {
   ReplyChange(ctx, ctx.server->membership->ReplaceNode(id, raft));
 }
 
-void NodeHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "ADD <id> <host:port> [<client-host:port>]",
-      "    Add a node by its raft address. It starts as a learner and votes once it has caught up.",
-      "    The node must be blank.",
-      "ADDRESS <id> <host:port>",
-      "    Set the raft address of a member that has moved and is down, or reaches no other node.",
-      "    Connected members report theirs themselves. Without a leader, only this node uses it.",
-      "PROMOTE <id> [FORCE]",
-      "    Make a learner a voter now.",
-      "REMOVE <id> [FORCE]",
-      "    Remove a node permanently. Its id is never used again.",
-      "REPLACE <id> [<host:port>]",
-      "    Bar the disk of a member, and give its place to the node at this raft address, or else",
-      "    at the member's. That node moves its data aside, and gets those of the cluster.",
-  };
-  ReplyHelp(ctx, "RAFT.NODE", kLines);
-}
-
 bool NodeListArgs(Context& ctx, std::vector<Address>* nodes) {
   constexpr size_t kNodesMax = 64;
   if (ctx.args.size() > kNodesMax) {
@@ -245,18 +225,6 @@ void ClusterJoin(Context& ctx) {
   ReplyChange(ctx, ctx.server->membership->Join(contacts));
 }
 
-void RaftClusterHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "INIT [<host:port> ...]",
-      "    Found a cluster of this node and the nodes at these raft ports, or else of its listed",
-      "    peers. All must be blank, and restart as members. On a member, show its cluster.",
-      "JOIN <host:port> [<host:port> ...]",
-      "    Join the cluster of any of these nodes, by their raft ports. This node must be blank.",
-      "    It restarts as a member.",
-  };
-  ReplyHelp(ctx, "RAFT.CLUSTER", kLines);
-}
-
 void IdentityCall(Context& ctx) {
   const Result<std::string> reply = ctx.server->membership->Call(ctx.args[1]);
   reply.ok() ? ctx.reply.Bulk(*reply) : ReplyChange(ctx, reply.status());
@@ -276,18 +244,6 @@ void Unban(Context& ctx) {
 void DivergenceAccept(Context& ctx) { ReplyChange(ctx, ctx.server->divergence->Accept()); }
 
 void DivergenceRepair(Context& ctx) { ReplyChange(ctx, ctx.server->divergence->Repair()); }
-
-void DivergenceHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "ACCEPT",
-      "    Keep this node's data, and restart the checksum on all nodes. Differences stay, and are",
-      "    no longer reported. Use it on a single node.",
-      "REPAIR",
-      "    Replace this node's data with those of the leader. If no majority agrees, run it on all",
-      "    nodes but the one whose data you keep.",
-  };
-  ReplyHelp(ctx, "RAFT.DIVERGENCE", kLines);
-}
 
 // --- snapshots and backups ---
 
@@ -375,20 +331,6 @@ void ArchiveMark(Context& ctx) {
 
 void ArchiveForget(Context& ctx) { ReplyChange(ctx, ctx.server->persistence->ForgetArchive()); }
 
-void ArchiveHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "FETCH <generation-id> <index>",
-      "    Record that the archive reaches this entry, and return the next committed ones,",
-      "    encrypted with this node's key. kiwi-ctl archive calls it.",
-      "FORGET",
-      "    Stop keeping entries for the archiver and reporting its lag. Run it on each node after",
-      "    you have retired the archiver.",
-      "MARK <generation-id> <index>",
-      "    Record that the archive reaches at least this entry. kiwi-ctl archive calls it.",
-  };
-  ReplyHelp(ctx, "RAFT.ARCHIVE", kLines);
-}
-
 // --- encryption ---
 
 void RotateKey(Context& ctx) {
@@ -407,94 +349,101 @@ void Trace(Context& ctx) {
   }
 }
 
-// These commands need no data, and work on a node that has none.
-constexpr CommandSpec Operator(std::string_view name, Handler handler, int arity,
-                               std::string_view summary, Special special = Special::kNone) {
-  CommandSpec row = OperatorRow(name, handler, arity, kWithData | kLoading, kReplicated, summary);
-  row.special = special;
-  return row;
-}
-
-constexpr CommandSpec ArchiveCommand(std::string_view name, Handler handler, int arity,
-                                     std::string_view summary) {
-  return OperatorRow(name, handler, arity, kWithData, "O(N) where N is the size of the reply",
-                     summary);
-}
-
 constexpr CommandSpec kArchiveSubcommands[] = {
-    ArchiveCommand("fetch", ArchiveFetch, 4, "Returns the committed entries behind an index."),
-    ArchiveCommand("forget", ArchiveForget, 2, "Makes this node forget its archiver."),
-    OperatorHelp(ArchiveHelp),
-    ArchiveCommand("mark", ArchiveMark, 4, "Records how far the archive reaches."),
+    Spec("fetch", ArchiveFetch, 4, kWithData, kNoKeys,
+         {"generation-id index", "7.0.0", "O(N) where N is the size of the reply",
+          "Returns the committed entries behind an index."}),
+    Spec("forget", ArchiveForget, 2, kWithData, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of the reply",
+          "Makes this node forget its archiver."}),
+    Help("7.0.0"),
+    Spec("mark", ArchiveMark, 4, kWithData, kNoKeys,
+         {"generation-id index", "7.0.0", "O(N) where N is the size of the reply",
+          "Records how far the archive reaches."}),
 };
 
 constexpr CommandSpec kRaftClusterSubcommands[] = {
-    OperatorHelp(RaftClusterHelp),
-    Operator("init", ClusterInit, -2, "Founds a cluster of blank nodes.", Special::kRecovery),
-    Operator("join", ClusterJoin, -3, "Makes this blank node a member of a cluster.",
-             Special::kRecovery),
+    Help("7.0.0"),
+    Spec("init", ClusterInit, -2, kWithData | kLoading, kNoKeys,
+         {"[host:port...]", "7.0.0", kReplicated, "Founds a cluster of blank nodes."},
+         {.special = Special::kRecovery}),
+    Spec("join", ClusterJoin, -3, kWithData | kLoading, kNoKeys,
+         {"host:port...", "7.0.0", kReplicated, "Makes this blank node a member of a cluster."},
+         {.special = Special::kRecovery}),
 };
 
 constexpr CommandSpec kDivergenceSubcommands[] = {
-    Operator("accept", DivergenceAccept, 2, "Keeps this node's data, and restarts the checksum.",
-             Special::kRecovery),
-    OperatorHelp(DivergenceHelp),
-    Operator("repair", DivergenceRepair, 2, "Replaces this node's data with those of the leader.",
-             Special::kRecovery),
+    Spec("accept", DivergenceAccept, 2, kWithData | kLoading, kNoKeys,
+         {"", "7.0.0", kReplicated, "Keeps this node's data, and restarts the checksum."},
+         {.special = Special::kRecovery}),
+    Help("7.0.0"),
+    Spec("repair", DivergenceRepair, 2, kWithData | kLoading, kNoKeys,
+         {"", "7.0.0", kReplicated, "Replaces this node's data with those of the leader."},
+         {.special = Special::kRecovery}),
 };
 
 constexpr CommandSpec kNodeSubcommands[] = {
-    Operator("add", NodeAdd, -4, "Adds a node to the cluster."),
-    Operator("address", NodeAddress, 4, "Sets the raft address of a member that has moved.",
-             Special::kRecovery),
-    OperatorHelp(NodeHelp),
-    Operator("promote", NodePromote, -3, "Lets a learner vote."),
-    Operator("remove", NodeRemove, -3, "Removes a node from the cluster permanently."),
-    Operator("replace", NodeReplace, -3, "Gives the place of a member to another disk."),
+    Spec("add", NodeAdd, -4, kWithData | kLoading, kNoKeys,
+         {"id host:port [client-host:port]", "7.0.0", kReplicated, "Adds a node to the cluster."}),
+    Spec(
+        "address", NodeAddress, 4, kWithData | kLoading, kNoKeys,
+        {"id host:port", "7.0.0", kReplicated, "Sets the raft address of a member that has moved."},
+        {.special = Special::kRecovery}),
+    Help("7.0.0"),
+    Spec("promote", NodePromote, -3, kWithData | kLoading, kNoKeys,
+         {"id [FORCE]", "7.0.0", kReplicated, "Lets a learner vote."}),
+    Spec("remove", NodeRemove, -3, kWithData | kLoading, kNoKeys,
+         {"id [FORCE]", "7.0.0", kReplicated, "Removes a node from the cluster permanently."}),
+    Spec("replace", NodeReplace, -3, kWithData | kLoading, kNoKeys,
+         {"id [host:port]", "7.0.0", kReplicated, "Gives the place of a member to another disk."}),
 };
 
 constexpr CommandSpec kRaftCommands[] = {
-    OperatorContainer("raft.archive", kArchiveSubcommands, "Serves kiwi-ctl archive."),
-    OperatorRow(
-        "raft.backup", Backup, -2, kWithData, "O(N) where N is the number of keys",
-        "Writes a backup of all acknowledged writes into a new file of this node's folder for "
-        "backups. With STALE, it saves what the node has, without asking the leader."),
-    Operator("raft.call", IdentityCall, 2,
-             "Serves kiwi-ctl create and recover on a node without a raft port.",
-             Special::kRecovery),
-    OperatorContainer("raft.cluster", kRaftClusterSubcommands, "Founds or joins a cluster."),
-    OperatorContainer("raft.divergence", kDivergenceSubcommands, "Ends a divergence alarm."),
-    OperatorRow("raft.fetch_backup", FetchBackup, -2, kWithData,
-                "O(N) where N is the number of keys, over all pieces",
-                "Returns the next piece of a backup, from an offset on. Offset 0 begins a new "
-                "backup, as RAFT.BACKUP does, and an empty piece ends it."),
-    OperatorContainer("raft.node", kNodeSubcommands, "Changes the members of the cluster."),
-    OperatorRow("raft.rotate_key", RotateKey, 1, kWithData, "O(N) where N is the number of keys",
-                "Reads this node's encryption keys again, and rewrites its data under the first "
-                "one. Answers once the data need no other key."),
-    OperatorRow("raft.snapshot", Snapshot, 1, kWithData,
-                "O(N) where N is the number of keys changed since the last one",
-                "Writes a checkpoint, behind which the log is compacted; answers once it is "
-                "durable."),
-    Varying(OperatorRow(
-        "raft.status", RaftStatus, -1, kAtOnce, "O(N) where N is the number of members",
-        "Answers role, term, leader, members and the positions of the log, with TEXT as lines "
-        "for people; with HISTORY, the last while of key figures.")),
-    Varying(OperatorRow(
-        "raft.trace", Trace, 2, kAtOnce, "O(N) where N is the number of lines kept, at most 8192",
-        "Returns this node's latest log lines about the requests with a trace id.")),
-    Operator("raft.transfer_leader", TransferLeader, -1,
-             "Hands the leadership to another voter; answers once that has happened."),
-    OperatorRow("raft.unban", Unban, 2, kWithData, kReplicated,
-                "Allows the call of a voided record again."),
-    Operator(
-        "raft.void", VoidRecord, 2,
-        "Skips the record at which this leader is stuck, although a node may have finished it.",
-        Special::kRecovery),
+    Container("raft.archive", kArchiveSubcommands, "7.0.0", "Serves kiwi-ctl archive."),
+    Spec("raft.backup", Backup, -2, kWithData, kNoKeys,
+         {"file-name [STALE]", "7.0.0", "O(N) where N is the number of keys",
+          "Writes a backup of all acknowledged writes into a new file of this node's folder for "
+          "backups. With STALE, it saves what the node has, without asking the leader."}),
+    Spec("raft.call", IdentityCall, 2, kWithData | kLoading, kNoKeys,
+         {"request", "7.0.0", kReplicated,
+          "Serves kiwi-ctl create and recover on a node without a raft port."},
+         {.special = Special::kRecovery}),
+    Container("raft.cluster", kRaftClusterSubcommands, "7.0.0", "Founds or joins a cluster."),
+    Container("raft.divergence", kDivergenceSubcommands, "7.0.0", "Ends a divergence alarm."),
+    Spec("raft.fetch_backup", FetchBackup, -2, kWithData, kNoKeys,
+         {"offset [STALE]", "7.0.0", "O(N) where N is the number of keys, over all pieces",
+          "Returns the next piece of a backup, from an offset on. Offset 0 begins a new backup, as "
+          "RAFT.BACKUP does, and an empty piece ends it."}),
+    Container("raft.node", kNodeSubcommands, "7.0.0", "Changes the members of the cluster."),
+    Spec("raft.rotate_key", RotateKey, 1, kWithData, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of keys",
+          "Reads this node's encryption keys again, and rewrites its data under the first one. "
+          "Answers once the data need no other key."}),
+    Spec("raft.snapshot", Snapshot, 1, kWithData, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of keys changed since the last one",
+          "Writes a checkpoint, behind which the log is compacted; answers once it is durable."}),
+    Spec("raft.status", RaftStatus, -1, kAtOnce, kNoKeys,
+         {"[TEXT | HISTORY]", "7.0.0", "O(N) where N is the number of members",
+          "Answers role, term, leader, members and the positions of the log, with TEXT as lines "
+          "for people; with HISTORY, the last while of key figures."},
+         {.tips = "nondeterministic_output"}),
+    Spec("raft.trace", Trace, 2, kAtOnce, kNoKeys,
+         {"trace-id", "7.0.0", "O(N) where N is the number of lines kept, at most 8192",
+          "Returns this node's latest log lines about the requests with a trace id."},
+         {.tips = "nondeterministic_output"}),
+    Spec("raft.transfer_leader", TransferLeader, -1, kWithData | kLoading, kNoKeys,
+         {"[id]", "7.0.0", kReplicated,
+          "Hands the leadership to another voter; answers once that has happened."}),
+    Spec("raft.unban", Unban, 2, kWithData, kNoKeys,
+         {"index:record", "7.0.0", kReplicated, "Allows the call of a voided record again."}),
+    Spec("raft.void", VoidRecord, 2, kWithData | kLoading, kNoKeys,
+         {"index:record", "7.0.0", kReplicated,
+          "Skips the record at which this leader is stuck, although a node may have finished it."},
+         {.special = Special::kRecovery}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> RaftCommands() { return kRaftCommands; }
+Family RaftCommands() { return {Group::kRaft, kRaftCommands}; }
 
 }  // namespace kiwi::commands

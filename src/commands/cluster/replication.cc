@@ -5,7 +5,7 @@
 #include "base/numbers.h"
 #include "commands/cluster/change_reply.h"
 #include "commands/core/args.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/views/membership_view.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
@@ -83,83 +83,36 @@ void RefuseModule(Context& ctx) {
   ctx.reply.Error("ERR Kiwi cannot load modules written for Redis");
 }
 
-void ModuleHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "LIST",
-      "    Return a list of loaded modules. It is always empty.",
-  };
-  ReplyHelp(ctx, "MODULE", kLines);
-}
-
 constexpr uint32_t kRoleChange = kAdmin | kNoScript | kNoAsyncLoading;
 
-constexpr CommandSpec RefusedModuleRow(std::string_view name, int arity, std::string_view since) {
-  return {.name = name,
-          .handler = RefuseModule,
-          .arity = arity,
-          .flags = kRoleChange,
-          .group = Group::kServer,
-          .since = since,
-          .complexity = "O(1)",
-          .summary = "Refused: there are no modules."};
-}
-
-constexpr CommandSpec ReplicaOfRow(std::string_view name, std::string_view since) {
-  return {.name = name,
-          .handler = ReplicaOf,
-          .arity = 3,
-          .flags = kRoleChange | kStale,
-          .group = Group::kServer,
-          .since = since,
-          .complexity = "O(1)",
-          .summary = "Refused but for NO ONE: nodes replicate within their cluster."};
-}
-
 constexpr CommandSpec kModuleSubcommands[] = {
-    {.name = "help",
-     .handler = ModuleHelp,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kServer,
-     .since = "5.0.0",
-     .complexity = "O(1)",
-     .summary = kHelpSummary},
-    {.name = "list",
-     .handler = ModuleList,
-     .arity = 2,
-     .flags = kAdmin | kNoScript,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "O(1)",
-     .summary = "Returns an empty list: there are no modules.",
-     .tips = "nondeterministic_output_order"},
-    RefusedModuleRow("load", -3, "4.0.0"),
-    RefusedModuleRow("loadex", -3, "7.0.0"),
-    RefusedModuleRow("unload", 3, "4.0.0"),
+    Help("5.0.0"),
+    Spec("list", ModuleList, 2, kAdmin | kNoScript, kNoKeys,
+         {"", "4.0.0", "O(1)", "Returns an empty list: there are no modules."},
+         {.tips = "nondeterministic_output_order"}),
+    Spec("load", RefuseModule, -3, kRoleChange, kNoKeys,
+         {"path [arg...]", "4.0.0", "O(1)", "Refused: there are no modules."}),
+    Spec("loadex", RefuseModule, -3, kRoleChange, kNoKeys,
+         {"path [arg...]", "7.0.0", "O(1)", "Refused: there are no modules."}),
+    Spec("unload", RefuseModule, 3, kRoleChange, kNoKeys,
+         {"name", "4.0.0", "O(1)", "Refused: there are no modules."}),
 };
 
 constexpr CommandSpec kReplicationCommands[] = {
-    {.name = "failover",
-     .handler = Failover,
-     .arity = -1,
-     .flags = kAdmin | kNoScript | kStale | kNoMulti,
-     .group = Group::kServer,
-     .since = "6.2.0",
-     .complexity = "O(1)",
-     .summary = "Hands the leadership to another node; returns once that has happened."},
-    {.name = "module",
-     .arity = -2,
-     .group = Group::kServer,
-     .since = "4.0.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows that there are no modules.",
-     .subcommands = kModuleSubcommands},
-    ReplicaOfRow("replicaof", "5.0.0"),
-    ReplicaOfRow("slaveof", "1.0.0"),
+    Spec("failover", Failover, -1, kAdmin | kNoScript | kStale | kNoMulti, kNoKeys,
+         {"[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "6.2.0", "O(1)",
+          "Hands the leadership to another node; returns once that has happened."}),
+    Container("module", kModuleSubcommands, "4.0.0", "Shows that there are no modules."),
+    Spec("replicaof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
+         {"(host port | NO ONE)", "5.0.0", "O(1)",
+          "Refused but for NO ONE: nodes replicate within their cluster."}),
+    Spec("slaveof", ReplicaOf, 3, kRoleChange | kStale, kNoKeys,
+         {"(host port | NO ONE)", "1.0.0", "O(1)",
+          "Refused but for NO ONE: nodes replicate within their cluster."}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> ReplicationCommands() { return kReplicationCommands; }
+Family ReplicationCommands() { return {Group::kServer, kReplicationCommands}; }
 
 }  // namespace kiwi::commands

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "commands/core/args.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/views/server_view.h"
 #include "commands/views/session_view.h"
 
@@ -205,24 +205,7 @@ void SentinelMyId(const SentinelCall& call) {
   call.reply.Bulk(self != nullptr ? self->id : "");
 }
 
-constexpr std::string_view kSentinelHelp[] = {
-    "CKQUORUM <master-name>",
-    "    Checks if enough nodes are reachable to elect a leader.",
-    "GET-MASTER-ADDR-BY-NAME <master-name>",
-    "    Returns the leader's address for clients.",
-    "MASTER <master-name>",
-    "    Returns the state of the leader.",
-    "MASTERS",
-    "    Returns the same as a list of one.",
-    "MYID",
-    "    Returns the id of this node.",
-    "REPLICAS <master-name>",
-    "    Returns the other nodes and their state.",
-    "SENTINELS <master-name>",
-    "    Returns the nodes that answer SENTINEL, besides this one.",
-};
-
-void SentinelHelp(const SentinelCall& call) { ReplyHelp(call.reply, "SENTINEL", kSentinelHelp); }
+void SentinelHelp(const SentinelCall& call) { ReplySubcommandsOf("sentinel", call.reply); }
 
 constexpr std::pair<std::string_view, void (*)(const SentinelCall&)> kSentinelAnswers[] = {
     {"ckquorum", CheckQuorum},      {"get-master-addr-by-name", GetMasterAddrByName},
@@ -239,41 +222,37 @@ void SentinelOnDataPort(Context& ctx) {
 
 constexpr uint32_t kFlags = kLoading | kStale | kSentinel;
 
-constexpr CommandSpec SentinelRow(
-    std::string_view name, int arity, std::string_view since, std::string_view summary,
-    std::string_view complexity = "O(N) where N is the number of nodes") {
-  return {.name = name,
-          .handler = SentinelOnDataPort,
-          .arity = arity,
-          .flags = kFlags,
-          .group = Group::kServer,
-          .since = since,
-          .complexity = complexity,
-          .summary = summary};
-}
-
 constexpr CommandSpec kSentinelSubcommands[] = {
-    SentinelRow("ckquorum", 3, "2.8.4", "Checks if enough nodes are reachable to elect a leader."),
-    SentinelRow("get-master-addr-by-name", 3, "2.8.4", "Returns the leader's address for clients."),
-    SentinelRow("help", 2, "6.2.0", kHelpSummary, "O(1)"),
-    SentinelRow("master", 3, "2.8.4", "Returns the state of the leader."),
-    SentinelRow("masters", 2, "2.8.4", "Returns the state of the leader as a list of one."),
-    SentinelRow("myid", 2, "6.2.0", "Returns the id of this node."),
-    SentinelRow("replicas", 3, "5.0.0", "Returns the state of the other nodes."),
-    SentinelRow("sentinels", 3, "2.8.4",
-                "Returns the nodes that answer SENTINEL, besides this one."),
-    SentinelRow("slaves", 3, "2.8.0", "Returns the state of the other nodes."),
+    Spec("ckquorum", SentinelOnDataPort, 3, kFlags, kNoKeys,
+         {"master-name", "2.8.4", "O(N) where N is the number of nodes",
+          "Checks if enough nodes are reachable to elect a leader."}),
+    Spec("get-master-addr-by-name", SentinelOnDataPort, 3, kFlags, kNoKeys,
+         {"master-name", "2.8.4", "O(N) where N is the number of nodes",
+          "Returns the leader's address for clients."}),
+    Spec("help", SentinelOnDataPort, 2, kFlags, kNoKeys, {"", "6.2.0", "O(1)", kHelpSummary}),
+    Spec("master", SentinelOnDataPort, 3, kFlags, kNoKeys,
+         {"master-name", "2.8.4", "O(N) where N is the number of nodes",
+          "Returns the state of the leader."}),
+    Spec("masters", SentinelOnDataPort, 2, kFlags, kNoKeys,
+         {"", "2.8.4", "O(N) where N is the number of nodes",
+          "Returns the state of the leader as a list of one."}),
+    Spec("myid", SentinelOnDataPort, 2, kFlags, kNoKeys,
+         {"", "6.2.0", "O(N) where N is the number of nodes", "Returns the id of this node."}),
+    Spec("replicas", SentinelOnDataPort, 3, kFlags, kNoKeys,
+         {"master-name", "5.0.0", "O(N) where N is the number of nodes",
+          "Returns the state of the other nodes."}),
+    Spec("sentinels", SentinelOnDataPort, 3, kFlags, kNoKeys,
+         {"master-name", "2.8.4", "O(N) where N is the number of nodes",
+          "Returns the nodes that answer SENTINEL, besides this one."}),
+    Spec("slaves", SentinelOnDataPort, 3, kFlags, kNoKeys,
+         {"master-name", "2.8.0", "O(N) where N is the number of nodes",
+          "Returns the state of the other nodes."}),
 };
 
 constexpr CommandSpec kSentinelCommands[] = {
-    {.name = "sentinel",
-     .arity = -2,
-     .flags = kFlags,
-     .group = Group::kServer,
-     .since = "2.8.4",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows the cluster to clients in Sentinel mode.",
-     .subcommands = kSentinelSubcommands},
+    Spec("sentinel", nullptr, -2, kFlags, kNoKeys,
+         {"", "2.8.4", "Depends on subcommand.", "Shows the cluster to clients in Sentinel mode."},
+         {.subcommands = kSentinelSubcommands}),
 };
 
 }  // namespace
@@ -286,6 +265,6 @@ void AnswerSentinel(Args args, const ClusterState& cluster, int port_offset, Rep
   reply.Error(CommandTable::UnknownCommandError(args));
 }
 
-std::span<const CommandSpec> SentinelCommands() { return kSentinelCommands; }
+Family SentinelCommands() { return {Group::kServer, kSentinelCommands}; }
 
 }  // namespace kiwi::commands

@@ -13,8 +13,7 @@
 #include "commands/cluster/operator_rows.h"
 #include "commands/cluster/shard_state.h"
 #include "commands/core/args.h"
-#include "commands/core/command.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/views/balancer_view.h"
 #include "commands/views/migration_view.h"
 #include "commands/views/server_view.h"
@@ -243,71 +242,50 @@ void ShardStatus(Context& ctx) {
   }
 }
 
-void ShardHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "ADD <host:port> [<host:port> ...]",
-      "    Make a shard without slots of the blank nodes with these raft addresses, and return its",
-      "    number. It may be repeated.",
-      "BALANCER <ON|OFF>",
-      "    Let the balancer carry out its plans, or keep it from beginning further actions.",
-      "DRAIN <id> [CANCEL]",
-      "    Mark a shard that is to give up its slots, or remove the mark.",
-      "DUMP",
-      "    Return the encoded state of this shard, for `kiwi-ctl backup`.",
-      "HEALTH",
-      "    Show the health score of each node, from 0 to 100, with its reason.",
-      "HOLD <id> <milliseconds>",
-      "    Keep this node from giving slots away for up to a minute; 0 ends the hold <id>. The",
-      "    reply is TRYAGAIN until an earlier handover has ended. `kiwi-ctl backup` calls it.",
-      "PLAN [SLOTS]",
-      "    Show the balancer's next action, or all migrations that would even out the data.",
-      "REMOVE <id> [FORCE]",
-      "    Remove a shard that has no slots. With FORCE it may be dead, if all others answer.",
-      "SPARE <ADD <host:port>|REMOVE <host:port>|LIST>",
-      "    Manage the blank nodes that may replace members, by their raft addresses.",
-      "STATUS",
-      "    Show the shards, their slots and their nodes, as this node knows them.",
-  };
-  ReplyHelp(ctx, "SHARD", kLines);
-}
-
-constexpr CommandSpec ShardOperation(std::string_view name, Handler handler, int arity,
-                                     std::string_view summary) {
-  return OperatorRow(name, handler, arity, kWithData, kReplicated, summary);
-}
-
-constexpr CommandSpec ShardQuestion(std::string_view name, Handler handler, int arity,
-                                    std::string_view summary) {
-  return Varying(
-      OperatorRow(name, handler, arity, kWithData, "Waits for the first shard's leader", summary));
-}
-
 constexpr CommandSpec kShardSubcommands[] = {
-    ShardOperation("add", ShardAdd, -3, "Makes a shard without slots of blank nodes."),
-    ShardOperation("balancer", ShardBalancer, 3, "Turns the balancer on or off."),
-    ShardOperation("drain", ShardDrain, -3, "Marks a shard that is to give up its slots."),
-    ShardOperation("dump", DumpShard, 2, "Returns the encoded state of this shard."),
-    ShardQuestion("health", ShardHealth, 2, "Returns the health score of each node."),
-    OperatorHelp(ShardHelp),
-    OperatorRow("hold", ShardHold, 4, kAdmin | kNoScript | kNoMulti | kStale, "O(1)",
-                "Keeps this node from giving slots away for a while."),
-    ShardQuestion("plan", ShardPlan, -2, "Returns what the balancer would do, without doing it."),
-    ShardOperation("remove", ShardRemove, -3, "Removes a shard that has no slots."),
-    ShardOperation("spare", ShardSpare, -3,
-                   "Adds, removes or lists the nodes that may replace members."),
-    Varying(OperatorRow("status", ShardStatus, 2, kAtOnce, "O(N) where N is the number of nodes",
-                        "Returns the shards with their slots, leaders, sizes and nodes.")),
+    Spec("add", ShardAdd, -3, kWithData, kNoKeys,
+         {"host:port [host:port ...]", "7.0.0", kReplicated,
+          "Makes a shard without slots of blank nodes."}),
+    Spec("balancer", ShardBalancer, 3, kWithData, kNoKeys,
+         {"(ON | OFF)", "7.0.0", kReplicated, "Turns the balancer on or off."}),
+    Spec("drain", ShardDrain, -3, kWithData, kNoKeys,
+         {"id [CANCEL]", "7.0.0", kReplicated, "Marks a shard that is to give up its slots."}),
+    Spec("dump", DumpShard, 2, kWithData, kNoKeys,
+         {"", "7.0.0", kReplicated, "Returns the encoded state of this shard."}),
+    Spec("health", ShardHealth, 2, kWithData, kNoKeys,
+         {"", "7.0.0", "Waits for the first shard's leader",
+          "Returns the health score of each node."},
+         {.tips = "nondeterministic_output"}),
+    Help("7.0.0"),
+    Spec("hold", ShardHold, 4, kAdmin | kNoScript | kNoMulti | kStale, kNoKeys,
+         {"id milliseconds", "7.0.0", "O(1)",
+          "Keeps this node from giving slots away for a while."}),
+    Spec("plan", ShardPlan, -2, kWithData, kNoKeys,
+         {"[SLOTS]", "7.0.0", "Waits for the first shard's leader",
+          "Returns what the balancer would do, without doing it."},
+         {.tips = "nondeterministic_output"}),
+    Spec("remove", ShardRemove, -3, kWithData, kNoKeys,
+         {"id [FORCE]", "7.0.0", kReplicated, "Removes a shard that has no slots."}),
+    Spec("spare", ShardSpare, -3, kWithData, kNoKeys,
+         {"(ADD host:port | REMOVE host:port | LIST)", "7.0.0", kReplicated,
+          "Adds, removes or lists the nodes that may replace members."}),
+    Spec("status", ShardStatus, 2, kAtOnce, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of nodes",
+          "Returns the shards with their slots, leaders, sizes and nodes."},
+         {.tips = "nondeterministic_output"}),
 };
 
 constexpr CommandSpec kShardCommands[] = {
-    OperatorContainer("shard", kShardSubcommands,
-                      "Shows and changes the shards of a sharded cluster."),
-    ShardWriteRow(kDirectoryCommand, ChangeDirectory, 2, "O(N) where N is the number of nodes",
-                  "Changes the directory of shards, or this shard's copy of it."),
+    Container("shard", kShardSubcommands, "7.0.0",
+              "Shows and changes the shards of a sharded cluster."),
+    Spec(kDirectoryCommand, ChangeDirectory, 2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of nodes",
+          "Changes the directory of shards, or this shard's copy of it."},
+         {.group = Group::kCluster}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> ShardCommands() { return kShardCommands; }
+Family ShardCommands() { return {Group::kRaft, kShardCommands}; }
 
 }  // namespace kiwi::commands

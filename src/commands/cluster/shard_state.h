@@ -19,19 +19,6 @@ inline constexpr std::string_view kDirectoryCommand = "_shard-directory";
 // The internal commands that change the state have these flags.
 inline constexpr uint32_t kShardWriteFlags = kWrite | kInternal | kAllStripes;
 
-// Returns the row of such a command.
-constexpr CommandSpec ShardWriteRow(std::string_view name, Handler handler, int arity,
-                                    std::string_view complexity, std::string_view summary) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kShardWriteFlags,
-          .group = Group::kCluster,
-          .since = "7.0.0",
-          .complexity = complexity,
-          .summary = summary};
-}
-
 // Returns the state, or an empty one without shards. The caller holds a stripe.
 shard::ShardState LoadShardState(const keyspace::Records& records);
 // Stores the state, and the slot states that follow from it, for the entry at `log_index`. The caller

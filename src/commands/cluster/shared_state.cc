@@ -16,6 +16,7 @@
 #include "commands/cluster/shard_state.h"
 #include "commands/core/args.h"
 #include "commands/core/redact.h"
+#include "commands/core/spec.h"
 #include "commands/scripting/function.h"
 #include "commands/types/effects.h"
 #include "keyspace/scripts.h"
@@ -179,28 +180,19 @@ void BeginGeneration(Context& ctx) {
 }
 
 constexpr CommandSpec kSharedStateCommands[] = {
-    {.name = kSharedCopyCommand,
-     .handler = SharedCopy,
-     .arity = 3,
-     .flags = kShardWriteFlags,
-     .group = Group::kCluster,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the size of all users and libraries",
-     .summary = "Gives a shard the users, functions and settings of the first shard.",
-     .effect = effects::Functions,
-     .redact = redact::AclUser},
-    {.name = kKeepUsersCommand,
-     .handler =
-         [](Context& c) { ReplyShardStatus(c.reply, KeepUsers(c.keyspace.records(), c.args)); },
-     .arity = 3,
-     .flags = kShardWriteFlags,
-     .group = Group::kCluster,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the size of all users",
-     .summary = "Gives a recovered cluster the newest users that any node had.",
-     .redact = redact::AclUser},
-    ShardWriteRow(kGenerationCommand, BeginGeneration, 2, "O(N) where N is the number of nodes",
-                  "Gives a new or recovered shard its directory and its slots."),
+    Spec(kSharedCopyCommand, SharedCopy, 3, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of all users and libraries",
+          "Gives a shard the users, functions and settings of the first shard."},
+         {.effect = effects::Functions, .redact = redact::AclUser}),
+    Spec(kKeepUsersCommand,
+         [](Context& c) { ReplyShardStatus(c.reply, KeepUsers(c.keyspace.records(), c.args)); }, 3,
+         kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the size of all users",
+          "Gives a recovered cluster the newest users that any node had."},
+         {.redact = redact::AclUser}),
+    Spec(kGenerationCommand, BeginGeneration, 2, kShardWriteFlags, kNoKeys,
+         {"", "7.0.0", "O(N) where N is the number of nodes",
+          "Gives a new or recovered shard its directory and its slots."}),
 };
 
 }  // namespace
@@ -299,6 +291,6 @@ void CopySharedUsers(Records& records, Args args) {
     InstallUsers(records, state->users, version);
 }
 
-std::span<const CommandSpec> SharedStateCommands() { return kSharedStateCommands; }
+Family SharedStateCommands() { return {Group::kCluster, kSharedStateCommands}; }
 
 }  // namespace kiwi::commands

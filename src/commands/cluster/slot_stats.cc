@@ -11,7 +11,7 @@
 #include "base/numbers.h"
 #include "commands/cluster/cluster_scan.h"
 #include "commands/core/args.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/views/diagnostics_view.h"
 #include "commands/views/server_view.h"
 #include "keyspace/slot_states.h"

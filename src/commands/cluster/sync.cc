@@ -9,6 +9,7 @@
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/spec.h"
 #include "commands/views/cluster_state.h"
 #include "commands/views/info_stats.h"
 #include "commands/views/replica_view.h"
@@ -155,36 +156,22 @@ void ReplConf(Context& ctx) {
 constexpr uint32_t kReplicates = kAdmin | kNoScript | kNoAsyncLoading | kNoMulti;
 
 constexpr CommandSpec kSyncCommands[] = {
-    {.name = "psync",
-     .handler = Psync,
-     .arity = -3,
-     .flags = kReplicates,
-     .group = Group::kServer,
-     .since = "2.8.0",
-     .complexity = "O(N) where N is the size of the data",
-     .summary = "Sends a replica what it has missed, or all data, and then each change.",
-     .special = Special::kSync},
-    {.name = "replconf",
-     .handler = ReplConf,
-     .arity = -1,
-     .flags = kAdmin | kNoScript | kLoading | kStale | kAllowBusy | kWhileSubscribed,
-     .group = Group::kServer,
-     .since = "3.0.0",
-     .complexity = "O(1)",
-     .summary = "Tells what a replica can do, and what it has received."},
-    {.name = "sync",
-     .handler = Sync,
-     .arity = 1,
-     .flags = kReplicates,
-     .group = Group::kServer,
-     .since = "1.0.0",
-     .complexity = "O(N) where N is the size of the data",
-     .summary = "Sends all data to a replica, and then each change.",
-     .special = Special::kSync},
+    Spec("psync", Psync, -3, kReplicates, kNoKeys,
+         {"replication-id offset", "2.8.0", "O(N) where N is the size of the data",
+          "Sends a replica what it has missed, or all data, and then each change."},
+         {.special = Special::kSync}),
+    Spec("replconf", ReplConf, -1,
+         kAdmin | kNoScript | kLoading | kStale | kAllowBusy | kWhileSubscribed, kNoKeys,
+         {"[option value]...", "3.0.0", "O(1)",
+          "Tells what a replica can do, and what it has received."}),
+    Spec("sync", Sync, 1, kReplicates, kNoKeys,
+         {"", "1.0.0", "O(N) where N is the size of the data",
+          "Sends all data to a replica, and then each change."},
+         {.special = Special::kSync}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> SyncCommands() { return kSyncCommands; }
+Family SyncCommands() { return {Group::kServer, kSyncCommands}; }
 
 }  // namespace kiwi::commands

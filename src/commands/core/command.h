@@ -82,6 +82,7 @@ enum class Group : uint8_t {
   kStream,
   kBitmap,
   kRaft,
+  kInherited,  // Only in a row that the command table has not resolved yet.
 };
 
 // ACL categories, as ACL CAT names them; those that follow from flags (read, write, fast, slow,
@@ -205,7 +206,7 @@ inline constexpr int kUnnamedKeys = -1;
 // The keys behind a number of keys, which is the first argument.
 bool FindNumberedKeys(Args args, std::vector<int>* positions);
 // The same where another argument comes first.
-bool FindNumberedKeysBehindFirst(Args args, std::vector<int>* positions);
+bool FindNumberedKeysAfterFirst(Args args, std::vector<int>* positions);
 
 // For CommandSpec::find_databases: the positions are always these.
 template <int... kPositions>
@@ -285,27 +286,38 @@ using Effect = void (*)(const AppliedCommand& done, EffectWriter& out);
 inline constexpr std::string_view kTipsForAllNodes =
     "request_policy:all_nodes response_policy:all_succeeded";
 
-struct CommandSpec {
-  std::string_view name;      // lower case; a subcommand's is its own part only ("getname")
-  Handler handler = nullptr;  // null: a container without a call of its own, or run by the session
-  int arity = 1;              // with the name; negative: at least that many
-  uint32_t flags = 0;
+// Where a command's keys are, and what it does with them. spec.h names the common shapes.
+struct KeyArgs {
   KeyRange keys = {};
-  Group group = Group::kGeneric;
-  uint32_t categories = 0;  // beyond those that flags imply (see AclCategories); group implies none
+  uint16_t key_flags = 0;                   // For the one key specification that `keys` implies.
+  std::span<const KeySpec> key_specs = {};  // Replaces that specification.
+  KeyFinder find_keys = nullptr;            // For keys that a range cannot express.
+};
+
+// What COMMAND DOCS and HELP show.
+struct CommandDocs {
+  // The arguments after the name. Words in lower case are values, and all others are literal. Brackets enclose what is
+  // optional, parentheses group, "|" separates alternatives, and "..." repeats what it follows.
+  std::string_view syntax = {};
   std::string_view since = {};
   std::string_view complexity = {};
   std::string_view summary = {};
+};
+
+struct CommandSpec;
+
+// The properties that most commands leave at their defaults.
+struct CommandTraits {
+  // The command table replaces both defaults: by the group of the family or container, and by that group's category.
+  Group group = Group::kInherited;
+  uint32_t categories = 0;  // Beyond those that flags imply (AclCategories).
   std::span<const CommandSpec> subcommands = {};
-  KeyFinder find_keys = nullptr;
   ChannelRange channels = {};
-  uint16_t key_flags = 0;                   // of the one key specification that `keys` makes …
-  std::span<const KeySpec> key_specs = {};  // … or the specifications, where that is not enough
-  std::string_view tips = {};               // command tips, separated by spaces
-  uint64_t feature_level = 1;               // of the cluster, that it needs (feature_level.h)
-  Growth growth = nullptr;                  // null: GrowthOfArgs
-  const Blocking* blocking = nullptr;       // for kBlocking
-  NoOp no_op = {};                          // for kWrite; without an answer all calls are logged
+  std::string_view tips = {};  // Separated by spaces.
+  uint64_t feature_level = 1;  // The cluster's lowest level that allows it (feature_level.h).
+  Growth growth = nullptr;     // null: GrowthOfArgs
+  const Blocking* blocking = nullptr;  // for kBlocking
+  NoOp no_op = {};                     // for kWrite; without an answer all calls are logged
   Special special = Special::kNone;
   // A call with more arguments, such as a count, is not fast, whatever the flags say.
   uint8_t fast_args_max = kFewArguments;
@@ -326,34 +338,15 @@ struct CommandSpec {
   // Appends the positions of the arguments that are numbers of databases, for ACL, or kUnnamedKeys
   // if the command uses all databases. The arity is right. Null: it uses only the selected one.
   void (*find_databases)(Args args, std::vector<int>* positions) = nullptr;
+};
 
-  // For specs that a function makes.
-  constexpr CommandSpec Raising(const KeyEvents& raised) const {
-    CommandSpec spec = *this;
-    spec.events = raised;
-    return spec;
-  }
-  constexpr CommandSpec WithRedact(Redact own) const {
-    CommandSpec spec = *this;
-    spec.redact = own;
-    return spec;
-  }
-  constexpr CommandSpec WithCost(CostFunction own, CostFunction own_excess = nullptr) const {
-    CommandSpec spec = *this;
-    spec.cost = own;
-    spec.excess = own_excess;
-    return spec;
-  }
-  constexpr CommandSpec WithNoOp(NoOp own) const {
-    CommandSpec spec = *this;
-    spec.no_op = own;
-    return spec;
-  }
-  constexpr CommandSpec WithEffect(Effect own) const {
-    CommandSpec spec = *this;
-    spec.effect = own;
-    return spec;
-  }
+// One row of the command table. spec.h has the functions that make one.
+struct CommandSpec : KeyArgs, CommandDocs, CommandTraits {
+  std::string_view name;  // Lower case. A subcommand has only its own part, such as "getname".
+  Handler handler =
+      nullptr;    // Null for a container without a call of its own, or if the session runs it.
+  int arity = 1;  // Counts the name. A negative one is a minimum.
+  uint32_t flags = 0;
 };
 
 // All categories of a spec: the listed ones and those that its flags imply, as Redis derives them

@@ -102,6 +102,7 @@ std::optional<Category> CategoryByName(std::string_view name) {
 std::string_view GroupName(Group group) {
   switch (group) {
     case Group::kGeneric:
+    case Group::kInherited:
       return "generic";
     case Group::kString:
       return "string";

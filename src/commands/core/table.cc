@@ -5,9 +5,10 @@
 
 #include "base/check.h"
 #include "base/numbers.h"
-#include "commands/core/command.h"
+#include "base/text.h"
 #include "commands/core/growth.h"
 #include "commands/core/renames.h"
+#include "commands/core/spec.h"
 
 namespace kiwi::commands {
 
@@ -83,17 +84,17 @@ namespace kiwi::commands {
   ROW(Migrate)             \
   ROW(Pubsub)
 
-#define KIWI_ROW(name) std::span<const CommandSpec> name##Commands();
+#define KIWI_ROW(name) Family name##Commands();
 KIWI_FAMILIES(KIWI_ROW)
 #undef KIWI_ROW
 
 #ifdef KIWI_NEXT_BUILD  // kiwi-server-next, for the test of rolling upgrades
-std::span<const CommandSpec> NextBuildCommands();
+Family NextBuildCommands();
 #endif
 
 namespace {
 
-constexpr std::span<const CommandSpec> (*kFamilies[])() = {
+constexpr Family (*kFamilies[])() = {
 #define KIWI_ROW(name) name##Commands,
     KIWI_FAMILIES(KIWI_ROW)
 #undef KIWI_ROW
@@ -147,12 +148,25 @@ bool Pack(std::string_view name, PackedName* packed) {
   return true;
 }
 
-std::string Upper(std::string_view text) {
-  std::string upper(text);
-  for (char& c : upper) {
-    if (c >= 'a' && c <= 'z') c = static_cast<char>(c - 0x20);
+uint32_t CategoriesOf(Group group) {
+  constexpr std::pair<Group, uint32_t> kCategories[] = {{Group::kGeneric, kCatKeyspace},
+                                                        {Group::kString, kCatString},
+                                                        {Group::kList, kCatList},
+                                                        {Group::kSet, kCatSet},
+                                                        {Group::kSortedSet, kCatSortedSet},
+                                                        {Group::kHash, kCatHash},
+                                                        {Group::kTransactions, kCatTransaction},
+                                                        {Group::kConnection, kCatConnection},
+                                                        {Group::kScripting, kCatScripting},
+                                                        {Group::kHyperloglog, kCatHyperloglog},
+                                                        {Group::kGeo, kCatGeo},
+                                                        {Group::kStream, kCatStream},
+                                                        {Group::kBitmap, kCatBitmap},
+                                                        {Group::kRaft, kCatAdmin | kCatDangerous}};
+  for (const auto& [candidate, categories] : kCategories) {
+    if (candidate == group) return categories;
   }
-  return upper;
+  return 0;
 }
 
 // As printf's "%.*s" takes it: ends at a NUL or after `limit` bytes.
@@ -180,9 +194,9 @@ bool NamesTarget(const CommandSpec& spec, Args args) {
 // Open addressing over the packed names; a subcommand is found under its container's id.
 struct CommandTable::Impl {
   std::vector<Command> commands;
-  // Rows that clients see with other flags than those by which they run, and the commands to these: reads of
-  // what writes with some options only, and writes of what Redis does not flag so.
-  std::deque<CommandSpec> variant_specs;
+  std::deque<CommandSpec> specs;  // With their defaults resolved.
+  // Commands that run by other flags than clients see: as a read without the option that stores, or as a write that
+  // Redis does not flag so.
   std::deque<Command> variants;
   std::vector<const Command*> variants_by_id;
   std::vector<const Command*> by_id;
@@ -195,6 +209,7 @@ struct CommandTable::Impl {
   static constexpr uint16_t kEmpty = 0xffff;
 
   Impl();
+  const CommandSpec* Resolve(const CommandSpec& row, Group inherited);
   void Number(Command& command);
   void Insert(uint16_t id);
   void AddVariant(const Command& command, uint32_t removed, uint32_t added);
@@ -207,14 +222,15 @@ struct CommandTable::Impl {
 };
 
 CommandTable::Impl::Impl() {
-  for (const auto family : kFamilies) {
-    for (const CommandSpec& spec : family()) {
+  for (const auto make_family : kFamilies) {
+    const Family family = make_family();
+    for (const CommandSpec& spec : family.specs) {
       Command& command = commands.emplace_back();
-      command.spec = &spec;
+      command.spec = Resolve(spec, family.group);
       command.full_name = spec.name;
       for (const CommandSpec& sub_spec : spec.subcommands) {
         Command& sub = command.subcommands.emplace_back();
-        sub.spec = &sub_spec;
+        sub.spec = Resolve(sub_spec, command.spec->group);
         sub.full_name = std::string(spec.name) + "|" + std::string(sub_spec.name);
       }
     }
@@ -236,6 +252,15 @@ CommandTable::Impl::Impl() {
   for (size_t id = 0; id < by_id.size(); ++id) Insert(static_cast<uint16_t>(id));
 }
 
+const CommandSpec* CommandTable::Impl::Resolve(const CommandSpec& row, Group inherited) {
+  CommandSpec& spec = specs.emplace_back(row);
+  if (spec.group == Group::kInherited) spec.group = inherited;
+  // Redis gives its containers no category.
+  if (spec.categories == 0 && (spec.subcommands.empty() || spec.group == Group::kRaft))
+    spec.categories = CategoriesOf(spec.group);
+  return &spec;
+}
+
 void CommandTable::Impl::Number(Command& command) {
   command.id = static_cast<int>(by_id.size());
   by_id.push_back(&command);
@@ -247,7 +272,7 @@ void CommandTable::Impl::Number(Command& command) {
 }
 
 void CommandTable::Impl::AddVariant(const Command& command, uint32_t removed, uint32_t added) {
-  CommandSpec& spec = variant_specs.emplace_back(*command.spec);
+  CommandSpec& spec = specs.emplace_back(*command.spec);
   spec.flags = (spec.flags & ~removed) | added;
   Command& variant = variants.emplace_back(command);
   variant.spec = &spec;
@@ -317,7 +342,7 @@ std::string CommandTable::UnknownCommandError(Args args) {
   std::string text;
   if (command != nullptr && !command->subcommands.empty() && args.size() > 1) {
     text = "ERR unknown subcommand '" + std::string(Shown(args[1], kShownBytes)) + "'. Try " +
-           Upper(Shown(args[0], std::string_view::npos)) + " HELP.";
+           AsciiUpper(Shown(args[0], std::string_view::npos)) + " HELP.";
   } else {
     std::string list;
     for (size_t i = 1; i < args.size() && list.size() < kShownBytes; ++i) {
@@ -387,7 +412,7 @@ bool FindNumberedKeys(Args args, std::vector<int>* positions) {
   return true;
 }
 
-bool FindNumberedKeysBehindFirst(Args args, std::vector<int>* positions) {
+bool FindNumberedKeysAfterFirst(Args args, std::vector<int>* positions) {
   std::vector<int> found;
   if (args.empty() || !FindNumberedKeys(args.subspan(1), &found)) return false;
   for (const int position : found) positions->push_back(position + 1);

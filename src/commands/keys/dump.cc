@@ -8,6 +8,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/growth.h"
+#include "commands/core/spec.h"
 #include "commands/keys/value_transfer.h"
 #include "commands/types/effects.h"
 #include "rdb/format/payload.h"
@@ -127,49 +128,32 @@ uint64_t GrowthOfRestore(Args args, const keyspace::Db*) {
 }
 
 constexpr CommandSpec kDumpCommands[] = {
-    {.name = "dump",
-     .handler = Dump,
-     .arity = 2,
-     .flags = kReadOnly,
-     .keys = {1, 1, 1},
-     .categories = kCatKeyspace,
-     .since = "2.6.0",
-     .complexity = "O(N) where N is the size of the value",
-     .summary = "Answers a value in a form that RESTORE takes.",
-     .key_flags = kKeyRO | kKeyAccess,
-     .tips = "nondeterministic_output"},
-    {.name = "restore",
-     .handler = Restore,
-     .arity = -4,
-     .flags = kWrite | kDenyOom,
-     .keys = {1, 1, 1},
-     .categories = kCatKeyspace | kCatDangerous,
-     .since = "2.6.0",
-     .complexity = "O(N) where N is the size of the value",
-     .summary = "Creates a key from what DUMP answered.",
-     .key_flags = kKeyOW | kKeyUpdate,
-     .growth = GrowthOfRestore,
-     .events = {'g', "restore", EventRule::kStores},
-     .effect = effects::Restore,
-     .cost = NoCost},
-    {.name = "restore-asking",
-     .handler = Restore,
-     .arity = -4,
-     .flags = kWrite | kDenyOom | kAsking,
-     .keys = {1, 1, 1},
-     .categories = kCatKeyspace | kCatDangerous,
-     .since = "3.0.0",
-     .complexity = "O(N) where N is the size of the value",
-     .summary = "Creates a key from what DUMP answered, as MIGRATE asks for it.",
-     .key_flags = kKeyOW | kKeyUpdate,
-     .growth = GrowthOfRestore,
-     .events = {'g', "restore", EventRule::kStores},
-     .effect = effects::State,
-     .cost = NoCost},
+    Spec("dump", Dump, 2, kReadOnly, kReadsKey,
+         {"key", "2.6.0", "O(N) where N is the size of the value",
+          "Answers a value in a form that RESTORE takes."},
+         {.tips = "nondeterministic_output"}),
+    Spec(
+        "restore", Restore, -4, kWrite | kDenyOom, OneKey(kKeyOW | kKeyUpdate),
+        {"key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]", "2.6.0",
+         "O(N) where N is the size of the value", "Creates a key from what DUMP answered."},
+        {.categories = kCatKeyspace | kCatDangerous,
+         .growth = GrowthOfRestore,
+         .events = {'g', "restore", EventRule::kStores},
+         .effect = effects::Restore,
+         .cost = NoCost}),
+    Spec("restore-asking", Restore, -4, kWrite | kDenyOom | kAsking, OneKey(kKeyOW | kKeyUpdate),
+         {"key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
+          "3.0.0", "O(N) where N is the size of the value",
+          "Creates a key from what DUMP answered, as MIGRATE asks for it."},
+         {.categories = kCatKeyspace | kCatDangerous,
+          .growth = GrowthOfRestore,
+          .events = {'g', "restore", EventRule::kStores},
+          .effect = effects::State,
+          .cost = NoCost}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> DumpCommands() { return kDumpCommands; }
+Family DumpCommands() { return {Group::kGeneric, kDumpCommands}; }
 
 }  // namespace kiwi::commands

@@ -3,7 +3,7 @@
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/command.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 
 namespace kiwi::commands {
@@ -56,58 +56,37 @@ constexpr std::string_view kAllSucceeded =
     "request_policy:all_shards response_policy:all_succeeded";
 
 constexpr CommandSpec kKeyspaceAdminCommands[] = {
-    {.name = "dbsize",
-     .handler = DbSize,
-     .arity = 1,
-     .flags = kReadOnly | kFast | kAllStripes,
-     .group = Group::kServer,
-     .categories = kCatKeyspace,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Answers how many keys the database holds.",
-     .tips = "request_policy:all_shards response_policy:agg_sum"},
-    {.name = "flushall",
-     .handler = FlushAll,
-     .arity = -1,
-     .flags = kWrite | kAllStripes,
-     .group = Group::kServer,
-     .categories = kCatKeyspace | kCatDangerous,
-     .since = "1.0.0",
-     .complexity = "O(N) where N is the total number of keys in all databases",
-     .summary = "Removes all keys of all databases.",
-     .tips = kAllSucceeded,
-     .effect = effects::AsSent,
-     .cost = CostOfDatabases,
-     .find_databases = DatabasesAt<kUnnamedKeys>},
-    {.name = "flushdb",
-     .handler = FlushDb,
-     .arity = -1,
-     .flags = kWrite | kAllStripes,
-     .group = Group::kServer,
-     .categories = kCatKeyspace | kCatDangerous,
-     .since = "1.0.0",
-     .complexity = "O(N) where N is the number of keys in the selected database",
-     .summary = "Removes all keys of the database.",
-     .tips = kAllSucceeded,
-     .effect = effects::AsSent,
-     .cost = CostOfDatabases},
-    {.name = "swapdb",
-     .handler = SwapDb,
-     .arity = 3,
-     .flags = kWrite | kFast | kAllStripes,
-     .group = Group::kServer,
-     .categories = kCatKeyspace | kCatDangerous,
-     .since = "4.0.0",
-     .complexity = "O(N) where N is the count of clients watching keys from both databases.",
-     .summary = "Exchanges two databases.",
-     .effect = effects::AsSent,
-     .cluster_mode_error = SwapDbInClusterMode,
-     .cost = CostOfDatabases,
-     .find_databases = DatabasesAt<1, 2>},
+    Spec("dbsize", DbSize, 1, kReadOnly | kFast | kAllStripes, kNoKeys,
+         {"", "1.0.0", "O(1)", "Answers how many keys the database holds."},
+         {.categories = kCatKeyspace, .tips = "request_policy:all_shards response_policy:agg_sum"}),
+    Spec("flushall", FlushAll, -1, kWrite | kAllStripes, kNoKeys,
+         {"[ASYNC | SYNC]", "1.0.0", "O(N) where N is the total number of keys in all databases",
+          "Removes all keys of all databases."},
+         {.categories = kCatKeyspace | kCatDangerous,
+          .tips = kAllSucceeded,
+          .effect = effects::AsSent,
+          .cost = CostOfDatabases,
+          .find_databases = DatabasesAt<kUnnamedKeys>}),
+    Spec("flushdb", FlushDb, -1, kWrite | kAllStripes, kNoKeys,
+         {"[ASYNC | SYNC]", "1.0.0", "O(N) where N is the number of keys in the selected database",
+          "Removes all keys of the database."},
+         {.categories = kCatKeyspace | kCatDangerous,
+          .tips = kAllSucceeded,
+          .effect = effects::AsSent,
+          .cost = CostOfDatabases}),
+    Spec("swapdb", SwapDb, 3, kWrite | kFast | kAllStripes, kNoKeys,
+         {"db1 db2", "4.0.0",
+          "O(N) where N is the count of clients watching keys from both databases.",
+          "Exchanges two databases."},
+         {.categories = kCatKeyspace | kCatDangerous,
+          .effect = effects::AsSent,
+          .cluster_mode_error = SwapDbInClusterMode,
+          .cost = CostOfDatabases,
+          .find_databases = DatabasesAt<1, 2>}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> KeyspaceAdminCommands() { return kKeyspaceAdminCommands; }
+Family KeyspaceAdminCommands() { return {Group::kServer, kKeyspaceAdminCommands}; }
 
 }  // namespace kiwi::commands

@@ -10,6 +10,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/redact.h"
+#include "commands/core/spec.h"
 #include "commands/views/server_view.h"
 #include "keyspace/slot_states.h"
 #include "rdb/values/encoder.h"
@@ -201,25 +202,20 @@ constexpr KeySpec kKeys[] = {
 };
 
 constexpr CommandSpec kMigrateCommands[] = {
-    {.name = "migrate",
-     .handler = Migrate,
-     .arity = -6,
-     .flags = kWrite | kMovableKeys,
-     .keys = {3, 3, 1},
-     .categories = kCatKeyspace | kCatDangerous,
-     .since = "2.6.0",
-     .complexity = "O(N) where N is the size of the values",
-     .summary = "Moves keys to another server.",
-     .find_keys = FindMigratedKeys,
-     .key_specs = kKeys,
-     .tips = "nondeterministic_output",
-     .special = Special::kMigrate,
-     .redact = redact::Migrate,
-     .cost = NoCost},
+    Spec("migrate", Migrate, -6, kWrite | kMovableKeys,
+         {.keys = {3, 3, 1}, .key_specs = kKeys, .find_keys = FindMigratedKeys},
+         {"host port key db timeout-ms [COPY] [REPLACE] [AUTH password | AUTH2 username password] "
+          "[KEYS key...]",
+          "2.6.0", "O(N) where N is the size of the values", "Moves keys to another server."},
+         {.categories = kCatKeyspace | kCatDangerous,
+          .tips = "nondeterministic_output",
+          .special = Special::kMigrate,
+          .redact = redact::Migrate,
+          .cost = NoCost}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> MigrateCommands() { return kMigrateCommands; }
+Family MigrateCommands() { return {Group::kGeneric, kMigrateCommands}; }
 
 }  // namespace kiwi::commands

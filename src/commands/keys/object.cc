@@ -3,6 +3,7 @@
 
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/spec.h"
 
 namespace kiwi::commands {
 namespace {
@@ -51,94 +52,32 @@ void Refcount(Context& ctx) {
   if (Find(ctx) != nullptr) ctx.reply.Integer(1);
 }
 
-void Help(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "OBJECT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-      "ENCODING <key>",
-      "    Return the encoding of the value of <key>.",
-      "FREQ <key>",
-      "    Return the access frequency of <key>, on a logarithmic scale. Needs an LFU policy.",
-      "IDLETIME <key>",
-      "    Return the approximate number of seconds since <key> was last used.",
-      "REFCOUNT <key>",
-      "    Return the number of references to the value of <key>.",
-      "HELP",
-      "    This text.",
-  };
-  ctx.reply.Array(std::size(kLines));
-  for (const std::string_view line : kLines) ctx.reply.Simple(line);
-}
-
 constexpr CommandSpec kObjectSubcommands[] = {
-    {.name = "encoding",
-     .handler = Encoding,
-     .arity = 3,
-     .flags = kReadOnly,
-     .keys = {2, 2, 1},
-     .categories = kCatKeyspace,
-     .since = "2.2.3",
-     .complexity = "O(1)",
-     .summary = "Answers how a value is kept in memory.",
-     .key_flags = kKeyRO,
-     .tips = "nondeterministic_output",
-     .cost = NoCost},
-    {.name = "freq",
-     .handler = Freq,
-     .arity = 3,
-     .flags = kReadOnly,
-     .keys = {2, 2, 1},
-     .categories = kCatKeyspace,
-     .since = "4.0.0",
-     .complexity = "O(1)",
-     .summary = "Answers how often a key was used lately.",
-     .key_flags = kKeyRO,
-     .tips = "nondeterministic_output",
-     .cost = NoCost},
-    {.name = "help",
-     .handler = Help,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .categories = kCatKeyspace,
-     .since = "6.2.0",
-     .complexity = "O(1)",
-     .summary = "Answers a list of the subcommands."},
-    {.name = "idletime",
-     .handler = Idletime,
-     .arity = 3,
-     .flags = kReadOnly,
-     .keys = {2, 2, 1},
-     .categories = kCatKeyspace,
-     .since = "2.2.3",
-     .complexity = "O(1)",
-     .summary = "Answers how long a key has not been used, in seconds.",
-     .key_flags = kKeyRO,
-     .tips = "nondeterministic_output",
-     .cost = NoCost},
-    {.name = "refcount",
-     .handler = Refcount,
-     .arity = 3,
-     .flags = kReadOnly,
-     .keys = {2, 2, 1},
-     .categories = kCatKeyspace,
-     .since = "2.2.3",
-     .complexity = "O(1)",
-     .summary = "Answers how many references to a value there are.",
-     .key_flags = kKeyRO,
-     .tips = "nondeterministic_output",
-     .cost = NoCost},
+    Spec("encoding", Encoding, 3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key", "2.2.3", "O(1)", "Answers how a value is kept in memory."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("freq", Freq, 3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key", "4.0.0", "O(1)", "Answers how often a key was used lately."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("help", ReplySubcommands, 2, kLoading | kStale, kNoKeys,
+         {"", "6.2.0", "O(1)", "Answers a list of the subcommands."}),
+    Spec("idletime", Idletime, 3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key", "2.2.3", "O(1)", "Answers how long a key has not been used, in seconds."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("refcount", Refcount, 3, kReadOnly, SubcommandKey(kKeyRO),
+         {"key", "2.2.3", "O(1)", "Answers how many references to a value there are."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
 };
 
 constexpr CommandSpec kObjectCommands[] = {
-    {.name = "object",
-     .arity = -2,
-     .since = "2.2.3",
-     .complexity = "Depends on the subcommand",
-     .summary = "Answers what is known of a value besides the value.",
-     .subcommands = kObjectSubcommands},
+    Spec("object", nullptr, -2, 0, kNoKeys,
+         {"", "2.2.3", "Depends on the subcommand",
+          "Answers what is known of a value besides the value."},
+         {.subcommands = kObjectSubcommands}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> ObjectCommands() { return kObjectCommands; }
+Family ObjectCommands() { return {Group::kGeneric, kObjectCommands}; }
 
 }  // namespace kiwi::commands

@@ -11,6 +11,7 @@
 #include "commands/core/cluster_mode.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/once_call.h"
+#include "commands/core/spec.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/change.h"
 #include "keyspace/slot_states.h"
@@ -145,27 +146,18 @@ constexpr KeySpec kOnceKeys[] = {
 
 constexpr CommandSpec kOnceCommands[] = {
     // ONCE lacks kDenyOom, because a retry must find its receipt on a full server.
-    {.name = "once",
-     .arity = -4,
-     .flags = kWrite | kNoScript | kNoMulti | kMovableKeys,
-     .keys = {1, 1, 1},
-     .since = "7.0.0",
-     .complexity = "That of the inner command",
-     .summary = "Runs a write or a script once, and answers a retry with the stored reply.",
-     .find_keys = FindOnceKeys,
-     .key_specs = kOnceKeys,
-     .growth = OnceGrowth,
-     .special = Special::kOnce,
-     .cluster_mode_error = OnceClusterModeError,
-     .cost = NoCost},
-    {.name = kLoggedOnce,
-     .handler = RunOnce,
-     .arity = -static_cast<int>(kLoggedOnceArgs),
-     .flags = kWrite | kInternal,
-     .since = "7.0.0",
-     .complexity = "That of the inner command",
-     .summary = "A call of ONCE, as the log holds it.",
-     .find_keys = FindLoggedOnceKeys},
+    Spec("once", nullptr, -4, kWrite | kNoScript | kNoMulti | kMovableKeys,
+         {.keys = {1, 1, 1}, .key_specs = kOnceKeys, .find_keys = FindOnceKeys},
+         {"receipt-key seconds command [arg...]", "7.0.0", "That of the inner command",
+          "Runs a write or a script once, and answers a retry with the stored reply."},
+         {.categories = kCatSlow,
+          .growth = OnceGrowth,
+          .special = Special::kOnce,
+          .cluster_mode_error = OnceClusterModeError,
+          .cost = NoCost}),
+    Spec(kLoggedOnce, RunOnce, -static_cast<int>(kLoggedOnceArgs), kWrite | kInternal,
+         {.find_keys = FindLoggedOnceKeys},
+         {"", "7.0.0", "That of the inner command", "A call of ONCE, as the log holds it."}),
 };
 
 }  // namespace
@@ -196,6 +188,6 @@ bool IsReceipt(const keyspace::Object& object) {
          keyspace::StringBytes(object, scratch).starts_with(kReceiptMagic);
 }
 
-std::span<const CommandSpec> OnceCommands() { return kOnceCommands; }
+Family OnceCommands() { return {Group::kGeneric, kOnceCommands}; }
 
 }  // namespace kiwi::commands

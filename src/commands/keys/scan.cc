@@ -12,6 +12,7 @@
 #include "commands/core/deferred_reply.h"
 #include "commands/core/scan_options.h"
 #include "commands/core/short_calls.h"
+#include "commands/core/spec.h"
 #include "keyspace/key_cursor.h"
 
 namespace kiwi::commands {
@@ -264,36 +265,22 @@ void Randomkey(Context& ctx) {
 }
 
 constexpr CommandSpec kScanCommands[] = {
-    {.name = "scan",
-     .handler = Scan,
-     .arity = -2,
-     .flags = kReadOnly | kAllStripes | kCheap,
-     .categories = kCatKeyspace,
-     .since = "2.8.0",
-     .complexity = "O(1) for every call, O(N) for a walk over N keys",
-     .summary = "Answers the next keys of a walk over the database.",
-     .tips = "nondeterministic_output request_policy:special response_policy:special",
-     .is_short = AsksForFewKeys},
-    {.name = "keys",
-     .handler = Keys,
-     .arity = 2,
-     .flags = kReadOnly | kAllStripes,
-     .categories = kCatKeyspace | kCatDangerous,
-     .since = "1.0.0",
-     .complexity = "O(N) where N is the number of keys in the database",
-     .summary = "Answers all keys that match a pattern.",
-     .tips = "request_policy:all_shards nondeterministic_output_order",
-     .cost = NoCost},
-    {.name = "randomkey",
-     .handler = Randomkey,
-     .arity = 1,
-     .flags = kReadOnly | kAllStripes,
-     .categories = kCatKeyspace,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Answers a random key.",
-     .tips = "request_policy:all_shards response_policy:special nondeterministic_output",
-     .cost = NoCost},
+    Spec("scan", Scan, -2, kReadOnly | kAllStripes | kCheap, kNoKeys,
+         {"cursor [MATCH pattern] [COUNT count] [TYPE type]", "2.8.0",
+          "O(1) for every call, O(N) for a walk over N keys",
+          "Answers the next keys of a walk over the database."},
+         {.tips = "nondeterministic_output request_policy:special response_policy:special",
+          .is_short = AsksForFewKeys}),
+    Spec("keys", Keys, 2, kReadOnly | kAllStripes, kNoKeys,
+         {"pattern", "1.0.0", "O(N) where N is the number of keys in the database",
+          "Answers all keys that match a pattern."},
+         {.categories = kCatKeyspace | kCatDangerous,
+          .tips = "request_policy:all_shards nondeterministic_output_order",
+          .cost = NoCost}),
+    Spec("randomkey", Randomkey, 1, kReadOnly | kAllStripes, kNoKeys,
+         {"", "1.0.0", "O(1)", "Answers a random key."},
+         {.tips = "request_policy:all_shards response_policy:special nondeterministic_output",
+          .cost = NoCost}),
 };
 
 }  // namespace
@@ -327,6 +314,6 @@ void ScanKeys(Context& ctx, const ScanOptions& options) {
                     });
 }
 
-std::span<const CommandSpec> ScanCommands() { return kScanCommands; }
+Family ScanCommands() { return {Group::kGeneric, kScanCommands}; }
 
 }  // namespace kiwi::commands

@@ -15,6 +15,7 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/large_reply.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/member_table.h"
 #include "keyspace/types/element_cursor.h"
@@ -438,37 +439,28 @@ constexpr std::string_view kCost =
     "O(N+M*log(M)) where N is the number of elements and M that of the returned ones";
 
 constexpr CommandSpec kSortCommands[] = {
-    {.name = "sort",
-     .handler = Sort<true>,
-     .arity = -2,
-     .flags = kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
-     .keys = {1, 1, 1},
-     .categories = kCategories,
-     .since = "1.0.0",
-     .complexity = kCost,
-     .summary = "Sorts the elements of a list, set or sorted set, and may store the result.",
-     .find_keys = FindSortKeys,
-     .key_specs = kSortKeys,
-     .growth = GrowthOfSort,
-     .events = {'l', "sortstore", EventRule::kStores},
-     .effect = effects::State,
-     .cluster_mode_error = SortInClusterMode},
-    {.name = "sort_ro",
-     .handler = Sort<false>,
-     .arity = -2,
-     .flags = kReadOnly | kMovableKeys,
-     .keys = {1, 1, 1},
-     .categories = kCategories,
-     .since = "7.0.0",
-     .complexity = kCost,
-     .summary = "Sorts the elements of a list, set or sorted set.",
-     .find_keys = FindSortRoKeys,
-     .key_specs = std::span(kSortKeys).first(2),
-     .cluster_mode_error = SortInClusterMode},
+    Spec("sort", Sort<true>, -2, kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
+         {.keys = {1, 1, 1}, .key_specs = kSortKeys, .find_keys = FindSortKeys},
+         {"key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC | DESC] [ALPHA] [STORE "
+          "destination]",
+          "1.0.0", kCost,
+          "Sorts the elements of a list, set or sorted set, and may store the result."},
+         {.categories = kCategories,
+          .growth = GrowthOfSort,
+          .events = {'l', "sortstore", EventRule::kStores},
+          .effect = effects::State,
+          .cluster_mode_error = SortInClusterMode}),
+    Spec("sort_ro", Sort<false>, -2, kReadOnly | kMovableKeys,
+         {.keys = {1, 1, 1},
+          .key_specs = std::span(kSortKeys).first(2),
+          .find_keys = FindSortRoKeys},
+         {"key [BY pattern] [LIMIT offset count] [GET pattern]... [ASC | DESC] [ALPHA]", "7.0.0",
+          kCost, "Sorts the elements of a list, set or sorted set."},
+         {.categories = kCategories, .cluster_mode_error = SortInClusterMode}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> SortCommands() { return kSortCommands; }
+Family SortCommands() { return {Group::kGeneric, kSortCommands}; }
 
 }  // namespace kiwi::commands

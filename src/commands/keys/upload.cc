@@ -5,6 +5,7 @@
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/handler_call.h"
+#include "commands/core/spec.h"
 #include "keyspace/change.h"
 #include "keyspace/uploads.h"
 
@@ -87,33 +88,13 @@ void RunWithUploads(Context& ctx) {
 constexpr uint32_t kFlags = kWrite | kInternal;
 
 constexpr CommandSpec kUploadCommands[] = {
-    {.name = kUploadCommand,
-     .handler = AddPiece,
-     .arity = 5,
-     .flags = kFlags,
-     .keys = {1, 1, 1},
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(N) where N is the size of the piece",
-     .summary = "Adds a piece to an upload."},
-    {.name = kDropUploadCommand,
-     .handler = DropUpload,
-     .arity = 2,
-     .flags = kFlags,
-     .keys = {1, 1, 1},
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "O(1)",
-     .summary = "Drops an upload whose command will not come."},
-    {.name = kWithUploadsCommand,
-     .handler = RunWithUploads,
-     .arity = -5,
-     .flags = kFlags,
-     .group = Group::kServer,
-     .since = "7.0.0",
-     .complexity = "That of the command",
-     .summary = "Runs a command whose large arguments were uploaded.",
-     .find_keys = FindUploadedKeys},
+    Spec(kUploadCommand, AddPiece, 5, kFlags, {.keys = {1, 1, 1}},
+         {"", "7.0.0", "O(N) where N is the size of the piece", "Adds a piece to an upload."}),
+    Spec(kDropUploadCommand, DropUpload, 2, kFlags, {.keys = {1, 1, 1}},
+         {"", "7.0.0", "O(1)", "Drops an upload whose command will not come."}),
+    Spec(kWithUploadsCommand, RunWithUploads, -5, kFlags, {.find_keys = FindUploadedKeys},
+         {"", "7.0.0", "That of the command",
+          "Runs a command whose large arguments were uploaded."}),
 };
 
 }  // namespace
@@ -125,6 +106,6 @@ bool TakesUploads(const Command& command) {
          !command.Is(Special::kMigrate);
 }
 
-std::span<const CommandSpec> UploadCommands() { return kUploadCommands; }
+Family UploadCommands() { return {Group::kServer, kUploadCommands}; }
 
 }  // namespace kiwi::commands

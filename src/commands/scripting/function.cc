@@ -14,8 +14,7 @@
 #include "commands/cluster/shared_state.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/command.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/views/server_view.h"
 #include "keyspace/scripts.h"
@@ -370,86 +369,45 @@ void FunctionKill(Context& ctx) {
   error.empty() ? ctx.reply.Ok() : ctx.reply.Error(error);
 }
 
-void FunctionHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "LOAD [REPLACE] <FUNCTION CODE>",
-      "    Store a library of functions.",
-      "DELETE <LIBRARY NAME>",
-      "    Remove a library.",
-      "LIST [LIBRARYNAME PATTERN] [WITHCODE]",
-      "    Return the libraries and their functions.",
-      "STATS",
-      "    Return the running function and the engines.",
-      "KILL",
-      "    Stop the running function, unless it has written.",
-      "FLUSH [ASYNC|SYNC]",
-      "    Remove all libraries.",
-      "DUMP",
-      "    Return all libraries as one payload for FUNCTION RESTORE.",
-      "RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]",
-      "    Store the libraries of a payload: instead of all others, beside them (unless a name",
-      "    exists), or beside them in the place of those of the same name.",
-  };
-  ReplyHelp(ctx, "FUNCTION", kLines);
-}
-
 constexpr std::string_view kToAllShards = "request_policy:all_shards response_policy:all_succeeded";
-
-constexpr CommandSpec FunctionSpec(std::string_view name, Handler handler, int arity,
-                                   uint32_t flags, std::string_view complexity,
-                                   std::string_view summary, std::string_view tips) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = flags,
-          .group = Group::kScripting,
-          .categories = kCatScripting,
-          .since = "7.0.0",
-          .complexity = complexity,
-          .summary = summary,
-          .tips = tips};
-}
 
 constexpr std::string_view kPerFunction = "O(N) where N is the number of functions";
 
 constexpr CommandSpec kFunctionSubcommands[] = {
-    FunctionSpec("delete", ChangeFunctions<Delete>, 3, kWrite | kNoScript, "O(1)",
-                 "Removes a library of functions.", kToAllShards)
-        .WithEffect(effects::Functions),
-    FunctionSpec("dump", Dump, 2, kNoScript | kReadsKeyspace, kPerFunction,
-                 "Answers all libraries as one payload.", {}),
-    FunctionSpec("flush", ChangeFunctions<FunctionFlush>, -2, kWrite | kNoScript, kPerFunction,
-                 "Removes all libraries of functions.", kToAllShards)
-        .WithEffect(effects::Functions),
-    FunctionSpec("help", FunctionHelp, 2, kLoading | kStale, "O(1)", kHelpSummary, {}),
+    Spec("delete", ChangeFunctions<Delete>, 3, kWrite | kNoScript, kNoKeys,
+         {"library", "7.0.0", "O(1)", "Removes a library of functions."},
+         {.tips = kToAllShards, .effect = effects::Functions}),
+    Spec("dump", Dump, 2, kNoScript | kReadsKeyspace, kNoKeys,
+         {"", "7.0.0", kPerFunction, "Answers all libraries as one payload."}),
+    Spec("flush", ChangeFunctions<FunctionFlush>, -2, kWrite | kNoScript, kNoKeys,
+         {"[ASYNC | SYNC]", "7.0.0", kPerFunction, "Removes all libraries of functions."},
+         {.tips = kToAllShards, .effect = effects::Functions}),
+    Help("7.0.0"),
     // All workers may be busy with functions.
-    FunctionSpec("kill", FunctionKill, 2, kNoScript | kAllowBusy | kCheap, "O(1)",
-                 "Ends the function that runs.",
-                 "request_policy:all_shards response_policy:one_succeeded"),
-    FunctionSpec("list", List, -2, kNoScript | kReadsKeyspace, kPerFunction,
-                 "Lists the libraries of functions.", "nondeterministic_output_order"),
-    FunctionSpec("load", ChangeFunctions<FunctionLoad>, -3, kWrite | kDenyOom | kNoScript, "O(1)",
-                 "Stores a library of functions.", kToAllShards)
-        .WithEffect(effects::Functions),
-    FunctionSpec("restore", ChangeFunctions<Restore>, -3, kWrite | kDenyOom | kNoScript,
-                 kPerFunction, "Stores the libraries of a payload.", kToAllShards)
-        .WithEffect(effects::Functions),
-    FunctionSpec("stats", Stats, 2, kNoScript | kAllowBusy | kCheap, "O(1)",
-                 "Answers which function runs and which engines there are.",
-                 "nondeterministic_output request_policy:all_shards response_policy:special"),
+    Spec("kill", FunctionKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
+         {"", "7.0.0", "O(1)", "Ends the function that runs."},
+         {.tips = "request_policy:all_shards response_policy:one_succeeded"}),
+    Spec("list", List, -2, kNoScript | kReadsKeyspace, kNoKeys,
+         {"[LIBRARYNAME pattern] [WITHCODE]", "7.0.0", kPerFunction,
+          "Lists the libraries of functions."},
+         {.tips = "nondeterministic_output_order"}),
+    Spec("load", ChangeFunctions<FunctionLoad>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
+         {"[REPLACE] code", "7.0.0", "O(1)", "Stores a library of functions."},
+         {.tips = kToAllShards, .effect = effects::Functions}),
+    Spec("restore", ChangeFunctions<Restore>, -3, kWrite | kDenyOom | kNoScript, kNoKeys,
+         {"serialized-value [FLUSH | APPEND | REPLACE]", "7.0.0", kPerFunction,
+          "Stores the libraries of a payload."},
+         {.tips = kToAllShards, .effect = effects::Functions}),
+    Spec("stats", Stats, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
+         {"", "7.0.0", "O(1)", "Answers which function runs and which engines there are."},
+         {.tips = "nondeterministic_output request_policy:all_shards response_policy:special"}),
 };
 
 constexpr CommandSpec kFunctionCommands[] = {
-    {.name = "function",
-     .arity = -2,
-     .group = Group::kScripting,
-     .since = "7.0.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Manages libraries of functions.",
-     .subcommands = kFunctionSubcommands},
-    FunctionSpec(kFunctionCommand, ChangeSharedFunctions, -2, kWrite | kInternal | kAllStripes,
-                 kPerFunction, "Changes the libraries of a sharded cluster.", {})
-        .WithEffect(effects::Functions),
+    Container("function", kFunctionSubcommands, "7.0.0", "Manages libraries of functions."),
+    Spec(kFunctionCommand, ChangeSharedFunctions, -2, kWrite | kInternal | kAllStripes, kNoKeys,
+         {"", "7.0.0", kPerFunction, "Changes the libraries of a sharded cluster."},
+         {.effect = effects::Functions}),
 };
 
 }  // namespace
@@ -469,6 +427,6 @@ Result<std::vector<LibraryRef>> CompileLibraries(const keyspace::ScriptStore& pr
   return libraries.All();
 }
 
-std::span<const CommandSpec> FunctionCommands() { return kFunctionCommands; }
+Family FunctionCommands() { return {Group::kScripting, kFunctionCommands}; }
 
 }  // namespace kiwi::commands

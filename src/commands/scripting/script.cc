@@ -5,8 +5,7 @@
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
-#include "commands/core/command.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/scripts.h"
 #include "script/pool.h"
@@ -76,106 +75,36 @@ void Debug(Context& ctx) {
   ctx.reply.Error("ERR Use SCRIPT DEBUG YES/SYNC/NO");
 }
 
-void ScriptHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "DEBUG (YES|SYNC|NO)",
-      "    Kiwi has no debugger for scripts.",
-      "EXISTS <sha1> [<sha1> ...]",
-      "    Check whether scripts are stored.",
-      "FLUSH [ASYNC|SYNC]",
-      "    Remove all scripts.",
-      "KILL",
-      "    Stop the running script, unless it has written.",
-      "LOAD <script>",
-      "    Store a script without running it.",
-      "SHOW <sha1>",
-      "    Return the text of a stored script.",
-  };
-  ReplyHelp(ctx, "SCRIPT", kLines);
-}
-
 constexpr CommandSpec kScriptSubcommands[] = {
-    {.name = "debug",
-     .handler = Debug,
-     .arity = -3,
-     .flags = kNoScript,
-     .group = Group::kScripting,
-     .categories = kCatScripting,
-     .since = "3.2.0",
-     .complexity = "O(1)",
-     .summary = "Sets the debug mode of scripts."},
-    {.name = "exists",
-     .handler = Exists,
-     .arity = -3,
-     .flags = kNoScript | kStale | kReadsKeyspace,
-     .group = Group::kScripting,
-     .categories = kCatScripting,
-     .since = "2.6.0",
-     .complexity = "O(N) where N is the number of scripts asked for",
-     .summary = "Answers whether scripts are stored.",
-     .tips = "request_policy:all_shards response_policy:agg_logical_and"},
-    {.name = "flush",
-     .handler = ScriptFlush,
-     .arity = -2,
-     .flags = kNoScript | kStale | kLogged,
-     .group = Group::kScripting,
-     .categories = kCatScripting,
-     .since = "2.6.0",
-     .complexity = "O(N) where N is the number of stored scripts",
-     .summary = "Removes all stored scripts.",
-     .tips = kTipsForAllNodes},
-    {.name = "help",
-     .handler = ScriptHelp,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kScripting,
-     .categories = kCatScripting,
-     .since = "5.0.0",
-     .complexity = "O(1)",
-     .summary = kHelpSummary},
-    {.name = "kill",
-     .handler = ScriptKill,
-     .arity = 2,
-     .flags = kNoScript | kAllowBusy | kCheap,  // all workers may be busy with scripts
-     .group = Group::kScripting,
-     .categories = kCatScripting,
-     .since = "2.6.0",
-     .complexity = "O(1)",
-     .summary = "Ends the script that runs.",
-     .tips = "request_policy:all_shards response_policy:one_succeeded"},
-    {.name = "load",
-     .handler = ScriptLoad,
-     .arity = 3,
-     .flags = kNoScript | kStale | kLogged,
-     .group = Group::kScripting,
-     .categories = kCatScripting,
-     .since = "2.6.0",
-     .complexity = "O(N) where N is the length of the script",
-     .summary = "Stores a script.",
-     .tips = kTipsForAllNodes},
-    {.name = "show",
-     .handler = ScriptShow,
-     .arity = 3,
-     .flags = kNoScript | kStale | kReadsKeyspace,
-     .group = Group::kScripting,
-     .categories = kCatScripting,
-     .since = "8.0.0",
-     .complexity = "O(N) where N is the length of the script",
-     .summary = "Returns the text of a stored script."},
+    Spec("debug", Debug, -3, kNoScript, kNoKeys,
+         {"(YES | SYNC | NO) [engine]", "3.2.0", "O(1)", "Sets the debug mode of scripts."}),
+    Spec("exists", Exists, -3, kNoScript | kStale | kReadsKeyspace, kNoKeys,
+         {"sha1...", "2.6.0", "O(N) where N is the number of scripts asked for",
+          "Answers whether scripts are stored."},
+         {.tips = "request_policy:all_shards response_policy:agg_logical_and"}),
+    Spec("flush", ScriptFlush, -2, kNoScript | kStale | kLogged, kNoKeys,
+         {"[ASYNC | SYNC]", "2.6.0", "O(N) where N is the number of stored scripts",
+          "Removes all stored scripts."},
+         {.tips = kTipsForAllNodes}),
+    Help("5.0.0"),
+    // all workers may be busy with scripts
+    Spec("kill", ScriptKill, 2, kNoScript | kAllowBusy | kCheap, kNoKeys,
+         {"", "2.6.0", "O(1)", "Ends the script that runs."},
+         {.tips = "request_policy:all_shards response_policy:one_succeeded"}),
+    Spec("load", ScriptLoad, 3, kNoScript | kStale | kLogged, kNoKeys,
+         {"script", "2.6.0", "O(N) where N is the length of the script", "Stores a script."},
+         {.tips = kTipsForAllNodes}),
+    Spec("show", ScriptShow, 3, kNoScript | kStale | kReadsKeyspace, kNoKeys,
+         {"sha1", "8.0.0", "O(N) where N is the length of the script",
+          "Returns the text of a stored script."}),
 };
 
 constexpr CommandSpec kScriptCommands[] = {
-    {.name = "script",
-     .arity = -2,
-     .group = Group::kScripting,
-     .since = "2.6.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Manages stored scripts.",
-     .subcommands = kScriptSubcommands},
+    Container("script", kScriptSubcommands, "2.6.0", "Manages stored scripts."),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> ScriptCommands() { return kScriptCommands; }
+Family ScriptCommands() { return {Group::kScripting, kScriptCommands}; }
 
 }  // namespace kiwi::commands

@@ -11,6 +11,7 @@
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/spec.h"
 #include "commands/scripting/script_host.h"
 #include "commands/views/session_view.h"
 #include "keyspace/write_checksum.h"
@@ -324,47 +325,41 @@ constexpr KeySpec kShaReadKeys[] = {{.flags = kReadUse, .begin = 2, .last = -1, 
 constexpr uint32_t kFlags = kNoScript | kStale | kSkipMonitor | kNoMandatoryKeys | kMovableKeys |
                             kScript | kAllStripes | kCheap;
 
-constexpr CommandSpec ScriptCallSpec(std::string_view name, uint32_t flags, std::string_view since,
-                                     std::string_view complexity, std::string_view summary,
-                                     std::span<const KeySpec> keys) {
-  return {.name = name,
-          .handler = RunScript,
-          .arity = -3,
-          .flags = kFlags | flags,
-          .group = Group::kScripting,
-          .categories = kCatScripting,
-          .since = since,
-          .complexity = complexity,
-          .summary = summary,
-          .find_keys = FindScriptKeys,
-          .key_specs = keys,
-          .cost = MeteredCost};
-}
-
 constexpr std::string_view kScriptCost = "Depends on the script that is executed.";
 constexpr std::string_view kFunctionCost = "Depends on the function that is executed.";
 
 constexpr CommandSpec kEvalCommands[] = {
-    ScriptCallSpec("eval", kLogged, "2.6.0", kScriptCost, "Runs a Lua script.", kKeys),
-    ScriptCallSpec("evalsha", kLogged, "2.6.0", kScriptCost,
-                   "Runs a stored Lua script by its SHA-1.", kShaKeys),
-    ScriptCallSpec("eval_ro", kReadOnly, "7.0.0", kScriptCost, "Runs a Lua script that only reads.",
-                   kReadKeys),
-    ScriptCallSpec("evalsha_ro", kReadOnly, "7.0.0", kScriptCost,
-                   "Runs a stored Lua script that only reads, by its SHA-1.", kShaReadKeys),
-    ScriptCallSpec("fcall", kLogged, "7.0.0", kFunctionCost, "Calls a function.", kKeys),
-    ScriptCallSpec("fcall_ro", kReadOnly, "7.0.0", kFunctionCost,
-                   "Calls a function that only reads.", kReadKeys),
-    {.name = kLoggedScript,
-     .handler = RunScript,
-     .arity = -3,
-     .flags = kWrite | kInternal | kScript | kAllStripes,
-     .group = Group::kScripting,
-     .since = "7.0.0",
-     .complexity = kScriptCost,
-     .summary = "A call of a script or function, as the log holds it.",
-     .find_keys = FindScriptKeys,
-     .cost = MeteredCost},
+    Spec("eval", RunScript, -3, kFlags | kLogged, {.key_specs = kKeys, .find_keys = FindScriptKeys},
+         {"script numkeys [key...] [arg...]", "2.6.0", kScriptCost, "Runs a Lua script."},
+         {.cost = MeteredCost}),
+    Spec("evalsha", RunScript, -3, kFlags | kLogged,
+         {.key_specs = kShaKeys, .find_keys = FindScriptKeys},
+         {"sha1 numkeys [key...] [arg...]", "2.6.0", kScriptCost,
+          "Runs a stored Lua script by its SHA-1."},
+         {.cost = MeteredCost}),
+    Spec("eval_ro", RunScript, -3, kFlags | kReadOnly,
+         {.key_specs = kReadKeys, .find_keys = FindScriptKeys},
+         {"script numkeys [key...] [arg...]", "7.0.0", kScriptCost,
+          "Runs a Lua script that only reads."},
+         {.cost = MeteredCost}),
+    Spec("evalsha_ro", RunScript, -3, kFlags | kReadOnly,
+         {.key_specs = kShaReadKeys, .find_keys = FindScriptKeys},
+         {"sha1 numkeys [key...] [arg...]", "7.0.0", kScriptCost,
+          "Runs a stored Lua script that only reads, by its SHA-1."},
+         {.cost = MeteredCost}),
+    Spec("fcall", RunScript, -3, kFlags | kLogged,
+         {.key_specs = kKeys, .find_keys = FindScriptKeys},
+         {"function numkeys [key...] [arg...]", "7.0.0", kFunctionCost, "Calls a function."},
+         {.cost = MeteredCost}),
+    Spec("fcall_ro", RunScript, -3, kFlags | kReadOnly,
+         {.key_specs = kReadKeys, .find_keys = FindScriptKeys},
+         {"function numkeys [key...] [arg...]", "7.0.0", kFunctionCost,
+          "Calls a function that only reads."},
+         {.cost = MeteredCost}),
+    Spec(kLoggedScript, RunScript, -3, kWrite | kInternal | kScript | kAllStripes,
+         {.find_keys = FindScriptKeys},
+         {"", "7.0.0", kScriptCost, "A call of a script or function, as the log holds it."},
+         {.cost = MeteredCost}),
 };
 
 }  // namespace
@@ -447,6 +442,6 @@ std::vector<std::string_view> LoggedScriptArgs(Args args, std::string_view logge
   return logged;
 }
 
-std::span<const CommandSpec> EvalCommands() { return kEvalCommands; }
+Family EvalCommands() { return {Group::kScripting, kEvalCommands}; }
 
 }  // namespace kiwi::commands

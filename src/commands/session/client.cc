@@ -6,7 +6,7 @@
 #include "base/numbers.h"
 #include "base/trace.h"
 #include "commands/core/args.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/session/client_commands.h"
 #include "commands/views/client_info.h"
 #include "commands/views/server_view.h"
@@ -189,146 +189,90 @@ void ImportSource(Context& ctx) {
   ctx.reply.Error("ERR Server is not in import mode");
 }
 
-void ClientHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "CAPA <capability> [<capability> ...]",
-      "    Announce what the client can do. Unknown capabilities are ignored.",
-      "CONSISTENCY [LINEARIZABLE | BOUNDED <max-staleness-ms> | ANY]",
-      "    Set the consistency of reads on this connection; without a level, return it.",
-      "GETNAME",
-      "    Return the name of this connection.",
-      "GETREDIR",
-      "    Return the id of the client that receives tracking messages; -1: tracking is off.",
-      "ID",
-      "    Return the id of this connection.",
-      "INFO",
-      "    Return this connection's line of CLIENT LIST.",
-      "KILL <ip:port>",
-      "    Close the connection from that address.",
-      "KILL <filter> <value> [<filter> <value> ...]",
-      "    Close the connections that match all filters, except this one.",
-      "LIST [<filter> <value> ...]",
-      "    Return one line for each connection that matches all filters:",
-      "    * ID <id> [<id> ...]",
-      "    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
-      "    * ADDR <ip:port>, IP <ip>: the client's address",
-      "    * LADDR <ip:port>: the server's address",
-      "    * USER, NAME, LIB-NAME, LIB-VER, DB <value>",
-      "    * FLAGS, CAPA <letters>: it has all of them",
-      "    * NOT-ID, NOT-TYPE and so on: the opposite of each filter above",
-      "    * MAXAGE, IDLE <seconds>: it has existed, or been idle, at least that long",
-      "    * SKIPME (YES|NO): whether to leave out this connection",
-      "NO-EVICT (ON|OFF)",
-      "    Protect this connection from client eviction.",
-      "NO-TOUCH (ON|OFF)",
-      "    Do not update the access times of keys that this connection reads.",
-      "PAUSE <timeout> [WRITE|ALL]",
-      "    Hold back all, or only writing, clients for <timeout> milliseconds.",
-      "PRIORITY [HIGH|NORMAL|LOW]",
-      "    Set the priority of this connection's next requests; without a level, return it.",
-      "REPLY (ON|OFF|SKIP)",
-      "    Turn the replies to this connection on or off.",
-      "SETINFO (LIB-NAME|LIB-VER) <value>",
-      "    Set the name or version of the client library.",
-      "SETNAME <name>",
-      "    Give this connection a name.",
-      "TRACE [ON | OFF | <id>]",
-      "    Mark log lines about the next requests of this connection with an id, on all nodes;",
-      "    see kiwi-ctl trace. ON creates an id. Returns the id. With a W3C traceparent as the id,",
-      "    the requests become child spans of it, if tracing.endpoint is set.",
-      "TRACKINGINFO",
-      "    Return the state of tracking on this connection.",
-      "UNBLOCK <id> [TIMEOUT|ERROR]",
-      "    Wake the connection with that id out of a blocking command.",
-      "UNPAUSE",
-      "    End a CLIENT PAUSE.",
-  };
-  ReplyHelp(ctx, "CLIENT", kLines);
-}
-
 constexpr uint32_t kOwn = kNoScript | kLoading | kStale;
 constexpr uint32_t kOwnSetting = kOwn | kCheap | kAllowBusy;
 constexpr uint32_t kOperator = kOwn | kAdmin;
 
-constexpr CommandSpec ClientSpec(std::string_view name, Handler handler, int arity, uint32_t flags,
-                                 std::string_view since, std::string_view complexity,
-                                 std::string_view summary, std::string_view tips = {},
-                                 Special special = Special::kNone) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = flags,
-          .group = Group::kConnection,
-          .categories = kCatConnection,
-          .since = since,
-          .complexity = complexity,
-          .summary = summary,
-          .tips = tips,
-          .special = special};
-}
-
 constexpr std::string_view kOneForEach = "O(N) where N is the number of connections";
 
 constexpr CommandSpec kClientSubcommands[] = {
-    ClientSpec("caching", ClientCaching, 3, kOwnSetting, "6.0.0", "O(1)",
-               "Chooses whether the keys of the next command are tracked."),
-    ClientSpec("capa", Capa, -3, kOwnSetting, "8.0.0", "O(1)",
-               "Notes the capabilities of the client."),
-    ClientSpec(
-        "consistency", Consistency, -2, kOwn | kCheap, "7.0.0", "O(1)",
-        "Shows or sets what the connection's reads must see of what was acknowledged before them."),
-    ClientSpec("getname", GetName, 2, kOwnSetting, "2.6.9", "O(1)",
-               "Answers the name of the connection."),
-    ClientSpec("getredir", ClientGetRedir, 2, kOwnSetting, "6.0.0", "O(1)",
-               "Answers where the connection's tracking messages go."),
-    ClientSpec("help", ClientHelp, 2, kLoading | kStale, "5.0.0", "O(1)", kHelpSummary),
-    ClientSpec("id", Id, 2, kOwnSetting, "5.0.0", "O(1)", "Answers the id of the connection."),
-    ClientSpec("import-source", ImportSource, 3, kOwn | kCheap, "8.1.0", "O(1)",
-               "Accepts only OFF, because Kiwi has no import mode."),
-    ClientSpec("info", Info, 2, kOwn, "6.2.0", "O(1)",
-               "Answers the connection's line of CLIENT LIST.", "nondeterministic_output"),
-    ClientSpec("kill", ClientKill, -3, kOperator, "2.4.0", kOneForEach, "Closes connections."),
-    ClientSpec("list", ClientList, -2, kOperator, "2.4.0", kOneForEach, "Lists the connections.",
-               "nondeterministic_output"),
-    ClientSpec("no-evict", Switch<&SessionView::SetNoEvict>, 3, kOwnSetting | kAdmin, "7.0.0",
-               "O(1)", "Spares the connection when clients are evicted."),
-    ClientSpec("no-touch", Switch<&SessionView::SetNoTouch>, 3, kOwnSetting, "7.2.0", "O(1)",
-               "Keeps the connection's reads from counting as accesses to keys."),
-    ClientSpec("pause", Pause, -3, kOperator, "3.0.0", "O(1)", "Holds back clients for a time."),
-    ClientSpec("priority", Priority, -2, kOwn | kCheap, "7.0.0", "O(1)",
-               "Shows or sets the priority of what follows on the connection.", {},
-               Special::kEndsBatch),
-    ClientSpec("reply", Reply, 3, kOwnSetting | kNoMulti, "3.2.0", "O(1)",
-               "Chooses whether the connection's commands are answered."),
-    ClientSpec("setinfo", SetInfo, 4, kOwnSetting, "7.2.0", "O(1)",
-               "Notes the name or version of the client library.", kTipsForAllNodes),
-    ClientSpec("setname", SetName, 3, kOwnSetting, "2.6.9", "O(1)", "Gives the connection a name.",
-               kTipsForAllNodes),
-    ClientSpec("trace", Trace, -2, kOwn | kCheap, "7.0.0", "O(1)",
-               "Shows or sets the id that marks log lines about the connection's next requests.",
-               {}, Special::kEndsBatch),
-    ClientSpec("tracking", ClientTracking, -3, kOwn, "6.0.0", "O(1)",
-               "Tells the connection, or another one, of changes to keys that it has read.", {},
-               Special::kTracking),
-    ClientSpec("trackinginfo", ClientTrackingInfo, 2, kOwn | kCheap, "6.2.0", "O(1)",
-               "Answers the state of tracking on the connection."),
-    ClientSpec("unblock", Unblock, -3, kOperator, "5.0.0", "O(1)",
-               "Wakes a connection out of a blocking command."),
-    ClientSpec("unpause", Unpause, 2, kOperator, "6.2.0", "O(1)", "Ends a CLIENT PAUSE."),
+    Spec("caching", ClientCaching, 3, kOwnSetting, kNoKeys,
+         {"(YES | NO)", "6.0.0", "O(1)",
+          "Chooses whether the keys of the next command are tracked."}),
+    Spec("capa", Capa, -3, kOwnSetting, kNoKeys,
+         {"capability...", "8.0.0", "O(1)", "Notes the capabilities of the client."}),
+    Spec("consistency", Consistency, -2, kOwn | kCheap, kNoKeys,
+         {"[LINEARIZABLE | BOUNDED max-staleness-ms | ANY]", "7.0.0", "O(1)",
+          "Shows or sets what the connection's reads must see of what was acknowledged before "
+          "them."}),
+    Spec("getname", GetName, 2, kOwnSetting, kNoKeys,
+         {"", "2.6.9", "O(1)", "Answers the name of the connection."}),
+    Spec("getredir", ClientGetRedir, 2, kOwnSetting, kNoKeys,
+         {"", "6.0.0", "O(1)", "Answers where the connection's tracking messages go."}),
+    Help("5.0.0"),
+    Spec("id", Id, 2, kOwnSetting, kNoKeys,
+         {"", "5.0.0", "O(1)", "Answers the id of the connection."}),
+    Spec("import-source", ImportSource, 3, kOwn | kCheap, kNoKeys,
+         {"(ON | OFF)", "8.1.0", "O(1)", "Accepts only OFF, because Kiwi has no import mode."}),
+    Spec("info", Info, 2, kOwn, kNoKeys,
+         {"", "6.2.0", "O(1)", "Answers the connection's line of CLIENT LIST."},
+         {.tips = "nondeterministic_output"}),
+    Spec("kill", ClientKill, -3, kOperator, kNoKeys,
+         {"(ip:port | [ID client-id...] [TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [USER "
+          "username] [ADDR ip:port] [LADDR ip:port] [IP ip] [SKIPME (YES | NO)] [MAXAGE seconds] "
+          "[IDLE seconds] [FLAGS flags] [NAME name] [LIB-NAME name] [LIB-VER version] [DB db] "
+          "[CAPA capabilities])",
+          "2.4.0", kOneForEach, "Closes connections."}),
+    Spec("list", ClientList, -2, kOperator, kNoKeys,
+         {"[ID client-id...] [TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [USER username] [ADDR "
+          "ip:port] [LADDR ip:port] [IP ip] [SKIPME (YES | NO)] [MAXAGE seconds] [IDLE seconds] "
+          "[FLAGS flags] [NAME name] [LIB-NAME name] [LIB-VER version] [DB db] [CAPA capabilities]",
+          "2.4.0", kOneForEach, "Lists the connections."},
+         {.tips = "nondeterministic_output"}),
+    Spec("no-evict", Switch<&SessionView::SetNoEvict>, 3, kOwnSetting | kAdmin, kNoKeys,
+         {"(ON | OFF)", "7.0.0", "O(1)", "Spares the connection when clients are evicted."}),
+    Spec("no-touch", Switch<&SessionView::SetNoTouch>, 3, kOwnSetting, kNoKeys,
+         {"(ON | OFF)", "7.2.0", "O(1)",
+          "Keeps the connection's reads from counting as accesses to keys."}),
+    Spec("pause", Pause, -3, kOperator, kNoKeys,
+         {"timeout-ms [WRITE | ALL]", "3.0.0", "O(1)", "Holds back clients for a time."}),
+    Spec("priority", Priority, -2, kOwn | kCheap, kNoKeys,
+         {"[HIGH | NORMAL | LOW]", "7.0.0", "O(1)",
+          "Shows or sets the priority of what follows on the connection."},
+         {.special = Special::kEndsBatch}),
+    Spec("reply", Reply, 3, kOwnSetting | kNoMulti, kNoKeys,
+         {"(ON | OFF | SKIP)", "3.2.0", "O(1)",
+          "Chooses whether the connection's commands are answered."}),
+    Spec("setinfo", SetInfo, 4, kOwnSetting, kNoKeys,
+         {"(LIB-NAME name | LIB-VER version)", "7.2.0", "O(1)",
+          "Notes the name or version of the client library."},
+         {.tips = kTipsForAllNodes}),
+    Spec("setname", SetName, 3, kOwnSetting, kNoKeys,
+         {"name", "2.6.9", "O(1)", "Gives the connection a name."}, {.tips = kTipsForAllNodes}),
+    Spec("trace", Trace, -2, kOwn | kCheap, kNoKeys,
+         {"[ON | OFF | trace-id]", "7.0.0", "O(1)",
+          "Shows or sets the id that marks log lines about the connection's next requests."},
+         {.special = Special::kEndsBatch}),
+    Spec("tracking", ClientTracking, -3, kOwn, kNoKeys,
+         {"(ON | OFF) [REDIRECT client-id] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]",
+          "6.0.0", "O(1)",
+          "Tells the connection, or another one, of changes to keys that it has read."},
+         {.special = Special::kTracking}),
+    Spec("trackinginfo", ClientTrackingInfo, 2, kOwn | kCheap, kNoKeys,
+         {"", "6.2.0", "O(1)", "Answers the state of tracking on the connection."}),
+    Spec("unblock", Unblock, -3, kOperator, kNoKeys,
+         {"client-id [TIMEOUT | ERROR]", "5.0.0", "O(1)",
+          "Wakes a connection out of a blocking command."}),
+    Spec("unpause", Unpause, 2, kOperator, kNoKeys, {"", "6.2.0", "O(1)", "Ends a CLIENT PAUSE."}),
 };
 
 constexpr CommandSpec kClientCommands[] = {
-    {.name = "client",
-     .arity = -2,
-     .group = Group::kConnection,
-     .since = "2.4.0",
-     .complexity = "Depends on subcommand.",
-     .summary = "Shows and changes what the server knows of connections.",
-     .subcommands = kClientSubcommands},
+    Container("client", kClientSubcommands, "2.4.0",
+              "Shows and changes what the server knows of connections."),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> ClientCommands() { return kClientCommands; }
+Family ClientCommands() { return {Group::kConnection, kClientCommands}; }
 
 }  // namespace kiwi::commands

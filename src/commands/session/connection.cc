@@ -5,8 +5,8 @@
 #include "acl/audit_log.h"
 #include "base/numbers.h"
 #include "commands/core/args.h"
-#include "commands/core/command.h"
 #include "commands/core/redact.h"
+#include "commands/core/spec.h"
 #include "commands/session/client_commands.h"
 #include "commands/session/handshake.h"
 #include "commands/views/client_info.h"
@@ -110,84 +110,33 @@ constexpr uint32_t kAnyState = kNoScript | kLoading | kStale | kFast | kNoAuth |
 constexpr uint32_t kEnds = kAnyState | kWhileSubscribed;
 
 constexpr CommandSpec kConnectionCommands[] = {
-    {.name = "auth",
-     .handler = Auth,
-     .arity = -2,
-     .flags = kAnyState,
-     .group = Group::kConnection,
-     .categories = kCatConnection,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Proves to the server who the client is.",
-     .special = Special::kAuth,
-     .redact = redact::Auth},
-    {.name = "echo",
-     .handler = Echo,
-     .arity = 2,
-     .flags = kLoading | kStale | kFast,
-     .group = Group::kConnection,
-     .categories = kCatConnection,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Answers its argument."},
-    {.name = "hello",
-     .handler = Hello,
-     .arity = -1,
-     .flags = kAnyState,
-     .group = Group::kConnection,
-     .categories = kCatConnection,
-     .since = "6.0.0",
-     .complexity = "O(1)",
-     .summary = "Chooses the version of the protocol, and may authenticate and name the "
-                "connection.",
-     .special = Special::kHello,
-     .redact = redact::Hello},
-    {.name = "ping",
-     .handler = Ping,
-     .arity = -1,
-     .flags = kFast | kWhileSubscribed,
-     .group = Group::kConnection,
-     .categories = kCatConnection,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Answers PONG, or its argument: the server lives.",
-     .tips = "request_policy:all_shards response_policy:all_succeeded"},
-    {.name = "quit",
-     .handler = Quit,
-     .arity = -1,
-     .flags = kEnds,
-     .group = Group::kConnection,
-     .categories = kCatConnection,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Closes the connection once all replies have left.",
-     .special = Special::kLeavesMulti},
-    {.name = "reset",
-     .handler = Reset,
-     .arity = 1,
-     .flags = kEnds,
-     .group = Group::kConnection,
-     .categories = kCatConnection,
-     .since = "6.2.0",
-     .complexity = "O(1)",
-     .summary = "Puts the connection into the state of a new one.",
-     .special = Special::kLeavesMulti},
-    {.name = "select",
-     .handler = Select,
-     .arity = 2,
-     .flags = kLoading | kStale | kFast | kAllowBusy,
-     .group = Group::kConnection,
-     .categories = kCatConnection,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Chooses the database of the connection.",
-     .special = Special::kSelect,
-     .cluster_mode_error = SelectInClusterMode,
-     .find_databases = DatabasesAt<1>},
+    Spec("auth", Auth, -2, kAnyState, kNoKeys,
+         {"[username] password", "1.0.0", "O(1)", "Proves to the server who the client is."},
+         {.special = Special::kAuth, .redact = redact::Auth}),
+    Spec("echo", Echo, 2, kLoading | kStale | kFast, kNoKeys,
+         {"message", "1.0.0", "O(1)", "Answers its argument."}),
+    Spec("hello", Hello, -1, kAnyState, kNoKeys,
+         {"[protover [AUTH username password] [SETNAME name]]", "6.0.0", "O(1)",
+          "Chooses the version of the protocol, and may authenticate and name the connection."},
+         {.special = Special::kHello, .redact = redact::Hello}),
+    Spec("ping", Ping, -1, kFast | kWhileSubscribed, kNoKeys,
+         {"[message]", "1.0.0", "O(1)", "Answers PONG, or its argument: the server lives."},
+         {.tips = "request_policy:all_shards response_policy:all_succeeded"}),
+    Spec("quit", Quit, -1, kEnds, kNoKeys,
+         {"", "1.0.0", "O(1)", "Closes the connection once all replies have left."},
+         {.special = Special::kLeavesMulti}),
+    Spec("reset", Reset, 1, kEnds, kNoKeys,
+         {"", "6.2.0", "O(1)", "Puts the connection into the state of a new one."},
+         {.special = Special::kLeavesMulti}),
+    Spec("select", Select, 2, kLoading | kStale | kFast | kAllowBusy, kNoKeys,
+         {"db", "1.0.0", "O(1)", "Chooses the database of the connection."},
+         {.special = Special::kSelect,
+          .cluster_mode_error = SelectInClusterMode,
+          .find_databases = DatabasesAt<1>}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> ConnectionCommands() { return kConnectionCommands; }
+Family ConnectionCommands() { return {Group::kConnection, kConnectionCommands}; }
 
 }  // namespace kiwi::commands

@@ -5,6 +5,7 @@
 
 #include "commands/core/budget.h"
 #include "commands/core/short_calls.h"
+#include "commands/core/spec.h"
 #include "commands/types/bit_args.h"
 #include "keyspace/types/string_value.h"
 
@@ -213,36 +214,23 @@ constexpr KeySpec kBitfieldKeys[] = {{
 }};
 
 constexpr CommandSpec kBitfieldCommands[] = {
-    {.name = "bitfield",
-     .handler = Bitfield<true>,
-     .arity = -2,
-     .flags = kWrite | kDenyOom | kCheap,
-     .keys = {1, 1, 1},
-     .group = Group::kBitmap,
-     .categories = kCatBitmap,
-     .since = "3.2.0",
-     .complexity = "O(1) for each operation",
-     .summary = "Reads, sets and increments integers of any width inside a string.",
-     .key_specs = kBitfieldKeys,
-     .growth = GrowthOfExtension<EndOfBitfield>,
-     .is_short = GrowsLittle<GrowthOfExtension<EndOfBitfield>>,
-     .events = {'$', "setbit"},
-     .excess = CostOfExtension<EndOfBitfield>},
-    {.name = "bitfield_ro",
-     .handler = Bitfield<false>,
-     .arity = -2,
-     .flags = kReadOnly | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kBitmap,
-     .categories = kCatBitmap,
-     .since = "6.0.0",
-     .complexity = "O(1) for each operation",
-     .summary = "Reads integers of any width inside a string.",
-     .key_flags = kKeyRO | kKeyAccess},
+    Spec("bitfield", Bitfield<true>, -2, kWrite | kDenyOom | kCheap,
+         {.keys = {1, 1, 1}, .key_specs = kBitfieldKeys},
+         {"key [GET encoding offset | SET encoding offset value | INCRBY encoding offset increment "
+          "| OVERFLOW (WRAP | SAT | FAIL)]...",
+          "3.2.0", "O(1) for each operation",
+          "Reads, sets and increments integers of any width inside a string."},
+         {.growth = GrowthOfExtension<EndOfBitfield>,
+          .is_short = GrowsLittle<GrowthOfExtension<EndOfBitfield>>,
+          .events = {'$', "setbit"},
+          .excess = CostOfExtension<EndOfBitfield>}),
+    Spec("bitfield_ro", Bitfield<false>, -2, kReadOnly | kFast, kReadsKey,
+         {"key [GET encoding offset]...", "6.0.0", "O(1) for each operation",
+          "Reads integers of any width inside a string."}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> BitfieldCommands() { return kBitfieldCommands; }
+Family BitfieldCommands() { return {Group::kBitmap, kBitfieldCommands}; }
 
 }  // namespace kiwi::commands

@@ -10,6 +10,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/short_calls.h"
+#include "commands/core/spec.h"
 #include "commands/types/bit_args.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
@@ -217,59 +218,26 @@ uint64_t EndOfSetbit(Args args) {
 }
 
 constexpr CommandSpec kBitmapCommands[] = {
-    {.name = "setbit",
-     .handler = Setbit,
-     .arity = 4,
-     .flags = kWrite | kDenyOom | kCheap,
-     .keys = {1, 1, 1},
-     .group = Group::kBitmap,
-     .categories = kCatBitmap,
-     .since = "2.2.0",
-     .complexity = "O(1)",
-     .summary = "Sets or clears a bit of a string and answers what it was.",
-     .key_flags = kKeyRW | kKeyAccess | kKeyUpdate,
-     .growth = GrowthOfExtension<EndOfSetbit>,
-     .no_op = {FlipsNothing},
-     .is_short = GrowsLittle<GrowthOfExtension<EndOfSetbit>>,
-     .events = {'$', "setbit"},
-     .excess = CostOfExtension<EndOfSetbit>},
-    {.name = "getbit",
-     .handler = Getbit,
-     .arity = 3,
-     .flags = kReadOnly | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kBitmap,
-     .categories = kCatBitmap,
-     .since = "2.2.0",
-     .complexity = "O(1)",
-     .summary = "Answers a bit of a string.",
-     .key_flags = kKeyRO | kKeyAccess},
-    {.name = "bitcount",
-     .handler = Bitcount,
-     .arity = -2,
-     .flags = kReadOnly | kCheap,
-     .keys = {1, 1, 1},
-     .group = Group::kBitmap,
-     .categories = kCatBitmap,
-     .since = "2.6.0",
-     .complexity = "O(N) where N is the length of the range",
-     .summary = "Counts the set bits of a string, or of a range of it.",
-     .key_flags = kKeyRO | kKeyAccess},
-    {.name = "bitpos",
-     .handler = Bitpos,
-     .arity = -3,
-     .flags = kReadOnly | kCheap,
-     .keys = {1, 1, 1},
-     .group = Group::kBitmap,
-     .categories = kCatBitmap,
-     .since = "2.8.7",
-     .complexity = "O(N) where N is the length of the range",
-     .summary = "Finds the first set or clear bit of a string, or of a range of it.",
-     .key_flags = kKeyRO | kKeyAccess},
+    Spec("setbit", Setbit, 4, kWrite | kDenyOom | kCheap, kReadsAndUpdatesKey,
+         {"key offset bit", "2.2.0", "O(1)",
+          "Sets or clears a bit of a string and answers what it was."},
+         {.growth = GrowthOfExtension<EndOfSetbit>,
+          .no_op = {FlipsNothing},
+          .is_short = GrowsLittle<GrowthOfExtension<EndOfSetbit>>,
+          .events = {'$', "setbit"},
+          .excess = CostOfExtension<EndOfSetbit>}),
+    Spec("getbit", Getbit, 3, kReadOnly | kFast, kReadsKey,
+         {"key offset", "2.2.0", "O(1)", "Answers a bit of a string."}),
+    Spec("bitcount", Bitcount, -2, kReadOnly | kCheap, kReadsKey,
+         {"key [start [end [BYTE | BIT]]]", "2.6.0", "O(N) where N is the length of the range",
+          "Counts the set bits of a string, or of a range of it."}),
+    Spec("bitpos", Bitpos, -3, kReadOnly | kCheap, kReadsKey,
+         {"key bit [start [end [BYTE | BIT]]]", "2.8.7", "O(N) where N is the length of the range",
+          "Finds the first set or clear bit of a string, or of a range of it."}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> BitmapCommands() { return kBitmapCommands; }
+Family BitmapCommands() { return {Group::kBitmap, kBitmapCommands}; }
 
 }  // namespace kiwi::commands

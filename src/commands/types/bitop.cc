@@ -8,6 +8,7 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/growth.h"
+#include "commands/core/spec.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
@@ -141,24 +142,16 @@ constexpr KeySpec kBitopKeys[] = {
 };
 
 constexpr CommandSpec kBitopCommands[] = {
-    {.name = "bitop",
-     .handler = Bitop,
-     .arity = -4,
-     .flags = kWrite | kDenyOom,
-     .keys = {2, -1, 1},
-     .group = Group::kBitmap,
-     .categories = kCatBitmap,
-     .since = "2.6.0",
-     .complexity = "O(N) where N is the total length of the strings",
-     .summary = "Stores what AND, OR, XOR or NOT makes of strings, bit by bit.",
-     .key_specs = kBitopKeys,
-     .growth = GrowthOfBitop,
-     .events = {'$', "set", EventRule::kStores},
-     .cost = CostOfBitop},
+    Spec(
+        "bitop", Bitop, -4, kWrite | kDenyOom, {.keys = {2, -1, 1}, .key_specs = kBitopKeys},
+        {"(AND | OR | XOR | NOT) destination key...", "2.6.0",
+         "O(N) where N is the total length of the strings",
+         "Stores what AND, OR, XOR or NOT makes of strings, bit by bit."},
+        {.growth = GrowthOfBitop, .events = {'$', "set", EventRule::kStores}, .cost = CostOfBitop}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> BitopCommands() { return kBitopCommands; }
+Family BitopCommands() { return {Group::kBitmap, kBitopCommands}; }
 
 }  // namespace kiwi::commands

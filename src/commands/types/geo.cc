@@ -5,6 +5,7 @@
 
 #include "base/numbers.h"
 #include "commands/core/budget.h"
+#include "commands/core/spec.h"
 #include "commands/types/geo_area.h"
 #include "commands/types/geo_args.h"
 #include "commands/types/zset_args.h"
@@ -149,47 +150,29 @@ void Geodist(Context& ctx) {
   ReplyDistance(ctx.reply, origin.To(PlaceOf(*to)) / unit_m);
 }
 
-constexpr CommandSpec GeoReadSpec(std::string_view name, Handler handler, int arity,
-                                  std::string_view complexity, std::string_view summary) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kReadOnly,
-          .keys = {1, 1, 1},
-          .group = Group::kGeo,
-          .categories = kCatGeo,
-          .since = "3.2.0",
-          .complexity = complexity,
-          .summary = summary,
-          .key_flags = kKeyRO | kKeyAccess,
-          .cost = NoCost};
-}
-
 constexpr std::string_view kPerMember = "O(1) for each member";
 
 constexpr CommandSpec kGeoCommands[] = {
-    {.name = "geoadd",
-     .handler = Geoadd,
-     .arity = -5,
-     .flags = kWrite | kDenyOom | kCheap,
-     .keys = {1, 1, 1},
-     .group = Group::kGeo,
-     .categories = kCatGeo,
-     .since = "3.2.0",
-     .complexity = "O(log(N)) for each member",
-     .summary = "Adds members with their places to a sorted set, or moves them.",
-     .key_flags = kKeyRW | kKeyUpdate,
-     .no_op = {GeoaddChangesNothing},
-     .events = {'z', "zadd"}},
-    GeoReadSpec("geopos", Geopos, -2, kPerMember,
-                "Returns the longitudes and latitudes of members."),
-    GeoReadSpec("geohash", Geohash, -2, kPerMember,
-                "Returns the places of members as geohash strings."),
-    GeoReadSpec("geodist", Geodist, -4, "O(1)", "Returns the distance between two members."),
+    Spec("geoadd", Geoadd, -5, kWrite | kDenyOom | kCheap, kUpdatesKey,
+         {"key [NX | XX] [CH] (longitude latitude member)...", "3.2.0", "O(log(N)) for each member",
+          "Adds members with their places to a sorted set, or moves them."},
+         {.no_op = {GeoaddChangesNothing}, .events = {'z', "zadd"}}),
+    Spec("geopos", Geopos, -2, kReadOnly, kReadsKey,
+         {"key [member...]", "3.2.0", kPerMember,
+          "Returns the longitudes and latitudes of members."},
+         {.cost = NoCost}),
+    Spec("geohash", Geohash, -2, kReadOnly, kReadsKey,
+         {"key [member...]", "3.2.0", kPerMember,
+          "Returns the places of members as geohash strings."},
+         {.cost = NoCost}),
+    Spec("geodist", Geodist, -4, kReadOnly, kReadsKey,
+         {"key member1 member2 [M | KM | FT | MI]", "3.2.0", "O(1)",
+          "Returns the distance between two members."},
+         {.cost = NoCost}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> GeoCommands() { return kGeoCommands; }
+Family GeoCommands() { return {Group::kGeo, kGeoCommands}; }
 
 }  // namespace kiwi::commands

@@ -11,6 +11,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
 #include "commands/core/growth.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/geo_area.h"
 #include "commands/types/geo_args.h"
@@ -436,75 +437,63 @@ constexpr std::string_view kGeoSearchCost =
     "O(N+log(M)) where N is the number of members in the cells that cover the area and M that of "
     "all";
 
-constexpr CommandSpec GeoSearchSpec(std::string_view name, Handler handler, int arity,
-                                    std::string_view since, std::string_view summary) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kReadOnly,
-          .keys = {1, 1, 1},
-          .group = Group::kGeo,
-          .categories = kCatGeo,
-          .since = since,
-          .complexity = kGeoSearchCost,
-          .summary = summary,
-          .key_flags = kKeyRO | kKeyAccess,
-          .cost = NoCost};
-}
-
-constexpr CommandSpec RadiusSpec(std::string_view name, Handler handler, int arity,
-                                 std::span<const KeySpec> keys, std::string_view summary) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
-          .keys = {1, 1, 1},
-          .group = Group::kGeo,
-          .categories = kCatGeo,
-          .since = "3.2.0",
-          .complexity = kGeoSearchCost,
-          .summary = summary,
-          .find_keys = FindRadiusKeys,
-          .key_specs = keys,
-          .growth = GrowthOfRadius,
-          .cost = MeteredCost};
-}
-
 constexpr std::string_view kAroundPlace = "Returns the members within a distance of a place.";
 constexpr std::string_view kAroundMember = "Returns the members within a distance of a member.";
 
 constexpr CommandSpec kGeoSearchCommands[] = {
-    GeoSearchSpec("geosearch", Search<Form::kSearch, false>, -7, "6.2.0",
-                  "Returns the members inside a circle, a box or a polygon."),
-    {.name = "geosearchstore",
-     .handler = Search<Form::kSearch, true>,
-     .arity = -8,
-     .flags = kWrite | kDenyOom,
-     .keys = {1, 2, 1},
-     .group = Group::kGeo,
-     .categories = kCatGeo,
-     .since = "6.2.0",
-     .complexity = kGeoSearchCost,
-     .summary = "Stores the members inside a circle, a box or a polygon in another sorted set.",
-     .key_specs = kSearchstoreKeys,
-     .growth = GrowthOfSearchstore,
-     .events = {'z', "geosearchstore", EventRule::kStores},
-     .effect = effects::State,
-     .cost = MeteredCost},
-    RadiusSpec("georadius", Search<Form::kRadius, true>, -6, kRadiusKeys, kAroundPlace)
-        .Raising({'z', "georadiusstore", EventRule::kStores})
-        .WithEffect(effects::State),
-    RadiusSpec("georadiusbymember", Search<Form::kRadiusByMember, true>, -5, kRadiusByMemberKeys,
-               kAroundMember)
-        .Raising({'z', "georadiusstore", EventRule::kStores})
-        .WithEffect(effects::State),
-    GeoSearchSpec("georadius_ro", Search<Form::kRadius, false>, -6, "3.2.10", kAroundPlace),
-    GeoSearchSpec("georadiusbymember_ro", Search<Form::kRadiusByMember, false>, -5, "3.2.10",
-                  kAroundMember),
+    Spec("geosearch", Search<Form::kSearch, false>, -7, kReadOnly, kReadsKey,
+         {"key ((FROMMEMBER member | FROMLONLAT longitude latitude) (BYRADIUS radius (M | KM | FT "
+          "| MI) | BYBOX width height (M | KM | FT | MI)) | BYPOLYGON count longitude latitude "
+          "longitude latitude (longitude latitude)...) [COUNT count [ANY]] [ASC | DESC] "
+          "[WITHCOORD] [WITHDIST] [WITHHASH]",
+          "6.2.0", kGeoSearchCost, "Returns the members inside a circle, a box or a polygon."},
+         {.cost = NoCost}),
+    Spec("geosearchstore", Search<Form::kSearch, true>, -8, kWrite | kDenyOom,
+         {.keys = {1, 2, 1}, .key_specs = kSearchstoreKeys},
+         {"destination source ((FROMMEMBER member | FROMLONLAT longitude latitude) (BYRADIUS "
+          "radius (M | KM | FT | MI) | BYBOX width height (M | KM | FT | MI)) | BYPOLYGON count "
+          "longitude latitude longitude latitude (longitude latitude)...) [COUNT count [ANY]] [ASC "
+          "| DESC] [STOREDIST]",
+          "6.2.0", kGeoSearchCost,
+          "Stores the members inside a circle, a box or a polygon in another sorted set."},
+         {.growth = GrowthOfSearchstore,
+          .events = {'z', "geosearchstore", EventRule::kStores},
+          .effect = effects::State,
+          .cost = MeteredCost}),
+    Spec("georadius", Search<Form::kRadius, true>, -6,
+         kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
+         {.keys = {1, 1, 1}, .key_specs = kRadiusKeys, .find_keys = FindRadiusKeys},
+         {"key longitude latitude radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] "
+          "[COUNT count [ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
+          "3.2.0", kGeoSearchCost, kAroundPlace},
+         {.growth = GrowthOfRadius,
+          .events = {'z', "georadiusstore", EventRule::kStores},
+          .effect = effects::State,
+          .cost = MeteredCost}),
+    Spec("georadiusbymember", Search<Form::kRadiusByMember, true>, -5,
+         kWrite | kDenyOom | kMovableKeys | kWritesIfStored,
+         {.keys = {1, 1, 1}, .key_specs = kRadiusByMemberKeys, .find_keys = FindRadiusKeys},
+         {"key member radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count "
+          "[ANY]] [ASC | DESC] [STORE key | STOREDIST key]",
+          "3.2.0", kGeoSearchCost, kAroundMember},
+         {.growth = GrowthOfRadius,
+          .events = {'z', "georadiusstore", EventRule::kStores},
+          .effect = effects::State,
+          .cost = MeteredCost}),
+    Spec("georadius_ro", Search<Form::kRadius, false>, -6, kReadOnly, kReadsKey,
+         {"key longitude latitude radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] "
+          "[COUNT count [ANY]] [ASC | DESC]",
+          "3.2.10", kGeoSearchCost, kAroundPlace},
+         {.cost = NoCost}),
+    Spec("georadiusbymember_ro", Search<Form::kRadiusByMember, false>, -5, kReadOnly, kReadsKey,
+         {"key member radius (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count "
+          "[ANY]] [ASC | DESC]",
+          "3.2.10", kGeoSearchCost, kAroundMember},
+         {.cost = NoCost}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> GeoSearchCommands() { return kGeoSearchCommands; }
+Family GeoSearchCommands() { return {Group::kGeo, kGeoSearchCommands}; }
 
 }  // namespace kiwi::commands

@@ -15,6 +15,7 @@
 #include "commands/core/budget.h"
 #include "commands/core/growth.h"
 #include "commands/core/large_reply.h"
+#include "commands/core/spec.h"
 #include "commands/types/hll.h"
 #include "keyspace/blob.h"
 #include "keyspace/types/string_value.h"
@@ -276,68 +277,26 @@ constexpr KeySpec kPfmergeKeys[] = {
 };
 
 constexpr CommandSpec kHyperloglogCommands[] = {
-    {.name = "pfadd",
-     .handler = Pfadd,
-     .arity = -2,
-     .flags = kWrite | kDenyOom | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kHyperloglog,
-     .categories = kCatHyperloglog,
-     .since = "2.8.9",
-     .complexity = "O(1) for each element",
-     .summary = "Adds elements to a HyperLogLog.",
-     .key_flags = kKeyRW | kKeyInsert,
-     .growth = GrowthOfPfadd,
-     .no_op = {RaisesNothing},
-     .events = {'$', "pfadd"}},
-    {.name = "pfcount",
-     .handler = Pfcount,
-     .arity = -2,
-     .flags = kReadOnly | kMayReplicate,
-     .keys = {1, -1, 1},
-     .group = Group::kHyperloglog,
-     .categories = kCatHyperloglog,
-     .since = "2.8.9",
-     .complexity = "O(N) where N is the number of keys, with a large constant",
-     .summary = "Estimates how many different elements were added to HyperLogLogs.",
-     .key_specs = kPfcountKeys},
-    {.name = "pfmerge",
-     .handler = Pfmerge,
-     .arity = -2,
-     .flags = kWrite | kDenyOom,
-     .keys = {1, -1, 1},
-     .group = Group::kHyperloglog,
-     .categories = kCatHyperloglog,
-     .since = "2.8.9",
-     .complexity = "O(N) where N is the number of keys, with a large constant",
-     .summary = "Adds the elements of HyperLogLogs to the first of them.",
-     .key_specs = kPfmergeKeys,
-     .growth = GrowthOfPfadd,
-     .events = {'$', "pfadd"}},
-    {.name = "pfdebug",
-     .handler = Pfdebug,
-     .arity = 3,
-     .flags = kWrite | kDenyOom | kAdmin,
-     .keys = {2, 2, 1},
-     .group = Group::kHyperloglog,
-     .categories = kCatHyperloglog,
-     .since = "2.8.9",
-     .complexity = "N/A",
-     .summary = "Shows how a HyperLogLog is kept. For tests.",
-     .key_flags = kKeyRW | kKeyAccess},
-    {.name = "pfselftest",
-     .handler = Pfselftest,
-     .arity = 1,
-     .flags = kAdmin,
-     .group = Group::kHyperloglog,
-     .categories = kCatHyperloglog,
-     .since = "2.8.9",
-     .complexity = "N/A",
-     .summary = "Tests the estimates of HyperLogLogs. For tests."},
+    Spec("pfadd", Pfadd, -2, kWrite | kDenyOom | kFast, kInsertsIntoKey,
+         {"key [element...]", "2.8.9", "O(1) for each element", "Adds elements to a HyperLogLog."},
+         {.growth = GrowthOfPfadd, .no_op = {RaisesNothing}, .events = {'$', "pfadd"}}),
+    Spec("pfcount", Pfcount, -2, kReadOnly | kMayReplicate,
+         {.keys = {1, -1, 1}, .key_specs = kPfcountKeys},
+         {"key...", "2.8.9", "O(N) where N is the number of keys, with a large constant",
+          "Estimates how many different elements were added to HyperLogLogs."}),
+    Spec("pfmerge", Pfmerge, -2, kWrite | kDenyOom, {.keys = {1, -1, 1}, .key_specs = kPfmergeKeys},
+         {"destination [source...]", "2.8.9",
+          "O(N) where N is the number of keys, with a large constant",
+          "Adds the elements of HyperLogLogs to the first of them."},
+         {.growth = GrowthOfPfadd, .events = {'$', "pfadd"}}),
+    Spec("pfdebug", Pfdebug, 3, kWrite | kDenyOom | kAdmin, SubcommandKey(kKeyRW | kKeyAccess),
+         {"subcommand key", "2.8.9", "N/A", "Shows how a HyperLogLog is kept. For tests."}),
+    Spec("pfselftest", Pfselftest, 1, kAdmin, kNoKeys,
+         {"", "2.8.9", "N/A", "Tests the estimates of HyperLogLogs. For tests."}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> HyperloglogCommands() { return kHyperloglogCommands; }
+Family HyperloglogCommands() { return {Group::kHyperloglog, kHyperloglogCommands}; }
 
 }  // namespace kiwi::commands

@@ -12,6 +12,7 @@
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/large_reply.h"
+#include "commands/core/spec.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
@@ -194,21 +195,14 @@ void Lcs(Context& ctx) {
 }
 
 constexpr CommandSpec kLcsCommands[] = {
-    {.name = "lcs",
-     .handler = Lcs,
-     .arity = -3,
-     .flags = kReadOnly,
-     .keys = {1, 2, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "7.0.0",
-     .complexity = "O(N*M) where N and M are the lengths of the two strings",
-     .summary = "Answers the longest common subsequence of two strings, or where it lies.",
-     .key_flags = kKeyRO | kKeyAccess},
+    Spec("lcs", Lcs, -3, kReadOnly, {.keys = {1, 2, 1}, .key_flags = kKeyRO | kKeyAccess},
+         {"key1 key2 [LEN] [IDX] [MINMATCHLEN count] [WITHMATCHLEN]", "7.0.0",
+          "O(N*M) where N and M are the lengths of the two strings",
+          "Answers the longest common subsequence of two strings, or where it lies."}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> LcsCommands() { return kLcsCommands; }
+Family LcsCommands() { return {Group::kString, kLcsCommands}; }
 
 }  // namespace kiwi::commands

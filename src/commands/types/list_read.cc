@@ -9,6 +9,7 @@
 #include "base/thresholds.h"
 #include "commands/core/budget.h"
 #include "commands/core/short_calls.h"
+#include "commands/core/spec.h"
 #include "commands/types/list_args.h"
 #include "commands/types/rank_range.h"
 
@@ -156,57 +157,23 @@ void Lpos(Context& ctx) {
 }
 
 constexpr CommandSpec kListReadCommands[] = {
-    {.name = "llen",
-     .handler = Llen,
-     .arity = 2,
-     .flags = kReadOnly | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kList,
-     .categories = kCatList,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Returns the length of a list.",
-     .key_flags = kKeyRO},
-    {.name = "lindex",
-     .handler = Lindex,
-     .arity = 3,
-     .flags = kReadOnly,
-     .keys = {1, 1, 1},
-     .group = Group::kList,
-     .categories = kCatList,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Returns the element at a position.",
-     .key_flags = kKeyRO | kKeyAccess,
-     .cost = NoCost},
-    {.name = "lrange",
-     .handler = Lrange,
-     .arity = 4,
-     .flags = kReadOnly | kCheap,
-     .keys = {1, 1, 1},
-     .group = Group::kList,
-     .categories = kCatList,
-     .since = "1.0.0",
-     .complexity = "O(N) where N is the number of elements returned",
-     .summary = "Returns the elements of a range.",
-     .key_flags = kKeyRO | kKeyAccess,
-     .is_short = AsksForFewRanks},
-    {.name = "lpos",
-     .handler = Lpos,
-     .arity = -3,
-     .flags = kReadOnly,
-     .keys = {1, 1, 1},
-     .group = Group::kList,
-     .categories = kCatList,
-     .since = "6.0.6",
-     .complexity = "O(N) where N is the number of elements compared",
-     .summary = "Returns the positions of elements that are equal to a value.",
-     .key_flags = kKeyRO | kKeyAccess,
-     .cost = NoCost},
+    Spec("llen", Llen, 2, kReadOnly | kFast, kInspectsKey,
+         {"key", "1.0.0", "O(1)", "Returns the length of a list."}),
+    Spec("lindex", Lindex, 3, kReadOnly, kReadsKey,
+         {"key index", "1.0.0", "O(1)", "Returns the element at a position."}, {.cost = NoCost}),
+    Spec("lrange", Lrange, 4, kReadOnly | kCheap, kReadsKey,
+         {"key start stop", "1.0.0", "O(N) where N is the number of elements returned",
+          "Returns the elements of a range."},
+         {.is_short = AsksForFewRanks}),
+    Spec("lpos", Lpos, -3, kReadOnly, kReadsKey,
+         {"key element [RANK rank] [COUNT count] [MAXLEN length]", "6.0.6",
+          "O(N) where N is the number of elements compared",
+          "Returns the positions of elements that are equal to a value."},
+         {.cost = NoCost}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> ListReadCommands() { return kListReadCommands; }
+Family ListReadCommands() { return {Group::kList, kListReadCommands}; }
 
 }  // namespace kiwi::commands

@@ -4,6 +4,7 @@
 
 #include "base/random.h"
 #include "commands/core/args.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/set_value.h"
 
@@ -114,64 +115,28 @@ constexpr KeySpec kSmoveKeys[] = {
 };
 
 constexpr CommandSpec kSetCommands[] = {
-    {.name = "sadd",
-     .handler = Sadd,
-     .arity = -3,
-     .flags = kWrite | kDenyOom | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kSet,
-     .categories = kCatSet,
-     .since = "1.0.0",
-     .complexity = "O(1) for each member",
-     .summary = "Adds members to a set.",
-     .key_flags = kKeyRW | kKeyInsert,
-     .no_op = {ChangesNothing<true>},
-     .events = {'s', "sadd"}},
-    {.name = "srem",
-     .handler = Srem,
-     .arity = -3,
-     .flags = kWrite | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kSet,
-     .categories = kCatSet,
-     .since = "1.0.0",
-     .complexity = "O(N) where N is the number of members to remove",
-     .summary = "Removes members from a set.",
-     .key_flags = kKeyRW | kKeyDelete,
-     .no_op = {ChangesNothing<false>},
-     .events = {'s', "srem"}},
-    {.name = "spop",
-     .handler = Spop,
-     .arity = -2,
-     .flags = kWrite | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kSet,
-     .categories = kCatSet,
-     .since = "1.0.0",
-     .complexity = "O(N) where N is the number of members to remove",
-     .summary = "Removes random members from a set and returns them.",
-     .key_flags = kKeyRW | kKeyAccess | kKeyDelete,
-     .tips = "nondeterministic_output",
-     .no_op = {WithoutKey<Spop>},
-     .fast_args_max = 2,
-     .events = {'s', "spop"},
-     .effect = effects::AsNoted},
-    {.name = "smove",
-     .handler = Smove,
-     .arity = 4,
-     .flags = kWrite | kFast,
-     .keys = {1, 2, 1},
-     .group = Group::kSet,
-     .categories = kCatSet,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Moves a member from one set to another.",
-     .key_specs = kSmoveKeys,
-     .events = {'s', "srem", EventRule::kMoves, "sadd"}},
+    Spec("sadd", Sadd, -3, kWrite | kDenyOom | kFast, kInsertsIntoKey,
+         {"key member...", "1.0.0", "O(1) for each member", "Adds members to a set."},
+         {.no_op = {ChangesNothing<true>}, .events = {'s', "sadd"}}),
+    Spec("srem", Srem, -3, kWrite | kFast, kDeletesFromKey,
+         {"key member...", "1.0.0", "O(N) where N is the number of members to remove",
+          "Removes members from a set."},
+         {.no_op = {ChangesNothing<false>}, .events = {'s', "srem"}}),
+    Spec("spop", Spop, -2, kWrite | kFast, kTakesFromKey,
+         {"key [count]", "1.0.0", "O(N) where N is the number of members to remove",
+          "Removes random members from a set and returns them."},
+         {.tips = "nondeterministic_output",
+          .no_op = {WithoutKey<Spop>},
+          .fast_args_max = 2,
+          .events = {'s', "spop"},
+          .effect = effects::AsNoted}),
+    Spec("smove", Smove, 4, kWrite | kFast, {.keys = {1, 2, 1}, .key_specs = kSmoveKeys},
+         {"source destination member", "1.0.0", "O(1)", "Moves a member from one set to another."},
+         {.events = {'s', "srem", EventRule::kMoves, "sadd"}}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> SetCommands() { return kSetCommands; }
+Family SetCommands() { return {Group::kSet, kSetCommands}; }
 
 }  // namespace kiwi::commands

@@ -9,6 +9,7 @@
 #include "base/numbers.h"
 #include "commands/core/budget.h"
 #include "commands/core/key_events.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
 #include "commands/types/stream_removal.h"
@@ -335,63 +336,43 @@ constexpr KeySpec kXaddKeys[] = {
      .notes = "UPDATE instead of INSERT because of the optional trimming feature"},
 };
 
-constexpr CommandSpec StreamSpec(std::string_view name, Handler handler, int arity, uint32_t flags,
-                                 uint16_t key_flags, std::string_view complexity,
-                                 std::string_view summary, std::string_view tips = {}) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = flags,
-          .keys = {1, 1, 1},
-          .group = Group::kStream,
-          .categories = kCatStream,
-          .since = "5.0.0",
-          .complexity = complexity,
-          .summary = summary,
-          .key_flags = key_flags,
-          .tips = tips,
-          .cost = NoCost};
-}
-
 constexpr std::string_view kXrangeCost = "O(log(N)+M) where M is the number of entries returned";
 
 constexpr CommandSpec kStreamCommands[] = {
-    {.name = "xadd",
-     .handler = Xadd,
-     .arity = -5,
-     .flags = kWrite | kDenyOom | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kStream,
-     .categories = kCatStream,
-     .since = "5.0.0",
-     .complexity = "O(1), and O(N) for N entries that trimming removes",
-     .summary = "Adds an entry at the end of a stream.",
-     .key_specs = kXaddKeys,
-     .tips = kAnyReply,
-     .is_short = XaddIgnoresGroups,
-     .events = {'t', "xadd"},
-     .effect = effects::Xadd},
-    StreamSpec("xlen", Xlen, 2, kReadOnly | kFast, kKeyRO, "O(1)",
-               "Returns the number of entries of a stream."),
-    StreamSpec("xrange", Range<false>, -4, kReadOnly, kKeyRO | kKeyAccess, kXrangeCost,
-               "Returns the entries between two ids."),
-    StreamSpec("xrevrange", Range<true>, -4, kReadOnly, kKeyRO | kKeyAccess, kXrangeCost,
-               "Returns the entries between two ids, the last first."),
-    StreamSpec("xdel", Xdel, -3, kWrite | kFast, kKeyRW | kKeyDelete, "O(log(N)) for each id",
-               "Removes entries from a stream.")
-        .Raising({'t', "xdel"}),
-    StreamSpec("xtrim", Xtrim, -4, kWrite, kKeyRW | kKeyDelete,
-               "O(N) where N is the number removed", "Removes the first entries of a stream.",
-               kAnyReply)
-        .Raising({'t', "xtrim"})
-        .WithEffect(effects::Xtrim),
-    StreamSpec("xsetid", Xsetid, -3, kWrite | kDenyOom | kFast, kKeyRW | kKeyUpdate, "O(1)",
-               "Sets the last id of a stream.")
-        .Raising({'t', "xsetid"}),
+    Spec("xadd", Xadd, -5, kWrite | kDenyOom | kFast, {.keys = {1, 1, 1}, .key_specs = kXaddKeys},
+         {"key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold [LIMIT "
+          "count]] (* | id) (field value)...",
+          "5.0.0", "O(1), and O(N) for N entries that trimming removes",
+          "Adds an entry at the end of a stream."},
+         {.tips = kAnyReply,
+          .is_short = XaddIgnoresGroups,
+          .events = {'t', "xadd"},
+          .effect = effects::Xadd}),
+    Spec("xlen", Xlen, 2, kReadOnly | kFast, kInspectsKey,
+         {"key", "5.0.0", "O(1)", "Returns the number of entries of a stream."}, {.cost = NoCost}),
+    Spec("xrange", Range<false>, -4, kReadOnly, kReadsKey,
+         {"key start-id end-id [COUNT count]", "5.0.0", kXrangeCost,
+          "Returns the entries between two ids."},
+         {.cost = NoCost}),
+    Spec("xrevrange", Range<true>, -4, kReadOnly, kReadsKey,
+         {"key end-id start-id [COUNT count]", "5.0.0", kXrangeCost,
+          "Returns the entries between two ids, the last first."},
+         {.cost = NoCost}),
+    Spec("xdel", Xdel, -3, kWrite | kFast, kDeletesFromKey,
+         {"key id...", "5.0.0", "O(log(N)) for each id", "Removes entries from a stream."},
+         {.events = {'t', "xdel"}, .cost = NoCost}),
+    Spec("xtrim", Xtrim, -4, kWrite, kDeletesFromKey,
+         {"key (MAXLEN | MINID) [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
+          "5.0.0", "O(N) where N is the number removed", "Removes the first entries of a stream."},
+         {.tips = kAnyReply, .events = {'t', "xtrim"}, .effect = effects::Xtrim, .cost = NoCost}),
+    Spec("xsetid", Xsetid, -3, kWrite | kDenyOom | kFast, kUpdatesKey,
+         {"key last-id [ENTRIESADDED count] [MAXDELETEDID id]", "5.0.0", "O(1)",
+          "Sets the last id of a stream."},
+         {.events = {'t', "xsetid"}, .cost = NoCost}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> StreamCommands() { return kStreamCommands; }
+Family StreamCommands() { return {Group::kStream, kStreamCommands}; }
 
 }  // namespace kiwi::commands

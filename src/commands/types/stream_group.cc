@@ -7,7 +7,7 @@
 #include "base/numbers.h"
 #include "base/thresholds.h"
 #include "commands/core/budget.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
 
@@ -146,22 +146,6 @@ void DeleteConsumer(Context& ctx) {
     pending = group.RemoveConsumer(ctx.args[4]);
   });
   ctx.reply.Integer(static_cast<int64_t>(pending));
-}
-
-void GroupHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]",
-      "    Create a group that reads what comes behind an id; $ is the last one.",
-      "CREATECONSUMER <key> <group> <consumer>",
-      "    Create a consumer.",
-      "DELCONSUMER <key> <group> <consumer>",
-      "    Remove a consumer and what is pending for it.",
-      "DESTROY <key> <group>",
-      "    Remove a group.",
-      "SETID <key> <group> <id|$> [ENTRIESREAD <count>]",
-      "    Set the id behind which a group goes on.",
-  };
-  ReplyHelp(ctx, "XGROUP", kLines);
 }
 
 // --- XACK ---
@@ -395,75 +379,63 @@ void Xautoclaim(Context& ctx) {
 
 // --- specs ---
 
-constexpr CommandSpec GroupSpec(std::string_view name, Handler handler, int arity, uint32_t flags,
-                                KeyRange keys, uint16_t key_flags, std::string_view since,
-                                std::string_view complexity, std::string_view summary,
-                                std::string_view tips = {}, uint8_t fast_args_max = kFewArguments) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = flags,
-          .keys = keys,
-          .group = Group::kStream,
-          .categories = kCatStream,
-          .since = since,
-          .complexity = complexity,
-          .summary = summary,
-          .key_flags = key_flags,
-          .tips = tips,
-          .fast_args_max = fast_args_max,
-          .cost = NoCost};
-}
-
 constexpr KeyRange kFirst = {1, 1, 1};
 constexpr KeyRange kSecond = {2, 2, 1};
 
 constexpr CommandSpec kXgroupSubcommands[] = {
-    GroupSpec("create", GroupCreate, -5, kWrite | kDenyOom, kSecond, kKeyRW | kKeyInsert, "5.0.0",
-              "O(1)", "Creates a consumer group.")
-        .Raising({'t', "xgroup-create"}),
-    GroupSpec("createconsumer", CreateConsumer, 5, kWrite | kDenyOom, kSecond, kKeyRW | kKeyInsert,
-              "6.2.0", "O(1)", "Creates a consumer.")
-        .Raising({'t', "xgroup-createconsumer"}),
-    GroupSpec("delconsumer", DeleteConsumer, 5, kWrite, kSecond, kKeyRW | kKeyDelete, "5.0.0",
-              "O(N) where N is the number of its pending entries",
-              "Removes a consumer and what is pending for it.")
-        .Raising({'t', "xgroup-delconsumer"}),
-    GroupSpec("destroy", GroupDestroy, 4, kWrite, kSecond, kKeyRW | kKeyDelete, "5.0.0",
-              "O(N) where N is the number of pending entries", "Removes a consumer group.")
-        .Raising({'t', "xgroup-destroy"}),
-    GroupSpec("help", GroupHelp, 2, kLoading | kStale, {}, 0, "5.0.0", "O(1)", kHelpSummary),
-    GroupSpec("setid", GroupSetId, -5, kWrite, kSecond, kKeyRW | kKeyUpdate, "5.0.0", "O(1)",
-              "Sets the id behind which a group goes on.")
-        .Raising({'t', "xgroup-setid"}),
+    Spec("create", GroupCreate, -5, kWrite | kDenyOom,
+         {.keys = kSecond, .key_flags = kKeyRW | kKeyInsert},
+         {"key group (id | $) [MKSTREAM] [ENTRIESREAD count]", "5.0.0", "O(1)",
+          "Creates a consumer group."},
+         {.events = {'t', "xgroup-create"}, .cost = NoCost}),
+    Spec("createconsumer", CreateConsumer, 5, kWrite | kDenyOom,
+         {.keys = kSecond, .key_flags = kKeyRW | kKeyInsert},
+         {"key group consumer", "6.2.0", "O(1)", "Creates a consumer."},
+         {.events = {'t', "xgroup-createconsumer"}, .cost = NoCost}),
+    Spec("delconsumer", DeleteConsumer, 5, kWrite,
+         {.keys = kSecond, .key_flags = kKeyRW | kKeyDelete},
+         {"key group consumer", "5.0.0", "O(N) where N is the number of its pending entries",
+          "Removes a consumer and what is pending for it."},
+         {.events = {'t', "xgroup-delconsumer"}, .cost = NoCost}),
+    Spec("destroy", GroupDestroy, 4, kWrite, {.keys = kSecond, .key_flags = kKeyRW | kKeyDelete},
+         {"key group", "5.0.0", "O(N) where N is the number of pending entries",
+          "Removes a consumer group."},
+         {.events = {'t', "xgroup-destroy"}, .cost = NoCost}),
+    Spec("help", ReplySubcommands, 2, kLoading | kStale, {.key_flags = 0},
+         {"", "5.0.0", "O(1)", kHelpSummary}, {.cost = NoCost}),
+    Spec("setid", GroupSetId, -5, kWrite, {.keys = kSecond, .key_flags = kKeyRW | kKeyUpdate},
+         {"key group (id | $) [ENTRIESREAD count]", "5.0.0", "O(1)",
+          "Sets the id behind which a group goes on."},
+         {.events = {'t', "xgroup-setid"}, .cost = NoCost}),
 };
 
 constexpr CommandSpec kStreamGroupCommands[] = {
-    {.name = "xgroup",
-     .arity = -2,
-     .group = Group::kStream,
-     .since = "5.0.0",
-     .complexity = "Depends on the subcommand",
-     .summary = "Creates and changes consumer groups.",
-     .subcommands = kXgroupSubcommands},
-    GroupSpec("xack", Xack, -4, kWrite | kFast, kFirst, kKeyRW | kKeyUpdate, "5.0.0",
-              "O(log(N)) for each id", "Notes that entries were processed.")
-        .WithNoOp({AcknowledgesNothing}),
-    GroupSpec("xclaim", Xclaim, -6, kWrite | kFast, kFirst, kKeyRW | kKeyUpdate, "5.0.0",
-              "O(log(N)) for each id", "Gives pending entries to another consumer.", kAnyReply)
-        .Raising({'t'})
-        .WithEffect(effects::AsNoted),
-    GroupSpec("xautoclaim", Xautoclaim, -6, kWrite | kFast, kFirst, kKeyRW | kKeyDelete, "6.2.0",
-              "O(M*log(N)) where M is the number of entries looked at",
-              "Gives entries that are pending for long to another consumer.", kAnyReply,
-              /*fast_args_max=*/0)
-        .WithCost(MeteredCost)
-        .Raising({'t'})
-        .WithEffect(effects::AsNoted),
+    Spec("xgroup", nullptr, -2, 0, kNoKeys,
+         {"", "5.0.0", "Depends on the subcommand", "Creates and changes consumer groups."},
+         {.subcommands = kXgroupSubcommands}),
+    Spec(
+        "xack", Xack, -4, kWrite | kFast, {.keys = kFirst, .key_flags = kKeyRW | kKeyUpdate},
+        {"key group id...", "5.0.0", "O(log(N)) for each id", "Notes that entries were processed."},
+        {.no_op = {AcknowledgesNothing}, .cost = NoCost}),
+    Spec("xclaim", Xclaim, -6, kWrite | kFast, {.keys = kFirst, .key_flags = kKeyRW | kKeyUpdate},
+         {"key group consumer min-idle-time id... [IDLE milliseconds] [TIME "
+          "unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]",
+          "5.0.0", "O(log(N)) for each id", "Gives pending entries to another consumer."},
+         {.tips = kAnyReply, .events = {'t'}, .effect = effects::AsNoted, .cost = NoCost}),
+    Spec("xautoclaim", Xautoclaim, -6, kWrite | kFast,
+         {.keys = kFirst, .key_flags = kKeyRW | kKeyDelete},
+         {"key group consumer min-idle-time start-id [COUNT count] [JUSTID]", "6.2.0",
+          "O(M*log(N)) where M is the number of entries looked at",
+          "Gives entries that are pending for long to another consumer."},
+         {.tips = kAnyReply,
+          .fast_args_max = /*fast_args_max=*/0,
+          .events = {'t'},
+          .effect = effects::AsNoted,
+          .cost = MeteredCost}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> StreamGroupCommands() { return kStreamGroupCommands; }
+Family StreamGroupCommands() { return {Group::kStream, kStreamGroupCommands}; }
 
 }  // namespace kiwi::commands

@@ -6,7 +6,7 @@
 
 #include "base/numbers.h"
 #include "commands/core/budget.h"
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 #include "commands/types/stream_args.h"
 
 namespace kiwi::commands {
@@ -285,81 +285,38 @@ void InfoStream(Context& ctx) {
       [&](const Cow<StreamGroup>& group) { ReplyWholeGroup(ctx, stream, *group, limit); });
 }
 
-void InfoHelp(Context& ctx) {
-  static constexpr std::string_view kLines[] = {
-      "CONSUMERS <key> <group>",
-      "    Return the consumers of a group.",
-      "GROUPS <key>",
-      "    Return the consumer groups of a stream.",
-      "STREAM <key> [FULL [COUNT <count>]]",
-      "    Return information about a stream; FULL: with its entries and groups.",
-  };
-  ReplyHelp(ctx, "XINFO", kLines);
-}
-
 // --- specs ---
 
-constexpr CommandSpec XinfoSpec(std::string_view name, Handler handler, int arity,
-                                std::string_view complexity, std::string_view summary,
-                                std::string_view tips = {}) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kReadOnly,
-          .keys = {2, 2, 1},
-          .group = Group::kStream,
-          .categories = kCatStream,
-          .since = "5.0.0",
-          .complexity = complexity,
-          .summary = summary,
-          .key_flags = kKeyRO | kKeyAccess,
-          .tips = tips,
-          .cost = NoCost};
-}
-
 constexpr CommandSpec kXinfoSubcommands[] = {
-    XinfoSpec("consumers", InfoConsumers, 4, "O(N) where N is the number of consumers",
-              "Lists the consumers of a group.", kAnyReply),
-    XinfoSpec("groups", InfoGroups, 3, "O(N) where N is the number of groups",
-              "Lists the consumer groups of a stream."),
-    {.name = "help",
-     .handler = InfoHelp,
-     .arity = 2,
-     .flags = kLoading | kStale,
-     .group = Group::kStream,
-     .categories = kCatStream,
-     .since = "5.0.0",
-     .complexity = "O(1)",
-     .summary = kHelpSummary},
-    XinfoSpec("stream", InfoStream, -3, "O(1), and O(N) for N entries that FULL answers",
-              "Returns what is known of a stream."),
+    Spec("consumers", InfoConsumers, 4, kReadOnly, SubcommandKey(kKeyRO | kKeyAccess),
+         {"key group", "5.0.0", "O(N) where N is the number of consumers",
+          "Lists the consumers of a group."},
+         {.tips = kAnyReply, .cost = NoCost}),
+    Spec("groups", InfoGroups, 3, kReadOnly, SubcommandKey(kKeyRO | kKeyAccess),
+         {"key", "5.0.0", "O(N) where N is the number of groups",
+          "Lists the consumer groups of a stream."},
+         {.cost = NoCost}),
+    Help("5.0.0"),
+    Spec("stream", InfoStream, -3, kReadOnly, SubcommandKey(kKeyRO | kKeyAccess),
+         {"key [FULL [COUNT count]]", "5.0.0", "O(1), and O(N) for N entries that FULL answers",
+          "Returns what is known of a stream."},
+         {.cost = NoCost}),
 };
 
 constexpr CommandSpec kStreamInfoCommands[] = {
-    {.name = "xinfo",
-     .arity = -2,
-     .group = Group::kStream,
-     .since = "5.0.0",
-     .complexity = "Depends on the subcommand",
-     .summary = "Tells about streams and their consumer groups.",
-     .subcommands = kXinfoSubcommands},
-    {.name = "xpending",
-     .handler = Xpending,
-     .arity = -3,
-     .flags = kReadOnly,
-     .keys = {1, 1, 1},
-     .group = Group::kStream,
-     .categories = kCatStream,
-     .since = "5.0.0",
-     .complexity = "O(log(N)+M) where M is the number of entries returned or left out",
-     .summary = "Returns what is pending in a consumer group.",
-     .key_flags = kKeyRO | kKeyAccess,
-     .tips = kAnyReply,
-     .cost = NoCost},
+    Spec("xinfo", nullptr, -2, 0, kNoKeys,
+         {"", "5.0.0", "Depends on the subcommand",
+          "Tells about streams and their consumer groups."},
+         {.subcommands = kXinfoSubcommands}),
+    Spec("xpending", Xpending, -3, kReadOnly, kReadsKey,
+         {"key group [[IDLE min-idle-time] start-id end-id count [consumer]]", "5.0.0",
+          "O(log(N)+M) where M is the number of entries returned or left out",
+          "Returns what is pending in a consumer group."},
+         {.tips = kAnyReply, .cost = NoCost}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> StreamInfoCommands() { return kStreamInfoCommands; }
+Family StreamInfoCommands() { return {Group::kStream, kStreamInfoCommands}; }
 
 }  // namespace kiwi::commands

@@ -9,6 +9,7 @@
 #include "commands/core/blocking.h"
 #include "commands/core/budget.h"
 #include "commands/core/short_calls.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
 
@@ -387,37 +388,23 @@ constexpr KeySpec kXreadgroupKeys[] = {
 constexpr std::string_view kReadCost = "O(M) where M is the number of entries returned";
 
 constexpr CommandSpec kStreamReadCommands[] = {
-    {.name = "xread",
-     .handler = Read,
-     .arity = -4,
-     .flags = kReadOnly | kBlocking | kMovableKeys | kCheap,
-     .group = Group::kStream,
-     .categories = kCatStream,
-     .since = "5.0.0",
-     .complexity = kReadCost,
-     .summary = "Returns the entries behind an id of each stream, or waits for some.",
-     .find_keys = FindStreamKeys,
-     .key_specs = kXreadKeys,
-     .blocking = &kReads,
-     .is_short = AsksForFewEntries},
-    {.name = "xreadgroup",
-     .handler = Read,
-     .arity = -7,
-     .flags = kWrite | kBlocking | kMovableKeys | kCheap,
-     .group = Group::kStream,
-     .categories = kCatStream,
-     .since = "5.0.0",
-     .complexity = kReadCost,
-     .summary = "Gives undelivered entries to a consumer of a group, or waits for some.",
-     .find_keys = FindStreamKeys,
-     .key_specs = kXreadgroupKeys,
-     .blocking = &kGroupReads,
-     .no_op = {ReadsNothing},
-     .is_short = AsksForFewEntries,
-     .events = {'t'},
-     .effect = effects::AsNoted,
-     .cost = MeteredCost,
-     .excess = CostOfRepeatedKeys},
+    Spec("xread", Read, -4, kReadOnly | kBlocking | kMovableKeys | kCheap,
+         {.key_specs = kXreadKeys, .find_keys = FindStreamKeys},
+         {"[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "5.0.0", kReadCost,
+          "Returns the entries behind an id of each stream, or waits for some."},
+         {.blocking = &kReads, .is_short = AsksForFewEntries}),
+    Spec("xreadgroup", Read, -7, kWrite | kBlocking | kMovableKeys | kCheap,
+         {.key_specs = kXreadgroupKeys, .find_keys = FindStreamKeys},
+         {"GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key... id...",
+          "5.0.0", kReadCost,
+          "Gives undelivered entries to a consumer of a group, or waits for some."},
+         {.blocking = &kGroupReads,
+          .no_op = {ReadsNothing},
+          .is_short = AsksForFewEntries,
+          .events = {'t'},
+          .effect = effects::AsNoted,
+          .cost = MeteredCost,
+          .excess = CostOfRepeatedKeys}),
 };
 
 }  // namespace
@@ -443,6 +430,6 @@ std::vector<std::string> WithConcreteStreamIds(Args args, const Db& db) {
   return concrete;
 }
 
-std::span<const CommandSpec> StreamReadCommands() { return kStreamReadCommands; }
+Family StreamReadCommands() { return {Group::kStream, kStreamReadCommands}; }
 
 }  // namespace kiwi::commands

@@ -7,6 +7,7 @@
 #include "base/numbers.h"
 #include "commands/core/budget.h"
 #include "commands/core/key_events.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/stream_args.h"
 
@@ -195,29 +196,18 @@ Cost CostOfGroupLookups(const Command& /*command*/, Args args, const keyspace::D
                   (kElementWork / 10)};
 }
 
-constexpr CommandSpec RemovalSpec(std::string_view name, Handler handler, int arity,
-                                  uint16_t key_flags, std::string_view summary) {
-  return {.name = name,
-          .handler = handler,
-          .arity = arity,
-          .flags = kWrite | kFast,
-          .keys = {1, 1, 1},
-          .group = Group::kStream,
-          .categories = kCatStream,
-          .since = "8.2.0",
-          .complexity = "O(log(N)) for each id and group",
-          .summary = summary,
-          .key_flags = key_flags,
-          .events = {'t'},
-          .effect = effects::AsNoted,
-          .excess = CostOfGroupLookups};
-}
-
 constexpr CommandSpec kStreamRemovalCommands[] = {
-    RemovalSpec("xdelex", DeleteEntries<false>, -5, kKeyRW | kKeyDelete,
-                "Removes entries from a stream, with regard to the groups that refer to them."),
-    RemovalSpec("xackdel", DeleteEntries<true>, -6, kKeyRW | kKeyUpdate | kKeyDelete,
-                "Acknowledges entries for a group and removes them from the stream."),
+    Spec("xdelex", DeleteEntries<false>, -5, kWrite | kFast, kDeletesFromKey,
+         {"key [KEEPREF | DELREF | ACKED] IDS numids id...", "8.2.0",
+          "O(log(N)) for each id and group",
+          "Removes entries from a stream, with regard to the groups that refer to them."},
+         {.events = {'t'}, .effect = effects::AsNoted, .excess = CostOfGroupLookups}),
+    Spec("xackdel", DeleteEntries<true>, -6, kWrite | kFast,
+         OneKey(kKeyRW | kKeyUpdate | kKeyDelete),
+         {"key group [KEEPREF | DELREF | ACKED] IDS numids id...", "8.2.0",
+          "O(log(N)) for each id and group",
+          "Acknowledges entries for a group and removes them from the stream."},
+         {.events = {'t'}, .effect = effects::AsNoted, .excess = CostOfGroupLookups}),
 };
 
 }  // namespace
@@ -266,6 +256,6 @@ void ApplyRemoval(Context& ctx, const StreamRemoval& removal, StreamWriter& stre
   }
 }
 
-std::span<const CommandSpec> StreamRemovalCommands() { return kStreamRemovalCommands; }
+Family StreamRemovalCommands() { return {Group::kStream, kStreamRemovalCommands}; }
 
 }  // namespace kiwi::commands

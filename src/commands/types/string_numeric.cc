@@ -5,6 +5,7 @@
 #include "base/extended.h"
 #include "base/numbers.h"
 #include "commands/core/args.h"
+#include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/string_value.h"
 
@@ -74,71 +75,29 @@ constexpr uint32_t kFlags = kWrite | kDenyOom | kFast;
 constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
 
 constexpr CommandSpec kNumericCommands[] = {
-    {.name = "incr",
-     .handler = Incr,
-     .arity = 2,
-     .flags = kFlags,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Adds 1 to the integer under a key; a missing key counts as 0.",
-     .key_flags = kKeyFlags,
-     .events = {'$', "incrby"}},
-    {.name = "decr",
-     .handler = Decr,
-     .arity = 2,
-     .flags = kFlags,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Subtracts 1 from the integer under a key; a missing key counts as 0.",
-     .key_flags = kKeyFlags,
-     .events = {'$', "incrby"}},
-    {.name = "incrby",
-     .handler = Incrby,
-     .arity = 3,
-     .flags = kFlags,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Adds a number to the integer under a key; a missing key counts as 0.",
-     .key_flags = kKeyFlags,
-     .events = {'$', "incrby"}},
-    {.name = "decrby",
-     .handler = Decrby,
-     .arity = 3,
-     .flags = kFlags,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "1.0.0",
-     .complexity = "O(1)",
-     .summary = "Subtracts a number from the integer under a key; a missing key counts as 0.",
-     .key_flags = kKeyFlags,
-     .events = {'$', "incrby"}},
-    {.name = "incrbyfloat",
-     .handler = Incrbyfloat,
-     .arity = 3,
-     .flags = kFlags,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "2.6.0",
-     .complexity = "O(1)",
-     .summary = "Adds a decimal fraction to the number under a key; a missing key counts as 0.",
-     .key_flags = kKeyFlags,
-     .events = {'$', "incrbyfloat"},
-     .effect = effects::IncrByFloat},
+    Spec("incr", Incr, 2, kFlags, OneKey(kKeyFlags),
+         {"key", "1.0.0", "O(1)", "Adds 1 to the integer under a key; a missing key counts as 0."},
+         {.events = {'$', "incrby"}}),
+    Spec("decr", Decr, 2, kFlags, OneKey(kKeyFlags),
+         {"key", "1.0.0", "O(1)",
+          "Subtracts 1 from the integer under a key; a missing key counts as 0."},
+         {.events = {'$', "incrby"}}),
+    Spec("incrby", Incrby, 3, kFlags, OneKey(kKeyFlags),
+         {"key increment", "1.0.0", "O(1)",
+          "Adds a number to the integer under a key; a missing key counts as 0."},
+         {.events = {'$', "incrby"}}),
+    Spec("decrby", Decrby, 3, kFlags, OneKey(kKeyFlags),
+         {"key decrement", "1.0.0", "O(1)",
+          "Subtracts a number from the integer under a key; a missing key counts as 0."},
+         {.events = {'$', "incrby"}}),
+    Spec("incrbyfloat", Incrbyfloat, 3, kFlags, OneKey(kKeyFlags),
+         {"key amount", "2.6.0", "O(1)",
+          "Adds a decimal fraction to the number under a key; a missing key counts as 0."},
+         {.events = {'$', "incrbyfloat"}, .effect = effects::IncrByFloat}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> NumericCommands() { return kNumericCommands; }
+Family NumericCommands() { return {Group::kString, kNumericCommands}; }
 
 }  // namespace kiwi::commands

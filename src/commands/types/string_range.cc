@@ -7,6 +7,7 @@
 #include "commands/core/growth.h"
 #include "commands/core/large_reply.h"
 #include "commands/core/short_calls.h"
+#include "commands/core/spec.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::commands {
@@ -81,70 +82,29 @@ uint64_t EndOfSetrange(Args args) {
 }
 
 constexpr CommandSpec kStringRangeCommands[] = {
-    {.name = "getrange",
-     .handler = Getrange,
-     .arity = 4,
-     .flags = kReadOnly | kCheap,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "2.4.0",
-     .complexity = "O(N) where N is the length of the answer",
-     .summary = "Answers the part of a string between two positions.",
-     .key_flags = kKeyRO | kKeyAccess},
-    {.name = "substr",
-     .handler = Getrange,
-     .arity = 4,
-     .flags = kReadOnly | kCheap,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "1.0.0",
-     .complexity = "O(N) where N is the length of the answer",
-     .summary = "The old name of GETRANGE.",
-     .key_flags = kKeyRO | kKeyAccess},
-    {.name = "setrange",
-     .handler = Setrange,
-     .arity = 4,
-     .flags = kWrite | kDenyOom | kCheap,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "2.2.0",
-     .complexity = "O(N) where N is the length of the value and of the padding",
-     .summary = "Overwrites a part of a string, padding it with zero bytes up to the offset.",
-     .key_flags = kKeyRW | kKeyUpdate,
-     .growth = GrowthOfExtension<EndOfSetrange>,
-     .is_short = GrowsLittle<GrowthOfExtension<EndOfSetrange>>,
-     .events = {'$', "setrange"},
-     .excess = CostOfExtension<EndOfSetrange>},
-    {.name = "append",
-     .handler = Append,
-     .arity = 3,
-     .flags = kWrite | kDenyOom | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "2.0.0",
-     .complexity = "O(1) amortized for short appended values",
-     .summary = "Appends to a string; a missing key counts as empty.",
-     .key_flags = kKeyRW | kKeyInsert,
-     .events = {'$', "append"}},
-    {.name = "strlen",
-     .handler = Strlen,
-     .arity = 2,
-     .flags = kReadOnly | kFast,
-     .keys = {1, 1, 1},
-     .group = Group::kString,
-     .categories = kCatString,
-     .since = "2.2.0",
-     .complexity = "O(1)",
-     .summary = "Answers the length of a string in bytes.",
-     .key_flags = kKeyRO},
+    Spec("getrange", Getrange, 4, kReadOnly | kCheap, kReadsKey,
+         {"key start end", "2.4.0", "O(N) where N is the length of the answer",
+          "Answers the part of a string between two positions."}),
+    Spec("substr", Getrange, 4, kReadOnly | kCheap, kReadsKey,
+         {"key start end", "1.0.0", "O(N) where N is the length of the answer",
+          "The old name of GETRANGE."}),
+    Spec("setrange", Setrange, 4, kWrite | kDenyOom | kCheap, kUpdatesKey,
+         {"key offset value", "2.2.0", "O(N) where N is the length of the value and of the padding",
+          "Overwrites a part of a string, padding it with zero bytes up to the offset."},
+         {.growth = GrowthOfExtension<EndOfSetrange>,
+          .is_short = GrowsLittle<GrowthOfExtension<EndOfSetrange>>,
+          .events = {'$', "setrange"},
+          .excess = CostOfExtension<EndOfSetrange>}),
+    Spec("append", Append, 3, kWrite | kDenyOom | kFast, kInsertsIntoKey,
+         {"key value", "2.0.0", "O(1) amortized for short appended values",
+          "Appends to a string; a missing key counts as empty."},
+         {.events = {'$', "append"}}),
+    Spec("strlen", Strlen, 2, kReadOnly | kFast, kInspectsKey,
+         {"key", "2.2.0", "O(1)", "Answers the length of a string in bytes."}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> StringRangeCommands() { return kStringRangeCommands; }
+Family StringRangeCommands() { return {Group::kString, kStringRangeCommands}; }
 
 }  // namespace kiwi::commands

@@ -8,6 +8,7 @@
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/growth.h"
+#include "commands/core/spec.h"
 #include "commands/types/member_table.h"
 #include "commands/types/zset_args.h"
 #include "keyspace/types/set_value.h"
@@ -275,7 +276,7 @@ void Zintercard(Context& ctx) {
 
 bool FindStoreKeys(Args args, std::vector<int>* positions) {
   positions->push_back(1);
-  return FindNumberedKeysBehindFirst(args, positions);
+  return FindNumberedKeysAfterFirst(args, positions);
 }
 
 uint64_t GrowthOfZsetStore(Args args, const keyspace::Db* db) {
@@ -303,69 +304,52 @@ constexpr KeySpec kZsetStoreKeys[] = {
 constexpr std::string_view kZsetAlgebraCost =
     "O(N)+O(M*log(M)) where N is the size of all sets and M that of the result";
 
-constexpr CommandSpec ZsetReadSpec(std::string_view name, Handler handler,
-                                   std::string_view summary) {
-  return {.name = name,
-          .handler = handler,
-          .arity = -3,
-          .flags = kReadOnly | kMovableKeys,
-          .group = Group::kSortedSet,
-          .categories = kCatSortedSet,
-          .since = "6.2.0",
-          .complexity = kZsetAlgebraCost,
-          .summary = summary,
-          .find_keys = FindNumberedKeys,
-          .key_specs = kReadKeys};
-}
-
-constexpr CommandSpec StoreSpec(std::string_view name, Handler handler, std::string_view since,
-                                std::string_view summary) {
-  return {.name = name,
-          .handler = handler,
-          .arity = -4,
-          .flags = kWrite | kDenyOom | kMovableKeys,
-          .keys = {1, 1, 1},
-          .group = Group::kSortedSet,
-          .categories = kCatSortedSet,
-          .since = since,
-          .complexity = kZsetAlgebraCost,
-          .summary = summary,
-          .find_keys = FindStoreKeys,
-          .key_specs = kZsetStoreKeys,
-          .growth = GrowthOfZsetStore};
-}
-
-constexpr CommandSpec Since7(CommandSpec spec) {
-  spec.since = "7.0.0";
-  return spec;
-}
-
 constexpr CommandSpec kZsetAlgebraCommands[] = {
-    ZsetReadSpec("zunion", ReplyZsetResult<ZsetOperation::kUnion>,
-                 "Returns the members that at least one set has."),
-    ZsetReadSpec("zinter", ReplyZsetResult<ZsetOperation::kIntersection>,
-                 "Returns the members that all sets have.")
-        .WithCost(CostOfIntersection),
-    ZsetReadSpec("zdiff", ReplyZsetResult<ZsetOperation::kDifference>,
-                 "Returns the members of the first set that no other has.")
-        .WithCost(CostOfDifference),
-    Since7(ZsetReadSpec("zintercard", Zintercard, "Returns how many members all sets have."))
-        .WithCost(NoCost, CostOfRepeatedKeys),
-    StoreSpec("zunionstore", StoreZsetResult<ZsetOperation::kUnion>, "2.0.0",
-              "Stores the members that at least one set has.")
-        .Raising({'z', "zunionstore", EventRule::kStores}),
-    StoreSpec("zinterstore", StoreZsetResult<ZsetOperation::kIntersection>, "2.0.0",
-              "Stores the members that all sets have.")
-        .Raising({'z', "zinterstore", EventRule::kStores})
-        .WithCost(CostOfIntersection),
-    StoreSpec("zdiffstore", StoreZsetResult<ZsetOperation::kDifference>, "6.2.0",
-              "Stores the members of the first set that no other has.")
-        .Raising({'z', "zdiffstore", EventRule::kStores})
-        .WithCost(CostOfDifference),
+    Spec("zunion", ReplyZsetResult<ZsetOperation::kUnion>, -3, kReadOnly | kMovableKeys,
+         {.key_specs = kReadKeys, .find_keys = FindNumberedKeys},
+         {"numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]", "6.2.0",
+          kZsetAlgebraCost, "Returns the members that at least one set has."}),
+    Spec("zinter", ReplyZsetResult<ZsetOperation::kIntersection>, -3, kReadOnly | kMovableKeys,
+         {.key_specs = kReadKeys, .find_keys = FindNumberedKeys},
+         {"numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX)] [WITHSCORES]", "6.2.0",
+          kZsetAlgebraCost, "Returns the members that all sets have."},
+         {.cost = CostOfIntersection}),
+    Spec("zdiff", ReplyZsetResult<ZsetOperation::kDifference>, -3, kReadOnly | kMovableKeys,
+         {.key_specs = kReadKeys, .find_keys = FindNumberedKeys},
+         {"numkeys key... [WITHSCORES]", "6.2.0", kZsetAlgebraCost,
+          "Returns the members of the first set that no other has."},
+         {.cost = CostOfDifference}),
+    Spec("zintercard", Zintercard, -3, kReadOnly | kMovableKeys,
+         {.key_specs = kReadKeys, .find_keys = FindNumberedKeys},
+         {"numkeys key... [LIMIT count]", "7.0.0", kZsetAlgebraCost,
+          "Returns how many members all sets have."},
+         {.cost = NoCost, .excess = CostOfRepeatedKeys}),
+    Spec("zunionstore", StoreZsetResult<ZsetOperation::kUnion>, -4,
+         kWrite | kDenyOom | kMovableKeys,
+         {.keys = {1, 1, 1}, .key_specs = kZsetStoreKeys, .find_keys = FindStoreKeys},
+         {"destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX)]", "2.0.0",
+          kZsetAlgebraCost, "Stores the members that at least one set has."},
+         {.growth = GrowthOfZsetStore, .events = {'z', "zunionstore", EventRule::kStores}}),
+    Spec("zinterstore", StoreZsetResult<ZsetOperation::kIntersection>, -4,
+         kWrite | kDenyOom | kMovableKeys,
+         {.keys = {1, 1, 1}, .key_specs = kZsetStoreKeys, .find_keys = FindStoreKeys},
+         {"destination numkeys key... [WEIGHTS weight...] [AGGREGATE (SUM | MIN | MAX)]", "2.0.0",
+          kZsetAlgebraCost, "Stores the members that all sets have."},
+         {.growth = GrowthOfZsetStore,
+          .events = {'z', "zinterstore", EventRule::kStores},
+          .cost = CostOfIntersection}),
+    Spec("zdiffstore", StoreZsetResult<ZsetOperation::kDifference>, -4,
+         kWrite | kDenyOom | kMovableKeys,
+         {.keys = {1, 1, 1}, .key_specs = kZsetStoreKeys, .find_keys = FindStoreKeys},
+         {"destination numkeys key...", "6.2.0", kZsetAlgebraCost,
+          "Stores the members of the first set that no other has."},
+         {.growth = GrowthOfZsetStore,
+          .events = {'z', "zdiffstore", EventRule::kStores},
+          .cost = CostOfDifference}),
 };
 
 }  // namespace
 
-std::span<const CommandSpec> ZsetAlgebraCommands() { return kZsetAlgebraCommands; }
+Family ZsetAlgebraCommands() { return {Group::kSortedSet, kZsetAlgebraCommands}; }
 
 }  // namespace kiwi::commands

@@ -29,7 +29,7 @@ void ExpectSyntaxFitsArity(const Command& command) {
   // Its arity is Valkey's, which leaves the errors of shorter calls to the handler.
   if (command.full_name == "cluster|migrateslots") return;
   int words = command.parent == nullptr ? 1 : 2;
-  for (const ArgumentDoc& argument : ArgumentDocs(command.full_name))
+  for (const ArgumentDoc& argument : ParseSyntax(command.spec->syntax))
     words += FewestWords(argument);
   EXPECT_EQ(words, std::abs(command.spec->arity)) << command.full_name;
 }
@@ -42,7 +42,8 @@ TEST(CommandSyntaxTest, ShortestCallOfEachCommandHasItsArity) {
 }
 
 TEST(CommandSyntaxTest, LiteralWordsJoinTheirValues) {
-  const std::vector<ArgumentDoc> sort = ArgumentDocs("sort");
+  const std::vector<ArgumentDoc> sort =
+      ParseSyntax(CommandTable::Get().FindByName("sort")->spec->syntax);
   ASSERT_EQ(sort.size(), 7u);
   EXPECT_EQ(sort[0].type, "key");
   EXPECT_EQ(sort[2].type, "block");
@@ -51,7 +52,7 @@ TEST(CommandSyntaxTest, LiteralWordsJoinTheirValues) {
   EXPECT_TRUE(sort[3].token == "GET" && sort[3].optional && sort[3].multiple_token);
   EXPECT_EQ(sort[4].type, "oneof");
   EXPECT_EQ(sort[5].type, "pure-token");
-  const ArgumentDoc weights = ArgumentDocs("zunion").at(2);
+  const ArgumentDoc weights = ParseSyntax("[WEIGHTS weight...]").at(0);
   EXPECT_TRUE(weights.token == "WEIGHTS" && weights.multiple && !weights.multiple_token);
 }
 

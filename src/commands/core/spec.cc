@@ -1,13 +1,26 @@
-#include "commands/core/help.h"
+#include "commands/core/spec.h"
 
 #include <string>
+#include <vector>
 
+#include "base/text.h"
 #include "commands/core/args.h"
 
 namespace kiwi::commands {
 
-void ReplyHelp(Context& ctx, std::string_view command, std::span<const std::string_view> lines) {
-  ReplyHelp(ctx.reply, command, lines);
+void ReplySubcommands(Context& ctx) { ReplySubcommandsOf(ctx.args[0], ctx.reply); }
+
+void ReplySubcommandsOf(std::string_view container, protocol::ReplyWriter& reply) {
+  std::vector<std::string> lines;
+  for (const Command& subcommand : CommandTable::Get().FindByName(container)->subcommands) {
+    const CommandSpec& spec = *subcommand.spec;
+    if (spec.name == "help" || subcommand.Is(kInternal)) continue;
+    lines.push_back(AsciiUpper(spec.name) + (spec.syntax.empty() ? "" : " ") +
+                    std::string(spec.syntax));
+    lines.push_back("    " + std::string(spec.summary));
+  }
+  ReplyHelp(reply, AsciiUpper(container),
+            std::vector<std::string_view>(lines.begin(), lines.end()));
 }
 
 void ReplyHelp(protocol::ReplyWriter& reply, std::string_view command,

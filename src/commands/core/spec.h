@@ -1,0 +1,69 @@
+// Makes the rows of the command table. A family lists its commands like this:
+//
+//   constexpr CommandSpec kListCommands[] = {
+//       Spec("lpush", Lpush, -3, kWrite | kDenyOom | kFast, kInsertsIntoKey,
+//            {"key element...", "1.0.0", "O(1) for each element", "Adds elements to the head of a list."},
+//            {.events = {'l', "lpush"}}),
+//   };
+#pragma once
+
+#include <cstdint>
+#include <span>
+#include <string_view>
+
+#include "commands/core/command.h"
+
+namespace kiwi::commands {
+
+// The commands of one source file. KIWI_FAMILIES (table.cc) lists the functions that return them.
+struct Family {
+  Group group = Group::kGeneric;  // The default of its rows.
+  std::span<const CommandSpec> specs;
+};
+
+constexpr CommandSpec Spec(std::string_view name, Handler handler, int arity, uint32_t flags,
+                           const KeyArgs& keys, const CommandDocs& docs,
+                           const CommandTraits& traits = {}) {
+  return {keys, docs, traits, name, handler, arity, flags};
+}
+
+// --- common shapes of keys; `flags` are KeyFlags ---
+
+constexpr KeyArgs OneKey(uint16_t flags) { return {{1, 1, 1}, flags}; }
+constexpr KeyArgs AllKeys(uint16_t flags) { return {{1, -1, 1}, flags}; }
+constexpr KeyArgs SubcommandKey(uint16_t flags) { return {{2, 2, 1}, flags}; }
+
+inline constexpr KeyArgs kNoKeys = {};
+inline constexpr KeyArgs kInspectsKey = OneKey(kKeyRO);  // The reply shows no stored data.
+inline constexpr KeyArgs kReadsKey = OneKey(kKeyRO | kKeyAccess);
+inline constexpr KeyArgs kInsertsIntoKey = OneKey(kKeyRW | kKeyInsert);
+inline constexpr KeyArgs kUpdatesKey = OneKey(kKeyRW | kKeyUpdate);
+inline constexpr KeyArgs kReadsAndUpdatesKey = OneKey(kKeyRW | kKeyAccess | kKeyUpdate);
+inline constexpr KeyArgs kDeletesFromKey = OneKey(kKeyRW | kKeyDelete);
+inline constexpr KeyArgs kTakesFromKey = OneKey(kKeyRW | kKeyAccess | kKeyDelete);
+
+// --- commands with subcommands ---
+
+inline constexpr std::string_view kHelpSummary = "Lists the subcommands.";
+
+// Answers HELP with the syntax and the summary of each subcommand of the container in args[0].
+void ReplySubcommands(Context& ctx);
+void ReplySubcommandsOf(std::string_view container, protocol::ReplyWriter& reply);
+// Answers HELP with these lines, between the usage line and HELP itself, as Redis does.
+void ReplyHelp(protocol::ReplyWriter& reply, std::string_view command,
+               std::span<const std::string_view> lines);
+// Answers the error for a subcommand whose arguments are wrong.
+void ReplySubcommandError(Context& ctx, std::string_view command);
+
+constexpr CommandSpec Container(std::string_view name, std::span<const CommandSpec> subcommands,
+                                std::string_view since, std::string_view summary) {
+  return Spec(name, nullptr, -2, 0, kNoKeys, {"", since, "Depends on subcommand.", summary},
+              {.subcommands = subcommands});
+}
+
+constexpr CommandSpec Help(std::string_view since) {
+  return Spec("help", ReplySubcommands, 2, kLoading | kStale, kNoKeys,
+              {"", since, "O(1)", kHelpSummary});
+}
+
+}  // namespace kiwi::commands
