@@ -16,34 +16,18 @@ namespace kiwi::commands {
 // answers in this order.
 #define KIWI_FAMILIES(ROW) \
   ROW(String)              \
-  ROW(StringRange)         \
-  ROW(Numeric)             \
-  ROW(Lcs)                 \
   ROW(Hash)                \
-  ROW(HashRead)            \
-  ROW(HashExpiry)          \
   ROW(List)                \
-  ROW(ListRead)            \
-  ROW(ListBlocking)        \
   ROW(Set)                 \
-  ROW(SetRead)             \
-  ROW(SetAlgebra)          \
   ROW(Zset)                \
-  ROW(ZsetPop)             \
-  ROW(ZsetRead)            \
-  ROW(ZsetRange)           \
   ROW(ZsetAlgebra)         \
   ROW(Geo)                 \
-  ROW(GeoSearch)           \
   ROW(Sort)                \
   ROW(Stream)              \
   ROW(StreamRead)          \
   ROW(StreamGroup)         \
   ROW(StreamRemoval)       \
-  ROW(StreamInfo)          \
   ROW(Bitmap)              \
-  ROW(Bitop)               \
-  ROW(Bitfield)            \
   ROW(Hyperloglog)         \
   ROW(Generic)             \
   ROW(Expire)              \

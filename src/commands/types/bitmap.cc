@@ -1,28 +1,52 @@
-// Strings as bits: SETBIT, GETBIT, BITCOUNT, BITPOS. Bit 0 is the top bit of the first byte.
+// The commands that address the bits of a string. Bit 0 is the top bit of the first byte.
 #include <algorithm>
+#include <cstdint>
+#include <cstring>
 #include <memory>
+#include <optional>
 #include <string>
+#include <string_view>
 #include <utility>
+#include <vector>
 
 #include "base/bits.h"
 #include "base/function_ref.h"
+#include "base/numbers.h"
 #include "base/thresholds.h"
+#include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/deferred_reply.h"
+#include "commands/core/growth.h"
 #include "commands/core/short_calls.h"
 #include "commands/core/spec.h"
-#include "commands/types/bit_args.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
 
 namespace kiwi::commands {
 namespace {
 
+using keyspace::kNoExpiry;
 using keyspace::Object;
 using keyspace::StringCursor;
 using keyspace::StringScratch;
 using keyspace::Type;
 using protocol::ReplyWriter;
+
+// Reads "n", or "#n" for the n-th field of `width` bits where there are fields (width above 0).
+bool ParseBitOffset(std::string_view text, int64_t width, int64_t* offset) {
+  const bool counts_fields = width > 0 && text.starts_with('#');
+  return ParseInt64(text.substr(counts_fields), offset) && *offset >= 0 &&
+         !(counts_fields && __builtin_mul_overflow(*offset, width, offset));
+}
+
+// The same for a bit that a string may have.
+bool BitOffsetArg(Context& ctx, std::string_view text, int64_t width, int64_t* offset) {
+  if (ParseBitOffset(text, width, offset) && *offset / 8 < MaxStringBytes(ctx)) return true;
+  ctx.reply.Error("ERR bit offset is not an integer or out of range");
+  return false;
+}
+
+// --- SETBIT, GETBIT, BITCOUNT, BITPOS ---
 
 uint8_t ByteAt(std::string_view bytes, size_t at) {
   return at < bytes.size() ? static_cast<uint8_t>(bytes[at]) : 0;
@@ -217,6 +241,335 @@ uint64_t EndOfSetbit(Args args) {
   return static_cast<uint64_t>(offset / 8) + 1;
 }
 
+// --- BITOP ---
+//
+// BITOP: strings combined bit by bit. A string that is shorter than the longest one counts as padded with
+// zero bytes.
+
+enum class BitOperation : uint8_t { kAnd, kOr, kXor, kNot };
+
+std::optional<BitOperation> ParseOperation(std::string_view text) {
+  if (EqualsIgnoreCase(text, "and")) return BitOperation::kAnd;
+  if (EqualsIgnoreCase(text, "or")) return BitOperation::kOr;
+  if (EqualsIgnoreCase(text, "xor")) return BitOperation::kXor;
+  if (EqualsIgnoreCase(text, "not")) return BitOperation::kNot;
+  return std::nullopt;
+}
+
+// Replaces each word of `to` by what `combine` makes of it and its counterpart.
+template <typename CombineBits>
+void CombineWords(char* to, std::string_view from, CombineBits combine) {
+  size_t i = 0;
+  for (; i + sizeof(uint64_t) <= from.size(); i += sizeof(uint64_t)) {
+    uint64_t a;
+    uint64_t b;
+    std::memcpy(&a, to + i, sizeof(a));
+    std::memcpy(&b, from.data() + i, sizeof(b));
+    a = combine(a, b);
+    std::memcpy(to + i, &a, sizeof(a));
+  }
+  for (; i < from.size(); ++i) {
+    to[i] = static_cast<char>(combine(static_cast<uint8_t>(to[i]), static_cast<uint8_t>(from[i])));
+  }
+}
+
+// `to` has `size` bytes; `from` has no more.
+void CombineInto(char* to, size_t size, std::string_view from, BitOperation operation) {
+  switch (operation) {
+    case BitOperation::kAnd:
+      CombineWords(to, from, [](uint64_t a, uint64_t b) { return a & b; });
+      std::memset(to + from.size(), 0, size - from.size());
+      break;
+    case BitOperation::kOr:
+      CombineWords(to, from, [](uint64_t a, uint64_t b) { return a | b; });
+      break;
+    case BitOperation::kXor:
+      CombineWords(to, from, [](uint64_t a, uint64_t b) { return a ^ b; });
+      break;
+    case BitOperation::kNot:  // of one string alone, which `to` is a copy of
+      CombineWords(to, from, [](uint64_t, uint64_t b) { return ~b; });
+      break;
+  }
+}
+
+// Goes through all strings block by block, so that the result is written to memory once.
+void CombineBits(char* to, size_t size, std::span<const std::string_view> sources,
+                 BitOperation operation) {
+  constexpr size_t kBlockBytes = 16 << 10;
+  for (size_t at = 0; at < size; at += kBlockBytes) {
+    const size_t block = std::min(kBlockBytes, size - at);
+    const auto part = [&](std::string_view source) {
+      return source.substr(std::min(at, source.size()), block);
+    };
+    const std::string_view first = part(sources[0]);
+    std::memset(std::copy(first.begin(), first.end(), to + at), 0, block - first.size());
+    if (operation == BitOperation::kNot) CombineInto(to + at, block, first, operation);
+    // The longest sources come first, so the first one that has ended stands for all the rest.
+    for (const std::string_view source : sources.subspan(1)) {
+      CombineInto(to + at, block, part(source), operation);
+      if (source.size() <= at) break;
+    }
+  }
+}
+
+void Bitop(Context& ctx) {
+  const std::optional<BitOperation> operation = ParseOperation(ctx.args[1]);
+  if (!operation) return ctx.reply.Error(kSyntaxError);
+  const Args keys = ctx.args.subspan(3);
+  if (operation == BitOperation::kNot && keys.size() != 1) {
+    return ctx.reply.Error("ERR BITOP NOT must be called with a single source key.");
+  }
+  std::vector<StringScratch> scratch(keys.size());
+  std::vector<std::string_view> sources(keys.size());
+  size_t size = 0;
+  for (size_t i = 0; i < keys.size(); ++i) {
+    const Object* object = nullptr;
+    if (!FindOfType(ctx, keys[i], Type::kString, &object)) return;
+    if (object != nullptr) sources[i] = StringBytes(*object, scratch[i]);
+    size = std::max(size, sources[i].size());
+  }
+  std::ranges::sort(sources, std::greater(), [](std::string_view source) { return source.size(); });
+  if (size == 0) {
+    ctx.db.Delete(ctx.args[2]);
+  } else {
+    StringBuild(ctx.db, ctx.args[2], size, kNoExpiry,
+                [&](char* to) { CombineBits(to, size, sources, *operation); });
+  }
+  ctx.reply.Integer(static_cast<int64_t>(size));
+}
+
+// Returns the length of the longest string among the keys, which is the length of the result.
+size_t LongestString(Args keys, const keyspace::Db& db) {
+  size_t size = 0;
+  for (const std::string_view key : keys) {
+    const Object* const object = db.FindNoTouch(key);
+    if (object != nullptr && object->type() == Type::kString) {
+      size = std::max(size, StringLength(*object));
+    }
+  }
+  return size;
+}
+
+uint64_t GrowthOfBitop(Args args, const keyspace::Db* db) {
+  if (db == nullptr) return kUnknownGrowth;
+  return GrowthOfArgs(args.first(3)) + Allocated(LongestString(args.subspan(3), *db));
+}
+
+Cost CostOfBitop(const Command& command, Args args, const keyspace::Db& db) {
+  const size_t size = LongestString(args.subspan(3), db);
+  const size_t replaced = LongestString(args.subspan(2, 1), db);
+  return {.work = CostOfKeys(command, args, db).work / 4,
+          .growth = static_cast<int64_t>(size - std::min(size, replaced)),
+          .target = args[2]};
+}
+
+constexpr KeySpec kBitopKeys[] = {
+    {.flags = kKeyOW | kKeyUpdate, .begin = 2},
+    {.flags = kKeyRO | kKeyAccess, .begin = 3, .last = -1},
+};
+
+// --- BITFIELD ---
+//
+// BITFIELD: integers of any width, at any bit of a string. The top bit of a field comes first.
+
+using Wide = __int128;  // holds what any two numbers of 64 bits add up to
+
+enum class Action : uint8_t { kGet, kSet, kIncrement };
+enum class Overflow : uint8_t { kWrap, kSaturate, kFail };
+
+struct Field {
+  bool has_sign = false;
+  int bits = 0;        // up to 64 with a sign, 63 without: its numbers are those of int64_t
+  int64_t offset = 0;  // of the first bit
+
+  size_t first_byte() const { return static_cast<size_t>(offset / 8); }
+  size_t byte_count() const { return static_cast<size_t>((offset % 8 + bits + 7) / 8); }
+  Wide min() const { return has_sign ? -(Wide{1} << (bits - 1)) : 0; }
+  Wide max() const { return (Wide{1} << (has_sign ? bits - 1 : bits)) - 1; }
+};
+
+struct BitfieldOperation {
+  Action action;
+  Field field;
+  int64_t value = 0;  // to set or to add
+  Overflow overflow = Overflow::kWrap;
+};
+
+// --- arguments ---
+
+bool FieldArg(Context& ctx, std::string_view type, std::string_view offset, Field* field) {
+  int64_t bits = 0;
+  field->has_sign = type.starts_with('i');
+  if ((!field->has_sign && !type.starts_with('u')) || !ParseInt64(type.substr(1), &bits) ||
+      bits < 1 || bits > (field->has_sign ? 64 : 63)) {
+    ctx.reply.Error(
+        "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but "
+        "i64 is.");
+    return false;
+  }
+  field->bits = static_cast<int>(bits);
+  return BitOffsetArg(ctx, offset, bits, &field->offset);
+}
+
+std::optional<Overflow> ParseOverflow(std::string_view text) {
+  if (EqualsIgnoreCase(text, "wrap")) return Overflow::kWrap;
+  if (EqualsIgnoreCase(text, "sat")) return Overflow::kSaturate;
+  if (EqualsIgnoreCase(text, "fail")) return Overflow::kFail;
+  return std::nullopt;
+}
+
+std::optional<Action> ParseAction(std::string_view text, size_t args_behind) {
+  if (EqualsIgnoreCase(text, "get") && args_behind >= 2) return Action::kGet;
+  if (EqualsIgnoreCase(text, "set") && args_behind >= 3) return Action::kSet;
+  if (EqualsIgnoreCase(text, "incrby") && args_behind >= 3) return Action::kIncrement;
+  return std::nullopt;
+}
+
+bool OperationArgs(Context& ctx, std::vector<BitfieldOperation>* operations) {
+  const Args args = ctx.args;
+  Overflow overflow = Overflow::kWrap;
+  for (size_t i = 2; i < args.size();) {
+    if (EqualsIgnoreCase(args[i], "overflow") && i + 1 < args.size()) {
+      const std::optional<Overflow> parsed = ParseOverflow(args[i + 1]);
+      if (!parsed) {
+        ctx.reply.Error("ERR Invalid OVERFLOW type specified");
+        return false;
+      }
+      overflow = *parsed;
+      i += 2;
+      continue;
+    }
+    const std::optional<Action> action = ParseAction(args[i], args.size() - i - 1);
+    if (!action) {
+      ctx.reply.Error(kSyntaxError);
+      return false;
+    }
+    BitfieldOperation operation{.action = *action, .overflow = overflow};
+    if (!FieldArg(ctx, args[i + 1], args[i + 2], &operation.field)) return false;
+    if (*action != Action::kGet && !IntArg(ctx, args[i + 3], &operation.value)) return false;
+    operations->push_back(operation);
+    i += *action == Action::kGet ? 3 : 4;
+  }
+  return true;
+}
+
+// --- fields ---
+
+constexpr size_t kFieldBytesMax = 9;
+
+// Bits of the field's bytes that lie behind it.
+int BitsBehind(const Field& field) {
+  return static_cast<int>(field.byte_count()) * 8 - static_cast<int>(field.offset % 8) - field.bits;
+}
+
+// What lies behind the string is 0.
+int64_t ReadBits(std::string_view bytes, const Field& field) {
+  unsigned __int128 window = 0;
+  for (size_t i = 0; i < field.byte_count(); ++i) {
+    const size_t at = field.first_byte() + i;
+    window = window << 8 | (at < bytes.size() ? static_cast<uint8_t>(bytes[at]) : 0u);
+  }
+  const auto raw = static_cast<uint64_t>(window >> BitsBehind(field)) << (64 - field.bits);
+  return field.has_sign ? static_cast<int64_t>(raw) >> (64 - field.bits)
+                        : static_cast<int64_t>(raw >> (64 - field.bits));
+}
+
+// `bytes` are the field's own.
+void Write(char* bytes, const Field& field, int64_t value) {
+  const unsigned __int128 ones = (static_cast<unsigned __int128>(1) << field.bits) - 1;
+  const unsigned __int128 mask = ones << BitsBehind(field);
+  const unsigned __int128 wanted = (static_cast<unsigned __int128>(value) & ones)
+                                   << BitsBehind(field);
+  for (size_t i = 0; i < field.byte_count(); ++i) {
+    const size_t shift = 8 * (field.byte_count() - 1 - i);
+    const auto kept = static_cast<uint8_t>(bytes[i]) & ~static_cast<uint8_t>(mask >> shift);
+    bytes[i] = static_cast<char>(kept | static_cast<uint8_t>(wanted >> shift));
+  }
+}
+
+// Returns what the field holds when it is to hold `value`; nothing: it stays as it is.
+std::optional<int64_t> Fit(const BitfieldOperation& operation, Wide value) {
+  const Field& field = operation.field;
+  if (value >= field.min() && value <= field.max()) return static_cast<int64_t>(value);
+  if (operation.overflow == Overflow::kFail) return std::nullopt;
+  if (operation.overflow == Overflow::kSaturate) {
+    return static_cast<int64_t>(value < field.min() ? field.min() : field.max());
+  }
+  char bytes[kFieldBytesMax] = {};
+  const Field alone{.has_sign = field.has_sign, .bits = field.bits};
+  Write(bytes, alone, static_cast<int64_t>(value));
+  return ReadBits({bytes, sizeof(bytes)}, alone);
+}
+
+// --- commands ---
+
+std::string_view BytesAt(const Context& ctx, StringScratch& scratch) {
+  const Object* const object = ctx.db.FindNoTouch(ctx.args[1]);
+  return object == nullptr ? "" : StringBytes(*object, scratch);
+}
+
+void Execute(Context& ctx, const BitfieldOperation& operation) {
+  StringScratch scratch;
+  const Field& field = operation.field;
+  const int64_t before = ReadBits(BytesAt(ctx, scratch), field);
+  if (operation.action == Action::kGet) return ctx.reply.Integer(before);
+  Wide wanted = operation.value;
+  if (operation.action == Action::kIncrement) {
+    wanted += before;
+  } else if (!field.has_sign) {
+    wanted = static_cast<uint64_t>(operation.value);
+  }
+  const std::optional<int64_t> value = Fit(operation, wanted);
+  if (!value) return ctx.reply.Null();
+  if (*value != before) {
+    Write(StringOpen(ctx.db, ctx.args[1], field.first_byte(), field.byte_count()), field, *value);
+  }
+  ctx.reply.Integer(operation.action == Action::kSet ? before : *value);
+}
+
+template <bool kMayWrite>
+void Bitfield(Context& ctx) {
+  std::vector<BitfieldOperation> operations;
+  if (!OperationArgs(ctx, &operations)) return;
+  size_t written_bytes = 0;  // the string gets at least as long, whatever comes of the operations
+  for (const BitfieldOperation& operation : operations) {
+    if (operation.action == Action::kGet) continue;
+    const Field& field = operation.field;
+    written_bytes = std::max(written_bytes, field.first_byte() + field.byte_count());
+  }
+  if (written_bytes > 0 && !kMayWrite) {
+    return ctx.reply.Error("ERR BITFIELD_RO only supports the GET subcommand");
+  }
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  if (written_bytes > (object == nullptr ? 0 : StringLength(*object))) {
+    StringOpen(ctx.db, ctx.args[1], written_bytes - 1, 1);
+  }
+  ctx.reply.Array(operations.size());
+  for (const BitfieldOperation& operation : operations) Execute(ctx, operation);
+}
+
+uint64_t EndOfBitfield(Args args) {
+  int64_t last = 0;
+  for (size_t i = 2; i + 3 < args.size(); ++i) {
+    if (!EqualsIgnoreCase(args[i], "set") && !EqualsIgnoreCase(args[i], "incrby")) continue;
+    int64_t bits = 0;
+    int64_t offset = 0;
+    if (args[i + 1].empty() || !ParseInt64(args[i + 1].substr(1), &bits) || bits < 1 || bits > 64 ||
+        !ParseBitOffset(args[i + 2], bits, &offset) || offset / 8 >= keyspace::kStringBytesMax) {
+      return 0;  // is refused
+    }
+    last = std::max(last, offset + bits);
+  }
+  return static_cast<uint64_t>(last + 7) / 8;
+}
+
+constexpr KeySpec kBitfieldKeys[] = {{
+    .flags = kKeyRW | kKeyAccess | kKeyUpdate | kKeyVariableFlags,
+    .begin = 1,
+    .notes = "Written only by SET and INCRBY",
+}};
+
 constexpr CommandSpec kBitmapCommands[] = {
     Spec("setbit", Setbit, 4, kWrite | kDenyOom | kCheap, kReadsAndUpdatesKey,
          {"key offset bit", "2.2.0", "O(1)",
@@ -234,6 +587,25 @@ constexpr CommandSpec kBitmapCommands[] = {
     Spec("bitpos", Bitpos, -3, kReadOnly | kCheap, kReadsKey,
          {"key bit [start [end [BYTE | BIT]]]", "2.8.7", "O(N) where N is the length of the range",
           "Finds the first set or clear bit of a string, or of a range of it."}),
+    Spec(
+        "bitop", Bitop, -4, kWrite | kDenyOom, {.keys = {2, -1, 1}, .key_specs = kBitopKeys},
+        {"(AND | OR | XOR | NOT) destination key...", "2.6.0",
+         "O(N) where N is the total length of the strings",
+         "Stores what AND, OR, XOR or NOT makes of strings, bit by bit."},
+        {.growth = GrowthOfBitop, .events = {'$', "set", EventRule::kStores}, .cost = CostOfBitop}),
+    Spec("bitfield", Bitfield<true>, -2, kWrite | kDenyOom | kCheap,
+         {.keys = {1, 1, 1}, .key_specs = kBitfieldKeys},
+         {"key [GET encoding offset | SET encoding offset value | INCRBY encoding offset increment "
+          "| OVERFLOW (WRAP | SAT | FAIL)]...",
+          "3.2.0", "O(1) for each operation",
+          "Reads, sets and increments integers of any width inside a string."},
+         {.growth = GrowthOfExtension<EndOfBitfield>,
+          .is_short = GrowsLittle<GrowthOfExtension<EndOfBitfield>>,
+          .events = {'$', "setbit"},
+          .excess = CostOfExtension<EndOfBitfield>}),
+    Spec("bitfield_ro", Bitfield<false>, -2, kReadOnly | kFast, kReadsKey,
+         {"key [GET encoding offset]...", "6.0.0", "O(1) for each operation",
+          "Reads integers of any width inside a string."}),
 };
 
 }  // namespace

@@ -1,19 +1,54 @@
-// Hashes: the commands that change one.
+// The commands of hashes, and the internal one that removes expired fields.
+#include "base/hash.h"
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <initializer_list>
+#include <limits>
+#include <memory>
+#include <optional>
 #include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
 
 #include "base/extended.h"
+#include "base/function_ref.h"
 #include "base/numbers.h"
+#include "base/random.h"
+#include "base/thresholds.h"
 #include "commands/core/args.h"
+#include "commands/core/budget.h"
+#include "commands/core/expiry_args.h"
+#include "commands/core/key_events.h"
+#include "commands/core/large_reply.h"
+#include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
+#include "commands/types/random_fields.h"
+#include "keyspace/slot_states.h"
 #include "keyspace/types/hash_value.h"
+#include "keyspace/types/live_hash.h"
+#include "keyspace/types/value_cursor.h"
 
 namespace kiwi::commands {
 namespace {
 
+using keyspace::HashCursor;
+using keyspace::HashField;
+using keyspace::HashImage;
+using keyspace::HashReader;
 using keyspace::HashWriter;
+using keyspace::HasPassed;
+using keyspace::kNoExpiry;
+using keyspace::LiveFields;
+using keyspace::LiveHash;
 using keyspace::Object;
 using keyspace::Type;
+using protocol::ReplyWriter;
+
+// --- writes ---
 
 bool CheckHash(Context& ctx) {
   const Object* object = nullptr;
@@ -98,6 +133,506 @@ void Hincrbyfloat(Context& ctx) {
   ctx.reply.Bulk(text);
 }
 
+// --- reads ---
+
+bool FindHash(Context& ctx, const Object** object) {
+  return FindOfType(ctx, ctx.args[1], Type::kHash, object);
+}
+
+void Hget(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr) return ctx.reply.Null();
+  CopyBudget budget(ctx);
+  if (!ReplyField(ctx, *object, ctx.args[2], budget)) return;
+}
+
+void Hmget(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  ReplyBound bound(ctx);
+  CopyBudget budget(ctx);
+  ctx.reply.Array(ctx.args.size() - 2);
+  for (const std::string_view field : ctx.args.subspan(2)) {
+    if (object == nullptr) {
+      ctx.reply.Null();
+    } else if (!ReplyField(ctx, *object, field, budget)) {
+      return;
+    }
+    if (bound.Exceeded()) return;
+  }
+}
+
+// As in Valkey and Redis, expired fields count until they are removed.
+void Hlen(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  ctx.reply.Integer(object ? static_cast<int64_t>(HashReader(*object).size()) : 0);
+}
+
+void Hstrlen(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  const auto value = object ? LiveHash(ctx.db, *object).Get(ctx.args[2]) : std::nullopt;
+  ctx.reply.Integer(value ? static_cast<int64_t>(value->size()) : 0);
+}
+
+void Hexists(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  ctx.reply.Integer(object && LiveHash(ctx.db, *object).Get(ctx.args[2]));
+}
+
+// A transaction or script pays for the expired fields that a read passes over.
+void PayForExpired(Context& ctx, const Object& object, size_t count_max = SIZE_MAX) {
+  if (ctx.budget == nullptr) return;
+  const size_t expired = LiveHash(ctx.db, object).CountExpired(count_max);
+  Spend(ctx.budget, {.work = static_cast<int64_t>(expired) * kElementWork});
+}
+
+void ReplyAll(Context& ctx, bool fields, bool values) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr) return fields && values ? ctx.reply.Map(0) : ctx.reply.Array(0);
+  const auto write = [fields, values](ReplyWriter& reply, auto& hash) {
+    fields&& values ? reply.Map(hash.size()) : reply.Array(hash.size());
+    hash.ForEach([&](HashField pair) {
+      if (fields) reply.Bulk(pair.field);
+      if (values) reply.Bulk(pair.value);
+    });
+    return true;
+  };
+  if (IsLargeHash(ctx, *object)) {
+    if (!ctx.deferred->Accepts()) return;
+    const auto cursor = std::make_shared<HashCursor>(ctx.db, *object);
+    return ctx.deferred->Add(ctx.reply, object->memory_bytes(),
+                             [cursor, write](ReplyWriter& reply) { return write(reply, *cursor); });
+  }
+  PayForExpired(ctx, *object);
+  const LiveFields hash(ctx.db, *object);
+  write(ctx.reply, hash);
+}
+
+void Hkeys(Context& ctx) { ReplyAll(ctx, true, false); }
+void Hvals(Context& ctx) { ReplyAll(ctx, false, true); }
+void Hgetall(Context& ctx) { ReplyAll(ctx, true, true); }
+
+// Calls pick(reply, fields), at once or behind the lock. It makes `count` picks.
+template <typename Pick>
+void PickFields(Context& ctx, const Object& object, int64_t count, Pick pick) {
+  const bool is_slow = AreManyPicks(object, HashReader(object).size(), count) ||
+                       LiveHash(ctx.db, object).CountExpired(kMaxStepsAtOnce) == kMaxStepsAtOnce;
+  if (ctx.deferred == nullptr || !is_slow) {
+    PayForExpired(ctx, object);
+    return pick(ctx.reply, LiveFields(ctx.db, object));
+  }
+  if (!ctx.deferred->Accepts()) return;
+  const auto cursor = std::make_shared<HashCursor>(ctx.db, object);
+  ctx.deferred->Add(ctx.reply, 0, [cursor, pick](ReplyWriter& reply) {
+    pick(reply, HashImage(*cursor));
+    return true;
+  });
+}
+
+void HrandfieldOne(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr) return ctx.reply.Null();
+  PickFields(ctx, *object, -1, [seed = ctx.seed](ReplyWriter& reply, const auto& hash) {
+    reply.Bulk(hash.At(Random(seed).Below(hash.size())).field);
+  });
+}
+
+void Hrandfield(Context& ctx) {
+  if (ctx.args.size() == 2) return HrandfieldOne(ctx);
+  constexpr int64_t kMax = std::numeric_limits<int64_t>::max();
+  int64_t count = 0;
+  if (!RangeArg(ctx, ctx.args[2], -kMax, kMax, &count)) return;
+  const bool with_values = ctx.args.size() == 4;
+  if (ctx.args.size() > 4 || (with_values && !EqualsIgnoreCase(ctx.args[3], "withvalues"))) {
+    return ctx.reply.Error(kSyntaxError);
+  }
+  if (with_values && (count < -kMax / 2 || count > kMax / 2)) {
+    return ctx.reply.Error("ERR value is out of range");
+  }
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr || count == 0) return ctx.reply.Array(0);
+  PickFields(ctx, *object, count, [=, seed = ctx.seed](ReplyWriter& reply, const auto& hash) {
+    FieldPicker(reply, hash, seed, with_values).Pick(count);
+  });
+}
+
+// The positions that HashReader::Scan visits, in steps.
+void DeferHscan(Context& ctx, const Object& object, const ScanOptions& options) {
+  const size_t size = HashReader(object).size();
+  const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
+  const size_t begin = end - std::min(options.count, end);
+  const auto cursor = std::make_shared<HashCursor>(ctx.db, object, begin, end);
+  const bool with_values = !options.names_only;
+  ctx.deferred->Add(ctx.reply, 0, [=, match = options.match](ReplyWriter& reply) {
+    ScanReply scan(reply);
+    cursor->ForEach([&](HashField pair) {
+      if (match.hopeless() || !match.Matches(pair.field)) return;
+      scan.Add(pair.field);
+      if (with_values) scan.Add(pair.value);
+    });
+    match.hopeless() ? scan.Fail("ERR the pattern is too complex for this many fields")
+                     : scan.End(cursor->begin());
+    return true;
+  });
+}
+
+void Hscan(Context& ctx) {
+  ScanOptions options;
+  if (!ParseCursor(ctx, ctx.args[2], &options.cursor)) return;
+  const Object* object = nullptr;
+  if (!FindHash(ctx, &object)) return;
+  if (object == nullptr) return ReplyScan(ctx, 0, {});
+  if (!ParseScanOptions(ctx, 3, Scanned::kHash, &options)) return;
+  if (options.count <= kMaxStepsAtOnce || !IsLargeHash(ctx, *object)) {
+    std::vector<std::string_view> elements;
+    PayForExpired(ctx, *object, options.count);
+    const LiveHash hash(ctx.db, *object);
+    const uint64_t next = hash.Scan(options.cursor, options.count, [&](HashField pair) {
+      if (options.match.slow() && ctx.deferred != nullptr) return;
+      if (!options.match.Matches(pair.field)) return;
+      elements.push_back(pair.field);
+      if (!options.names_only) elements.push_back(pair.value);
+    });
+    if (!options.match.slow() || ctx.deferred == nullptr) return ReplyScan(ctx, next, elements);
+  }
+  if (!ctx.deferred->Accepts()) return;
+  DeferHscan(ctx, *object, options);
+}
+
+// --- arguments that name fields ---
+//
+// Reads the arguments of the commands that name fields as "FIELDS numfields field ...". A function that returns
+// bool has written the error reply when it returns false.
+
+constexpr std::string_view kWrongFieldCount =
+    "ERR numfields should be greater than 0 and match the provided number of fields";
+
+// Takes some options of a call. Returns the text of an error, or an empty string.
+using OptionParser = FunctionRef<std::string(Args options)>;
+
+// Holds the options of HSETEX or HGETEX.
+struct FieldOptions {
+  // Adds options to those of earlier calls. Returns the text of an error, or an empty string.
+  [[nodiscard]] std::string Parse(Args options);
+
+  bool of_hsetex = false;
+  // Each of these holds one of the listed words in lower case, or is empty.
+  std::string_view key_condition = {};    // NX, XX
+  std::string_view field_condition = {};  // FNX, FXX
+  std::string_view expiry = {};           // EX, PX, EXAT, PXAT, KEEPTTL, PERSIST
+  std::optional<std::string_view> time = {};
+  ExpireUnit unit = {};
+};
+
+bool RefuseFields(Context& ctx, std::string_view error) {
+  ctx.reply.Error(error);
+  return false;
+}
+
+// Sets *chosen to the word that the option is. Returns false if it is none of them, or if another one was chosen.
+bool ChooseWord(std::string_view option, std::initializer_list<std::string_view> words,
+                std::string_view* chosen) {
+  for (const std::string_view word : words) {
+    if (!EqualsIgnoreCase(option, word) || (!chosen->empty() && *chosen != word)) continue;
+    *chosen = word;
+    return true;
+  }
+  return false;
+}
+
+// Reads a call whose options start at args[begin]. As in Redis 8, they may also follow the fields. Each field
+// takes `width` arguments, all of which go into *fields.
+bool FieldsWithOptions(Context& ctx, size_t begin, size_t width, OptionParser parse, Args* fields) {
+  const Args args = ctx.args;
+  size_t at = begin;
+  while (at + 1 < args.size() && !EqualsIgnoreCase(args[at], "fields")) ++at;
+  if (at + 1 >= args.size()) return RefuseFields(ctx, kWrongFieldCount);
+  const std::string error = parse(args.subspan(begin, at - begin));
+  if (!error.empty()) return RefuseFields(ctx, error);
+  int64_t count = 0;
+  if (!IntArg(ctx, args[at + 1], &count)) return false;
+  const Args rest = args.subspan(at + 2);
+  if (count <= 0 || std::cmp_greater(count, rest.size() / width)) {
+    return RefuseFields(ctx, kWrongFieldCount);
+  }
+  *fields = rest.first(static_cast<size_t>(count) * width);
+  // Valkey takes all that follows for surplus fields.
+  return parse(rest.subspan(fields->size())).empty() || RefuseFields(ctx, kWrongFieldCount);
+}
+
+// Reads a call without options. `count_error` is the reply if numfields is a wrong number.
+bool FieldsArg(Context& ctx, std::string_view count_error, Args* fields) {
+  if (!EqualsIgnoreCase(ctx.args[2], "fields")) return RefuseFields(ctx, kSyntaxError);
+  int64_t count = 0;
+  if (!IntArg(ctx, ctx.args[3], &count)) return false;
+  *fields = ctx.args.subspan(4);
+  return std::cmp_equal(count, fields->size()) || RefuseFields(ctx, count_error);
+}
+
+// Works like ExpireArg, but accepts 0 and refuses negative numbers.
+bool FieldTimeArg(Context& ctx, std::string_view text, ExpireUnit unit, std::string_view name,
+                  int64_t* at_ms) {
+  return ExpireArg(ctx, text, unit, /*positive_only=*/text != "0", name, at_ms);
+}
+
+std::string FieldOptions::Parse(Args options) {
+  for (size_t i = 0; i < options.size(); ++i) {
+    const std::string_view option = options[i];
+    if (of_hsetex && (ChooseWord(option, {"nx", "xx"}, &key_condition) ||
+                      ChooseWord(option, {"fnx", "fxx"}, &field_condition))) {
+      continue;
+    }
+    if (ChooseWord(option, {of_hsetex ? "keepttl" : "persist"}, &expiry)) continue;
+    if (++i == options.size() || !ChooseWord(option, {"ex", "px", "exat", "pxat"}, &expiry)) {
+      return std::string(kSyntaxError);
+    }
+    time = options[i];
+    unit = {.seconds = expiry.starts_with('e'), .relative = !expiry.ends_with("at")};
+  }
+  return {};
+}
+
+// --- expiry of fields ---
+
+// These are the replies for one field.
+enum FieldResult : int8_t {
+  kFieldMissing = -2,
+  kFieldWithoutTime = -1,
+  kFieldConditionFailed = 0,
+  kFieldChanged = 1,
+  kFieldDeleted = 2,
+};
+
+// Tells replicas of "head... FIELDS count args...", or of "head... args..." if `count` is 0.
+void NoteFields(const Context& ctx, std::vector<std::string> head, size_t count, Args args) {
+  if (!WantsEffects(ctx) || args.empty()) return;
+  head.insert(head.begin() + 1, std::string(ctx.args[1]));
+  if (count != 0) head.insert(head.end(), {"FIELDS", std::to_string(count)});
+  head.insert(head.end(), args.begin(), args.end());
+  ctx.db.access().cause->effects->push_back(std::move(head));
+}
+
+std::string UnixText(const Context& ctx, int64_t at_ms) {
+  return std::to_string(ctx.db.access().ToUnixMs(at_ms));
+}
+
+// Gives the fields one time, which may be kNoExpiry or have passed. Calls `report` for each field.
+void Retime(Context& ctx, Args fields, int64_t at_ms, const ExpireConditions& conditions,
+            FunctionRef<void(FieldResult)> report) {
+  const bool deletes = HasPassed(at_ms, ctx.now_ms());
+  HashWriter hash(ctx.db, ctx.args[1]);
+  std::vector<std::string_view> changed;
+  for (const std::string_view field : fields) {
+    const std::optional<int64_t> old_ms = hash.GetExpiry(field);
+    if (!old_ms) {
+      report(kFieldMissing);
+    } else if (*old_ms == kNoExpiry && at_ms == kNoExpiry) {
+      report(kFieldWithoutTime);
+    } else if (!conditions.Allow(*old_ms, at_ms)) {
+      report(kFieldConditionFailed);
+    } else {
+      deletes ? void(hash.Delete(field)) : hash.SetExpiry(field, at_ms);
+      changed.push_back(field);
+      report(deletes ? kFieldDeleted : kFieldChanged);
+    }
+  }
+  if (deletes) {
+    ctx.keyspace.CountExpiredFields(changed.size());
+    AddKeyEvent(ctx, "hexpired");
+    NoteFields(ctx, {"hdel"}, 0, changed);
+  } else if (at_ms == kNoExpiry) {
+    AddKeyEvent(ctx, "hpersist");
+    NoteFields(ctx, {"hpersist"}, changed.size(), changed);
+  } else {
+    NoteFields(ctx, {"hpexpireat", UnixText(ctx, at_ms)}, changed.size(), changed);
+  }
+}
+
+void RetimeAndReply(Context& ctx, Args fields, int64_t at_ms, const ExpireConditions& conditions) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kHash, &object)) return;
+  ctx.reply.Array(fields.size());
+  if (object != nullptr) {
+    return Retime(ctx, fields, at_ms, conditions,
+                  [&](FieldResult result) { ctx.reply.Integer(result); });
+  }
+  for (size_t i = 0; i < fields.size(); ++i) ctx.reply.Integer(kFieldMissing);
+}
+
+void ExpireFields(Context& ctx, ExpireUnit unit, std::string_view name) {
+  ExpireConditions conditions;
+  const auto parse = [&](Args options) { return conditions.Parse(options); };
+  Args fields;
+  int64_t at_ms = 0;
+  if (!FieldsWithOptions(ctx, 3, 1, parse, &fields)) return;
+  if (!FieldTimeArg(ctx, ctx.args[2], unit, name, &at_ms)) return;
+  RetimeAndReply(ctx, fields, at_ms, conditions);
+}
+
+void Hexpire(Context& ctx) { ExpireFields(ctx, {.seconds = true, .relative = true}, "hexpire"); }
+void Hpexpire(Context& ctx) { ExpireFields(ctx, {.relative = true}, "hpexpire"); }
+void Hexpireat(Context& ctx) { ExpireFields(ctx, {.seconds = true}, "hexpireat"); }
+void Hpexpireat(Context& ctx) { ExpireFields(ctx, {}, "hpexpireat"); }
+
+void Hpersist(Context& ctx) {
+  Args fields;
+  if (FieldsArg(ctx, kWrongFieldCount, &fields)) RetimeAndReply(ctx, fields, kNoExpiry, {});
+}
+
+void ReplyFieldTimes(Context& ctx, ExpireUnit unit) {
+  Args fields;
+  const Object* object = nullptr;
+  if (!FieldsArg(ctx, kSyntaxError, &fields)) return;
+  if (!FindOfType(ctx, ctx.args[1], Type::kHash, &object)) return;
+  ctx.reply.Array(fields.size());
+  for (const std::string_view field : fields) {
+    const auto at_ms = object ? LiveHash(ctx.db, *object).GetExpiry(field) : std::nullopt;
+    at_ms ? ReplyExpiry(ctx, *at_ms, unit) : ctx.reply.Integer(kFieldMissing);
+  }
+}
+
+void Httl(Context& ctx) { ReplyFieldTimes(ctx, {.seconds = true, .relative = true}); }
+void Hpttl(Context& ctx) { ReplyFieldTimes(ctx, {.relative = true}); }
+void Hexpiretime(Context& ctx) { ReplyFieldTimes(ctx, {.seconds = true}); }
+void Hpexpiretime(Context& ctx) { ReplyFieldTimes(ctx, {}); }
+
+void ReplyNulls(Context& ctx, size_t count) {
+  ctx.reply.Array(count);
+  for (size_t i = 0; i < count; ++i) ctx.reply.Null();
+}
+
+// Answers the value of each field and deletes it. Returns the number of deleted fields.
+size_t TakeFields(Context& ctx, Args fields) {
+  HashWriter hash(ctx.db, ctx.args[1]);
+  std::vector<std::string_view> deleted;
+  ctx.reply.Array(fields.size());
+  for (const std::string_view field : fields) {
+    const auto value = hash.Get(field);
+    value ? ctx.reply.Bulk(*value) : ctx.reply.Null();
+    if (hash.Delete(field)) deleted.push_back(field);
+  }
+  NoteFields(ctx, {"hdel"}, 0, deleted);
+  return deleted.size();
+}
+
+void Hgetdel(Context& ctx) {
+  Args fields;
+  const Object* object = nullptr;
+  if (!FieldsArg(ctx, kWrongFieldCount, &fields)) return;
+  if (!FindOfType(ctx, ctx.args[1], Type::kHash, &object)) return;
+  object == nullptr ? ReplyNulls(ctx, fields.size()) : void(TakeFields(ctx, fields));
+}
+
+void Hgetex(Context& ctx) {
+  FieldOptions options;
+  const auto parse = [&](Args words) { return options.Parse(words); };
+  Args fields;
+  const Object* object = nullptr;
+  int64_t at_ms = kNoExpiry;
+  if (!FieldsWithOptions(ctx, 2, 1, parse, &fields)) return;
+  if (!FindOfType(ctx, ctx.args[1], Type::kHash, &object)) return;
+  if (options.time && !FieldTimeArg(ctx, *options.time, options.unit, "hgetex", &at_ms)) return;
+  if (object == nullptr) return ReplyNulls(ctx, fields.size());
+  if (HasPassed(at_ms, ctx.now_ms())) {
+    AddKeyEvent(ctx, "hexpired");
+    return ctx.keyspace.CountExpiredFields(TakeFields(ctx, fields));
+  }
+  ctx.reply.Array(fields.size());
+  for (const std::string_view field : fields) {
+    const auto value = LiveHash(ctx.db, *object).Get(field);
+    value ? ctx.reply.Bulk(*value) : ctx.reply.Null();
+  }
+  if (!options.expiry.empty()) Retime(ctx, fields, at_ms, {}, [](FieldResult) {});
+}
+
+// A call can name a large field many times, so all values except the largest must fit the budget.
+Cost ExcessOfHgetex(const Command&, Args args, const keyspace::Db& db) {
+  const Object* const object = db.FindNoTouch(args[1]);
+  if (object == nullptr || object->type() != Type::kHash) return {};
+  size_t total = 0;
+  size_t largest = 0;
+  for (const std::string_view field : args.subspan(4)) {
+    const size_t bytes = keyspace::HashReader(*object).Get(field).value_or("").size();
+    total += bytes;
+    largest = std::max(largest, bytes);
+  }
+  return {.work = CopyWork(total - largest), .growth = static_cast<int64_t>(total - largest)};
+}
+
+bool MeetsFieldCondition(const Context& ctx, const Object* object, Args pairs,
+                         std::string_view condition) {
+  for (size_t i = 0; i < pairs.size() && !condition.empty(); i += 2) {
+    const bool exists = object != nullptr && LiveHash(ctx.db, *object).Get(pairs[i]);
+    if (exists != (condition == "fxx")) return false;
+  }
+  return true;
+}
+
+// The fields are set and expire at once, with the events of both.
+void SetExpiredFields(Context& ctx, Args pairs) {
+  std::vector<std::string_view> fields;
+  for (size_t i = 0; i < pairs.size(); i += 2) fields.push_back(pairs[i]);
+  HashWriter hash(ctx.db, ctx.args[1]);
+  for (const std::string_view field : fields) hash.Set(field, "");
+  for (const std::string_view field : fields) hash.Delete(field);
+  ctx.keyspace.CountExpiredFields(fields.size());
+  AddKeyEvent(ctx, "hexpire hexpired");
+  NoteFields(ctx, {"hdel"}, 0, fields);
+}
+
+void SetFieldsWithTime(Context& ctx, Args pairs, int64_t at_ms) {
+  HashWriter hash(ctx.db, ctx.args[1]);
+  for (size_t i = 0; i < pairs.size(); i += 2) hash.Set(pairs[i], pairs[i + 1], at_ms);
+  // Servers that lack HSETEX can replicate as long as no field expires.
+  if (at_ms == kNoExpiry || !ctx.db.FindNoTouch(ctx.args[1])->has_expiring_fields()) {
+    NoteFields(ctx, {"hset"}, 0, pairs);
+  } else if (at_ms == keyspace::kKeepExpiry) {
+    NoteFields(ctx, {"hsetex", "KEEPTTL"}, pairs.size() / 2, pairs);
+  } else {
+    AddKeyEvent(ctx, "hexpire");
+    NoteFields(ctx, {"hsetex", "PXAT", UnixText(ctx, at_ms)}, pairs.size() / 2, pairs);
+  }
+}
+
+void Hsetex(Context& ctx) {
+  FieldOptions options{.of_hsetex = true};
+  const auto parse = [&](Args words) { return options.Parse(words); };
+  Args pairs;
+  const Object* object = nullptr;
+  if (!FieldsWithOptions(ctx, 2, 2, parse, &pairs)) return;
+  if (!FindOfType(ctx, ctx.args[1], Type::kHash, &object)) return;
+  if (options.key_condition == (object == nullptr ? "xx" : "nx")) return ctx.reply.Integer(0);
+  int64_t at_ms = options.expiry == "keepttl" ? keyspace::kKeepExpiry : kNoExpiry;
+  if (options.time && !FieldTimeArg(ctx, *options.time, options.unit, "hsetex", &at_ms)) return;
+  if (!MeetsFieldCondition(ctx, object, pairs, options.field_condition))
+    return ctx.reply.Integer(0);
+  if (options.time && at_ms <= ctx.now_ms()) {
+    SetExpiredFields(ctx, pairs);
+  } else {
+    SetFieldsWithTime(ctx, pairs, at_ms);
+  }
+  ctx.reply.Integer(1);
+}
+
+// The leader's expiry cycle proposes this write. The keys may have changed since, or their slots may be leaving.
+void RemoveExpiredFields(Context& ctx) {
+  size_t left = kExpiredFieldsMax;
+  for (const std::string_view key : ctx.args.subspan(1)) {
+    if (!ctx.keyspace.slots().serves(KeySlot(key))) continue;
+    const Object* const object = ctx.db.FindNoTouch(key);
+    if (object == nullptr || !object->has_expiring_fields()) continue;
+    left -= HashWriter(ctx.db, key).RemoveExpired(left);
+  }
+  ctx.reply.Integer(static_cast<int64_t>(kExpiredFieldsMax - left));
+}
+
 constexpr CommandSpec kHashCommands[] = {
     Spec("hset", Hset, -4, kWrite | kDenyOom | kFast, kUpdatesKey,
          {"key (field value)...", "2.0.0", "O(1) for each field, O(N) for N of them",
@@ -122,6 +657,105 @@ constexpr CommandSpec kHashCommands[] = {
          {"key field amount", "2.6.0", "O(1)",
           "Adds a decimal fraction to the number in a field; a missing field counts as 0."},
          {.events = {'h', "hincrbyfloat"}, .effect = effects::HincrByFloat}),
+    Spec("hget", Hget, 3, kReadOnly | kFast, kReadsKey,
+         {"key field", "2.0.0", "O(1)", "Answers the value of a field of a hash."}),
+    Spec("hmget", Hmget, -3, kReadOnly | kFast, kReadsKey,
+         {"key field...", "2.0.0", "O(N) where N is the number of fields",
+          "Answers the values of several fields of a hash."}),
+    Spec("hlen", Hlen, 2, kReadOnly | kFast, kInspectsKey,
+         {"key", "2.0.0", "O(1)", "Answers how many fields a hash has."}),
+    Spec("hstrlen", Hstrlen, 3, kReadOnly | kFast, kInspectsKey,
+         {"key field", "3.2.0", "O(1)", "Answers the length of the value of a field."}),
+    Spec("hexists", Hexists, 3, kReadOnly | kFast, kInspectsKey,
+         {"key field", "2.0.0", "O(1)", "Answers whether a hash has a field."}),
+    Spec("hkeys", Hkeys, 2, kReadOnly, kReadsKey,
+         {"key", "2.0.0", "O(N) where N is the number of fields", "Answers all fields of a hash."},
+         {.tips = "nondeterministic_output_order", .cost = NoCost}),
+    Spec("hvals", Hvals, 2, kReadOnly, kReadsKey,
+         {"key", "2.0.0", "O(N) where N is the number of fields", "Answers all values of a hash."},
+         {.tips = "nondeterministic_output_order", .cost = NoCost}),
+    Spec("hgetall", Hgetall, 2, kReadOnly, kReadsKey,
+         {"key", "2.0.0", "O(N) where N is the number of fields",
+          "Answers all fields of a hash with their values."},
+         {.tips = "nondeterministic_output_order", .cost = NoCost}),
+    Spec("hrandfield", Hrandfield, -2, kReadOnly, kReadsKey,
+         {"key [count [WITHVALUES]]", "6.2.0", "O(N) where N is the number of fields asked for",
+          "Answers random fields of a hash, different ones or with repetition."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("hscan", Hscan, -3, kReadOnly, kReadsKey,
+         {"key cursor [MATCH pattern] [COUNT count] [NOVALUES]", "2.8.0",
+          "O(1) for every call, O(N) for a walk over N fields",
+          "Answers the next fields of a walk over a hash, with their values."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("hexpire", Hexpire, -6, kWrite | kFast, kUpdatesKey,
+         {"key seconds [NX | XX | GT | LT] FIELDS numfields field...", "9.0.0",
+          "O(N) where N is the number of fields", "Sets the time to live of fields in seconds."},
+         {.no_op = {WithoutKey<Hexpire>},
+          .events = {'h', "hexpire", EventRule::kVaries},
+          .effect = effects::AsNoted}),
+    Spec("hpexpire", Hpexpire, -6, kWrite | kFast, kUpdatesKey,
+         {"key milliseconds [NX | XX | GT | LT] FIELDS numfields field...", "9.0.0",
+          "O(N) where N is the number of fields",
+          "Sets the time to live of fields in milliseconds."},
+         {.no_op = {WithoutKey<Hpexpire>},
+          .events = {'h', "hexpire", EventRule::kVaries},
+          .effect = effects::AsNoted}),
+    Spec("hexpireat", Hexpireat, -6, kWrite | kFast, kUpdatesKey,
+         {"key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field...", "9.0.0",
+          "O(N) where N is the number of fields",
+          "Sets when fields expire, in seconds of Unix time."},
+         {.no_op = {WithoutKey<Hexpireat>},
+          .events = {'h', "hexpire", EventRule::kVaries},
+          .effect = effects::AsNoted}),
+    Spec("hpexpireat", Hpexpireat, -6, kWrite | kFast, kUpdatesKey,
+         {"key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field...", "9.0.0",
+          "O(N) where N is the number of fields",
+          "Sets when fields expire, in milliseconds of Unix time."},
+         {.no_op = {WithoutKey<Hpexpireat>},
+          .events = {'h', "hexpire", EventRule::kVaries},
+          .effect = effects::AsNoted}),
+    Spec("httl", Httl, -5, kReadOnly | kFast, kReadsKey,
+         {"key FIELDS numfields field...", "9.0.0", "O(N) where N is the number of fields",
+          "Answers the time to live of fields in seconds."}),
+    Spec("hpttl", Hpttl, -5, kReadOnly | kFast, kReadsKey,
+         {"key FIELDS numfields field...", "9.0.0", "O(N) where N is the number of fields",
+          "Answers the time to live of fields in milliseconds."}),
+    Spec("hexpiretime", Hexpiretime, -5, kReadOnly | kFast, kReadsKey,
+         {"key FIELDS numfields field...", "9.0.0", "O(N) where N is the number of fields",
+          "Answers when fields expire, in seconds of Unix time."}),
+    Spec("hpexpiretime", Hpexpiretime, -5, kReadOnly | kFast, kReadsKey,
+         {"key FIELDS numfields field...", "9.0.0", "O(N) where N is the number of fields",
+          "Answers when fields expire, in milliseconds of Unix time."}),
+    Spec("hpersist", Hpersist, -5, kWrite | kFast, kUpdatesKey,
+         {"key FIELDS numfields field...", "9.0.0", "O(N) where N is the number of fields",
+          "Removes the time to live of fields."},
+         {.no_op = {WithoutKey<Hpersist>},
+          .events = {'h', "hpersist", EventRule::kVaries},
+          .effect = effects::AsNoted}),
+    Spec("hgetex", Hgetex, -5, kWrite | kFast, kReadsAndUpdatesKey,
+         {"key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT "
+          "unix-time-milliseconds | PERSIST] FIELDS numfields field...",
+          "9.0.0", "O(N) where N is the number of fields",
+          "Answers the values of fields, and sets or removes their time to live."},
+         {.no_op = {WithoutKey<Hgetex>},
+          .events = {'h', "hexpire", EventRule::kVaries},
+          .effect = effects::AsNoted,
+          .excess = ExcessOfHgetex}),
+    Spec("hsetex", Hsetex, -6, kWrite | kDenyOom | kFast, kInsertsIntoKey,
+         {"key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT "
+          "unix-time-milliseconds | KEEPTTL] FIELDS numfields (field value)...",
+          "9.0.0", "O(N) where N is the number of fields",
+          "Sets fields of a hash together with their time to live."},
+         {.events = {'h', "hset"}, .effect = effects::AsNoted}),
+    Spec("hgetdel", Hgetdel, -5, kWrite | kFast, kTakesFromKey,
+         {"key FIELDS numfields field...", "9.1.0", "O(N) where N is the number of fields",
+          "Answers the values of fields, and deletes them."},
+         {.no_op = {WithoutKey<Hgetdel>}, .events = {'h', "hdel"}, .effect = effects::AsNoted}),
+    Spec(kExpireFieldsCommand, RemoveExpiredFields, -2, kWrite | kInternal,
+         AllKeys(kKeyRW | kKeyDelete),
+         {"", "", "O(N) where N is the number of keys",
+          "Deletes a bounded number of fields whose time has come."},
+         {.group = Group::kGeneric, .effect = effects::AsNoted}),
 };
 
 }  // namespace

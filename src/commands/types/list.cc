@@ -1,24 +1,70 @@
-// Lists: the commands that change one.
+// The commands of lists.
 #include <algorithm>
+#include <cstddef>
 #include <limits>
+#include <memory>
 #include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
 
+#include "base/numbers.h"
+#include "base/thresholds.h"
+#include "commands/core/args.h"
+#include "commands/core/blocking.h"
 #include "commands/core/budget.h"
+#include "commands/core/deferred_reply.h"
 #include "commands/core/growth.h"
+#include "commands/core/short_calls.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
-#include "commands/types/list_args.h"
+#include "commands/types/pop_args.h"
 #include "commands/types/rank_range.h"
+#include "keyspace/types/list_value.h"
 
 namespace kiwi::commands {
+namespace {
 
+using keyspace::Db;
 using keyspace::ListReader;
 using keyspace::ListWriter;
 using keyspace::Object;
 using keyspace::StringScratch;
 using keyspace::Type;
+using protocol::ReplyWriter;
 
-namespace {
+// LEFT is the first end, RIGHT the last one.
+struct MoveEnds {
+  bool from_last = false;
+  bool to_last = false;
+};
+
+// Writes the reply with the list: at once, or behind the locks if there is `much` to do, which the list as
+// it is now is kept for.
+template <typename Write>
+void ReplyFromList(Context& ctx, const keyspace::ListReader& list, bool much, size_t bytes,
+                   Write write) {
+  if (!much || list.chunks() == nullptr || ctx.deferred == nullptr) return write(list, ctx.reply);
+  if (!ctx.deferred->Accepts()) return;
+  const auto held = std::make_shared<const keyspace::ListChunks>(*list.chunks());
+  ctx.deferred->Add(ctx.reply, bytes,
+                    [held, write = std::move(write)](protocol::ReplyWriter& reply) {
+                      write(keyspace::ListReader(*held), reply);
+                      return true;
+                    });
+}
+
+constexpr KeySpec kMoveKeys[] = {
+    {.flags = kKeyRW | kKeyAccess | kKeyDelete, .begin = 1},
+    {.flags = kKeyRW | kKeyInsert, .begin = 2},
+};
+
+// Returns the cost of comparing so many elements of a list with `text`.
+Cost CostOfSearch(size_t elements, std::string_view text) {
+  return {.work = static_cast<int64_t>(elements * (2 + text.size() / 256))};
+}
+
+// --- writes ---
 
 bool SideArg(std::string_view text, bool* last) {
   *last = EqualsIgnoreCase(text, "right");
@@ -35,6 +81,11 @@ void Push(Context& ctx) {
     list.Insert(kLast ? list.size() : 0, element);
   }
   ctx.reply.Integer(static_cast<int64_t>(list.size()));
+}
+
+// Replies with the element at one end of the list under `key`, which must exist, and removes it.
+void PopElement(Context& ctx, std::string_view key, bool last) {
+  ListWriter(ctx.db, key).Pop(last, [&](std::string_view element) { ctx.reply.Bulk(element); });
 }
 
 // Replies with up to `count` elements from one end and removes them.
@@ -137,33 +188,14 @@ void Lrem(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(erased));
 }
 
-void Lmove(Context& ctx) {
-  MoveEnds ends;
-  if (!MoveEndsArg(ctx, ctx.args[3], ctx.args[4], &ends)) return;
-  MoveElement(ctx, ctx.args[1], ctx.args[2], ends);
-}
-
-void Rpoplpush(Context& ctx) {
-  MoveElement(ctx, ctx.args[1], ctx.args[2], {.from_last = true, .to_last = false});
-}
-
-void Lmpop(Context& ctx) {
-  PopRequest request;
-  const std::string_view error = ParsePopRequest(ctx.args.subspan(1), "left", "right", &request);
-  if (!error.empty()) return ctx.reply.Error(error);
-  PopFromFirst(ctx, request);
-}
-
-}  // namespace
-
-// --- for commands that wait, too ---
-
+// False: the error is written.
 bool MoveEndsArg(Context& ctx, std::string_view from, std::string_view to, MoveEnds* ends) {
   if (SideArg(from, &ends->from_last) && SideArg(to, &ends->to_last)) return true;
   ctx.reply.Error(kSyntaxError);
   return false;
 }
 
+// Moves an element between two lists, or within one, and replies with it. Null: there is no first list.
 void MoveElement(Context& ctx, std::string_view from, std::string_view to, MoveEnds ends) {
   const Object* source = nullptr;
   if (!FindOfType(ctx, from, Type::kList, &source)) return;
@@ -185,10 +217,7 @@ void MoveElement(Context& ctx, std::string_view from, std::string_view to, MoveE
   ctx.reply.Bulk(element);
 }
 
-void PopElement(Context& ctx, std::string_view key, bool last) {
-  ListWriter(ctx.db, key).Pop(last, [&](std::string_view element) { ctx.reply.Bulk(element); });
-}
-
+// Pops from the first of the keys that is a list, and replies with its name and the elements.
 void PopFromFirst(Context& ctx, const PopRequest& request) {
   for (const std::string_view key : request.keys) {
     const Object* object = nullptr;
@@ -203,6 +232,7 @@ void PopFromFirst(Context& ctx, const PopRequest& request) {
   ctx.reply.NullArray();
 }
 
+// As Growth, for a command that moves an element from the list args[1].
 uint64_t GrowthOfMove(Args args, const keyspace::Db* db) {
   if (db == nullptr) return kUnknownGrowth;
   const Object* const object = db->FindNoTouch(args[1]);
@@ -214,13 +244,232 @@ uint64_t GrowthOfMove(Args args, const keyspace::Db* db) {
   return GrowthOfArgs(args) + Allocated(std::max(first, last));
 }
 
-namespace {
+void Lmove(Context& ctx) {
+  MoveEnds ends;
+  if (!MoveEndsArg(ctx, ctx.args[3], ctx.args[4], &ends)) return;
+  MoveElement(ctx, ctx.args[1], ctx.args[2], ends);
+}
+
+void Rpoplpush(Context& ctx) {
+  MoveElement(ctx, ctx.args[1], ctx.args[2], {.from_last = true, .to_last = false});
+}
+
+void Lmpop(Context& ctx) {
+  PopRequest request;
+  const std::string_view error = ParsePopRequest(ctx.args.subspan(1), "left", "right", &request);
+  if (!error.empty()) return ctx.reply.Error(error);
+  PopFromFirst(ctx, request);
+}
 
 constexpr std::string_view kPushCost = "O(1) for each element";
 constexpr std::string_view kPopCost = "O(N) where N is the number of elements returned";
 
 constexpr KeySpec kLmpopKeys[] = {
     {.flags = kKeyRW | kKeyAccess | kKeyDelete, .begin = 1, .last = -1, .numbered = true},
+};
+
+// --- reads ---
+
+void Llen(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kList, &object)) return;
+  ctx.reply.Integer(object == nullptr ? 0 : static_cast<int64_t>(ListReader(*object).size()));
+}
+
+void Lindex(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kList, &object)) return;
+  if (object == nullptr) return ctx.reply.Null();
+  int64_t index = 0;
+  if (!IntArg(ctx, ctx.args[2], &index)) return;
+  const ListReader list(*object);
+  const auto size = static_cast<int64_t>(list.size());
+  if (index < 0) index += size;
+  if (index < 0 || index >= size) return ctx.reply.Null();
+  const auto position = static_cast<size_t>(index);
+  const size_t bytes = list.BytesOf(position, position + 1);
+  ReplyFromList(ctx, list, bytes > kMaxBytesAtOnce, bytes,
+                [position](const ListReader& from, ReplyWriter& reply) {
+                  StringScratch scratch;
+                  reply.Bulk(from.At(position, scratch));
+                });
+}
+
+void Lrange(Context& ctx) {
+  int64_t first = 0;
+  int64_t last = 0;
+  if (!IntArg(ctx, ctx.args[2], &first) || !IntArg(ctx, ctx.args[3], &last)) return;
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kList, &object)) return;
+  if (object == nullptr) return ctx.reply.Array(0);
+  const ListReader list(*object);
+  const RankRange range = RanksBetween(first, last, list.size());
+  const bool many = range.size() > kMaxStepsAtOnce;
+  const size_t bytes = many ? object->memory_bytes() / list.size() * range.size()
+                            : list.BytesOf(range.begin, range.end);
+  ReplyFromList(ctx, list, many || bytes > kMaxBytesAtOnce, bytes,
+                [range](const ListReader& from, ReplyWriter& reply) {
+                  reply.Array(range.size());
+                  from.ForEach(range.begin, range.end, /*reverse=*/false,
+                               [&](std::string_view element) { reply.Bulk(element); });
+                });
+}
+
+// --- LPOS ---
+
+struct PositionSearch {
+  std::string text;
+  bool reverse = false;
+  uint64_t rank = 1;          // of the first match that counts
+  bool many = false;          // COUNT was given: the reply is an array
+  uint64_t count = 1;         // 0: all
+  uint64_t compared_max = 0;  // 0: all
+};
+
+bool ParseSearch(Context& ctx, PositionSearch* search) {
+  for (size_t at = 3; at < ctx.args.size(); at += 2) {
+    const std::string_view option = ctx.args[at];
+    const bool has_value = at + 1 < ctx.args.size();
+    int64_t value = 0;
+    if (EqualsIgnoreCase(option, "rank") && has_value) {
+      if (!RangeArg(ctx, ctx.args[at + 1], -INT64_MAX, INT64_MAX, &value)) return false;
+      if (value == 0) {
+        ctx.reply.Error(
+            "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or "
+            "use negative to start from the end of the list");
+        return false;
+      }
+      search->reverse = value < 0;
+      search->rank = static_cast<uint64_t>(value < 0 ? -value : value);
+    } else if (EqualsIgnoreCase(option, "count") && has_value) {
+      if (!ParseInt64(ctx.args[at + 1], &value) || value < 0) {
+        ctx.reply.Error("ERR COUNT can't be negative");
+        return false;
+      }
+      search->many = true;
+      search->count = static_cast<uint64_t>(value);
+    } else if (EqualsIgnoreCase(option, "maxlen") && has_value) {
+      if (!ParseInt64(ctx.args[at + 1], &value) || value < 0) {
+        ctx.reply.Error("ERR MAXLEN can't be negative");
+        return false;
+      }
+      search->compared_max = static_cast<uint64_t>(value);
+    } else {
+      ctx.reply.Error(kSyntaxError);
+      return false;
+    }
+  }
+  return true;
+}
+
+void ReplyPositions(const ListReader& list, const PositionSearch& search, Budget* budget,
+                    ReplyWriter& reply) {
+  const size_t size = list.size();
+  const size_t compared =
+      search.compared_max == 0 ? size : std::min<size_t>(search.compared_max, size);
+  std::vector<size_t> found;
+  uint64_t skipped = 1;
+  list.FindEqual(search.reverse ? size - compared : 0, search.reverse ? size : compared,
+                 search.reverse, search.text, [&](size_t position) {
+                   if (skipped < search.rank) {
+                     ++skipped;
+                     return true;
+                   }
+                   found.push_back(position);
+                   return search.count == 0 || found.size() < search.count;
+                 });
+  const bool stopped = search.count != 0 && found.size() == search.count;
+  const size_t visited = !stopped ? compared : search.reverse ? size - found.back() : found.back();
+  Spend(budget, CostOfSearch(visited, search.text));
+  if (search.many) {
+    reply.Array(found.size());
+  } else if (found.empty()) {
+    reply.Null();
+  }
+  for (const size_t position : found) reply.Integer(static_cast<int64_t>(position));
+}
+
+void Lpos(Context& ctx) {
+  PositionSearch search;
+  if (!ParseSearch(ctx, &search)) return;
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kList, &object)) return;
+  if (object == nullptr) return search.many ? ctx.reply.Array(0) : ctx.reply.Null();
+  search.text = ctx.args[2];
+  const ListReader list(*object);
+  ReplyFromList(ctx, list, list.size() > kMaxStepsAtOnce, 0,
+                [search = std::move(search), budget = ctx.budget](const ListReader& from,
+                                                                  ReplyWriter& reply) {
+                  ReplyPositions(from, search, budget, reply);
+                });
+}
+
+// --- blocking pops, for which the server waits (blocking.h) ---
+
+template <bool kLast>
+void Bpop(Context& ctx) {
+  if (!TimeoutArg(ctx, ctx.args.back())) return;
+  for (const std::string_view key : ctx.args.subspan(1, ctx.args.size() - 2)) {
+    const Object* object = nullptr;
+    if (!FindOfType(ctx, key, Type::kList, &object)) return;
+    if (IsMissing(ctx, key, object)) continue;
+    ctx.reply.Array(2);
+    ctx.reply.Bulk(key);
+    return PopElement(ctx, key, kLast);
+  }
+  ctx.reply.NullArray();
+}
+
+void Blmove(Context& ctx) {
+  MoveEnds ends;
+  if (!MoveEndsArg(ctx, ctx.args[3], ctx.args[4], &ends) || !TimeoutArg(ctx, ctx.args[5])) return;
+  MoveElement(ctx, ctx.args[1], ctx.args[2], ends);
+}
+
+void Brpoplpush(Context& ctx) {
+  if (!TimeoutArg(ctx, ctx.args[3])) return;
+  MoveElement(ctx, ctx.args[1], ctx.args[2], {.from_last = true, .to_last = false});
+}
+
+void Blmpop(Context& ctx) {
+  PopRequest request;
+  const std::string_view error = ParsePopRequest(ctx.args.subspan(2), "left", "right", &request);
+  if (!error.empty()) return ctx.reply.Error(error);
+  if (!TimeoutArg(ctx, ctx.args[1])) return;
+  PopFromFirst(ctx, request);
+}
+
+// The first list decides: as long as there is none, the second is not looked at.
+bool ReadyToMove(Args args, const Db& db) {
+  const auto is_side = [](std::string_view text) {
+    return EqualsIgnoreCase(text, "left") || EqualsIgnoreCase(text, "right");
+  };
+  int64_t timeout_ms = 0;
+  return db.FindNoTouch(args[1]) != nullptr || !ParseTimeout(args.back(), &timeout_ms).empty() ||
+         (args.size() == 6 && (!is_side(args[3]) || !is_side(args[4])));
+}
+
+bool BlmpopReady(Args args, const Db& db) { return ReadyOfRequest(args, db, "left", "right"); }
+
+size_t Elements(const Object& list, std::string_view /*queue*/) {
+  return keyspace::ListReader(list).size();
+}
+
+constexpr Blocking kPops{
+    .type = Type::kList, .servable = Elements, .ready = ReadyOfKeys, .timeout_ms = TimeoutOfKeys};
+constexpr Blocking kMoves{.type = Type::kList,
+                          .servable = Elements,
+                          .ready = ReadyToMove,
+                          .timeout_ms = TimeoutOfKeys,
+                          .first_key_only = true};
+constexpr Blocking kPopsMany{.type = Type::kList,
+                             .servable = Elements,
+                             .ready = BlmpopReady,
+                             .timeout_ms = TimeoutOfRequest};
+
+constexpr uint16_t kPopFlags = kKeyRW | kKeyAccess | kKeyDelete;
+constexpr KeySpec kBlmpopKeys[] = {
+    {.flags = kPopFlags, .begin = 2, .last = -1, .numbered = true},
 };
 
 constexpr CommandSpec kListCommands[] = {
@@ -283,6 +532,56 @@ constexpr CommandSpec kListCommands[] = {
           "O(K+N) where K is the number of keys and N that of elements returned",
           "Removes elements from the first list that exists and returns them."},
          {.events = {'l', "", EventRule::kPopsSide}, .effect = effects::AsNoted, .cost = NoCost}),
+    Spec("llen", Llen, 2, kReadOnly | kFast, kInspectsKey,
+         {"key", "1.0.0", "O(1)", "Returns the length of a list."}),
+    Spec("lindex", Lindex, 3, kReadOnly, kReadsKey,
+         {"key index", "1.0.0", "O(1)", "Returns the element at a position."}, {.cost = NoCost}),
+    Spec("lrange", Lrange, 4, kReadOnly | kCheap, kReadsKey,
+         {"key start stop", "1.0.0", "O(N) where N is the number of elements returned",
+          "Returns the elements of a range."},
+         {.is_short = AsksForFewRanks}),
+    Spec("lpos", Lpos, -3, kReadOnly, kReadsKey,
+         {"key element [RANK rank] [COUNT count] [MAXLEN length]", "6.0.6",
+          "O(N) where N is the number of elements compared",
+          "Returns the positions of elements that are equal to a value."},
+         {.cost = NoCost}),
+    Spec("blpop", Bpop<false>, -3, kWrite | kBlocking | kCheap,
+         {.keys = {1, -2, 1}, .key_flags = kPopFlags},
+         {"key... timeout", "2.0.0", "O(K) where K is the number of keys",
+          "Removes the first element of a list and returns it; waits for one."},
+         {.blocking = &kPops, .events = {'l', "lpop"}, .effect = effects::PopUnblocked}),
+    Spec("brpop", Bpop<true>, -3, kWrite | kBlocking | kCheap,
+         {.keys = {1, -2, 1}, .key_flags = kPopFlags},
+         {"key... timeout", "2.0.0", "O(K) where K is the number of keys",
+          "Removes the last element of a list and returns it; waits for one."},
+         {.blocking = &kPops, .events = {'l', "rpop"}, .effect = effects::PopUnblocked}),
+    Spec("blmove", Blmove, 6, kWrite | kDenyOom | kBlocking | kCheap,
+         {.keys = {1, 2, 1}, .key_specs = kMoveKeys},
+         {"source destination (LEFT | RIGHT) (LEFT | RIGHT) timeout", "6.2.0", "O(1)",
+          "Moves an element between two lists and returns it; waits for one."},
+         {.growth = GrowthOfMove,
+          .blocking = &kMoves,
+          .events = {'l', "", EventRule::kPushes},
+          .effect = effects::MoveUnblocked,
+          .cost = MeteredCost}),
+    Spec("brpoplpush", Brpoplpush, 4, kWrite | kDenyOom | kBlocking | kCheap,
+         {.keys = {1, 2, 1}, .key_specs = kMoveKeys},
+         {"source destination timeout", "2.2.0", "O(1)",
+          "Moves the last element of a list to the front of another; waits for one."},
+         {.growth = GrowthOfMove,
+          .blocking = &kMoves,
+          .events = {'l', "", EventRule::kPushes},
+          .effect = effects::MoveUnblocked,
+          .cost = MeteredCost}),
+    Spec("blmpop", Blmpop, -5, kWrite | kBlocking | kMovableKeys,
+         {.key_specs = kBlmpopKeys, .find_keys = FindNumberedKeysAfterFirst},
+         {"timeout numkeys key... (LEFT | RIGHT) [COUNT count]", "7.0.0",
+          "O(K+N) where K is the number of keys and N that of elements returned",
+          "Removes elements from the first list that exists; waits for one."},
+         {.blocking = &kPopsMany,
+          .events = {'l', "", EventRule::kPopsSide},
+          .effect = effects::AsNoted,
+          .cost = NoCost}),
 };
 
 }  // namespace

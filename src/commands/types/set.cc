@@ -1,20 +1,41 @@
-// Sets: the commands that change one.
+// The commands of sets.
 #include <algorithm>
+#include <limits>
+#include <memory>
 #include <string>
+#include <utility>
+#include <vector>
 
+#include "base/numbers.h"
 #include "base/random.h"
+#include "base/thresholds.h"
 #include "commands/core/args.h"
+#include "commands/core/budget.h"
+#include "commands/core/growth.h"
+#include "commands/core/large_reply.h"
+#include "commands/core/scan_options.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
+#include "commands/types/member_table.h"
+#include "commands/types/random_fields.h"
 #include "keyspace/types/set_value.h"
+#include "keyspace/types/value_cursor.h"
 
 namespace kiwi::commands {
 namespace {
 
+using keyspace::HashCursor;
+using keyspace::HashField;
+using keyspace::HashImage;
+using keyspace::HashReader;
+using keyspace::MembersAsFields;
 using keyspace::Object;
 using keyspace::SetReader;
 using keyspace::SetWriter;
 using keyspace::Type;
+using protocol::ReplyWriter;
+
+// --- writes ---
 
 void Sadd(Context& ctx) {
   const Object* object = nullptr;
@@ -114,6 +135,332 @@ constexpr KeySpec kSmoveKeys[] = {
     {.flags = kKeyRW | kKeyInsert, .begin = 2},
 };
 
+// --- reads ---
+
+bool FindSet(Context& ctx, const Object** object) {
+  return FindOfType(ctx, ctx.args[1], Type::kSet, object);
+}
+
+// True: a read of the whole set goes in steps, as that of a hash.
+bool IsLargeSet(const Context& ctx, const Object& object) {
+  return SetReader(object).has_fields() && IsLargeHash(ctx, object);
+}
+
+void Scard(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindSet(ctx, &object)) return;
+  ctx.reply.Integer(object ? static_cast<int64_t>(SetReader(*object).size()) : 0);
+}
+
+void Sismember(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindSet(ctx, &object)) return;
+  ctx.reply.Integer(object != nullptr && SetReader(*object).Contains(ctx.args[2]));
+}
+
+void Smismember(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindSet(ctx, &object)) return;
+  ctx.reply.Array(ctx.args.size() - 2);
+  for (const std::string_view member : ctx.args.subspan(2)) {
+    ctx.reply.Integer(object != nullptr && SetReader(*object).Contains(member));
+  }
+}
+
+void Smembers(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindSet(ctx, &object)) return;
+  if (object == nullptr) return ctx.reply.Set(0);
+  if (IsLargeSet(ctx, *object)) {
+    if (!ctx.deferred->Accepts()) return;
+    const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, *object);
+    return ctx.deferred->Add(ctx.reply, object->memory_bytes(), [cursor](ReplyWriter& reply) {
+      reply.Set(cursor->size());
+      cursor->ForEach([&](HashField pair) { reply.Bulk(pair.field); });
+      return true;
+    });
+  }
+  const SetReader set(*object);
+  ctx.reply.Set(set.size());
+  set.ForEach([&](std::string_view member) { ctx.reply.Bulk(member); });
+}
+
+// Members for picks behind the locks: integers are few, but may be picked a hundred million times.
+struct CopiedMembers {
+  std::vector<std::string> members;
+
+  size_t size() const { return members.size(); }
+  HashField At(size_t i) const { return {members[i], {}}; }
+  void ForEach(FunctionRef<void(HashField)> visit) const {
+    for (const std::string& member : members) visit({member, {}});
+  }
+};
+
+void Srandmember(Context& ctx) {
+  constexpr int64_t kMax = std::numeric_limits<int64_t>::max();
+  if (ctx.args.size() > 3) return ctx.reply.Error(kSyntaxError);
+  const bool many = ctx.args.size() == 3;
+  int64_t count = 0;
+  if (many && !RangeArg(ctx, ctx.args[2], -kMax, kMax, &count)) return;
+  const Object* object = nullptr;
+  if (!FindSet(ctx, &object)) return;
+  if (!many) {
+    if (object == nullptr) return ctx.reply.Null();
+    const SetReader set(*object);
+    return ctx.reply.Bulk(set.At(Random(ctx.seed).Below(set.size())));
+  }
+  if (object == nullptr || count == 0) return ctx.reply.Array(0);
+  const SetReader set(*object);
+  if (ctx.deferred != nullptr && AreManyPicks(*object, set.size(), count)) {
+    if (!ctx.deferred->Accepts()) return;
+    if (!set.has_fields()) {
+      CopiedMembers copied;
+      set.ForEach([&](std::string_view member) { copied.members.emplace_back(member); });
+      return ctx.deferred->Add(
+          ctx.reply, 0, [copied = std::move(copied), count, seed = ctx.seed](ReplyWriter& reply) {
+            FieldPicker(reply, copied, seed, /*with_values=*/false).Pick(count);
+            return true;
+          });
+    }
+    const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, *object);
+    return ctx.deferred->Add(ctx.reply, 0, [cursor, count, seed = ctx.seed](ReplyWriter& reply) {
+      const HashImage image(*cursor);
+      FieldPicker(reply, image, seed, /*with_values=*/false).Pick(count);
+      return true;
+    });
+  }
+  const MembersAsFields members{set};
+  FieldPicker(ctx.reply, members, ctx.seed, /*with_values=*/false).Pick(count);
+}
+
+// The positions that SetReader::Scan visits, in steps.
+void DeferSscan(Context& ctx, const Object& object, const ScanOptions& options) {
+  const size_t size = HashReader(object).size();
+  const size_t end = options.cursor == 0 ? size : std::min<size_t>(options.cursor, size);
+  const size_t begin = end - std::min(options.count, end);
+  const auto cursor = std::make_shared<HashCursor>(ctx.keyspace, object, begin, end);
+  ctx.deferred->Add(ctx.reply, 0, [cursor, match = options.match](ReplyWriter& reply) {
+    ScanReply scan(reply);
+    cursor->ForEach([&](HashField pair) {
+      if (!match.hopeless() && match.Matches(pair.field)) scan.Add(pair.field);
+    });
+    match.hopeless() ? scan.Fail("ERR the pattern is too complex for this many members")
+                     : scan.End(cursor->begin());
+    return true;
+  });
+}
+
+void Sscan(Context& ctx) {
+  ScanOptions options;
+  if (!ParseCursor(ctx, ctx.args[2], &options.cursor)) return;
+  const Object* object = nullptr;
+  if (!FindSet(ctx, &object)) return;
+  if (object == nullptr) return ReplyScan(ctx, 0, {});
+  if (!ParseScanOptions(ctx, 3, Scanned::kSet, &options)) return;
+  const SetReader set(*object);
+  const bool in_steps = ctx.deferred != nullptr && set.has_fields();
+  if (options.count <= kMaxStepsAtOnce || !IsLargeSet(ctx, *object)) {
+    ScanReply scan(ctx.reply);
+    const uint64_t next = set.Scan(options.cursor, options.count, [&](std::string_view member) {
+      if (options.match.slow() && in_steps) return;
+      if (options.match.Matches(member)) scan.Add(member);
+    });
+    if (!options.match.slow() || !in_steps) return scan.End(next);
+    scan.TakeBack();
+  }
+  if (!ctx.deferred->Accepts()) return;
+  DeferSscan(ctx, *object, options);
+}
+
+// --- intersections, unions and differences ---
+
+using Visit = FunctionRef<bool(std::string_view member)>;  // false: no more are wanted
+
+enum class SetOperation : uint8_t { kIntersection, kUnion, kDifference };
+
+// Null: the key is missing. False: one is no set, and the error is written.
+bool FindSets(Context& ctx, Args keys, std::vector<const Object*>* sets) {
+  for (const std::string_view key : keys) {
+    const Object* object = nullptr;
+    if (!FindOfType(ctx, key, Type::kSet, &object)) return false;
+    sets->push_back(object);
+  }
+  return true;
+}
+
+bool AnyHas(std::span<const Object* const> sets, std::string_view member) {
+  return std::any_of(sets.begin(), sets.end(), [&](const Object* set) {
+    return set != nullptr && SetReader(*set).Contains(member);
+  });
+}
+
+// Counts the members that all sets have, up to the limit. 0: no limit.
+int64_t CountIntersection(std::vector<const Object*> sets, int64_t limit, Budget* budget) {
+  constexpr size_t kPortion = 128;
+  if (std::find(sets.begin(), sets.end(), nullptr) != sets.end()) return 0;
+  std::sort(sets.begin(), sets.end(), [](const Object* a, const Object* b) {
+    return SetReader(*a).size() < SetReader(*b).size();
+  });
+  std::vector<SetReader> others;
+  for (size_t i = 1; i < sets.size(); ++i) {
+    if (sets[i] != sets[0]) others.emplace_back(*sets[i]);
+  }
+  const SetReader smallest(*sets[0]);
+  int64_t count = 0;
+  uint64_t cursor = 0;
+  do {
+    cursor = smallest.Scan(cursor, kPortion, [&](std::string_view member) {
+      Spend(budget, CostOfLookups(member, sets.size()));
+      count += std::all_of(others.begin(), others.end(),
+                           [&](const SetReader& set) { return set.Contains(member); });
+    });
+  } while (cursor != 0 && (limit == 0 || count < limit));
+  return limit == 0 ? count : std::min(count, limit);
+}
+
+// Visits each member of the result once.
+void VisitResult(SetOperation operation, std::vector<const Object*> sets, Visit visit) {
+  bool more = true;
+  const auto visit_those = [&](const Object* set, FunctionRef<bool(std::string_view)> belongs) {
+    if (set == nullptr) return;
+    SetReader(*set).ForEach([&](std::string_view member) {
+      if (more && belongs(member)) more = visit(member);
+    });
+  };
+  const std::span<const Object* const> all = sets;
+  switch (operation) {
+    case SetOperation::kIntersection: {
+      if (std::find(sets.begin(), sets.end(), nullptr) != sets.end()) return;
+      // Stable: the first set decides the order of what is stored.
+      std::stable_sort(sets.begin(), sets.end(), [](const Object* a, const Object* b) {
+        return SetReader(*a).size() < SetReader(*b).size();
+      });
+      visit_those(sets[0], [&](std::string_view member) {
+        return std::all_of(all.begin() + 1, all.end(),
+                           [&](const Object* set) { return SetReader(*set).Contains(member); });
+      });
+      break;
+    }
+    case SetOperation::kUnion: {
+      MemberSet seen;
+      for (const Object* const set : all) {
+        visit_those(set, [&](std::string_view member) { return seen.emplace(member).second; });
+      }
+      break;
+    }
+    case SetOperation::kDifference: {
+      if (all[0] == nullptr) return;
+      const auto others = all.subspan(1);
+      size_t size = 0;
+      for (const Object* const set : others) size += set != nullptr ? SetReader(*set).size() : 0;
+      MemberSet removed;
+      if (TableIsFaster(SetReader(*all[0]).size(), size, others.size())) {
+        for (const Object* const set : others) {
+          visit_those(set, [&](std::string_view member) { return removed.emplace(member), false; });
+        }
+        visit_those(all[0], [&](std::string_view member) { return !removed.contains(member); });
+      } else {
+        visit_those(all[0], [&](std::string_view member) { return !AnyHas(others, member); });
+      }
+      break;
+    }
+  }
+}
+
+template <SetOperation kOperation>
+void ReplySetResult(Context& ctx) {
+  std::vector<const Object*> sets;
+  if (!FindSets(ctx, ctx.args.subspan(1), &sets)) return;
+  ReplyBound bound(ctx);
+  std::string members;
+  protocol::ReplyWriter writer(&members, 2);
+  size_t count = 0;
+  VisitResult(kOperation, std::move(sets), [&](std::string_view member) {
+    writer.Bulk(member);
+    ++count;
+    return true;
+  });
+  ctx.reply.Set(count);
+  ctx.reply.buffer().append(members);
+  static_cast<void>(bound.Exceeded());
+}
+
+// Adds the members to the target without a temporary copy. The target must not be one of the sources.
+template <SetOperation kOperation>
+void StoreDirectly(Context& ctx, std::vector<const Object*> sets) {
+  ctx.db.Delete(ctx.args[1]);
+  SetWriter target(ctx.db, ctx.args[1]);
+  if (kOperation != SetOperation::kUnion) {
+    VisitResult(kOperation, std::move(sets), [&](std::string_view member) {
+      target.Add(member);
+      return true;
+    });
+  } else {  // the target itself knows which members it has
+    for (const Object* const set : sets) {
+      if (set == nullptr) continue;
+      SetReader(*set).ForEach([&](std::string_view member) { target.Add(member); });
+    }
+  }
+  ctx.reply.Integer(static_cast<int64_t>(target.size()));
+}
+
+template <SetOperation kOperation>
+void StoreSetResult(Context& ctx) {
+  std::vector<const Object*> sets;
+  const Args sources = ctx.args.subspan(2);
+  if (!FindSets(ctx, sources, &sets)) return;
+  if (std::find(sources.begin(), sources.end(), ctx.args[1]) == sources.end()) {
+    return StoreDirectly<kOperation>(ctx, std::move(sets));
+  }
+  std::vector<std::string> members;
+  VisitResult(kOperation, std::move(sets), [&](std::string_view member) {
+    members.emplace_back(member);
+    return true;
+  });
+  ctx.db.Delete(ctx.args[1]);
+  if (!members.empty()) {
+    SetWriter target(ctx.db, ctx.args[1]);
+    for (const std::string& member : members) target.Add(member);
+  }
+  ctx.reply.Integer(static_cast<int64_t>(members.size()));
+}
+
+void Sintercard(Context& ctx) {
+  int64_t keys = 0;
+  if (!ParseInt64(ctx.args[1], &keys) || keys < 1) {
+    return ctx.reply.Error("ERR numkeys should be greater than 0");
+  }
+  if (keys > static_cast<int64_t>(ctx.args.size()) - 2) {
+    return ctx.reply.Error("ERR Number of keys can't be greater than number of args");
+  }
+  int64_t limit = 0;
+  if (!CardLimitArg(ctx, static_cast<size_t>(keys) + 2, &limit)) return;
+  std::vector<const Object*> sets;
+  if (!FindSets(ctx, ctx.args.subspan(2, static_cast<size_t>(keys)), &sets)) return;
+  ctx.reply.Integer(CountIntersection(std::move(sets), limit, ctx.budget));
+}
+
+uint64_t GrowthOfSetStore(Args args, const keyspace::Db* db) {
+  if (db == nullptr) return kUnknownGrowth;
+  uint64_t bytes = GrowthOfArgs(args.first(2));
+  for (const std::string_view key : args.subspan(2)) {
+    const Object* const object = db->FindNoTouch(key);
+    // The result may need more than packed integers.
+    if (object != nullptr && object->type() == Type::kSet) {
+      bytes += object->memory_bytes() + SetReader(*object).size() * kMemberBytesMax;
+    }
+  }
+  return bytes;
+}
+
+constexpr KeySpec kSetStoreKeys[] = {
+    {.flags = kKeyOW | kKeyUpdate, .begin = 1},
+    {.flags = kKeyRO | kKeyAccess, .begin = 2, .last = -1},
+};
+constexpr KeySpec kSintercardKeys[] = {
+    {.flags = kKeyRO | kKeyAccess, .begin = 1, .last = -1, .numbered = true},
+};
+
 constexpr CommandSpec kSetCommands[] = {
     Spec("sadd", Sadd, -3, kWrite | kDenyOom | kFast, kInsertsIntoKey,
          {"key member...", "1.0.0", "O(1) for each member", "Adds members to a set."},
@@ -133,6 +480,70 @@ constexpr CommandSpec kSetCommands[] = {
     Spec("smove", Smove, 4, kWrite | kFast, {.keys = {1, 2, 1}, .key_specs = kSmoveKeys},
          {"source destination member", "1.0.0", "O(1)", "Moves a member from one set to another."},
          {.events = {'s', "srem", EventRule::kMoves, "sadd"}}),
+    Spec("scard", Scard, 2, kReadOnly | kFast, kInspectsKey,
+         {"key", "1.0.0", "O(1)", "Returns the number of members of a set."}),
+    Spec("sismember", Sismember, 3, kReadOnly | kFast, kInspectsKey,
+         {"key member", "1.0.0", "O(1)", "Tells whether a set has a member."}),
+    Spec("smismember", Smismember, -3, kReadOnly | kFast, kReadsKey,
+         {"key member...", "6.2.0", "O(N) where N is the number of members to look up",
+          "Tells for each of several members whether a set has it."}),
+    Spec("smembers", Smembers, 2, kReadOnly, kReadsKey,
+         {"key", "1.0.0", "O(N) where N is the number of members", "Returns all members of a set."},
+         {.tips = "nondeterministic_output_order", .cost = NoCost}),
+    Spec("srandmember", Srandmember, -2, kReadOnly, kReadsKey,
+         {"key [count]", "1.0.0", "O(N) where N is the number of members to return",
+          "Returns random members of a set."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("sscan", Sscan, -3, kReadOnly, kReadsKey,
+         {"key cursor [MATCH pattern] [COUNT count]", "2.8.0",
+          "O(1) for every call, O(N) for a walk over N members",
+          "Returns the next members of a walk over a set."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("sinter", ReplySetResult<SetOperation::kIntersection>, -2, kReadOnly,
+         AllKeys(kKeyRO | kKeyAccess),
+         {"key...", "1.0.0",
+          "O(N*M) where N is the size of the smallest set and M the number of sets",
+          "Returns the members that all of the sets have."},
+         {.tips = "nondeterministic_output_order", .cost = CostOfIntersection}),
+    Spec("sintercard", Sintercard, -3, kReadOnly | kMovableKeys,
+         {.key_specs = kSintercardKeys, .find_keys = FindNumberedKeys},
+         {"numkeys key... [LIMIT count]", "7.0.0",
+          "O(N*M) where N is the size of the smallest set and M the number of sets",
+          "Returns how many members all of the sets have."},
+         {.cost = NoCost, .excess = CostOfRepeatedKeys}),
+    Spec("sinterstore", StoreSetResult<SetOperation::kIntersection>, -3, kWrite | kDenyOom,
+         {.keys = {1, -1, 1}, .key_specs = kSetStoreKeys},
+         {"destination key...", "1.0.0",
+          "O(N*M) where N is the size of the smallest set and M the number of sets",
+          "Stores the members that all of the sets have."},
+         {.growth = GrowthOfSetStore,
+          .events = {'s', "sinterstore", EventRule::kStores},
+          .cost = CostOfIntersection}),
+    Spec("sunion", ReplySetResult<SetOperation::kUnion>, -2, kReadOnly,
+         AllKeys(kKeyRO | kKeyAccess),
+         {"key...", "1.0.0",
+          "O(N*M) where N is the number of members of all sets and M the number of sets",
+          "Returns the members that at least one of the sets has."},
+         {.tips = "nondeterministic_output_order"}),
+    Spec("sunionstore", StoreSetResult<SetOperation::kUnion>, -3, kWrite | kDenyOom,
+         {.keys = {1, -1, 1}, .key_specs = kSetStoreKeys},
+         {"destination key...", "1.0.0",
+          "O(N*M) where N is the number of members of all sets and M the number of sets",
+          "Stores the members that at least one of the sets has."},
+         {.growth = GrowthOfSetStore, .events = {'s', "sunionstore", EventRule::kStores}}),
+    Spec("sdiff", ReplySetResult<SetOperation::kDifference>, -2, kReadOnly,
+         AllKeys(kKeyRO | kKeyAccess),
+         {"key...", "1.0.0", "O(N*M) where N is the size of the first set and M the number of sets",
+          "Returns the members of the first set that no other set has."},
+         {.tips = "nondeterministic_output_order", .cost = CostOfDifference}),
+    Spec("sdiffstore", StoreSetResult<SetOperation::kDifference>, -3, kWrite | kDenyOom,
+         {.keys = {1, -1, 1}, .key_specs = kSetStoreKeys},
+         {"destination key...", "1.0.0",
+          "O(N*M) where N is the size of the first set and M the number of sets",
+          "Stores the members of the first set that no other set has."},
+         {.growth = GrowthOfSetStore,
+          .events = {'s', "sdiffstore", EventRule::kStores},
+          .cost = CostOfDifference}),
 };
 
 }  // namespace

@@ -1,15 +1,23 @@
-// Strings as whole values: SET and its relatives, GET and its relatives, MSET.
+// The commands of strings.
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <limits>
+#include <memory>
 #include <optional>
+#include <string>
+#include <vector>
 
+#include "base/extended.h"
+#include "base/function_ref.h"
 #include "base/hash.h"
 #include "base/numbers.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
+#include "commands/core/growth.h"
 #include "commands/core/large_reply.h"
 #include "commands/core/set_options.h"
+#include "commands/core/short_calls.h"
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "keyspace/types/string_value.h"
@@ -19,7 +27,11 @@ namespace {
 
 using keyspace::kNoExpiry;
 using keyspace::Object;
+using keyspace::StringScratch;
 using keyspace::Type;
+using protocol::ReplyWriter;
+
+// --- whole values ---
 
 // Writes the value or null. False: not a string, the error is written; or as ReplyString.
 bool ReplyGet(Context& ctx, std::string_view key, const Object** object) {
@@ -394,6 +406,310 @@ constexpr KeySpec kGetexKeys[] = {{
 constexpr KeySpec kMsetexKeys[] = {
     {.flags = kKeyOW | kKeyUpdate, .begin = 1, .step = 2, .numbered = true}};
 
+// --- ranges ---
+
+// `size` bytes are there and `more` come behind them; both are at least 0.
+bool CheckLength(Context& ctx, int64_t size, size_t more) {
+  const int64_t max = MaxStringBytes(ctx);
+  if (size <= max && static_cast<int64_t>(more) <= max - size) return true;
+  ctx.reply.Error("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+  return false;
+}
+
+void Getrange(Context& ctx) {
+  int64_t start = 0;
+  int64_t end = 0;
+  if (!IntArg(ctx, ctx.args[2], &start) || !IntArg(ctx, ctx.args[3], &end)) return;
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  if (object == nullptr || (start < 0 && end < 0 && start > end)) return ctx.reply.Bulk("");
+  const auto length = static_cast<int64_t>(StringLength(*object));
+  // An index before the start counts as the start, for the end too.
+  if (start < 0) start = std::max<int64_t>(start + length, 0);
+  if (end < 0) end = std::max<int64_t>(end + length, 0);
+  end = std::min(end, length - 1);
+  if (start > end) return ctx.reply.Bulk("");
+  CopyBudget budget(ctx);
+  if (!ReplySubstring(ctx, *object, static_cast<size_t>(start),
+                      static_cast<size_t>(end - start + 1), budget)) {
+    return;
+  }
+}
+
+void Setrange(Context& ctx) {
+  int64_t offset = 0;
+  if (!IntArg(ctx, ctx.args[2], &offset)) return;
+  if (offset < 0) return ctx.reply.Error("ERR offset is out of range");
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  const std::string_view bytes = ctx.args[3];
+  if (bytes.empty()) {  // changes nothing, whatever the offset
+    return ctx.reply.Integer(object ? static_cast<int64_t>(StringLength(*object)) : 0);
+  }
+  if (!CheckLength(ctx, offset, bytes.size())) return;
+  const size_t length = StringSetRange(ctx.db, ctx.args[1], static_cast<size_t>(offset), bytes);
+  ctx.reply.Integer(static_cast<int64_t>(length));
+}
+
+void Append(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  const size_t size = object ? StringLength(*object) : 0;
+  if (!CheckLength(ctx, static_cast<int64_t>(size), ctx.args[2].size())) return;
+  ctx.reply.Integer(static_cast<int64_t>(StringAppend(ctx.db, ctx.args[1], ctx.args[2])));
+}
+
+void Strlen(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  ctx.reply.Integer(object ? static_cast<int64_t>(StringLength(*object)) : 0);
+}
+
+// Returns the length that the string has at least afterwards, or 0 if the call changes nothing.
+uint64_t EndOfSetrange(Args args) {
+  int64_t offset = 0;
+  if (!ParseInt64(args[2], &offset) || offset < 0 || args[3].empty()) return 0;
+  const uint64_t end = static_cast<uint64_t>(offset) + args[3].size();
+  return end > static_cast<uint64_t>(keyspace::kStringBytesMax) ? 0 : end;
+}
+
+// --- numbers ---
+
+void IncrementBy(Context& ctx, int64_t increment) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  int64_t value = 0;
+  int64_t expire_at_ms = kNoExpiry;
+  if (object != nullptr) {
+    const std::optional<int64_t> old = StringAsInt(*object);
+    if (!old) return ctx.reply.Error(kNotInteger);
+    value = *old;
+    expire_at_ms = object->expire_at_ms();
+  }
+  if (__builtin_add_overflow(value, increment, &value)) {
+    return ctx.reply.Error(kIncrementOverflow);
+  }
+  StringSetInt(ctx.db, ctx.args[1], value, expire_at_ms);
+  ctx.reply.Integer(value);
+}
+
+void Incr(Context& ctx) { IncrementBy(ctx, 1); }
+void Decr(Context& ctx) { IncrementBy(ctx, -1); }
+
+void Incrby(Context& ctx) {
+  int64_t increment = 0;
+  if (IntArg(ctx, ctx.args[2], &increment)) IncrementBy(ctx, increment);
+}
+
+void Decrby(Context& ctx) {
+  int64_t decrement = 0;
+  if (!IntArg(ctx, ctx.args[2], &decrement)) return;
+  if (decrement == std::numeric_limits<int64_t>::min()) {  // has no negative
+    return ctx.reply.Error("ERR decrement would overflow");
+  }
+  IncrementBy(ctx, -decrement);
+}
+
+void Incrbyfloat(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kString, &object)) return;
+  Extended value;
+  int64_t expire_at_ms = kNoExpiry;
+  if (object != nullptr) {
+    StringScratch scratch;
+    if (!Extended::Parse(StringBytes(*object, scratch), &value)) return ctx.reply.Error(kNotFloat);
+    expire_at_ms = object->expire_at_ms();
+  }
+  Extended increment;
+  if (!Extended::Parse(ctx.args[2], &increment)) return ctx.reply.Error(kNotFloat);
+  value = value + increment;
+  if (!value.finite()) return ctx.reply.Error(kIncrementNan);
+  const std::string text = value.ToString();
+  StringSet(ctx.db, ctx.args[1], text, expire_at_ms);
+  ctx.reply.Bulk(text);
+}
+
+constexpr uint32_t kFlags = kWrite | kDenyOom | kFast;
+constexpr uint16_t kKeyFlags = kKeyRW | kKeyAccess | kKeyUpdate;
+
+// --- LCS ---
+//
+// LCS: the longest common subsequence of two strings.
+//
+// The classic table of (|a| + 1) * (|b| + 1) lengths, of which only two rows are kept; to walk back
+// from its end one needs of each cell only whether the way led up or left, which is one bit.
+
+// So few cells are compared under the locks, and without a pause.
+constexpr size_t kCellsAtOnce = 64 << 10;
+
+// A run of bytes that both strings have in common; inclusive positions.
+struct Match {
+  size_t a_start, a_end;
+  size_t b_start, b_end;
+  size_t length() const { return a_end - a_start + 1; }
+};
+
+class Subsequence {
+ public:
+  // With `trace`, Walk may follow.
+  // pause is called now and then.
+  Subsequence(std::string_view a, std::string_view b, bool trace, FunctionRef<void()> pause)
+      : a_(a), b_(b) {
+    std::vector<uint32_t> above(b.size() + 1, 0);
+    std::vector<uint32_t> spec(b.size() + 1, 0);
+    if (trace) went_up_.resize(a.size() * b.size());
+    size_t cells = 0;
+    for (size_t i = 0; i < a.size(); ++i) {
+      for (size_t j = 0; j < b.size(); ++j) {
+        if (a[i] == b[j]) {
+          spec[j + 1] = above[j] + 1;
+          continue;
+        }
+        const bool up = above[j + 1] > spec[j];
+        spec[j + 1] = up ? above[j + 1] : spec[j];
+        if (trace && up) went_up_[i * b.size() + j] = true;
+      }
+      above.swap(spec);
+      cells += b.size();
+      if (cells < kCellsAtOnce) continue;
+      pause();
+      cells = 0;
+    }
+    length_ = above[b.size()];
+  }
+
+  size_t length() const { return length_; }
+
+  // From the end to the start, as Redis orders the matches.
+  void Walk(std::string* text, std::vector<Match>* matches) const {
+    text->resize(length_);
+    size_t at = length_;
+    bool extends = false;
+    for (size_t i = a_.size(), j = b_.size(); i > 0 && j > 0;) {
+      if (a_[i - 1] == b_[j - 1]) {
+        --i, --j;
+        (*text)[--at] = a_[i];
+        if (extends) {
+          matches->back().a_start = i;
+          matches->back().b_start = j;
+        } else {
+          matches->push_back({i, i, j, j});
+        }
+        extends = true;
+      } else {
+        went_up_[(i - 1) * b_.size() + j - 1] ? --i : --j;
+        extends = false;
+      }
+    }
+  }
+
+ private:
+  const std::string_view a_;
+  const std::string_view b_;
+  size_t length_ = 0;
+  std::vector<bool> went_up_;
+};
+
+struct LcsOptions {
+  bool length = false;
+  bool indexes = false;
+  bool with_lengths = false;
+  int64_t min_length = 0;
+};
+
+bool ParseLcsOptions(Context& ctx, LcsOptions* options) {
+  for (size_t i = 3; i < ctx.args.size(); ++i) {
+    const std::string_view option = ctx.args[i];
+    if (EqualsIgnoreCase(option, "idx")) {
+      options->indexes = true;
+    } else if (EqualsIgnoreCase(option, "len")) {
+      options->length = true;
+    } else if (EqualsIgnoreCase(option, "withmatchlen")) {
+      options->with_lengths = true;
+    } else if (EqualsIgnoreCase(option, "minmatchlen") && i + 1 < ctx.args.size()) {
+      if (!IntArg(ctx, ctx.args[++i], &options->min_length)) return false;
+    } else {
+      ctx.reply.Error(kSyntaxError);
+      return false;
+    }
+  }
+  if (options->indexes && options->length) {
+    ctx.reply.Error("ERR If you want both the length and indexes, please just use IDX.");
+    return false;
+  }
+  return true;
+}
+
+// Redis keeps four bytes a cell and refuses where that would pass the limit of a string; so do we,
+// since it bounds the time as well.
+bool CheckCost(Context& ctx, size_t a_size, size_t b_size) {
+  const auto cells = static_cast<unsigned __int128>(a_size + 1) * (b_size + 1);
+  if (cells * 4 <= static_cast<unsigned __int128>(MaxStringBytes(ctx))) return true;
+  ctx.reply.Error("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
+  return false;
+}
+
+void ReplyMatchRange(ReplyWriter& reply, size_t start, size_t end) {
+  reply.Array(2);
+  reply.Integer(static_cast<int64_t>(start));
+  reply.Integer(static_cast<int64_t>(end));
+}
+
+void ReplyMatches(ReplyWriter& reply, const LcsOptions& options, std::vector<Match> matches,
+                  size_t length) {
+  std::erase_if(matches, [&](const Match& match) {
+    return static_cast<int64_t>(match.length()) < options.min_length;
+  });
+  reply.Map(2);
+  reply.Bulk("matches");
+  reply.Array(matches.size());
+  for (const Match& match : matches) {
+    reply.Array(options.with_lengths ? 3 : 2);
+    ReplyMatchRange(reply, match.a_start, match.a_end);
+    ReplyMatchRange(reply, match.b_start, match.b_end);
+    if (options.with_lengths) reply.Integer(static_cast<int64_t>(match.length()));
+  }
+  reply.Bulk("len");
+  reply.Integer(static_cast<int64_t>(length));
+}
+
+void Compare(ReplyWriter& reply, const LcsOptions& options, std::string_view a, std::string_view b,
+             FunctionRef<void()> pause) {
+  const Subsequence common(a, b, !options.length, pause);
+  if (options.length) return reply.Integer(static_cast<int64_t>(common.length()));
+  std::string text;
+  std::vector<Match> matches;
+  common.Walk(&text, &matches);
+  if (options.indexes) return ReplyMatches(reply, options, std::move(matches), common.length());
+  reply.Bulk(text);
+}
+
+void Lcs(Context& ctx) {
+  const Object* objects[2] = {ctx.db.Find(ctx.args[1]), ctx.db.Find(ctx.args[2])};
+  StringScratch scratch[2];
+  std::string_view bytes[2];
+  for (int i = 0; i < 2; ++i) {
+    if (objects[i] == nullptr) continue;
+    if (objects[i]->type() != Type::kString) {
+      return ctx.reply.Error("ERR The specified keys must contain string values");
+    }
+    bytes[i] = StringBytes(*objects[i], scratch[i]);
+  }
+  LcsOptions options;
+  if (!ParseLcsOptions(ctx, &options) || !CheckCost(ctx, bytes[0].size(), bytes[1].size())) return;
+
+  Spend(ctx.budget, {.work = static_cast<int64_t>(bytes[0].size() * bytes[1].size())});
+  const bool few = (bytes[0].size() + 1) * (bytes[1].size() + 1) <= kCellsAtOnce;
+  if (few || ctx.deferred == nullptr) return Compare(ctx.reply, options, bytes[0], bytes[1], [] {});
+  if (!ctx.deferred->Accepts()) return;
+  const auto a = std::make_shared<HeldString>(ctx.keyspace, objects[0], bytes[0]);
+  const auto b = std::make_shared<HeldString>(ctx.keyspace, objects[1], bytes[1]);
+  ctx.deferred->Add(ctx.reply, 0, [a, b, options, &keyspace = ctx.keyspace](ReplyWriter& reply) {
+    Compare(reply, options, a->Bytes(), b->Bytes(), [&] { keyspace.BetweenHolds(); });
+    return true;
+  });
+}
+
 constexpr CommandSpec kStringCommands[] = {
     Spec("set", Set, -3, kWrite | kDenyOom | kCheap, {.keys = {1, 1, 1}, .key_specs = kSetKeys},
          {"key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX "
@@ -476,6 +792,48 @@ constexpr CommandSpec kStringCommands[] = {
          {"(key value)...", "1.0.1", "O(N) where N is the number of keys",
           "Stores several strings at once, only if all of their keys are free."},
          {.events = {'$', "set"}}),
+    Spec("getrange", Getrange, 4, kReadOnly | kCheap, kReadsKey,
+         {"key start end", "2.4.0", "O(N) where N is the length of the answer",
+          "Answers the part of a string between two positions."}),
+    Spec("substr", Getrange, 4, kReadOnly | kCheap, kReadsKey,
+         {"key start end", "1.0.0", "O(N) where N is the length of the answer",
+          "The old name of GETRANGE."}),
+    Spec("setrange", Setrange, 4, kWrite | kDenyOom | kCheap, kUpdatesKey,
+         {"key offset value", "2.2.0", "O(N) where N is the length of the value and of the padding",
+          "Overwrites a part of a string, padding it with zero bytes up to the offset."},
+         {.growth = GrowthOfExtension<EndOfSetrange>,
+          .is_short = GrowsLittle<GrowthOfExtension<EndOfSetrange>>,
+          .events = {'$', "setrange"},
+          .excess = CostOfExtension<EndOfSetrange>}),
+    Spec("append", Append, 3, kWrite | kDenyOom | kFast, kInsertsIntoKey,
+         {"key value", "2.0.0", "O(1) amortized for short appended values",
+          "Appends to a string; a missing key counts as empty."},
+         {.events = {'$', "append"}}),
+    Spec("strlen", Strlen, 2, kReadOnly | kFast, kInspectsKey,
+         {"key", "2.2.0", "O(1)", "Answers the length of a string in bytes."}),
+    Spec("incr", Incr, 2, kFlags, OneKey(kKeyFlags),
+         {"key", "1.0.0", "O(1)", "Adds 1 to the integer under a key; a missing key counts as 0."},
+         {.events = {'$', "incrby"}}),
+    Spec("decr", Decr, 2, kFlags, OneKey(kKeyFlags),
+         {"key", "1.0.0", "O(1)",
+          "Subtracts 1 from the integer under a key; a missing key counts as 0."},
+         {.events = {'$', "incrby"}}),
+    Spec("incrby", Incrby, 3, kFlags, OneKey(kKeyFlags),
+         {"key increment", "1.0.0", "O(1)",
+          "Adds a number to the integer under a key; a missing key counts as 0."},
+         {.events = {'$', "incrby"}}),
+    Spec("decrby", Decrby, 3, kFlags, OneKey(kKeyFlags),
+         {"key decrement", "1.0.0", "O(1)",
+          "Subtracts a number from the integer under a key; a missing key counts as 0."},
+         {.events = {'$', "incrby"}}),
+    Spec("incrbyfloat", Incrbyfloat, 3, kFlags, OneKey(kKeyFlags),
+         {"key amount", "2.6.0", "O(1)",
+          "Adds a decimal fraction to the number under a key; a missing key counts as 0."},
+         {.events = {'$', "incrbyfloat"}, .effect = effects::IncrByFloat}),
+    Spec("lcs", Lcs, -3, kReadOnly, {.keys = {1, 2, 1}, .key_flags = kKeyRO | kKeyAccess},
+         {"key1 key2 [LEN] [IDX] [MINMATCHLEN count] [WITHMATCHLEN]", "7.0.0",
+          "O(N*M) where N and M are the lengths of the two strings",
+          "Answers the longest common subsequence of two strings, or where it lies."}),
 };
 
 }  // namespace

@@ -1,23 +1,42 @@
-// Sorted sets: the commands that change one.
+// The commands of sorted sets. Intersections, unions and differences are in zset_algebra.cc.
+#include <algorithm>
 #include <cmath>
+#include <limits>
+#include <memory>
 #include <optional>
 #include <span>
+#include <string>
+#include <utility>
 #include <vector>
 
 #include "base/numbers.h"
+#include "base/random.h"
+#include "base/thresholds.h"
+#include "commands/core/blocking.h"
 #include "commands/core/budget.h"
+#include "commands/core/deferred_reply.h"
+#include "commands/core/growth.h"
+#include "commands/core/scan_options.h"
+#include "commands/core/short_calls.h"
 #include "commands/core/spec.h"
+#include "commands/types/effects.h"
+#include "commands/types/pop_args.h"
+#include "commands/types/random_fields.h"
 #include "commands/types/zset_args.h"
+#include "keyspace/types/element_cursor.h"
 
 namespace kiwi::commands {
+namespace {
 
 using keyspace::Object;
 using keyspace::ScoredMember;
+using keyspace::ScoredRange;
 using keyspace::Type;
 using keyspace::ZsetReader;
 using keyspace::ZsetWriter;
+using protocol::ReplyWriter;
 
-namespace {
+// --- writes ---
 
 bool Refuses(const AddOptions& options, std::optional<double> old, double score) {
   if (!old) return options.only_existing;
@@ -183,6 +202,478 @@ void RemoveRange(Context& ctx) {
   ctx.reply.Integer(static_cast<int64_t>(range.size()));
 }
 
+// --- pops ---
+
+// Removes up to `count` members from one end and replies with each, in pairs or flat.
+void PopMembers(Context& ctx, std::string_view key, bool greatest, size_t count, bool pairs) {
+  const ZsetReader set(*ctx.db.FindNoTouch(key));
+  const size_t popped = std::min(count, set.size());
+  const size_t begin = greatest ? set.size() - popped : 0;
+  set.ForEach(begin, begin + popped, greatest, [&](const ScoredMember& item) {
+    if (pairs) ctx.reply.Array(2);
+    ctx.reply.Bulk(item.member);
+    ctx.reply.Double(item.score);
+  });
+  ZsetWriter(ctx.db, key).RemoveRange(begin, begin + popped);
+}
+
+template <bool kGreatest>
+void Zpop(Context& ctx) {
+  if (ctx.args.size() > 3) return ctx.reply.Error(kSyntaxError);
+  const bool many = ctx.args.size() == 3;
+  int64_t wanted = 1;
+  if (many && !CountArg(ctx, ctx.args[2], &wanted)) return;
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kZset, &object)) return;
+  if (object == nullptr || wanted == 0) return ctx.reply.Array(0);
+  const size_t count = std::min(static_cast<size_t>(wanted), ZsetReader(*object).size());
+  const bool pairs = many && ctx.reply.resp3();
+  ctx.reply.Array(pairs ? count : 2 * count);
+  PopMembers(ctx, ctx.args[1], kGreatest, count, pairs);
+}
+
+// BZPOPMIN, BZPOPMAX key [key ...] timeout
+template <bool kGreatest>
+void Bzpop(Context& ctx) {
+  if (!TimeoutArg(ctx, ctx.args.back())) return;
+  for (const std::string_view key : ctx.args.subspan(1, ctx.args.size() - 2)) {
+    const Object* object = nullptr;
+    if (!FindOfType(ctx, key, Type::kZset, &object)) return;
+    if (IsMissing(ctx, key, object)) continue;
+    ctx.reply.Array(3);
+    ctx.reply.Bulk(key);
+    return PopMembers(ctx, key, kGreatest, 1, /*pairs=*/false);
+  }
+  ctx.reply.NullArray();
+}
+
+// numkeys key [key ...] MIN|MAX [COUNT count]
+void PopFromFirst(Context& ctx, Args args) {
+  PopRequest request;
+  const std::string_view error = ParsePopRequest(args, "min", "max", &request);
+  if (!error.empty()) return ctx.reply.Error(error);
+  for (const std::string_view key : request.keys) {
+    const Object* object = nullptr;
+    if (!FindOfType(ctx, key, Type::kZset, &object)) return;
+    if (IsMissing(ctx, key, object)) continue;
+    const size_t count = std::min(request.count, ZsetReader(*object).size());
+    ctx.reply.Array(2);
+    ctx.reply.Bulk(key);
+    ctx.reply.Array(count);
+    NoteEffect(ctx, request.last ? "zpopmax" : "zpopmin", key, std::to_string(count));
+    return PopMembers(ctx, key, request.last, count, /*pairs=*/true);
+  }
+  ctx.reply.NullArray();
+}
+
+void Zmpop(Context& ctx) { PopFromFirst(ctx, ctx.args.subspan(1)); }
+
+void Bzmpop(Context& ctx) {
+  if (!TimeoutArg(ctx, ctx.args[1])) return;
+  PopFromFirst(ctx, ctx.args.subspan(2));
+}
+
+bool BzmpopReady(Args args, const keyspace::Db& db) {
+  return ReadyOfRequest(args, db, "min", "max");
+}
+
+constexpr uint16_t kPopped = kKeyRW | kKeyAccess | kKeyDelete;
+constexpr KeySpec kZmpopKeys[] = {{.flags = kPopped, .begin = 1, .last = -1, .numbered = true}};
+constexpr KeySpec kBzmpopKeys[] = {{.flags = kPopped, .begin = 2, .last = -1, .numbered = true}};
+
+constexpr std::string_view kZpopCost = "O(log(N)+M) where M is the number of members removed";
+constexpr std::string_view kCostOfMany =
+    "O(K)+O(M*log(N)) where K is the number of keys and M that of members removed";
+
+size_t Members(const Object& set, std::string_view /*queue*/) { return ZsetReader(set).size(); }
+
+constexpr Blocking kZpops{
+    .type = Type::kZset, .servable = Members, .ready = ReadyOfKeys, .timeout_ms = TimeoutOfKeys};
+constexpr Blocking kZpopsMany{
+    .type = Type::kZset, .servable = Members, .ready = BzmpopReady, .timeout_ms = TimeoutOfRequest};
+
+// --- members, ranks, random picks and scans ---
+
+bool FindZset(Context& ctx, const Object** object) {
+  return FindOfType(ctx, ctx.args[1], Type::kZset, object);
+}
+
+void Zcard(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  ctx.reply.Integer(object == nullptr ? 0 : static_cast<int64_t>(ZsetReader(*object).size()));
+}
+
+void ReplyScore(Context& ctx, const Object* object, std::string_view member) {
+  const auto score = object == nullptr ? std::nullopt : ZsetReader(*object).Score(member);
+  score ? ctx.reply.Double(*score) : ctx.reply.Null();
+}
+
+void Zscore(Context& ctx) {
+  const Object* object = nullptr;
+  if (FindZset(ctx, &object)) ReplyScore(ctx, object, ctx.args[2]);
+}
+
+void Zmscore(Context& ctx) {
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  ctx.reply.Array(ctx.args.size() - 2);
+  for (const std::string_view member : ctx.args.subspan(2)) ReplyScore(ctx, object, member);
+}
+
+template <bool kReverse>
+void Zrank(Context& ctx) {
+  const bool with_score = ctx.args.size() == 4 && EqualsIgnoreCase(ctx.args[3], "withscore");
+  if (ctx.args.size() > 4) return ReplyArityError(ctx, kReverse ? "zrevrank" : "zrank");
+  if (ctx.args.size() == 4 && !with_score) return ctx.reply.Error(kSyntaxError);
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  std::optional<ZsetReader> set;
+  if (object != nullptr) set.emplace(*object);
+  const auto rank = set ? set->Rank(ctx.args[2]) : std::nullopt;
+  if (!rank) return with_score ? ctx.reply.NullArray() : ctx.reply.Null();
+  if (with_score) ctx.reply.Array(2);
+  ctx.reply.Integer(static_cast<int64_t>(kReverse ? set->size() - 1 - *rank : *rank));
+  if (with_score) ctx.reply.Double(set->At(*rank).score);
+}
+
+// Picks `count` of the members: different ones, or as many as there are; below 0: so many independent
+// ones.
+template <typename At>  // at(i): the member at a position below size
+void PickMembers(ReplyWriter& reply, uint64_t seed, size_t size, At at, int64_t count,
+                 bool with_scores) {
+  Random random(seed);
+  const auto pick = [&](size_t i) { ReplyMember(reply, at(i), with_scores); };
+  if (count < 0) {
+    ReplyBound bound(reply);
+    const auto picks = static_cast<uint64_t>(-count);
+    if (!bound.Admits(picks)) return;
+    ReplyMemberCount(reply, static_cast<size_t>(picks), with_scores);
+    for (uint64_t i = 0; i < picks; ++i) {
+      pick(random.Below(size));
+      if (bound.Exceeded()) return;
+    }
+    return;
+  }
+  const auto wanted = static_cast<size_t>(std::min<uint64_t>(static_cast<uint64_t>(count), size));
+  ReplyMemberCount(reply, wanted, with_scores);
+  if (wanted < size) return PickPositions(random, size, wanted, pick);
+  for (size_t i = 0; i < size; ++i) pick(i);
+}
+
+void Zrandmember(Context& ctx) {
+  constexpr int64_t kMax = std::numeric_limits<int64_t>::max();
+  const bool many = ctx.args.size() > 2;
+  int64_t count = 0;
+  if (many && !RangeArg(ctx, ctx.args[2], -kMax, kMax, &count)) return;
+  const bool with_scores = ctx.args.size() == 4;
+  if (ctx.args.size() > 4 || (with_scores && !EqualsIgnoreCase(ctx.args[3], "withscores"))) {
+    return ctx.reply.Error(kSyntaxError);
+  }
+  if (with_scores && (count < -kMax / 2 || count > kMax / 2)) {
+    return ctx.reply.Error("ERR value is out of range");
+  }
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  if (!many) {
+    if (object == nullptr) return ctx.reply.Null();
+    const ZsetReader set(*object);
+    return ctx.reply.Bulk(set.At(Random(ctx.seed).Below(set.size())).member);
+  }
+  if (object == nullptr || count == 0) return ctx.reply.Array(0);
+  const ZsetReader set(*object);
+  if (ctx.deferred != nullptr && AreManyPicks(*object, set.size(), count)) {
+    if (!ctx.deferred->Accepts()) return;
+    keyspace::ElementCursor held = HoldElements(ctx.keyspace, *object);
+    return ctx.deferred->Add(
+        ctx.reply, 0,
+        [held = std::move(held), count, with_scores, seed = ctx.seed](ReplyWriter& reply) {
+          std::vector<ScoredMember> items;
+          items.reserve(held.size);
+          held.for_each([&](const keyspace::Element& member) {
+            items.push_back({member.text, member.score});
+          });
+          PickMembers(
+              reply, seed, items.size(), [&](size_t i) { return items[i]; }, count, with_scores);
+          return true;
+        });
+  }
+  const auto at = [&](size_t i) {  // by position, which is faster than by rank
+    return set.tree() != nullptr ? set.tree()->AtPosition(i) : set.At(i);
+  };
+  PickMembers(ctx.reply, ctx.seed, set.size(), at, count, with_scores);
+}
+
+void AddIfMatching(ScanReply& scan, const ScanOptions& options, const ScoredMember& item) {
+  if (!options.match.Matches(item.member)) return;
+  scan.Add(item.member);
+  if (options.names_only) return;
+  char score[kMaxDoubleChars];
+  scan.Add({score, static_cast<size_t>(FormatDouble(score, item.score) - score)});
+}
+
+void Zscan(Context& ctx) {
+  ScanOptions options;
+  if (!ParseCursor(ctx, ctx.args[2], &options.cursor)) return;
+  const Object* object = nullptr;
+  if (!FindZset(ctx, &object)) return;
+  if (object == nullptr) return ReplyScan(ctx, 0, {});
+  if (!ParseScanOptions(ctx, 3, Scanned::kZset, &options)) return;
+  // More would hold up writes; who scans goes on with the cursor.
+  const size_t count = std::min(options.count, kMaxStepsAtOnce);
+  const ZsetReader set(*object);
+  ScanReply scan(ctx.reply);
+  const bool may_leave = ctx.deferred != nullptr;
+  const uint64_t next = set.Scan(options.cursor, count, [&](const ScoredMember& item) {
+    if (may_leave && options.match.slow()) return;
+    AddIfMatching(scan, options, item);
+  });
+  if (!may_leave || !options.match.slow()) return scan.End(next);
+  scan.TakeBack();
+  if (!ctx.deferred->Accepts()) return;
+  // The pattern is tried behind the locks.
+  std::vector<std::pair<std::string, double>> items;
+  set.Scan(options.cursor, count,
+           [&](const ScoredMember& item) { items.emplace_back(item.member, item.score); });
+  ctx.deferred->Add(ctx.reply, 0, [items = std::move(items), options, next](ReplyWriter& reply) {
+    ScanReply matching(reply);
+    for (const auto& [member, score] : items) {
+      AddIfMatching(matching, options, {member, score});
+    }
+    matching.End(next);
+    return true;
+  });
+}
+
+}  // namespace
+
+// --- ranges ---
+
+// --- arguments ---
+
+bool RangeSpec::ParseScore(std::string_view text, Bound* bound) {
+  bound->exclusive = text.starts_with('(');
+  if (bound->exclusive) text.remove_prefix(1);
+  // Laxer than a score, as in Redis: nothing is 0, and what is too large is infinite.
+  if (text.find_first_of("xX \t\n\v\f\r") != std::string_view::npos) return false;
+  const std::string number(text);
+  char* end = nullptr;
+  bound->score = std::strtod(number.c_str(), &end);
+  return *end == '\0' && !std::isnan(bound->score);
+}
+
+bool RangeSpec::ParseMember(std::string_view text, Bound* bound) {
+  if (text == "-" || text == "+") {
+    bound->infinity = text == "-" ? -1 : 1;
+    return true;
+  }
+  if (!text.starts_with('(') && !text.starts_with('[')) return false;
+  bound->exclusive = text[0] == '(';
+  bound->member = text.substr(1);
+  return true;
+}
+
+bool RangeSpec::Parse(Context& ctx, RangeKind kind, std::string_view low, std::string_view high) {
+  kind_ = kind;
+  switch (kind) {
+    case RangeKind::kRank:
+      return IntArg(ctx, low, &first_) && IntArg(ctx, high, &last_);
+    case RangeKind::kScore:
+      if (ParseScore(low, &low_) && ParseScore(high, &high_)) return true;
+      ctx.reply.Error("ERR min or max is not a float");
+      return false;
+    case RangeKind::kLex:
+      if (ParseMember(low, &low_) && ParseMember(high, &high_)) return true;
+      ctx.reply.Error("ERR min or max not valid string range item");
+      return false;
+  }
+  return false;
+}
+
+RankRange RangeSpec::In(const ZsetReader& set, bool reverse) const {
+  RankRange range;
+  if (kind_ == RangeKind::kRank) {
+    range = RanksBetween(first_, last_, set.size());
+    if (reverse && range.size() > 0) range = {set.size() - range.end, set.size() - range.begin};
+    return range;
+  }
+  // Below the bound, or equal to it where that does not belong to what lies above it.
+  const auto count_below = [&](const Bound& bound, bool and_equal) {
+    if (kind_ == RangeKind::kScore) return set.CountBelow(bound.score, and_equal);
+    if (bound.infinity != 0) return bound.infinity < 0 ? size_t{0} : set.size();
+    // By ranks alone, so that sets with several scores, whose members have no order, give the same on
+    // all nodes, however their trees are laid out.
+    size_t begin = 0;
+    size_t end = set.size();
+    while (begin < end) {
+      const size_t middle = begin + (end - begin) / 2;
+      const std::string_view member = set.At(middle).member;
+      if (and_equal ? member <= bound.member : member < bound.member) {
+        begin = middle + 1;
+      } else {
+        end = middle;
+      }
+    }
+    return begin;
+  };
+  range.begin = count_below(low_, low_.exclusive);
+  range.end = std::max(range.begin, count_below(high_, !high_.exclusive));
+  return range;
+}
+
+namespace {
+
+struct RangeOptions {
+  RangeKind kind = RangeKind::kRank;
+  bool reverse = false;
+  bool with_scores = false;
+  bool limited = false;
+  int64_t offset = 0;
+  int64_t count = -1;
+};
+
+// Tells whether arguments choose the order and the kind of range (ZRANGE), or the command implies both.
+enum class Choice : uint8_t { kArguments, kImplied };
+
+bool ParseRangeOptions(Context& ctx, size_t at, Choice choice, bool may_have_scores,
+                       RangeOptions* options) {
+  // Each choice is made once.
+  bool ordered = choice == Choice::kImplied;
+  bool selected = choice == Choice::kImplied;
+  for (; at < ctx.args.size(); ++at) {
+    const std::string_view option = ctx.args[at];
+    if (may_have_scores && EqualsIgnoreCase(option, "withscores")) {
+      options->with_scores = true;
+    } else if (EqualsIgnoreCase(option, "limit") && at + 2 < ctx.args.size()) {
+      if (!IntArg(ctx, ctx.args[at + 1], &options->offset) ||
+          !IntArg(ctx, ctx.args[at + 2], &options->count)) {
+        return false;
+      }
+      options->limited = true;
+      at += 2;
+    } else if (!ordered && EqualsIgnoreCase(option, "rev")) {
+      options->reverse = ordered = true;
+    } else if (!selected && EqualsIgnoreCase(option, "byscore")) {
+      selected = true;
+      options->kind = RangeKind::kScore;
+    } else if (!selected && EqualsIgnoreCase(option, "bylex")) {
+      selected = true;
+      options->kind = RangeKind::kLex;
+    } else {
+      ctx.reply.Error(kSyntaxError);
+      return false;
+    }
+  }
+  if (options->limited && options->count != -1 && options->kind == RangeKind::kRank) {
+    ctx.reply.Error(
+        "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
+    return false;
+  }
+  if (options->kind == RangeKind::kRank) options->limited = false;
+  if (options->with_scores && options->kind == RangeKind::kLex) {
+    ctx.reply.Error("ERR syntax error, WITHSCORES not supported in combination with BYLEX");
+    return false;
+  }
+  return true;
+}
+
+// Applies LIMIT, which counts from the end of a reversed range.
+RankRange Limited(RankRange range, const RangeOptions& options) {
+  if (!options.limited) return range;
+  const auto size = static_cast<int64_t>(range.size());
+  if (options.offset < 0 || options.offset >= size) return {};
+  const int64_t left = size - options.offset;
+  const auto count = static_cast<size_t>(options.count < 0 ? left : std::min(options.count, left));
+  const auto offset = static_cast<size_t>(options.offset);
+  if (options.reverse) return {range.end - offset - count, range.end - offset};
+  return {range.begin + offset, range.begin + offset + count};
+}
+
+// Finds the range that the arguments from `at` on choose in the set under `key`. False: the reply is
+// written. *object null: the key is missing.
+bool FindRange(Context& ctx, std::string_view key, size_t at, const RangeOptions& options,
+               const Object** object, RankRange* range) {
+  const bool turned = options.reverse && options.kind != RangeKind::kRank;  // max comes first
+  RangeSpec spec;
+  if (!spec.Parse(ctx, options.kind, ctx.args[at + turned], ctx.args[at + !turned])) return false;
+  if (!FindOfType(ctx, key, Type::kZset, object)) return false;
+  if (*object != nullptr) *range = Limited(spec.In(ZsetReader(**object), options.reverse), options);
+  return true;
+}
+
+void ReplyRange(Context& ctx, Choice choice, RangeOptions options) {
+  if (!ParseRangeOptions(ctx, 4, choice, /*may_have_scores=*/true, &options)) return;
+  const Object* object = nullptr;
+  RankRange range;
+  if (!FindRange(ctx, ctx.args[1], 2, options, &object, &range)) return;
+  if (object == nullptr) return ctx.reply.Array(0);
+  const ZsetReader set(*object);
+  const size_t bytes = object->memory_bytes() / set.size() * range.size();
+  if (set.tree() != nullptr && ctx.deferred != nullptr &&
+      (range.size() > kMaxStepsAtOnce || bytes > kMaxBytesAtOnce)) {
+    if (!ctx.deferred->Accepts()) return;
+    const auto held = std::make_shared<ScoredRange>(set.tree()->Range(range.begin, range.end));
+    return ctx.deferred->Add(ctx.reply, bytes, [held, options](ReplyWriter& reply) {
+      ReplyMemberCount(reply, held->size(), options.with_scores);
+      held->ForEach(options.reverse, [&](const ScoredMember& item) {
+        ReplyMember(reply, item, options.with_scores);
+      });
+      return true;
+    });
+  }
+  ReplyMemberCount(ctx.reply, range.size(), options.with_scores);
+  set.ForEach(range.begin, range.end, options.reverse,
+              [&](const ScoredMember& item) { ReplyMember(ctx.reply, item, options.with_scores); });
+}
+
+void Zrange(Context& ctx) { ReplyRange(ctx, Choice::kArguments, {}); }
+void Zrevrange(Context& ctx) { ReplyRange(ctx, Choice::kImplied, {.reverse = true}); }
+
+template <RangeKind kKind, bool kReverse>
+void RangeBy(Context& ctx) {
+  ReplyRange(ctx, Choice::kImplied, {.kind = kKind, .reverse = kReverse});
+}
+
+void Zrangestore(Context& ctx) {
+  RangeOptions options;
+  if (!ParseRangeOptions(ctx, 5, Choice::kArguments, /*may_have_scores=*/false, &options)) return;
+  const Object* object = nullptr;
+  RankRange range;
+  if (!FindRange(ctx, ctx.args[2], 3, options, &object, &range)) return;
+  std::vector<std::pair<std::string, double>> items;
+  if (object != nullptr) {
+    ZsetReader(*object).ForEach(
+        range.begin, range.end, /*reverse=*/false,
+        [&](const ScoredMember& item) { items.emplace_back(item.member, item.score); });
+  }
+  Spend(ctx.budget, CostOfMembers(items));
+  StoreMembers(ctx, ctx.args[1], items);
+}
+
+template <RangeKind kKind>
+void Count(Context& ctx) {
+  RangeSpec spec;
+  if (!spec.Parse(ctx, kKind, ctx.args[2], ctx.args[3])) return;
+  const Object* object = nullptr;
+  if (!FindOfType(ctx, ctx.args[1], Type::kZset, &object)) return;
+  const size_t count =
+      object == nullptr ? 0 : spec.In(ZsetReader(*object), /*reverse=*/false).size();
+  ctx.reply.Integer(static_cast<int64_t>(count));
+}
+
+uint64_t GrowthOfRangestore(Args args, const keyspace::Db* db) {
+  if (db == nullptr) return kUnknownGrowth;
+  const Object* const object = db->FindNoTouch(args[2]);
+  return GrowthOfArgs(args.first(2)) + (object == nullptr ? 0 : 2 * object->memory_bytes());
+}
+
+constexpr KeySpec kRangestoreKeys[] = {
+    {.flags = kKeyOW | kKeyUpdate, .begin = 1},
+    {.flags = kKeyRO | kKeyAccess, .begin = 2},
+};
+
+constexpr std::string_view kRangeCost = "O(log(N)+M) where M is the number of members returned";
+
 constexpr CommandSpec kZsetCommands[] = {
     Spec("zadd", Zadd, -4, kWrite | kDenyOom | kFast, kUpdatesKey,
          {"key [NX | XX] [GT | LT] [CH] [INCR] (score member)...", "1.2.0",
@@ -213,6 +704,96 @@ constexpr CommandSpec kZsetCommands[] = {
          {.no_op = {RemovesNothing<RangeKind::kLex>},
           .events = {'z', "zremrangebylex"},
           .cost = NoCost}),
+    Spec("zpopmin", Zpop<false>, -2, kWrite | kFast, OneKey(kPopped),
+         {"key [count]", "5.0.0", kZpopCost,
+          "Removes the members with the lowest scores and returns them."},
+         {.no_op = {WithoutKey<Zpop<false>>}, .fast_args_max = 2, .events = {'z', "zpopmin"}}),
+    Spec("zpopmax", Zpop<true>, -2, kWrite | kFast, OneKey(kPopped),
+         {"key [count]", "5.0.0", kZpopCost,
+          "Removes the members with the highest scores and returns them."},
+         {.no_op = {WithoutKey<Zpop<true>>}, .fast_args_max = 2, .events = {'z', "zpopmax"}}),
+    Spec("zmpop", Zmpop, -4, kWrite | kMovableKeys,
+         {.key_specs = kZmpopKeys, .find_keys = FindNumberedKeys},
+         {"numkeys key... (MIN | MAX) [COUNT count]", "7.0.0", kCostOfMany,
+          "Removes members from the first sorted set that has any and returns them."},
+         {.events = {'z', "", EventRule::kPopsSide}, .effect = effects::AsNoted, .cost = NoCost}),
+    Spec("bzpopmin", Bzpop<false>, -3, kWrite | kBlocking | kFast,
+         {.keys = {1, -2, 1}, .key_flags = kPopped},
+         {"key... timeout", "5.0.0", "O(log(N))",
+          "Waits for a sorted set with members and removes the one with the lowest score."},
+         {.blocking = &kZpops, .events = {'z', "zpopmin"}, .effect = effects::PopUnblocked}),
+    Spec("bzpopmax", Bzpop<true>, -3, kWrite | kBlocking | kFast,
+         {.keys = {1, -2, 1}, .key_flags = kPopped},
+         {"key... timeout", "5.0.0", "O(log(N))",
+          "Waits for a sorted set with members and removes the one with the highest score."},
+         {.blocking = &kZpops, .events = {'z', "zpopmax"}, .effect = effects::PopUnblocked}),
+    Spec("bzmpop", Bzmpop, -5, kWrite | kBlocking | kMovableKeys,
+         {.key_specs = kBzmpopKeys, .find_keys = FindNumberedKeysAfterFirst},
+         {"timeout numkeys key... (MIN | MAX) [COUNT count]", "7.0.0", kCostOfMany,
+          "Waits for a sorted set with members and removes some of them."},
+         {.blocking = &kZpopsMany,
+          .events = {'z', "", EventRule::kPopsSide},
+          .effect = effects::AsNoted,
+          .cost = NoCost}),
+    Spec("zcard", Zcard, 2, kReadOnly | kFast, kInspectsKey,
+         {"key", "1.2.0", "O(1)", "Returns the number of members of a sorted set."}),
+    Spec("zscore", Zscore, 3, kReadOnly | kFast, kReadsKey,
+         {"key member", "1.2.0", "O(1)", "Returns the score of a member."}),
+    Spec("zmscore", Zmscore, -3, kReadOnly | kFast, kReadsKey,
+         {"key member...", "6.2.0", "O(N) where N is the number of members to look up",
+          "Returns the scores of several members."}),
+    Spec("zrank", Zrank<false>, -3, kReadOnly | kFast, kReadsKey,
+         {"key member [WITHSCORE]", "2.0.0", "O(log(N))",
+          "Returns how many members have a lower score."}),
+    Spec("zrevrank", Zrank<true>, -3, kReadOnly | kFast, kReadsKey,
+         {"key member [WITHSCORE]", "2.0.0", "O(log(N))",
+          "Returns how many members have a higher score."}),
+    Spec("zrandmember", Zrandmember, -2, kReadOnly, kReadsKey,
+         {"key [count [WITHSCORES]]", "6.2.0", "O(N) where N is the number of members to return",
+          "Returns random members of a sorted set."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("zscan", Zscan, -3, kReadOnly, kReadsKey,
+         {"key cursor [MATCH pattern] [COUNT count] [NOSCORES]", "2.8.0",
+          "O(1) for every call, O(N) for a walk over N members",
+          "Returns the next members of a walk over a sorted set, with their scores."},
+         {.tips = "nondeterministic_output", .cost = NoCost}),
+    Spec("zrange", Zrange, -4, kReadOnly | kCheap, kReadsKey,
+         {"key min max [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]", "1.2.0",
+          kRangeCost, "Returns the members of a range of ranks, scores or strings."},
+         {.is_short = AsksForFewRanks}),
+    Spec("zrangestore", Zrangestore, -5, kWrite | kDenyOom,
+         {.keys = {1, 2, 1}, .key_specs = kRangestoreKeys},
+         {"destination source min max [BYSCORE | BYLEX] [REV] [LIMIT offset count]", "6.2.0",
+          "O(log(N)+M) where M is the number of members stored",
+          "Stores the members of a range in another sorted set."},
+         {.growth = GrowthOfRangestore,
+          .events = {'z', "zrangestore", EventRule::kStores},
+          .cost = MeteredCost}),
+    Spec("zrevrange", Zrevrange, -4, kReadOnly | kCheap, kReadsKey,
+         {"key start stop [WITHSCORES]", "1.2.0", kRangeCost,
+          "Returns the members of a range of ranks, the highest first."},
+         {.is_short = AsksForFewRanks}),
+    Spec("zrangebyscore", RangeBy<RangeKind::kScore, false>, -4, kReadOnly | kCheap, kReadsKey,
+         {"key min max [WITHSCORES] [LIMIT offset count]", "1.0.5", kRangeCost,
+          "Returns the members of a range of scores."},
+         {.is_short = AsksForFewMembers}),
+    Spec("zrevrangebyscore", RangeBy<RangeKind::kScore, true>, -4, kReadOnly | kCheap, kReadsKey,
+         {"key max min [WITHSCORES] [LIMIT offset count]", "2.2.0", kRangeCost,
+          "Returns the members of a range of scores, the highest first."},
+         {.is_short = AsksForFewMembers}),
+    Spec("zrangebylex", RangeBy<RangeKind::kLex, false>, -4, kReadOnly, kReadsKey,
+         {"key min max [LIMIT offset count]", "2.8.9", kRangeCost,
+          "Returns the members between two strings, where all scores are equal."},
+         {.cost = NoCost}),
+    Spec("zrevrangebylex", RangeBy<RangeKind::kLex, true>, -4, kReadOnly, kReadsKey,
+         {"key max min [LIMIT offset count]", "2.8.9", kRangeCost,
+          "Returns the members between two strings, the last first, where all scores are equal."},
+         {.cost = NoCost}),
+    Spec("zcount", Count<RangeKind::kScore>, 4, kReadOnly | kFast, kReadsKey,
+         {"key min max", "2.0.0", "O(log(N))", "Returns how many members have scores of a range."}),
+    Spec("zlexcount", Count<RangeKind::kLex>, 4, kReadOnly | kFast, kReadsKey,
+         {"key min max", "2.8.9", "O(log(N))",
+          "Returns how many members lie between two strings, where all scores are equal."}),
 };
 
 }  // namespace
