@@ -13,7 +13,6 @@
 #include "config/value.h"
 #include "keyspace/slot_states.h"
 #include "protocol/reply_check.h"
-#include "request/execute/client_write_scope.h"
 #include "request/execute/internal_write.h"
 #include "request/thread_state.h"
 
@@ -63,19 +62,12 @@ bool IsAlone(request::Engine& engine) {
 
 Status ChangeSettings(request::Engine& engine, const KeyspaceOptions& wanted,
                       FunctionRef<bool(const Setting&)> named) {
-  KeyspaceOptions present = InForce(engine);
-  // This shard's copy may be out of date, or other shards may still lack the value.
-  const request::ClientWriteScope* const client = request::ClientWriteScope::Current();
-  const bool repeats =
-      client != nullptr && client->shared() != nullptr && !client->made_shared_change();
+  // An equal value is logged too: this node's copy may be out of date, or other shards may lack it.
+  std::vector<std::string> args = {std::string(commands::kConfigCommand)};
   for (const Setting& setting : keyspace::kSettings) {
-    // Others may have changed the rest since the caller looked.
-    if (!named(setting)) present.*setting.value = wanted.*setting.value;
-    if (named(setting) && repeats) present.*setting.value = setting.min - 1;
+    if (!named(setting)) continue;
+    args.insert(args.end(), {std::string(setting.name), std::to_string(wanted.*setting.value)});
   }
-  const std::vector<std::string> args =
-      commands::MakeConfigCommand(commands::kConfigCommand, present, wanted);
-  if (args.size() == 1) return {};
   return request::ExecuteInternalChange(engine.node(), args);
 }
 
@@ -102,10 +94,9 @@ void ClusterSettings::ApplyFileIfAlone() {
   step_ = Step::kDone;
   // Each by itself: one that is refused keeps none of the others back.
   for (const Setting& setting : keyspace::kSettings) {
-    KeyspaceOptions wanted = InForce(engine_);
-    wanted.*setting.value = configured_.*setting.value;
+    if (engine_.keyspace().Get(setting.value) == configured_.*setting.value) continue;
     const auto is_it = [&setting](const Setting& other) { return other.name == setting.name; };
-    if (const Status changed = ChangeSettings(engine_, wanted, is_it); !changed.ok()) {
+    if (const Status changed = ChangeSettings(engine_, configured_, is_it); !changed.ok()) {
       KIWI_LOG(kWarn,
                "cannot apply a setting of the configuration, keeping the previous value name={} "
                "configured={} in_force={} error=\"{}\"",
