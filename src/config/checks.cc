@@ -295,10 +295,6 @@ std::optional<Conflict> FindConflict(std::span<const Value> values) {
   if (const auto levels = ParseLogLevels("notice", values[kLogLevels].words); !levels.ok()) {
     return Conflict{kLogLevels, std::string(levels.status().message())};
   }
-  constexpr size_t kOtherPasswords = IndexOf("network.other-passwords");
-  if (!values[kOtherPasswords].words.empty() && values[IndexOf("requirepass")].text.empty()) {
-    return Conflict{kOtherPasswords, "needs requirepass, without which clients need no password"};
-  }
   constexpr size_t kAclFile = IndexOf("aclfile");
   if (!values[kAclFile].text.empty() && !values[IndexOf("user")].words.empty()) {
     return Conflict{kAclFile, "there are `user` lines as well", "one of the two"};

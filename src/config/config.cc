@@ -23,7 +23,6 @@ constexpr std::string_view kInputFiles[] = {
 
 constexpr size_t kUsers = IndexOf("user");
 constexpr size_t kPassword = IndexOf("requirepass");
-constexpr size_t kPasswordsBeside = IndexOf("network.other-passwords");
 
 Status Error(std::string message) { return {StatusCode::kConfig, std::move(message)}; }
 
@@ -258,11 +257,7 @@ std::optional<SetError> Config::Commit(NameValues pairs) const {
     return std::ranges::find(being_set_, option) - being_set_.begin();
   };
   const ptrdiff_t none = std::ssize(being_set_);
-  const ptrdiff_t password = std::min(position(kPassword), position(kPasswordsBeside));
-  if (password != none && position(kPassword) == none && !password_in_force_(At(kPassword).text)) {
-    return Blame(pairs, password,
-                 Error("set requirepass in the same command, because this node's is out of date"));
-  }
+  const ptrdiff_t password = position(kPassword);
   ptrdiff_t replicated = none;
   for (const auto& [name, value] : in_force_())
     replicated = std::min(replicated, position(IndexOf(name)));

@@ -88,7 +88,7 @@ class Config {
 
   // Connects requirepass with the cluster's default user, whose password may be newer than this
   // node's option. `in_force` returns true if its argument is that user's password; "" means none.
-  // Set calls `change` for requirepass and network.other-passwords, but only after all listeners have
+  // Set calls `change` for requirepass only after all listeners have
   // agreed, so it never has to undo that call. Call this before threads start.
   using PasswordInForce = std::function<bool(const std::string& password)>;
   void BindPassword(PasswordInForce in_force, Listener change) {

@@ -65,9 +65,6 @@ inline constexpr OptionSpec kNetworkOptions[] = {
     Text("requirepass", "", kMutable | kSecret | kShown,
          "Password of the user \"default\", whom clients are unless AUTH or HELLO names another; "
          "empty: none. Equal on all nodes."),
-    Of(OptionType::kWords, "other-passwords", "", kOwn | kMutable | kSecret,
-       "Further valid passwords, for the time in which clients change from one to another. CONFIG "
-       "GET never shows them."),
     Of(OptionType::kLines, "user", "", kSecret,
        "An ACL user, as \"alice on >password ~cached:* +@read\". One line for each. Equal on all "
        "nodes."),

@@ -36,11 +36,7 @@ AclRuleContext ContextOf(const Config& config) {
 std::vector<std::string> PasswordRules(const Config& config) {
   const std::string password = config.Get<"requirepass">();
   if (password.empty()) return {"resetpass", "nopass"};
-  std::vector<std::string> rules = {"resetpass", ">" + password};
-  for (const std::string& other : config.Get<"network.other-passwords">()) {
-    rules.push_back(">" + other);
-  }
-  return rules;
+  return {"resetpass", ">" + password};
 }
 
 acl::AclUserRules DefaultUserOf(const Config& config) {

@@ -204,19 +204,19 @@ def test_a_large_reply_taken_at_once_does_not_stop_its_connection(client):
 
 
 def test_several_passwords_are_valid_during_rotation(node):
-    """Each of them opens the door; without requirepass there is no door."""
     admin = node.client()
-    refused = admin.command("CONFIG", "SET", "network.other-passwords", "old")
-    assert "needs requirepass" in refused, refused
-    assert admin.command("CONFIG", "SET", "requirepass", "new", "network.other-passwords", "old older") == "OK"
-    for password, taken in (("new", True), ("old", True), ("older", True), ("old older", False), ("", False)):
+
+    def valid():
         with node.client() as client:
-            assert (client.command("AUTH", password) == "OK") == taken, password
-    assert admin.command("CONFIG", "GET", "network.other-passwords") == [b"network.other-passwords", b""]
-    assert admin.command("CONFIG", "SET", "network.other-passwords", "") == "OK"
-    with node.client() as client:
-        assert client.command("AUTH", "old").startswith("WRONGPASS")
-    assert "older" not in str(admin.command("SLOWLOG", "GET", 100))
+            return [password for password in ("old", "new", "third") if client.command("AUTH", password) == "OK"]
+
+    assert admin.command("CONFIG", "SET", "requirepass", "old") == "OK"
+    assert admin.command("ACL", "SETUSER", "default", ">new") == "OK"
+    assert valid() == ["old", "new"]
+    assert admin.command("ACL", "SETUSER", "default", "<old") == "OK"
+    assert valid() == ["new"]
+    assert admin.command("CONFIG", "SET", "requirepass", "third") == "OK"
+    assert valid() == ["third"]
 
 
 def test_priorities_for_unknown_commands_are_refused(client):

@@ -106,7 +106,6 @@ def test_an_outdated_requirepass_is_neither_shown_nor_revived(client):
         ok(client.command("ACL", "SETUSER", "default", "resetpass", ">new"))
         before = client.command("ACL", "GETUSER", "default")
         assert client.command("CONFIG", "GET", "requirepass") == [b"requirepass", b""]
-        assert "out of date" in client.command("CONFIG", "SET", "network.other-passwords", "")
         assert "failed" in client.command("CONFIG", "SET", "requirepass", "x", "high-commands", "no-such-command")
         assert client.command("ACL", "GETUSER", "default") == before
 

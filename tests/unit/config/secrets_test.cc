@@ -91,10 +91,10 @@ TEST_F(Secrets, RewriteDoesNotCopyThem) {
                            ("requirepass-file = " + Write("one", "hush") + "\n");
   const auto config = Load(text).value();
   const std::vector<std::pair<std::string_view, std::string_view>> changes = {
-      {"requirepass", "changed"}, {"network.other-passwords", "old"}};
+      {"requirepass", "changed"}, {"maxclients", "77"}};
   ASSERT_FALSE(config->Set(changes).has_value());
   ASSERT_TRUE(config->Rewrite().ok());
-  EXPECT_EQ(ReadConfigFile(config->file()).value(), text + "other-passwords = old\n");
+  EXPECT_EQ(ReadConfigFile(config->file()).value(), text + "maxclients = 77\n");
 }
 
 TEST_F(Secrets, AreMaskedAmongArguments) {
