@@ -197,7 +197,8 @@ Result<Image> Sources::Assemble(const raft::Membership& group, const SlotSources
     if (part.slots.empty()) continue;
     KIWI_ASSIGN_OR_RETURN(Image other, Load(part.path, part.keep_ttl));
     for (int db = 0; db < other.keyspace().databases(); ++db) {
-      if (other.db(db).size() == 0) continue;
+      // size() leaves out the slots that are arriving, which only database 0 can have.
+      if (db > 0 && other.db(db).size() == 0) continue;
       if (db >= image.keyspace().databases())
         return Status(StatusCode::kInvalidArgument,
                       part.path + " has more databases than " + first.path);

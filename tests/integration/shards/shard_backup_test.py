@@ -190,6 +190,22 @@ def test_a_clock_jump_blocks_no_migration_after_a_restore(start_shards, folder):
     succeeded(ctl("shard", "remove", 2, node=first))
 
 
+def test_a_restore_keeps_arriving_slots_of_a_shard_without_other_keys(start_shards, tmp_path):
+    shards = start_shards(shards=3, balanced=False)
+    source, witness, target = shards.servers
+    fill(shards)
+    succeeded(ctl("backup", "--local", tmp_path / "target", node=target))
+    ok(source.command("DEBUG", "SLOTMIGRATION", "PAUSE", "FROZEN"))
+    ok(shards.admin(*migrate_command(target, 0, 8000)))
+    await_migration(source, "frozen")
+    witness.kill()
+    ok(source.command("DEBUG", "SLOTMIGRATION", "RESUME"))
+    await_migration(source, "committed")
+    recover([target], "--shard", 3, "--from", tmp_path / "target")
+    witness.start()
+    wait_until("all keys are served", lambda: shards.count_keys() == len(KEYS))
+
+
 def test_an_older_copy_goes_on_without_the_slots_that_have_left(shards, tmp_path):
     server = shards.servers[1]
     server.stop()
