@@ -108,6 +108,7 @@ struct Job {
   shard::SlotSet owned;
   SlotSources slots;
   shard::SlotSet arriving;  // The recovery drops the copies of these slots.
+  shard::SlotSet ceded;     // The surviving data own these, and the new generation does not.
 
   const raft::Membership& group() const { return plan.record.membership; }
 };
@@ -321,6 +322,7 @@ class Recovery {
     KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->owned - spared, survivor));
     job->slots.kept = job->slots.kept | spared;
     if (replaces_keys()) job->arriving = survivor.arriving - job->owned;
+    if (!replaces_keys()) job->ceded = survivor.slots - survivor.arriving - job->owned;
     if (own_log && !job->start) job->slots.emptied = {};
     return {};
   }
@@ -417,6 +419,8 @@ class Recovery {
     }
     if (!job.slots.later.empty()) Tell("takes", "the end of the archive" + in(job.slots.later));
     if (!job.slots.emptied.empty()) Tell("loses", "all keys" + in(job.slots.emptied));
+    if (!job.ceded.empty())
+      Tell("loses", "its own keys in the slots " + job.ceded.ToString() + ", which others own");
     if (!job.arriving.empty())
       Tell("loses", "all keys in the slots " + job.arriving.ToString() +
                         ", if their source has handed them over");

@@ -218,7 +218,8 @@ def test_an_older_copy_goes_on_without_the_slots_that_have_left(shards, tmp_path
     shutil.rmtree(server.folder)
     shutil.copytree(tmp_path / "copy", server.folder)
     await_state(server.start(wait=False), "behind")
-    assert "all keys in the slots 0-2000" in recover(shards.servers[:1])
+    plan = recover(shards.servers[:1])
+    assert "all keys in the slots 0-2000" in plan and "its own keys in the slots 8192-10000" in plan
     assert contents(shards) == without(0, 2000) | {key_in(8192, 10000): b"newer"}
 
 
