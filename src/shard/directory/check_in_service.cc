@@ -75,7 +75,7 @@ Status CheckInService::Start(bool bootstrap) {
   KIWI_RETURN_IF_ERROR(CheckBootstrap(bootstrap_, HasWitness()));
   const bool applied = local_.node->is_leader() && local_.node->membership().voters.size() == 1;
   const bool blank = local_.self->group().cluster_id == 0;
-  if (!HasWitness() && ((applied && !MayHaveForgottenShards()) || blank || bootstrap_)) Settle({});
+  if (!HasWitness() && ((applied && !MayHaveForgottenShards()) || blank)) Settle({});
   host_.on_condition(condition());
   KIWI_RETURN_IF_ERROR(witness_.Start("kiwi-witness", kCheckInTickMs, [this] { Watch(); }));
   return presenter_.Start("kiwi-check-in", kCheckInTickMs, [this] { CheckInIfDue(); });

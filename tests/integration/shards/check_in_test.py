@@ -107,6 +107,16 @@ def test_all_members_of_an_older_shard_refuse_clients(start_shards, tmp_path):
         await_state(server, "behind")
 
 
+def test_member_with_bootstrap_waits_for_its_log_like_any_other(start_shards):
+    """Its checkpoint may be older than the second shard, and the others would take its word."""
+    cluster = start_shards(shards=1, nodes=3).clusters[0]
+    for server in cluster.servers:
+        server.kill()
+    member = cluster.servers[0]
+    member.args["raft.bootstrap"] = "yes"
+    await_state(member.start(wait=False), "waiting")
+
+
 def test_witness_logs_a_migration_between_two_other_shards(start_shards, tmp_path):
     shards = start_shards(shards=3)
     _, two, three = shards.servers
