@@ -1,6 +1,7 @@
 #include "identity/founding.h"
 
 #include <algorithm>
+#include <set>
 #include <tuple>
 #include <vector>
 
@@ -105,6 +106,19 @@ Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id
   AssignRoles(founders.front()->peers.voters_max, &record);
   KIWI_RETURN_IF_ERROR(CheckAddresses(record.membership));
   return record;
+}
+
+Status CheckUnspent(std::span<const Surveyed> nodes, const Ticket& record) {
+  std::set<const Seat*> unspent;
+  for (const Surveyed& node : nodes) {
+    if (!node.view) return {StatusCode::kBusy, node.address.ToString() + ": " + node.error};
+    if (const Seat* const seat = FindSeat(record, *node.view)) unspent.insert(seat);
+  }
+  if (unspent.size() == record.seats.size()) return {};
+  return {StatusCode::kInvalidArgument,
+          "cluster " + std::to_string(record.membership.cluster_id) +
+              " was created before, and these nodes have none of its data; kiwi-ctl recover "
+              "restores a backup, or starts empty"};
 }
 
 }  // namespace kiwi::identity

@@ -15,6 +15,10 @@ namespace kiwi::identity {
 Result<Ticket> PlanFounding(std::span<const Surveyed> nodes, uint64_t cluster_id, uint32_t shard,
                             Entropy entropy);
 
+// Returns ok if a stored founding record may be delivered: all founders answer, and still have the blank disks that
+// it names. A silent one may hold the cluster's data. The errors are those of PlanFounding.
+Status CheckUnspent(std::span<const Surveyed> nodes, const Ticket& record);
+
 // Makes the holders of the first seats voters, at most `voters_max` unless that is 0. All other members are learners.
 void AssignRoles(uint64_t voters_max, Ticket* record);
 // Returns kInvalidArgument unless the members can reach each other at the addresses that they announce.

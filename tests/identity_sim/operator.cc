@@ -155,7 +155,8 @@ void Operator::Create(const std::vector<int>& machines, bool stores_record) {
   const std::vector<Surveyed> nodes = Survey(*this, addresses);
   const bool stored = stores_record && state_.job_record;
   if (stored && !Planted(Mutant::kRecordNotStored)) {
-    (void)Deliver(*this, nodes, *state_.job_record);
+    if (CheckUnspent(nodes, *state_.job_record).ok())
+      (void)Deliver(*this, nodes, *state_.job_record);
     return;
   }
   const Result<Ticket> record = PlanFounding(nodes, 0, 1, servers_);

@@ -80,18 +80,6 @@ Ticket SpentRecord(const identity::NodeView& member) {
           .seats = {{.node = member.self.id, .address = identity::AddressOf(member.self)}}};
 }
 
-// Returns ok if the first founder still has the disk that the record names.
-Status CheckUnspent(const std::vector<Surveyed>& nodes, const Ticket& record) {
-  for (const Surveyed& node : nodes) {
-    if (!node.view) return {StatusCode::kBusy, node.address.ToString() + ": " + node.error};
-    if (identity::FindSeat(record, *node.view) == &record.seats.front()) return {};
-  }
-  return {StatusCode::kInvalidArgument,
-          fmt::format("cluster {} was created before, and these nodes have none of its data; "
-                      "kiwi-ctl recover restores a backup, or starts empty",
-                      record.membership.cluster_id)};
-}
-
 }  // namespace
 
 Status CreateGroup(const RaftAccessOptions& options, const std::string& record_file,
@@ -121,7 +109,7 @@ Status CreateGroup(const RaftAccessOptions& options, const std::string& record_f
     }
     Status status;
     if (!delivered) {
-      KIWI_RETURN_IF_ERROR(CheckUnspent(nodes, *record));
+      KIWI_RETURN_IF_ERROR(identity::CheckUnspent(nodes, *record));
       status = identity::Deliver(*access.nodes, nodes, *record);
       delivered = status.ok();
     }

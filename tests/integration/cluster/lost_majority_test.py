@@ -177,8 +177,8 @@ def test_a_single_node_with_a_damaged_log_goes_on_from_its_checkpoint(node):
 def test_create_founds_once_with_a_record(start_cluster, tmp_path):
     cluster, record = start_cluster({"raft.bootstrap": "no"}), tmp_path / "record"
 
-    def create(*args):
-        words, env = on_raft_ports(cluster.servers, "create", *args)
+    def create(*args, seconds=30):
+        words, env = on_raft_ports(cluster.servers, "--timeout", seconds, "create", *args)
         return ctl(*words, env=env)
 
     def wipe_all():
@@ -194,6 +194,9 @@ def test_create_founds_once_with_a_record(start_cluster, tmp_path):
     assert "was created before" in refusal(create("--record", tmp_path / "late"))
     succeeded(create("--record", record, "--record-only"))
     assert cluster.servers[0].status()["state"] == "blank"
+    cluster.servers[2].kill()
+    assert refusal(create("--record", record, seconds=1)) and cluster.servers[0].status()["state"] == "blank"
+    await_state(cluster.servers[2].start(wait=False), "blank")
     assert "created" in succeeded(create("--record", record))
     ok(cluster.servers[2].command("SET", "key", 1))
     assert "the nodes form" in succeeded(create("--record", record))
