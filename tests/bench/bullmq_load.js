@@ -17,7 +17,8 @@ function print(waits, seconds) {
   const sorted = Float64Array.from(waits).sort();
   const percentile = (share) => sorted[Math.floor(share * (sorted.length - 1))] ?? 0;
   const rate = waits.length / seconds;
-  console.log(JSON.stringify({ seconds, rate, p99_ms: percentile(0.99), max_ms: percentile(1) }));
+  const [p50_ms, p99_ms, p999_ms, max_ms] = [0.5, 0.99, 0.999, 1].map(percentile);
+  console.log(JSON.stringify({ seconds, rate, p50_ms, p99_ms, p999_ms, max_ms }));
 }
 
 async function main() {

@@ -6,20 +6,26 @@ import re
 from statistics import median
 
 import plot
-from workloads import CONNECTIONS, LONGEST_WAIT_MS, PEAK_MEMORY_RATIO, WORKLOADS
+from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, LONGEST_WAIT_MS, PEAK_MEMORY_RATIO, WORKLOADS
 
-FIGURE_NAMES = {"p99_ms": "p99", "max_ms": "longest wait", "hit_percent": "hit rate"}
+FIGURE_NAMES = {"p99_ms": "p99", "p999_ms": "p99.9", "max_ms": "longest wait", "hit_percent": "hit rate"}
 METHOD = f"""\
 - [workloads.py](../tests/bench/workloads.py) fixes the workloads, the numbers of rounds and the targets beforehand.
   The servers run by turns, in changing order. Each turn starts a new server with an empty folder.
 - Writes are synced before the reply: Kiwi has `raft.fsync always`, and the peers have `appendonly yes` and
-  `appendfsync always`. Only the cache differs. RDB snapshots are off. Other options keep their defaults, so Kiwi writes
-  checkpoints, and the peers rewrite their AOF and use no I/O threads.
+  `appendfsync always`. Only the caches and the row without fsync differ. RDB snapshots are off. Other options keep their
+  defaults, so Kiwi writes checkpoints, and the peers rewrite their AOF and use no I/O threads.
 - The [client](../tests/bench/workload_load.cc) has one thread and {CONNECTIONS} connections, and shares the cores with
   the server. Every value consists of new random bytes. An error reply fails the workload.
 - Each connection sends one request, or one pipeline, and waits for all replies. That time is the wait. A stalled server
   gets no new requests, so a stall shows in the longest wait and hardly in the 99th percentile (p99).
-- The cache compares `raft.fsync no` with no persistence. It gets nine GETs for each SET, and a SET stores a key that
+- At half load, the client sends at a fixed rate instead: half of what the first peer reached just before. It has
+  {FIXED_RATE_CONNECTIONS} connections, and a wait begins when the request was due. Each node writes one checkpoint, or
+  rewrites its AOF once. Three nodes of a peer are a primary and two replicas, and `WAIT 1` follows each SET.
+  `FAULT.INJECT` makes Kiwi's syncs and links take 1 ms, in each direction; the rate stays the same.
+- The caches and the row without fsync compare `raft.fsync no` with no persistence, and show the peak resident size.
+  The full caches get SETs of random keys, four times as many as fit.
+- The Zipf cache gets nine GETs for each SET, and a SET stores a key that
   was missed, if there is one. TTLs are 1 to 60 s, the Zipf exponent is 1, and `allkeys-lru` keeps 128 MB of 500 MB.
   Fewer keys expire between two reads on a faster server, so throughput affects the hit rate.
 - The queue uses the BullMQ library, with {CONNECTIONS} jobs under way. Its figures count whole jobs.
@@ -51,13 +57,14 @@ def machine():
 
 def line(title, side, figures):
     """Returns one turn's figures for the terminal."""
-    return (f"{title:46} {side:7}{figures['rate']:10,.0f}/s  p99 {figures['p99_ms']:7.1f} ms  "
-            f"longest {figures['max_ms']:7.0f} ms")
+    peak = f"  peak {figures['peak_bytes'] / 2**20:5.0f} MiB" if "peak_bytes" in figures else ""
+    return (f"{title:60} {side:7}{figures['rate']:10,.0f}/s  p50 {figures['p50_ms']:6.2f}  "
+            f"p99 {figures['p99_ms']:6.1f}  p99.9 {figures['p999_ms']:6.1f}  longest {figures['max_ms']:5.0f} ms{peak}")
 
 
 def summary(rounds, key):
-    """Returns the longest wait of all rounds, or the median of any other figure."""
-    return (max if key == "max_ms" else median)(each[key] for each in rounds)
+    """Returns the longest wait or the highest peak of all rounds, or the median of any other figure."""
+    return (max if key in ("max_ms", "peak_bytes") else median)(each[key] for each in rounds)
 
 
 def ratios(kiwi, peer):
@@ -67,9 +74,12 @@ def ratios(kiwi, peer):
 def peer_targets(phase, kiwi, peer):
     """Returns (text, reached) for each target of a phase."""
     targets = [(f"{phase.ratio} ×", median(ratios(kiwi, peer)) >= phase.ratio)] if phase.ratio else []
-    if key := phase.no_worse:
+    for key in phase.no_worse:
         ours, theirs = summary(kiwi, key), summary(peer, key)
         targets.append((f"{FIGURE_NAMES[key]} no worse", ours >= theirs if key == "hit_percent" else ours <= theirs))
+    if phase.memory_ratio:
+        ratio = summary(kiwi, "peak_bytes") / summary(peer, "peak_bytes")
+        targets.append((f"peak at most {phase.memory_ratio} × ({ratio:.2f})", ratio <= phase.memory_ratio))
     return targets
 
 
@@ -90,18 +100,22 @@ def row_cells(run, workload, phase):
     """Returns the cells of one row. A cell has one line for each server."""
     row = run["rows"][phase.title]
     kiwi, *peers = sides = list(row.values())
-    targets = peer_targets(phase, kiwi, peers[0]) if peers else replacement_targets(kiwi)
+    targets = peer_targets(phase, kiwi, peers[0]) if peers else []
+    if workload.kind == "replacement":
+        targets = replacement_targets(kiwi)
 
-    def with_hits(rounds):
-        return f", {summary(rounds, 'hit_percent'):.1f} % hits" if phase.no_worse == "hit_percent" else ""
+    def with_cache_figures(rounds):
+        hits = f", {summary(rounds, 'hit_percent'):.1f} % hits" if "hit_percent" in phase.no_worse else ""
+        return hits + (f", {summary(rounds, 'peak_bytes') / 2**20:,.0f} MiB" if workload.persistence == "cache" else "")
 
     def ratio(peer):
         values = ratios(kiwi, peer)
         return f"**{cell(values, 1, 2)}**" if median(values) < 1 else cell(values, 1, 2)
     columns = ([phase.title, f"`{workload.name}`, {len(kiwi)} × {summary(kiwi, 'seconds'):.0f} s"], row,
-               [cell([each["rate"] for each in rounds], 1e3) + with_hits(rounds) for rounds in sides],
-               ["", *map(ratio, peers)],
+               [cell([each["rate"] for each in rounds], 1e3) + with_cache_figures(rounds) for rounds in sides],
+               [] if phase.load else ["", *map(ratio, peers)],
                [f"{summary(rounds, 'p99_ms'):.1f}" for rounds in sides],
+               [f"{summary(rounds, 'p999_ms'):.1f}" for rounds in sides],
                [f"{summary(rounds, 'max_ms'):,.0f}" for rounds in sides],
                [f"{text}: {verdict(reached)}" for text, reached in targets])
     return ["<br>".join(column) for column in columns]
@@ -112,14 +126,14 @@ def titled_phases():
 
 
 def table(run):
-    out = ["| workload, rounds | server | thousand a second | Kiwi's ratio | p99, ms | longest wait, ms | targets |",
-           "|---|---|---:|---:|---:|---:|---|"]
+    out = ["| workload, rounds | server | thousand a second | Kiwi's ratio | p99, ms | p99.9, ms | longest wait, ms "
+           "| targets |", "|---|---|---:|---:|---:|---:|---:|---|"]
     for workload, phase in titled_phases():
         if phase.title in run["rows"]:
             cells = row_cells(run, workload, phase)
         else:
             state = "**failed**" if workload.name in run["failures"] else "**not run**"
-            cells = [f"{phase.title}<br>`{workload.name}`", *[""] * 5, state]
+            cells = [f"{phase.title}<br>`{workload.name}`", *[""] * 6, state]
         out.append(f"| {' | '.join(cells)} |")
     return out
 

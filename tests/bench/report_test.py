@@ -7,7 +7,7 @@ HOT = "SET 1,000 hot keys of that 1 GB, pipeline 16"
 
 
 def turn(rate, max_ms):
-    second = {"seconds": 1, "rate": rate, "p99_ms": 2, "max_ms": max_ms}
+    second = {"seconds": 1, "rate": rate, "p99_ms": 2, "p999_ms": 3, "max_ms": max_ms}
     stalled = {"seconds": 1, "rate": 0, "p99_ms": 0, "max_ms": 0}
     return second | {"series": [second, stalled, second]}
 
@@ -25,6 +25,16 @@ def test_one_stall_misses_the_target(tmp_path):
     assert "1.2 ×: yes<br>longest wait no worse: **no**" in page
     assert "(performance/fill-1gb-2.svg)" in page
     ElementTree.parse(tmp_path / "performance" / "fill-1gb-2.svg")
+
+
+def test_tails_and_peaks_have_their_targets(tmp_path):
+    usual = turn(100, 5) | {"peak_bytes": 1000 << 20}
+    worse = usual | {"p999_ms": 4, "peak_bytes": 1200 << 20}
+    page = generate(tmp_path, {"SET 64 B at half load": {"Kiwi": [worse], "Valkey": [usual]},
+                               "SET 64 B at half load, syncs of 1 ms": {"Kiwi": [usual]},
+                               "SET 1 KB into a full cache of 1 GB, pipeline 16": {"Kiwi": [worse], "Valkey": [usual]}})
+    assert "p99 no worse: yes<br>p99.9 no worse: **no**" in page
+    assert "peak at most 1.15 × (1.20): **no**" in page
 
 
 def test_a_partial_run_says_what_is_missing(tmp_path):

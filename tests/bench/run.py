@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """`make bench`: measures Kiwi, Valkey and Redis by turns on this machine, and writes docs/performance.md.
 
-workloads.py lists the workloads. A full run takes about 25 minutes with one peer, and 7 more for the second. It needs
+workloads.py lists the workloads. A full run takes about 35 minutes with one peer, and 10 more for the second. It needs
 10 GB of memory and 25 GB of disk. The page and build/bench/results.json are written after each workload. A run with
 --only, --quick or --kiwi-option writes its page into build/bench, unless --output names another folder.
 
@@ -21,16 +21,16 @@ import subprocess
 import sys
 import tempfile
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import against
 import report
 from testing import certificates, npm, paths
 from testing.cluster import Cluster
-from testing.resp import ok
-from testing.server import Server, ServerFailure
+from testing.resp import RespError, ok
+from testing.server import FAULTS, Server, ServerFailure
 from testing.wait import wait_until
-from workloads import CONNECTIONS, PERSISTENCE, WORKLOADS
+from workloads import CONNECTIONS, FIXED_RATE_CONNECTIONS, PERSISTENCE, WORKLOADS
 
 PEERS = ("valkey", "redis")
 BUILD = paths.build_dir / "bench"
@@ -78,6 +78,17 @@ def discard(server):
                     os.killpg(server.process.pid, signal.SIGKILL)
 
 
+def slow_down(servers, milliseconds):
+    """Delays each sync, and each message that a server sends to another."""
+    for server in servers:
+        faults = [("slow-disk", milliseconds)]
+        if len(servers) > 1:
+            faults.append(("delay", milliseconds, "from", server.id))
+        for fault in faults:
+            if isinstance(reply := server.command("FAULT.INJECT", *fault), RespError):
+                raise RuntimeError(f"FAULT.INJECT {fault[0]}: {reply}")
+
+
 class Replacement:
     """Replaces a follower when a third of the time has passed, and watches elections and memory."""
 
@@ -117,17 +128,32 @@ class Replacement:
                 "usual_bytes": statistics.median(self.usual), "peak_bytes": self.peak}
 
 
+class Rewrites:
+    """Makes one server after the other write a checkpoint or rewrite its AOF, evenly spread over `seconds`."""
+
+    def __init__(self, servers, seconds):
+        now = time.monotonic()
+        self.due = [(now + seconds * i / (len(servers) + 1), server) for i, server in enumerate(servers, 1)]
+
+    def step(self):
+        while self.due and time.monotonic() >= self.due[0][0]:
+            self.due.pop(0)[1].command("BGREWRITEAOF")  # An error means that one is running already.
+
+
 class Bench:
     """Runs workloads. Each turn has new servers with their data under `folder`, and no other server runs meanwhile."""
 
     def __init__(self, args, folder):
         self.args, self.folder = args, folder
+        self.top_rates = {}
 
     def measure(self, workload, sides):
         """Returns {title of a phase: {name of a side: [the figures of each round]}}."""
         workload = workload.scaled(self.args.scale, self.args.data_scale)
-        turn = self.replacement_turn if workload.kind == "replacement" else self.single_turn
-        sides = [side for side in sides if side.is_kiwi or workload.kind != "replacement"]
+        if workload.phases[-1].load:
+            workload = self.with_fixed_rate(workload, next((side for side in sides if not side.is_kiwi), sides[0]))
+        turn = self.replacement_turn if workload.kind == "replacement" else self.plain_turn
+        sides = [side for side in sides if side.is_kiwi or not workload.kiwi_only]
         rows = {}
         for i in range(self.args.rounds or workload.rounds):
             for side in sides[i % len(sides):] + sides[:i % len(sides)]:
@@ -137,19 +163,56 @@ class Bench:
                     print(report.line(title, side.name, figures), flush=True)
         return rows
 
+    def with_fixed_rate(self, workload, reference):
+        """Gives the last phase its share of the throughput of `reference`, which runs without injected faults."""
+        *prepare, phase = workload.phases
+        key = (workload.nodes, replace(phase, title=""))
+        if key not in self.top_rates:
+            flat_out = replace(phase, load=0, seconds=phase.seconds / 2)
+            figures = self.plain_turn(replace(workload, phases=(*prepare, flat_out), slow_ms=0), reference)[phase.title]
+            print(report.line("The full load", reference.name, figures), flush=True)
+            self.top_rates[key] = figures["rate"]
+        return replace(workload, phases=(*prepare, replace(phase, rate=max(1, int(self.top_rates[key] * phase.load)))))
+
     def options(self, workload, side):
         kiwi, peer = PERSISTENCE[workload.persistence]
-        return workload.options | (kiwi | dict(self.args.kiwi_option) if side.is_kiwi else peer)
+        faults = FAULTS if workload.slow_ms else {}
+        return workload.options | (kiwi | faults | dict(self.args.kiwi_option) if side.is_kiwi else peer)
 
-    def single_turn(self, workload, side):
-        server = Server(self.options(workload, side), binary=side.binary, folder=self.folder / "single",
-                        tls=workload.tls)
-        try:
+    def start_servers(self, workload, side, stack):
+        """Returns running servers, with the one that takes the writes first. `stack` discards them."""
+        options = self.options(workload, side)
+        if side.is_kiwi and workload.nodes > 1:
+            cluster = Cluster(options, workload.nodes, binary=side.binary, folder=self.folder, tls=workload.tls)
+            for node in cluster.servers:
+                stack.callback(discard, node)
+            return [cluster.start().wait_serving(), *cluster.followers()]
+        servers = [Server(options, binary=side.binary, folder=self.folder / f"node{i}", tls=workload.tls)
+                   for i in range(workload.nodes)]
+        for server in servers:
+            stack.callback(discard, server)
             server.start()
-            wait_until("the server accepts writes", lambda: server.ask("DEL", "probe") == 0)
-            figures = {phase.title: self.drive(workload, phase, server) for phase in workload.phases}
-        finally:
-            discard(server)
+        primary, *replicas = servers
+        wait_until("the server accepts writes", lambda: primary.ask("DEL", "probe") == 0)
+        for replica in replicas:
+            ok(primary.command("CONFIG", "SET", "repl-diskless-sync-delay", 0))
+            ok(replica.command("REPLICAOF", "127.0.0.1", primary.port))
+        if replicas:
+            wait_until("the replicas follow", lambda: primary.command("WAIT", len(replicas), 100) == len(replicas))
+        return servers
+
+    def plain_turn(self, workload, side):
+        figures = {}
+        with contextlib.ExitStack() as stack:
+            servers = self.start_servers(workload, side, stack)
+            if workload.slow_ms:
+                slow_down(servers, workload.slow_ms)
+            wait_replicas = 0 if side.is_kiwi else workload.nodes // 2
+            for phase in workload.phases:
+                rewrites = Rewrites(servers if phase.load else [], phase.seconds)
+                servers[0].forget_peak()
+                totals = self.drive(workload, phase, servers[0], rewrites.step, wait_replicas)
+                figures[phase.title] = totals | {"peak_bytes": servers[0].peak_bytes()}
         return {title: each for title, each in figures.items() if title}
 
     def replacement_turn(self, workload, side):
@@ -164,15 +227,16 @@ class Bench:
             figures = self.drive(workload, phase, cluster.leader(), replacement.step)
             return {phase.title: figures | replacement.figures()}
 
-    def drive(self, workload, phase, server, each_second=lambda: None):
+    def drive(self, workload, phase, server, each_second=lambda: None, wait_replicas=0):
         """Runs the load client. Returns its totals, with the figures of each second under "series"."""
         command, environment = [self.args.load_client], None
         if workload.kind == "bullmq":
             command = ["node", pathlib.Path(__file__).with_name("bullmq_load.js")]
             environment = {**os.environ, "NODE_PATH": str(npm.install_client_packages())}
-        command += [f"port={server.port}", f"connections={CONNECTIONS}", *(f"command={c}" for c in phase.commands)]
+        command += [f"port={server.port}", f"connections={FIXED_RATE_CONNECTIONS if phase.rate else CONNECTIONS}",
+                    f"wait_replicas={wait_replicas}", *(f"command={c}" for c in phase.commands)]
         command += [f"{name}={getattr(phase, name)}"
-                    for name in ("keys", "value_bytes", "pipeline", "seconds", "requests", "distribution")]
+                    for name in ("keys", "value_bytes", "pipeline", "seconds", "requests", "distribution", "rate")]
         if workload.tls:
             command += [f"tls_{name}={getattr(certificates.client(), name)}" for name in ("ca", "cert", "key")]
         deadline = time.monotonic() + phase.seconds + PHASE_LIMIT_SECONDS

@@ -5,6 +5,8 @@
 //   port, connections, pipeline
 //   tls_ca, tls_cert, tls_key  With these files, the connections use TLS.
 //   seconds, requests  The run ends at the first of these limits. 0 means no limit.
+//   rate               Start so many pipelines a second, each on an idle connection. 0 means that each connection
+//                      starts its next pipeline at once.
 //   keys               The number of keys. A small number makes a hot set.
 //   distribution       sequential, uniform or zipf.
 //   value_bytes        The size of {value}. Each value consists of new random bytes.
@@ -12,9 +14,11 @@
 //   command            A weight and a template, such as "9 GET {key}". It may be repeated. The
 //                      fields are {key}, {value}, {score}, {ttl} and {missed}. {missed} is a
 //                      key that a GET did not find, or else a drawn key: that is cache-aside.
+//   wait_replicas      If this is not 0, each pipeline ends with WAIT for so many replicas.
 //
 // The client prints one JSON object for each second, and a last one for the whole run. A wait lasts
-// from sending a pipeline to its last reply. An error reply ends the client with exit code 1.
+// from sending a pipeline to its last reply. With a rate, it begins when the pipeline was due, even if
+// no connection was idle. An error reply ends the client with exit code 1.
 #include <sys/epoll.h>
 
 #include <cerrno>
@@ -30,9 +34,12 @@
 namespace kiwi::bench {
 namespace {
 
+using std::string_literals::operator""s;
+
 constexpr auto kLongestWait = std::chrono::seconds(120);
 constexpr size_t kMissesKept = 1000;
 constexpr uint32_t kNotARead = UINT32_MAX;
+constexpr uint32_t kNotARequest = UINT32_MAX - 1;  // A WAIT is not counted.
 
 enum class Distribution : uint8_t { kSequential, kUniform, kZipf };
 enum class Field : uint8_t { kLiteral, kKey, kMissed, kValue, kScore, kTtl };
@@ -53,6 +60,8 @@ struct Options {
   uint64_t pipeline = 1;
   double seconds = 0;
   uint64_t requests = 0;
+  uint64_t rate = 0;
+  uint64_t wait_replicas = 0;
   uint64_t keys = kKeys;
   uint64_t value_bytes = kValueBytes;
   uint64_t ttl = 60;
@@ -97,11 +106,13 @@ Distribution ParseDistribution(const std::string& name) {
 }
 
 void SetOption(const std::string& name, const std::string& value, Options* o) {
-  const std::array<std::pair<std::string_view, uint64_t*>, 7> numbers{
+  const std::array<std::pair<std::string_view, uint64_t*>, 9> numbers{
       {{"port", &o->port},
        {"connections", &o->connections},
        {"pipeline", &o->pipeline},
        {"requests", &o->requests},
+       {"rate", &o->rate},
+       {"wait_replicas", &o->wait_replicas},
        {"keys", &o->keys},
        {"value_bytes", &o->value_bytes},
        {"ttl", &o->ttl}}};
@@ -255,10 +266,11 @@ struct Tally {
     const double miss_share =
         static_cast<double>(misses) / static_cast<double>(std::max<uint64_t>(reads, 1));
     std::printf(
-        "{\"seconds\": %.3f, \"rate\": %.1f, \"p99_ms\": %.3f, \"max_ms\": %.3f, "
-        "\"hit_percent\": %.2f}\n",
-        seconds, static_cast<double>(requests) / seconds, PercentileMs(&waits_us, 0.99),
-        PercentileMs(&waits_us, 1), 100 * (1 - miss_share));
+        "{\"seconds\": %.3f, \"rate\": %.1f, \"p50_ms\": %.3f, \"p99_ms\": %.3f, "
+        "\"p999_ms\": %.3f, \"max_ms\": %.3f, \"hit_percent\": %.2f}\n",
+        seconds, static_cast<double>(requests) / seconds, PercentileMs(&waits_us, 0.5),
+        PercentileMs(&waits_us, 0.99), PercentileMs(&waits_us, 0.999), PercentileMs(&waits_us, 1),
+        100 * (1 - miss_share));
     std::fflush(stdout);
   }
 };
@@ -300,10 +312,12 @@ class Load {
   // Pipelines that are under way at the end are awaited, so a stall at the end counts in full.
   void Run() {
     begin_ = second_begin_ = last_reply_ = Clock::now();
-    for (Connection& c : connections_) StartPipeline(&c);
+    for (Connection& c : connections_) OnIdle(&c);
     std::array<epoll_event, 64> events{};
-    while (busy_ > 0) {
-      const int ready = epoll_wait(epoll_, events.data(), events.size(), 100);
+    while (busy_ > 0 || (options_.rate > 0 && !Ended(NextDue()))) {
+      const timespec timeout{.tv_sec = 0, .tv_nsec = StartDuePipelines().count()};
+      const int ready = epoll_pwait2(epoll_, events.data(), events.size(), &timeout, nullptr);
+      if (ready < 0 && errno != EINTR) Fail("epoll_pwait2 failed");
       CloseSeconds(Clock::now());
       for (int i = 0; i < ready; ++i) {
         const epoll_event& event = events[static_cast<size_t>(i)];
@@ -332,18 +346,56 @@ class Load {
     if (epoll_ctl(epoll_, operation, c->fd, &event) != 0) Fail("epoll_ctl failed");
   }
 
+  bool Ended(Clock::time_point at) const {
+    const std::chrono::duration<double> elapsed = at - begin_;
+    return (options_.seconds > 0 && elapsed.count() >= options_.seconds) ||
+           (options_.requests > 0 && issued_ == options_.requests);
+  }
+
+  Clock::time_point NextDue() const {
+    const uint64_t pipelines = issued_ / options_.pipeline;
+    return begin_ + std::chrono::nanoseconds(pipelines * 1'000'000'000 / options_.rate);
+  }
+
+  // Returns how long the client may sleep.
+  std::chrono::nanoseconds StartDuePipelines() {
+    constexpr std::chrono::nanoseconds kLongestSleep = std::chrono::milliseconds(100);
+    const Clock::time_point now = Clock::now();
+    while (!idle_.empty() && !Ended(NextDue())) {
+      const Clock::time_point due = NextDue();
+      if (due > now) return std::min<std::chrono::nanoseconds>(due - now, kLongestSleep);
+      Connection* const c = idle_.back();
+      idle_.pop_back();
+      StartPipeline(c);
+      c->since = due;
+    }
+    return kLongestSleep;
+  }
+
+  void OnIdle(Connection* c) {
+    if (options_.rate > 0) {
+      idle_.push_back(c);
+    } else if (!Ended(last_reply_)) {
+      StartPipeline(c);
+    }
+  }
+
   void StartPipeline(Connection* c) {
-    const std::chrono::duration<double> elapsed = last_reply_ - begin_;
-    if (options_.seconds > 0 && elapsed.count() >= options_.seconds) return;
     uint64_t count = options_.pipeline;
     if (options_.requests > 0) count = std::min(count, options_.requests - issued_);
-    if (count == 0) return;
     issued_ += count;
     ++busy_;
     c->out.clear();
     c->read_keys.clear();
     c->sent = c->answered = 0;
     while (count-- > 0) c->read_keys.push_back(generator_.Append(&c->out));
+    if (options_.wait_replicas > 0) {
+      c->out.append("*3\r\n");
+      for (const std::string& word : {"WAIT"s, std::to_string(options_.wait_replicas), "0"s}) {
+        AppendBulk(word, &c->out);
+      }
+      c->read_keys.push_back(kNotARequest);
+    }
     c->since = Clock::now();
     Send(c);
   }
@@ -372,9 +424,11 @@ class Load {
     });
     if (c->scanner.errors() > 0) Fail("the server replied " + c->scanner.last_error());
     for (size_t i = 0; i < replies; ++i) {
-      if (c->read_keys.at(c->answered++) != kNotARead) ++second_.reads;
+      const uint32_t key = c->read_keys.at(c->answered++);
+      if (key == kNotARequest) continue;
+      ++second_.requests;
+      if (key != kNotARead) ++second_.reads;
     }
-    second_.requests += replies;
     if (replies > 0 && c->answered == c->read_keys.size()) EndPipeline(c);
   }
 
@@ -383,13 +437,14 @@ class Load {
     const auto wait = std::chrono::duration_cast<std::chrono::microseconds>(last_reply_ - c->since);
     second_.waits_us.push_back(static_cast<uint32_t>(wait.count()));
     --busy_;
-    StartPipeline(c);
+    OnIdle(c);
   }
 
   const Options& options_;
   Generator generator_;
   const int epoll_ = epoll_create1(0);
   std::vector<Connection> connections_;
+  std::vector<Connection*> idle_;  // Always empty without a rate.
   std::vector<char> buffer_ = std::vector<char>(size_t{256} << 10);
   uint64_t issued_ = 0;
   size_t busy_ = 0;  // Counts the connections that await replies.

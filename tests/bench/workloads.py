@@ -3,6 +3,7 @@ from dataclasses import dataclass, field, replace
 
 KB = 1024
 CONNECTIONS = 50
+FIXED_RATE_CONNECTIONS = 500  # A request takes an idle one, so there must be enough for a slow reply.
 SET, GET = ("1 SET {key} {value}",), ("1 GET {key}",)
 CACHE = ("9 GET {key}", "1 SET {missed} {value} EX {ttl}")
 LEADERBOARD = ("5 ZINCRBY board {score} {key}", "4 ZREVRANK board {key}", "1 ZREVRANGE board 0 9 WITHSCORES")
@@ -21,8 +22,10 @@ PEAK_MEMORY_RATIO = 1.3
 class Phase:
     """One run of the load client; see workload_load.cc. A phase without a title only prepares the next ones.
 
-    `ratio` is the least wanted throughput, relative to the first peer. `no_worse` names a figure in which Kiwi must
-    match that peer.
+    `ratio` is the least wanted throughput, relative to the first peer. `no_worse` names the figures in which Kiwi must
+    match that peer, and `memory_ratio` limits its peak resident size.
+    With a `load`, the client sends at a fixed rate: this share of the first peer's throughput, which is measured
+    beforehand and becomes `rate`. Each node then writes a checkpoint, or rewrites its AOF, during the phase.
     """
     title: str
     commands: tuple
@@ -33,19 +36,31 @@ class Phase:
     requests: int = 0
     distribution: str = "uniform"
     ratio: float = 0
-    no_worse: str = ""
+    no_worse: tuple = ()
+    memory_ratio: float = 0
+    load: float = 0
+    rate: int = 0
 
 
 @dataclass(frozen=True)
 class Workload:
-    """Phases that run in order on one new server. `kind` is "single", "bullmq" or "replacement"."""
+    """Phases that run in order on new servers. `kind` is "plain", "bullmq" or "replacement".
+
+    With `slow_ms`, each sync and each message between two nodes takes that long. Only Kiwi can inject such faults.
+    """
     name: str
     rounds: int
     phases: tuple
     persistence: str = "durable"
     options: dict = field(default_factory=dict)
-    kind: str = "single"
+    kind: str = "plain"
     tls: bool = False
+    nodes: int = 1
+    slow_ms: int = 0
+
+    @property
+    def kiwi_only(self):
+        return self.kind == "replacement" or self.slow_ms > 0
 
     def scaled(self, time, data):
         """Returns this workload with durations multiplied by `time`, and data sizes by `data`."""
@@ -60,8 +75,23 @@ def fill(title, keys, value_bytes=KB, commands=SET, **target):
     return Phase(title, commands, keys, value_bytes, 16, requests=keys, distribution="sequential", **target)
 
 
-NO_STALL = {"ratio": 1.2, "no_worse": "max_ms"}
-AS_CACHE = {"distribution": "zipf", "ratio": 1.0, "no_worse": "hit_percent"}
+def lru(megabytes):
+    return {"persistence": "cache", "options": {"maxmemory": megabytes * KB * KB, "maxmemory-policy": "allkeys-lru"}}
+
+
+def resident(name, title, megabytes, seconds, **target):
+    keys = megabytes * KB
+    return Workload(name, 1, (fill("", keys), Phase(title, SET, 4 * keys, KB, 16, seconds=seconds, **target)),
+                    **lru(megabytes))
+
+
+def tail(name, title, rounds, **where):
+    phase = Phase(title, SET, 500_000, seconds=15, load=0.5, no_worse=("p99_ms", "p999_ms"))
+    return Workload(name, rounds, (fill("", 500_000, 64), phase), **where)
+
+
+NO_STALL = {"ratio": 1.2, "no_worse": ("max_ms",)}
+AS_CACHE = {"distribution": "zipf", "ratio": 1.0, "no_worse": ("hit_percent",)}
 
 WORKLOADS = (
     Workload("fill-1gb", 2, (
@@ -71,9 +101,15 @@ WORKLOADS = (
         fill("Fill 4 GB with 1 KB values, pipeline 16", 4_000_000),
         Phase("SET 1,000 hot keys of that 4 GB, pipeline 16", SET, 1000, KB, 16, seconds=50, **NO_STALL))),
     Workload("set-64b", 3, (
-        Phase("SET 64 B", SET, 1_000_000, seconds=8, ratio=1.2, no_worse="p99_ms"),
-        Phase("SET 64 B, pipeline 16", SET, 1_000_000, pipeline=16, seconds=8, ratio=1.8, no_worse="p99_ms"))),
+        Phase("SET 64 B", SET, 1_000_000, seconds=8, ratio=1.2, no_worse=("p99_ms",)),
+        Phase("SET 64 B, pipeline 16", SET, 1_000_000, pipeline=16, seconds=8, ratio=1.8, no_worse=("p99_ms",)))),
     Workload("set-4kb", 3, (Phase("SET 4 KB", SET, 50_000, 4 * KB, seconds=10, ratio=1.2),)),
+    Workload("unsynced-4kb", 3, (Phase("SET 4 KB, no fsync", SET, 50_000, 4 * KB, seconds=8, ratio=0.7),),
+             persistence="cache"),
+    tail("tail-1", "SET 64 B at half load", 3),
+    tail("tail-3", "SET 64 B at half load, three nodes", 3, nodes=3),
+    tail("tail-slow-1", "SET 64 B at half load, syncs of 1 ms", 1, slow_ms=1),
+    tail("tail-slow-3", "SET 64 B at half load, three nodes, syncs and links of 1 ms", 1, nodes=3, slow_ms=1),
     Workload("set-100kb", 2, (Phase("SET 100 KB", SET, 2000, 100 * KB, seconds=8),)),
     Workload("get", 2, (
         fill("", 200_000),
@@ -88,8 +124,9 @@ WORKLOADS = (
     Workload("cache", 2, (
         Phase("", ("1 SET {key} {value} EX {ttl}",), 500_000, KB, 16, requests=800_000, distribution="zipf"),
         Phase("Zipf cache, 1 KB", CACHE, 500_000, KB, seconds=8, **AS_CACHE),
-        Phase("Zipf cache, 1 KB, pipeline 16", CACHE, 500_000, KB, 16, seconds=8, **AS_CACHE)),
-        persistence="cache", options={"maxmemory": 128 * KB * KB, "maxmemory-policy": "allkeys-lru"}),
+        Phase("Zipf cache, 1 KB, pipeline 16", CACHE, 500_000, KB, 16, seconds=8, **AS_CACHE)), **lru(128)),
+    resident("resident-128mb", "SET 1 KB into a full cache of 128 MB, pipeline 16", 128, 10),
+    resident("resident-1gb", "SET 1 KB into a full cache of 1 GB, pipeline 16", 1024, 30, memory_ratio=1.15),
     Workload("bullmq", 2, (Phase("BullMQ jobs of 1 KB", (), 1, KB, seconds=8),), kind="bullmq"),
     Workload("leaderboard", 2, (
         fill("", 500_000, commands=("1 ZADD board {score} {key}",)),
