@@ -1,5 +1,7 @@
 #include "net/loop.h"
 
+#include <sys/timerfd.h>
+#include <unistd.h>
 #include <uv.h>
 
 #include <algorithm>
@@ -196,6 +198,22 @@ void Loop::Impl::CloseLingerers() {
   for (Connection* connection : connections) connection->CloseIfLingering(now);
 }
 
+bool Loop::Impl::OpenAlarm() {
+  alarm.fd = timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK | TFD_CLOEXEC);
+  if (alarm.fd < 0) return false;
+  alarm.poller = Poller::Open(*this, alarm.fd, &alarm, [](void* owner, int, int) {
+    auto* const rung = static_cast<Alarm*>(owner);
+    uint64_t expirations = 0;
+    if (read(rung->fd, &expirations, sizeof(expirations)) > 0) rung->at_ns = 0;
+  });
+  if (alarm.poller == nullptr) {
+    close(alarm.fd);
+    return false;
+  }
+  alarm.poller->Watch(UV_READABLE);
+  return true;
+}
+
 void Loop::Impl::Run() {
   current_loop = this;
   uv_run(&uv, UV_RUN_DEFAULT);
@@ -223,6 +241,10 @@ void Loop::Impl::CloseHandles() {
        {reinterpret_cast<uv_handle_t*>(&async), reinterpret_cast<uv_handle_t*>(&prepare),
         reinterpret_cast<uv_handle_t*>(&check), reinterpret_cast<uv_handle_t*>(&idle)}) {
     uv_close(handle, nullptr);
+  }
+  if (alarm.poller != nullptr) {
+    std::exchange(alarm.poller, nullptr)->Close();
+    close(alarm.fd);
   }
   for (Timer& timer : timers) uv_close(reinterpret_cast<uv_handle_t*>(&timer.handle), nullptr);
   uv_run(&uv, UV_RUN_DEFAULT);
@@ -337,6 +359,17 @@ void Loop::AddTimer(int64_t period_ms, std::function<void()> fn) {
   uv_timer_start(
       &timer.handle, [](uv_timer_t* h) { static_cast<Impl::Timer*>(h->data)->fn(); }, period,
       period);
+}
+
+void Loop::WakeAt(int64_t at_ns) {
+  Impl::Alarm& alarm = impl_->alarm;
+  if (alarm.at_ns != 0 && alarm.at_ns <= at_ns) return;
+  if (alarm.poller == nullptr && !impl_->OpenAlarm()) return;
+  const int64_t wait_ns = std::max<int64_t>(at_ns - SystemClock().MonotonicNs(), 1);
+  const itimerspec once{
+      .it_interval = {},
+      .it_value = {.tv_sec = wait_ns / 1'000'000'000, .tv_nsec = wait_ns % 1'000'000'000}};
+  if (timerfd_settime(alarm.fd, 0, &once, nullptr) == 0) alarm.at_ns = at_ns;
 }
 
 void Loop::AfterOutput(std::function<void()> fn) { impl_->after_output.push_back(std::move(fn)); }

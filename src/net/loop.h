@@ -104,6 +104,9 @@ class Loop {
   // --- the loop's thread, or before Start ---
   // Calls fn every period_ms until the loop stops.
   void AddTimer(int64_t period_ms, std::function<void()> fn);
+  // Starts an iteration when the system's monotonic clock reaches `at_ns`, unless an earlier request is pending, which
+  // makes this one void. Does nothing if no descriptor is free for the timer.
+  void WakeAt(int64_t at_ns);
   // Calls fn once, after the hook has run and this iteration's output is written.
   void AfterOutput(std::function<void()> fn);
   // Calls fn for each open connection; fn may close or move it.

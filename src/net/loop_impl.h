@@ -65,6 +65,7 @@ struct Loop::Impl {
   void Shutdown();  // closes everything and seals the task stack
   void CloseHandles();
   void CloseLingerers();
+  bool OpenAlarm();
 
   Loop* const loop;
   const LoopOptions options;
@@ -105,6 +106,12 @@ struct Loop::Impl {
     std::function<void()> fn;
   };
   std::list<Timer> timers;
+  // libuv's timers count whole milliseconds, so WakeAt has a timerfd. The first call opens it.
+  struct Alarm {
+    int fd = -1;
+    Poller* poller = nullptr;
+    int64_t at_ns = 0;  // 0 if it is not set.
+  } alarm;
   std::map<void*, std::function<void()>> stop_hooks;  // by owner; Shutdown calls each once
   Spinning spinning;
   bool had_event = false;

@@ -6,6 +6,7 @@
 
 #include <atomic>
 
+#include "base/clock.h"
 #include "unit/net/net_test_util.h"
 
 namespace kiwi::net {
@@ -36,6 +37,26 @@ TEST(Loop, HookRunsAgainAfterNewTasks) {
   ASSERT_TRUE(Eventually([&] { return done.load(); }));
   loop.Stop();
   EXPECT_EQ(hook_saw_it_in, task_ran_in);
+}
+
+TEST(Loop, WakesAtTheEarliestTimeAskedFor) {
+  constexpr int kWakeUps = 200;  // The loop's own timer would take minutes for these.
+  Loop loop{LoopOptions{}};
+  std::atomic<int> wake_ups{0};
+  int64_t due_ns = 0;
+  loop.SetEndOfIteration([&] {
+    const int64_t now_ns = SystemClock().MonotonicNs();
+    if (now_ns >= due_ns) {
+      ++wake_ups;
+      due_ns = now_ns + 200'000;
+    }
+    const int64_t much_later_ns = now_ns + 3'600'000'000'000;
+    for (const int64_t at_ns : {much_later_ns, due_ns, much_later_ns}) loop.WakeAt(at_ns);
+    return false;
+  });
+  ASSERT_TRUE(loop.Start().ok());
+  EXPECT_TRUE(Eventually([&] { return wake_ups >= kWakeUps; }));
+  loop.Stop();
 }
 
 TEST(Loop, DoesNotStartWithoutDescriptors) {
