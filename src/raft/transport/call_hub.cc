@@ -282,9 +282,9 @@ bool CallHub::CloseIdlest(bool dialed) {
   return true;
 }
 
-void CallHub::Pump(int64_t now_ms) {
-  std::erase_if(sending_, [now_ms](Link* link) {
-    link->Pump(now_ms);
+void CallHub::Pump() {
+  std::erase_if(sending_, [](Link* link) {
+    link->Pump();
     return UnsentIn(link, false) + UnsentIn(link, true) == 0;
   });
 }

@@ -41,7 +41,7 @@ class CallHub final : public Calls, private LinkOwner {
 
   // Takes over an accepted link whose handshake has just ended.
   void Adopt(std::unique_ptr<Link> link);
-  void Pump(int64_t now_ms);
+  void Pump();
   bool WantsPump() const;
   void Tick(int64_t now_ms);
   // Call the first method before the loop stops, and the second one afterwards.

@@ -7,7 +7,9 @@
 #include <map>
 #include <utility>
 
+#include "base/clock.h"
 #include "fault/link_faults.h"
+#include "net/loop.h"
 
 namespace kiwi::raft {
 
@@ -22,16 +24,22 @@ class DelayLine {
   bool Wants(const fault::LinkVerdict& verdict) const {
     return verdict.delay_ms > 0 || in_order_ > 0;
   }
-  void Push(T item, const fault::LinkVerdict& verdict, int64_t now_ms) {
-    int64_t due = now_ms + verdict.delay_ms;
+  void Push(T item, const fault::LinkVerdict& verdict) {
+    int64_t due = SystemClock().MonotonicNs() + verdict.delay_ms * 1'000'000;
     if (!verdict.reorder) {
-      due = last_due_ms_ = in_order_ > 0 ? std::max(due, last_due_ms_) : due;
+      due = last_due_ns_ = in_order_ > 0 ? std::max(due, last_due_ns_) : due;
       ++in_order_;
     }
     held_.emplace(due, Held{std::move(item), !verdict.reorder});
   }
-  bool PopDue(int64_t now_ms, T* item) {
-    if (held_.empty() || held_.begin()->first > now_ms) return false;
+  // Takes the next item if it is due. If it is not due yet, `loop` wakes up when it is. Call this on that loop's thread
+  // in each iteration.
+  bool PopDue(net::Loop& loop, T* item) {
+    if (held_.empty()) return false;
+    if (const int64_t due_ns = held_.begin()->first; due_ns > SystemClock().MonotonicNs()) {
+      loop.WakeAt(due_ns);
+      return false;
+    }
     Held& held = held_.begin()->second;
     if (held.in_order) --in_order_;
     *item = std::move(held.item);
@@ -50,7 +58,7 @@ class DelayLine {
   };
   std::multimap<int64_t, Held> held_;  // by due time; equal times keep their order
   size_t in_order_ = 0;
-  int64_t last_due_ms_ = 0;
+  int64_t last_due_ns_ = 0;
 };
 
 }  // namespace kiwi::raft

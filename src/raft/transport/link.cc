@@ -111,10 +111,10 @@ bool Link::WantsPump() {
          connection_->unsent_bytes() < options_.socket_backlog_bytes && queue_->HasFrames(window_);
 }
 
-void Link::Pump(int64_t now_ms) {
+void Link::Pump() {
   if (!established() || queue_ == nullptr) return;
   const size_t before = connection_->unsent_bytes();
-  const size_t done = queue_->Pump(*connection_, options_.socket_backlog_bytes, now_ms, &window_);
+  const size_t done = queue_->Pump(*connection_, options_.socket_backlog_bytes, &window_);
   const size_t bytes = connection_->unsent_bytes() - before;
   written_ += bytes;
   if (const uint64_t mark = window_.TakeMark(); mark != 0) WritePing(mark);
@@ -125,7 +125,7 @@ void Link::Pump(int64_t now_ms) {
       done);
 }
 
-void Link::OnDrained(net::Connection& /*connection*/) { Pump(MonotonicMs()); }
+void Link::OnDrained(net::Connection& /*connection*/) { Pump(); }
 
 void Link::Tick(int64_t now_ms) {
   if (down_) return;
@@ -144,7 +144,7 @@ void Link::Tick(int64_t now_ms) {
     pinged_ms_ = now_ms;
     WritePing(0);
   }
-  ReleaseProbes(now_ms);
+  ReleaseProbes();
 }
 
 // A stalled handshake lasts until the peer gives up, or until the partition ends.
@@ -168,17 +168,17 @@ bool Link::HoldProbe(NodeId from, NodeId to, FrameType type, std::string_view pa
   if (options_.faults == nullptr) return false;
   const fault::LinkVerdict verdict{.delay_ms = options_.faults->ServiceDelayMs(from, to)};
   if (!line->Wants(verdict) && !Cut(from, to)) return false;
-  if (line->size() < kHeldProbesMax)
-    line->Push({type, std::string(payload)}, verdict, MonotonicMs());
+  if (line->size() < kHeldProbesMax) line->Push({type, std::string(payload)}, verdict);
   return true;
 }
 
-void Link::ReleaseProbes(int64_t now_ms) {
+void Link::ReleaseProbes() {
+  if (probes_in_.empty() && probes_out_.empty()) return;
   Probe probe;
-  while (!down_ && !Cut(peer_, options_.self) && probes_in_.PopDue(now_ms, &probe)) {
+  while (!down_ && !Cut(peer_, options_.self) && probes_in_.PopDue(connection_->loop(), &probe)) {
     if (const Status status = OnProbe(probe.type, probe.payload); !status.ok()) CloseFor(status);
   }
-  while (!down_ && !Cut(options_.self, peer_) && probes_out_.PopDue(now_ms, &probe)) {
+  while (!down_ && !Cut(options_.self, peer_) && probes_out_.PopDue(connection_->loop(), &probe)) {
     WriteFrame(probe.type, probe.payload);
   }
 }

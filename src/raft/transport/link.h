@@ -95,8 +95,9 @@ class Link final : public net::Connection::Handler {
   void Close(LinkError error, const Status& reason);
   // Closes the link at once, even if a refusal is still being sent.
   void Evict(const Status& reason);
-  void Pump(int64_t now_ms);
-  bool WantsPump();  // there are frames to send, and room for them
+  void Pump();
+  void ReleaseProbes();  // Handles the delayed probes that are due.
+  bool WantsPump();      // there are frames to send, and room for them
   void Tick(int64_t now_ms);
 
   // --- net::Connection::Handler ---
@@ -140,7 +141,6 @@ class Link final : public net::Connection::Handler {
   // Returns true if a fault of this direction has put the probe into `line`.
   bool HoldProbe(NodeId from, NodeId to, FrameType type, std::string_view payload,
                  DelayLine<Probe>* line);
-  void ReleaseProbes(int64_t now_ms);
   bool Cut(NodeId from, NodeId to) const;
   void TickHandshake(int64_t now_ms);
   void CloseFor(const Status& reason);

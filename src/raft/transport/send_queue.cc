@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/clock.h"
 #include "raft/core/codec.h"
 
 namespace kiwi::raft {
@@ -14,8 +13,6 @@ constexpr size_t kItemOverhead = 128;
 constexpr size_t kQueuedEntryOverhead = 32;
 // After this many bytes of the high lane, one frame of the low lane is sent.
 constexpr size_t kHighInARow = 1 << 20;
-
-int64_t NowMs() { return SystemClock().MonotonicNs() / 1'000'000; }
 
 size_t BytesOf(const Message& message) {
   size_t bytes = kItemOverhead;
@@ -67,7 +64,7 @@ Status SendQueue::Add(Item item, const fault::LinkVerdict& verdict) {
   state.bytes += item.bytes;
   ++state.count;
   if (held_.Wants(verdict)) {
-    held_.Push(std::move(item), verdict, NowMs());
+    held_.Push(std::move(item), verdict);
   } else {
     state.items.push_back(std::move(item));
   }
@@ -134,11 +131,10 @@ void SendQueue::Begin(Cursor& cursor, Item item) {
   AppendFrame(frame, &head_);
 }
 
-size_t SendQueue::Pump(net::Connection& connection, size_t backlog, int64_t now_ms,
-                       SendWindow* window) {
+size_t SendQueue::Pump(net::Connection& connection, size_t backlog, SendWindow* window) {
   {
     MutexLock lock(mu_);
-    for (Item item; held_.PopDue(now_ms, &item);) {
+    for (Item item; held_.PopDue(connection.loop(), &item);) {
       lanes_[static_cast<size_t>(item.lane)].items.push_back(std::move(item));
     }
   }

@@ -50,7 +50,7 @@ class SendQueue {
   // --- the loop's thread ---
   // Gives frames to the connection until it has `backlog` unsent bytes or the window is full.
   // Returns the number of completely sent messages.
-  size_t Pump(net::Connection& connection, size_t backlog, int64_t now_ms, SendWindow* window);
+  size_t Pump(net::Connection& connection, size_t backlog, SendWindow* window);
   bool HasFrames(const SendWindow& window);  // true if Pump would send something
 
  private:

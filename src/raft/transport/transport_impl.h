@@ -90,7 +90,7 @@ class Transport::Impl final : public LinkOwner {
   void TellUnreachable();
   void EnforcePartitions();
   bool Cut(const Link& link) const;
-  void ReleaseHeld(int64_t now_ms);
+  void ReleaseHeld();
   void DeliverHeld(Record& record, Incoming&& incoming);
   void HoldUp(Link& link, Incoming&& incoming, const fault::LinkVerdict& verdict);
   std::shared_ptr<SendQueue> MakeQueue(StreamKind stream);

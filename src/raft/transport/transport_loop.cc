@@ -18,10 +18,12 @@ bool Transport::Impl::EndIteration() {
     CloseAllLinks(Status(StatusCode::kAborted, "this node's group changed"));
   }
   if (peers_changed_.exchange(false, std::memory_order_acq_rel)) ReconcilePeers();
-  const int64_t now_ms = MonotonicMs();
-  if (held_count_ > 0) ReleaseHeld(now_ms);
-  for (auto& [key, record] : links_) record.link->Pump(now_ms);
-  calls_.Pump(now_ms);
+  if (held_count_ > 0) ReleaseHeld();
+  for (auto& [key, record] : links_) {
+    record.link->ReleaseProbes();
+    record.link->Pump();
+  }
+  calls_.Pump();
   TellUnreachable();
   // A socket that takes all at once calls nobody back.
   loop_.AfterOutput([this] { AfterOutput(); });
@@ -139,14 +141,14 @@ void Transport::Impl::HoldUp(Link& link, Incoming&& incoming, const fault::LinkV
     }
     return;
   }
-  record.held.Push(std::move(incoming), verdict, MonotonicMs());
+  record.held.Push(std::move(incoming), verdict);
   ++held_count_;
 }
 
-void Transport::Impl::ReleaseHeld(int64_t now_ms) {
+void Transport::Impl::ReleaseHeld() {
   for (auto& [key, record] : links_) {
     Incoming incoming;
-    while (record.held.PopDue(now_ms, &incoming)) {
+    while (record.held.PopDue(loop_, &incoming)) {
       --held_count_;
       DeliverHeld(record, std::move(incoming));
     }
