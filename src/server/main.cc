@@ -38,10 +38,11 @@
 #include "server/stats/loading_endpoint.h"
 
 // Read by jemalloc at start: free pages go back to the system after a second, by a thread of its
-// own, so that what a checkpoint used for a moment does not stay.
+// own, so that what a checkpoint used for a moment does not stay. All threads share one arena:
+// they take turns as the applier, and memory that is free in one arena is of no use to another.
 extern "C" {
 extern const char* malloc_conf;
-const char* malloc_conf = "background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0";
+const char* malloc_conf = "narenas:1,background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0";
 }
 
 namespace kiwi::server {
