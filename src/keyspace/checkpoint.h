@@ -27,7 +27,7 @@ struct CheckpointOptions {
 };
 
 // A running checkpoint calls this after each portion, with the bytes that it has saved before compression, and pauses
-// for the returned nanoseconds. It does not pause while many changed leaves wait in memory.
+// for the returned nanoseconds. During a pause it still writes what the applier has saved.
 using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
 class Checkpointer {

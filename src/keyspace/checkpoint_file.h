@@ -25,7 +25,7 @@ enum class BlockKind : uint8_t {
   kCells = 'C',       // modified_cells.h, of one stripe after the other
   kRecords = 'R',     // records.h
   kPages = 'P',       // page.h
-  kValues = 'V',      // values beside their objects, each behind its object's head
+  kValues = 'V',      // values that are not in a page, each behind its object's head
   kLargeValue = 'L',  // one of them, which takes several blocks
   kScripts = 'S',     // scripts.h; missing if there are none
   kUpload = 'U',      // one of uploads.h, which takes several blocks

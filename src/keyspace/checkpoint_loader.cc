@@ -191,7 +191,7 @@ Status CheckpointLoader::LoadPage(std::string_view* in) {
   return status;
 }
 
-// --- values beside their objects ---
+// --- values outside pages ---
 
 Status CheckpointLoader::LoadUpload(const CheckpointFile::Run& run) {
   return ReadValues(run, [&](ValueSource& in) {
@@ -227,16 +227,14 @@ Status CheckpointLoader::LoadValue(ValueSource& in) {
   std::optional<uint64_t> size;
   if (!GetVarint(&rest, &database) || database >= impl_.databases.size() ||
       !TakeObjectHead(&rest, &head) || (!rest.empty() && !GetVarint(&rest, &size.emplace())) ||
-      !rest.empty()) {
+      (!rest.empty() && rest != kValueInside)) {
     return Corrupt("a value of a malformed key");
   }
   const uint16_t slot = KeySlot(head.key);
   const int home = StripeOf(slot);
-  Body* const body = LoadBody(head, size, in);
-  if (body == nullptr) return OnUnloadable(database, head);
-  head.shape.has_body = true;
-  Object* const object = Object::New(head.shape, head.key, sizeof(body));
-  object->set_body(body);
+  Object* const object =
+      size && rest == kValueInside ? LoadInside(head, *size, in) : LoadBeside(head, size, in);
+  if (object == nullptr) return OnUnloadable(database, head);
   const StripeLock lock(keyspace_, StripeSet::OfSlot(slot), LockMode::kExclusive);
   DbStripe& stripe = impl_.MakeStripe(impl_.database(static_cast<int>(database)), home);
   const uint64_t hash = stripe.Hash(head.key);
@@ -246,6 +244,27 @@ Status CheckpointLoader::LoadValue(ValueSource& in) {
   }
   stripe.Insert(slot, hash, object);
   return {};
+}
+
+Object* CheckpointLoader::LoadInside(const ObjectHead& head, uint64_t size, ValueSource& in) {
+  std::string_view value;
+  if (size > UINT32_MAX || !in.Get(static_cast<size_t>(size), &value) ||
+      !RowOf(head.shape.type).valid_inside(head.shape.encoding, value)) {
+    return nullptr;
+  }
+  Object* const object = Object::New(head.shape, head.key, value.size());
+  value.copy(object->mutable_value(), value.size());
+  return object;
+}
+
+Object* CheckpointLoader::LoadBeside(ObjectHead head, std::optional<uint64_t> size,
+                                     ValueSource& in) const {
+  Body* const body = LoadBody(head, size, in);
+  if (body == nullptr) return nullptr;
+  head.shape.has_body = true;
+  Object* const object = Object::New(head.shape, head.key, sizeof(body));
+  object->set_body(body);
+  return object;
 }
 
 Body* CheckpointLoader::LoadBody(const ObjectHead& head, std::optional<uint64_t> size,

@@ -56,6 +56,9 @@ class CheckpointLoader {
   // Calls `load` for one value after the other.
   Status ReadValues(const CheckpointFile::Run& run, FunctionRef<Status(ValueSource&)> load) const;
   Status LoadValue(ValueSource& in);
+  // These two return null if the value is malformed.
+  static Object* LoadInside(const ObjectHead& head, uint64_t size, ValueSource& in);
+  Object* LoadBeside(ObjectHead head, std::optional<uint64_t> size, ValueSource& in) const;
   // Returns null if the value is malformed. `size` is missing if the value ends its run. While keys are
   // dropped, `in` then stands behind the value in any case.
   Body* LoadBody(const ObjectHead& head, std::optional<uint64_t> size, ValueSource& in) const;

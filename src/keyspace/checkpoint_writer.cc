@@ -13,8 +13,9 @@
 namespace kiwi::keyspace {
 namespace {
 
+// The applier may wait for the stripe, so the writer releases it at the first of these limits.
 constexpr int kLeavesPerHold = 32;
-constexpr size_t kUsualPageBytes = 4 << 10;
+constexpr size_t kBytesPerHold = 32 << 10;
 constexpr size_t kSavedAtOnceBytes = 16 << 10;  // of a value; beyond it an image is taken
 constexpr auto kPauseMax = std::chrono::milliseconds(20);
 constexpr auto kQueuePollInterval = std::chrono::microseconds(100);
@@ -73,14 +74,23 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
   active_.store(true, std::memory_order_release);
 }
 
-// --- saving a leaf, with its stripe held ---
+// --- saving objects, with their stripe held ---
 
-void CheckpointWriter::SaveLeaf(uint32_t database_id, uint16_t slot, uint64_t first_hash,
-                                Leaf& leaf) {
-  if (!running() || leaf.count() == 0) return;
+void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
+  if (!running()) return;
   const auto place = places_.find(database_id);
   if (place == places_.end()) return;  // the database is younger than the checkpoint
-  Save({.database = place->second, .slot = slot, .first_hash = first_hash}, leaf);
+  if (SaveIfLarge(place->second, object)) return;
+  {
+    MutexLock lock(waiting_mu_);
+    if (portions_.empty() || portions_.back().size() >= options_.written_together_bytes) {
+      portions_.emplace_back().reserve(options_.written_together_bytes + kSavedAtOnceBytes);
+    }
+    std::string& portion = portions_.back();
+    const size_t before = portion.size();
+    queue_encoder_.Append(place->second, object, &portion);
+    waiting_bytes_.fetch_add(portion.size() - before, std::memory_order_relaxed);
+  }
   if (waiting_bytes_.load(std::memory_order_relaxed) <= options_.queue_bytes_max) return;
   const int64_t begin_ns = SystemClock().MonotonicNs();
   ShrinkQueue();
@@ -105,42 +115,52 @@ void CheckpointWriter::ShrinkQueue() {
   }
 }
 
-void CheckpointWriter::Save(PageHead place, Leaf& leaf) {
-  leaf.set_saved(impl_.checkpoint.number);
-  place.depth = leaf.depth();
-  std::string page;
-  page.reserve(kUsualPageBytes);
-  AppendPage(place, leaf, &page);
-  std::string values;
-  std::string value;
-  std::vector<LargeValue> large;
-  for (size_t i = 0; i < leaf.count(); ++i) {
-    Body* const body = leaf.at(i)->body();
-    if (body == nullptr) continue;
-    std::string head;
-    PutVarint(&head, place.database);
-    AppendObjectHead(*leaf.at(i), &head);
-    if (body->memory_bytes() > kSavedAtOnceBytes) {
-      large.push_back({.head = std::move(head), .image = body->Capture(keyspace_)});
-      continue;
-    }
-    value.clear();
-    StringSink sink(&value);
+void CheckpointWriter::ValueEncoder::Append(uint32_t database, const Object& object,
+                                            std::string* out) {
+  std::string_view value = object.value();
+  if (const Body* const body = object.body()) {
+    body_.clear();
+    StringSink sink(&body_);
     body->Save(sink);
-    PutVarint(&head,
-              value.size());  // The size lets a reader pass over a value that it cannot load.
-    PutLengthPrefixed(&values, head);
-    values.append(value);
+    value = body_;
+  }
+  head_.clear();
+  PutVarint(&head_, database);
+  AppendObjectHead(object, &head_);
+  PutVarint(&head_, value.size());  // The size lets a reader pass over a value that it cannot load.
+  if (!object.has_body()) head_.append(kValueInside);
+  PutLengthPrefixed(out, head_);
+  out->append(value);
+}
+
+bool CheckpointWriter::SaveIfLarge(uint32_t database, const Object& object) {
+  Body* const body = object.body();
+  if (body == nullptr || body->memory_bytes() <= kSavedAtOnceBytes) return false;
+  LargeValue large{.head = {}, .image = body->Capture(keyspace_)};
+  PutVarint(&large.head, database);
+  AppendObjectHead(object, &large.head);
+  MutexLock lock(waiting_mu_);
+  large_.push_back(std::move(large));
+  return true;
+}
+
+void CheckpointWriter::SaveLeaf(PageHead place, Leaf& leaf) {
+  const uint32_t number = impl_.checkpoint.number;
+  unsaved_.clear();
+  for (size_t i = 0; i < leaf.count(); ++i) {
+    if (leaf.marked_for() == number && !leaf.unsaved(i)) continue;
+    leaf.at(i)->Prefetch();
+    unsaved_.push_back(leaf.at(i));
+  }
+  leaf.MarkAllSaved(number);
+  if (unsaved_.empty()) return;
+  place.depth = leaf.depth();
+  AppendPage(place, unsaved_, &pages_);
+  for (const Object* object : unsaved_) {
+    if (!object->has_body() || SaveIfLarge(place.database, *object)) continue;
+    walk_encoder_.Append(place.database, *object, &values_);
   }
   pages_written_.fetch_add(1, std::memory_order_relaxed);
-  MutexLock lock(waiting_mu_);
-  if (portions_.empty() || portions_.back().bytes() >= options_.written_together_bytes) {
-    portions_.emplace_back().pages.reserve(options_.written_together_bytes + page.size());
-  }
-  portions_.back().pages.append(page);
-  portions_.back().values.append(values);
-  waiting_bytes_.fetch_add(page.size() + values.size(), std::memory_order_relaxed);
-  for (LargeValue& each : large) large_.push_back(std::move(each));
 }
 
 // --- the run ---
@@ -150,6 +170,11 @@ Status CheckpointWriter::Run(const CheckpointPace& pace) {
   pace_ = pace;
   const Status status = Write();
   active_.store(false, std::memory_order_release);
+  // After a failure, the applier may still be saving an object. Wait for it, or the next checkpoint would contain
+  // that old value.
+  for (int stripe = 0; stripe < kStripeCount && !status.ok(); ++stripe) {
+    const StripeLock lock(keyspace_, StripeSet::Of(stripe), LockMode::kShared);
+  }
   {
     MutexLock lock(write_mu_);
     out_.reset();
@@ -185,6 +210,8 @@ Status CheckpointWriter::Write() {
       KIWI_RETURN_IF_ERROR(WriteShard(database, stripe));
     }
   }
+  // No object is unsaved any more, so the queue cannot grow again.
+  KIWI_RETURN_IF_ERROR(WriteWalked());
   MutexLock lock(write_mu_);
   while (waiting_bytes_.load(std::memory_order_relaxed) > 0) KIWI_RETURN_IF_ERROR(WritePortion());
   KIWI_RETURN_IF_ERROR(Append(BlockKind::kEnd, {}));
@@ -202,7 +229,6 @@ std::string CheckpointWriter::EncodeCells() const {
 }
 
 Status CheckpointWriter::WriteShard(uint32_t database, int stripe) {
-  const uint32_t number = impl_.checkpoint.number;
   uint16_t slot = 0;  // in the stripe
   uint64_t from = 0;  // the first hash of the next leaf
   while (slot < kSlotsPerStripe) {
@@ -210,16 +236,16 @@ Status CheckpointWriter::WriteShard(uint32_t database, int stripe) {
       const StripeLock lock(keyspace_, StripeSet::Of(stripe), LockMode::kShared);
       const DbStripe* const keys = databases_[database]->stripes[static_cast<size_t>(stripe)].get();
       if (keys == nullptr) return {};
+      const size_t bytes_max = walked_bytes() + kBytesPerHold;
       for (int left = kLeavesPerHold; slot < kSlotsPerStripe && left > 0;) {
         const auto whole_slot = static_cast<uint16_t>(stripe * kSlotsPerStripe + slot);
         bool all = true;
         keys->table(whole_slot).ForEachLeaf(from, [&](uint64_t first_hash, Leaf& leaf) {
-          if (left == 0) {
+          if (left == 0 || walked_bytes() >= bytes_max) {
             from = first_hash;
             return all = false;
           }
-          if (leaf.saved() == number) return true;
-          Save({.database = database, .slot = whole_slot, .first_hash = first_hash}, leaf);
+          SaveLeaf({.database = database, .slot = whole_slot, .first_hash = first_hash}, leaf);
           --left;
           return true;
         });
@@ -228,9 +254,9 @@ Status CheckpointWriter::WriteShard(uint32_t database, int stripe) {
         from = 0;
       }
     }
-    KIWI_RETURN_IF_ERROR(CheckCancelled());
     KIWI_RETURN_IF_ERROR(WriteLargeValues());
-    KIWI_RETURN_IF_ERROR(WriteFullPortions());
+    if (walked_bytes() >= options_.written_together_bytes) KIWI_RETURN_IF_ERROR(WriteWalked());
+    KIWI_RETURN_IF_ERROR(KeepPace());
   }
   return {};
 }
@@ -248,29 +274,26 @@ Status CheckpointWriter::Append(BlockKind kind, std::string_view contents, bool 
   return status_;
 }
 
-Status CheckpointWriter::WriteFullPortions() {
-  while (waiting_bytes_.load(std::memory_order_relaxed) >= options_.written_together_bytes) {
-    KIWI_RETURN_IF_ERROR(CheckCancelled());
-    {
-      MutexLock lock(write_mu_);
-      KIWI_RETURN_IF_ERROR(WritePortion());
-    }
-    KeepPace();
-  }
-  return {};
+Status CheckpointWriter::WriteWalked() {
+  MutexLock lock(write_mu_);
+  if (!pages_.empty()) KIWI_RETURN_IF_ERROR(Append(BlockKind::kPages, pages_));
+  if (!values_.empty()) KIWI_RETURN_IF_ERROR(Append(BlockKind::kValues, values_));
+  pages_.clear();
+  values_.clear();
+  if (status_.ok()) status_ = out_->SyncPart();
+  return status_;
 }
 
 Status CheckpointWriter::WritePortion() {
-  Portion portion;
+  std::string portion;
   {
     MutexLock lock(waiting_mu_);
     if (portions_.empty()) return status_;
     portion = std::move(portions_.front());
     portions_.pop_front();
-    waiting_bytes_.fetch_sub(portion.bytes(), std::memory_order_relaxed);
+    waiting_bytes_.fetch_sub(portion.size(), std::memory_order_relaxed);
   }
-  KIWI_RETURN_IF_ERROR(Append(BlockKind::kPages, portion.pages));
-  if (!portion.values.empty()) KIWI_RETURN_IF_ERROR(Append(BlockKind::kValues, portion.values));
+  KIWI_RETURN_IF_ERROR(Append(BlockKind::kValues, portion));
   return status_ = out_->SyncPart();
 }
 
@@ -310,32 +333,42 @@ Status CheckpointWriter::WriteLargeValues() {
     }
     Status status;
     BlockSink sink([&](std::string_view contents, bool continues) {
+      if (!status.ok()) return;
       {
         MutexLock lock(write_mu_);
         if (Append(value.kind, contents, continues).ok()) status_ = out_->SyncPart();
         status = status_;
       }
-      KeepPace();
+      if (status.ok()) status = KeepPace();
     });
     sink.AppendString(value.head);
     value.image->Save(sink);
     sink.Flush();
     KIWI_RETURN_IF_ERROR(status);
-    KIWI_RETURN_IF_ERROR(CheckCancelled());
   }
 }
 
 // Leaves the disk and the processor to others, unless they wait for this.
-void CheckpointWriter::KeepPace() {
-  while (pace_ && !cancelled_.load(std::memory_order_relaxed)) {
-    const std::chrono::nanoseconds pause(pace_(bytes_saved_.load(std::memory_order_relaxed)));
-    if (pause.count() <= 0 || falls_behind()) return;
-    std::this_thread::sleep_for(std::min<std::chrono::nanoseconds>(pause, kPauseMax));
+Status CheckpointWriter::KeepPace() {
+  for (;;) {
+    KIWI_RETURN_IF_ERROR(CheckCancelled());
+    const std::chrono::nanoseconds pause(pace_ ? pace_(bytes_saved_.load(std::memory_order_relaxed))
+                                               : 0);
+    if (waiting_bytes_.load(std::memory_order_relaxed) >= options_.written_together_bytes) {
+      MutexLock lock(write_mu_);
+      KIWI_RETURN_IF_ERROR(WritePortion());
+    } else if (pause.count() > 0) {
+      std::this_thread::sleep_for(std::min<std::chrono::nanoseconds>(pause, kPauseMax));
+    } else {
+      return {};
+    }
   }
 }
 
 void CheckpointWriter::Forget() {
   pace_ = nullptr;
+  std::string().swap(pages_);
+  std::string().swap(values_);
   databases_.clear();
   places_.clear();
   meta_ = {};

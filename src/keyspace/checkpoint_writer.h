@@ -1,7 +1,7 @@
-// Writes checkpoints, one after the other. The writer's thread walks over all leaves; a leaf that the
-// applier is about to change before the writer reaches it is saved by the applier (checkpoint_hook.h).
-// Values beside their objects are saved with their leaf if they are small; of a large one the leaf's
-// saver takes an image, which the writer's thread writes.
+// Writes checkpoints, one after the other. The writer's thread walks over all leaves, and saves their objects as
+// pages. If the applier changes an object before the writer reaches it, the applier saves that one object into a queue
+// (checkpoint_hook.h), which the writer's thread empties before it walks on. Nobody copies a large value under a
+// lock: whoever saves its object takes an image, which the writer's thread writes.
 #pragma once
 
 #include <atomic>
@@ -23,7 +23,7 @@
 
 namespace kiwi::keyspace {
 
-class CheckpointWriter final : public LeafSaver {
+class CheckpointWriter final : public ObjectSaver {
  public:
   CheckpointWriter(Keyspace* keyspace, storage::Files* files, const CheckpointOptions& options);
   ~CheckpointWriter() override;
@@ -44,7 +44,7 @@ class CheckpointWriter final : public LeafSaver {
   uint64_t pages_written() const { return pages_written_.load(std::memory_order_relaxed); }
   uint64_t bytes_written() const { return bytes_written_.load(std::memory_order_relaxed); }
 
-  void SaveLeaf(uint32_t database_id, uint16_t slot, uint64_t first_hash, Leaf& leaf) override;
+  void SaveObject(uint32_t database_id, const Object& object) override;
 
  private:
   struct LargeValue {
@@ -53,28 +53,36 @@ class CheckpointWriter final : public LeafSaver {
     std::unique_ptr<ValueImage> image;
   };
 
-  // These saved leaves are written together.
-  struct Portion {
-    std::string pages;
-    std::string values;
-    size_t bytes() const { return pages.size() + values.size(); }
+  // Encodes objects that are not in a page, and reuses its buffers.
+  class ValueEncoder {
+   public:
+    void Append(uint32_t database, const Object& object, std::string* out);
+
+   private:
+    std::string head_;
+    std::string body_;
   };
 
-  void Save(PageHead place, Leaf& leaf) KIWI_EXCLUDES(waiting_mu_);
+  // Queues an image and returns true if the value is too large to be copied at once.
+  bool SaveIfLarge(uint32_t database, const Object& object) KIWI_EXCLUDES(waiting_mu_);
+  // Saves the leaf's unsaved objects into pages_ and values_.
+  void SaveLeaf(PageHead place, Leaf& leaf) KIWI_EXCLUDES(waiting_mu_);
+  size_t walked_bytes() const { return pages_.size() + values_.size(); }
   Status Write();
   std::string EncodeCells() const;
   Status WriteShard(uint32_t database, int stripe);
   // Returns once at most queue_bytes_max are waiting. The caller holds a stripe.
   void ShrinkQueue() KIWI_EXCLUDES(write_mu_, waiting_mu_);
-  // Writes all full portions at the checkpoint's pace.
-  Status WriteFullPortions() KIWI_EXCLUDES(write_mu_, waiting_mu_);
-  // Writes the oldest portion, if there is one. Large values are left to the writer's thread.
+  // Writes pages_ and values_, and clears them.
+  Status WriteWalked() KIWI_EXCLUDES(write_mu_);
+  // Writes the oldest portion of the queue, if there is one. Large values are left to the writer's thread.
   Status WritePortion() KIWI_REQUIRES(write_mu_) KIWI_EXCLUDES(waiting_mu_);
   Status WriteLargeValues() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   Status Append(BlockKind kind, std::string_view contents, bool continues = false)
       KIWI_REQUIRES(write_mu_);
   Status CheckCancelled() const;
-  void KeepPace();
+  // Returns when the walk may go on. Meanwhile it writes the full portions of the queue.
+  Status KeepPace() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   void Forget();
 
   Keyspace& keyspace_;
@@ -96,14 +104,22 @@ class CheckpointWriter final : public LeafSaver {
   Records::Frozen records_;
   ScriptStore::State scripts_;
   std::vector<std::vector<uint64_t>> cells_;  // of each stripe; empty: all zero
-  CheckpointPace pace_;                       // Only the thread in Run uses this.
+
+  // Only the thread in Run uses these.
+  CheckpointPace pace_;
+  std::string pages_;
+  std::string values_;
+  std::vector<const Object*> unsaved_;  // Of the leaf that is being saved.
+  ValueEncoder walk_encoder_;
 
   Mutex write_mu_;  // before waiting_mu_
   std::unique_ptr<BlockWriter> out_ KIWI_GUARDED_BY(write_mu_);
   Status status_ KIWI_GUARDED_BY(write_mu_);  // the first error
 
   Mutex waiting_mu_;  // taken with stripes held
-  std::deque<Portion> portions_ KIWI_GUARDED_BY(waiting_mu_);
+  ValueEncoder queue_encoder_ KIWI_GUARDED_BY(waiting_mu_);
+  // Values that the applier has saved. Each portion is written at once.
+  std::deque<std::string> portions_ KIWI_GUARDED_BY(waiting_mu_);
   std::deque<LargeValue> large_ KIWI_GUARDED_BY(waiting_mu_);
   std::atomic<size_t> waiting_bytes_{0};  // of portions_; written under waiting_mu_
 };

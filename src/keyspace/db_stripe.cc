@@ -25,14 +25,23 @@ void DbStripe::AddBytes(int64_t delta) {
                        std::memory_order_relaxed);
 }
 
-void DbStripe::LeafChanging(uint16_t slot, uint64_t hash, Leaf& leaf) {
+void DbStripe::UpdateMarks(Leaf& leaf) {
   const CheckpointHook& checkpoint = *shared_.checkpoint;
-  if (leaf.saved() == checkpoint.number) return;
-  if (checkpoint.saver != nullptr) {
-    const uint64_t covered = leaf.depth() == 0 ? 0 : ~uint64_t{0} << (64 - leaf.depth());
-    checkpoint.saver->SaveLeaf(db_, slot, hash & covered, leaf);
-  }
-  leaf.set_saved(checkpoint.number);
+  if (leaf.marked_for() == checkpoint.number) return;
+  if (checkpoint.saver == nullptr) return leaf.MarkAllSaved(checkpoint.number);
+  if (leaf.count() <= Leaf::kMarksMax) return leaf.MarkAllUnsaved(checkpoint.number);
+  // Only colliding hashes make a leaf this large.
+  for (size_t i = 0; i < leaf.count(); ++i) checkpoint.saver->SaveObject(db_, *leaf.at(i));
+  leaf.MarkAllSaved(checkpoint.number);
+}
+
+void DbStripe::ObjectChanging(Leaf& leaf, const Object& object) {
+  UpdateMarks(leaf);
+  if (!leaf.any_unsaved()) return;
+  const size_t i = leaf.IndexOf(&object);
+  if (!leaf.unsaved(i)) return;
+  leaf.set_unsaved(i, false);
+  if (ObjectSaver* const saver = shared_.checkpoint->saver) saver->SaveObject(db_, object);
 }
 
 void DbStripe::Insert(uint16_t slot, uint64_t hash, Object* object) {
@@ -43,7 +52,7 @@ void DbStripe::Insert(uint16_t slot, uint64_t hash, Object* object) {
   Leaf* leaf = slot_table.LeafFor(hash);
   int64_t grown = -bytes_of(leaf) - static_cast<int64_t>(slot_table.directory_bytes());
   if (leaf == nullptr) leaf = slot_table.AddLeaf(hash);
-  LeafChanging(slot, hash, *leaf);
+  UpdateMarks(*leaf);
   while (slot_table.NeedsSplit(hash)) {
     const uint64_t bit = uint64_t{1} << (63 - slot_table.LeafFor(hash)->depth());
     slot_table.Split(hash, [this](const Object& o) { return Hash(o.key()); });
@@ -59,8 +68,8 @@ void DbStripe::Insert(uint16_t slot, uint64_t hash, Object* object) {
 
 Object* DbStripe::RemoveAt(uint16_t slot, uint64_t hash, size_t i) {
   Leaf* leaf = table(slot).LeafFor(hash);
-  LeafChanging(slot, hash, *leaf);
   Object* object = leaf->at(i);
+  ObjectChanging(*leaf, *object);
   if (object->has_expiry()) ExpiryChanged(*leaf, slot, object->expire_at_ms(), kNoExpiry);
   UntrackFields(*object);
   const auto before = static_cast<int64_t>(leaf->memory_bytes());

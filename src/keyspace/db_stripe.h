@@ -36,8 +36,8 @@ class DbStripe {
   const SlotTable& table(uint16_t slot) const { return tables_[slot % kSlotsPerStripe]; }
 
   // --- changes ---
-  // The leaf is about to change.
-  void LeafChanging(uint16_t slot, uint64_t hash, Leaf& leaf);
+  // Call this before an object of the leaf changes or is replaced, so that a running checkpoint can save it.
+  void ObjectChanging(Leaf& leaf, const Object& object);
   void Insert(uint16_t slot, uint64_t hash, Object* object);
   // Takes the i-th object out of the leaf for the hash; the caller owns it.
   Object* RemoveAt(uint16_t slot, uint64_t hash, size_t i);
@@ -84,6 +84,8 @@ class DbStripe {
   uint64_t KeysIn(size_t slot, bool expiring) const {
     return expiring ? slot_expiring_[slot] : tables_[slot].count();
   }
+  // Makes the leaf's marks those of the latest checkpoint. Must precede any change to the leaf.
+  void UpdateMarks(Leaf& leaf);
   void AddBytes(int64_t delta);
   void LowerDue(Leaf& leaf, uint16_t slot, int64_t at_ms);
 

@@ -88,7 +88,7 @@ void Edit::RaiseChange() {
 }
 
 void Edit::Touch() {
-  stripe_->LeafChanging(slot_, hash_, *stripe_->table(slot_).LeafFor(hash_));
+  stripe_->ObjectChanging(*stripe_->table(slot_).LeafFor(hash_), *object_);
   changed_ = true;
 }
 

@@ -75,7 +75,8 @@ void Leaf::Free(Leaf* leaf) { std::free(leaf); }
 
 Leaf* Leaf::Resize(Leaf* leaf, size_t capacity) {
   Leaf* resized = New(leaf->depth(), capacity);
-  resized->saved_ = leaf->saved_;
+  resized->marked_for_ = leaf->marked_for_;
+  resized->unsaved_ = leaf->unsaved_;
   resized->min_due_.store(leaf->min_due(), std::memory_order_relaxed);
   resized->count_ = leaf->count_;
   std::memcpy(resized->fingerprints(), leaf->fingerprints(), leaf->count_);
@@ -109,6 +110,13 @@ size_t Leaf::Find(uint64_t hash, std::string_view key) const {
   return kNotFound;
 }
 
+size_t Leaf::IndexOf(const Object* object) const {
+  Object* const* const objects = pointers();
+  const auto i = static_cast<size_t>(std::find(objects, objects + count_, object) - objects);
+  KIWI_CHECK(i < count_, "the object is not in its leaf");
+  return i;
+}
+
 void Leaf::Add(uint64_t hash, Object* object) {
   KIWI_DCHECK(count_ < capacity(), "the leaf is full");
   fingerprints()[count_] = static_cast<uint8_t>(hash);
@@ -120,6 +128,14 @@ void Leaf::RemoveAt(size_t i) {
   count_ = (count_ - 1) & 0x1fffff;
   fingerprints()[i] = fingerprints()[count_];
   pointers()[i] = pointers()[count_];
+  set_unsaved(i, unsaved(count_));
+  set_unsaved(count_, false);
+}
+
+void Leaf::set_unsaved(size_t i, bool unsaved) {
+  KIWI_DCHECK(i < kMarksMax || !unsaved, "the object has no room for a mark");
+  if (i >= kMarksMax) return;
+  unsaved_ = (unsaved_ & ~(uint32_t{1} << i)) | static_cast<uint32_t>(unsaved) << i;
 }
 
 uint32_t Leaf::RecomputeMinDue() const {

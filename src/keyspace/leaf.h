@@ -45,13 +45,27 @@ class alignas(8) Leaf {
   Object* const* PlaceOf(uint64_t hash) const;
   static constexpr size_t kNotFound = ~size_t{0};
   size_t Find(uint64_t hash, std::string_view key) const;
-  void Add(uint64_t hash, Object* object);  // count() < capacity()
-  void RemoveAt(size_t i);                  // the last takes its place
+  size_t IndexOf(const Object* object) const;  // The leaf must contain the object.
+  void Add(uint64_t hash, Object* object);     // count() < capacity()
+  void RemoveAt(size_t i);                     // the last takes its place
 
-  // The newest checkpoint that has it, or that began before it was last changed (checkpoint_hook.h).
-  // Written under the stripe's exclusive lock, and by the one checkpoint writer under the shared one.
-  uint32_t saved() const { return saved_; }
-  void set_saved(uint32_t checkpoint) { saved_ = checkpoint; }
+  // The marks say which objects the checkpoint with the number marked_for() has still to save (checkpoint_hook.h).
+  // A later checkpoint lacks all of them. Marks move with their objects, and an added object has none. They are
+  // written under the stripe's exclusive lock, and by the one checkpoint writer under the shared one.
+  static constexpr size_t kMarksMax = 32;
+  uint32_t marked_for() const { return marked_for_; }
+  bool any_unsaved() const { return unsaved_ != 0; }
+  bool unsaved(size_t i) const { return i < kMarksMax && (unsaved_ >> i & 1) != 0; }
+  void set_unsaved(size_t i, bool unsaved);  // Only the first kMarksMax objects can be unsaved.
+  // Requires count() <= kMarksMax.
+  void MarkAllUnsaved(uint32_t checkpoint) {
+    marked_for_ = checkpoint;
+    unsaved_ = static_cast<uint32_t>((uint64_t{1} << count_) - 1);
+  }
+  void MarkAllSaved(uint32_t checkpoint) {
+    marked_for_ = checkpoint;
+    unsaved_ = 0;
+  }
 
   // No key or field expires before it; kNeverDue: none expires at all. Lowered under the exclusive lock;
   // raised to the exact value under the shared lock, where all threads compute the same.
@@ -75,7 +89,8 @@ class alignas(8) Leaf {
     return reinterpret_cast<Object**>(fingerprints() + ((capacity() + 7) & ~size_t{7}));
   }
 
-  uint32_t saved_ = 0;
+  uint32_t marked_for_ = 0;
+  uint32_t unsaved_ = 0;  // One bit for each object.
   mutable std::atomic<uint32_t> min_due_{kNeverDue};
   uint32_t count_ : 21;
   uint32_t depth_ : 6;

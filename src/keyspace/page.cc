@@ -57,23 +57,19 @@ bool TakeObjectHead(std::string_view* in, ObjectHead* head) {
   return GetLengthPrefixed(in, &head->key) && head->key.size() <= UINT32_MAX;
 }
 
-void AppendPage(PageHead head, const Leaf& leaf, std::string* out) {
+void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out) {
   head.count = 0;
-  for (size_t i = 0; i < leaf.count(); ++i) {
-    leaf.at(i)->Prefetch();
-    head.count += !leaf.at(i)->has_body();
-  }
+  for (const Object* object : objects) head.count += !object->has_body();
   if (head.count == 0) return;
   PutVarint(out, head.database);
   PutFixed(out, head.slot);
   PutFixed(out, static_cast<uint32_t>(head.first_hash >> 32));
   PutFixed(out, static_cast<uint8_t>(head.depth));
   PutVarint(out, head.count);
-  for (size_t i = 0; i < leaf.count(); ++i) {
-    const Object& object = *leaf.at(i);
-    if (object.has_body()) continue;
-    AppendObjectHead(object, out);
-    PutLengthPrefixed(out, object.value());
+  for (const Object* object : objects) {
+    if (object->has_body()) continue;
+    AppendObjectHead(*object, out);
+    PutLengthPrefixed(out, object->value());
   }
 }
 

@@ -84,16 +84,19 @@ void SlotTable::Split(uint64_t hash, FunctionRef<uint64_t(const Object&)> rehash
   const uint64_t first_hash = depth == 0 ? 0 : hash >> (64 - depth) << (64 - depth);
 
   for (size_t i = 0; i < leaf->count(); ++i) leaf->at(i)->Prefetch();
-  std::vector<std::pair<uint64_t, Object*>> halves[2];
+  std::vector<std::pair<uint64_t, size_t>> halves[2];
   for (size_t i = 0; i < leaf->count(); ++i) {
     const uint64_t h = rehash(*leaf->at(i));
-    halves[(h & upper_bit) != 0].emplace_back(h, leaf->at(i));
+    halves[(h & upper_bit) != 0].emplace_back(h, i);
   }
   for (size_t half = 0; half < 2; ++half) {
     Leaf* const made = Leaf::New(depth + 1, std::max<size_t>(halves[half].size(), 1));
-    for (const auto& [h, object] : halves[half]) made->Add(h, object);
+    made->MarkAllSaved(leaf->marked_for());
+    for (const auto& [h, i] : halves[half]) {
+      made->set_unsaved(made->count(), leaf->unsaved(i));
+      made->Add(h, leaf->at(i));
+    }
     made->RecomputeMinDue();
-    made->set_saved(leaf->saved());
     Point(first_hash | (half == 1 ? upper_bit : 0), depth + 1, made);
   }
   Leaf::Free(leaf);

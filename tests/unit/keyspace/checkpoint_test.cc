@@ -3,11 +3,16 @@
 #include <gtest/gtest.h>
 
 #include <algorithm>
+#include <cstdlib>
+#include <cstring>
 #include <memory>
 #include <string>
 #include <thread>
 #include <utility>
+#include <vector>
 
+#include "keyspace/defrag_cursor.h"
+#include "keyspace/memory.h"
 #include "test_files.h"
 #include "workload.h"
 
@@ -98,6 +103,100 @@ TEST_P(CheckpointProperty, LoadsTheStateAtBeginWhateverHappensAfterIt) {
   EXPECT_GT(changes, 1000);
 }
 
+// Returns keys of one slot whose hashes share so many bits that their leaf cannot split.
+std::vector<std::string> CollidingKeys(size_t count) {
+  std::vector<std::string> keys;
+  for (int i = 0; keys.size() < count; ++i) {
+    std::string key = "{collide}" + std::to_string(i);
+    if (Hash64(key, kOptions.hash_seed) >> 54 == 0) keys.push_back(std::move(key));
+  }
+  return keys;
+}
+
+void* MoveBlock(void* block, size_t bytes) {
+  void* const moved = std::memcpy(Allocate(bytes), block, bytes);
+  std::free(block);
+  return moved;
+}
+
+// Makes one small change, which may be any that an object with a short value can undergo.
+void ChangeSmallKey(Keyspace& keyspace, const std::vector<std::string>& keys, Random& random) {
+  const StripeLock lock(keyspace, AllStripes(), LockMode::kExclusive);
+  const auto now_ms = static_cast<int64_t>(random.OneIn(10) ? 1000 + random.Below(5000) : 1);
+  Db db(keyspace, static_cast<int>(random.Below(2)), {.now_ms = now_ms, .log_index = 1});
+  const std::string& key = keys[random.Below(keys.size())];
+  const std::string bytes(1 + random.Below(20), static_cast<char>('a' + random.Below(26)));
+  switch (random.Below(12)) {
+    case 0:
+      db.Delete(key);
+      break;
+    case 1:
+      db.DeleteExpired(key);
+      break;
+    case 2:
+      db.Rename(key, db, keys[random.Below(keys.size())]);
+      break;
+    case 3:
+      db.SetExpiry(key, 1000 + static_cast<int64_t>(random.Below(5000)));
+      break;
+    case 4:
+      db.ClearExpiry(key);
+      break;
+    case 5:
+      StringAppend(db, key, bytes);
+      break;
+    case 6:
+      StringSetRange(db, key, random.Below(10), bytes);
+      break;
+    case 7:
+      *StringOpen(db, key, random.Below(10), 1) ^= 1;
+      break;
+    case 8:
+      StringSetInt(db, key, static_cast<int64_t>(random.Below(1000)), kNoExpiry);
+      break;
+    case 9:
+      static_cast<void>(db.Find(key));  // A read notes its access in the object.
+      break;
+    default:
+      StringSet(db, key, bytes, kNoExpiry);
+      break;
+  }
+}
+
+// Leaves split, shrink and overflow while only some of their objects are saved.
+TEST_P(CheckpointProperty, SavesEachObjectOfACrowdedLeafOnce) {
+  Random random(GetParam());
+  TestFiles files;
+  Keyspace keyspace(kOptions);
+  Checkpointer checkpointer(&keyspace, &files, kSmallParts);
+  DefragCursor defrag;
+  std::vector<std::string> keys = CollidingKeys(60);
+  const auto change = [&](uint64_t count) {
+    while (count-- > 0) ChangeSmallKey(keyspace, keys, random);
+    defrag.Step(keyspace, &MoveBlock);
+  };
+  for (int round = 0; round < 30; ++round) {
+    const auto digest = keyspace.Digest(0);
+    const std::string at_begin = Picture(keyspace);
+    Begin(keyspace, checkpointer, 1);
+    for (int i = 0; i < 40; ++i) {
+      keys.push_back("{" + std::to_string(i % 4) + "}" + std::to_string(keys.size()));
+    }
+    change(random.Below(keys.size() * 2));
+    files.before_append = [&] { change(random.Below(20)); };
+    const bool fails = round % 5 == 3;  // A failed run leaves marks behind.
+    files.writes_left = fails ? 9 : 1 << 30;
+    const Status status = checkpointer.Run();
+    files.before_append = nullptr;
+    ASSERT_EQ(status.ok(), !fails) << status.ToString();
+    change(200);
+    if (fails) continue;
+    const Loaded loaded = LoadFrom(files);
+    ASSERT_EQ(Picture(*loaded.keyspace), at_begin) << "round " << round;
+    ASSERT_EQ(loaded.keyspace->Digest(0), digest) << "round " << round;
+  }
+}
+
 // The disk is full after any number of writes: what a restart loads is the old state, and the next
 // checkpoint makes up for it.
 TEST_P(CheckpointProperty, AFailedRunLeavesTheCheckpointBeforeIt) {
@@ -143,6 +242,106 @@ TEST(Checkpoint, WhatChangesBeforeTheRunStartsIsNotLost) {
   workload.Steps(keyspace, 1000);
   ASSERT_TRUE(checkpointer.Run().ok());
   EXPECT_EQ(Picture(*LoadFrom(files).keyspace), at_begin);
+}
+
+TEST(Checkpoint, AWriteSavesOnlyTheValueThatItReplaces) {
+  TestFiles files;
+  Keyspace keyspace(kOptions);
+  Checkpointer checkpointer(&keyspace, &files, {.queue_bytes_max = 4 * size_t{3500}});
+  Db db(keyspace, 0, {.now_ms = 10, .log_index = 1});
+  const auto set = [&](int from, int to) {
+    for (int i = from; i < to; ++i) {
+      StringSet(db, "{one}" + std::to_string(i), std::string(1000, 'v'), kNoExpiry);
+    }
+  };
+  set(0, 100);
+  Begin(keyspace, checkpointer, 1);
+  for (int again = 0; again < 2; ++again) {
+    set(0, 3);
+    set(100, 200);
+  }
+  EXPECT_FALSE(checkpointer.FallsBehind()) << "three old values wait";
+  set(3, 4);
+  EXPECT_TRUE(checkpointer.FallsBehind());
+  ASSERT_TRUE(checkpointer.Run().ok());
+}
+
+TEST(Checkpoint, KeepsHashesWhoseFieldsExpireMeanwhile) {
+  TestFiles files;
+  Keyspace keyspace(kOptions);
+  Checkpointer checkpointer(&keyspace, &files, kSmallParts);
+  Db early(keyspace, 0, {.now_ms = 10, .log_index = 1});
+  Db late(keyspace, 0, {.now_ms = 1000, .log_index = 2});
+  std::vector<std::string> keys;
+  for (const int fields : {2, 60, 2000}) {
+    for (const bool all_expire : {false, true}) {
+      keys.push_back("{one}" + std::to_string(keys.size()));
+      HashWriter writer(early, keys.back());
+      for (int i = 0; i < fields; ++i) {
+        writer.Set(std::to_string(i), "value", all_expire || i > 0 ? 100 : kNoExpiry);
+      }
+    }
+  }
+  const std::string at_begin = Picture(keyspace);
+  Begin(keyspace, checkpointer, 1);
+  for (const std::string& key : keys) {
+    late.DeleteExpired(key);
+    HashWriter(late, key).Set("1", "new", kNoExpiry);
+  }
+  ASSERT_TRUE(checkpointer.Run().ok());
+  EXPECT_EQ(Picture(*LoadFrom(files).keyspace), at_begin);
+}
+
+TEST(Checkpoint, KeepsAPartlySavedDatabaseThatIsFlushedOrSwapped) {
+  for (const bool flush : {false, true}) {
+    TestFiles files;
+    Keyspace keyspace(kOptions);
+    Checkpointer checkpointer(&keyspace, &files, kSmallParts);
+    const AccessContext access{.now_ms = 10, .log_index = 1};
+    const auto set_every = [&](int step, const std::string& value) {
+      for (int index = 0; index < 2; ++index) {
+        Db db(keyspace, index, access);
+        for (int i = 0; i < 100; i += step) {
+          StringSet(db, "{one}" + std::to_string(i), value + std::to_string(index), kNoExpiry);
+        }
+      }
+    };
+    set_every(1, "old");
+    const std::string at_begin = Picture(keyspace);
+    Begin(keyspace, checkpointer, 1);
+    set_every(3, "new");
+    flush ? Db(keyspace, 0, access).Clear() : keyspace.SwapDatabases(0, 1, access);
+    set_every(2, "newer");
+    ASSERT_TRUE(checkpointer.Run().ok());
+    EXPECT_EQ(Picture(*LoadFrom(files).keyspace), at_begin) << "flush " << flush;
+  }
+}
+
+TEST(Checkpoint, WritesOldValuesWhileItPauses) {
+  TestFiles files;
+  Keyspace keyspace(kOptions);
+  Checkpointer checkpointer(&keyspace, &files, {.written_together_bytes = 4 << 10});
+  Db db(keyspace, 1, {.now_ms = 10, .log_index = 1});
+  StringSet(db, "first", "", kNoExpiry);
+  keyspace.SwapDatabases(0, 1, db.access());
+  Random random(1);
+  const auto set_all = [&] {
+    for (int key = 0; key < 1000; ++key) {
+      std::string value(200, ' ');
+      for (char& byte : value) byte = static_cast<char>(random.Next());
+      StringSet(db, std::to_string(key), value, kNoExpiry);
+    }
+  };
+  set_all();
+  Begin(keyspace, checkpointer, 1);
+  set_all();
+  int pauses = 0;
+  const auto pause_until_written = [&](uint64_t) -> int64_t {
+    if (checkpointer.progress().bytes_written >= 200'000) return 0;
+    if (++pauses == 1000) checkpointer.Cancel();
+    return 1;
+  };
+  EXPECT_TRUE(checkpointer.Run(pause_until_written).ok());
 }
 
 TEST(Checkpoint, AWriteWaitsForOnePortionOfAFullQueue) {
