@@ -92,12 +92,13 @@ Evictor::Outcome Evictor::EvictFor(uint64_t bytes) {
   return {.bytes = outcome.bytes, .exhausted = outcome.exhausted && outcome.bytes < missing};
 }
 
-bool Evictor::EvictAhead(const OnReply& on_reply) {
+bool Evictor::EvictAhead(uint64_t expired_bytes, const OnReply& on_reply) {
   MutexLock lock(mu_);
   const uint64_t limit_bytes = limit();
   if (limit_bytes == 0) return false;
   const uint64_t missing = budget_->Missing(limit_bytes - Headroom(limit_bytes), 0);
-  return Evict(0, missing, on_reply).bytes < missing;
+  const uint64_t owed = missing - std::min(missing, expired_bytes);
+  return Evict(0, owed, on_reply).bytes < owed;
 }
 
 Evictor::Outcome Evictor::Evict(uint64_t bytes_min, uint64_t bytes_max, const OnReply& on_reply) {

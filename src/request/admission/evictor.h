@@ -43,9 +43,10 @@ class Evictor {
   bool NearLimit() const;
   // Evicts for a write that adds `bytes` and does not fit. If far more is missing, it stops soon after those bytes.
   Outcome EvictFor(uint64_t bytes);
-  // Evicts for about a millisecond, towards a mark below maxmemory. `on_reply` gets the reply of each record, on the
-  // thread that applies or fails it. Returns true if more is to be evicted. Call Node::Kick afterwards.
-  bool EvictAhead(const OnReply& on_reply);
+  // Evicts for about a millisecond, towards a mark below maxmemory. The caller is removing `expired_bytes` already.
+  // `on_reply` gets the reply of each record, on the thread that applies or fails it. Returns true if more is to be
+  // evicted. Call Node::Kick afterwards.
+  bool EvictAhead(uint64_t expired_bytes, const OnReply& on_reply);
 
  private:
   // A sampled key. Those with higher scores are evicted first.

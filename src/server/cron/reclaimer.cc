@@ -5,6 +5,7 @@
 #include <utility>
 
 #include "commands/core/expiry_args.h"
+#include "keyspace/body.h"
 #include "keyspace/uploads.h"
 #include "request/execute/internal_write.h"
 #include "request/execute/upload.h"
@@ -17,6 +18,21 @@ namespace {
 constexpr size_t kRoundSize = 8192;
 constexpr size_t kRecordKeysMax = 256;
 constexpr size_t kRecordBytesMax = 1 << 20;
+
+// Estimates what the removals free. The caller holds the stripes of the keys.
+uint64_t BytesOf(keyspace::Keyspace& keyspace,
+                 std::span<const keyspace::Keyspace::ExpiredKey> expired) {
+  const keyspace::AccessContext before_expiry{.now_ms = 0};
+  uint64_t bytes = 0;
+  for (const auto& key : expired) {
+    const keyspace::Object* const object =
+        keyspace::Db(keyspace, key.db, before_expiry).FindNoTouch(key.key);
+    if (object == nullptr) continue;
+    bytes += key.fields == 0 ? object->memory_bytes()
+                             : object->memory_bytes() / object->body()->size() * key.fields;
+  }
+  return bytes;
+}
 
 }  // namespace
 
@@ -34,6 +50,7 @@ struct Reclaimer::Round {
 
   Reclaimer& owner;
   bool more = false;
+  uint64_t expired_bytes = 0;  // Only a round that evicts counts them.
   std::atomic<bool> progress{false};
 };
 
@@ -71,7 +88,8 @@ void Reclaimer::Run() {
   round->more = expires_ && node_.is_leader() && Expire(round);
   // Live keys stay while dead ones are left to take.
   if (evicts_ && !round->more)
-    round->more = evictor_.EvictAhead([round](const std::string& reply) { round->Note(reply); });
+    round->more = evictor_.EvictAhead(round->expired_bytes,
+                                      [round](const std::string& reply) { round->Note(reply); });
   node_.Kick(request::ThreadMayBlock());  // All proposals share one sync.
 }
 
@@ -94,6 +112,7 @@ bool Reclaimer::Expire(const RoundRef& round) {
       skipped = skipped || !lock.held();
       if (!lock.held()) continue;
       keyspace_.CollectExpired(stripe, now_ms, kRoundSize - taken, &expired);
+      if (evicts_) round->expired_bytes += BytesOf(keyspace_, expired);
       if (pieces_may_come) keyspace_.uploads().FindAbandoned(stripe, now_ms, &abandoned);
     }
     for (const auto& key : expired) taken += std::max<size_t>(key.fields, 1);

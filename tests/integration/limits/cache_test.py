@@ -63,6 +63,19 @@ def test_a_cache_evicts_before_its_writes_have_to(start_node):
     assert figure(client, "used_memory_dataset") > limit * 0.98
 
 
+def test_no_live_key_is_evicted_if_expired_ones_make_room(start_node):
+    client = start_node({"maxmemory-policy": "allkeys-random"}).client()
+    ok(client.command("DEBUG", "PAUSE-CRON", 1))
+    ok(client.command("DEBUG", "POPULATE", 4000, "key", 1000))
+    client.pipeline([("SET", i, "x" * 1000, "PX", 1) for i in range(2000)] + [("SET", "last", 1, "PX", 1)])
+    wait_until("all are due", lambda: client.command("GET", "last") is None)
+    ok(client.command("CONFIG", "SET", "maxmemory", figure(client, "used_memory_dataset") * 9 // 10))
+    ok(client.command("DEBUG", "PAUSE-CRON", 0))
+    wait_until("they are removed", lambda: client.command("DBSIZE") <= 4000)
+    ok(client.command("SET", "later", 1))
+    assert figure(client, "evicted_keys") == 0
+
+
 @pytest.mark.parametrize("policy", ["allkeys-lrfu", "volatile-lrfu"])
 def test_a_scan_flushes_no_key_that_was_read_from_an_lrfu_cache(start_node, policy):
     client = start_node({"maxmemory": "4mb", "maxmemory-policy": policy}).client()
