@@ -89,6 +89,11 @@ Body* Blob::Clone(int home) const {
   return clone;
 }
 
+size_t Blob::Defrag(size_t /*first*/, MoveBlock move) {
+  if (data_ != nullptr) data_ = static_cast<char*>(move(data_, capacity_));
+  return 0;
+}
+
 Blob* Blob::Load(int home, ValueSource& in, FunctionRef<bool(std::string_view)> valid) {
   uint64_t size = 0;
   if (!in.GetVarint(&size) || size == 0 || size > UINT32_MAX) return nullptr;

@@ -6,12 +6,16 @@
 #include <cstdint>
 #include <memory>
 
+#include "base/function_ref.h"
 #include "keyspace/value_stream.h"
 
 namespace kiwi::keyspace {
 
 class FieldExpiries;
 class Keyspace;
+
+// Returns the block of memory, or a copy of it after freeing the original.
+using MoveBlock = FunctionRef<void*(void* block, size_t size)>;
 
 // A value as it was at one moment.
 class ValueImage {
@@ -46,6 +50,9 @@ class Body {
   virtual Body* Clone(int home) const = 0;
   // Returns null unless the value is a hash in which a field has a time to live.
   virtual const FieldExpiries* field_expiries() const { return nullptr; }
+  // Offers some dozens of allocations to `move`, from the element `first` on. Returns where to continue, or 0 at the
+  // end. The stripe is held exclusively, and the body is not shared.
+  virtual size_t Defrag(size_t /*first*/, MoveBlock /*move*/) { return 0; }
 
   // Finding an element waits for memory several times. Each of these steps fetches what the next one reads, and the
   // last one the element. element_hash: with the keyspace's seed.
@@ -58,6 +65,7 @@ class Body {
   // Returns an image of a value that takes long to write, for Save without locks. The keyspace outlives it.
   virtual std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) = 0;
 
+  bool shared() const { return refs_.load(std::memory_order_acquire) != 1; }
   void Ref() { refs_.fetch_add(1, std::memory_order_relaxed); }
   // True: that was the last one, and the caller deletes it.
   [[nodiscard]] bool Unref() { return refs_.fetch_sub(1, std::memory_order_acq_rel) == 1; }

@@ -4,26 +4,30 @@
 #include <cstddef>
 #include <cstdint>
 
-#include "base/function_ref.h"
+#include "keyspace/body.h"
 #include "keyspace/keyspace.h"
 
 namespace kiwi::keyspace {
 
+class Leaf;
+
 // It holds no pointer between steps, so the keyspace may change in any way. The class is not thread-safe.
 class DefragCursor {
  public:
-  // Returns the block of memory, or a copy of it after freeing the original.
-  using Move = FunctionRef<void*(void* block, size_t size)>;
-
-  // Offers a few hundred objects to `move`, unless their stripe is locked. Bodies stay where they are. Returns false
+  // Offers a few hundred objects and parts of their values to `move`, unless their stripe is locked. Returns false
   // when the walk is complete, and then begins again. No entry may be applied meanwhile, because the applier
   // prefetches without locks.
-  bool Step(Keyspace& keyspace, Move move);
+  bool Step(Keyspace& keyspace, MoveBlock move);
 
  private:
+  // Returns false if `left`, which counts the allocations, has run out before the leaf's end.
+  bool WalkLeaf(Leaf& leaf, MoveBlock move, int64_t* left);
+
   int db_ = 0;
   int slot_ = 0;
-  uint64_t hash_ = 0;  // The first hash of the next leaf.
+  uint64_t hash_ = 0;   // The first hash of the next leaf.
+  size_t object_ = 0;   // In that leaf.
+  size_t element_ = 0;  // Of that object's value.
 };
 
 }  // namespace kiwi::keyspace

@@ -1,17 +1,20 @@
 #include "server/cron/defragmenter.h"
 
 #include <algorithm>
+#include <utility>
 
 #include "server/stats/allocator.h"
 
 namespace kiwi::server {
 namespace {
 
+int64_t WastedBytes(const AllocatorStats& memory) {
+  return static_cast<int64_t>(memory.active - std::min(memory.active, memory.allocated));
+}
+
 // Returns 0 if too little is wasted.
-int64_t CorePercent(const Defragmenter::Options& options) {
-  const AllocatorStats memory = ReadAllocator();
-  const auto wasted =
-      static_cast<int64_t>(memory.active - std::min(memory.active, memory.allocated));
+int64_t CorePercent(const Defragmenter::Options& options, const AllocatorStats& memory) {
+  const int64_t wasted = WastedBytes(memory);
   const int64_t above =
       wasted * 100 / static_cast<int64_t>(memory.allocated + 1) - options.threshold_lower;
   if (wasted < options.ignore_bytes || above < 0) return 0;
@@ -40,22 +43,38 @@ void Defragmenter::SetOptions(const Options& options) {
 void Defragmenter::Tick(int64_t period_ns) {
   {
     MutexLock lock(mu_);
-    percent_ = options_.enabled ? CorePercent(options_) : 0;
+    const AllocatorStats memory = options_.enabled ? ReadAllocator() : AllocatorStats();
+    const int64_t wasted = WastedBytes(memory);
+    stubborn_wasted_ = std::min(stubborn_wasted_, wasted);
+    percent_ = wasted > stubborn_wasted_ + stubborn_wasted_ / 8 ? CorePercent(options_, memory) : 0;
+    if (percent_ != 0 && walk_wasted_ < 0) walk_wasted_ = wasted;
   }
   budget_ns_ = period_ns * percent_ / 100;
   if (percent_ != 0) task_.Schedule();
 }
 
+// Some waste lies between allocations that cannot move.
+void Defragmenter::EndWalk() {
+  const int64_t wasted = WastedBytes(ReadAllocator());
+  MutexLock lock(mu_);
+  const int64_t before = std::exchange(walk_wasted_, -1);
+  // More waste than before has arisen meanwhile, and the next walk may gain it.
+  stubborn_wasted_ =
+      wasted > before - before / 32 ? std::max<int64_t>(std::min(before, wasted), 0) : 0;
+  budget_ns_ = 0;
+}
+
 void Defragmenter::Step() {
   const int64_t begin_ns = clock_.MonotonicNs();
-  engine_.node().applier().TryBetweenEntries([this] {
-    const bool more = cursor_.Step(engine_.keyspace(), [this](void* block, size_t size) {
+  bool more = true;
+  engine_.node().applier().TryBetweenEntries([&] {
+    more = cursor_.Step(engine_.keyspace(), [this](void* block, size_t size) {
       void* const moved = MoveIfSparse(block, size);
       if (moved != block) hits_.fetch_add(1, std::memory_order_relaxed);
       return moved;
     });
-    if (!more) budget_ns_ = 0;
   });
+  if (!more) EndWalk();
   budget_ns_ -= clock_.MonotonicNs() - begin_ns;
 }
 

@@ -1,4 +1,4 @@
-// Implements activedefrag: moves keys and their small values out of sparse slabs, so that the allocator can return those
+// Implements activedefrag: moves keys and values out of sparse slabs, so that the allocator can return those
 // to the system. It changes no data, so each node does it on its own.
 #pragma once
 
@@ -35,17 +35,22 @@ class Defragmenter {
 
   // Returns the present share of a core in percent.
   int64_t percent() const { return percent_; }
-  // Returns the number of objects that were moved.
+  // Returns the number of allocations that were moved.
   uint64_t hits() const { return hits_; }
 
  private:
-  void Step();
+  void Step() KIWI_EXCLUDES(mu_);
+  void EndWalk() KIWI_EXCLUDES(mu_);
 
   request::Engine& engine_;
   Clock& clock_;
   UniqueTask task_;
   Mutex mu_;
   Options options_ KIWI_GUARDED_BY(mu_);
+  // The wasted bytes when the present walk began, or -1 between walks.
+  int64_t walk_wasted_ KIWI_GUARDED_BY(mu_) = -1;
+  // The least wasted bytes since a walk that gained nothing, or else 0. The next walk waits until more is wasted.
+  int64_t stubborn_wasted_ KIWI_GUARDED_BY(mu_) = 0;
   keyspace::DefragCursor cursor_;  // Only the task uses it.
   std::atomic<int64_t> budget_ns_{0};
   std::atomic<int64_t> percent_{0};
