@@ -30,6 +30,21 @@ inline void* Allocate(size_t n) {
   return p;
 }
 
+// Returns the array with room for `count` elements instead of `old_count`, and with those that both have. It moves only if
+// its size class changes. An array without elements is null.
+template <typename T>
+T* ResizeArray(T* items, size_t old_count, size_t count) {
+  const size_t bytes = AllocationSize(count * sizeof(T));
+  if (count == 0) {
+    std::free(static_cast<void*>(items));
+    return nullptr;
+  }
+  if (old_count != 0 && bytes == AllocationSize(old_count * sizeof(T))) return items;
+  void* const moved = std::realloc(static_cast<void*>(items), bytes);
+  KIWI_CHECK(moved != nullptr, "out of memory");
+  return static_cast<T*>(moved);
+}
+
 // Halves the capacity of a vector that is down to a quarter of it, so that it does not move each time an element
 // comes and goes.
 template <typename T>

@@ -2,11 +2,13 @@
 
 #include <algorithm>
 
+#include "keyspace/memory.h"
+
 namespace kiwi::keyspace {
 
 namespace {
 
-constexpr size_t kFewExpiriesMax = 16;
+constexpr size_t kFewExpiriesMax = 128;
 
 }  // namespace
 
@@ -17,23 +19,30 @@ void FieldExpiries::Many::Insert(const Entry& entry) {
 }
 
 FieldExpiries::FieldExpiries(const FieldExpiries& other)
-    : few_(other.few_), many_(other.many_ ? std::make_unique<Many>(*other.many_) : nullptr) {}
+    : many_(other.many_ ? std::make_unique<Many>(*other.many_) : nullptr) {
+  ResizeFew(other.few().size());
+  std::ranges::copy(other.few(), few().begin());
+}
+
+void FieldExpiries::ResizeFew(size_t size) {
+  few_ = ResizeArray(few_, few_ == nullptr ? 0 : few().size() + 1, size == 0 ? 0 : size + 1);
+  if (size != 0) few_->position = static_cast<uint32_t>(size);
+}
 
 uint64_t FieldExpiries::sum_ms() const {
   uint64_t sum = many_ ? many_->sum_ms : 0;
-  for (const Entry& entry : few_) sum += static_cast<uint64_t>(entry.at_ms);
+  for (const Entry& entry : few()) sum += static_cast<uint64_t>(entry.at_ms);
   return sum;
 }
 
 size_t FieldExpiries::memory_bytes() const {
-  const size_t own = AllocationSize(sizeof(FieldExpiries)) + few_.capacity() * sizeof(Entry);
-  if (!many_) return own;
-  return own + AllocationSize(sizeof(Many)) + many_->by_position.memory_bytes() +
+  if (!many_) return few_ == nullptr ? 0 : AllocationSize((few().size() + 1) * sizeof(Entry));
+  return AllocationSize(sizeof(Many)) + many_->by_position.memory_bytes() +
          many_->by_time.memory_bytes();
 }
 
 int64_t FieldExpiries::Get(size_t position) const {
-  for (const Entry& entry : few_) {
+  for (const Entry& entry : few()) {
     if (entry.position == position) return entry.at_ms;
   }
   const Entry* const entry =
@@ -46,7 +55,7 @@ bool FieldExpiries::HasExpired(size_t position, int64_t now_ms) const {
 }
 
 int64_t FieldExpiries::NextAfter(int64_t now_ms) const {
-  for (const Entry& entry : few_) {
+  for (const Entry& entry : few()) {
     if (entry.at_ms > now_ms) return entry.at_ms;
   }
   // No field lies at that position.
@@ -56,7 +65,7 @@ int64_t FieldExpiries::NextAfter(int64_t now_ms) const {
 
 void FieldExpiries::VisitExpired(int64_t now_ms, FunctionRef<bool(const Entry&)> visit) const {
   if (many_) return many_->by_time.VisitBackFrom({now_ms, UINT32_MAX}, visit);
-  for (const Entry& entry : few_) {
+  for (const Entry& entry : few()) {
     if (entry.at_ms > now_ms || !visit(entry)) return;
   }
 }
@@ -79,24 +88,32 @@ std::vector<uint32_t> FieldExpiries::ExpiredPositions(int64_t now_ms) const {
 
 void FieldExpiries::Set(size_t position, int64_t at_ms) {
   const Entry fresh{.at_ms = at_ms, .position = static_cast<uint32_t>(position)};
-  std::erase_if(few_, [position](const Entry& entry) { return entry.position == position; });
-  if (const auto old = many_ ? many_->by_position.Take(fresh.position) : std::nullopt) {
-    many_->by_time.Erase(TimeOf()(*old));
-    many_->sum_ms -= static_cast<uint64_t>(old->at_ms);
-    if (size() <= kFewExpiriesMax / 2)
-      std::exchange(many_, nullptr)->by_time.ForEach([this](const Entry& entry) {
-        few_.push_back(entry);
-      });
+  const bool adds = at_ms != kNoExpiry;
+  if (many_) {
+    if (const auto old = many_->by_position.Take(PositionOf()(fresh))) {
+      many_->by_time.Erase(TimeOf()(*old));
+      many_->sum_ms -= static_cast<uint64_t>(old->at_ms);
+    }
+    if (adds) many_->Insert(fresh);
+    if (size() > kFewExpiriesMax / 2) return;
+    ResizeFew(size());
+    auto next = few().begin();
+    std::exchange(many_, nullptr)->by_time.ForEach([&](const Entry& entry) { *next++ = entry; });
+    return;
   }
-  if (at_ms == kNoExpiry) return;
-  if (few_.size() == kFewExpiriesMax) {
-    many_ = std::make_unique<Many>();
-    for (const Entry& entry : few_) many_->Insert(entry);
-    few_ = std::vector<Entry>();
-  }
-  if (many_) return many_->Insert(fresh);
-  few_.reserve(few_.size() + 1);
-  few_.insert(std::ranges::lower_bound(few_, TimeOf()(fresh), {}, TimeOf()), fresh);
+
+  const size_t kept =
+      few().size() - std::ranges::remove(few(), PositionOf()(fresh), PositionOf()).size();
+  ResizeFew(kept + (adds ? 1 : 0));
+  if (!adds) return;
+  const std::span<Entry> entries = few();
+  const auto place = std::ranges::lower_bound(entries.first(kept), TimeOf()(fresh), {}, TimeOf());
+  std::shift_right(place, entries.end(), 1);
+  *place = fresh;
+  if (entries.size() <= kFewExpiriesMax) return;
+  many_ = std::make_unique<Many>();
+  for (const Entry& entry : entries) many_->Insert(entry);
+  ResizeFew(0);
 }
 
 void FieldExpiries::Save(ValueSink& out) const {
@@ -106,24 +123,23 @@ void FieldExpiries::Save(ValueSink& out) const {
   };
   out.AppendVarint(size());
   if (many_) return many_->by_position.ForEach(save);
-  std::vector<Entry> entries = few_;
-  std::ranges::sort(entries, {}, &Entry::position);
+  std::vector<Entry> entries(few().begin(), few().end());
+  std::ranges::sort(entries, {}, PositionOf());
   std::ranges::for_each(entries, save);
 }
 
-std::unique_ptr<FieldExpiries> FieldExpiries::Load(size_t fields, ValueSource& in) {
+bool FieldExpiries::Load(size_t fields, ValueSource& in) {
   uint64_t count = 0;
-  if (!in.GetVarint(&count) || count == 0) return nullptr;
-  auto expiries = std::make_unique<FieldExpiries>();
+  if (!in.GetVarint(&count) || count == 0) return false;
   for (uint64_t position_min = 0; count > 0; --count) {
     uint64_t position = 0;
     uint64_t at_ms = 0;
-    if (!in.GetVarint(&position) || position < position_min || position >= fields) return nullptr;
-    if (!in.GetVarint(&at_ms) || !std::in_range<int64_t>(at_ms)) return nullptr;
-    expiries->Set(position, static_cast<int64_t>(at_ms));
+    if (!in.GetVarint(&position) || position < position_min || position >= fields) return false;
+    if (!in.GetVarint(&at_ms) || !std::in_range<int64_t>(at_ms)) return false;
+    Set(position, static_cast<int64_t>(at_ms));
     position_min = position + 1;
   }
-  return expiries;
+  return true;
 }
 
 }  // namespace kiwi::keyspace

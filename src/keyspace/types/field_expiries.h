@@ -4,6 +4,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <memory>
+#include <span>
 #include <utility>
 #include <vector>
 
@@ -21,15 +22,16 @@ class FieldExpiries {
   FieldExpiries() = default;
   FieldExpiries(const FieldExpiries& other);
   FieldExpiries& operator=(const FieldExpiries&) = delete;
+  ~FieldExpiries() { ResizeFew(0); }
 
-  size_t size() const { return many_ ? many_->by_time.size() : few_.size(); }
+  size_t size() const { return many_ ? many_->by_time.size() : few().size(); }
   // These three require that size() is not 0. Of fields with equal times, the lowest position is first.
   size_t first_position() const { return first().position; }
   int64_t first_ms() const { return first().at_ms; }
-  int64_t last_ms() const { return (many_ ? many_->by_time.back() : few_.back()).at_ms; }
+  int64_t last_ms() const { return (many_ ? many_->by_time.back() : few().back()).at_ms; }
   // Returns the sum of all times, modulo 2^64.
   uint64_t sum_ms() const;
-  size_t memory_bytes() const;
+  size_t memory_bytes() const;  // Without this object itself.
 
   // Returns kNoExpiry if the field does not expire.
   int64_t Get(size_t position) const;
@@ -44,11 +46,12 @@ class FieldExpiries {
   void Set(size_t position, int64_t at_ms);
 
   void Save(ValueSink& out) const;
-  // Reads what Save has written for a hash of `fields` fields. Returns null if the bytes are malformed.
-  static std::unique_ptr<FieldExpiries> Load(size_t fields, ValueSource& in);
+  // Reads what Save has written for a hash of `fields` fields, into an empty object. Returns false if the bytes are
+  // malformed.
+  [[nodiscard]] bool Load(size_t fields, ValueSource& in);
 
  private:
-  struct Entry {
+  struct [[gnu::packed, gnu::aligned(4)]] Entry {
     int64_t at_ms;
     uint32_t position;
   };
@@ -57,7 +60,7 @@ class FieldExpiries {
   };
   struct TimeOf {
     std::pair<int64_t, uint32_t> operator()(const Entry& entry) const {
-      return {entry.at_ms, entry.position};
+      return {int64_t{entry.at_ms}, uint32_t{entry.position}};
     }
   };
 
@@ -69,12 +72,17 @@ class FieldExpiries {
     void Insert(const Entry& entry);
   };
 
-  const Entry& first() const { return many_ ? many_->by_time.front() : few_.front(); }
+  std::span<Entry> few() const {
+    return few_ == nullptr ? std::span<Entry>() : std::span(few_ + 1, size_t{few_->position});
+  }
+  void ResizeFew(size_t size);  // New entries are undefined.
+  const Entry& first() const { return many_ ? many_->by_time.front() : few().front(); }
   // Visits the expired fields until `visit` returns false.
   void VisitExpired(int64_t now_ms, FunctionRef<bool(const Entry&)> visit) const;
 
   // The entries are in one of these. Two trees would be half of a small hash.
-  std::vector<Entry> few_;  // In the order of TimeOf.
+  Entry* few_ =
+      nullptr;  // In the order of TimeOf, behind a header whose `position` is their number.
   std::unique_ptr<Many> many_;
 };
 

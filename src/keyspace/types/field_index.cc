@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <span>
 
 #include "base/check.h"
 #include "keyspace/memory.h"
@@ -9,12 +10,12 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Segments double from one size class to another.
+// A segment grows from one size class to the next, and so stays about three quarters full.
 constexpr size_t kSegmentBytesMin = 64;
 constexpr size_t kSplitBytes = 8192;
 constexpr int kDepthMax = 22;
 
-bool Full(uint32_t count, uint32_t capacity) { return count >= capacity * 3 / 4; }
+bool Full(uint32_t count, uint32_t capacity) { return count >= capacity - capacity / 8 - 1; }
 
 }  // namespace
 
@@ -32,7 +33,8 @@ size_t FieldIndex::Segment::bytes() const {
   return AllocationSize(sizeof(Segment) + capacity * sizeof(Place));
 }
 
-FieldIndex::Segment* FieldIndex::NewSegment(size_t bytes, int depth) {
+FieldIndex::Segment* FieldIndex::NewSegment(size_t bytes_min, int depth) {
+  const size_t bytes = AllocationSize(std::max(bytes_min, kSegmentBytesMin));
   auto* segment = static_cast<Segment*>(Allocate(bytes));
   std::memset(static_cast<void*>(segment), 0, bytes);
   segment->capacity = static_cast<uint32_t>((bytes - sizeof(Segment)) / sizeof(Place));
@@ -83,29 +85,35 @@ void FieldIndex::Put(Segment* segment, Place place) {
   ++segment->count;
 }
 
-void FieldIndex::Replace(Segment* segment, Segment* lower, Segment* upper) {
-  const auto begin = std::find(directory_.begin(), directory_.end(), segment);
+void FieldIndex::Replace(uint32_t hash, Segment* lower, Segment* upper) {
+  Segment* const segment = SegmentFor(hash);
   const auto span = std::ptrdiff_t{1} << (depth_ - segment->depth);
+  const auto begin = directory_.begin() + (&SegmentFor(hash) - directory_.data()) / span * span;
   std::fill(begin, begin + span / 2, lower);
   std::fill(begin + span / 2, begin + span, upper);
-  if (span == 1) *begin = lower;
+  FreeSegment(segment);
 }
 
-void FieldIndex::Split(Segment* segment) {
+void FieldIndex::Split(uint32_t hash) {
+  Segment* const segment = SegmentFor(hash);
   if (segment->depth == depth_) {
     std::vector<Segment*> deeper(directory_.size() * 2);
     for (size_t i = 0; i < deeper.size(); ++i) deeper[i] = directory_[i / 2];
     directory_.swap(deeper);
     ++depth_;
   }
-  Segment* halves[2] = {NewSegment(segment->bytes(), segment->depth + 1),
-                        NewSegment(segment->bytes(), segment->depth + 1)};
-  for (uint32_t i = 0; i < segment->capacity; ++i) {
-    const Place place = segment->places()[i];
-    if (place.position_plus_1 != 0) Put(halves[place.hash >> (31 - segment->depth) & 1], place);
+  const std::span<const Place> places(segment->places(), segment->capacity);
+  const auto half_of = [segment](Place place) { return place.hash >> (31 - segment->depth) & 1; };
+  const auto new_half = [&](size_t count) {
+    return NewSegment(sizeof(Segment) + (count + count / 4) * sizeof(Place), segment->depth + 1);
+  };
+  size_t upper = 0;
+  for (const Place place : places) upper += half_of(place);  // An empty place has the hash 0.
+  Segment* const halves[2] = {new_half(segment->count - upper), new_half(upper)};
+  for (const Place place : places) {
+    if (place.position_plus_1 != 0) Put(halves[half_of(place)], place);
   }
-  Replace(segment, halves[0], halves[1]);
-  FreeSegment(segment);
+  Replace(hash, halves[0], halves[1]);
 }
 
 void FieldIndex::GrowFor(uint32_t hash) {
@@ -114,20 +122,20 @@ void FieldIndex::GrowFor(uint32_t hash) {
   // A segment whose hashes all collide grows; the directory stays in proportion to the fields.
   if (segment->bytes() >= kSplitBytes && segment->depth < kDepthMax &&
       directory_.size() <= 64 + count_ / 64) {
-    Split(segment);
+    Split(hash);
     segment = SegmentFor(hash);
     if (!Full(segment->count, segment->capacity)) return;
   }
-  Resize(segment, segment->bytes() * 2);
+  Resize(hash, segment->bytes() + 1);
 }
 
-void FieldIndex::Resize(Segment* segment, size_t bytes) {
+void FieldIndex::Resize(uint32_t hash, size_t bytes) {
+  Segment* const segment = SegmentFor(hash);
   Segment* resized = NewSegment(bytes, segment->depth);
   for (uint32_t i = 0; i < segment->capacity; ++i) {
     if (segment->places()[i].position_plus_1 != 0) Put(resized, segment->places()[i]);
   }
-  Replace(segment, resized, resized);
-  FreeSegment(segment);
+  Replace(hash, resized, resized);
 }
 
 void FieldIndex::Insert(uint32_t hash, uint32_t position) {
@@ -152,7 +160,7 @@ void FieldIndex::Erase(uint32_t hash, uint32_t position) {
   --segment->count;
   --count_;
   if (segment->count < segment->capacity / 4 && segment->bytes() > kSegmentBytesMin)
-    Resize(segment, segment->bytes() / 2);
+    Resize(hash, segment->bytes() / 2);
 }
 
 void FieldIndex::Move(uint32_t hash, uint32_t from, uint32_t to) {

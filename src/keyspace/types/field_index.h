@@ -66,16 +66,17 @@ class FieldIndex {
     }
   };
 
-  Segment* NewSegment(size_t bytes, int depth);
+  Segment* NewSegment(size_t bytes_min, int depth);
   void FreeSegment(Segment* segment);
   Segment*& SegmentFor(uint32_t hash);
   Segment* SegmentFor(uint32_t hash) const;
   Place* PlaceOf(uint32_t hash, uint32_t position);
   static void Put(Segment* segment, Place place);
   void GrowFor(uint32_t hash);
-  void Resize(Segment* segment, size_t bytes);
-  void Split(Segment* segment);
-  void Replace(Segment* segment, Segment* lower, Segment* upper);
+  // These three replace the segment for `hash`.
+  void Resize(uint32_t hash, size_t bytes);
+  void Split(uint32_t hash);
+  void Replace(uint32_t hash, Segment* lower, Segment* upper);
 
   int depth_ = 0;
   size_t count_ = 0;

@@ -1,7 +1,7 @@
 #include "keyspace/types/hash_table.h"
 
 #include <algorithm>
-#include <bit>
+#include <cstdlib>
 #include <new>
 
 #include "base/hash.h"
@@ -14,38 +14,32 @@ namespace {
 
 // A saved table has at least one field, so this count can announce that times follow the fields.
 constexpr uint64_t kWithExpiries = 0;
-constexpr size_t kScannedFieldsMax = 8;
+constexpr size_t kScannedFieldsMax = 16;
 
-void SaveTableHead(size_t size, const FieldExpiries* expiries, ValueSink& out) {
-  if (expiries != nullptr) out.AppendVarint(kWithExpiries);
+void SaveTableHead(size_t size, const FieldExpiries& expiries, ValueSink& out) {
+  if (expiries.size() != 0) out.AppendVarint(kWithExpiries);
   out.AppendVarint(size);
-}
-
-std::unique_ptr<FieldExpiries> CopyOf(const FieldExpiries* expiries) {
-  return expiries == nullptr ? nullptr : std::make_unique<FieldExpiries>(*expiries);
 }
 
 class TableImage final : public ValueImage {
  public:
-  TableImage(Keyspace& keyspace, HashTable& table)
-      : size_(table.size()),
-        expiries_(CopyOf(table.field_expiries())),
-        cursor_(keyspace, table, 0, table.size()) {}
+  TableImage(Keyspace& keyspace, HashTable& table, const FieldExpiries& expiries)
+      : size_(table.size()), expiries_(expiries), cursor_(keyspace, table, 0, table.size()) {}
 
   void Save(ValueSink& out) override {
-    SaveTableHead(size_, expiries_.get(), out);
+    SaveTableHead(size_, expiries_, out);
     std::vector<std::unique_ptr<FieldsImage>> images;
     while (cursor_.Next(&images)) {
       for (const auto& image : images) {
         image->Emit([&](std::string_view bytes) { out.Append(bytes); });
       }
     }
-    if (expiries_ != nullptr) expiries_->Save(out);
+    if (expiries_.size() != 0) expiries_.Save(out);
   }
 
  private:
   const size_t size_;
-  const std::unique_ptr<const FieldExpiries> expiries_;
+  const FieldExpiries expiries_;
   TableCursor cursor_;
 };
 
@@ -91,6 +85,8 @@ size_t FieldNode::memory_bytes() const {
 
 HashTable::~HashTable() {
   for (size_t i = 0; i < size_; ++i) NodeAt(i)->Unref();
+  for (size_t i = 0; i < piece_count(); ++i) std::free(static_cast<void*>(chunks_[i]));
+  ResizeChunks(0);
 }
 
 uint32_t HashTable::HashOf(std::string_view field) const {
@@ -111,15 +107,21 @@ size_t HashTable::Find(std::string_view field) const {
 
 void HashTable::Prefetch(uint64_t element_hash, int step) const {
   if (index_ == nullptr) return;
-  index_->PrefetchStep(element_hash, step, [this](size_t i) -> FieldNode* const& {
-    return chunks_[i / kPieceFields][i % kPieceFields];
-  });
+  index_->PrefetchStep(element_hash, step,
+                       [this](size_t i) -> FieldNode* const& { return NodeAt(i); });
+}
+
+void HashTable::ResizeChunks(size_t capacity) {
+  chunks_ = ResizeArray(chunks_, chunks_capacity_, capacity);
+  chunks_capacity_ = static_cast<uint32_t>(capacity);
 }
 
 void HashTable::Append(FieldNode* node) {
-  if (size_ % kPieceFields == 0) chunks_.emplace_back();
-  chunks_.back().reserve(std::bit_ceil(chunks_.back().size() + 1));
-  chunks_.back().push_back(node);
+  const size_t chunk = size_ / kPieceFields;
+  const size_t count = size_ % kPieceFields;
+  if (chunk == chunks_capacity_) ResizeChunks(std::max<size_t>(2 * chunk, 1));
+  chunks_[chunk] = ResizeArray(count == 0 ? nullptr : chunks_[chunk], count, count + 1);
+  NodeAt(size_) = node;
   node_bytes_ += node->memory_bytes();
   size_t indexed = size_++;
   if (index_ == nullptr) {
@@ -138,7 +140,7 @@ void HashTable::Add(std::string_view field, std::string_view value) {
 
 void HashTable::SetValue(size_t i, std::string_view value) {
   PieceChanging(i / kPieceFields);
-  FieldNode*& place = chunks_[i / kPieceFields][i % kPieceFields];
+  FieldNode*& place = NodeAt(i);
   FieldNode* old = place;
   place = FieldNode::New(old->field(), value);
   node_bytes_ += place->memory_bytes();
@@ -146,18 +148,9 @@ void HashTable::SetValue(size_t i, std::string_view value) {
   old->Unref();
 }
 
-void HashTable::SetExpiry(size_t i, int64_t at_ms) {
-  if (expiries_ == nullptr) {
-    if (at_ms == kNoExpiry) return;
-    expiries_ = std::make_unique<FieldExpiries>();
-  }
-  expiries_->Set(i, at_ms);
-  if (expiries_->size() == 0) expiries_.reset();
-}
-
 void HashTable::RemoveAt(size_t i) {
   const size_t last = size_ - 1;
-  if (expiries_ != nullptr) {
+  if (expiries_.size() != 0) {
     SetExpiry(i, ExpiryAt(last));
     SetExpiry(last, kNoExpiry);
   }
@@ -171,46 +164,53 @@ void HashTable::RemoveAt(size_t i) {
     if (i != last)
       index_->Move(HashOf(moved->field()), static_cast<uint32_t>(last), static_cast<uint32_t>(i));
   }
-  chunks_[i / kPieceFields][i % kPieceFields] = moved;
+  NodeAt(i) = moved;
   node_bytes_ -= gone->memory_bytes();
   gone->Unref();
-  chunks_.back().pop_back();
-  ShrinkIfSparse(&chunks_.back());
-  if (chunks_.back().empty()) chunks_.pop_back();
-  ShrinkIfSparse(&chunks_);
+  Chunk& chunk = chunks_[last / kPieceFields];
+  chunk = ResizeArray(chunk, last % kPieceFields + 1, last % kPieceFields);
+  if (piece_count() * 4 <= chunks_capacity_) ResizeChunks(chunks_capacity_ / 2);
 }
 
 size_t HashTable::memory_bytes() const {
-  const size_t places =
-      chunks_.empty() ? 0 : (chunks_.size() - 1) * kPieceFields + chunks_.back().capacity();
-  return AllocationSize(sizeof(HashTable)) + node_bytes_ + places * sizeof(FieldNode*) +
-         chunks_.capacity() * sizeof(Chunk) +
+  const size_t rest = size_ % kPieceFields;
+  return sizeof(HashTable) + node_bytes_ + (size_ - rest) * sizeof(FieldNode*) +
+         (rest == 0 ? 0 : AllocationSize(rest * sizeof(FieldNode*))) +
+         chunks_capacity_ * sizeof(Chunk) +
          (index_ == nullptr ? 0 : AllocationSize(sizeof(FieldIndex)) + index_->memory_bytes()) +
-         (expiries_ == nullptr ? 0 : expiries_->memory_bytes());
+         expiries_.memory_bytes();
+}
+
+size_t HashTable::Defrag(size_t first, MoveBlock move) {
+  const size_t end = std::min(size(), first + kPieceFields);
+  for (size_t i = first; i < end; ++i) {
+    FieldNode*& node = NodeAt(i);
+    if (!node->shared()) node = static_cast<FieldNode*>(move(node, node->memory_bytes()));
+  }
+  return end == size() ? 0 : end;
 }
 
 std::unique_ptr<PieceImage> HashTable::Freeze(size_t piece) const {
   std::vector<FieldNode*> nodes;
-  const size_t end = std::min(size_, (piece + 1) * kPieceFields);
+  const size_t end = std::min(size(), (piece + 1) * kPieceFields);
   for (size_t i = piece * kPieceFields; i < end; ++i) nodes.push_back(NodeAt(i));
   return std::make_unique<FieldsImage>(std::move(nodes));
 }
 
 Body* HashTable::Clone(int home) const {
-  auto* clone = new HashTable(home, hash_seed_);
+  auto* clone = new HashTable(home, hash_seed_, expiries_);
   for (size_t i = 0; i < size_; ++i) clone->Append(NodeAt(i)->Ref());
-  clone->expiries_ = CopyOf(expiries_.get());
   return clone;
 }
 
 void HashTable::Save(ValueSink& out) const {
-  SaveTableHead(size_, expiries_.get(), out);
+  SaveTableHead(size_, expiries_, out);
   for (size_t i = 0; i < size_; ++i) out.Append(NodeAt(i)->packed());
-  if (expiries_ != nullptr) expiries_->Save(out);
+  if (expiries_.size() != 0) expiries_.Save(out);
 }
 
 std::unique_ptr<ValueImage> HashTable::Capture(Keyspace& keyspace) {
-  return std::make_unique<TableImage>(keyspace, *this);
+  return std::make_unique<TableImage>(keyspace, *this, expiries_);
 }
 
 HashTable* HashTable::Load(int home, uint64_t hash_seed, ValueSource& in) {
@@ -227,8 +227,7 @@ HashTable* HashTable::Load(int home, uint64_t hash_seed, ValueSource& in) {
     if (!in.GetString(&bytes) || table->Find(field) != kNotFound) return nullptr;
     table->Append(FieldNode::New(field, bytes));
   }
-  if (has_expiries) table->expiries_ = FieldExpiries::Load(table->size(), in);
-  return has_expiries && table->expiries_ == nullptr ? nullptr : table.release();
+  return has_expiries && !table->expiries_.Load(table->size(), in) ? nullptr : table.release();
 }
 
 }  // namespace kiwi::keyspace

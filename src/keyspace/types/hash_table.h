@@ -24,6 +24,7 @@ class FieldNode {
   // count.
   [[nodiscard]] FieldNode* Ref();
   void Unref();
+  bool shared() const { return refs_.load(std::memory_order_acquire) != 1; }
 
   std::string_view field() const { return StringAt(bytes()); }
   std::string_view value() const { return StringAt(End(field())); }
@@ -73,49 +74,58 @@ class HashTable final : public PiecedBody {
   static constexpr size_t kPieceFields = 64;
   static constexpr size_t kNotFound = ~size_t{0};
 
-  HashTable(int home, uint64_t hash_seed) : PiecedBody(home), hash_seed_(hash_seed) {}
+  HashTable(int home, uint64_t hash_seed, const FieldExpiries& expiries = {})
+      : PiecedBody(home), hash_seed_(hash_seed), expiries_(expiries) {}
   ~HashTable() override;
 
   size_t size() const override { return size_; }
   FieldRef Hold(size_t i) const { return FieldRef(NodeAt(i)->Ref()); }
   HashField At(size_t i) const { return {NodeAt(i)->field(), NodeAt(i)->value()}; }
   size_t Find(std::string_view field) const;
-  const FieldExpiries* field_expiries() const override { return expiries_.get(); }
-  int64_t ExpiryAt(size_t i) const { return expiries_ == nullptr ? kNoExpiry : expiries_->Get(i); }
+  const FieldExpiries* field_expiries() const override {
+    return expiries_.size() == 0 ? nullptr : &expiries_;
+  }
+  int64_t ExpiryAt(size_t i) const { return expiries_.Get(i); }
   bool HasExpired(size_t i, int64_t now_ms) const {
-    return expiries_ != nullptr && expiries_->HasExpired(i, now_ms);
+    return expiries_.size() != 0 && expiries_.HasExpired(i, now_ms);
   }
 
   void Add(std::string_view field, std::string_view value);
   void SetValue(size_t i, std::string_view value);
-  void SetExpiry(size_t i, int64_t at_ms);  // kNoExpiry removes the time.
-  void RemoveAt(size_t i);                  // the last field takes its place
+  // kNoExpiry removes the time.
+  void SetExpiry(size_t i, int64_t at_ms) { expiries_.Set(i, at_ms); }
+  void RemoveAt(size_t i);  // the last field takes its place
 
   void Prefetch(uint64_t element_hash, int step) const override;
   size_t memory_bytes() const override;
   size_t allocation_count() const override { return size_; }
   Body* Clone(int home) const override;
+  size_t Defrag(size_t first, MoveBlock move) override;
   void Save(ValueSink& out) const override;
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
   static HashTable* Load(int home, uint64_t hash_seed, ValueSource& in);  // null: malformed
 
-  size_t piece_count() const override { return chunks_.size(); }
+  size_t piece_count() const override { return (size() + kPieceFields - 1) / kPieceFields; }
   std::unique_ptr<PieceImage> Freeze(size_t piece) const override;
 
  private:
-  // Its capacity is a power of two. All but the last one are full.
-  using Chunk = std::vector<FieldNode*>;
+  // An array of kPieceFields nodes. The last chunk has room only for the nodes that it holds.
+  using Chunk = FieldNode**;
 
-  FieldNode* NodeAt(size_t i) const { return chunks_[i / kPieceFields][i % kPieceFields]; }
+  FieldNode*& NodeAt(size_t i) const { return chunks_[i / kPieceFields][i % kPieceFields]; }
   uint32_t HashOf(std::string_view field) const;
   void Append(FieldNode* node);
+  void ResizeChunks(size_t capacity);
 
+  // Small tables are many, so these fields just fill a size class. Vectors would add 40 bytes.
   const uint64_t hash_seed_;
-  size_t size_ = 0;
+  uint32_t size_ = 0;
+  uint32_t chunks_capacity_ = 0;
   size_t node_bytes_ = 0;
-  std::vector<Chunk> chunks_;
+  Chunk* chunks_ = nullptr;
   std::unique_ptr<FieldIndex> index_;  // Null while the fields are so few that a scan is as fast.
-  std::unique_ptr<FieldExpiries> expiries_;  // This is null instead of empty.
+  FieldExpiries expiries_;
 };
+static_assert(sizeof(HashTable) == 80);
 
 }  // namespace kiwi::keyspace

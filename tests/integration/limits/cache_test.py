@@ -113,9 +113,10 @@ def test_the_memory_of_a_collection_follows_its_elements(client, add, remove):
     assert client.command("MEMORY", "USAGE", "k", "SAMPLES", 0) < 1000
 
 
-def test_few_fields_that_expire_take_little_memory(client):
-    client.command("HSETEX", "k", "EX", 1000, "FIELDS", 3, "a", 1, "b", 2, "c", 3)
-    assert client.command("MEMORY", "USAGE", "k", "SAMPLES", 0) < 400
+@pytest.mark.parametrize("fields, bytes_max", [(3, 260), (100, 4600), (10_000, 550_000)])
+def test_fields_that_expire_take_little_memory(client, fields, bytes_max):
+    client.command("HSETEX", "k", "EX", 1000, "FIELDS", fields, *(word for i in range(fields) for word in (i, 1)))
+    assert client.command("MEMORY", "USAGE", "k", "SAMPLES", 0) < bytes_max
 
 
 def test_a_remembered_count_ends_with_each_change_of_the_value(client):
@@ -161,12 +162,32 @@ def test_info_counts_many_connections(node, client):
     wait_until("none is left", lambda: figure(client, "pubsub_clients") == 0)
 
 
-def test_activedefrag_returns_memory_and_changes_no_data(start_node):
-    node = start_node({"active-defrag-ignore-bytes": "1mb", "active-defrag-cycle-min": 25})
-    client = node.client()
+def waste_memory(start_node, add, remove, size=600):
+    """Returns a client of a node that has added 36 MB by Lua calls with `i` and `text`, and removed nine tenths."""
+    client = start_node({"active-defrag-ignore-bytes": "1mb", "active-defrag-cycle-min": 25}).client()
+    loop = f"local text = ARGV[1] for i = 1, {36_000_000 // size} do"
+    ok(client.command("EVAL", f"{loop} redis.call({add}) end", 0, "x" * size))
+    ok(client.command("EVAL", f"{loop} if i % 10 > 0 then redis.call({remove}) end end", 0, "x" * size))
+    return client
+
+
+def test_activedefrag_rests_if_it_gains_nothing(start_node):
+    client = waste_memory(start_node, "'ZADD', 'z', i, i .. text", "'ZREM', 'z', i .. text")
+    if "jemalloc" not in info(client)["mem_allocator"]:
+        pytest.skip("this allocator wastes nothing")
+    ok(client.command("CONFIG", "SET", "activedefrag", "yes"))
+    running = []
+    wait_until("it rests", lambda: time.sleep(0.1) or running.append(figure(client, "active_defrag_running"))
+               or running[-5:] == [0] * 5)
+    assert figure(client, "allocator_frag_bytes") > 12e6
+
+
+@pytest.mark.parametrize("add, remove, size", [("'SET', i, text", "'DEL', i", 600),
+                                               ("'SET', i, text", "'DEL', i", 1700),
+                                               ("'HSET', i % 7, i, text", "'HDEL', i % 7, i", 600)])
+def test_activedefrag_returns_memory_and_changes_no_data(start_node, add, remove, size):
+    client = waste_memory(start_node, add, remove, size)
     jemalloc = "jemalloc" in info(client)["mem_allocator"]  # Sanitizers bring an allocator that wastes nothing.
-    ok(client.command("DEBUG", "POPULATE", 60_000, "key", 600))
-    client.command("EVAL", "for i = 0, 59999 do if i % 10 > 0 then redis.call('DEL', 'key:' .. i) end end", 0)
     digest = client.command("DEBUG", "DIGEST")
     wait_until("memory is wasted", lambda: not jemalloc or figure(client, "allocator_frag_bytes") > 25e6)
     assert figure(client, "active_defrag_hits") == 0
