@@ -9,7 +9,7 @@
 namespace kiwi::request {
 
 void Pass::Begin() {
-  begin = applied = next;
+  begin = applied = small_end = next;
   attached_reads = small_calls = 0;
   slow = found_nothing = retry_keys = false;
   encoded.clear();
@@ -18,7 +18,7 @@ void Pass::Begin() {
 }
 
 void Pass::Clear() {
-  begin = next = applied = attached_reads = small_calls = 0;
+  begin = next = applied = small_end = attached_reads = small_calls = 0;
   slow = found_nothing = retry_keys = false;
   ClearBounded(&encoded);
   ClearBounded(&side);

@@ -15,7 +15,13 @@
 //
 // A batch is executed in passes. A pass walks the requests in order. It answers a request at once
 // if it can, and encodes writes for the log. A short read that follows a write of the same pass is
-// attached to that log position, and the applier runs it there. A pass ends in these cases:
+// attached to that log position, and the applier runs it there. So is a short script that cannot write.
+//
+// No other client's write can come between the requests of a pass. So a WATCH that follows a write
+// needs to watch nothing, if the same pass reaches its EXEC, DISCARD or UNWATCH without another write.
+// Otherwise the pass ends before the WATCH, and the next one runs it anew.
+//
+// A pass also ends in these cases:
 //   - A slow request must see the pass's writes.
 //   - The replies have grown too large.
 //   - A read finds a key that has expired since the last entry (keyspace/due_keys.h). The read
@@ -99,6 +105,7 @@ struct Pass {
   size_t applied = 0;
   size_t attached_reads = 0;
   size_t small_calls = 0;  // Counts calls that are not flagged fast but work on small values.
+  size_t small_end = 0;    // The writes before this request are known to make no value large.
   bool slow = false;       // Applying the pass may take long.
   // The applier sets this if the command of a blocked client found nothing to pop.
   bool found_nothing = false;

@@ -186,6 +186,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
   });
   engine->applier().Connect({.runner = &runner,
                              .reads = &reads,
+                             .scripts = &scripts,
                              .transactions = &transactions,
                              .blocking = &blocking,
                              .blocked = &blocked_clients,

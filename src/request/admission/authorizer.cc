@@ -91,7 +91,8 @@ std::optional<Step> Authorizer::AwaitCurrentUsers(Batch& batch, Request& request
 
   if (sensitive && !CaughtUp()) {
     if (!gate_->open()) return recorder_->Reject(batch, request, gate_->Error());
-    if (!batch.pass.reads_refused) return Step::kAwaitRead;
+    if (!batch.pass.reads_refused)
+      return batch.has_pending_writes() ? Step::kEndPass : Step::kAwaitRead;
     batch.outcome.end = BatchEnd::kProvedNothing;
     return recorder_->RejectVerbatim(
         batch, request, node_->leader() == raft::kNoNode ? kNoLeaderError : kBehindError);
@@ -130,7 +131,9 @@ std::string Authorizer::CheckPermissions(SessionState& session, const Command& c
                                          int db, bool in_multi) {
   const acl::AclPermissions& permissions = session.user().permissions;
   if (const acl::Denied denied = permissions.Check(command, args, db)) {
-    recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
+    // After an elided WATCH, the next pass repeats the refusal.
+    if (!session.transaction().elided_watch)
+      recorder_->LogDenied(session, command, {command, args, db}, denied, in_multi);
     return "NOPERM " + DeniedText(denied, session.user().name);
   }
   return in_multi ? "" : permissions.CheckOptions(command, args, db);

@@ -20,6 +20,7 @@
 #include "request/batch.h"
 #include "request/blocking/blocked_clients.h"
 #include "request/execute/batch_runner.h"
+#include "request/execute/small_values.h"
 #include "request/session/session_state.h"
 #include "request/thread_state.h"
 
@@ -557,11 +558,20 @@ bool Applier::ApplyWrite(ApplyPosition& position, Batch& batch, const Request& r
 bool Applier::ApplyRead(const ApplyPosition& position, Batch& batch, const Request& request,
                         ReplyWriter& reply) {
   const Call call = Call::Of(batch, request);
+  // The value was small when the read was attached, but another client may have replaced it.
+  if (may_block_ == MayBlock::kNo && !IsFast(call.command, call.args) &&
+      !NamesSmallValues(*keyspace_, call.command, call.args, call.db, position.access)) {
+    return false;
+  }
   const StripeLock lock(*keyspace_, CommandTable::Stripes(call.command, call.args),
                         LockMode::kShared, may_block_);
   if (!lock.held()) return false;
   const HoldingStripes holding;
-  path_.reads->Run(batch, call, position.access, &batch.outcome.deferred, reply);
+  if (call.command.Is(commands::kScript)) {
+    path_.scripts->RunInPlace(batch, request, call, position.access, reply);
+  } else {
+    path_.reads->Run(batch, call, position.access, &batch.outcome.deferred, reply);
+  }
   return true;
 }
 

@@ -40,6 +40,7 @@ class BlockingController;
 class CommandRecorder;
 class MemoryLimiter;
 class ReadPath;
+class ScriptRunner;
 class TransactionRunner;
 struct Request;
 class Batch;
@@ -62,6 +63,7 @@ class Applier final : public raft::StateMachine {
   struct RequestPath {
     BatchRunner* runner = nullptr;
     ReadPath* reads = nullptr;
+    ScriptRunner* scripts = nullptr;
     TransactionRunner* transactions = nullptr;
     BlockingController* blocking = nullptr;
     BlockedClients* blocked = nullptr;

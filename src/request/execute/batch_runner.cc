@@ -38,6 +38,24 @@ bool LogsBlockingCommand(const Batch& batch) {
          batch.requests[batch.pass.begin].state != RequestState::kAnswered;
 }
 
+// Returns true if the request changes no key before EXEC, and if TakeBackWatch can undo it.
+bool MayFollowElidedWatch(const SessionState& session, const Request& request) {
+  const Command* const command = request.command;
+  return command != nullptr && !request.protocol_error &&
+         (session.Queues(*command) || command->Is(commands::kTransaction) ||
+          (command->Is(commands::kReadOnly) && !command->Is(commands::kBlocking)));
+}
+
+// Ends the pass before its elided WATCH. The requests since then have added no record, and no reply has left.
+void TakeBackWatch(Batch& batch) {
+  const size_t watch = batch.session().TakeBackElidedWatch();
+  while (batch.pass.next > watch) {
+    Request& request = batch.requests[--batch.pass.next];
+    request.state = RequestState::kWaiting;
+    request.side_begin = request.side_end = 0;
+  }
+}
+
 // CLIENT CACHING applies to one request, so a repeated attempt must not ask again.
 void DecideTracking(SessionState& session, Request& request) {
   if (!session.tracking().on() || std::exchange(request.tracking_decided, true)) return;
@@ -76,12 +94,14 @@ void BatchRunner::RunPass(Batch& batch) {
     return step == Step::kAwaitRead ? parts_.node->AwaitRead(&batch) : Complete(batch);
   }
   TraceScope trace(batch.trace_id);
+  const Transaction& transaction = batch.session().transaction();
   size_t prefetched = batch.pass.next;
   auto wakes = BlockingController::Wakes::kNobody;
   while (!batch.finished()) {
     if (batch.pass.next == prefetched) prefetched = parts_.reads->Prefetch(batch, prefetched);
     Request& request = batch.requests[batch.pass.next];
     if (parts_.dispatcher->Holds(batch)) break;
+    if (transaction.elided_watch && !MayFollowElidedWatch(batch.session(), request)) break;
     if (parts_.blocking->MaySeeElements(batch, request, wakes)) break;
 
     const Step step = Execute(batch, request);
@@ -103,6 +123,7 @@ void BatchRunner::RunPass(Batch& batch) {
   trace.End();  // The remaining work serves other batches too.
 
   if (!batch.has_pending_writes()) return Complete(batch);
+  if (transaction.elided_watch) TakeBackWatch(batch);
   batch.pass.slow |= batch.pass.encoded.size() > kFastBytes;
   Propose(batch);
   // A loop writes the log once, after all batches of its iteration.

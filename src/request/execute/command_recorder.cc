@@ -85,7 +85,8 @@ CommandRecorder::~CommandRecorder() {
 }
 
 Step CommandRecorder::Reject(Batch& batch, Request& request, std::string_view error) {
-  if (!request.is_exec()) return RejectVerbatim(batch, request, error);
+  if (!request.is_exec() || batch.session().transaction().elided_watch)
+    return RejectVerbatim(batch, request, error);
   Show(batch, Call::Of(batch, request));  // A monitor has seen the MULTI.
   AuditRejected(batch, request, error);
   if (error.starts_with("ERR ")) error.remove_prefix(4);
@@ -94,6 +95,8 @@ Step CommandRecorder::Reject(Batch& batch, Request& request, std::string_view er
 }
 
 Step CommandRecorder::RejectVerbatim(Batch& batch, Request& request, std::string_view error) {
+  // The requests since an elided WATCH may run again, and a refusal must be reported only once.
+  if (batch.session().transaction().elided_watch) return Step::kEndPass;
   AuditRejected(batch, request, error);
   return AnswerRejected(batch, request, error);
 }

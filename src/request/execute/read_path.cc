@@ -1,10 +1,12 @@
 #include "request/execute/read_path.h"
 
+#include <algorithm>
 #include <utility>
 
 #include "base/random.h"
 #include "base/thresholds.h"
 #include "commands/core/handler_call.h"
+#include "commands/scripting/function.h"
 #include "request/admission/command_kind.h"
 #include "request/execute/small_values.h"
 #include "request/execute/upcoming_keys.h"
@@ -46,7 +48,8 @@ Step ReadPath::Execute(Batch& batch, Request& request) {
                                !command.Is(commands::kBlocking) &&
                                (command.spec->keys.last == 1 || call.args.size() == 2) &&
                                command.spec->find_keys == nullptr;
-    if (!fast && !(reads_one_key && IsShort(batch, request))) return Step::kEndPass;
+    if (!fast && !(reads_one_key && WritesStaySmall(batch) && IsShort(batch, request)))
+      return Step::kEndPass;
     // The pending requests still use the connection's user, protocol and subscriptions. AUTH, RESET
     // and all other commands that change these are forbidden in scripts.
     if (command.Is(commands::kNoScript)) return Step::kEndPass;
@@ -135,6 +138,36 @@ std::optional<Step> ReadPath::AnswerNoOpWrite(Batch& batch, Request& request) {
   scope.Finish();
   batch.MarkAnswered(request, begin);
   return Step::kDone;
+}
+
+// A script is left out, because it may take long in the applier anyway.
+bool ReadPath::MayEnlarge(const Command& command, Args args, int db) const {
+  if (!command.Is(commands::kWrite) || command.Is(commands::kScript)) return false;
+  if (command.Is(commands::kAllStripes | commands::kLogged) ||
+      command.Is(commands::Special::kOnce) || commands::ChangesFunctions(command)) {
+    return true;
+  }
+  if (command.spec->events.rule == commands::EventRule::kMoves)
+    return !NamesSmallValues(*keyspace_, command, args, db, Now(nullptr));
+  if (command.spec->growth == nullptr) return false;
+  const uint64_t growth = commands::GrowthOf(command, args, nullptr);
+  return growth > kShortGrowth && !NamesSmallValues(*keyspace_, command, args, db, Now(nullptr));
+}
+
+bool ReadPath::WritesStaySmall(Batch& batch) const {
+  const auto may_enlarge = [this](const QueuedCommands::Queued& queued) {
+    return MayEnlarge(*queued.command, queued.Args(), queued.db);
+  };
+  for (size_t& i = batch.pass.small_end; i < batch.pass.next; ++i) {
+    const Request& request = batch.requests[i];
+    if (request.state == RequestState::kWrite &&
+        MayEnlarge(*request.command, batch.ArgsOf(request), request.db))
+      return false;
+    if (request.state == RequestState::kExec &&
+        std::ranges::any_of(request.transaction->queue.commands(), may_enlarge))
+      return false;
+  }
+  return true;
 }
 
 // Returns true if a net loop may run the request itself.

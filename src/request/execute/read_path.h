@@ -40,6 +40,8 @@ class ReadPath {
 
   // Runs an admitted request, or attaches it to the log position of the pass's pending writes.
   Step Execute(Batch& batch, Request& request);
+  // Returns true unless a pending write of the pass may put a large value under another key, or change scripts or functions.
+  bool WritesStaySmall(Batch& batch) const;
   // Answers a write that changes nothing, such as SADD of an existing member, without the log.
   // Returns nullopt if the write must be logged.
   std::optional<Step> AnswerNoOpWrite(Batch& batch, Request& request);
@@ -87,6 +89,7 @@ class ReadPath {
 
  private:
   Step AnswerRead(Batch& batch, Request& request);
+  bool MayEnlarge(const commands::Command& command, commands::Args args, int db) const;
   bool IsShort(Batch& batch, const Request& request) const;
 
   keyspace::Keyspace* const keyspace_;

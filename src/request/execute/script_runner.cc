@@ -5,6 +5,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/thresholds.h"
 #include "commands/core/renames.h"
 #include "commands/scripting/receiver_counts.h"
 #include "commands/scripting/script_host.h"
@@ -58,6 +59,7 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   const Args args = batch.ArgsOf(request);
   const ScriptTarget target = commands::FindScript(args, keyspace_->scripts());
   const bool may_write = target.program != nullptr && AllowsWrites(*request.command, target);
+  if (!may_write && batch.has_pending_writes()) return Attach(batch, request, target);
   if (DependsOnPendingWrites(batch, args, target)) return Step::kEndPass;
   if (may_write && target.program->habits.writes.load(std::memory_order_relaxed) &&
       admission_->WriteError(request).empty()) {
@@ -72,6 +74,37 @@ Step ScriptRunner::Execute(Batch& batch, Request& request) {
   if (const std::optional<Step> step = AttemptAsRead(batch, request, target)) return *step;
   target.program->habits.writes.store(true, std::memory_order_relaxed);
   return Log(batch, request, target);
+}
+
+// Leaves a script that cannot write to the applier, if its last call was short.
+Step ScriptRunner::Attach(Batch& batch, Request& request, const ScriptTarget& target) {
+  if (target.program == nullptr || target.program->habits.slow.load(std::memory_order_relaxed) ||
+      !reads_->WritesStaySmall(batch) || ++batch.pass.attached_reads > kAttachedReadsMax) {
+    return Step::kEndPass;
+  }
+  if (const std::optional<Step> step = AdmitFlags(batch, request, target)) return *step;
+  batch.pass.slow = true;  // This call may take longer, and the applier cannot give it up.
+  return batch.LeaveToApplier(request, RequestState::kRead);
+}
+
+void ScriptRunner::RunInPlace(Batch& batch, const Request& request, const Call& call,
+                              const keyspace::AccessContext& access, protocol::ReplyWriter& reply) {
+  const ScriptTarget target = commands::FindScript(call.args, keyspace_->scripts());
+  ScriptRun run{.target = target,
+                .held = keyspace::StripeSet::All(),
+                .budget = keyspace::kApplyLimitMax,
+                .admission = AdmissionOf(request)};
+  const size_t begin = reply.buffer().size();
+  CommandRecorder::Scope scope(recorder_, batch, call, reply.buffer());
+  ReadPath::Lookups lookups;
+  reads_->Attempt(batch.session(), call, access, &lookups, nullptr, reply, &run);
+  if (run.end != ScriptRun::End::kAnswered) {
+    // Another client has replaced the function since the call was attached.
+    reply.buffer().resize(begin);
+    reply.Error("TRYAGAIN The function has just been replaced by one that writes");
+  }
+  reads_->Report(lookups);
+  scope.Finish();
 }
 
 // A script with a shebang line declares what it does, and is rejected before it runs. Other scripts

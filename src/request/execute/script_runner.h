@@ -32,6 +32,10 @@ class ScriptRunner {
 
   // Runs an admitted EVAL, EVALSHA or FCALL, or a read-only variant.
   Step Execute(Batch& batch, Request& request);
+  // Runs and reports a call of `request` that is not logged, because it cannot write: an attached one, or one in a
+  // transaction. The caller holds all stripes.
+  void RunInPlace(Batch& batch, const Request& request, const Call& call,
+                  const keyspace::AccessContext& access, protocol::ReplyWriter& reply);
   // Rejects a call inside MULTI if its program declares writes and this node refuses them. Returns nullopt otherwise.
   std::optional<Step> AdmitQueued(Batch& batch, Request& request);
   // Gives the scripts and messages of `exec` their form for the log, after its memory was reserved.
@@ -44,6 +48,7 @@ class ScriptRunner {
   bool MayWrite(const commands::Command& command, commands::Args args) const;
 
  private:
+  Step Attach(Batch& batch, Request& request, const commands::ScriptTarget& target);
   std::optional<Step> AdmitFlags(Batch& batch, Request& request,
                                  const commands::ScriptTarget& target);
   std::optional<Step> AttemptAsRead(Batch& batch, Request& request,

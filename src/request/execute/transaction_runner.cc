@@ -65,7 +65,7 @@ Step TransactionRunner::AnswerStatus(Batch& batch, Request& request, std::string
   return batch.Answer(request, [&](ReplyWriter& reply) {
     CommandRecorder::Scope scope(recorder_, batch, Call::Of(batch, request), reply.buffer());
     error.empty() ? reply.Ok() : reply.Error(error);
-    scope.Finish();
+    if (!std::exchange(request.reported, true)) scope.Finish();
   });
 }
 
@@ -91,11 +91,13 @@ Step TransactionRunner::Enqueue(Batch& batch, Request& request) {
 
 Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
   SessionState& session = batch.session();
-  // The watch begins after the connection's own writes.
-  if (batch.has_pending_writes()) return Step::kEndPass;
   if (const auto step = admission_->AdmitRead(batch, request)) return *step;
   if (const auto step = admission_->AdmitSize(batch, request, session.transaction_bytes()))
     return *step;
+  if (batch.has_pending_writes()) {
+    session.ElideWatch(batch.pass.next);
+    return AnswerStatus(batch, request);
+  }
 
   const raft::LogIndex index = node_->applied_index();
   keyspace::DueKeys due = reads_->NewDueKeys();
@@ -241,7 +243,8 @@ void TransactionRunner::RunCommands(Batch& batch, const Request& exec, const Acc
       scope.Finish(queued.is_write() ? access.log_index : 0);
     } else {
       const ApplyWatch::Suspension not_logged;
-      reads_->Run(batch, call, access, deferred, reply);
+      call.command.Is(commands::kScript) ? scripts_->RunInPlace(batch, exec, call, access, reply)
+                                         : reads_->Run(batch, call, access, deferred, reply);
     }
 
     if (reply.buffer().size() - begin > session.reply_bytes_max()) {

@@ -44,6 +44,7 @@ struct Request {
   uint8_t expiry_failures = 0;   // Counts deletions of expired keys lost in a leader change.
   bool suppression_decided = false;
   bool tracking_decided = false;
+  bool reported = false;       // Statistics have counted this WATCH or MULTI, which may run again.
   bool tracked = false;        // CLIENT TRACKING reports changes of the keys that it reads.
   bool out_of_memory = false;  // MemoryLimiter::Reserve has failed.
   bool on_replica = false;     // See Placement::on_replica.

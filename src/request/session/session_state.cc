@@ -87,6 +87,12 @@ void SessionState::EndTransaction() {
   Unwatch();
 }
 
+size_t SessionState::TakeBackElidedWatch() {
+  in_multi_ = transaction_refused_ = false;
+  transaction_.queue.Clear();
+  return std::exchange(transaction_.elided_watch, std::nullopt).value_or(0);
+}
+
 Transaction SessionState::TakeTransaction() {
   Transaction taken = std::move(transaction_);
   transaction_ = {};

@@ -136,6 +136,11 @@ class SessionState final : public commands::SessionView {
     watch.db = db_;
     transaction_.AddWatch(std::move(watch));
   }
+  void ElideWatch(size_t request) {
+    if (!transaction_.elided_watch) transaction_.elided_watch = request;
+  }
+  // Forgets the elided WATCH, which must exist, and the MULTI after it. Returns its request.
+  size_t TakeBackElidedWatch();
   void Unwatch() { transaction_.Unwatch(); }
   class ExecutingTransaction;
   bool in_exec() const { return in_exec_; }

@@ -89,6 +89,7 @@ void Transaction::AddWatch(Watch watch) {
 void Transaction::Unwatch() {
   watches = std::unordered_set<Watch, Watch::Hash>();  // clear() would keep the memory
   watch_bytes = 0;
+  elided_watch.reset();
 }
 
 bool Transaction::slow() const { return queue.slow() || watches.size() > kFastQueueArguments; }

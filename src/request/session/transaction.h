@@ -110,6 +110,8 @@ struct Transaction {
   QueuedCommands queue;
   std::unordered_set<Watch, Watch::Hash> watches;
   size_t watch_bytes = 0;
+  // The first request of the present pass that is a WATCH, but has added no watches (batch.h).
+  std::optional<size_t> elided_watch;
 
   // Adds a watch unless the key is watched already. Replacing the earlier watch would lose the
   // changes since then.

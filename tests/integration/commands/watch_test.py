@@ -6,10 +6,12 @@ that only reads.
 """
 import shlex
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from testing.resp import ok
+from testing.contexts import SCRIPT, in_multi
+from testing.resp import RespError, info, ok
 
 # The steps before EXEC. WATCH, UNWATCH and what follows "own" are the watching client's, the rest is sent by
 # another one. Steps of our own:
@@ -176,6 +178,53 @@ def test_watch_matches_redis_across_nodes(reference, cluster):
     leader, follower = cluster.leader(), cluster.followers()[0]
     compare(reference, leader, follower)
     compare(reference, follower, leader)
+
+
+@pytest.mark.parametrize("through", ["node", "follower"])
+def test_watches_in_random_pipelines_match_redis(request, reference, chance, through):
+    server = request.getfixturevalue("node") if through == "node" else request.getfixturevalue("cluster").followers()[0]
+
+    def command():
+        key = chance.choice("ab")
+        return chance.choice([("WATCH", key), ("WATCH", key), ("INCR", key), ("INCR", key), ("GET", key), ("MULTI",),
+                              ("MULTI",), ("EXEC",), ("EXEC",), ("UNWATCH",), ("DISCARD",), ("KEYS", key),
+                              ("ECHO", key), ("GET",), ("EVAL_RO", SCRIPT, 1, key, "GET", key),
+                              ("SELECT", chance.randrange(2))])
+
+    def replies(client, commands):
+        return ["error" if isinstance(reply, RespError) else reply for reply in client.pipeline(commands)]
+
+    with reference.client() as theirs, server.client() as ours:
+        for _ in range(300):
+            commands = [command() for _ in range(chance.randrange(1, 30))]
+            assert replies(ours, commands) == replies(theirs, commands), commands
+        replies(ours, [("DISCARD",)]), replies(theirs, [("DISCARD",)])
+        for name in ("cmdstat_watch", "cmdstat_multi"):
+            assert info(ours)[name].split(",")[0] == info(theirs)[name].split(",")[0]
+
+
+def test_a_refusal_after_a_watch_is_reported_once(node, client):
+    ok(client.command("ACL", "SETUSER", "u", "on", ">p", "+@all", "~a"))
+    with node.client() as user:
+        ok(user.command("AUTH", "u", "p"))
+        replies = user.pipeline([("INCR", "a"), ("WATCH", "a"), ("GET", "b"), ("INCR", "a")])
+    assert replies[:2] == [1, "OK"] and replies[2].startswith("NOPERM") and replies[3] == 2
+    assert info(client)["errorstat_NOPERM"] == "count=1"
+    assert [entry[:2] for entry in client.command("ACL", "LOG")] == [[b"count", 1]]
+
+
+def test_a_watch_after_a_write_of_its_pipeline_loses_no_update(cluster):
+    def increment(server):
+        done = 0
+        with server.client() as client:
+            while done < 30:
+                count = client.pipeline([("INCR", "other"), ("WATCH", "count"), ("GET", "count")])[-1]
+                update = in_multi(("SET", "count", int(count or 0) + 1))
+                done += client.pipeline([("INCR", "other"), *update])[-1] == ["OK"]
+
+    with ThreadPoolExecutor(6) as pool:
+        list(pool.map(increment, cluster.servers * 2))
+    assert cluster.leader().command("GET", "count") == b"180"
 
 
 def test_a_trim_that_removes_nothing_is_no_change(node, client):

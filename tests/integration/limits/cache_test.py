@@ -5,6 +5,7 @@ import time
 import pytest
 
 from testing.cluster import STEADY, wait_equal
+from testing.contexts import LIBRARY, SCRIPT, in_multi
 from testing.exposition import scrape, value
 from testing.ports import free_port
 from testing.resp import encode, info, ok
@@ -13,6 +14,12 @@ from testing.wait import wait_until
 
 def figure(client, name):
     return int(info(client)[name])
+
+
+def commits_of(client, commands):
+    """Returns the replies to a pipeline, and the number of entries that it took."""
+    before = figure(client, "raft_commit_index")
+    return client.pipeline(commands), figure(client, "raft_commit_index") - before
 
 
 @pytest.mark.parametrize("read_mode", ["lease", "readindex"])
@@ -93,10 +100,53 @@ def test_a_scan_flushes_no_key_that_was_read_from_an_lrfu_cache(start_node, poli
     (("PFADD", "a"), ("PFCOUNT",), 1),
 ])
 def test_small_reads_share_the_commits_of_their_pipeline(client, write, read, reply):
-    before = figure(client, "raft_commit_index")
-    replies = client.pipeline([(words[0], i, *words[1:]) for i in range(100) for words in (write, read)])
-    assert replies == [1, reply] * 100
-    assert figure(client, "raft_commit_index") - before <= 20
+    replies, commits = commits_of(client, [(words[0], i, *words[1:]) for i in range(100) for words in (write, read)])
+    assert replies == [1, reply] * 100 and commits <= 20
+
+
+@pytest.mark.parametrize("through", ["node", "follower", "shard"])
+def test_watches_and_read_only_scripts_share_the_commits_of_their_pipeline(request, start_shards, through):
+    key = "k"
+    if through == "shard":
+        shards = start_shards(2)
+        server, key = shards.leader(0), shards.key_on(0)
+    elif through == "follower":
+        server = request.getfixturevalue("cluster").followers()[0]
+    else:
+        server = request.getfixturevalue("node")
+    client = server.client()
+    ok(client.command("FUNCTION", "LOAD", LIBRARY))
+    get = ("GET", key)
+    scripts = [("EVAL_RO", SCRIPT, 1, key, *get), ("EVAL", f"#!lua flags=no-writes\n{SCRIPT}", 1, key, *get),
+               ("FCALL_RO", "run_read_only", 1, key, *get), ("FCALL", "run_read_only", 1, key, *get)]
+    client.pipeline(scripts * 2)  # A first call may be long.
+    cases = [([script], lambda n: [n]) for script in scripts] + [
+        ([("WATCH", key), get, ("UNWATCH",)], lambda n: ["OK", n, "OK"]),
+        ([("WATCH", key), *in_multi(get)], lambda n: ["OK", "OK", "QUEUED", [n]]),
+        ([("WATCH", key), get, *in_multi(("SET", key, "x", "GET"))], lambda n: ["OK", n, "OK", "QUEUED", [n]])]
+    for between, expected in cases:
+        replies, commits = commits_of(client, [words for i in range(100) for words in (("SET", key, i), *between)])
+        assert replies == [reply for i in range(100) for reply in ("OK", *expected(b"%d" % i))]
+        assert commits <= 20, between
+
+
+def test_a_read_of_a_value_that_its_pipeline_makes_large_is_not_left_to_the_applier(client):
+    def commits(size, *move):
+        client.pipeline([("DEL", "from", "to"), ("RPUSH", "from", *range(size))])
+        replies, count = commits_of(client, [*move, ("LPOS", "to", "absent"), ("SET", "after", 1)])
+        assert replies[-2:] == [None, "OK"]
+        return count
+
+    for move in ([("RENAME", "from", "to")], [("COPY", "from", "to")], in_multi(("RENAME", "from", "to"))):
+        assert commits(20_000, *move) > 1, move
+    assert min(commits(2, ("RENAME", "from", "to")) for _ in range(5)) == 1
+
+
+def test_a_script_sees_the_function_that_its_pipeline_has_loaded(client):
+    ok(client.command("FUNCTION", "LOAD", LIBRARY))
+    call = ("FCALL", "run_read_only", 1, "k", "INCR", "k")
+    client.pipeline([call] * 2)
+    assert client.pipeline([("FUNCTION", "LOAD", "REPLACE", LIBRARY.replace("'no-writes'", "")), call])[1] == 1
 
 
 @pytest.mark.parametrize("add, remove", [("HSET", "HDEL"), ("ZADD", "ZREM"), ("SADD", "SREM")])
