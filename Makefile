@@ -272,6 +272,10 @@ bench-traces: test-deps programs ## replay cache traces through Kiwi and Valkey,
 	@deps/peers.sh
 	@$(PYTHON) tests/bench/traces.py $(TRACES) $(ARGS)
 
+bench-memory: test-deps programs ## compare the bytes of a key with Valkey's, by type and size (ARGS="--only hash")
+	@deps/peers.sh
+	@$(PYTHON) tests/bench/memory.py $(ARGS)
+
 bench-runtime: configure-bench ## measure priorities, thread pools and 10,000 connections (ARGS="--quick --only steps")
 	@deps/install.sh bench-extra
 	@$(NINJA) build kiwi-server kiwi-server-plain-queue runtime_load priority_channel_bench
