@@ -268,7 +268,7 @@ bench-shards: test-deps programs ## migrate 1 GB beside Valkey, and measure the 
 	@deps/peers.sh
 	@$(PYTHON) tests/bench/shards.py $(ARGS)
 
-bench-traces: test-deps programs ## replay cache traces through Kiwi and Valkey, and count the misses (TRACES=folder ARGS="--seconds 60")
+bench-traces: test-deps programs ## replay cache traces through Kiwi and Valkey, and plot the misses (TRACES=folder ARGS="--seconds 60")
 	@deps/peers.sh
 	@$(PYTHON) tests/bench/traces.py $(TRACES) $(ARGS)
 

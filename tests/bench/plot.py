@@ -1,9 +1,10 @@
-"""Draws throughput and latency over time as SVG."""
+"""Draws throughput and latency over time, and misses against memory, as SVG."""
 import math
 
 COLOURS = ("#2e7d32", "#1565c0", "#c62828", "#6a1b9a", "#ef6c00")
 WIDTH, HEIGHT = 250, 140  # This is the size of one panel.
 LEFT, TOP, STEP = 50, 50, 305
+ROW = TOP + HEIGHT + 40
 PANELS = (("rate", "thousand a second"), ("p99_ms", "p99, ms"), ("max_ms", "longest wait, ms"))
 
 
@@ -47,15 +48,47 @@ def panel(left, key, label, sides):
     return out
 
 
-def svg(title, sides):
-    """Returns a picture with one line for each round. `sides` maps names to rounds, which are lists of seconds."""
-    width = STEP * len(PANELS) + 15
-    out = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{TOP + HEIGHT + 40}" '
+def picture(title, names, columns, rows, elements):
+    width = STEP * columns + 15
+    spacing = max(60, 8 * max(map(len, names)))
+    out = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{rows * ROW}" '
            'font-family="sans-serif" font-size="12">', '<rect width="100%" height="100%" fill="white"/>',
            f'<g font-weight="bold">{text(LEFT, 18, title)}']
-    out += [text(width - 60 * (len(sides) - i), 18, name, colour=colour)
-            for i, (name, colour) in enumerate(zip(sides, COLOURS))]
-    out.append("</g>")
-    for i, (key, label) in enumerate(PANELS):
-        out += panel(LEFT + STEP * i, key, label, sides)
-    return "\n".join([*out, "</svg>", ""])
+    out += [text(width - spacing * (len(names) - i), 18, name, colour=colour)
+            for i, (name, colour) in enumerate(zip(names, COLOURS))]
+    return "\n".join([*out, "</g>", *elements, "</svg>", ""])
+
+
+def svg(title, sides):
+    """Returns a picture with one line for each round. `sides` maps names to rounds, which are lists of seconds."""
+    elements = [part for i, (key, label) in enumerate(PANELS) for part in panel(LEFT + STEP * i, key, label, sides)]
+    return picture(title, sides, len(PANELS), 1, elements)
+
+
+def misses_panel(left, top, title, label, curves):
+    """`curves` holds a list of (megabytes, percent) for each side."""
+    spans = [max(values) for values in zip(*(point for curve in curves for point in curve))]
+    x_ticks, y_ticks = ([i * round_step(span) for i in range(math.ceil(span / round_step(span)) + 1)] for span in spans)
+
+    def place(x, y):
+        return left + WIDTH * x / x_ticks[-1], top + HEIGHT * (1 - y / y_ticks[-1])
+
+    out = [text(left, top - 10, title), text(left + WIDTH, top + HEIGHT + 30, label, "end")]
+    for value in y_ticks:
+        y = place(0, value)[1]
+        out += [f'<path d="M{left} {y:.0f}h{WIDTH}" stroke="#ddd"/>', text(left - 5, y + 4, f"{value:g}", "end")]
+    out += [text(place(value, 0)[0], top + HEIGHT + 15, f"{value:g}", "middle") for value in x_ticks]
+    for colour, curve in zip(COLOURS, curves):
+        points = " ".join("{:.1f},{:.1f}".format(*place(*point)) for point in curve)
+        out.append(f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="1.2"/>')
+    return out
+
+
+def misses_svg(traces):
+    """Returns a picture. `traces` maps names to sides, and those to lists of (data MB, resident MB, percent)."""
+    elements = []
+    for row, label in enumerate(("MB of data", "resident MB")):
+        for column, (name, sides) in enumerate(traces.items()):
+            curves = [[(point[row], point[2]) for point in points] for points in sides.values()]
+            elements += misses_panel(LEFT + STEP * column, TOP + ROW * row, name, label, curves)
+    return picture("Misses, percent", next(iter(traces.values())), max(len(traces), 2), 2, elements)

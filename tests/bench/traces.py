@@ -4,76 +4,124 @@
 A trace is a file *.trace.xz with one key of four bytes for each access. An access is a read, and a write after a miss.
 All servers get the same memory for data, beyond what they use when they are empty. They count idle time in seconds, so
 the replay is paced, and they all take each step together.
+
+Kiwi needs more resident memory for the same data. So the last column compares it with the misses that Valkey would have
+in Kiwi's resident memory, interpolated between Valkey's runs.
 """
 import argparse
 import contextlib
 import lzma
+import math
 import os
 import pathlib
 import statistics
 import time
+from dataclasses import dataclass, field
 
+import plot
 from run import find_peer
 from testing.resp import info, ok
 from testing.server import Reference, Server
 
 SHARES = (0.03, 0.1, 0.3)  # The memory suffices for about this share of a trace's keys.
-POLICIES = {"Valkey": ("allkeys-lru", "allkeys-lfu"), "Kiwi": ("allkeys-lru", "allkeys-lrfu")}
-VALUE = os.urandom(4000)
+VALKEY_SHARE_MAX = 0.6  # One more run, so that Valkey's resident sizes enclose Kiwi's.
+SIDES = (("Valkey", "lru"), ("Valkey", "lfu"), ("Kiwi", "lru"), ("Kiwi", "lrfu"))
+VALUE = os.urandom(14_000)  # The traces have few keys, and a server's fixed costs should not dominate.
 STEP = 50  # Accesses in one pipeline.
 
 
-def start_cache(stack, name, policy, data_bytes):
-    """Returns a connection to a new server."""
-    options = {"maxmemory-policy": policy}
-    server = (Server(options | {"raft.fsync": "no"}) if name == "Kiwi"
+@dataclass
+class Cache:
+    server: Server
+    client: object
+    data_bytes: int
+    miss_share: float = 0
+    resident_samples: list = field(default_factory=list)
+
+    @property
+    def resident_mb(self):
+        """The mean of the second half of the replay."""
+        return statistics.mean(self.resident_samples[len(self.resident_samples) // 2:]) / 1e6
+
+
+def start_cache(stack, name, policy, data_bytes, kiwi_binary):
+    options = {"maxmemory-policy": f"allkeys-{policy}"}
+    server = (Server(options | {"raft.fsync": "no"}, binary=kiwi_binary) if name == "Kiwi"
               else Reference(options, binary=find_peer("valkey", {}).binary))
     client = stack.enter_context(stack.enter_context(server).client())
     keys = range(1000)
     client.pipeline([("SET", key, "") for key in keys] + [("DEL", *keys)])
     empty = int(info(client)["used_memory_dataset" if name == "Kiwi" else "used_memory"])
     ok(client.command("CONFIG", "SET", "maxmemory", empty + data_bytes))
-    return client
+    return Cache(server, client, data_bytes)
 
 
-def replay(accesses, clients, seconds):
-    """Returns the misses of each client."""
-    misses = dict.fromkeys(clients, 0)
+def replay(accesses, caches, seconds):
     begin = time.monotonic()
     for at in range(0, len(accesses), STEP):
         time.sleep(max(0, begin + seconds * at / len(accesses) - time.monotonic()))
         keys = accesses[at:at + STEP]
-        for side, client in clients.items():
-            missed = {key for key, size in zip(keys, client.pipeline([("STRLEN", key) for key in keys])) if not size}
-            assert set(client.pipeline([("SET", key, VALUE) for key in missed])) <= {"OK"}
-            misses[side] += len(missed)
-    return misses
+        for cache in caches:
+            sizes = cache.client.pipeline([("STRLEN", key) for key in keys])
+            missed = {key for key, size in zip(keys, sizes) if not size}
+            assert set(cache.client.pipeline([("SET", key, VALUE) for key in missed])) <= {"OK"}
+            cache.miss_share += len(missed) / len(accesses)
+            if at % (10 * STEP) == 0:
+                cache.resident_samples.append(cache.server.rss_bytes())
+
+
+def misses_at(caches, resident_mb):
+    """Interpolates on a logarithmic scale of memory. Outside the runs, it takes the nearest one."""
+    for low, high in zip(caches, caches[1:]):
+        if resident_mb <= high.resident_mb:
+            part = max(0, math.log(resident_mb / low.resident_mb) / math.log(high.resident_mb / low.resident_mb))
+            return low.miss_share + part * (high.miss_share - low.miss_share)
+    return caches[-1].miss_share
+
+
+def run_trace(path, args):
+    """Returns the caches of each side, by ascending size."""
+    with lzma.open(path) as file:
+        data = file.read(4 * args.accesses)
+    accesses = [data[at:at + 4] for at in range(0, len(data), 4)]
+    all_bytes = len(set(accesses)) * len(VALUE)
+    with contextlib.ExitStack() as stack:
+        sides = {side: [start_cache(stack, *side, int(share * all_bytes), args.kiwi_binary)
+                        for share in (SHARES if side[0] == "Kiwi" else (*SHARES, VALKEY_SHARE_MAX))] for side in SIDES}
+        replay(accesses, [cache for caches in sides.values() for cache in caches], args.seconds)
+    return sides
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("folder", type=pathlib.Path)
+    parser.add_argument("--kiwi-binary")
     parser.add_argument("--accesses", type=int, default=100_000, help="replay this many from the start of each trace")
     parser.add_argument("--seconds", type=float, default=300, help="the least time that a trace takes")
+    parser.add_argument("--plot", type=pathlib.Path, default="build/traces.svg", help="the picture to write")
     args = parser.parse_args()
-    sides = [(name, policy) for name, policies in POLICIES.items() for policy in policies]
-    print("| trace | memory | " + " | ".join(" ".join(side) for side in sides) + " | lrfu against Valkey's better |")
-    print("|---|---:|" + "---:|" * (len(sides) + 1))
-    changes = []
-    for path in sorted(args.folder.glob("*.trace.xz")):
-        with lzma.open(path) as file:
-            data = file.read(4 * args.accesses)
-        accesses = [data[at:at + 4] for at in range(0, len(data), 4)]
-        sizes = [int(share * len(set(accesses)) * 4096) for share in SHARES]
-        with contextlib.ExitStack() as stack:
-            clients = {(size, side): start_cache(stack, *side, size) for size in sizes for side in sides}
-            misses = replay(accesses, clients, args.seconds)
-        for size in sizes:
-            row = [misses[size, side] / len(accesses) for side in sides]
-            changes.append(row[-1] / min(row[:2]) - 1)
-            print(f"| {path.name.split('.')[0]} | {size / 1e6:.1f} MB | " + " | ".join(f"{share:.1%}" for share in row)
-                  + f" | {changes[-1]:+.1%} |", flush=True)
-    print(f"\nmean: {statistics.mean(changes):+.1%}")
+    paths = sorted(args.folder.glob("*.trace.xz"))
+    if not paths:
+        parser.error(f"{args.folder} has no file *.trace.xz")
+    print("| trace | data, MB | " + " | ".join(map(" ".join, SIDES)) + " | resident MB: Valkey | Kiwi "
+          "| lrfu against Valkey's better: equal data | equal resident |\n|---|" + "---:|" * (len(SIDES) + 5))
+    changes, curves = [], {}
+    for path in paths:
+        name, sides = path.name.split(".")[0], run_trace(path, args)
+        peers = [sides[side] for side in SIDES[:2]]
+        for row in zip(*sides.values()):
+            ours = row[-1]
+            changes.append((ours.miss_share / min(cache.miss_share for cache in row[:2]) - 1,
+                            ours.miss_share / min(misses_at(peer, ours.resident_mb) for peer in peers) - 1))
+            cells = [name, f"{ours.data_bytes / 1e6:.0f}", *(f"{cache.miss_share:.1%}" for cache in row),
+                     f"{row[0].resident_mb:.0f}", f"{ours.resident_mb:.0f}",
+                     *(f"{change:+.1%}" for change in changes[-1])]
+            print("| " + " | ".join(cells) + " |", flush=True)
+        curves[name] = {" ".join(side): [(cache.data_bytes / 1e6, cache.resident_mb, 100 * cache.miss_share)
+                                         for cache in caches] for side, caches in sides.items()}
+    by_data, by_resident = map(statistics.mean, zip(*changes))
+    print(f"\nmean: {by_data:+.1%} at equal data, {by_resident:+.1%} at equal resident memory")
+    args.plot.write_text(plot.misses_svg(curves))
 
 
 if __name__ == "__main__":
