@@ -13,8 +13,8 @@ METHOD = f"""\
 - [workloads.py](../tests/bench/workloads.py) fixes the workloads, the numbers of rounds and the targets beforehand.
   The servers run by turns, in changing order. Each turn starts a new server with an empty folder.
 - Writes are synced before the reply: Kiwi has `raft.fsync always`, and the peers have `appendonly yes` and
-  `appendfsync always`. Only the caches and the row without fsync differ. RDB snapshots are off. Other options keep their
-  defaults, so Kiwi writes checkpoints, and the peers rewrite their AOF and use no I/O threads.
+  `appendfsync always`. Only the caches and the row without fsync differ. RDB snapshots are off. Other options keep
+  their defaults, so Kiwi writes checkpoints, and the peers rewrite their AOF and use no I/O threads.
 - The [client](../tests/bench/workload_load.cc) has one thread and {CONNECTIONS} connections, and shares the cores with
   the server. Every value consists of new random bytes. An error reply fails the workload.
 - Each connection sends one request, or one pipeline, and waits for all replies. That time is the wait. A stalled server
@@ -23,10 +23,10 @@ METHOD = f"""\
   {FIXED_RATE_CONNECTIONS} connections, and a wait begins when the request was due. Each node writes one checkpoint, or
   rewrites its AOF once. Three nodes of a peer are a primary and two replicas, and `WAIT 1` follows each SET.
   `FAULT.INJECT` makes Kiwi's syncs and links take 1 ms, in each direction; the rate stays the same.
-- The caches and the row without fsync compare `raft.fsync no` with no persistence, and show the peak resident size.
-  The full caches get SETs of random keys, four times as many as fit.
-- The Zipf cache gets nine GETs for each SET, and a SET stores a key that
-  was missed, if there is one. TTLs are 1 to 60 s, the Zipf exponent is 1, and `allkeys-lru` keeps 128 MB of 500 MB.
+- The caches and the row without fsync compare `raft.fsync no` with no persistence, and show the peak resident
+  size. The full caches get SETs of random keys, four times as many as fit.
+- The Zipf cache gets nine GETs for each SET, and a SET stores a key that was missed, if there is one.
+  TTLs are 1 to 60 s, the Zipf exponent is 1, and `allkeys-lru` keeps 128 MB of 500 MB.
   Fewer keys expire between two reads on a faster server, so throughput affects the hit rate.
 - The queue uses the BullMQ library, with {CONNECTIONS} jobs under way. Its figures count whole jobs.
   One Node.js process adds and runs them, and may be the limit.
@@ -140,7 +140,7 @@ def table(run):
 
 def conditions(run):
     peers = "; ".join(f"{side['name']} {side['version']}, {side['origin']}" for side in run["sides"][1:])
-    out = [f"- Machine: {run['machine']}.",
+    out = [f"- Machine: {run['machine']}. Nothing was measured on more cores than these.",
            f"- Date: {run['date']}. The load average before the run was {run['load']:.1f}.",
            f"- Peers: {peers}. Targets refer to {run['sides'][1]['name']}."]
     out += [f"- {name.capitalize()} was not available." for name in run["absent"]]
