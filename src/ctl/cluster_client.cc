@@ -6,6 +6,8 @@
 #include <thread>
 #include <utility>
 
+#include "ctl/member.h"
+
 namespace kiwi::ctl {
 namespace {
 
@@ -39,6 +41,29 @@ std::string WithoutLeader(const Value& status) {
   const std::string& leader = status["leader_id"].text;
   if (leader.empty() || leader == "0") return node + " answers, but knows no leader";
   return node + " answers, but the leader, node " + leader + ", cannot be reached from here";
+}
+
+// Returns a connection to the node, and its RAFT.STATUS as the proof.
+Result<MemberConnection> ConnectForStatus(const Member& node, const client::ConnectOptions& connect,
+                                          int64_t timeout_ms) {
+  KIWI_ASSIGN_OR_RETURN(MemberConnection connection, ConnectToMember(node, connect, timeout_ms));
+  if (connection.proof.list) return connection;
+  KIWI_ASSIGN_OR_RETURN(connection.proof, connection.client->Command({"RAFT.STATUS"}));
+  if (connection.proof.error) return Refusal(node.address, connection.proof);
+  return connection;
+}
+
+// Appends the other members in a reply to RAFT.STATUS, unless `nodes` leads to them already.
+void AddOtherMembers(const Value& status, std::vector<Member>* nodes) {
+  for (Member& member : OtherMembers(status)) {
+    const auto covers = [&member](const Member& node) {
+      return node.address == member.address &&
+             (node.identity == ServerIdentity() || node.identity == member.identity);
+    };
+    if (member.address.port != 0 && std::ranges::none_of(*nodes, covers)) {
+      nodes->push_back(std::move(member));
+    }
+  }
 }
 
 }  // namespace
@@ -78,26 +103,33 @@ bool ClusterClient::MayGoOn(int64_t deadline_ns, ::kiwi::Status* why) {
 }
 
 Result<ClusterClient::Leader> ClusterClient::FindLeader(int64_t deadline_ns, Value* someone) {
-  std::vector<Address> nodes = options_.nodes;
+  std::vector<Member> nodes;
+  nodes.reserve(options_.nodes.size());
+  for (const Address& named : options_.nodes) nodes.push_back({.address = named});
   ::kiwi::Status last;
   ::kiwi::Status refused;  // for a reason that does not pass, such as a wrong password
   for (size_t i = 0; i < nodes.size(); ++i) {
     const int64_t left_ms = std::max<int64_t>(1, std::min(kAskMs, LeftMs(deadline_ns)));
-    Result<Value> status = AskNode(nodes[i], options_.connect, left_ms, {"RAFT.STATUS"});
-    if (!status.ok() || status->error) {
-      last = status.ok() ? Refusal(nodes[i], *status) : status.status();
+    Result<MemberConnection> node = ConnectForStatus(nodes[i], options_.connect, left_ms);
+    if (!node.ok()) {
+      last = node.status();
       if (last.code() == StatusCode::kInvalidArgument) refused = last;
       continue;
     }
-    if ((*status)["role"].text == "leader") {
-      // A change may take its time.
-      Result<std::unique_ptr<Client>> patient = Client::Connect(
-          nodes[i], options_.connect, std::max<int64_t>(kAskMs, LeftMs(deadline_ns)));
-      KIWI_RETURN_IF_ERROR(patient.status());
-      return Leader{std::move(*patient), std::move(*status)};
+    // A blank node belongs to no shard yet.
+    if (const auto shard = static_cast<uint64_t>(node->proof["shard"].number());
+        options_.shard != 0 && shard != 0 && shard != options_.shard) {
+      last = {StatusCode::kConfig,
+              "another shard answers at its address " + nodes[i].address.ToString()};
+      continue;
     }
-    AddMemberAddresses(*status, &nodes);
-    *someone = std::move(*status);
+    if (node->proof["role"].text == "leader") {
+      // A change may take its time.
+      node->client->SetTimeout(std::max<int64_t>(kAskMs, LeftMs(deadline_ns)));
+      return Leader{std::move(node->client), std::move(node->proof)};
+    }
+    AddOtherMembers(node->proof, &nodes);
+    *someone = std::move(node->proof);
   }
   if (!refused.ok()) return refused;
   if (!someone->list) return last;

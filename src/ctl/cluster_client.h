@@ -20,6 +20,8 @@ struct ClusterClientOptions {
   std::vector<Address> nodes;  // at least one
   client::ConnectOptions connect;
   int64_t timeout_ms = 30'000;  // for all that a call tries
+  uint64_t shard =
+      0;  // If not 0, a node of another shard is passed over in the search for the leader.
 };
 
 // Sends one command over a new connection. A server's error is a reply.

@@ -3,16 +3,18 @@
 #include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
+#include <iterator>
 #include <map>
 #include <memory>
+#include <set>
 #include <utility>
 
 #include "archive/reader.h"
+#include "ctl/member.h"
 #include "ctl/offline/stopped_node.h"
 #include "ctl/offline/stored_checkpoint.h"
 #include "ctl/shards/backup_folder.h"
 #include "ctl/shards/topology.h"
-#include "ctl/status.h"
 #include "storage/crypt/key_file.h"
 
 namespace kiwi::ctl {
@@ -90,40 +92,30 @@ Result<KeyIds> KeysToRetire(const KeyOptions& options, const KeyFile& file) {
 // Returns the RAFT.STATUS of `options.nodes` and of all members that any of them knows, in all shards, by address.
 Result<std::map<std::string, Value>> AskAllNodes(const ClusterClientOptions& options,
                                                  Clock* clock) {
-  struct Wanted {
-    Address address;
-    std::string id;  // Empty if any node may answer.
-  };
-  std::vector<Wanted> wanted;
+  std::vector<Member> wanted;
   wanted.reserve(options.nodes.size());
-  for (const Address& node : options.nodes) wanted.push_back({node, ""});
+  for (const Address& node : options.nodes) wanted.push_back({.address = node});
+  std::set<std::string> verified;
   std::map<std::string, Value> answers;
   while (!wanted.empty()) {
-    const Wanted node = std::move(wanted.back());
+    const Member node = std::move(wanted.back());
     wanted.pop_back();
-    const auto [answer, is_new] = answers.try_emplace(node.address.ToString());
-    Value& status = answer->second;
-    if (is_new) {
-      KIWI_ASSIGN_OR_RETURN(status, AskNodeStatus(node.address, options, options.timeout_ms));
-    }
-    if (!node.id.empty() && node.id != status["node_id"].text)
-      return RefuseKeyEdit(fmt::format("node {} is not at its address {}", node.id, answer->first));
-    if (!is_new) continue;
+    if (!node.identity.id.empty() && !verified.insert(node.identity.id).second) continue;
+    KIWI_ASSIGN_OR_RETURN(const MemberConnection connection,
+                          ConnectToMember(node, options.connect, options.timeout_ms));
+    KIWI_ASSIGN_OR_RETURN(const Value status, connection.client->Command({"RAFT.STATUS"}));
+    if (status.error) return RefuseKeyEdit(node.address.ToString() + ": " + status.text);
+    if (!answers.try_emplace(node.address.ToString(), status).second) continue;
 
-    for (const Value& member : status["members"].items) {
-      const std::string& id = member["id"].text;
-      if (id == status["node_id"].text) continue;
-      const Result<Address> address = ParseAddress(member["client_address"].text);
-      if (!address.ok()) return RefuseKeyEdit("the client address of node " + id + " is unknown");
-      wanted.push_back({*address, id});
-    }
+    verified.insert(KiwiIdentity(status).id);
+    std::ranges::move(OtherMembers(status), std::back_inserter(wanted));
     if (status["sharded"].text != "yes") continue;
     ClusterClientOptions one = options;
     one.nodes = {node.address};
     KIWI_ASSIGN_OR_RETURN(const Topology topology, ReadTopology(one, clock));
     for (const Shard& shard : topology.shards) {
       for (const ShardNode& member : shard.nodes)
-        wanted.push_back({member.address, std::to_string(member.id)});
+        wanted.push_back({member.address, {ServerIdentity::Kind::kClusterNode, member.name}});
     }
   }
   return answers;

@@ -7,6 +7,8 @@
 #include <nlohmann/json.hpp>
 #include <vector>
 
+#include "ctl/member.h"
+
 namespace kiwi::ctl {
 namespace {
 
@@ -103,10 +105,11 @@ void AddWarnings(const ClusterClientOptions& options, Value* status) {
   const Value& own = *status;
   const auto ask = [&](const Value& member) -> std::string {
     if (member["id"].text == own["node_id"].text) return own[kWarningsField].text;
-    const Result<Address> address = ParseAddress(member["client_address"].text);
-    if (!address.ok() || member["connected"].text != "yes") return {};
-    const Result<Value> answer = AskNodeStatus(*address, options, kWarningsTimeoutMs);
-    return answer.ok() ? (*answer)[kWarningsField].text
+    const Member other = ListedMember(member, own);
+    if (other.address.port == 0 || !other.connected) return {};
+    const Result<MemberConnection> answer =
+        ConnectToMember(other, options.connect, kWarningsTimeoutMs);
+    return answer.ok() ? answer->proof[kWarningsField].text
                        : "its warnings are unknown: " + std::string(answer.status().message());
   };
   const auto name = std::ranges::find(status->items, "members", &Value::text);

@@ -97,6 +97,7 @@ Result<Topology> PeekTopology(const Address& node, const ClusterClientOptions& o
 }
 
 ClusterClientOptions OptionsFor(const Shard& shard, ClusterClientOptions options) {
+  options.shard = shard.id;
   options.nodes.clear();
   for (const ShardNode& node : shard.nodes) {
     const auto place = node.id == shard.leader ? options.nodes.begin() : options.nodes.end();

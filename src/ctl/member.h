@@ -1,0 +1,58 @@
+// Connects to a server whose address another server has announced, and verifies who answers.
+//
+// An announced address is meant for clients. It may lead to a load balancer, to another member, or from
+// this machine to a stranger. A step that must reach one certain server therefore connects through
+// ConnectToMember. Any thread may call these functions.
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "client/client.h"
+
+namespace kiwi::ctl {
+
+// Says how a server is recognized.
+struct ServerIdentity {
+  enum class Kind {
+    kAny,          // The operator has named the address, so nothing is asked.
+    kKiwiNode,     // Cluster, shard and node id in RAFT.STATUS.
+    kClusterNode,  // CLUSTER MYID.
+    kSentinel,     // SENTINEL MYID.
+    kProcess,      // run_id in INFO, which changes at a restart.
+    kStream,       // master_replid in INFO, which a master shares with its replicas.
+  };
+  Kind kind = Kind::kAny;
+  std::string id = {};
+
+  bool operator==(const ServerIdentity&) const = default;
+  // Returns a name for messages, such as "node 2 of shard 1 of cluster 17".
+  std::string ToString() const;
+};
+
+struct Member {
+  Address address;  // The port is 0 if the member has announced none.
+  ServerIdentity identity = {};
+  bool connected = true;  // The server that names this member can reach it.
+};
+
+// Returns the identity of the node that has given this reply to RAFT.STATUS.
+ServerIdentity KiwiIdentity(const client::Value& raft_status);
+// Returns the member that `entry`, an element of "members" in a reply to RAFT.STATUS, describes.
+Member ListedMember(const client::Value& entry, const client::Value& raft_status);
+// Returns the members in a reply to RAFT.STATUS, without the node that has given it.
+std::vector<Member> OtherMembers(const client::Value& raft_status);
+
+struct MemberConnection {
+  std::unique_ptr<client::Client> client;
+  client::Value proof;  // The reply that showed the identity; empty for kAny.
+};
+
+// Returns kConfig if another server answers, kUnavailable if the server cannot say yet who it is, and
+// kInvalidArgument if it refuses to. Otherwise it fails as Client::Connect does.
+Result<MemberConnection> ConnectToMember(const Member& member,
+                                         const client::ConnectOptions& connect, int64_t timeout_ms);
+
+}  // namespace kiwi::ctl
