@@ -62,6 +62,44 @@ def succeeded(result):
     return result.stdout
 
 
+class RunningImport:
+    """A running `kiwi-ctl import`, with its output in `folder`. The end of a `with` block kills it."""
+
+    def __init__(self, folder, node, *words):
+        self.log = folder / "import.log"
+        with open(self.log, "wb") as out:
+            self.process = subprocess.Popen(ctl_command("import", *words, node=node), stdin=subprocess.DEVNULL,
+                                            stdout=out, stderr=out)
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *unused):
+        self.process.kill()
+        self.process.wait()
+        print(self.said())
+
+    def said(self):
+        return self.log.read_text()
+
+    def await_line(self, text):
+        wait_until(f"the import says {text}", lambda: text in self.said() or self.process.poll() is not None)
+        assert text in self.said()
+
+    def wait(self):
+        """Returns the exit code."""
+        return self.process.wait(60)
+
+    def finish(self):
+        """Presses Ctrl-C, and returns the exit code."""
+        self.process.send_signal(signal.SIGINT)
+        return self.wait()
+
+    def start_cutover(self):
+        """Ends the following of --follow --cutover."""
+        self.process.send_signal(signal.SIGUSR1)
+
+
 class LocalCluster:
     """`kiwi-ctl cluster create` on free ports, with the logs in `folder`. Nodes are numbered from 0.
 

@@ -170,6 +170,13 @@ def reference(start_reference):
 
 
 @pytest.fixture
+def journals(tmp_path, monkeypatch):
+    """The folder in which imports keep their records, in place of the user's."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    return tmp_path / "kiwi-ctl"
+
+
+@pytest.fixture
 def seed(request):
     """The seed of a randomized test. A failure shows how to replay it."""
     value = request.config.option.seed

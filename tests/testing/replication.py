@@ -1,9 +1,11 @@
 """Fills servers with random data, and compares a copy with its source."""
 from testing import redis_diff
 from testing.command_generator import Generator
-from testing.resp import info
+from testing.resp import as_dict, encode, info, ok, unanswered
+from testing.server import start_redis_sentinel
 from testing.wait import wait_until
 
+NO_DELAY = {"repl-diskless-sync-delay": 0}
 LIBRARY = "#!lua name=lib\nredis.register_function('answer', function() return 42 end)"
 
 
@@ -71,3 +73,36 @@ def follow(redis, server):
     redis.command("REPLICAOF", "127.0.0.1", server.port)
     wait_until("the replica has the data",
                lambda: info(redis, "replication")["master_link_status"] == "up", 60)
+
+
+def source_url(server):
+    return f"{'rediss' if server.tls else 'redis'}://127.0.0.1:{server.port}"
+
+
+def holds_writes(server):
+    """Sends a write, and returns true if a pause keeps it waiting."""
+    def blocked():
+        return int(info(server, "clients")["blocked_clients"])
+
+    before = blocked()
+    with server.client() as writer:
+        writer.send(encode("SET", "held", 1))
+        wait_until("the write waits or is answered", lambda: blocked() > before or not unanswered(writer))
+        return unanswered(writer)
+
+
+def start_sentinels(master, count, down_after):
+    """Returns Sentinels that know each other and all replicas. `down_after` is in milliseconds."""
+    sentinels = [start_redis_sentinel(master.port, f"sentinel down-after-milliseconds mymaster {down_after}")
+                 for _ in range(count)]
+    wanted = {"num-slaves": info(master, "replication")["connected_slaves"], "num-other-sentinels": str(count - 1),
+              "runid": info(master, "server")["run_id"]}
+    for sentinel in sentinels:
+        ok(sentinel.command("SENTINEL", "SET", "mymaster", "quorum", count // 2 + 1))
+        wait_until("it knows the others",
+                   lambda s=sentinel: wanted.items() <= as_dict(s.command("SENTINEL", "MASTER", "mymaster")).items())
+    return sentinels
+
+
+def down_after_ms(sentinel):
+    return int(as_dict(sentinel.command("SENTINEL", "MASTER", "mymaster"))["down-after-milliseconds"])
