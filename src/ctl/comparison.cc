@@ -24,8 +24,8 @@ Status Comparison::ForEachPage(Queryable* server,
   for (const auto& database : KeysByDatabase(info.text)) {
     const uint64_t db = database.first;
     KIWI_RETURN_IF_ERROR(server->Scan(db, [&](const Keys& keys) {
-      options_.on_page(compared_);
-      return (this->*visit)(db, keys);
+      const Status goes_on = options_.on_page(compared_);
+      return goes_on.ok() ? (this->*visit)(db, keys) : goes_on;
     }));
   }
   return {};

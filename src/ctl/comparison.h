@@ -22,7 +22,8 @@ class Comparison {
     // The source replicates durations, as Redis does before 7.0. Keys in Kiwi then expire later by
     // as much as the import was behind, and the comparison corrects that.
     bool durations = false;
-    std::function<void(uint64_t compared)> on_page;  // Runs before each page of keys.
+    // Runs before each page of keys. Its error ends the comparison.
+    std::function<Status(uint64_t compared)> on_page;
   };
 
   Comparison(Queryable* source, Queryable* kiwi, Options options, ImportReport* report,

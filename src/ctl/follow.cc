@@ -117,7 +117,7 @@ Status Follower::Reconnect(const Status& why) {
     (void)AskOffset();  // The source may end before it takes us back.
     const Status status = source_->Resume();
     if (status.ok() || status.code() == StatusCode::kAborted) return status;
-    refused = status.message().ends_with("Connection refused") ? refused + 1 : 0;
+    refused = IsConnectionRefused(status) ? refused + 1 : 0;
     if (refused > 0 &&
         (Stopping() || (refused >= kRefusedConnections && !options_.until_stopped))) {
       return OnSourceEnded(within_command);

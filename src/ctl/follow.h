@@ -22,7 +22,7 @@ class Follower {
     bool until_stopped = false;  // Waits for a source that is away, however long.
     // It is empty for an only source. Other followers share the pipeline otherwise, and it begins each line.
     std::string label;
-    const char* when_close = "";  // The line that reports this state ends with this advice.
+    std::string when_close = {};  // The line that reports this state ends with this advice.
     const std::atomic<bool>* stop = nullptr;
     std::function<Status()> on_second;  // This may use the source and the pipeline.
   };

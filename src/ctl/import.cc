@@ -20,19 +20,20 @@
 namespace kiwi::ctl {
 namespace {
 
-std::atomic<bool> stop_requested{false};
+ImportSignals import_signals;
 
 // The first signal asks to stop; a second one ends the program. A closed terminal asks as well, unless nohup says
 // otherwise.
-void StopOnSignals() {
+void HandleImportSignals() {
   struct sigaction action = {};
-  action.sa_handler = [](int) { stop_requested = true; };
+  action.sa_handler = [](int) { import_signals.stop = true; };
   action.sa_flags = static_cast<int>(SA_RESETHAND);
   for (const int signal : {SIGINT, SIGTERM, SIGHUP}) {
     struct sigaction before = {};
     sigaction(signal, nullptr, &before);
     if (before.sa_handler != SIG_IGN) sigaction(signal, &action, nullptr);
   }
+  std::signal(SIGUSR1, [](int) { import_signals.cut_over = true; });
   std::signal(SIGPIPE, SIG_IGN);
 }
 
@@ -159,11 +160,12 @@ Status RunImport(const ImportOptions& options, ImportTarget* target, ImportRepor
   if (options.source.find("://") != std::string::npos) {
     KIWI_ASSIGN_OR_RETURN(const SourceAddress address,
                           ParseSource(options.source, options.source_connect));
-    return ServerImport(options, address, &stop_requested, target, report, clock).Run();
+    ServerImport server(options, address, &import_signals, target, report, clock);
+    return options.unpause ? server.Unpause() : server.Run();
   }
-  if (options.follow || options.cutover) {
+  if (options.follow || options.cutover || options.unpause) {
     return {StatusCode::kInvalidArgument,
-            "--follow and --cutover need a running server, redis://host:port"};
+            "--follow, --cutover and --unpause need a running server, redis://host:port"};
   }
   const Status status = FileImport(options, target, report).Run();
   const Status ended = target->End();
@@ -173,9 +175,9 @@ Status RunImport(const ImportOptions& options, ImportTarget* target, ImportRepor
 }  // namespace
 
 int Import(const ImportOptions& options, Clock* clock) {
-  StopOnSignals();
+  HandleImportSignals();
   ImportReport report(options.keep_going);
-  ImportTarget target(options, &stop_requested, &report, clock);
+  ImportTarget target(options, &import_signals.stop, &report, clock);
   const Status status = RunImport(options, &target, &report, clock);
   if (target.begun()) target.Summarize();
   if (status.ok()) {

@@ -90,6 +90,18 @@ void ImportJournal::Flush() {
       "one brings back the keys that clients have deleted in Kiwi");
 }
 
+std::string ImportJournal::CutoverPath(const std::string& cluster_id) {
+  const std::string folder = StateFolder();
+  return folder.empty() ? "" : folder + "/cutover-" + cluster_id;
+}
+
+void ImportJournal::RecordCutover(const std::string& cluster_id) {
+  if (std::ofstream(CutoverPath(cluster_id))) return;
+  report_->Warn(
+      "cannot record the cutover (see XDG_STATE_HOME), so a later import with --flush --yes is "
+      "not refused");
+}
+
 void ImportJournal::Remove() { (void)storage::RemoveAll(path_); }
 
 }  // namespace kiwi::ctl

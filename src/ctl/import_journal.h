@@ -40,6 +40,12 @@ class ImportJournal {
   // Deletes the file.
   void Remove();
 
+  // Returns the path of the file whose existence says that clients have moved to this cluster. It is empty if
+  // the environment names no folder.
+  static std::string CutoverPath(const std::string& cluster_id);
+  // Creates that file. Call this after Open.
+  void RecordCutover(const std::string& cluster_id);
+
  private:
   void Load();
 

@@ -1,6 +1,7 @@
 #include "ctl/import_server.h"
 
 #include <spdlog/fmt/fmt.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <chrono>
@@ -10,30 +11,33 @@
 #include <utility>
 
 #include "ctl/comparison.h"
+#include "ctl/cutover_watch.h"
 #include "ctl/output.h"
 
 namespace kiwi::ctl {
 namespace {
 
-// The import renews a short pause each second, so that the source resumes if the import is killed.
-// A source keeps the later of two ends, so a longer pause by the operator stays.
-constexpr int64_t kPauseToCompareMs = 3000;
-constexpr int64_t kPauseToCutOverMs = 30'000;
-constexpr int64_t kPauseAfterCutoverMs = int64_t{24} * 3600 * 1000;
-
-const char* AdviceWhenClose(const ImportOptions& options) {
+std::string AdviceWhenClose(const ImportOptions& options) {
   if (!options.cutover) return ": clients can move to Kiwi";
-  return options.follow ? ": Ctrl-C starts the cutover" : "";
+  return options.follow ? fmt::format(": kill -USR1 {} starts the cutover", getpid()) : "";
+}
+
+Status CannotFence(const Status& why) {
+  if (why.ok()) return why;
+  return {why.code(),
+          fmt::format("cannot stop all writes to the source: {}. Correct that, or stop its "
+                      "writers yourself and use --follow instead of --cutover",
+                      why.message())};
 }
 
 }  // namespace
 
 ServerImport::ServerImport(const ImportOptions& options, const SourceAddress& address,
-                           const std::atomic<bool>* stop, ImportTarget* target,
-                           ImportReport* report, Clock* clock)
+                           const ImportSignals* signals, ImportTarget* target, ImportReport* report,
+                           Clock* clock)
     : options_(options),
       address_(address),
-      stop_(stop),
+      signals_(signals),
       target_(target),
       report_(report),
       clock_(clock),
@@ -53,16 +57,39 @@ Status ServerImport::Run() {
     report_->Warn(
         "nothing was compared, and later writes to the source are missing (see --cutover)");
   }
+  // Ending the target can take minutes, and only a cutover that may still succeed needs the pause meanwhile.
+  if (!status.ok() || !options_.cutover || !Arrived()) fence_->Release();
   if (const Status ended = target_->End(); status.ok()) status = ended;
-  const bool cuts_over = paused_ && options_.cutover;
-  if (status.ok() && cuts_over && Arrived()) status = ProlongPause();
   if (status.ok() && users_) status = users_->CopyAll();
+  const bool commits = status.ok() && options_.cutover && Arrived();
+  if (commits) status = Commit();
   target_->SetKeepAlive({});
-  if (cuts_over) SettlePause(status.ok() && Arrived());
+  if (commits && status.ok()) {
+    return CutoverWatch(&source_.servers(), &*fence_, report_, clock_)
+        .Run(!options_.no_watch, signals_->stop);
+  }
+  fence_->Release();
+  if (paused_ && options_.cutover) {
+    PrintNote(fmt::format("no cutover: this import's pause of the source ends within {} seconds",
+                          kHoldMs / 1000));
+  }
   return status;
 }
 
-Status ServerImport::Check() {
+Status ServerImport::Unpause() {
+  KIWI_RETURN_IF_ERROR(ReadSourceInfo());
+  KIWI_RETURN_IF_ERROR(CheckIsMaster(info_));
+  // A server that cannot be reached must not keep the others paused.
+  const Status found = fence_->Survey(source_.servers());
+  KIWI_RETURN_IF_ERROR(fence_->Lift());
+  KIWI_RETURN_IF_ERROR(found.WithContext("a part of the source may still be paused"));
+  // Sentinels announce themselves only now. The survey ends the delay of their failover.
+  KIWI_RETURN_IF_ERROR(fence_->SurveySentinels());
+  PrintLine("The source takes writes again");
+  return {};
+}
+
+Status ServerImport::ReadSourceInfo() {
   KIWI_ASSIGN_OR_RETURN(const Value info, source_.Ask(0, {"INFO"}));
   if (info.text.starts_with("NOAUTH")) {
     return {StatusCode::kInvalidArgument,
@@ -75,6 +102,18 @@ Status ServerImport::Check() {
     KIWI_ASSIGN_OR_RETURN(const Value nodes, source_.Ask(0, {"CLUSTER", "NODES"}));
     in_cluster_ = !nodes.error;
   }
+  const bool whole = options_.cutover || options_.unpause;
+  fence_.emplace(
+      SourceFence::Options{.is_kiwi = SourceIsKiwi(),
+                           .whole = whole,
+                           .whole_cluster = whole && SourceIsInCluster() && !SourceIsShard(),
+                           .stop = options_.cutover ? &signals_->stop : nullptr},
+      report_);
+  return {};
+}
+
+Status ServerImport::Check() {
+  KIWI_RETURN_IF_ERROR(ReadSourceInfo());
   const client::ConnectOptions& login = address_.connect;
   const bool as_default = login.user.empty() || login.user == "default";
   const std::string password = as_default ? login.password : "";
@@ -82,8 +121,9 @@ Status ServerImport::Check() {
   KIWI_RETURN_IF_ERROR(LinkSources());
   ImportNeeds needs{.replays = follows()};
   for (const Link& link : links_) {
-    KIWI_ASSIGN_OR_RETURN(
-        const Value own, SourceIsInCluster() ? link.source->Ask(0, {"INFO"}) : Result<Value>(info));
+    KIWI_ASSIGN_OR_RETURN(const Value own, SourceIsInCluster()
+                                               ? link.source->Ask(0, {"INFO"})
+                                               : Result<Value>(Value{.text = info_}));
     KIWI_RETURN_IF_ERROR(CheckSource(link.source, own.text));
     needs.memory_bytes += InfoNumber(own.text, "used_memory_dataset");
     for (const auto& [db, keys] : KeysByDatabase(own.text)) {
@@ -91,6 +131,7 @@ Status ServerImport::Check() {
       needs.keys += keys;
     }
   }
+  if (options_.cutover) KIWI_RETURN_IF_ERROR(CheckFence());
   KIWI_RETURN_IF_ERROR(target_->Check(needs));
   if (SourceIsShard()) {
     report_->Warn("the source belongs to a cluster; each master needs an import of its own");
@@ -113,7 +154,7 @@ Status ServerImport::LinkSources() {
   for (RedisSource& server : source_.servers()) {
     Replayer* const replayer = links_.empty() ? &target_->replayer() : target_->AddReplayer();
     if (!links_.empty()) replayer->SkipFunctions();
-    Follower::Options following{.until_stopped = options_.until_stopped, .stop = stop_};
+    Follower::Options following{.until_stopped = options_.until_stopped, .stop = &signals_->stop};
     following.on_second = [this, first = links_.empty()] {
       return first ? UpdateUsers() : Status();
     };
@@ -124,7 +165,7 @@ Status ServerImport::LinkSources() {
       following.when_close = AdviceWhenClose(options_);
     }
     links_.push_back(
-        {&server, replayer, SourcePause(&server, report_),
+        {&server, replayer,
          Follower(&server, &target_->pipeline(), replayer, std::move(following), clock_)});
   }
   return {};
@@ -137,13 +178,19 @@ Status ServerImport::CheckSource(RedisSource* source, const std::string& info) {
     KIWI_ASSIGN_OR_RETURN(const std::string fingerprint, source->RecognizeKiwi());
     is_target = target_->HasFingerprint(fingerprint);
   } else if (!is_target && InfoField(info, "role") == "slave") {
-    is_target = target_->FollowerHasStream(stream);
+    KIWI_ASSIGN_OR_RETURN(is_target, target_->FollowerHasStream(stream));
   }
   if (is_target) {
     return {StatusCode::kInvalidArgument, "the source is this cluster itself, or a replica of it"};
   }
   if (SourceIsKiwi() && follows()) KIWI_RETURN_IF_ERROR(source->MasterOffset().status());
   return CheckIsMaster(info);
+}
+
+Status ServerImport::CheckFence() {
+  KIWI_RETURN_IF_ERROR(CannotFence(fence_->Survey(source_.servers())));
+  if (fence_->size() > 1) source_.first().AssumePeers();
+  return CannotFence(fence_->SurveySentinels());
 }
 
 Status ServerImport::CheckOtherUsers() {
@@ -162,15 +209,11 @@ Status ServerImport::CheckOtherUsers() {
 }
 
 Status ServerImport::CheckIsMaster(const std::string& info) const {
-  if (options_.cutover && !SourceIsKiwi() && InfoField(info, "role") == "slave") {
-    return {StatusCode::kInvalidArgument,
-            "the source is a replica, so pausing it would stop no writes; name its master"};
+  if ((options_.cutover || options_.unpause) && !SourceIsKiwi() &&
+      InfoField(info, "role") == "slave") {
+    return {StatusCode::kInvalidArgument, "the source is a replica; name its master"};
   }
   return {};
-}
-
-int64_t ServerImport::pause_ms() const {
-  return options_.cutover ? kPauseToCutOverMs : kPauseToCompareMs;
 }
 
 bool ServerImport::SourceIsBefore(int major, int minor) const {
@@ -211,17 +254,20 @@ Status ServerImport::Follow() {
   target_->pipeline().SetRepeatable(false);
   // A follower waits only for its own source, so several must take turns quickly.
   const int64_t wait_ms = source_.several() ? 2 : 200;
-  for (bool was_close = false; !*stop_ && !SourceEnded() && (options_.follow || !was_close);) {
+  const auto cutover_is_due = [this] {
+    return options_.cutover && (!options_.follow || signals_->cut_over);
+  };
+  for (bool was_close = false;
+       !signals_->stop && !SourceEnded() && !(was_close && cutover_is_due());) {
     for (Link& link : links_) KIWI_RETURN_IF_ERROR(link.follower.Step(wait_ms));
     const bool close =
         std::ranges::all_of(links_, [](const Link& link) { return link.follower.close(); });
     if (close && !was_close && source_.several()) {
-      PrintLine(std::string("all masters are followed within a second") +
-                AdviceWhenClose(options_));
+      PrintLine("all masters are followed within a second" + AdviceWhenClose(options_));
     }
     was_close = close;
   }
-  if (*stop_ && !options_.follow) return {StatusCode::kAborted, "stopped before the cutover"};
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
   return CatchUp();  // This keeps the pause short.
 }
 
@@ -230,50 +276,35 @@ Status ServerImport::CatchUp() {
   return {};
 }
 
-Status ServerImport::BeginPause(int64_t ms) {
-  for (Link& link : links_) KIWI_RETURN_IF_ERROR(link.pause.Begin(ms));
-  return {};
-}
-
-bool ServerImport::EndPause() {
-  bool ended = true;
-  for (Link& link : links_) ended &= link.pause.End();
-  return ended;
+Status ServerImport::CheckNotStopped() const {
+  if (!options_.cutover) return {};
+  if (signals_->stop) return {StatusCode::kAborted, "stopped before the cutover"};
+  if (!SourceEnded()) return {};
+  return {StatusCode::kAborted,
+          "the source has ended before the cutover, and takes writes if it starts again"};
 }
 
 Status ServerImport::PauseAndCompare() {
   Status possible(StatusCode::kInvalidArgument, "--skip-compare was given");
   if (options_.cutover || !options_.skip_compare) {
-    const Status pause = BeginPause(pause_ms());
+    Status pause = fence_->Survey(source_.servers());
+    KIWI_RETURN_IF_ERROR(CatchUp());  // The survey takes time, which must not lengthen the pause.
+    KIWI_RETURN_IF_ERROR(CheckNotStopped());
+    if (pause.ok()) pause = fence_->Hold();
+    if (options_.cutover) KIWI_RETURN_IF_ERROR(CannotFence(pause));
     paused_ = pause.ok();
-    if (!options_.skip_compare) possible = pause;
     if (paused_) PrintNote("the source holds back writes now");
-    if (!paused_) KIWI_RETURN_IF_ERROR(TolerateNoPause(pause));
+    if (!options_.skip_compare) possible = pause;
   }
   KIWI_RETURN_IF_ERROR(CatchUpUnderPause());
   KIWI_RETURN_IF_ERROR(UpdateUsers());
   commands_at_pause_ = target_->commands();
   if (SourceEnded()) possible = {StatusCode::kNetwork, "the source has ended"};
   if (possible.ok()) possible = Compare();
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
   if (possible.code() == StatusCode::kUnavailable) return possible;
   if (!possible.ok()) report_->Warn("nothing was compared: " + std::string(possible.message()));
   return paused_ ? CheckPauseHeld() : Status();
-}
-
-// Only a source that refuses the command, or has ended, may go without a pause.
-Status ServerImport::TolerateNoPause(const Status& why) {
-  if (!options_.cutover) return {};
-  if (why.code() == StatusCode::kNetwork && !source_.first().has_peers()) {
-    KIWI_RETURN_IF_ERROR(CatchUp());
-  }
-  if (SourceEnded()) return {};
-  if (source_.first().has_peers() || why.code() != StatusCode::kInvalidArgument) {
-    EndPause();
-    return why.WithContext("the source could not be paused");
-  }
-  report_->Warn(
-      "the source could not be paused, so Kiwi lacks what clients write to it from now on");
-  return {};
 }
 
 Status ServerImport::CheckPauseHeld() {
@@ -282,19 +313,27 @@ Status ServerImport::CheckPauseHeld() {
   return {StatusCode::kAborted, "the source took writes during its pause, so it may take more"};
 }
 
-// Releasing the expiry times can take minutes. A member of the source may have started meanwhile.
-Status ServerImport::ProlongPause() {
-  if (SourceEnded()) return {};
-  const Status prolonged = BeginPause(kPauseAfterCutoverMs);
+Status ServerImport::Commit() {
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
+  const Status fenced = fence_->Check();
   if (const Status held = CheckPauseHeld(); !held.ok()) {
+    fence_->Release();
     (void)target_->End();  // The late writes may have brought held times.
     return held;
   }
-  if (SourceEnded()) return {};
-  KIWI_RETURN_IF_ERROR(prolonged);
+  KIWI_RETURN_IF_ERROR(CannotFence(fenced));
   KIWI_RETURN_IF_ERROR(source_.CheckUnchanged());
-  KIWI_ASSIGN_OR_RETURN(const Value info, source_.Ask(0, {"INFO", "replication"}));
-  return CheckIsMaster(info.text);  // A failover may have demoted the source.
+  KIWI_RETURN_IF_ERROR(CheckNotStopped());
+
+  // This line comes first, so that even kill -9 leaves no long pause of which the operator has not been told.
+  PrintNote("pausing the source for 24 hours; kiwi-ctl import --unpause undoes that");
+  if (const Status committed = fence_->Commit(); !committed.ok()) {
+    if (!fence_->Lift().ok()) PrintNote("a part of the source may stay paused: see --unpause");
+    return CannotFence(committed);
+  }
+  target_->RecordCutover();
+  PrintLine("The source holds back writes for 24 hours: clients can move to Kiwi");
+  return {};
 }
 
 // Kiwi still commits the writes that it has admitted before its pause. If one takes longer than this
@@ -315,9 +354,11 @@ Status ServerImport::Compare() {
   constexpr int64_t kShowNs = 2'000'000'000;
   int64_t shown_ns = clock_->MonotonicNs();
   const auto show = [&](uint64_t compared) {
-    if (clock_->MonotonicNs() - shown_ns < kShowNs) return;
-    shown_ns = clock_->MonotonicNs();
-    PrintNote(std::to_string(compared) + " keys compared so far");
+    if (clock_->MonotonicNs() - shown_ns >= kShowNs) {
+      shown_ns = clock_->MonotonicNs();
+      PrintNote(std::to_string(compared) + " keys compared so far");
+    }
+    return CheckNotStopped();
   };
   Comparison comparison(
       &source_, &target_->pipeline(),
@@ -338,24 +379,7 @@ Status ServerImport::UpdateUsers() {
 
 void ServerImport::KeepAlive() {
   if (SourceEnded()) return;
-  for (Link& link : links_) {
-    link.source->SendNewline();
-    // If the pause lapses, the last catch-up of the import notices it.
-    if (paused_) (void)link.pause.Renew(pause_ms());
-  }
-}
-
-void ServerImport::SettlePause(bool arrived) {
-  if (SourceEnded()) return;
-  if (arrived) {
-    std::puts(
-        "The source holds back writes for 24 hours, or until CLIENT UNPAUSE: clients can move to "
-        "Kiwi");
-  } else if (EndPause()) {
-    PrintNote("no cutover: the source takes writes again");
-  } else {
-    PrintNote("no cutover, but the source may still be paused: run CLIENT UNPAUSE there");
-  }
+  for (Link& link : links_) link.source->SendNewline();
 }
 
 }  // namespace kiwi::ctl

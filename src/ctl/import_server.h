@@ -1,7 +1,6 @@
 // Imports a running server, or all masters of a cluster: its users and data, then its changes, and at last compares both sides.
 #pragma once
 
-#include <atomic>
 #include <cstdint>
 #include <deque>
 #include <optional>
@@ -11,7 +10,7 @@
 #include "ctl/import_target.h"
 #include "ctl/redis_source.h"
 #include "ctl/source_cluster.h"
-#include "ctl/source_pause.h"
+#include "ctl/source_fence.h"
 #include "ctl/user_copier.h"
 
 namespace kiwi::ctl {
@@ -19,56 +18,55 @@ namespace kiwi::ctl {
 // One thread.
 class ServerImport {
  public:
-  // Once *stop is set, the import stops following and compares.
+  // A request to stop ends the following. A cutover is then given up, and any other import compares.
   ServerImport(const ImportOptions& options, const SourceAddress& address,
-               const std::atomic<bool>* stop, ImportTarget* target, ImportReport* report,
+               const ImportSignals* signals, ImportTarget* target, ImportReport* report,
                Clock* clock);
 
   // Also ends the target, whatever happens.
   Status Run();
+  // Undoes the pause of an earlier cutover. It does not use the target.
+  Status Unpause();
 
  private:
   // The import has a link to each server of the source.
   struct Link {
     RedisSource* source;
     Replayer* replayer;
-    SourcePause pause;
     Follower follower;
   };
 
+  // Sets info_, in_cluster_ and fence_.
+  Status ReadSourceInfo();
   Status Check();
   // Finds the servers of the source, and links them.
   Status LinkSources();
   // Refuses a source that cannot be imported in the way that was asked for.
   Status CheckSource(RedisSource* source, const std::string& info);
-  // Refuses a cutover from a server whose reply to INFO shows a replica.
+  // Refuses to pause or unpause a server whose reply to INFO shows a replica.
   Status CheckIsMaster(const std::string& info) const;
+  // Refuses a cutover unless the whole source can be fenced.
+  Status CheckFence();
   // Lists the users that only other masters than the first one have.
   Status CheckOtherUsers();
   Status CopyData(RedisSource* source);
   Status Follow();
   Status CatchUp();
-  Status BeginPause(int64_t ms);
-  // Returns true if the whole source takes writes again.
-  bool EndPause();
+  // Fails if a signal has given up the cutover.
+  Status CheckNotStopped() const;
   Status PauseAndCompare();
-  // Returns an error only if a cutover must fail for this reason.
-  Status TolerateNoPause(const Status& why);
   Status CatchUpUnderPause();
   // Fails if the source has sent a write since the comparison began.
   Status CheckPauseHeld();
-  // Begins the long pause of a cutover, and proves that the short ones had no gap.
-  Status ProlongPause();
+  // Makes the pause of a cutover last, once it is proven that it had no gap and that Kiwi has everything.
+  Status Commit();
   Status Compare();
   // Runs about once a second while the follower does.
   Status UpdateUsers();
-  // Keeps the replication link and the pause alive while the cluster is busy.
+  // Keeps the replication links alive while the cluster is busy.
   void KeepAlive();
-  // Lets the source resume after a cutover that has failed, and tells the operator its state.
-  void SettlePause(bool arrived);
   bool Arrived() const { return report_->missing() == 0 || options_.keep_going; }
   bool follows() const { return options_.follow || options_.cutover; }
-  int64_t pause_ms() const;
   bool SourceIsBefore(int major, int minor) const;
   bool SourceIsKiwi() const { return !InfoField(info_, "kiwi_version").empty(); }
   bool SourceIsInCluster() const { return in_cluster_; }
@@ -81,12 +79,13 @@ class ServerImport {
 
   const ImportOptions& options_;
   const SourceAddress address_;
-  const std::atomic<bool>* const stop_;
+  const ImportSignals* const signals_;
   ImportTarget* const target_;
   ImportReport* const report_;
   Clock* const clock_;
   SourceCluster source_;
   std::deque<Link> links_;
+  std::optional<SourceFence> fence_;
   std::optional<UserCopier> users_;
   std::string info_;  // The source gave this reply to INFO before the import.
   bool in_cluster_ = false;

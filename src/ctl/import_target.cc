@@ -1,12 +1,17 @@
 #include "ctl/import_target.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <cstdio>
+#include <iostream>
+#include <iterator>
 
 #include "base/split_args.h"
 #include "ctl/command_reader.h"
 #include "ctl/held_expiry.h"
 #include "ctl/output.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {
 namespace {
@@ -65,6 +70,7 @@ Status ImportTarget::Connect(const std::string& source_password) {
   }
   KIWI_ASSIGN_OR_RETURN(const Value status, pipeline_.Ask(0, {"RAFT.STATUS"}));
   fingerprint_ = ClusterFingerprint(status);
+  cluster_id_ = status["cluster_id"].text;
   return pipeline_.ForEachPart([this](Queryable* part) { return NoteMembers(part); });
 }
 
@@ -72,10 +78,7 @@ Status ImportTarget::Connect(const std::string& source_password) {
 Status ImportTarget::NoteMembers(Queryable* shard) {
   KIWI_ASSIGN_OR_RETURN(const Value status, shard->Ask(0, {"RAFT.STATUS"}));
   if (!shard_fingerprints_.insert(ClusterFingerprint(status)).second) return {};
-  for (const Value& member : status["members"].items) {
-    const Result<Address> address = ParseAddress(member["client_address"].text);
-    if (address.ok() && member["id"].text != status["node_id"].text) followers_.push_back(*address);
-  }
+  std::ranges::move(OtherMembers(status), std::back_inserter(followers_));
   return {};
 }
 
@@ -110,12 +113,18 @@ bool ImportTarget::LeaderHasStream(const std::string& id) const {
   });
 }
 
-bool ImportTarget::FollowerHasStream(const std::string& id) const {
-  return std::ranges::any_of(followers_, [&](const Address& follower) {
-    const Result<Value> info =
-        AskNode(follower, options_.cluster.connect, kFollowerReplyMs, {"INFO", "replication"});
-    return info.ok() && !id.empty() && InfoField(info->text, "master_replid") == id;
-  });
+Result<bool> ImportTarget::FollowerHasStream(const std::string& id) const {
+  for (const Member& follower : followers_) {
+    const Result<MemberConnection> connection =
+        ConnectToMember(follower, options_.cluster.connect, kFollowerReplyMs);
+    if (connection.status().code() == StatusCode::kConfig) {
+      return connection.status().WithContext("cannot tell whether the source replicates Kiwi");
+    }
+    if (!connection.ok()) continue;
+    const Result<Value> info = connection->client->Command({"INFO", "replication"});
+    if (info.ok() && !id.empty() && InfoField(info->text, "master_replid") == id) return true;
+  }
+  return false;
 }
 
 Status ImportTarget::Check(const ImportNeeds& needs) {
@@ -135,7 +144,31 @@ Status ImportTarget::Check(const ImportNeeds& needs) {
   }
   if (!starts_empty())
     report_->Warn("Kiwi holds keys already, which stay (see --flush and --replace)");
-  return {};
+  return options_.flush || options_.replace ? ConfirmLoss() : Status();
+}
+
+// A command from the shell's history, or a repeated job, has --yes already. So --yes does not count after a cutover.
+Status ImportTarget::ConfirmLoss() const {
+  uint64_t keys = 0;
+  for (const std::string& info : infos_) {
+    for (const auto& [db, count] : KeysByDatabase(info)) keys += count;
+  }
+  if (keys == 0) return {};
+  const std::string loss =
+      (options_.flush ? "--flush deletes the " : "--replace may overwrite the ") +
+      std::to_string(keys) + " keys of cluster " + cluster_id_ + " at " +
+      options_.cluster.nodes.front().ToString();
+  if (const std::string record = ImportJournal::CutoverPath(cluster_id_); storage::Exists(record)) {
+    return {StatusCode::kInvalidArgument,
+            loss + ", where clients may have written since an earlier cutover. If those writes " +
+                "may be lost, delete " + record};
+  }
+  if (options_.yes) return {};
+  if (isatty(STDIN_FILENO) == 1) {
+    PrintNote(loss + ". Type yes to continue:");
+    if (std::string answer; std::getline(std::cin, answer) && answer == "yes") return {};
+  }
+  return {StatusCode::kInvalidArgument, loss + "; add --yes if no client has written there"};
 }
 
 Status ImportTarget::Begin() {

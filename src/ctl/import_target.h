@@ -16,6 +16,7 @@
 #include "ctl/import_journal.h"
 #include "ctl/import_report.h"
 #include "ctl/key_loader.h"
+#include "ctl/member.h"
 #include "ctl/replayer.h"
 
 namespace kiwi::ctl {
@@ -43,9 +44,9 @@ class ImportTarget {
   // Returns true if the leader of a shard, or of the cluster, has this master_replid.
   bool LeaderHasStream(const std::string& id) const;
   // Returns true if a follower has this master_replid, which differs between the nodes. A follower that does not
-  // answer is passed over. Call this after Connect.
-  bool FollowerHasStream(const std::string& id) const;
-  // Checks that the cluster can take the data, and changes nothing.
+  // answer is passed over; kConfig means that another server answers in its place. Call this after Connect.
+  Result<bool> FollowerHasStream(const std::string& id) const;
+  // Checks that the cluster can take the data, and changes nothing. It may ask on the terminal.
   Status Check(const ImportNeeds& needs);
   // Flushes the cluster if that was asked for. Call this after Check.
   Status Begin();
@@ -59,6 +60,8 @@ class ImportTarget {
   Status ReleaseTimes();
   // Deletes the journal of an import that has reached its end, unless the next one still needs it.
   void CloseJournal();
+  // Makes later imports from this machine refuse to flush or replace the keys of the cluster.
+  void RecordCutover() { journal_.RecordCutover(cluster_id_); }
   // Prints what has arrived on standard output.
   void Summarize() const;
 
@@ -80,6 +83,8 @@ class ImportTarget {
   Status OnAnswer(const Pipeline::Request& request, const std::string& error);
   void OnSecond();
   Status CheckStop() const;
+  // Fails unless the operator agrees to what --flush or --replace would destroy.
+  Status ConfirmLoss() const;
   Status NoteMembers(Queryable* shard);
   // Returns the replies of all shards to INFO.
   Result<std::vector<std::string>> ReadInfos();
@@ -96,8 +101,9 @@ class ImportTarget {
   std::function<void()> keep_alive_;
   std::vector<std::string> infos_;  // The leaders gave these replies to INFO before the import.
   std::string fingerprint_;         // This is the first shard's, and names the journal.
+  std::string cluster_id_;
   std::set<std::string> shard_fingerprints_;
-  std::vector<Address> followers_;
+  std::vector<Member> followers_;
   ImportNeeds needs_;
   bool begun_ = false;
   bool copying_ = false;  // Progress is shown meanwhile.

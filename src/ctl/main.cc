@@ -767,14 +767,18 @@ class CommandLine {
         "source", import_.source,
         "redis[s]://[user:password@]host:port, an RDB file, an AOF or its folder");
     command->add_flag("--cutover", import_.cutover,
-                      "Catch up, pause the source's writes, compare, and leave it paused");
-    command->add_flag("--follow", import_.follow, "Forward changes until Ctrl-C, then compare");
+                      "Catch up, pause the source's writes, compare, and watch the clients move");
+    command->add_flag("--follow", import_.follow,
+                      "Forward changes until Ctrl-C, then compare; with --cutover, until SIGUSR1");
+    command->add_flag("--no-watch", import_.no_watch, "Do not wait for the clients to move")
+        ->needs("--cutover");
     command
         ->add_flag("--until-stopped", import_.until_stopped,
                    "Keep following while the source is unreachable")
         ->needs("--follow");
     command->add_flag("--flush", import_.flush, "Delete the keys in Kiwi first");
     command->add_flag("--replace", import_.replace, "Overwrite keys that Kiwi has already");
+    command->add_flag("--yes", import_.yes, "Do not ask before --flush or --replace");
     command->add_flag("--keep-going", import_.keep_going, "List and skip what cannot be imported");
     command->add_flag("--only-this-node", import_.only_this_node,
                       "Leave out the other masters of a Redis Cluster");
@@ -784,9 +788,13 @@ class CommandLine {
         ->add_flag("--finish", import_.finish,
                    "Only set the expiry times right after a killed import")
         ->excludes(source, "--cutover", "--follow", "--flush");
+    command
+        ->add_flag("--unpause", import_.unpause, "Only let the source take writes after a cutover")
+        ->excludes("--cutover", "--follow", "--flush", "--finish");
     AddTlsFlags(command, "--source-", &source_tls_flags_);
     command->footer(
-        "The password of the source can also be set in KIWI_IMPORT_AUTH.\n"
+        "The password of the source can also be set in KIWI_IMPORT_AUTH, and that of its\n"
+        "Sentinels in KIWI_IMPORT_SENTINEL_AUTH.\n"
         "Without --source- flags, rediss:// uses --cacert, --cert, --key, --sni and --insecure.");
   }
 

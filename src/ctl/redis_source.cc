@@ -1,8 +1,6 @@
 #include "ctl/redis_source.h"
 
-#include <netinet/in.h>
 #include <poll.h>
-#include <sys/socket.h>
 
 #include <algorithm>
 #include <array>
@@ -59,16 +57,6 @@ std::vector<std::string> Words(const std::string& line) {
   return words;
 }
 
-int LocalPort(int fd) {
-  sockaddr_storage address = {};
-  socklen_t size = sizeof(address);
-  if (getsockname(fd, reinterpret_cast<sockaddr*>(&address), &size) != 0) return 0;
-  const in_port_t port = address.ss_family == AF_INET6
-                             ? reinterpret_cast<sockaddr_in6*>(&address)->sin6_port
-                             : reinterpret_cast<sockaddr_in*>(&address)->sin_port;
-  return ntohs(port);
-}
-
 }  // namespace
 
 Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions connect) {
@@ -99,7 +87,12 @@ Result<SourceAddress> ParseSource(const std::string& url, client::ConnectOptions
 }
 
 Status RedisSource::Connect(std::unique_ptr<Client>* client) const {
-  KIWI_ASSIGN_OR_RETURN(*client, Client::Connect(source_.address, source_.connect, kReplyMs));
+  KIWI_ASSIGN_OR_RETURN(
+      MemberConnection connection,
+      ConnectToMember({source_.address, source_.identity}, source_.connect, kReplyMs));
+  KIWI_RETURN_IF_ERROR(
+      connection.client->Command({"CLIENT", "SETNAME", kImportClientName}).status());
+  *client = std::move(connection.client);
   return {};
 }
 
@@ -112,10 +105,8 @@ Status RedisSource::ConnectAsReplica() {
   }
   KIWI_ASSIGN_OR_RETURN(const Value pong, client_->Command({"PING"}));
   if (pong.error) return Refused("PING", pong.text);
-  // Nobody listens on our port: Sentinels that read it from the master leave this replica alone. Old versions do
-  // not know these options, and need none of them.
-  KIWI_RETURN_IF_ERROR(
-      client_->Command({"REPLCONF", "listening-port", std::to_string(LocalPort(fd()))}).status());
+  // We announce no port, so Sentinels and the fence leave this replica alone. Old versions do not know these
+  // options, and need none of them.
   // Valkey sends hash fields that expire only to replicas of version 9.
   KIWI_RETURN_IF_ERROR(client_->Command({"REPLCONF", "version", "9.1.0"}).status());
   return client_->Command({"REPLCONF", "capa", "eof", "capa", "psync2"}).status();
@@ -264,6 +255,7 @@ void RedisSource::SendNewline() {
 Result<std::string> RedisSource::RecognizeKiwi() {
   KIWI_ASSIGN_OR_RETURN(const Value status, RaftStatus());
   members_ = std::max<size_t>(status["members"].items.size(), 1);
+  source_.identity = KiwiIdentity(status);
   return ClusterFingerprint(status);
 }
 

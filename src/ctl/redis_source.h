@@ -10,14 +10,24 @@
 
 #include "client/client.h"
 #include "ctl/command_reader.h"
+#include "ctl/member.h"
 #include "ctl/queries.h"
 
 namespace kiwi::ctl {
+
+// The connections of an import have this name, which tells them from those of applications.
+inline constexpr char kImportClientName[] = "kiwi-ctl-import";
+
+// Returns true if nobody listens at the address to which a connection has failed.
+inline bool IsConnectionRefused(const Status& status) {
+  return status.message().ends_with("Connection refused");
+}
 
 // redis[s]://[[user]:password@]host[:port]
 struct SourceAddress {
   Address address;
   client::ConnectOptions connect;
+  ServerIdentity identity = {};  // Each connection verifies it.
 };
 // Returns true if the URL asks for TLS.
 inline bool IsTlsUrl(std::string_view url) { return url.starts_with("rediss://"); }
@@ -34,7 +44,8 @@ class RedisSource final : public Queryable {
   Result<Replies> AskAll(uint64_t db, const std::vector<Command>& commands) override;
   const SourceAddress& address() const { return source_; }
 
-  // Call this first if the source is a node of Kiwi. Returns its ClusterFingerprint.
+  // Call this first if the source is a node of Kiwi. Returns its ClusterFingerprint. Later
+  // connections must reach the same node.
   Result<std::string> RecognizeKiwi();
   Result<client::Value> RaftStatus();
   bool is_kiwi() const { return members_ > 0; }
@@ -77,7 +88,7 @@ class RedisSource final : public Queryable {
   Result<std::string> ReadLine();
   Result<std::string> AskToSynchronize(const std::string& id, const std::string& offset);
 
-  const SourceAddress source_;
+  SourceAddress source_;
   std::unique_ptr<client::Client> client_;
   std::unique_ptr<client::Client> asking_;  // for AskAll
   uint64_t asking_db_ = 0;

@@ -11,28 +11,6 @@
 namespace kiwi::ctl {
 namespace {
 
-// This is a line of CLUSTER NODES.
-struct ListedNode {
-  std::string id;
-  std::string endpoint;  // It reads ip:port[@bus-port[,host name[,...]]].
-  std::string master;
-  bool myself = false;
-  bool migrating = false;
-  shard::SlotSet slots;
-
-  // A certificate usually names the host, and not its IP address.
-  Address AddressFor(bool tls) const {
-    const std::string plain = endpoint.substr(0, endpoint.find_first_of("@,"));
-    const size_t colon = std::min(plain.rfind(':'), plain.size());
-    uint64_t port = 0;
-    if (colon < plain.size()) ParseUint64(plain.substr(colon + 1), &port);
-    std::istringstream fields(endpoint);
-    std::string name;
-    const bool named = std::getline(fields, name, ',') && std::getline(fields, name, ',');
-    return {tls && named && !name.empty() ? name : plain.substr(0, colon), static_cast<int>(port)};
-  }
-};
-
 Result<ListedNode> ParseListedNode(const std::string& line) {
   std::istringstream words(line);
   ListedNode node;
@@ -40,6 +18,7 @@ Result<ListedNode> ParseListedNode(const std::string& line) {
   std::string word;
   words >> node.id >> node.endpoint >> flags >> node.master >> word >> word >> word >> word;
   node.myself = flags.find("myself") != std::string::npos;
+  node.connected = word == "connected" && flags.find("fail") == std::string::npos;
   while (words >> word) {
     if (word.starts_with('[')) {
       node.migrating = true;
@@ -59,16 +38,35 @@ Result<std::vector<ListedNode>> ListNodes(RedisSource* server) {
     return Status(StatusCode::kInvalidArgument,
                   "the source refuses CLUSTER NODES (see --only-this-node): " + reply.text);
   }
+  return ParseClusterNodes(reply.text);
+}
+
+}  // namespace
+
+// A certificate usually names the host, and not its IP address.
+Member ListedNode::AsMember(bool tls) const {
+  const std::string plain = endpoint.substr(0, endpoint.find_first_of("@,"));
+  const size_t colon = std::min(plain.rfind(':'), plain.size());
+  uint64_t port = 0;
+  if (colon < plain.size()) ParseUint64(plain.substr(colon + 1), &port);
+  std::istringstream fields(endpoint);
+  std::string name;
+  const bool named = std::getline(fields, name, ',') && std::getline(fields, name, ',');
+  return {.address = {tls && named && !name.empty() ? name : plain.substr(0, colon),
+                      static_cast<int>(port)},
+          .identity = {ServerIdentity::Kind::kClusterNode, id},
+          .connected = connected};
+}
+
+Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text) {
   std::vector<ListedNode> nodes;
-  std::istringstream lines(reply.text);
+  std::istringstream lines(text);
   for (std::string line; std::getline(lines, line);) {
     KIWI_ASSIGN_OR_RETURN(ListedNode node, ParseListedNode(line));
     nodes.push_back(std::move(node));
   }
   return nodes;
 }
-
-}  // namespace
 
 Status SourceCluster::FindMasters(bool is_kiwi) {
   is_kiwi_ = is_kiwi;
@@ -88,9 +86,9 @@ Status SourceCluster::FindMasters(bool is_kiwi) {
   const SourceAddress named = first().address();
   servers_.clear();
   for (const ListedNode& node : nodes) {
-    SourceAddress master = named;
-    if (!node.myself) master.address = node.AddressFor(named.connect.tls != nullptr);
-    servers_.emplace_back(std::move(master)).AssumePeers();
+    const Member master = node.AsMember(named.connect.tls != nullptr);
+    const Address& address = node.myself ? named.address : master.address;
+    servers_.emplace_back(SourceAddress{address, named.connect, master.identity}).AssumePeers();
     slots_.push_back(node.slots);
   }
   return CheckUnchanged();

@@ -11,6 +11,22 @@
 
 namespace kiwi::ctl {
 
+// A line of CLUSTER NODES.
+struct ListedNode {
+  std::string id;
+  std::string endpoint;  // It reads ip:port[@bus-port[,host name[,...]]].
+  std::string master;
+  bool myself = false;
+  bool connected = false;
+  bool migrating = false;
+  shard::SlotSet slots;
+
+  Member AsMember(bool tls) const;
+};
+
+// Parses a reply to CLUSTER NODES. Returns kInvalidArgument for malformed slots.
+Result<std::vector<ListedNode>> ParseClusterNodes(const std::string& text);
+
 // Commands without keys go to the first server. One thread.
 class SourceCluster final : public Queryable {
  public:

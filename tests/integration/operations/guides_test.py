@@ -54,7 +54,7 @@ class Reader:
         self.redis = redis
         self.ports = ports
         programs = f"{paths.kiwi_server().parent}:{paths.reference('redis-cli').parent}"
-        self.environment = os.environ | {"PATH": f"{programs}:{os.environ['PATH']}"}
+        self.environment = os.environ | {"PATH": f"{programs}:{os.environ['PATH']}", "XDG_STATE_HOME": str(folder)}
         self.shells = []
 
     def run(self, command):

@@ -3,31 +3,22 @@ import collections
 import contextlib
 import itertools
 import shutil
-import signal
-import subprocess
 import threading
 
 import pytest
 
-from testing.ctl import ctl, ctl_command, succeeded
+from testing.ctl import RunningImport, ctl, succeeded
 from testing.ports import free_port
+from testing.replication import NO_DELAY, source_url
 from testing.resp import RespError, error_of, info, ok, unanswered
 from testing.shards import SLOTS, await_state, form_valkey_cluster, key_slot
 from testing.wait import wait_until
 
 LIBRARY = "#!lua name=lib\nredis.register_function('echo', function(keys) return keys[1] end)"
 LATE_LIBRARY = LIBRARY.replace("lib", "late").replace("echo", "e")
-NO_DELAY = {"repl-diskless-sync-delay": 0}
 HOUR_S = 3600
 
-
-@pytest.fixture(autouse=True)
-def journal_folder(monkeypatch, tmp_path):
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-
-
-def url(server):
-    return f"{'rediss' if server.tls else 'redis'}://127.0.0.1:{server.port}"
+pytestmark = pytest.mark.usefixtures("journals")
 
 
 @pytest.fixture
@@ -40,32 +31,6 @@ def masters(start_reference):
 
 def master_of(masters, key):
     return next(server for i, server in enumerate(masters) if key_slot(key) < SLOTS * (i + 1) // 3)
-
-
-class Import:
-    """A running `kiwi-ctl import`."""
-
-    def __init__(self, tmp_path, node, *words):
-        self.log = tmp_path / "import.log"
-        with open(self.log, "wb") as out:
-            self.process = subprocess.Popen(ctl_command("import", *words, node=node), stdout=out, stderr=out)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *unused):
-        self.process.kill()
-        self.process.wait()
-        print(self.log.read_text())
-
-    def await_line(self, text):
-        wait_until(f"the import says {text}", lambda: text in self.log.read_text() or self.process.poll() is not None)
-        assert text in self.log.read_text()
-
-    def finish(self):
-        """Presses Ctrl-C, and returns the exit code."""
-        self.process.send_signal(signal.SIGINT)
-        return self.process.wait(60)
 
 
 @contextlib.contextmanager
@@ -100,7 +65,8 @@ def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_p
     for server in masters:
         ok(server.command("ACL", "SETUSER", "reports", "on", ">secret", "~*", "+@read"))
         assert server.command("FUNCTION", "LOAD", LIBRARY) == b"lib"
-    with Import(tmp_path, shards.leader(1), "--follow", "--cutover", url(masters[1])) as running:
+    words = ("--follow", "--cutover", "--no-watch", source_url(masters[1]))
+    with RunningImport(tmp_path, shards.leader(1), *words) as running:
         with counting(lambda key: master_of(masters, key)) as counts:
             running.await_line("all masters are followed")
             for server in masters:
@@ -108,7 +74,8 @@ def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_p
             shards.migrate(0, 1, 0, 6000)
             shards.migrate(1, 0, 3000, 5000)
             running.await_line("MOVED")
-        assert running.finish() == 0
+        running.start_cutover()
+        assert running.wait() == 0
         running.await_line(f"{len(keys) + len(counts)} keys compared, 0 differences")
     assert {key: int(shards.command("GET", key)) for key in counts} == counts
     assert all(0 < shards.command("TTL", key) <= HOUR_S for key in keys)
@@ -125,7 +92,7 @@ def test_cutover_from_a_cluster_while_slots_migrate(start_shards, masters, tmp_p
 
     # A source that moves a slot is refused, before anything is deleted.
     ok(masters[0].command("CLUSTER", "SETSLOT", 5, "MIGRATING", masters[1].command("CLUSTER", "MYID")))
-    refused = ctl("import", "--flush", url(masters[2]), node=shards.leader(0))
+    refused = ctl("import", "--flush", source_url(masters[2]), node=shards.leader(0))
     assert refused.returncode == 1 and "Kiwi is unchanged: the source moves slots" in refused.stderr
 
 
@@ -134,14 +101,15 @@ def test_single_server_is_spread_over_the_shards(start_shards, start_reference, 
     here, there = shards.key_on(0), shards.key_on(1)
     ok(source.command("MSET", here, 0, there, 0))
     ok(source.command("SET", "elsewhere", 1, db=3))
-    refused = ctl("import", url(source), node=shards.leader(0))
+    refused = ctl("import", source_url(source), node=shards.leader(0))
     assert refused.returncode == 1 and "Kiwi is unchanged: Kiwi has no database 3" in refused.stderr
     assert shards.count_keys() == 0
     ok(source.command("FLUSHDB", db=3))
 
     ok(shards.command("SET", shards.key_on(1, "old"), 1))
     many = [f"many{i}" for i in range(20)]
-    with Import(tmp_path, shards.leader(0), "--flush", "--follow", url(source)) as running, source.client() as client:
+    words = ("--flush", "--yes", "--follow", source_url(source))
+    with RunningImport(tmp_path, shards.leader(0), *words) as running, source.client() as client:
         running.await_line("less than a second")
         assert shards.count_keys() == 2
         replies = client.pipeline([
@@ -155,10 +123,10 @@ def test_single_server_is_spread_over_the_shards(start_shards, start_reference, 
 
     # All shards of Kiwi serve as a source, too.
     single = start_node()
-    succeeded(ctl("import", url(shards.leader(1)), node=single))
+    succeeded(ctl("import", source_url(shards.leader(1)), node=single))
     assert single.command("DBSIZE") == 12
 
-    with Import(tmp_path, shards.leader(0), "--flush", "--follow", url(source)) as running:
+    with RunningImport(tmp_path, shards.leader(0), *words) as running:
         running.await_line("commands followed")
         ok(source.command("RENAME", here, there))
         running.await_line("CROSSSLOT")
@@ -168,7 +136,7 @@ def test_single_server_is_spread_over_the_shards(start_shards, start_reference, 
 @pytest.mark.soak
 def test_change_of_leader_repeats_no_write(start_shards, masters, tmp_path):
     shards = start_shards(2, nodes=3)
-    with Import(tmp_path, shards.leader(0), "--follow", url(masters[0])) as running:
+    with RunningImport(tmp_path, shards.leader(0), "--follow", source_url(masters[0])) as running:
         with counting(lambda key: master_of(masters, key)) as counts:
             running.await_line("all masters are followed")
             for index in (1, 0):
@@ -185,7 +153,7 @@ def test_change_of_leader_repeats_no_write(start_shards, masters, tmp_path):
 @pytest.mark.soak
 def test_end_of_one_master_fails_the_import(start_shards, masters, tmp_path):
     shards = start_shards(2)
-    with Import(tmp_path, shards.leader(0), "--follow", url(masters[0])) as running:
+    with RunningImport(tmp_path, shards.leader(0), "--follow", source_url(masters[0])) as running:
         running.await_line("all masters are followed")
         masters[2].stop()
         assert running.process.wait(60) == 2
@@ -197,7 +165,7 @@ def test_large_file_arrives_while_slots_migrate(start_shards, reference, tmp_pat
     shards, keys = start_shards(2), 200_000
     ok(reference.command("DEBUG", "POPULATE", keys))
     ok(reference.command("SAVE"))
-    with Import(tmp_path, shards.leader(0), reference.folder / "dump.rdb") as running:
+    with RunningImport(tmp_path, shards.leader(0), reference.folder / "dump.rdb") as running:
         wait_until("keys arrive", lambda: shards.count_keys() > 0)
         shards.add_shard()
         shards.migrate(0, 2, 0, 1000)
@@ -212,7 +180,7 @@ def test_a_shard_is_not_imported_into_its_own_cluster(start_shards):
     shards = start_shards(2)
     key = shards.key_on(1)
     ok(shards.command("SET", key, "kept"))
-    refused = ctl("import", "--flush", "--only-this-node", url(shards.leader(1)), node=shards.leader(0))
+    refused = ctl("import", "--flush", "--only-this-node", source_url(shards.leader(1)), node=shards.leader(0))
     assert refused.returncode != 0 and "this cluster itself" in refused.stderr, refused
     assert shards.command("GET", key) == b"kept"
 
@@ -224,17 +192,18 @@ def test_a_wiped_shard_is_not_imported_as_empty(start_shards, node):
     shutil.rmtree(wiped.folder)
     await_state(wiped.start(wait=False), "blank")
     for source in (serving, wiped):
-        assert ctl("--timeout", 2, "import", url(source), node=node).returncode != 0
+        assert ctl("--timeout", 2, "import", source_url(source), node=node).returncode != 0
     assert error_of(wiped.command("PSYNC", "?", -1)).startswith("LOADING blank")
 
 
 def test_a_slot_that_leaves_the_only_master_fails_the_import(start_reference, node, tmp_path):
     source = start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY})
     ok(source.command("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1))
-    with Import(tmp_path, node, "--follow", "--cutover", url(source)) as running:
+    with RunningImport(tmp_path, node, "--follow", "--cutover", source_url(source)) as running:
         running.await_line("less than a second")
         ok(source.command("CLUSTER", "DELSLOTS", 0))
-        assert running.finish() != 0
+        running.start_cutover()
+        assert running.wait() != 0
         running.await_line("the source moves slots")
 
 
@@ -244,7 +213,7 @@ def test_all_shards_are_found_without_info(start_shards, node):
         ok(shards.command("SET", shards.key_on(index), "value"))
     source = shards.leader(0)
     ok(source.command("ACL", "SETUSER", "importer", "on", ">secret", "~*", "+@all", "-info"))
-    succeeded(ctl("import", "--skip-users", url(source).replace("//", "//importer:secret@"), node=node))
+    succeeded(ctl("import", "--skip-users", source_url(source).replace("//", "//importer:secret@"), node=node))
     assert node.command("DBSIZE") == 2
 
 
@@ -252,7 +221,7 @@ def test_all_shards_are_found_without_info(start_shards, node):
 def test_following_ends_with_the_only_master(start_reference, node, tmp_path):
     source = start_reference({"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY})
     ok(source.command("CLUSTER", "ADDSLOTSRANGE", 0, SLOTS - 1))
-    with Import(tmp_path, node, "--follow", url(source)) as running:
+    with RunningImport(tmp_path, node, "--follow", source_url(source)) as running:
         running.await_line("less than a second")
         source.stop()
         assert running.process.wait(60) == 0
@@ -265,5 +234,5 @@ def test_a_replica_of_any_follower_is_not_imported_into_its_own_cluster(start_sh
     replica = start_reference(NO_DELAY)
     ok(replica.command("REPLICAOF", "127.0.0.1", follower.port))
     wait_until("the replica follows", lambda: b"master_link_status:up" in replica.command("INFO", "replication"))
-    refused = ctl("import", "--flush", url(replica), node=shards.leader(0))
+    refused = ctl("import", "--flush", source_url(replica), node=shards.leader(0))
     assert refused.returncode != 0 and "a replica of it" in refused.stderr, refused

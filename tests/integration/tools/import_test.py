@@ -13,20 +13,14 @@ import pytest
 from testing import redis_diff
 from testing.ctl import ctl, ctl_command
 from testing.ports import free_port
-from testing.replication import LIBRARY, ReplicatedGenerator, differences, follow, random_commands
+from testing.replication import LIBRARY, NO_DELAY, ReplicatedGenerator, differences, follow, random_commands
 from testing.resp import encode, info
 from testing.wait import wait_until
 
 RECORDED = pathlib.Path(__file__).parent / "recorded"
-NO_DELAY = {"repl-diskless-sync-delay": 0}
 YEAR_2100_MS = 4102444800000
 
-
-@pytest.fixture(autouse=True)
-def journals(tmp_path, monkeypatch):
-    """The folder in which imports record what has arrived."""
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    return tmp_path / "kiwi-ctl"
+pytestmark = pytest.mark.usefixtures("journals")
 
 
 def url(redis):
@@ -100,6 +94,10 @@ class Import:
         self.process.send_signal(signal.SIGINT)
         return self.process.wait(60)
 
+    def cut_over(self):
+        self.process.send_signal(signal.SIGUSR1)
+        return self.process.wait(60)
+
 
 def test_a_file_is_imported(node, reference, client):
     writer, _ = write_all_types(reference, seed=11)
@@ -117,7 +115,7 @@ def test_a_file_is_imported(node, reference, client):
     done = ctl("import", path, node=node)
     assert done.returncode == 0 and "Kiwi holds keys already" in done.stderr, done
     assert client.command("GET", "own") == b"key"
-    done = ctl("import", "--flush", path, node=node)
+    done = ctl("import", "--flush", "--yes", path, node=node)
     assert done.returncode == 0 and client.command("GET", "own") is None, done
 
 
@@ -273,7 +271,7 @@ def test_an_import_stops_when_an_outcome_is_unknown(node, start_reference):
         node.start()
         assert run.process.wait(60) == 2, run.said()
         assert "start the import again, with --flush" in run.said(), run.said()
-    with Import(node, reference, "--flush") as run:
+    with Import(node, reference, "--flush", "--yes") as run:
         run.wait_close()
         assert run.stop() == 0
     expect_same_contents(node, reference)
@@ -286,7 +284,7 @@ def test_a_cutover_copies_users_and_leaves_the_source_paused(node, start_referen
                      ("ACL", "SETUSER", "app", "on", ">app", "~k*", "+get", "+select|0", "(~o* +set)"),
                      ("CONFIG", "SET", "requirepass", "theirs")])
     for _ in range(2):  # The second import needs the password that the first has copied.
-        done = ctl("import", "--cutover", url(reference), env={"KIWI_IMPORT_AUTH": "theirs"}, node=node)
+        done = ctl("import", "--cutover", "--no-watch", url(reference), env={"KIWI_IMPORT_AUTH": "theirs"}, node=node)
         assert done.returncode == 0 and "1 keys compared, 0 differences" in done.stdout, done
     with node.client() as ours, reference.client() as late:
         assert "NOAUTH" in str(ours.command("GET", "k"))
@@ -332,11 +330,11 @@ def test_an_old_journal_does_not_keep_the_password_away(node, client, start_refe
 def test_the_comparison_lists_what_differs_and_ends_the_pause(node, client, start_reference):
     reference = start_reference(NO_DELAY)
     reference.client().pipeline([("MSET", "same", 1, "value", 1, "time", 1, "lost", 1), ("XADD", "s", "1-1", "a", 1)])
-    with Import(node, reference, "--cutover") as run:
-        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+    with Import(node, reference, "--cutover", "--no-watch") as run:
+        wait_until("it has caught up", lambda: "starts the cutover" in run.said())
         client.pipeline([("MSET", "value", 2, "extra", 1), ("EXPIRE", "time", 1000), ("DEL", "lost"),
                          ("XGROUP", "CREATE", "s", "g", 0)])
-        assert run.stop() == 1 and "the source takes writes again" in run.said(), run.said()
+        assert run.cut_over() == 1 and "no cutover" in run.said(), run.said()
     assert sorted(name.split()[2] for name in missing(run.said())) == ["extra", "lost", "s", "time", "value"]
     assert reference.command("SET", "again", 1) == "OK"
 
@@ -358,7 +356,9 @@ def test_a_source_that_refuses_the_checks_is_imported_with_a_warning(node, start
     reference.command("ACL", "SETUSER", "few", "on", ">few", "+psync", "+replconf", "+ping")
     source = url(reference).replace("//", "//few:few@")
     done = ctl("import", "--cutover", "--skip-users", source, node=node)
-    assert done.returncode == 0 and "warning: nothing was compared" in done.stderr, done
+    assert done.returncode == 1 and "cannot stop all writes" in done.stderr, done
+    done = ctl("import", "--skip-users", source, node=node)
+    assert done.returncode == 0 and "warning: the source was not checked" in done.stderr, done
     assert 0 < node.command("TTL", "k") <= 600
     done = ctl("import", source, node=node)
     assert done.returncode == 1 and missing(done.stderr) == ["the users (see --skip-users)"], done
@@ -413,13 +413,13 @@ def test_a_cutover_from_kiwi_outlasts_a_new_leader_and_pauses_all_nodes(node, cl
     first = blue.leader()
     source, other = (server for server in blue.servers if server is not first)
     first.client().pipeline([("FUNCTION", "LOAD", LIBRARY), ("ACL", "SETUSER", "app", "on", ">app", "+ping")])
-    with Import(node, source, "--cutover") as run:
-        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+    with Import(node, source, "--cutover", "--no-watch") as run:
+        wait_until("it has caught up", lambda: "starts the cutover" in run.said())
         first.kill()
         blue.leader(other_than=first)
         wait_until("the cluster takes writes", lambda: other.ask("SET", "after", 1) == "OK")
-        assert run.stop() == 0 and "1 keys compared, 0 differences" in run.said(), run.said()
-        assert f"node {first.id} of the source is down" in run.said()
+        assert run.cut_over() == 0 and "1 keys compared, 0 differences" in run.said(), run.said()
+        assert re.search(f"node {first.id} of .* is down", run.said())
     assert client.pipeline([("GET", "after"), ("FCALL", "answer", 0), ("AUTH", "app", "app")]) == [b"1", 42, "OK"]
     for server in source, other:
         with server.client() as late:
@@ -450,14 +450,14 @@ def test_a_cutover_from_kiwi_keeps_the_writes_to_every_node(node, client, cluste
                 acknowledged[server] += isinstance(writer.command("INCR", f"n{server.id}"), int)
 
     leader = cluster.leader()
-    with Import(node, leader, "--cutover") as run:
+    with Import(node, leader, "--cutover", "--no-watch") as run:
         for server in cluster.servers:
             threading.Thread(target=write, args=(server,), daemon=True).start()
-        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+        wait_until("it has caught up", lambda: "starts the cutover" in run.said())
         assert leader.command("FAILOVER") == "OK"
         goal = max(acknowledged.values()) + 50
         wait_until("all nodes take writes", lambda: min(acknowledged.values()) > goal)
-        assert run.stop() == 0 and "3 keys compared, 0 differences" in run.said(), run.said()
+        assert run.cut_over() == 0 and "3 keys compared, 0 differences" in run.said(), run.said()
     assert {server: int(client.command("GET", f"n{server.id}")) for server in cluster.servers} == acknowledged
 
 
@@ -498,10 +498,10 @@ def test_a_replica_cannot_be_cut_over(node, start_reference):
 def test_a_write_after_the_comparison_fails_the_cutover(node, client, start_reference):
     reference = start_reference(NO_DELAY)
     reference.command("SET", "k", 1)
-    with Import(node, reference, "--cutover") as run:
-        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+    with Import(node, reference, "--cutover", "--no-watch") as run:
+        wait_until("it has caught up", lambda: "starts the cutover" in run.said())
         client.command("CLIENT", "PAUSE", 600000, "WRITE")
-        run.process.send_signal(signal.SIGINT)
+        run.process.send_signal(signal.SIGUSR1)
         wait_until("it releases the expiry times", lambda: info(node, "clients")["blocked_clients"] == "1")
         assert reference.client().pipeline([("CLIENT", "UNPAUSE"), ("SET", "late", 1, "EX", 600)]) == ["OK", "OK"]
         client.command("CLIENT", "UNPAUSE")
@@ -512,21 +512,21 @@ def test_a_write_after_the_comparison_fails_the_cutover(node, client, start_refe
 def test_a_source_that_a_failover_has_demoted_is_not_cut_over(node, start_reference):
     reference, successor = start_reference(NO_DELAY), start_reference(NO_DELAY)
     follow(successor, reference)
-    with Import(node, reference, "--cutover") as run:
-        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+    with Import(node, reference, "--cutover", "--no-watch") as run:
+        wait_until("it has caught up", lambda: "starts the cutover" in run.said())
         assert reference.command("FAILOVER", "TO", "127.0.0.1", successor.port) == "OK"
         wait_until("the source is a replica", lambda: info(reference, "replication").get("master_link_status") == "up")
-        assert run.stop() != 0, run.said()
+        assert run.cut_over() != 0, run.said()
 
 
 @pytest.mark.soak
 def test_a_cutover_waits_for_a_busy_source(node, start_reference):
     reference = start_reference({**NO_DELAY, "busy-reply-threshold": 10})
-    with Import(node, reference, "--cutover") as run, reference.client() as busy:
-        wait_until("it has caught up", lambda: "Ctrl-C starts the cutover" in run.said())
+    with Import(node, reference, "--cutover", "--no-watch") as run, reference.client() as busy:
+        wait_until("it has caught up", lambda: "starts the cutover" in run.said())
         busy.send(encode("EVAL", "while true do end", 0))
         wait_until("the source is busy", lambda: "BUSY" in reference.command("PING"))
-        run.process.send_signal(signal.SIGINT)
+        run.process.send_signal(signal.SIGUSR1)
         wait_until("the import notices it", lambda: "does not serve" in run.said() or run.process.poll() is not None)
         assert reference.command("SCRIPT", "KILL") == "OK"
         assert run.process.wait(60) == 0 and "holds back writes for 24 hours" in run.said(), run.said()
@@ -576,7 +576,7 @@ def test_an_aof_is_checked_first_and_its_torn_end_is_listed(node, client, tmp_pa
     assert client.command("KEYS", "*") == [b"own"]
     for end in (encode("INCR", "n")[:-3], encode("MULTI") + encode("INCR", "n")):
         path.write_bytes(whole + end)
-        done = ctl("import", "--flush", path, node=node)
+        done = ctl("import", "--flush", "--yes", path, node=node)
         assert done.returncode == 1 and missing(done.stderr) == [f"the end of {path}"], done
         assert client.command("MGET", "a", "b", "n") == [b"v", None, b"1"]
 

@@ -1,23 +1,29 @@
 """Migrates from old and current Redis and Valkey, and back, under writes of all types and with passwords."""
 import contextlib
 import os
+import shutil
 import signal
+import socket
 import subprocess
+import threading
 import time
 
 import pytest
 
 from testing import paths, redis_diff
-from testing.ctl import ctl_command
-from testing.replication import LIBRARY, ReplicatedGenerator, first_difference, follow, random_commands, replicated_part
-from testing.resp import info
+from testing.ctl import RunningImport, ctl, ctl_command, succeeded
+from testing.ports import free_port
+from testing.replication import (LIBRARY, NO_DELAY, ReplicatedGenerator, down_after_ms, first_difference, follow,
+                                 random_commands, replicated_part, source_url, start_sentinels)
+from testing.resp import info, ok
 from testing.server import ConfiguredServer, Reference
-from testing.wait import wait_until
+from testing.shards import SLOTS, form_valkey_cluster, key_slot
+from testing.wait import join_all, wait_until
 
 HOUR_MS = 3600_000
 FIELD_EXPIRY_COMMANDS = ("HPEXPIRE", "HSETEX", "HGETEX")
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.usefixtures("journals")]
 
 
 def start_peer(peer, args=None):
@@ -127,15 +133,15 @@ def test_a_live_migration_loses_nothing(peer, start_cluster, seed, chance, tmp_p
         write()
     log = tmp_path / "import.log"
     with log.open("wb") as out, contextlib.ExitStack() as stack:
-        run = subprocess.Popen(ctl_command("import", "--follow", "--cutover", f"redis://127.0.0.1:{source.port}",
+        run = subprocess.Popen(ctl_command("import", "--follow", "--cutover", "--no-watch", source_url(source),
                                            node=kiwi), stdout=out, stderr=out,
                                env=os.environ | {"KIWI_IMPORT_AUTH": "theirs", "REDISCLI_AUTH": "ours"})
         stack.callback(run.kill)
-        wait_until("it has caught up", lambda: write() or run.poll() is not None or "Ctrl-C" in log.read_text(), 120)
+        wait_until("it has caught up", lambda: write() or run.poll() is not None or "USR1" in log.read_text(), 120)
         writer.call("ACL", "SETUSER", "late", "on", ">late", "+ping")
         for _ in range(10):
             write()
-        run.send_signal(signal.SIGINT)
+        run.send_signal(signal.SIGUSR1)
         print(run.wait(120), log.read_text())
         assert run.returncode == 0 and " keys compared, 0 differences" in log.read_text()
 
@@ -149,6 +155,88 @@ def test_a_live_migration_loses_nothing(peer, start_cluster, seed, chance, tmp_p
         clients = [logged_in(server, user, user) for server in (kiwi, source)]
         for command in (("GET", "app:1"), ("GET", "other"), ("KEYS", "none"), ("SET", "log", 1), ("SET", "app:1", 1)):
             assert len({"NOPERM" in str(client.call(*command)) for client in clients}) == 1, (user, command)
+
+
+class Counter(threading.Thread):
+    """Increments a key on one server until move(). `acknowledged` counts the replies."""
+
+    def __init__(self, server, key):
+        super().__init__(daemon=True)
+        self.key, self.acknowledged, self.client = key, 0, server.client(timeout=600)
+        self.start()
+
+    def run(self):
+        with contextlib.suppress(OSError):
+            while self.client.command("INCR", self.key) == self.acknowledged + 1:
+                self.acknowledged += 1
+                time.sleep(0.002)
+
+    def await_progress(self):
+        before = self.acknowledged
+        wait_until("the source takes writes", lambda: self.acknowledged > before + 1, 20)
+
+    def move(self):
+        self.client.sock.shutdown(socket.SHUT_RDWR)
+        join_all([self])
+
+
+def start_valkey_cluster():
+    """Returns two masters with half of the slots each, a replica of the first one, and a master without slots."""
+    servers = [start_peer("valkey", {"cluster-enabled": "yes", "cluster-port": free_port(), **NO_DELAY})
+               for _ in range(4)]
+    form_valkey_cluster(servers, [(0, SLOTS // 2 - 1), (SLOTS // 2, SLOTS - 1)])
+    ok(servers[2].command("CLUSTER", "REPLICATE", servers[0].command("CLUSTER", "MYID")))
+    wait_until("the replica follows", lambda: info(servers[2], "replication").get("master_link_status") == "up")
+    return servers
+
+
+@pytest.mark.parametrize("peer, down_after", [("redis", 5000), ("valkey", 30_000), ("cluster", None)])
+def test_an_interrupted_cutover_loses_no_write_and_freezes_no_source(peer, down_after, node, chance, journals,
+                                                                     tmp_path):
+    if peer == "cluster":
+        servers, sentinels = start_valkey_cluster(), []
+    else:
+        servers = [start_peer(peer, NO_DELAY) for _ in range(3)]
+        for replica in servers[1:]:
+            follow(replica, servers[0])
+        sentinels = start_sentinels(servers[0], 3, down_after)
+    counters = []
+    for tag in "ab":  # These are in different halves of the slots.
+        master = servers[key_slot(tag) * 2 // SLOTS if peer == "cluster" else 0]
+        master.client().pipeline([("SET", f"{{{tag}}}{i}", i, "EX", 3600) for i in range(10_000)])
+        counters.append(Counter(master, tag))
+    words = ("--cutover", "--flush", "--yes", source_url(servers[0]))
+
+    def expect_all_writes():
+        assert all(int(node.command("GET", counter.key)) == counter.acknowledged for counter in counters)
+
+    for _ in range(20):
+        with RunningImport(tmp_path, node, *words) as running:
+            # Each phase gets its share of the signals, however short it is.
+            phase, seconds = chance.choice([("", 2), ("waiting for the source", 2), ("writes now", 0.3),
+                                            ("keys compared", 0.3), ("pausing the source", 0.02)])
+            running.await_line(phase)
+            time.sleep(chance.uniform(0, seconds))
+            running.process.send_signal(chance.choice([signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGKILL]))
+            code = running.wait()
+            if code == 0 or "clients can move" in running.said():
+                expect_all_writes()
+            if "--unpause undoes" in running.said():  # The signal came too late to prevent the cutover.
+                succeeded(ctl("import", "--unpause", source_url(servers[0])))
+                shutil.rmtree(journals)
+        for counter in counters:
+            counter.await_progress()
+        assert all(down_after_ms(sentinel) == down_after for sentinel in sentinels)
+
+    with RunningImport(tmp_path, node, *words) as running:
+        running.await_line("waiting for the clients to move")
+        for counter in counters:
+            counter.move()
+        assert running.wait() == 0
+    expect_all_writes()
+    assert node.command("DBSIZE") == 20_002
+    assert all(b"paused_actions:none" not in server.command("INFO", "clients") for server in servers)
+    assert not any("+odown" in sentinel.log.read_text() for sentinel in sentinels)
 
 
 @pytest.mark.parametrize("peer", ["redis-7.0", "reference", "redis", "valkey"])
