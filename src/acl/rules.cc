@@ -5,9 +5,10 @@
 
 #include <algorithm>
 #include <charconv>
+#include <string>
+#include <string_view>
 #include <utility>
 
-#include "acl/foreign_names.h"
 #include "base/ascii.h"
 #include "base/check.h"
 #include "base/fields.h"
@@ -19,6 +20,30 @@
 
 namespace kiwi::acl {
 namespace {
+
+// A name that ends with a dot or a bar stands for all names that begin with it.
+constexpr std::string_view kForeignNames[] = {
+    // Modules
+    "@bloom", "@cms", "@cuckoo", "@json", "@search", "@tdigest", "@timeseries", "@topk", "_ft.",
+    "bf.", "cf.", "cms.", "ft.", "json.", "search.", "tdigest.", "timeseries.", "topk.", "ts.",
+    // Arrays and vector sets
+    "@array", "arcount", "ardel", "ardelrange", "arget", "argetrange", "argrep", "arinfo",
+    "arinsert", "arlastitems", "arlen", "armget", "armset", "arnext", "arop", "arring", "arscan",
+    "arseek", "arset", "vadd", "vcard", "vdim", "vemb", "vgetattr", "vinfo", "vismember", "vlinks",
+    "vrandmember", "vrange", "vrem", "vsetattr", "vsim",
+    // Other commands
+    "cluster|cancelslotmigrations", "cluster|flushslot", "cluster|getslotmigrations",
+    "cluster|migrateslots", "cluster|migration", "cluster|syncslots", "hotkeys", "hotkeys|",
+    "increx", "trimslots", "xcfgset", "xidmprecord", "xnack"};
+
+// `name` is a rule without its sign, such as "@json" or "cluster|flushslot", in any case.
+bool IsForeignName(std::string_view name) {
+  const std::string lower = AsciiLower(name);
+  return std::ranges::any_of(kForeignNames, [&](std::string_view foreign) {
+    const bool is_prefix = foreign.ends_with('.') || foreign.ends_with('|');
+    return is_prefix ? lower.starts_with(foreign) && !HasBlanks(lower) : lower == foreign;
+  });
+}
 
 constexpr size_t kHashDigits = 64;
 

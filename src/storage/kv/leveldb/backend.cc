@@ -4,7 +4,9 @@
 #include <leveldb/comparator.h>
 #include <leveldb/db.h>
 #include <leveldb/env.h>
+#include <leveldb/iterator.h>
 #include <leveldb/options.h>
+#include <leveldb/table.h>
 #include <leveldb/write_batch.h>
 #include <spdlog/fmt/fmt.h>
 
@@ -12,20 +14,24 @@
 #include <atomic>
 #include <chrono>
 #include <cstdarg>
+#include <cstdint>
 #include <cstdlib>
+#include <map>
+#include <memory>
 #include <string>
+#include <string_view>
 #include <thread>
 #include <utility>
 #include <vector>
 
+#include "base/coding.h"
 #include "base/mutex.h"
 #include "storage/fs/disk_files.h"
 #include "storage/kv/bounded_iterator.h"
 #include "storage/kv/engine.h"
 #include "storage/kv/engine_text.h"
-#include "storage/kv/leveldb/diagnosis.h"
 #include "storage/kv/leveldb/env.h"
-#include "storage/kv/leveldb/leftovers.h"
+#include "storage/kv/log_scan.h"
 #include "storage/kv/managed_backend.h"
 #include "storage/kv/recovery_check.h"
 #include "storage/kv/wal_order.h"
@@ -34,6 +40,114 @@ namespace kiwi::storage {
 namespace {
 
 using leveldb::Slice;
+
+bool Passes(leveldb::Env* env, const std::string& path) {
+  uint64_t size = 0;
+  leveldb::RandomAccessFile* opened = nullptr;
+  if (!env->GetFileSize(path, &size).ok()) return false;
+  if (!env->NewRandomAccessFile(path, &opened).ok()) return false;
+  const std::unique_ptr<leveldb::RandomAccessFile> file(opened);
+  leveldb::Options options;
+  options.paranoid_checks = true;
+  leveldb::Table* raw = nullptr;
+  if (!leveldb::Table::Open(options, file.get(), size, &raw).ok()) return false;
+  const std::unique_ptr<leveldb::Table> table(raw);
+  leveldb::ReadOptions read;
+  read.verify_checksums = true;
+  read.fill_cache = false;
+  const std::unique_ptr<leveldb::Iterator> it(table->NewIterator(read));
+  for (it->SeekToFirst(); it->Valid(); it->Next()) {
+  }
+  return it->status().ok();
+}
+
+// Returns the path of the first table in the directory with a wrong checksum; empty if there is
+// none. Reads every table, so call it only after an error.
+std::string FindDamagedTable(leveldb::Env* env, const std::string& directory) {
+  std::vector<std::string> names;
+  if (!env->GetChildren(directory, &names).ok()) return {};
+  for (const std::string& name : names) {
+    if (!name.ends_with(".ldb") && !name.ends_with(".sst")) continue;
+    const std::string path = directory + "/" + name;
+    if (!Passes(env, path)) return path;
+  }
+  return {};
+}
+
+enum EditTag : uint8_t {
+  kComparator = 1,
+  kLogNumber = 2,
+  kNextFileNumber = 3,
+  kLastSequence = 4,
+  kCompactPointer = 5,
+  kDeletedTable = 6,
+  kNewTable = 7,
+  kPrevLogNumber = 9,
+};
+
+// For each table that an edit names, whether the database still needs it.
+using NamedTables = std::map<std::string, bool>;
+
+// Consumes one field of a version edit. Returns false if it is malformed. Sets `complete` at a
+// field without which LevelDB refuses the MANIFEST.
+bool TakeEditField(std::string_view* edit, NamedTables* tables, bool* complete) {
+  uint64_t tag = 0;
+  uint64_t number = 0;
+  std::string_view text;
+  if (!GetVarint(edit, &tag)) return false;
+  *complete |= tag == kNextFileNumber;
+  switch (tag) {
+    case kComparator:
+      return GetLengthPrefixed(edit, &text);
+    case kLogNumber:
+    case kNextFileNumber:
+    case kLastSequence:
+    case kPrevLogNumber:
+      return GetVarint(edit, &number);
+    case kCompactPointer:
+      return GetVarint(edit, &number) && GetLengthPrefixed(edit, &text);
+    case kDeletedTable:
+    case kNewTable:
+      break;
+    default:
+      return false;
+  }
+  uint64_t level = 0;
+  if (!GetVarint(edit, &level) || !GetVarint(edit, &number)) return false;
+  (*tables)[fmt::format("{:06}.ldb", number)] = tag == kNewTable;
+  if (tag == kDeletedTable) return true;
+  uint64_t size = 0;
+  std::string_view last_key;
+  return GetVarint(edit, &size) && GetLengthPrefixed(edit, &text) &&
+         GetLengthPrefixed(edit, &last_key);
+}
+
+// Returns the tables that no edit of the MANIFEST names. Returns none if that is in doubt: there are
+// several MANIFESTs, it is damaged, or a table that it needs is missing. They may be removed only while
+// the database is closed, and after CheckBeforeRecovery has found that no writes are missing.
+std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
+  const Result<std::vector<std::string>> names = files.List();
+  const auto is_manifest = [](const std::string& name) { return name.starts_with("MANIFEST-"); };
+  if (!names.ok() || std::ranges::count_if(*names, is_manifest) != 1) return {};
+  const Result<std::string> manifest = files.Read(*std::ranges::find_if(*names, is_manifest));
+  if (!manifest.ok()) return {};
+  NamedTables tables;
+  bool understood = true;
+  bool complete = false;
+  const LogScan scan = ScanLog(*manifest, std::string::npos, [&](std::string_view edit) {
+    while (understood && !edit.empty()) understood = TakeEditField(&edit, &tables, &complete);
+  });
+  if (!understood || !complete || scan.verdict == LogScan::Verdict::kDamaged) return {};
+  for (const auto& [name, needed] : tables) {
+    if (needed && std::ranges::find(*names, name) == names->end()) return {};
+  }
+  // A deleted table stays, because the edit that deletes it may not be durable.
+  std::vector<std::string> leftovers;
+  for (const std::string& name : *names) {
+    if (name.ends_with(".ldb") && !tables.contains(name)) leftovers.push_back(name);
+  }
+  return leftovers;
+}
 
 Slice S(std::string_view s) { return ToSlice<Slice>(s); }
 

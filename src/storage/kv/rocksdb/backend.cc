@@ -5,6 +5,7 @@
 #include <rocksdb/env.h>
 #include <rocksdb/listener.h>
 #include <rocksdb/options.h>
+#include <rocksdb/sst_file_reader.h>
 #include <rocksdb/table.h>
 #include <rocksdb/write_batch.h>
 
@@ -13,6 +14,7 @@
 #include <atomic>
 #include <cstdarg>
 #include <cstdio>
+#include <string>
 #include <utility>
 
 #include "base/log.h"
@@ -21,13 +23,27 @@
 #include "storage/kv/engine_text.h"
 #include "storage/kv/managed_backend.h"
 #include "storage/kv/recovery_check.h"
-#include "storage/kv/rocksdb/diagnosis.h"
 #include "storage/kv/rocksdb/files.h"
 
 namespace kiwi::storage {
 namespace {
 
 using rocksdb::Slice;
+
+// Returns the path of the first table in the directory that cannot be opened or has a wrong
+// checksum; empty if there is none. Reads every table, so call it only after an error.
+std::string FindDamagedTable(const rocksdb::Options& options, const DiskFiles& files) {
+  const auto names = files.List();
+  if (!names.ok()) return {};
+  for (const std::string& name : *names) {
+    if (!name.ends_with(".sst")) continue;
+    rocksdb::SstFileReader reader(options);
+    if (!reader.Open(files.Path(name)).ok() || !reader.VerifyChecksum().ok()) {
+      return files.Path(name);
+    }
+  }
+  return {};
+}
 
 Slice S(std::string_view s) { return ToSlice<Slice>(s); }
 
