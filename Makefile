@@ -243,6 +243,7 @@ status-page: test-deps programs ## watch a fault and a leader change in Chromium
 
 clients: npm test-deps programs ## run BullMQ, Sidekiq, Celery and others through failovers (ROUNDS=2 ARGS="-k bullmq")
 	@deps/install.sh clients
+	@deps/go_redis.sh
 	@$(SOAK) tests/clients --rounds=$(or $(ROUNDS),2)
 
 fuzz: configure-fuzz ## fuzz scripts and each decoder of outside bytes (SECONDS_EACH=60 ONLY=script_fuzz)

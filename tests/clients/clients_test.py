@@ -74,17 +74,27 @@ def node_modules():
     return npm.install_client_packages()
 
 
+def command_of(script):
+    """Returns the words that run a program. One in Go is compiled first."""
+    if script.suffix != ".go":
+        return ["node" if script.suffix == ".js" else "/usr/bin/python3", script]
+    gopath = paths.ROOT / ".cache" / "go"  # deps/go_redis.sh fills it.
+    binary = gopath / f"{script.stem}-{os.environ.get('PYTEST_XDIST_WORKER', 'main')}"
+    subprocess.run(["go", "build", "-o", binary, script], check=True,
+                   env={**os.environ, "GO111MODULE": "off", "CGO_ENABLED": "0", "GOPATH": str(gopath)})
+    return [binary]
+
+
 class Script:
     """A running program, see program.js. Each question must be answered in time."""
 
     def __init__(self, program, modules, ports, **variables):
-        interpreter = "node" if program.script.endswith(".js") else "/usr/bin/python3"
         environment = {**os.environ, "NODE_PATH": str(modules), **variables}
         if program.tls:
             own = certificates.client()
             environment |= {"TLS_CA": own.ca, "TLS_CERT": own.cert, "TLS_KEY": own.key}
         self.process = subprocess.Popen(
-            [interpreter, str(HERE / program.script), program.library, program.mode, ",".join(map(str, ports))],
+            [*command_of(HERE / program.script), program.library, program.mode, ",".join(map(str, ports))],
             env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def ask(self, question):
@@ -216,8 +226,9 @@ def test_programs_see_no_error_from_one_to_three_to_two_shards(start_shards, nod
         assert not any([script.finish() for script in scripts])
 
 
-each_cluster_client = pytest.mark.parametrize("script, library", [("redis_py.py", "redis"), ("writers.js", "ioredis"),
-                                                                  ("writers.js", "redis"), ("writers.js", "glide")])
+each_cluster_client = pytest.mark.parametrize("script, library", [
+    ("redis_py.py", "redis"), ("writers.js", "ioredis"), ("writers.js", "redis"), ("writers.js", "glide"),
+    ("go_redis.go", "go-redis")])
 
 
 @pytest.mark.soak
