@@ -115,6 +115,11 @@ Status CheckUnspent(std::span<const Surveyed> nodes, const Ticket& record) {
     if (const Seat* const seat = FindSeat(record, *node.view)) unspent.insert(seat);
   }
   if (unspent.size() == record.seats.size()) return {};
+  if (!unspent.empty()) {
+    return {StatusCode::kInvalidArgument,
+            "only some founders have the blank disks that the record names; name all of them, or "
+            "see with kiwi-ctl recover whether one has data"};
+  }
   return {StatusCode::kInvalidArgument,
           "cluster " + std::to_string(record.membership.cluster_id) +
               " was created before, and these nodes have none of its data; kiwi-ctl recover "

@@ -36,7 +36,9 @@ bool DefragCursor::Step(Keyspace& keyspace, MoveBlock move) {
     keys->table(static_cast<uint16_t>(slot_))
         .ForEachLeaf(hash_, [&](uint64_t first_hash, Leaf& leaf) {
           hash_ = first_hash;
-          return whole = left-- > 0 && WalkLeaf(leaf, move, &left);
+          if (left <= 0) return whole = false;
+          --left;
+          return whole = WalkLeaf(leaf, move, &left);
         });
     if (!whole) return true;
   }

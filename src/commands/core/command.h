@@ -159,11 +159,10 @@ using Args = std::span<const std::string_view>;  // args[0] is the command's nam
 
 class SessionView;  // commands/views/session_view.h: the connection, as far as commands may see it
 struct ServerView;  // commands/views/server_view.h: the server
-class
-    DeferredReply;  // commands/core/deferred_reply.h: what a read leaves to be done behind its locks
-class Budget;       // commands/core/budget.h: what a transaction or script may still use
-struct Cost;        // commands/core/budget.h
-struct ScriptRun;   // commands/scripting/script_call.h: how a script runs as a read
+class DeferredReply;  // commands/core/deferred_reply.h
+class Budget;         // commands/core/budget.h
+struct Cost;          // commands/core/budget.h
+struct ScriptRun;     // commands/scripting/script_call.h: how a script runs as a read
 
 // All that a handler sees. Lives for one call.
 struct Context {
@@ -203,9 +202,9 @@ bool WithoutKey(Context& ctx) {
 using KeyFinder = bool (*)(Args args, std::vector<int>* positions);
 inline constexpr int kUnnamedKeys = -1;
 
-// The keys behind a number of keys, which is the first argument.
+// Finds the keys after a key count that is the first argument.
 bool FindNumberedKeys(Args args, std::vector<int>* positions);
-// The same where another argument comes first.
+// Finds the keys after a key count that is the second argument.
 bool FindNumberedKeysAfterFirst(Args args, std::vector<int>* positions);
 
 // For CommandSpec::find_databases: the positions are always these.
@@ -342,10 +341,9 @@ struct CommandTraits {
 
 // One row of the command table. spec.h has the functions that make one.
 struct CommandSpec : KeyArgs, CommandDocs, CommandTraits {
-  std::string_view name;  // Lower case. A subcommand has only its own part, such as "getname".
-  Handler handler =
-      nullptr;    // Null for a container without a call of its own, or if the session runs it.
-  int arity = 1;  // Counts the name. A negative one is a minimum.
+  std::string_view name;      // Lower case. A subcommand has only its own part, such as "getname".
+  Handler handler = nullptr;  // Null for most containers, and if the session runs the command.
+  int arity = 1;              // Counts the name. A negative one is a minimum.
   uint32_t flags = 0;
 };
 

@@ -39,7 +39,7 @@ bool ParseBitOffset(std::string_view text, int64_t width, int64_t* offset) {
          !(counts_fields && __builtin_mul_overflow(*offset, width, offset));
 }
 
-// The same for a bit that a string may have.
+// Parses an offset within the longest allowed string, or replies with an error.
 bool BitOffsetArg(Context& ctx, std::string_view text, int64_t width, int64_t* offset) {
   if (ParseBitOffset(text, width, offset) && *offset / 8 < MaxStringBytes(ctx)) return true;
   ctx.reply.Error("ERR bit offset is not an integer or out of range");

@@ -271,7 +271,7 @@ void ReplyFound(ReplyWriter& reply, const std::vector<GeoMatch>& found, const Wa
   }
 }
 
-// The same, behind the locks: holds the members of the cells as they are now.
+// Defers the search until the locks are released. Holds the members of the cells as they are now.
 void LeaveSearch(Context& ctx, const ZsetReader& set, const GeoArea& area, const Wanted& wanted) {
   if (!ctx.deferred->Accepts()) return;
   const auto held = std::make_shared<std::vector<ScoredRange>>();

@@ -30,8 +30,6 @@ using keyspace::StreamWriter;
 using keyspace::Type;
 using protocol::ReplyWriter;
 
-// --- XGROUP, acknowledgements and claims ---
-
 constexpr StreamWriter::Of kGroups = StreamWriter::Of::kGroups;
 
 // --- XGROUP ---
@@ -383,40 +381,6 @@ void Xautoclaim(Context& ctx) {
   for (const StreamId id : gone) ReplyStreamId(ctx.reply, id);
 }
 
-// --- specs ---
-
-constexpr KeyRange kFirst = {1, 1, 1};
-constexpr KeyRange kSecond = {2, 2, 1};
-
-constexpr CommandSpec kXgroupSubcommands[] = {
-    Spec("create", GroupCreate, -5, kWrite | kDenyOom,
-         {.keys = kSecond, .key_flags = kKeyRW | kKeyInsert},
-         {"key group (id | $) [MKSTREAM] [ENTRIESREAD count]", "5.0.0", "O(1)",
-          "Creates a consumer group."},
-         {.events = {'t', "xgroup-create"}, .cost = NoCost}),
-    Spec("createconsumer", CreateConsumer, 5, kWrite | kDenyOom,
-         {.keys = kSecond, .key_flags = kKeyRW | kKeyInsert},
-         {"key group consumer", "6.2.0", "O(1)", "Creates a consumer."},
-         {.events = {'t', "xgroup-createconsumer"}, .cost = NoCost}),
-    Spec("delconsumer", DeleteConsumer, 5, kWrite,
-         {.keys = kSecond, .key_flags = kKeyRW | kKeyDelete},
-         {"key group consumer", "5.0.0", "O(N) where N is the number of its pending entries",
-          "Removes a consumer and what is pending for it."},
-         {.events = {'t', "xgroup-delconsumer"}, .cost = NoCost}),
-    Spec("destroy", GroupDestroy, 4, kWrite, {.keys = kSecond, .key_flags = kKeyRW | kKeyDelete},
-         {"key group", "5.0.0", "O(N) where N is the number of pending entries",
-          "Removes a consumer group."},
-         {.events = {'t', "xgroup-destroy"}, .cost = NoCost}),
-    Spec("help", ReplySubcommands, 2, kLoading | kStale, {.key_flags = 0},
-         {"", "5.0.0", "O(1)", kHelpSummary}, {.cost = NoCost}),
-    Spec("setid", GroupSetId, -5, kWrite, {.keys = kSecond, .key_flags = kKeyRW | kKeyUpdate},
-         {"key group (id | $) [ENTRIESREAD count]", "5.0.0", "O(1)",
-          "Sets the id behind which a group goes on."},
-         {.events = {'t', "xgroup-setid"}, .cost = NoCost}),
-};
-
-// --- XPENDING and XINFO ---
-
 // --- XPENDING ---
 
 void ReplyPendingSummary(Context& ctx, const StreamGroup& group) {
@@ -679,6 +643,30 @@ void InfoStream(Context& ctx) {
 
 // --- specs ---
 
+constexpr CommandSpec kXgroupSubcommands[] = {
+    Spec("create", GroupCreate, -5, kWrite | kDenyOom, SubcommandKey(kKeyRW | kKeyInsert),
+         {"key group (id | $) [MKSTREAM] [ENTRIESREAD count]", "5.0.0", "O(1)",
+          "Creates a consumer group."},
+         {.events = {'t', "xgroup-create"}, .cost = NoCost}),
+    Spec("createconsumer", CreateConsumer, 5, kWrite | kDenyOom, SubcommandKey(kKeyRW | kKeyInsert),
+         {"key group consumer", "6.2.0", "O(1)", "Creates a consumer."},
+         {.events = {'t', "xgroup-createconsumer"}, .cost = NoCost}),
+    Spec("delconsumer", DeleteConsumer, 5, kWrite, SubcommandKey(kKeyRW | kKeyDelete),
+         {"key group consumer", "5.0.0", "O(N) where N is the number of its pending entries",
+          "Removes a consumer and what is pending for it."},
+         {.events = {'t', "xgroup-delconsumer"}, .cost = NoCost}),
+    Spec("destroy", GroupDestroy, 4, kWrite, SubcommandKey(kKeyRW | kKeyDelete),
+         {"key group", "5.0.0", "O(N) where N is the number of pending entries",
+          "Removes a consumer group."},
+         {.events = {'t', "xgroup-destroy"}, .cost = NoCost}),
+    Spec("help", ReplySubcommands, 2, kLoading | kStale, kNoKeys,
+         {"", "5.0.0", "O(1)", kHelpSummary}, {.cost = NoCost}),
+    Spec("setid", GroupSetId, -5, kWrite, SubcommandKey(kKeyRW | kKeyUpdate),
+         {"key group (id | $) [ENTRIESREAD count]", "5.0.0", "O(1)",
+          "Sets the id behind which a group goes on."},
+         {.events = {'t', "xgroup-setid"}, .cost = NoCost}),
+};
+
 constexpr CommandSpec kXinfoSubcommands[] = {
     Spec("consumers", InfoConsumers, 4, kReadOnly, SubcommandKey(kKeyRO | kKeyAccess),
          {"key group", "5.0.0", "O(N) where N is the number of consumers",
@@ -700,21 +688,20 @@ constexpr CommandSpec kStreamGroupCommands[] = {
          {"", "5.0.0", "Depends on the subcommand", "Creates and changes consumer groups."},
          {.subcommands = kXgroupSubcommands}),
     Spec(
-        "xack", Xack, -4, kWrite | kFast, {.keys = kFirst, .key_flags = kKeyRW | kKeyUpdate},
+        "xack", Xack, -4, kWrite | kFast, kUpdatesKey,
         {"key group id...", "5.0.0", "O(log(N)) for each id", "Notes that entries were processed."},
         {.no_op = {AcknowledgesNothing}, .cost = NoCost}),
-    Spec("xclaim", Xclaim, -6, kWrite | kFast, {.keys = kFirst, .key_flags = kKeyRW | kKeyUpdate},
+    Spec("xclaim", Xclaim, -6, kWrite | kFast, kUpdatesKey,
          {"key group consumer min-idle-time id... [IDLE milliseconds] [TIME "
           "unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]",
           "5.0.0", "O(log(N)) for each id", "Gives pending entries to another consumer."},
          {.tips = kAnyReply, .events = {'t'}, .effect = effects::AsNoted, .cost = NoCost}),
-    Spec("xautoclaim", Xautoclaim, -6, kWrite | kFast,
-         {.keys = kFirst, .key_flags = kKeyRW | kKeyDelete},
+    Spec("xautoclaim", Xautoclaim, -6, kWrite | kFast, kDeletesFromKey,
          {"key group consumer min-idle-time start-id [COUNT count] [JUSTID]", "6.2.0",
           "O(M*log(N)) where M is the number of entries looked at",
           "Gives entries that are pending for long to another consumer."},
          {.tips = kAnyReply,
-          .fast_args_max = /*fast_args_max=*/0,
+          .fast_args_max = 0,
           .events = {'t'},
           .effect = effects::AsNoted,
           .cost = MeteredCost}),

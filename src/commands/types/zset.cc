@@ -447,9 +447,7 @@ void Zscan(Context& ctx) {
 
 }  // namespace
 
-// --- ranges ---
-
-// --- arguments ---
+// --- arguments of ranges ---
 
 bool RangeSpec::ParseScore(std::string_view text, Bound* bound) {
   bound->exclusive = text.starts_with('(');

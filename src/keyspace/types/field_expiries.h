@@ -81,8 +81,8 @@ class FieldExpiries {
   void VisitExpired(int64_t now_ms, FunctionRef<bool(const Entry&)> visit) const;
 
   // The entries are in one of these. Two trees would be half of a small hash.
-  Entry* few_ =
-      nullptr;  // In the order of TimeOf, behind a header whose `position` is their number.
+  // `few_` is in the order of TimeOf, after a header whose `position` is their number.
+  Entry* few_ = nullptr;
   std::unique_ptr<Many> many_;
 };
 

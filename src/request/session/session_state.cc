@@ -88,7 +88,8 @@ void SessionState::EndTransaction() {
 }
 
 size_t SessionState::TakeBackElidedWatch() {
-  in_multi_ = transaction_refused_ = false;
+  // A refusal that closes the connection is repeated too, and only then answered.
+  in_multi_ = transaction_refused_ = close_after_reply_ = false;
   transaction_.queue.Clear();
   return std::exchange(transaction_.elided_watch, std::nullopt).value_or(0);
 }

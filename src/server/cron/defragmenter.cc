@@ -58,7 +58,7 @@ void Defragmenter::EndWalk() {
   const int64_t wasted = WastedBytes(ReadAllocator());
   MutexLock lock(mu_);
   const int64_t before = std::exchange(walk_wasted_, -1);
-  // More waste than before has arisen meanwhile, and the next walk may gain it.
+  // A walk that gains less than 1/32 starts a rest. Waste that arose during it is not stubborn.
   stubborn_wasted_ =
       wasted > before - before / 32 ? std::max<int64_t>(std::min(before, wasted), 0) : 0;
   budget_ns_ = 0;

@@ -26,12 +26,11 @@ def process_list_entry(pid):
 
 def test_secrets_of_every_origin_work_and_stay_hidden(tmp_path, monkeypatch):
     (tmp_path / "password").write_text(f"{SECRET}1\n")
-    monkeypatch.setenv("KIWI_NETWORK_OTHER_PASSWORDS", f"{SECRET}2")
+    monkeypatch.setenv("KIWI_RAFT_SECRET", f"{SECRET}2")
     server = ConfiguredServer(f"[network]\nrequirepass-file = {tmp_path}/password\n",
                               {"user": f"anna on >{SECRET}3 +@all", "loglevel": "debug", "slowlog-log-slower-than": 0})
     server.file.chmod(0o640)
     with server.open_for("default", f"{SECRET}1") as client:
-        ok(client.command("AUTH", f"{SECRET}2"))
         ok(client.command("AUTH", "anna", f"{SECRET}3"))
         ok(client.command("CONFIG", "REWRITE"))
         replies = client.pipeline([("SLOWLOG", "GET", -1), ("CLIENT", "LIST"), ("INFO", "everything"), ("ACL", "LIST")])
