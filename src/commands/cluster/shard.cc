@@ -244,8 +244,7 @@ void ShardStatus(Context& ctx) {
 
 constexpr CommandSpec kShardSubcommands[] = {
     Spec("add", ShardAdd, -3, kWithData, kNoKeys,
-         {"host:port [host:port ...]", "7.0.0", kReplicated,
-          "Makes a shard without slots of blank nodes."}),
+         {"host:port...", "7.0.0", kReplicated, "Makes a shard without slots of blank nodes."}),
     Spec("balancer", ShardBalancer, 3, kWithData, kNoKeys,
          {"(ON | OFF)", "7.0.0", kReplicated, "Turns the balancer on or off."}),
     Spec("drain", ShardDrain, -3, kWithData, kNoKeys,
