@@ -1,6 +1,7 @@
 #include "keyspace/db_stripe.h"
 
 #include <algorithm>
+#include <array>
 #include <utility>
 
 #include "base/check.h"
@@ -246,10 +247,24 @@ void DbStripe::Sample(size_t count, bool expiring, const SlotMask& without, Rand
   uint64_t rank = random.Below(Count(expiring, without));
   size_t begin = 0;
   while (rank >= keys(begin)) rank -= keys(begin++);
+  const uint64_t from = random.Next();
+
+  // A small cache has a few keys in each slot, so the leaves of several slots are loaded together.
+  std::array<const Leaf*, 8> leaves{};
+  for (size_t slot = begin, found = 0, ahead = 0;
+       slot < kSlotsPerStripe && ahead < count && found < leaves.size(); ++slot) {
+    if (keys(slot) == 0) continue;
+    ahead += keys(slot);
+    if (const Leaf* const leaf = tables_[slot].LeafFor(from)) (leaves[found++] = leaf)->Prefetch();
+  }
+  for (const Leaf* const leaf : leaves) {
+    for (size_t i = 0; leaf != nullptr && i < leaf->count(); ++i) leaf->at(i)->Prefetch();
+  }
+
   for (size_t passed = 0; passed < kSlotsPerStripe && count > 0; ++passed) {
     const size_t slot = (begin + passed) % kSlotsPerStripe;
     if (keys(slot) == 0) continue;
-    tables_[slot].ForEachLeaf(random.Next(), [&](uint64_t, const Leaf& leaf) {
+    tables_[slot].ForEachLeaf(from, [&](uint64_t, const Leaf& leaf) {
       if (leaf.count() == 0 || (expiring && leaf.min_due() == kNeverDue)) return true;
       for (size_t i = 0; i < leaf.count(); ++i) __builtin_prefetch(leaf.at(i));
       const size_t first = random.Below(leaf.count());

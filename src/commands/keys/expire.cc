@@ -10,6 +10,7 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "keyspace/object.h"
+#include "keyspace/prefetch.h"
 #include "keyspace/slot_states.h"
 
 namespace kiwi::commands {
@@ -65,6 +66,12 @@ void DeleteUnchanged(Context& ctx, std::string_view since, Args keys) {
   if (!ParseUint64(since, &index)) return ctx.reply.Integer(0);
   // All are checked first, because a deletion looks like a change to the keys that share its cell.
   std::vector<std::string_view> unchanged;
+  keyspace::Prefetch prefetch(ctx.keyspace);
+  for (const std::string_view key : keys) {
+    if (prefetch.full()) prefetch.Run();
+    prefetch.Add(ctx.db.index(), key);
+  }
+  prefetch.Run();
   for (const std::string_view key : keys) {
     if (ctx.keyspace.slots().serves(KeySlot(key)) &&
         !ctx.db.ChangedSince(key, index, /*existed=*/true))
