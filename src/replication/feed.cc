@@ -216,7 +216,9 @@ void ReplicationFeed::NoteExpired(int db, std::string_view key) {
 
 void ReplicationFeed::NoteExpiredFields(int db, std::string_view key,
                                         const keyspace::ExpiredFields& fields) {
-  std::vector<std::string_view> command = {fields.with_key ? "unlink" : "hdel", key};
+  const std::string_view unlink[] = {"unlink", key};
+  if (fields.with_key) return noted_.Add(db, unlink);
+  std::vector<std::string_view> command = {"hdel", key};
   command.insert(command.end(), fields.names.begin(), fields.names.end());
   noted_.Add(db, command);
 }

@@ -303,6 +303,7 @@ bool HashWriter::DeleteInTable(const HashTable& table, std::string_view field) {
   if (edit_.object()->ExpiredAt(now_ms_)) {  // That was the last live field.
     expired_.count += table.size();
     expired_.with_key = true;
+    expired_.names.clear();
     edit_.Remove();
   }
   return true;

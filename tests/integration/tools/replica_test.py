@@ -197,6 +197,17 @@ def test_valkey_9_gets_the_fields_that_expire(node, client):
                 assert follower.answer.startswith(answer), (version, follower.answer)
 
 
+def test_the_name_of_an_expired_field_never_reaches_a_replica_as_a_key(node, client):
+    client.command("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    with Follower(node, "?", -1, version="9.0.0") as replica:
+        client.pipeline([("HSET", "h", "live", 1), ("HSETEX", "h", "PX", 1, "FIELDS", 2, "victim", 1, "other", 1)])
+        wait_until("the fields expire", lambda: client.command("HEXISTS", "h", "victim") == 0)
+        client.command("HSETEX", "h", "PXAT", 1, "FIELDS", 2, "victim", 1, "live", 1)
+        while (command := replica.read())[0] != b"unlink":
+            pass
+        assert command == [b"unlink", b"h"]
+
+
 def test_newer_commands_reach_an_older_replica(node, client, start_reference):
     replica = start_reference({"propagation-error-behavior": "panic"})
     follow(replica, node)
