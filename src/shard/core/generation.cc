@@ -37,6 +37,59 @@ void EndImport(const ShardState& state, Migration& import) {
   }
 }
 
+Directory Without(Directory directory, const SlotSet& slots) {
+  if (slots.empty()) return directory;
+  const SlotMap whole = std::exchange(directory.slots, {});
+  for (const SlotMap::Run& run : whole.runs())
+    directory.slots.Assign(SlotSet(run.range) - slots, run.owner, run.epoch);
+  return directory;
+}
+
+uint64_t GenerationOf(const Directory& directory, ShardId id) {
+  const ShardInfo* const shard = directory.Find(id);
+  return shard != nullptr ? shard->generation : 0;
+}
+
+// A shard's recovery settles which slots it owns. So a state that may be stale has no say on the slots of a shard whose
+// present generation it does not know.
+Directory WeighDirectories(std::span<const ShardState> answering,
+                           std::span<const ShardState> stored) {
+  Directory all = NewestDirectory(answering);
+  all.Merge(NewestDirectory(stored));
+  Directory present;
+  std::vector<const ShardState*> stale;
+  for (const ShardState& state : answering) {
+    if (state.generation() < GenerationOf(all, state.id)) {
+      stale.push_back(&state);
+    } else {
+      present.Merge(state.directory);
+    }
+  }
+  for (const ShardState& state : stored) stale.push_back(&state);
+
+  Directory weighed = present;
+  for (const ShardState* const state : stale) {
+    SlotSet settled;
+    for (const ShardInfo& shard : present.shards) {
+      if (GenerationOf(state->directory, shard.id) < shard.generation)
+        settled = settled | present.slots.SlotsOf(shard.id);
+    }
+    weighed.Merge(Without(state->directory, settled));
+  }
+  return weighed;
+}
+
+// Returns the slots about which the donor's log is wrong, if it differs from the plan.
+SlotSet OverruledSlots(const ShardState& state, const GenerationStart& start) {
+  if (state.generation() < start.ended) return SlotSet::All();
+  SlotSet slots;
+  for (const Migration& migration : state.exports) {
+    if (migration.phase == Phase::kCommitted && FindMigration(start.dropped, migration) != nullptr)
+      slots = slots | migration.slots;
+  }
+  return slots;
+}
+
 }  // namespace
 
 std::string PublicName(const raft::Membership& group, raft::NodeId node) {
@@ -72,10 +125,20 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
                                        std::span<const ShardState> answering,
                                        std::span<const ShardState> stored,
                                        std::span<const ShardId> lost) {
-  GenerationStart start = {.id = group.shard, .directory = NewestDirectory(answering)};
+  GenerationStart start = {.id = group.shard, .directory = WeighDirectories(answering, stored)};
   Directory& directory = start.directory;
-  directory.Merge(NewestDirectory(stored));
   KIWI_RETURN_IF_ERROR(CheckAnswers(start, answering, lost));
+  start.ended = GenerationOf(directory, start.id);
+  for (const std::span<const ShardState> states : {answering, stored}) {
+    for (const ShardState& state : states) {
+      for (const Migration& import : state.imports) {
+        if (import.source == start.id && import.phase == Phase::kFailed &&
+            FindMigration(start.dropped, import) == nullptr) {
+          start.dropped.push_back(import);
+        }
+      }
+    }
+  }
   directory.Put(DescribeShard(group));
   if (start.id == kFirstShard) directory.version = NextNumber(directory.version, group.generation);
   return start;
@@ -84,12 +147,18 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
 // The log may hold a commit or an activation that no node had applied when the plan was made.
 void BeginGeneration(ShardState& state, const GenerationStart& start) {
   state.id = start.id;
+  const SlotSet overruled = OverruledSlots(state, start);
   // Of equal epochs, the plan has the owner that shard 1 knows.
   Directory own = std::exchange(state.directory, start.directory);
-  state.directory.Merge(std::move(own));
+  state.directory.Merge(Without(std::move(own), overruled));
   state.owned = state.directory.slots.SlotsOf(state.id);
   for (Migration& migration : state.exports) {
-    if (!migration.ended()) InferOutcome(state.directory.slots, migration);
+    if (migration.ended()) continue;
+    if (migration.phase == Phase::kCommitted && state.owned.Contains(migration.slots)) {
+      migration.phase = Phase::kFrozen;
+      migration.epoch = 0;
+    }
+    InferOutcome(state.directory.slots, migration);
   }
   for (Migration& migration : state.imports) {
     if (!migration.ended()) EndImport(state, migration);

@@ -206,6 +206,16 @@ def test_a_restore_keeps_arriving_slots_of_a_shard_without_other_keys(start_shar
     wait_until("all keys are served", lambda: shards.count_keys() == len(KEYS))
 
 
+def test_a_backup_from_an_abandoned_history_moves_no_slot(shards, folder, tmp_path):
+    shards.migrate(0, 1, 0, 2000)
+    succeeded(ctl("backup", tmp_path / "newer", node=shards.leader(0)))
+    wipe(*shards.servers)
+    recover(shards.servers, "--from", folder)
+    ok(shards.servers[0].command("SET", key_in(0, 2000), "later"))
+    assert "leaves the slots 0-2000" in recover(shards.servers, "--shard", 2, "--from", tmp_path / "newer" / "shard-2")
+    assert contents(shards) == KEYS | {key_in(0, 2000): b"later"}
+
+
 def test_an_older_copy_goes_on_without_the_slots_that_have_left(shards, tmp_path):
     server = shards.servers[1]
     server.stop()

@@ -126,6 +126,39 @@ TEST_F(CheckInTest, RecoveredSourceEndsItsExportAsTheOthersKnowIt) {
   }
 }
 
+TEST_F(CheckInTest, RecoveredSourceVoidsACommitThatWasOverruled) {
+  MakeReady();
+  const ShardState applied = one_;
+  Take({StepKind::kCommit});
+  ShardState survivor = std::exchange(one_, applied);
+  Take({StepKind::kAbort, StepKind::kDrop});
+  one_ = applied;
+  BeginGeneration(survivor, *PlanGeneration(Recovered(1), shards_, {}, {}));
+  EXPECT_TRUE(survivor.owned.Contains(0) && !survivor.garbage.Contains(0));
+  EXPECT_EQ(survivor.exports.back().phase, Phase::kAborting);
+}
+
+TEST_F(CheckInTest, AbandonedHistoryMovesNoSlot) {
+  std::vector<ShardState> abandoned = shards_;
+  HandOver(abandoned[0], abandoned[1], {0, 0});
+  for (const ShardId id : {1U, 2U, 3U})
+    BeginGeneration(shards_[id - 1], *PlanGeneration(Recovered(id), shards_, {}, {}));
+
+  std::vector<ShardState> with_old_disks = shards_;
+  with_old_disks.insert(with_old_disks.end(), abandoned.begin(), abandoned.end());
+  for (const ShardId id : {1U, 2U, 3U}) {
+    raft::Membership group = Recovered(id);
+    group.generation *= 2;
+    for (const GenerationStart& start : {*PlanGeneration(group, shards_, abandoned, {}),
+                                         *PlanGeneration(group, with_old_disks, {}, {})}) {
+      for (ShardState donor : {shards_[id - 1], abandoned[id - 1]}) {
+        BeginGeneration(donor, start);
+        EXPECT_EQ(donor.directory.slots.At(0).owner, 1U);
+      }
+    }
+  }
+}
+
 TEST_F(CheckInTest, RecoveredTargetKeepsAReadyCopyUntilTheSourceDecides) {
   MakeReady();
   BeginGeneration(two_, *PlanGeneration(Recovered(2), shards_, {}, {}));
