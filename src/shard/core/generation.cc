@@ -50,31 +50,27 @@ uint64_t GenerationOf(const Directory& directory, ShardId id) {
   return shard != nullptr ? shard->generation : 0;
 }
 
-// A shard's recovery settles which slots it owns. So a state that may be stale has no say on the slots of a shard whose
-// present generation it does not know.
-Directory WeighDirectories(std::span<const ShardState> answering,
-                           std::span<const ShardState> stored) {
-  Directory all = NewestDirectory(answering);
-  all.Merge(NewestDirectory(stored));
-  Directory present;
-  std::vector<const ShardState*> stale;
-  for (const ShardState& state : answering) {
-    if (state.generation() < GenerationOf(all, state.id)) {
-      stale.push_back(&state);
-    } else {
-      present.Merge(state.directory);
+// Returns the slots that one of `states` gives to a later generation of a shard than `state` knows.
+SlotSet SettledSince(const ShardState& state, std::span<const ShardState> states) {
+  SlotSet settled;
+  for (const ShardState& other : states) {
+    for (const ShardInfo& shard : other.directory.shards) {
+      if (GenerationOf(state.directory, shard.id) < shard.generation)
+        settled = settled | other.directory.slots.SlotsOf(shard.id);
     }
   }
-  for (const ShardState& state : stored) stale.push_back(&state);
+  return settled;
+}
 
-  Directory weighed = present;
-  for (const ShardState* const state : stale) {
-    SlotSet settled;
-    for (const ShardInfo& shard : present.shards) {
-      if (GenerationOf(state->directory, shard.id) < shard.generation)
-        settled = settled | present.slots.SlotsOf(shard.id);
-    }
-    weighed.Merge(Without(state->directory, settled));
+// A recovery settles which slots its shard owns, so a state that may be stale has no say on those. The first `answering`
+// states are stale only if their own generation has ended.
+Directory WeighDirectories(std::span<const ShardState> states, size_t answering) {
+  const Directory all = NewestDirectory(states);
+  Directory weighed;
+  for (size_t i = 0; i < states.size(); ++i) {
+    const ShardState& state = states[i];
+    const bool stale = i >= answering || state.generation() < GenerationOf(all, state.id);
+    weighed.Merge(Without(state.directory, stale ? SettledSince(state, states) : SlotSet()));
   }
   return weighed;
 }
@@ -125,17 +121,18 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
                                        std::span<const ShardState> answering,
                                        std::span<const ShardState> stored,
                                        std::span<const ShardId> lost) {
-  GenerationStart start = {.id = group.shard, .directory = WeighDirectories(answering, stored)};
+  std::vector<ShardState> states(answering.begin(), answering.end());
+  states.insert(states.end(), stored.begin(), stored.end());
+  GenerationStart start = {.id = group.shard,
+                           .directory = WeighDirectories(states, answering.size())};
   Directory& directory = start.directory;
   KIWI_RETURN_IF_ERROR(CheckAnswers(start, answering, lost));
   start.ended = GenerationOf(directory, start.id);
-  for (const std::span<const ShardState> states : {answering, stored}) {
-    for (const ShardState& state : states) {
-      for (const Migration& import : state.imports) {
-        if (import.source == start.id && import.phase == Phase::kFailed &&
-            FindMigration(start.dropped, import) == nullptr) {
-          start.dropped.push_back(import);
-        }
+  for (const ShardState& state : states) {
+    for (const Migration& import : state.imports) {
+      if (import.source == start.id && import.phase == Phase::kFailed &&
+          FindMigration(start.dropped, import) == nullptr) {
+        start.dropped.push_back(import);
       }
     }
   }
