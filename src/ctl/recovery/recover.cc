@@ -256,6 +256,20 @@ class Recovery {
     });
   }
 
+  // Nobody reads the plan of a job, and a silent node may hold the generation that its last run began. Only the members
+  // in a backup may be silent, because blank nodes can take their place at other addresses.
+  Status CheckNotRunBefore(const Group& group, const RecoveryPlan& plan) const {
+    std::string silent =
+        HasAnyData(group) && !plan.absent.empty() ? NameNode(plan.absent.front()) : "";
+    for (const identity::Surveyed& node : group.nodes) {
+      if (!node.view && std::ranges::count(access_.addresses, node.address) != 0)
+        silent = node.address.ToString();
+    }
+    if (silent.empty()) return {};
+    return RefuseRecovery("that generation may have ended, and the next may run on " + silent +
+                          "; start that node, or read the plan without --yes");
+  }
+
   Status Plan(const Group& group, Job* job) {
     const bool from_file = !options_.from.empty() || (options_.empty && HasAnyData(group));
     job->request = {.group = group.known,
@@ -271,13 +285,8 @@ class Recovery {
     }
     KIWI_ASSIGN_OR_RETURN(job->plan,
                           identity::PlanRecovery(job->request, group.nodes, kDrawEntropy));
-    if (options_.generation != 0 && options_.yes &&
-        GenerationNumber(job->plan.ended) > options_.generation &&
-        MayHaveGoneOn(group, job->plan)) {
-      return RefuseRecovery("that generation has ended, and the next may run on " +
-                            NameNode(job->plan.absent.front()) +
-                            "; without --yes, the plan says more");
-    }
+    if (options_.generation != 0 && options_.yes)
+      KIWI_RETURN_IF_ERROR(CheckNotRunBefore(group, job->plan));
     std::map<uint64_t, std::string> disks;
     for (const identity::Surveyed& founder : job->plan.founders) {
       const std::string at = founder.address.ToString();

@@ -174,6 +174,17 @@ def test_a_single_node_with_a_damaged_log_goes_on_from_its_checkpoint(node):
     assert node.command("MGET", "saved", "later") == [b"1", None]
 
 
+def test_a_job_does_not_recover_beside_silent_members(start_cluster):
+    """They may hold the generation that its last run began."""
+    cluster = start_cluster({"raft.bootstrap": "no"})
+    for server in cluster.servers:
+        server.kill()
+    survivor = cluster.servers[0].start(wait=False)
+    wait_until("it listens", survivor.status)
+    for named in ([survivor], cluster.servers):
+        assert "may have ended" in refusal(try_recover(named, "--empty", "--generation", 1, "--yes"))
+
+
 def test_create_founds_once_with_a_record(start_cluster, tmp_path):
     cluster, record = start_cluster({"raft.bootstrap": "no"}), tmp_path / "record"
 
