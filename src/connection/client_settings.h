@@ -45,6 +45,9 @@ class ClientSettings {
   // Unsent replies beyond which a connection is neither read nor executed further.
   void SetReplyBacklog(size_t bytes) { reply_backlog_bytes_ = bytes; }
   size_t reply_backlog() const { return reply_backlog_bytes_.load(kRelaxed); }
+  // maxmemory-clients in bytes; 0 means no limit.
+  void SetClientsMemoryLimit(size_t bytes) { clients_memory_limit_ = bytes; }
+  size_t clients_memory_limit() const { return clients_memory_limit_.load(kRelaxed); }
   // If this is on, a write with an unknown outcome gets an error. Otherwise its connection is closed.
   void SetReportsUnknown(bool on) { reports_unknown_ = on; }
   bool reports_unknown() const { return reports_unknown_.load(kRelaxed); }
@@ -89,6 +92,7 @@ class ClientSettings {
   std::atomic<int64_t> timeout_ms_{0};
   std::atomic<size_t> query_buffer_limit_{size_t{1} << 30};
   std::atomic<size_t> reply_backlog_bytes_{size_t{1} << 20};
+  std::atomic<size_t> clients_memory_limit_{0};
   AtomicOutputLimit normal_output_;
   AtomicOutputLimit pubsub_output_;
   AtomicOutputLimit replica_output_;

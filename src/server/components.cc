@@ -148,7 +148,7 @@ Components::Components(ServerOptions server_options, std::unique_ptr<request::En
                   return dispatcher.draining() || dispatcher.paused() || cron.housekeeping_paused();
                 }),
       defragmenter(engine.get(), &channel, clock),
-      client_evictor(&registry, &memory, &stats),
+      client_evictor(&registry, &client_settings, &memory, &stats),
       cron(engine.get(), &reads, &memory, &dispatcher, clock, &channel,
            {.stall_watch = &stall_watch,
             .cluster_watch = &cluster_watch,

@@ -510,6 +510,7 @@ size_t Applier::PrefetchRequests(const Batch& batch, size_t first) {
 }
 
 bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& request) {
+  SessionState& session = batch.session();
   std::string& replies = batch.outcome.replies;
   const size_t begin = replies.size();
   const size_t parts = batch.outcome.deferred.parts();
@@ -522,6 +523,7 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
       if (!ApplyWrite(position, batch, request, reply)) return false;
       break;
     case RequestState::kRead:
+      if (session.replies_overflow()) return true;
       if (!ApplyRead(position, batch, request, reply)) return false;
       break;
     case RequestState::kExec:
@@ -530,7 +532,10 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
     case RequestState::kWaiting:
       KIWI_CHECK(false, "a request of the pass was not executed");
   }
-  if (request.suppressed || batch.pass.found_nothing) {
+  // A script's reply has any size. The remaining writes happen, as they do on the other nodes.
+  if (replies.size() > kFastBytes && replies.size() > session.reply_bytes_max()) [[unlikely]]
+    session.OverflowReplies();
+  if (request.suppressed || batch.pass.found_nothing || session.replies_overflow()) {
     batch.outcome.deferred.TakeBack(parts);
     replies.resize(begin);
   }

@@ -11,8 +11,8 @@ using runtime::Priority;
 
 namespace {
 
-// Limits the reply of one EXEC, in bytes, if client-output-buffer-limit sets no hard limit.
-constexpr size_t kMaxExecReplies = size_t{1} << 30;
+// Limits the replies of one commit, in bytes, if client-output-buffer-limit sets no hard limit.
+constexpr size_t kReplyBytesMax = size_t{1} << 30;
 
 }  // namespace
 
@@ -51,7 +51,10 @@ SessionState::ReplyGate SessionState::TakeReplyGate() {
 
 size_t SessionState::reply_bytes_max() const {
   const size_t hard = services_.settings->output_limit().hard_bytes;
-  return hard != 0 ? hard : kMaxExecReplies;
+  const size_t own = hard != 0 ? hard : kReplyBytesMax;
+  const size_t shared = services_.settings->clients_memory_limit();
+  const bool evictable = shared != 0 && !record_->Has(connection::ClientRecord::kNoEvict);
+  return evictable ? std::min(own, shared) : own;
 }
 
 void SessionState::SetReplyMode(commands::ReplyMode mode) {

@@ -53,8 +53,8 @@ class SessionState final : public commands::SessionView {
   // Returns kDrop if CLIENT REPLY suppresses the reply of the current request. Call this once for
   // each request, because it counts those that SKIP suppresses.
   ReplyGate TakeReplyGate();
-  // Returns the size limit for the reply of one EXEC. If the reply exceeds it, the session closes
-  // without answering.
+  // Returns the size limit for replies that cannot wait for the client: those of one EXEC or one commit. If they
+  // exceed it, the session closes without answering.
   size_t reply_bytes_max() const;
   bool reports_unknown() const { return services_.settings->reports_unknown(); }
   void OverflowReplies() { replies_overflow_ = true; }

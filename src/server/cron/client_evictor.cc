@@ -12,8 +12,9 @@ void ClientEvictor::RunCycle() {
   const int64_t limit = limit_;
   const uint64_t bytes = limit >= 0 ? static_cast<uint64_t>(limit)
                                     : memory_->limit_bytes() / 100 * static_cast<uint64_t>(-limit);
+  settings_->SetClientsMemoryLimit(bytes == 0 ? 0 : std::max(bytes, kLimitBytesMin));
   if (bytes == 0) return;
-  const size_t evicted = registry_->EvictAbove(std::max(bytes, kLimitBytesMin));
+  const size_t evicted = registry_->EvictAbove(settings_->clients_memory_limit());
   if (evicted == 0) return;
   stats_->Local().Add(request::Counter::kEvictedClients, evicted);
   KIWI_LOG(kWarn, "closed the largest clients: all clients exceed maxmemory-clients count={}",

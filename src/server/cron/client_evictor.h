@@ -5,6 +5,7 @@
 #include <cstdint>
 
 #include "connection/client_registry.h"
+#include "connection/client_settings.h"
 #include "request/admission/memory_limiter.h"
 #include "request/stats.h"
 
@@ -14,16 +15,18 @@ namespace kiwi::server {
 class ClientEvictor {
  public:
   // The collaborators must outlive every call.
-  ClientEvictor(connection::ClientRegistry* registry, const request::MemoryLimiter* memory,
-                request::Stats* stats)
-      : registry_(registry), memory_(memory), stats_(stats) {}
+  ClientEvictor(connection::ClientRegistry* registry, connection::ClientSettings* settings,
+                const request::MemoryLimiter* memory, request::Stats* stats)
+      : registry_(registry), settings_(settings), memory_(memory), stats_(stats) {}
 
   // `amount` is in bytes, or in percent of maxmemory. 0 means no limit.
   void SetLimit(int64_t amount, bool percent) { limit_ = percent ? -amount : amount; }
+  // Also tells the sessions the limit in bytes, so that no commit's replies exceed it between two cycles.
   void RunCycle();
 
  private:
   connection::ClientRegistry* const registry_;
+  connection::ClientSettings* const settings_;
   const request::MemoryLimiter* const memory_;
   request::Stats* const stats_;
   std::atomic<int64_t> limit_{0};  // A percentage is stored as a negative number.

@@ -1,5 +1,7 @@
 """Work and memory follow what a cache holds, and nothing else."""
 import contextlib
+import pathlib
+import re
 import time
 
 import pytest
@@ -253,3 +255,17 @@ def test_the_metrics_count_the_keys_of_all_databases(start_node):
     node.command("MSET", "a", 1, "b", 2)
     node.command("SET", "c", 3, db=1)
     wait_until("they are counted", lambda: value(scrape(node.metrics_port), "kiwi_keys") == 3)
+
+
+@pytest.mark.parametrize("limit", [{"maxmemory-clients": "16mb"}, {"client-output-buffer-limit": "normal 16mb 0 0"}])
+@pytest.mark.parametrize("call", [("EVAL_RO", "return redis.call('GET', KEYS[1])"),
+                                  ("EVAL", "redis.call('INCR', 'calls') return redis.call('GET', KEYS[1])")])
+def test_the_replies_of_scripts_in_one_commit_obey_the_limits_of_clients(start_node, limit, call):
+    node = start_node(limit)
+    ok(node.command("SET", "large", "x" * (4 << 20)))
+    node.command(*call, 1, "missing")  # The script is known as a short one.
+    with node.client() as client, contextlib.suppress(ConnectionError):
+        client.pipeline([("SET", "key", 1), *[(*call, 1, "large")] * 100])
+    status = pathlib.Path(f"/proc/{node.process.pid}/status").read_text()
+    assert node.command("GET", "key") == b"1"
+    assert int(re.search(r"VmHWM:\s*(\d+) kB", status)[1]) < 200 << 10
