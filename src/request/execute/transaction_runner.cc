@@ -100,6 +100,8 @@ Step TransactionRunner::ExecuteWatch(Batch& batch, Request& request) {
   }
 
   const raft::LogIndex index = node_->applied_index();
+  // While the rest of its entry is being applied, the client's own write would count as a change.
+  if (index < session.last_write() && !batch.pass.reads_refused) return Step::kAwaitRead;
   keyspace::DueKeys due = reads_->NewDueKeys();
   std::vector<Watch> watches;
   for (const std::string_view key : batch.ArgsOf(request).subspan(1)) {

@@ -203,6 +203,11 @@ def test_watches_in_random_pipelines_match_redis(request, reference, chance, thr
             assert info(ours)[name].split(",")[0] == info(theirs)[name].split(",")[0]
 
 
+def test_a_write_before_the_watch_aborts_no_slow_transaction(client):
+    for _ in range(200):
+        assert client.pipeline([("SET", "k", 1), ("WATCH", "k"), ("MULTI",), ("FLUSHDB",), ("EXEC",)])[-1] == ["OK"]
+
+
 def test_a_refusal_after_a_watch_is_reported_once(node, client):
     ok(client.command("ACL", "SETUSER", "u", "on", ">p", "+@all", "~a"))
     with node.client() as user:
