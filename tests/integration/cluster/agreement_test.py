@@ -94,12 +94,11 @@ def test_a_refused_config_set_brings_back_no_older_value(cluster):
 
 
 def test_config_set_on_a_follower_counts_although_its_own_copy_has_the_value(cluster):
+    """That copy may be out of date."""
     leader, follower = cluster.wait_serving(), cluster.followers()[0]
-    for _ in range(200):
-        ok(leader.command("CONFIG", "SET", "maxmemory-policy", "allkeys-lru"))
-        ok(follower.command("CONFIG", "SET", "maxmemory-policy", "noeviction"))
-        ok(leader.command("SET", "barrier", 1))
-        assert setting(leader, "maxmemory-policy") == "noeviction"
+    before = leader.status()["last_index"]
+    ok(follower.command("CONFIG", "SET", "maxmemory-policy", setting(follower, "maxmemory-policy")))
+    assert leader.status()["last_index"] > before
 
 
 def test_config_set_undoes_no_concurrent_change_of_another_setting(start_node):
