@@ -1,6 +1,6 @@
 #!/bin/bash
-# Provides the sources of go-redis and its two dependencies as a GOPATH in .cache/go, for `make clients`.
-# They come from Debian sid, because no stable release has version 9.
+# Provides go-redis and its two dependencies as a GOPATH in .cache/go, and a compiler in .cache/go/tools, for `make clients`.
+# The sources come from Debian sid, because no stable release has version 9. Debian 12's Go is too old for them.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -15,3 +15,4 @@ fetch() {
 fetch golang-github-redis-go-redis github.com/redis/go-redis/v9
 fetch golang-github-cespare-xxhash github.com/cespare/xxhash/v2
 fetch golang-github-dgryski-go-rendezvous github.com/dgryski/go-rendezvous
+[[ -x .cache/go/tools/bin/go ]] || micromamba create -q -y -p "$PWD/.cache/go/tools" -c conda-forge go-nocgo

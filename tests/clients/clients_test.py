@@ -80,7 +80,7 @@ def command_of(script):
         return ["node" if script.suffix == ".js" else "/usr/bin/python3", script]
     gopath = paths.ROOT / ".cache" / "go"  # deps/go_redis.sh fills it.
     binary = gopath / f"{script.stem}-{os.environ.get('PYTEST_XDIST_WORKER', 'main')}"
-    subprocess.run(["go", "build", "-o", binary, script], check=True,
+    subprocess.run([gopath / "tools" / "bin" / "go", "build", "-o", binary, script], check=True,
                    env={**os.environ, "GO111MODULE": "off", "CGO_ENABLED": "0", "GOPATH": str(gopath)})
     return [binary]
 
