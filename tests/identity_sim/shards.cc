@@ -183,7 +183,11 @@ void Shards::CheckIn(int leader) {
     (void)Apply(leader, shard::UpdateShard{Present(leader).shard});
   const int witness = Route(leader, WitnessOf(id, log(leader).shard->directory));
   if (Planted(Mutant::kNoCheckIn)) Settle(leader, {});
-  if (witness != kNobody) Settle(leader, Testify(witness, leader));
+  if (witness == kNobody) return;
+  const Condition verdict = Testify(witness, leader);
+  if (verdict.state != Verdict::kServing || !log(leader).shard->unsettled)
+    return Settle(leader, verdict);
+  (void)Apply(leader, shard::SettleSlots{});
 }
 
 Condition Shards::Testify(int witness, int leader) {

@@ -107,6 +107,17 @@ Status ApplyChange(ShardState& state, const ForgetShard& change) {
   return {};
 }
 
+// A generation begins with its time, which outranks the recoveries that this shard knows nothing of. If a clock was wrong,
+// the gap still outranks migrations.
+Status ApplyChange(ShardState& state, const SettleSlots& /*change*/) {
+  constexpr uint64_t kEpochGap = 1'000'000;
+  if (!std::exchange(state.unsettled, false)) return {};
+  SlotMap& slots = state.directory.slots;
+  slots.Assign(state.owned, state.id,
+               std::max(slots.HighestEpoch() + kEpochGap, state.generation()));
+  return {};
+}
+
 // --- changes that only the first shard accepts ---
 
 Status EditDirectory(ShardState& state, const ReserveShardId& change) {

@@ -52,6 +52,11 @@ struct ForgetShard {
   static auto Fields(auto& c) { return std::tie(c.shard, c.directory); }
 };
 
+// Gives the slots of a recovered shard a new epoch, once in each generation (generation.h).
+struct SettleSlots {
+  static auto Fields(auto&) { return std::tie(); }
+};
+
 // --- changes that only the first shard accepts ---
 
 // Uses up the next number.
@@ -112,9 +117,10 @@ struct UnlistSpare {
 };
 
 // The order is part of the log's format.
-using DirectoryChange = std::variant<CreateDirectory, UpdateShard, MergeDirectory, ForgetShard,
-                                     ReserveShardId, ListShard, UnlistShard, DrainShard,
-                                     SwitchBalancer, ListSpare, UpdateSpare, UnlistSpare>;
+using DirectoryChange =
+    std::variant<CreateDirectory, UpdateShard, MergeDirectory, ForgetShard, ReserveShardId,
+                 ListShard, UnlistShard, DrainShard, SwitchBalancer, ListSpare, UpdateSpare,
+                 UnlistSpare, SettleSlots>;
 
 // Applies the change, which may be a repeated or late one. Returns kBusy if a later attempt may succeed, and
 // otherwise kInvalidArgument; the state is unchanged then.

@@ -45,39 +45,8 @@ Directory Without(Directory directory, const SlotSet& slots) {
   return directory;
 }
 
-uint64_t GenerationOf(const Directory& directory, ShardId id) {
-  const ShardInfo* const shard = directory.Find(id);
-  return shard != nullptr ? shard->generation : 0;
-}
-
-// Returns the slots that one of `states` gives to a later generation of a shard than `state` knows.
-SlotSet SettledSince(const ShardState& state, std::span<const ShardState> states) {
-  SlotSet settled;
-  for (const ShardState& other : states) {
-    for (const ShardInfo& shard : other.directory.shards) {
-      if (GenerationOf(state.directory, shard.id) < shard.generation)
-        settled = settled | other.directory.slots.SlotsOf(shard.id);
-    }
-  }
-  return settled;
-}
-
-// A recovery settles which slots its shard owns, so a state that may be stale has no say on those. The first `answering`
-// states are stale only if their own generation has ended.
-Directory WeighDirectories(std::span<const ShardState> states, size_t answering) {
-  const Directory all = NewestDirectory(states);
-  Directory weighed;
-  for (size_t i = 0; i < states.size(); ++i) {
-    const ShardState& state = states[i];
-    const bool stale = i >= answering || state.generation() < GenerationOf(all, state.id);
-    weighed.Merge(Without(state.directory, stale ? SettledSince(state, states) : SlotSet()));
-  }
-  return weighed;
-}
-
-// Returns the slots about which the donor's log is wrong, if it differs from the plan.
+// Returns the slots of commits in the donor's log that the other members have overruled.
 SlotSet OverruledSlots(const ShardState& state, const GenerationStart& start) {
-  if (state.generation() < start.ended) return SlotSet::All();
   SlotSet slots;
   for (const Migration& migration : state.exports) {
     if (migration.phase == Phase::kCommitted && FindMigration(start.dropped, migration) != nullptr)
@@ -123,11 +92,9 @@ Result<GenerationStart> PlanGeneration(const raft::Membership& group,
                                        std::span<const ShardId> lost) {
   std::vector<ShardState> states(answering.begin(), answering.end());
   states.insert(states.end(), stored.begin(), stored.end());
-  GenerationStart start = {.id = group.shard,
-                           .directory = WeighDirectories(states, answering.size())};
+  GenerationStart start = {.id = group.shard, .directory = NewestDirectory(states)};
   Directory& directory = start.directory;
   KIWI_RETURN_IF_ERROR(CheckAnswers(start, answering, lost));
-  start.ended = GenerationOf(directory, start.id);
   for (const ShardState& state : states) {
     for (const Migration& import : state.imports) {
       if (import.source == start.id && import.phase == Phase::kFailed &&
@@ -161,6 +128,7 @@ void BeginGeneration(ShardState& state, const GenerationStart& start) {
     if (!migration.ended()) EndImport(state, migration);
   }
   state.garbage = SlotSet::All() - state.owned - state.Arriving();
+  state.unsettled = identity::GenerationNumber(state.generation()) > 1;
 }
 
 }  // namespace kiwi::shard

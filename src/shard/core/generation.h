@@ -2,9 +2,11 @@
 //
 // The founding record has commands for this (commands::MakeGenerationCommand). They are applied after whatever the donor's
 // log or a restored file holds, which may be nothing. A recovery never changes who owns a slot: the newest epoch that
-// anybody knows decides, and a lost shard keeps its slots until it is recovered itself. The exception is a history that was
-// abandoned. A backup or an old disk may show a migration that a later generation of the source has never made, and a log
-// may end with a commit that the other members overruled. Their epochs are void.
+// anybody knows decides, and a lost shard keeps its slots until it is recovered itself.
+//
+// Somebody who does not answer may know a migration that the new generation goes on without: a lost shard, an old disk or a
+// backup. So once the witness has confirmed a recovered shard, and before it serves, the shard gives its slots an epoch above
+// all earlier ones (SettleSlots). Whoever still claims one of them is then behind.
 //
 // Users, functions and settings keep their newest version. `kiwi-ctl recover` reads it from the intact node with the highest
 // ShardView::users_version (identity::ReadShared), and the commands install it unless the data have a newer one. So old
@@ -34,12 +36,11 @@ struct SharedCopy {
 struct GenerationStart {
   ShardId id = kNoShard;
   Directory directory;             // The shard owns the slots that this gives it.
-  uint64_t ended = 0;              // The newest generation of the shard before this one.
   std::vector<Migration> dropped;  // Exports whose target has deleted its copy.
   SharedCopy users;                // Not encoded: a command of their own installs them.
 
   bool Valid() const { return id != kNoShard && directory.Find(kFirstShard) != nullptr; }
-  static auto Fields(auto& s) { return std::tie(s.id, s.directory, s.ended, s.dropped); }
+  static auto Fields(auto& s) { return std::tie(s.id, s.directory, s.dropped); }
 };
 
 // Returns the 40 hexadecimal digits by which Redis clients know a node of the group, or with `node` 0 the group itself.

@@ -61,8 +61,8 @@ class SlotSet {
   std::vector<SlotRange> ranges_;
 };
 
-// Each slot has an owner and an epoch. Only a slot's owner raises its epoch, when it gives the slot away.
-// So of two statements about a slot, the one with the higher epoch is the newer one.
+// Each slot has an owner and an epoch. Only a slot's owner raises its epoch, when it gives the slot away or
+// has been recovered. So of two statements about a slot, the one with the higher epoch is the newer one.
 class SlotMap {
  public:
   struct Run {

@@ -54,6 +54,7 @@ struct ShardState {
   // Both lists ascend by age, and keep some migrations that have ended.
   std::vector<Migration> exports;
   std::vector<Migration> imports;
+  bool unsettled = false;  // The owned slots still have their epochs from before a recovery.
 
   bool sharded() const { return id != kNoShard; }
   // Returns the shard's generation, or 0 if it is not listed.
@@ -70,7 +71,7 @@ struct ShardState {
   bool HasForgotten(const SlotMap& map) const;
 
   static auto Fields(auto& s) {
-    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports);
+    return std::tie(s.id, s.directory, s.owned, s.garbage, s.exports, s.imports, s.unsettled);
   }
   bool operator==(const ShardState&) const = default;
 };

@@ -172,7 +172,10 @@ Status CheckInService::CheckIn() {
   presented_ = own.shard;
   slots_ = own.state.directory.slots;
   const ShardId witness = WitnessOf(own.shard.id, own.state.directory);
-  if (witness == kNoShard && !MayHaveForgottenShards()) Settle({});
+  if (witness == kNoShard && !MayHaveForgottenShards()) {
+    KIWI_RETURN_IF_ERROR(local_.LogIfNew(SettleSlots{}).status());
+    Settle({});
+  }
   if (own.shard.id == kFirstShard && local_.serves())
     KIWI_RETURN_IF_ERROR(local_.LogIfNew(UpdateShard{own.shard}).status());
   if (witness == kNoShard) return {};
@@ -200,6 +203,9 @@ Status CheckInService::Ask(const Standing& own, ShardId other, int64_t timeout_m
     KIWI_ASSIGN_OR_RETURN(const Standing now, Present());
     if (now != own) return {};
   }
+  // The witness must have the new epochs before the shard serves, so it is asked again.
+  if (testimony.verdict.state == State::kServing && own.state.unsettled)
+    return local_.LogIfNew(SettleSlots{}).status();
   if (testimony.users.version > local_.store->users_version())
     KIWI_RETURN_IF_ERROR(local_.waiter->Log(commands::MakeSharedCopyCommand(testimony.users)));
   Settle(testimony.verdict);

@@ -216,6 +216,21 @@ def test_a_backup_from_an_abandoned_history_moves_no_slot(shards, folder, tmp_pa
     assert contents(shards) == KEYS | {key_in(0, 2000): b"later"}
 
 
+def test_a_lost_shard_that_returns_takes_no_slot_back(start_shards, folder):
+    shards = start_shards(3)
+    one, two, three = shards.servers
+    key = shards.key_on(1)
+    succeeded(ctl("backup", folder, node=one))
+    shards.migrate(1, 2, key_slot(key), key_slot(key))
+    three.kill()
+    wipe(one, two)
+    recover([one, two], "--from", folder, "--lost", 3)
+    ok(two.command("SET", key, "later"))
+    await_state(three.start(wait=False), "behind")
+    assert f"its own keys in the slots {key_slot(key)}-" in recover([one])
+    assert shards.command("GET", key) == b"later"
+
+
 def test_an_older_copy_goes_on_without_the_slots_that_have_left(shards, tmp_path):
     server = shards.servers[1]
     server.stop()

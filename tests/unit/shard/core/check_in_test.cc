@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "base/fields.h"
+#include "shard/core/directory_change.h"
 #include "shard/core/generation.h"
 #include "shard/core/migration.h"
 #include "unit/shard/core/directory_test_util.h"
@@ -139,24 +140,18 @@ TEST_F(CheckInTest, RecoveredSourceVoidsACommitThatWasOverruled) {
   EXPECT_EQ(survivor.exports.back().phase, Phase::kAborting);
 }
 
-TEST_F(CheckInTest, AbandonedHistoryMovesNoSlot) {
+TEST_F(CheckInTest, SettledSlotsOutrankAnAbandonedHistory) {
   std::vector<ShardState> abandoned = shards_;
   HandOver(abandoned[0], abandoned[1], {0, 0});
-  for (const ShardId id : {1U, 2U, 3U})
-    BeginGeneration(shards_[id - 1], *PlanGeneration(Recovered(id), shards_, {}, {}));
+  BeginGeneration(one_, *PlanGeneration(Recovered(1), shards_, {}, {}));
+  ASSERT_TRUE(ApplyDirectoryChange(one_, SettleSlots{}).ok());
+  EXPECT_FALSE(one_.HasForgotten(abandoned[1].directory.slots));
+  EXPECT_EQ(Judge(Of(abandoned[1]), Of(one_)).state, State::kBehind);
 
-  std::vector<ShardState> with_old_disks = shards_;
-  with_old_disks.insert(with_old_disks.end(), abandoned.begin(), abandoned.end());
   for (const ShardId id : {1U, 2U, 3U}) {
-    raft::Membership group = Recovered(id);
-    group.generation *= 2;
-    for (const GenerationStart& start : {*PlanGeneration(group, shards_, abandoned, {}),
-                                         *PlanGeneration(group, with_old_disks, {}, {})}) {
-      for (ShardState donor : {shards_[id - 1], abandoned[id - 1]}) {
-        BeginGeneration(donor, start);
-        EXPECT_EQ(donor.directory.slots.At(0).owner, 1U);
-      }
-    }
+    ShardState donor = abandoned[id - 1];
+    BeginGeneration(donor, *PlanGeneration(Recovered(id), shards_, abandoned, {}));
+    EXPECT_EQ(donor.directory.slots.At(0).owner, 1U);
   }
 }
 
