@@ -256,13 +256,17 @@ class Recovery {
     });
   }
 
-  // Nobody reads the plan of a job, and a silent node may hold the generation that its last run began. Only the members
-  // in a backup may be silent, because blank nodes can take their place at other addresses.
+  // Nobody reads the plan of a job, and a silent node may hold the generation that its last run began. The members in a
+  // backup may be silent only if blank nodes at other addresses take their place.
   Status CheckNotRunBefore(const Group& group, const RecoveryPlan& plan) const {
-    std::string silent =
-        HasAnyData(group) && !plan.absent.empty() ? NameNode(plan.absent.front()) : "";
+    const auto is_member = [&group](const identity::Surveyed& node) {
+      return identity::FindMember(group.known, identity::AddressOf(node.view->self)) != nullptr;
+    };
+    const bool in_place = HasAnyData(group) || std::ranges::any_of(plan.founders, is_member);
+    std::string silent = in_place && !plan.absent.empty() ? NameNode(plan.absent.front()) : "";
     for (const identity::Surveyed& node : group.nodes) {
-      if (!node.view && std::ranges::count(access_.addresses, node.address) != 0)
+      const bool named = std::ranges::count(access_.addresses, node.address) != 0;
+      if (!node.view && (named || identity::FindMember(group.known, node.address) == nullptr))
         silent = node.address.ToString();
     }
     if (silent.empty()) return {};

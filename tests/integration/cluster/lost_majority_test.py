@@ -174,15 +174,18 @@ def test_a_single_node_with_a_damaged_log_goes_on_from_its_checkpoint(node):
     assert node.command("MGET", "saved", "later") == [b"1", None]
 
 
-def test_a_job_does_not_recover_beside_silent_members(start_cluster):
+@pytest.mark.parametrize("blank", [False, True])
+def test_a_job_does_not_recover_beside_silent_members(start_cluster, tmp_path, blank):
     """They may hold the generation that its last run began."""
     cluster = start_cluster({"raft.bootstrap": "no"})
+    succeeded(ctl("backup", tmp_path / "backup", node=cluster.leader()))
     for server in cluster.servers:
         server.kill()
-    survivor = cluster.servers[0].start(wait=False)
+    survivor = cluster.servers[0]
+    wipe(survivor) if blank else survivor.start(wait=False)
     wait_until("it listens", survivor.status)
     for named in ([survivor], cluster.servers):
-        assert "may have ended" in refusal(try_recover(named, "--empty", "--generation", 1, "--yes"))
+        assert "may have ended" in refusal(try_recover(named, "--from", tmp_path / "backup", "--generation", 1, "--yes"))
 
 
 def test_create_founds_once_with_a_record(start_cluster, tmp_path):
