@@ -523,7 +523,6 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
       if (!ApplyWrite(position, batch, request, reply)) return false;
       break;
     case RequestState::kRead:
-      if (session.replies_overflow()) return true;
       if (!ApplyRead(position, batch, request, reply)) return false;
       break;
     case RequestState::kExec:
@@ -532,7 +531,7 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
     case RequestState::kWaiting:
       KIWI_CHECK(false, "a request of the pass was not executed");
   }
-  // A script's reply has any size. The remaining writes happen, as they do on the other nodes.
+  // A script's reply has any size. The remaining requests still run, because the other nodes apply the writes.
   if (replies.size() > kFastBytes && replies.size() > session.reply_bytes_max()) [[unlikely]]
     session.OverflowReplies();
   if (request.suppressed || batch.pass.found_nothing || session.replies_overflow()) {

@@ -20,11 +20,13 @@ class ClientEvictor {
       : registry_(registry), settings_(settings), memory_(memory), stats_(stats) {}
 
   // `amount` is in bytes, or in percent of maxmemory. 0 means no limit.
-  void SetLimit(int64_t amount, bool percent) { limit_ = percent ? -amount : amount; }
-  // Also tells the sessions the limit in bytes, so that no commit's replies exceed it between two cycles.
+  void SetLimit(int64_t amount, bool percent);
   void RunCycle();
 
  private:
+  // Gives the sessions the limit in bytes, so that no commit's replies exceed it between two cycles.
+  void PublishLimit();
+
   connection::ClientRegistry* const registry_;
   connection::ClientSettings* const settings_;
   const request::MemoryLimiter* const memory_;
