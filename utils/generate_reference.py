@@ -36,8 +36,8 @@ def syntax(argument):
     """Returns the text for an argument that COMMAND DOCS describes."""
     argument = as_dict(argument)
     flags, parts = argument.get("flags", []), [syntax(part) for part in argument.get("arguments", [])]
-    body = {"pure-token": "", "oneof": " | ".join(parts), "block": " ".join(parts)}.get(argument["type"],
-                                                                                      f"<{argument['name']}>")
+    bodies = {"pure-token": "", "oneof": " | ".join(parts), "block": " ".join(parts)}
+    body = bodies.get(argument["type"], f"<{argument['name']}>")
     if parts and ("multiple" in flags or (argument["type"] == "oneof" and "optional" not in flags)):
         body = f"({body})"
     text = f"{argument.get('token', '')} {body}".strip() + " ..." * ("multiple" in flags)

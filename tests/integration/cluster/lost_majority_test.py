@@ -185,7 +185,8 @@ def test_a_job_does_not_recover_beside_silent_members(start_cluster, tmp_path, b
     wipe(survivor) if blank else survivor.start(wait=False)
     wait_until("it listens", survivor.status)
     for named in ([survivor], cluster.servers):
-        assert "may have ended" in refusal(try_recover(named, "--from", tmp_path / "backup", "--generation", 1, "--yes"))
+        result = try_recover(named, "--from", tmp_path / "backup", "--generation", 1, "--yes")
+        assert "may have ended" in refusal(result)
 
 
 def test_create_founds_once_with_a_record(start_cluster, tmp_path):
