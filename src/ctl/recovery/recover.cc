@@ -335,7 +335,7 @@ class Recovery {
     KIWI_ASSIGN_OR_RETURN(job->slots, sources_.Assign(group, job->owned - spared, survivor));
     job->slots.kept = job->slots.kept | spared;
     if (replaces_keys()) job->arriving = survivor.arriving - job->owned;
-    if (!replaces_keys()) job->ceded = survivor.slots - survivor.arriving - job->owned;
+    job->ceded = survivor.slots - survivor.arriving - job->owned;
     if (own_log && !job->start) job->slots.emptied = {};
     return {};
   }

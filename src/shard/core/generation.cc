@@ -128,7 +128,9 @@ void BeginGeneration(ShardState& state, const GenerationStart& start) {
     if (!migration.ended()) EndImport(state, migration);
   }
   state.garbage = SlotSet::All() - state.owned - state.Arriving();
-  state.unsettled = identity::GenerationNumber(state.generation()) > 1;
+  // Without a witness, nobody could object, and a shard that the data are too old to know would lose its slots.
+  state.unsettled =
+      identity::GenerationNumber(state.generation()) > 1 && state.directory.shards.size() > 1;
 }
 
 }  // namespace kiwi::shard

@@ -172,10 +172,7 @@ Status CheckInService::CheckIn() {
   presented_ = own.shard;
   slots_ = own.state.directory.slots;
   const ShardId witness = WitnessOf(own.shard.id, own.state.directory);
-  if (witness == kNoShard && !MayHaveForgottenShards()) {
-    KIWI_RETURN_IF_ERROR(local_.LogIfNew(SettleSlots{}).status());
-    Settle({});
-  }
+  if (witness == kNoShard && !MayHaveForgottenShards()) Settle({});
   if (own.shard.id == kFirstShard && local_.serves())
     KIWI_RETURN_IF_ERROR(local_.LogIfNew(UpdateShard{own.shard}).status());
   if (witness == kNoShard) return {};

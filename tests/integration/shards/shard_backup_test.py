@@ -231,6 +231,23 @@ def test_a_lost_shard_that_returns_takes_no_slot_back(start_shards, folder):
     assert shards.command("GET", key) == b"later"
 
 
+def test_a_backup_from_before_a_shard_takes_no_slot_from_it(start_shards, folder):
+    shards = start_shards(1)
+    ok(shards.admin("SHARD", "BALANCER", "OFF"))  # This creates the directory.
+    succeeded(ctl("backup", folder, node=shards.leader(0)))
+    shards.add_shard()
+    shards.migrate(0, 1, 0, 2000)
+    one, two = shards.servers
+    ok(two.command("SET", key_in(0, 2000), "kept"))
+    two.kill()
+    wipe(one)
+    recover([one], "--from", folder)
+    two.start(wait=False)
+    await_state(one, "behind")
+    recover([one, two])
+    assert shards.command("GET", key_in(0, 2000)) == b"kept"
+
+
 def test_an_older_copy_goes_on_without_the_slots_that_have_left(shards, tmp_path):
     server = shards.servers[1]
     server.stop()
