@@ -358,6 +358,11 @@ class Recovery {
       Tell("note",
            "this begins another cluster, which bars no disk and joins no shard of the old one");
     DescribeKeys(job);
+    if (job.start && group.shard == shard::kFirstShard && !options_.from.empty() &&
+        !HasAnyData(old))
+      fmt::print(
+          "  {:<7}the keys of any shard that is younger than the backup and does not answer\n",
+          "loses");
     const uint64_t kept = job.plan.founders.front().view->membership.generation;
     if (!replaces_keys() && kept < old.Generation())
       Tell("loses", fmt::format("all writes after generation {}", GenerationNumber(kept)));
