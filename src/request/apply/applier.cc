@@ -523,6 +523,7 @@ bool Applier::ApplyRequest(ApplyPosition& position, Batch& batch, Request& reque
       if (!ApplyWrite(position, batch, request, reply)) return false;
       break;
     case RequestState::kRead:
+      if (session.replies_overflow() && request.command->Is(commands::kScript)) return true;
       if (!ApplyRead(position, batch, request, reply)) return false;
       break;
     case RequestState::kExec:
