@@ -101,13 +101,17 @@ def test_the_guide_moves_a_load_from_blue_to_green(start_cluster, seed):
                 assert blue.leader().command("SET", "later", 1) == "OK"
                 wait_until("green follows", lambda: green.servers[0].command("EXISTS", "later"))
                 load.await_progress()
+                importer.send_signal(signal.SIGUSR1)
+                assert any(re.search(pattern(shown), line) for line in importer.stdout)
+                load.await_failures()  # A node of blue that still accepted writes would keep its clients.
+                load.servers = green.servers
+                load.await_progress()
+                for server in blue.servers:
+                    server.stop()
+                output = importer.communicate(timeout=120)[0]
+                assert importer.returncode == 0, output
             finally:
-                importer.send_signal(signal.SIGINT)
-            output = importer.communicate(timeout=120)[0]
-        assert importer.returncode == 0 and re.search(pattern(shown), output, re.M), output
-        load.await_failures()  # A node of blue that still accepted writes would keep its clients.
-        load.servers = green.servers
-        load.await_progress()
+                importer.kill()
     assert green.servers[1].command("AUTH", "app", "secret") == "OK"
 
 
