@@ -209,7 +209,6 @@ void Asking(Context& ctx) {
 constexpr uint32_t kChange = kAdmin | kStale | kNoAsyncLoading;
 constexpr std::string_view kVaries = "nondeterministic_output";
 constexpr std::string_view kPerNode = "O(N) where N is the number of nodes";
-constexpr std::string_view kConstant = "O(1)";
 
 constexpr CommandSpec kClusterSubcommands[] = {
     Spec("addslots", RefuseSlots, -3, kChange, kNoKeys,
