@@ -1,4 +1,4 @@
-// The address of a node, as configuration files, commands and the nodes themselves name it.
+// A node's address, as written in configuration files and commands.
 #pragma once
 
 #include <cstdint>
@@ -13,7 +13,7 @@ namespace kiwi {
 
 struct Address {
   std::string host;
-  int port = 0;  // 0 for none
+  int port = 0;  // 0 if unset
 
   std::string ToString() const { return host + ":" + std::to_string(port); }
   static auto Fields(auto& a) { return std::tie(a.host, a.port); }

@@ -1,4 +1,3 @@
-// Characters and words of ASCII text, whatever the locale.
 #pragma once
 
 #include <algorithm>
@@ -8,7 +7,7 @@ namespace kiwi {
 
 constexpr bool IsSpace(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
 
-// Returns true if `text` is `lower`, which holds lower-case letters only, in any case.
+// Case-insensitive comparison. `lower` must consist of lower-case letters only.
 constexpr bool EqualsLower(std::string_view text, std::string_view lower) {
   return std::equal(text.begin(), text.end(), lower.begin(), lower.end(),
                     [](char a, char b) { return static_cast<char>(a | 0x20) == b; });

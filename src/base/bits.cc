@@ -17,7 +17,7 @@ uint64_t WordAt(const char* p) {
 [[gnu::always_inline]] inline uint64_t Count(std::string_view bytes) {
   const char* p = bytes.data();
   size_t n = bytes.size();
-  uint64_t sums[4] = {};  // so that no sum waits for the one before
+  uint64_t sums[4] = {};  // Independent sums, so that the additions can overlap.
   for (; n >= 4 * kWordBytes; n -= 4 * kWordBytes, p += 4 * kWordBytes) {
     for (size_t i = 0; i < 4; ++i) {
       sums[i] += static_cast<uint64_t>(__builtin_popcountll(WordAt(p + i * kWordBytes)));
@@ -49,7 +49,7 @@ uint64_t CountBits(std::string_view bytes) {
 size_t FindBit(std::string_view bytes, bool set, size_t begin) {
   const uint64_t skipped = set ? 0 : ~uint64_t{0};
   size_t at = begin / 8;
-  // The bits of the byte at `at` that are looked for.
+  // Returns the bits of the byte at `at` that have the wanted value.
   const auto wanted = [&] {
     return static_cast<uint8_t>(static_cast<uint8_t>(bytes[at]) ^ skipped);
   };

@@ -1,4 +1,5 @@
-// Long runs of bytes as bits, a word at a time. Bit 0 is the top bit of the first byte, as for SETBIT.
+// Bit operations on byte strings, a word at a time. Bit 0 is the top bit of the first byte, as for
+// SETBIT.
 #pragma once
 
 #include <cstddef>

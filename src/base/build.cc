@@ -20,7 +20,7 @@ std::string Hex(const unsigned char* bytes, size_t size) {
   return text;
 }
 
-// Notes follow each other: a header, the owner's name, the content, both padded to four bytes.
+// An ELF note is a header, the owner's name and the content. The last two are padded to four bytes.
 std::string FindBuildId(const char* notes, size_t size) {
   const auto padded = [](size_t n) { return (n + 3) & ~size_t{3}; };
   while (size > sizeof(ElfW(Nhdr))) {
@@ -39,7 +39,7 @@ std::string FindBuildId(const char* notes, size_t size) {
   return {};
 }
 
-// Called for the program first, and then for each library: only the program counts.
+// dl_iterate_phdr visits the program before its libraries, so the first call ends the iteration.
 int OnObject(dl_phdr_info* object, size_t, void* found) {
   for (int i = 0; i < object->dlpi_phnum; ++i) {
     const auto& part = object->dlpi_phdr[i];

@@ -1,4 +1,4 @@
-// Which program this is.
+// The identity of this build.
 #pragma once
 
 #include <string>
@@ -9,8 +9,8 @@ namespace kiwi {
 // The version of the CMake project: major.minor.patch.
 extern const std::string_view kKiwiVersion;
 
-// 16 hexadecimal digits, from the linker's build id: two builds of one version have different ones
-// unless they are the same, byte for byte. "0" if the program was linked without.
+// Returns 16 hex digits of the linker's build id, which differs between any two different binaries.
+// Returns "0" if the program was linked without one.
 const std::string& BuildId();
 
 }  // namespace kiwi

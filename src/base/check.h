@@ -1,4 +1,4 @@
-// Assertions for programmer errors and for states in which going on could lose data.
+// Assertions for programmer errors, and for states in which continuing could lose data.
 #pragma once
 
 namespace kiwi {
@@ -8,7 +8,7 @@ namespace kiwi {
 
 }  // namespace kiwi
 
-// Always on: use where going on could lose or corrupt data.
+// Active in all builds. Use it where continuing could lose or corrupt data.
 #define KIWI_CHECK(cond, message)                              \
   do {                                                         \
     if (!(cond)) [[unlikely]]                                  \

@@ -16,7 +16,8 @@ class OsClock final : public Clock {
   int64_t WallMs() override { return WallUs() / 1000; }
 
   int64_t WallUs() override { return ReadNs(CLOCK_REALTIME) / 1000; }
-  // CLOCK_MONOTONIC stands still while the machine sleeps: a leader would wake up with its lease.
+  // CLOCK_MONOTONIC stops during a suspend, so a leader would wake up believing that its lease is
+  // valid.
   int64_t MonotonicNs() override { return ReadNs(CLOCK_BOOTTIME); }
 };
 

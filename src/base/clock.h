@@ -1,4 +1,4 @@
-// Time, as an interface: nothing outside base asks the operating system what time it is.
+// Clocks. Code outside base reads the time only through these, so that tests can control it.
 #pragma once
 
 #include <cstdint>
@@ -9,11 +9,12 @@ namespace kiwi {
 class Clock {
  public:
   virtual ~Clock() = default;
-  // Since the Unix epoch, milliseconds. Jumps forward and back when the system's clock is set, so
-  // durations and deadlines go by MonotonicNs.
+  // Time since the Unix epoch. It jumps when the system's clock is set, so use MonotonicNs for
+  // durations and deadlines.
   virtual int64_t WallMs() = 0;
-  virtual int64_t WallUs() = 0;  // the same in microseconds
-  // Nanoseconds since an arbitrary moment. Never falls, and counts the time that the machine sleeps.
+  virtual int64_t WallUs() = 0;
+  // Time since an arbitrary moment. Never decreases, and keeps counting while the machine is
+  // suspended.
   virtual int64_t MonotonicNs() = 0;
 };
 

@@ -1,7 +1,8 @@
-// Integers as bytes: LEB128 varints and length-prefixed slices for compact records, fixed
-// little-endian for headers, fixed big-endian for keys (their byte order is their numeric order).
-// Decoders take the input by reference, advance it past what they read, and return false, leaving
-// it where it was, when it is cut short or malformed. They never trust a length.
+// Binary encodings of integers: LEB128 varints and length-prefixed slices for compact records,
+// fixed little-endian for headers, and fixed big-endian for keys, which then sort numerically.
+//
+// Decoders advance the input past what they read. If the input is truncated or malformed, they
+// return false and leave it unchanged.
 #pragma once
 
 #include <cstdint>

@@ -7,11 +7,11 @@
 namespace kiwi {
 namespace {
 
-constexpr uint64_t kReflectedPolynomial = 0x95ac9329ac4bc9b5ULL;  // of 0xad93d23594c935a9
+constexpr uint64_t kReflectedPolynomial = 0x95ac9329ac4bc9b5ULL;  // 0xad93d23594c935a9, reflected
 
 using Table = std::array<std::array<uint64_t, 256>, 8>;
 
-// kTables[k][b]: the contribution of byte b that k more bytes follow.
+// kTables[k][b] is the contribution of byte b when k more bytes follow it.
 constexpr Table MakeTables() {
   Table tables{};
   for (size_t b = 0; b < 256; ++b) {

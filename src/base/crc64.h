@@ -1,5 +1,5 @@
-// CRC-64 with Jones's polynomial, reflected, no inversion: what Redis puts behind DUMP payloads.
-// Kiwi's own records use Checksum64 (base/hash.h), which is faster.
+// CRC-64 with the Jones polynomial (reflected, no inversion), which Redis appends to DUMP payloads.
+// Kiwi's own records use the faster Checksum64.
 #pragma once
 
 #include <cstdint>
@@ -7,7 +7,7 @@
 
 namespace kiwi {
 
-// before: of the bytes in front of these.
+// `before` is the CRC of the preceding bytes.
 uint64_t Crc64Jones(std::string_view bytes, uint64_t before = 0);
 
 }  // namespace kiwi

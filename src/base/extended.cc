@@ -26,7 +26,7 @@ std::string NearestIntegerText(mpfr_srcptr number) {
 
 }  // namespace
 
-// Mpfr holds a copy of an Extended in the form that MPFR's functions take. It does not allocate.
+// A copy of an Extended in the form that MPFR's functions take. Does not allocate.
 class Extended::Mpfr {
  public:
   explicit Mpfr(const Extended& value = {}) : limb_(value.significand_) {
@@ -72,7 +72,7 @@ bool Extended::Parse(std::string_view text, Extended* value) {
 
 bool Extended::finite() const { return mpfr_number_p(Mpfr(*this).get()) != 0; }
 
-// This function scales the number to an integer, because mpfr_snprintf is several times slower.
+// Scales the number to an integer, because mpfr_snprintf is several times slower.
 std::string Extended::ToString() const {
   KIWI_CHECK(finite(), "only finite numbers are printed");
   Mpfr number(*this);
@@ -80,7 +80,7 @@ std::string Extended::ToString() const {
 
   constexpr size_t kDecimals = 17;
   constexpr uint64_t kScale = 100'000'000'000'000'000;
-  MPFR_DECL_INIT(scaled, 2 * kSignificandBits);  // This precision makes the product exact.
+  MPFR_DECL_INIT(scaled, 2 * kSignificandBits);  // Wide enough for an exact product.
   mpfr_mul_ui(scaled, number.get(), kScale, MPFR_RNDN);
   std::string text = NearestIntegerText(scaled);
 

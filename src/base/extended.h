@@ -8,8 +8,8 @@
 
 namespace kiwi {
 
-// Extended is a plain value that any thread may use. It keeps all 64 bits of subnormal numbers, which
-// makes no difference in the 17 decimals that it prints.
+// A value type, usable on any thread. Unlike the x87 unit, it keeps all 64 bits of subnormal
+// numbers, which makes no difference in the 17 decimals that it prints.
 class Extended {
  public:
   // Constructs zero.
@@ -31,7 +31,7 @@ class Extended {
  private:
   class Mpfr;
 
-  // These fields are the parts of a number in MPFR's custom interface.
+  // The parts of a number in MPFR's custom interface.
   int kind_;
   int64_t exponent_ = 0;
   uint64_t significand_ = 0;

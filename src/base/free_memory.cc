@@ -4,7 +4,7 @@
 
 #include <cstddef>
 
-// This function is null unless jemalloc is linked in. Sanitizer builds bring their own allocator.
+// Null unless jemalloc is linked in. Sanitizer builds bring their own allocator.
 extern "C" [[gnu::weak]] int mallctl(const char* name, void* old, size_t* old_length, void* fresh,
                                      size_t fresh_length);
 
@@ -15,7 +15,7 @@ void ReleaseFreeMemory() {
     malloc_trim(0);
     return;
   }
-  mallctl("arena.4096.purge", nullptr, nullptr, nullptr, 0);  // The number 4096 means all arenas.
+  mallctl("arena.4096.purge", nullptr, nullptr, nullptr, 0);  // 4096 is MALLCTL_ARENAS_ALL.
 }
 
 }  // namespace kiwi

@@ -1,9 +1,9 @@
-// Returns the allocator's free pages to the system.
 #pragma once
 
 namespace kiwi {
 
-// Any thread may call this. It takes time in proportion to the memory that was freed lately.
+// Returns the allocator's free pages to the system. Thread-safe. Takes time proportional to the
+// memory freed since the last call.
 void ReleaseFreeMemory();
 
 }  // namespace kiwi

@@ -1,5 +1,5 @@
-// A reference to a callable, for parameters: no allocation, no ownership. The callable outlives the
-// call it is passed to.
+// A non-owning reference to a callable, for use as a parameter. Does not allocate. The callable
+// must outlive the reference.
 #pragma once
 
 #include <memory>

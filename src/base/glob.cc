@@ -5,7 +5,7 @@
 namespace kiwi {
 namespace {
 
-// Gives up after so many steps and reports no match: they can be the product of both lengths.
+// A match fails after this many steps, since its cost can be the product of both lengths.
 constexpr size_t kMaxSteps = 10'000'000;
 
 unsigned char FoldCase(char c, bool ignore_case) {
@@ -13,7 +13,7 @@ unsigned char FoldCase(char c, bool ignore_case) {
   return ignore_case && byte >= 'A' && byte <= 'Z' ? static_cast<unsigned char>(byte + 32) : byte;
 }
 
-// `pattern` begins behind the '['. Says in *used how many bytes the class took, its ']' included.
+// `pattern` starts after the '['. Sets *used to the length of the class, including its ']'.
 bool ClassMatches(std::string_view pattern, char text, bool ignore_case, size_t* used) {
   const unsigned char wanted = FoldCase(text, ignore_case);
   size_t i = 0;
@@ -41,7 +41,8 @@ bool ClassMatches(std::string_view pattern, char text, bool ignore_case, size_t*
   return found != negated;
 }
 
-// Whether the pattern's first element, which is not a star, matches this byte; its length in *used.
+// Matches one byte against the pattern's first element, which must not be a star. Sets *used to the
+// element's length.
 bool ElementMatches(std::string_view pattern, char text, bool ignore_case, size_t* used) {
   switch (pattern[0]) {
     case '?':
@@ -70,8 +71,8 @@ bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case
   constexpr size_t kNoStar = static_cast<size_t>(-1);
   size_t p = 0;
   size_t t = 0;
-  size_t after_star = kNoStar;  // where the pattern goes on behind the last star met,
-  size_t star_text = 0;         // and where in the text that part is being tried
+  size_t after_star = kNoStar;  // position in the pattern after the latest star
+  size_t star_text = 0;         // position in the text that is tried against it
   size_t steps = 0;
   const size_t usual = 4 * (pattern.size() + text.size());
   bool matches = true;

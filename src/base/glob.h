@@ -10,18 +10,18 @@
 
 namespace kiwi {
 
-// True when the pattern covers the whole of `text`. Backtracks to the last star only, so the cost
-// is bounded by |pattern| * |text| whatever the pattern: "a*a*a*a*b" cannot blow up. Adds to *excess by how
-// much it took more than a few steps a byte, which is what most patterns take.
+// Returns true if the pattern matches all of `text`. Backtracks only to the last star, so the cost
+// is at most |pattern| * |text|, even for "a*a*a*a*b". Most patterns take a few steps per byte; any
+// steps beyond that are added to *excess.
 bool GlobMatch(std::string_view pattern, std::string_view text, bool ignore_case = false,
                size_t* excess = nullptr);
 
-// True when the pattern matches everything ("*"), so that callers need not match at all.
+// Returns true if the pattern matches everything ("*"), so that callers can skip matching.
 inline bool GlobMatchesAll(std::string_view pattern) {
   return !pattern.empty() && pattern.find_first_not_of('*') == std::string_view::npos;
 }
 
-// True when the pattern matches only itself: no *, ?, [ or backslash in it.
+// Returns true if the pattern matches only itself: it has no *, ?, [ or backslash.
 inline bool GlobIsLiteral(std::string_view pattern) {
   return pattern.find_first_of("*?[\\") == std::string_view::npos;
 }

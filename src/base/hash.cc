@@ -11,7 +11,8 @@ namespace {
 
 constexpr uint16_t kCrc16Polynomial = 0x1021;
 
-// Eight tables, so that eight bytes are folded in one step: each command computes the slot of its key several times.
+// Eight tables fold eight bytes per step. Speed matters, because each command computes the slot of
+// its key several times.
 constexpr auto kCrc16Tables = [] {
   std::array<std::array<uint16_t, 256>, 8> t{};
   for (unsigned i = 0; i < 256; ++i) {
@@ -58,11 +59,12 @@ uint16_t Crc16(std::string_view s) {
   return static_cast<uint16_t>(crc);
 }
 
-// False: the key has no tag in braces. Most keys have none, and are too short for a call of memchr.
+// Returns false if the key certainly has no hash tag. Most keys have none, and are too short for
+// memchr to pay off.
 bool MayHaveTag(std::string_view key) {
   constexpr uint64_t kOnes = 0x0101010101010101;
   constexpr size_t kLong = 64;
-  // A byte of `word` is 0 where it has a brace. The subtraction borrows from it, and sets its highest bit.
+  // The XOR turns each '{' into a zero byte, which the subtraction detects by its borrow.
   const auto any = [](uint64_t word) {
     word ^= kOnes * '{';
     return ((word - kOnes) & ~word & (kOnes << 7)) != 0;

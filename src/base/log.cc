@@ -36,7 +36,7 @@ spdlog::level::level_enum ToSpdlog(LogLevel level) {
   return spdlog::level::info;
 }
 
-// Redis's names, and the usual ones.
+// Accepts both Redis's level names and the conventional ones.
 std::optional<LogLevel> LogLevelOf(std::string_view name) {
   if (name == "trace") return LogLevel::kTrace;
   if (name == "debug" || name == "verbose") return LogLevel::kDebug;
@@ -47,7 +47,7 @@ std::optional<LogLevel> LogLevelOf(std::string_view name) {
   return std::nullopt;
 }
 
-// Formats lines for a LogFile, and says there how many were lost while it took none.
+// Formats lines for a LogFile. Once the file accepts lines again, reports how many were dropped.
 class FileSink final : public spdlog::sinks::base_sink<std::mutex> {
  public:
   explicit FileSink(std::unique_ptr<LogFile> file) : file_(std::move(file)) {

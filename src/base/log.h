@@ -1,8 +1,10 @@
-// Structured log lines: an event, then key=value fields, so that a line can be searched and shipped,
-// as text or as JSON. Thread-safe. KIWI_LOG(kInfo, "checkpoint done applied={} keys={}", index, keys);
+// Structured logging. A line is an event followed by key=value fields, and is written as text or
+// JSON. Thread-safe.
 //
-// Each folder of src/ is a module with a level of its own. A line that is not wanted costs the load of
-// one variable whose address the compiler knows.
+//   KIWI_LOG(kInfo, "checkpoint done applied={} keys={}", index, keys);
+//
+// Each folder of src/ is a module with its own level. A disabled line costs one load from a fixed
+// address.
 #pragma once
 
 #include <spdlog/fmt/fmt.h>
@@ -32,7 +34,7 @@ inline constexpr auto kLogModules = std::to_array<std::string_view>(
      "replication", "request", "runtime",  "script", "server",   "storage"});
 using LogLevels = std::array<LogLevel, kLogModules.size()>;
 
-// Index into kLogModules of a source file.
+// Returns the index in kLogModules for a source file.
 consteval size_t LogModuleOf(std::string_view file) {
   const size_t src = file.rfind("src/");
   if (src == std::string_view::npos) return 0;
@@ -56,10 +58,10 @@ struct LogOptions {
   std::string file;  // empty: standard error
 };
 
-// Once, before the first thread is started. Without it, lines go to standard error at kInfo.
+// Call once, before any thread starts. Until then, lines go to standard error at kInfo.
 Status InitLog(const LogOptions& options);
-// `general` for all modules, save for those in `modules`: "raft=debug", "net=trace". kInvalidArgument
-// names the first word that is none.
+// Applies `general` to all modules except those listed in `modules`, such as "raft=debug". Returns
+// kInvalidArgument, naming the first invalid word.
 Result<LogLevels> ParseLogLevels(std::string_view general, std::span<const std::string> modules);
 void SetLogLevels(const LogLevels& levels);
 void SetLogFormat(LogFormat format);

@@ -19,8 +19,8 @@ bool IsSameFile(const struct stat& a, const struct stat& b) {
   return a.st_dev == b.st_dev && a.st_ino == b.st_ino;
 }
 
-// Whether a write of up to PIPE_BUF bytes returns at once. Of files on a disk that is always said.
-bool TakesOutput(int fd) {
+// Returns true if a write of up to PIPE_BUF bytes would not block. Always true for regular files.
+bool IsWritableNow(int fd) {
   pollfd waits{.fd = fd, .events = POLLOUT, .revents = 0};
   return poll(&waits, 1, 0) == 1 && (waits.revents & POLLOUT) != 0;
 }
@@ -51,7 +51,7 @@ bool LogFile::FollowPath() {
   const bool exists = stat(path_.c_str(), &there) == 0;
   if (exists && fd_ >= 0 && fstat(fd_, &open_one) == 0 && IsSameFile(there, open_one)) return true;
   if (!exists) {
-    std::error_code ignored;  // opening the file says why
+    std::error_code ignored;  // open() reports the error.
     std::filesystem::create_directories(std::filesystem::path(path_).parent_path(), ignored);
   }
   // Without O_NONBLOCK a named pipe that nobody reads would stop the server here.
@@ -65,7 +65,7 @@ bool LogFile::FollowPath() {
 }
 
 bool LogFile::Write(std::string_view text) {
-  // If the path cannot be opened, the file that was renamed goes on taking lines.
+  // If the path cannot be opened, keep writing to the renamed file.
   if (!path_.empty()) (void)FollowPath();
   return Put(text) == text.size();
 }
@@ -82,10 +82,10 @@ bool LogFile::Sync() {
 
 size_t LogFile::Put(std::string_view text) {
   const int fd = fd_ >= 0 ? fd_ : STDERR_FILENO;
-  if (torn_ && (!TakesOutput(fd) || write(fd, "\n", 1) != 1)) return 0;
+  if (torn_ && (!IsWritableNow(fd) || write(fd, "\n", 1) != 1)) return 0;
   size_t done = 0;
-  while (done < text.size() && TakesOutput(fd)) {
-    // A pipe takes such a piece as a whole or not at all, so the piece should end with a line.
+  while (done < text.size() && IsWritableNow(fd)) {
+    // A pipe writes up to PIPE_BUF bytes atomically, so end each piece at a line break.
     std::string_view piece = text.substr(done, PIPE_BUF);
     if (const size_t end = piece.rfind('\n'); end != std::string_view::npos)
       piece = piece.substr(0, end + 1);

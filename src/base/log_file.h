@@ -1,5 +1,5 @@
-// The file that log lines go to. Writing a line never waits and never fails the caller: a full disk,
-// a closed terminal or a reader that has stopped costs lines, not the server.
+// The destination of log lines. A write never blocks: a full disk, a closed terminal or a stalled
+// reader loses lines, but does not stop the server.
 #pragma once
 
 #include <memory>
@@ -13,17 +13,17 @@ namespace kiwi {
 // Not thread-safe.
 class LogFile {
  public:
-  // Standard error.
+  // Writes to standard error.
   LogFile() = default;
-  // Appends to the file, which is made with its folder if it is missing. On a full disk lines go to
-  // standard error until the file can be made. kIo: it cannot be opened for another reason.
+  // Opens the file for appending, and creates it and its folder if necessary. On a full disk, lines
+  // go to standard error until the file can be created. Returns kIo for any other failure.
   static Result<std::unique_ptr<LogFile>> Open(std::string path, unsigned mode = 0644);
   ~LogFile();
   LogFile(const LogFile&) = delete;
   LogFile& operator=(const LogFile&) = delete;
 
-  // Follows the path first: if the file was renamed or deleted, a new one is made, so that log
-  // rotation needs no signal. False: the text was not written, or only a part of it.
+  // Returns false unless all of the text was written. Reopens the path first if the file was
+  // renamed or deleted, so log rotation needs no signal.
   bool Write(std::string_view text);
   // Works like Write, but writes nothing if the path cannot be opened. Returns the size of the
   // lines that were written completely, so that the caller can offer the others again.
@@ -33,7 +33,7 @@ class LogFile {
 
  private:
   LogFile(std::string path, unsigned mode) : path_(std::move(path)), mode_(mode) {}
-  // Opens what is under the path now, unless that is open already. False: it cannot be opened.
+  // Reopens the path if it no longer names the open file. Returns false on failure.
   bool FollowPath();
   // Returns the number of bytes of `text` that were written.
   size_t Put(std::string_view text);
@@ -41,7 +41,7 @@ class LogFile {
   const std::string path_;  // empty: standard error
   const unsigned mode_ = 0;
   int fd_ = -1;        // -1: standard error
-  bool torn_ = false;  // the last text was cut off within a line
+  bool torn_ = false;  // The last write ended in the middle of a line.
   bool unsynced_ = false;
 };
 

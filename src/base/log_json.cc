@@ -11,7 +11,7 @@
 namespace kiwi {
 namespace {
 
-// Further fields count as words of the event. Finding a free name takes cubic time in their number.
+// Further fields become part of the event, because making names unique takes cubic time.
 constexpr size_t kLogFieldsMax = 64;
 
 struct LogField {
@@ -25,14 +25,15 @@ bool IsNameByte(char c) {
          c == '-' || c == '.';
 }
 
-// Length of the name of the field at the begin of the text; 0: there is another word.
+// Returns the length of the field name at the start of `text`, or 0 if no field starts there.
 size_t NameLength(std::string_view text) {
   size_t name = 0;
   while (name < text.size() && IsNameByte(text[name])) ++name;
   return name < text.size() && text[name] == '=' ? name : 0;
 }
 
-// Quotes within a value are not escaped: the one before the end or another field closes it.
+// Quotes inside a value are not escaped. The closing quote is the one that precedes another field
+// or the end of the text.
 size_t FindClosingQuote(std::string_view text) {
   for (size_t at = text.find('"'); at != std::string_view::npos; at = text.find('"', at + 1)) {
     const std::string_view rest = text.substr(at + 1);
@@ -41,7 +42,7 @@ size_t FindClosingQuote(std::string_view text) {
   return text.size();
 }
 
-// Takes the field at the begin of the text. Returns false if there is another word.
+// Consumes the field at the start of `text`. Returns false if no field starts there.
 bool TakeField(std::string_view* text, LogField* field) {
   const size_t name = NameLength(*text);
   if (name == 0) return false;
@@ -95,7 +96,7 @@ std::string JsonLogLine(const LogRecord& record) {
   line["level"] = record.level;
   line["module"] = record.module;
   line["thread"] = record.thread;
-  line["event"] = nullptr;  // This reserves the name and its position before the fields.
+  line["event"] = nullptr;  // Reserves the name and its position before the fields.
   for (std::string_view text = record.text; !text.empty();) {
     if (text.front() == ' ') {
       text.remove_prefix(1);

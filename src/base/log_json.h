@@ -1,5 +1,5 @@
-// Log lines as JSON, one object a line: time, level, module, thread and event, then the fields of the
-// text as members of their own.
+// The JSON format has one object per line: time, level, module, thread and event, and then one
+// member for each key=value field.
 #pragma once
 
 #include <cstddef>
@@ -9,7 +9,7 @@
 
 namespace kiwi {
 
-// "2026-01-31T23:59:59.000001Z"
+// Formats a time as "2026-01-31T23:59:59.000001Z".
 std::string UtcText(int64_t unix_us);
 
 struct LogRecord {

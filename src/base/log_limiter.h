@@ -1,4 +1,4 @@
-// Bounds how often a log line is written whose cause may come at any rate.
+// Rate limit for a log line that could otherwise flood the log. Thread-safe.
 //
 //   static LogLimiter limiter(60'000);
 //   if (limiter.Due()) KIWI_LOG(kWarn, "…");
@@ -11,12 +11,11 @@
 
 namespace kiwi {
 
-// Thread-safe.
 class LogLimiter {
  public:
   explicit constexpr LogLimiter(int64_t interval_ms) : interval_ns_(interval_ms * 1'000'000) {}
 
-  // True for the first caller, and then for one caller an interval.
+  // Returns true on the first call, and then at most once per interval.
   bool Due() {
     const int64_t now_ns = SystemClock().MonotonicNs();
     int64_t due_ns = due_ns_.load(std::memory_order_relaxed);

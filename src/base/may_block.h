@@ -1,7 +1,7 @@
-// Says whether a thread may block: wait for a lock that others hold for long, wait for a disk, or do what takes
-// long. Net loops may not, nor may a thread that holds stripes of the keyspace (ThreadMayBlock).
+// Tells a function whether its thread may block on a contended lock, on the disk, or on long work.
+// Net loops must not block, nor may a thread that holds keyspace stripes (ThreadMayBlock).
 //
-// Whether some work is slow is another question, whoever does it: runtime::Affinity answers it for a task, and
+// This describes the thread. Slow work is marked by runtime::Affinity for a task, and by
 // raft::Proposal::slow for a write.
 #pragma once
 

@@ -1,4 +1,3 @@
-// The state that MPFR keeps for each thread.
 #pragma once
 
 namespace kiwi {

@@ -18,14 +18,14 @@ void Pause() {
 
 }  // namespace
 
-// A sleeper sets kSleepers before it sleeps, in the very value that it waits to see changed; who
-// frees the lock clears the bits and wakes all, and those who do not get it set them again.
+// A thread sets kSleepers before it sleeps, in the same word that it waits on. Unlocking clears the
+// flags and wakes all sleepers. Those that lose the race set the flags again.
 
 void SharedMutex::LockSlow() {
   for (int spins = 0;; ++spins) {
     uint32_t state = state_.load(std::memory_order_relaxed);
     if ((state & (kWriter | kReaders)) == 0) {
-      // What others wait for stays noted: they are woken by our Unlock.
+      // Keep the waiters' flags, so that our Unlock wakes them.
       if (state_.compare_exchange_weak(state, state | kWriter, std::memory_order_acquire,
                                        std::memory_order_relaxed)) {
         return;

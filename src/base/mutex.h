@@ -39,14 +39,13 @@ class KIWI_CAPABILITY("mutex") Mutex {
   std::mutex mu_;
 };
 
-// Many readers or one writer, in four bytes. A waiting writer keeps new readers out, so that readers
-// in a row cannot starve it. Uncontended it is one atomic operation each way, about a third of what
-// std::shared_mutex costs; waiting is a futex (std::atomic::wait). Not recursive.
+// A reader-writer lock in four bytes. Not recursive. A waiting writer blocks new readers, so it
+// cannot starve. Without contention, locking and unlocking are one atomic operation each, about a
+// third of the cost of std::shared_mutex. Waiters sleep on a futex (std::atomic::wait).
 //
-// The Try calls never sleep: they give up after a spin of about a microsecond. TryLockShared goes
-// in beside readers that are inside although a writer waits, since it waits for those readers anyway:
-// for holders that are out again at once. Such a reader keeps no lock free from the writer: without a
-// reader inside, the writer comes first.
+// The Try methods never sleep, and give up after spinning for about a microsecond. TryLockShared is
+// meant for very short reads. It may overtake a waiting writer, but only while other readers hold
+// the lock, since the writer has to wait for those anyway.
 class KIWI_CAPABILITY("shared_mutex") SharedMutex {
  public:
   SharedMutex() = default;
@@ -145,7 +144,7 @@ class CondVar {
     cv_.wait(lock);
     lock.release();
   }
-  // False when the time passed without a notification.
+  // Returns false on timeout.
   template <typename Duration>
   bool WaitFor(Mutex& mu, Duration d) KIWI_REQUIRES(mu) KIWI_NO_THREAD_SAFETY_ANALYSIS {
     std::unique_lock<std::mutex> lock(mu.mu_, std::adopt_lock);

@@ -13,7 +13,7 @@
 namespace kiwi {
 namespace {
 
-constexpr size_t kMaxNumberText = 5 * 1024;  // longer texts are not numbers for Redis
+constexpr size_t kMaxNumberText = 5 * 1024;  // Redis has the same limit.
 
 bool AllDigitsCanonical(std::string_view text) {
   if (text.empty()) return false;
@@ -94,8 +94,8 @@ bool ParseLenientUint64(std::string_view text, uint64_t* value) {
 }
 
 bool ParseDouble(std::string_view text, double* value) {
-  // The common forms go without a copy; what from_chars does not take whole is left to strtod, which
-  // wants a terminator.
+  // from_chars parses the common forms without a copy. The rest goes to strtod, which needs a
+  // terminator.
   double parsed = 0;
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), parsed);
   if (error == std::errc() && end == text.data() + text.size() && !std::isnan(parsed)) {
@@ -103,7 +103,7 @@ bool ParseDouble(std::string_view text, double* value) {
     return true;
   }
   if (text.empty() || text.size() >= kMaxNumberText || IsSpace(text[0])) return false;
-  if (text.find_first_of("xX") != std::string_view::npos) return false;  // It is hexadecimal.
+  if (text.find_first_of("xX") != std::string_view::npos) return false;  // hexadecimal
   char buffer[kMaxNumberText];
   std::memcpy(buffer, text.data(), text.size());
   buffer[text.size()] = '\0';

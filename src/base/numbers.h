@@ -1,5 +1,5 @@
-// Numbers as text, by Redis's rules, which are stricter than the C library's in some places and
-// looser in others. Parsers return false and leave *value alone when the text is not such a number.
+// Parses and formats numbers by Redis's rules, which are partly stricter and partly looser than the
+// C library's. On invalid input, parsers return false and leave *value unchanged.
 #pragma once
 
 #include <charconv>
@@ -14,23 +14,23 @@ inline constexpr size_t kMaxInt64Chars = 20;
 // Enough for any double that FormatDouble writes.
 inline constexpr size_t kMaxDoubleChars = 40;
 
-// An optional minus and digits, nothing else: no plus, no spaces, no leading zero (so that the text
-// is the only one of its number), no overflow, no "-0".
+// Accepts only the canonical form: an optional minus and digits. Rejects a plus, spaces, leading
+// zeros, "-0" and overflow.
 bool ParseInt64(std::string_view text, int64_t* value);
-// The same without a sign, over the whole 64 bits.
+// Like ParseInt64, but unsigned and over the full 64 bits.
 bool ParseUint64(std::string_view text, uint64_t* value);
-// Also takes what strtoull takes (leading spaces and zeros, a sign), except a plain negative number.
+// Accepts what strtoull accepts (leading spaces, zeros and a sign), except a plain negative number.
 bool ParseLenientUint64(std::string_view text, uint64_t* value);
 
-// Accepts what strtod takes for the whole text, such as "inf" and "+1". Refuses an empty text, hexadecimal, a
-// leading space, NaN, and a magnitude that overflows or underflows to nothing.
+// Accepts what strtod accepts as a whole, such as "inf" and "+1". Rejects empty text, hexadecimal,
+// a leading space, NaN, overflow, and underflow to zero.
 bool ParseDouble(std::string_view text, double* value);
 
-// Bytes: digits and one of "", b, k, kb, m, mb, g, gb in any case; k is 1000 and kb 1024, and so
-// on.
+// Accepts digits with an optional unit in any case: b, k, kb, m, mb, g or gb. k is 1000, kb is
+// 1024, and so on.
 bool ParseMemorySize(std::string_view text, uint64_t* bytes);
 
-// Write at `out` without a terminator and return the end.
+// Writes at `out`, without a terminator, and returns the end.
 inline char* FormatInt64(char* out, int64_t value) {
   return std::to_chars(out, out + kMaxInt64Chars, value).ptr;
 }

@@ -5,7 +5,7 @@
 namespace kiwi {
 namespace {
 
-// Two doubles that stand for their sum: the rounded value, and the error of the rounding.
+// A double-double number: the rounded value plus its rounding error.
 struct Pair {
   double high = 0;
   double low = 0;
@@ -35,8 +35,8 @@ Pair operator/(const Pair& a, double b) {
 
 Pair Square(double x) { return Pair{x} * Pair{x}; }
 
-// Adds up a power series in which term n + 1 is term n times square * up(n) / down(n). Once the terms are
-// small beside the sum, their own rounding does not count.
+// Sums a power series in which term n + 1 is term n times square * up(n) / down(n). Terms that are
+// small relative to the sum need only double precision.
 template <typename Factor>
 Pair SumSeries(const Pair& first, const Pair& square, Factor up, Factor down) {
   constexpr int kTermsMax = 80;
@@ -58,7 +58,7 @@ Pair SumSeries(const Pair& first, const Pair& square, Factor up, Factor down) {
 
 using Factor = double (*)(double n);
 
-// x is the root of `square`, which is at most a quarter: the series is slow for more.
+// `square` is x * x, and must be at most 1/4 for the series to converge quickly.
 Pair AsinSeries(const Pair& x, const Pair& square) {
   return SumSeries<Factor>(
       x, square, [](double n) { return (2 * n + 1) * (2 * n + 1); },

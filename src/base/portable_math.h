@@ -1,9 +1,9 @@
-// Trigonometry whose results are the same bits on every machine, for what decides replicated state. The
-// last bit of the C library's results depends on its version and on the processor.
+// Trigonometry with bit-identical results on every machine, for use in replicated state. The last
+// bit of the C library's results depends on its version and on the processor.
 //
-// Made of exactly rounded operations alone, with twice the precision of a double: the results are the
-// doubles next to the true ones, save for one in many millions. Several times slower than the C library.
-// MPFR is far slower still (docs/decisions/040-libraries.md).
+// The functions use only exactly rounded operations, in double-double precision. Results are
+// correctly rounded in all but one of many millions of cases. They are several times slower than
+// the C library, but far faster than MPFR (docs/decisions/040-libraries.md).
 #pragma once
 
 namespace kiwi {

@@ -1,4 +1,3 @@
-// Makes text from clients safe for logs, metric labels and spans.
 #pragma once
 
 #include <cstddef>
@@ -7,8 +6,9 @@
 
 namespace kiwi {
 
-// Returns one line of valid UTF-8. Control characters other than tab, and bytes that are no part of a
-// character, become \xNN. Once the result has `bytes_max` bytes, "..." replaces the rest.
+// Makes text from a client safe for logs, metric labels and spans. Returns one line of valid UTF-8,
+// in which invalid bytes and control characters other than tab become \xNN. After `bytes_max`
+// bytes, "..." replaces the rest.
 std::string Printable(std::string_view text, size_t bytes_max);
 
 }  // namespace kiwi

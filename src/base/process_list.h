@@ -8,7 +8,7 @@
 
 namespace kiwi {
 
-// This text replaces a secret among the arguments. It is one byte, so it fits in place of any secret.
+// Replaces a secret argument. One byte long, so that it fits in place of any secret.
 inline constexpr std::string_view kMaskedArgument = "*";
 
 // Overwrites each argument of main() in `argv` with the text at the same index in `shown`, which is

@@ -6,7 +6,7 @@
 
 namespace kiwi {
 
-// Not thread-safe: one a thread, or one a call.
+// Not thread-safe.
 class Random {
  public:
   explicit Random(uint64_t seed) : state_(seed) {}
@@ -17,8 +17,8 @@ class Random {
     z = (z ^ (z >> 27)) * 0x94d049bb133111ebULL;
     return z ^ (z >> 31);
   }
-  // Uniform in [0, bound); bound > 0. The bias of the multiply-shift is below 2^-32 for any bound
-  // that fits in 32 bits.
+  // Returns a uniform value in [0, bound). Requires bound > 0. The bias is below 2^-32 for any
+  // 32-bit bound.
   uint64_t Below(uint64_t bound) {
     return static_cast<uint64_t>((static_cast<unsigned __int128>(Next()) * bound) >> 64);
   }
@@ -28,7 +28,7 @@ class Random {
   uint64_t state_;
 };
 
-// From the operating system's entropy; for seeds only.
+// Returns entropy from the operating system. Use it only for seeds.
 uint64_t EntropySeed();
 
 }  // namespace kiwi

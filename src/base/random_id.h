@@ -4,7 +4,7 @@
 
 namespace kiwi {
 
-// 40 random hexadecimal digits, which is how Redis names a run of a server and a stream of changes.
+// Returns 40 random hex digits, the format of Redis's run ids and replication ids.
 std::string RandomId();
 
 }  // namespace kiwi

@@ -1,5 +1,5 @@
-// Names the releases of Redis and Valkey that Kiwi reports in HELLO, INFO, RDB files and scripts.
-// Clients choose their features by them. The release of Redis is the one that Valkey reports.
+// The releases of Redis and Valkey that Kiwi reports in HELLO, INFO, RDB files and scripts. Clients
+// choose their features by them. The Redis version is the one that Valkey reports.
 #pragma once
 
 #include <string_view>

@@ -1,5 +1,5 @@
-// Runs a service's tasks in order and its periodic work, or else a loop that the service brings. State that only
-// this thread uses needs no lock. The class is thread-safe.
+// A background thread that runs either posted tasks (in order) and a periodic tick, or a loop that
+// its owner supplies. State that only this thread uses needs no lock. Thread-safe.
 #pragma once
 
 #include <atomic>
@@ -35,7 +35,7 @@ class ServiceThread {
   }
   // Runs `loop` instead of tasks and ticks. It must return soon after Sleep has returned false.
   Status StartLoop(const std::string& name, std::function<void()> loop);
-  // Finishes the current task, and drops the others. It may be called repeatedly.
+  // Finishes the current task and drops the others. Idempotent.
   void Stop();
 
   // Queues a task. Returns false if `tasks_max` tasks are waiting, or after Stop.
@@ -47,7 +47,7 @@ class ServiceThread {
   // Pauses the loop of StartLoop until `duration` has passed, or until Wake or Stop. Returns false after Stop.
   bool Sleep(std::chrono::nanoseconds duration);
   bool stopping() const { return stopping_; }
-  // Returns the flag behind stopping(), for long calls that poll it.
+  // The flag that stopping() reads, for long calls that poll it.
   const std::atomic<bool>& stop_flag() const { return stopping_; }
 
  private:

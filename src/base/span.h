@@ -1,6 +1,6 @@
-// Spans as OpenTelemetry defines them, and the queue in which they wait for the exporter
-// (metrics/otlp_exporter.h). A request yields spans if its trace id (base/trace.h) is a W3C
-// traceparent: https://www.w3.org/TR/trace-context/#traceparent-header
+// OpenTelemetry spans, and the queue in which they wait for the exporter (metrics/otlp_exporter.h).
+// A request yields spans if its trace id is a W3C traceparent:
+// https://www.w3.org/TR/trace-context/#traceparent-header
 #pragma once
 
 #include <atomic>
@@ -22,40 +22,40 @@ namespace kiwi {
 struct SpanContext {
   uint64_t trace_high = 0;
   uint64_t trace_low = 0;
-  uint64_t span = 0;  // It is 0 for a trace that has no span yet.
+  uint64_t span = 0;  // 0 if the trace has no span yet
   bool sampled = true;
 };
 
 // Returns nullopt unless `text` is a valid traceparent.
 std::optional<SpanContext> ParseTraceParent(std::string_view text);
 std::string FormatTraceParent(const SpanContext& context);
-// Returns a random id for a span or for half of a trace. It is never 0. Any thread may call it.
+// Returns a random, non-zero span id, or half of a trace id. Thread-safe.
 uint64_t RandomSpanId();
 
 struct Span {
   // The names must be string literals.
   using Attributes = std::vector<std::pair<std::string_view, std::variant<int64_t, std::string>>>;
-  enum class Kind : uint8_t { kInternal = 1, kServer = 2 };  // These are OpenTelemetry's numbers.
+  enum class Kind : uint8_t { kInternal = 1, kServer = 2 };  // OpenTelemetry's values
 
   // Returns an internal span with a random id, which is a child of `parent`.
   static Span ChildOf(const SpanContext& parent, std::string name, int64_t start_unix_ns);
 
   SpanContext context;
-  uint64_t parent = 0;  // It is 0 for the root of a trace.
+  uint64_t parent = 0;  // 0 for the root of a trace
   std::string name;
   Kind kind = Kind::kInternal;
   int64_t start_unix_ns = 0;
   int64_t end_unix_ns = 0;
   Attributes attributes;
-  std::string error_type;  // It is empty unless the operation has failed.
+  std::string error_type;  // empty on success
 };
 
-// Holds finished spans, and decides which requests are sampled. The class is thread-safe.
+// Holds finished spans, and decides which requests are sampled. Thread-safe.
 class SpanQueue {
  public:
   static constexpr size_t kSpansMax = 8192;
 
-  // Nobody makes spans until an exporter enables the queue.
+  // No spans are created until an exporter enables the queue.
   void SetEnabled(bool enabled) { enabled_.store(enabled, std::memory_order_relaxed); }
   bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
   void SetSampling(uint64_t one_in) { one_in_.store(one_in, std::memory_order_relaxed); }
@@ -85,7 +85,7 @@ class SpanQueue {
   std::deque<Span> spans_ KIWI_GUARDED_BY(mu_);
 };
 
-// Returns the queue of the process.
+// Returns the process-wide queue.
 inline SpanQueue& Spans() {
   static auto* const queue = new SpanQueue;
   return *queue;

@@ -7,7 +7,7 @@
 namespace kiwi {
 namespace {
 
-// Of an unquoted word: \v and \f separate only in front of a word, as in Redis.
+// As in Redis, \v and \f are skipped before an unquoted word, but do not end one.
 bool EndsWord(char c) { return c == ' ' || c == '\n' || c == '\r' || c == '\t' || c == '\0'; }
 
 int HexDigit(char c) {
@@ -33,8 +33,8 @@ char Unescape(char c) {
   }
 }
 
-// Reads what stands behind an opening quote at line[*read] and writes it at line[*write]; leaves
-// *read behind the closing quote. False when that is missing.
+// Unescapes the quoted text at line[*read] to line[*write], and advances *read past the closing
+// quote. Returns false if there is no closing quote.
 bool ReadQuoted(char* line, size_t size, char quote, size_t* read, size_t* write) {
   size_t r = *read;
   while (r < size && line[r] != '\0') {

@@ -1,6 +1,6 @@
-// Splits a line into words as Redis's inline commands and configuration values do: blanks separate;
-// "…" knows \n \r \t \b \a \xHH and \<any>, '…' knows \' only; a word may mix quoted and plain
-// parts. A NUL ends the line.
+// Splits a line into words, as Redis does for inline commands and configuration values. Blanks
+// separate words, and a NUL ends the line. Double quotes support \n \r \t \b \a \xHH and \<any>;
+// single quotes support only \'. A word may mix quoted and plain parts.
 #pragma once
 
 #include <string>
@@ -9,14 +9,14 @@
 
 namespace kiwi {
 
-// Appends the words to *args as views into `line`, which is rewritten where a word is quoted (a
-// word is never longer than its spelling). False on unbalanced quotes, with *args as it was.
+// Appends the words to *args as views into `line`, and unescapes quoted words in place. On
+// unbalanced quotes, returns false and leaves *args unchanged.
 bool SplitArgsInPlace(char* line, size_t size, std::vector<std::string_view>* args);
 
-// The same into strings of their own. *args is replaced.
+// Like SplitArgsInPlace, but copies the words and replaces *args.
 bool SplitArgs(std::string_view line, std::vector<std::string>* args);
 
-// The word spelled so that SplitArgs reads it back: as it is where that works, else "quoted".
+// Quotes the word if necessary, so that SplitArgs reads it back unchanged.
 std::string QuoteArg(std::string_view word);
 
 }  // namespace kiwi

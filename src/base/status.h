@@ -17,11 +17,11 @@ enum class StatusCode : unsigned char {
   kNotFound,
   kInvalidArgument,    // the caller's input is wrong; the message says what is allowed
   kCorruption,         // stored bytes fail their checksum or do not decode
-  kIo,                 // the disk refused: full, failing, or gone; after it nothing is promised
-  kNoSpace,            // the disk is full: an kIo that ends when space returns
-  kBusy,               // a bound was reached; try again later
+  kIo,                 // the disk failed; the effect of the operation is unknown
+  kNoSpace,            // the disk is full; like kIo, but ends when space is freed
+  kBusy,               // a limit was reached; try again later
   kUnavailable,        // Raft: the wanted entry or snapshot is not (yet) here
-  kCompacted,          // Raft: the wanted index lies before the first one kept
+  kCompacted,          // Raft: the index precedes the first retained entry
   kSnapshotOutOfDate,  // Raft: the snapshot is older than what the log already covers
   kSnapshotTemporarilyUnavailable,
   kNotLeader,
@@ -35,7 +35,7 @@ enum class StatusCode : unsigned char {
 // The code's name as it appears in logs and metrics, e.g. "Corruption".
 std::string_view StatusCodeName(StatusCode code);
 
-// Cheap when ok (one pointer, null). Copyable; immutable once made.
+// Immutable and copyable. An ok status is a null pointer.
 class [[nodiscard]] Status {
  public:
   Status() = default;
@@ -98,7 +98,7 @@ class [[nodiscard]] Result {
 
 #define KIWI_CONCAT_INNER(a, b) a##b
 #define KIWI_CONCAT(a, b) KIWI_CONCAT_INNER(a, b)
-// KIWI_ASSIGN_OR_RETURN(auto x, MakeX()); returns the error, or goes on with x.
+// KIWI_ASSIGN_OR_RETURN(auto x, MakeX()) assigns the value or returns the error.
 #define KIWI_ASSIGN_OR_RETURN(lhs, expr) \
   KIWI_ASSIGN_OR_RETURN_IMPL(KIWI_CONCAT(kiwi_result_, __LINE__), lhs, expr)
 #define KIWI_ASSIGN_OR_RETURN_IMPL(tmp, lhs, expr) \

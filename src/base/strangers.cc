@@ -18,9 +18,10 @@ std::string_view AddressBytes(const void* bytes, size_t size) {
   return {static_cast<const char*>(bytes), size};
 }
 
-// Every connection is silent at first. So silent ones keep a quarter of the places, or talking
-// strangers could fill all others and have each new connection evicted before its first byte.
-Evictable::Stage StageThatGivesWay(std::span<const Evictable> connections) {
+// Every connection starts out silent, so a quarter of the places is reserved for silent ones.
+// Otherwise unauthenticated talkers could fill all places, and each new connection would be evicted
+// before its first byte.
+Evictable::Stage StageToEvict(std::span<const Evictable> connections) {
   using Stage = Evictable::Stage;
   const auto silent = std::ranges::count(connections, Stage::kSilent, &Evictable::stage);
   const auto talking = std::ranges::count(connections, Stage::kTalking, &Evictable::stage);
@@ -62,7 +63,7 @@ Evictable::Stage Evictable::StageOf(int fd) {
 }
 
 size_t ChooseEvicted(std::span<const Evictable> connections) {
-  const Evictable::Stage stage = StageThatGivesWay(connections);
+  const Evictable::Stage stage = StageToEvict(connections);
   std::map<PeerSource, size_t> counts;
   size_t chosen = 0;
   size_t most = 0;

@@ -1,5 +1,5 @@
-// The two rules by which all ports treat peers that have not logged in: how long the answer to a login
-// waits, and which connection gives way when there are too many (docs/decisions/079-strangers.md).
+// How all ports treat unauthenticated peers: how long the reply to a login is delayed, and which
+// connection is evicted when there are too many (docs/decisions/079-strangers.md).
 #pragma once
 
 #include <array>
@@ -17,10 +17,10 @@ using PeerSource = uint64_t;
 // Returns the source of a connected socket. Unix sockets and broken connections share one source.
 PeerSource SourceOf(int fd);
 
-// Slows down the guessing of passwords. A source may fail ten times at once, and then ten times a
-// second. Beyond that, the answers to its logins wait. Right logins wait as long as wrong ones, or a
-// guesser would take silence for a refusal. No login is refused, and none waits longer than
-// kDelayMsMax, so nobody can lock others out. The class is thread-safe and has a fixed size.
+// Slows down password guessing. A source may fail ten times in a burst, and then ten times per
+// second. Beyond that, replies to its logins are delayed. Successful logins are delayed too, or a
+// guesser could take silence for a refusal. No login is refused or delayed by more than
+// kDelayMsMax, so nobody can lock others out. Thread-safe, and of fixed size.
 class LoginThrottle {
  public:
   static constexpr int64_t kFailureMs = 100;
@@ -51,8 +51,8 @@ struct Evictable {
   Stage stage = Stage::kSilent;
 };
 
-// Returns the index of the connection that gives way. `connections` is not empty, and begins with the
-// oldest. Silent connections go first, and those that have logged in go last. Within a stage, the
+// Returns the index of the connection to evict. `connections` must be non-empty and ordered oldest
+// first. Silent connections are evicted first, and authenticated ones last. Within a stage, the
 // source with the most connections loses its oldest.
 size_t ChooseEvicted(std::span<const Evictable> connections);
 

@@ -1,4 +1,4 @@
-// A hash for tables of strings that clients choose. It differs from process to process: no reply and no
+// Hashes client-chosen strings for hash tables. The seed differs between processes, so no reply or
 // replicated change may depend on the order of such a table.
 #pragma once
 
@@ -12,7 +12,7 @@ namespace kiwi {
 struct StringHash {
   using is_transparent = void;
   size_t operator()(std::string_view text) const {
-    static const uint64_t seed = EntropySeed();  // else clients could choose strings that collide
+    static const uint64_t seed = EntropySeed();  // defeats hash flooding
     return Hash64(text, seed);
   }
 };

@@ -1,4 +1,3 @@
-// Text in ASCII, as commands and options are spelled.
 #pragma once
 
 #include <string>

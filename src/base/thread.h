@@ -1,4 +1,3 @@
-// Starting a thread, which the system may refuse: what a client can cause must not end the process.
 #pragma once
 
 #include <pthread.h>
@@ -12,8 +11,8 @@
 
 namespace kiwi {
 
-// Runs `run` on *thread, under a name of which the kernel keeps 15 bytes. kUnavailable: the system
-// gives no more threads or memory.
+// Starts `run` on *thread. The kernel keeps 15 bytes of the name. Returns kUnavailable instead of
+// throwing if the system is out of threads or memory, since clients can cause that.
 template <typename Run>
 [[nodiscard]] Status StartThread(const std::string& name, std::thread* thread, Run run) {
   try {

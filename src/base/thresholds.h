@@ -21,7 +21,7 @@ inline constexpr size_t kNoteEachMax = 4096;
 
 // --- value_bytes: of a stored value ---
 
-// A larger value lies beside its object, since a page of up to 32 objects is written whole.
+// A larger value is stored outside its object, because a page of up to 32 objects is written whole.
 inline constexpr size_t kInlineValueMax = 1536;
 // A string of at most this size is always copied into the reply at once.
 inline constexpr size_t kNotWorthCursor = 4 << 10;
@@ -52,7 +52,7 @@ inline constexpr size_t kShortGrowth = 64 << 10;
 // A write that adds at most this much is admitted as long as maxmemory is not yet exceeded, as in
 // Redis. A larger write must fit below the limit.
 inline constexpr size_t kSmallWriteBytes = 64 << 10;
-// A batch ends behind this many bytes of requests.
+// A batch ends after this many bytes of requests.
 inline constexpr size_t kMaxBatchBytes = 256 << 10;
 // A net loop runs no batch with more bytes of requests, and applies no pass with more.
 inline constexpr size_t kFastBytes = 1 << 20;

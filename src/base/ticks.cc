@@ -12,7 +12,8 @@ namespace kiwi {
 namespace {
 
 #if defined(__x86_64__)
-// Returns the monotonic time and the counter of one moment. A preemption between the two would skew the rate for good.
+// Reads the monotonic clock and the counter at the same moment. A preemption between the two reads
+// would skew the rate permanently.
 std::pair<int64_t, uint64_t> ReadBothClocks() {
   constexpr int64_t kApartNsMax = 200;
   for (int attempts_left = 100;; --attempts_left) {

@@ -1,9 +1,8 @@
-// Cheap time stamps for short durations on hot paths: the processor's own counter where it runs at a
-// constant rate on all cores, else the monotonic clock. Measured on a virtual machine: 37 ns a read
-// against 81 ns of clock_gettime.
+// Cheap timestamps for short durations on hot paths. Uses the processor's time stamp counter if it
+// runs at a constant rate on all cores, and the monotonic clock otherwise. On a virtual machine, a
+// read took 37 ns, against 81 ns for clock_gettime.
 //
-// For durations within one process only: ticks mean nothing to anybody else, and time that is kept
-// or replicated comes from Clock.
+// Ticks are meaningful only within one process. Use Clock for times that are stored or replicated.
 #pragma once
 
 #include <cstdint>
@@ -12,7 +11,7 @@ namespace kiwi {
 
 class Ticks {
  public:
-  // Any thread.
+  // Thread-safe.
   static uint64_t Now() {
 #if defined(__x86_64__)
     if (rate_.use_counter) [[likely]]
@@ -20,7 +19,7 @@ class Ticks {
 #endif
     return Fallback();
   }
-  // 0 when the end lies before the start (the counters of two cores may differ by a few ticks).
+  // Returns 0 if `end` precedes `start`, since the counters of two cores may differ by a few ticks.
   static uint64_t ToNs(uint64_t start, uint64_t end) {
     if (end <= start) return 0;
     return static_cast<uint64_t>(static_cast<double>(end - start) * rate_.ns_per_tick);
@@ -37,12 +36,12 @@ class Ticks {
   static const Rate rate_;
 };
 
-// Times calls that follow each other with one read a call: the end of one is the start of the next.
+// Times consecutive calls with one clock read each: the end of one is the start of the next.
 class LapTimer {
  public:
   LapTimer() : last_(Ticks::Now()) {}
   uint64_t Restart() { return last_ = Ticks::Now(); }
-  // Nanoseconds since the last lap, or since it was made.
+  // Returns the time since the previous lap, or since construction.
   uint64_t LapNs() {
     const uint64_t now = Ticks::Now();
     const uint64_t ns = Ticks::ToNs(last_, now);

@@ -12,8 +12,8 @@ namespace kiwi {
 namespace {
 
 constexpr size_t kTraceLinesMax = 8192;
-constexpr size_t kTraceTextMax = 512;  // so that all of them take a few megabytes
-constexpr int kLoggedStagesMax = 200;  // in one second
+constexpr size_t kTraceTextMax = 512;  // limits all retained lines to a few megabytes
+constexpr int kLoggedStagesMax = 200;  // per second
 
 thread_local const std::string* t_trace = nullptr;
 
@@ -90,7 +90,8 @@ void LogTraceStage(size_t module, std::string_view id, std::string line) {
   KeepTraceLine(id, kLogModules[module], line);
   if (!LogEnabled(module, LogLevel::kInfo) || !Traces().MayLog()) return;
   line.append(" trace=").append(id);
-  const std::string* const before = std::exchange(t_trace, nullptr);  // it is named already
+  // The line already has the id.
+  const std::string* const before = std::exchange(t_trace, nullptr);
   LogLine(module, LogLevel::kInfo, std::move(line));
   t_trace = before;
 }

@@ -1,6 +1,5 @@
-// Requests that their clients trace (CLIENT TRACE). Each line about one of them ends with trace=ID,
-// whichever thread or node writes it. The last lines are also kept in memory, for RAFT.TRACE.
-// Thread-safe.
+// Request tracing (CLIENT TRACE). Every log line about a traced request ends with trace=ID, on all
+// threads and nodes. The latest lines are also kept in memory, for RAFT.TRACE. Thread-safe.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +14,7 @@
 namespace kiwi {
 
 inline constexpr size_t kTraceIdBytesMax = 64;
-// The first line of a trace begins with this, on the node that serves the client.
+// The start of a trace's first line, on the node that serves the client.
 inline constexpr std::string_view kTraceStart = "request received";
 using TraceId = std::shared_ptr<const std::string>;  // null: the request is not traced
 
@@ -23,7 +22,7 @@ using TraceId = std::shared_ptr<const std::string>;  // null: the request is not
 bool IsTraceId(std::string_view id);
 std::string RandomTraceId();
 
-// All lines that this thread logs until the end of the scope concern the request. Does nothing for null.
+// Tags all lines that this thread logs within the scope with `id`. Does nothing if `id` is null.
 class TraceScope {
  public:
   explicit TraceScope(const TraceId& id) {
@@ -43,7 +42,7 @@ class TraceScope {
   void Begin(const TraceId& id);
   void Leave();
 
-  TraceId id_;  // the request may end before the scope
+  TraceId id_;  // Owned, because the request may end before the scope.
   const std::string* before_ = nullptr;
 };
 
@@ -53,12 +52,11 @@ struct TraceLine {
   std::string text;
 };
 
-// A stage of a traced request. The line is always kept, and logged at kInfo; beyond a limit for each
-// second it is only kept, so that clients cannot fill the disk with log lines. Requests that yield
-// spans (base/span.h) have no such lines.
+// Records a stage of a traced request, and logs it at kInfo. Logging is rate-limited, so that
+// clients cannot fill the disk. Requests that yield spans have no such lines.
 void LogTraceStage(size_t module, std::string_view id, std::string line);
 void KeepTraceLine(std::string_view id, std::string_view module, std::string_view text);
-// The lines of a request that this node still has, oldest first.
+// Returns the retained lines of a request, oldest first.
 std::vector<TraceLine> FindTrace(std::string_view id);
 
 }  // namespace kiwi

@@ -152,7 +152,7 @@ Result<std::vector<Value>> Client::Commands(const std::vector<std::vector<std::s
 Result<std::vector<Value>> Client::Exchange(size_t count) {
   std::vector<Value> replies;
   if (const Status sent = SendUnsent(0); !sent.ok()) {
-    // A server that has refused this side's certificate has said so before it closed the connection.
+    // A server that refused our certificate sent an alert before it closed the connection.
     const Status received = ReadReplies(&replies);
     return IsAboutCertificate(received) ? received : sent;
   }
@@ -175,7 +175,7 @@ Status Client::Write(std::string_view bytes) {
 Result<size_t> Client::WriteSome(std::span<const iovec> pieces) {
   KIWI_RETURN_IF_ERROR(SendUnsent(MSG_DONTWAIT));
   if (has_unsent()) return size_t{0};
-  // Bytes count as taken before they leave. TLS may deliver bytes that it has not reported as
+  // Report bytes as accepted before sending them. TLS may deliver bytes that it has not reported as
   // written, and the caller must know every command that the server may have seen.
   for (const iovec& piece : pieces) {
     unsent_.append(static_cast<const char*>(piece.iov_base),

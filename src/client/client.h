@@ -1,4 +1,4 @@
-// A connection to a server, on its client port. One thread at a time.
+// A blocking client connection to a server that speaks RESP. Not thread-safe.
 #pragma once
 
 #include <sys/uio.h>
@@ -25,8 +25,8 @@ class Session;
 
 namespace kiwi::client {
 
-// A reply: text (errors and numbers as text too), or a list. A map is a list of names and values by
-// turns.
+// A reply: either text (including errors and numbers) or a list. A map is a list of alternating
+// names and values.
 struct Value {
   bool error = false;
   bool list = false;
@@ -34,17 +34,17 @@ struct Value {
   std::string text;
   std::vector<Value> items;
 
-  // Of a map; an empty value if it has no such name.
+  // Looks up a name in a map. Returns an empty value if it is absent.
   const Value& operator[](std::string_view name) const;
-  int64_t number() const;  // 0 if it is none
+  int64_t number() const;  // 0 if the text is not a number
 };
 
 // Appends a command as RESP.
 void AppendCommand(const std::vector<std::string_view>& args, std::string* out);
 
-// Says how to connect and log in. Without a user and a password, the client does not log in.
+// How to connect and log in. Without a user and a password, the client does not log in.
 struct ConnectOptions {
-  std::string user = {};  // If it is empty, the password is that of the default user.
+  std::string user = {};  // empty for the default user
   std::string password = {};
   std::shared_ptr<const tls::Context> tls = nullptr;  // Null means plain TCP.
   // The server's certificate must have this name, which is also sent as SNI. Empty means the host.
@@ -66,7 +66,7 @@ class Client {
   Result<Value> Command(const std::vector<std::string>& args);
   // Sends all commands before it reads their replies.
   Result<std::vector<Value>> Commands(const std::vector<std::vector<std::string>>& commands);
-  // For the replies to come.
+  // Applies to later replies.
   void SetTimeout(int64_t timeout_ms);
 
   // The methods below serve callers that encode commands themselves, or wait for several sockets.
@@ -75,8 +75,8 @@ class Client {
   int fd() const;
   // Sends all bytes, and waits for room.
   Status Write(std::string_view bytes);
-  // Takes as many bytes as it can without waiting, and returns their number. While has_unsent(), the
-  // caller must call it again when fd() is writable, if need be without pieces.
+  // Accepts as many bytes as it can without blocking, and returns their number. While has_unsent(),
+  // call it again whenever fd() is writable, with no pieces if there is nothing new.
   Result<size_t> WriteSome(std::span<const iovec> pieces);
   bool has_unsent() const { return !unsent_.empty(); }
   // Returns bytes that have arrived, 0 at the end of the input, or nullopt if it would have to wait.
@@ -99,7 +99,7 @@ class Client {
   Status Broken(const std::string& why) const;
   Status BrokenBy(int error) const;
 
-  redisContext* const context_;  // Only its socket and its parser of replies are used.
+  redisContext* const context_;  // Only its socket and its reply parser are used.
   const std::string address_;
   std::unique_ptr<tls::Session> tls_;
   std::string unsent_;

@@ -32,7 +32,7 @@ uint64_t LinkFaults::Inject(const LinkFaultRule& rule) {
   if (rules_.size() >= kRulesMax) return 0;
   const uint64_t id = next_id_++;
   rules_.push_back({id, rule, 0});
-  RecordLocked(orders_, WithId("inject " + std::string(LinkFaultKindName(rule.kind)), id),
+  RecordLocked(commands_, WithId("inject " + std::string(LinkFaultKindName(rule.kind)), id),
                rule.from, rule.to);
   rules_active_.store(rules_.size(), std::memory_order_relaxed);
   version_.fetch_add(1, std::memory_order_release);
@@ -54,7 +54,7 @@ bool LinkFaults::Clear(uint64_t id) {
   const auto it = std::find_if(rules_.begin(), rules_.end(),
                                [id](const LinkFaultEntry& entry) { return entry.id == id; });
   if (it == rules_.end()) return false;
-  RecordLocked(orders_, WithId("clear " + std::string(LinkFaultKindName(it->rule.kind)), id),
+  RecordLocked(commands_, WithId("clear " + std::string(LinkFaultKindName(it->rule.kind)), id),
                it->rule.from, it->rule.to);
   rules_.erase(it);
   rules_active_.store(rules_.size(), std::memory_order_relaxed);
@@ -65,12 +65,12 @@ bool LinkFaults::Clear(uint64_t id) {
 std::vector<LinkFaultEvent> LinkFaults::Events() const {
   MutexLock lock(mu_);
   std::vector<LinkFaultEvent> events;
-  events.reserve(orders_.size() + met_.size());
-  auto order = orders_.begin();
-  auto met = met_.begin();
-  while (order != orders_.end() || met != met_.end()) {
+  events.reserve(commands_.size() + affected_.size());
+  auto order = commands_.begin();
+  auto met = affected_.begin();
+  while (order != commands_.end() || met != affected_.end()) {
     const bool next_is_order =
-        met == met_.end() || (order != orders_.end() && order->number < met->number);
+        met == affected_.end() || (order != commands_.end() && order->number < met->number);
     events.push_back(next_is_order ? (order++)->event : (met++)->event);
   }
   return events;
@@ -78,7 +78,7 @@ std::vector<LinkFaultEvent> LinkFaults::Events() const {
 
 void LinkFaults::Record(std::string what, uint64_t from, uint64_t to) {
   MutexLock lock(mu_);
-  RecordLocked(orders_, std::move(what), from, to);
+  RecordLocked(commands_, std::move(what), from, to);
 }
 
 void LinkFaults::RecordLocked(Row& row, std::string what, uint64_t from, uint64_t to) {
@@ -118,10 +118,10 @@ LinkVerdict LinkFaults::Evaluate(uint64_t from, uint64_t to, std::string_view wh
                                     static_cast<uint64_t>(std::max<int64_t>(1, rule.delay_ms))));
         break;
     }
-    // Delays are many and alike; the rule's count tells of them.
+    // Delays would flood the log, so they are only counted.
     if (rule.kind != LinkFaultKind::kDelay) {
-      RecordLocked(met_, std::string(LinkFaultKindName(rule.kind)) + " " + std::string(what), from,
-                   to);
+      RecordLocked(affected_, std::string(LinkFaultKindName(rule.kind)) + " " + std::string(what),
+                   from, to);
     }
     if (verdict.drop) break;
   }

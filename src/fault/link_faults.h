@@ -1,9 +1,9 @@
-// Faults on the links between nodes, for tests: which messages from one node to another are held
-// up, lost, doubled, or overtaken, and which directions are cut. A registry that the transport asks
-// for every message, and that FAULT.* commands fill. Without rules a question costs one load.
+// Injects faults into the links between nodes: delays, losses, duplicates, reordering and
+// partitions. FAULT.* commands add rules, and the transport consults them for every message.
+// Without rules, a check costs one load.
 //
-// A rule names the direction of the messages, and whoever carries them honours it: it works when
-// told to the sender, to the receiver, or to both (then each throws its own dice).
+// A rule names a direction, and may be installed on the sender, on the receiver, or on both. With
+// both, each side applies the probability independently.
 #pragma once
 
 #include <atomic>
@@ -21,7 +21,7 @@ namespace kiwi::fault {
 
 enum class LinkFaultKind : uint8_t {
   kDelay,      // each message waits delay_ms; order is kept
-  kDrop,       // Raft messages only: the service stream is ordered and has no holes
+  kDrop,       // Raft messages only, since the service stream must have no gaps
   kPartition,  // Raft messages vanish, service streams break, and the link falls silent
   kDuplicate,  // Raft messages only
   kReorder,    // Raft messages only: waits up to delay_ms while others pass
@@ -33,14 +33,14 @@ struct LinkFaultRule {
   uint64_t from = 0;  // 0: any node
   uint64_t to = 0;    // 0: any node
   LinkFaultKind kind = LinkFaultKind::kDrop;
-  double probability = 1.0;  // of each message; not for kPartition, which is always whole
+  double probability = 1.0;  // per message; ignored for kPartition
   int64_t delay_ms = 10;     // kDelay, kReorder
 };
 
 struct LinkFaultEntry {
   uint64_t id = 0;
   LinkFaultRule rule;
-  uint64_t hits = 0;  // messages it has met
+  uint64_t hits = 0;  // messages affected
 };
 
 struct LinkFaultEvent {
@@ -65,28 +65,27 @@ class LinkFaults {
   uint64_t Inject(const LinkFaultRule& rule);  // the rule's id, from 1 on, never used again
   std::vector<LinkFaultEntry> List() const;    // ascending by id
   bool Clear(uint64_t id);                     // false: no such rule
-  // The last kEventsKept orders and the last kEventsKept messages met, oldest first: however many
-  // messages a rule meets, what was done stays known.
+  // Returns the last kEventsKept commands and the last kEventsKept affected messages, oldest first.
+  // They are kept apart, so that a flood of messages cannot push out the commands.
   std::vector<LinkFaultEvent> Events() const;
-  // For faults of other kinds (crash, pause …), so that one log tells a run's scenario: an id of the
-  // same row, and an order to remember.
+  // Let other kinds of faults (crash, pause, …) share the sequence of ids and the event log.
   uint64_t TakeId();
   void Record(std::string what, uint64_t from, uint64_t to);
 
-  // What happens to a Raft message. what: for the event log.
+  // Decides the fate of a Raft message. `what` describes it in the event log.
   LinkVerdict Evaluate(uint64_t from, uint64_t to, std::string_view what);
-  // These tell what service messages and pings suffer: the direction is cut, or each is held up.
+  // Service messages and pings are affected only by partitions and delays.
   bool Partitioned(uint64_t from, uint64_t to) const;
   // Returns true if either direction is cut. A new connection needs both.
   bool Separated(uint64_t a, uint64_t b) const { return Partitioned(a, b) || Partitioned(b, a); }
   int64_t ServiceDelayMs(uint64_t from, uint64_t to);
 
   bool active() const { return rules_active_.load(std::memory_order_relaxed) != 0; }
-  // Grows with every Inject and Clear: tells when streams have to be looked at again.
+  // Increases with every Inject and Clear, so that the transport knows when to recheck its streams.
   uint64_t version() const { return version_.load(std::memory_order_acquire); }
 
   static constexpr size_t kEventsKept = 4096;
-  static constexpr size_t kRulesMax = 1024;  // Inject beyond it returns 0
+  static constexpr size_t kRulesMax = 1024;  // Inject returns 0 beyond this
 
  private:
   bool Hits(const LinkFaultRule& rule, uint64_t from, uint64_t to) KIWI_REQUIRES(mu_);
@@ -105,8 +104,8 @@ class LinkFaults {
   uint64_t next_id_ KIWI_GUARDED_BY(mu_) = 1;
   std::vector<LinkFaultEntry> rules_ KIWI_GUARDED_BY(mu_);
   uint64_t next_event_ KIWI_GUARDED_BY(mu_) = 1;
-  Row orders_ KIWI_GUARDED_BY(mu_);
-  Row met_ KIWI_GUARDED_BY(mu_);
+  Row commands_ KIWI_GUARDED_BY(mu_);
+  Row affected_ KIWI_GUARDED_BY(mu_);
 };
 
 }  // namespace kiwi::fault

@@ -1,4 +1,4 @@
-// A clock that tests set wrong: an offset of the wall clock, a drift of the monotonic one.
+// A clock for tests, with an offset on the wall clock and a drift on the monotonic one.
 #pragma once
 
 #include <atomic>
@@ -9,14 +9,15 @@
 
 namespace kiwi::fault {
 
-// Thread-safe. Until the first drift a question costs one load more than the clock below.
+// Thread-safe. Until a drift is set, a read costs one extra load.
 class SkewedClock final : public Clock {
  public:
-  explicit SkewedClock(Clock* clock) : clock_(clock) {}  // outlives it
+  explicit SkewedClock(Clock* clock) : clock_(clock) {}  // `clock` must outlive this object.
 
-  // From now on the wall clock is so much ahead of the true one.
+  // Puts the wall clock `ms` ahead of the real one.
   void SetSkewMs(int64_t ms);
-  // From now on the monotonic clock runs so much faster; above -100. It keeps what it has gained.
+  // Makes the monotonic clock run `percent` faster, which must be above -100. Earlier drift is
+  // kept.
   void SetDriftPercent(int percent);
 
   int64_t WallMs() override { return WallUs() / 1000; }
@@ -31,8 +32,8 @@ class SkewedClock final : public Clock {
   std::atomic<bool> drifts_{false};
   Mutex mu_;
   int drift_percent_ KIWI_GUARDED_BY(mu_) = 0;
-  int64_t drift_base_ns_ KIWI_GUARDED_BY(mu_) = 0;   // since then, by the clock below
-  int64_t drift_shown_ns_ KIWI_GUARDED_BY(mu_) = 0;  // what was shown then
+  int64_t drift_base_ns_ KIWI_GUARDED_BY(mu_) = 0;   // real time of the last change of drift
+  int64_t drift_shown_ns_ KIWI_GUARDED_BY(mu_) = 0;  // skewed time at that moment
 };
 
 }  // namespace kiwi::fault

@@ -1,5 +1,5 @@
-// When a key was last used, and how often lately: 32 bits in its object. Eviction, OBJECT IDLETIME and
-// OBJECT FREQ read them. They are no part of the replicated state: each node notes what it sees.
+// A key's last access time and access frequency, in 32 bits of its object. Used by eviction, OBJECT
+// IDLETIME and OBJECT FREQ. Not replicated: each node records the accesses that it sees.
 #pragma once
 
 #include <algorithm>
@@ -9,18 +9,18 @@
 
 namespace kiwi::keyspace {
 
-// How the frequency follows the accesses: lfu-log-factor and lfu-decay-time.
+// The options lfu-log-factor and lfu-decay-time.
 struct FrequencyScale {
   int64_t log_factor = 10;
-  int64_t decay_minutes = 1;  // until an unused key loses one; 0: never
+  int64_t decay_minutes = 1;  // idle time per decrement; 0: never
 };
 
 class Access {
  public:
-  // Of a new key, so that it is not the first to go.
+  // A new key starts above 0, so that it is not evicted first.
   static constexpr uint8_t kNewFrequency = 5;
 
-  Access() = default;  // not known
+  Access() = default;  // unknown
   explicit Access(uint32_t second, uint8_t frequency = kNewFrequency)
       : bits_((second & kSecondMask) | uint32_t{frequency} << kSecondBits) {}
   static Access FromBits(uint32_t bits) {
@@ -30,7 +30,7 @@ class Access {
   }
   uint32_t bits() const { return bits_; }
 
-  // Wraps after 194 days. A time that lies ahead, as a node's clock may, counts as now.
+  // Wraps after 194 days. A time in the future, due to clock skew, counts as now.
   uint32_t IdleSeconds(uint32_t now_s) const {
     const uint32_t idle = (now_s - bits_) & kSecondMask;
     return bits_ == 0 || idle > kIdleMax ? 0 : idle;
@@ -56,7 +56,8 @@ class Access {
     return Access(now_s, frequency);
   }
 
-  // The lrfu policies count up to seven uses in the place of the frequency. After the first, a second counts once.
+  // The lrfu policies store up to seven uses instead of the frequency. After the first use, at most
+  // one per second counts.
   Access Used(uint32_t now_s) const {
     const bool counts = uses() == 0 || (uses() < kUsesMax && IdleSeconds(now_s) != 0);
     return Access(now_s, static_cast<uint8_t>(kNewFrequency + uses() + (counts ? 1 : 0)));

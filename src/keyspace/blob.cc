@@ -50,9 +50,9 @@ std::optional<int64_t> Blob::Memoize(
 void Blob::Resize(size_t size, bool exact) {
   memo_.store(kNoMemo, std::memory_order_relaxed);
   const size_t kept = std::min(size, size_);
-  WillChange(kept, size_ - kept);  // what goes
+  WillChange(kept, size_ - kept);  // the truncated part
   if (size > capacity_) {
-    // Doubling up to a megabyte, then a megabyte at a time and an eighth: as much as appends need.
+    // Double up to a megabyte. Beyond that, add a megabyte and an eighth.
     size_t wanted = size;
     if (!exact) wanted += std::min(size, (size_t{1} << 20) + size / 8);
     capacity_ = AllocationSize(wanted);

@@ -1,4 +1,5 @@
-// A long run of bytes beside its object: strings, and packed blocks that outgrew a page.
+// A long byte string stored outside its object: a string value, or a packed block that is too large
+// to be inline.
 #pragma once
 
 #include <atomic>
@@ -20,17 +21,17 @@ class Blob final : public PiecedBody {
   std::string_view bytes() const { return {data_, size_}; }
   size_t size() const override { return size_; }
 
-  // Keeps what is there; new bytes are undefined. exact: no spare capacity. Growing by a little is
-  // O(1), amortised.
+  // Keeps the existing bytes; new ones are undefined. With `exact`, leaves no spare capacity.
+  // Otherwise growth is amortised O(1).
   void Resize(size_t size, bool exact);
-  // Call it before [offset, offset + size) changes, as far as it exists.
+  // Call before changing [offset, offset + size). The range may extend past the end.
   void WillChange(size_t offset, size_t size);
   char* mutable_data() {
     memo_.store(kNoMemo, std::memory_order_relaxed);
     return data_;
   }
-  // Returns what `compute` derives from the bytes, and remembers it until they change. The only such figure is the
-  // count of a HyperLogLog. The stripe is held, and shared is enough.
+  // Caches what `compute` derives from the bytes, until they change. Used only for the count of a
+  // HyperLogLog. Requires the stripe, at least shared.
   std::optional<int64_t> Memoize(
       FunctionRef<std::optional<int64_t>(std::string_view)> compute) const;
 
@@ -40,7 +41,7 @@ class Blob final : public PiecedBody {
   size_t Defrag(size_t first, MoveBlock move) override;
   void Save(ValueSink& out) const override { out.AppendString(bytes()); }
   std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
-  // Null: malformed, or `valid` says no to its bytes.
+  // Returns null if the input is malformed or `valid` rejects the bytes.
   static Blob* Load(int home, ValueSource& in, FunctionRef<bool(std::string_view)> valid);
 
   size_t piece_count() const override { return size_ == 0 ? 1 : (size_ - 1) / kPieceBytes + 1; }

@@ -1,4 +1,4 @@
-// Values that lie beside their object, because they are large or change in parts.
+// Bodies: values that are stored outside their object, because they are large or change in parts.
 #pragma once
 
 #include <atomic>
@@ -17,17 +17,17 @@ class Keyspace;
 // Returns the block of memory, or a copy of it after freeing the original.
 using MoveBlock = FunctionRef<void*(void* block, size_t size)>;
 
-// A value as it was at one moment.
+// A point-in-time image of a value.
 class ValueImage {
  public:
   virtual ~ValueImage() = default;
-  // Writes what Body::Save would have written then. The thread holds no stripe; this takes the value's
-  // own for a short time at a time.
+  // Writes what Body::Save would have written when the image was taken. The caller must hold no
+  // stripe; this locks the value's stripe for short periods.
   virtual void Save(ValueSink& out) = 0;
 };
 
-// Reference counted: the object holds one reference, a running checkpoint or a cursor another. Only
-// what holds it through the object changes it, under the stripe's exclusive lock.
+// Reference counted: the object holds one reference, and a checkpoint or cursor may hold more. A
+// body is changed only through its object, under the stripe's exclusive lock.
 class Body {
  public:
   explicit Body(int home) : home_(static_cast<uint8_t>(home)) {}
@@ -35,8 +35,8 @@ class Body {
   Body(const Body&) = delete;
   Body& operator=(const Body&) = delete;
 
-  // The stripe whose lock guards it. Changes with the old and the new one held exclusively, so that
-  // who holds one, and finds it here, knows that it stays.
+  // The stripe that guards the body. It changes only while both the old and the new stripe are held
+  // exclusively, so it is stable for a thread that holds the stripe that it names.
   int home() const { return home_.load(std::memory_order_acquire); }
   void set_home(int stripe) {
     home_.store(static_cast<uint8_t>(stripe), std::memory_order_release);
@@ -45,7 +45,7 @@ class Body {
   virtual size_t memory_bytes() const = 0;
   // Returns the number of elements, or of bytes for one block. It is equal on all nodes.
   virtual size_t size() const = 0;
-  // Allocations to give back: decides whether a thread of its own frees it.
+  // The number of allocations decides whether the reaper frees the body.
   virtual size_t allocation_count() const = 0;
   virtual Body* Clone(int home) const = 0;
   // Returns null unless the value is a hash in which a field has a time to live.
@@ -54,20 +54,21 @@ class Body {
   // end. The stripe is held exclusively, and the body is not shared.
   virtual size_t Defrag(size_t /*first*/, MoveBlock /*move*/) { return 0; }
 
-  // Finding an element waits for memory several times. Each of these steps fetches what the next one reads, and the
-  // last one the element. element_hash: with the keyspace's seed.
+  // A lookup takes several dependent cache misses. Each step prefetches what the next one reads,
+  // and the last one prefetches the element. `element_hash` uses the keyspace's seed.
   static constexpr int kPrefetchSteps = 3;
   virtual void Prefetch(uint64_t /*element_hash*/, int /*step*/) const {}
 
-  // --- for checkpoints; the stripe is held, shared or exclusive ---
-  // Writes what the type's load function (types/type.h) reads.
+  // --- checkpoints; the stripe is held, at least shared ---
+
+  // Writes the form that the type's load function (types/type.h) reads.
   virtual void Save(ValueSink& out) const = 0;
-  // Returns an image of a value that takes long to write, for Save without locks. The keyspace outlives it.
+  // Returns an image that can be saved later, without the lock. The keyspace must outlive it.
   virtual std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) = 0;
 
   bool shared() const { return refs_.load(std::memory_order_acquire) != 1; }
   void Ref() { refs_.fetch_add(1, std::memory_order_relaxed); }
-  // True: that was the last one, and the caller deletes it.
+  // Returns true if that was the last reference. The caller must then delete the body.
   [[nodiscard]] bool Unref() { return refs_.fetch_sub(1, std::memory_order_acq_rel) == 1; }
 
  private:

@@ -9,7 +9,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-constexpr size_t kPiecesOfFields = 64;  // under one hold
+constexpr size_t kPiecesOfFields = 64;  // per hold of the lock
 
 }  // namespace
 
@@ -34,7 +34,7 @@ BodyCursor::~BodyCursor() {
     while (*link != this) link = &(*link)->next_cursor_;
     *link = next_cursor_;
   });
-  // The last that has it frees it, where that holds up nobody.
+  // The last holder hands the body to the reaper.
   if (body_.Unref()) impl.reaper.Discard(std::shared_ptr<Body>(&body_));
 }
 

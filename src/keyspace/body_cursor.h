@@ -1,10 +1,10 @@
-// Cursors over one large value as it is at one moment, which hold its stripe's lock for a few pieces at
-// a time.
+// Cursors that read one large value as of one moment, while holding its stripe for only a few
+// pieces at a time.
 //
-// While a cursor is registered with a body, it is told before a piece changes or goes, and keeps an
-// image of one that it has not come to: of each at most once, so that what it keeps is no larger
-// than the value was. A body that is deleted or replaced stays with the cursor, and nobody changes it
-// any more. A body that moves to another key (RENAME) may change its stripe: the cursor follows.
+// A body notifies its cursors before it changes or removes a piece. A cursor that has not reached
+// that piece keeps an image of it, at most once, so its memory is bounded by the original value. If
+// the key is deleted or overwritten, the cursor keeps the body alive, and the body no longer
+// changes. If RENAME moves the body to another stripe, the cursor follows.
 #pragma once
 
 #include <cstddef>
@@ -21,56 +21,56 @@
 
 namespace kiwi::keyspace {
 
-// Used by one thread, which holds no stripe save where it is made.
+// Used by one thread, which must hold no stripe except during construction.
 class BodyCursor {
  public:
   // Walks the pieces [begin, end), or fewer if the body ends before. The caller holds the body's stripe during this
   // call. The keyspace outlives the cursor.
   BodyCursor(Keyspace& keyspace, PiecedBody& body, size_t begin, size_t end);
-  ~BodyCursor();  // takes the body's stripe, shared, for an instant
+  ~BodyCursor();  // Briefly takes the body's stripe, shared.
   BodyCursor(const BodyCursor&) = delete;
   BodyCursor& operator=(const BodyCursor&) = delete;
 
-  // The applier, before the change, with the body's stripe held exclusively.
+  // Called by the applier before the change, with the body's stripe held exclusively.
   void PieceChanging(size_t piece);
 
  protected:
-  // Passes the next pieces, `count` at most: visit is called with the lock held, and with the image
-  // that was kept of the piece, or null if it is unchanged. False: there are no more.
+  // Visits up to `count` pieces under the lock. `kept` is the piece's saved image, or null if it is
+  // unchanged. Returns false if no pieces are left.
   bool Pass(size_t count, FunctionRef<void(size_t piece, std::unique_ptr<PieceImage> kept)> visit);
   const PiecedBody& body() const { return body_; }
 
  private:
   friend class PiecedBody;
-  // Runs it with the body's stripe held.
+  // Calls `run` with the body's stripe held.
   void Held(FunctionRef<void()> run);
 
   Keyspace& keyspace_;
-  PiecedBody& body_;  // a reference of it is held
-  // Guarded by the lock of the body's stripe, as is the list that they hang on.
+  PiecedBody& body_;  // The cursor holds a reference.
+  // Guarded by the body's stripe, as is the body's list of cursors.
   size_t next_;
   const size_t end_;
-  std::map<size_t, std::unique_ptr<PieceImage>> kept_;  // from next_ on
-  BodyCursor* next_cursor_;                             // of the same body
+  std::map<size_t, std::unique_ptr<PieceImage>> kept_;  // changed pieces, from next_ on
+  BodyCursor* next_cursor_;                             // next cursor of the same body
 };
 
-// Bytes of a blob.
+// Reads a byte range of a Blob.
 class BlobCursor final : public BodyCursor {
  public:
   BlobCursor(Keyspace& keyspace, Blob& blob, size_t offset, size_t size);
-  // Appends the next bytes, up to a piece. False: there are no more.
+  // Appends up to one piece. Returns false at the end.
   bool Next(std::string* out);
 
  private:
   const size_t offset_;
-  const size_t last_;  // one behind the last byte
+  const size_t last_;  // exclusive
 };
 
-// Fields of a table, by their positions.
+// Reads a range of positions of a HashTable.
 class TableCursor final : public BodyCursor {
  public:
   TableCursor(Keyspace& keyspace, HashTable& table, size_t begin, size_t end);
-  // Replaces *images by the next pieces, up to 4096 fields. False: there are no more.
+  // Replaces *images with the next pieces, up to 4096 fields. Returns false at the end.
   bool Next(std::vector<std::unique_ptr<FieldsImage>>* images);
 };
 

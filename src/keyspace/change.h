@@ -1,6 +1,5 @@
-// The change event: raised once for each key that a command has changed. WATCH is answered from it
-// (modified_cells.h); listeners serve clients that wait for a key, and those that subscribe to keyspace
-// events.
+// Change events, raised once for each key that a command changes. They feed WATCH (ModifiedCells),
+// blocked clients and keyspace notifications.
 #pragma once
 
 #include <cstdint>
@@ -16,16 +15,16 @@ namespace kiwi::keyspace {
 
 class ChangeListener;
 
-// Names the command that changes keys. Lives for the call of its handler.
+// The command that is changing keys. Lives for the call of its handler.
 struct Cause {
-  std::string_view command;  // "client|getname" form, lower case
-  uint64_t client_id = 0;    // of a client of this node; 0: of another node, or the server itself
-  std::span<const std::string_view> args = {};  // of the command, its name included
-  mutable std::string_view also = {};           // an event besides the command's own
+  std::string_view command;                     // "client|getname" form, lower case
+  uint64_t client_id = 0;                       // 0 unless the client is connected to this node
+  std::span<const std::string_view> args = {};  // including the command's name
+  mutable std::string_view also = {};           // an event in addition to the command's own
   mutable ChangeListener* at_end = nullptr;     // its OnCommandDone is called after the handler
-  mutable uint64_t last_key = 0;                // hash of the key that it has changed last
-  // Not null while somebody follows the commands: takes others with the same effect where the arguments do
-  // not say what was done (commands/types/effects.h).
+  mutable uint64_t last_key = 0;                // hash of the key that it changed last
+  // Non-null while commands are followed (Keyspace::FollowCommands). If the arguments do not
+  // determine the result, the handler adds equivalent commands here.
   std::vector<std::vector<std::string>>* effects = nullptr;
 };
 
@@ -33,54 +32,54 @@ struct Cause {
 struct KeyChange {
   int db = 0;
   std::string_view key;
-  const Object* object = nullptr;  // as it is now; null: the key was removed
-  const Cause* cause = nullptr;    // null: not known
+  const Object* object = nullptr;  // new value; null if the key was removed
+  const Cause* cause = nullptr;    // null if unknown
   bool created = false;            // there was no such key before
 };
 
 // Describes expired fields that a command has removed from a live hash, before its own changes.
 struct ExpiredFields {
   size_t count = 0;
-  bool followed = false;  // Somebody follows the command, so its names are listed.
+  bool followed = false;  // Commands are followed, so `names` is filled.
   std::vector<std::string> names;
   bool overwritten = false;  // The command has given them new values.
   bool with_key = false;     // The command has deleted all other fields. There are no names.
 };
 
-// Told of changes by the applier, which holds the stripes of the command exclusively. Must be quick and
-// must take no stripe lock.
+// Notified of changes by the applier, which holds the command's stripes exclusively. Must be quick
+// and must take no stripe lock.
 class ChangeListener {
  public:
   virtual ~ChangeListener() = default;
   virtual void OnKeyChanged(const KeyChange& change) = 0;
-  // A key that was past its time was removed. Nobody could see it any more: it is no change.
+  // An expired key was removed. It was already invisible, so this does not count as a change.
   virtual void OnKeyExpired(int /*db*/, std::string_view /*key*/) {}
   // A hash was removed because all its fields had expired. That is no change, either.
   virtual void OnHashExpired(int db, std::string_view key) { OnKeyExpired(db, key); }
   // OnKeyChanged follows this call.
   virtual void OnFieldsExpired(int /*db*/, std::string_view /*key*/,
                                const ExpiredFields& /*fields*/) {}
-  // See Cause::at_end. The database and its moment are the command's. The stripes are still held.
+  // See Cause::at_end. `db` is the command's, and its stripes are still held.
   virtual void OnCommandDone(const Db& /*db*/) {}
   // A command, a transaction or a script was applied as a whole.
   virtual void OnRecordApplied() {}
-  // All that the keyspace holds was replaced. OnDatabaseChanged follows for each database.
+  // The whole keyspace was replaced. OnDatabaseChanged follows for each database.
   virtual void OnContentsReplaced() {}
-  // Any key of the database may have changed: it was emptied, exchanged, or came with a snapshot.
+  // Any key of the database may have changed: it was flushed, swapped, or loaded from a snapshot.
   virtual void OnDatabaseChanged(int db) = 0;
-  // The present entry publishes a message. Every node delivers it to its own clients, behind the messages that
-  // `barrier` stands for (PubsubView::Barrier).
+  // The current entry publishes a message. Every node delivers it to its own clients, after the
+  // messages that `barrier` covers (PubsubView::Barrier).
   virtual void OnPublished(bool /*sharded*/, std::string_view /*channel*/,
                            std::string_view /*message*/, uint64_t /*barrier*/) {}
-  // All changes of a log entry, or of a snapshot, were told. No stripe is held.
+  // All changes of a log entry or snapshot have been reported. No stripe is held.
   virtual void OnEntryApplied() {}
 };
 
-// The call of one command's handler by the applier, or by a script: names it as the cause of its changes,
-// and tells the listener of its end.
+// Scope of one handler call by the applier or a script. Makes the command the cause of its changes,
+// and notifies the listener at the end.
 class CommandCall {
  public:
-  // moment: of the log entry, or of the read that runs the script.
+  // `access` is that of the log entry, or of the read that runs the script.
   CommandCall(Keyspace& keyspace, int db, const AccessContext& access, const Cause& cause);
   ~CommandCall();
   CommandCall(const CommandCall&) = delete;

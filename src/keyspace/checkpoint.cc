@@ -12,12 +12,13 @@
 namespace kiwi::keyspace {
 namespace {
 
-// The caller holds all stripes exclusively. A database that a long read still uses goes with that read.
+// The caller holds all stripes exclusively. A database that a long read still uses is freed when
+// that read ends.
 void FreeAllKeys(Keyspace::Impl& keyspace) {
   for (std::shared_ptr<Database>& database : keyspace.databases) {
     database = std::make_shared<Database>(keyspace.next_database_id++);
   }
-  // The allocator would keep the pages for the threads that had them, and the loaders need them now.
+  // The allocator would keep the pages in the old threads' arenas, but the loaders need them now.
   ReleaseFreeMemory();
 }
 
@@ -31,7 +32,7 @@ struct Checkpointer::Impl {
         writer(std::make_shared<CheckpointWriter>(keyspace, files, options)),
         serving(writer.get()) {}
 
-  enum class Phase { kIdle, kBegun, kRunning, kGivenUp };  // given up: begun, and never to run
+  enum class Phase { kIdle, kBegun, kRunning, kGivenUp };  // kGivenUp: begun, but will never run
 
   Keyspace* const keyspace;
   const CheckpointOptions options;
@@ -40,11 +41,12 @@ struct Checkpointer::Impl {
   CondVar ended;
   storage::Files* files KIWI_GUARDED_BY(mu);
   std::shared_ptr<CheckpointWriter> writer KIWI_GUARDED_BY(mu);
-  const CheckpointWriter* serving;  // the same, for the applier; constant but for TakeOver
+  // The writer, for the applier's lock-free use. Only TakeOver changes it.
+  const CheckpointWriter* serving;
   Phase phase KIWI_GUARDED_BY(mu) = Phase::kIdle;
   uint64_t begun_index KIWI_GUARDED_BY(mu) = 0;
-  uint64_t begun_changes KIWI_GUARDED_BY(mu) = 0;  // Keyspace::changes at that time
-  uint64_t saved_changes KIWI_GUARDED_BY(mu) = 0;  // by the last complete one
+  uint64_t begun_changes KIWI_GUARDED_BY(mu) = 0;  // Keyspace::changes at Begin
+  uint64_t saved_changes KIWI_GUARDED_BY(mu) = 0;  // the same, for the last complete checkpoint
   Progress last KIWI_GUARDED_BY(mu);
 };
 
@@ -55,7 +57,7 @@ Checkpointer::~Checkpointer() = default;
 
 Result<CheckpointMeta> Checkpointer::Load(int threads) {
   MutexLock lock(impl_->mu);
-  // What a crash has left of one.
+  // Remove a checkpoint that a crash left unfinished.
   KIWI_RETURN_IF_ERROR(impl_->files->Remove(kUnfinishedName));
   const Result<std::unique_ptr<CheckpointFile>> file = CheckpointFile::Open(*impl_->files);
   if (file.status().code() == StatusCode::kNotFound) return CheckpointMeta{};
@@ -137,7 +139,7 @@ void Checkpointer::TakeOver(Checkpointer& next, FunctionRef<void()> load) {
     if (impl_->phase == Impl::Phase::kBegun) impl_->phase = Impl::Phase::kGivenUp;
   }
 
-  // The old writer may hold the old keys, so it goes first. No stripe may be held when it goes.
+  // The old writer may keep the old keys alive, so destroy it first, with no stripe held.
   auto writer = std::make_shared<CheckpointWriter>(impl_->keyspace, files, impl_->options);
   {
     const StripeLock stripes(*impl_->keyspace, StripeSet::All(), LockMode::kExclusive);

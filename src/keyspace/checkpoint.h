@@ -1,6 +1,6 @@
-// Keeps the keyspace on the disk. A checkpoint is a file that holds the state at one applied index. It is
-// begun between two entries and written by a background thread while the applier goes on; it takes the
-// place of the one before as a whole.
+// Persists the keyspace. A checkpoint is a file with the state at one applied index. It begins
+// between two entries, is written by a background thread while the applier continues, and
+// atomically replaces the previous one.
 #pragma once
 
 #include <cstdint>
@@ -21,8 +21,8 @@ struct CheckpointMeta {
 };
 
 struct CheckpointOptions {
-  size_t written_together_bytes = 256 << 10;  // about, of the leaves that the writer passes
-  // The applier that finds this much waiting writes it by itself.
+  size_t written_together_bytes = 256 << 10;  // approximate size of one write
+  // Above this queue size, the applier writes the queue itself.
   size_t queue_bytes_max = 64 << 20;
 };
 
@@ -32,32 +32,31 @@ using CheckpointPace = std::function<int64_t(uint64_t saved_bytes)>;
 
 class Checkpointer {
  public:
-  // Both outlive it; the files, until others take their place.
+  // `keyspace` must outlive this object, and `files` must live until TakeOver replaces them.
   Checkpointer(Keyspace* keyspace, storage::Files* files, const CheckpointOptions& options = {});
   ~Checkpointer();
 
-  // Once, before anything else, into an empty keyspace: loads the checkpoint (a meta with applied_index 0
-  // when there is none) with its seed and settings. Uses up to `threads` threads.
+  // Loads the checkpoint, with its seed and settings, into the empty keyspace, on up to `threads`
+  // threads. Call it once, first. Without a checkpoint, the result has applied_index 0.
   Result<CheckpointMeta> Load(int threads);
 
-  // Freezes the state. All stripes held exclusively by the caller; takes some microseconds a database.
-  // One checkpoint at a time.
+  // Freezes the state, in some microseconds per database. The caller holds all stripes exclusively.
+  // Only one checkpoint may be in progress.
   void Begin(CheckpointMeta meta);
-  // Writes the state that Begin froze; takes stripe locks (shared) by itself, some tens of microseconds at
-  // a time; durable at return. After an error (disk full) the checkpoint before counts. Without
-  // `pace`, it never pauses.
+  // Durably writes the state that Begin froze. Takes shared stripe locks for some tens of
+  // microseconds at a time. After an error, the previous checkpoint stays valid. Without `pace`, it
+  // never pauses.
   Status Run(const CheckpointPace& pace = {});
 
-  // Loads the last complete checkpoint again and puts it in the place of what is in memory, as a restart
-  // would. kBusy: the two differ, or another checkpoint has begun; nothing was done. For tests.
+  // For tests: replaces the data in memory with the last complete checkpoint, as a restart would.
+  // Returns kBusy and does nothing if the two differ, or if another checkpoint has begun.
   Status Reload(int threads);
 
-  // Any thread. A Run that is going on ends soon, with kAborted; so does every later one.
+  // Makes the current Run, and all later ones, end soon with kAborted. Thread-safe.
   void Cancel();
 
-  // So much of what changes waits to be written (a quarter of queue_bytes_max) that who must not wait
-  // for a disk had better leave changes to another thread. Costs next to nothing. Not beside
-  // TakeOver.
+  // Returns true if the queue exceeds a quarter of queue_bytes_max. A thread that must not block
+  // should then leave writes to another one. Cheap. Must not run concurrently with TakeOver.
   bool FallsBehind() const;
 
   // Replaces the keyspace's contents by those of `next`'s keyspace, and continues with `next`'s files.
@@ -69,11 +68,11 @@ class Checkpointer {
 
   struct Progress {
     bool running = false;
-    uint64_t applied_index = 0;  // of the last complete one
+    uint64_t applied_index = 0;  // of the last complete checkpoint
     uint64_t pages_written = 0;  // by the last or current run
     uint64_t bytes_written = 0;
-    int64_t duration_ms = 0;       // of the last complete one
-    uint64_t unsaved_changes = 0;  // Keyspace::changes since then
+    int64_t duration_ms = 0;       // of the last complete checkpoint
+    uint64_t unsaved_changes = 0;  // growth of Keyspace::changes since then
   };
   Progress progress() const;  // any thread
 

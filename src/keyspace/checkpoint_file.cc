@@ -11,9 +11,9 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Larger than any that a release writes: more would be read into memory for a damaged header.
+// Far above any real block. Bounds the memory that a damaged header can claim.
 constexpr uint32_t kContentsBytesMax = 64 << 20;
-// Less than this is not worth the time.
+// Smaller blocks are not worth compressing.
 constexpr size_t kCompressedBytesMin = 512;
 // After a block that does not compress, this many blocks of its kind are stored without an attempt.
 constexpr int kSkipIncompressible = 7;
@@ -53,7 +53,7 @@ Status DecodeHeader(std::string_view in, BlockHeader* header) {
   return {StatusCode::kCorruption, "not a checkpoint block"};
 }
 
-// stored: what follows the header.
+// `stored` is the bytes after the header.
 Status DecodeContents(uint64_t id, const BlockHeader& header, std::string_view stored,
                       std::string* contents) {
   if (ChecksumOf(id, header, stored) != header.checksum) {
@@ -73,7 +73,7 @@ Status DecodeContents(uint64_t id, const BlockHeader& header, std::string_view s
           "block " + std::to_string(header.number) + " cannot be decompressed"};
 }
 
-// The first block names the file, and so checks itself without its id.
+// The first block contains the file's id, so its checksum does not cover that id separately.
 Status DecodeMetaBlock(const BlockHeader& header, std::string_view stored, StoredMeta* meta) {
   if (header.kind != BlockKind::kMeta || header.number != 0) {
     return {StatusCode::kCorruption, "not a checkpoint"};
@@ -169,7 +169,7 @@ Result<std::string> CheckpointFile::Read(uint64_t position, size_t bytes_max) co
   while (end < bytes()) {
     const Result<BlockHeader> header = ReadHeader(end);
     if (!header.ok()) {
-      if (end > position) break;  // who comes to it is told
+      if (end > position) break;  // The next call reports the error.
       return header.status().code() == StatusCode::kCorruption
                  ? Status(StatusCode::kInvalidArgument, std::string(header.status().message()))
                  : header.status();
@@ -185,7 +185,7 @@ Result<std::string> CheckpointFile::Read(uint64_t position, size_t bytes_max) co
 
 Result<std::vector<CheckpointFile::Run>> CheckpointFile::Runs() const {
   std::vector<Run> runs;
-  size_t large = 0;  // of the value whose blocks come, one behind its place; others may lie between
+  size_t large = 0;  // 1 + index of the open large value's run; other blocks may interleave
   bool ended = false;
   uint32_t number = 0;
   for (uint64_t at = 0; at < bytes(); ++number) {
@@ -230,7 +230,7 @@ Status CheckpointFile::ReadContents(uint64_t position, std::string* contents) co
   return DecodeContents(header.number == 0 ? 0 : id(), header, stored, contents);
 }
 
-// --- a copy ---
+// --- copying ---
 
 CheckpointCopy::~CheckpointCopy() {
   if (file_ != nullptr && !finished_) (void)files_.Remove(kUnfinishedName);

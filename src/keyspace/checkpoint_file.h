@@ -1,6 +1,5 @@
-// The format of checkpoints (docs/formats.md): a file of blocks, each of which checks itself and tells
-// which block of which file it is. The same bytes are a snapshot on its way to another node, and a
-// backup.
+// The checkpoint file format (docs/formats.md): a sequence of blocks, each with a checksum that
+// also covers its number and the file's id. Snapshots and backups use the same bytes.
 #pragma once
 
 #include <cstdint>
@@ -21,28 +20,28 @@ inline constexpr char kCheckpointName[] = "checkpoint";
 inline constexpr char kUnfinishedName[] = "checkpoint.new";
 
 enum class BlockKind : uint8_t {
-  kMeta = 'M',        // the first, and one alone
-  kCells = 'C',       // modified_cells.h, of one stripe after the other
+  kMeta = 'M',        // exactly one, the first
+  kCells = 'C',       // ModifiedCells, stripe by stripe
   kRecords = 'R',     // records.h
-  kPages = 'P',       // page.h
-  kValues = 'V',      // values that are not in a page, each behind its object's head
-  kLargeValue = 'L',  // one of them, which takes several blocks
+  kPages = 'P',       // see AppendPage
+  kValues = 'V',      // values outside pages, each after its object's head
+  kLargeValue = 'L',  // one such value that spans several blocks
   kScripts = 'S',     // scripts.h; missing if there are none
-  kUpload = 'U',      // one of uploads.h, which takes several blocks
+  kUpload = 'U',      // one upload (uploads.h), spanning several blocks
   kEnd = 'E',         // the last
 };
 
 struct BlockHeader {
   static constexpr size_t kBytes = 24;
   static constexpr uint8_t kCompressed = 1;  // by LZ4
-  static constexpr uint8_t kContinues = 2;   // what the last block of this kind began
+  static constexpr uint8_t kContinues = 2;   // continues the last block of this kind
 
   BlockKind kind = BlockKind::kEnd;
   uint8_t flags = 0;
   uint32_t number = 0;          // in its file, from 0
-  uint32_t stored_bytes = 0;    // behind the header
+  uint32_t stored_bytes = 0;    // after the header
   uint32_t contents_bytes = 0;  // uncompressed
-  uint64_t checksum = 0;        // of all this, the stored bytes and the file's id
+  uint64_t checksum = 0;        // covers the header, the stored bytes and the file's id
 };
 
 // Writes a checkpoint. One thread at a time.
@@ -69,13 +68,13 @@ class BlockWriter {
   uint32_t number_ = 0;
   uint64_t bytes_ = 0;
   std::string compressed_;
-  std::map<BlockKind, int> blocks_to_skip_;  // This many are not compressed.
+  std::map<BlockKind, int> blocks_to_skip_;  // blocks to store without trying to compress
 };
 
-// A complete checkpoint, to be read. Thread-safe. Stays what it is when another takes its place.
+// Reads a complete checkpoint, even after a newer one has replaced it. Thread-safe.
 class CheckpointFile {
  public:
-  // kNotFound: there is none.
+  // Returns kNotFound if there is none.
   static Result<std::unique_ptr<CheckpointFile>> Open(const storage::Files& files,
                                                       const std::string& name = kCheckpointName);
 
@@ -85,16 +84,18 @@ class CheckpointFile {
   // See FileReader::stored.
   const storage::FileReader& stored() const { return file_->stored(); }
 
-  // Whole blocks, as they are stored, from the one that begins at `position` on: as many as fit into
-  // bytes_max, but one at least. Empty behind the last. kInvalidArgument: no block begins there.
+  // Returns whole blocks in their stored form, starting at `position`: as many as fit into
+  // bytes_max, but at least one. Returns an empty string at the end, and kInvalidArgument if no
+  // block starts there.
   Result<std::string> Read(uint64_t position, size_t bytes_max) const;
 
-  // Blocks that belong together, by their positions.
+  // The positions of a block and its continuations.
   struct Run {
     BlockKind kind;
     std::vector<uint64_t> blocks;
   };
-  // All runs between the meta and the end. kCorruption: the file is not whole.
+  // Returns all runs between the meta block and the end block, or kCorruption if the file is
+  // incomplete.
   Result<std::vector<Run>> Runs() const;
   Status ReadContents(uint64_t position, std::string* contents) const;
   // Returns the contents of all blocks of the run.
@@ -109,16 +110,17 @@ class CheckpointFile {
   StoredMeta meta_;
 };
 
-// A checkpoint that comes from elsewhere. One thread at a time.
+// Receives a checkpoint from elsewhere, block by block. Not thread-safe.
 class CheckpointCopy {
  public:
   explicit CheckpointCopy(storage::Files* files) : files_(*files) {}
-  ~CheckpointCopy();  // removes what is not finished
+  ~CheckpointCopy();  // Removes an unfinished copy.
 
-  // Writes some of the next blocks. kInvalidArgument: these are not the next ones. kCorruption: they are damaged, or
-  // belong to another checkpoint. Both errors change nothing. kSerialization: this release does not know the format.
+  // Appends blocks. Returns kInvalidArgument if they are out of order, and kCorruption if they are
+  // damaged or belong to another checkpoint; neither changes anything. Returns kSerialization for
+  // an unknown format.
   Status Write(std::string_view blocks);
-  // All blocks came: makes it the checkpoint, durably.
+  // Durably makes the complete copy the current checkpoint.
   Status Finish();
 
   uint64_t position() const { return position_; }

@@ -1,6 +1,7 @@
-// Lets the applier and a running checkpoint share the keys. A checkpoint contains the state at its begin. So each
-// object that existed then is saved once: by the writer during its pass, or by the applier right before it changes
-// or removes the object, whichever comes first. Each leaf remembers which of its objects are still unsaved.
+// Copy-on-write for checkpoints. A checkpoint contains the state at its start, so each object that
+// existed then is saved exactly once: by the writer during its pass, or by the applier just before
+// it changes or removes the object, whichever comes first. Each leaf remembers which of its objects
+// are still unsaved.
 #pragma once
 
 #include <cstdint>
@@ -18,8 +19,8 @@ class ObjectSaver {
 
 // Changed with all stripes held exclusively.
 struct CheckpointHook {
-  uint32_t number = 1;           // of the last checkpoint that began, counted since the start
-  ObjectSaver* saver = nullptr;  // of the last one; it knows whether that is still running
+  uint32_t number = 1;           // number of the latest checkpoint since the start
+  ObjectSaver* saver = nullptr;  // for the latest checkpoint, which may have ended
 };
 
 }  // namespace kiwi::keyspace

@@ -87,13 +87,13 @@ Status CheckpointLoader::LoadOther(const CheckpointFile::Run& run) {
   return impl_.records.Load(records).WithContext("checkpoint");
 }
 
-// Takes over what the checkpoint says of the keyspace as a whole.
+// Applies the checkpoint's seed, settings and other metadata.
 Status CheckpointLoader::Adopt() {
   const StoredMeta& meta = file_.meta();
   impl_.StoreHashSeed(meta.options.hash_seed);
   impl_.StoreSettings(meta.options);
   impl_.checksum.Load(meta.checksum);
-  EmptyDatabases();  // their stripes hash by the old seed
+  EmptyDatabases();  // The old stripes hash with the old seed.
   for (size_t i = 0; i < meta.databases.size(); ++i) {
     impl_.floors[i] = {.flushed = meta.databases[i].flushed_floor,
                        .swapped = meta.databases[i].swapped_floor};

@@ -1,5 +1,5 @@
-// Brings a checkpoint into an empty keyspace, on several threads: first the pages, which become leaves
-// as they are, then the values that lie beside their objects.
+// Loads a checkpoint into an empty keyspace, on several threads: first the pages, each of which
+// becomes a leaf, and then the values outside pages.
 #pragma once
 
 #include <cstdint>
@@ -28,7 +28,7 @@ struct UnloadableKey {
 
 class CheckpointLoader {
  public:
-  // Both outlive it.
+  // Both arguments must outlive the loader.
   CheckpointLoader(Keyspace* keyspace, const CheckpointFile* file)
       : keyspace_(*keyspace), impl_(keyspace->impl()), file_(*file) {}
 
@@ -36,10 +36,10 @@ class CheckpointLoader {
   // first. Loading then uses one thread.
   void DropUnloadable(std::vector<UnloadableKey>* dropped) { dropped_ = dropped; }
 
-  // An error leaves the keyspace half full: it may only be destroyed.
+  // After an error, the keyspace is partly filled and may only be destroyed.
   Status Load(int threads);
-  // Brings in a small part at a time, and calls `visit` with the keyspace that holds it alone; scripts come
-  // first and stay. For those who want to see all keys, but need not have them in memory.
+  // Visits all keys with little memory: loads one small part at a time, and calls `visit` while the
+  // keyspace holds only that part. Scripts are loaded first and stay.
   Status LoadInParts(FunctionRef<Status()> visit);
 
  private:
@@ -59,8 +59,8 @@ class CheckpointLoader {
   // These two return null if the value is malformed.
   static Object* LoadInside(const ObjectHead& head, uint64_t size, ValueSource& in);
   Object* LoadBeside(ObjectHead head, std::optional<uint64_t> size, ValueSource& in) const;
-  // Returns null if the value is malformed. `size` is missing if the value ends its run. While keys are
-  // dropped, `in` then stands behind the value in any case.
+  // Returns null if the value is malformed. `size` is absent if the value ends its run. With
+  // DropUnloadable, `in` is always advanced past the value.
   Body* LoadBody(const ObjectHead& head, std::optional<uint64_t> size, ValueSource& in) const;
   Status OnUnloadable(uint64_t database, const ObjectHead& head);
   // Adds the number of keys in each database to `*keys`.

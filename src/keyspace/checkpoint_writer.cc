@@ -16,7 +16,7 @@ namespace {
 // The applier may wait for the stripe, so the writer releases it at the first of these limits.
 constexpr int kLeavesPerHold = 32;
 constexpr size_t kBytesPerHold = 32 << 10;
-constexpr size_t kSavedAtOnceBytes = 16 << 10;  // of a value; beyond it an image is taken
+constexpr size_t kSavedAtOnceBytes = 16 << 10;  // Larger values are captured as images.
 constexpr auto kPauseMax = std::chrono::milliseconds(20);
 constexpr auto kQueuePollInterval = std::chrono::microseconds(100);
 constexpr int64_t kLongWaitNs = 1'000'000'000;  // A longer wait of the applier causes a warning.
@@ -34,7 +34,7 @@ CheckpointWriter::~CheckpointWriter() {
 void CheckpointWriter::Detach() {
   detached_ = true;
   impl_.checkpoint.saver = nullptr;
-  active_ = false;  // what it holds goes with it, when no stripe is held
+  active_ = false;  // Its data are freed by the destructor, when no stripe is held.
 }
 
 void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
@@ -79,7 +79,7 @@ void CheckpointWriter::Begin(uint64_t applied_index, std::string host) {
 void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
   if (!running()) return;
   const auto place = places_.find(database_id);
-  if (place == places_.end()) return;  // the database is younger than the checkpoint
+  if (place == places_.end()) return;  // The database is newer than the checkpoint.
   if (SaveIfLarge(place->second, object)) return;
   {
     MutexLock lock(waiting_mu_);
@@ -100,9 +100,9 @@ void CheckpointWriter::SaveObject(uint32_t database_id, const Object& object) {
   }
 }
 
-// The applier waits for one portion, not for the whole queue. It writes that portion itself if it can,
-// because the writer's thread may be waiting for the applier's stripe. It polls, because that thread
-// could otherwise take the lock again and again until the queue is empty.
+// Makes the applier wait for one portion, not for the whole queue. The applier writes that portion
+// itself if it can, because the writer's thread may be waiting for the applier's stripe. It polls
+// the lock, because that thread could otherwise keep re-acquiring it until the queue is empty.
 void CheckpointWriter::ShrinkQueue() {
   while (waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max) {
     if (!write_mu_.TryLock()) {
@@ -180,7 +180,7 @@ Status CheckpointWriter::Run(const CheckpointPace& pace) {
     out_.reset();
   }
   Forget();
-  // A full disk gets its space back at once.
+  // Free the space at once, in case the disk is full.
   if (!status.ok()) static_cast<void>(files_.Remove(kUnfinishedName));
   return status;
 }
@@ -207,7 +207,7 @@ Status CheckpointWriter::Write() {
   KIWI_RETURN_IF_ERROR(WriteLargeValues());  // the uploads
   for (uint32_t database = 0; database < databases_.size(); ++database) {
     for (int stripe = 0; stripe < kStripeCount; ++stripe) {
-      KIWI_RETURN_IF_ERROR(WriteShard(database, stripe));
+      KIWI_RETURN_IF_ERROR(WriteStripe(database, stripe));
     }
   }
   // No object is unsaved any more, so the queue cannot grow again.
@@ -228,7 +228,7 @@ std::string CheckpointWriter::EncodeCells() const {
   return out;
 }
 
-Status CheckpointWriter::WriteShard(uint32_t database, int stripe) {
+Status CheckpointWriter::WriteStripe(uint32_t database, int stripe) {
   uint16_t slot = 0;  // in the stripe
   uint64_t from = 0;  // the first hash of the next leaf
   while (slot < kSlotsPerStripe) {
@@ -348,7 +348,7 @@ Status CheckpointWriter::WriteLargeValues() {
   }
 }
 
-// Leaves the disk and the processor to others, unless they wait for this.
+// Pauses as `pace_` asks, to leave the disk and the processor to others.
 Status CheckpointWriter::KeepPace() {
   for (;;) {
     KIWI_RETURN_IF_ERROR(CheckCancelled());
@@ -375,7 +375,8 @@ void CheckpointWriter::Forget() {
   cells_.clear();
   records_.clear();
   scripts_ = {};
-  std::deque<LargeValue> large;  // freed without the lock: an image takes that of its stripe
+  // Freed outside the lock, because an image's destructor takes its stripe.
+  std::deque<LargeValue> large;
   MutexLock lock(waiting_mu_);
   portions_.clear();
   waiting_bytes_.store(0, std::memory_order_relaxed);

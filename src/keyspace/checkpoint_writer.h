@@ -1,7 +1,8 @@
-// Writes checkpoints, one after the other. The writer's thread walks over all leaves, and saves their objects as
-// pages. If the applier changes an object before the writer reaches it, the applier saves that one object into a queue
-// (checkpoint_hook.h), which the writer's thread empties before it walks on. Nobody copies a large value under a
-// lock: whoever saves its object takes an image, which the writer's thread writes.
+// Writes checkpoints, one at a time. The writer's thread walks all leaves and saves their objects
+// as pages. If the applier changes an object before the walk reaches it, the applier saves that
+// object into a queue (ObjectSaver), which the writer's thread drains before it continues. Large
+// values are never copied under a lock: they are captured as an image, which the writer's thread
+// saves later.
 #pragma once
 
 #include <atomic>
@@ -31,12 +32,12 @@ class CheckpointWriter final : public ObjectSaver {
   // All stripes held exclusively.
   void Begin(uint64_t applied_index, std::string host);
   Status Run(const CheckpointPace& pace);
-  // Any thread: a Run that is going on ends soon, with kAborted.
+  // Makes a running Run end soon with kAborted. Thread-safe.
   void Cancel() { cancelled_.store(true, std::memory_order_relaxed); }
-  // The keyspace belongs to another writer from now on. All stripes held exclusively, no Run going on.
+  // Hands the keyspace to another writer. Requires all stripes, exclusively, and no running Run.
   void Detach();
 
-  // Much of what was saved waits to be written.
+  // See Checkpointer::FallsBehind.
   bool falls_behind() const {
     return waiting_bytes_.load(std::memory_order_relaxed) > options_.queue_bytes_max / 4;
   }
@@ -49,7 +50,7 @@ class CheckpointWriter final : public ObjectSaver {
  private:
   struct LargeValue {
     BlockKind kind = BlockKind::kLargeValue;  // or kUpload
-    std::string head;                         // of its object, or of the upload
+    std::string head;                         // head of the object or upload
     std::unique_ptr<ValueImage> image;
   };
 
@@ -70,7 +71,7 @@ class CheckpointWriter final : public ObjectSaver {
   size_t walked_bytes() const { return pages_.size() + values_.size(); }
   Status Write();
   std::string EncodeCells() const;
-  Status WriteShard(uint32_t database, int stripe);
+  Status WriteStripe(uint32_t database, int stripe);
   // Returns once at most queue_bytes_max are waiting. The caller holds a stripe.
   void ShrinkQueue() KIWI_EXCLUDES(write_mu_, waiting_mu_);
   // Writes pages_ and values_, and clears them.
@@ -95,21 +96,21 @@ class CheckpointWriter final : public ObjectSaver {
   bool detached_ = false;
   std::atomic<uint64_t> pages_written_{0};
   std::atomic<uint64_t> bytes_written_{0};
-  std::atomic<uint64_t> bytes_saved_{0};  // This counts the bytes before compression.
+  std::atomic<uint64_t> bytes_saved_{0};  // before compression
 
   // Set by Begin with all stripes held; constant while active.
   std::vector<std::shared_ptr<Database>> databases_;
-  std::unordered_map<uint32_t, uint32_t> places_;  // in databases_, by id
+  std::unordered_map<uint32_t, uint32_t> places_;  // database id to index in databases_
   StoredMeta meta_;
   Records::Frozen records_;
   ScriptStore::State scripts_;
-  std::vector<std::vector<uint64_t>> cells_;  // of each stripe; empty: all zero
+  std::vector<std::vector<uint64_t>> cells_;  // per stripe; empty if all zero
 
   // Only the thread in Run uses these.
   CheckpointPace pace_;
   std::string pages_;
   std::string values_;
-  std::vector<const Object*> unsaved_;  // Of the leaf that is being saved.
+  std::vector<const Object*> unsaved_;  // scratch for SaveLeaf
   ValueEncoder walk_encoder_;
 
   Mutex write_mu_;  // before waiting_mu_
@@ -121,7 +122,7 @@ class CheckpointWriter final : public ObjectSaver {
   // Values that the applier has saved. Each portion is written at once.
   std::deque<std::string> portions_ KIWI_GUARDED_BY(waiting_mu_);
   std::deque<LargeValue> large_ KIWI_GUARDED_BY(waiting_mu_);
-  std::atomic<size_t> waiting_bytes_{0};  // of portions_; written under waiting_mu_
+  std::atomic<size_t> waiting_bytes_{0};  // size of portions_; written under waiting_mu_
 };
 
 }  // namespace kiwi::keyspace

@@ -110,7 +110,7 @@ bool Db::ChangedSince(std::string_view key, uint64_t since, bool existed) const 
   const uint16_t slot = KeySlot(key);
   // Another shard may have changed the key while it had the slot.
   if (impl.slots.moved_at(slot) > since) return true;
-  // Its time alone may have ended it: no entry need have told that.
+  // The key may have expired without any entry removing it.
   if (existed && FindNoTouch(key) == nullptr) return true;
   const uint64_t hash = Hash64(key, impl.options.hash_seed);
   return impl.stripe(StripeOf(slot)).cells.at(ModifiedCells::CellOf(hash, index_)) > since;

@@ -1,4 +1,4 @@
-// Functions of Db that concern all keys of a database: counting, clearing, walking, picking.
+// Operations of Db on a whole database: counting, clearing, scanning and random picks.
 #include <algorithm>
 #include <utility>
 
@@ -16,7 +16,7 @@ constexpr std::string_view kLastFlushRecord = "shard:last-flush";
 // A step of Scan ends after this many keys that are not live.
 constexpr size_t kScanPassMax = 4096;
 
-// Draws of a key that may turn out to be expired.
+// Attempts to draw a key that has not expired.
 constexpr int kRandomTries = 100;
 
 template <typename Field>
@@ -83,7 +83,7 @@ void Db::NoteAllExpired() const {
   });
 }
 
-// The keys of `contents` count as modified in this database.
+// Marks the keys of `contents` as modified in this database.
 void Db::NoteContents(const Db& contents, uint64_t* floor) {
   Keyspace::Impl& impl = keyspace_.impl();
   if (contents.size() > kNoteEachMax) {
@@ -157,7 +157,7 @@ const Object* Db::DrawKey(Random& random) const {
       rank -= count;
       return true;
     });
-    // One whose time has come since the last entry is about to be deleted: others may be, too.
+    // Also skip a key that has expired since the last entry, because it is about to be deleted.
     const bool due = access_.due != nullptr && object->ExpiredAt(access_.due->now_ms());
     if (IsLive(*object) && !due) return object;
   }
@@ -176,7 +176,7 @@ const Object* Db::FirstKey() const {
   return first;
 }
 
-// A page must not end with a leaf: the shape of a table depends on its history, and differs between nodes.
+// A page must not depend on leaf boundaries, because the shape of a table differs between nodes.
 uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                   std::optional<uint16_t> only_slot) const {
   const Database& database = keyspace_.impl().database(index_);
@@ -185,7 +185,7 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
   size_t visited = 0;
   size_t passed = 0;
   const auto full = [&] { return visited >= count || passed >= kScanPassMax; };
-  uint64_t last = 0;  // The key that has filled the page lies here.
+  uint64_t last = 0;  // position of the key that filled the page
   uint64_t next = 0;
   if (only_slot && CursorSlot(cursor) < *only_slot) cursor = MakeCursor(*only_slot, 0);
   const uint32_t end = only_slot ? *only_slot + 1U : kSlotCount;
@@ -193,7 +193,7 @@ uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)
   for (uint32_t slot = CursorSlot(cursor); slot < end && next == 0; ++slot, from = 0) {
     const DbStripe* stripe = database.stripes[slot / kSlotsPerStripe].get();
     if (stripe == nullptr || stripe->count() == 0) {
-      slot |= kSlotsPerStripe - 1;  // the stripe's last
+      slot |= kSlotsPerStripe - 1;  // skip to the stripe's last slot
       continue;
     }
     if (!only_slot && slots.hides(static_cast<uint16_t>(slot))) continue;

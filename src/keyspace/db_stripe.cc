@@ -21,7 +21,7 @@ void DbStripe::AddBytes(uint16_t slot, int64_t delta) {
 
 void DbStripe::AddBytes(int64_t delta) {
   bytes_ += delta;
-  // One writer at a time, by the stripe's lock; read by anyone.
+  // The stripe's lock allows only one writer, so no atomic add is needed.
   shared_.bytes->store(shared_.bytes->load(std::memory_order_relaxed) + delta,
                        std::memory_order_relaxed);
 }

@@ -1,5 +1,5 @@
-// The keys of one stripe of one database: a table a slot, with what is counted over them. Guarded by
-// the stripe's lock.
+// The keys of one database in one stripe: a table for each slot, and statistics. Guarded by the
+// stripe's lock.
 #pragma once
 
 #include <array>
@@ -36,29 +36,31 @@ class DbStripe {
   const SlotTable& table(uint16_t slot) const { return tables_[slot % kSlotsPerStripe]; }
 
   // --- changes ---
-  // Call this before an object of the leaf changes or is replaced, so that a running checkpoint can save it.
+
+  // Call before an object of the leaf changes or is replaced, so that a running checkpoint can save
+  // it.
   void ObjectChanging(Leaf& leaf, const Object& object);
   void Insert(uint16_t slot, uint64_t hash, Object* object);
   // Takes the i-th object out of the leaf for the hash; the caller owns it.
   Object* RemoveAt(uint16_t slot, uint64_t hash, size_t i);
-  // Puts another object of the same key in its place; the caller owns the old one.
+  // Replaces the i-th object with one of the same key. The caller owns the old one.
   void ReplaceAt(Leaf& leaf, uint16_t slot, size_t i, Object* fresh);
-  // An object's expiry went from one time to the other in place (kNoExpiry: none).
+  // Call after an object's expiry changed in place. Either time may be kNoExpiry.
   void ExpiryChanged(Leaf& leaf, uint16_t slot, int64_t from_ms, int64_t to_ms);
-  // These two enclose a change in place to the times of an object's fields.
+  // Call these before and after an in-place change to the expiry times of an object's fields.
   void UntrackFields(const Object& object) { expiring_hashes_ -= object.has_expiring_fields(); }
   void TrackFields(Leaf& leaf, uint16_t slot, const Object& object);
   void AddBytes(uint16_t slot, int64_t delta);
-  // Loading: a leaf as it was stored. False: it overlaps another.
+  // Installs a leaf from a checkpoint. Returns false if it overlaps another.
   bool Install(uint16_t slot, uint64_t first_hash, Leaf* leaf);
 
-  // It belongs to another keyspace from now on, which accounts its bytes. Equal seeds.
+  // Moves this stripe and its byte count to another keyspace with the same seed.
   void MoveTo(const Shared& shared);
 
   // --- reads ---
   uint64_t count() const { return count_; }
   uint64_t expiring() const { return expiring_; }
-  uint64_t expiring_hashes() const { return expiring_hashes_; }  // Their fields have times to live.
+  uint64_t expiring_hashes() const { return expiring_hashes_; }  // hashes with expiring fields
   // Sum of the expiry times, for averages.
   __int128 expiry_sum() const { return expiry_sum_; }
   int64_t bytes() const { return bytes_; }
@@ -66,8 +68,8 @@ class DbStripe {
   uint64_t expiring(uint16_t slot) const { return slot_expiring_[slot % kSlotsPerStripe]; }
   // Counts all keys, or those with a time to live. Here and below, the slots in `without` are left out.
   uint64_t Count(bool expiring, const SlotMask& without) const;
-  // Visits the leaf's objects of hashes from `from` on, in the order of hash, then key. False from
-  // visit stops, and is returned; so below.
+  // These visit objects in order of hash and then key, starting at the hash `from`. They stop, and
+  // return false, when `visit` returns false.
   bool VisitInOrder(const Leaf& leaf, uint64_t from, FunctionRef<bool(const Object&)> visit) const;
   bool ForEachInSlot(uint16_t slot, uint64_t from, FunctionRef<bool(const Object&)> visit) const;
   void ForEachInOrder(const SlotMask& without, FunctionRef<bool(const Object&)> visit) const;
@@ -84,7 +86,7 @@ class DbStripe {
   uint64_t KeysIn(size_t slot, bool expiring) const {
     return expiring ? slot_expiring_[slot] : tables_[slot].count();
   }
-  // Makes the leaf's marks those of the latest checkpoint. Must precede any change to the leaf.
+  // Brings the leaf's marks up to the latest checkpoint. Must precede any change to the leaf.
   void UpdateMarks(Leaf& leaf);
   void AddBytes(int64_t delta);
   void LowerDue(Leaf& leaf, uint16_t slot, int64_t at_ms);
@@ -94,11 +96,12 @@ class DbStripe {
   uint64_t count_ = 0;
   uint64_t expiring_ = 0;
   uint64_t expiring_hashes_ = 0;
-  std::array<uint32_t, kSlotsPerStripe> slot_expiring_{};  // These add up to expiring_.
+  std::array<uint32_t, kSlotsPerStripe> slot_expiring_{};  // sums to expiring_
   __int128 expiry_sum_ = 0;
   int64_t bytes_ = 0;
-  std::array<int64_t, kSlotsPerStripe> slot_bytes_{};  // With this object, these add up to bytes_.
-  std::unique_ptr<std::atomic<uint32_t>[]> slot_due_;  // as Leaf::min_due; null: none expires
+  std::array<int64_t, kSlotsPerStripe> slot_bytes_{};  // with this object's size, sums to bytes_
+  // Like Leaf::min_due, per slot. Null if no key expires.
+  std::unique_ptr<std::atomic<uint32_t>[]> slot_due_;
   std::array<SlotTable, kSlotsPerStripe> tables_;
 };
 

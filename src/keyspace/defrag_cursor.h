@@ -11,7 +11,7 @@ namespace kiwi::keyspace {
 
 class Leaf;
 
-// It holds no pointer between steps, so the keyspace may change in any way. The class is not thread-safe.
+// Holds no pointer between steps, so the keyspace may change freely. Not thread-safe.
 class DefragCursor {
  public:
   // Offers a few hundred objects and parts of their values to `move`, unless their stripe is locked. Returns false
@@ -25,9 +25,9 @@ class DefragCursor {
 
   int db_ = 0;
   int slot_ = 0;
-  uint64_t hash_ = 0;   // The first hash of the next leaf.
-  size_t object_ = 0;   // In that leaf.
-  size_t element_ = 0;  // Of that object's value.
+  uint64_t hash_ = 0;   // first hash of the next leaf
+  size_t object_ = 0;   // index in that leaf
+  size_t element_ = 0;  // index in that object's value
 };
 
 }  // namespace kiwi::keyspace

@@ -10,7 +10,8 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Like the time of a key, the times of fields count only `with_times`, because they are of the replicated clock.
+// Expiry times of keys and fields count only `with_times`, because they refer to the replicated
+// clock.
 Digest DigestOfValue(const Object& object, bool with_times) {
   Digest digest;
   RowOf(object.type()).digest(object, digest);

@@ -1,4 +1,5 @@
-// The digest for DEBUG DIGEST: a sum of hashes, so that it does not depend on the order of keys and members.
+// The digest for DEBUG DIGEST: a sum of hashes, so it does not depend on the order of keys and
+// members.
 #pragma once
 
 #include <array>
@@ -12,7 +13,6 @@ namespace kiwi::keyspace {
 
 class Digest {
  public:
-  // The sum of hashes does not depend on the order of the calls.
   void Add(std::string_view bytes) {
     for (size_t i = 0; i < lanes_.size(); ++i) lanes_[i] += Hash64(bytes, kSeeds[i]);
   }
@@ -21,7 +21,7 @@ class Digest {
     std::memcpy(bytes.data(), lanes_.data(), bytes.size());
     return bytes;
   }
-  // All of it, to be hashed in turn.
+  // Returns the full state, for nesting in another digest.
   std::string_view Raw() const {
     return {reinterpret_cast<const char*>(lanes_.data()), sizeof(lanes_)};
   }

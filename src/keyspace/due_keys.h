@@ -1,11 +1,13 @@
-// Keys whose time has come since the last log entry, as a read meets them.
+// Collects the keys that a read finds to have expired since the last log entry.
 //
-// A read decides by its AccessContext alone, as a write does: by the replicated clock at the last entry. But
-// that clock runs on while nobody writes. A key whose time has come meanwhile should be shown neither
-// alive, since it is past its time, nor gone, since a node whose clock is behind would bring it back.
-// So such keys are noted; who runs the read then drops its result, has the keys deleted through the
-// log, and runs it again. A hash is also noted for a field whose time has come. The deletion then leaves the
-// hash alone, but its entry advances the clock.
+// Like a write, a read decides expiry by its AccessContext, which has the replicated clock at the
+// last entry. But time passes while nobody writes. A key that has expired meanwhile must not be
+// shown as alive, since it is past its time. Nor may it be shown as gone, since a node with a
+// slower clock could bring it back. So the read records such keys here. Its caller then drops the
+// result, deletes the keys through the log, and runs the read again.
+//
+// A hash is also recorded if one of its fields has expired. The deletion then leaves the hash
+// alone, but its entry advances the clock.
 #pragma once
 
 #include <cstddef>
@@ -19,7 +21,7 @@
 
 namespace kiwi::keyspace {
 
-// One a read, used by one thread.
+// One object per read. Not thread-safe.
 class DueKeys {
  public:
   // Limits of what is noted for one read. The first key is always noted.
@@ -31,26 +33,26 @@ class DueKeys {
     std::string key;
   };
 
-  // running: the replicated clock as it runs on between entries. It outlives this.
+  // `running` is the replicated clock, extrapolated between entries. It must outlive this object.
   explicit DueKeys(Clock* running) : running_(running) {}
   DueKeys(const DueKeys&) = delete;
   DueKeys& operator=(const DueKeys&) = delete;
 
-  // The clock is read when this is first asked, and once: a read whose keys never expire costs none.
+  // Reads the clock once, on first use, so a read without expiring keys never pays for it.
   int64_t now_ms() {
     if (now_ms_ < 0) now_ms_ = running_->WallMs();
     return now_ms_;
   }
-  // The read met an object that expires, at this time of the last entry.
+  // Call for each object that may expire. `entry_ms` is the time of the last entry.
   void Met(int db, const Object& object, int64_t entry_ms) {
     const int64_t ends_at_ms = object.ends_at_ms();
     if (ends_at_ms != kNoExpiry) Met(db, object.key(), ends_at_ms, entry_ms);
   }
   void Met(int db, std::string_view key, int64_t expire_at_ms, int64_t entry_ms);
 
-  // The time of an object has come since the last entry.
+  // Returns true if an object has expired since the last entry.
   bool any() const { return any_; }
-  // Keys of the noted objects, and of others that had expired by then.
+  // The recorded keys, including any that had expired before the last entry.
   const std::vector<Key>& expired() const { return expired_; }
 
  private:

@@ -146,7 +146,7 @@ void Edit::PutBlock(Type type, uint8_t encoding, std::string_view block) {
 }
 
 void Edit::PutBody(Object::Shape shape, Body* body) {
-  body->set_home(home());  // it may have been another key's
+  body->set_home(home());  // The body may come from another key.
   shape.has_body = true;
   Object* fresh = Object::New(shape, key_, sizeof(body));
   fresh->set_body(body);

@@ -1,6 +1,6 @@
-// One key open for writing: finds it, removes it first if it has expired, and keeps everything that
-// hangs on a change right: counters, memory, expiry, a running checkpoint. Raises the change event
-// (change.h) at its end.
+// Opens one key for writing. Finds the key, removes it if it has expired, and does the bookkeeping
+// for each change: counters, memory, expiry and a running checkpoint. The destructor raises the
+// change event (change.h).
 #pragma once
 
 #include <cstdint>
@@ -12,8 +12,8 @@
 
 namespace kiwi::keyspace {
 
-// Valid as long as the key's stripe is held exclusively and the bytes of the key live. Other keys of
-// the stripe may change meanwhile, this one only through the Edit.
+// The key's stripe must be held exclusively, and the key's bytes must outlive the Edit. Meanwhile,
+// the key may be changed only through this object.
 class Edit {
  public:
   Edit(Db& db, std::string_view key);
@@ -24,46 +24,45 @@ class Edit {
   Edit& operator=(const Edit&) = delete;
 
   std::string_view key() const { return key_; }
-  Object* object() { return object_; }  // null: missing
+  Object* object() { return object_; }  // null if the key is missing
   const Object* object() const { return object_; }
 
-  // Before each change in place. The key exists.
+  // Call before each in-place change. The key must exist.
   void Touch();
   // WATCH does not see the change, unless the key is created.
   void KeepUnwatched() { watched_ = false; }
-  // After one: the value's memory has changed by so much.
+  // Call after an in-place change, with the change in the value's memory.
   void AddBytes(int64_t delta) { stripe_->AddBytes(slot_, delta); }
   // Call this right after a change in place to the times of the value's fields.
   void FieldExpiriesChanged();
-  // Counts the fields, and tells the listener of them.
+  // Counts the fields, and reports them to the listener.
   void ReportExpired(const ExpiredFields& fields);
-  // Returns true if somebody follows the commands (Keyspace::FollowCommands).
+  // See Keyspace::FollowCommands.
   bool followed() const { return cause_ != nullptr && cause_->effects != nullptr; }
-  int home() const { return StripeOf(slot_); }  // of the bodies of its values
+  int home() const { return StripeOf(slot_); }  // Body::home for new bodies
   uint64_t hash_seed() const { return impl_.options.hash_seed; }
   const KeyspaceOptions& options() const { return impl_.options; }
-  // For the value that is put: used now, and as often as the old one.
+  // Returns the Access for a new value: used now, with the old value's frequency.
   Access access() const {
     return object_ != nullptr ? object_->access().At(now_s_) : Access(now_s_);
   }
 
-  // The key becomes an object of this shape with these bytes as its value (which may lie in the old
-  // one). The old value goes.
+  // Replaces the value with an inline one. `value` may point into the old value.
   void Put(Object::Shape shape, std::string_view value);
   // Puts a value with a body, and takes ownership of the body.
   void PutBody(Object::Shape shape, Body* body);
-  // Puts a collection in one block, and keeps the time to live. A short block lies inside the object, in this
-  // encoding; a long one lies in a Blob beside it, in the next encoding.
+  // Stores a packed collection, and keeps the time to live. A short block is stored inline with
+  // `encoding`, and a long one in a Blob with `encoding` + 1.
   void PutBlock(Type type, uint8_t encoding, std::string_view block);
-  // As Uploads::Adopt.
+  // See Uploads::Adopt.
   Blob* AdoptUpload(std::string_view bytes) const { return impl_.uploads.Adopt(bytes); }
-  // Changes shape and value size, keeping the bytes that both sizes have; the body, if both have
-  // one, stays. The key exists.
+  // Changes the shape and the value's size. Keeps the common prefix of the value, and the body if
+  // both shapes have one. The key must exist.
   void Reshape(const Object::Shape& shape, size_t value_size);
   void Remove();
   // Takes the object out; the caller owns it, with its body.
   Object* Release();
-  // Frees what the key's value has lost, on a thread of its own.
+  // Frees removed parts of the value in the background.
   void Discard(std::shared_ptr<void> garbage);
 
  private:
@@ -71,7 +70,7 @@ class Edit {
   void RaiseChange();
   Object* TakeOut();
   void Add(Object* fresh);
-  void Swap(Object* fresh);  // in the place of object_, which the caller frees
+  void Swap(Object* fresh);  // Replaces object_, which the caller must free.
 
   Keyspace::Impl& impl_;
   const int db_index_;

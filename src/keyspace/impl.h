@@ -1,4 +1,4 @@
-// The insides of Keyspace, for the files of keyspace/ that work on them.
+// Internals of Keyspace, for this folder only.
 #pragma once
 
 #include <array>
@@ -25,11 +25,11 @@ namespace kiwi::keyspace {
 
 class KeyCursor;
 
-// For changes that affect too many keys to note each in its cell: log indexes up to which all keys of a database
-// count as modified.
+// For changes that affect too many keys to record in ModifiedCells: the log indexes at which all
+// keys of a database count as modified.
 struct ModifiedFloors {
-  uint64_t flushed = 0;  // those that existed; a missing key has not changed by it
-  uint64_t swapped = 0;  // all: who was missing may have come and gone
+  uint64_t flushed = 0;  // applies only to keys that existed
+  uint64_t swapped = 0;  // applies to all keys, including missing ones
 };
 
 // The contents of a logical database. FLUSHDB replaces it by a new one with another id, and SWAPDB exchanges two,
@@ -37,7 +37,7 @@ struct ModifiedFloors {
 struct Database {
   explicit Database(uint32_t database_id) : id(database_id) {}
   const uint32_t id;  // never used again by this process
-  // Told of keys that are created and removed. Changed with all stripes held, shared, and cursors_mu.
+  // Notified of created and removed keys. Changing it requires all stripes (shared) and cursors_mu.
   std::vector<KeyCursor*> key_cursors;
   std::array<std::unique_ptr<DbStripe>, kStripeCount> stripes;  // [i] guarded by stripe i's lock
 };
@@ -60,16 +60,16 @@ struct Keyspace::Impl {
 
   Database& database(int index) { return *databases[static_cast<size_t>(index)]; }
   StripeState& stripe(int index) { return stripes[static_cast<size_t>(index)]; }
-  // Null when nothing was ever put there.
+  // Returns null if the stripe has never held a key of this database.
   DbStripe* FindStripe(int db, int stripe_index) {
     return database(db).stripes[static_cast<size_t>(stripe_index)].get();
   }
-  // For writing: made when missing. The stripe is held exclusively.
+  // Creates the stripe if it is missing. Requires its exclusive lock.
   DbStripe& MakeStripe(Database& database, int stripe_index);
   // Creates databases until there are `count`. Never removes any. All stripes held exclusively.
   void MakeDatabases(size_t count);
-  void StoreSettings(const KeyspaceOptions& from);  // likewise
-  void StoreHashSeed(uint64_t seed) {               // likewise
+  void StoreSettings(const KeyspaceOptions& from);  // Requires all stripes, exclusively.
+  void StoreHashSeed(uint64_t seed) {               // Requires all stripes, exclusively.
     std::atomic_ref(options.hash_seed).store(seed, std::memory_order_relaxed);
   }
   // Returns the state that the stripes with this index share in all databases.
@@ -82,8 +82,9 @@ struct Keyspace::Impl {
   void FreeBody(Body* body);
 
   ScriptStore scripts;
-  KeyspaceOptions options;  // settings are stored atomically, and read so without a stripe's lock
-  Records records;          // changed with all stripes held exclusively
+  // Settings are written atomically, so they can be read without a stripe.
+  KeyspaceOptions options;
+  Records records;  // changed with all stripes held exclusively
   SlotStates slots{&records};
   SlotWatch slot_watch;
   Uploads uploads{*this};
@@ -98,25 +99,25 @@ struct Keyspace::Impl {
 
   // Changed with all stripes held exclusively.
   std::vector<std::shared_ptr<Database>> databases;  // by logical index
-  std::vector<ModifiedFloors> floors;                // likewise
-  std::atomic<int> database_count{0};                // databases.size(), for who holds no stripe
+  std::vector<ModifiedFloors> floors;                // by logical index
+  std::atomic<int> database_count{0};                // databases.size(), readable without a stripe
   uint32_t next_database_id = 1;
   std::function<void()> between_holds;
-  Mutex cursors_mu;  // taken with stripes held; cursors that begin and end at one time
+  Mutex cursors_mu;  // Serialises the registration of cursors. Taken with stripes held.
 };
 
 constexpr int StripeOf(uint16_t slot) { return slot / kSlotsPerStripe; }
 
-// A cursor is a position in the order of keys: the slot above the hash's top bits. Keys that
-// differ only in the bits that are cut off are visited together. Clients keep cursors in
-// signed integers and in doubles, hence every cursor is below 2^53.
+// A SCAN cursor is a position in key order: the slot, followed by the top bits of the hash. Keys
+// that share these bits are visited together. Clients store cursors in signed integers and doubles,
+// so every cursor is below 2^53.
 inline constexpr int kCursorHashBits = 39;
 static_assert((uint64_t{kSlotCount} << kCursorHashBits) <= (uint64_t{1} << 53));
 
 constexpr uint64_t MakeCursor(uint64_t slot, uint64_t hash) {
   return slot << kCursorHashBits | hash >> (64 - kCursorHashBits);
 }
-// At least kSlotCount for a cursor behind the last key, or one that no scan ever returned.
+// Returns at least kSlotCount for a cursor that is past the last key, or invalid.
 constexpr uint32_t CursorSlot(uint64_t cursor) {
   return static_cast<uint32_t>(cursor >> kCursorHashBits);
 }

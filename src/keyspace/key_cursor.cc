@@ -74,7 +74,7 @@ KeyCursor::Step KeyCursor::Next(KeyList* keys) {
       if (!Visit(part, keys)) continue;
       part.frontier = kPassed;
     }
-    // The applier notes nothing here any more.
+    // The applier no longer adds notes to this part.
     for (const auto& [key, note] : part.notes) {
       if (note.existed && IsLive(key, note.expire_at_ms)) keys->Add(key);
     }
@@ -84,7 +84,7 @@ KeyCursor::Step KeyCursor::Next(KeyList* keys) {
   return keys->size() == 0 ? Step::kEnd : Step::kMore;
 }
 
-// False: the stripe has more, behind the frontier.
+// Returns false if the stripe has more keys to visit.
 bool KeyCursor::Visit(Part& part, KeyList* keys) {
   const DbStripe* stripe = database_->stripes[static_cast<size_t>(stripe_)].get();
   if (stripe == nullptr || stripe->count() == 0) return true;

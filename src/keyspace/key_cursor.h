@@ -1,12 +1,14 @@
-// A cursor over all keys of a database as they are at one moment, which holds the lock of one stripe
-// at a time, for a bounded number of keys: no write waits for it longer than that.
+// A cursor over the keys that a database had at one moment. It holds one stripe at a time, for a
+// bounded number of keys, so writes never wait long.
 //
-// It begins with all stripes held for an instant. From then on the applier tells it of each key that
-// is created in the database or removed from it, and the cursor notes the first such event of each
-// key that it has not come to yet. A key that it meets is left out if it is noted; a noted key that
-// was there at the beginning is visited from the note. What a key holds, and when it expires, may
-// change meanwhile without its being told: a mutation first removes a key that is past its time, so
-// what is met and not noted was there at the beginning, and alive then if it is by the moment.
+// The cursor is created with all stripes held. From then on, the applier reports each key that is
+// created or removed, and the cursor makes a note of the first such event for each key that it has
+// not reached yet. The walk skips noted keys, and those that existed at the start are returned from
+// their notes instead.
+//
+// Changes to a key's value or expiry need no note. A write first removes an expired key, so a key
+// without a note existed at the start, and was alive then if its current expiry is after that
+// moment.
 #pragma once
 
 #include <array>
@@ -46,28 +48,27 @@ struct KeyCursorLimits {
   // Limits for one hold of a stripe. Leaves of up to 32 keys are always visited whole.
   size_t keys_per_hold = 4096;
   size_t bytes_per_hold = 1 << 20;
-  // Limits for all notes together. Beyond them the cursor ends without a result.
+  // Limits for all notes together. Beyond them, Next returns kOverflow.
   size_t noted_keys = 1 << 18;
   size_t noted_bytes = 32 << 20;
 };
 
-// Used by one thread, which holds no stripe save where it is made; the applier's calls come from
-// another. The keyspace outlives it. FLUSHDB, SWAPDB and an installed snapshot leave it the database
-// that it has begun on, which nobody changes any more once it is out of use.
+// Used by one thread, which must hold no stripe except during construction. The keyspace must
+// outlive the cursor. After FLUSHDB, SWAPDB or a snapshot, the cursor continues on its original
+// database.
 class KeyCursor {
  public:
   enum class Step : uint8_t { kMore, kEnd, kOverflow };
 
-  // All stripes are held, and stay so until it is made. db's AccessContext is the cursor's; its `due`, if
-  // any, is told of the keys that the cursor meets, and outlives it.
+  // Requires all stripes. The cursor uses db's AccessContext, whose `due`, if set, must outlive it.
   explicit KeyCursor(const Db& db, const KeyCursorLimits& limits = {});
-  ~KeyCursor();  // takes all stripes, shared, for an instant
+  ~KeyCursor();  // Briefly takes all stripes, shared.
   KeyCursor(const KeyCursor&) = delete;
   KeyCursor& operator=(const KeyCursor&) = delete;
 
-  // Puts the next keys into *keys; each live key of the moment comes once, in no certain order.
-  // kEnd: there are no more, and none was put. kOverflow: more has changed meanwhile than the limits
-  // allow to note; the cursor is of no use any more.
+  // Replaces *keys with the next keys. Each key that was live at the start is returned once, in no
+  // particular order. Returns kEnd, without keys, at the end. Returns kOverflow if more keys have
+  // changed than the limits allow; the cursor is then unusable.
   Step Next(KeyList* keys);
 
   // --- the applier, before the change, with the key's stripe held exclusively ---
@@ -81,9 +82,10 @@ class KeyCursor {
     int64_t expire_at_ms;
   };
   struct Part {             // guarded by the lock of its stripe
-    uint64_t frontier = 0;  // a cursor: keys before it were visited; kPassed: all of the stripe
-    std::unordered_map<std::string, Note, StringHash, std::equal_to<>> notes;  // at or behind it
-    SlotMask hidden;  // These slots were hidden when the cursor began.
+    uint64_t frontier = 0;  // SCAN cursor of the first unvisited key, or kPassed
+    // Keys from the frontier on.
+    std::unordered_map<std::string, Note, StringHash, std::equal_to<>> notes;
+    SlotMask hidden;  // slots that were hidden at the start
   };
   static constexpr uint64_t kPassed = ~uint64_t{0};
 
@@ -98,7 +100,7 @@ class KeyCursor {
   std::shared_ptr<Database> database_;
   int stripe_ = 0;  // the next to be visited
   std::array<Part, kStripeCount> parts_;
-  // The applier's: of all parts.
+  // Totals over all parts. Applier only.
   size_t noted_keys_ = 0;
   size_t noted_bytes_ = 0;
   std::atomic<bool> overflowed_{false};

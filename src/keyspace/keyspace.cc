@@ -19,9 +19,9 @@ namespace {
 // The reaper frees bodies of more allocations than this.
 constexpr size_t kFreeInlineMax = 64;
 
-// Gives up the core if this thread has not done so for a while. The kernel takes the core away from a busy thread
-// every few milliseconds. If the thread holds a stripe then, writes wait until it gets a core again.
-void YieldInTime() {
+// Yields the core periodically, while no stripe is held. Otherwise the kernel would preempt a busy
+// thread every few milliseconds, possibly inside a stripe, and stall writes until it runs again.
+void YieldPeriodically() {
   constexpr uint64_t kTurnNs = 300'000;
   static thread_local uint64_t since = 0;
   if (Ticks::ToNs(since, Ticks::Now()) < kTurnNs) return;
@@ -107,7 +107,7 @@ void Keyspace::Impl::FreeObject(Object* object) {
 }
 
 void Keyspace::Impl::FreeBody(Body* body) {
-  if (!body->Unref()) return;  // who holds it, too, frees it
+  if (!body->Unref()) return;  // Another holder frees it.
   if (body->allocation_count() <= kFreeInlineMax && body->memory_bytes() <= kFreeInlineMaxBytes) {
     delete body;
   } else {
@@ -128,7 +128,7 @@ void Keyspace::SetBetweenHolds(std::function<void()> run) { impl_->between_holds
 
 void Keyspace::BetweenHolds() {
   if (impl_->between_holds) impl_->between_holds();
-  YieldInTime();
+  YieldPeriodically();
 }
 
 bool Keyspace::settled() const {
@@ -159,7 +159,7 @@ Status Keyspace::ChangeSettings(const KeyspaceOptions& wanted) {
                   " keys, so databases stays at " + std::to_string(databases())};
     }
   }
-  // Databases beyond a lower number stay, empty: who selected one of them before may still look at it.
+  // Surplus databases are kept, empty, because clients may still have them selected.
   impl_->MakeDatabases(static_cast<size_t>(wanted.databases));
   impl_->StoreSettings(wanted);
   return {};

@@ -1,11 +1,12 @@
-// The data: databases of keys in memory, split into lock stripes by hash slot.
+// The data: in-memory databases of keys, split into lock stripes by hash slot.
 //
-// Locking. A stripe is 256 consecutive slots, over all databases. Who executes a command first takes
-// the stripes of all its keys, in ascending order (StripeLock): shared for reads, exclusive for
-// writes. Only the applier writes. Nothing in keyspace/ takes a stripe lock by itself.
+// Locking. A stripe covers 256 consecutive slots in all databases. The caller of a command first
+// locks the stripes of all its keys, in ascending order (StripeLock): shared for reads, exclusive
+// for writes. Only the applier writes. Apart from cursors and checkpoints, nothing in keyspace/
+// takes a stripe lock itself.
 //
-// Determinism. Every mutation is a function of the state, the arguments and the AccessContext; after the
-// same log each node holds the same state, in the same order of iteration.
+// Determinism. Every mutation is a function of the state, the arguments and the AccessContext.
+// After the same log, all nodes have the same state, including its iteration order.
 #pragma once
 
 #include <array>
@@ -33,7 +34,7 @@ namespace kiwi::keyspace {
 inline constexpr int kStripeCount = 64;
 inline constexpr int kSlotsPerStripe = kSlotCount / kStripeCount;
 
-// A set of stripes, a bit each.
+// A set of stripes, one bit each.
 class StripeSet {
  public:
   static StripeSet All() { return StripeSet(~uint64_t{0}); }
@@ -61,7 +62,7 @@ class SlotWatch;       // slot_watch.h
 class Uploads;         // uploads.h
 class WriteChecksum;   // write_checksum.h
 class ChangeListener;  // change.h
-struct Cause;          // likewise
+struct Cause;          // change.h
 
 struct MissedKey {
   int db = 0;
@@ -73,21 +74,21 @@ struct LookupCounts {
   uint64_t misses = 0;
 };
 
-// The moment at which a command acts: that of the log entry which is applied, or for a read that of
-// the last entry whose effects it may see.
+// The time and circumstances of a command. A write uses the time of its log entry, and a read that
+// of the last entry that it may see.
 struct AccessContext {
-  int64_t now_ms = 0;          // the replicated clock: keys whose time is at or before it are gone
-  int64_t unix_offset_ms = 0;  // of Unix time to the replicated clock
-  uint64_t log_index = 0;      // of the entry that is applied; 0 for reads
-  const Cause* cause = nullptr;  // of changes, for those who are told of them
-  uint32_t access_s = 0;         // of a read: accesses are noted as of this second, if it is later
-  DueKeys* due = nullptr;        // of a read, told of each object that expires; null in apply
-  bool notes_access = true;      // finding a key counts as an access to it
-  std::vector<MissedKey>* missed = nullptr;  // of a read, told of keys that Find does not find
-  LookupCounts* lookups = nullptr;           // of a read: what Find has found, and not
+  int64_t now_ms = 0;            // replicated clock; keys that expire at or before it are gone
+  int64_t unix_offset_ms = 0;    // Unix time minus the replicated clock
+  uint64_t log_index = 0;        // entry being applied; 0 for reads
+  const Cause* cause = nullptr;  // for change listeners
+  uint32_t access_s = 0;         // reads only: time to record for accesses, if later
+  DueKeys* due = nullptr;        // reads only: collects expiring objects
+  bool notes_access = true;      // whether a lookup counts as an access
+  std::vector<MissedKey>* missed = nullptr;  // reads only: collects the misses of Find
+  LookupCounts* lookups = nullptr;           // reads only: counts hits and misses of Find
 
-  // Between the times of keys, which are of the replicated clock, and Unix time. They end where
-  // numbers do; no key's time is before 0.
+  // Convert between Unix time and the replicated clock, in which expiry times are stored. The
+  // results saturate, and a stored time is never negative.
   int64_t FromUnixMs(int64_t unix_ms) const;
   int64_t ToUnixMs(int64_t at_ms) const;
 };
@@ -96,22 +97,23 @@ class Keyspace;
 
 enum class LockMode : uint8_t {
   kShared,
-  kSharedBriefly,  // beside present readers though a writer waits for them: for reads that are over at once
+  kSharedBriefly,  // may overtake a waiting writer; for very short reads
   kExclusive,
 };
 
-// Holds the locks of a set of stripes. Taken in ascending order, so that holders cannot deadlock;
-// never take a second one while holding one.
+// Locks a set of stripes in ascending order, so that holders cannot deadlock. Never take a second
+// StripeLock while holding one.
 class StripeLock {
  public:
-  // may_block: kNo takes the stripes only if nobody has to be waited for; shared ones as kSharedBriefly.
+  // With MayBlock::kNo, takes the stripes only if that needs no waiting, and kShared acts as
+  // kSharedBriefly.
   StripeLock(Keyspace& keyspace, StripeSet stripes, LockMode mode,
              MayBlock may_block = MayBlock::kYes);
   ~StripeLock();
   StripeLock(const StripeLock&) = delete;
   StripeLock& operator=(const StripeLock&) = delete;
 
-  // False, only with MayBlock::kNo: somebody else has one of the stripes, and nothing is held.
+  // False if MayBlock::kNo met a contended stripe. No stripe is held then.
   bool held() const { return held_; }
 
  private:
@@ -132,24 +134,24 @@ class Keyspace {
   Keyspace(const Keyspace&) = delete;
   Keyspace& operator=(const Keyspace&) = delete;
 
-  // A stripe is held, or nobody changes settings meanwhile.
+  // Requires a stripe, unless the settings cannot change concurrently.
   const KeyspaceOptions& options() const;
-  // One of the settings, for any thread: Get(&KeyspaceOptions::maxmemory).
+  // Reads one setting from any thread: Get(&KeyspaceOptions::maxmemory).
   int64_t Get(int64_t KeyspaceOptions::* setting) const;
   int databases() const { return static_cast<int>(Get(&KeyspaceOptions::databases)); }
-  bool settled() const;        // likewise
-  uint64_t hash_seed() const;  // likewise; a snapshot may bring another one
+  bool settled() const;        // any thread
+  uint64_t hash_seed() const;  // any thread; a snapshot may change it
   SharedMutex& stripe_mutex(int stripe);
 
-  // Changes the settings. All stripes held exclusively. kInvalidArgument, and nothing has changed: a
-  // value is out of its range, or a database that would go holds keys.
+  // Changes the settings. Requires all stripes, exclusively. Returns kInvalidArgument, and changes
+  // nothing, if a value is out of range or a database to be dropped holds keys.
   Status ChangeSettings(const KeyspaceOptions& wanted);
 
   // Named texts that are equal on all nodes, such as the ACL users.
   Records& records();
   const Records& records() const;
 
-  // Says which slots are served here.
+  // The slots that this shard serves.
   SlotStates& slots();
   const SlotStates& slots() const;
   // Collects the changed keys of slots that migrate.
@@ -161,15 +163,15 @@ class Keyspace {
   // Returns the running checksum of writes.
   WriteChecksum& checksum();
 
-  // The stored scripts and functions. It guards itself.
+  // The stored scripts and functions. Thread-safe.
   ScriptStore& scripts();
 
-  // Before the first command. The listener outlives the last one.
+  // Call before the first command. The listener must outlive the last one.
   void SetChangeListener(ChangeListener* listener);
-  // From now on, or no longer, it is told of each command that is applied, whatever that changes. A command
-  // that is being applied meanwhile may be told of in part. Any thread.
+  // While on, the listener is notified of every applied command, whatever it changes. A command in
+  // progress may be reported in part. Thread-safe.
   void FollowCommands(bool on);
-  // These tell the listener. The applier calls them.
+  // Called by the applier to notify the listener.
   void TellRecordApplied();
   void TellEntryApplied();
   void TellPublished(bool sharded, std::string_view channel, std::string_view message,
@@ -183,27 +185,29 @@ class Keyspace {
   // Exchanges two databases (SWAPDB). All stripes held exclusively.
   void SwapDatabases(int a, int b, const AccessContext& access);
 
-  // Puts all that another keyspace holds in the place of what this one holds: data, seed, settings,
-  // modification cells. Watches stay exact, since the cells are part of the state. `loaded`, which
-  // nobody else uses and no checkpoint runs on, is spent: it may only be destroyed. All stripes of
-  // this one held exclusively, no checkpoint running; what was here is freed in the background.
+  // Replaces this keyspace's data, seed, settings and modification cells with those of `loaded`.
+  // WATCH stays exact, since the cells are part of the state. The old contents are freed in the
+  // background.
+  //
+  // Requires all stripes, exclusively, and no running checkpoint on either keyspace. `loaded` must
+  // have no other user, and may only be destroyed afterwards.
   void TakeContents(Keyspace& loaded);
 
-  // Keys whose time has come, or that of a field, for the leader's active expiry: up to `limit` of (db, key), those
-  // collected ordered by their time. Costs nothing to speak of while none is due. Takes no lock
-  // itself: the caller holds the stripe (shared is enough).
+  // For active expiry, CollectExpired returns up to `limit` keys that have expired or have expired
+  // fields, ordered by time. It is nearly free if there are none. The caller holds the stripe, at
+  // least shared.
   struct ExpiredKey {
     int db;
     std::string key;
-    size_t fields = 0;  // So many fields of a live hash are to be removed. 0: the key has expired.
+    size_t fields = 0;  // expired fields of a live hash; 0 if the key has expired
   };
-  static constexpr size_t kCollectedFieldsMax = 16384;  // The hashes of one call share this number.
+  static constexpr size_t kCollectedFieldsMax = 16384;  // per call, over all hashes
   void CollectExpired(int stripe, int64_t now_ms, size_t limit, std::vector<ExpiredKey>* out) const;
 
   // Returns the number of keys from which SampleKeys picks. The caller holds the stripe.
   uint64_t CountKeys(int stripe, bool expiring) const;
-  // Visits about `count` keys of the stripe, picked at random, for eviction; expiring: only keys with a
-  // time to live. The caller holds the stripe.
+  // For eviction: visits about `count` random keys of the stripe, or with `expiring` only keys with
+  // a time to live. The caller holds the stripe.
   void SampleKeys(int stripe, size_t count, bool expiring, Random& random,
                   FunctionRef<void(int db, const Object&)> visit) const;
 
@@ -219,8 +223,8 @@ class Keyspace {
   size_t pending_frees() const;
   uint64_t background_frees() const;  // since the start
 
-  // Equal data gives an equal digest, whatever the order in which it came (DEBUG DIGEST): 20 bytes,
-  // all zero when empty. All stripes held. Live keys only at now_ms.
+  // Returns the digest of the keys that are live at now_ms (DEBUG DIGEST). It does not depend on
+  // insertion order, and is all zeros if there are no keys. Requires all stripes.
   std::array<uint8_t, 20> Digest(int64_t now_ms) const;
   static std::array<uint8_t, 20> ValueDigest(const Object& object);
 
@@ -231,11 +235,10 @@ class Keyspace {
   std::unique_ptr<Impl> impl_;
 };
 
-// One database as seen and changed at one moment, under the stripe locks that the caller holds. A
-// cheap value: make one a command.
+// A view of one database at one moment, under stripe locks that the caller holds. Cheap to
+// construct; create one for each command.
 //
-// Reads treat a key that is expired at the moment as missing and leave it in place. Mutations
-// remove such a key first.
+// Reads treat an expired key as missing and leave it in place. Mutations remove it first.
 class Db {
  public:
   Db(Keyspace& keyspace, int index, const AccessContext& access);
@@ -243,23 +246,24 @@ class Db {
   Keyspace& keyspace() const { return keyspace_; }
   int index() const;
   const AccessContext& access() const;
-  // For what is shown and decides nothing (TTL, OBJECT IDLETIME): for a read, the replicated clock as
-  // it runs on. The moment's stands still while nobody writes.
+  // Returns the time for display only (TTL, OBJECT IDLETIME). For a read, it keeps advancing
+  // between entries, unlike access().now_ms.
   int64_t display_ms() const;
 
   // --- reads: the key's stripe is held, shared or exclusive ---
-  const Object* Find(std::string_view key) const;  // null: missing; notes the access (LRU/LFU)
-  const Object* Look(std::string_view key) const;  // the same, but it is no access (EXISTS, TTL)
-  // For the server's own needs: a missing key is no miss, either.
+  // Null if missing. Counts as an access (LRU/LFU).
+  const Object* Find(std::string_view key) const;
+  const Object* Look(std::string_view key) const;  // Like Find, but not an access (EXISTS, TTL).
+  // Like Look, but does not count as a hit or miss either. For internal use.
   const Object* FindNoTouch(std::string_view key) const;
   // Returns true if the key has expired and has not been removed yet.
   bool HoldsExpired(std::string_view key) const;
-  // Tells the moment's `due` of the key, as reading all of it would, or of all that the database holds (all
-  // stripes held).
+  // Report a key, or all keys, to access().due, as reading them would. NoteAllExpired requires all
+  // stripes.
   void NoteExpired(std::string_view key) const;
   void NoteAllExpired() const;
-  // Tells the moment's `due` that a read depends on a field with this time, which may be kNoExpiry, or on all
-  // fields of the object.
+  // Report to access().due that a read depends on a field with this expiry (or kNoExpiry), or on
+  // all fields of the object.
   void NoteField(const Object& hash, int64_t expire_at_ms) const;
   void NoteAllFields(const Object& object) const;
   // Returns true if the key was modified after the log index `since`, even if it has the same value again.
@@ -272,33 +276,33 @@ class Db {
   bool Delete(std::string_view key);
   // Removes the key if it has expired. Returns true if it was past its own time, and not only those of its fields.
   bool DeleteExpired(std::string_view key);
-  // The key must exist. at_ms at or before the moment deletes the key (as Redis does).
+  // The key must exist. As in Redis, a time that has already passed deletes it.
   bool SetExpiry(std::string_view key, int64_t at_ms);
   bool ClearExpiry(std::string_view key);  // true if there was one
-  // Moves the value with its expiry over whatever `to` held, in this or another database. False if
-  // `from` is missing. The two stripes are held.
+  // Moves the value and its expiry to `to`, which it overwrites. Returns false if `from` is
+  // missing. Requires both stripes.
   bool Rename(std::string_view from, Db& to_db, std::string_view to);
   // Copies the key. The caller has made sure that `to` does not exist or may be replaced.
   bool Copy(std::string_view from, Db& to_db, std::string_view to);
 
   // --- whole database: all stripes are held ---
-  uint64_t size() const;           // keys, those expired but not yet removed included, as in Redis
-  uint64_t expiring_size() const;  // keys with a time to live
-  uint64_t expiring_hashes() const;  // hashes in which a field has one
+  uint64_t size() const;             // includes expired keys that are still stored, as in Redis
+  uint64_t expiring_size() const;    // keys with a time to live
+  uint64_t expiring_hashes() const;  // hashes with expiring fields
   int64_t average_ttl_ms() const;
   void Clear();
   // Returns the log index of the last Clear of any database in a shard, or 0.
   uint64_t last_flush() const;
   // Visits every live key in cursor order.
   void ForEach(FunctionRef<void(const Object&)> visit) const;
-  // Uniform enough; null when empty, or when no draw met a live key.
+  // Returns a roughly uniform random key, or null if no draw found a live one.
   const Object* DrawKey(Random& random) const;
-  const Object* FirstKey() const;  // in that order; null when none is live
-  // Visits `count` keys from the cursor on (0: the start), fewer where thousands have expired, and
-  // returns the next cursor (0: the end was reached). Keys and cursor depend only on the set of keys.
-  // Each key that stays throughout is visited, exactly once while no key is renamed. Works between
-  // any mutations, restarts and on other nodes: the order is by slot, then seeded hash.
-  // With `only_slot`, the walk begins and ends with that slot.
+  const Object* FirstKey() const;  // in cursor order; null if none is live
+  // Visits about `count` keys from `cursor` (0 at the start), and returns the next cursor (0 at the
+  // end). Visits fewer if thousands have expired. Each key that exists throughout a scan is
+  // visited, and exactly once unless keys are renamed. The order is by slot and then seeded hash,
+  // and results depend only on the set of keys, so a cursor stays valid across mutations, restarts
+  // and nodes. `only_slot` restricts the scan to one slot.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
                 std::optional<uint16_t> only_slot = std::nullopt) const;
   // The following functions need only the slot's stripe, and also see hidden slots (slot_states.h).

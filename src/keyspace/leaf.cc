@@ -23,7 +23,7 @@ constexpr unsigned kStepMax = 24;
 constexpr int64_t kDueEpochMs = 1577836800000;  // 2020-01-01T00:00:00Z
 constexpr int kDueShift = 8;
 
-// A bit for each of the 16 bytes at p that equals b.
+// Returns a bit mask of the 16 bytes at p that equal b.
 uint32_t MatchGroup(const uint8_t* p, uint8_t b) {
 #if defined(__SSE2__)
   const __m128i group = _mm_loadu_si128(reinterpret_cast<const __m128i*>(p));

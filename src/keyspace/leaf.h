@@ -13,20 +13,20 @@ namespace kiwi::keyspace {
 
 inline constexpr uint32_t kNeverDue = 0xffffffff;
 
-// Expiry times in a leaf's header, where 32 bits must do: units of 256 ms since 2020, rounded
-// down, saturating at both ends. A lower bound is all that the header promises.
+// Compresses an expiry time to 32 bits: units of 256 ms since 2020, rounded down and saturating.
+// That suffices, since a leaf's header needs only a lower bound.
 uint32_t DueUnits(int64_t at_ms);
 
 class alignas(8) Leaf {
  public:
-  // Above this a leaf splits; only hashes that collide in all bits a table may use make it larger.
+  // A fuller leaf splits, unless its hashes collide in all bits that the table may use.
   static constexpr size_t kSplitCount = 32;
 
   static Leaf* New(int depth, size_t capacity);
-  static void Free(Leaf* leaf);  // not the objects
+  static void Free(Leaf* leaf);  // does not free the objects
   // Gives the leaf room for at least `capacity` (>= count). Old pointers to it become invalid.
   static Leaf* Resize(Leaf* leaf, size_t capacity);
-  // The capacity that holds n at the least memory.
+  // Returns the smallest capacity that holds n objects.
   static size_t CapacityFor(size_t n);
 
   size_t count() const { return count_; }
@@ -36,22 +36,23 @@ class alignas(8) Leaf {
 
   Object* at(size_t i) const { return pointers()[i]; }
   void set(size_t i, Object* object) { pointers()[i] = object; }
-  // Asks for what Find reads first.
+  // Prefetches what Find reads first.
   void Prefetch() const {
     __builtin_prefetch(this);
     __builtin_prefetch(reinterpret_cast<const char*>(this) + 48);
   }
-  // Where the object lies that Find(hash) will most likely look at first; null: nowhere.
+  // Returns the address of the object pointer that Find(hash) will most likely read first, or null.
   Object* const* PlaceOf(uint64_t hash) const;
   static constexpr size_t kNotFound = ~size_t{0};
   size_t Find(uint64_t hash, std::string_view key) const;
   size_t IndexOf(const Object* object) const;  // The leaf must contain the object.
   void Add(uint64_t hash, Object* object);     // count() < capacity()
-  void RemoveAt(size_t i);                     // the last takes its place
+  void RemoveAt(size_t i);                     // The last object fills the gap.
 
-  // The marks say which objects the checkpoint with the number marked_for() has still to save (checkpoint_hook.h).
-  // A later checkpoint lacks all of them. Marks move with their objects, and an added object has none. They are
-  // written under the stripe's exclusive lock, and by the one checkpoint writer under the shared one.
+  // The marks say which objects the checkpoint numbered marked_for() has yet to save (ObjectSaver).
+  // For any later checkpoint, all objects are unsaved. Marks move with their objects, and a new
+  // object has none. They are written under the stripe's exclusive lock, or by the single
+  // checkpoint writer under the shared one.
   static constexpr size_t kMarksMax = 32;
   uint32_t marked_for() const { return marked_for_; }
   bool any_unsaved() const { return unsaved_ != 0; }
@@ -67,8 +68,9 @@ class alignas(8) Leaf {
     unsaved_ = 0;
   }
 
-  // No key or field expires before it; kNeverDue: none expires at all. Lowered under the exclusive lock;
-  // raised to the exact value under the shared lock, where all threads compute the same.
+  // A lower bound on the expiry times of all keys and fields, or kNeverDue. Lowered under the
+  // exclusive lock. Recomputed under the shared lock, which is safe because all threads get the
+  // same value.
   uint32_t min_due() const { return min_due_.load(std::memory_order_relaxed); }
   void LowerMinDue(uint32_t due) {
     if (due < min_due()) min_due_.store(due, std::memory_order_relaxed);

@@ -1,5 +1,5 @@
-// Allocation sizes. What is asked for is rounded up to jemalloc's size classes here, so that the
-// spare bytes of a class are used and accounted without asking the allocator.
+// Allocation helpers. Requests are rounded up to jemalloc's size classes, so that the spare bytes
+// can be used and accounted without asking the allocator.
 #pragma once
 
 #include <bit>
@@ -12,7 +12,8 @@
 
 namespace kiwi::keyspace {
 
-// The smallest size class that holds n bytes: four a doubling above 128, multiples of 16 below.
+// Returns the smallest size class that holds n bytes: multiples of 16 up to 128, then four classes
+// per doubling.
 constexpr size_t AllocationSize(size_t n) {
   if (n <= 8) return 8;
   if (n <= 128) return (n + 15) & ~size_t{15};
@@ -23,15 +24,16 @@ constexpr size_t AllocationSize(size_t n) {
 static_assert(AllocationSize(92) == 96 && AllocationSize(129) == 160);
 static_assert(AllocationSize(256) == 256 && AllocationSize(257) == 320);
 
-// Never null. Running out of memory ends the process: the log holds what was acknowledged.
+// Never returns null. Running out of memory aborts, which is safe because acknowledged writes are
+// in the log.
 inline void* Allocate(size_t n) {
   void* p = std::malloc(AllocationSize(n));
   KIWI_CHECK(p != nullptr, "out of memory");
   return p;
 }
 
-// Returns the array with room for `count` elements instead of `old_count`, and with those that both have. It moves only if
-// its size class changes. An array without elements is null.
+// Resizes an array from `old_count` to `count` elements, keeping the common prefix. Reallocates
+// only if the size class changes. An empty array is null.
 template <typename T>
 T* ResizeArray(T* items, size_t old_count, size_t count) {
   const size_t bytes = AllocationSize(count * sizeof(T));
@@ -45,8 +47,8 @@ T* ResizeArray(T* items, size_t old_count, size_t count) {
   return static_cast<T*>(moved);
 }
 
-// Halves the capacity of a vector that is down to a quarter of it, so that it does not move each time an element
-// comes and goes.
+// Halves the capacity of a vector that is at most a quarter full. The gap avoids reallocating
+// whenever one element comes and goes.
 template <typename T>
 void ShrinkIfSparse(std::vector<T>* items) {
   if (items->size() * 4 > items->capacity()) return;

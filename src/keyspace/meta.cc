@@ -41,7 +41,7 @@ Status DecodeMeta(std::string_view in, StoredMeta* meta) {
   if (!GetFixed(&in, &meta->id) || !Get(&in, &settings) || !Get(&in, meta) || !in.empty()) {
     return malformed;
   }
-  // A setting that is missing has its default: the checkpoint is older than the setting.
+  // A setting that is newer than the checkpoint keeps its default.
   for (const auto& [name, value] : settings) {
     const Setting* const setting = FindSetting(name);
     if (setting == nullptr) {

@@ -1,4 +1,3 @@
-// The first block of a checkpoint: what it says of the keyspace as a whole.
 #pragma once
 
 #include <cstdint>
@@ -18,12 +17,12 @@ inline constexpr uint8_t kCheckpointFormatVersion = 1;
 struct StoredMeta {
   struct StoredDatabase {
     uint64_t keys = 0;
-    uint64_t flushed_floor = 0;  // as ModifiedFloors (impl.h)
+    uint64_t flushed_floor = 0;  // see ModifiedFloors (impl.h)
     uint64_t swapped_floor = 0;
     static auto Fields(auto& d) { return std::tie(d.keys, d.flushed_floor, d.swapped_floor); }
   };
 
-  uint64_t id = 0;  // random, of this checkpoint and its copies
+  uint64_t id = 0;  // random; shared by all copies of the checkpoint
   uint64_t applied_index = 0;
   KeyspaceOptions options;
   std::vector<StoredDatabase> databases;  // by logical index
@@ -39,7 +38,7 @@ struct StoredMeta {
 };
 
 std::string EncodeMeta(const StoredMeta& meta);
-// kCorruption; kSerialization: a newer release wrote it.
+// Returns kCorruption, or kSerialization if a newer release wrote it.
 Status DecodeMeta(std::string_view in, StoredMeta* meta);
 
 }  // namespace kiwi::keyspace

@@ -1,6 +1,7 @@
-// When keys were last modified, in a fixed number of cells that keys share by hash: the log index
-// of the last modification of any key of the cell. Part of the replicated state (EXEC checks WATCH
-// against it in apply), so checkpoints have it.
+// Records when keys were last modified, for WATCH. Keys share a fixed number of cells by hash, and
+// each cell holds the log index of the latest change to any of its keys. EXEC checks the cells
+// during apply, so they are replicated state and part of checkpoints. One object per stripe,
+// guarded by its lock.
 #pragma once
 
 #include <algorithm>
@@ -11,7 +12,6 @@
 
 namespace kiwi::keyspace {
 
-// The cells of one stripe, guarded by its lock.
 class ModifiedCells {
  public:
   static constexpr size_t kCells = 1024;
@@ -24,11 +24,11 @@ class ModifiedCells {
     if (cells_ == nullptr) cells_ = std::make_unique<uint64_t[]>(kCells);
     cells_[cell] = std::max(cells_[cell], log_index);
   }
-  // Begins to load a cell that Note() will need.
+  // Prefetches a cell for Note().
   void Prefetch(size_t cell) const {
     if (cells_ != nullptr) __builtin_prefetch(&cells_[cell], /*write=*/1);
   }
-  // All of them, in order; empty: all zero.
+  // Returns all cells, or an empty span if all are zero.
   std::span<const uint64_t> all() const { return {cells_.get(), cells_ == nullptr ? 0 : kCells}; }
 
  private:

@@ -63,7 +63,7 @@ class Object {
 
   // --- for keyspace/ only ---
 
-  // Asks for the cache lines of a short key with a short value.
+  // Prefetches enough for a short key with a short value.
   void Prefetch() const {
     __builtin_prefetch(this);
     __builtin_prefetch(reinterpret_cast<const char*>(this) + 64);
@@ -72,22 +72,22 @@ class Object {
   // All properties of an object except for its key and value.
   struct Shape {
     Type type = Type::kString;
-    uint8_t encoding = 0;   // of the type's own numbers, below 16
+    uint8_t encoding = 0;   // numbered per type, below 16
     bool raw = false;       // a short string that OBJECT ENCODING calls raw, as after APPEND
-    bool has_body = false;  // the value lies beside the object
+    bool has_body = false;  // the value is stored outside the object
     bool has_expiring_fields = false;  // set_body derives this from the body
     int64_t expire_at_ms = kNoExpiry;
     Access access;
   };
 
-  // The value's bytes are the caller's to fill.
+  // The caller must fill in the value.
   static Object* New(const Shape& shape, std::string_view key, size_t value_size);
-  static void Free(Object* object);  // not the body
-  // The bytes that New would ask for.
+  static void Free(Object* object);  // does not free the body
+  // Returns the size that New would allocate.
   static size_t SizeFor(const Shape& shape, size_t key_size, size_t value_size);
 
-  // Gives the object another shape and value size in place, when its size class stays and its key
-  // does not move. False: nothing was changed.
+  // Changes the shape and value size in place. Returns false, and changes nothing, if the size
+  // class would change or the key would move.
   bool ReuseAs(const Shape& shape, size_t value_size);
   void OverwriteExpiry(int64_t at_ms) { std::memcpy(data(), &at_ms, sizeof(at_ms)); }
 
@@ -100,7 +100,7 @@ class Object {
   std::string_view value() const { return {data() + ValueOffset(), value_size_}; }
   char* mutable_value() { return data() + ValueOffset(); }
   bool has_body() const { return (flags_ & kBodyFlag) != 0; }
-  Body* body() const;  // null if the value is inside
+  Body* body() const;  // null for an inline value
   void set_body(Body* body);
   // Returns null unless has_expiring_fields().
   const FieldExpiries* field_expiries() const {
@@ -116,7 +116,7 @@ class Object {
  private:
   static constexpr uint8_t kExpiryFlag = 1;
   static constexpr uint8_t kRawFlag = 2;
-  static constexpr uint8_t kLongKeyFlag = 4;  // the key's length stands before it, in 4 bytes
+  static constexpr uint8_t kLongKeyFlag = 4;  // a 4-byte length precedes the key
   static constexpr uint8_t kBodyFlag = 8;
   static constexpr uint8_t kExpiringFieldsFlag = 16;
 

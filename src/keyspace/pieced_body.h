@@ -1,5 +1,5 @@
-// Values in pieces of which each can be kept as it is before it changes. So a cursor (body_cursor.h) sees
-// the value of one moment and holds the stripe for a few pieces at a time.
+// A PiecedBody is divided into pieces, each of which can be frozen before it changes. That lets a
+// BodyCursor see the value as of one moment while it locks only a few pieces at a time.
 #pragma once
 
 #include <cstddef>
@@ -13,11 +13,11 @@ namespace kiwi::keyspace {
 
 class BodyCursor;
 
-// A piece as it was at one moment, safe to read without any lock.
+// A point-in-time image of a piece, safe to read without a lock.
 class PieceImage {
  public:
   virtual ~PieceImage() = default;
-  // Calls emit with the bytes, in order, in as many parts as it likes.
+  // Passes the bytes to `emit` in order, in any number of parts.
   virtual void Emit(FunctionRef<void(std::string_view)> emit) const = 0;
 };
 
@@ -29,7 +29,7 @@ class PiecedBody : public Body {
   virtual std::unique_ptr<PieceImage> Freeze(size_t piece) const = 0;
 
  protected:
-  // Before a piece changes or goes. The stripe is held exclusively.
+  // Call before a piece is changed or removed, with the stripe held exclusively.
   void PieceChanging(size_t piece) {
     if (cursors_ != nullptr) [[unlikely]]
       NotifyCursors(piece);
@@ -38,7 +38,7 @@ class PiecedBody : public Body {
  private:
   friend class BodyCursor;
   void NotifyCursors(size_t piece);
-  BodyCursor* cursors_ = nullptr;  // changed with the stripe held, shared, and Impl::cursors_mu
+  BodyCursor* cursors_ = nullptr;  // Changing it requires the stripe (shared) and Impl::cursors_mu.
 };
 
 }  // namespace kiwi::keyspace

@@ -1,5 +1,6 @@
-// Brings what a batch of keys is about to touch into the cache, all keys a step at a time: table, directory, leaf,
-// object, and an element of a large collection. One key after the other would wait for each of these misses.
+// Prefetches what a batch of keys is about to touch: table, directory, leaf, object, and an element
+// of a large collection. Each step runs for all keys before the next, so that their cache misses
+// overlap.
 #pragma once
 
 #include <array>
@@ -16,7 +17,7 @@ class Leaf;
 class Object;
 class SlotTable;
 
-// Only the applier, which is the one writer, and threads that hold the keys' stripes may add keys and run it.
+// May be used only by the applier, or by a thread that holds the keys' stripes.
 class Prefetch {
  public:
   // Slightly more than the processor can load at once.
@@ -25,7 +26,7 @@ class Prefetch {
   // With the keyspace's seed.
   struct Hashes {
     uint64_t key;
-    uint64_t element;  // what will be looked up in the value; 0: nothing
+    uint64_t element;  // element to be looked up; 0 for none
   };
   // Any thread.
   static Hashes HashesOf(const Keyspace& keyspace, std::string_view key, std::string_view element);
@@ -33,11 +34,11 @@ class Prefetch {
 
   explicit Prefetch(Keyspace& keyspace) : keyspace_(keyspace) {}
   bool full() const { return added_ == kKeysMax; }
-  // Not when it is full.
+  // Requires !full().
   void Add(int db, uint16_t slot, const Hashes& hashes);
-  // Both texts stay where they are until Run.
+  // Both views must stay valid until Run.
   void Add(int db, std::string_view key, std::string_view element = {});
-  // For the keys added, which are then forgotten.
+  // Prefetches the added keys, and clears the batch.
   void Run();
 
  private:
@@ -46,15 +47,15 @@ class Prefetch {
     const Leaf* leaf;
     Hashes hashes;
   };
-  // Where the addresses of the keys' objects lie. Null: the key is missing.
+  // Addresses of the keys' object pointers; null for a missing key.
   using Places = std::span<Object* const* const>;
 
   void RunElements(Places places) const;
 
   Keyspace& keyspace_;
   size_t added_ = 0;
-  size_t count_ = 0;           // of keys_: without those that are there already
-  std::string_view last_key_;  // of those that were added by their texts
+  size_t count_ = 0;           // used part of keys_, without duplicates
+  std::string_view last_key_;  // last key that was added as text
   uint16_t last_slot_ = 0;
   uint64_t last_hash_ = 0;
   std::array<Key, kKeysMax> keys_;

@@ -19,7 +19,7 @@ void Reaper::Discard(std::shared_ptr<void> garbage) {
   pending_.fetch_add(1, std::memory_order_relaxed);
   MutexLock lock(mu_);
   queue_.push_back(std::move(garbage));
-  // Without a thread it stays until there is one.
+  // If no thread can be started, the garbage waits for the next attempt.
   if (!thread_.joinable()) (void)StartThread("kiwi-reaper", &thread_, [this] { Loop(); });
   wake_.NotifyOne();
 }

@@ -1,5 +1,5 @@
-// Frees what would take long to free (a flushed database, a hash of a million fields) on a thread
-// of its own, so that no command waits for it.
+// Frees large garbage, such as a flushed database or a hash with a million fields, on a background
+// thread, so that no command waits for it.
 #pragma once
 
 #include <atomic>
@@ -11,7 +11,7 @@
 
 namespace kiwi::keyspace {
 
-// Thread-safe. Its thread is started with the first garbage; the destructor frees what is left.
+// Thread-safe. The thread starts on first use, and the destructor frees what is left.
 class Reaper {
  public:
   Reaper() = default;

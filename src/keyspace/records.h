@@ -17,8 +17,8 @@
 
 namespace kiwi::keyspace {
 
-// Told of changes by the thread that makes them, which holds all stripes. Must be quick, and must take no
-// stripe lock.
+// Notified by the thread that makes a change, which holds all stripes. Must be quick, and must take
+// no stripe lock.
 class RecordListener {
  public:
   virtual ~RecordListener() = default;
@@ -33,7 +33,7 @@ class Records {
   using Text = std::shared_ptr<const std::string>;
   using Frozen = std::vector<std::pair<std::string, Text>>;
 
-  // Null: there is none. The text itself never changes: its address tells whether a record did.
+  // Returns null if there is none. A text is immutable, so comparing pointers detects a change.
   Text Find(std::string_view name) const;
   // Visits the records whose names begin with `prefix`, by name.
   void ForEach(std::string_view prefix,
@@ -42,7 +42,7 @@ class Records {
   void Set(std::string_view name, std::string text);
   bool Remove(std::string_view name);  // false: there was none
 
-  // Before the first change; the listener outlives the last one.
+  // Call before the first change. The listener must outlive the last one.
   void AddListener(RecordListener* listener) { listeners_.push_back(listener); }
 
   // --- checkpoints ---

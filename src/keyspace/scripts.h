@@ -1,8 +1,8 @@
-// The programs that clients have stored: scripts by their SHA-1, and libraries of functions. A part of the
-// replicated state, like the keys; what the texts mean is the business of script/.
+// Stores scripts by their SHA-1, and function libraries. They are replicated state, like the keys.
+// script/ interprets the texts.
 //
-// A node also remembers scripts that it has run and that never wrote: EVALSHA finds them there, and only
-// there.
+// A node also caches the scripts that it has run and that never wrote. EVALSHA finds those only on
+// that node.
 #pragma once
 
 #include <array>
@@ -24,7 +24,8 @@
 
 namespace kiwi::keyspace {
 
-// What this node has seen a program do: hints that make a call begin in the right way. Any thread.
+// Hints from this node's earlier calls of a program, used to choose how to run the next one.
+// Thread-safe.
 struct ProgramHabits {
   std::atomic<bool> writes{false};
   std::atomic<bool> other_keys{false};  // uses keys that its caller does not name
@@ -36,7 +37,7 @@ struct ProgramHabits {
 
 struct StoredProgram {
   explicit StoredProgram(std::string_view t);
-  const uint64_t id;  // of this text in this process
+  const uint64_t id;  // unique for this text within the process
   const std::string text;
   const bool mentions_publish;  // The text contains "publish", in any case.
   mutable ProgramHabits habits;
@@ -78,7 +79,7 @@ class ScriptStore {
   };
   Found Find(std::string_view sha) const;
   Found FindText(std::string_view text) const;
-  // Remembers a script on this node, unless it is there.
+  // Caches a script on this node only, unless it is already stored.
   void Remember(const ScriptRef& script);
   size_t script_count() const;
 
@@ -86,23 +87,25 @@ class ScriptStore {
     LibraryRef library;  // null: none
     const StoredFunction* function = nullptr;
   };
-  FoundFunction FindFunction(std::string_view name) const;                          // in any case
-  LibraryRef FindLibrary(std::string_view name) const;                              // null: none
-  std::vector<LibraryRef> Libraries() const;                                        // by name
+  FoundFunction FindFunction(std::string_view name) const;  // case-insensitive
+  LibraryRef FindLibrary(std::string_view name) const;      // null: none
+  std::vector<LibraryRef> Libraries() const;                // by name
   uint64_t memory_bytes() const { return bytes_.load(std::memory_order_relaxed); }  // of all texts
 
-  // --- Only the applier calls these, so they have the same effect on all nodes. ---
-  // Stores a script. Returns the stored one, which is older if this node had the script already.
+  // --- applier only, so all nodes see the same calls ---
+
+  // Stores a script. If this node already had it, returns the existing object.
   ScriptRef Add(const ScriptRef& script);
-  // Stores a script when it comes for the second time within some hundred others. Some programs write
-  // their values into the text, so that it never comes again.
+  // Stores a script only when it is seen twice within a few hundred others. Some programs embed
+  // their values in the text, so their scripts never repeat.
   ScriptRef AddRepeated(const ScriptRef& script);
   void Flush();
-  // Stores a library in the place of one with its name. No other library may have one of its functions.
+  // Stores a library, replacing one of the same name. Its functions must not exist in any other
+  // library.
   void PutLibrary(LibraryRef library);
   // Returns false if there is no such library.
   bool RemoveLibrary(std::string_view name);
-  // Puts libraries in the place of all others.
+  // Replaces all libraries.
   void SetLibraries(std::vector<LibraryRef> libraries);
 
   // --- checkpoints ---
@@ -124,7 +127,7 @@ class ScriptStore {
 
   struct Entry {
     ScriptRef script;
-    bool replicated = false;  // Otherwise only this node remembers the script.
+    bool replicated = false;  // false if cached only on this node
   };
 
   Entry& Insert(const ScriptRef& script) KIWI_REQUIRES(mu_);

@@ -46,7 +46,7 @@ constexpr int64_t EventClass(char letter) { return int64_t{1} << kEventClasses.f
 
 struct KeyspaceOptions {
   int64_t databases = 16;
-  uint64_t hash_seed = 0;  // cluster state too: drawn once, when the cluster begins
+  uint64_t hash_seed = 0;  // replicated; drawn once, when the cluster is created
   // Limits of the packed encodings. They decide when a value changes its encoding, and with it the
   // order of its fields.
   int64_t hash_max_listpack_entries = 512;
@@ -70,8 +70,8 @@ struct KeyspaceOptions {
   // The budget of one command, transaction or script (commands/core/budget.h).
   int64_t apply_work_limit = 1'000'000'000;
   int64_t apply_growth_limit = 0;  // 0: it follows maxmemory
-  // A cluster that begins with several nodes has the defaults until its first leader has told the
-  // settings of its configuration file: nodes with different files must begin alike.
+  // False in a new multi-node cluster until its first leader has replicated the settings of its
+  // configuration file. Until then the defaults apply, so nodes with different files start alike.
   bool settled = true;
 
   EvictionPolicy eviction_policy() const { return static_cast<EvictionPolicy>(maxmemory_policy); }

@@ -9,8 +9,8 @@
 namespace kiwi::keyspace {
 namespace {
 
-// The record holds the version, and then the state, the index of the last move and the length of each
-// run of equal slots.
+// The record holds the version, and then three values for each run of equal slots: the state, the
+// log index of the last move, and the length.
 constexpr std::string_view kSlotStatesRecord = "shard:slots";
 
 std::string EncodeSlotStates(uint64_t version, const SlotStates::Table& table,

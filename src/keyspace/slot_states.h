@@ -1,12 +1,12 @@
-// Says which hash slots this keyspace serves. Without shards it serves all of them. The states are
-// kept in a record (records.h), so all nodes have the same ones at one log index.
+// Tracks which hash slots this keyspace serves. Without shards, it serves all of them. The states
+// are stored in a record (records.h), so all nodes agree on them at each log index.
 //
-// The keys of a hidden slot are stored, checkpointed, digested and counted as memory like all others.
-// But Db does not count, list or draw them, except by its functions for one slot, and no ChangeListener
-// hears of them.
+// The keys of a hidden slot are stored, checkpointed, digested and counted as memory like all
+// others. But Db does not count, list or draw them, except in its functions for one slot, and no
+// ChangeListener hears of them.
 //
 // Any thread may read the states. They change only while all stripes are held exclusively, so they
-// stand still for a thread that holds a stripe.
+// are stable for a thread that holds a stripe.
 #pragma once
 
 #include <array>
@@ -56,8 +56,8 @@ class SlotStates final : public RecordListener {
   // Returns the log index at which the slot last left or arrived, or 0.
   uint64_t moved_at(uint16_t slot) const { return moved_at_.empty() ? 0 : moved_at_[slot]; }
 
-  // Replaces the states by the entry at `log_index`. Only the applier calls this, and it holds all
-  // stripes exclusively.
+  // Replaces the states on behalf of the entry at `log_index`. Applier only, with all stripes held
+  // exclusively.
   void Set(const Table& table, uint64_t log_index = 0);
 
   // Adds a function that is called after each change, with all stripes held. It must be quick and take
@@ -77,7 +77,7 @@ class SlotStates final : public RecordListener {
   std::array<std::atomic<SlotState>, kSlotCount> states_{};
   std::array<SlotMask, kStripeCount> hidden_;
   std::array<SlotMask, kStripeCount> unserved_;
-  std::vector<uint64_t> moved_at_;  // It is empty without shards.
+  std::vector<uint64_t> moved_at_;  // empty without shards
   std::vector<std::function<void(const Table&)>> subscribers_;
 };
 

@@ -64,8 +64,8 @@ Leaf* SlotTable::AddLeaf(uint64_t hash) {
   return leaf;
 }
 
-// A directory stays in proportion to the keys, even for hashes that collide on purpose: such leaves
-// grow instead.
+// Keeps the directory proportional to the number of keys, even under deliberate collisions.
+// Colliding leaves grow instead.
 bool SlotTable::MaySplit(const Leaf& leaf) const {
   if (leaf.depth() >= kDepthMax) return false;
   return leaf.depth() < depth_ || DirectorySize() <= 64 + size_t{count_} * 2;
@@ -120,7 +120,7 @@ Leaf* SlotTable::RemoveAt(uint64_t hash, size_t i) {
   Leaf* leaf = LeafFor(hash);
   leaf->RemoveAt(i);
   --count_;
-  // Two steps below, so that a key that comes and goes does not move the leaf each time.
+  // Shrink with hysteresis, so that adding and removing one key does not move the leaf each time.
   const size_t wanted = Leaf::CapacityFor(leaf->count() + leaf->count() / 4 + 2);
   if (wanted < leaf->capacity() && wanted <= leaf->capacity() / 2) {
     leaf = Resized(hash, leaf, wanted);

@@ -1,7 +1,7 @@
-// The keys of one slot of one database: an extendible hash over the seeded hash's top bits. A full
-// leaf splits in two; the directory, an array of pointers, doubles when a leaf needs more bits than
-// it has. No rehash of more than a leaf, ever. Order is by hash, so a position in it stays
-// meaningful whatever is added or removed.
+// The keys of one slot of one database: an extendible hash table over the top bits of the seeded
+// hash. A full leaf splits in two, and the directory of leaf pointers doubles when a leaf needs
+// more bits. At most one leaf is ever rehashed at a time. Keys are ordered by hash, so a position
+// stays meaningful across insertions and removals.
 #pragma once
 
 #include <cstdint>
@@ -13,22 +13,22 @@ namespace kiwi::keyspace {
 
 class SlotTable {
  public:
-  // Positions in a leaf's key of rows have 32 bits, so no leaf is deeper.
+  // A table uses at most the top 32 bits of a hash.
   static constexpr int kDepthMax = 32;
 
   SlotTable() = default;
-  ~SlotTable();  // frees the objects, too, with their bodies
+  ~SlotTable();  // Also frees the objects and their bodies.
   SlotTable(const SlotTable&) = delete;
   SlotTable& operator=(const SlotTable&) = delete;
 
   size_t count() const { return count_; }
-  // The leaf that covers the hash; null: none was needed yet.
+  // Returns the leaf that covers the hash, or null if there is none yet.
   Leaf* LeafFor(uint64_t hash) const {
     if (depth_ == 0) return leaf_;
     return directory_[hash >> (64 - depth_)];
   }
   Object* Find(uint64_t hash, std::string_view key) const;
-  // Asks for the cache line that LeafFor(hash) reads.
+  // Prefetches the cache line that LeafFor(hash) reads.
   void PrefetchLeafPointer(uint64_t hash) const {
     if (depth_ > 0) __builtin_prefetch(directory_ + (hash >> (64 - depth_)));
   }
@@ -39,16 +39,16 @@ class SlotTable {
   bool NeedsSplit(uint64_t hash) const;
   // Splits the leaf for the hash. rehash gives an object's hash.
   void Split(uint64_t hash, FunctionRef<uint64_t(const Object&)> rehash);
-  // The leaf for the hash has room. May move the leaf; returns where it is.
+  // Requires !NeedsSplit(hash). Returns the leaf, which may have moved.
   Leaf* Insert(uint64_t hash, Object* object);
   // Takes the i-th object out of the leaf for the hash; the caller owns it.
   Leaf* RemoveAt(uint64_t hash, size_t i);
 
-  // Leaves in order of hash, from the one that covers `from` on, with the first hash each covers.
-  // False from visit stops.
+  // Visits the leaves in hash order, starting with the one that covers `from`, until `visit`
+  // returns false.
   void ForEachLeaf(uint64_t from, FunctionRef<bool(uint64_t first_hash, Leaf& leaf)> visit) const;
-  // Loading: installs a leaf at its place, deepening the directory as needed. False: it overlaps
-  // another.
+  // Installs a leaf from a checkpoint, deepening the directory as needed. Returns false if it
+  // overlaps another.
   bool Install(uint64_t first_hash, Leaf* leaf);
 
   size_t directory_bytes() const;

@@ -1,5 +1,5 @@
-// Tells a migration what the applier does to the keys, so that it can do the same on the target.
-// It belongs to this node, and is no part of the replicated state.
+// Reports the applier's writes to a slot migration, which repeats them on the target. Local to this
+// node, and not replicated.
 #pragma once
 
 #include <atomic>
@@ -18,9 +18,9 @@ class SlotWatch {
   class Listener {
    public:
     virtual ~Listener() = default;
-    // These two calls enclose the handler of a write, which the cause of db's moment names and notes effects for.
-    // The calls for a script enclose those for its writes. `complete` is false if the write may have run out of
-    // its budget.
+    // Called before and after a write's handler. db.access().cause names the write and collects its
+    // effects. The calls for a script enclose those for its writes. `complete` is false if the
+    // write may have exceeded its budget.
     virtual void BeginWrite(const Db& db) = 0;
     virtual void EndWrite(const Db& db, bool complete) = 0;
     // The key was changed, or removed because it had expired.

@@ -10,7 +10,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Memory for the whole upload, none of which is touched yet.
+// Allocates the whole upload without touching its pages.
 Blob* NewBlob(int home, size_t size) {
   auto* const blob = new Blob(home);
   blob->Resize(size, /*exact=*/true);

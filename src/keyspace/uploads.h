@@ -1,8 +1,8 @@
-// Large arguments on their way through the log. Each comes in pieces, ahead of the command that names it, so
-// that no log entry is large. They are a part of the replicated state: checkpoints and snapshots contain them.
+// Large arguments are sent through the log in pieces, ahead of the command that uses them, so that
+// no log entry is large. Uploads are replicated state, and part of checkpoints and snapshots.
 //
-// An upload lies in the stripe of its id, as if that were a key. All functions: that stripe is held, exclusively
-// if they change anything. Only the applier changes anything.
+// An upload belongs to the stripe of its id, as if that were a key. All functions require that
+// stripe, exclusively for changes. Only the applier makes changes.
 #pragma once
 
 #include <array>
@@ -21,7 +21,7 @@ namespace kiwi::keyspace {
 
 class Uploads {
  public:
-  // An upload without a new piece for so long has lost the node that sent it.
+  // After this long without a new piece, the sender is presumed dead.
   static constexpr int64_t kPatienceMs = 60'000;
 
   explicit Uploads(Keyspace::Impl& impl) : impl_(impl) {}
@@ -48,7 +48,7 @@ class Uploads {
   // Appends the ids of uploads in the stripe that have waited for longer than kPatienceMs.
   void FindAbandoned(int stripe, int64_t now_ms, std::vector<std::string>* ids) const;
 
-  // The uploads that a command uses, during its life. They are gone afterwards.
+  // Scope of a command that uses uploads. They are removed at its end.
   class Loan {
    public:
     explicit Loan(Keyspace& keyspace);
@@ -61,8 +61,8 @@ class Uploads {
    private:
     Uploads& uploads_;
   };
-  // Returns the blob that holds exactly these bytes if it is on loan, else null. The caller owns a reference, so
-  // that a value of 512 MB need not be copied.
+  // If `bytes` is exactly an upload on loan, returns a new reference to its blob, so that a value
+  // of 512 MB need not be copied. Otherwise returns null.
   Blob* Adopt(std::string_view bytes) const;
 
   // --- checkpoints; all stripes held ---
@@ -76,8 +76,8 @@ class Uploads {
 
  private:
   struct Upload {
-    Blob* blob = nullptr;  // one reference; its capacity is that of the whole
-    uint64_t size = 0;     // of the whole
+    Blob* blob = nullptr;  // holds a reference; allocated for the full size
+    uint64_t size = 0;     // full size
     int64_t touched_ms = 0;
   };
   using Stripe = std::map<std::string, Upload, std::less<>>;
@@ -90,7 +90,7 @@ class Uploads {
   std::array<Stripe, kStripeCount> stripes_;
   std::atomic<size_t> count_{0};
   std::atomic<int64_t> last_piece_ms_{0};
-  std::vector<Blob*> on_loan_;  // the applier's alone
+  std::vector<Blob*> on_loan_;  // applier only
 };
 
 }  // namespace kiwi::keyspace

@@ -1,4 +1,4 @@
-// The bytes of large values on their way into a checkpoint and out of it.
+// Streams the bytes of a large value into a checkpoint.
 #pragma once
 
 #include <algorithm>
@@ -22,7 +22,7 @@ class ValueSink {
     char bytes[kMaxVarint64Bytes];
     Append({bytes, static_cast<size_t>(EncodeVarint(bytes, number) - bytes)});
   }
-  void AppendString(std::string_view bytes) {  // with its length before it
+  void AppendString(std::string_view bytes) {  // length-prefixed
     AppendVarint(bytes.size());
     Append(bytes);
   }
@@ -37,10 +37,10 @@ class StringSink final : public ValueSink {
   std::string& out_;
 };
 
-// Each function returns false if the bytes end before that.
+// Streams a large value out of a checkpoint. Each method returns false if the input ends early.
 class ValueSource {
  public:
-  // next: replaces the string by the next bytes, or returns false behind the last.
+  // Replaces the string with the next bytes, or returns false at the end.
   using Next = std::function<bool(std::string*)>;
   explicit ValueSource(Next next) : next_(std::move(next)) {}
   ValueSource(const ValueSource&) = delete;
@@ -72,7 +72,7 @@ class ValueSource {
     }
     return false;
   }
-  // Straight to where they are wanted, however many they are.
+  // Copies any number of bytes without buffering them all.
   bool CopyTo(char* to, size_t size) {
     std::string_view part;
     while (size > 0) {
@@ -98,7 +98,7 @@ class ValueSource {
 
   const Next next_;
   std::string held_;
-  size_t at_ = 0;  // what lies before was read
+  size_t at_ = 0;  // read position in held_
   std::string more_;
 };
 

@@ -12,7 +12,7 @@ namespace {
 
 // The checksum covers only the size of a larger value.
 constexpr size_t kHashedValueBytesMax = 256;
-// A check names an entry that lies at most this far back, or it is not compared.
+// A check of an entry that is further back than this is skipped.
 constexpr size_t kEntriesMax = 2048;
 
 // The result differs if exactly one of the arguments does.

@@ -64,7 +64,7 @@ class WriteChecksum {
   void Load(const ChecksumSample& state) KIWI_EXCLUDES(mu_);
 
   struct History {
-    // Holds this node's values at the last checks and at the last entry, oldest first. It is never empty.
+    // This node's values at the latest checks and at the last entry, oldest first. Never empty.
     std::vector<ChecksumSample> samples;
     bool unchecked_writes = false;  // The value has changed since the last logged check.
     bool differs_from_log = false;  // The last check that could be compared had another value.

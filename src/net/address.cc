@@ -42,7 +42,7 @@ Endpoint PeerEndpoint(int fd) {
   socklen_t length = sizeof storage;
   if (getpeername(fd, reinterpret_cast<sockaddr*>(&storage), &length) != 0) length = 0;
   Endpoint peer = Describe(storage, length);
-  // A client of a unix socket has no name of its own: it is shown by the server's path.
+  // The client of a unix socket has no address, so show the server's path.
   if (peer.is_unix && peer.text == ":0") peer.text = LocalEndpoint(fd).text;
   return peer;
 }

@@ -1,4 +1,3 @@
-// Socket addresses as text, in the format of CLIENT LIST.
 #pragma once
 
 #include <sys/socket.h>

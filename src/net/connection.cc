@@ -17,11 +17,11 @@
 namespace kiwi::net {
 namespace {
 
-// So much is always reserved for a large value; beyond it, the room follows what has arrived, so
-// that announcing a value of 512 MB costs a client nearly as many bytes as it costs the server.
+// A large value always gets this much buffer. Beyond that, the buffer grows with the bytes
+// received, so a client cannot reserve 512 MB merely by announcing it.
 constexpr size_t kFreeRoom = 1 << 20;
 constexpr size_t kRoomPerByteHeld = 7;
-// One read brings at most so much, so that one connection does not hold up the others.
+// Limits one read, so that one connection does not hold up the others.
 constexpr size_t kMaxReadBytes = 1 << 20;
 constexpr int kMaxDiscards = 16;
 
@@ -44,7 +44,7 @@ Connection* AdoptDescriptor(Loop& loop, int fd, std::shared_ptr<tls::Session> tl
   auto connection = std::unique_ptr<Connection>(new Connection(loop.impl(), fd, std::move(tls)));
   if (!connection->Attach()) return nullptr;
   loop.impl().connection_count.fetch_add(1, std::memory_order_relaxed);
-  return connection.release();  // the loop's, until LeaveLoop destroys it
+  return connection.release();  // The loop owns it until LeaveLoop.
 }
 
 Connection::Connection(Loop::Impl& loop, int fd, std::shared_ptr<tls::Session> tls)
@@ -89,7 +89,7 @@ void Connection::OnEvent(void* owner, int status, int events) {
 
 void Connection::OnReadable() {
   if (!reading()) {
-    // Only now that bytes wait for a paused connection is it worth a system call to stop watching.
+    // Stop polling a paused connection only once bytes arrive, which usually saves the system call.
     UpdateWatch(/*stop_reading=*/true);
     return;
   }
@@ -126,7 +126,7 @@ ssize_t Connection::Receive() {
       tls_ != nullptr ? tls_->Read(input_.tail(), room) : ::recv(fd_, input_.tail(), room, 0);
   if (n <= 0) return n;
   input_.Commit(static_cast<size_t>(n));
-  // No event would announce bytes that the session holds, so they are taken now.
+  // Bytes buffered in the TLS session trigger no event, so read them now.
   while (tls_ != nullptr && tls_->HasBuffered()) {
     if (size_t unused = 0; input_.has_ahead()) {
       input_.ReserveAhead();
@@ -140,7 +140,7 @@ ssize_t Connection::Receive() {
   return n;
 }
 
-// Points input_ at memory to read into: the loop's slab, or, for a large value, a block of its own.
+// Points input_ at the memory to read into: the loop's slab, or a private block for a large value.
 void Connection::PrepareRead() {
   if (read_hint_ == kReadAhead || input_.has_ahead()) return input_.ReserveAhead();
   const size_t held = input_.data().size();
@@ -149,7 +149,7 @@ void Connection::PrepareRead() {
   if (held <= kSlabCarryMax && missing <= chunk) {
     InputBlock& slab = loop_->slab;
     if (!slab.shared()) {
-      loop_->slab_used = 0;  // nobody looks at what was read before
+      loop_->slab_used = 0;  // Nobody references the earlier bytes.
     } else if (slab.capacity() - loop_->slab_used < held + chunk) {
       slab = InputBlock::Allocate(slab.capacity());
       loop_->slab_used = 0;
@@ -157,7 +157,7 @@ void Connection::PrepareRead() {
     input_.MoveToSlab(slab, loop_->slab_used, loop_->slab_used + held + chunk);
     return;
   }
-  // Room that is left of an earlier hint is used up first: growing for every read would copy.
+  // Use up the room from an earlier hint first, since growing on every read would copy.
   if (input_.own_room() >= (missing > 0 ? std::min(missing, chunk) : chunk)) return;
   const size_t wanted =
       missing > 0 ? std::clamp(missing, chunk, std::max(kFreeRoom, kRoomPerByteHeld * held))
@@ -237,7 +237,7 @@ void Connection::OnFlushed() {
   if (close_after_flush_) {
     Close(Status(StatusCode::kNetwork, "closed by the server"));
   } else if ((had_backlog || AwaitsDrain()) && handler_ != nullptr) {
-    // Also for an owner that has paused over much output which the socket then took at once.
+    // Also notify a handler that paused for a large output, which the socket then took at once.
     handler_->OnDrained(*this);
   }
 }
@@ -281,7 +281,7 @@ void Connection::EndSuspension() {
   UpdateWatch(/*stop_reading=*/false);
 }
 
-// --- the end ---
+// --- closing ---
 
 void Connection::CloseAfterFlush() {
   if (state_ != State::kOpen || close_after_flush_) return;
@@ -305,7 +305,7 @@ void Connection::OnSocketError(int error) {
 
 void Connection::Close(Status reason) {
   if (state_ == State::kClosing) return;
-  // A moving connection stands in the list already.
+  // A moving connection is already in the list.
   if (state_ == State::kOpen) loop_->leaving.push_back(this);
   state_ = State::kClosing;
   close_reason_ = std::move(reason);
@@ -342,7 +342,7 @@ void Connection::FinishClose() {
   if (close_after_flush_) EndOutput(fd_);
   ::close(std::exchange(fd_, -1));
   if (handler_ != nullptr) handler_->OnClosed(*this, close_reason_);
-  // Counted until here, so that OnClosed can hold the loop.
+  // Decremented only now, so that OnClosed can still take a hold on the loop.
   loop_->connection_count.fetch_sub(1, std::memory_order_release);
   if (move_target_ != nullptr) {  // closed before it could leave
     move_target_->connection_count.fetch_sub(1, std::memory_order_release);
@@ -352,10 +352,10 @@ void Connection::FinishClose() {
 // --- moving ---
 
 void Connection::MoveTo(Loop& loop, std::function<void(Connection&)> done) {
-  if (state_ != State::kOpen) return;  // OnClosed is on its way instead
+  if (state_ != State::kOpen) return;  // OnClosed follows instead.
   state_ = State::kMoving;
   move_target_ = &loop.impl();
-  // From here on the target counts it, so that a pool does not take the target for empty.
+  // Count it on the target now, so that the pool does not remove the target as empty.
   move_target_->connection_count.fetch_add(1, std::memory_order_relaxed);
   move_done_ = std::move(done);
   loop_->leaving.push_back(this);
@@ -365,7 +365,7 @@ void Connection::Depart() {
   Loop::Impl* source = loop_;
   LeaveList();
   loop_ = std::exchange(move_target_, nullptr);
-  if (loop_->loop->Post(this)) {  // it may already be gone from here
+  if (loop_->loop->Post(this)) {  // `this` may already be destroyed.
     source->connection_count.fetch_sub(1, std::memory_order_release);
     return;
   }
@@ -391,7 +391,7 @@ void Connection::SetKeepAlive(int seconds) {
   const int on = seconds > 0 ? 1 : 0;
   setsockopt(fd_, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
   if (on == 0) return;
-  // The first probe after the given time, then three more within as long again.
+  // Probe after `seconds`, and then three times within the same period again.
   const int interval = std::max(1, seconds / 3);
   const int probes = 3;
   setsockopt(fd_, IPPROTO_TCP, TCP_KEEPIDLE, &seconds, sizeof seconds);

@@ -64,20 +64,21 @@ class Connection final : private LoopTask {
   Handler* handler() { return handler_; }
   Loop& loop();
   InputBuffer& input() { return input_; }
-  // input().data() has to reach this size before the handler can go on (a large value is on its
-  // way), as RequestParser::bytes_wanted() says: the next read makes room for what is missing. It
-  // holds for one read: set it again in OnInput while the value is not complete. Memory follows what
-  // has come, so that a promise of bytes costs little. 0: not known. kReadAhead: the handler does not
-  // look at the input for now, and will Pull() what is read.
+  // Tells the next read how large input().data() must become for the handler to continue
+  // (RequestParser::bytes_wanted()), so that it can make room for a large value. The buffer grows
+  // only in proportion to the bytes received, so a false announcement costs little memory.
+  //
+  // The hint lasts for one read; set it again in OnInput until the value is complete. 0 means
+  // unknown. kReadAhead means that the handler ignores its input for now, and will Pull() it later.
   static constexpr size_t kReadAhead = static_cast<size_t>(-1);
   void SetReadHint(size_t bytes) { read_hint_ = bytes; }
   // Appends output; never blocks. The string's buffer is taken over when large, copied when small.
   void Write(std::string&& bytes);
   void Write(std::string_view bytes);
   void Write(const char* text) { Write(std::string_view(text)); }
-  // Bytes that live as long as owner does: sent from where they lie, unless they are few.
+  // Appends bytes that `owner` keeps alive. They are not copied, unless they are few.
   void WriteShared(std::shared_ptr<const void> owner, std::string_view bytes);
-  // Appended and not yet accepted by the socket.
+  // Bytes that the socket has not accepted yet.
   size_t unsent_bytes() const { return output_.size(); }
   // Pausing and resuming within an iteration or two costs no system call.
   void PauseReading() { paused_ = true; }
@@ -87,15 +88,15 @@ class Connection final : private LoopTask {
   // all output is sent.
   void Suspend(int64_t ms);
   bool suspended() const { return suspended_until_ns_ != 0; }
-  // Reads no more, writes what is there, then closes; a peer that does not read is given up after
-  // LoopOptions::close_linger_ms.
+  // Stops reading, sends the pending output, and closes. Gives up after
+  // LoopOptions::close_linger_ms if the peer does not read.
   void CloseAfterFlush();
-  // Closes at once; what is unsent is dropped, and so is what is written from here on. OnClosed
-  // follows within this iteration, not inside this call. The first reason counts.
+  // Closes the connection, and drops pending and future output. OnClosed follows later in this
+  // iteration, with the reason of the first call.
   void Close(Status reason);
-  // Moves to another loop at the end of this iteration; done(connection) runs there (it may be
-  // null). No byte is lost or reordered. Nothing else may be called from here until then, but the
-  // handler may see OnClosed instead (on the loop that has the connection then).
+  // Moves to another loop at the end of this iteration, without losing or reordering bytes. `done`
+  // may be null; it runs on the new loop, and until then the connection must not be used. If the
+  // connection closes meanwhile, OnClosed is called instead, on whichever loop owns it.
   void MoveTo(Loop& loop, std::function<void(Connection&)> done);
 
   int fd() const { return fd_; }
@@ -115,10 +116,10 @@ class Connection final : private LoopTask {
   Connection(Loop::Impl& loop, int fd, std::shared_ptr<tls::Session> tls);  // owns fd
 
   // --- for the loop ---
-  bool Attach();  // begins to poll on loop_, whose list it joins
+  bool Attach();  // Joins loop_'s list and starts polling.
   bool open() const { return state_ == State::kOpen; }
   void FlushDirty();
-  void LeaveLoop();  // ends a closing connection (it is destroyed), sends off a moving one
+  void LeaveLoop();  // Destroys a closing connection, or hands over a moving one.
   void CloseIfLingering(int64_t now_ns);
 
   static void OnEvent(void* owner, int status, int events);
@@ -132,24 +133,24 @@ class Connection final : private LoopTask {
   void StartSuspendTimer();
   void StopSuspendTimer();
   void EndSuspension();
-  // The owner has stopped to work on the input: it waits for the output to leave.
+  // True if the handler has stopped processing input until the output is sent.
   bool AwaitsDrain() const { return !reading() || read_hint_ == kReadAhead; }
   void UpdateWatch(bool stop_reading);
   void MarkDirty();
   void LeaveList();
   void FinishClose();
   void Depart();
-  void RunOnLoop() override;  // arrives on the new loop
+  void RunOnLoop() override;  // Completes a move, on the new loop.
 
   Loop::Impl* loop_;
   int fd_;
-  const std::shared_ptr<tls::Session> tls_;  // It is null without TLS.
+  const std::shared_ptr<tls::Session> tls_;  // null without TLS
   State state_ = State::kOpen;
   bool paused_ = false;
   bool input_ended_ = false;
   bool close_after_flush_ = false;
-  bool dirty_ = false;       // in the loop's list of those to flush
-  bool backlogged_ = false;  // the socket did not take all; it is watched for room
+  bool dirty_ = false;       // in Loop::Impl::dirty
+  bool backlogged_ = false;  // The socket is full, and is polled for writability.
   Handler* handler_ = nullptr;
   Poller* poller_ = nullptr;
   size_t index_ = 0;  // in the loop's list

@@ -25,8 +25,8 @@ enum class ConnectFailure : uint8_t {
 struct ConnectResult {
   int fd = -1;  // non-blocking, close-on-exec, TCP_NODELAY; the receiver owns it
   ConnectFailure failure = ConnectFailure::kNone;
-  Status status;                                // with a failure: description and address
-  std::shared_ptr<tls::Session> tls = nullptr;  // Only callers that add TLS set it.
+  Status status;                                // on failure, the reason and the address
+  std::shared_ptr<tls::Session> tls = nullptr;  // set only by callers that add TLS
 };
 
 // Loop thread only. done is called exactly once, later, on the loop's thread, at the latest when

@@ -34,7 +34,7 @@ struct Handshaker::Attempt {
   PeerSource source = 0;
   Attempts::iterator place = {};
   Poller* poller = nullptr;
-  std::shared_ptr<tls::Session> session = nullptr;  // A silent peer does not get one.
+  std::shared_ptr<tls::Session> session = nullptr;  // null until the peer sends a byte
 };
 
 Handshaker::Handshaker(std::string thread_name, size_t accepted_max)
@@ -142,7 +142,7 @@ void Handshaker::Finish(Attempt& attempt, const Status& status) {
   (accepted ? accepted_ : dialed_).erase(ended.place);
   if (ended.poller != nullptr) ended.poller->Close();
   if (!status.ok()) {
-    EndOutput(ended.request.fd);  // This lets the alert reach the peer before the close.
+    EndOutput(ended.request.fd);  // Lets the alert reach the peer before the close.
     return Refuse(ended.request, ended.done, status);
   }
   if (accepted) accepted_count_.fetch_sub(1);

@@ -17,7 +17,7 @@
 
 namespace kiwi::net {
 
-// The class is thread-safe. Its thread starts with the first handshake.
+// Thread-safe. The thread starts with the first handshake.
 class Handshaker {
  public:
   // The callback runs once, on the handshaker's thread or inside Begin. After an error, the
@@ -25,9 +25,9 @@ class Handshaker {
   using Done = std::function<void(Result<Socket>)>;
 
   struct Request {
-    int fd = -1;  // It is connected and non-blocking. The handshaker takes ownership.
+    int fd = -1;  // Connected and non-blocking. The handshaker takes ownership.
     std::shared_ptr<const tls::Context> context;
-    // If it is set, this side is the client, and the server's certificate must name this host.
+    // If set, this side is the client, and the server's certificate must name this host.
     std::string host = {};
     tls::ClientAuth auth = tls::ClientAuth::kRequired;
     bool plain_allowed = false;  // A peer that does not begin with TLS gets a plain socket.
@@ -39,8 +39,8 @@ class Handshaker {
   Handshaker(std::string thread_name, size_t accepted_max);
   ~Handshaker();  // Calls Stop.
 
-  // Returns false while the thread is behind. A listener that waits for this keeps the accepted
-  // sockets below twice `accepted_max`.
+  // Returns false while the thread is overloaded. A listener that waits for room keeps the number
+  // of accepted sockets below twice `accepted_max`.
   bool has_room() const { return accepted_count_.load() / 2 < accepted_max_; }
   void Begin(const Request& request, const Done& done) KIWI_EXCLUDES(mu_);
   // Fails all unfinished handshakes and later ones. Further calls do nothing.
@@ -63,8 +63,8 @@ class Handshaker {
 
   const std::string thread_name_;
   const size_t accepted_max_;
-  std::atomic<size_t> accepted_count_{0};  // It includes those on their way to the loop.
-  Attempts accepted_;                      // The oldest comes first.
+  std::atomic<size_t> accepted_count_{0};  // includes sockets still queued for the loop
+  Attempts accepted_;                      // oldest first
   Attempts dialed_;
 
   Mutex mu_;

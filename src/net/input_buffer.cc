@@ -13,10 +13,10 @@ namespace kiwi::net {
 namespace {
 
 constexpr size_t kSmallestOwnBlock = 256;
-// Sizes for reading ahead. Each block has free space at its start for the beginning of a request
-// from the previous block.
+// Sizes for reading ahead. Each block starts with free space, into which the incomplete request at
+// the end of the previous block is copied.
 constexpr size_t kAheadBytes = size_t{1} << 20;
-constexpr size_t kLeastRoomAhead = 4096;
+constexpr size_t kAheadRoomMin = 4096;
 // Larger blocks are mapped, so that they can grow without being copied: copying 64 MB holds up a loop for 50 ms.
 constexpr size_t kMappedBytesMin = size_t{4} << 20;
 
@@ -111,7 +111,7 @@ void InputBuffer::Clear() {
 // --- reading ahead ---
 
 void InputBuffer::ReserveAhead() {
-  if (!ahead_.empty() && room() >= kLeastRoomAhead) return;
+  if (!ahead_.empty() && room() >= kAheadRoomMin) return;
   ahead_.push_back({InputBlock::Allocate(kAheadBytes), kSlabCarryMax, kSlabCarryMax});
 }
 
@@ -152,7 +152,7 @@ bool InputBuffer::Pull(size_t wanted) {
     limit_ = block_.capacity();
     return true;
   }
-  // A request of more than a block: by as much each time as to copy little again.
+  // The request spans blocks. At least double the buffer, so that the total copying stays linear.
   size_t missing = std::min(std::max(wanted, 2 * held) - held, ahead_bytes_);
   size_t room = 0;
   Reserve(missing, &room);

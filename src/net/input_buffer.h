@@ -112,7 +112,7 @@ class InputBuffer {
   InputBlock block_;
   size_t begin_ = 0;
   size_t end_ = 0;
-  size_t limit_ = 0;  // the block belongs to others after this
+  size_t limit_ = 0;  // end of our part of the block
   std::list<Ahead> ahead_;
   size_t ahead_bytes_ = 0;
 };

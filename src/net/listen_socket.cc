@@ -59,7 +59,7 @@ bool ParseBindAddress(std::string_view text, int port, sockaddr_storage* storage
   return false;
 }
 
-// A file that nobody answers on was left behind by a server that is gone.
+// Removes the socket file if no server answers on it.
 Status RemoveStaleSocketFile(const std::string& path, const sockaddr_un& address) {
   struct stat info{};
   if (::lstat(path.c_str(), &info) != 0) return Status::Ok();
@@ -79,7 +79,7 @@ Status RemoveStaleSocketFile(const std::string& path, const sockaddr_un& address
 
 constexpr int kInheritedFdLimit = 1024;
 
-// This process opens all its own sockets with close-on-exec.
+// Inherited sockets are those without close-on-exec, which this process sets on all of its own.
 std::vector<int> InheritedListeners() {
   std::vector<int> found;
   for (int fd = STDERR_FILENO + 1; fd < kInheritedFdLimit; ++fd) {
@@ -135,14 +135,14 @@ Result<int> ListenTcp(const std::string& address, int port, int backlog) {
   }
   const int on = 1;
   setsockopt(socket.fd(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
-  // Accepted sockets inherit it: one system call less for each.
+  // Accepted sockets inherit the option, which saves a system call for each.
   setsockopt(socket.fd(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
   if (storage.ss_family == AF_INET6) {
     setsockopt(socket.fd(), IPPROTO_IPV6, IPV6_V6ONLY, &on, sizeof on);
   }
   if (::bind(socket.fd(), reinterpret_cast<sockaddr*>(&storage), length) != 0 ||
       ::listen(socket.fd(), backlog) != 0) {
-    // An interface that is not there is the one failure that an optional address may have.
+    // kNotFound is the only error that the caller tolerates for an optional address.
     return errno == EADDRNOTAVAIL
                ? Status(StatusCode::kNotFound, where + ": this machine does not have this address")
                : SocketError(where, errno);
@@ -165,7 +165,7 @@ Result<int> ListenUnix(const std::string& path, unsigned permissions, int backlo
   if (::bind(socket.fd(), reinterpret_cast<sockaddr*>(&address), sizeof address) != 0) {
     return SocketError(where, errno);
   }
-  // Permissions before listen: nobody connects before they hold.
+  // Set the permissions before listen(), so that nobody can connect earlier.
   if ((permissions != 0 && ::chmod(path.c_str(), permissions) != 0) ||
       ::listen(socket.fd(), backlog) != 0) {
     const int error = errno;

@@ -1,4 +1,4 @@
-// Creates listening sockets: non-blocking, close-on-exec, owned by the caller.
+// Listening sockets are non-blocking, close-on-exec, and owned by the caller.
 #pragma once
 
 #include <string>
@@ -10,10 +10,10 @@ namespace kiwi::net {
 // address: numeric IPv4 or IPv6, "*" (all IPv4 addresses) or "::*" (all IPv6 addresses). Port 0:
 // any free port. kNotFound if this machine does not have the address.
 Result<int> ListenTcp(const std::string& address, int port, int backlog);
-// Leaves a copy of a TCP listener to the next image of this process, if a low descriptor is free. ListenTcp there takes it
-// over, with the connections that wait in its backlog.
+// Passes a TCP listener across exec(), if a low descriptor is free. ListenTcp in the new image
+// takes it over, with the connections in its backlog.
 void KeepAcrossExec(int fd);
-// Closes those that ListenTcp has not taken over.
+// Closes the inherited listeners that ListenTcp has not taken over.
 void CloseInheritedListeners();
 
 // Replaces the socket file of a server that no longer runs. Refuses a file on which another server

@@ -20,9 +20,9 @@
 namespace kiwi::net {
 namespace {
 
-// Accepted at most per event, so that a storm of new clients does not hold up those that are there.
+// Limits accepts per event, so that a burst of new clients does not delay existing ones.
 constexpr int kAcceptsPerEvent = 64;
-// Out of descriptors: so long until the next try.
+// Pause after running out of descriptors.
 constexpr uint64_t kRetryMs = 100;
 
 bool OutOfResources(int error) {
@@ -42,7 +42,7 @@ struct Listener::Impl {
   Status Open();
   Status OpenTcp();
   void CloseSockets();
-  // The loop's thread, or a loop that does not run.
+  // Call these on the loop's thread, or while the loop is not running.
   void BeginPolling();
   void EndPolling();
   void Accept(const Source& source);
@@ -156,7 +156,7 @@ void Listener::Impl::Accept(const Source& source) {
       return Pause(errno);
     } else if (errno == EAGAIN || errno == EWOULDBLOCK) {
       return;
-    }  // else: this one client gave up meanwhile; there may be more
+    }  // Otherwise only this client has given up, and more may be waiting.
   }
 }
 

@@ -30,7 +30,7 @@ class Listener {
   // loop must outlive the listener. While `has_room` returns false, connections wait in the backlog.
   Listener(Loop* loop, const ListenerOptions& options, std::function<void(int fd)> on_accept,
            std::function<bool()> has_room = nullptr);
-  ~Listener();  // Close()
+  ~Listener();  // Calls Close.
 
   // Binds and listens. After an error (address in use …) nothing stays open. Replaces the unix
   // socket file of a server that no longer runs; a file on which another server listens is an
@@ -39,7 +39,7 @@ class Listener {
   // Any thread. No connection is accepted after it returns. Removes the unix socket file.
   // Idempotent.
   void Close();
-  // Leaves the TCP sockets to the next image of this process. Call it before Close.
+  // Passes the TCP sockets across exec(). Call it before Close.
   void KeepAcrossExec() const;
   std::vector<std::string> addresses() const;  // "127.0.0.1:6379", "/path" for unix
   int port() const;                            // the TCP port, 0 without one

@@ -20,8 +20,8 @@ namespace {
 
 thread_local const Loop::Impl* current_loop = nullptr;
 
-// Self-posted tasks are run in the same iteration, so that their replies leave with it; but only so
-// many rounds, so that two tasks that post each other do not keep the sockets waiting.
+// Tasks that the loop posts to itself run in the same iteration, so that their replies are sent
+// with it. The rounds are limited, so that tasks that post each other cannot starve the sockets.
 constexpr int kTaskRounds = 4;
 constexpr int kFlushRounds = 4;
 constexpr int64_t kLingerCheckMs = 1000;
@@ -116,7 +116,7 @@ void Loop::Impl::EndIteration() {
   bool work_left = hook && hook();
   for (int round = 1; round < kTaskRounds && !tasks.empty(); ++round) {
     RunTasks();
-    work_left = hook && hook();  // what they have made is not left lying while the loop sleeps
+    work_left = hook && hook();  // Process the tasks' work before the loop sleeps.
   }
   FlushOutput();
   for (const auto& fn : std::exchange(after_output, {})) fn();
@@ -133,13 +133,14 @@ void Loop::Impl::EndIteration() {
     }
     woke_ns.store(0, std::memory_order_relaxed);
   }
-  SetPollBlocks(DecideToBlock(work_left || spinning.GoesOn(std::exchange(had_event, false), now)));
+  SetPollBlocks(
+      DecideToBlock(work_left || spinning.KeepPolling(std::exchange(had_event, false), now)));
 }
 
 bool Loop::Impl::DecideToBlock(bool work_left) {
   if (work_left || !dirty.empty() || !leaving.empty() || !after_output.empty()) return false;
   sleeping.store(true, std::memory_order_seq_cst);
-  // Whoever posts from here on sees that the loop sleeps; who posted before is seen here.
+  // A later Post sees `sleeping`, and an earlier one is seen by this check.
   if (!tasks.empty() || wake_requested.load(std::memory_order_seq_cst)) {
     sleeping.store(false, std::memory_order_relaxed);
     return false;
@@ -171,7 +172,7 @@ void Loop::Impl::FlushOutput() {
     std::vector<Connection*> batch;
     batch.swap(dirty);
     for (Connection* connection : batch) connection->FlushDirty();
-    if (dirty.empty()) {  // the usual end: keep the memory
+    if (dirty.empty()) {  // The usual case. Reuse the vector's memory.
       batch.clear();
       dirty.swap(batch);
     }
@@ -180,7 +181,7 @@ void Loop::Impl::FlushOutput() {
 }
 
 void Loop::Impl::Leave() {
-  // OnClosed of one may close others: they follow in the same pass.
+  // OnClosed may close other connections, which appends to the list.
   for (size_t i = 0; i < leaving.size(); ++i) leaving[i]->LeaveLoop();
   leaving.clear();
 }
@@ -294,7 +295,7 @@ void Loop::Stop() {
 bool Loop::running() const { return impl_->running; }
 
 bool Loop::Post(LoopTask* task) {
-  const LoopHold hold(*this);  // once the task has run, nothing else may need the loop
+  const LoopHold hold(*this);  // Once the task has run, the pool could remove the loop.
   if (!impl_->tasks.Push(task)) return false;
   impl_->WakeFromOutside();
   return true;
@@ -375,7 +376,7 @@ void Loop::WakeAt(int64_t at_ns) {
 void Loop::AfterOutput(std::function<void()> fn) { impl_->after_output.push_back(std::move(fn)); }
 
 void Loop::ForEachConnection(const std::function<void(Connection&)>& fn) {
-  // Connections leave at the end of the iteration and come in tasks: the list stands still here.
+  // The list is stable here: connections leave at the end of an iteration, and arrive in tasks.
   for (Connection* connection : impl_->connections) {
     if (connection->open()) fn(*connection);
   }

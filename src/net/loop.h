@@ -40,8 +40,7 @@ class LoopTask {
 struct LoopOptions {
   std::string name = "kiwi-net-0";
   size_t read_chunk_bytes = 64 << 10;  // maximum size of one read
-  // How long the loop polls without sleeping after the last event, as long as that pays (net/spinning.h). 0: sleep at
-  // once.
+  // How long to keep polling after the last event before sleeping (see Spinning). 0 disables it.
   int64_t spin_us = 0;
   // Time for a closing connection to write its output.
   int64_t close_linger_ms = 10'000;
@@ -63,7 +62,7 @@ class Loop {
  public:
   // If no descriptors are available, Start returns the error.
   explicit Loop(const LoopOptions& options);
-  ~Loop();  // Stop()
+  ~Loop();  // Calls Stop.
   Loop(const Loop&) = delete;
   Loop& operator=(const Loop&) = delete;
 
@@ -80,8 +79,9 @@ class Loop {
   void Stop();
 
   // --- any thread ---
-  // Wakes the loop once for any number of tasks, and not at all while it is awake. Tasks run in
-  // FIFO order. Returns false after Stop; the task does not run then.
+
+  // Queues a task. Tasks run in FIFO order, and cost a system call only if the loop is asleep.
+  // After Stop, returns false and does not run the task.
   bool Post(LoopTask* task);
   bool PostFunction(std::function<void()> function);  // for rare tasks
   void Wake();                                        // starts an iteration soon
@@ -102,10 +102,11 @@ class Loop {
   const std::string& name() const;
 
   // --- the loop's thread, or before Start ---
+
   // Calls fn every period_ms until the loop stops.
   void AddTimer(int64_t period_ms, std::function<void()> fn);
-  // Starts an iteration when the system's monotonic clock reaches `at_ns`, unless an earlier request is pending, which
-  // makes this one void. Does nothing if no descriptor is free for the timer.
+  // Starts an iteration when the monotonic clock reaches `at_ns`. Does nothing if an earlier
+  // wake-up is pending, or if no descriptor is free for the timer.
   void WakeAt(int64_t at_ns);
   // Calls fn once, after the hook has run and this iteration's output is written.
   void AfterOutput(std::function<void()> fn);
@@ -119,8 +120,8 @@ class Loop {
   std::unique_ptr<Impl> impl_;
 };
 
-// Keeps a pool from removing the loop. Needed by a thread that uses a loop after it gave away what had kept it, such as
-// the batch of one of its connections.
+// Keeps a pool from removing the loop. A thread needs one to use a loop after releasing whatever
+// kept it alive, such as a connection's batch.
 class LoopHold {
  public:
   explicit LoopHold(Loop& loop) : loop_(loop) { loop_.Hold(); }

@@ -29,7 +29,7 @@ class Poller {
 
   // Returns null if the descriptor cannot be polled. The caller still owns the descriptor.
   static Poller* Open(Loop::Impl& loop, int fd, void* owner, OnEvent on_event);
-  // UV_READABLE | UV_WRITABLE, or 0.
+  // `events` is a combination of UV_READABLE and UV_WRITABLE, or 0.
   void Watch(int events);
   int watched() const { return watched_; }
   // No event follows. The descriptor may then be closed or moved to another loop.
@@ -50,8 +50,9 @@ class Poller {
 struct Loop::Impl {
   Impl(Loop* self, const LoopOptions& o);
 
-  // The phases of an iteration.
-  // call before handling any event of a poll; idempotent within an iteration
+  // --- the phases of an iteration ---
+
+  // Call before handling any event of a poll. Idempotent within an iteration.
   void OnPollReturned();
   void EndIteration();
   void RunTasks();
@@ -110,7 +111,7 @@ struct Loop::Impl {
   struct Alarm {
     int fd = -1;
     Poller* poller = nullptr;
-    int64_t at_ns = 0;  // 0 if it is not set.
+    int64_t at_ns = 0;  // 0 if not set
   } alarm;
   std::map<void*, std::function<void()>> stop_hooks;  // by owner; Shutdown calls each once
   Spinning spinning;

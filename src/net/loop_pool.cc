@@ -16,19 +16,19 @@ namespace {
 
 struct Member {
   explicit Member(const LoopOptions& options) : loop(options) {}
-  // In this order: a promise is taken back only after the loop counts the connection by itself.
+  // Read `promised` first: it is decremented only after the loop has counted the connection.
   size_t load() const {
     const size_t coming = promised.load();
     return coming + loop.connection_count();
   }
-  // In this order: a closing connection holds the loop before it counts no more.
+  // Read the load first: a closing connection takes its hold before it is uncounted.
   bool needed() const { return load() > 0 || loop.holds() > 0; }
 
   Loop loop;
   int number = 0;
   bool draining = false;   // under the pool's mutex
   int64_t started_ns = 0;  // under the pool's mutex; 0: not started
-  // Connections that are about to come: keeps the loop from being taken for empty.
+  // Connections on their way to this loop. They keep it from being removed as empty.
   std::atomic<size_t> promised{0};
 };
 using MemberPtr = std::shared_ptr<Member>;
@@ -85,8 +85,8 @@ MemberPtr LoopPool::Impl::LeastLoaded() {
   return best;
 }
 
-// Where a connection of `from` should go; null: it should stay. The promise is the caller's to take
-// back.
+// Returns the loop to which a connection of `from` should move, or null if it should stay. The
+// caller must decrement the target's `promised`.
 MemberPtr LoopPool::Impl::Target(const Loop& from) {
   MutexLock lock(mu);
   const auto self = std::find_if(members.begin(), members.end(),
@@ -105,7 +105,7 @@ Status LoopPool::Impl::Grow(int loops) {
     MemberPtr prepared;
     {
       MutexLock lock(mu);
-      // One that is being emptied is as good as a new one.
+      // Reuse loops that are being drained before creating new ones.
       if (!members.empty() && members.front()->started_ns == 0) prepared = members.front();
       const auto serving = std::count_if(members.begin(), members.end(),
                                          [](const MemberPtr& m) { return !m->draining; });
@@ -148,7 +148,7 @@ Status LoopPool::Impl::StartMember(const MemberPtr& member) {
   return Status::Ok();
 }
 
-// Each loop that has more than its share is asked for the rest.
+// Asks each loop with more than its share of connections to give up the excess.
 void LoopPool::Impl::Rebalance() {
   const std::vector<MemberPtr> all = Members();
   size_t total = 0;
@@ -166,7 +166,7 @@ void LoopPool::Impl::Rebalance() {
 
 void LoopPool::Impl::AskToLeave(const MemberPtr& from, size_t count) {
   from->loop.PostFunction([this, from, count] {
-    // After output: with nothing of this iteration under way most connections can go at once.
+    // After the output is written, most connections are idle and can move at once.
     from->loop.AfterOutput([this, from, count] {
       size_t left = count;
       from->loop.ForEachConnection([&](Connection& connection) {
@@ -255,7 +255,7 @@ void LoopPool::Stop() {
     MutexLock lock(impl_->mu);
     impl_->stopped = true;
   }
-  // The objects stay until all have stopped: a connection may be on its way between two of them.
+  // Destroy no loop until all have stopped, since a connection may be moving between two of them.
   for (const MemberPtr& m : impl_->Members()) m->loop.Stop();
 }
 
@@ -270,7 +270,7 @@ void LoopPool::Place(int fd, std::function<void(Loop&, int fd)> adopt) {
     ::close(fd);
     return;
   }
-  if (target->loop.InLoopThread()) {  // spares the accepting loop a task
+  if (target->loop.InLoopThread()) {  // saves a task
     adopt(target->loop, fd);
     target->promised.fetch_sub(1);
     return;
@@ -289,7 +289,7 @@ bool LoopPool::MoveAway(Connection& connection, std::function<void(Connection&)>
   const MemberPtr target = impl_->Target(connection.loop());
   if (target == nullptr) return false;
   connection.MoveTo(target->loop, std::move(done));
-  target->promised.fetch_sub(1);  // from here on the loop counts it by itself
+  target->promised.fetch_sub(1);  // The loop now counts the connection itself.
   return true;
 }
 

@@ -32,7 +32,7 @@ class LoopPool {
   // setup(loop) runs for each new loop before its thread starts, to set its hook and timers. Loops
   // are named "<options.name>-<n>". Loop 0 is never removed, because listeners use it.
   LoopPool(const LoopOptions& options, std::function<void(Loop&)> setup);
-  ~LoopPool();  // Stop()
+  ~LoopPool();  // Calls Stop.
   LoopPool(const LoopPool&) = delete;
   LoopPool& operator=(const LoopPool&) = delete;
 

@@ -13,9 +13,9 @@
 namespace kiwi::net {
 namespace {
 
-// From here on a string is worth a piece of its own instead of a copy.
+// A string of at least this size is moved into the queue instead of copied.
 constexpr size_t kTakeOverBytes = 4096;
-// Backlog is kept in pieces of about this size, so that what is sent is freed.
+// The backlog is split into pieces of about this size, so that sent bytes can be freed.
 constexpr size_t kOwnPieceBytes = 16 << 10;
 constexpr int kMaxPieces = 64;  // for one writev
 
@@ -24,7 +24,7 @@ constexpr int kMaxPieces = 64;  // for one writev
 char* OutputArena::Allocate(size_t n) {
   if (n > left_) {
     const size_t size = std::max(n, kBlockBytes);
-    // Not initialised: it is written before it is read.
+    // Left uninitialised on purpose.
     blocks_.push_back(std::unique_ptr<char[]>(new char[size]));
     next_ = blocks_.back().get();
     left_ = size;
@@ -70,7 +70,7 @@ void OutputQueue::Append(std::string&& bytes, OutputArena& arena) {
   size_ += bytes.size();
   Piece& piece =
       pieces_.emplace_back(Piece{nullptr, bytes.size(), std::move(bytes), false, nullptr});
-  piece.data = piece.owned.data();  // on the heap: it does not move with the piece
+  piece.data = piece.owned.data();  // on the heap, so stable when the piece moves
 }
 
 void OutputQueue::AppendShared(std::shared_ptr<const void> owner, std::string_view bytes,
@@ -128,7 +128,7 @@ OutputQueue::FlushResult OutputQueue::Flush(int fd, tls::Session* tls) {
       sent = 0;
     }
     Drop(static_cast<size_t>(sent));
-    // It took less than it was offered: asking again would only be told to wait.
+    // A short write means that the socket is full, so another call would fail with EAGAIN.
     if (static_cast<size_t>(sent) < offered) {
       Block();
       return FlushResult::kBlocked;

@@ -51,7 +51,7 @@ std::optional<SocketAddress> ParseSocketAddress(const std::string& host, int por
   return address;
 }
 
-// The resolver shares this state with its threads.
+// Shared between the resolver and its threads.
 struct Resolver::State {
   explicit State(Lookup function) : lookup(std::move(function)) {}
 

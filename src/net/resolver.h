@@ -17,7 +17,7 @@
 
 namespace kiwi::net {
 
-// The addresses are in numeric form, such as "10.0.0.1" or "::1".
+// Numeric addresses, such as "10.0.0.1" or "::1".
 using HostAddresses = std::vector<std::string>;
 
 // Asks the system for the addresses of `host`, and blocks until it answers. Returns kNetwork if there
@@ -45,9 +45,9 @@ class Resolver {
   Resolver(const Resolver&) = delete;
   Resolver& operator=(const Resolver&) = delete;
 
-  // Calls `done` once, during this call or later on another thread. It must not block or use the
-  // resolver. A name that was found before gets its previous addresses at once, and is looked up again
-  // for the next call. So a reconnect never waits for a name server, and survives its outage.
+  // Calls `done` once, either during this call or later on another thread. `done` must not block or
+  // use the resolver. A known name gets its cached addresses at once, and is refreshed for the next
+  // call. So a reconnect never waits for a name server, and survives its outage.
   void Resolve(const std::string& host, Callback done);
 
  private:

@@ -1,4 +1,4 @@
-// Describes a connected socket that no loop owns yet.
+// A connected socket that no loop owns yet.
 #pragma once
 
 #include <memory>
@@ -8,8 +8,8 @@
 namespace kiwi::net {
 
 struct Socket {
-  int fd = -1;  // It is non-blocking. The receiver of the struct owns it.
-  std::shared_ptr<tls::Session> tls = nullptr;  // Its handshake is finished. Null means plain text.
+  int fd = -1;                                  // Non-blocking. The receiver of the struct owns it.
+  std::shared_ptr<tls::Session> tls = nullptr;  // Past its handshake. Null for plain text.
 };
 
 }  // namespace kiwi::net

@@ -47,7 +47,7 @@ class TaskStack {
       LoopTask* task = oldest;
       oldest = task->next_;
       task->posted_.store(false, std::memory_order_relaxed);
-      task->RunOnLoop();  // the task no longer belongs to us
+      task->RunOnLoop();  // may destroy the task
       ++n;
     }
     return n;

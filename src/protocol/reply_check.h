@@ -1,12 +1,12 @@
-// Checks bytes from an untrusted source before they are sent as a reply.
 #pragma once
 
 #include <string_view>
 
 namespace kiwi::protocol {
 
-// Returns true if `bytes` are exactly one reply in this protocol version, so that a client that reads
-// them stays in step with its requests. Pushes and attributes are not replies. The cost is linear.
+// Returns true if `bytes` are exactly one reply in this protocol version. Use it on untrusted bytes
+// before sending them, so that the client stays in step with its requests. Pushes and attributes
+// are not replies. Takes linear time.
 bool IsOneReply(std::string_view bytes, int resp_version);
 
 // Returns the text of an error reply, or an empty string for any other reply.

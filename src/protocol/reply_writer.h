@@ -21,7 +21,7 @@ class ReplyWriter {
   // out, and the reply must be discarded.
   void set_limit(size_t bytes) { limit_bytes_ = bytes; }
   bool overflowed() const { return overflowed_; }
-  // Returns false, and counts as an overflow, if so many more bytes would exceed the limit.
+  // Returns false, and records an overflow, if `bytes` more bytes would exceed the limit.
   bool Fits(size_t bytes) {
     if (out_->size() + bytes > limit_bytes_) [[unlikely]]
       overflowed_ = true;
@@ -34,7 +34,8 @@ class ReplyWriter {
   void Error(std::string_view text);
   void Integer(int64_t value);
   void Bulk(std::string_view bytes);
-  // A bulk string in parts: its size, then as many bytes appended to the buffer, then its end.
+  // Writes a bulk string in parts: call BulkHeader, append `size` bytes to the buffer, and call
+  // BulkEnd.
   void BulkHeader(size_t size) { Header('$', static_cast<int64_t>(size)); }
   void BulkEnd() { out_->append("\r\n"); }
   void BulkInteger(int64_t value);  // the digits as a bulk string
@@ -50,7 +51,7 @@ class ReplyWriter {
   void Push(size_t n);                       // RESP2: an array
   void Attribute(size_t n);                  // RESP3 only
   void Double(double value);                 // RESP2: a bulk string, "%.17g" as Redis prints it
-  void DoubleText(std::string_view digits);  // the same, as the caller prints it
+  void DoubleText(std::string_view digits);  // like Double, but already formatted
   void Bool(bool value);                     // RESP2: 1 or 0
   void BigNumber(std::string_view digits);   // RESP2: a bulk string
   void Verbatim(std::string_view text, std::string_view format = "txt");  // RESP2: a bulk string

@@ -10,15 +10,14 @@ namespace {
 
 constexpr int64_t kMaxArgsBeforeAuth = 10;
 constexpr int64_t kMaxBulkBeforeAuth = 16384;
-constexpr size_t kSpansKept = 1024;  // an idle connection keeps no more than these
+constexpr size_t kSpansKept = 1024;  // capacity that an idle connection keeps
 constexpr std::string_view kInvalidCrlf = "invalid CRLF in request";
 
 // Returns true if the two bytes at p end a line.
 inline bool IsCrlf(const char* p) { return std::memcmp(p, "\r\n", 2) == 0; }
 
-// The number at p when it is written as clients write it: one to nine digits without a leading
-// zero, and CRLF, all of it there. Returns what follows, or null: then the slow way decides what it
-// is.
+// Fast path for a length as clients write it: one to nine digits without a leading zero, then CRLF.
+// Returns the position after it, or null if the slow path must decide.
 inline const char* FastLength(const char* p, const char* end, int64_t* value) {
   constexpr ptrdiff_t kMaxDigits = 9;
   const char* const first = p;
@@ -62,7 +61,7 @@ ParseStatus RequestParser::Next(std::string_view input, const ParserLimits& limi
       if (args->size() == before) continue;
       *consumed = skipped;
     } else if (status == ParseStatus::kNeedMore && skipped > 0) {
-      // Begin afresh next time, so that it does not matter whether the caller drops the bytes.
+      // Restart on the next call, so that the caller may drop the skipped bytes or keep them.
       if (bytes_wanted_ > 0) bytes_wanted_ += skipped;
       Reset();
       *consumed = skipped;
@@ -166,7 +165,7 @@ ParseStatus RequestParser::ParseOne(std::string_view input, const ParserLimits& 
 RequestParser::LengthStatus RequestParser::ReadLengthSlow(std::string_view input, size_t at,
                                                           char type, const ParserLimits& limits,
                                                           int64_t* value, size_t* next) {
-  // The line may be no longer than this, its end included in the search, its LF not.
+  // The limit includes the CR, but not the LF.
   const size_t limit = limits.max_inline_bytes + 1;
   const std::string_view line = input.substr(at, limit);
   const size_t from = scanned_ > at ? scanned_ - at : 0;
@@ -200,7 +199,7 @@ ParseStatus RequestParser::ParseInline(std::string_view input, const ParserLimit
   }
   size_t length = newline;
   if (length > 0 && line[length - 1] == '\r') --length;
-  // The caller's read buffer, lent to us for this (see Next).
+  // Next() requires a writable buffer.
   if (!SplitArgsInPlace(const_cast<char*>(line.data()), length, args)) {
     return Fail("unbalanced quotes in request");
   }

@@ -1,6 +1,6 @@
-// Reads RESP requests (arrays of bulk strings, and inline commands) out of a byte stream that may
-// be cut anywhere. Limits and error texts are Valkey 9.1's; where its answer depends on how the
-// stream was cut (a header line of over 64 KiB), ours is the same for every cut.
+// Parses RESP requests (arrays of bulk strings, and inline commands) from a byte stream that may be
+// split anywhere. Limits and error texts are those of Valkey 9.1. Unlike there, the result never
+// depends on where the stream was split, even for a header line of over 64 KiB.
 #pragma once
 
 #include <cstddef>
@@ -13,36 +13,37 @@ namespace kiwi::protocol {
 
 struct ParserLimits {
   uint64_t max_bulk_bytes = 512ULL << 20;  // proto-max-bulk-len
-  uint64_t max_multibulk = 2147483647;     // arguments of one request, as in Valkey
-  size_t max_inline_bytes = 64 << 10;      // of an inline command, and of any header line
+  uint64_t max_multibulk = 2147483647;     // arguments per request, as in Valkey
+  size_t max_inline_bytes = 64 << 10;      // for an inline command, and for any header line
   bool authenticated = true;               // before AUTH: at most 10 arguments of 16 KiB each
 };
 
 enum class ParseStatus : uint8_t { kRequest, kNeedMore, kError };
 
-// Keeps its place inside a half-received request, so that no byte is scanned twice: a 512 MB value
-// that arrives in small pieces costs one pass. Its memory is bounded by the bytes received (under
-// three times a request of nothing but empty arguments), never by what a header announces. Not
-// thread-safe.
+// Remembers its position in a partial request, so that no byte is scanned twice: a 512 MB value
+// that arrives in small pieces costs one pass. Memory use is less than three times the bytes
+// received, whatever a header announces. Not thread-safe.
 class RequestParser {
  public:
-  // `input` begins at the first byte not yet consumed: the bytes of an unfinished request are
-  // passed again, with more behind them (their address may change). `input` is the caller's own
-  // writable read buffer: quoted arguments of an inline command are unescaped in place.
+  // Parses the next request. `input` starts at the first unconsumed byte, so the bytes of a partial
+  // request are passed again, possibly at a new address. It must be writable, because quoted
+  // arguments of an inline command are unescaped in place.
   //
-  // On kRequest: the arguments, at least one, are appended to *args as views into `input`, and
-  // *consumed says how many bytes they took. Empty requests ("*0", a blank line) are skipped
-  // silently: they count to the next request, and on kNeedMore *consumed is what they took (0
-  // otherwise), which the caller may drop.
+  // kRequest: appends at least one argument to *args, as views into `input`, and sets *consumed to
+  // the request's size, including any empty requests ("*0", a blank line) before it.
   //
-  // On kError: error() is the text for the client ("Protocol error: …" without the "-ERR "), and
-  // the connection must be closed after the reply. *args is unchanged unless kRequest.
+  // kNeedMore: sets *consumed to the size of the skipped empty requests, which the caller may drop.
+  //
+  // kError: error() is the text for the client ("Protocol error: …", without "-ERR "). Close the
+  // connection after that reply.
+  //
+  // *args changes only on kRequest.
   ParseStatus Next(std::string_view input, const ParserLimits& limits,
                    std::vector<std::string_view>* args, size_t* consumed);
 
   const std::string& error() const { return error_; }
-  // After kNeedMore: bytes (from the start of `input`) that will be needed at least, or 0 when that
-  // is not known; lets the caller reserve once for a large value.
+  // After kNeedMore, the minimum size that `input` must reach, or 0 if unknown. Lets the caller
+  // reserve memory once for a large value.
   size_t bytes_wanted() const { return bytes_wanted_; }
   // Forgets a half-parsed request.
   void Reset();
@@ -64,11 +65,10 @@ class RequestParser {
   LengthStatus ReadLengthSlow(std::string_view input, size_t at, char type,
                               const ParserLimits& limits, int64_t* value, size_t* next);
 
-  // The place inside a half-received request. While one call sees all of a request nothing of this
-  // is touched; its arguments go straight to the caller's vector.
+  // State of a partial request. Unused if a request arrives whole.
   std::vector<Span> spans_;    // arguments complete so far, relative to the request's first byte
-  size_t position_ = 0;        // how far it is parsed
-  size_t scanned_ = 0;         // up to here there is no end of the line that begins at position_
+  size_t position_ = 0;        // end of the parsed part
+  size_t scanned_ = 0;         // the line at position_ has no end before this offset
   int64_t args_missing_ = -1;  // -1: its header is not parsed yet
   int64_t bulk_length_ = -1;   // -1: the next argument's header is not parsed yet
   size_t bytes_wanted_ = 0;

@@ -5,7 +5,7 @@
 namespace kiwi::runtime {
 namespace {
 
-constexpr size_t kHighest = static_cast<size_t>(Priority::kHigh);  // of those that open
+constexpr size_t kHighest = static_cast<size_t>(Priority::kHigh);  // highest level that can open
 
 }  // namespace
 
@@ -43,7 +43,7 @@ BreakerCounts CircuitBreaker::Sum(size_t level, int64_t first_bucket) const {
   return sum;
 }
 
-bool CircuitBreaker::IsTooBad(const BreakerCounts& counts) const {
+bool CircuitBreaker::ExceedsThreshold(const BreakerCounts& counts) const {
   const uint64_t failed = counts.failed();
   return failed > 0 && failed >= options_.min_failures &&
          failed * 100 >= options_.failure_percent * counts.requests();
@@ -99,13 +99,13 @@ void CircuitBreaker::Tick(int64_t now_ms) {
   Evaluate();
 }
 
-// From Low upward: of two levels that have become too bad, the lower one opened first.
+// Goes from Low upward, so that if two levels fail at once, the lower one records its own cause.
 void CircuitBreaker::Evaluate() {
   for (size_t l = kPriorityCount; --l >= kHighest;) {
     const Level& level = levels_[l];
     if (level.state != BreakerState::kClosed) continue;
     const BreakerCounts own = Sum(l, level.count_from);
-    if (IsTooBad(own)) Open(l, BreakerCause::kFailures, own);
+    if (ExceedsThreshold(own)) Open(l, BreakerCause::kFailures, own);
   }
   // Failures of higher levels count together with their successes. Otherwise a few failures of a
   // busy level would open an idle one below it.
@@ -114,7 +114,7 @@ void CircuitBreaker::Evaluate() {
     for (size_t above = l; above >= kHighest && levels_[l].state == BreakerState::kClosed;
          --above) {
       sum.Add(Sum(above, levels_[l].count_from));
-      if (IsTooBad(sum)) Open(l, BreakerCause::kFailures, sum);
+      if (ExceedsThreshold(sum)) Open(l, BreakerCause::kFailures, sum);
     }
   }
 }

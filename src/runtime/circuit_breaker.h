@@ -2,12 +2,12 @@
 // accepts them again. Has no clock and no threads: the server passes in times and results.
 //
 // A level is closed, open or half-open, and counts its requests in a sliding window. It opens when
-// at least min_failures requests, and at least failure_percent of them, have failed. This counts
-// for its own requests, and for those together with all levels above. When a level opens, all
-// levels below it open, too: failures of Low open only Low, failures of Normal open Normal and Low,
-// failures of High open all three. Critical never opens. After open_ms a level becomes half-open
-// and admits probe_count probes. If all succeed, it closes and starts a new window; if one fails,
-// it opens again.
+// at least min_failures requests, and at least failure_percent of them, have failed. The test is
+// applied to the level's own requests, and to their sum with those of all higher levels. Opening a
+// level also opens all lower ones. Critical never opens.
+//
+// After open_ms, a level becomes half-open and admits probe_count probes. If all succeed, it closes
+// and starts a new window. If one fails, it opens again.
 #pragma once
 
 #include <array>
@@ -71,8 +71,7 @@ struct BreakerTransition {
   uint64_t failures = 0;
 };
 
-// Not thread-safe. Times are monotonic; a time before that of an earlier call counts as the earlier
-// one.
+// Not thread-safe. Times are monotonic; a time that goes backwards is clamped to the latest one.
 class CircuitBreaker {
  public:
   enum class Verdict : uint8_t { kAdmitted, kProbe, kRefused };
@@ -88,7 +87,7 @@ class CircuitBreaker {
 
   explicit CircuitBreaker(const BreakerOptions& options) : options_(options) {}
 
-  // may_probe: the caller will learn the request's result, and will call EndProbe for a probe.
+  // Pass `may_probe` only if the caller will learn the request's result and report it to EndProbe.
   Admission Admit(Priority level, bool may_probe, int64_t now_ms);
   void Record(Priority level, const BreakerCounts& counts, int64_t now_ms);
   // Probes from an earlier half-open period are ignored.
@@ -100,19 +99,19 @@ class CircuitBreaker {
 
   const BreakerOptions& options() const { return options_; }
   BreakerState state(Priority level) const { return levels_[Index(level)].state; }
-  // total number of times
+  // Returns how often the level has opened.
   uint64_t opened(Priority level) const { return levels_[Index(level)].opened; }
   const BreakerCounts& totals(Priority level) const { return levels_[Index(level)].totals; }
   BreakerCounts InWindow(Priority level) const { return Sum(Index(level), 0); }
   // At most kHistory changes, the latest one last.
   const std::deque<BreakerTransition>& transitions() const { return transitions_; }
 
-  uint64_t transition_count() const { return transition_count_; }  // ever
+  uint64_t transition_count() const { return transition_count_; }  // since the start
 
   static constexpr size_t kHistory = 64;
 
  private:
-  static constexpr int64_t kBuckets = 10;  // number of parts in which the window moves
+  static constexpr int64_t kBuckets = 10;  // buckets per window
   struct Bucket {
     int64_t number = -1;
     BreakerCounts counts;
@@ -120,7 +119,7 @@ class CircuitBreaker {
   struct Level {
     BreakerState state = BreakerState::kClosed;
     int64_t open_until_ms = 0;
-    int64_t count_from = 0;  // first bucket that counts; the level closed in the one before
+    int64_t count_from = 0;  // first bucket after the level last closed
     uint64_t probe = 0;      // number of the current half-open period
     uint64_t probes_out = 0;
     uint64_t probes_passed = 0;
@@ -132,7 +131,7 @@ class CircuitBreaker {
   static size_t Index(Priority level) { return static_cast<size_t>(level); }
   int64_t BucketNumber() const;
   BreakerCounts Sum(size_t level, int64_t first_bucket) const;
-  bool IsTooBad(const BreakerCounts& counts) const;
+  bool ExceedsThreshold(const BreakerCounts& counts) const;
   void Evaluate();
   void Open(size_t level, BreakerCause cause, const BreakerCounts& window);
   void Change(size_t level, BreakerState to, BreakerCause cause, const BreakerCounts& window);

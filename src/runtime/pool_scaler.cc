@@ -6,7 +6,7 @@
 namespace kiwi::runtime {
 namespace {
 
-// A load that fell by so much is a gain, too: the same work is done with less waiting.
+// A load that fell by this fraction also counts as a gain: the same work is done with less waiting.
 constexpr double kLoadRelief = 0.25;
 constexpr int kMaxPatience = 16;
 
@@ -49,8 +49,8 @@ void PoolScaler::Track(const PoolInput& in) {
     if (!evaluating_) mark_ = {in.now_ms, in.commands_done};
   }
   if (in.may_shrink && low_since_ms_ < 0) low_since_ms_ = in.now_ms;
-  // A shrinking that has stood the test: the next one needs no more patience than usual.
-  if (last_shrink_ms_ >= 0 && in.now_ms - last_shrink_ms_ > RegretMs()) {
+  // The last shrink has lasted, so reset the wait before the next one.
+  if (last_shrink_ms_ >= 0 && in.now_ms - last_shrink_ms_ > ReversalWindowMs()) {
     last_shrink_ms_ = -1;
     shrink_patience_ = 1;
   }
@@ -62,7 +62,7 @@ double PoolScaler::ThroughputSinceMark(const PoolInput& in) const {
          static_cast<double>(in.now_ms - mark_.at_ms);
 }
 
-int64_t PoolScaler::RegretMs() const { return 2 * options_.shrink_sustain_ms; }
+int64_t PoolScaler::ReversalWindowMs() const { return 2 * options_.shrink_sustain_ms; }
 
 int PoolScaler::Grow(const PoolInput& in) {
   if (last_shrink_ms_ >= 0) {
@@ -84,7 +84,7 @@ int PoolScaler::EvaluateGrowth(const PoolInput& in) {
   const bool faster = growth.throughput_after > 0 &&
                       growth.throughput_after >= growth.throughput_before * (1 + gain);
   const bool slower = growth.throughput_after < growth.throughput_before * (1 - gain);
-  // When the load has gone meanwhile, nothing is proved against the growth.
+  // If the load has dropped meanwhile, the growth gets the benefit of the doubt.
   const bool relieved = in.pressure == Pressure::kLow ||
                         (!slower && (in.load < 1 || in.load <= load_before_ * (1 - kLoadRelief)));
   if (faster || relieved) {

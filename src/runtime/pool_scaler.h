@@ -1,14 +1,13 @@
-// Decides when one thread pool grows and shrinks, from current and earlier observations. Has no
-// clock and no threads.
+// Two scalers decide the sizes of the thread pools. Neither has a clock or a thread: times are part
+// of the observations, and the caller resizes the pools.
 //
-// A pool grows while its load is high, shrinks after its load was low for a while, and stays as it
-// is in between. It learns from the results:
+// PoolScaler handles one pool. The pool grows while its load is high, and shrinks after its load
+// has been low for a while. The scaler learns from the results:
 //  - A growth has failed if it neither raised the throughput, nor lowered the load at the same
 //    throughput. It is reverted, and the pool may not grow for a time that doubles with each
-//    failure, because more threads do not make a disk faster. The throughput for comparison is
-//    measured only while the load was high, so that a rising load does not count as a result.
-//  - If the pool has to grow again soon after it shrank, the time for which the load must be low
-//    doubles.
+//    failure, because more threads do not make a disk faster. The baseline throughput is
+//    measured only under high load, so that a rising load does not count as a gain.
+//  - If the pool has to grow again soon after it shrank, the next shrink waits twice as long.
 #pragma once
 
 #include <cstdint>
@@ -56,8 +55,8 @@ struct ResizeRecord {
   ResizeCause cause = ResizeCause::kBounds;
   double throughput_before = 0;  // commands per second
   double throughput_after = -1;  // -1: not evaluated (yet, or because of another change)
-  // For a growth: time since the last observation without a reason to grow, or without permission.
-  // The load crossed the threshold after that, so the real reaction time was at most this long.
+  // For a growth, the time since the last observation at which growing was not needed or not
+  // allowed. An upper bound of the reaction time.
   int64_t reaction_ms = 0;
 };
 
@@ -97,11 +96,12 @@ class PoolScaler {
   int MaybeShrink(const PoolInput& in);
   void Track(const PoolInput& in);
   double ThroughputSinceMark(const PoolInput& in) const;
-  int64_t RegretMs() const;  // a growth within this time after a shrink counts as its reversal
+  int64_t ReversalWindowMs()
+      const;  // a growth within this time after a shrink counts as its reversal
 
   PoolScalerOptions options_;
   int64_t high_since_ms_ = -1;  // -1: not high
-  int64_t calm_at_ms_ = -1;     // last observation without a growth to wait for
+  int64_t calm_at_ms_ = -1;     // last observation at which no growth was pending
   int64_t low_since_ms_ = -1;
   Mark mark_;  // the last resize, or the start of high load
   bool evaluating_ = false;

@@ -31,8 +31,8 @@ struct PriorityChannel::Impl {
   SleepGate reserve_gate;
 
   void WakeForLevel(size_t level, int workers) {
-    // Nobody sleeps: all may be busy for long. A worker that is about to look for work anyway sees
-    // this task, or wakes the reserve for it (TryPopForWorker).
+    // If no worker sleeps, all may stay busy for long, so wake the reserve. A worker that is about
+    // to look for work either takes this task or wakes the reserve itself (TryPopForWorker).
     if (IsUrgent(level) && gate.waiting() == 0) reserve_gate.Wake(1);
     gate.Wake(workers);
   }
@@ -63,7 +63,7 @@ struct PriorityChannel::Impl {
     return task;
   }
 
-  // By weight everybody gets a share, and a thread for High alone would be more than its own.
+  // With weighted scheduling High is not urgent, since a reserve thread would exceed its share.
   bool IsUrgent(size_t level) const {
     const Priority least =
         weighted.load(std::memory_order_relaxed) ? Priority::kCritical : Priority::kHigh;
@@ -155,7 +155,7 @@ Task* PriorityChannel::TryPopUrgent() { return impl_->PopUrgent(); }
 Task* PriorityChannel::TryPopInline() { return impl_->Pop(/*on_loop=*/true); }
 
 Task* PriorityChannel::TryPopAbove(Priority level) {
-  // By weight, only Critical overtakes: each level has its share already.
+  // With weighted scheduling, only Critical preempts: the other levels already get their shares.
   const size_t end = impl_->weighted.load(std::memory_order_relaxed)
                          ? std::min<size_t>(static_cast<size_t>(level), 1)
                          : static_cast<size_t>(level);

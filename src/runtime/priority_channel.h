@@ -51,7 +51,7 @@ struct ChannelOptions {
 struct ChannelStats {
   std::array<uint64_t, kPriorityCount> pushed = {};
   std::array<uint64_t, kPriorityCount> popped = {};
-  std::array<uint64_t, kPriorityCount> refused = {};  // These tasks had to wait for room.
+  std::array<uint64_t, kPriorityCount> refused = {};  // tasks that had to wait for room
 };
 
 // Thread-safe.
@@ -67,7 +67,7 @@ class PriorityChannel {
   WaitTicket Push(Task* task, Priority priority, Affinity affinity);
   // Queues the task like Push, but returns false if it would have to wait.
   bool TryPush(Task* task, Priority priority, Affinity affinity);
-  // Queues a kWorkerOnly task that workers get only after the kAny tasks before it in its level have
+  // Queues a kWorkerOnly task that becomes available only after the level's earlier kAny tasks have
   // been popped. Returns false if there are none, or if the level is full. Only a net loop may call
   // this, and it must then call TryPopInline as for a kAny task.
   bool TryPushBehindFast(Task* task, Priority priority);
@@ -83,8 +83,8 @@ class PriorityChannel {
   // (with weights: only of Critical), or null.
   Task* TryPopAbove(Priority level);
 
-  // For the reserve worker: returns only critical tasks and (with strict scheduling) high-priority
-  // ones, and of these only tasks that net loops may not run.
+  // For the reserve worker. Returns only kWorkerOnly tasks of Critical and, with strict scheduling,
+  // of High.
   Task* TryPopUrgent();
 
   // Sets the function that wakes a net loop for a kAny task that has waited for room. Any thread

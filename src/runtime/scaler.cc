@@ -5,7 +5,8 @@
 namespace kiwi::runtime {
 namespace {
 
-// A rate is counted over a whole second: one event in the first interval is not a rate of many.
+// The rate is measured over a whole second, so that one event in a short interval does not inflate
+// it.
 constexpr int64_t kEventWindowMs = 1000;
 
 // Weight of the latest observation in the average delay.

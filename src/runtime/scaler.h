@@ -1,9 +1,6 @@
-// Decides how many threads the network and the storage pool should have. Has no clock and no
-// threads: times are part of the observations, and the caller resizes the pools.
-//
-// In addition to the rules of each pool (pool_scaler.h), the network pool does not grow while the
-// storage pool is too slow, needs to grow, or has a growth that is not evaluated yet: more loops
-// would only lengthen its queue. Nor does it grow while there are too many backpressure events.
+// Scaler combines the network pool and the storage pool. The network pool does not grow while the
+// storage pool is too slow, needs to grow, or has a growth under evaluation, because more loops
+// would only lengthen its queue. Nor does it grow while backpressure events are frequent.
 #pragma once
 
 #include <cstddef>
@@ -20,11 +17,10 @@ struct ScalerOptions {
   PoolScalerOptions network = {.min = 1, .max = 4};
   PoolScalerOptions storage = {.min = 1, .max = 8};
 
-  // Network pool: number of parsed commands that the channel has not accepted yet, and delay of
-  // clients by one loop iteration. The load is high if one of them is high, and low if both are
-  // low. The queue is that of the whole pool, and a growth is evaluated by the sum of all loops'
-  // delays. Otherwise every growth would seem to help. The pool may shrink if the remaining loops
-  // would have a low delay on average, with the same sum.
+  // The network pool has two signals: the number of parsed commands that wait for the channel, and
+  // the delay of one loop iteration. The load is high if either is high, and low if both are low.
+  // Both are summed over all loops to evaluate a growth; otherwise every growth would seem to help.
+  // The pool may shrink if the same total delay, spread over fewer loops, would still be low.
   double network_queue_high = 256;
   double network_queue_low = 16;
   int64_t loop_delay_high_us = 2000;
@@ -36,8 +32,8 @@ struct ScalerOptions {
   int64_t response_high_us = 20'000;
   int64_t response_low_us = 5000;
 
-  // The network pool does not grow while there are more backpressure events per second than this,
-  // and until there were fewer for backpressure_pause_ms.
+  // Backpressure events per second above which the network pool does not grow, and how long the
+  // pause lasts after the rate has dropped.
   double backpressure_rate_max = 10;
   int64_t backpressure_pause_ms = 2000;
 };

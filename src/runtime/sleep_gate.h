@@ -12,8 +12,8 @@ namespace kiwi::runtime {
 // Thread-safe.
 class SleepGate {
  public:
-  // Wakes up to n sleeping threads. If none sleeps, the next call of Sleep returns at once. Data
-  // that the woken thread must see have to be written by a seq_cst operation before.
+  // Wakes up to n sleeping threads. If none sleeps, the next Sleep returns at once. The caller must
+  // first publish its work with a seq_cst operation.
   void Wake(int n);
 
   // Sleeps until it is woken, but at most timeout_ms. Calls `has_work` once more after the thread

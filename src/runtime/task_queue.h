@@ -16,11 +16,11 @@
 
 namespace kiwi::runtime {
 
-// The class is thread-safe. Producers hold a short lock, which puts their tasks into one order.
-// Consumers take no lock unless tasks wait for room.
+// Thread-safe. Producers take a short lock, which gives their tasks a total order. Consumers take
+// no lock unless tasks are waiting for room.
 class TaskQueue {
  public:
-  // Counts the tasks that a call has moved into the queue. The caller must wake threads for them.
+  // Numbers of tasks that Admit has moved into the queue. The caller must wake threads for them.
   struct Admitted {
     int fast = 0;
     int worker_only = 0;
@@ -28,7 +28,7 @@ class TaskQueue {
 
   struct Popped {
     Task* task = nullptr;
-    // This many worker-only tasks have reached their lane. The caller must wake workers for them.
+    // Worker-only tasks that were moved to their own lane. The caller must wake workers for them.
     int moved = 0;
   };
 
@@ -57,7 +57,8 @@ class TaskQueue {
     EndWait(found);
     return true;
   }
-  // Returns the oldest task of this affinity, or null. After a task, the caller must call Admit.
+  // Returns the oldest task of this affinity, or null. If it returns a task, the caller must call
+  // Admit.
   Popped TryPop(Affinity affinity) {
     Lane& lane = LaneOf(affinity);
     Popped popped;
@@ -100,7 +101,7 @@ class TaskQueue {
     return in > out ? in - out : 0;
   }
   size_t depth() const { return depth(Affinity::kAny) + depth(Affinity::kWorkerOnly); }
-  // These return totals since the start.
+  // Totals since the start.
   uint64_t pushed() const {
     ReaderLock lock(mu_);
     return lanes_[0].pushed.load() + lanes_[1].pushed.load() - moved_;
@@ -116,8 +117,8 @@ class TaskQueue {
     Task* task = nullptr;
     Affinity affinity = Affinity::kAny;
   };
-  // The library keeps the order of each producer only, so all threads share one producer token.
-  // Producers and consumers write their counters to separate cache lines.
+  // ConcurrentQueue is FIFO only per producer, so all threads share one producer token. The
+  // counters of producers and consumers are on separate cache lines.
   struct Lane {
     alignas(64) std::atomic<uint64_t> pushed{0};
     alignas(64) std::atomic<uint64_t> popped{0};
@@ -139,7 +140,7 @@ class TaskQueue {
     KIWI_CHECK(lane.queue.enqueue(lane.producer, entry), "out of memory");
     lane.pushed.fetch_add(1, std::memory_order_seq_cst);  // SleepGate::Wake needs seq_cst.
   }
-  // The task keeps its room in the level.
+  // The task keeps counting toward the level's capacity.
   void MoveToOwnLane(Entry entry, Lane& from) KIWI_EXCLUDES(mu_) {
     WriterLock lock(mu_);
     Enqueue(entry, entry.affinity);
@@ -154,12 +155,12 @@ class TaskQueue {
     return waiter;
   }
 
-  std::array<Lane, 2> lanes_;  // The index is an Affinity.
+  std::array<Lane, 2> lanes_;  // indexed by Affinity
   std::atomic<bool> has_waiting_{false};
   std::atomic<uint64_t> refused_{0};
-  alignas(64) mutable SharedMutex mu_;  // Unlike Mutex, it spins before it sleeps.
+  alignas(64) mutable SharedMutex mu_;  // Unlike Mutex, spins before it sleeps.
   size_t capacity_ KIWI_GUARDED_BY(mu_) = SIZE_MAX;
-  uint64_t moved_ KIWI_GUARDED_BY(mu_) = 0;  // Both lanes have counted these tasks.
+  uint64_t moved_ KIWI_GUARDED_BY(mu_) = 0;  // tasks counted in both lanes
   Waiters waiting_ KIWI_GUARDED_BY(mu_);
 };
 

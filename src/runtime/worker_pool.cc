@@ -13,10 +13,10 @@
 namespace kiwi::runtime {
 namespace {
 
-// An idle worker looks around so often even if nobody wakes it: a backstop, not a mechanism.
-constexpr int kIdleLookMs = 100;
+// An idle worker checks for work this often, as a safety net for lost wake-ups.
+constexpr int kIdlePollMs = 100;
 
-// Written by its thread alone, read by anybody; on a cache line of its own.
+// Written only by its own thread, and read by any. Aligned to avoid false sharing.
 struct alignas(64) Worker {
   std::atomic<bool> busy{false};
   std::atomic<uint64_t> tasks{0};
@@ -48,14 +48,14 @@ struct WorkerPool::Impl {
   void StartReserve() KIWI_REQUIRES(resize_mu);
   void JoinReserve() KIWI_REQUIRES(resize_mu);
 
-  // These describe the calling thread. `current` is null unless it is a worker.
+  // State of the calling thread. `current` is null unless it is a worker.
   static inline thread_local Impl* current = nullptr;
   static inline thread_local bool has_substitute = false;
 
   PriorityChannel* const channel;
   const std::string name;
   std::atomic<int> wanted{0};
-  std::atomic<int> substitutes{0};  // They add to `wanted`. Changes hold `mu`.
+  std::atomic<int> substitutes{0};  // In addition to `wanted`. Written under `mu`.
   std::atomic<int> alive{0};
   std::atomic<bool> stopped{false};
 
@@ -65,7 +65,7 @@ struct WorkerPool::Impl {
   CondVar left;
   std::list<Worker> workers KIWI_GUARDED_BY(mu);  // finished ones stay until they are joined
   uint64_t started_count KIWI_GUARDED_BY(mu) = 0;
-  uint64_t gone_tasks KIWI_GUARDED_BY(mu) = 0;  // of the workers that left
+  uint64_t exited_tasks KIWI_GUARDED_BY(mu) = 0;  // tasks run by workers that have exited
   int64_t gone_ns KIWI_GUARDED_BY(mu) = 0;
 
   std::atomic<bool> reserve_wanted{false};
@@ -78,12 +78,12 @@ void WorkerPool::Impl::Work(Worker* self) {
   while (!ShouldLeave(self)) {
     Task* task = channel->TryPopForWorker();
     if (task == nullptr) {
-      channel->WaitForWork(kIdleLookMs);
+      channel->WaitForWork(kIdlePollMs);
       continue;
     }
     RunTask(self, task);
   }
-  // The wake-up that this thread left on may have been meant for a task: hand it on.
+  // This thread may have consumed a wake-up that was meant for a task, so pass it on.
   channel->WakeWorkers(1);
 }
 
@@ -92,7 +92,7 @@ void WorkerPool::Impl::WorkInReserve(Worker* self) {
   while (!ReserveShouldLeave(self)) {
     Task* task = channel->TryPopUrgent();
     if (task == nullptr) {
-      channel->WaitForUrgentWork(kIdleLookMs);
+      channel->WaitForUrgentWork(kIdlePollMs);
       continue;
     }
     RunTask(self, task);
@@ -107,7 +107,7 @@ bool WorkerPool::Impl::ReserveShouldLeave(Worker* self) {
   if (reserve_wanted) return false;
   const uint64_t tasks = self->tasks.load(std::memory_order_relaxed);
   gone_ns += SystemClock().MonotonicNs() - self->started_ns;
-  gone_tasks += tasks;
+  exited_tasks += tasks;
   gone_reserve_tasks += tasks;
   self->finished = true;
   return true;
@@ -121,7 +121,7 @@ bool WorkerPool::Impl::ShouldLeave(Worker* self) {
   if (alive <= wanted + substitutes) return false;
   alive.fetch_sub(1);
   gone_ns += SystemClock().MonotonicNs() - self->started_ns;
-  gone_tasks += self->tasks.load(std::memory_order_relaxed);
+  exited_tasks += self->tasks.load(std::memory_order_relaxed);
   self->finished = true;
   left.NotifyAll();
   return true;
@@ -242,7 +242,7 @@ void WorkerPool::Impl::StartReserve() {
   reserve = std::move(starting);
 }
 
-// One that has left, or is about to; not from its own thread.
+// Joins a reserve worker that has exited or is about to. Must not run on that worker.
 void WorkerPool::Impl::JoinReserve() {
   std::unique_ptr<Worker> ended;
   {
@@ -278,7 +278,7 @@ WorkerPoolStats WorkerPool::stats() const {
   s.alive = impl_->alive;
   const int64_t now = SystemClock().MonotonicNs();
   MutexLock lock(impl_->mu);
-  s.tasks_run = impl_->gone_tasks;
+  s.tasks_run = impl_->exited_tasks;
   s.alive_thread_ns = impl_->gone_ns;
   for (const Worker& w : impl_->workers) {
     if (w.finished) continue;

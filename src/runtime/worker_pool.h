@@ -19,7 +19,7 @@ struct WorkerPoolStats {
   int alive = 0;
   int busy = 0;
   uint64_t tasks_run = 0;
-  uint64_t reserve_tasks = 0;  // of tasks_run, those that the reserve worker ran
+  uint64_t reserve_tasks = 0;  // the reserve worker's part of tasks_run
   // Total lifetime of all threads, including those that have ended and the reserve worker.
   int64_t alive_thread_ns = 0;
 };
@@ -31,14 +31,14 @@ class WorkerPool {
   // has one more thread meanwhile. Scopes may nest.
   class LongWait {
    public:
-    static constexpr int kSubstitutesMax = 64;  // This limit holds for each pool.
+    static constexpr int kSubstitutesMax = 64;  // per pool
 
     LongWait();
     ~LongWait();
     LongWait(const LongWait&) = delete;
     LongWait& operator=(const LongWait&) = delete;
 
-    // Returns true if the thread is a worker whose place no other thread takes.
+    // Returns true if the thread is a worker and no substitute could be started for it.
     bool lacks_substitute() const;
 
    private:
@@ -47,7 +47,7 @@ class WorkerPool {
 
   // The channel must outlive the pool. Threads are named "<name>-<n>", with n counting up from 0.
   WorkerPool(PriorityChannel* channel, std::string name);
-  ~WorkerPool();  // Stop()
+  ~WorkerPool();  // Calls Stop.
   WorkerPool(const WorkerPool&) = delete;
   WorkerPool& operator=(const WorkerPool&) = delete;
 

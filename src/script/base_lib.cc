@@ -1,5 +1,5 @@
-// The global functions of the sandbox: those of Valkey. Nothing here loads files or compiled chunks,
-// changes environments, tells addresses or catches the end of a script.
+// The sandbox's global functions, the same as Valkey's. None of them loads files or bytecode,
+// changes environments, reveals addresses, or can catch the termination of a script.
 #include <cstdio>
 #include <cstring>
 #include <string>
@@ -9,7 +9,7 @@
 namespace kiwi::script {
 namespace {
 
-// --- tables: a protected one is a view of another ---
+// --- tables (a protected table is a read-only view of another) ---
 
 int Next(lua_State* L) {
   luaL_checktype(L, 1, LUA_TTABLE);
@@ -66,7 +66,7 @@ int GetMetatable(lua_State* L) {
     lua_pushnil(L);
     return 1;
   }
-  luaL_getmetafield(L, 1, "__metatable");  // else the metatable itself stays on the top
+  luaL_getmetafield(L, 1, "__metatable");  // Without the field, the metatable stays on top.
   return 1;
 }
 
@@ -78,7 +78,7 @@ int SetMetatable(lua_State* L) {
   if (luaL_getmetafield(L, 1, "__metatable"))
     return luaL_error(L, "cannot change a protected metatable");
   lua_settop(L, 2);
-  // Finalizers would run whenever memory is collected.
+  // Finalizers would reveal when the collector runs.
   if (type == LUA_TTABLE) {
     lua_pushliteral(L, "__gc");
     lua_rawget(L, 2);
@@ -89,7 +89,7 @@ int SetMetatable(lua_State* L) {
   return 1;
 }
 
-// Lua's own miscounts ranges that reach over all integers.
+// Lua's own unpack overflows on ranges that span all integers.
 int Unpack(lua_State* L) {
   luaL_checktype(L, 1, LUA_TTABLE);
   const int first = luaL_optint(L, 2, 1);
@@ -103,10 +103,10 @@ int Unpack(lua_State* L) {
   return static_cast<int>(count);
 }
 
-// --- texts ---
+// --- conversion to text ---
 
-// Returns the number of the object at index 1. Objects are numbered in the order in which a script
-// asks, and then live until its end, so no number shows an address or a run of the collector.
+// Returns the number of the object at index 1. Objects are numbered in the order of first use, and
+// then kept alive, so the numbers reveal neither addresses nor collections.
 lua_Integer NumberOfObject(lua_State* L) {
   constexpr int kCountAt = 1;
   PushSlot(L, kObjectNumbers);
@@ -163,7 +163,7 @@ int ToNumber(lua_State* L) {
 
 // --- chunks ---
 
-// The collector rests while a chunk is parsed: the parser holds strings that nothing else refers to
+// Stops the collector while the chunk is parsed, because the parser holds unanchored strings
 // (CVE-2025-49844).
 int LoadText(lua_State* L, std::string_view text, const char* name) {
   // Restarting the collector makes it take a step, which may have to traverse the largest table.
@@ -206,7 +206,7 @@ int Load(lua_State* L) {
 
 // --- errors ---
 
-// As Redis's pcall: an error of redis.call is caught as its text.
+// As in Redis, an error from redis.call is caught as its text.
 int ProtectedCall(lua_State* L) {
   luaL_checkany(L, 1);
   const int status = PassStop(L, lua_pcall(L, lua_gettop(L) - 1, LUA_MULTRET, 0));
@@ -249,7 +249,7 @@ int CollectGarbage(lua_State* L) {
     Charge(L, static_cast<int64_t>(HeapOf(L).used / 16));
     lua_gc(L, LUA_GCCOLLECT, 0);
   }
-  lua_pushinteger(L, 0);  // the collector's pace is not for scripts
+  lua_pushinteger(L, 0);  // Scripts may not tune the collector.
   return 1;
 }
 

@@ -8,7 +8,7 @@
 namespace kiwi::script {
 namespace {
 
-// The number modulo 2^32; a fraction is rounded to the even neighbour.
+// Returns the argument modulo 2^32, rounding a fraction to nearest even.
 uint32_t Bits(lua_State* L, int argument) {
   const double number = luaL_checknumber(L, argument);
   if (!std::isfinite(number)) return 0;

@@ -1,4 +1,4 @@
-// What a program says of itself: the flags of scripts and functions.
+// The flags and the header line (#!lua …) of scripts and function libraries.
 #pragma once
 
 #include <cstdint>
@@ -15,11 +15,11 @@ enum ScriptFlag : uint32_t {
   kAllowStale = 1u << 2,
   kNoCluster = 1u << 3,
   kAllowCrossSlotKeys = 1u << 4,
-  // A script without a first line that names its flags: each of its commands is judged by itself.
+  // The script has no header line, so each of its commands is checked individually.
   kUndeclared = 1u << 5,
 };
 
-// Nothing: there is no such flag.
+// Returns nullopt for an unknown flag.
 std::optional<uint32_t> ParseFlag(std::string_view name);
 // The names of the flags that are set, in Redis's order.
 std::vector<std::string_view> FlagNames(uint32_t flags);
@@ -33,7 +33,7 @@ struct Function {
 
 // Reads the first line of a script (#!lua flags=…). Returns the error, or an empty string.
 std::string ParseScriptHead(std::string_view text, uint32_t* flags);
-// Reads that of a library (#!lua name=…).
+// Reads the first line of a library (#!lua name=…). Returns the error, or an empty string.
 std::string ParseLibraryHead(std::string_view text, std::string* name);
 // Names of libraries and functions: letters, digits and underscores.
 bool IsName(std::string_view name);

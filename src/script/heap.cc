@@ -20,12 +20,12 @@ namespace kiwi::script {
 namespace {
 
 constexpr uintptr_t kRangeAlignment = uintptr_t{1} << 32;
-constexpr size_t kGuardBytes = 64 << 10;  // This is a multiple of all page sizes.
+constexpr size_t kGuardBytes = 64 << 10;  // a multiple of all page sizes
 constexpr size_t kRangeBytes = Heap::kBytes + 2 * kGuardBytes;
 // Blocks begin at this offset, so a new field of HeapState moves none of them.
 constexpr size_t kStateBytes = 1536;
 static_assert(sizeof(HeapState) <= kStateBytes);
-// Memory that a large script has touched beyond this goes back to the system.
+// Restore returns touched memory beyond this size to the system.
 constexpr size_t kKeptBytes = 4 << 20;
 
 constexpr size_t kStep = 16;
@@ -102,7 +102,7 @@ void* HeapState::Take(size_t size) {
   const size_t bytes = SizeOf(size_class);
   budget -= 4 + static_cast<int64_t>(bytes >> 6);
   if (budget < 0 && bytes > kSmallMax) [[unlikely]]
-    return nullptr;  // the next hook may be far
+    return nullptr;  // The next hook may be far off.
   if (void* const block = free[size_class]; block != nullptr) {
     ASAN_UNPOISON_MEMORY_REGION(block, sizeof(void*));
     std::memcpy(&free[size_class], block, sizeof(void*));

@@ -14,29 +14,29 @@
 
 namespace kiwi::script {
 
-// Why a script must end, although it catches errors.
+// The reason for ending a script in a way that it cannot catch.
 enum class Stop : uint8_t {
   kNone,
-  kBudget,     // it has done more work than a script may
+  kBudget,     // the work budget is used up
   kKilled,     // SCRIPT KILL or FUNCTION KILL
-  kAbandoned,  // the host runs it again in another way
+  kAbandoned,  // the host will rerun the script in another mode
 };
 
-// At the start of the range, and so a part of its images.
+// The allocator's state. Stored at the start of the range, and so part of each image.
 struct HeapState {
   static constexpr size_t kClasses = 160;
 
-  char* top = nullptr;  // what lies behind was not used since the image
+  char* top = nullptr;  // start of the unallocated space
   char* end = nullptr;
-  char* high = nullptr;  // the most that `top` has been since then
-  int64_t budget = 0;    // work that may still be done, in instructions of the virtual machine
+  char* high = nullptr;  // highest `top` since the image was restored
+  int64_t budget = 0;    // remaining work, in VM instructions
   size_t used = 0;       // bytes in use
   uint64_t hash_seed = 0;
   Stop stop = Stop::kNone;
-  void* run = nullptr;  // of the call that is running (runtime.h)
+  void* run = nullptr;  // the current call's Run (runtime.h)
   std::array<void*, kClasses> free = {};
 
-  // As lua_Alloc.
+  // Implements lua_Alloc.
   static void* Allocate(void* state, void* block, size_t old_size, size_t new_size);
   void* Take(size_t size);
   void Give(void* block, size_t size);
@@ -45,8 +45,7 @@ struct HeapState {
 // One thread at a time.
 class Heap {
  public:
-  static constexpr size_t kBytes = size_t{256}
-                                   << 20;  // the limit of one script; alike on all nodes
+  static constexpr size_t kBytes = size_t{256} << 20;  // per script; equal on all nodes
 
   // Reserves the range, with inaccessible pages on both sides.
   Heap();
@@ -54,7 +53,7 @@ class Heap {
   Heap(const Heap&) = delete;
   Heap& operator=(const Heap&) = delete;
 
-  bool valid() const { return state_ != nullptr; }  // false: the system has no address range left
+  bool valid() const { return state_ != nullptr; }  // false if the mapping failed
   HeapState& state() { return *state_; }
 
   // Returns how much of kBytes was needed so far. Restore resets it to that of the image.

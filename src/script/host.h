@@ -1,4 +1,4 @@
-// What a script sees of the server. The commands implement it.
+// The interface through which a script reaches the server. Implemented in commands/scripting.
 #pragma once
 
 #include <cstdint>
@@ -17,18 +17,18 @@ class Host {
  public:
   virtual ~Host() = default;
 
-  // Runs a command and appends its reply, of the given RESP version. False: the script cannot go on in
-  // this run; it ends with Stop::kAbandoned.
-  // Takes the command's work from *work_left. If that becomes negative, the script ends and the reply is invalid.
-  // Must not throw: Lua would catch it, and this node would go another way than the others.
+  // Runs a command and appends its reply in the given RESP version. Returns false to end the script
+  // with Stop::kAbandoned. Subtracts the command's work from *work_left; if that becomes negative,
+  // the script ends and the reply is invalid. Must not throw: Lua would catch the exception, and
+  // this node would diverge from the others.
   virtual bool Call(Args args, int resp_version, std::string* reply,
                     int64_t* work_left) noexcept = 0;
-  // Whether the user may run this command. Nothing: there is no such command.
+  // Returns whether the user may run the command, or nullopt if it is unknown.
   virtual std::optional<bool> MayCall(Args args) = 0;
   // level: 0 debug, 1 verbose, 2 notice, 3 warning.
   virtual void Log(int level, std::string_view text) = 0;
-  // Called about every ten thousand instructions. Anything but kNone ends the script; a run that all nodes
-  // must repeat may not use it.
+  // Called about every ten thousand instructions. Any result but kNone ends the script, so a
+  // replicated run must always return kNone.
   virtual Stop Poll() = 0;
 };
 

@@ -18,7 +18,8 @@ constexpr size_t kParsedWithoutCollector = 8 << 10;
 // Small scripts never collect.
 constexpr size_t kFirstCollectionBytes = 256 << 10;
 
-// Collects. The next collection begins when the memory in use has doubled and is not small.
+// Runs a collection. The next one starts when memory use has doubled and exceeds
+// kFirstCollectionBytes.
 void CollectOnce(lua_State* L) {
   const size_t percent = kFirstCollectionBytes * 100 / HeapOf(L).used;
   lua_gc(L, LUA_GCSETPAUSE, static_cast<int>(std::max<size_t>(percent, 200)));
@@ -26,10 +27,10 @@ void CollectOnce(lua_State* L) {
   lua_gc(L, LUA_GCSETPAUSE, 200);
 }
 
-// Lua catches it as it catches its own exceptions.
+// Lua catches this like its own exceptions.
 struct StopException {};
 
-// The first line is not Lua. Its end stays, so that lines keep their numbers.
+// Strips the #! line, but keeps its line break so that line numbers stay correct.
 std::string_view WithoutHead(std::string_view text) {
   if (!text.starts_with("#!")) return text;
   const size_t end = text.find('\n');
@@ -53,7 +54,7 @@ void SetErrorField(lua_State* L, const char* name) {
   lua_rawset(L, 1);
 }
 
-// Gives an error its place. Texts become tables {err, source, line}.
+// Adds the source location to an error. A string becomes a table {err, source, line}.
 int OnError(lua_State* L) {
   lua_Debug place;
   bool known = lua_getstack(L, 1, &place) != 0 && lua_getinfo(L, "Sl", &place) != 0;
@@ -130,9 +131,9 @@ void SetKeysAndArgs(lua_State* L, Args keys, Args args) {
   lua_pop(L, 1);
 }
 
-// Runs `task` inside the interpreter, where errors are allowed. Returns false if it has raised one.
+// Runs `task` in protected mode. Returns false if it raised an error.
 template <typename Task>
-bool Inside(lua_State* L, Task task) {
+bool RunProtected(lua_State* L, Task task) {
   const RunningState running(L);
   const auto run = [](lua_State* inner) {
     Task& wanted = *static_cast<Task*>(lua_touserdata(inner, 1));
@@ -143,11 +144,12 @@ bool Inside(lua_State* L, Task task) {
   try {
     return lua_cpcall(L, run, &task) == 0;
   } catch (const StopException&) {
-    return false;  // The budget has ended while Lua made the text of an error that it had caught.
+    return false;  // The budget ran out while Lua formatted a caught error.
   }
 }
 
-// What the functions of a library find: everything, once it is loaded.
+// Selects the globals that a library sees: a restricted set while it loads, and all of them
+// afterwards.
 void ChooseGlobals(lua_State* L, Slot globals) {
   PushSlot(L, kGlobalsMeta);
   PushSlot(L, globals);
@@ -160,7 +162,7 @@ void ChooseGlobals(lua_State* L, Slot globals) {
 void RaiseStop(lua_State* L) {
   HeapState& heap = HeapOf(L);
   if (heap.stop == Stop::kNone) heap.stop = Stop::kBudget;
-  // Not an error of Lua's: that would call the handler of an xpcall first, and hooks sleep meanwhile.
+  // A Lua error would first run the handler of an xpcall, with hooks disabled.
   throw StopException();
 }
 
@@ -202,7 +204,7 @@ Interpreter::Interpreter() {
   if (L == nullptr) return;
   // Lua would exit at an error in a coroutine that is not running, as when its stack cannot grow.
   lua_atpanic(L, [](lua_State* failed) -> int { RaiseStop(failed); });
-  if (!Inside(L, [](lua_State* inner) { MakeSandbox(inner); })) return;
+  if (!RunProtected(L, [](lua_State* inner) { MakeSandbox(inner); })) return;
   lua_sethook(L, OnHook, LUA_MASKCOUNT, kHookInstructions);
   CollectOnce(L);
   heap.run = nullptr;
@@ -224,9 +226,10 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
   heap.run = &run;
   std::string error;
   const std::string_view text = WithoutHead(program.text);
-  const bool finished = Inside(L_, [&](lua_State* L) {
+  const bool finished = RunProtected(L_, [&](lua_State* L) {
     MakeNamed(L, text);
-    // The collector rests: see LoadText in base_lib.cc. A short text is parsed before it would begin.
+    // Stop the collector while parsing (see LoadText in base_lib.cc). A short text cannot trigger
+    // it.
     const bool may_collect = text.size() > kParsedWithoutCollector;
     if (may_collect) lua_gc(L, LUA_GCSTOP, 0);
     const char* const name = program.library ? "@user_function" : "@user_script";
@@ -252,7 +255,7 @@ std::string Interpreter::Compile(const Program& program, std::vector<Function>* 
       ChooseGlobals(L, kGlobals);
     } else {
       SetSlot(L, kLibraryFunctions);
-      SetKeysAndArgs(L, {}, {});  // room for those of each call
+      SetKeysAndArgs(L, {}, {});  // preallocates KEYS and ARGV
     }
   });
   *work += kLoadBudget - heap.budget;
@@ -308,7 +311,7 @@ CallResult Interpreter::Call(const Program& program, const ScriptCall& call, Hos
   Run run{.host = &host, .random_state = Random(call.seed).Next()};
   heap.run = &run;
   const size_t begin = reply.buffer().size();
-  const bool finished = Inside(L_, [&](lua_State* L) {
+  const bool finished = RunProtected(L_, [&](lua_State* L) {
     lua_pushcfunction(L, OnError);
     PushSlot(L, kLibraryFunctions);
     int arguments = 0;

@@ -1,7 +1,7 @@
-// Runs scripts and functions in a sandbox of Lua 5.1. Each call begins with the same memory, byte by byte:
-// an image of the fresh interpreter with the compiled program (heap.h). So nothing survives a call, nodes
-// that run the same calls see the same results, and a call costs a copy of some ten kilobytes instead of a
-// new interpreter.
+// Runs scripts and functions in a Lua 5.1 sandbox. Each call starts from identical memory: an image
+// of the fresh interpreter with the compiled program (heap.h). So nothing survives a call, all
+// nodes get the same results, and a call costs a copy of some ten kilobytes instead of a new
+// interpreter.
 #pragma once
 
 #include <cstdint>
@@ -22,41 +22,43 @@ struct lua_State;
 
 namespace kiwi::script {
 
-// What there is to run. The views are valid during the call.
+// A script or a function library. The views must stay valid during the call.
 struct Program {
-  uint64_t id = 0;         // of this text, never used for another one in this process
-  std::string_view text;   // with its first line (#!lua …), if it has one
-  bool library = false;    // its functions are called by name; else the text is
-  uint64_t hash_seed = 0;  // of long strings, and so of their order in tables; equal on all nodes
+  uint64_t id = 0;        // unique for this text within the process
+  std::string_view text;  // with its first line (#!lua …), if it has one
+  bool library = false;   // a library's functions are called by name
+  // Seeds the hash of long strings, and so their order in tables. Equal on all nodes.
+  uint64_t hash_seed = 0;
 };
 
 struct ScriptCall {
-  std::string_view name;  // of the function, or the script's SHA-1: what error texts say
+  std::string_view name;  // function name or script SHA-1, for error messages
   Args keys;
   Args args;
-  uint64_t seed = 0;   // of math.random
+  uint64_t seed = 0;   // for math.random
   int64_t budget = 0;  // in instructions of the virtual machine
 };
 
 struct CallResult {
   bool compiled = true;
   Stop stop = Stop::kNone;  // kAbandoned: there is no reply
-  int64_t work = 0;         // what was used of the budget
-  size_t heap_bytes = 0;    // what was used of Heap::kBytes, at most
+  int64_t work = 0;         // part of the budget that was used
+  size_t heap_bytes = 0;    // peak use of Heap::kBytes
 };
 
 // One thread at a time.
 class Interpreter {
  public:
-  // Memory of a fresh one, about.
+  // Approximate memory of a fresh interpreter.
   static constexpr size_t kFreshBytes = 16 << 10;
-  // About five seconds: the most work that compiling a text may take. All nodes must agree on it.
+  // Work limits. kBudget is about five seconds, and bounds compilation. All nodes must agree on
+  // them.
   static constexpr int64_t kBudget = 1'000'000'000;
   static constexpr int64_t kLoadBudget = 100'000'000;
 
   Interpreter();
   ~Interpreter();
-  bool valid() const { return L_ != nullptr; }  // false: the system had no memory for it
+  bool valid() const { return L_ != nullptr; }  // false if out of memory
   Interpreter(const Interpreter&) = delete;
   Interpreter& operator=(const Interpreter&) = delete;
 
@@ -88,7 +90,7 @@ class Interpreter {
   Heap heap_;
   lua_State* L_ = nullptr;
   std::string fresh_;        // the image without a program
-  std::list<Image> images_;  // the latest used first
+  std::list<Image> images_;  // most recently used first
   std::map<ImageKey, std::list<Image>::iterator> by_key_;
   size_t cached_bytes_ = 0;
 };

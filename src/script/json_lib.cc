@@ -1,5 +1,5 @@
-// The module `cjson`, with the options and the error texts of lua-cjson 2.1. It is ours, because that one
-// keeps memory outside of the interpreter and ends the process when it has none.
+// The module `cjson`, with the options and error texts of lua-cjson 2.1. It is reimplemented
+// because the original allocates outside the interpreter, and exits the process when out of memory.
 #include <algorithm>
 #include <array>
 #include <cmath>
@@ -13,7 +13,7 @@
 namespace kiwi::script {
 namespace {
 
-// Lies in the interpreter's memory, as an upvalue of all functions.
+// Stored in the interpreter's memory, as an upvalue of all functions.
 struct Options {
   bool sparse_convert = false;
   int sparse_ratio = 2;
@@ -21,7 +21,7 @@ struct Options {
   int encode_depth_max = 1000;
   int decode_depth_max = 1000;
   int precision = 14;
-  bool keep_buffer = true;  // told to those who ask, and without effect
+  bool keep_buffer = true;  // reported, but has no effect
   enum Invalid : uint8_t { kRefused, kAllowed, kAsNull };
   Invalid encode_invalid = kRefused;
   Invalid decode_invalid = kAllowed;
@@ -37,7 +37,7 @@ class Encoder {
  public:
   Encoder(lua_State* L, const Options& options) : L_(L), options_(options) {}
 
-  // The value on the top of the stack.
+  // Encodes the value on top of the stack.
   void Value(int depth);
   const std::string& text() const { return text_; }
 
@@ -49,7 +49,7 @@ class Encoder {
   void String(std::string_view text);
   void Number(int index);
   void Table(int depth);
-  // The length of the array that the table is, or -1.
+  // Returns the table's length if it is an array, and -1 otherwise.
   int64_t ArrayLength();
 
   lua_State* const L_;
@@ -258,7 +258,7 @@ class Decoder {
   void Number();
   void String();
   bool Unicode(size_t* at);
-  // Leaves the value of the present token on the stack.
+  // Pushes the value that starts at the current token.
   void Value(int depth);
   void Object(int depth);
   void Array(int depth);
@@ -274,7 +274,7 @@ class Decoder {
   const Options& options_;
   const std::string_view text_;
   size_t at_ = 0;
-  size_t begin_ = 0;  // of the token
+  size_t begin_ = 0;  // start of the current token
   Token token_ = Token::kEnd;
   const char* error_ = nullptr;
   std::string string_;
@@ -339,7 +339,7 @@ void Decoder::Word(std::string_view word, Token token) {
   at_ += word.size();
 }
 
-// As strtod reads it: 0x10, inf and nan are numbers, too.
+// Uses strtod, so 0x10, inf and nan are numbers too.
 void Decoder::Number() {
   const char first = text_[at_];
   const size_t digits = at_ + (first == '-' || first == '+');
@@ -375,7 +375,7 @@ void AppendUtf8(uint32_t point, std::string* out) {
   }
 }
 
-// *at is behind the 'u'.
+// *at is the position after the 'u'.
 bool Decoder::Unicode(size_t* at) {
   const auto read = [&](uint32_t* unit) {
     if (text_.size() - *at < 4) return false;
@@ -493,7 +493,7 @@ int Decode(lua_State* L) {
   return 1;
 }
 
-// --- options: each sets what it is given, and returns what holds ---
+// --- options: each function sets the given values and returns the current ones ---
 
 void CheckAtMost(lua_State* L, int arguments) {
   luaL_argcheck(L, lua_gettop(L) <= arguments, arguments + 1, "found too many arguments");

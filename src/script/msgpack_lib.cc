@@ -1,5 +1,5 @@
-// The module `cmsgpack`: MessagePack. Integers take the shortest form, fractions four bytes if that loses
-// nothing; a table whose keys are 1 to n is an array.
+// The module `cmsgpack` (MessagePack). Integers use the shortest form, and floats use four bytes if
+// that is exact. A table with the keys 1 to n is an array.
 #include <bit>
 #include <cmath>
 #include <cstring>
@@ -10,7 +10,7 @@
 namespace kiwi::script {
 namespace {
 
-constexpr int kNestingMax = 16;  // what is nested deeper is packed as nil
+constexpr int kNestingMax = 16;  // deeper values are packed as nil
 
 // --- pack ---
 
@@ -64,7 +64,8 @@ void AppendNumber(std::string* out, double number) {
   }
 }
 
-// Sizes of strings, arrays and maps. small: the type whose low bits are the size, below `limit`.
+// Appends the header of a string, array or map. A size below `limit` goes into the low bits of the
+// type `small`.
 void AppendSize(std::string* out, size_t size, uint8_t small, size_t limit, uint8_t wide) {
   if (size < limit) {
     out->push_back(static_cast<char>(small | size));
@@ -84,7 +85,7 @@ void AppendString(std::string* out, std::string_view text) {
   out->append(text);
 }
 
-// The number of entries; *array: the keys are 1 to that number.
+// Returns the number of entries. Sets *array if the keys are 1 to that number.
 size_t CountEntries(lua_State* L, bool* array) {
   size_t count = 0;
   double highest = 0;
@@ -265,7 +266,7 @@ void Reader::Value() {
   }
 }
 
-// limit: 0 for all that is there. Then no offset comes first.
+// A `limit` of 0 unpacks all values, and returns no offset before them.
 int MsgpackUnpack(lua_State* L, lua_Integer limit, lua_Integer offset) {
   const std::string_view in = CheckString(L, 1);
   const auto size = static_cast<lua_Integer>(in.size());

@@ -24,8 +24,7 @@ RunningState::~RunningState() { t_running = outer_; }
 
 namespace overrides {
 
-// These types have the layouts of TValue, Node, Table and TString in Lua's lobject.h, which Debian does not
-// install.
+// The layouts of TValue, Node, Table and TString in Lua's lobject.h, which Debian does not install.
 struct Value {
   lua_Number number;
   int type;
@@ -54,7 +53,7 @@ struct String {
 
   char* bytes() { return reinterpret_cast<char*>(this + 1); }
 };
-// These types have the layouts of the first members of global_State and lua_State.
+// The layouts of the first members of global_State and lua_State.
 struct Global {
   String** buckets;
   uint32_t string_count;
@@ -73,13 +72,13 @@ struct State {
   int stack_size, call_count;
   uint16_t c_calls;  // also counts the nesting of the parser
 };
-// This type has the layout of the first members of LexState.
+// The layout of the first members of LexState.
 struct Lexer {
   void* position_and_tokens[7];
   lua_State* state;
 };
 
-// These are Lua's own functions.
+// Lua's original functions.
 const Value* LuaGet(Table* table, const Value* key) asm("_Z8luaH_getP5TablePK10lua_TValue");
 int LuaNext(lua_State* L, Table* table,
             Value* key) asm("__real__Z9luaH_nextP9lua_StateP5TableP10lua_TValue");
@@ -105,12 +104,12 @@ void LuaGetElement(lua_State* L, int table, int index) asm("__real_lua_rawgeti")
 int LuaParseNumber(const char* text, lua_Number* number) asm("__real__Z10luaO_str2dPKcPd");
 int LuaReserveStack(lua_State* L, int values) asm("__real_lua_checkstack");
 
-// These are Lua's own luaD_precall and luaD_poscall.
+// Lua's original luaD_precall and luaD_poscall.
 int LuaCall(lua_State* L, Value* function,
             int results) asm("__real__Z12luaD_precallP9lua_StateP10lua_TValuei");
 int LuaReturn(lua_State* L, Value* first) asm("__real__Z12luaD_poscallP9lua_StateP10lua_TValue");
 
-// Lua calls these replacements.
+// The replacements, which Lua calls.
 double Pow(double base, double exponent) asm("__wrap_pow");
 lua_Integer ToInteger(lua_State* L, int index) asm("__wrap_lua_tointeger");
 int Sprintf(char* out, const char* format, ...) asm("__wrap_sprintf");
@@ -166,8 +165,8 @@ void Pay(lua_State* L, int64_t work) {
     RaiseStop(L);
 }
 
-// Lua's own function skips bytes of strings from this size on, so that similar values collide. Shorter
-// strings keep its hash, and with it the order that the fields of a table have in Valkey.
+// Lua's hash skips bytes of long strings, so similar values collide. Short strings keep Lua's hash,
+// so that tables have the same order as in Valkey.
 uint32_t HashString(lua_State* L, std::string_view text) {
   constexpr size_t kLongBytesMin = 32;
   if (text.size() >= kLongBytesMin) {
@@ -208,7 +207,7 @@ Value* SetAndCharge(lua_State* L, Table* table, Key key) {
   return value;
 }
 
-// Returns how many places a traversal passes before it comes to the key, or 0 if the key is missing.
+// Returns the key's position in traversal order, or 0 if the key is missing.
 size_t PlaceOf(Table* table, const Value* key) {
   const auto value = reinterpret_cast<uintptr_t>(LuaGet(table, key));
   const auto array_size = static_cast<size_t>(table->array_size);
@@ -240,8 +239,8 @@ int FortifiedSprintf(char* out, int, size_t, const char* format, ...) {
   return size;
 }
 
-// A table keeps the places of removed entries, so one step of a traversal may pass millions of them.
-// Each step in a large table also pays for the places that it passes.
+// A table keeps the slots of removed entries, so one step of a traversal may skip millions of them.
+// In a large table, each step is charged for the slots that it skips.
 int Next(lua_State* L, Table* table, Value* key) {
   constexpr size_t kSmallPlacesMax = 64;
   constexpr size_t kPlacesPerUnit = 4;

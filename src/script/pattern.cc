@@ -5,11 +5,11 @@
 namespace kiwi::script {
 namespace {
 
-constexpr int64_t kStepCost = 3;  // in instructions of the virtual machine
+constexpr int64_t kStepCost = 3;  // in VM instructions
 
 unsigned char Byte(char c) { return static_cast<unsigned char>(c); }
 
-// %a and its like; a letter in upper case stands for all others.
+// Matches a class such as %a. An upper-case letter means the complement.
 bool InClass(char c, char letter) {
   const int byte = Byte(c);
   bool in = false;
@@ -71,7 +71,7 @@ size_t PatternMatch::ItemEnd(size_t p) {
   }
   if (first != '[') return p;
   if (p < pattern_.size() && pattern_[p] == '^') ++p;
-  do {  // a ']' at the begin is one of the characters
+  do {  // A leading ']' is a member of the set.
     --steps_left_;
     if (p >= pattern_.size()) return Fail("malformed pattern (missing ']')");
     if (pattern_[p++] == '%') ++p;

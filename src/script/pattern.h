@@ -1,5 +1,4 @@
-// Lua's patterns, with a count of the work that a match has done: on some strings the number of ways to
-// try grows without bounds.
+// A matcher for Lua patterns that counts its steps, because backtracking can take exponential time.
 #pragma once
 
 #include <array>
@@ -14,17 +13,18 @@ class PatternMatch {
   static constexpr int kCapturesMax = 32;
 
   struct Capture {
-    static constexpr ptrdiff_t kPosition = -2;  // (): its value is where it stands
+    static constexpr ptrdiff_t kPosition = -2;  // a position capture, "()"
     static constexpr ptrdiff_t kOpen = -1;
     size_t begin = 0;
     ptrdiff_t size = 0;
   };
 
-  // steps_max: then it gives up, with out_of_steps.
+  // Gives up after `steps_max` steps; see out_of_steps().
   PatternMatch(std::string_view subject, std::string_view pattern, int64_t steps_max)
       : subject_(subject), pattern_(pattern), steps_left_(steps_max) {}
 
-  // Matches at `at` exactly, whatever the pattern's anchor says. True: *end is behind the match.
+  // Matches exactly at `at`, ignoring the pattern's anchor. On success, sets *end to the end of the
+  // match.
   bool MatchAt(size_t at, size_t* end);
 
   // The text of the error, if the pattern is malformed; null otherwise.
@@ -65,7 +65,7 @@ class PatternMatch {
   std::array<Capture, kCapturesMax> captures_;
 };
 
-// Whether the pattern is plain text.
+// Returns true if the pattern has no special characters.
 bool IsPlain(std::string_view pattern);
 
 }  // namespace kiwi::script

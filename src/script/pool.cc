@@ -7,7 +7,7 @@
 namespace kiwi::script {
 namespace {
 
-// Programs that end begin to destroy it while threads may still use it: it is never destroyed.
+// Never destroyed, because threads may still use it while the process exits.
 struct Shared {
   Mutex mu;
   Interpreter interpreter;
@@ -30,7 +30,7 @@ Status ReserveApplyInterpreter() {
 
 InterpreterLease::InterpreterLease(For purpose) KIWI_NO_THREAD_SAFETY_ANALYSIS : purpose_(purpose) {
   if (purpose == For::kApply) {
-    // A node that cannot run a script that the others run must not go on.
+    // A node that cannot run a replicated script must stop, or it would diverge.
     KIWI_CHECK(SharedOne().interpreter.valid(), "ReserveApplyInterpreter has not succeeded");
     SharedOne().mu.Lock();
     interpreter_ = &SharedOne().interpreter;

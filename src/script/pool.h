@@ -1,4 +1,3 @@
-// Lends interpreters. Each thread has one for reads; writes share one, because only one thread applies them.
 #pragma once
 
 #include "base/mutex.h"
@@ -7,8 +6,8 @@
 
 namespace kiwi::script {
 
-// Makes the interpreter that applied calls share. A server calls this before it applies anything.
-// Fails if the system has no address space for it.
+// Creates the interpreter that all applied calls share. Call it before applying anything. Fails if
+// there is no address space for it.
 Status ReserveApplyInterpreter();
 
 class InterpreterLease {
@@ -27,7 +26,7 @@ class InterpreterLease {
   Interpreter* interpreter_ = nullptr;
 };
 
-// What one interpreter takes, about (used_memory_lua).
+// Returns the approximate memory of one interpreter (used_memory_lua).
 size_t InterpreterBytes();
 
 }  // namespace kiwi::script

@@ -22,7 +22,7 @@ constexpr int kAll = kAof | kReplica;
 
 // --- call and pcall ---
 
-// Arguments of a call as strings; numbers get their digits from `digits`.
+// The arguments of a call as strings. `digits` holds the text of numeric arguments.
 struct CallArguments {
   std::vector<std::string_view> args;
   std::vector<std::array<char, kMaxDoubleChars>> digits;
@@ -39,7 +39,7 @@ size_t FormatNumber(double number, std::array<char, kMaxDoubleChars>* digits) {
   return static_cast<size_t>(end - digits->data());
 }
 
-// False: one of them is no string and no number.
+// Returns false if an argument is neither a string nor a number.
 bool TakeArguments(lua_State* L, CallArguments* call) {
   const int count = lua_gettop(L);
   call->args.clear();
@@ -68,7 +68,7 @@ void ChargeArguments(lua_State* L, Args args) {
   Charge(L, work);
 }
 
-// An error of the call is raised, or returned to those who asked for it.
+// Raises the error (redis.call) or returns it (redis.pcall).
 int Fail(lua_State* L, bool raise, std::string_view text) {
   if (raise) RaiseError(L, text);
   lua_createtable(L, 0, 2);
@@ -81,7 +81,7 @@ int CallCommand(lua_State* L, bool raise) {
   if (lua_gettop(L) == 0) {
     return Fail(L, raise, "ERR Please specify at least one argument for this call");
   }
-  // Kept, because a call needs many small pieces of memory. Scripts do not nest.
+  // Reused to avoid allocations. Safe because scripts do not nest.
   static thread_local CallArguments t_call;
   if (!TakeArguments(L, &t_call)) {
     return Fail(L, raise, "ERR Command arguments must be strings or integers");
@@ -144,7 +144,7 @@ int ErrorReply(lua_State* L) {
   Charge(L, static_cast<int64_t>(text.size() / 2));
   if (text.starts_with('-')) text.remove_prefix(1);
   text = text.substr(0, text.find_last_not_of("\r\n") + 1);
-  // A text of one word has no code of its own.
+  // A single word has no error code, so add one.
   if (text.find(' ') != std::string_view::npos) return ReplyTable(L, "err", text);
   return ReplyTable(L, "err", "ERR " + std::string(text));
 }
@@ -156,7 +156,7 @@ int StatusReply(lua_State* L) {
   return ReplyTable(L, "ok", StringAt(L, 1));
 }
 
-// --- the rest ---
+// --- other functions ---
 
 int Log(lua_State* L) {
   const int count = lua_gettop(L);
@@ -164,7 +164,7 @@ int Log(lua_State* L) {
   if (!lua_isnumber(L, 1)) RaiseError(L, "ERR First argument must be a number (log level).");
   const lua_Number level = lua_tonumber(L, 1);
   if (!(level >= 0 && level <= 3)) RaiseError(L, "ERR Invalid log level.");
-  // A line is expensive, so that a loop cannot fill the disk.
+  // Log lines are charged heavily, so that a loop cannot fill the disk.
   constexpr int64_t kLineWork = 2000;
   constexpr int64_t kByteWork = 16;
   Charge(L, kLineWork);
@@ -195,7 +195,7 @@ int SetResp(lua_State* L) {
   return 0;
 }
 
-// The log holds calls and not effects, so there is nothing to choose.
+// Only validates its argument, because the log replicates calls and not effects.
 int SetReplication(lua_State* L) {
   if (lua_gettop(L) != 1) RaiseError(L, "ERR server.set_repl() requires one argument.");
   const lua_Number flags = lua_tonumber(L, 1);
@@ -294,7 +294,7 @@ Function NamedFunction(lua_State* L) {
   }
   Function function;
   bool named = false;
-  lua_pushnil(L);  // in the place of the callback: 2
+  lua_pushnil(L);  // placeholder for the callback, at index 2
   for (lua_pushnil(L); lua_next(L, 1) != 0; lua_pop(L, 1)) {
     if (lua_type(L, -2) != LUA_TSTRING) {
       RaiseError(L, "ERR named argument key given to server.register_function is not a string");
@@ -306,7 +306,7 @@ Function NamedFunction(lua_State* L) {
         RaiseError(L,
                    "ERR function_name argument given to server.register_function must be a string");
       }
-      lua_pushvalue(L, -1);  // a number would become a string under lua_next
+      lua_pushvalue(L, -1);  // Copy the key: converting it in place would confuse lua_next.
       function.name = StringAt(L, -1);
       lua_pop(L, 1);
       named = true;

@@ -148,7 +148,7 @@ class ValueWriter {
   void Write();
 
  private:
-  // True: the table has such a field, of the wanted type, which is on the stack now.
+  // If the table has a field of this name and type, pushes it and returns true.
   bool Has(const char* name, int type) {
     lua_pushstring(L_, name);
     lua_rawget(L_, -2);
@@ -222,7 +222,8 @@ void ValueWriter::Write() {
   lua_pop(L_, 1);
 }
 
-// Tables with certain fields stand for what Lua has no type for.
+// Writes a table that encodes a type which Lua lacks, such as {err = …}. Returns false for other
+// tables.
 bool ValueWriter::SpecialTable() {
   if (Has("err", LUA_TSTRING)) {
     reply_.Error(StringAt(L_, -1));

@@ -1,5 +1,3 @@
-// Replies of commands as values of Lua, and values of Lua as replies to clients: the conversions of
-// Valkey, for both versions of the protocol.
 #pragma once
 
 #include <lua5.1/lua.hpp>
@@ -9,9 +7,10 @@
 
 namespace kiwi::script {
 
-// Pushes the value of one whole reply.
+// Converts one complete RESP reply to a Lua value, as Valkey does, and pushes it.
 void PushReply(lua_State* L, std::string_view reply);
-// Writes the value on the top of the stack, and removes it. script_resp3: redis.setresp(3) was called.
+// Pops a Lua value and writes it as a reply, as Valkey does. `script_resp3` means that the script
+// called redis.setresp(3).
 void WriteValue(lua_State* L, bool script_resp3, protocol::ReplyWriter& reply);
 
 }  // namespace kiwi::script

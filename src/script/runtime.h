@@ -1,5 +1,5 @@
-// What the libraries of the sandbox share. They run inside lua_State calls: an error leaves them by an
-// exception of Lua's own, so destructors run.
+// Internals of script/, shared by the interpreter and the sandbox's libraries. Lua is linked as
+// C++, so its errors are exceptions and destructors run.
 #pragma once
 
 #include <cmath>
@@ -27,9 +27,9 @@ inline constexpr int64_t kNumberTextWork = 40;
 struct Run {
   Host* host = nullptr;
   uint64_t random_state = 0;                   // math.random uses the low 48 bits
-  int resp_version = 2;                        // of the replies that the script sees
-  std::vector<Function>* registers = nullptr;  // while a library is loaded
-  uint32_t hooks = 0;                          // how often a thousand instructions have passed
+  int resp_version = 2;                        // for the replies that the script sees
+  std::vector<Function>* registers = nullptr;  // set while a library is loading
+  uint32_t hooks = 0;                          // number of count hooks so far
   size_t held_bytes = 0;                       // in all HeldBuffers
 };
 
@@ -59,7 +59,7 @@ class HeldBuffer {
 
 // Ends the script for the reason in HeapState::stop.
 [[noreturn]] void RaiseStop(lua_State* L);
-// Counts work of a library in the script's budget, and ends the script if that is used up.
+// Charges work to the script's budget, and ends the script if the budget is used up.
 void Charge(lua_State* L, int64_t work);
 // Returns the most work that compiling the text takes.
 int64_t CompileWork(std::string_view text);
@@ -102,13 +102,13 @@ double Power(lua_State* L, double base, double exponent);
 // Implements string.format.
 int FormatString(lua_State* L);
 
-// Places in the registry.
+// Indexes in the Lua registry.
 enum Slot : int {
-  kGlobals = 1,       // what scripts find behind _G
+  kGlobals = 1,       // the table that the view _G reads from
   kGlobalsMeta,       // the metatable of _G
-  kLoadGlobals,       // what a library finds while it is loaded
+  kLoadGlobals,       // the globals while a library is loading
   kStringMeta,        // the metatable of strings, read-only
-  kGlobalsMetaView,   // what scripts get as the metatable of _G
+  kGlobalsMetaView,   // the metatable of _G as scripts see it
   kLibraryFunctions,  // by name
   kObjectNumbers,     // the objects that tostring has seen, with their numbers
 };
@@ -119,16 +119,17 @@ inline void SetSlot(lua_State* L, Slot slot) { lua_rawseti(L, LUA_REGISTRYINDEX,
 void Protect(lua_State* L);
 // Returns whether the value is a view, and then pushes its table. That table must not reach a script.
 bool PushProtected(lua_State* L, int index);
-int RefuseChange(lua_State* L);  // raises the error of views
+int RefuseChange(lua_State* L);  // Raises the error for a write to a view.
 
-// Builds the sandbox. Its globals and the fields of `redis` are made when they are needed.
+// Builds the sandbox. Globals and the fields of `redis` are created lazily.
 void MakeSandbox(lua_State* L);
-// Makes those that a program names, so that its calls find them.
+// Creates the globals and fields that the program's text mentions, so that they are part of its
+// image.
 void MakeNamed(lua_State* L, std::string_view program);
-// Makes what a library finds while it is loaded: nothing but `redis`, whose unknown fields are errors.
+// Creates the globals for loading a library: only `redis`, in which an unknown field is an error.
 void MakeLoadGlobals(lua_State* L);
 
-// A field that a table gets when it is needed, and how to push its value.
+// A lazily created field of a table.
 struct Member {
   const char* name;
   void (*push)(lua_State* L);
@@ -137,11 +138,11 @@ template <lua_CFunction kFunction>
 void PushFunction(lua_State* L) {
   lua_pushcfunction(L, kFunction);
 }
-// Makes the members that a text names, in the table on the top of the stack.
+// Creates the members that `text` mentions, in the table on top of the stack.
 void MakeNamedMembers(lua_State* L, std::span<const Member> members, std::string_view text,
                       bool all = false);
 std::span<const Member> BaseMembers();   // the global functions
-std::span<const Member> RedisMembers();  // what is in `redis`
+std::span<const Member> RedisMembers();  // the fields of `redis`
 
 // The libraries. Each leaves its table on the stack.
 void OpenString(lua_State* L);
@@ -152,11 +153,11 @@ void OpenMsgpack(lua_State* L);
 void OpenStruct(lua_State* L);
 void OpenRedisForLoad(lua_State* L);
 
-// Lua's own libraries: "_G", "coroutine", "string", "table" and "math".
-// Null: there is no such function.
+// Looks up a function in Lua's own library "_G", "coroutine", "string", "table" or "math". Returns
+// null if there is none.
 lua_CFunction StandardFunction(std::string_view library, std::string_view name);
 void PushStandard(lua_State* L, std::string_view library, std::string_view name);
-void OpenStandard(lua_State* L, std::string_view library);  // leaves a table of all members
+void OpenStandard(lua_State* L, std::string_view library);  // pushes a table of all members
 
 // Sets functions in the table on the top of the stack.
 inline void SetFunctions(lua_State* L, const luaL_Reg* functions) {

@@ -1,5 +1,6 @@
-// The sandbox: the globals that scripts find, in read-only tables. Each call copies all that is there. So most
-// things are made when a program that names them is compiled, or else when a script first asks for them.
+// The sandbox: the globals that scripts see, in read-only tables. Every call copies the whole
+// interpreter, so globals are created lazily: when a program that mentions them is compiled, or
+// else on first access.
 #include <algorithm>
 #include <initializer_list>
 
@@ -16,9 +17,9 @@ int MissingGlobal(lua_State* L) {
                     lua_tostring(L, 2));
 }
 
-// For __index, whose arguments are the table and the name: makes the member of this name and pushes it.
+// For __index(table, name): creates the named member and pushes it.
 bool MakeMember(lua_State* L, std::span<const Member> members) {
-  constexpr int64_t kMostWork = 1000;  // to make a library
+  constexpr int64_t kMostWork = 1000;  // upper bound for creating a library
   if (lua_type(L, 2) != LUA_TSTRING) return false;
   const std::string_view name = StringAt(L, 2);
   for (const Member& member : members) {
@@ -105,7 +106,7 @@ int FindGlobal(lua_State* L) {
   return MakeMember(L, BaseMembers()) || MakeMember(L, kLibraries) ? 1 : MissingGlobal(L);
 }
 
-// __index of strings, until there is the table `string`.
+// The __index of strings until the table `string` is created.
 int FindMethod(lua_State* L) {
   lua_settop(L, 2);
   PushSlot(L, kGlobals);
@@ -119,8 +120,8 @@ constexpr bool IsNameChar(char c) {
   return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_';
 }
 
-// Whether the text holds the name, not as a part of a longer one.
-bool Names(std::string_view text, std::string_view name) {
+// Returns true if the text contains the name as a whole word.
+bool Mentions(std::string_view text, std::string_view name) {
   for (size_t at = text.find(name); at != std::string_view::npos; at = text.find(name, at + 1)) {
     const size_t end = at + name.size();
     if ((at == 0 || !IsNameChar(text[at - 1])) && (end == text.size() || !IsNameChar(text[end]))) {
@@ -129,13 +130,13 @@ bool Names(std::string_view text, std::string_view name) {
   }
   return false;
 }
-bool NamesAny(std::string_view text, std::initializer_list<std::string_view> names) {
+bool MentionsAny(std::string_view text, std::initializer_list<std::string_view> names) {
   return std::any_of(names.begin(), names.end(),
-                     [text](std::string_view name) { return Names(text, name); });
+                     [text](std::string_view name) { return Mentions(text, name); });
 }
 
-// Whether the text may call a function of `string` as a method.
-bool NamesMethod(std::string_view program) {
+// Returns true if the program may call a function of `string` as a method.
+bool MentionsMethod(std::string_view program) {
   for (size_t at = program.find(':'); at != std::string_view::npos; at = program.find(':', at)) {
     const size_t begin = ++at;
     while (at < program.size() && IsNameChar(program[at])) ++at;
@@ -183,7 +184,7 @@ bool PushProtected(lua_State* L, int index) {
 void MakeNamedMembers(lua_State* L, std::span<const Member> members, std::string_view text,
                       bool all) {
   for (const Member& member : members) {
-    if (!all && !Names(text, member.name)) continue;
+    if (!all && !Mentions(text, member.name)) continue;
     lua_pushstring(L, member.name);
     lua_rawget(L, -2);
     const bool made = !lua_isnil(L, -1);
@@ -195,14 +196,14 @@ void MakeNamedMembers(lua_State* L, std::span<const Member> members, std::string
 }
 
 void MakeNamed(lua_State* L, std::string_view program) {
-  // By these a program sees which globals there are, and which fields.
-  const bool all = NamesAny(program, {"_G", "getmetatable", "load", "loadstring"});
-  const bool all_fields = all || NamesAny(program, {"next", "pairs", "rawget"});
+  // These functions let a program enumerate globals or fields, so all of them must exist.
+  const bool all = MentionsAny(program, {"_G", "getmetatable", "load", "loadstring"});
+  const bool all_fields = all || MentionsAny(program, {"next", "pairs", "rawget"});
   PushSlot(L, kGlobals);
   MakeNamedMembers(L, BaseMembers(), program, all);
   MakeNamedMembers(L, kLibraries, program, all);
-  if (NamesMethod(program)) MakeNamedMembers(L, kLibraries, "string");
-  if (all || NamesAny(program, {"redis", "server"})) {
+  if (MentionsMethod(program)) MakeNamedMembers(L, kLibraries, "string");
+  if (all || MentionsAny(program, {"redis", "server"})) {
     lua_getfield(L, -1, "redis");
     PushProtected(L, -1);
     MakeNamedMembers(L, RedisMembers(), program, all_fields);
@@ -234,7 +235,7 @@ void MakeSandbox(lua_State* L) {
   lua_setfield(L, -2, "__index");
   lua_pushvalue(L, -1);
   lua_setmetatable(L, -3);
-  Protect(L);  // metatables of types are not for scripts
+  Protect(L);  // Scripts must not change the metatables of types.
   SetSlot(L, kStringMeta);
   lua_pop(L, 1);
 

@@ -1,5 +1,5 @@
-// Lua's own libraries, from which the sandbox takes the functions that it keeps. They are opened once, in an
-// interpreter that runs no scripts: what they leave behind there would be in the image of each program.
+// The sandbox borrows functions from Lua's own libraries. These are opened once, in a separate
+// interpreter, so that their garbage does not end up in every program's image.
 #include <map>
 #include <string>
 
@@ -11,13 +11,13 @@ namespace kiwi::script {
 namespace {
 
 struct StandardMember {
-  lua_CFunction function = nullptr;  // null: it is the number
+  lua_CFunction function = nullptr;  // null for a numeric constant
   lua_CFunction upvalue = nullptr;
   lua_Number number = 0;
 };
 using StandardLibrary = std::map<std::string, StandardMember, std::less<>>;
 
-// Of the table on the top of the stack, which is removed.
+// Pops a library's table and returns its members.
 StandardLibrary TakeLibrary(lua_State* L) {
   StandardLibrary library;
   for (lua_pushnil(L); lua_next(L, -2) != 0; lua_pop(L, 1)) {
@@ -42,7 +42,7 @@ StandardLibrary TakeLibrary(lua_State* L) {
 const StandardLibrary& LibraryOf(std::string_view name) {
   using Libraries = std::map<std::string_view, StandardLibrary>;
   static const Libraries& libraries = *new Libraries([] {
-    // The script that happens to come first must not pay for this, or nodes would differ.
+    // Do not charge the script that happens to run first, or nodes would diverge.
     const RunningState no_script(nullptr);
     lua_State* const L = luaL_newstate();
     KIWI_CHECK(L != nullptr, "no memory for Lua's libraries");

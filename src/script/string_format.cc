@@ -10,7 +10,7 @@
 namespace kiwi::script {
 namespace {
 
-// Removes the flags, width and precision of a conversion from `format`, and returns them behind a %.
+// Consumes the flags, width and precision of a conversion, and returns them with a leading %.
 std::string TakeModifiers(lua_State* L, std::string_view* format) {
   constexpr std::string_view kConversionFlags = "-+ #0";
   size_t end = 0;

@@ -1,4 +1,5 @@
-// The string library. Pattern matching is ours, so that it can be stopped. So is `format`; the rest is Lua's.
+// The string library. Pattern matching is reimplemented so that it can be interrupted, and `format`
+// so that it is portable. The rest is Lua's own.
 #include <algorithm>
 #include <cstring>
 #include <string>
@@ -9,7 +10,7 @@
 namespace kiwi::script {
 namespace {
 
-// Takes the steps of a match from the budget, and raises its error.
+// Charges the steps of a match, and raises its error, if any.
 void Finish(lua_State* L, const PatternMatch& match) {
   HeapState& heap = HeapOf(L);
   heap.budget = match.steps_left();
@@ -31,7 +32,7 @@ void PushCapture(lua_State* L, const PatternMatch& match, std::string_view subje
   PushString(L, subject.substr(capture.begin, static_cast<size_t>(capture.size)));
 }
 
-// whole: the match itself stands for captures, if there are none.
+// If there are no captures and `whole` is set, pushes the whole match instead.
 int PushCaptures(lua_State* L, const PatternMatch& match, std::string_view subject, bool whole,
                  size_t begin, size_t end) {
   const int count = match.captures() == 0 && whole ? 1 : match.captures();
@@ -92,7 +93,7 @@ int FindOrMatch(lua_State* L, bool find) {
 int Find(lua_State* L) { return FindOrMatch(L, true); }
 int Match(lua_State* L) { return FindOrMatch(L, false); }
 
-// Upvalues: subject, pattern, where to go on.
+// Upvalues: subject, pattern, next position.
 int NextMatch(lua_State* L) {
   const std::string_view subject = StringAt(L, lua_upvalueindex(1));
   const std::string_view pattern = StringAt(L, lua_upvalueindex(2));
@@ -121,7 +122,7 @@ int MatchAll(lua_State* L) {
   return 1;
 }
 
-// Appends the text that a string puts in the place of a match.
+// Appends the replacement string, with its %n references expanded.
 void AppendExpanded(lua_State* L, const PatternMatch& match, std::string_view subject, size_t begin,
                     size_t end, std::string* out) {
   const std::string_view text = StringAt(L, 3);
@@ -183,7 +184,7 @@ int Replace(lua_State* L) {
   size_t at = 0;
   PatternMatch match(subject, pattern, 0);
   while (count < most) {
-    match.set_steps_left(HeapOf(L).budget);  // a function may have used some
+    match.set_steps_left(HeapOf(L).budget);  // A replacement function may have used some.
     size_t end = 0;
     const bool found = match.MatchAt(at, &end);
     Finish(L, match);
@@ -227,14 +228,14 @@ int Repeat(lua_State* L) {
   return 1;
 }
 
-// Calls its upvalue, a function of Lua's that makes its result byte by byte, and charges that.
+// Calls the Lua library function in its upvalue, and charges for the size of the result.
 int ChargeResult(lua_State* L) {
   const int results = lua_tocfunction(L, lua_upvalueindex(1))(L);
   Charge(L, static_cast<int64_t>(lua_objlen(L, -1) / 2));
   return results;
 }
 
-// No compiled chunk leaves the interpreter, and none gets in (loadstring).
+// Returns only the signature, so that no bytecode leaves the interpreter.
 int Dump(lua_State* L) {
   luaL_checktype(L, 1, LUA_TFUNCTION);
   lua_pushliteral(L, LUA_SIGNATURE);

@@ -1,4 +1,4 @@
-// The module `struct`: packs numbers and strings as C's structures hold them, by a format string.
+// The module `struct`: packs numbers and strings in C layouts, as described by a format string.
 #include <algorithm>
 #include <bit>
 #include <cstring>
@@ -19,11 +19,11 @@ class Format {
   }
 
   struct Option {
-    char kind = '\0';  // one of "biufdcsx"; b and u: an integer, with and without a sign
+    char kind = '\0';  // one of "biufdcsx"; b is a signed integer, u an unsigned one
     size_t size = 0;
     bool has_size = true;  // false: as many bytes as the string has (s, c0)
   };
-  // False at the end. What only sets the byte order or the alignment is taken along.
+  // Returns false at the end. Byte order and alignment options are consumed along the way.
   bool Next(Option* option);
   size_t Padding(const Option& option, size_t at) const {
     if (option.kind == 'c' || option.kind == 's' || option.size <= 1) return 0;
@@ -148,7 +148,7 @@ int StructPack(lua_State* L) {
       case 'u': {
         const double number = next_number();
         const bool negative = number < 0;
-        // Beyond the range of 64 bits the result is that of the nearest number within.
+        // Values beyond the 64-bit range saturate.
         const uint64_t value =
             negative ? static_cast<uint64_t>(static_cast<int64_t>(std::max(number, -0x1.0p63)))
             : number < 0x1.0p64 ? static_cast<uint64_t>(number)
@@ -239,7 +239,7 @@ int StructUnpack(lua_State* L) {
       case 'x':
         break;
       case 'c':
-        if (!option.has_size) {  // the number before it says how many
+        if (!option.has_size) {  // The previous value is the length.
           if (results == 0 || !lua_isnumber(L, -1)) {
             return luaL_error(L, "format 'c0' needs a previous size");
           }

@@ -1,5 +1,5 @@
-// Knows the scripts that have run for long (busy-reply-threshold): meanwhile clients are answered BUSY, and
-// SCRIPT KILL or FUNCTION KILL ends them. Any thread.
+// Tracks scripts that run longer than busy-reply-threshold. Meanwhile clients get BUSY, and SCRIPT
+// KILL or FUNCTION KILL can end them. Thread-safe.
 #pragma once
 
 #include <atomic>
@@ -14,10 +14,10 @@
 
 namespace kiwi::script {
 
-// Lives for one call. Learns how long it takes from Host::Poll.
+// Watches one call. Host::Poll drives it.
 class WatchedCall {
  public:
-  // killable: this node may end it by itself. What all nodes repeat must go on.
+  // `killable` must be false for a replicated call, which every node has to finish.
   WatchedCall(std::string_view name, Args command, bool function, bool killable)
       : name_(name), command_(command), function_(function), killable_(killable) {}
   ~WatchedCall();
@@ -32,7 +32,7 @@ class WatchedCall {
   const Args command_;
   const bool function_;
   const bool killable_;
-  int64_t begun_ns_ = 0;  // as of the first poll
+  int64_t begun_ns_ = 0;  // time of the first poll
   bool listed_ = false;
   std::atomic<bool> killed_{false};
 };
@@ -40,7 +40,7 @@ class WatchedCall {
 class ScriptWatch {
  public:
   static void SetThresholdMs(int64_t ms);
-  // Whether commands are refused now.
+  // Returns true while commands are refused with BUSY.
   static bool busy() { return busy_.load(std::memory_order_relaxed) != 0; }
   static std::string BusyError();
 
@@ -51,7 +51,7 @@ class ScriptWatch {
   };
   static std::optional<Running> Longest();
 
-  // Ends the scripts (or functions) that run. Returns the error, or an empty string.
+  // Kills the running scripts or functions. Returns the error, or an empty string.
   static std::string Kill(bool functions);
 
  private:

@@ -14,26 +14,26 @@ namespace kiwi::tls {
 
 // A certificate with its chain, and its private key. Both are PEM files.
 struct KeyPair {
-  std::string cert_file = {};  // Empty means none.
+  std::string cert_file = {};  // empty for none
   std::string key_file = {};
   std::string key_password = {};
 };
 
 struct ContextOptions {
-  KeyPair server = {};  // Without it, the context cannot accept connections.
-  KeyPair client = {};  // Outgoing connections show this one, or else `server`, or else none.
-  // These authorities are trusted. If both are empty, outgoing connections trust the system's.
+  KeyPair server = {};  // required to accept connections
+  KeyPair client = {};  // for outgoing connections; defaults to `server`
+  // Trusted authorities. If both are empty, outgoing connections trust those of the system.
   std::string ca_cert_file = {};
   std::string ca_cert_dir = {};
-  bool verify_server = true;  // False lets anyone pose as the server; it is for tests.
-  // If set, loading fails unless other nodes that trust the same authorities would accept this node
-  // at this host.
+  bool verify_server = true;  // For tests only: false lets anyone pose as the server.
+  // If set, loading fails unless a node with the same authorities would accept our certificate for
+  // this host.
   std::string node_host = {};
 
   // Empty strings select the defaults of OpenSSL.
   std::string protocols = {};     // "TLSv1.2", "TLSv1.3", or both with a blank between them.
-  std::string ciphers = {};       // They apply to TLS 1.2.
-  std::string ciphersuites = {};  // They apply to TLS 1.3.
+  std::string ciphers = {};       // for TLS 1.2
+  std::string ciphersuites = {};  // for TLS 1.3
   std::string dh_params_file = {};
   bool prefer_server_ciphers = false;
   bool session_caching = true;
@@ -42,8 +42,8 @@ struct ContextOptions {
 };
 
 struct Expiry {
-  std::string certificate;  // It is "server", "client" or "ca".
-  // These describe the file's certificate that expires first. The serial is hexadecimal.
+  std::string certificate;  // "server", "client" or "ca"
+  // The certificate in the file that expires first. The serial is hexadecimal.
   int64_t unix_s = INT64_MAX;
   std::string serial = {};
 };
@@ -60,7 +60,7 @@ class Context {
  private:
   friend class Session;
 
-  std::shared_ptr<ssl_ctx_st> server_;  // It is null without a server certificate.
+  std::shared_ptr<ssl_ctx_st> server_;  // null without a server certificate
   std::shared_ptr<ssl_ctx_st> client_;
   std::vector<Expiry> expiries_;
 };

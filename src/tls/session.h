@@ -25,7 +25,7 @@ struct ssl_st;
 
 namespace kiwi::tls {
 
-// Says whether a client must show a certificate. An optional one must be valid if it is shown.
+// Whether a client must present a certificate. An optional one must still be valid.
 enum class ClientAuth : uint8_t { kNo, kOptional, kRequired };
 
 // Selects the names of a certificate: none, the subject's common name, or its alternative URIs.
@@ -56,13 +56,13 @@ class Session {
   // Write still works. For errno EPROTO, error() has the reason. A readable socket may yield EAGAIN.
   // If the call fills `out`, the session may hold further bytes, which poll does not report.
   ssize_t Read(char* out, size_t size, int flags = 0);
-  // Returns bytes that the session holds, without using the socket.
+  // Reads buffered bytes without touching the socket.
   size_t ReadBuffered(char* out, size_t size);
   // Returns true if the session holds bytes that Read returns at once. Ask it before polling.
   bool HasBuffered();
 
-  // Works like sendmsg, whose `flags` may be MSG_DONTWAIT. Small pieces share a record. The next call
-  // must begin with the bytes that this one did not report as written; their address may differ.
+  // Works like sendmsg; `flags` may be MSG_DONTWAIT. Small pieces share a record. After a short
+  // write, the next call must start with the unwritten bytes, though their address may differ.
   ssize_t Write(std::span<const iovec> pieces, int flags = 0);
   ssize_t Write(std::string_view bytes, int flags = 0);
   // Tells the peer that the output is complete, if the socket has room. It never blocks.
@@ -98,18 +98,18 @@ class Session {
 
   ssl_st* const ssl_;
   const int fd_;
-  std::string error_;  // Once it is set, the session is broken.
+  std::string error_;  // Non-empty once the session is broken.
   bool established_ = false;
   bool input_ended_ = false;
 
-  // These members describe the current call.
-  size_t receive_budget_ = 0;  // The call may read about this many more bytes from the socket.
+  // State of the current call.
+  size_t receive_budget_ = 0;  // approximate bytes left to read from the socket
   int receive_flags_ = 0;
   int receive_errno_ = 0;
   bool socket_has_more_ = false;  // The last recv filled its buffer.
 
-  std::string unsent_;     // The socket has not accepted these encrypted bytes.
-  size_t unreported_ = 0;  // Write has encrypted this many bytes without reporting them.
+  std::string unsent_;     // encrypted, but not yet accepted by the socket
+  size_t unreported_ = 0;  // plain bytes that Write has encrypted but not yet reported
 };
 
 }  // namespace kiwi::tls

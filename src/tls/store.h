@@ -28,14 +28,14 @@ struct Policy {
 
 struct Setup {
   Policy policy;
-  std::shared_ptr<const Context> context;  // It is null while TLS is off.
+  std::shared_ptr<const Context> context;  // null while TLS is off
 };
 
-// The class is thread-safe. Changes affect new connections only.
+// Thread-safe. Changes affect new connections only.
 class Store {
  public:
-  // Loads the files and puts everything in force. Options without a server certificate turn TLS off.
-  // After an error, nothing has changed.
+  // Loads the files and activates the result. Options without a server certificate turn TLS off. On
+  // error, nothing changes.
   Status Configure(const ContextOptions& options, const Policy& policy) KIWI_EXCLUDES(load_mu_);
   // Loads the files again if they have changed, if the last attempt failed, or if `always` is set.
   // It logs the outcome. After a failure, the old certificates stay in force.
@@ -43,7 +43,7 @@ class Store {
 
   // Never returns null, and never waits for a file.
   std::shared_ptr<const Setup> current() const KIWI_EXCLUDES(mu_);
-  // Returns true while the files hold something that Refresh could not load.
+  // Returns true if the latest reload failed.
   bool reload_failed() const { return reload_failed_; }
 
  private:
@@ -51,7 +51,7 @@ class Store {
 
   Mutex load_mu_;
   ContextOptions options_ KIWI_GUARDED_BY(load_mu_);
-  std::string file_stamps_ KIWI_GUARDED_BY(load_mu_);  // It identifies the loaded files' versions.
+  std::string file_stamps_ KIWI_GUARDED_BY(load_mu_);  // versions of the loaded files
   std::string logged_error_ KIWI_GUARDED_BY(load_mu_);
   std::atomic<bool> reload_failed_{false};
 

@@ -1,5 +1,6 @@
-// The data types, one row each. ROW(Name) makes Type::kName (object.h); the type defines its kNameType (type.h).
-// The place in this list is the type's number in the stored format: add new types at the end, 16 at most.
+// The data types, one row each. ROW(Name) defines Type::kName, and the type must define kNameType
+// (types/type.h). The position is the type's number in the stored format, so add new types at the
+// end, up to 16 in all.
 #pragma once
 
 #define KIWI_TYPES(ROW) \

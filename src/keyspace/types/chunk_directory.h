@@ -1,12 +1,12 @@
-// The order of a large collection. Its elements lie in chunks, and this directory finds a chunk by the rank
-// of an element, or by a search among sorted chunks.
+// Keeps the chunks of a large collection in order, and finds a chunk by an element's rank or by a
+// search among sorted chunks.
 //
-// Chunks hang in groups of up to 2 KiB, and the groups in one array with their counts: ten million small
-// list elements are 40,000 chunks in 400 groups. A change writes one group.
+// Chunk pointers are stored in groups of up to 2 KiB, and the groups in one array with their
+// element counts. Ten million small list elements make 40,000 chunks in 400 groups. A change writes
+// one group.
 //
-// A copy shares groups and chunks. Whatever is shared is copied before it changes. So a checkpoint or a
-// long read keeps the order of one moment for the price of one reference a group, and reads it without a
-// lock.
+// Copies share groups and chunks, which are copied on write. So a checkpoint or a long read takes a
+// snapshot for one reference per group, and reads it without a lock.
 #pragma once
 
 #include <algorithm>
@@ -22,13 +22,18 @@
 
 namespace kiwi::keyspace {
 
-// Chunk has: std::atomic<uint32_t> refs, which begins at 1; count(), its elements, at least 1;
-// memory_bytes(); Copy(), a chunk with a reference of its own; static Free(Chunk*); bound(), of type Bound,
-// which the directory keeps beside the pointer, so that a search reads few chunks. It may be empty.
+// Chunk must provide:
+//   refs             a std::atomic<uint32_t> that starts at 1
+//   count()          its number of elements, at least 1
+//   memory_bytes()
+//   Copy()           an unshared copy
+//   Free(Chunk*)     static
+//   bound()          a Bound (possibly empty), which the directory stores next to the pointer so
+//                    that a search reads few chunks
 template <typename Chunk>
 class ChunkDirectory {
  public:
-  // Names a chunk. Valid until chunks come or go.
+  // Identifies a chunk. Valid until a chunk is inserted or erased.
   struct Place {
     size_t group = 0;
     size_t slot = 0;
@@ -50,7 +55,7 @@ class ChunkDirectory {
   }
 
   size_t size() const { return size_; }  // elements
-  size_t chunk_count() const;            // adds up the groups
+  size_t chunk_count() const;            // linear in the number of groups
   // Includes the chunks.
   size_t memory_bytes() const {
     return bytes_ + groups_.capacity() * (sizeof(Entry) + sizeof(Group));
@@ -59,19 +64,20 @@ class ChunkDirectory {
   // --- places; Last and Find need an element ---
   Place Last() const;
   Place Find(size_t rank) const;
-  // The first chunk for which before(bound, chunk) is false; it is true for the first ones alone. AtEnd if
-  // there is none.
+  // Returns the first chunk for which before(bound, chunk) is false, or the end. The chunks must be
+  // partitioned by `before`.
   template <typename Before>
   Place FirstNot(Before before) const;
   bool AtEnd(const Place& place) const { return place.group == groups_.size(); }
-  // AtEnd behind the last chunk.
+  // Returns the end after the last chunk.
   Place Next(Place place) const;
-  // False: it was the first.
+  // Moves to the previous chunk. Returns false at the first.
   bool Retreat(Place* place) const;
   const Chunk& At(const Place& place) const { return *SlotAt(place).chunk; }
 
   // --- changes ---
-  // Hands out the chunk, as nobody else's, to be changed or exchanged. Put follows.
+
+  // Returns the chunk, unshared, to be changed or replaced. The caller must then call Put.
   Chunk* Take(const Place& place);
   void Put(const Place& place, Chunk* chunk);
   // Adds the chunk before `place`, which may be at the end. Returns where it is.
@@ -90,7 +96,7 @@ class ChunkDirectory {
     uint32_t bytes;
     [[no_unique_address]] typename Chunk::Bound bound;
   };
-  // One allocation with its slots, of the size class that they need.
+  // One allocation that includes the slots.
   struct Group {
     static constexpr size_t kMax = (2048 - 16) / sizeof(Slot);  // 127 without a bound
     std::atomic<uint32_t> refs{1};
@@ -103,7 +109,8 @@ class ChunkDirectory {
     Group* group;
     size_t count;  // of elements
   };
-  // A vector of entries in 16 bytes: lists are many, and most have one group.
+  // A 16-byte vector of entries. The size matters, because there are many lists and most have one
+  // group.
   class Entries {
    public:
     Entries() = default;
@@ -159,15 +166,15 @@ class ChunkDirectory {
   }
   static void Unref(Group* group);
   Slot& SlotAt(const Place& place) const { return groups_[place.group].group->slots()[place.slot]; }
-  // The group, copied if somebody else has it.
+  // Returns the group, after copying it if it is shared.
   Group& Own(size_t index);
-  // Gives an own group another number of slots. New ones are undefined.
+  // Resizes an unshared group. New slots are undefined.
   Group& Resize(size_t index, size_t slots);
   void AddGroup(size_t index);
   void DropGroup(size_t index) { groups_.Erase(index); }
-  // Moves the slots from `slot` on to the end of the next group's front.
+  // Moves the slots from `slot` on to the front of the next group.
   void MoveToNext(size_t index, size_t slot);
-  // Puts a group and the next one together if they are small. True: they were.
+  // Merges a group with the next one if both are small. Returns true if it did.
   bool Join(size_t index);
   void Swap(ChunkDirectory& other) noexcept {
     groups_.Swap(other.groups_);
@@ -267,7 +274,7 @@ void ChunkDirectory<Chunk>::Unref(Group* group) {
 template <typename Chunk>
 auto ChunkDirectory<Chunk>::Own(size_t index) -> Group& {
   Group*& group = groups_[index].group;
-  // Nobody else can take a reference of what is ours alone.
+  // A sole owner cannot race with a new reference.
   if (group->refs.load(std::memory_order_acquire) == 1) return *group;
   Group* const own = new (Allocate(GroupBytes(group->size))) Group;
   own->size = group->size;
@@ -359,14 +366,14 @@ void ChunkDirectory<Chunk>::Put(const Place& place, Chunk* chunk) {
 template <typename Chunk>
 auto ChunkDirectory<Chunk>::Insert(const Place& at, Chunk* chunk) -> Place {
   Place place = at;
-  if (place.slot == 0 && place.group > 0) {  // rather behind the group before
+  if (place.slot == 0 && place.group > 0) {  // Prefer the end of the previous group.
     --place.group;
     place.slot = groups_[place.group].group->size;
   }
   if (groups_.empty()) {
     AddGroup(0);
   } else if (groups_[place.group].group->size == Group::kMax) {
-    // Chunks that come at an end fill groups; else both halves get room.
+    // Insertions at either end leave full groups. Otherwise split in half.
     const bool at_end = place.slot == Group::kMax && place.group + 1 == groups_.size();
     const bool at_begin = place.slot == 0;
     const size_t keep = at_end ? Group::kMax : at_begin ? 0 : Group::kMax / 2;

@@ -1,5 +1,4 @@
-// A value that several holders share until one of them changes it. So a checkpoint or a long read takes a
-// large value of one moment by copying a pointer.
+// A copy-on-write value. A checkpoint or a long read takes a snapshot by copying a pointer.
 #pragma once
 
 #include <atomic>
@@ -29,7 +28,7 @@ class Cow {
 
   const T& operator*() const { return node_->value; }
   const T* operator->() const { return &node_->value; }
-  // Copies the value first if somebody else holds it.
+  // Returns the value for changing, after copying it if it is shared.
   T& Own() {
     if (node_->refs.load(std::memory_order_acquire) != 1) *this = Cow(T(node_->value));
     return node_->value;

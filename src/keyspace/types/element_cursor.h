@@ -1,5 +1,5 @@
-// Reads the elements of a value, whatever its type: lists, sets, sorted sets and hashes have some. The type's
-// row (type.h) says how. Commands of one type use its reader, which is faster.
+// Reads the elements of a list, set, sorted set or hash through one interface, which each TypeSpec
+// implements. Commands for a single type use its reader instead, which is faster.
 #pragma once
 
 #include <cstddef>
@@ -15,31 +15,32 @@ namespace kiwi::keyspace {
 class Keyspace;
 
 struct Element {
-  std::string_view text;             // of a list; a member; a field
-  std::string_view value = {};       // of a field
-  double score = 0;                  // of a member of a sorted set
-  int64_t expire_at_ms = kNoExpiry;  // of a field, which is visited even if it has expired
+  std::string_view text;             // list element, member or field
+  std::string_view value = {};       // hashes only
+  double score = 0;                  // sorted sets only
+  int64_t expire_at_ms = kNoExpiry;  // hashes only; expired fields are visited too
 };
 
 // Positions [begin, end) in the value's own order.
 struct ElementRange {
   size_t begin = 0;
-  size_t end = SIZE_MAX;  // may lie behind the last element
+  size_t end = SIZE_MAX;  // may exceed the size
   bool reverse = false;   // from the last to the first; only for lists and sorted sets
 };
 
 struct ElementCursor {
   size_t size = 0;  // of the whole value
-  // Visits the elements of the range. Is called once. Views are valid during the visit; those of a held sorted
-  // set as long as the cursor.
+  // Visits the elements of the range. Call it only once. Views are valid during the visit, or for a
+  // held sorted set as long as the cursor.
   std::function<void(FunctionRef<void(const Element&)>)> for_each;
-  bool is_held = false;  // reads the value as it was, and needs no lock
+  bool is_held = false;  // reads a snapshot, and needs no lock
   bool has_expiring_fields = false;
 };
 
-// The stripe is held, and the value does not change, until the elements are visited.
+// The caller must hold the stripe, and leave the value unchanged, until the elements are visited.
 ElementCursor WalkElements(const Object& object, const ElementRange& range = {});
-// The stripe is held during this call, and not afterwards: the cursor reads the value as it is now.
+// Returns a cursor over a snapshot of the value. The stripe must be held during this call, and
+// released before the cursor is used.
 ElementCursor HoldElements(Keyspace& keyspace, const Object& object,
                            const ElementRange& range = {});
 

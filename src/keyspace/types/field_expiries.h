@@ -15,8 +15,9 @@
 
 namespace kiwi::keyspace {
 
-// A field is known by its position in its HashTable. Times are of the replicated clock, and a field has expired
-// once its time is at or before `now_ms`. A copy shares its chunks with the original, and needs no lock.
+// Fields are identified by their position in the HashTable. Times refer to the replicated clock,
+// and a field has expired once its time is at or before `now_ms`. A copy shares its chunks with the
+// original, and needs no lock.
 class FieldExpiries {
  public:
   FieldExpiries() = default;
@@ -38,7 +39,7 @@ class FieldExpiries {
   bool HasExpired(size_t position, int64_t now_ms) const;
   // Returns the earliest time after `now_ms`, or kNoExpiry.
   int64_t NextAfter(int64_t now_ms) const;
-  // These two take a step for each expired field. The positions ascend.
+  // These take time linear in the number of expired fields. The positions are sorted.
   size_t CountExpired(int64_t now_ms, size_t count_max = SIZE_MAX) const;
   std::vector<uint32_t> ExpiredPositions(int64_t now_ms) const;
 
@@ -80,8 +81,9 @@ class FieldExpiries {
   // Visits the expired fields until `visit` returns false.
   void VisitExpired(int64_t now_ms, FunctionRef<bool(const Entry&)> visit) const;
 
-  // The entries are in one of these. Two trees would be half of a small hash.
-  // `few_` is in the order of TimeOf, after a header whose `position` is their number.
+  // At most one of these is set. A few entries use a plain array, since two trees would take half
+  // the memory of a small hash. `few_` is sorted by TimeOf, after a header whose `position` is the
+  // count.
   Entry* few_ = nullptr;
   std::unique_ptr<Many> many_;
 };

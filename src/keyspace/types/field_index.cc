@@ -147,7 +147,7 @@ void FieldIndex::Insert(uint32_t hash, uint32_t position) {
 void FieldIndex::Erase(uint32_t hash, uint32_t position) {
   Place* gone = PlaceOf(hash, position);
   Segment* segment = SegmentFor(hash);
-  // Moves up what would not be found behind the gap.
+  // Backward-shift deletion: move up the entries that the gap would hide.
   auto gap = static_cast<uint32_t>(gone - segment->places());
   for (uint32_t i = segment->Next(gap); segment->places()[i].position_plus_1 != 0;
        i = segment->Next(i)) {

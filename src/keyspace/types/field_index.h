@@ -1,6 +1,6 @@
-// Finds a field's position in a hash's dense array by the field's hash: open addressing in segments
-// of up to 8 KiB. A full segment splits by the next bit of the hash; only a directory of pointers
-// ever doubles, so that growth never pauses for a whole hash.
+// Maps a field's hash to its position in a dense array. Uses open addressing in segments of up to 8
+// KiB. A full segment splits by the next bit of the hash, and only the directory of pointers ever
+// doubles, so growth never rehashes the whole table.
 #pragma once
 
 #include <cstddef>
@@ -20,11 +20,11 @@ class FieldIndex {
   FieldIndex(const FieldIndex&) = delete;
   FieldIndex& operator=(const FieldIndex&) = delete;
 
-  // The position with this hash that matches; kNone if there is none.
+  // Returns the position with this hash that `matches` accepts, or kNone.
   uint32_t Find(uint32_t hash, FunctionRef<bool(uint32_t position)> matches) const;
   // Fetches the cache line that Find(hash) begins with.
   void Prefetch(uint32_t hash) const;
-  // Body::Prefetch of a value with this index. place_of(position) returns a reference to where the element's address is.
+  // Implements Body::Prefetch. place_of(position) returns a reference to the element's pointer.
   template <typename PlaceOf>
   void PrefetchStep(uint64_t element_hash, int step, const PlaceOf& place_of) const {
     const auto hash = static_cast<uint32_t>(element_hash >> 32);
@@ -54,13 +54,13 @@ class FieldIndex {
 
     Place* places() { return reinterpret_cast<Place*>(this + 1); }
     size_t bytes() const;
-    // Returns where the search for a hash begins. All hashes here have their first `depth` bits in
-    // common; the others spread them over the places.
+    // Returns where probing starts. All hashes in a segment share their first `depth` bits, so the
+    // remaining bits choose the place.
     uint32_t HomeOf(uint32_t hash) const {
       return static_cast<uint32_t>(uint64_t{hash << depth} * capacity >> 32);
     }
     uint32_t Next(uint32_t i) const { return i + 1 == capacity ? 0 : i + 1; }
-    // Returns how many steps of Next lead there.
+    // Returns the probe distance from `from` to `to`.
     uint32_t Steps(uint32_t from, uint32_t to) const {
       return to >= from ? to - from : to + capacity - from;
     }

@@ -1,5 +1,5 @@
-// The large form of a hash: its fields in a dense array, with an index. Fields are immutable once
-// made and reference counted, so that a cursor keeps a piece (64 fields) by holding on to them.
+// The large form of a hash: a dense array of fields, with an index. Fields are reference counted
+// and copied on write, so a cursor freezes a piece (64 fields) by taking references.
 #pragma once
 
 #include <atomic>
@@ -15,13 +15,12 @@
 
 namespace kiwi::keyspace {
 
-// One allocation: a count of references, and the field and its value as checkpoints have them, each
-// behind its length. So the node of a short set member takes 16 bytes.
+// One allocation: a reference count, then the length-prefixed field and value, as in checkpoints.
+// The node of a short set member takes 16 bytes.
 class FieldNode {
  public:
   static FieldNode* New(std::string_view field, std::string_view value);
-  // Returns the node that the caller now holds: a copy, once this one has as many holders as it can
-  // count.
+  // Returns a new reference, or a copy of the node if the count is saturated.
   [[nodiscard]] FieldNode* Ref();
   void Unref();
   bool shared() const { return refs_.load(std::memory_order_acquire) != 1; }
@@ -55,7 +54,7 @@ struct FieldUnref {
 };
 using FieldRef = std::unique_ptr<FieldNode, FieldUnref>;
 
-// Holds the fields of a piece; their bytes are read when they are written.
+// Holds references to the fields of a piece, without copying their bytes.
 class FieldsImage final : public PieceImage {
  public:
   explicit FieldsImage(std::vector<FieldNode*> nodes);
@@ -94,7 +93,7 @@ class HashTable final : public PiecedBody {
   void SetValue(size_t i, std::string_view value);
   // kNoExpiry removes the time.
   void SetExpiry(size_t i, int64_t at_ms) { expiries_.Set(i, at_ms); }
-  void RemoveAt(size_t i);  // the last field takes its place
+  void RemoveAt(size_t i);  // The last field fills the gap.
 
   void Prefetch(uint64_t element_hash, int step) const override;
   size_t memory_bytes() const override;
@@ -117,7 +116,8 @@ class HashTable final : public PiecedBody {
   void Append(FieldNode* node);
   void ResizeChunks(size_t capacity);
 
-  // Small tables are many, so these fields just fill a size class. Vectors would add 40 bytes.
+  // There are many small tables, so these members exactly fill a size class. Vectors would add 40
+  // bytes.
   const uint64_t hash_seed_;
   uint32_t size_ = 0;
   uint32_t chunks_capacity_ = 0;

@@ -125,7 +125,7 @@ size_t HashWriter::FindLive(const HashTable& table, std::string_view field) cons
   return i != HashTable::kNotFound && table.HasExpired(i, now_ms_) ? HashTable::kNotFound : i;
 }
 
-// Calls change(HashTable&), and keeps the accounts of the key right.
+// Calls change(HashTable&), and updates the key's memory accounting.
 template <typename Change>
 void HashWriter::ChangeTable(Change change) {
   edit_.Touch();
@@ -166,7 +166,7 @@ char* HashWriter::Splice(size_t offset, size_t old_size, size_t new_size) {
     edit_.AddBytes(static_cast<int64_t>(blob->memory_bytes()) - before);
     return blob->mutable_data() + offset;
   }
-  if (in_blob || size > kInlineValueMax) {  // from one place to the other
+  if (in_blob || size > kInlineValueMax) {  // The block moves between the object and a Blob.
     std::string moved(block.substr(0, offset));
     moved.append(new_size, '\0').append(block.substr(offset + old_size));
     if (in_blob) {
@@ -248,7 +248,7 @@ size_t HashWriter::RemoveExpired(size_t count_max) {
   if (edit_.object() == nullptr || !edit_.object()->has_expiring_fields()) return 0;
   const size_t count = edit_.object()->field_expiries()->CountExpired(now_ms_, count_max);
   if (count == 0) return 0;
-  // A field stays, because the hash is live.
+  // The hash is live, so at least one field remains.
   ChangeTable([&](HashTable& table) {
     for (size_t removed = 0; removed < count; ++removed) {
       const size_t i = table.field_expiries()->first_position();

@@ -18,8 +18,8 @@ namespace kiwi::keyspace {
 
 // The encodings of a hash. The numbers are part of the stored format.
 enum HashEncoding : uint8_t {
-  kHashPacked = 0,      // a packed block (packed_hash.h)
-  kHashPackedBlob = 1,  // the same in a Blob beside the object
+  kHashPacked = 0,      // an inline PackedHash
+  kHashPackedBlob = 1,  // a packed block in a Blob
   kHashTable = 2,       // a HashTable
 };
 
@@ -30,11 +30,11 @@ struct HashField {
 
 class HashTable;
 
-// Tells HashWriter::Set to leave a field its time to live.
+// Tells HashWriter::Set to keep the field's time to live.
 inline constexpr int64_t kKeepExpiry = -2;
 
-// Reads the stored fields, even those that have expired; LiveHash (live_hash.h) hides these. Views stay valid
-// until the hash is changed.
+// Reads all stored fields, including expired ones, which LiveHash hides. Views stay valid until the
+// hash is changed.
 class HashReader {
  public:
   explicit HashReader(const Object& object);
@@ -56,7 +56,7 @@ class HashReader {
 // count as missing, except in size().
 class HashWriter {
  public:
-  // Up to where the fields are packed in one block.
+  // Limits of the packed encoding.
   struct PackedLimits {
     size_t fields;
     size_t bytes;  // of a field or value
@@ -72,12 +72,12 @@ class HashWriter {
   std::optional<std::string_view> Get(std::string_view field) const;
   // Returns the field's time or kNoExpiry, and nullopt if the field is missing.
   std::optional<int64_t> GetExpiry(std::string_view field) const;
-  // Returns true if the field is new. `at_ms` may be kNoExpiry or kKeepExpiry. If it has passed, the caller
-  // makes sure that another field is live in the end.
+  // Returns true if the field is new. `at_ms` may be kNoExpiry or kKeepExpiry. If it has passed,
+  // the caller must ensure that another field stays live.
   bool Set(std::string_view field, std::string_view value, int64_t at_ms = kNoExpiry);
   // The field must exist. `at_ms` is kNoExpiry, or has not passed.
   void SetExpiry(std::string_view field, int64_t at_ms);
-  bool Delete(std::string_view field);  // true: it was there
+  bool Delete(std::string_view field);  // true if the field existed
   // Removes up to `count_max` expired fields, the oldest first, and returns their number.
   size_t RemoveExpired(size_t count_max);
 

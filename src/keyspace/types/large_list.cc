@@ -11,7 +11,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Blocks of several elements are no larger: with its header a chunk fills 4 KiB.
+// Limit for blocks of several elements, so that a chunk with its header fills 4 KiB.
 constexpr size_t kBlockMax = 4096 - sizeof(ListChunk);
 constexpr size_t kJoinedMax = kBlockMax * 3 / 4;
 
@@ -66,7 +66,7 @@ size_t EraseEqualFrom(PackedList list, std::string_view element, size_t limit, b
   list.ForEach(0, list.size(), [&](std::string_view other) { equal += other == element; });
   const size_t erased = std::min(equal, limit);
   if (erased == 0) return 0;
-  // The equal ones from `first` on go, `erased` of them.
+  // Erase `erased` matches, starting with match number `first`.
   const size_t first = from_end ? equal - erased : 0;
   size_t seen = 0;
   list.ForEach(0, list.size(), [&](std::string_view other) {
@@ -136,7 +136,7 @@ void LargeList::Replace(size_t rank, std::string_view element) {
   const Place place = chunks_.Find(rank);
   const PackedList list = chunks_.At(place).list();
   const size_t at = rank - place.first;
-  if (list.size() == 1) {  // it may have been a long one
+  if (list.size() == 1) {  // The old element may have been oversized.
     Change(place, at, 1, element, 1);
     return JoinWithNeighbour(place);
   }
@@ -154,7 +154,7 @@ ListChunks LargeList::Erase(size_t begin, size_t end) {
   const size_t count = chunks_.At(place).count();
   if (end - place.first < count || (at > 0 && end - place.first == count)) {
     Change(place, at, end - begin, {}, 0);
-    // Not where elements come and go: at the ends.
+    // Do not merge at the ends, where pushes and pops would split the chunk again.
     if (place.first > 0 && place.first + count - (end - begin) < size()) JoinWithNeighbour(place);
     return cut;
   }

@@ -1,5 +1,5 @@
-// The large form of a list: packed blocks of up to 4 KiB in a counted directory. A longer element has a
-// block of its own.
+// The large form of a list: packed blocks of up to 4 KiB in a ChunkDirectory. A longer element has
+// its own block.
 #pragma once
 
 #include <atomic>
@@ -17,7 +17,7 @@ namespace kiwi::keyspace {
 // One allocation: this header and the block.
 class ListChunk {
  public:
-  struct Bound {};  // nobody searches in a list
+  struct Bound {};  // Lists are not searched by key.
   std::atomic<uint32_t> refs{1};
 
   static ListChunk* New(std::string_view block);
@@ -52,12 +52,12 @@ class LargeList final : public Body {
   // Elements are given as they are packed (packed_element.h).
   void Insert(size_t rank, std::string_view element);
   void Replace(size_t rank, std::string_view element);
-  // Returns what was cut off, to be freed where that holds up nobody.
+  // Returns the removed chunks, so that the caller can free them in the background.
   ListChunks Erase(size_t begin, size_t end);
-  // Erases the first or the last element, and shows it before, packed. Returns false, and does nothing, if it is
-  // alone in its block.
+  // Passes the packed first or last element to `show`, and erases it. Returns false, and does
+  // nothing, if it is alone in its block.
   bool Pop(bool last, FunctionRef<void(std::string_view)> show);
-  // Erases up to `limit` elements that are equal, the first or the last ones. Returns how many.
+  // Erases the first or last `limit` elements that equal `element`. Returns their number.
   size_t EraseEqual(std::string_view element, size_t limit, bool from_end);
 
   size_t memory_bytes() const override {
@@ -73,16 +73,16 @@ class LargeList final : public Body {
   using Place = ListChunks::Place;
 
   void Change(const Place& place, size_t at, size_t removed, std::string_view packed, size_t added);
-  // Puts the chunk and the next one together if both are small. True: places have changed.
+  // Merges the chunk with the next one if both are small. Returns true if it did, which invalidates
+  // places.
   bool JoinWithNext(const Place& place);
-  // Does the same with either neighbour.
+  // Like JoinWithNext, with either neighbour.
   void JoinWithNeighbour(const Place& place);
 
   ListChunks chunks_;
 };
 
-// Erases up to `limit` equal elements of a block, the first or the last ones. Returns how many; *rest are
-// the others, packed.
+// Like LargeList::EraseEqual, for one block. Stores the remaining packed elements in *rest.
 size_t EraseEqualFrom(PackedList list, std::string_view element, size_t limit, bool from_end,
                       std::string* rest);
 

@@ -29,7 +29,7 @@ void ListReader::ForEach(size_t begin, size_t end, bool reverse,
   if (begin >= end) return;
   StringScratch scratch;
   std::vector<std::string_view> turned;
-  // Visits those of a block whose first element has this position.
+  // `first` is the position of the block's first element.
   const auto visit_block = [&](const PackedList& list, size_t first) {
     const size_t from = std::max(begin, first) - first;
     const size_t to = std::min(end - first, list.size());
@@ -69,7 +69,7 @@ void ListReader::FindEqual(size_t begin, size_t end, bool reverse, std::string_v
   std::string element;
   AppendElement(text, &element);
   std::vector<size_t> found;
-  // Searches a block whose first element has this position. False: enough.
+  // `first` is the position of the block's first element. Returns false to stop.
   const auto search = [&](const PackedList& list, size_t first) {
     found.clear();
     size_t position = std::max(begin, first);
@@ -131,7 +131,7 @@ bool ListWriter::ChangePacked(size_t at, size_t removed, std::string_view packed
   return true;
 }
 
-// The packed block, which stays one.
+// Applies a change after which the list is still packed.
 void ListWriter::Apply(const PackedList::Change& change) {
   const size_t old_size = edit_.object()->value().size();
   const Object::Shape shape = edit_.object()->shape();
@@ -152,7 +152,7 @@ void ListWriter::ChangeLarge(FunctionRef<void(LargeList&)> change) {
   change(list);
   edit_.AddBytes(static_cast<int64_t>(list.memory_bytes()) - before);
   if (list.size() == 0) return edit_.Remove();
-  // Packed again only when it is much smaller, lest it go to and fro.
+  // Convert back only well below the limit, to avoid flapping.
   const PackedList first = list.chunks().At({}).list();
   const std::string_view block = first.block();
   if (first.size() < list.size() || block.size() > kInlineValueMax / 2) return;

@@ -15,12 +15,12 @@ namespace kiwi::keyspace {
 
 // The encodings of a list. The numbers are part of the stored format.
 enum ListEncoding : uint8_t {
-  kListPacked = 0,  // a PackedList
+  kListPacked = 0,  // an inline PackedList
   kListLarge = 1,   // a LargeList
 };
 
-// Views stay valid until the list is changed. Integers are kept as such: their digits lie in a scratch,
-// and are valid until it is used again.
+// Views stay valid until the list is changed. Integers are formatted into the scratch, and stay
+// valid until its next use.
 class ListReader {
  public:
   explicit ListReader(const Object& object);
@@ -32,13 +32,13 @@ class ListReader {
   // Visits the elements of [begin, end), from the last to the first if `reverse`.
   void ForEach(size_t begin, size_t end, bool reverse,
                FunctionRef<void(std::string_view)> visit) const;
-  // Returns how many bytes the elements of [begin, end) take, with their neighbours in the same blocks.
+  // Returns the size of the blocks that hold the elements of [begin, end).
   size_t BytesOf(size_t begin, size_t end) const;
-  // Visits the positions in [begin, end) of elements that are equal, from the last to the first if
-  // `reverse`. False from visit stops.
+  // Visits the positions in [begin, end) whose elements equal `text`, backwards if `reverse`, until
+  // `visit` returns false.
   void FindEqual(size_t begin, size_t end, bool reverse, std::string_view text,
                  FunctionRef<bool(size_t)> visit) const;
-  const ListChunks* chunks() const { return chunks_; }  // null: it is packed in one block
+  const ListChunks* chunks() const { return chunks_; }  // null for a packed list
 
  private:
   const ListChunks* chunks_ = nullptr;
@@ -54,7 +54,7 @@ class ListWriter {
   ListWriter& operator=(const ListWriter&) = delete;
 
   size_t size() const;
-  // The text is none of this list's own views.
+  // `text` must not point into this list.
   void Insert(size_t position, std::string_view text);
   void Replace(size_t position, std::string_view text);
   void Erase(size_t begin, size_t end);
@@ -63,18 +63,19 @@ class ListWriter {
     edit_.KeepUnwatched();
     edit_.Touch();
   }
-  // Erases the first or the last element, and shows it before. The list must exist.
+  // Passes the first or last element to `show`, and erases it. The list must exist.
   void Pop(bool last, FunctionRef<void(std::string_view)> show);
-  // Erases up to `limit` elements that are equal, the first or the last ones. Returns how many.
+  // Erases the first or last `limit` elements that equal `text`. Returns their number.
   size_t EraseEqual(std::string_view text, size_t limit, bool from_end);
 
  private:
   LargeList* large() const;
-  // Changes the packed block. False: it would be too large, and is a LargeList now.
+  // Changes the packed block. If the result would be too large, converts the list to a LargeList
+  // instead and returns false.
   bool ChangePacked(size_t at, size_t removed, std::string_view packed, size_t added);
   void Apply(const PackedList::Change& change);
   void MakeLarge();
-  // Runs it on the large list and accounts for what it does.
+  // Runs `change` on the large list, and updates the memory accounting.
   void ChangeLarge(FunctionRef<void(LargeList&)> change);
 
   Keyspace& keyspace_;

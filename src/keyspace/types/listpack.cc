@@ -5,7 +5,7 @@
 namespace kiwi::keyspace {
 namespace {
 
-// The length of an element stands behind it, 7 bits a byte.
+// The trailing length has 7 bits per byte.
 size_t BackLengthBytes(size_t element) {
   if (element <= 127) return 1;
   if (element < 16383) return 2;

@@ -1,5 +1,5 @@
-// The elements of Redis's listpack, one after another: packed elements, each with its length behind it for
-// walks backwards. DUMP payloads hold streams and small collections so.
+// The elements of a Redis listpack: packed elements, each followed by its length for backward
+// traversal. DUMP payloads use it for streams and small collections.
 #pragma once
 
 #include <cstddef>
@@ -12,19 +12,19 @@
 namespace kiwi::keyspace {
 
 struct ListpackElement {
-  std::string_view packed;  // without the length behind it
+  std::string_view packed;  // without the trailing length
   std::string_view bytes;   // of a string
   int64_t number = 0;
   bool is_number = false;
 
-  // `digits` holds the text of a number: kMaxInt64Chars.
+  // `digits` is scratch space of kMaxInt64Chars bytes.
   std::string_view Text(char* digits) const {
     if (!is_number) return bytes;
     return {digits, static_cast<size_t>(FormatInt64(digits, number) - digits)};
   }
 };
 
-// Takes the next element off `in`. False: it is cut short or malformed.
+// Consumes the next element. Returns false if it is truncated or malformed.
 bool TakeListpackElement(std::string_view* in, ListpackElement* element);
 // Takes the next element, which must be a number.
 inline bool TakeListpackNumber(std::string_view* in, int64_t* number) {
@@ -40,7 +40,7 @@ void AppendListpackNumber(int64_t number, std::string* out);
 // Returns how many bytes AppendListpackNumber appends.
 size_t ListpackNumberBytes(int64_t number);
 
-// Appends packed elements (packed_element.h), each with its length behind it.
+// Appends packed elements, adding the trailing length to each.
 void AppendToListpack(std::string_view packed, std::string* out);
 // Returns how many bytes AppendToListpack appends.
 size_t BytesInListpack(std::string_view packed);

@@ -1,5 +1,6 @@
-// Reads a hash as clients see it: without the fields that have expired at the moment of a Db. The key's stripe is
-// held, and views stay valid until the hash is changed. The moment's `due` is told of the fields that were read.
+// LiveHash and LiveFields read a hash as clients see it, without the fields that have expired at
+// the Db's moment. The key's stripe must be held, and views stay valid until the hash is changed.
+// The fields that are read are reported to AccessContext::due.
 #pragma once
 
 #include <cstdint>
@@ -37,7 +38,7 @@ class LiveHash {
   const Object& object_;
 };
 
-// Reads all live fields as a list. The constructor takes a step for each expired field.
+// Reads all live fields as a list. Construction is linear in the number of expired fields.
 class LiveFields {
  public:
   LiveFields(const Db& db, const Object& object);
@@ -48,7 +49,7 @@ class LiveFields {
 
  private:
   const HashReader stored_;
-  std::vector<uint32_t> expired_;  // These positions ascend.
+  std::vector<uint32_t> expired_;  // sorted positions
 };
 
 }  // namespace kiwi::keyspace

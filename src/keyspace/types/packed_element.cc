@@ -18,7 +18,7 @@ bool IsNumber(std::string_view text, int64_t* value) {
   return text.size() <= kMaxInt64Chars && ParseInt64(text, value);
 }
 
-constexpr size_t kShortSizes = 64;  // strings below it have a head of one byte
+constexpr size_t kShortSizes = 64;  // Shorter strings have a one-byte header.
 
 }  // namespace
 

@@ -1,6 +1,6 @@
-// Strings packed as the elements of a listpack, without the length that stands behind each there: what
-// looks like an integer takes 1 to 9 bytes, any other string 1, 2 or 5 bytes more than its own. A string
-// has one packed form, so that packed ones can be compared. https://github.com/antirez/listpack
+// Strings encoded like listpack elements, but without the trailing length. An integer takes 1 to 9
+// bytes, and any other string has a header of 1, 2 or 5 bytes. The encoding is canonical, so packed
+// elements can be compared directly. https://github.com/antirez/listpack
 #pragma once
 
 #include <cstdint>
@@ -14,7 +14,7 @@
 namespace kiwi::keyspace {
 
 enum : uint8_t {
-  kElementString6 = 0x80,  // … and 6 bits of the length; below it: an integer of 7 bits
+  kElementString6 = 0x80,  // plus a 6-bit length; smaller bytes are 7-bit integers
   kElementInt13 = 0xc0,
   kElementString12 = 0xe0,
   kElementString32 = 0xf0,
@@ -26,8 +26,8 @@ enum : uint8_t {
 
 // The layout of a packed element.
 struct ElementShape {
-  size_t head = 1;  // bytes before the string or the integer's own
-  size_t size = 0;  // of these; head + size may be more than there is
+  size_t head = 1;  // header bytes
+  size_t size = 0;  // payload bytes; may exceed the input
   bool is_string = false;
 };
 // Reads the layout of the first element of `in`, which is not empty.
@@ -40,7 +40,7 @@ inline ElementShape ShapeOfElement(std::string_view in) {
     return {2, (first & size_t{0x0f}) << 8 | (in.size() < 2 ? 0 : static_cast<uint8_t>(in[1])),
             true};
   }
-  if (first > kElementInt64) return {1, SIZE_MAX / 2, false};  // none begins so
+  if (first > kElementInt64) return {1, SIZE_MAX / 2, false};  // invalid first byte
   if (first > kElementString32)
     return {1, first == kElementInt64 ? 8 : first - size_t{0xef}, false};
   std::string_view behind = in.substr(1);
@@ -49,17 +49,17 @@ inline ElementShape ShapeOfElement(std::string_view in) {
   return {5, size, true};
 }
 
-// Returns how many bytes an element takes that is known to be whole.
+// Returns the size of an element that is known to be complete.
 inline size_t SizeOfElement(const char* element) {
   const auto first = static_cast<uint8_t>(*element);
-  // Most are short strings or small integers, in any order: this needs no branch to tell them apart.
+  // Branch-free for short strings and small integers, which are common and mixed unpredictably.
   if (first < kElementInt13)
     return 1 + (static_cast<size_t>(first) & 0x3f & -static_cast<size_t>(first >> 7));
-  const ElementShape shape = ShapeOfElement({element, 5});  // reads what there is of its kind
+  const ElementShape shape = ShapeOfElement({element, 5});  // reads only the element's own header
   return shape.head + shape.size;
 }
 
-// Takes one element off the input, as it is packed. False: the input is damaged or cut short.
+// Consumes one packed element. Returns false if the input is damaged or truncated.
 inline bool TakeElement(std::string_view* in, std::string_view* element) {
   if (in->empty()) return false;
   const ElementShape shape = ShapeOfElement(*in);
@@ -69,7 +69,7 @@ inline bool TakeElement(std::string_view* in, std::string_view* element) {
   return true;
 }
 
-// Returns the value of an element that is no string.
+// Returns the value of an integer element.
 int64_t ElementNumber(std::string_view element);
 // Takes the next element, which must be an integer.
 inline bool TakeNumber(std::string_view* in, int64_t* number) {
@@ -84,7 +84,7 @@ void AppendElement(std::string_view text, std::string* out);
 void AppendNumber(int64_t number, std::string* out);
 size_t PackedNumberBytes(int64_t number);
 
-// One element, packed. A short one needs no memory of its own.
+// One packed element. A short one needs no allocation.
 class PackedElement {
  public:
   explicit PackedElement(std::string_view text);
@@ -95,7 +95,7 @@ class PackedElement {
 
  private:
   char short_[64];
-  std::string long_;  // or a number
+  std::string long_;  // also used for numbers
   std::string_view bytes_;
 };
 

@@ -33,7 +33,7 @@ class PackedHash {
     return n;
   }
   std::optional<Place> Find(std::string_view field) const;
-  // False from visit stops.
+  // Stops when `visit` returns false.
   void ForEach(FunctionRef<bool(HashField)> visit) const;
   // Returns true if the block is well-formed. For blocks from the disk.
   bool Valid() const;

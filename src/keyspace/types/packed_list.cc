@@ -22,7 +22,7 @@ bool PackedList::Valid() const {
   for (std::string_view element; !rest.empty(); ++count) {
     mark_found |= count == header.mark_index && all.size() - rest.size() == header.mark_offset;
     if (!TakeElement(&rest, &element)) return false;
-    // Packed in the one form that comparisons rely on.
+    // Comparisons rely on the canonical encoding.
     packed.clear();
     AppendElement(ElementText(element, scratch), &packed);
     if (packed != element) return false;
@@ -54,13 +54,14 @@ PackedList::Change::Change(PackedList list, size_t at, size_t removed, std::stri
     : old_size_(list.block().size()), packed_(packed), header_(list.header()) {
   const Found found = list.Find(at);
   offset_ = found.at.offset;
-  const std::string_view behind = list.Behind(offset_);
+  const std::string_view behind = list.ElementsFrom(offset_);
   std::string_view rest = behind;
   for (size_t i = 0; i < removed; ++i) Take(&rest);
   removed_ = behind.substr(0, behind.size() - rest.size());
   header_.count = static_cast<uint16_t>(header_.count - removed + added);
   Spot mark = found.mark;
-  // One behind the change moves with its element; at the end it would be of no use to the next search.
+  // A mark after the change moves with its element, unless it would land at the end, where it is
+  // useless.
   const size_t moved = header_.mark_index - removed + added;
   if (header_.mark_index >= at + removed && header_.mark_index > at && moved < header_.count) {
     mark = {moved, header_.mark_offset - removed_.size() + packed_.size()};

@@ -1,5 +1,5 @@
-// Reads blocks of short strings that follow each other, each behind its length as a varint. Commands pass
-// over whole blocks, so each step counts.
+// Helpers for scanning blocks of varint-prefixed strings. They are on the hot path, since commands
+// scan whole blocks.
 #pragma once
 
 #include <cstddef>
@@ -9,7 +9,8 @@
 
 namespace kiwi::keyspace {
 
-// Compares many strings with one. Those in one collection often begin alike, and rarely end alike.
+// Compares many strings with one. Checks the last 8 bytes first, because strings in a collection
+// often share a prefix but rarely a suffix.
 class StringMatcher {
  public:
   explicit StringMatcher(std::string_view text) : text_(text), end_(IsLong() ? EndOf(text) : 0) {}
@@ -31,7 +32,7 @@ class StringMatcher {
   const uint64_t end_;
 };
 
-// The block must be valid: what comes from elsewhere was checked before.
+// Does no bounds checks, so the block must be valid.
 class PackedReader {
  public:
   explicit PackedReader(std::string_view block)

@@ -74,7 +74,7 @@ std::vector<ScoredMember> PackedZset::Items() const {
 }
 
 std::string PackedZset::With(const ScoredMember& item, const Place& old) const {
-  // With a higher score, the entry moves towards the end; with a lower one, towards the begin.
+  // A higher score moves the entry towards the end, and a lower one towards the start.
   const bool rises = old.found && item.score >= old.score;
   size_t at = rises ? old.end : 0;
   const size_t end = rises ? block_.size() : old.begin;

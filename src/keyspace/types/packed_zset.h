@@ -1,6 +1,6 @@
-// The packed form of a small sorted set: one block of bytes. For each member, ascending by score and member: a
-// varint length, the member, and its score. A whole number is twice its zigzag varint, any other score a 1 and 8
-// bytes.
+// The packed form of a small sorted set: one block, ordered by score and member. Each entry is a
+// varint length, the member and its score. An integral score is stored as the varint of twice its
+// zigzag value, and any other as a 1 followed by 8 bytes.
 #pragma once
 
 #include <cstdint>
@@ -14,7 +14,8 @@ namespace kiwi::keyspace {
 
 class PackedZset {
  public:
-  // A member's entry in the block. If there is none: the end of the block, and the number of members as the rank.
+  // A member's entry in the block. For a missing member, the offsets are the end of the block, and
+  // the rank is the number of members.
   struct Place {
     bool found = false;
     size_t begin = 0;
@@ -35,7 +36,7 @@ class PackedZset {
   std::string Without(const Place& place) const;
 
   static std::string Pack(const std::vector<ScoredMember>& items);
-  // For blocks from elsewhere.
+  // Validates an untrusted block.
   static bool Valid(std::string_view block);
 
  private:

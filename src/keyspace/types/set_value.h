@@ -1,6 +1,7 @@
-// Sets: integers alone are kept sorted in one block ("intset"); other members as the fields of a hash
-// without values ("hashtable"), packed while they are few and short ("listpack"). Their order is part of the
-// state. The object is of Type::kSet; mutations need the key's stripe held exclusively.
+// Sets. A set of only integers is one sorted block ("intset"). Any other set is stored like a hash
+// without values: packed while it is small ("listpack"), and as a table otherwise ("hashtable").
+// The order of members is replicated state. The object is of Type::kSet; mutations need the key's
+// stripe held exclusively.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +19,7 @@ namespace kiwi::keyspace {
 // The encodings of a set, in addition to those of a hash. The numbers are part of the stored format.
 enum SetEncoding : uint8_t {
   kSetInts = 3,      // a block of integers (SortedInts)
-  kSetIntsBlob = 4,  // the same in a Blob beside the object
+  kSetIntsBlob = 4,  // the same block in a Blob
 };
 
 // A block of ascending integers: one byte with their width in bytes (2, 4 or 8), then each of them.
@@ -28,12 +29,12 @@ class SortedInts {
 
   size_t size() const { return (block_.size() - 1) / width(); }
   int64_t At(size_t i) const;
-  // The first that is not less; size() if there is none.
+  // Returns the index of the first element >= value, or size().
   size_t LowerBound(int64_t value) const;
   bool Contains(int64_t value) const;
-  bool Valid() const;  // for blocks from a disk or another node
+  bool Valid() const;  // for untrusted blocks
 
-  std::string With(int64_t value) const;  // which is not there yet
+  std::string With(int64_t value) const;  // `value` must be absent
   std::string Without(size_t i) const;
   static std::string Of(int64_t value);
 
@@ -53,7 +54,7 @@ class SetReader {
   void ForEach(FunctionRef<void(std::string_view)> visit) const;
   // Works like HashReader::Scan.
   uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(std::string_view)> visit) const;
-  // A hash's reader and cursors can read it.
+  // Returns true if the set has a hash encoding, so that HashReader and its cursors can read it.
   bool has_fields() const { return !ints_; }
 
  private:
@@ -64,7 +65,7 @@ class SetReader {
   mutable StringScratch scratch_;
 };
 
-// A set as that which reads the fields of a hash takes it: fields without values.
+// Adapts a set for code that reads hash fields. The values are empty.
 struct MembersAsFields {
   const SetReader& set;
   size_t size() const { return set.size(); }
@@ -84,15 +85,15 @@ class SetWriter {
 
   size_t size() const;
   bool Add(std::string_view member);     // true: it is new
-  bool Remove(std::string_view member);  // true: it was there
+  bool Remove(std::string_view member);  // true if the member existed
 
  private:
   void ConvertToFields();
 
   Db& db_;
   const std::string_view key_;
-  std::optional<Edit> ints_;          // while the set is missing or has integers alone …
-  std::optional<HashWriter> fields_;  // … and else
+  std::optional<Edit> ints_;          // used while the set is missing or an intset
+  std::optional<HashWriter> fields_;  // used otherwise
 };
 
 }  // namespace kiwi::keyspace

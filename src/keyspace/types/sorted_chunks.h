@@ -1,5 +1,5 @@
-// Elements in the order of their keys, in chunks that are shared until they change: a copy takes one step
-// a chunk, and a change copies one chunk at most.
+// A sorted container of copy-on-write chunks. Copying it takes one step per chunk, and a change
+// copies at most one chunk.
 #pragma once
 
 #include <algorithm>
@@ -18,7 +18,7 @@
 
 namespace kiwi::keyspace {
 
-// KeyOf()(element) returns its key, which has an order and never changes. No two keys are equal.
+// KeyOf()(element) returns an element's key. Keys are ordered, unique and immutable.
 template <typename T, typename KeyOf>
 class SortedChunks {
  public:
@@ -26,7 +26,7 @@ class SortedChunks {
 
   size_t size() const { return size_; }
   bool empty() const { return size_ == 0; }
-  const T& front() const { return chunks_.front()->front(); }  // not if empty
+  const T& front() const { return chunks_.front()->front(); }  // requires !empty()
   const T& back() const { return chunks_.back()->back(); }
 
   // Each returns null if there is no such element. Valid until the next change.
@@ -39,7 +39,7 @@ class SortedChunks {
     return place.chunk == chunks_.size() ? nullptr : &(*chunks_[place.chunk])[place.at];
   }
   const T* AtOrBefore(const Key& key) const {
-    const Place place = PlaceBehind(key);
+    const Place place = PlaceAfter(key);
     if (place.chunk == 0 && place.at == 0) return nullptr;
     return place.at > 0 ? &(*chunks_[place.chunk])[place.at - 1]
                         : &chunks_[place.chunk - 1]->back();
@@ -54,7 +54,7 @@ class SortedChunks {
     return &element;
   }
 
-  // Visits elements until the visitor returns false: from the key on, or from it backwards.
+  // Visit elements forwards or backwards from the key, until the visitor returns false.
   template <typename Visit>
   void VisitFrom(const Key& key, Visit visit) const {
     Place place = PlaceOf(key);
@@ -67,7 +67,7 @@ class SortedChunks {
   }
   template <typename Visit>
   void VisitBackFrom(const Key& key, Visit visit) const {
-    Place place = PlaceBehind(key);
+    Place place = PlaceAfter(key);
     for (;;) {
       while (place.at > 0) {
         if (!visit((*chunks_[place.chunk])[--place.at])) return;
@@ -90,10 +90,10 @@ class SortedChunks {
     }
   }
 
-  // The key is not there yet.
+  // The key must be absent.
   T& Insert(T item) {
     Place place = PlaceOf(KeyOf()(item));
-    if (place.chunk == chunks_.size()) {  // what comes in order fills chunks
+    if (place.chunk == chunks_.size()) {  // Appending in order fills each chunk completely.
       if (chunks_.empty() || chunks_.back()->size() == kMax) chunks_.emplace_back();
       place = {chunks_.size() - 1, chunks_.back()->size()};
     } else if (chunks_[place.chunk]->size() == kMax) {
@@ -106,7 +106,7 @@ class SortedChunks {
     UpdateIndex(place.chunk);
     return inserted;
   }
-  // Takes the element out; nothing: there is none.
+  // Removes and returns the element, or returns nullopt.
   std::optional<T> Take(const Key& key) {
     const Place place = PlaceOf(key);
     if (place.chunk == chunks_.size()) return {};
@@ -146,7 +146,8 @@ class SortedChunks {
     return taken;
   }
 
-  // Estimates the memory of the chunks as if each was filled in order, without what elements hold.
+  // Estimates the memory of the chunks as if they were filled in order. Excludes memory owned by
+  // elements.
   size_t memory_bytes() const {
     if (size_ == 0) return 0;
     const size_t capacity =
@@ -159,7 +160,7 @@ class SortedChunks {
     size_t chunk;
     size_t at;
   };
-  // Tells a search all that it needs of a chunk.
+  // A summary of a chunk, so that a search need not read it.
   struct Indexed {
     Key last;
     const T* items;
@@ -167,7 +168,7 @@ class SortedChunks {
   };
 
   static constexpr size_t kMax = 63;
-  // Keys that are views point into elements, which may move.
+  // Keys that are views cannot be indexed, because they point into elements that may move.
   static constexpr bool kHasIndex = !std::is_same_v<Key, std::string_view>;
   static constexpr size_t kChunkBytes = AllocationSize(Cow<std::vector<T>>::kNodeBytes) +
                                         sizeof(Cow<std::vector<T>>) +
@@ -196,12 +197,13 @@ class SortedChunks {
       return *chunks_[chunk];
     }
   }
-  // Finds the first element for which `before` is false. Each step of a plain binary search would miss the cache.
+  // Finds the first element for which `before` is false. Prefetches, because each step of a plain
+  // binary search would miss the cache.
   template <typename Before>
   Place Partition(Before before) const {
     const size_t chunk = FindChunk(before);
     if (chunk == chunks_.size()) return {chunk, 0};
-    __builtin_prefetch(&*chunks_[chunk]);  // a change reads how many share it
+    __builtin_prefetch(&*chunks_[chunk]);  // A change reads the reference count.
     const std::span<const T> items = ItemsOf(chunk);
     std::span<const T> part = items;
     constexpr size_t kParts = 8;
@@ -219,7 +221,7 @@ class SortedChunks {
   Place PlaceOf(const Key& key) const {
     return Partition([&](const Key& other) { return other < key; });
   }
-  Place PlaceBehind(const Key& key) const {
+  Place PlaceAfter(const Key& key) const {
     return Partition([&](const Key& other) { return !(key < other); });
   }
 
@@ -237,7 +239,7 @@ class SortedChunks {
     if (place.at <= keep) return place;
     return {place.chunk + 1, place.at - keep};
   }
-  // Removes an empty chunk, and puts a small one together with the one behind it.
+  // Removes an empty chunk, or merges a small one with the next.
   void Merge(size_t chunk) {
     if (!chunks_[chunk]->empty()) {
       UpdateIndex(chunk);
@@ -252,7 +254,7 @@ class SortedChunks {
     if constexpr (kHasIndex) index_.erase(index_.begin() + Signed(chunk));
   }
 
-  // Follows each change of a chunk: its elements may have moved.
+  // Call after each change to a chunk, since its elements may have moved.
   void UpdateIndex(size_t chunk) {
     if constexpr (kHasIndex) {
       if (index_.size() < chunks_.size()) index_.resize(chunks_.size());
@@ -263,7 +265,7 @@ class SortedChunks {
 
   size_t size_ = 0;
   std::vector<Cow<std::vector<T>>> chunks_;  // none is empty
-  std::vector<Indexed> index_;  // of the chunks, if kHasIndex: side by side they are found quickly
+  std::vector<Indexed> index_;               // one per chunk, if kHasIndex
 };
 
 }  // namespace kiwi::keyspace

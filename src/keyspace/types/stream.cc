@@ -118,7 +118,7 @@ void Stream::Add(StreamId id, std::span<const std::string_view> fields,
                  const KeyspaceOptions& options) {
   size_t bytes = 0;
   for (const std::string_view field : fields) bytes += field.size();
-  // Trimming can leave a leaf without live entries, and XSETID can then go back behind its start.
+  // Trimming can leave a leaf without live entries, and XSETID can then go back before its start.
   if (!leaves_.empty() && id <= leaves_.back()->first()) {
     const StreamId first = leaves_.back()->first();
     leaf_bytes_ -= BytesOf(*leaves_.back());
@@ -253,7 +253,7 @@ void Stream::ConvertTimes(FunctionRef<int64_t(int64_t)> convert) {
   groups_.ChangeEach([&](Cow<StreamGroup>& group) { group.Own().ConvertTimes(convert); });
 }
 
-// Clients set both counters to what they like: they wrap around, as in Redis.
+// Clients can set both counters to any value, so the arithmetic wraps, as in Redis.
 int64_t Stream::EntriesAddedUpTo(StreamId id) const {
   if (entries_added == 0) return 0;
   if (size_ == 0 && id <= last_id) return static_cast<int64_t>(entries_added);

@@ -26,7 +26,7 @@ struct StreamRange {
   bool reverse = false;
 };
 
-// The entries alone, in the order of their ids.
+// The entries of a stream, ordered by id.
 class StreamEntries {
  public:
   uint64_t size() const { return size_; }
@@ -35,7 +35,7 @@ class StreamEntries {
 
   uint64_t Count(const StreamRange& range) const;
   void ForEach(const StreamRange& range, FunctionRef<void(const StreamEntry&)> visit) const;
-  // The id of the first or the last entry; 0-0: there is none.
+  // Returns the id of the first or last entry, or 0-0 if there is none.
   StreamId Edge(bool last) const;
   void ForEachLeaf(FunctionRef<void(const StreamLeaf&)> visit) const;
 
@@ -48,22 +48,22 @@ class StreamEntries {
 
   static size_t BytesOf(const StreamLeaf& leaf);
 
-  Leaves leaves_;  // all but the first one have an entry that is not deleted
+  Leaves leaves_;  // Every leaf but the first has a live entry.
   uint64_t size_ = 0;
   size_t leaf_bytes_ = 0;
 };
 
-// Finds entries by their ids. Each search goes on where the last one ended, so that ascending ids cost
-// little. The entries stay as they are meanwhile.
+// Finds entries by id. Each search resumes where the last one ended, so ascending ids are cheap.
+// The entries must not change meanwhile.
 class StreamLookup {
  public:
   explicit StreamLookup(const StreamEntries& entries) : entries_(entries) {}
-  const StreamEntry* Find(StreamId id);  // null: there is none; valid until the next search
+  const StreamEntry* Find(StreamId id);  // null if missing; valid until the next call
 
  private:
   const StreamEntries& entries_;
   const StreamLeaf* leaf_ = nullptr;
-  std::optional<LeafReader> reader_;  // of leaf_, behind entry_
+  std::optional<LeafReader> reader_;  // reads leaf_, positioned after entry_
   StreamEntry entry_;
 };
 
@@ -71,10 +71,10 @@ class StreamLookup {
 struct StreamTrim {
   enum class By : uint8_t { kNothing, kLength, kId };
   By by = By::kNothing;
-  uint64_t length = 0;       // that may stay
-  StreamId id;               // the lowest one that may stay
+  uint64_t length = 0;       // entries to keep
+  StreamId id;               // lowest id to keep
   bool approximate = false;  // whole leaves only
-  uint64_t limit = 0;        // of entries that are removed; 0: none
+  uint64_t limit = 0;        // maximum entries to remove; 0 for no limit
 };
 
 class Stream : public StreamEntries {
@@ -88,25 +88,25 @@ class Stream : public StreamEntries {
   using Groups = SortedChunks<Cow<StreamGroup>, GroupName>;
 
   StreamId last_id;         // of the last entry that was ever added
-  StreamId max_deleted_id;  // of those that XDEL removed
+  StreamId max_deleted_id;  // highest id that XDEL removed
   uint64_t entries_added = 0;
 
   StreamId first_entry() const { return first_entry_; }  // 0-0: there is none
   StreamId last_entry() const { return last_entry_; }
 
-  // The id is above last_id. fields: a name and a value in turn.
+  // `id` must exceed last_id. `fields` alternates names and values.
   void Add(StreamId id, std::span<const std::string_view> fields, const KeyspaceOptions& options);
   bool Remove(StreamId id);
   // Returns true if Trim would remove an entry.
   bool Trims(const StreamTrim& trim) const;
-  // Returns how many entries went. What takes long to free is put into *garbage.
+  // Returns the number of removed entries. Memory that is slow to free goes to *garbage.
   uint64_t Trim(const StreamTrim& trim, std::shared_ptr<void>* garbage);
-  // Adds a leaf that comes from elsewhere, behind the others. False: it is malformed.
+  // Appends an untrusted leaf. Returns false if it is malformed.
   bool LoadLeaf(StreamId first, uint32_t live, uint32_t deleted, std::string_view block);
 
   const Groups& groups() const { return groups_; }
   const StreamGroup* FindGroup(std::string_view name) const;  // null: there is none
-  // False: there is one of this name already.
+  // Returns false if the name is taken.
   bool AddGroup(StreamGroup group);
   // Lets `change` change the group, which exists.
   template <typename Change>
@@ -118,7 +118,7 @@ class Stream : public StreamEntries {
   }
   // The group exists. Returns it, so that the caller decides who frees it.
   std::shared_ptr<void> RemoveGroup(std::string_view name);
-  // Replaces each time that groups hold.
+  // Applies `convert` to every timestamp in the groups.
   void ConvertTimes(FunctionRef<int64_t(int64_t)> convert);
 
   // Returns the number of entries added up to this one; kUnknown where deleted ones make that uncertain.
@@ -139,7 +139,7 @@ class Stream : public StreamEntries {
   bool Load(ValueSource& in);  // false: malformed
 
  private:
-  // Returns true if entries may be missing between those that there are.
+  // Returns true if entries may have been deleted from the middle.
   bool HasGaps() const { return max_deleted_id != StreamId() && max_deleted_id >= first_entry_; }
   void FindEdges();
   uint64_t TrimLeaf(const StreamTrim& trim);

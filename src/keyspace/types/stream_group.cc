@@ -66,7 +66,7 @@ void StreamGroup::Save(ValueSink& out) const {
   out.AppendString(name);
   last_id.Save(out);
   out.AppendVarint(static_cast<uint64_t>(entries_read));
-  // An entry tells its consumer by its number among the names.
+  // A pending entry refers to its consumer by index.
   std::unordered_map<std::string_view, uint64_t> numbers;
   out.AppendVarint(consumers_.size());
   consumers_.ForEach([&](const Cow<StreamConsumer>& consumer) {

@@ -24,8 +24,8 @@ struct StreamConsumer {
   static constexpr int64_t kNever = -1;
 
   Cow<std::string> name;       // never changes
-  int64_t seen_ms = 0;         // It last tried to read or to claim at this time.
-  int64_t active_ms = kNever;  // An entry last became pending for it at this time.
+  int64_t seen_ms = 0;         // last attempt to read or claim
+  int64_t active_ms = kNever;  // last time that an entry was delivered or claimed
   SortedChunks<StreamId, StreamIdItself> pending;
 };
 
@@ -36,7 +36,7 @@ struct PendingEntry {
   // The name of a consumer of the same group, which outlives its entries. All copies of the consumer share it.
   const std::string* consumer = nullptr;
 };
-static_assert(std::is_trivially_copyable_v<PendingEntry>);  // a change moves half a chunk of them
+static_assert(std::is_trivially_copyable_v<PendingEntry>);  // A change moves half a chunk of them.
 
 class StreamGroup {
  public:
@@ -64,7 +64,7 @@ class StreamGroup {
   // Notes that the consumer was seen, and creates it if need be. The reference is valid until consumers
   // are created or removed.
   StreamConsumer& SeeConsumer(std::string_view consumer, int64_t now_ms);
-  // Returns how many entries were pending for it, which are so no longer. The consumer exists.
+  // Returns the number of pending entries that were dropped with it. The consumer must exist.
   size_t RemoveConsumer(std::string_view consumer);
 
   // Makes the entry pending for this consumer alone. Its times and deliveries are the caller's to set;
@@ -73,7 +73,7 @@ class StreamGroup {
   PendingEntry* ChangePending(StreamId id) { return pending_.Change(id); }
   bool RemovePending(StreamId id);  // false: it is not pending
 
-  // Replaces each time that the group holds.
+  // Applies `convert` to every timestamp.
   template <typename Convert>
   void ConvertTimes(Convert convert) {
     pending_.ChangeEach(
@@ -85,7 +85,7 @@ class StreamGroup {
     });
   }
 
-  size_t memory_bytes() const;  // about
+  size_t memory_bytes() const;  // approximate
   void Save(ValueSink& out) const;
   bool Load(ValueSource& in);  // false: malformed
 

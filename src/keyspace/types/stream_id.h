@@ -16,7 +16,7 @@ struct StreamId {
 
   static constexpr StreamId Max() { return {UINT64_MAX, UINT64_MAX}; }
 
-  // Each returns false, and changes nothing, where ids end.
+  // These return false, and change nothing, at the limit of the id range.
   bool Increment() {
     if (*this == Max()) return false;
     if (++seq == 0) ++ms;

@@ -1,10 +1,12 @@
-// Neighbouring entries of a stream, packed in one block: the elements of the listpack that Redis makes of
-// them, without its two counters and without the length behind each. A leaf counts the bytes that the listpack
-// would take, so that leaves are full when Redis's are, and approximate trimming removes as many entries.
+// Consecutive entries of a stream, packed in one block. The block has the elements of Redis's
+// listpack, without its two counters and the trailing lengths. A leaf tracks the size of that
+// listpack, so that it fills up exactly when Redis's does, and approximate trimming removes the
+// same entries.
 //
-// A block begins with the field names of its first entry: their number, they, and a 0. For each entry
-// follow flags, the id's distance from the first one in two numbers, the values, and the number of elements.
-// An entry with other field names has their number behind its id, and each name before its value.
+// A block starts with the field names of its first entry: their count, the names, and a 0. Each
+// entry then has flags, two numbers for its id relative to the first, the values, and its element
+// count. An entry with different field names has their count after its id, and each name before its
+// value.
 //
 // Each entry's id is at least the leaf's first id, and above the ids of all live entries before it.
 // Deleted entries impose no order, because XSETID may set the stream's last id back below them.
@@ -21,7 +23,7 @@
 
 namespace kiwi::keyspace {
 
-// One entry, as long as its leaf lives unchanged.
+// A view of one entry. Valid until its leaf changes.
 class StreamEntry {
  public:
   StreamId id;
@@ -36,27 +38,27 @@ class StreamEntry {
   bool own_names_ = false;
   size_t flags_at_ = 0;  // in the block
   std::string_view names_;
-  std::string_view values_;  // with own_names_ a name before each
+  std::string_view values_;  // interleaved with names if own_names_
 };
 
 class StreamLeaf {
  public:
   StreamLeaf() = default;
-  // Begins with an entry. fields: a name and a value in turn.
+  // Creates a leaf with one entry. `fields` alternates names and values.
   StreamLeaf(StreamId id, std::span<const std::string_view> fields);
 
   StreamId first() const { return first_; }
-  StreamId last() const { return last_; }        // of the entry appended last; no live one is above
+  StreamId last() const { return last_; }        // last appended id, at least any live one
   uint32_t live() const { return live_; }        // entries that are not deleted
-  uint32_t deleted() const { return deleted_; }  // which stay in the block
+  uint32_t deleted() const { return deleted_; }  // still stored in the block
   std::string_view block() const { return block_; }
   size_t listpack_bytes() const;  // of the whole listpack
   size_t memory_bytes() const;    // of the block
 
   // The id must be above first() and above all live entries.
   void Append(StreamId id, std::span<const std::string_view> fields);
-  void Remove(const StreamEntry& entry);  // which is one of its own
-  // Takes a block that comes from elsewhere. False: it is malformed, or not as the numbers say.
+  void Remove(const StreamEntry& entry);  // `entry` must belong to this leaf
+  // Adopts an untrusted block. Returns false if it is malformed or contradicts the counts.
   bool Load(StreamId first, uint32_t live, uint32_t deleted, std::string_view block);
 
  private:
@@ -72,7 +74,7 @@ class StreamLeaf {
   std::string block_;
 };
 
-// Reads the entries of a leaf, which stays as it is meanwhile.
+// Reads the entries of a leaf, which must not change meanwhile.
 class LeafReader {
  public:
   explicit LeafReader(const StreamLeaf& leaf);

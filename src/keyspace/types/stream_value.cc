@@ -98,7 +98,7 @@ Body* LoadStreamValue(uint8_t encoding, int home, uint64_t, ValueSource& in) {
 
 void DigestStream(const Object& object, Digest& digest) {
   digest.Add("stream");
-  // Each part with its place, because sums have no order.
+  // Include each part's position, because the digest ignores order.
   const Stream& stream = StreamOf(object);
   std::string part;
   StringSink sink(&part);

@@ -32,8 +32,8 @@ inline const Stream& StreamOf(const Object& object) {
   return static_cast<const StreamBody*>(object.body())->stream;
 }
 
-// Opens the stream under a key for changes, and creates an empty one where there is none. The key is
-// changed through it alone as long as it lives.
+// Opens a key's stream for changes, and creates an empty one if necessary. Meanwhile, the key may
+// be changed only through this object.
 class StreamWriter {
  public:
   // kGroups: for a change that leaves the entries as they are. WATCH does not see it, as in Redis.

@@ -136,7 +136,7 @@ size_t StringLength(const Object& object) {
 
 std::optional<int64_t> StringAsInt(const Object& object) {
   if (object.encoding() == kStringInt) return IntValue(object);
-  if (object.encoding() == kStringBlob) return std::nullopt;  // too long for one
+  if (object.encoding() == kStringBlob) return std::nullopt;  // too long for an integer
   return ParseCanonical(object.value());
 }
 

@@ -1,5 +1,5 @@
-// The table of data types. Checkpoints, snapshots, digests, COPY and OBJECT ENCODING use a type only through its
-// row here, and through the Body of values that lie beside their objects. README.md explains how to add a type.
+// The table of data types. Checkpoints, snapshots, digests, COPY and OBJECT ENCODING use a type
+// only through its TypeSpec and its Body. README.md explains how to add a type.
 #pragma once
 
 #include <cstdint>
@@ -16,22 +16,21 @@ struct TypeSpec {
   std::string_view name;  // as TYPE answers
   // Returns the name for OBJECT ENCODING.
   std::string_view (*encoding_name)(const Object& object);
-  // Returns true if values of this encoding lie inside their object, and these bytes are a valid one. The bytes
-  // come from a disk or another node.
+  // Returns true if this encoding is inline and the untrusted bytes are a valid value of it.
   bool (*valid_inside)(uint8_t encoding, std::string_view value);
-  // Reads what Body::Save has written; the caller owns it. Null: there is no such encoding, or the
-  // bytes are malformed.
+  // Reads what Body::Save wrote. The caller owns the result. Returns null for an unknown encoding
+  // or malformed bytes.
   Body* (*load)(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in);
   // Adds the value, so that equal values have equal digests, whatever their encodings.
   void (*digest)(const Object& object, Digest& digest);
-  // Opens a cursor over the elements. Null: values of this type have none. hold: for a value that can be read
-  // after the lock is released, the cursor is_held; null: it need not be.
+  // Opens a cursor over the elements; null for a type without elements. If `hold` is set and the
+  // value can be read without the lock, the cursor is_held.
   ElementCursor (*cursor)(const Object& object, const ElementRange& range,
                           Keyspace* hold) = nullptr;
 };
 
 const TypeSpec& RowOf(Type type);
-// Null: no type has this number, which comes from a disk or another node.
+// Looks up an untrusted type number. Returns null if it is unknown.
 const TypeSpec* FindType(uint8_t number);
 
 // The rows, each defined with its type: kStringType and so on.

@@ -1,5 +1,5 @@
-// Large values read in steps: strings and hashes as they are when the cursor begins. The key's stripe is
-// held where one is made, and not afterwards (body_cursor.h).
+// Cursors that read a large string or hash in steps, as it was when the cursor was created. The
+// key's stripe must be held during construction, and not afterwards (body_cursor.h).
 #pragma once
 
 #include <memory>
@@ -18,14 +18,14 @@ namespace kiwi::keyspace {
 // Bytes of a string that is too long to be copied at once.
 class StringCursor {
  public:
-  // Only such strings lie beside their object, and can be walked.
+  // Returns true if the string is in a Blob, which the cursor requires.
   static bool Can(const Object& object) { return object.encoding() == kStringBlob; }
   StringCursor(Keyspace& keyspace, const Object& object, size_t offset, size_t size)
       : size_(size), cursor_(keyspace, static_cast<Blob&>(*object.body()), offset, size) {}
 
   size_t size() const { return size_; }
   void AppendTo(std::string* out);
-  // Appends the next bytes, up to a piece of the blob. False: there are no more.
+  // Appends up to one piece. Returns false at the end.
   bool Next(std::string* out) { return cursor_.Next(out); }
 
  private:
@@ -57,16 +57,17 @@ class HashCursor {
   const size_t begin_;
   const size_t end_;
   std::unique_ptr<TableCursor> table_;
-  std::unique_ptr<BlobCursor> blob_;  // of the packed block, if it lies beside the object …
-  std::string block_;                 // … else here
-  std::unique_ptr<const FieldExpiries> expiries_;  // This is null if no field is left out.
+  std::unique_ptr<BlobCursor> blob_;               // the packed block, if it is in a Blob
+  std::string block_;                              // the packed block, if it is inline
+  std::unique_ptr<const FieldExpiries> expiries_;  // null if no field is skipped
   int64_t now_ms_ = 0;
 };
 
-// The field with its value, which outlives the lock; null: missing, or inside a packed hash.
+// Returns a reference to the field that outlives the lock. Returns null if the field is missing or
+// the hash is packed.
 std::shared_ptr<FieldNode> HoldField(const Object& object, std::string_view field);
 
-// All fields of a cursor, held together: for what picks among them.
+// All fields of a cursor at once, for random access.
 class HashImage {
  public:
   explicit HashImage(HashCursor& cursor);
@@ -80,8 +81,8 @@ class HashImage {
   }
 
  private:
-  std::string block_;                                 // what the fields lie in …
-  std::vector<std::unique_ptr<FieldsImage>> images_;  // … or these
+  std::string block_;  // The fields point into block_ or images_.
+  std::vector<std::unique_ptr<FieldsImage>> images_;
   std::vector<HashField> fields_;
 };
 

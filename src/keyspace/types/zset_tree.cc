@@ -14,11 +14,11 @@
 namespace kiwi::keyspace {
 namespace {
 
-// Leaves room, so that the first members that come do not split each chunk.
+// Leaves room in each chunk, so that the first insertions do not split them all.
 constexpr size_t kFilled = NodeChunk::kMax * 3 / 4;
 
-// Returns the position of the first node for which before(item) is false. The nodes lie anywhere in memory: to
-// fetch four at once takes little longer than one.
+// Returns the position of the first node for which before(item) is false. The nodes are scattered
+// in memory, and fetching four at once takes little longer than one.
 template <typename Before>
 size_t FirstNot(const NodeChunk& chunk, Before before) {
   ScoredNode* const* nodes = chunk.nodes();
@@ -36,7 +36,7 @@ size_t FirstNot(const NodeChunk& chunk, Before before) {
 
 void VisitRanks(const NodeOrder& order, size_t begin, size_t end, bool reverse,
                 FunctionRef<void(const ScoredMember&)> visit) {
-  constexpr size_t kAhead = 8;  // nodes that are on their way from memory
+  constexpr size_t kAhead = 8;  // prefetch distance
   if (begin == end) return;
   NodeOrder::Place place = order.Find(reverse ? end - 1 : begin);
   if (!reverse) {
@@ -243,7 +243,7 @@ void ZsetTree::ForEach(size_t begin, size_t end, bool reverse,
 void ZsetTree::InsertInOrder(ScoredNode* node) {
   const ScoredMember item = node->item();
   NodeOrder::Place place = ChunkFor(item);
-  if (order_.AtEnd(place)) {  // what comes in order fills chunks
+  if (order_.AtEnd(place)) {  // Appending in order fills each chunk completely.
     if (order_.size() > 0) place = order_.Last();
     if (order_.size() == 0 || order_.At(place).size == NodeChunk::kMax) {
       NodeChunk* const first = NodeChunk::New(1);
@@ -278,7 +278,8 @@ void ZsetTree::EraseInOrder(const ScoredMember& item) {
   NodeChunk* const chunk = order_.Take(place);
   chunk->Erase(chunk->Find(item));
   order_.Put(place, NodeChunk::Fit(chunk, chunk->size));
-  // Small neighbours are put together, on either side: members often leave in ascending order.
+  // Merge with a small neighbour on either side, since members are often removed in ascending
+  // order.
   const auto fits_next = [this](const NodeOrder::Place& lower) {
     const NodeOrder::Place upper = order_.Next(lower);
     return !order_.AtEnd(upper) && order_.At(lower).size + order_.At(upper).size <= kFilled;

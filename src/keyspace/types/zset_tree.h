@@ -1,9 +1,9 @@
-// The large form of a sorted set. Each member is a node that never changes. The nodes hang in chunks twice:
-// in the order of (score, member), in a directory that finds ranks and scores; and in an array without an
-// order, with an index by member, whose positions a ZSCAN counts.
+// The large form of a sorted set. Each member is an immutable node, which is referenced from two
+// sets of chunks: a directory ordered by (score, member), for ranks and scores, and an unordered
+// array with an index by member, whose positions are the cursors of ZSCAN.
 //
-// The chunks are reference counted and copied before they change while somebody else holds them. So a
-// checkpoint or a long read takes the set of one moment by taking its chunks.
+// Chunks are reference counted and copied on write. So a checkpoint or a long read takes a snapshot
+// by referencing the chunks.
 #pragma once
 
 #include <atomic>
@@ -42,7 +42,7 @@ class ScoredNode {
   ScoredNode(uint32_t size, double score) : size_(size), score_(score) {}
   const char* bytes() const { return reinterpret_cast<const char*>(this + 1); }
 
-  std::atomic<uint32_t> refs_{0};  // of the chunks that hold it
+  std::atomic<uint32_t> refs_{0};  // chunks that hold it
   const uint32_t size_;
   const double score_;
 };
@@ -57,8 +57,8 @@ struct alignas(8) NodeChunk {
 
   // Returns an empty chunk with room for `count` nodes.
   static NodeChunk* New(size_t count);
-  // Returns a chunk with the same nodes whose capacity suits `count`, which is at least its size. Nobody else may hold
-  // `chunk`, which may be freed.
+  // Resizes an unshared chunk for `count` nodes, which must be at least its size. The chunk may
+  // move.
   [[nodiscard]] static NodeChunk* Fit(NodeChunk* chunk, size_t count);
 
   ScoredNode** nodes() { return reinterpret_cast<ScoredNode**>(this + 1); }
@@ -77,7 +77,7 @@ struct alignas(8) NodeChunk {
 };
 using NodeOrder = ChunkDirectory<NodeChunk>;
 
-// Members of neighbouring ranks as they were when it was made. Needs no lock.
+// A snapshot of a range of ranks. Needs no lock.
 class ScoredRange {
  public:
   size_t size() const { return end_ - begin_; }
@@ -99,11 +99,11 @@ class ZsetTree final : public Body {
   ~ZsetTree() override;
 
   size_t size() const override { return size_; }
-  // Null: it is no member. Valid until the set changes.
+  // Returns null for a missing member. Valid until the set changes.
   const ScoredNode* Find(std::string_view member) const;
   ScoredMember At(size_t rank) const;
   size_t RankOf(const ScoredMember& item) const;  // the number of members before the item
-  // Returns the number of members with a lower score, or with one at most equal.
+  // Returns the number of members with a lower score, or with `and_equal` a lower or equal one.
   size_t CountBelow(double score, bool and_equal) const;
   // Visits the members with this score or a higher one, in order, until `visit` returns false.
   void VisitFrom(double score, FunctionRef<bool(const ScoredMember&)> visit) const;
@@ -114,7 +114,7 @@ class ZsetTree final : public Body {
   // The unordered array: positions below size().
   ScoredMember AtPosition(size_t position) const { return NodeAt(position)->item(); }
 
-  void Add(const ScoredMember& item);  // which is no member yet
+  void Add(const ScoredMember& item);  // The member must be absent.
   void SetScore(std::string_view member, double score);
   void Remove(std::string_view member);
 
@@ -127,7 +127,7 @@ class ZsetTree final : public Body {
   static ZsetTree* Load(int home, uint64_t hash_seed, ValueSource& in);  // null: malformed
 
  private:
-  // The chunk, copied if somebody else holds it.
+  // Returns the chunk, after copying it if it is shared.
   static NodeChunk& Own(NodeChunk*& chunk);
   ScoredNode*& NodeAt(size_t position) const {
     return members_[position / NodeChunk::kMax]->nodes()[position % NodeChunk::kMax];

@@ -178,7 +178,7 @@ void ZsetWriter::RemoveRange(size_t begin, size_t end) {
   if (end - begin == large->size()) return edit_.Remove();
   edit_.Touch();
   const auto before = static_cast<int64_t>(large->memory_bytes());
-  // Held, so that the members outlive their removal.
+  // The range keeps the members alive during their removal.
   large->Range(begin, end).ForEach(/*reverse=*/false, [&](const ScoredMember& item) {
     large->Remove(item.member);
   });

@@ -19,7 +19,7 @@ namespace kiwi::keyspace {
 // The encodings of a sorted set. The numbers are part of the stored format.
 enum ZsetEncoding : uint8_t {
   kZsetPacked = 0,      // a PackedZset
-  kZsetPackedBlob = 1,  // the same in a Blob beside the object
+  kZsetPackedBlob = 1,  // the same block in a Blob
   kZsetTree = 2,        // a ZsetTree
 };
 
@@ -32,7 +32,7 @@ class ZsetReader {
   std::optional<double> Score(std::string_view member) const;
   std::optional<size_t> Rank(std::string_view member) const;
   ScoredMember At(size_t rank) const { return tree_ != nullptr ? tree_->At(rank) : items()[rank]; }
-  // Returns the number of members with a lower score, or with one at most equal.
+  // Returns the number of members with a lower score, or with `and_equal` a lower or equal one.
   size_t CountBelow(double score, bool and_equal) const;
   // Visits the members with this score or a higher one, in order, until `visit` returns false.
   void VisitFrom(double score, FunctionRef<bool(const ScoredMember&)> visit) const;
@@ -47,8 +47,8 @@ class ZsetReader {
   const std::vector<ScoredMember>& items() const;
 
   const ZsetTree* tree_ = nullptr;
-  std::string_view block_;                   // without a tree
-  mutable std::vector<ScoredMember> items_;  // of the block, once they are needed
+  std::string_view block_;                   // packed sets only
+  mutable std::vector<ScoredMember> items_;  // parsed from block_ on first use
 };
 
 // Changes the sorted set at key, creating it at the first Set and deleting the key with the last member.
@@ -63,21 +63,21 @@ class ZsetWriter {
   struct Member {
     std::string_view name;
     std::optional<double> score;  // nullopt: it is not in the set
-    PackedZset::Place place;      // without a tree
+    PackedZset::Place place;      // packed sets only
   };
 
   size_t size() const;
   Member Find(std::string_view member) const;
-  void Set(const Member& member, double score);  // adds it, or gives it another score
+  void Set(const Member& member, double score);  // adds the member or updates its score
   void Set(std::string_view member, double score) { Set(Find(member), score); }
-  bool Remove(std::string_view member);        // true: it was there
+  bool Remove(std::string_view member);        // true if the member existed
   void RemoveRange(size_t begin, size_t end);  // ranks
   // Replaces the members by a tree of `items`. If there are none, the caller adds one.
   void ConvertToTree(const std::vector<ScoredMember>& items);
 
  private:
   ZsetTree* tree() const;
-  PackedZset packed() const;  // without a tree
+  PackedZset packed() const;  // packed sets only
   void PutPacked(std::string_view block);
 
   Edit edit_;

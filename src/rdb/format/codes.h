@@ -7,12 +7,13 @@
 
 namespace kiwi::rdb {
 
-inline constexpr uint16_t kVersion = 10;            // Kiwi writes the format of Redis 7.0.
-inline constexpr uint16_t kStream3Version = 11;     // This is the format of Redis 7.2.
-inline constexpr uint16_t kPayloadVersionMax = 14;  // RESTORE accepts the format of Redis 8.8.
-// Valkey 9 numbers its format apart. Kiwi reads it, and writes it where a field has a time to live.
+inline constexpr uint16_t kVersion = 10;            // Redis 7.0, which Kiwi writes
+inline constexpr uint16_t kStream3Version = 11;     // Redis 7.2
+inline constexpr uint16_t kPayloadVersionMax = 14;  // Redis 8.8, the newest that RESTORE accepts
+// Valkey 9 has its own version number. Kiwi reads it, and writes it for hashes with expiring
+// fields.
 inline constexpr uint16_t kValkeyVersion = 80;
-inline constexpr uint16_t kRedisFieldExpiryVersion = 12;  // This is the format of Redis 7.4.
+inline constexpr uint16_t kRedisFieldExpiryVersion = 12;  // Redis 7.4
 
 // A file header consists of a magic word and the version in decimal digits.
 inline constexpr size_t kFileHeaderBytes = 9;

@@ -123,7 +123,7 @@ bool FileReader::SkipKeyMeta(FileEntry* entry) {
   return true;
 }
 
-// A migration of slots that is under way has a name and ranges of slots.
+// Skips the record of a slot migration in progress: a name and slot ranges.
 bool FileReader::SkipSlotImport() {
   uint64_t count = 0;
   if (!in_.SkipString() || !in_.ReadLength(&count)) return false;

@@ -23,11 +23,11 @@ struct FileEntry {
   uint64_t db = 0;
   std::string key;
   std::string value;          // SealPayload turns the value of a key into a DUMP payload.
-  int64_t expires_at_ms = 0;  // The key expires at this Unix time, or never if it is 0.
-  int64_t idle_s = -1;        // The LRU idle time is -1 if the file has none.
-  int64_t frequency = -1;     // The LFU counter is -1 if the file has none.
-  std::string unsupported;    // If RESTORE cannot take the value, this says why; `value` is empty.
-  std::string dropped;        // If RESTORE leaves out a detail of the key, this says which.
+  int64_t expires_at_ms = 0;  // Unix time; 0 for no expiry
+  int64_t idle_s = -1;        // LRU idle time; -1 if absent
+  int64_t frequency = -1;     // LFU counter; -1 if absent
+  std::string unsupported;    // If set, why RESTORE cannot take the value. `value` is then empty.
+  std::string dropped;        // If set, a detail of the key that RESTORE drops.
 };
 
 // A FileReader belongs to one thread. It holds one value at a time, so files may exceed memory.
@@ -67,11 +67,11 @@ class FileReader {
   const size_t value_bytes_max_;
   std::string buffer_;
   Input in_;
-  std::string_view unaccounted_;  // This part of buffer_ ends with in_.rest().
+  std::string_view unaccounted_;  // part of buffer_; ends with in_.rest()
   uint64_t checksum_ = 0;
   std::string header_;
   uint64_t db_ = 0;
-  std::string* value_ = nullptr;  // The pointer is set while a value is being read.
+  std::string* value_ = nullptr;  // set while a value is being read
   bool too_large_ = false;
 };
 

@@ -9,8 +9,8 @@
 namespace kiwi::rdb {
 
 struct Input::StringHeader {
-  uint64_t stored_bytes = 0;   // These bytes follow the header.
-  uint64_t decoded_bytes = 0;  // For an integer, this is an upper bound.
+  uint64_t stored_bytes = 0;   // bytes after the header
+  uint64_t decoded_bytes = 0;  // for an integer, an upper bound
   bool compressed = false;
   std::optional<int32_t> integer;
 };

@@ -1,4 +1,4 @@
-// Decodes the numbers, lengths and strings of the RDB format, from memory or from a stream.
+// Input decodes the numbers, lengths and strings of the RDB format, from memory or from a stream.
 #pragma once
 
 #include <cstdint>

@@ -1,4 +1,3 @@
-// Encodes the lengths and strings of the RDB format. Input decodes them.
 #pragma once
 
 #include <cstdint>

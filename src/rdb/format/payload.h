@@ -1,4 +1,4 @@
-// Frames the payloads of DUMP and FUNCTION DUMP: a body, then a footer with a version and a CRC-64.
+// The payload of DUMP or FUNCTION DUMP is a body, followed by a footer with a version and a CRC-64.
 #pragma once
 
 #include <cstdint>

@@ -54,7 +54,7 @@ class ValueVisitor {
   // Receives a string value, an element of a list, or a member of a set.
   virtual bool OnElement(std::string&& /*text*/) { return true; }
   virtual bool OnField(std::string&& /*field*/, std::string&& /*value*/) { return true; }
-  // Receives the time, which is not negative, at which the last field expires.
+  // Receives the non-negative expiry time of the preceding field.
   virtual bool OnFieldExpiry(int64_t /*at_ms*/) { return true; }
   // A malformed score arrives as NaN.
   virtual bool OnScore(std::string&& /*member*/, double /*score*/) { return true; }

@@ -18,7 +18,7 @@ struct DecodedValue {
   keyspace::Type type = keyspace::Type::kString;
   std::vector<std::string> elements;  // Lists and sets have elements; a string has exactly one.
   std::vector<std::pair<std::string, std::string>> fields;
-  // These are Unix times or kNoExpiry, in the order of `fields`. Fields behind the last one do not expire.
+  // Unix times or kNoExpiry, in the order of `fields`. Fields beyond its end do not expire.
   std::vector<int64_t> field_expiries;
   std::vector<std::pair<std::string, double>> scores;
   keyspace::Stream stream;  // Its groups hold Unix times.

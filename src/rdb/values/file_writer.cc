@@ -60,7 +60,7 @@ Status FileWriter::AddKeys(const keyspace::Db& db) {
       PutFixed(&buffer_, Opcode::kExpiresAtMs);
       PutFixed(&buffer_, static_cast<uint64_t>(db.access().ToUnixMs(object.expire_at_ms())));
     }
-    // The key stands between the type code and the data.
+    // The key goes between the type code and the data.
     const std::string value = EncodeValue(object, db.access(), Audience::kReplica);
     buffer_ += value.front();
     PutString(&buffer_, object.key());

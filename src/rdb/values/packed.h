@@ -11,7 +11,7 @@
 
 namespace kiwi::rdb {
 
-// A few compressed bytes can stand for millions of elements, so unpacking stops at this number.
+// A few compressed bytes can expand to millions of elements, so unpacking stops at this number.
 inline constexpr size_t kUnpackedElementsMax = size_t{1} << 26;
 // A block may state this count instead of the number of its elements.
 inline constexpr uint16_t kCountUnknown = 0xffff;

@@ -1,5 +1,5 @@
-// Says what an encrypted file is for. The file's header holds this, and every piece authenticates the header. So
-// nobody can put one file in the place of another, although both have the same master key.
+// The purpose of an encrypted file. It is stored in the header, which every piece authenticates, so
+// one file cannot be substituted for another under the same master key.
 #pragma once
 
 #include <cstdint>
@@ -8,14 +8,14 @@
 namespace kiwi::storage {
 
 enum class FileRole : uint8_t {
-  kCheckpoint = 1,  // Also a backup, which is a copy of one.
+  kCheckpoint = 1,  // includes backups, which are copies of checkpoints
   kReplicaData = 2,
   kUsers = 3,
   kArchiveFrame = 4,
 };
 
-// Names a data directory by its disk id, or the cluster of an archive frame. A reader without an owner accepts
-// the files of all owners. Only such a reader accepts the files of a writer without one.
+// The disk id of a data directory, or the cluster id of an archive frame. A reader without an owner
+// accepts any file. A file without an owner is accepted only by such a reader.
 using FileOwner = std::optional<uint64_t>;
 
 struct Binding {

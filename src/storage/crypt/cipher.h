@@ -47,7 +47,7 @@ struct FreeCipherContext {
 };
 using CipherContext = std::unique_ptr<evp_cipher_ctx_st, FreeCipherContext>;
 
-// Encrypts records under a data key of its own. The class is not thread-safe.
+// Encrypts records under a fresh data key. Not thread-safe.
 class Sealer {
  public:
   // Returns kIo if OpenSSL fails.
@@ -71,7 +71,7 @@ class Sealer {
   uint64_t next_number_ = 0;
 };
 
-// Decrypts the records of one Sealer, in any order. The class is not thread-safe.
+// Decrypts the records of one Sealer, in any order. Not thread-safe.
 class Unsealer {
  public:
   static Result<std::unique_ptr<Unsealer>> Create(const SecretKey& data_key);

@@ -12,7 +12,7 @@ namespace {
 
 constexpr std::string_view kRetiredSuffix = ".retired";
 
-// In the following functions, ListKeys must accept each text.
+// The following functions require text that ListKeys accepts.
 
 std::vector<KeyId> IdsInText(std::string_view text) {
   std::vector<KeyId> ids;
@@ -78,7 +78,7 @@ Result<std::string> KeyFile::Read(std::string_view suffix) const {
   if (!Exists(source.file)) return std::string();
   KIWI_ASSIGN_OR_RETURN(std::string text, source.Fetch());
   KIWI_RETURN_IF_ERROR(ListKeys(text).status().WithContext(source.Describe()));
-  // An interrupted edit may not have synced it, and its repetition may have nothing left to write.
+  // An interrupted edit may have left it unsynced, and repeating that edit may not write anything.
   KIWI_RETURN_IF_ERROR(SyncForeignFile(source.file));
   return text;
 }
@@ -118,7 +118,7 @@ Status KeyFile::PutLast(std::string_view keys) {
 }
 
 Status KeyFile::Retire(const std::vector<KeyId>& retired) {
-  // "none" is no secret, and must not return along with old keys.
+  // "none" is not archived, so that restoring old keys cannot re-enable unencrypted data.
   if (const std::string secrets = WithoutKeys(TextOf(retired), {kNoKey}); !secrets.empty())
     KIWI_RETURN_IF_ERROR(
         Store(kRetiredSuffix, WithKeysLast(retired_text_, secrets), &retired_text_));

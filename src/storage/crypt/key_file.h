@@ -17,7 +17,7 @@ namespace kiwi::storage {
 // Returns the text of a new random key.
 Result<std::string> DrawMasterKey();
 
-// Other editors wait while this object lives. The class is not thread-safe.
+// Holds a lock against other editors for its lifetime. Not thread-safe.
 class KeyFile {
  public:
   // A missing file has no keys. Returns kConfig if the file or that of the retired keys is unreadable or invalid.
@@ -29,11 +29,11 @@ class KeyFile {
   // Returns the text of those keys whose ids are in `wanted`, in that order.
   std::string TextOf(const std::vector<KeyId>& wanted) const;
 
-  // Puts the keys in the text `keys` first, even if the file has them already.
+  // Moves or inserts the keys in the text `keys` at the front of the file.
   Status PutFirst(std::string_view keys);
   // Appends those keys in the text `keys` that the file lacks.
   Status PutLast(std::string_view keys);
-  // Moves these keys to the file of the retired ones. The caller must have made sure that nobody needs them.
+  // Moves keys to the file of retired keys. The caller must have checked that no data needs them.
   Status Retire(const std::vector<KeyId>& retired);
 
  private:
@@ -41,9 +41,9 @@ class KeyFile {
   Result<std::string> Read(std::string_view suffix) const;
   Status Store(std::string_view suffix, std::string text, std::string* stored);
 
-  std::string path_;  // Without symbolic links.
+  std::string path_;  // with symbolic links resolved
   std::unique_ptr<Descriptor> lock_ = std::make_unique<Descriptor>();
-  // ListKeys accepts both texts.
+  // Both texts are valid input for ListKeys.
   std::string text_;
   std::string retired_text_;
 };

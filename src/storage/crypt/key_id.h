@@ -1,4 +1,3 @@
-// Names master keys without revealing them.
 #pragma once
 
 #include <cstdint>
@@ -7,9 +6,10 @@
 
 namespace kiwi::storage {
 
-// An id is the first 8 bytes of the SHA-256 of a key's lower-case hexadecimal digits.
+// Identifies a master key without revealing it: the first 8 bytes of the SHA-256 of its lower-case
+// hex digits.
 using KeyId = uint64_t;
-// This id stands for data that are not encrypted.
+// The id of "none", which stands for unencrypted data.
 inline constexpr KeyId kNoKey = 0;
 
 // Returns 16 hexadecimal digits, or "none".

@@ -1,4 +1,3 @@
-// Fetches the text with the master keys from a file, or from a command that asks a key management service.
 #pragma once
 
 #include <atomic>
@@ -11,10 +10,11 @@ namespace kiwi::storage {
 
 inline constexpr size_t kKeyTextBytesMax = 64 << 10;
 
-// At most one of `file` and `command` may be set.
+// Where the master keys come from: a file, or a command that asks a key management service. At most
+// one of `file` and `command` may be set.
 struct KeySource {
   std::string file = {};
-  std::string command = {};  // /bin/sh runs it. It prints the keys, and exits with 0.
+  std::string command = {};  // Run by /bin/sh. Must print the keys and exit with 0.
   int64_t timeout_ms = 10'000;
 
   bool empty() const { return file.empty() && command.empty(); }

@@ -1,5 +1,3 @@
-// Holds the master keys of a process. The first one encrypts new data, and all of them decrypt. The word "none" counts
-// as a key that stands for unencrypted data, so turning encryption on or off is a rotation like any other.
 #pragma once
 
 #include <atomic>
@@ -22,14 +20,16 @@ struct ListedKey {
 // Reads keys that are separated by white space. A # begins a comment. Errors are kConfig.
 Result<std::vector<ListedKey>> ListKeys(std::string_view text);
 
-// The class is thread-safe.
+// The master keys of a process. The first one encrypts new data, and all of them decrypt.
+// Thread-safe.
 class Keyring {
  public:
   // Returns a keyring that has only "none".
   static std::shared_ptr<Keyring> Plain();
   // Parses the text of a key file, which must have at least one key.
   static Result<std::shared_ptr<Keyring>> Parse(std::string_view text);
-  // Fetches and parses the keys, which must not encrypt anything. See KeySource::Fetch for `cancelled`.
+  // Fetches and parses the keys without making their file durable, so they must not be used to
+  // encrypt. See KeySource::Fetch for `cancelled`.
   static Result<std::shared_ptr<Keyring>> Peek(const KeySource& source,
                                                const std::atomic<bool>* cancelled);
   // Fetches the keys and makes their file durable, because data are only as durable as their key. An empty source
@@ -61,7 +61,7 @@ class Keyring {
   void SetKeys(std::vector<MasterKey> keys) KIWI_EXCLUDES(mu_);
   Status Missing(KeyId id) const;
 
-  KeySource source_;  // It is constant once Load returns.
+  KeySource source_;  // constant after Load
   std::atomic<KeyId> current_{kNoKey};
   std::atomic<bool> allows_plain_{true};
   mutable Mutex mu_;

@@ -19,7 +19,7 @@ constexpr size_t kWrappedKeyOffset = kSealedMagic.size() + sizeof(kSealedVersion
 constexpr size_t kBindingOffset = kWrappedKeyOffset + kWrappedKeyBytes;
 constexpr size_t kSealedHeaderBytes =
     kBindingOffset + sizeof(FileRole) + sizeof(uint64_t) + kCrcBytes;
-// Every piece holds this much, except for the last one, which holds less. So a file cannot be cut unnoticed.
+// Every piece has this size except the last, which is shorter. That makes truncation detectable.
 constexpr size_t kPiecePlainBytes = 8 << 10;
 constexpr size_t kPieceStoredBytes = kPiecePlainBytes + kTagBytes + kCrcBytes;
 constexpr char kTextName[] = "text";
@@ -48,7 +48,7 @@ Result<std::string> ReadUpTo(const FileReader& file, uint64_t offset, size_t siz
 // Returns nullopt if the file is not encrypted.
 Result<std::optional<std::string>> ReadSealedHeader(const FileReader& file) {
   Result<std::string> header = ReadUpTo(file, 0, kSealedHeaderBytes);
-  // An engine reports an unreadable table like any other error of the system.
+  // Engines report an unreadable table as a generic I/O error.
   if (!header.ok()) return Status(StatusCode::kCorruption, std::string(header.status().message()));
   if (!header->starts_with(kSealedMagic)) return std::optional<std::string>();
   if (std::string_view in = *header; in.size() != kSealedHeaderBytes || !TakeCrc(0, &in))
@@ -146,8 +146,8 @@ class SealedWriter final : public FileWriter {
   const std::unique_ptr<FileWriter> file_;
   const std::unique_ptr<Sealer> sealer_;
   std::string header_;
-  std::string piece_;      // These plain bytes do not fill a piece yet.
-  std::string unwritten_;  // These bytes are ready for the file.
+  std::string piece_;      // plain bytes that do not fill a piece yet
+  std::string unwritten_;  // encrypted bytes, ready to be written
   bool ended_ = false;
 };
 

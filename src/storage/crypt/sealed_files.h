@@ -1,5 +1,6 @@
-// Encrypts files above any implementation of Files (docs/formats.md, "Encrypted files"). Each file has a data key
-// of its own, which lies in its header. So a copy of the stored bytes, such as a backup, needs only the master key.
+// Encryption on top of any implementation of Files (docs/formats.md, "Encrypted files"). Each file
+// has its own data key, wrapped in its header. So a copy of the stored bytes, such as a backup,
+// needs only the master key.
 #pragma once
 
 #include <memory>

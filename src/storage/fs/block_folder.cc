@@ -38,7 +38,7 @@ bool WriteBlocks(int fd, uint64_t offset, std::string_view blocks) {
   return true;
 }
 
-// --- the system's files ---
+// --- real files ---
 
 class SystemBlockFile final : public BlockFile {
  public:
@@ -77,8 +77,8 @@ class SystemBlockFile final : public BlockFile {
     return {};
   }
 
-  // The system reports a failed sync once. The lock keeps a second caller from taking the sync after
-  // it for a success.
+  // The kernel reports a failed sync only once. The lock keeps a concurrent caller from mistaking
+  // its own sync for a success.
   Status Sync() override {
     MutexLock lock(sync_mu_);
     if (failed_.load(std::memory_order_acquire)) return RefusedAfterError(path_);
@@ -110,9 +110,9 @@ class SystemBlockFile final : public BlockFile {
     return status;
   }
 
-  // Lets the system write steadily, so that the next sync finds little left.
+  // Starts writeback early, so that the next sync has little left to do.
   void WriteBehind(uint64_t offset, uint64_t end) {
-    begun_ = std::min(begun_, offset);  // a file may be written from its beginning again
+    begun_ = std::min(begun_, offset);  // The file may be rewritten from its start.
     if (end - begun_ < kWriteBehindBytes) return;
     const auto begin = static_cast<off_t>(begun_);
     (void)sync_file_range(cached_fd_, begin, static_cast<off_t>(end) - begin,
@@ -125,14 +125,14 @@ class SystemBlockFile final : public BlockFile {
   const std::string path_;
   const bool direct_;
   int direct_fd_ = -1;
-  // Through the page cache: for writes that need not be durable yet, and for all where there is no
-  // direct I/O. Opened when first needed, before cached_writes_ is raised.
+  // Buffered descriptor, for unsynced writes and for file systems without direct I/O. Opened on
+  // first use, before cached_writes_ is incremented.
   int cached_fd_ = -1;
   uint64_t size_ = 0;
-  uint64_t begun_ = 0;  // the system was told to write what lies before; of the thread that writes
+  uint64_t begun_ = 0;  // Writeback has been started up to here. Writer thread only.
   std::atomic<bool> failed_{false};
   std::atomic<uint64_t> cached_writes_{0};
-  std::atomic<uint64_t> synced_{0};  // so many of them are durable
+  std::atomic<uint64_t> synced_{0};  // durable part of cached_writes_
   Mutex sync_mu_;
 };
 
@@ -176,7 +176,7 @@ class UnfinishedFile {
   bool finished_ = false;
 };
 
-// Some file systems take the flags and refuse the first write.
+// Some file systems accept the flags, and then refuse the first write.
 bool TakesDirectWrites(const std::string& folder) {
   const std::string path = folder + "/direct" + kUnfinished;
   const int fd =
@@ -228,7 +228,7 @@ class SystemBlockFolder final : public BlockFolder {
   const bool direct_;
 };
 
-// --- a FaultInjectionFs's files ---
+// --- files of a FaultInjectionFs ---
 
 class FaultBlockFile final : public BlockFile {
  public:

@@ -41,7 +41,7 @@ class BlockBuffer {
   size_t size_ = 0;
 };
 
-// Threads: one writes at a time; Sync and Read may run beside it.
+// One thread writes at a time. Sync and Read may run concurrently with it.
 class BlockFile {
  public:
   virtual ~BlockFile() = default;
@@ -58,8 +58,8 @@ class BlockFile {
 class BlockFolder {
  public:
   enum class Blocks {
-    kWritten,   // later writes are quick; creating the file writes all of it
-    kReserved,  // the space is taken, but nothing is written yet
+    kWritten,   // filled with zeros at creation, so later writes are fast
+    kReserved,  // allocated, but not written
   };
 
   virtual ~BlockFolder() = default;
@@ -73,7 +73,7 @@ class BlockFolder {
   virtual Result<std::unique_ptr<BlockFile>> Open(const std::string& name) const = 0;
   // Not durable: the file may be there again after a crash.
   virtual Status Remove(const std::string& name) = 0;
-  // How writes become durable, for the server's log.
+  // Describes how writes become durable, for log messages.
   virtual std::string_view SyncMethod() const = 0;
 };
 

@@ -36,7 +36,7 @@ Result<std::unique_ptr<DirectoryLock>> DirectoryLock::Take(const std::string& di
     return Status(StatusCode::kBusy, "the directory " + directory + " is in use by " + OwnerIn(fd) +
                                          "; stop it, or choose another directory");
   }
-  // For the message above only: it does not matter if a full disk keeps it from being written.
+  // The pid only improves the error message above, so a failed write is ignored.
   const std::string pid = std::to_string(getpid()) + "\n";
   if (ftruncate(fd, 0) != 0 || pwrite(fd, pid.data(), pid.size(), 0) < 0) errno = 0;
   return lock;

@@ -1,6 +1,5 @@
-// Locks a directory for one user. The storage engines take their own locks too late, after Kiwi has
-// checked their files and removed incomplete writes. Released when destroyed, or when the process
-// ends.
+// An exclusive lock on a directory, held until destruction or the end of the process. The engines'
+// own locks come too late, because Kiwi checks and repairs their files before it opens them.
 #pragma once
 
 #include <memory>
@@ -14,8 +13,8 @@ class DirectoryLock {
  public:
   // kBusy names the process that holds the lock.
   static Result<std::unique_ptr<DirectoryLock>> Take(const std::string& directory);
-  // Keeps users out while the caller reads the directory, and changes nothing in it. Readers do not
-  // exclude each other. The result is null if the directory has no lock file, as in a copy.
+  // Takes a shared lock, which excludes writers, without changing the directory. Returns null if
+  // the directory has no lock file, as in a copy.
   static Result<std::unique_ptr<DirectoryLock>> TakeForReading(const std::string& directory);
   ~DirectoryLock();
   DirectoryLock(const DirectoryLock&) = delete;

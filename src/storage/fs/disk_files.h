@@ -1,5 +1,3 @@
-// Access to a database's directory for the checks around an engine: through the FaultInjectionFs if there
-// is one, otherwise directly.
 #pragma once
 
 #include <cstdint>
@@ -11,7 +9,8 @@
 
 namespace kiwi::storage {
 
-// Not thread-safe; short-lived. `fault_fs` may be null.
+// Accesses a database's directory for the checks around an engine, through `fault_fs` unless that
+// is null. Short-lived and not thread-safe.
 class DiskFiles {
  public:
   DiskFiles(std::string directory, FaultInjectionFs* fault_fs);

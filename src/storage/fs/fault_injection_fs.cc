@@ -33,7 +33,7 @@ std::string DirectoryOf(const std::string& path) {
 std::string NameOf(const std::string& path) {
   return std::filesystem::path(path).filename().string();
 }
-// A directory's own path, without a slash at its end.
+// Normalises a directory's path, without a trailing slash.
 std::string DirectoryPath(const std::string& path) {
   std::string normal = Normal(path);
   while (normal.size() > 1 && normal.back() == '/') normal.pop_back();
@@ -42,7 +42,7 @@ std::string DirectoryPath(const std::string& path) {
 
 }  // namespace
 
-// A file, whatever its name. Guarded by the FaultInjectionFs's mutex.
+// A file independent of its name, like an inode. Guarded by the FaultInjectionFs's mutex.
 class FaultInjectionFs::Node {
  public:
   Node() = default;
@@ -55,7 +55,7 @@ class FaultInjectionFs::Node {
   uint64_t size() const { return real_size_ + tail_.size(); }
   uint64_t unsynced() const { return real_size_ + tail_.size() - synced_size_; }
 
-  // A file that is there already.
+  // Opens an existing real file.
   Status Attach(const std::string& path) {
     fd_ = open(path.c_str(), O_RDWR | O_CLOEXEC);
     if (fd_ < 0) return SystemError("cannot open " + path);
@@ -78,7 +78,7 @@ class FaultInjectionFs::Node {
     return {};
   }
 
-  // From now on the synced part of the file is real.
+  // Creates the real file, to which the synced bytes go from now on.
   Status Link(const std::string& path) {
     fd_ = open(path.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0644);
     if (fd_ < 0) return SystemError("cannot create " + path);
@@ -105,7 +105,7 @@ class FaultInjectionFs::Node {
     for (auto& [offset, sector] : changed_) sector.lost = true;
   }
 
-  // The part of the unsynced data that a crash happened to keep.
+  // Simulates a crash that keeps a random part of the unsynced data.
   void Tear(Random* random) {
     if (fd_ < 0) return;
     for (const auto& [offset, sector] : changed_) {
@@ -182,9 +182,9 @@ class FaultInjectionFs::Node {
     return {};
   }
 
-  int fd_ = -1;               // of the real file, if it has become real
-  uint64_t real_size_ = 0;    // bytes there
-  std::string tail_;          // what follows them
+  int fd_ = -1;  // the real file; -1 until it exists
+  uint64_t real_size_ = 0;
+  std::string tail_;          // bytes after real_size_
   uint64_t synced_size_ = 0;  // above real_size_ while the name is not durable
   uint64_t lost_until_ = 0;
   std::map<uint64_t, Sector> changed_;  // overwritten and not yet real, by offset

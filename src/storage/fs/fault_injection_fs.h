@@ -1,23 +1,22 @@
-// A file system for tests, below a storage backend. It simulates power failures, and injects faults
-// on request (file_faults.h). It sits between an engine's adapter and the real files:
+// A file system that simulates power failures and injects faults (FileFaults). It sits between an
+// engine's adapter and the real files:
 //
-//   - Appended data stay in memory until the file is synced, and only then are written to the real
-//     file. Reads see them at once. The same holds for overwritten sectors.
+//   - Appended data stay in memory until the file is synced, and only then reach the real file.
+//     Reads see them at once.
 //   - Overwritten sectors stay in memory in the same way. A power failure may keep any of them.
 //   - Creating, renaming or deleting a file happens only in memory until its directory is synced.
 //     Then the operations are applied to the real directory, in order.
 //
-// So the real directory always contains exactly what would remain after a power failure. Killing
-// the process loses all unsynced data, and Crash() does the same without ending the process. The
-// real files are not fsynced themselves. So its only use outside tests is with syncs that lie: then
-// it keeps all changes in memory, which lets an engine open on a full disk (managed_backend.h).
+// So the real directory always contains exactly what would survive a power failure. Killing the
+// process loses all unsynced data, and Crash() does the same within the process. The real files are
+// never fsynced. Outside tests, it serves only as an in-memory overlay: with lying syncs it writes
+// nothing, which lets an engine open on a full disk (managed_backend.h).
 //
-// A failed sync loses its data permanently, as on Linux: a later sync of that file succeeds and
-// leaves zeros in their place, or what was there before they were overwritten. New directories are
-// created at once.
+// A failed sync loses its data permanently, as on Linux: a later sync of that file succeeds, and
+// leaves zeros or the old contents in their place. New directories are created at once.
 //
-// Thread-safe. Paths are absolute or relative to the working directory. Nobody else may use the
-// files while the FaultInjectionFs knows them.
+// Thread-safe. Paths are absolute or relative to the working directory. Nothing else may access the
+// files while a FaultInjectionFs manages them.
 #pragma once
 
 #include <cstdint>
@@ -49,8 +48,8 @@ class FaultInjectionFs {
   // on; see session().
   void Crash(Tails tails = Tails::kDrop);
 
-  // An adapter reads this once and passes it to each call, which identifies users from before a
-  // crash.
+  // Changes with each Crash. An adapter reads it once and passes it to every call, so that calls
+  // from before a crash fail.
   uint64_t session() const;
 
   class Node;
@@ -64,7 +63,7 @@ class FaultInjectionFs {
   Result<Handle> Create(uint64_t session, const std::string& path);  // replaces a file of that name
   Result<Handle> Open(uint64_t session, const std::string& path);
   Status Append(const Handle& handle, std::string_view data);
-  // Whole sectors of 512 bytes, of a synced file and within it. Takes no space.
+  // Overwrites whole 512-byte sectors inside a synced file. Needs no free space.
   Status Overwrite(const Handle& handle, uint64_t offset, std::string_view sectors);
   Status Sync(const Handle& handle);
   Result<size_t> Read(const Handle& handle, uint64_t offset, size_t size, char* out);

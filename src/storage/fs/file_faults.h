@@ -1,5 +1,5 @@
-// Faults of a FaultInjectionFs. All functions are thread-safe. Counts start with the call; 0, empty or
-// "off" ends a fault.
+// The faults of a FaultInjectionFs. Thread-safe. Counts start at the call; 0, empty or "off" ends a
+// fault.
 #pragma once
 
 #include <chrono>
@@ -15,7 +15,6 @@ namespace kiwi::storage {
 
 class FileFaults {
  public:
-  // Result of a sync.
   enum class SyncOutcome { kDone, kFails, kLies };
 
   explicit FileFaults(uint64_t seed) : random_(seed) {}

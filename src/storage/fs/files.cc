@@ -18,18 +18,20 @@
 namespace kiwi::storage {
 namespace {
 
-// --- the system's ---
+// --- real files ---
 
-// Holds on to a file that loses its name, and then frees its blocks in steps. The file system would free a
-// gigabyte at once, and every sync on the disk would wait for that: up to 0.3 s. A step of 2 MB takes 0.5 ms.
-class LosesItsName {
+// Keeps a file open while it is unlinked, and then frees its blocks in steps. The file system would
+// free a gigabyte at once, stalling every sync on the disk for up to 0.3 s. A step of 2 MB takes
+// 0.5 ms.
+class GradualUnlink {
  public:
-  explicit LosesItsName(const std::string& path) : fd_(open(path.c_str(), O_RDWR | O_CLOEXEC)) {}
+  explicit GradualUnlink(const std::string& path) : fd_(open(path.c_str(), O_RDWR | O_CLOEXEC)) {}
 
   void Free() {
     struct stat stat{};
     if (fd_.get() < 0 || fstat(fd_.get(), &stat) != 0 || stat.st_nlink != 0) return;
-    if (flock(fd_.get(), LOCK_EX | LOCK_NB) != 0) return;  // somebody reads it, and frees it later
+    // A reader has it open; it is freed later.
+    if (flock(fd_.get(), LOCK_EX | LOCK_NB) != 0) return;
     const off_t step = std::max<off_t>(kStepBytes, stat.st_size / kStepsMax);
     for (off_t size = stat.st_size; size > step;) {
       size -= step;
@@ -54,7 +56,7 @@ class SystemWriter final : public FileWriter {
     written_ += std::ssize(bytes);
     return WriteAll(fd_.get(), bytes, path_);
   }
-  // The system reports an error once. Later syncs could succeed although data are lost.
+  // The kernel reports an error only once, so a later sync could succeed although data are lost.
   Status Sync() override {
     if (failure_.ok() && fdatasync(fd_.get()) != 0) failure_ = FileError("sync", path_);
     if (failure_.ok()) synced_ = written_;
@@ -68,8 +70,8 @@ class SystemWriter final : public FileWriter {
   const std::string path_;
   const Descriptor fd_;
   off_t written_ = 0;
-  off_t synced_ = 0;  // of written_
-  Status failure_;    // of a sync
+  off_t synced_ = 0;  // durable part of written_
+  Status failure_;    // first failed sync
 };
 
 class SystemReader final : public FileReader {
@@ -79,7 +81,7 @@ class SystemReader final : public FileReader {
     if (fd_.get() >= 0)
       size_ = static_cast<uint64_t>(std::max<off_t>(0, lseek(fd_.get(), 0, SEEK_END)));
   }
-  // Returns false if the file has just lost its name and its blocks (LosesItsName).
+  // Returns false if the file has just been unlinked and is being truncated (GradualUnlink).
   bool Lock() const { return flock(fd_.get(), LOCK_SH | LOCK_NB) == 0 || errno != EWOULDBLOCK; }
   bool opened() const { return fd_.get() >= 0; }
 
@@ -120,14 +122,14 @@ class SystemFiles final : public Files {
     }
   }
   Status Replace(const std::string& from, const std::string& to) override {
-    LosesItsName old(Path(to));
+    GradualUnlink old(Path(to));
     if (rename(Path(from).c_str(), Path(to).c_str()) != 0) return FileError("rename", Path(from));
     KIWI_RETURN_IF_ERROR(SyncDirectory(directory_));
     old.Free();
     return {};
   }
   Status Remove(const std::string& name) override {
-    LosesItsName old(Path(name));
+    GradualUnlink old(Path(name));
     if (unlink(Path(name).c_str()) != 0 && errno != ENOENT) return FileError("remove", Path(name));
     old.Free();
     return {};
@@ -142,7 +144,7 @@ class SystemFiles final : public Files {
   const std::string directory_;
 };
 
-// --- a FaultInjectionFs's ---
+// --- files of a FaultInjectionFs ---
 
 class FaultFile final : public FileWriter, public FileReader {
  public:

@@ -18,8 +18,8 @@ class FileWriter {
   virtual ~FileWriter() = default;
   virtual Status Append(std::string_view bytes) = 0;  // kNoSpace, kIo
   virtual Status Sync() = 0;
-  // For whoever may wait for the disk: syncs if much was appended since the last time. All other syncs on the disk
-  // would wait for that (docs/decisions/036).
+  // Syncs if much was appended since the last sync, and may block. One large sync at the end would
+  // stall all other syncs on the disk (docs/decisions/036).
   virtual Status SyncPart() { return {}; }
 };
 

@@ -27,7 +27,8 @@ Status ToStatus(const std::error_code& error, std::string_view what, const std::
   return FileError(what, path);
 }
 
-// Callers take kNotFound for the absence of a file that they wanted to read.
+// Maps kNotFound to another code, because callers take it to mean that a file to be read is
+// missing.
 Status WriteError(std::string_view what, const std::string& path) {
   const Status error = FileError(what, path);
   return error.code() == StatusCode::kNotFound
@@ -213,7 +214,7 @@ Status SyncForeignFile(const std::string& path) {
   if (!IsRegularFile(path)) return {};
   KIWI_RETURN_IF_ERROR(SyncIfWritable(path, fsync));
   for (const std::string& parent : {ParentPath(CanonicalPath(path)), ParentPath(path)}) {
-    // A directory with secrets may let this user open its files, but not itself.
+    // A directory with secrets may be searchable but not readable.
     const bool readable = access(parent.c_str(), R_OK) == 0;
     KIWI_RETURN_IF_ERROR(readable ? SyncIfWritable(parent, fsync) : SyncIfWritable(path, syncfs));
   }
@@ -327,7 +328,7 @@ Status NewFile::CreatePartial() {
     if (!created) fd_.Reset(open(partial_.c_str(), kFlags));
     if (fd_.get() < 0 && errno == ENOENT) continue;
     if (fd_.get() < 0) return FileError("remove", partial_);
-    // On a file system without locks, writers are not told apart.
+    // On a file system without locks, concurrent writers go undetected.
     if (flock(fd_.get(), (created ? LOCK_SH : LOCK_EX) | (replaces_ ? 0 : LOCK_NB)) != 0) {
       if (errno == EWOULDBLOCK) return {StatusCode::kBusy, path_ + " is being written already"};
       if (errno == EINTR) continue;
@@ -345,7 +346,7 @@ Status NewFile::Commit() {
   if (replaces_) {
     if (rename(from, to) != 0) return WriteError("replace", path_);
   } else if (renameat2(AT_FDCWD, from, AT_FDCWD, to, RENAME_NOREPLACE) != 0) {
-    // Some file systems have no links, others not this renaming.
+    // Some file systems lack hard links, and others lack RENAME_NOREPLACE.
     if (errno == EEXIST || link(from, to) != 0) {
       return errno == EEXIST ? AlreadyExists(path_) : WriteError("create", path_);
     }

@@ -43,14 +43,14 @@ Status WriteAll(int fd, std::string_view bytes, const std::string& path);
 // As dirname(3) and basename(3): the parent of "a" is ".", and trailing slashes do not count.
 std::string ParentPath(const std::string& path);
 std::string FileName(const std::string& path);
-// Also drops "." and surplus slashes. Keeps "..", whose meaning depends on links.
+// Also drops "." and redundant slashes. Keeps "..", whose meaning depends on links.
 std::string AbsolutePath(const std::string& path);
 // Resolves the links in the part of the path that exists. Returns `path` after an error.
 std::string CanonicalPath(const std::string& path);
 
 // --- Queries ---
 
-// Returns false only if the name is known to be absent. A link that leads nowhere exists.
+// Returns false only if the name is known to be absent. A dangling link exists.
 bool Exists(const std::string& path);
 // These follow links, and return false after an error.
 bool IsDirectory(const std::string& path);
@@ -59,12 +59,12 @@ bool IsSameFile(const std::string& a, const std::string& b);
 
 // Returns the names in ascending order.
 Result<std::vector<std::string>> ListDirectory(const std::string& path);
-// Takes a directory that cannot be listed for an empty one.
+// Like ListDirectory, but returns no names on error.
 std::vector<std::string> NamesIn(const std::string& path);
 
 struct DiskSpace {
   uint64_t total_bytes = 0;
-  uint64_t free_bytes = 0;  // Without the reserve of the superuser.
+  uint64_t free_bytes = 0;  // excluding the superuser's reserve
 };
 Result<DiskSpace> DiskSpaceOf(const std::string& path);
 
@@ -74,12 +74,12 @@ Result<DiskSpace> DiskSpaceOf(const std::string& path);
 Status CreateDirectories(const std::string& path);
 // Creates a private directory whose path is `prefix` and six random characters. Not durable.
 Result<std::string> CreateTemporaryDirectory(const std::string& prefix);
-// Creates the directory if needed, and a file in it for a moment, because permissions do not show a
-// read-only mount.
+// Creates the directory if needed, and then a temporary file in it, because permissions do not
+// reveal a read-only mount.
 Status CheckWritable(const std::string& directory);
 Status SyncDirectory(const std::string& path);
-// Makes the contents and the name of an operator's file durable. It may be a pipe, or lie behind links
-// or on a read-only mount.
+// Makes the contents and the name of an operator's file durable. Tolerates pipes, symbolic links
+// and read-only mounts.
 Status SyncForeignFile(const std::string& path);
 // Waits until no other process or object holds this lock, which lasts as long as `lock`.
 Status LockDirectory(const std::string& path, Descriptor* lock);
@@ -97,13 +97,13 @@ Status CopyFile(const std::string& from, const std::string& to);
 // Suffix of a file or directory that is being written, or whose writer was interrupted.
 inline constexpr char kPartialSuffix[] = ".partial";
 
-// A file that appears under its path whole or not at all. Until then its name has kPartialSuffix, and
-// its writer holds a lock, so the next writer can tell what an interrupted one has left, and removes it.
-// Not thread-safe.
+// A file that appears under its path atomically. Until Commit, its name ends in kPartialSuffix and
+// its writer holds a lock on it. The next writer removes a partial file that nobody has locked. Not
+// thread-safe.
 class NewFile {
  public:
   enum class IfExists : uint8_t {
-    kFail,     // kInvalidArgument, or kBusy while another writer is at work.
+    kFail,     // kInvalidArgument, or kBusy while another writer is active
     kReplace,  // Waits for another writer.
   };
 
@@ -113,8 +113,8 @@ class NewFile {
   NewFile& operator=(const NewFile&) = delete;
 
   Status Create();  // The file is private to its owner.
-  // Gives the file the owner, group, mode and ACL of `model`, if that exists. Fails if this user may
-  // not give files to that owner or group; the file then has as much of the rest as is safe.
+  // Copies the owner, group, mode and ACL of `model`, if it exists. Fails if this user may not
+  // assign that owner or group, after copying as much of the rest as is safe.
   Status CopyAccess(const std::string& model);
   Status Append(std::string_view bytes) { return WriteAll(fd_.get(), bytes, partial_); }
   Status Commit();

@@ -14,15 +14,15 @@ class FolderWatch {
   // Watches a folder that this process has locked (DirectoryLock). A folder without a lock is
   // ignored.
   explicit FolderWatch(const std::string& folder);
-  // kIo: the path leads to another folder, or to none. Ok again once the folder is back. Costs one
-  // stat; any thread that may access the disk.
+  // Returns kIo while the path leads to another folder, or to none. Costs one stat, so the thread
+  // must be allowed to block.
   Status Check() const;
 
  private:
   std::string folder_;
   std::string lock_file_;
   uint64_t device_ = 0;
-  uint64_t inode_ = 0;  // of the lock file, because a folder may also be emptied; 0: not watched
+  uint64_t inode_ = 0;  // The lock file's, which also detects an emptied folder. 0 if not watched.
 };
 
 }  // namespace kiwi::storage

@@ -1,4 +1,3 @@
-// Tells a file that the disk cannot return from other reasons for a failed read.
 #pragma once
 
 #include <cerrno>

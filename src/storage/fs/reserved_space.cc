@@ -10,7 +10,7 @@ namespace kiwi::storage {
 
 bool ReservedSpace::Take() {
   if (held_) return true;
-  // A failed attempt would briefly take all that is left.
+  // Check first, because a failed fallocate would briefly fill the disk.
   const Result<DiskSpace> disk = DiskSpaceOf(folder_);
   if (disk.ok() && disk->free_bytes < bytes_ + bytes_ / 4) return false;
   fd_.Reset(open(folder_.c_str(), O_TMPFILE | O_WRONLY | O_CLOEXEC, 0600));

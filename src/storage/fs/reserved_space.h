@@ -1,5 +1,5 @@
-// Disk space that is held in a file without a name, so that no copy or backup of a folder contains it.
-// The system frees it when the process ends.
+// Reserves disk space in an unnamed file, so that no copy or backup of the folder contains it. The
+// kernel frees it when the process ends. Not thread-safe.
 #pragma once
 
 #include <cstdint>
@@ -10,13 +10,12 @@
 
 namespace kiwi::storage {
 
-// Not thread-safe.
 class ReservedSpace {
  public:
   ReservedSpace(std::string folder, uint64_t bytes) : folder_(std::move(folder)), bytes_(bytes) {}
 
-  // Takes the space unless it is held already. Returns false if the disk lacks it and a quarter
-  // more. A file system that cannot reserve space counts as having it.
+  // Reserves the space unless it is held already. Returns false unless 125 % of it is free.
+  // Succeeds on a file system that cannot reserve space.
   bool Take();
   void Release();
 

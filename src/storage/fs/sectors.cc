@@ -11,7 +11,7 @@ namespace kiwi::storage {
 namespace {
 
 constexpr size_t kCrcOffset = kSectorBytes - sizeof(uint32_t);
-// Memory for a larger write is given back after it.
+// A larger buffer is freed after its write.
 constexpr size_t kBufferBytesKept = size_t{4} << 20;
 constexpr size_t kBufferBytesMin = size_t{64} << 10;
 
@@ -71,7 +71,7 @@ void SectorWriter::Append(std::string_view bytes) {
 Status SectorWriter::Write(bool sync) {
   const uint64_t written = written_.load(std::memory_order_relaxed);
   if (position_ == written) return sync ? Sync() : Status();
-  // The rest of the last block becomes zeros, and the sectors that changed get their seals.
+  // Pad the last block with zeros, and seal the sectors that changed.
   const uint64_t end = FileOffset(position_) - buffer_begin_;
   const uint64_t size = RoundUpToBlock(end);
   std::memset(buffer_.data() + end, 0, size - end);

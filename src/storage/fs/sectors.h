@@ -1,11 +1,11 @@
-// A stream of bytes in a BlockFile. It is cut into sectors of 512 bytes, the unit that a disk writes
-// as a whole. Each ends with a mark of the stream and a checksum of its own, so that a reader can
-// tell apart what no length or checksum of a whole record could:
+// A byte stream in a BlockFile, split into sectors of 512 bytes, the unit that a disk writes
+// atomically. Each sector ends with the stream's mark and its own checksum. So a reader can tell
+// two cases apart, which a checksum per record could not:
 //
-//   a write that a crash has torn   each sector is intact, but some are not of this stream, or old
-//   damage                          a sector is neither
+//   torn write   every sector is intact, but some are old or belong to another stream
+//   damage       a sector fails its checksum
 //
-// Positions count the stream's bytes from the begin of the file, without marks and checksums.
+// Positions count the stream's bytes from the start of the file, excluding marks and checksums.
 #pragma once
 
 #include <atomic>
@@ -21,7 +21,7 @@
 namespace kiwi::storage {
 
 inline constexpr size_t kSectorBytes = 512;
-// Behind them: mark u32, CRC-32C u32 of all before.
+// The content is followed by the mark (u32) and a CRC-32C of both (u32).
 inline constexpr size_t kSectorContentBytes = kSectorBytes - 2 * sizeof(uint32_t);
 // Bytes of the stream in a block.
 inline constexpr size_t kBlockContentBytes = kBlockBytes / kSectorBytes * kSectorContentBytes;
@@ -38,19 +38,20 @@ constexpr uint64_t FileBytes(uint64_t content_bytes) {
                         kSectorBytes);
 }
 
-// Appends to a stream. Bytes that were written never change, although their sector and block may be
-// written again together with what follows.
+// Appends to a stream. Written bytes never change, although their block may be rewritten along with
+// later bytes.
 //
-// Threads: Sync(), durable() and synced() may run beside all other functions, which belong to one thread.
+// Sync(), durable() and synced() may run concurrently with the other methods, which belong to one
+// thread.
 class SectorWriter {
  public:
-  // `position` must be the begin of a block. Nothing before it is written.
+  // `position` must be the start of a block. Earlier bytes are not touched.
   SectorWriter(std::shared_ptr<BlockFile> file, uint32_t mark, uint64_t position);
 
-  // Prepares memory for so many more bytes.
+  // Reserves memory for `bytes` more bytes.
   void Reserve(uint64_t bytes);
   void Append(std::string_view bytes);
-  // Writes what was appended since the last call, at once.
+  // Writes all pending bytes with one call.
   Status Write(bool sync);
   Status Sync();
 
@@ -76,7 +77,7 @@ class SectorWriter {
   std::atomic<uint64_t> buffer_bytes_{0};
 };
 
-// Reads a stream, as it was when each part of it was first asked for. Used by one thread.
+// Reads a stream. Sectors are cached, so later writes to them may not be seen. Not thread-safe.
 class SectorReader {
  public:
   enum class Found {
@@ -88,8 +89,8 @@ class SectorReader {
   // Reads about `window_bytes` of the file at a time.
   SectorReader(std::shared_ptr<const BlockFile> file, uint32_t mark, size_t window_bytes);
 
-  // Replaces *out by the bytes at [position, position + bytes), which are valid only if all were
-  // found. Errors: the file cannot be read.
+  // Replaces *out with the bytes at [position, position + bytes), which are valid only for kAll.
+  // Returns an error if the file cannot be read.
   Result<Found> Read(uint64_t position, uint64_t bytes, std::string* out);
   // Offset in the file of the first sector that was not found by the last call.
   uint64_t failed_offset() const { return failed_offset_; }
@@ -107,8 +108,9 @@ class SectorReader {
   uint64_t failed_offset_ = 0;
 };
 
-// Returns the content of the first intact sector in the file's first block, whose sectors are copies of
-// each other. Empty: none was written. kCorruption: all are damaged.
+// Returns the content of the first intact sector in the file's first block, whose sectors are
+// copies of each other. Returns an empty string if none was written, and kCorruption if all are
+// damaged.
 Result<std::string> ReadFirstBlock(const BlockFile& file);
 
 }  // namespace kiwi::storage

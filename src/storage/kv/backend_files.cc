@@ -26,7 +26,7 @@ constexpr std::string_view kDatabaseFolderPrefix = "db-";
 
 struct DatabaseLink {
   std::string engine;
-  std::string folder;  // It is empty for a plain file.
+  std::string folder;  // empty for a plain file
 };
 
 std::string EncodeDatabaseLink(const DatabaseLink& link) {
@@ -77,7 +77,7 @@ class BackendFiles final : public Files {
   }
 
   Result<std::unique_ptr<FileReader>> Open(const std::string& name) const override {
-    MutexLock lock(mu_);  // A database cannot be retired between reading its link and using it.
+    MutexLock lock(mu_);  // Keeps the database from being retired while its link is read.
     KIWI_ASSIGN_OR_RETURN(const DatabaseLink link, ReadDatabaseLink(*links_, name));
     if (link.folder.empty()) return links_->Open(name);
     if (!open_.contains(link.folder)) {
@@ -128,8 +128,9 @@ class BackendFiles final : public Files {
     return links_->Replace(kUnfinishedLinkName, name);
   }
 
-  // Removes the databases that no link names, including those that a crash has left. The links must be
-  // durable. Opening the directory does not do this, or a damaged link would cost its intact database.
+  // Removes the databases that no link names, such as those left by a crash. The links must be
+  // durable. This is not done on opening, where a damaged link would cause its intact database to
+  // be deleted.
   void RemoveUnlinked() KIWI_REQUIRES(change_mu_) {
     std::set<std::string> unlinked;
     for (std::string& name : NamesIn(options_.path)) {
@@ -146,7 +147,7 @@ class BackendFiles final : public Files {
     for (const std::string& folder : unlinked) RemoveDatabase(folder);
   }
 
-  // Removes the database now, or when its last reader or writer goes.
+  // Removes the database now, or when its last reader or writer is destroyed.
   void RemoveDatabase(const std::string& folder) KIWI_REQUIRES(change_mu_) KIWI_EXCLUDES(mu_) {
     std::erase_if(retired_, [](const auto& entry) { return entry.second.expired(); });
     std::shared_ptr<FileDatabase> database;
@@ -165,7 +166,7 @@ class BackendFiles final : public Files {
   const BackendOptions options_;
   const std::unique_ptr<Files> links_;
 
-  Mutex change_mu_;  // It serialises changes of the links, and is taken before mu_.
+  Mutex change_mu_;  // Serialises changes of the links. Taken before mu_.
   std::map<std::string, std::weak_ptr<FileDatabase>> retired_ KIWI_GUARDED_BY(change_mu_);
 
   mutable Mutex mu_;

@@ -1,7 +1,7 @@
-// Stores files in a backend (docs/decisions/054). Each file is a database of its own, in a folder of the
-// directory, and consists of rows of 128 KB. A small plain file with the file's name, the link, names the
-// engine and that folder. Replacing a file renames its link and deletes the old folder. So the space
-// returns at once, and a new file never depends on a damaged or failed database.
+// Stores files in a backend (docs/decisions/054). Each file is a separate database of 128 KB rows,
+// in a subfolder. A small plain file under the file's own name, the link, names the engine and that
+// subfolder. Replacing a file renames its link and deletes the old subfolder. So the space is freed
+// at once, and a new file never depends on a damaged or failed database.
 #pragma once
 
 #include <memory>

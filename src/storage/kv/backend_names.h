@@ -1,11 +1,10 @@
-// The names of all backends (backends.h), for the table of options.
 #pragma once
 
 #include <string_view>
 
 namespace kiwi::storage {
 
-// Separated by '|', as the choices of an option are.
+// Returns the names of all backends, separated by '|' like the choices of an option.
 std::string_view BackendNames();
 
 }  // namespace kiwi::storage

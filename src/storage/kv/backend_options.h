@@ -1,4 +1,3 @@
-// Options for opening a backend. `server` sets them from the configuration.
 #pragma once
 
 #include <cstddef>
@@ -8,14 +7,14 @@ namespace kiwi::storage {
 
 class FaultInjectionFs;
 
-// The content of the instance decides how its engine is tuned.
+// Selects how the engine is tuned.
 enum class Profile {
   kLog,    // the Raft log: little memory, writes are synced soon, and entries are deleted soon
   kState,  // checkpoints of the keyspace: rows that are compressed already, written in order
 };
 
 struct BackendOptions {
-  std::string name = "rocksdb";  // one of backends.h
+  std::string name = "rocksdb";  // a name from Backends()
   std::string path;              // its directory, created if missing; not used by memory
   Profile profile = Profile::kState;
 

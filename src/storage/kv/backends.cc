@@ -1,4 +1,4 @@
-// Compiled by itself and without another symbol, so that a program can replace it.
+// The only symbol in this object file, so that a program can replace it at link time.
 #include "storage/kv/backends.h"
 
 #include "storage/kv/leveldb/backend.h"

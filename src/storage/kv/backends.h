@@ -1,5 +1,5 @@
-// The storage backends of a program. OpenBackend (factory.h), the choices of the option
-// storage.backend, --print-config and the contract test all read this one list.
+// A storage backend. OpenBackend, the choices of the option storage.backend, --print-config and the
+// contract test all read the list in Backends().
 #pragma once
 
 #include <memory>

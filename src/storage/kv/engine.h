@@ -1,6 +1,3 @@
-// Interface for adapters of on-disk engines. ManagedBackend (managed_backend.h) turns an engine
-// into a Backend: it adds the directory lock, the failed state, Resume and the totals of writes. So
-// an engine need not remember a failure, nor recover while it is open.
 #pragma once
 
 #include <atomic>
@@ -25,7 +22,9 @@ class View {
   std::atomic<int>* views_;
 };
 
-// For all functions, see Backend.
+// The adapter of an on-disk engine; the methods are those of Backend. ManagedBackend adds the
+// directory lock, the failed state, Resume and write statistics, so an engine need not remember a
+// failure or recover while it is open.
 class Engine {
  public:
   virtual ~Engine() = default;

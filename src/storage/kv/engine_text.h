@@ -1,4 +1,4 @@
-// Common helpers of the adapters for RocksDB and LevelDB, whose types have the same names.
+// Helpers for the adapters of RocksDB and LevelDB, whose APIs are nearly identical.
 #pragma once
 
 #include <string>

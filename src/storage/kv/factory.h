@@ -1,4 +1,3 @@
-// Opens a backend by its name. All users of a backend call this function.
 #pragma once
 
 #include <memory>
@@ -9,9 +8,11 @@
 
 namespace kiwi::storage {
 
-// kConfig: unknown backend. kBusy: the directory is open in another process, or in another instance
-// of this one. kCorruption: the damage is named, and nothing was changed. kIo, kNoSpace: disk
-// error.
+// Opens the backend `options.name`. Errors:
+//   kConfig         the name is unknown
+//   kBusy           the directory is already open, in this process or another
+//   kCorruption     the data are damaged; nothing was changed
+//   kIo, kNoSpace   disk error
 Result<std::unique_ptr<Backend>> OpenBackend(const BackendOptions& options);
 
 }  // namespace kiwi::storage

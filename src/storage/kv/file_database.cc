@@ -17,7 +17,7 @@ namespace {
 
 constexpr size_t kFileRowBytes = 128 << 10;
 constexpr uint64_t kUnsyncedRowsMax = 16;
-// This key sorts behind all rows. Keys thus arrive in order, and an engine never has to merge tables.
+// Sorts after all rows. So keys arrive in order, and the engine never has to merge tables.
 constexpr std::string_view kFileSizeKey = "size";
 
 std::string FileRowKey(uint64_t number) {
@@ -26,8 +26,8 @@ std::string FileRowKey(uint64_t number) {
   return key;
 }
 
-// Turns the error of a read into kCorruption if data are lost. The engines report a file that is missing
-// or unreadable like any other error of the system.
+// Turns a read error into kCorruption if data are lost. The engines report a missing or unreadable
+// file as a generic I/O error.
 Status ClassifyReadError(const Status& error, const std::string& path) {
   const auto says = [&error](int number) {
     return error.message().find(std::strerror(number)) != std::string_view::npos;

@@ -1,4 +1,3 @@
-// A database that holds one file of backend_files.h: its bytes in numbered rows, and its size.
 #pragma once
 
 #include <atomic>
@@ -14,7 +13,8 @@
 
 namespace kiwi::storage {
 
-// The class is thread-safe. Its reader and its writer keep it open.
+// A database that holds one file: its bytes in numbered rows, and its size. Its readers and its
+// writer keep it open. Thread-safe.
 class FileDatabase : public std::enable_shared_from_this<FileDatabase> {
  public:
   static Result<std::shared_ptr<FileDatabase>> Create(const BackendOptions& options);

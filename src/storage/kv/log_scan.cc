@@ -29,7 +29,7 @@ struct Record {
   unsigned char type;
 };
 
-// The header is there in full.
+// Requires a complete header at `at`.
 Record HeaderAt(std::string_view file, size_t at) {
   Record record;
   std::memcpy(&record.crc, file.data() + at, sizeof(record.crc));
@@ -55,9 +55,9 @@ bool ValidAt(std::string_view file, size_t at) {
          ChecksumHolds(file, at, record, record.length);
 }
 
-// A batch and a version edit alike begin with bytes that a payload inside of another record could
-// imitate only on purpose; see README.md.
-bool AnythingValidBehind(std::string_view file, size_t damage) {
+// Returns true if a valid record follows the damage. A payload could imitate one only on purpose;
+// see storage/README.md.
+bool ValidRecordFollows(std::string_view file, size_t damage) {
   for (size_t at = BlockEnd(damage); at < file.size(); at += kBlock) {
     if (ValidAt(file, at)) return true;
   }
@@ -68,7 +68,7 @@ bool AnythingValidBehind(std::string_view file, size_t damage) {
   return false;
 }
 
-// True if a crash may have caused the end of the file: parts of it never reached the disk.
+// Returns true if a sector after `from` is all zeros, as if a crash had kept it from the disk.
 bool HasUnwrittenSectors(std::string_view file, size_t from) {
   const size_t first = (from + kSector - 1) / kSector * kSector;
   for (size_t at = first; at < file.size(); at += kSector) {
@@ -106,15 +106,15 @@ std::optional<uint64_t> FindGap(std::string_view file, size_t at) {
   return std::nullopt;
 }
 
-// The file does not go on as it should at `at`.
-LogScan Judge(std::string_view file, size_t at, size_t valid_end, std::string what) {
+// Classifies an invalid record at `at` as a torn tail or as damage.
+LogScan ClassifyInvalid(std::string_view file, size_t at, size_t valid_end, std::string what) {
   LogScan scan;
   scan.valid_end = valid_end;
   scan.offset = at;
   scan.what = std::move(what);
   scan.gap = FindGap(file, at);
   scan.verdict = LogScan::Verdict::kDamaged;
-  if (AnythingValidBehind(file, at)) {
+  if (ValidRecordFollows(file, at)) {
     scan.what += ", with valid records behind it";
     return scan;
   }
@@ -146,23 +146,25 @@ LogScan ScanLog(std::string_view file, size_t prefix, FunctionRef<void(std::stri
     const size_t block_end = BlockEnd(at);
     if (block_end - at < kHeader) {
       const std::string_view trailer = file.substr(at, block_end - at);
-      if (!AllZeros(trailer)) return Judge(file, at, valid_end, "a block's end is not zeros");
+      if (!AllZeros(trailer))
+        return ClassifyInvalid(file, at, valid_end, "a block's end is not zeros");
       at += trailer.size();
       continue;
     }
     if (at + kHeader > file.size()) {
-      return Judge(file, at, valid_end, "a record's header is cut short");
+      return ClassifyInvalid(file, at, valid_end, "a record's header is cut short");
     }
     const Record record = HeaderAt(file, at);
     if (at + kHeader + record.length > std::min(block_end, file.size())) {
-      return Judge(file, at, valid_end, "a record is cut short or its length is damaged");
+      return ClassifyInvalid(file, at, valid_end, "a record is cut short or its length is damaged");
     }
     if (!ChecksumHolds(file, at, record, record.length)) {
-      return Judge(file, at, valid_end, "a record fails its checksum");
+      return ClassifyInvalid(file, at, valid_end, "a record fails its checksum");
     }
     const bool begins = record.type == kFull || record.type == kFirst;
     if (record.type < kFull || record.type > kLast || begins == in_pieces) {
-      return Judge(file, at, valid_end, "a record is of a kind that does not belong here");
+      return ClassifyInvalid(file, at, valid_end,
+                             "a record is of a kind that does not belong here");
     }
     if (begins) pieces.clear();
     pieces.append(file.substr(at + kHeader, std::min(record.length, prefix - pieces.size())));

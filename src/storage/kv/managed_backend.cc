@@ -37,7 +37,7 @@ class ClosedSnapshot final : public Snapshot {
   View view_;
 };
 
-// Opening writes what the logs hold once more, and some small files.
+// Opening rewrites the contents of the logs, and creates some small files.
 Status ProveRoomToOpen(const DiskFiles& files, uint64_t leftover_bytes) {
   uint64_t bytes = uint64_t{1} << 20;
   KIWI_ASSIGN_OR_RETURN(const std::vector<std::string> names, files.List());
@@ -95,7 +95,7 @@ Status ManagedBackend::OpenEngine() {
 Status ManagedBackend::Write(const WriteOptions& options, WriteBatch* batch) {
   ReaderLock lock(gate_);
   if (!failure_.ok()) return failure_.Get();
-  Engine& engine = *engine_;  // the lambda's analysis does not see the lock
+  Engine& engine = *engine_;  // Thread-safety analysis cannot see the lock in the lambda.
   Status status = meter_.Measure(options.sync, batch->SizeBytes(),
                                  [&] { return engine.Write(options, batch); });
   // An invalid batch leaves the engine unchanged.
@@ -158,7 +158,7 @@ Status ManagedBackend::Resume() {
   if (views_ != 0) {
     return {StatusCode::kBusy, "cannot resume while iterators or snapshots are open"};
   }
-  // A folder made anew under this path would be opened as an empty database.
+  // A folder that was re-created under this path would open as an empty database.
   KIWI_RETURN_IF_ERROR(watch_->Check().WithContext("cannot resume"));
   const bool full = engine_ && failure_.Get().code() == StatusCode::kNoSpace;
   KIWI_RETURN_IF_ERROR(ProveRoomToOpen(DiskFiles(options_.path, options_.fault_fs),

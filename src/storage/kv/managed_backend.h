@@ -1,10 +1,10 @@
-// A backend that manages an engine; see engine.h.
+// Turns an on-disk Engine into a Backend.
 //
-// After the first failed write or sync, it writes nothing more. No engine can safely continue after
-// such an error: the operating system may have dropped the data of a failed sync and marked its
-// pages as clean. So Resume() checks that the disk is writable, closes the engine and opens it
-// again. The engine then reads and checks its files, and writes the data to new files with new
-// syncs.
+// After the first failed write or sync, the backend writes nothing more. No engine can safely
+// continue after such an error: the operating system may have dropped the data of a failed sync and
+// marked its pages as clean. So Resume() checks that the disk is writable, closes the engine and
+// opens it again. The engine then reads and checks its files, and writes the data to new files with
+// new syncs.
 //
 // An engine writes when it opens. If the disk is too full for that, it is opened on a file layer
 // that keeps all changes in memory, and the backend counts as failed until Resume().
@@ -49,7 +49,7 @@ class ManagedBackend final : public Backend {
  private:
   ManagedBackend(const EngineKind& kind, const BackendOptions& options)
       : kind_(kind), options_(options) {}
-  // Sets failure_ to whether the new engine can write.
+  // Opens the engine. Sets failure_ if it cannot write, and resets it otherwise.
   Status OpenEngine() KIWI_REQUIRES(gate_);
   // Records the result of a flush or compaction.
   Status RecordCleanup(Status status);
@@ -66,7 +66,7 @@ class ManagedBackend final : public Backend {
   mutable SharedMutex gate_;
   // The files of an engine that was opened on a full disk.
   std::unique_ptr<FaultInjectionFs> overlay_ KIWI_GUARDED_BY(gate_);
-  // null after a failed attempt to reopen it
+  // Null after a failed attempt to reopen it.
   std::unique_ptr<Engine> engine_ KIWI_GUARDED_BY(gate_);
 };
 

@@ -41,7 +41,7 @@ void ManifestSummary::Take(std::string_view record) {
       case kMaxColumnFamily:
         more = GetVarint(&record, &number);
         break;
-      // Tables and other things of variable shape come last.
+      // Fields of variable shape, such as tables, come last and are not needed.
       default:
         more = (tag & kSafeToIgnore) != 0 && GetLengthPrefixed(&record, &text);
     }

@@ -1,5 +1,3 @@
-// The fields of a MANIFEST that the checks before recovery need. RocksDB and LevelDB write the same
-// fields at the start of a version edit: a varint tag each, followed by the value.
 #pragma once
 
 #include <cstdint>

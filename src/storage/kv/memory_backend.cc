@@ -26,7 +26,7 @@ using Versions = std::vector<Version>;
 struct Op {
   enum class Kind : char { kPut, kDelete, kDeleteRange };
   Kind kind;
-  std::string key;  // or the range's begin
+  std::string key;  // for kDeleteRange, the start of the range
   std::string end;
   Value value;
 };
@@ -116,7 +116,7 @@ class Store {
     std::string key;
     Value value;
   };
-  // The first key at or after (or, if `after`, behind) target that is visible at the sequence.
+  // Returns the first key >= target (> target, if `after`) that is visible at sequence `at`.
   std::optional<Found> Ceiling(std::string_view target, bool after, Sequence at) const
       KIWI_EXCLUDES(mu_) {
     std::optional<Found> found;
@@ -143,7 +143,7 @@ class Store {
     return nullptr;
   }
 
-  // Returns the iterator behind `it`, which may be gone.
+  // Returns the successor of `it`, which may be invalidated.
   Map::iterator Set(Map::iterator it, Value value) KIWI_REQUIRES(mu_) {
     Versions& versions = it->second;
     if (versions.empty()) bytes_ += it->first.size();
@@ -159,7 +159,7 @@ class Store {
     return std::next(it);
   }
 
-  // Leaves the newest version only, or nothing of a deleted key.
+  // Keeps only the newest version, or erases a deleted key.
   Map::iterator Prune(Map::iterator it) KIWI_REQUIRES(mu_) {
     Versions& versions = it->second;
     for (size_t i = 0; i + 1 < versions.size(); ++i) {

@@ -21,10 +21,10 @@ Status Damaged(const std::string& path, std::string_view what) {
 
 bool IsTable(std::string_view name) { return name.ends_with(".sst") || name.ends_with(".ldb"); }
 
-// Follows the sequence numbers that the batches in the logs begin with.
+// Checks that the sequence numbers of the logged batches have no gaps.
 class SequenceCheck {
  public:
-  // Writes up to this one need not be in the logs.
+  // Writes up to `covered` need not be in the logs.
   explicit SequenceCheck(uint64_t covered) : covered_(covered) {}
 
   static constexpr size_t kBatchHeader = 12;  // sequence number u64, count u32
@@ -87,7 +87,7 @@ Result<bool> CheckWals(const DiskFiles& files, const std::vector<std::string>& n
     const uint64_t number = WalNumber(name);
     // A crash can bring back an obsolete log in any condition. The engines do not read it.
     if (number < manifest.log_number) continue;
-    // A log into which nothing was written yet does not count as the last.
+    // An empty log does not count as the last one.
     KIWI_ASSIGN_OR_RETURN(const uint64_t size, files.Size(name));
     if (size > 0) wals.emplace(number, name);
   }

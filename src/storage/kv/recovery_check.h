@@ -1,5 +1,3 @@
-// Checks a directory before an engine opens it, because the engines' own recovery accepts more
-// damage. For RocksDB and LevelDB, which use the same file names.
 #pragma once
 
 #include <string>
@@ -24,8 +22,9 @@ struct RecoveryCheck {
 //   - missing writes between the tables and the logs, or between two logs, according to their
 //     sequence numbers: either a log file was lost, or the last edit of the MANIFEST, which moved
 //     its writes into a table.
-// Durably removes an incomplete write at the end of the last log, or all from a gap on that no sync
-// note covers (wal_order.h). The caller must hold the directory's lock. `fault_fs` may be null.
+//
+// Durably truncates the last log at an incomplete write, or at a gap that no sync note covers
+// (wal_order.h). The caller must hold the directory's lock. `fault_fs` may be null.
 Result<RecoveryCheck> CheckBeforeRecovery(const std::string& directory, FaultInjectionFs* fault_fs);
 
 }  // namespace kiwi::storage

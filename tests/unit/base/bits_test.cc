@@ -13,7 +13,7 @@ bool BitOf(const std::string& bytes, size_t i) {
   return (static_cast<uint8_t>(bytes[i / 8]) >> (7 - i % 8) & 1) != 0;
 }
 
-TEST(Bits, CountsAndFindsAsABitByBitLoopDoes) {
+TEST(Bits, CountAndFindMatchABitByBitLoop) {
   Random random(1);
   for (int round = 0; round < 2000; ++round) {
     std::string bytes(random.Below(80), random.OneIn(2) ? '\0' : '\xff');

@@ -5,7 +5,7 @@
 namespace kiwi {
 namespace {
 
-TEST(Build, HasAnIdOfItsOwn) {
+TEST(Build, HasABuildId) {
   EXPECT_EQ(BuildId().size(), 16U) << "linked without --build-id?";
   EXPECT_EQ(BuildId().find_first_not_of("0123456789abcdef"), std::string::npos);
 }

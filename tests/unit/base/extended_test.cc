@@ -37,7 +37,7 @@ TEST(Extended, AddsAsRedisDoes) {
   EXPECT_EQ(Sum("1e20", "1e-20"), "100000000000000000000");
 }
 
-TEST(Extended, TakesWhatRedisTakes) {
+TEST(Extended, ParsesLikeRedis) {
   Extended value;
   for (const char* text : {"1", "-1.5", "+2", "1e3", ".5", "5.", "0x10", "0x1p4", "0X.8P+1", "inf",
                            "-INFINITY", "0e99999999999", "3.7e-4951"}) {
@@ -76,7 +76,7 @@ TEST(Extended, HasTheX87RangeOnEveryThread) {
 }
 
 #if LDBL_MANT_DIG == 64
-// The processor computes the same.
+// The x87 unit serves as the reference.
 
 std::string Printed(long double value) {
   char buffer[6000];

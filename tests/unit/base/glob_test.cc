@@ -59,7 +59,7 @@ TEST(Glob, ManyStarsDoNotBlowUp) {
   EXPECT_TRUE(GlobMatch(pattern, std::string(20000, 'a') + "b"));
 }
 
-// The definition, exponential but obviously right, over an alphabet without classes.
+// A reference implementation without classes: exponential, but obviously correct.
 bool Slow(std::string_view p, std::string_view t) {
   if (p.empty()) return t.empty();
   if (p[0] == '*') return Slow(p.substr(1), t) || (!t.empty() && Slow(p, t.substr(1)));

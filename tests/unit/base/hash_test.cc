@@ -33,7 +33,7 @@ TEST(KeySlotTest, IsTheCrcOfKeysOfAnyLength) {
   }
 }
 
-TEST(KeySlotTest, ATagDecidesWhereverItStands) {
+TEST(KeySlotTest, HashTagDecidesAtAnyPosition) {
   for (size_t before = 0; before < 80; ++before) {
     for (const size_t after : {0, 1, 7, 8, 9, 40}) {
       const std::string key = std::string(before, 'a') + "{tag}" + std::string(after, 'b');

@@ -33,7 +33,7 @@ class LogFileTest : public ::testing::Test {
   const std::string path_ = dir_.Child("logs/kiwi.log");
 };
 
-TEST_F(LogFileTest, AppendsToWhatIsThere) {
+TEST_F(LogFileTest, AppendsToExistingFile) {
   EXPECT_TRUE(Open(path_)->Write("one\n"));
   EXPECT_TRUE(Open(path_)->Write("two\n"));
   EXPECT_EQ(ReadAll(path_), "one\ntwo\n");
@@ -64,7 +64,7 @@ TEST_F(LogFileTest, SurvivesTheLossOfItsFolder) {
   std::filesystem::remove_all(dir_.Child("logs"));
   EXPECT_TRUE(file->Write("again\n"));
   EXPECT_EQ(ReadAll(path_), "again\n");
-  // Where no file can be made, the last one goes on taking lines.
+  // If no new file can be created, lines still go to the old one.
   std::filesystem::rename(dir_.Child("logs"), dir_.Child("old"));
   std::ofstream(dir_.Child("logs")) << "a file in the folder's place";
   EXPECT_TRUE(file->Write("and again\n"));
@@ -88,7 +88,7 @@ TEST_F(LogFileTest, NeverWaitsForAReader) {
   int written = 0;
   while (file->Write(line + "\n")) ASSERT_LT(++written, 10'000);
   EXPECT_GT(written, 10);
-  // What was cut off does not run into the next line.
+  // A truncated line must not merge with the next.
   std::string taken(1 << 20, '\0');
   taken.resize(static_cast<size_t>(read(reader, taken.data(), taken.size())));
   EXPECT_TRUE(file->Write("next\n"));
@@ -100,7 +100,7 @@ TEST_F(LogFileTest, NeverWaitsForAReader) {
   EXPECT_FALSE(file->Write("nobody reads\n"));
 }
 
-TEST_F(LogFileTest, SaysThatTheDiskIsFull) {
+TEST_F(LogFileTest, ReportsFullDisk) {
   if (access("/dev/full", W_OK) != 0) GTEST_SKIP() << "there is no /dev/full";
   EXPECT_FALSE(Open("/dev/full")->Write("lost\n"));
 }

@@ -95,7 +95,7 @@ TEST(Trace, IdsNeedNoQuotes) {
   }
 }
 
-TEST(Trace, LinesWithinAScopeConcernTheRequest) {
+TEST(Trace, ScopeTagsLinesWithTraceId) {
   const auto texts = [](std::string_view id) {
     std::vector<std::string> found;
     for (const TraceLine& line : FindTrace(id)) found.push_back(line.text);

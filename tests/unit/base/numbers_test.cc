@@ -32,7 +32,7 @@ TEST(Numbers, IntegersHaveOneSpelling) {
   EXPECT_FALSE(ParseUint64("-1", &u));
 }
 
-TEST(Numbers, DoublesFollowStrtodWithoutItsLaxness) {
+TEST(Numbers, DoubleParsingIsStricterThanStrtod) {
   double v = 0;
   for (const char* text : {"1", "-1.5", "+2", "1e3", ".5", "5.", "3.0e-2"}) {
     ASSERT_TRUE(ParseDouble(text, &v)) << text;
@@ -42,7 +42,7 @@ TEST(Numbers, DoublesFollowStrtodWithoutItsLaxness) {
   EXPECT_EQ(v, -std::numeric_limits<double>::infinity());
   ASSERT_TRUE(ParseDouble("+infinity", &v));
   EXPECT_TRUE(std::isinf(v));
-  ASSERT_TRUE(ParseDouble("4.9e-324", &v));  // denormal: not nothing
+  ASSERT_TRUE(ParseDouble("4.9e-324", &v));  // a denormal is no underflow
   EXPECT_GT(v, 0);
   for (const char* text : {"", " 1", "1 ", "1x", "nan", "-nan", "1e400", "1e-400", "abc", "--1"}) {
     EXPECT_FALSE(ParseDouble(text, &v)) << text;

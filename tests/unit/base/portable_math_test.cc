@@ -8,7 +8,7 @@
 namespace kiwi {
 namespace {
 
-// Those of `long double` have more digits than a double keeps.
+// The `long double` functions serve as the reference, since they are more precise.
 TEST(PortableMath, IsRoundedFromTheTrueValue) {
   int differing = 0;
   for (int i = -4000; i <= 4000; ++i) {
@@ -20,10 +20,10 @@ TEST(PortableMath, IsRoundedFromTheTrueValue) {
     }
     if (std::abs(x) <= 1) differing += PortableAsin(x) != static_cast<double>(std::asin(exact));
   }
-  EXPECT_LE(differing, 20);  // `long double` is no wider than double somewhere, or rounds twice
+  EXPECT_LE(differing, 20);  // The reference may round twice, or be no wider than double.
 }
 
-TEST(PortableMath, Ends) {
+TEST(PortableMath, HandlesBoundaryValues) {
   EXPECT_EQ(PortableSin(0), 0);
   EXPECT_EQ(PortableCos(0), 1);
   EXPECT_EQ(PortableAsin(0), 0);

@@ -44,13 +44,12 @@ TEST(SharedMutex, ReadersShareIt) {
     mu.LockShared();
     mu.UnlockShared();
   });
-  other.join();  // would never end if the first reader kept it out
+  other.join();  // Hangs if readers exclude each other.
   mu.UnlockShared();
 }
 
-// Readers that overlap all the time leave no moment without a reader, save that new ones wait behind
-// the writer.
-TEST(SharedMutex, AWriterGetsThroughReadersInARow) {
+// Overlapping readers would starve the writer, unless new readers wait for it.
+TEST(SharedMutex, OverlappingReadersDoNotStarveWriter) {
   SharedMutex mu;
   std::atomic<bool> stop{false};
   std::vector<std::thread> readers;
@@ -71,8 +70,8 @@ TEST(SharedMutex, AWriterGetsThroughReadersInARow) {
   for (std::thread& reader : readers) reader.join();
 }
 
-// Beyond what clang can follow: one thread that holds the mutex twice, or tries what it holds.
-void WhoOnlyTriesNeverWaits() KIWI_NO_THREAD_SAFETY_ANALYSIS {
+// Clang's analysis cannot follow a thread that locks the mutex twice.
+void TryLockNeverWaits() KIWI_NO_THREAD_SAFETY_ANALYSIS {
   SharedMutex mu;
   ASSERT_TRUE(mu.TryLock());
   EXPECT_FALSE(mu.TryLock());
@@ -87,9 +86,9 @@ void WhoOnlyTriesNeverWaits() KIWI_NO_THREAD_SAFETY_ANALYSIS {
   mu.Unlock();
 }
 
-// A writer waits for one long reader: those who only try go in beside that reader, and when all are
-// out the writer gets it, though nobody sleeps as a reader.
-void AWaitingWriterDoesNotKeepOutThoseWhoTry() KIWI_NO_THREAD_SAFETY_ANALYSIS {
+// While a writer waits for a long reader, TryLockShared still succeeds. The writer gets the lock
+// once all readers have left, even though no reader ever slept.
+void TryLockSharedOvertakesWaitingWriter() KIWI_NO_THREAD_SAFETY_ANALYSIS {
   SharedMutex mu;
   mu.LockShared();
   std::atomic<bool> wrote{false};
@@ -111,10 +110,8 @@ void AWaitingWriterDoesNotKeepOutThoseWhoTry() KIWI_NO_THREAD_SAFETY_ANALYSIS {
   EXPECT_TRUE(wrote);
 }
 
-TEST(SharedMutex, WhoOnlyTriesNeverWaits) { WhoOnlyTriesNeverWaits(); }
-TEST(SharedMutex, AWaitingWriterDoesNotKeepOutThoseWhoTry) {
-  AWaitingWriterDoesNotKeepOutThoseWhoTry();
-}
+TEST(SharedMutex, TryLockNeverWaits) { TryLockNeverWaits(); }
+TEST(SharedMutex, TryLockSharedOvertakesWaitingWriter) { TryLockSharedOvertakesWaitingWriter(); }
 
 TEST(SharedMutex, TriesAndWaitsMix) {
   SharedMutex mu;

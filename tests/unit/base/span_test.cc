@@ -18,7 +18,7 @@ TEST(TraceParent, IsReadAndWritten) {
   EXPECT_TRUE(ParseTraceParent("01" + text.substr(2) + "-more"));
 }
 
-TEST(TraceParent, RefusesWhatTheStandardRefuses) {
+TEST(TraceParent, RejectsInvalidHeaders) {
   for (const char* text : {"", "order-17", "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-0",
                            "00-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-01-more",
                            "01-0af7651916cd43dd8448eb211c80319c-00f067aa0ba902b7-011",

@@ -43,7 +43,7 @@ TEST(SplitArgs, UnbalancedQuotesAreRefused) {
   EXPECT_THAT(args, ElementsAre("kept"));
 }
 
-TEST(SplitArgs, WhatQuoteArgSpellsIsReadBack) {
+TEST(SplitArgs, QuoteArgRoundTrips) {
   EXPECT_EQ(QuoteArg("plain-1:x"), "plain-1:x");
   EXPECT_EQ(QuoteArg("a b"), "\"a b\"");
   Random random(5);

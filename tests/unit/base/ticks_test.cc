@@ -16,7 +16,7 @@ TEST(TicksTest, AgreesWithTheClock) {
   const double ns = static_cast<double>(Ticks::ToNs(inner_start, Ticks::Now()));
   const auto outer_ns = static_cast<double>(SystemClock().MonotonicNs() - outer_start_ns);
   EXPECT_GT(ns, 0.98 * kSpanNs);
-  // Measured inside of the other span, but for what a preemption between two lines adds.
+  // The inner interval is shorter than the outer one, unless the thread is preempted.
   EXPECT_LT(ns, 2 * outer_ns + 1e9);
 }
 

@@ -16,7 +16,7 @@ TEST(LinkFaults, WithoutRulesNothingHappens) {
   EXPECT_TRUE(faults.Events().empty());
 }
 
-TEST(LinkFaults, RulesMeetTheirDirectionOnly) {
+TEST(LinkFaults, RulesApplyToOneDirection) {
   LinkFaults faults;
   faults.Inject({1, 2, LinkFaultKind::kDrop});
   EXPECT_TRUE(faults.Evaluate(1, 2, "append").drop);
@@ -57,7 +57,7 @@ TEST(LinkFaults, TheSameSeedGivesTheSameLosses) {
   EXPECT_NE(run(7), run(8));
 }
 
-TEST(LinkFaults, TheLogTellsTheStoryAndIsBounded) {
+TEST(LinkFaults, EventLogIsOrderedAndBounded) {
   ManualClock clock(5000);
   LinkFaults faults(1, &clock);
   const uint64_t id = faults.Inject({1, 2, LinkFaultKind::kDrop});
@@ -76,7 +76,7 @@ TEST(LinkFaults, TheLogTellsTheStoryAndIsBounded) {
   EXPECT_EQ(faults.Events().front().what, "drop vote") << "what was met is bounded by itself";
 }
 
-TEST(LinkFaults, ManyMessagesMetLeaveTheOrdersKnown) {
+TEST(LinkFaults, AffectedMessagesDoNotEvictCommandsFromLog) {
   LinkFaults faults;
   const uint64_t id = faults.Inject({1, 2, LinkFaultKind::kDrop});
   for (size_t i = 0; i < 2 * LinkFaults::kEventsKept; ++i) (void)faults.Evaluate(1, 2, "vote");

@@ -7,7 +7,7 @@
 namespace kiwi::fault {
 namespace {
 
-TEST(SkewedClock, UntouchedItShowsTheTruth) {
+TEST(SkewedClock, MatchesRealClockByDefault) {
   ManualClock truth(1'000'000);
   SkewedClock clock(&truth);
   EXPECT_EQ(clock.WallMs(), truth.WallMs());

@@ -1,5 +1,4 @@
-// A cursor over a large value answers what the value was when it began, whatever is done to it
-// meanwhile.
+// A cursor over a large value returns the value as of its creation, despite later changes.
 #include "keyspace/body_cursor.h"
 
 #include <gtest/gtest.h>
@@ -200,7 +199,7 @@ class BodyScenario {
 
 class BodyCursorProperty : public ::testing::TestWithParam<uint64_t> {};
 
-TEST_P(BodyCursorProperty, AnswersTheValueOfItsBeginning) {
+TEST_P(BodyCursorProperty, ReturnsValueAsOfCreation) {
   int ended = 0;
   for (uint64_t i = 0; i < 10; ++i) {
     const uint64_t seed = GetParam() * 10 + i;
@@ -233,7 +232,7 @@ TEST(BodyCursor, PartOfATableIsWalkedByItsPositions) {
   EXPECT_EQ(next, 9001);
 }
 
-// Its count of holders has one byte.
+// A field's reference count has only one byte.
 TEST(BodyCursor, FieldKeepsItsBytesForAnyNumberOfHolders) {
   Keyspace keyspace({.databases = 1});
   Db db(keyspace, 0, {.now_ms = 1, .log_index = 1});
@@ -242,13 +241,13 @@ TEST(BodyCursor, FieldKeepsItsBytesForAnyNumberOfHolders) {
   std::vector<std::shared_ptr<FieldNode>> held;
   for (int i = 0; i < 256; ++i) held.push_back(HoldField(*db.Find("h"), "field"));
   HashWriter(db, "h").Set("field", "short");
-  HashWriter(db, "h").Set("other", std::string(1000, 'o'));  // takes memory that was freed
+  HashWriter(db, "h").Set("other", std::string(1000, 'o'));  // Reuses the memory, if it was freed.
   for (const auto& node : held) ASSERT_EQ(node->value(), value);
 }
 
-// For the thread sanitizer, too. The applier keeps each value made of one letter; each write changes
-// all of it.
-TEST(BodyCursorThreads, SeesOneMomentBesideAnApplier) {
+// Each write sets the whole value to one letter, so a mixed result is a bug. Also run under
+// ThreadSanitizer.
+TEST(BodyCursorThreads, SeesSnapshotDuringConcurrentWrites) {
   Keyspace keyspace({.databases = 1, .hash_seed = 5, .hash_max_listpack_entries = 4});
   constexpr size_t kBytes = 1 << 20;
   constexpr int kFields = 6000;

@@ -69,7 +69,7 @@ TEST(Checkpoint, AnEmptyKeyspaceKeepsItsMeta) {
 
 class CheckpointProperty : public ::testing::TestWithParam<uint64_t> {};
 
-// Changes fall between any two writes of the run; what is loaded is the state at Begin.
+// Changes happen between any two writes of the run. Loading must yield the state at Begin.
 TEST_P(CheckpointProperty, LoadsTheStateAtBeginWhateverHappensAfterIt) {
   Workload workload(GetParam());
   TestFiles files;
@@ -119,7 +119,7 @@ void* MoveBlock(void* block, size_t bytes) {
   return moved;
 }
 
-// Makes one small change, which may be any that an object with a short value can undergo.
+// Makes one random change to a key with a short value.
 void ChangeSmallKey(Keyspace& keyspace, const std::vector<std::string>& keys, Random& random) {
   const StripeLock lock(keyspace, AllStripes(), LockMode::kExclusive);
   const auto now_ms = static_cast<int64_t>(random.OneIn(10) ? 1000 + random.Below(5000) : 1);
@@ -184,7 +184,7 @@ TEST_P(CheckpointProperty, SavesEachObjectOfACrowdedLeafOnce) {
     }
     change(random.Below(keys.size() * 2));
     files.before_append = [&] { change(random.Below(20)); };
-    const bool fails = round % 5 == 3;  // A failed run leaves marks behind.
+    const bool fails = round % 5 == 3;  // A failed run leaves stale marks.
     files.writes_left = fails ? 9 : 1 << 30;
     const Status status = checkpointer.Run();
     files.before_append = nullptr;
@@ -197,9 +197,9 @@ TEST_P(CheckpointProperty, SavesEachObjectOfACrowdedLeafOnce) {
   }
 }
 
-// The disk is full after any number of writes: what a restart loads is the old state, and the next
-// checkpoint makes up for it.
-TEST_P(CheckpointProperty, AFailedRunLeavesTheCheckpointBeforeIt) {
+// The disk fills up after any number of writes. A restart loads the old state, and the next
+// checkpoint succeeds.
+TEST_P(CheckpointProperty, FailedRunKeepsPreviousCheckpoint) {
   Workload workload(GetParam());
   TestFiles files;
   Keyspace keyspace(kOptions);
@@ -230,8 +230,8 @@ TEST_P(CheckpointProperty, AFailedRunLeavesTheCheckpointBeforeIt) {
 
 INSTANTIATE_TEST_SUITE_P(Seeds, CheckpointProperty, ::testing::Range<uint64_t>(1, 5));
 
-// The applier went on between Begin and Run for longer than may wait.
-TEST(Checkpoint, WhatChangesBeforeTheRunStartsIsNotLost) {
+// The applier overflows the queue between Begin and Run.
+TEST(Checkpoint, ChangesBetweenBeginAndRunAreNotLost) {
   TestFiles files;
   Keyspace keyspace(kOptions);
   Checkpointer checkpointer(&keyspace, &files, {.queue_bytes_max = 1000});
@@ -377,7 +377,7 @@ TEST(Checkpoint, AWriteWaitsForOnePortionOfAFullQueue) {
   EXPECT_EQ(Picture(*LoadFrom(files).keyspace), at_begin);
 }
 
-TEST(Checkpoint, CountsTheChangesThatItDoesNotHold) {
+TEST(Checkpoint, CountsUnsavedChanges) {
   TestFiles files;
   Keyspace keyspace(kOptions);
   Checkpointer checkpointer(&keyspace, &files);

@@ -37,7 +37,7 @@ std::vector<int> Contents(const Directory& directory) {
   return all;
 }
 
-// Changes a directory and a plain vector alike, and keeps copies of earlier moments.
+// Applies the same changes to a directory and a vector, and keeps snapshots of both.
 class ChunkDirectoryTest : public ::testing::Test {
  protected:
   Directory::Place SomePlace() { return directory_.Find(random_.Below(directory_.size())); }
@@ -89,7 +89,7 @@ class ChunkDirectoryTest : public ::testing::Test {
   int next_ = 0;
 };
 
-TEST_F(ChunkDirectoryTest, IsAVectorThatCanBeKept) {
+TEST_F(ChunkDirectoryTest, MatchesVectorAndKeepsSnapshots) {
   std::vector<std::pair<Directory, std::vector<int>>> kept;
   for (int step = 0; step < 30000; ++step) {
     const bool grow = step % 10000 < 6000;

@@ -1,5 +1,5 @@
-// One applier, readers and a checkpoint at the same time: for the thread sanitizer, and that what is
-// stored is the state at Begin.
+// Runs an applier, readers and a checkpoint concurrently, for ThreadSanitizer. The checkpoint must
+// hold the state at Begin.
 #include <gtest/gtest.h>
 
 #include <array>
@@ -96,8 +96,8 @@ TEST(Concurrency, ApplierReadersAndCheckpointsDoNotDisturbEachOther) {
   EXPECT_GT(found, 0u);
 }
 
-// A lock of all stripes takes another way than a lock of some.
-TEST(StripeLockTest, WhoHoldsAllExcludesWhoHoldsSome) {
+// Locking all stripes takes a different code path than locking some.
+TEST(StripeLockTest, LockOfAllExcludesLockOfSome) {
   Keyspace keyspace({.databases = 1});
   std::array<std::array<uint64_t, 2>, kStripeCount> pairs{};  // equal whenever no writer is inside
   std::atomic<uint64_t> torn{0}, written{0};
@@ -132,7 +132,7 @@ TEST(StripeLockTest, WhoHoldsAllExcludesWhoHoldsSome) {
   EXPECT_GT(written, 1000U);
 }
 
-TEST(StripeLockTest, WhoHoldsAllMayTakeNone) {
+TEST(StripeLockTest, EmptyLockSucceedsWhileAllStripesAreHeld) {
   Keyspace keyspace({.databases = 1});
   StripeSet all;
   all.AddAll();

@@ -1,4 +1,4 @@
-// Checkpoints that are damaged, cut short or made up: Load refuses them.
+// Load refuses checkpoints that are damaged, truncated or forged.
 #include <gtest/gtest.h>
 
 #include <memory>
@@ -60,7 +60,7 @@ class Damage : public ::testing::Test {
   std::string bytes_;
 };
 
-TEST_F(Damage, NoneIsNone) { EXPECT_TRUE(Load(bytes_).ok()); }
+TEST_F(Damage, UndamagedFileLoads) { EXPECT_TRUE(Load(bytes_).ok()); }
 
 TEST_F(Damage, AFlippedBitIsFound) {
   Random random(1);
@@ -94,7 +94,7 @@ TEST_F(Damage, AMissingOrRepeatedBlockIsFound) {
   }
 }
 
-// Nonsense under good checksums: no crash, no endless loop, no huge allocation.
+// Garbage with valid checksums must not cause a crash, an endless loop or a huge allocation.
 TEST_F(Damage, NonsenseIsRefusedOrLoaded) {
   TestFiles files;
   ASSERT_TRUE(files.Create(kCheckpointName).value()->Append(bytes_).ok());

@@ -1,4 +1,4 @@
-// Keys whose time has come since the last log entry.
+// Tests keys that have expired since the last log entry.
 #include "keyspace/due_keys.h"
 
 #include <gtest/gtest.h>
@@ -106,7 +106,7 @@ TEST_F(DueKeysTest, KeyExpiredAtTheEntryIsGoneAndNotDue) {
   EXPECT_EQ(Noted(), std::vector<std::string>{"gone"}) << "to be deleted with others that are due";
 }
 
-TEST_F(DueKeysTest, WalksTellOfWhatTheyMeet) {
+TEST_F(DueKeysTest, WalksReportDueKeys) {
   Set("due", 1500);
   Set("lives", 5000);
   Set("stays", kNoExpiry);
@@ -116,7 +116,7 @@ TEST_F(DueKeysTest, WalksTellOfWhatTheyMeet) {
   EXPECT_EQ(Noted(), std::vector<std::string>{"due"});
 }
 
-TEST_F(DueKeysTest, AWholeDatabaseTellsOfWhatIsDue) {
+TEST_F(DueKeysTest, NoteAllExpiredReportsDueKeys) {
   Set("lives", 500'000'000'000);
   Read().NoteAllExpired();
   EXPECT_FALSE(due_.any());
@@ -126,7 +126,7 @@ TEST_F(DueKeysTest, AWholeDatabaseTellsOfWhatIsDue) {
   EXPECT_EQ(Noted(), std::vector<std::string>{"due"});
 }
 
-TEST_F(DueKeysTest, WhatIsNotedIsBounded) {
+TEST_F(DueKeysTest, RecordedKeysAreBounded) {
   for (int i = 0; i < 1000; ++i) Set("due" + std::to_string(i), 1500);
   Read().ForEach([](const Object&) {});
   EXPECT_TRUE(due_.any());

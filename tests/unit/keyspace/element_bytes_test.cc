@@ -49,7 +49,7 @@ void FillStream(Db& db, int elements) {
 struct Row {
   const char* type;
   Fill fill;
-  double in_redis[3];  // bytes an element, with 100, 1000 and many of them
+  double in_redis[3];  // bytes per element, for 100, 1000 and many elements
 };
 
 TEST(ElementBytes, AreNoMoreThanInRedis) {

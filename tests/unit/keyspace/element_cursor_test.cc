@@ -72,7 +72,7 @@ class ElementCursorTest : public ::testing::TestWithParam<int> {
   Db db_{keyspace_, 0, {.now_ms = 1, .log_index = 1}};
 };
 
-TEST_P(ElementCursorTest, VisitsAllElementsWithWhatTheyHold) {
+TEST_P(ElementCursorTest, VisitsAllElementsWithTheirValues) {
   const auto size = static_cast<size_t>(GetParam());
   const std::vector<std::pair<std::string, std::string>> seconds = {{"list", "element 1=@0"},
                                                                     {"numbers", "1=@0"},

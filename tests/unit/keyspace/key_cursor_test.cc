@@ -1,4 +1,4 @@
-// A cursor over all keys answers what was there when it began, whatever is done meanwhile.
+// A key cursor returns the keys that existed at its creation, despite later changes.
 #include "keyspace/key_cursor.h"
 
 #include <gtest/gtest.h>
@@ -32,7 +32,7 @@ void AddTo(const KeyList& list, Keys* keys) {
   list.ForEach([&](std::string_view key) { keys->emplace(key); });
 }
 
-// What is left of it.
+// Reads the cursor's remaining keys.
 KeyCursor::Step Finish(KeyCursor& cursor, Keys* keys) {
   KeyList list;
   KeyCursor::Step step;
@@ -40,7 +40,7 @@ KeyCursor::Step Finish(KeyCursor& cursor, Keys* keys) {
   return step;
 }
 
-// An applier whose clock goes on, so that keys expire, and cursors that begin and go on at any time.
+// Interleaves writes, an advancing clock that expires keys, and cursor steps.
 class Scenario {
  public:
   explicit Scenario(uint64_t seed)
@@ -138,7 +138,7 @@ class Scenario {
 
 class KeyCursorProperty : public ::testing::TestWithParam<uint64_t> {};
 
-TEST_P(KeyCursorProperty, VisitsTheKeysOfItsBeginningOnceEach) {
+TEST_P(KeyCursorProperty, VisitsEachInitialKeyOnce) {
   for (uint64_t i = 0; i < 250; ++i) {
     const uint64_t seed = GetParam() * 250 + i;
     SCOPED_TRACE("seed " + std::to_string(seed));
@@ -180,7 +180,7 @@ TEST_F(FewKeys, AHoldVisitsNoMoreThanItsBound) {
   EXPECT_EQ(seen, 500u);
 }
 
-TEST_F(FewKeys, WhatChangesBeyondTheLimitsEndsTheWalk) {
+TEST_F(FewKeys, TooManyChangesOverflowTheCursor) {
   for (const KeyCursorLimits& limits :
        {KeyCursorLimits{.noted_keys = 5}, KeyCursorLimits{.noted_bytes = 50}}) {
     const auto cursor = Begin(limits);
@@ -194,7 +194,7 @@ TEST_F(FewKeys, WhatChangesBeyondTheLimitsEndsTheWalk) {
   EXPECT_EQ(keys, LiveKeys(At()));
 }
 
-TEST_F(FewKeys, ADatabaseThatWasFlushedIsFreedBehindTheWalk) {
+TEST_F(FewKeys, FlushedDatabaseIsFreedAfterTheWalk) {
   auto cursor = Begin({});
   const Keys before = LiveKeys(At());
   At().Clear();
@@ -206,9 +206,9 @@ TEST_F(FewKeys, ADatabaseThatWasFlushedIsFreedBehindTheWalk) {
   EXPECT_EQ(LiveKeys(At()), (Keys{"fresh"}));
 }
 
-// A key whose time has come since the last entry must not be shown: whether it is met, or was removed
-// behind the beginning.
-TEST_F(FewKeys, TheDueKeysIsToldOfKeysThatAreDue) {
+// A key that has expired since the last entry is reported as due, whether the cursor finds it or it
+// was removed meanwhile.
+TEST_F(FewKeys, CursorReportsDueKeys) {
   ManualClock clock(5000);
   for (const bool removed : {false, true}) {
     Set("due", 3000);
@@ -225,8 +225,8 @@ TEST_F(FewKeys, TheDueKeysIsToldOfKeysThatAreDue) {
   }
 }
 
-// For the thread sanitizer, too: an applier that always keeps exactly one of two keys.
-TEST(KeyCursorThreads, SeesOneMomentBesideAnApplier) {
+// The applier always keeps exactly one of two keys. Also run under ThreadSanitizer.
+TEST(KeyCursorThreads, SeesSnapshotDuringConcurrentWrites) {
   constexpr int kPairs = 2000;
   Keyspace keyspace({.databases = 1, .hash_seed = 11});
   const auto name = [](int i, bool second) { return (second ? "b" : "a") + std::to_string(i); };

@@ -128,7 +128,7 @@ TEST_P(StringModel, AgreesWithAMap) {
     ASSERT_EQ(object->expire_at_ms(), known->expire_at_ms);
   }
 
-  // Remove what has expired the way the leader does, then everything must be as in the model.
+  // Remove expired keys as the leader does, and then compare with the model.
   Db db(keyspace, 0, {.now_ms = now_ms, .log_index = 1'000'000});
   for (int stripe = 0; stripe < kStripeCount; ++stripe) {
     std::vector<Keyspace::ExpiredKey> expired;

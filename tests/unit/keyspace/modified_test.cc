@@ -1,4 +1,4 @@
-// WATCH rests on this: whatever happens to a key is noticed, even if it is as before afterwards.
+// WATCH depends on every change being detected, even one that restores the old value.
 #include <gtest/gtest.h>
 
 #include <string>
@@ -19,7 +19,7 @@ struct Watch {
   std::string key;
   uint64_t since = 0;
   bool existed = false;
-  bool changed = false;  // as the test knows
+  bool changed = false;  // according to the model
 };
 
 class ChangedProperty : public ::testing::TestWithParam<uint64_t> {
@@ -119,7 +119,7 @@ TEST_P(ChangedProperty, NeverMissesAChange) {
     const Db reader(*keyspace, watched_db, {.now_ms = static_cast<int64_t>(index)});
     CheckAndWatch(random, reader, std::to_string(random.Below(keys)), index);
   }
-  // Neighbours in a cell; databases that are swapped as a whole are another matter.
+  // Keys that share a cell cause few false positives. Swapped databases cause more.
   EXPECT_TRUE(unnecessary_ < checks_ / 50 || keys > 50) << unnecessary_;
 }
 
@@ -138,7 +138,7 @@ class ChangedSince : public ::testing::Test {
   Keyspace keyspace_{KeyspaceOptions{.databases = 2}};
 };
 
-TEST_F(ChangedSince, IsFalseForWhatStaysUntouched) {
+TEST_F(ChangedSince, IsFalseForUntouchedKeys) {
   Set(5, "watched");
   EXPECT_TRUE(At(5).ChangedSince("watched", 4, false));
   EXPECT_FALSE(At(5).ChangedSince("watched", 5, true));
@@ -149,7 +149,7 @@ TEST_F(ChangedSince, IsFalseForWhatStaysUntouched) {
   EXPECT_FALSE(At(7).ChangedSince("watched", 5, true)) << "the same key, another database";
 }
 
-TEST_F(ChangedSince, SeesWhatCameAndWent) {
+TEST_F(ChangedSince, DetectsKeyThatWasCreatedAndDeleted) {
   Set(6, "k");
   EXPECT_TRUE(At(7).Delete("k"));
   EXPECT_TRUE(At(8).ChangedSince("k", 5, false));

@@ -48,7 +48,7 @@ TEST(PackedZsetTest, KeepsMembersByScoreAndName) {
   }
 }
 
-TEST(PackedZsetTest, RefusesWhatIsOutOfOrderOrCutShort) {
+TEST(PackedZsetTest, RejectsUnsortedOrTruncatedBlocks) {
   const std::string good = PackedZset::Pack({{"a", 1}, {"b", 1}, {"c", 2.5}});
   EXPECT_TRUE(PackedZset::Valid(good));
   EXPECT_FALSE(PackedZset::Valid(PackedZset::Pack({{"b", 1}, {"a", 1}})));

@@ -54,7 +54,7 @@ TEST(Records, DamagedRecordsAreRefused) {
   EXPECT_TRUE(Records().Load(encoded).ok());
 }
 
-// As they were when the checkpoint began, however many there are.
+// A checkpoint holds the records as of its start, whatever their number.
 TEST(Records, CheckpointsContainThem) {
   TestFiles files;
   const std::string large(300'000, 'x');
@@ -73,7 +73,7 @@ TEST(Records, CheckpointsContainThem) {
   EXPECT_EQ(*loaded.records().Find("user:alice"), "1");
   EXPECT_EQ(*loaded.records().Find("large"), large);
 
-  Told told;  // a snapshot takes the place of everything
+  Told told;  // A snapshot replaces all records.
   keyspace.records().AddListener(&told);
   keyspace.records().Set("user:bob", "3");
   checkpointer.TakeOver(loader);

@@ -1,4 +1,4 @@
-// SCAN, KEYS, RANDOMKEY: what they promise while keys come and go.
+// The guarantees of SCAN, KEYS and RANDOMKEY under concurrent changes.
 #include <gtest/gtest.h>
 
 #include <map>
@@ -26,7 +26,7 @@ std::vector<std::string> ScannedKeys(Keyspace& keyspace) {
 
 class ScanProperty : public ::testing::TestWithParam<uint64_t> {};
 
-TEST_P(ScanProperty, VisitsWhatStaysExactlyOnceWhateverComesAndGoes) {
+TEST_P(ScanProperty, VisitsStableKeysExactlyOnce) {
   Random random(GetParam());
   Keyspace keyspace({.databases = 1, .hash_seed = random.Next()});
   const std::string tag = GetParam() % 2 == 0 ? "{one slot}" : "";
@@ -83,8 +83,7 @@ TEST(Scan, SkipsExpiredKeysAndStaysInItsDatabase) {
   EXPECT_EQ(db.size(), 2u) << "an expired key stays until a mutation removes it";
 }
 
-// The order is a function of the set of keys and the seed: not of the history, and it is the one in
-// which SCAN goes.
+// The order of keys, which SCAN follows, depends only on the set of keys and the seed.
 TEST(Order, DependsOnTheSetOfKeysAlone) {
   Random random(3);
   std::vector<std::string> keys;
@@ -136,7 +135,7 @@ TEST(RandomKey, DependsOnTheKeysAndTheSeedAndReachesAll) {
   EXPECT_EQ(seen.size(), 200u);
 }
 
-TEST(RandomKey, OfKeysThatHaveExpiredNoneIsDrawnAndTheFirstLiveOneIsFound) {
+TEST(RandomKey, SkipsExpiredKeys) {
   Keyspace keyspace({.databases = 1});
   Random random(1);
   EXPECT_EQ(At(keyspace).DrawKey(random), nullptr);
@@ -227,7 +226,7 @@ TEST(Expiry, IsCollectedWhenDueAndNotBefore) {
   }
   EXPECT_TRUE(collect(now_ms + 300).empty());
   EXPECT_EQ(Db(keyspace, 0, {.now_ms = now_ms}).expiring_size(), 350u);
-  // One that was due gets more time, one gets less.
+  // Extend one due key's expiry, and shorten another key's.
   Db db(keyspace, 0, {.now_ms = now_ms});
   EXPECT_TRUE(db.SetExpiry("k300", now_ms + 100'000));
   EXPECT_TRUE(db.SetExpiry("k998", now_ms + 5));
@@ -255,7 +254,7 @@ TEST(Expiry, ALimitCutsAndKeepsTheOrderOfTime) {
   }
 }
 
-TEST(Hash, ScanVisitsWhatStaysWhileOthersAreDeleted) {
+TEST(Hash, ScanVisitsStableFieldsDuringDeletions) {
   Random random(11);
   Keyspace keyspace({.databases = 1, .hash_seed = 1, .hash_max_listpack_entries = 8});
   {

@@ -1,4 +1,4 @@
-// Settings that are part of the state: what changes them, and what keeps them.
+// Tests changing and persisting the replicated settings.
 #include "keyspace/settings.h"
 
 #include <gtest/gtest.h>
@@ -61,7 +61,7 @@ TEST(Settings, ACheckpointKeepsThem) {
     checkpointer.Begin({.applied_index = 1, .host = {}});
     ASSERT_TRUE(checkpointer.Run().ok());
   }
-  for (const int64_t configured : {4, 64}) {  // what the keyspace was made with does not count
+  for (const int64_t configured : {4, 64}) {  // The initial options must not matter.
     Keyspace keyspace({.databases = configured});
     Checkpointer checkpointer(&keyspace, files.get());
     ASSERT_TRUE(checkpointer.Load(1).ok());

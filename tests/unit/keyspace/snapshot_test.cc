@@ -1,4 +1,4 @@
-// A checkpoint that is copied to another node, block by block, and takes the place of what is there.
+// A checkpoint is copied to another node block by block, and replaces its state.
 #include <gtest/gtest.h>
 
 #include <atomic>
@@ -52,7 +52,7 @@ std::vector<std::string> AllChunks(const CheckpointFile& file) {
   }
 }
 
-// What a restart finds there.
+// Returns the picture of the keyspace that a restart would load.
 std::string LoadedPicture(storage::Files& files, CheckpointMeta* meta = nullptr) {
   Keyspace keyspace(KeyspaceOptions{.databases = 2});
   Checkpointer checkpointer(&keyspace, &files);
@@ -88,7 +88,7 @@ class Snapshot : public ::testing::Test {
   std::vector<std::string> chunks_;
 };
 
-TEST_F(Snapshot, StaysWhatItWasWhileCheckpointsAreWritten) {
+TEST_F(Snapshot, IsUnaffectedByLaterCheckpoints) {
   const auto to = Memory();
   const std::string at_checkpoint = Picture(sender_.keyspace);
   CheckpointCopy copy(to.get());
@@ -105,7 +105,7 @@ TEST_F(Snapshot, StaysWhatItWasWhileCheckpointsAreWritten) {
   EXPECT_EQ(meta.host, "host 1500");
 }
 
-TEST_F(Snapshot, ChunksAreCutAlikeWhoeverAsks) {
+TEST_F(Snapshot, ChunksAreEqualForAllReaders) {
   ASSERT_GT(chunks_.size(), 20u);
   std::vector<uint64_t> positions(1, 0);
   for (const std::string& chunk : chunks_) positions.push_back(positions.back() + chunk.size());
@@ -118,7 +118,7 @@ TEST_F(Snapshot, ChunksAreCutAlikeWhoeverAsks) {
   EXPECT_EQ(source_->Read(positions[3] + 1, 1).status().code(), StatusCode::kInvalidArgument);
 }
 
-TEST_F(Snapshot, GoesOnAfterDamagedRepeatedAndStrangeChunks) {
+TEST_F(Snapshot, ResumesAfterDamagedRepeatedAndForeignChunks) {
   const auto to = Memory();
   CheckpointCopy copy(to.get());
   const auto other_files = Memory();
@@ -148,7 +148,7 @@ TEST_F(Snapshot, GoesOnAfterDamagedRepeatedAndStrangeChunks) {
   EXPECT_EQ(LoadedPicture(*to), Picture(sender_.keyspace));
 }
 
-TEST_F(Snapshot, CutShortItNeverBecomesValid) {
+TEST_F(Snapshot, TruncatedCopyNeverBecomesValid) {
   for (const size_t cut : {size_t{0}, size_t{1}, chunks_.size() / 2, chunks_.size() - 1}) {
     const auto to = Memory();
     {
@@ -166,7 +166,7 @@ TEST_F(Snapshot, CutShortItNeverBecomesValid) {
 
 // --- taking over ---
 
-TEST_F(Snapshot, AKeyspaceTakesOverWhatWasLoadedWhileItIsRead) {
+TEST_F(Snapshot, TakeoverIsAtomicForReaders) {
   const auto old_files = Memory();
   Sender receiver(old_files.get());
   Workload before(3);
@@ -218,8 +218,8 @@ TEST_F(Snapshot, AKeyspaceTakesOverWhatWasLoadedWhileItIsRead) {
   EXPECT_EQ(receiver.keyspace.memory_bytes(), twin.keyspace.memory_bytes());
   EXPECT_EQ(receiver.checkpointer.progress().applied_index, 1500u);
 
-  // It goes on as one that was started from the snapshot does, byte for byte, with checkpoints into
-  // the new files.
+  // It then behaves exactly like a keyspace started from the snapshot, and checkpoints to the new
+  // files.
   Workload theirs(21);
   Workload ours(21);
   theirs.Steps(twin.keyspace, 1500);
@@ -280,7 +280,7 @@ TEST_F(Snapshot, WatchesStayExactAcrossATakeover) {
   EXPECT_TRUE(Db(receiver.keyspace, 0, {}).ChangedSince("changed meanwhile", 1599, false));
 }
 
-TEST_F(Snapshot, ACheckpointThatIsBegunOrRunningIsGivenUp) {
+TEST_F(Snapshot, TakeoverAbortsPendingCheckpoint) {
   for (const bool running : {false, true}) {
     const auto old_files = Memory();
     Sender receiver(old_files.get());
@@ -305,7 +305,7 @@ TEST_F(Snapshot, ACheckpointThatIsBegunOrRunningIsGivenUp) {
     } else {
       ended = receiver.checkpointer.Run();
     }
-    // A run that was about to be complete may become so: it is of the old state alone.
+    // A nearly finished run may still complete, with only the old state.
     EXPECT_TRUE(ended.code() == StatusCode::kAborted || (running && ended.ok()))
         << ended.ToString();
     EXPECT_EQ(Picture(receiver.keyspace), Picture(sender_.keyspace));

@@ -81,7 +81,7 @@ class SortedChunksTest : public ::testing::Test {
   int next_ = 0;
 };
 
-TEST_F(SortedChunksTest, IsAMapWhoseCopiesCanBeKept) {
+TEST_F(SortedChunksTest, MatchesMapAndKeepsSnapshots) {
   std::vector<std::pair<Chunks, Model>> kept;
   for (int step = 0; step < 100'000; ++step) {
     const bool grow = step % 20'000 < 12'000;

@@ -13,8 +13,8 @@ namespace kiwi::keyspace {
 class TestFiles final : public storage::Files {
  public:
   std::function<void()> before_append;
-  int writes_left = 1 << 30;  // so many operations succeed; then all fail until it is raised
-  int careless_replaces = 0;  // of files that were not synced
+  int writes_left = 1 << 30;  // Operations fail once this reaches 0.
+  int careless_replaces = 0;  // replacements of unsynced files
 
   Result<std::unique_ptr<storage::FileWriter>> Create(const std::string& name) override {
     KIWI_RETURN_IF_ERROR(Fail());

@@ -37,7 +37,7 @@ class Store {
     const StripeLock lock(keyspace, all_, LockMode::kExclusive);
     return keyspace.uploads().Append({"id", kSize, offset, bytes}, kNowMs);
   }
-  // As SET key (the upload). False: it is not complete.
+  // Runs SET with the upload as the value. Returns false if the upload is incomplete.
   bool Set(const std::string& key) {
     const StripeLock lock(keyspace, all_, LockMode::kExclusive);
     Db db(keyspace, 0, {.now_ms = kNowMs, .log_index = 1});
@@ -87,7 +87,7 @@ TEST(Uploads, BecomeTheValueWithoutACopy) {
   EXPECT_FALSE(store.Set("other")) << "the upload is gone";
 }
 
-TEST(Uploads, PiecesThatAreNotTheNextOneChangeNothing) {
+TEST(Uploads, OutOfOrderPiecesAreIgnored) {
   Store store;
   EXPECT_EQ(store.Append(kPiece, "gap"), 0u);
   store.Send(0, 2 * kPiece);
@@ -100,7 +100,7 @@ TEST(Uploads, PiecesThatAreNotTheNextOneChangeNothing) {
   EXPECT_EQ(store.Get("key"), Value());
 }
 
-TEST(Uploads, GoOnFromACheckpoint) {
+TEST(Uploads, ResumeFromCheckpoint) {
   TestFiles files;
   Store store;
   Checkpointer checkpointer(&store.keyspace, &files);

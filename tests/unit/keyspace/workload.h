@@ -74,7 +74,7 @@ class Workload {
  public:
   explicit Workload(uint64_t seed) : random_(seed) {}
 
-  // Under locks of its own.
+  // Takes its own locks.
   void Step(Keyspace& keyspace) {
     ++log_index_;
     StripeSet stripes;
@@ -145,7 +145,7 @@ class Workload {
   Random& random() { return random_; }
 
  private:
-  // Some in one slot, so that its table becomes deep; the rest everywhere.
+  // Some keys share a slot, so that its table becomes deep.
   std::string Key() {
     const uint64_t n = random_.Below(600);
     return (n < 300 ? "{one}" : "k") + std::to_string(n);
@@ -182,7 +182,7 @@ class Workload {
       }
     }
   }
-  // Of integers alone, until now and then another member comes.
+  // Adds mostly integers, and occasionally another member.
   void ChangeSet(Db& db, const std::string& key) {
     const Object* object = db.FindNoTouch(key);
     if (object != nullptr && object->type() != Type::kSet) return;

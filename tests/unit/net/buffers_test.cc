@@ -1,4 +1,4 @@
-// The buffers on their own, against plain strings: random operations, printed seed.
+// Compares the buffers with plain strings under random operations. The seed is printed.
 #include <algorithm>
 #include <cstring>
 #include <random>
@@ -92,7 +92,7 @@ TEST(InputBuffer, ALargeBlockGrowsWithItsBytes) {
   EXPECT_EQ(view, sent) << "others look at the old block";
 }
 
-// Requests of all lengths, read while the owner did not look, then taken as a parser does.
+// Requests of all lengths are read ahead, and then consumed as a parser would.
 TEST(InputBuffer, PullReturnsReadAheadBytes) {
   for (unsigned seed = 1; seed <= 20; ++seed) {
     SCOPED_TRACE("seed " + std::to_string(seed));

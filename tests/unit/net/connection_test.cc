@@ -86,7 +86,7 @@ TEST_F(ConnectionTest, ReceivesLargeLineWithAnyHint) {
   }
 }
 
-// The owner keeps views into what was read, and the connection reads on: the views stand.
+// Views that the handler has taken stay valid while the connection reads on.
 TEST_F(ConnectionTest, TakenInputStaysValid) {
   struct Taken {
     InputBlock block;
@@ -112,7 +112,7 @@ TEST_F(ConnectionTest, TakenInputStaysValid) {
   size_t sent = 0;
   for (int i = 0; i < 3000; ++i) {
     const std::string text = std::string(i % 900, static_cast<char>('a' + i % 26)) + "\n";
-    // A cut in every third: what is left over moves, what is taken does not.
+    // Split every third request, so that its rest is moved while taken bytes stay in place.
     const size_t cut = i % 3 == 0 ? text.size() / 2 : text.size();
     Client& client = i % 2 == 0 ? first : second;
     ASSERT_TRUE(client.Send(text.substr(0, cut)));
@@ -128,7 +128,7 @@ TEST_F(ConnectionTest, TakenInputStaysValid) {
   ASSERT_TRUE(Eventually([&] { return taker.closed == 2; }));
 }
 
-// The memory for a large value is in proportion to what has come, and in the end just its size.
+// The buffer for a large value grows with the bytes received, and ends at the value's size.
 TEST_F(ConnectionTest, BufferGrowsWithReceivedBytes) {
   constexpr size_t kValue = 40 << 20;
   class Collector final : public LineEcho {
@@ -192,7 +192,7 @@ TEST_F(ConnectionTest, PausedConnectionDoesNotReadOrSpin) {
   OnLoop(loop_, [&] { connection->PauseReading(); });
   ASSERT_TRUE(client.Send("wait\n"));
   const uint64_t iterations = loop_.stats().iterations;
-  // Round trips through the loop: it goes on, and reads nothing.
+  // The loop keeps running, but reads nothing.
   for (int i = 0; i < 10; ++i) OnLoop(loop_, [] {});
   EXPECT_EQ(echo.inputs, 0);
   EXPECT_LT(loop_.stats().iterations - iterations, 100u) << "bytes that nobody wants keep it busy";

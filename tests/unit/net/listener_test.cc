@@ -52,7 +52,7 @@ class ListenerTest : public ::testing::Test {
  protected:
   void SetUp() override { ASSERT_TRUE(loop_.Start().ok()); }
   void TearDown() override { loop_.Stop(); }
-  // Says to each client who it is.
+  // Sends a greeting to each client.
   std::function<void(int)> Greet() {
     return [this](int fd) {
       Connection* c = AdoptDescriptor(loop_, fd);
@@ -168,7 +168,7 @@ TEST_F(ListenerTest, PausesWhenOutOfDescriptors) {
   Client first = ConnectTcp("127.0.0.1", listener.port());
   EXPECT_EQ(first.Receive(4), "tcp ");
   Client second(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-  // A first line now: sanitizers look into the logger once, and need a descriptor for it.
+  // Log a line now, because sanitizers need a descriptor on the logger's first use.
   KIWI_LOG(kInfo, "the test takes all descriptors away");
   rlimit limit{};
   ASSERT_EQ(::getrlimit(RLIMIT_NOFILE, &limit), 0);

@@ -70,7 +70,7 @@ TEST_F(LoopPoolTest, RebalancesConnectionsWhenResized) {
   EXPECT_EQ(echo_.closed, 0);
 }
 
-// A session with work elsewhere declines, and goes by itself when that is done.
+// A busy session declines to move, and moves itself once it is idle.
 TEST_F(LoopPoolTest, BusyConnectionMovesLater) {
   class Busy final : public LineEcho {
    public:
@@ -134,7 +134,7 @@ TEST_F(LoopPoolTest, HeldLoopStaysUntilReleased) {
   pool_.Stop();
 }
 
-// What has bound to loop 0 waits until the pool starts.
+// A listener on loop 0 serves nobody until the pool starts.
 TEST_F(LoopPoolTest, PreparedLoopRunsAfterStart) {
   Loop& loop = pool_.Prepare();
   std::atomic<bool> ran{false};
@@ -160,7 +160,8 @@ TEST_F(LoopPoolTest, TotalsIncludeEndedLoops) {
   EXPECT_TRUE(Eventually([&] { return pool_.stats().totals.bytes_out == 40; }));
 }
 
-// The pool breathes while clients pipeline: every reply comes, in order, and nobody is dropped.
+// The pool grows and shrinks while clients pipeline. All replies arrive in order, and no client is
+// dropped.
 TEST_F(LoopPoolTest, ResizedUnderPipelinedLoadLosesNothing) {
   constexpr int kClients = 12;
   constexpr int kLines = 20'000;

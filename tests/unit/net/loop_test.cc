@@ -12,8 +12,8 @@
 namespace kiwi::net {
 namespace {
 
-// A completion that comes while the hook runs may make new work: the hook sees it before the loop
-// sleeps, not at the next event.
+// A task that arrives while the hook runs may create work. The hook must see it before the loop
+// sleeps.
 TEST(Loop, HookRunsAgainAfterNewTasks) {
   Loop loop{LoopOptions{}};
   uint64_t task_ran_in = 0;

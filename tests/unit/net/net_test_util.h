@@ -1,4 +1,4 @@
-// What the tests of this folder share: a running loop, blocking clients, and handlers.
+// Shared test helpers: a running loop, blocking clients, and handlers.
 #pragma once
 
 #include <fcntl.h>
@@ -56,7 +56,7 @@ class Client {
     }
     return true;
   }
-  // Exactly n bytes, or what came before the end or the time-out.
+  // Returns n bytes, or fewer after the end of input or a timeout.
   std::string Receive(size_t n) {
     std::string bytes(n, '\0');
     size_t have = 0;

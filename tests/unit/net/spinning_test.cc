@@ -7,24 +7,24 @@ namespace {
 
 constexpr int64_t kSpinNs = 10'000;
 
-// How long a loop polls in vain or not while `events` events come at this distance.
+// Returns the time spent spinning while `events` events arrive `distance_ns` apart.
 int64_t SpunNs(Spinning& spinning, int events, int64_t distance_ns, int64_t* now_ns) {
   constexpr int64_t kPollNs = 1000;
   int64_t spun_ns = 0;
   for (int i = 0; i < events; ++i) {
     const int64_t next_ns = *now_ns + distance_ns;
-    bool goes_on = spinning.GoesOn(/*had_event=*/true, *now_ns);
+    bool goes_on = spinning.KeepPolling(/*had_event=*/true, *now_ns);
     while (goes_on && *now_ns + kPollNs < next_ns) {
       *now_ns += kPollNs;
       spun_ns += kPollNs;
-      goes_on = spinning.GoesOn(/*had_event=*/false, *now_ns);
+      goes_on = spinning.KeepPolling(/*had_event=*/false, *now_ns);
     }
     *now_ns = next_ns;
   }
   return spun_ns;
 }
 
-TEST(SpinningTest, LooksForEventsOnlyWhileTheyComeSoon) {
+TEST(SpinningTest, SpinsOnlyWhileEventsAreFrequent) {
   Spinning spinning(kSpinNs);
   int64_t now_ns = 1'000'000;
   EXPECT_GE(SpunNs(spinning, 1000, 5000, &now_ns), 1000 * 3000) << "always awake";
@@ -35,7 +35,7 @@ TEST(SpinningTest, LooksForEventsOnlyWhileTheyComeSoon) {
 
 TEST(SpinningTest, CanBeOff) {
   Spinning spinning(0);
-  EXPECT_FALSE(spinning.GoesOn(/*had_event=*/true, 1000));
+  EXPECT_FALSE(spinning.KeepPolling(/*had_event=*/true, 1000));
 }
 
 }  // namespace

@@ -21,7 +21,7 @@ std::string Written(int version, Write write) {
   EXPECT_EQ(Written(2, [](ReplyWriter& w) { w.call; }), std::string(resp2)); \
   EXPECT_EQ(Written(3, [](ReplyWriter& w) { w.call; }), std::string(resp3))
 
-TEST(ReplyWriter, WhatBothVersionsWriteAlike) {
+TEST(ReplyWriter, CommonTypesAreEqualInBothVersions) {
   EXPECT_REPLY(Ok(), "+OK\r\n", "+OK\r\n");
   EXPECT_REPLY(Simple("QUEUED"), "+QUEUED\r\n", "+QUEUED\r\n");
   EXPECT_REPLY(Error("ERR no"), "-ERR no\r\n", "-ERR no\r\n");
@@ -35,7 +35,7 @@ TEST(ReplyWriter, WhatBothVersionsWriteAlike) {
   EXPECT_REPLY(Array(12), "*12\r\n", "*12\r\n");
 }
 
-TEST(ReplyWriter, WhatResp3Distinguishes) {
+TEST(ReplyWriter, Resp3HasItsOwnTypes) {
   EXPECT_REPLY(Null(), "$-1\r\n", "_\r\n");
   EXPECT_REPLY(NullArray(), "*-1\r\n", "_\r\n");
   EXPECT_REPLY(Map(2), "*4\r\n", "%2\r\n");
@@ -55,7 +55,7 @@ TEST(ReplyWriter, AnErrorStaysOnItsLine) {
   EXPECT_REPLY(Error("ERR a\r\n+OK\r\nb"), "-ERR a  +OK  b\r\n", "-ERR a  +OK  b\r\n");
 }
 
-TEST(ReplyWriter, BulksOfEverySizeAroundTheSmallOnes) {
+TEST(ReplyWriter, WritesBulksAroundTheSmallSizeLimit) {
   for (size_t n = 0; n < 300; ++n) {
     const std::string value(n, 'v');
     EXPECT_EQ(Written(2, [&](ReplyWriter& w) { w.Bulk(value); }),

@@ -15,11 +15,11 @@ namespace {
 using ::testing::ElementsAre;
 using ::testing::IsEmpty;
 
-// All that a stream says: its requests, then the error that ended it, if any.
+// The result of parsing a stream: its requests, and the error that ended it, if any.
 struct Outcome {
   std::vector<std::vector<std::string>> requests;
   std::string error;
-  size_t left = 0;  // bytes behind the last request
+  size_t left = 0;  // bytes after the last request
 
   bool operator==(const Outcome&) const = default;
 };
@@ -33,8 +33,8 @@ std::ostream& operator<<(std::ostream& out, const Outcome& outcome) {
   return out << outcome.error << " left " << outcome.left;
 }
 
-// A connection that receives the stream in pieces, each into a buffer at a new address, as a read
-// buffer that grows would be. `drops_skipped`: whether it consumes what blank lines took.
+// Feeds the stream in pieces, each time from a new address, like a growing read buffer. With
+// `drops_skipped`, it discards the bytes of skipped empty requests.
 Outcome Receive(std::string_view stream, std::vector<size_t> cuts, const ParserLimits& limits = {},
                 bool drops_skipped = true) {
   Outcome outcome;
@@ -111,7 +111,7 @@ TEST(RequestParser, EmptyRequestsAreSkipped) {
   EXPECT_THAT(outcome.requests[0], ElementsAre("PING"));
 }
 
-// Streams that between them meet every state of the parser.
+// Streams that together reach every state of the parser.
 std::vector<std::string> Streams() {
   return {
       "*3\r\n$3\r\nSET\r\n$16\r\nkey:000000012345\r\n$10\r\n0123456789\r\n",
@@ -128,8 +128,7 @@ std::vector<std::string> Streams() {
       "*1\r\n$1\r\na\r\n\nPING\r\n*1\r\n$1\r\nb\r\n*\r\n",
       "*1 \r\n",
       "a 'b\r\n",
-      "*1\rX$3\rXfooYZ*1\r\n$1\r\na\r\n",  // LF and what ends a value are not looked at, as in
-                                           // Redis
+      "*1\rX$3\rXfooYZ*1\r\n$1\r\na\r\n",  // As in Redis, these terminators are not checked.
   };
 }
 
@@ -156,7 +155,7 @@ TEST(RequestParser, SkippedBytesMayBeDroppedOrPassedAgain) {
   EXPECT_EQ(Receive(stream, every, {}, false).requests, Whole(stream).requests);
 }
 
-TEST(RequestParser, GarbageHasOneMeaningHoweverItIsCut) {
+TEST(RequestParser, GarbageParsesEquallyForAnyCut) {
   Random random(11);
   const std::string alphabet = "*$\r\n0123456789-+ab\"'\\x \t";
   for (int round = 0; round < 4000; ++round) {
@@ -178,7 +177,7 @@ TEST(RequestParser, GarbageHasOneMeaningHoweverItIsCut) {
   }
 }
 
-TEST(RequestParser, SaysWhatIsWrongInRedisWords) {
+TEST(RequestParser, ErrorTextsMatchRedis) {
   const std::string digits(64 * 1024 + 1, '1');
   EXPECT_EQ(ErrorOf("*3000000000\r\n"), "Protocol error: invalid multibulk length");
   EXPECT_EQ(ErrorOf("*a\r\n"), "Protocol error: invalid multibulk length");
@@ -219,7 +218,7 @@ TEST(RequestParser, LimitsHoldToTheByte) {
   EXPECT_EQ(ErrorOf("*3\r\n", small), "Protocol error: invalid multibulk length");
 }
 
-TEST(RequestParser, AStrangerMayNotAskForMuch) {
+TEST(RequestParser, UnauthenticatedClientHasLowerLimits) {
   const ParserLimits stranger = {.authenticated = false};
   EXPECT_EQ(ErrorOf("*10\r\n", stranger), "");
   EXPECT_EQ(ErrorOf("*11\r\n", stranger), "Protocol error: unauthenticated multibulk length");
@@ -227,7 +226,7 @@ TEST(RequestParser, AStrangerMayNotAskForMuch) {
   EXPECT_EQ(ErrorOf("*1\r\n$16385\r\n", stranger), "Protocol error: unauthenticated bulk length");
 }
 
-TEST(RequestParser, TellsHowMuchALargeValueNeeds) {
+TEST(RequestParser, ReportsBytesWantedForLargeValue) {
   RequestParser parser;
   std::vector<std::string_view> args;
   size_t consumed = 0;

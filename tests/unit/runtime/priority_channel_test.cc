@@ -42,7 +42,7 @@ TEST(PriorityChannel, HigherLevelsFirstAndFifoInsideALevel) {
   EXPECT_EQ(channel.total_depth(), 0u);
 }
 
-TEST(PriorityChannel, HelpersTakeOnlyFastTasks) {
+TEST(PriorityChannel, LoopsTakeOnlyFastTasks) {
   PriorityChannel channel{{}};
   Numbered slow(1), fast(2);
   ASSERT_TRUE(channel.TryPush(&slow, Priority::kHigh, Affinity::kWorkerOnly));
@@ -69,7 +69,7 @@ TEST(PriorityChannel, SlowTaskReachesWorkersAfterTheFastTasksBeforeIt) {
   EXPECT_EQ(channel.stats().popped[kLevel], 3u);
 }
 
-TEST(PriorityChannel, SlowTaskBehindFastOnesKeepsItsRoomAndItsPlaceAmongSlowOnes) {
+TEST(PriorityChannel, DeferredSlowTaskKeepsCapacityAndOrder) {
   PriorityChannel channel{{}};
   channel.SetCapacity(Priority::kNormal, 4);
   Numbered fast(0), first(1), second(2), third(3), late(4);
@@ -204,7 +204,7 @@ TEST(PriorityChannel, WeightsShareTimeAfterCritical) {
   std::map<int, int> served;
   for (int i = 0; i < 60; ++i) ++served[NumberOf(channel.TryPopForWorker())];
   EXPECT_EQ(served, (std::map<int, int>{{1, 30}, {2, 20}, {3, 10}}));
-  // A level that is empty costs the others nothing, and all is served in the end.
+  // An empty level does not delay the others, and every task is served eventually.
   int left = 0;
   while (channel.TryPopForWorker() != nullptr) ++left;
   EXPECT_EQ(left, 120);

@@ -19,7 +19,7 @@ ScalerOptions TestScalerOptions() {
   return o;
 }
 
-// Everything calm, sizes 2 and 2: each row of the table changes one thing.
+// A baseline with moderate load and two threads per pool. Each row of the table changes one value.
 Observation Calm() {
   Observation o;
   o.now_ms = 1000;
@@ -71,7 +71,7 @@ TEST(Scaler, DecidesAsTableSays) {
     Observation o = Calm();
     row.change(o);
     scaler.Evaluate(o);
-    o.now_ms += 50;  // it lasts
+    o.now_ms += 50;  // The load is sustained.
     const ScalerDecision d = scaler.Evaluate(o);
     EXPECT_EQ(d.network_threads, row.network) << row.what;
     EXPECT_EQ(d.storage_threads, row.storage) << row.what;
@@ -126,7 +126,7 @@ TEST(Scaler, GrowsOnlyAfterSustainedLoad) {
 TEST(Scaler, RecordsReactionTime) {
   Scaler scaler(TestScalerOptions());
   Observation o = Calm();
-  scaler.Evaluate(o);  // the threshold is crossed after this look
+  scaler.Evaluate(o);  // The threshold is crossed after this observation.
   o.storage_queued = 1000;
   for (int looks = 0; looks < 3; ++looks) {
     o.now_ms += 25;
@@ -134,7 +134,7 @@ TEST(Scaler, RecordsReactionTime) {
   }
   ASSERT_EQ(o.storage_threads, 3);
   EXPECT_EQ(scaler.storage().history().back().reaction_ms, 75);
-  // A growth that helps: the time until it is evaluated is no slowness of the next one's.
+  // The evaluation of a successful growth does not count toward the next reaction time.
   while (o.storage_threads == 3) {
     o.now_ms += 25;
     o.commands_done += 1000 + static_cast<uint64_t>(o.now_ms);
@@ -154,7 +154,7 @@ TEST(Scaler, BackpressurePausesNetworkGrowth) {
   ScalerDecision d = scaler.Evaluate(o);
   EXPECT_TRUE(d.backpressure_pause);
   EXPECT_EQ(d.network_threads, 2);
-  // The events stop: it goes on when none were too many for the pause.
+  // Once the events stop, growth resumes after the pause.
   const int64_t begin = o.now_ms;
   while (d.network_threads == 2 && o.now_ms < begin + 10'000) {
     o.now_ms += 50;
@@ -167,8 +167,8 @@ TEST(Scaler, BackpressurePausesNetworkGrowth) {
 
 // --- simulated traces ---
 
-// Workers that serve the offered load, `per_worker` commands a second each but together no more than
-// `ceiling` (a disk); the rest waits in the queue. The executor does what the scaler says.
+// Simulates workers that each serve `per_worker` commands per second, up to a total of `ceiling` (a
+// disk). Excess load queues up. The pool follows the scaler's decisions.
 struct Simulation {
   ScalerOptions options = TestScalerOptions();
   double per_worker = 10'000;
@@ -230,7 +230,7 @@ TEST(ScalerTrace, FollowsLoadSteps) {
   EXPECT_LT(sim.trace.back().queue, 1000);
   // Against a pool of the maximum size at the same throughput.
   EXPECT_LT(static_cast<double>(sim.thread_ms), 0.7 * 8 * 60'000);
-  // No thrash: a shrinking that proved wrong is not tried again soon.
+  // No thrashing: a shrink that had to be reversed is not retried soon.
   int turns = 0;
   for (size_t i = 2; i < scaler.storage().history().size(); ++i) {
     const auto& h = scaler.storage().history();
@@ -257,7 +257,7 @@ TEST(ScalerTrace, RevertsFailedGrowthAndWaits) {
   EXPECT_LT(sim.thread_ms, 62'000);
 }
 
-// Two loops each have half of the work of one, and so half of its delay: that alone is no gain.
+// Splitting the same work over two loops halves each one's delay, which must not count as a gain.
 TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
   ScalerOptions options = TestScalerOptions();
   Scaler scaler(options);
@@ -279,7 +279,7 @@ TEST(ScalerTrace, RevertsLoopThatOnlySharesSameWork) {
   EXPECT_EQ(scaler.network().history()[1].cause, ResizeCause::kFailedGrowth);
 }
 
-// Two loops whose iterations take so long each; every tenth look finds one that was interrupted.
+// Runs two loops with this delay each. Every tenth observation sees an interrupted iteration.
 int LoopsAfterFiveSeconds(int64_t delay_us) {
   const ScalerOptions options = TestScalerOptions();
   Scaler scaler(options);
@@ -300,7 +300,7 @@ TEST(ScalerTrace, ShrinksIfRemainingLoopsHaveLowDelay) {
   EXPECT_EQ(LoopsAfterFiveSeconds(1000), 2) << "one loop would take 2 ms an iteration";
 }
 
-// The load ended before the growth was judged: that does not speak against it.
+// A growth is not reverted just because the load ended before its evaluation.
 TEST(ScalerTrace, DoesNotRevertGrowthAfterLoadEnded) {
   ScalerOptions options = TestScalerOptions();
   Scaler scaler(options);
@@ -322,7 +322,7 @@ TEST(ScalerTrace, GrowsAgainAfterDiskRecovers) {
   Simulation sim;
   sim.ceiling = 10'000;
   Scaler scaler(sim.options);
-  // Not so much that the queue of the bad time outlasts the test.
+  // Keep the load low enough for the backlog to drain within the test.
   sim.Run(scaler, 5000, [](int64_t) { return 25'000.0; });
   EXPECT_EQ(sim.trace.back().threads, 1);
   sim.ceiling = 1e9;

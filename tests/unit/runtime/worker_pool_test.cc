@@ -103,7 +103,7 @@ TEST(WorkerPool, StopLeavesQueuedTasksAlone) {
   EXPECT_EQ(channel.total_depth(), 1u);
 }
 
-// A task that holds its thread until it is let go.
+// A task that blocks its thread until it is released.
 class Holding {
  public:
   bool Held() const { return held_; }
@@ -135,7 +135,7 @@ TEST(WorkerPool, ReserveServesHighWhileWorkersAreBusy) {
   }
   EXPECT_TRUE(Eventually([&] { return pool.stats().reserve_tasks == 100; }));
   EXPECT_EQ(pool.size(), 1) << "it is not one of the pool's threads";
-  // Nothing else is its to run.
+  // The reserve runs no other tasks.
   ASSERT_TRUE(channel.TryPush(&high, Priority::kNormal, Affinity::kWorkerOnly));
   EXPECT_EQ(channel.TryPopUrgent(), nullptr);
   EXPECT_EQ(served, 100);
@@ -172,7 +172,7 @@ TEST(WorkerPool, ReserveCanStopAndRestartItself) {
   EXPECT_TRUE(Eventually([&] { return pool.stats().reserve_tasks == 22; }));
 }
 
-// The wake-up for a High task went to a worker that was awake and took something long first.
+// The wake-up for a High task goes to a worker that takes a long task first.
 TEST(WorkerPool, LongTaskWakesReserveForUrgentTasks) {
   ChannelOptions options;
   PriorityChannel channel(options);
@@ -216,8 +216,8 @@ TEST(WorkerPool, CountsThreadTime) {
   EXPECT_EQ(pool.stats().alive_thread_ns, at_rest);
 }
 
-// The pool breathes between 0 and 4 threads while tasks keep coming; each runs exactly once, and
-// the last ones too although nobody pushes behind them: no wake-up goes with a leaving thread.
+// The pool resizes between 0 and 4 threads under load. Each task runs exactly once, including the
+// last ones, so no exiting thread may swallow a wake-up.
 TEST(WorkerPool, ResizedUnderLoadLosesNothing) {
   constexpr int kTasks = 30'000;
   ChannelOptions options;

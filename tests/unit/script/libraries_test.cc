@@ -1,4 +1,4 @@
-// The modules of the sandbox against what those of Redis 7.0 answer.
+// Compares the sandbox's modules with the results of Redis 7.0.
 #include <gtest/gtest.h>
 
 #include <string>
@@ -18,7 +18,7 @@ class NoHost : public Host {
 
 class LibrariesTest : public ::testing::Test {
  protected:
-  // What the expression is as text, or the error without its place.
+  // Returns the expression's value as text, or its error without the location.
   std::string Eval(const std::string& expression) {
     const std::string text = "local r = {pcall(function() return " + expression +
                              " end)} for i = 2, #r do r[i] = tostring(r[i]) end return "

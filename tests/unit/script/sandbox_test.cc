@@ -1,4 +1,4 @@
-// What a script can do, and above all what it cannot.
+// Tests what scripts can and cannot do.
 #include <gtest/gtest.h>
 
 #include <lua5.1/lua.hpp>
@@ -42,7 +42,7 @@ class SandboxTest : public ::testing::Test {
                                 {.name = "sha", .seed = 7, .budget = budget_}, host_, reply);
     return out;
   }
-  // A text's reply without its frame.
+  // Runs a script, and returns its reply without the RESP framing.
   std::string Text(std::string_view text) {
     const std::string reply = Run(text);
     if (reply.empty() || reply[0] != '$') return reply;
@@ -69,7 +69,7 @@ TEST_F(SandboxTest, NothingSurvivesACall) {
   EXPECT_EQ(Text("return tostring(math.random())"), first) << "the seed alone decides";
 }
 
-TEST_F(SandboxTest, ASecondCallOfAProgramFindsNothingOfTheFirst) {
+TEST_F(SandboxTest, SecondCallSeesNoStateOfTheFirst) {
   const Program program{.id = ++id_,
                         .text =
                             "local depth = cjson.encode_max_depth() cjson.encode_max_depth(1) "
@@ -94,14 +94,14 @@ TEST_F(SandboxTest, TablesOfTheSandboxAreReadOnly) {
   }
 }
 
-TEST_F(SandboxTest, FindsWhatTheProgramDoesNotName) {
+TEST_F(SandboxTest, CreatesUnmentionedGlobalsOnDemand) {
   EXPECT_EQ(Text("local s = 'abc' return s['up' .. 'per'](s)"), "ABC");
   EXPECT_EQ(Run("return redis['REPL' .. '_ALL']"), ":3\r\n");
   EXPECT_EQ(Run("return redis['ca' .. 'll'] == redis.call"), ":1\r\n");
   EXPECT_EQ(Run("return redis.missing"), "$-1\r\n");
 }
 
-TEST_F(SandboxTest, ListsAllThatThereIs) {
+TEST_F(SandboxTest, EnumerationListsAllGlobals) {
   const std::string count = "local n = 0 for _ in pairs(t) do n = n + 1 end return n";
   EXPECT_EQ(Run("local t = redis " + count), ":26\r\n");
   EXPECT_EQ(Run("local t = string " + count), ":15\r\n");
@@ -150,7 +150,7 @@ TEST_F(SandboxTest, TheSeedOrdersOnlyLongKeys) {
   EXPECT_EQ(order(long_prefix, 1), first);
 }
 
-TEST_F(SandboxTest, HasNoWayOut) {
+TEST_F(SandboxTest, ScriptsCannotEscape) {
   for (const char* const name : {"io", "debug", "package", "require", "module", "dofile",
                                  "loadfile", "print", "getfenv", "setfenv", "newproxy"}) {
     EXPECT_NE(Run(std::string("return ") + name).find("nonexistent global variable"),
@@ -380,7 +380,7 @@ TEST_F(SandboxTest, TheSameCallDoesTheSameWork) {
   EXPECT_EQ(result_.work, work);
 }
 
-TEST_F(SandboxTest, EndsThatCannotBeCaught) {
+TEST_F(SandboxTest, StopsCannotBeCaught) {
   EXPECT_EQ(Run("pcall(redis.call, 'abandon') return 1"), "");
   EXPECT_EQ(result_.stop, Stop::kAbandoned);
   host_.killed = true;
@@ -413,7 +413,7 @@ TEST_F(SandboxTest, TheBudgetMayEndAnywhere) {
   EXPECT_EQ(result_.stop, Stop::kNone);
 }
 
-TEST_F(SandboxTest, ErrorsNameTheirPlace) {
+TEST_F(SandboxTest, ErrorsIncludeTheirLocation) {
   EXPECT_EQ(Run("\n\nreturn foo"),
             "-ERR user_script:3: Script attempted to access nonexistent global variable 'foo' "
             "script: sha, on @user_script:3.\r\n");

@@ -85,7 +85,7 @@ enum EditTag : uint8_t {
   kPrevLogNumber = 9,
 };
 
-// For each table that an edit names, whether the database still needs it.
+// Maps each table that an edit names to whether the database still needs it.
 using NamedTables = std::map<std::string, bool>;
 
 // Consumes one field of a version edit. Returns false if it is malformed. Sets `complete` at a
@@ -151,14 +151,14 @@ std::vector<std::string> FindLeftoverTables(const DiskFiles& files) {
 
 Slice S(std::string_view s) { return ToSlice<Slice>(s); }
 
-// LevelDB's own lines have no level and say nothing that an error does not: no LOG file.
+// Suppresses the LOG file. LevelDB's lines have no level, and add nothing to its errors.
 class NullLogger final : public leveldb::Logger {
  public:
   void Logv(const char*, std::va_list) override {}
 };
 
-// LevelDB has no range deletion. The batch is cut into segments, each followed by a range; Write()
-// puts deletions of the keys that it finds in a range at its place.
+// LevelDB has no range deletion. So the batch is split into segments, each followed by a range, and
+// Write() replaces each range with deletions of the keys that it contains.
 class LevelBatch final : public WriteBatch {
  public:
   struct Range {
@@ -195,7 +195,7 @@ class LevelBatch final : public WriteBatch {
   bool has_ranges() const { return !ranges_.empty(); }
   leveldb::WriteBatch* simple() { return &segments_.front(); }
 
-  // The batch as LevelDB can take it; nobody else may write until it is written.
+  // Builds the native batch. No other write may happen until it is written.
   Status Expand(leveldb::DB* db, leveldb::WriteBatch* out) const {
     leveldb::ReadOptions read;
     read.verify_checksums = true;
@@ -215,7 +215,8 @@ class LevelBatch final : public WriteBatch {
   }
 
  private:
-  // Keys that the segments up to `last` put into the range: they are in no database yet.
+  // Deletes the keys that the segments up to `last` put into the range, which are not in the
+  // database yet.
   void DeletePutKeys(const Range& range, size_t last, leveldb::WriteBatch* out) const {
     struct Collector final : public leveldb::WriteBatch::Handler {
       void Put(const Slice& key, const Slice&) override {
@@ -231,7 +232,7 @@ class LevelBatch final : public WriteBatch {
   }
 
   std::vector<leveldb::WriteBatch> segments_ = std::vector<leveldb::WriteBatch>(1);
-  std::vector<Range> ranges_;  // the i-th stands behind the i-th segment
+  std::vector<Range> ranges_;  // ranges_[i] follows segment i
   std::string joined_;
 };
 
@@ -292,9 +293,9 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
     constexpr uint64_t kStopWritesTables = 12;
     if (NumberProperty(db, "leveldb.num-files-at-level0") >= kStopWritesTables) Release();
   }
-  // Compacts all, from the top level down, so that deletions meet their keys before these are copied.
-  // LevelDB's own choice may need much more room. It makes that choice unless the next manual step is
-  // already waiting, so each piece of work pauses first.
+  // Compacts everything from the top level down, so that deletions drop their keys before those are
+  // copied. LevelDB's automatic compaction may need much more room, and starts unless the next
+  // manual step is already waiting. So each piece of work pauses first.
   void CompactAll(leveldb::DB* db) {
     ReleaseIfFlushWaits(db);
     ++manual_;
@@ -322,7 +323,7 @@ class LateCompactionEnv final : public leveldb::EnvWrapper {
 
 // Resources that a database uses and that must outlive it.
 struct Resources {
-  // The error, with the damaged table's path, which LevelDB does not tell.
+  // Converts an error, and adds the path of the damaged table, which LevelDB does not report.
   Status Explain(const leveldb::Status& s) const {
     if (!s.IsCorruption()) return FromLevel(s);
     const std::string table = FindDamagedTable(env.get(), path);
@@ -344,7 +345,7 @@ class LevelCursor {
         view_(std::make_unique<View>(views)),
         it_(db->NewIterator(options)) {}
 
-  // LevelDB's iterator would walk on over a damaged block and only keep its error.
+  // LevelDB's iterator would skip a damaged block and only record the error.
   bool Valid() const { return it_->Valid() && it_->status().ok(); }
   void SeekToFirst() { it_->SeekToFirst(); }
   void Seek(std::string_view target) { it_->Seek(S(target)); }
@@ -400,8 +401,8 @@ class LevelEngine final : public Engine {
     return WriteNative(true, &empty);
   }
 
-  // LevelDB writes its memtable out at the start of every manual compaction; over a range without
-  // keys that is all that it does. It keeps an error for the next write.
+  // LevelDB flushes its memtable at the start of every manual compaction, so compacting an empty
+  // range is a flush. An error shows only at the next write.
   Status Flush() override {
     // The compaction that would follow may not fit.
     if (profile_ == Profile::kLog && !DiskFiles(resources_->path, fault_fs_).HasRoomForCopy())
@@ -455,8 +456,9 @@ class LevelEngine final : public Engine {
   }
 
  private:
-  // LevelDB logs nothing but mutations, so the note is a key that is deleted. Such keys would make the
-  // tables of a checkpoint overlap. It needs none, because it counts only once all of it is in tables.
+  // LevelDB logs only mutations, so the note is written as the deletion of a key. Checkpoints get
+  // no notes: such keys would make their tables overlap, and a checkpoint is valid only once it is
+  // fully flushed.
   Status WriteSyncNote() {
     const std::string note = profile_ == Profile::kLog ? resources_->wals.TakeSyncNote() : "";
     return note.empty() ? Status() : FromLevel(db_->Delete({}, note));
@@ -482,13 +484,13 @@ class LevelEngine final : public Engine {
   std::unique_ptr<Resources> resources_;
   std::unique_ptr<leveldb::DB> db_;
   std::atomic<int>* views_;
-  // Exclusive from looking a range up until its keys are deleted.
+  // Held exclusively from expanding a range until its keys are deleted.
   SharedMutex ranges_mu_;
 };
 
-// Orders bytes as LevelDB's own does, under its name, but leaves index keys as they are: a
-// shortened one lies above keys that no block has, and a search for one of them would read the
-// block below it, which may hold an entry of hundreds of megabytes.
+// LevelDB's bytewise comparator, under the same name, but without shortened index keys. With those,
+// a search for an absent key could read the preceding block, which may hold an entry of hundreds of
+// megabytes.
 class PlainIndexKeys final : public leveldb::Comparator {
  public:
   int Compare(const leveldb::Slice& a, const leveldb::Slice& b) const override {
@@ -514,7 +516,7 @@ leveldb::Options NativeOptions(const BackendOptions& options, Resources* resourc
   return native;
 }
 
-// LevelDB itself would be content without it.
+// LevelDB would not notice that the log named by the MANIFEST is missing.
 Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
   const std::string name = fmt::format("{:06}.log", check.manifest.log_number);
   if (check.manifest.log_number == 0 ||
@@ -526,7 +528,7 @@ Status CheckLogIsThere(const std::string& path, const RecoveryCheck& check) {
       fmt::format("{}/{} is missing: the file or the end of the MANIFEST was lost", path, name)};
 }
 
-// LevelDB removes them only after it has opened, for which it may need their space.
+// LevelDB removes leftover tables only after opening, but may need their space to open.
 void RemoveLeftoverTables(const BackendOptions& options, leveldb::Env* env) {
   const DiskFiles files(options.path, options.fault_fs);
   for (const std::string& name : FindLeftoverTables(files)) (void)env->RemoveFile(files.Path(name));

@@ -72,7 +72,7 @@ class OrderedWal final : public leveldb::WritableFile, public WalOrder::File {
     if (s.ok()) Synced(covered);
     return s;
   }
-  // LevelDB creates the successor where it would write: nobody appends meanwhile.
+  // LevelDB creates the next log on its write path, so no append can run concurrently.
   Status SyncForSuccessor() override { return FromLevel(Sync()); }
 
  private:

@@ -23,7 +23,7 @@ std::unique_ptr<leveldb::Env> NewLevelFaultEnv(FaultInjectionFs* fault_fs);
 std::unique_ptr<leveldb::Env> NewLevelEnv(std::unique_ptr<leveldb::Env> target,
                                           FaultInjectionFs* fault_fs, WalOrder* order);
 
-// LevelDB keeps only the text "No space left on device" to tell this error from others.
+// Recognises a full disk by the text "No space left on device", since LevelDB has no code for it.
 Status FromLevel(const leveldb::Status& s);
 leveldb::Status ToLevel(const Status& status);
 

@@ -47,7 +47,8 @@ class FaultWriter final : public leveldb::WritableFile {
   leveldb::Status Close() override { return leveldb::Status::OK(); }
   leveldb::Status Flush() override { return leveldb::Status::OK(); }
   leveldb::Status Sync() override {
-    // As LevelDB's own: files that the MANIFEST names must be there before it names them.
+    // As in LevelDB's POSIX environment, make file names durable before the MANIFEST refers to
+    // them.
     if (FileName(handle_.path).starts_with("MANIFEST")) {
       const Status status = fault_fs_->SyncDirectory(handle_.session, ParentPath(handle_.path));
       if (!status.ok()) return ToLevel(status);

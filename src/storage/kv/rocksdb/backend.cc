@@ -58,8 +58,8 @@ Status FromRocks(const rocksdb::Status& s) {
   return {StatusCode::kIo, text};
 }
 
-// RocksDB's lines go to our log: no LOG files that grow in the data directory. What it calls a
-// warning is mostly routine (a memtable is full); its errors come back as statuses, too.
+// Forwards RocksDB's lines to our log, so that no LOG files grow in the data directory. Its
+// warnings are mostly routine (a full memtable), and its errors are also returned as statuses.
 class LogForwarder final : public rocksdb::Logger {
  public:
   LogForwarder() : rocksdb::Logger(rocksdb::InfoLogLevel::WARN_LEVEL) {}
@@ -122,7 +122,7 @@ class RocksBatch final : public WriteBatch {
   size_t SizeBytes() const override { return batch_.GetDataSize(); }
 
   rocksdb::WriteBatch* native() { return &batch_; }
-  // A mutation that RocksDB refused (it bounds keys, values and batches to 4 GB).
+  // The error of a mutation that RocksDB refused. It limits keys, values and batches to 4 GB.
   const rocksdb::Status& error() const { return error_; }
 
  private:
@@ -267,8 +267,8 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
   native.stats_dump_period_sec = 0;
   native.stats_persist_period_sec = 0;
   native.skip_stats_update_on_db_open = true;
-  // The torn tail is cut off before (recovery_check.h). The milder modes drop acknowledged records
-  // behind damage that looks like a torn tail.
+  // CheckBeforeRecovery has already cut off a torn tail. The milder modes would drop acknowledged
+  // records after damage that looks like one.
   native.wal_recovery_mode = rocksdb::WALRecoveryMode::kAbsoluteConsistency;
   native.track_and_verify_wals_in_manifest = true;
   // One memtable takes writes, one is flushed, and one more keeps writes from waiting for the
@@ -284,17 +284,16 @@ rocksdb::Options NativeOptions(const BackendOptions& options, rocksdb::Env* env)
     native.level_compaction_dynamic_level_bytes = true;
     table.block_size = 16 << 10;
   } else {
-    // One writer: the concurrent insert's bookkeeping would be pure cost.
+    // There is only one writer, so concurrent inserts would only add overhead.
     native.allow_concurrent_memtable_write = false;
     native.enable_write_thread_adaptive_yield = false;
-    // Entries are deleted by range, soon. Compacting them before that would write them once more
-    // for nothing; so many files as a log between two checkpoints makes are left alone.
+    // Log entries are soon deleted by range, so compacting them earlier is wasted work. Allow as
+    // many level-0 files as the log produces between two checkpoints.
     native.level0_file_num_compaction_trigger = 16;
     native.level0_slowdown_writes_trigger = 64;
     native.level0_stop_writes_trigger = 128;
-    // An index key between two blocks that is shortened lies above keys that no block has: a search
-    // for one of them would read the block below it, which may hold an entry of hundreds of
-    // megabytes.
+    // With shortened index keys, a search for an absent key could read the preceding block, which
+    // may hold an entry of hundreds of megabytes.
     table.index_shortening = rocksdb::BlockBasedTableOptions::IndexShorteningMode::kNoShortening;
   }
   native.table_factory.reset(rocksdb::NewBlockBasedTableFactory(table));

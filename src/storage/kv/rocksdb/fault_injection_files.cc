@@ -167,8 +167,8 @@ class FaultFiles final : public rocksdb::FileSystemWrapper {
   IOStatus GetChildrenFileAttributes(const std::string& path, const IOOptions& options,
                                      std::vector<rocksdb::FileAttributes>* result,
                                      IODebugContext* dbg) override {
-    // The wrapper's would ask the real file system; the base's asks GetChildren and GetFileSize
-    // here. NOLINTNEXTLINE(bugprone-parent-virtual-call)
+    // Skip the wrapper, which would ask the real file system. The base class calls our overrides.
+    // NOLINTNEXTLINE(bugprone-parent-virtual-call)
     return FileSystem::GetChildrenFileAttributes(path, options, result, dbg);
   }
   IOStatus DeleteFile(const std::string& path, const IOOptions&, IODebugContext*) override {

@@ -21,7 +21,7 @@ std::string FileOf(const std::string& parts) {
   return file;
 }
 
-// All that the reader returns.
+// The reader's entries and final status.
 struct Outcome {
   std::vector<FileEntry> entries;
   std::string error;
@@ -59,7 +59,7 @@ const std::string kStreamWithGroup =
 const std::string kModule = "\x07\x01m\x81\x80\0\0\0\0\0\0\x01\x05\x03"s + "abc" + "\x02\x07\x04" +
                             "12345678" + "\x03" + "1234" + "\0"s;
 
-TEST(FileReader, ReturnsKeysWithWhatDescribesThem) {
+TEST(FileReader, ReturnsKeysWithMetadata) {
   const Outcome outcome = ReadAll(FileOf("\xfa\x03ver\x01x"s + "\xfe\x02" + "\xfb\x01\x01" +
                                          "\xfc\x10\x27\0\0\0\0\0\0"s + "\xf9\x07" + kString +
                                          "\xfe\x03" + "\xfd\x02\0\0\0"s + "\xf8\x40\x64"s +
@@ -132,7 +132,7 @@ TEST(FileReader, NoticesFilesCutAnywhere) {
     const Outcome outcome = ReadAll(file.substr(0, size));
     EXPECT_EQ(outcome.error, "at byte " + std::to_string(size) + ": the file ends too early");
   }
-  // However the bytes arrive, and whatever follows the file.
+  // The result depends neither on the size of the reads nor on bytes after the file.
   for (const size_t piece : {1, 2, 3, 7}) {
     const Outcome outcome = ReadAll(file + "mark", piece);
     EXPECT_EQ(outcome.error, "");
@@ -142,7 +142,7 @@ TEST(FileReader, NoticesFilesCutAnywhere) {
   EXPECT_EQ(ReadAll(file + "mark").rest, "mark");
 }
 
-TEST(FileReader, NamesWhatIsWrongAndWhere) {
+TEST(FileReader, ErrorsIncludeReasonAndOffset) {
   EXPECT_EQ(ReadAll("*1\r\n$4\r\nPING").error, "at byte 9: this is not an RDB file");
   EXPECT_EQ(ReadAll(FileOf("\x63\x01k"s)).error,
             "at byte 12: unknown type 99 of a value, in a file of format REDIS0011");

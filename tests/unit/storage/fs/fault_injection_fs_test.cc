@@ -1,4 +1,4 @@
-// Tests FaultInjectionFs: what is real when, and what a crash and each fault leave.
+// Tests when changes reach the real files, and what survives a crash or a fault.
 #include "storage/fs/fault_injection_fs.h"
 
 #include <gtest/gtest.h>
@@ -101,7 +101,7 @@ TEST_F(FaultInjectionFsTest, CrashRestoresDurableState) {
   fault_fs_.Crash();
   EXPECT_EQ(Read("kept"), "1");
   EXPECT_EQ(Read("lost"), "(none)");
-  // Whoever used it before does not take part any more.
+  // Handles from before the crash no longer work.
   EXPECT_FALSE(fault_fs_.Append(kept, "x").ok());
   EXPECT_FALSE(fault_fs_.Sync(kept).ok());
   EXPECT_FALSE(fault_fs_.Remove(before, Path("kept")).ok());

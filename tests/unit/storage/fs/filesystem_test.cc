@@ -1,4 +1,4 @@
-// Power cuts below these functions are played by `make power`.
+// `make power` tests these functions under power cuts.
 #include "storage/fs/filesystem.h"
 
 #include <gtest/gtest.h>

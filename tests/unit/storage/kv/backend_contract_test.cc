@@ -147,10 +147,10 @@ TEST_P(BackendContract, LastWriteInBatchWins) {
   batch->Delete("k1");
   batch->Delete("k2");
   batch->Put("k2", "b");
-  batch->DeleteRange("k2", "k9");  // what was before it, in the batch and below
+  batch->DeleteRange("k2", "k9");  // covers earlier puts of this batch, and stored keys
   batch->Put("k4", "c");
   batch->DeleteRange("k5", "k5");  // empty
-  batch->DeleteRange("k9", "k1");  // the wrong way round: empty
+  batch->DeleteRange("k9", "k1");  // reversed, so empty
   ASSERT_TRUE(backend_->Write({}, batch.get()).ok());
   EXPECT_EQ(Scan(), (Pairs{{"k4", "c"}}));
 

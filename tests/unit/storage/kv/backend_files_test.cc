@@ -92,7 +92,7 @@ TEST_P(BackendFilesTest, AFileIsStoredInADatabaseAndReadAtAnyOffset) {
   }
 }
 
-TEST_P(BackendFilesTest, SpaceReturnsOnceTheLastReaderOfAReplacedFileGoes) {
+TEST_P(BackendFilesTest, ReplacedFileIsFreedAfterItsLastReader) {
   Save(1);
   auto old = files_->Open("file").value();
   Save(2);
@@ -106,7 +106,7 @@ TEST_P(BackendFilesTest, SpaceReturnsOnceTheLastReaderOfAReplacedFileGoes) {
   EXPECT_TRUE(std::filesystem::is_empty(dir_.path()));
 }
 
-TEST_P(BackendFilesTest, APowerCutKeepsTheLastReplacementAndItsLeftoversGo) {
+TEST_P(BackendFilesTest, PowerCutKeepsLastReplacementAndLeftoversAreRemoved) {
   Reopen(&fault_fs_);
   Save(1);
   ASSERT_TRUE(WriteNew(2).ok());
@@ -132,7 +132,7 @@ TEST_P(BackendFilesTest, AFullDiskFailsOnlyTheNewFile) {
   EXPECT_TRUE(Holds(3));
 }
 
-TEST_P(BackendFilesTest, ALostFileOfTheEngineIsDamageThatANewFileHeals) {
+TEST_P(BackendFilesTest, LostEngineFileIsDamageUntilReplaced) {
   for (const std::string lost : {"CURRENT", GetParam() == "rocksdb" ? ".sst" : ".ldb"}) {
     Save(1);
     EXPECT_TRUE(Holds(1));

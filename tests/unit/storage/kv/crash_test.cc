@@ -1,4 +1,4 @@
-// What a power cut, a failing disk and a full disk leave, on a FaultInjectionFs that is as hard as they are.
+// Tests power cuts, failing disks and full disks, on a FaultInjectionFs.
 #include <gtest/gtest.h>
 #include <signal.h>
 #include <sys/wait.h>
@@ -40,7 +40,7 @@ class Crash : public ::testing::TestWithParam<std::string> {
   }
   void Open() {
     const Status status = TryOpen();
-    // Nothing below can go on without a backend; the framework reports what is thrown.
+    // The test cannot continue without a backend. GoogleTest reports the exception.
     if (!status.ok()) throw std::runtime_error(status.ToString());
   }
   void PowerCut(FaultInjectionFs::Tails tails = FaultInjectionFs::Tails::kDrop) {
@@ -60,7 +60,7 @@ class Crash : public ::testing::TestWithParam<std::string> {
     if (status.code() == StatusCode::kNotFound) return "(none)";
     return status.ok() ? value : status.ToString();
   }
-  // Keys 0, 1, 2 ... that are there without a gap.
+  // Returns how many of the keys 0, 1, 2, … exist without a gap.
   int Consecutive() {
     int n = 0;
     while (Get(std::to_string(n)) != "(none)") ++n;
@@ -114,8 +114,7 @@ TEST_P(Crash, OpensAfterRestartAndPowerCut) {
   }
 }
 
-// LevelDB's case: the sync goes to the newest log only, while older writes lie in the one that was
-// switched away when the memtable was full.
+// LevelDB syncs only its newest log, while older writes are still in the previous one.
 TEST_P(Crash, SyncCoversWritesBeforeLogSwitch) {
   backend_.reset();
   write_buffer_bytes_ = 128 << 10;
@@ -132,7 +131,7 @@ TEST_P(Crash, SyncCoversWritesBeforeLogSwitch) {
     if (round % 5 == 4) {
       PowerCut();
       ASSERT_GE(Consecutive(), synced) << "round " << round;
-      for (int i = 0; i < (round + 1) * 15; ++i) {  // fill what was rightly lost
+      for (int i = 0; i < (round + 1) * 15; ++i) {  // Rewrite the unsynced keys that were lost.
         ASSERT_TRUE(Put(std::to_string(i), value).ok());
       }
       ASSERT_TRUE(backend_->Sync().ok());
@@ -164,7 +163,7 @@ TEST_P(Crash, AlwaysLeavesPrefixOfWrites) {
     const int left = Consecutive();
     ASSERT_GE(left, synced);
     ASSERT_LE(left, next);
-    // Nothing behind a gap.
+    // No key survives after a gap.
     for (int i = left; i < next; ++i) ASSERT_EQ(Get(std::to_string(i)), "(none)") << i;
     backend_.reset();
   }
@@ -210,7 +209,7 @@ TEST_P(Crash, FailedSyncStopsWritesUntilResume) {
   fault_fs_.faults().FailSync(1);
   const Status failed = Put("failed", "1", true);
   EXPECT_EQ(failed.code(), StatusCode::kIo) << failed.ToString();
-  // The disk would work again, but what it lost cannot be told: no write and no sync succeeds.
+  // The disk works again, but its losses are unknown, so all writes and syncs must fail.
   EXPECT_EQ(Put("later", "1").code(), StatusCode::kIo);
   EXPECT_EQ(Put("later", "1", true).code(), StatusCode::kIo);
   EXPECT_EQ(backend_->Sync().code(), StatusCode::kIo);
@@ -260,7 +259,7 @@ TEST_P(Crash, ResumeFailsWhileDiskFails) {
   EXPECT_EQ(Get("d"), "1");
 }
 
-// A folder made anew under the path would be opened as an empty database.
+// A folder that was re-created under the path would open as an empty database.
 TEST_P(Crash, ResumeNeedsOriginalFolder) {
   ASSERT_TRUE(Put("a", "1", true).ok());
   fault_fs_.faults().FailSync(1);
@@ -379,7 +378,7 @@ TEST_P(Crash, FlippedBitsNeverReturnWrongData) {
   EXPECT_EQ(Consecutive(), 200);
 }
 
-// The real thing: a process that is killed leaves what it had synced, and nothing else.
+// Kills a real process, which must leave exactly its synced state.
 TEST_P(Crash, KilledProcessLeavesSyncedState) {
   backend_.reset();
   int ready[2];
@@ -409,7 +408,7 @@ TEST_P(Crash, KilledProcessLeavesSyncedState) {
   close(ready[0]);
   close(ready[1]);
   ASSERT_EQ(answer, 'y');
-  fault_fs_.Crash();  // forgets what it knew of the directory
+  fault_fs_.Crash();  // Drops the cached view of the directory.
   Open();
   EXPECT_EQ(Consecutive(), 20);
 }

@@ -1,4 +1,4 @@
-// A damaged directory is refused with the file's name, or all of its data is served. Never less.
+// A damaged directory is either refused, naming the file, or serves all of its data.
 #include "testing/damage.h"
 
 #include <gtest/gtest.h>
@@ -59,7 +59,8 @@ class Damage : public ::testing::TestWithParam<std::string> {
     CopyDirectory(original_, pristine_);
   }
 
-  // How many keys from 0 on are served. -1: refused. Wrong data and holes are failures.
+  // Returns how many keys are served, or -1 if opening is refused. Wrong data and gaps fail the
+  // test.
   int Open(const std::string& path, Status* error) {
     auto opened = OpenBackend(options(path));
     if (!opened.ok()) {
@@ -98,7 +99,7 @@ class Damage : public ::testing::TestWithParam<std::string> {
     return served;
   }
 
-  // `rounds` copies with one random damage each to a file like `part`.
+  // Tests `rounds` copies, each with one random corruption in a file that matches `part`.
   void DamageOneOf(const std::string& part, uint64_t rounds) {
     Prepare();
     const auto names = FilesLike(pristine_, part);
@@ -134,7 +135,7 @@ TEST_P(Damage, InATableIsRefused) { DamageOneOf(GetParam() == "rocksdb" ? ".sst"
 TEST_P(Damage, InTheManifestIsRefused) { DamageOneOf("MANIFEST", 80); }
 TEST_P(Damage, InCurrentIsRefused) { DamageOneOf("CURRENT", 30); }
 
-// Every byte of the last record: that is where torn and damaged are hard to tell apart.
+// Corrupts every byte of the last record, where damage is hardest to tell from a torn write.
 TEST_P(Damage, InTheLastRecordIsRefused) {
   Prepare();
   const auto logs = FilesLike(pristine_, ".log");
@@ -177,7 +178,7 @@ TEST_P(Damage, RemovesIncompleteLastRecord) {
   }
 }
 
-// What a crash leaves when the file's length reached the disk and its last blocks did not.
+// A crash may persist the file's length without its last blocks.
 TEST_P(Damage, RemovesZeroedTail) {
   Prepare();
   const std::string name = FilesLike(pristine_, ".log").back();
@@ -302,8 +303,8 @@ TEST_P(Damage, MissingTableIsRefused) {
   EXPECT_EQ(Open(copy_, &error), -1);
 }
 
-// The edit says that the log before was flushed to a table and may go. Without it the engine would
-// look for a log that is gone, find none, and be content.
+// The lost edit records that the previous log was flushed and deleted. Without it, the engine would
+// silently accept the missing log.
 TEST_P(Damage, LostVersionEditIsRefused) {
   Prepare();
   const std::string name = FilesLike(pristine_, "MANIFEST").back();
