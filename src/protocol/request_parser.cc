@@ -85,11 +85,11 @@ ParseStatus RequestParser::ParseOne(std::string_view input, const ParserLimits& 
     if (const char* next = FastLength(base + 1, end, &missing)) {
       p = next;
     } else {
-      size_t behind = 0;
-      const LengthStatus status = ReadLengthSlow(input, 0, '*', limits, &missing, &behind);
+      size_t header_end = 0;
+      const LengthStatus status = ReadLengthSlow(input, 0, '*', limits, &missing, &header_end);
       if (status == LengthStatus::kNeedMore) return ParseStatus::kNeedMore;
       if (status != LengthStatus::kOk) return FailCount(status);
-      p = base + behind;
+      p = base + header_end;
     }
     if (missing > 0 && static_cast<uint64_t>(missing) > limits.max_multibulk) {
       return FailCount(LengthStatus::kInvalid);
@@ -105,14 +105,14 @@ ParseStatus RequestParser::ParseOne(std::string_view input, const ParserLimits& 
       const char* next = p < end && *p == '$' ? FastLength(p + 1, end, &length) : nullptr;
       if (next == nullptr) {
         const auto at = static_cast<size_t>(p - base);
-        size_t behind = 0;
-        const LengthStatus status = ReadLengthSlow(input, at, '$', limits, &length, &behind);
+        size_t header_end = 0;
+        const LengthStatus status = ReadLengthSlow(input, at, '$', limits, &length, &header_end);
         if (status == LengthStatus::kNeedMore) break;
         if (status != LengthStatus::kOk) {
           args->resize(before);
           return FailLength(status, *p);
         }
-        next = base + behind;
+        next = base + header_end;
       }
       if (static_cast<uint64_t>(length) > limits.max_bulk_bytes) {
         args->resize(before);

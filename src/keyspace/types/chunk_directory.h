@@ -87,7 +87,7 @@ class ChunkDirectory {
   Place Erase(const Place& place);
   // Cuts off all chunks from `place` on and returns them.
   ChunkDirectory Cut(const Place& place);
-  void Append(ChunkDirectory behind);
+  void Append(ChunkDirectory tail);
 
  private:
   struct Slot {
@@ -232,14 +232,14 @@ auto ChunkDirectory<Chunk>::FirstNot(Before before) const -> Place {
   const auto lies_before = [&](const Slot& slot) {
     return before(slot.bound, std::as_const(*slot.chunk));
   };
-  const auto behind = std::partition_point(groups_.begin(), groups_.end(), [&](const Entry& entry) {
+  const auto match = std::partition_point(groups_.begin(), groups_.end(), [&](const Entry& entry) {
     return lies_before(entry.group->slots()[entry.group->size - 1]);
   });
-  for (auto entry = groups_.begin(); entry != behind; ++entry) place.first += entry->count;
-  place.group = static_cast<size_t>(behind - groups_.begin());
+  for (auto entry = groups_.begin(); entry != match; ++entry) place.first += entry->count;
+  place.group = static_cast<size_t>(match - groups_.begin());
   if (AtEnd(place)) return place;
-  const Slot* const slots = behind->group->slots();
-  const Slot* const found = std::partition_point(slots, slots + behind->group->size, lies_before);
+  const Slot* const slots = match->group->slots();
+  const Slot* const found = std::partition_point(slots, slots + match->group->size, lies_before);
   for (; slots + place.slot != found; ++place.slot) place.first += slots[place.slot].count;
   return place;
 }
@@ -439,12 +439,12 @@ ChunkDirectory<Chunk> ChunkDirectory<Chunk>::Cut(const Place& place) {
 }
 
 template <typename Chunk>
-void ChunkDirectory<Chunk>::Append(ChunkDirectory behind) {
+void ChunkDirectory<Chunk>::Append(ChunkDirectory tail) {
   const size_t seam = groups_.size();
-  groups_.Insert(seam, behind.groups_.begin(), behind.groups_.size());
-  behind.groups_.Truncate(0);
-  size_ += behind.size_;
-  bytes_ += behind.bytes_;
+  groups_.Insert(seam, tail.groups_.begin(), tail.groups_.size());
+  tail.groups_.Truncate(0);
+  size_ += tail.size_;
+  bytes_ += tail.bytes_;
   if (seam > 0) Join(seam - 1);
 }
 

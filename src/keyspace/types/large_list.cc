@@ -116,14 +116,14 @@ void LargeList::Insert(size_t rank, std::string_view element) {
   if (at > 0) {  // the block splits there
     const PackedList list = chunks_.At(place).list();
     const size_t offset = list.OffsetOf(at);
-    const std::string behind = PackedList::Make(list.elements().substr(offset), list.size() - at);
+    const std::string tail = PackedList::Make(list.elements().substr(offset), list.size() - at);
     Change(place, at, list.size() - at, {}, 0);
     if (fits(place)) {
       Change(place, at, 0, element, 1);
-      chunks_.Insert(chunks_.Next(place), ListChunk::New(behind));
+      chunks_.Insert(chunks_.Next(place), ListChunk::New(tail));
       return;
     }
-    place = chunks_.Insert(chunks_.Next(place), ListChunk::New(behind));
+    place = chunks_.Insert(chunks_.Next(place), ListChunk::New(tail));
     if (fits(place)) return Change(place, 0, 0, element, 1);
     return add_chunk(place);
   }
@@ -171,8 +171,8 @@ ListChunks LargeList::Erase(size_t begin, size_t end) {
   cut = chunks_.Cut(place);
   if (left == cut.size()) return cut;
   const Place kept = cut.Find(left);
-  ListChunks behind = cut.Cut(kept);
-  chunks_.Append(std::move(behind));
+  ListChunks tail = cut.Cut(kept);
+  chunks_.Append(std::move(tail));
   if (left > kept.first) {
     const Place first = chunks_.Find(begin);
     Change(first, 0, left - kept.first, {}, 0);

@@ -47,10 +47,10 @@ LiveFields::LiveFields(const Db& db, const Object& object) : stored_(object) {
 
 HashField LiveFields::At(size_t i) const {
   // An expired field comes before the wanted one if at most i live fields come before it.
-  const auto behind = std::ranges::partition_point(expired_, [&](const uint32_t& position) {
+  const auto upper = std::ranges::partition_point(expired_, [&](const uint32_t& position) {
     return position - static_cast<size_t>(&position - expired_.data()) <= i;
   });
-  return stored_.At(i + static_cast<size_t>(behind - expired_.begin()));
+  return stored_.At(i + static_cast<size_t>(upper - expired_.begin()));
 }
 
 void LiveFields::ForEach(FunctionRef<void(HashField)> visit) const {

@@ -43,9 +43,9 @@ inline ElementShape ShapeOfElement(std::string_view in) {
   if (first > kElementInt64) return {1, SIZE_MAX / 2, false};  // invalid first byte
   if (first > kElementString32)
     return {1, first == kElementInt64 ? 8 : first - size_t{0xef}, false};
-  std::string_view behind = in.substr(1);
+  std::string_view rest = in.substr(1);
   uint32_t size = 0;
-  GetFixed(&behind, &size);
+  GetFixed(&rest, &size);
   return {5, size, true};
 }
 

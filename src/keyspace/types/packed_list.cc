@@ -54,10 +54,10 @@ PackedList::Change::Change(PackedList list, size_t at, size_t removed, std::stri
     : old_size_(list.block().size()), packed_(packed), header_(list.header()) {
   const Found found = list.Find(at);
   offset_ = found.at.offset;
-  const std::string_view behind = list.ElementsFrom(offset_);
-  std::string_view rest = behind;
+  const std::string_view tail = list.ElementsFrom(offset_);
+  std::string_view rest = tail;
   for (size_t i = 0; i < removed; ++i) Take(&rest);
-  removed_ = behind.substr(0, behind.size() - rest.size());
+  removed_ = tail.substr(0, tail.size() - rest.size());
   header_.count = static_cast<uint16_t>(header_.count - removed + added);
   Spot mark = found.mark;
   // A mark after the change moves with its element, unless it would land at the end, where it is
@@ -73,8 +73,8 @@ PackedList::Change::Change(PackedList list, size_t at, size_t removed, std::stri
 
 void PackedList::Change::Apply(char* block) const {
   char* const at = block + kHeaderBytes + offset_;
-  const size_t behind = old_size_ - kHeaderBytes - offset_ - removed_.size();
-  std::memmove(at + packed_.size(), at + removed_.size(), behind);
+  const size_t tail = old_size_ - kHeaderBytes - offset_ - removed_.size();
+  std::memmove(at + packed_.size(), at + removed_.size(), tail);
   packed_.copy(at, packed_.size());
   std::memcpy(block, &header_, sizeof(header_));
 }

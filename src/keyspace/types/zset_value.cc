@@ -55,11 +55,11 @@ std::optional<size_t> ZsetReader::Rank(std::string_view member) const {
 
 size_t ZsetReader::CountBelow(double score, bool and_equal) const {
   if (tree_ != nullptr) return tree_->CountBelow(score, and_equal);
-  const auto behind =
+  const auto upper =
       std::partition_point(items().begin(), items().end(), [&](const ScoredMember& item) {
         return item.score < score || (and_equal && item.score == score);
       });
-  return static_cast<size_t>(behind - items().begin());
+  return static_cast<size_t>(upper - items().begin());
 }
 
 void ZsetReader::VisitFrom(double score, FunctionRef<bool(const ScoredMember&)> visit) const {

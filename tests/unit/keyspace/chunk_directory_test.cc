@@ -74,13 +74,13 @@ class ChunkDirectoryTest : public ::testing::Test {
   }
   void CutAndAppend() {
     const Directory::Place place = SomePlace();
-    Directory behind = directory_.Cut(place);
-    ASSERT_EQ(behind.size(), model_.size() - place.first);
+    Directory tail = directory_.Cut(place);
+    ASSERT_EQ(tail.size(), model_.size() - place.first);
     if (random_.OneIn(4)) {  // the other way round
       std::rotate(model_.begin(), Iterator(place.first), model_.end());
-      std::swap(behind, directory_);
+      std::swap(tail, directory_);
     }
-    directory_.Append(std::move(behind));
+    directory_.Append(std::move(tail));
   }
 
   Random random_{7};

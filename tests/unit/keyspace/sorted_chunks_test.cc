@@ -67,11 +67,11 @@ class SortedChunksTest : public ::testing::Test {
     if (found != nullptr) {
       ASSERT_EQ(*found, (Entry{at->first, at->second}));
     }
-    const auto behind = model_.upper_bound(key);
+    const auto upper = model_.upper_bound(key);
     const Entry* const before = chunks_.AtOrBefore(key);
-    ASSERT_EQ(before == nullptr, behind == model_.begin());
+    ASSERT_EQ(before == nullptr, upper == model_.begin());
     if (before != nullptr) {
-      ASSERT_EQ(before->key, std::prev(behind)->first);
+      ASSERT_EQ(before->key, std::prev(upper)->first);
     }
   }
 
