@@ -23,10 +23,9 @@
 #include "base/hash.h"
 #include "base/mutex.h"
 #include "storage/fs/filesystem.h"
-#include "storage/kv/backends.h"
 #include "storage/kv/bounded_iterator.h"
+#include "storage/kv/factory.h"
 #include "storage/kv/managed_backend.h"
-#include "storage/kv/memory_backend.h"
 
 namespace kiwi::storage {
 namespace {

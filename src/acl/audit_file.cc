@@ -7,7 +7,6 @@
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/log_file.h"
-#include "base/log_limiter.h"
 #include "base/mutex.h"
 #include "base/thread.h"
 

@@ -5,7 +5,7 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
-#include "base/log_json.h"
+#include "base/log.h"
 #include "commands/core/once_call.h"
 
 namespace kiwi::acl {

@@ -2,8 +2,8 @@
 
 #include <spdlog/fmt/fmt.h>
 
-#include "base/ascii.h"
 #include "base/split_args.h"
+#include "base/text.h"
 
 namespace kiwi::acl {
 namespace {

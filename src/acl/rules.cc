@@ -9,7 +9,6 @@
 #include <string_view>
 #include <utility>
 
-#include "base/ascii.h"
 #include "base/check.h"
 #include "base/fields.h"
 #include "base/split_args.h"

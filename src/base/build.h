@@ -1,4 +1,4 @@
-// The identity of this build.
+// The identity of this build, and the versions of Redis and Valkey that it reports.
 #pragma once
 
 #include <string>
@@ -12,5 +12,13 @@ extern const std::string_view kKiwiVersion;
 // Returns 16 hex digits of the linker's build id, which differs between any two different binaries.
 // Returns "0" if the program was linked without one.
 const std::string& BuildId();
+
+// The releases of Redis and Valkey that Kiwi reports in HELLO, INFO, RDB files and scripts. Clients
+// choose their features by them. The Redis version is the one that Valkey reports.
+inline constexpr std::string_view kRedisVersion = "7.2.4";
+inline constexpr int kRedisVersionNumber = 0x070204;
+inline constexpr std::string_view kServerName = "valkey";
+inline constexpr std::string_view kValkeyVersion = "9.1.0";
+inline constexpr int kValkeyVersionNumber = 0x090100;
 
 }  // namespace kiwi

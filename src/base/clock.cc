@@ -1,8 +1,16 @@
 #include "base/clock.h"
 
 #include <ctime>
+#include <utility>
+
+#if defined(__x86_64__)
+#include <cpuid.h>
+#endif
 
 namespace kiwi {
+
+// --- clocks ---
+
 namespace {
 
 int64_t ReadNs(clockid_t id) {
@@ -27,5 +35,49 @@ Clock& SystemClock() {
   static OsClock* const clock = new OsClock;  // never destroyed: threads may outlive main
   return *clock;
 }
+
+// --- ticks ---
+
+namespace {
+
+#if defined(__x86_64__)
+// Reads the monotonic clock and the counter at the same moment. A preemption between the two reads
+// would skew the rate permanently.
+std::pair<int64_t, uint64_t> ReadBothClocks() {
+  constexpr int64_t kApartNsMax = 200;
+  for (int attempts_left = 100;; --attempts_left) {
+    const int64_t before_ns = SystemClock().MonotonicNs();
+    const uint64_t ticks = __builtin_ia32_rdtsc();
+    if (SystemClock().MonotonicNs() - before_ns <= kApartNsMax || attempts_left == 0)
+      return {before_ns, ticks};
+  }
+}
+#endif
+
+}  // namespace
+
+uint64_t Ticks::Fallback() { return static_cast<uint64_t>(SystemClock().MonotonicNs()); }
+
+Ticks::Rate Ticks::Measure() {
+#if defined(__x86_64__)
+  constexpr unsigned kAdvancedPowerManagement = 0x80000007;
+  constexpr unsigned kInvariantTsc = 1u << 8;
+  unsigned eax = 0, ebx = 0, ecx = 0, edx = 0;
+  if (__get_cpuid(kAdvancedPowerManagement, &eax, &ebx, &ecx, &edx) != 0 &&
+      (edx & kInvariantTsc) != 0) {
+    constexpr int64_t kSpanNs = 2'000'000;
+    const auto [start_ns, start] = ReadBothClocks();
+    while (SystemClock().MonotonicNs() - start_ns < kSpanNs) continue;
+    const auto [now_ns, now] = ReadBothClocks();
+    const uint64_t ticks = now - start;
+    if (ticks > 0) {
+      return {true, static_cast<double>(now_ns - start_ns) / static_cast<double>(ticks)};
+    }
+  }
+#endif
+  return {};
+}
+
+const Ticks::Rate Ticks::rate_ = Ticks::Measure();
 
 }  // namespace kiwi

@@ -8,6 +8,10 @@
 
 namespace kiwi {
 
+// Call this before any function of MPFR. It gives every thread the same exponent range, that of the x87
+// unit, and frees the thread's caches when the thread ends.
+void PrepareMpfrThread();
+
 // A value type, usable on any thread. Unlike the x87 unit, it keeps all 64 bits of subnormal
 // numbers, which makes no difference in the 17 decimals that it prints.
 class Extended {

@@ -1,12 +1,21 @@
 #include "base/hash.h"
 
-#define XXH_INLINE_ALL
+#include <isa-l/crc.h>
+#include <openssl/sha.h>
 #include <xxhash.h>
 
 #include <array>
+#include <cstddef>
 #include <cstring>
 
+#include "base/check.h"
+
+#define XXH_INLINE_ALL
+
 namespace kiwi {
+
+// --- XXH3 and hash slots ---
+
 namespace {
 
 constexpr uint16_t kCrc16Polynomial = 0x1021;
@@ -100,6 +109,83 @@ uint16_t KeySlot(std::string_view key) {
     }
   }
   return Crc16(key) & (kSlotCount - 1);
+}
+
+// --- CRC-32C ---
+
+uint32_t ExtendCrc32c(uint32_t crc, std::string_view bytes) {
+  // ISA-L takes the length as an int, and a mutable pointer through which it only reads.
+  constexpr size_t kChunkBytesMax = size_t{1} << 30;
+  while (!bytes.empty()) {
+    const std::string_view chunk = bytes.substr(0, kChunkBytesMax);
+    auto* const data = reinterpret_cast<unsigned char*>(const_cast<char*>(chunk.data()));
+    crc = ~crc32_iscsi(data, static_cast<int>(chunk.size()), ~crc);
+    bytes.remove_prefix(chunk.size());
+  }
+  return crc;
+}
+
+// --- CRC-64 ---
+
+namespace {
+
+constexpr uint64_t kReflectedPolynomial = 0x95ac9329ac4bc9b5ULL;  // 0xad93d23594c935a9, reflected
+
+using Table = std::array<std::array<uint64_t, 256>, 8>;
+
+// kTables[k][b] is the contribution of byte b when k more bytes follow it.
+constexpr Table MakeTables() {
+  Table tables{};
+  for (size_t b = 0; b < 256; ++b) {
+    uint64_t crc = b;
+    for (int bit = 0; bit < 8; ++bit) crc = (crc >> 1) ^ (crc & 1 ? kReflectedPolynomial : 0);
+    tables[0][b] = crc;
+  }
+  for (size_t k = 1; k < 8; ++k) {
+    for (size_t b = 0; b < 256; ++b) {
+      const uint64_t crc = tables[k - 1][b];
+      tables[k][b] = (crc >> 8) ^ tables[0][crc & 0xff];
+    }
+  }
+  return tables;
+}
+
+constexpr Table kTables = MakeTables();
+
+}  // namespace
+
+uint64_t Crc64Jones(std::string_view bytes, uint64_t before) {
+  uint64_t crc = before;
+  while (bytes.size() >= 8) {
+    uint64_t word;
+    std::memcpy(&word, bytes.data(), 8);
+    crc ^= word;
+    uint64_t next = 0;
+    for (size_t k = 0; k < 8; ++k) next ^= kTables[7 - k][(crc >> (8 * k)) & 0xff];
+    crc = next;
+    bytes.remove_prefix(8);
+  }
+  for (const char c : bytes) {
+    crc = (crc >> 8) ^ kTables[0][(crc ^ static_cast<unsigned char>(c)) & 0xff];
+  }
+  return crc;
+}
+
+// --- SHA-1 ---
+
+std::string Sha1Hex(std::string_view bytes) {
+  std::array<unsigned char, SHA_DIGEST_LENGTH> digest;
+  const auto* const data = reinterpret_cast<const unsigned char*>(bytes.data());
+  KIWI_CHECK(SHA1(data, bytes.size(), digest.data()) != nullptr, "libcrypto provides SHA-1");
+
+  constexpr std::string_view kDigits = "0123456789abcdef";
+  std::string hex;
+  hex.reserve(2 * digest.size());
+  for (const unsigned char byte : digest) {
+    hex.push_back(kDigits[byte >> 4]);
+    hex.push_back(kDigits[byte & 0xf]);
+  }
+  return hex;
 }
 
 }  // namespace kiwi

@@ -2,9 +2,14 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 #include <string_view>
 
+#include "base/random.h"
+
 namespace kiwi {
+
+// --- XXH3 and hash slots ---
 
 inline constexpr int kSlotCount = 16384;
 
@@ -18,5 +23,38 @@ inline uint64_t Checksum64(std::string_view bytes) { return Hash64(bytes, 0); }
 // 16384. The tag is the text between the first '{' and the next '}', if that is not empty.
 // https://redis.io/docs/reference/cluster-spec/#hash-tags
 uint16_t KeySlot(std::string_view key);
+
+// Hashes client-chosen strings for hash tables. The seed differs between processes, so no reply or
+// replicated change may depend on the order of such a table.
+struct StringHash {
+  using is_transparent = void;
+  size_t operator()(std::string_view text) const {
+    static const uint64_t seed = EntropySeed();  // defeats hash flooding
+    return Hash64(text, seed);
+  }
+};
+
+// --- CRC-32C ---
+//
+// Castagnoli, from ISA-L. It protects sectors, Raft frames, small metadata files, and the log
+// files of RocksDB and LevelDB.
+
+// Returns the checksum of A followed by `bytes`, where `crc` is the checksum of A. Start with 0.
+uint32_t ExtendCrc32c(uint32_t crc, std::string_view bytes);
+
+// --- CRC-64 ---
+//
+// CRC-64 with the Jones polynomial (reflected, no inversion), which Redis appends to DUMP payloads.
+// Kiwi's own records use the faster Checksum64.
+
+// `before` is the CRC of the preceding bytes.
+uint64_t Crc64Jones(std::string_view bytes, uint64_t before = 0);
+
+// --- SHA-1 ---
+//
+// From libcrypto. Kiwi uses it to name scripts, not for security.
+
+// Returns the digest as 40 lower-case hex digits.
+std::string Sha1Hex(std::string_view bytes);
 
 }  // namespace kiwi

@@ -18,6 +18,7 @@
 #include <string>
 #include <string_view>
 
+#include "base/clock.h"
 #include "base/status.h"
 
 namespace kiwi {
@@ -69,6 +70,46 @@ void FlushLog();
 
 // Writes a line, whatever the module's level. During a TraceScope (base/trace.h) it ends with trace=ID.
 void LogLine(size_t module, LogLevel level, std::string line);
+
+// Rate limit for a log line that could otherwise flood the log. Thread-safe.
+//
+//   static LogLimiter limiter(60'000);
+//   if (limiter.Due()) KIWI_LOG(kWarn, "…");
+class LogLimiter {
+ public:
+  explicit constexpr LogLimiter(int64_t interval_ms) : interval_ns_(interval_ms * 1'000'000) {}
+
+  // Returns true on the first call, and then at most once per interval.
+  bool Due() {
+    const int64_t now_ns = SystemClock().MonotonicNs();
+    int64_t due_ns = due_ns_.load(std::memory_order_relaxed);
+    return now_ns >= due_ns && due_ns_.compare_exchange_strong(due_ns, now_ns + interval_ns_);
+  }
+
+ private:
+  const int64_t interval_ns_;
+  std::atomic<int64_t> due_ns_{0};
+};
+
+// --- the JSON format ---
+//
+// One object per line: time, level, module, thread and event, and then one
+// member for each key=value field.
+
+// Formats a time as "2026-01-31T23:59:59.000001Z".
+std::string UtcText(int64_t unix_us);
+
+struct LogRecord {
+  int64_t unix_us = 0;
+  size_t thread = 0;
+  std::string_view level;
+  std::string_view module;
+  std::string_view text;  // an event, then key=value or key="a value" fields
+};
+
+// Returns the line with its newline. Unquoted numbers, true and false keep their type, except in trace ids.
+// A field whose name is taken gets the suffix "_". Invalid UTF-8 becomes U+FFFD.
+std::string JsonLogLine(const LogRecord& record);
 
 }  // namespace kiwi
 

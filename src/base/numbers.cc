@@ -8,7 +8,7 @@
 #include <limits>
 #include <string_view>
 
-#include "base/ascii.h"
+#include "base/text.h"
 
 namespace kiwi {
 namespace {

@@ -12,4 +12,12 @@ uint64_t EntropySeed() {
   return seed;
 }
 
+std::string RandomId() {
+  static constexpr char kHex[] = "0123456789abcdef";
+  Random random(EntropySeed());
+  std::string id;
+  for (int i = 0; i < 40; ++i) id.push_back(kHex[random.Below(16)]);
+  return id;
+}
+
 }  // namespace kiwi

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstdint>
+#include <string>
 
 namespace kiwi {
 
@@ -30,5 +31,8 @@ class Random {
 
 // Returns entropy from the operating system. Use it only for seeds.
 uint64_t EntropySeed();
+
+// Returns 40 random hex digits, the format of Redis's run ids and replication ids.
+std::string RandomId();
 
 }  // namespace kiwi

@@ -2,7 +2,7 @@
 
 #include <cstdint>
 
-#include "base/ascii.h"
+#include "base/text.h"
 
 namespace kiwi {
 namespace {

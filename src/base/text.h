@@ -1,9 +1,20 @@
+// Helpers for text. None of them depends on the locale.
 #pragma once
 
+#include <algorithm>
+#include <cstddef>
 #include <string>
 #include <string_view>
 
 namespace kiwi {
+
+constexpr bool IsSpace(char c) { return c == ' ' || (c >= '\t' && c <= '\r'); }
+
+// Case-insensitive comparison. `lower` must consist of lower-case letters only.
+constexpr bool EqualsLower(std::string_view text, std::string_view lower) {
+  return std::equal(text.begin(), text.end(), lower.begin(), lower.end(),
+                    [](char a, char b) { return static_cast<char>(a | 0x20) == b; });
+}
 
 inline std::string AsciiLower(std::string_view text) {
   std::string lower(text);
@@ -20,5 +31,10 @@ inline std::string AsciiUpper(std::string_view text) {
   }
   return upper;
 }
+
+// Makes text from a client safe for logs, metric labels and spans. Returns one line of valid UTF-8,
+// in which invalid bytes and control characters other than tab become \xNN. After `bytes_max`
+// bytes, "..." replaces the rest.
+std::string Printable(std::string_view text, size_t bytes_max);
 
 }  // namespace kiwi

@@ -1,12 +1,20 @@
+// Threads: how they start, whether they may block, and a background thread for services.
 #pragma once
 
 #include <pthread.h>
 
+#include <atomic>
+#include <chrono>
+#include <cstddef>
+#include <cstdint>
+#include <deque>
+#include <functional>
 #include <string>
 #include <system_error>
 #include <thread>
 #include <utility>
 
+#include "base/mutex.h"
 #include "base/status.h"
 
 namespace kiwi {
@@ -24,5 +32,60 @@ template <typename Run>
   pthread_setname_np(thread->native_handle(), name.substr(0, 15).c_str());
   return {};
 }
+
+// Tells a function whether its thread may block on a contended lock, on the disk, or on long work.
+// Net loops must not block, nor may a thread that holds keyspace stripes (ThreadMayBlock).
+//
+// This describes the thread. Slow work is marked by runtime::Affinity for a task, and by
+// raft::Proposal::slow for a write.
+enum class MayBlock : bool { kNo, kYes };
+
+// A background thread that runs either posted tasks (in order) and a periodic tick, or a loop that
+// its owner supplies. State that only this thread uses needs no lock. Thread-safe.
+class ServiceThread {
+ public:
+  using Reply = std::function<void(Result<std::string>)>;
+
+  // A duration for Sleep that only Wake or Stop should end.
+  static constexpr std::chrono::hours kUntilWoken{24};
+
+  explicit ServiceThread(size_t tasks_max = 4096) : tasks_max_(tasks_max) {}
+  ~ServiceThread() { Stop(); }
+
+  // Calls `tick` every `period_ms`, and soon after each Wake. Tasks that were posted earlier run now. After a
+  // success, further calls do nothing. Start and Stop must not run at the same time.
+  Status Start(const std::string& name, int64_t period_ms, std::function<void()> tick);
+  // Starts without periodic work.
+  Status Start(const std::string& name) {
+    return Start(name, /*period_ms=*/3'600'000, [] {});
+  }
+  // Runs `loop` instead of tasks and ticks. It must return soon after Sleep has returned false.
+  Status StartLoop(const std::string& name, std::function<void()> loop);
+  // Finishes the current task and drops the others. Idempotent.
+  void Stop();
+
+  // Queues a task. Returns false if `tasks_max` tasks are waiting, or after Stop.
+  bool Post(std::function<void()> task);
+  // Returns a handler that queues each request for `answer`. It replies with kBusy if it cannot.
+  std::function<void(std::string, Reply)> Handler(
+      std::function<Result<std::string>(const std::string&)> answer);
+  void Wake();
+  // Pauses the loop of StartLoop until `duration` has passed, or until Wake or Stop. Returns false after Stop.
+  bool Sleep(std::chrono::nanoseconds duration);
+  bool stopping() const { return stopping_; }
+  // The flag that stopping() reads, for long calls that poll it.
+  const std::atomic<bool>& stop_flag() const { return stopping_; }
+
+ private:
+  void Run(int64_t period_ms, const std::function<void()>& tick);
+
+  const size_t tasks_max_;
+  Mutex mu_;
+  CondVar changed_;
+  std::deque<std::function<void()>> tasks_ KIWI_GUARDED_BY(mu_);
+  bool woken_ KIWI_GUARDED_BY(mu_) = false;
+  std::atomic<bool> stopping_{false};  // Set under mu_.
+  std::thread thread_;
+};
 
 }  // namespace kiwi

@@ -2,14 +2,20 @@
 // threads and nodes. The latest lines are also kept in memory, for RAFT.TRACE. Thread-safe.
 #pragma once
 
+#include <atomic>
+#include <cstddef>
 #include <cstdint>
+#include <deque>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <utility>
+#include <variant>
 #include <vector>
 
 #include "base/log.h"
+#include "base/mutex.h"
 
 namespace kiwi {
 
@@ -58,6 +64,85 @@ void LogTraceStage(size_t module, std::string_view id, std::string line);
 void KeepTraceLine(std::string_view id, std::string_view module, std::string_view text);
 // Returns the retained lines of a request, oldest first.
 std::vector<TraceLine> FindTrace(std::string_view id);
+
+// --- spans ---
+//
+// OpenTelemetry spans, and the queue in which they wait for the exporter (metrics/otlp_exporter.h).
+// A request yields spans if its trace id is a W3C traceparent:
+// https://www.w3.org/TR/trace-context/#traceparent-header
+
+// Names a trace, and a span in it.
+struct SpanContext {
+  uint64_t trace_high = 0;
+  uint64_t trace_low = 0;
+  uint64_t span = 0;  // 0 if the trace has no span yet
+  bool sampled = true;
+};
+
+// Returns nullopt unless `text` is a valid traceparent.
+std::optional<SpanContext> ParseTraceParent(std::string_view text);
+std::string FormatTraceParent(const SpanContext& context);
+// Returns a random, non-zero span id, or half of a trace id. Thread-safe.
+uint64_t RandomSpanId();
+
+struct Span {
+  // The names must be string literals.
+  using Attributes = std::vector<std::pair<std::string_view, std::variant<int64_t, std::string>>>;
+  enum class Kind : uint8_t { kInternal = 1, kServer = 2 };  // OpenTelemetry's values
+
+  // Returns an internal span with a random id, which is a child of `parent`.
+  static Span ChildOf(const SpanContext& parent, std::string name, int64_t start_unix_ns);
+
+  SpanContext context;
+  uint64_t parent = 0;  // 0 for the root of a trace
+  std::string name;
+  Kind kind = Kind::kInternal;
+  int64_t start_unix_ns = 0;
+  int64_t end_unix_ns = 0;
+  Attributes attributes;
+  std::string error_type;  // empty on success
+};
+
+// Holds finished spans, and decides which requests are sampled. Thread-safe.
+class SpanQueue {
+ public:
+  static constexpr size_t kSpansMax = 8192;
+
+  // No spans are created until an exporter enables the queue.
+  void SetEnabled(bool enabled) { enabled_.store(enabled, std::memory_order_relaxed); }
+  bool enabled() const { return enabled_.load(std::memory_order_relaxed); }
+  void SetSampling(uint64_t one_in) { one_in_.store(one_in, std::memory_order_relaxed); }
+  // Returns true at random for one call in `one_in`, and never if that is 0.
+  bool Sample() const {
+    if (!enabled()) return false;
+    const uint64_t one_in = one_in_.load(std::memory_order_relaxed);
+    return one_in != 0 && RandomSpanId() % one_in == 0;
+  }
+
+  // Drops the span if the queue is full.
+  void Add(Span span) KIWI_EXCLUDES(mu_);
+  // Removes up to `count_max` spans, oldest first.
+  std::vector<Span> Take(size_t count_max) KIWI_EXCLUDES(mu_);
+  size_t size() const KIWI_EXCLUDES(mu_);
+
+  void CountDropped() { dropped_.fetch_add(1, std::memory_order_relaxed); }
+  uint64_t dropped() const { return dropped_.load(std::memory_order_relaxed); }
+
+ private:
+  // Every request reads these two, so they share no cache line with the fields that change.
+  std::atomic<bool> enabled_{false};
+  std::atomic<uint64_t> one_in_{0};
+
+  alignas(64) std::atomic<uint64_t> dropped_{0};
+  mutable Mutex mu_;
+  std::deque<Span> spans_ KIWI_GUARDED_BY(mu_);
+};
+
+// Returns the process-wide queue.
+inline SpanQueue& Spans() {
+  static auto* const queue = new SpanQueue;
+  return *queue;
+}
 
 }  // namespace kiwi
 

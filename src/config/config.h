@@ -18,9 +18,9 @@
 #include <utility>
 #include <vector>
 
-#include "base/may_block.h"
 #include "base/mutex.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "config/command_line.h"
 #include "config/environment.h"
 #include "config/option_table.h"

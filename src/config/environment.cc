@@ -8,7 +8,7 @@
 #include <optional>
 #include <string_view>
 
-#include "base/process_list.h"
+#include "base/process.h"
 #include "config/option_table.h"
 
 namespace kiwi::config {

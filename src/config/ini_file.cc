@@ -9,7 +9,6 @@
 #include <cstring>
 #include <fstream>
 
-#include "base/ascii.h"
 #include "base/text.h"
 
 namespace kiwi::config {

@@ -4,7 +4,7 @@
 #include <sstream>
 #include <utility>
 
-#include "base/process_list.h"
+#include "base/process.h"
 #include "config/option_table.h"
 
 namespace kiwi::config {

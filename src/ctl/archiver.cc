@@ -15,7 +15,7 @@
 #include "base/clock.h"
 #include "base/mutex.h"
 #include "base/numbers.h"
-#include "base/service_thread.h"
+#include "base/thread.h"
 #include "ctl/backup.h"
 #include "ctl/output.h"
 

@@ -1,6 +1,6 @@
 #include "ctl/credentials.h"
 
-#include "base/process_list.h"
+#include "base/process.h"
 #include "config/ini_file.h"
 #include "config/secrets.h"
 

@@ -9,8 +9,8 @@
 #include <thread>
 #include <utility>
 
-#include "base/ascii.h"
 #include "base/split_args.h"
+#include "base/text.h"
 #include "ctl/output.h"
 
 namespace kiwi::ctl {

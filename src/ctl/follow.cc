@@ -5,7 +5,7 @@
 #include <string>
 #include <thread>
 
-#include "base/ascii.h"
+#include "base/text.h"
 #include "ctl/output.h"
 
 namespace kiwi::ctl {

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/ascii.h"
 #include "base/numbers.h"
 #include "base/text.h"
 #include "ctl/key_state.h"

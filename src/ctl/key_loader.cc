@@ -7,7 +7,7 @@
 #include "base/numbers.h"
 #include "ctl/command_reader.h"
 #include "ctl/held_expiry.h"
-#include "rdb/format/payload.h"
+#include "rdb/format/encoding.h"
 
 namespace kiwi::ctl {
 namespace {

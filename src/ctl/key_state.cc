@@ -10,8 +10,7 @@
 #include "commands/types/hll.h"
 #include "ctl/held_expiry.h"
 #include "rdb/format/codes.h"
-#include "rdb/format/output.h"
-#include "rdb/format/payload.h"
+#include "rdb/format/encoding.h"
 #include "rdb/values/decoder.h"
 
 namespace kiwi::ctl {

@@ -25,7 +25,7 @@
 #include <utility>
 
 #include "base/hash.h"
-#include "base/random_id.h"
+#include "base/random.h"
 #include "base/status.h"
 #include "config/config.h"
 #include "config/secrets.h"

@@ -19,7 +19,7 @@
 #include <vector>
 
 #include "base/log.h"
-#include "base/process_list.h"
+#include "base/process.h"
 #include "config/secrets.h"
 #include "ctl/archiver.h"
 #include "ctl/backup.h"

@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "base/numbers.h"
-#include "base/process_list.h"
+#include "base/process.h"
 #include "ctl/pipeline.h"
 
 namespace kiwi::ctl {

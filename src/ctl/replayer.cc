@@ -4,7 +4,6 @@
 #include <cstdlib>
 #include <utility>
 
-#include "base/ascii.h"
 #include "base/numbers.h"
 #include "base/text.h"
 #include "commands/core/command.h"

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/numbers.h"
-#include "base/process_list.h"
+#include "base/process.h"
 
 namespace kiwi::ctl {
 namespace {

@@ -4,8 +4,8 @@
 #include <string_view>
 #include <utility>
 
-#include "base/ascii.h"
 #include "base/hash.h"
+#include "base/text.h"
 #include "commands/core/cluster_mode.h"
 #include "commands/core/command.h"
 

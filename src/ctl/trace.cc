@@ -6,7 +6,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/log_json.h"
+#include "base/log.h"
 #include "base/trace.h"
 #include "ctl/output.h"
 #include "ctl/status.h"

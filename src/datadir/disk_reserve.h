@@ -11,7 +11,7 @@
 #include "base/status.h"
 #include "raft/node/checkpointer.h"
 #include "raft/storage/durable_log.h"
-#include "storage/fs/reserved_space.h"
+#include "storage/fs/filesystem.h"
 
 namespace kiwi::datadir {
 

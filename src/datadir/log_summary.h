@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 #include "raft/core/types.h"
-#include "storage/crypt/binding.h"
+#include "storage/crypt/sealed_files.h"
 
 namespace kiwi::datadir {
 

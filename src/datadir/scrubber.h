@@ -13,8 +13,8 @@
 #include <string>
 
 #include "base/mutex.h"
-#include "base/service_thread.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "datadir/log_summary.h"
 #include "datadir/snapshot_keeper.h"
 #include "raft/node/node.h"

@@ -8,10 +8,9 @@
 #include <cerrno>
 
 #include "base/coding.h"
-#include "base/crc32c.h"
+#include "base/hash.h"
 #include "base/mutex.h"
 #include "storage/fs/filesystem.h"
-#include "storage/fs/read_error.h"
 
 namespace kiwi::datadir {
 namespace {

@@ -12,11 +12,11 @@
 
 #include "base/mutex.h"
 #include "base/status.h"
-#include "storage/crypt/binding.h"
 #include "storage/crypt/keyring.h"
+#include "storage/crypt/sealed_files.h"
+#include "storage/fs/directory_lock.h"
 #include "storage/fs/files.h"
-#include "storage/fs/folder_watch.h"
-#include "storage/kv/backend_options.h"
+#include "storage/kv/backend.h"
 
 namespace kiwi::datadir {
 

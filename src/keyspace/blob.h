@@ -7,7 +7,7 @@
 #include <optional>
 #include <string_view>
 
-#include "keyspace/pieced_body.h"
+#include "keyspace/body.h"
 
 namespace kiwi::keyspace {
 

@@ -15,8 +15,8 @@
 
 #include "base/function_ref.h"
 #include "keyspace/blob.h"
+#include "keyspace/body.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/pieced_body.h"
 #include "keyspace/types/hash_table.h"
 
 namespace kiwi::keyspace {

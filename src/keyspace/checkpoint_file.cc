@@ -3,12 +3,157 @@
 #include <lz4.h>
 
 #include <algorithm>
+#include <string>
 #include <utility>
 
 #include "base/coding.h"
+#include "base/fields.h"
 #include "base/hash.h"
+#include "keyspace/slot_table.h"
+#include "keyspace/types/type.h"
 
 namespace kiwi::keyspace {
+
+// --- the meta block ---
+
+namespace {
+
+constexpr std::string_view kMagic = "KIWICKPT";
+
+struct StoredSetting {
+  std::string_view name;
+  int64_t value = 0;
+  static auto Fields(auto& s) { return std::tie(s.name, s.value); }
+};
+
+}  // namespace
+
+std::string EncodeMeta(const StoredMeta& meta) {
+  std::string out(kMagic);
+  PutFixed(&out, kCheckpointFormatVersion);
+  PutFixed(&out, meta.id);
+  std::vector<StoredSetting> settings;
+  for (const Setting& s : kSettings) settings.push_back({s.name, meta.options.*s.value});
+  return out + Encode(settings) + Encode(meta);
+}
+
+Status DecodeMeta(std::string_view in, StoredMeta* meta) {
+  const Status malformed{StatusCode::kCorruption, "malformed checkpoint header"};
+  if (!in.starts_with(kMagic)) return {StatusCode::kCorruption, "not a Kiwi checkpoint"};
+  in.remove_prefix(kMagic.size());
+  uint8_t version = 0;
+  if (!GetFixed(&in, &version)) return malformed;
+  if (version != kCheckpointFormatVersion) {
+    return {StatusCode::kSerialization, "a checkpoint of format " + std::to_string(version) +
+                                            ", but this build reads format " +
+                                            std::to_string(kCheckpointFormatVersion)};
+  }
+  std::vector<StoredSetting> settings;
+  if (!GetFixed(&in, &meta->id) || !Get(&in, &settings) || !Get(&in, meta) || !in.empty()) {
+    return malformed;
+  }
+  // A setting that is newer than the checkpoint keeps its default.
+  for (const auto& [name, value] : settings) {
+    const Setting* const setting = FindSetting(name);
+    if (setting == nullptr) {
+      return {StatusCode::kSerialization, "this build does not know the setting " +
+                                              std::string(name) + "; a newer one wrote it"};
+    }
+    meta->options.*setting->value = value;
+  }
+  return {};
+}
+
+// --- pages ---
+
+namespace {
+
+constexpr uint8_t kHasExpiry = 1;
+constexpr uint8_t kRaw = 2;
+
+bool TakePageHead(std::string_view* in, PageHead* head) {
+  uint64_t database = 0;
+  uint32_t prefix = 0;
+  uint8_t depth = 0;
+  if (!GetVarint(in, &database) || !GetFixed(in, &head->slot) || !GetFixed(in, &prefix) ||
+      !GetFixed(in, &depth) || !GetVarint(in, &head->count)) {
+    return false;
+  }
+  head->database = static_cast<uint32_t>(database);
+  head->first_hash = uint64_t{prefix} << 32;
+  head->depth = depth;
+  const bool aligned = depth >= 32 || (head->first_hash << depth) == 0;
+  return database <= UINT32_MAX && head->slot < kSlotCount && depth <= SlotTable::kDepthMax &&
+         aligned && head->count > 0 && head->count <= in->size();
+}
+
+}  // namespace
+
+void AppendObjectHead(const Object& object, std::string* out) {
+  out->push_back(static_cast<char>(static_cast<uint8_t>(object.type()) | object.encoding() << 4));
+  out->push_back(
+      static_cast<char>((object.has_expiry() ? kHasExpiry : 0) | (object.raw() ? kRaw : 0)));
+  PutFixed(out, object.access().bits());
+  if (object.has_expiry()) PutFixed(out, object.expire_at_ms());
+  PutLengthPrefixed(out, object.key());
+}
+
+bool TakeObjectHead(std::string_view* in, ObjectHead* head) {
+  uint8_t type_encoding = 0;
+  uint8_t flags = 0;
+  Object::Shape& shape = head->shape;
+  uint32_t access = 0;
+  if (!GetFixed(in, &type_encoding) || !GetFixed(in, &flags) || !GetFixed(in, &access)) {
+    return false;
+  }
+  shape.access = Access::FromBits(access);
+  if (FindType(type_encoding & 0x0f) == nullptr || (flags & ~(kHasExpiry | kRaw)) != 0)
+    return false;
+  shape.type = static_cast<Type>(type_encoding & 0x0f);
+  shape.encoding = type_encoding >> 4;
+  shape.raw = (flags & kRaw) != 0;
+  shape.expire_at_ms = kNoExpiry;
+  if ((flags & kHasExpiry) != 0 && !GetFixed(in, &shape.expire_at_ms)) return false;
+  return GetLengthPrefixed(in, &head->key) && head->key.size() <= UINT32_MAX;
+}
+
+void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out) {
+  head.count = 0;
+  for (const Object* object : objects) head.count += !object->has_body();
+  if (head.count == 0) return;
+  PutVarint(out, head.database);
+  PutFixed(out, head.slot);
+  PutFixed(out, static_cast<uint32_t>(head.first_hash >> 32));
+  PutFixed(out, static_cast<uint8_t>(head.depth));
+  PutVarint(out, head.count);
+  for (const Object* object : objects) {
+    if (object->has_body()) continue;
+    AppendObjectHead(*object, out);
+    PutLengthPrefixed(out, object->value());
+  }
+}
+
+Status TakePage(std::string_view* in, FunctionRef<Status(const PageHead&)> begin,
+                FunctionRef<Status(const ObjectHead&, std::string_view value)> visit,
+                FunctionRef<Status(const ObjectHead&)> malformed_value) {
+  const Status malformed{StatusCode::kCorruption, "malformed page"};
+  PageHead page;
+  if (!TakePageHead(in, &page)) return malformed;
+  KIWI_RETURN_IF_ERROR(begin(page));
+  for (uint64_t i = 0; i < page.count; ++i) {
+    ObjectHead head;
+    std::string_view value;
+    if (!TakeObjectHead(in, &head) || !GetLengthPrefixed(in, &value) || value.size() > UINT32_MAX) {
+      return malformed;
+    }
+    const bool valid = RowOf(head.shape.type).valid_inside(head.shape.encoding, value);
+    KIWI_RETURN_IF_ERROR(valid ? visit(head, value) : malformed_value(head));
+  }
+  return {};
+}
+
+// --- blocks ---
+
 namespace {
 
 // Far above any real block. Bounds the memory that a damaged header can claim.
@@ -85,7 +230,7 @@ Status DecodeMetaBlock(const BlockHeader& header, std::string_view stored, Store
 
 }  // namespace
 
-// --- writing ---
+// --- writing a file ---
 
 Status BlockWriter::Append(BlockKind kind, std::string_view contents, bool continues) {
   do {
@@ -131,7 +276,7 @@ std::optional<std::string_view> BlockWriter::Compress(BlockKind kind, std::strin
   return std::nullopt;
 }
 
-// --- reading ---
+// --- reading a file ---
 
 Result<std::unique_ptr<CheckpointFile>> CheckpointFile::Open(const storage::Files& files,
                                                              const std::string& name) {
@@ -230,7 +375,7 @@ Status CheckpointFile::ReadContents(uint64_t position, std::string* contents) co
   return DecodeContents(header.number == 0 ? 0 : id(), header, stored, contents);
 }
 
-// --- copying ---
+// --- copying a file ---
 
 CheckpointCopy::~CheckpointCopy() {
   if (file_ != nullptr && !finished_) (void)files_.Remove(kUnfinishedName);

@@ -6,15 +6,85 @@
 #include <map>
 #include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
+#include <tuple>
 #include <vector>
 
+#include "base/function_ref.h"
 #include "base/status.h"
-#include "keyspace/meta.h"
+#include "keyspace/object.h"
+#include "keyspace/settings.h"
+#include "keyspace/write_checksum.h"
 #include "storage/fs/files.h"
 
 namespace kiwi::keyspace {
+
+// --- the meta block ---
+
+inline constexpr uint8_t kCheckpointFormatVersion = 1;
+
+struct StoredMeta {
+  struct StoredDatabase {
+    uint64_t keys = 0;
+    uint64_t flushed_floor = 0;  // see ModifiedFloors (impl.h)
+    uint64_t swapped_floor = 0;
+    static auto Fields(auto& d) { return std::tie(d.keys, d.flushed_floor, d.swapped_floor); }
+  };
+
+  uint64_t id = 0;  // random; shared by all copies of the checkpoint
+  uint64_t applied_index = 0;
+  KeyspaceOptions options;
+  std::vector<StoredDatabase> databases;  // by logical index
+  std::string host;                       // opaque to the keyspace
+  ChecksumSample checksum = {};
+  bool has_expiring_fields = false;  // A field of some hash has a time to live.
+
+  // EncodeMeta writes the id and the settings before these.
+  static auto Fields(auto& m) {
+    return std::tie(m.applied_index, m.options.hash_seed, m.options.settled, m.databases, m.host,
+                    m.checksum, m.has_expiring_fields);
+  }
+};
+
+std::string EncodeMeta(const StoredMeta& meta);
+// Returns kCorruption, or kSerialization if a newer release wrote it.
+Status DecodeMeta(std::string_view in, StoredMeta* meta);
+
+// --- pages ---
+//
+// A page encodes the objects of one leaf that have inline values. Any other value is stored
+// separately, after the head of its object (docs/formats.md).
+
+// An object without its value. `key` points into the decoded input.
+struct ObjectHead {
+  Object::Shape shape;
+  std::string_view key;
+};
+void AppendObjectHead(const Object& object, std::string* out);
+// Returns false if the head is malformed or has an unknown type.
+bool TakeObjectHead(std::string_view* in, ObjectHead* head);
+
+// Outside a page, this byte follows the head and the size of a value that lies inside its object.
+inline constexpr std::string_view kValueInside = "\x01";
+
+struct PageHead {
+  uint32_t database = 0;    // index among the checkpoint's databases
+  uint16_t slot = 0;        // below kSlotCount
+  uint64_t first_hash = 0;  // start of the leaf's hash range
+  int depth = 0;
+  uint64_t count = 0;  // of objects
+};
+// Leaves out the objects that have a body, and appends nothing if no other remains.
+void AppendPage(PageHead head, std::span<const Object* const> objects, std::string* out);
+// Consumes one page, and passes views into the input to `visit`. An object with a malformed value
+// goes to `malformed_value` instead. Returns kCorruption, or the first error of a callback.
+Status TakePage(std::string_view* in, FunctionRef<Status(const PageHead&)> begin,
+                FunctionRef<Status(const ObjectHead&, std::string_view value)> visit,
+                FunctionRef<Status(const ObjectHead&)> malformed_value);
+
+// --- blocks and files ---
 
 inline constexpr char kCheckpointName[] = "checkpoint";
 inline constexpr char kUnfinishedName[] = "checkpoint.new";

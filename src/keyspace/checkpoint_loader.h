@@ -12,7 +12,6 @@
 #include "base/status.h"
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/impl.h"
-#include "keyspace/page.h"
 #include "keyspace/value_stream.h"
 
 namespace kiwi::keyspace {

@@ -4,6 +4,8 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/numbers.h"
+#include "base/thresholds.h"
 #include "keyspace/body.h"
 #include "keyspace/declared_keys.h"
 #include "keyspace/due_keys.h"
@@ -13,6 +15,7 @@
 #include "keyspace/types/field_expiries.h"
 
 namespace kiwi::keyspace {
+
 Db::Db(Keyspace& keyspace, int index, const AccessContext& access)
     : keyspace_(keyspace), index_(index), access_(access) {
   KIWI_CHECK(index >= 0 && index < keyspace.impl().database_count.load(std::memory_order_relaxed),
@@ -191,6 +194,237 @@ bool Db::Copy(std::string_view from, Db& to_db, std::string_view to) {
     target.Put(object.shape(), object.value());
   }
   return true;
+}
+
+// --- whole databases ---
+
+namespace {
+
+constexpr std::string_view kLastFlushRecord = "shard:last-flush";
+
+// A step of Scan ends after this many keys that are not live.
+constexpr size_t kScanPassMax = 4096;
+
+// Attempts to draw a key that has not expired.
+constexpr int kRandomTries = 100;
+
+template <typename Field>
+auto SumOverStripes(const Database& database, Field field) {
+  decltype(field(std::declval<const DbStripe&>())) sum = 0;
+  for (const auto& stripe : database.stripes) {
+    if (stripe != nullptr) sum += field(*stripe);
+  }
+  return sum;
+}
+
+// Visits the stripes that have keys, each with its hidden slots, until `visit` returns false.
+template <typename Visit>
+void ForEachStripe(Keyspace::Impl& impl, int db, Visit visit) {
+  for (int i = 0; i < kStripeCount; ++i) {
+    const DbStripe* const stripe = impl.FindStripe(db, i);
+    if (stripe != nullptr && stripe->count() != 0 && !visit(*stripe, impl.slots.hidden(i))) return;
+  }
+}
+
+uint64_t CountVisible(Keyspace::Impl& impl, int db, bool expiring) {
+  uint64_t keys = 0;
+  ForEachStripe(impl, db, [&](const DbStripe& stripe, const SlotMask& hidden) {
+    keys += stripe.Count(expiring, hidden);
+    return true;
+  });
+  return keys;
+}
+
+}  // namespace
+
+uint64_t Db::size() const { return CountVisible(keyspace_.impl(), index_, /*expiring=*/false); }
+
+uint64_t Db::expiring_size() const {
+  return CountVisible(keyspace_.impl(), index_, /*expiring=*/true);
+}
+
+uint64_t Db::expiring_hashes() const {
+  return SumOverStripes(keyspace_.impl().database(index_),
+                        [](const DbStripe& s) { return s.expiring_hashes(); });
+}
+
+// The average includes hidden keys, because the times are not summed by slot.
+int64_t Db::average_ttl_ms() const {
+  if (expiring_size() == 0) return 0;
+  const uint64_t n = SumOverStripes(keyspace_.impl().database(index_),
+                                    [](const DbStripe& s) { return s.expiring(); });
+  const auto sum = SumOverStripes(keyspace_.impl().database(index_),
+                                  [](const DbStripe& s) { return s.expiry_sum(); });
+  return std::max<int64_t>(static_cast<int64_t>(sum / static_cast<__int128>(n)) - display_ms(), 0);
+}
+
+void Db::NoteAllExpired() const {
+  if (access_.due == nullptr) return;
+  std::vector<const Object*> found;
+  ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
+    if (stripe.expiring() + stripe.expiring_hashes() == 0) return true;
+    found.clear();
+    stripe.CollectDue(display_ms(), DueKeys::kMaxKeys, hidden, &found);
+    for (const Object* object : found) {
+      if (IsLiveExpiring(*object)) NoteAllFields(*object);
+    }
+    return true;
+  });
+}
+
+// Marks the keys of `contents` as modified in this database.
+void Db::NoteContents(const Db& contents, uint64_t* floor) {
+  Keyspace::Impl& impl = keyspace_.impl();
+  if (contents.size() > kNoteEachMax) {
+    *floor = access_.log_index;
+    return;
+  }
+  contents.ForEach([&](const Object& object) {
+    const uint64_t hash = Hash64(object.key(), impl.options.hash_seed);
+    impl.stripe(StripeOf(KeySlot(object.key())))
+        .cells.Note(ModifiedCells::CellOf(hash, index_), access_.log_index);
+  });
+}
+
+void Db::Clear() {
+  Keyspace::Impl& impl = keyspace_.impl();
+  impl.stripe(0).CountChanges(size());
+  NoteContents(*this, &impl.floors[static_cast<size_t>(index_)].flushed);
+  std::shared_ptr<Database>& place = impl.databases[static_cast<size_t>(index_)];
+  for (size_t i = 0; i < place->stripes.size(); ++i) {
+    if (place->stripes[i] != nullptr) impl.stripes[i].bytes -= place->stripes[i]->bytes();
+  }
+  auto dropped = std::exchange(place, std::make_shared<Database>(impl.next_database_id++));
+  impl.reaper.Discard(std::move(dropped));
+  if (auto* const watch = impl.slot_watch.listener()) watch->OnKeysReplaced();
+  if (impl.slots.sharded()) impl.records.Set(kLastFlushRecord, std::to_string(access_.log_index));
+  impl.RaiseDatabaseChange(index_);
+}
+
+uint64_t Db::last_flush() const {
+  const Records::Text text = keyspace_.records().Find(kLastFlushRecord);
+  uint64_t index = 0;
+  return text != nullptr && ParseUint64(*text, &index) ? index : 0;
+}
+
+void Keyspace::SwapDatabases(int a, int b, const AccessContext& access) {
+  if (a == b) return;
+  Db first(*this, a, access);
+  Db second(*this, b, access);
+  for (Db* in : {&first, &second}) {
+    uint64_t* const floor = &impl_->floors[static_cast<size_t>(in->index())].swapped;
+    in->NoteContents(first, floor);
+    in->NoteContents(second, floor);
+  }
+  impl_->stripe(0).CountChanges(1);
+  std::swap(impl_->databases[static_cast<size_t>(a)], impl_->databases[static_cast<size_t>(b)]);
+  for (const int db : {a, b}) impl_->RaiseDatabaseChange(db);
+}
+
+void Db::ForEach(FunctionRef<void(const Object&)> visit) const {
+  ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
+    stripe.ForEachInOrder(hidden, [&](const Object& object) {
+      if (IsLive(object)) visit(object);
+      return true;
+    });
+    return true;
+  });
+}
+
+const Object* Db::DrawKey(Random& random) const {
+  const uint64_t n = size();
+  if (n == 0) return nullptr;
+  for (int i = 0; i < kRandomTries; ++i) {
+    uint64_t rank = random.Below(n);
+    const Object* object = nullptr;
+    ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
+      const uint64_t count = stripe.Count(/*expiring=*/false, hidden);
+      if (rank < count) {
+        object = stripe.Nth(rank, hidden);
+        return false;
+      }
+      rank -= count;
+      return true;
+    });
+    // Also skip a key that has expired since the last entry, because it is about to be deleted.
+    const bool due = access_.due != nullptr && object->ExpiredAt(access_.due->now_ms());
+    if (IsLive(*object) && !due) return object;
+  }
+  return nullptr;
+}
+
+const Object* Db::FirstKey() const {
+  const Object* first = nullptr;
+  ForEachStripe(keyspace_.impl(), index_, [&](const DbStripe& stripe, const SlotMask& hidden) {
+    stripe.ForEachInOrder(hidden, [&](const Object& object) {
+      if (IsLive(object)) first = &object;
+      return first == nullptr;
+    });
+    return first == nullptr;
+  });
+  return first;
+}
+
+// A page must not depend on leaf boundaries, because the shape of a table differs between nodes.
+uint64_t Db::Scan(uint64_t cursor, size_t count, FunctionRef<void(const Object&)> visit,
+                  std::optional<uint16_t> only_slot) const {
+  const Database& database = keyspace_.impl().database(index_);
+  const SlotStates& slots = keyspace_.impl().slots;
+  count = std::max<size_t>(count, 1);
+  size_t visited = 0;
+  size_t passed = 0;
+  const auto full = [&] { return visited >= count || passed >= kScanPassMax; };
+  uint64_t last = 0;  // position of the key that filled the page
+  uint64_t next = 0;
+  if (only_slot && CursorSlot(cursor) < *only_slot) cursor = MakeCursor(*only_slot, 0);
+  const uint32_t end = only_slot ? *only_slot + 1U : kSlotCount;
+  uint64_t from = CursorHash(cursor);
+  for (uint32_t slot = CursorSlot(cursor); slot < end && next == 0; ++slot, from = 0) {
+    const DbStripe* stripe = database.stripes[slot / kSlotsPerStripe].get();
+    if (stripe == nullptr || stripe->count() == 0) {
+      slot |= kSlotsPerStripe - 1;  // skip to the stripe's last slot
+      continue;
+    }
+    if (!only_slot && slots.hides(static_cast<uint16_t>(slot))) continue;
+    stripe->ForEachInSlot(static_cast<uint16_t>(slot), from, [&](const Object& object) {
+      const auto position = [&] { return MakeCursor(slot, stripe->Hash(object.key())); };
+      // A cursor cannot separate keys at the same position.
+      if (full() && position() != last) {
+        next = position();
+        return false;
+      }
+      if (IsLive(object)) {
+        ++visited;
+        visit(object);
+      } else {
+        ++passed;
+      }
+      if (full()) last = position();
+      return true;
+    });
+  }
+  return next;
+}
+
+bool ScanHasPassed(const Keyspace& keyspace, uint64_t cursor, std::string_view key) {
+  return cursor != 0 && MakeCursor(KeySlot(key), Hash64(key, keyspace.hash_seed())) < cursor;
+}
+
+uint64_t Db::CountInSlot(uint16_t slot) const {
+  const DbStripe* stripe = keyspace_.impl().FindStripe(index_, StripeOf(slot));
+  return stripe == nullptr ? 0 : stripe->table(slot).count();
+}
+
+uint64_t Db::BytesInSlot(uint16_t slot) const {
+  const DbStripe* stripe = keyspace_.impl().FindStripe(index_, StripeOf(slot));
+  return stripe == nullptr ? 0 : static_cast<uint64_t>(stripe->bytes(slot));
+}
+
+void Db::ForEachInSlot(uint16_t slot, FunctionRef<bool(const Object&)> visit) const {
+  const DbStripe* stripe = keyspace_.impl().FindStripe(index_, StripeOf(slot));
+  if (stripe == nullptr) return;
+  stripe->ForEachInSlot(slot, 0,
+                        [&](const Object& object) { return !IsLive(object) || visit(object); });
 }
 
 }  // namespace kiwi::keyspace

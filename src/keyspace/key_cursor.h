@@ -21,7 +21,7 @@
 #include <vector>
 
 #include "base/function_ref.h"
-#include "base/string_hash.h"
+#include "base/hash.h"
 #include "keyspace/keyspace.h"
 #include "keyspace/slot_states.h"
 

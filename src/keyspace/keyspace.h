@@ -21,10 +21,10 @@
 
 #include "base/function_ref.h"
 #include "base/hash.h"
-#include "base/may_block.h"
 #include "base/mutex.h"
 #include "base/random.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "keyspace/object.h"
 #include "keyspace/scripts.h"
 #include "keyspace/settings.h"
@@ -58,7 +58,7 @@ class StripeSet {
 class DueKeys;         // due_keys.h
 class Records;         // records.h
 class SlotStates;      // slot_states.h
-class SlotWatch;       // slot_watch.h
+class SlotWatch;       // change.h
 class Uploads;         // uploads.h
 class WriteChecksum;   // write_checksum.h
 class ChangeListener;  // change.h

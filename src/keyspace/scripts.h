@@ -18,9 +18,9 @@
 #include <unordered_map>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "base/string_hash.h"
 
 namespace kiwi::keyspace {
 

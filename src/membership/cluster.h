@@ -6,8 +6,8 @@
 #include <cstddef>
 
 #include "base/clock.h"
-#include "base/service_thread.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "membership/address_book.h"
 #include "membership/checksum_exchange.h"
 #include "membership/cluster_options.h"

@@ -18,8 +18,8 @@
 #include "base/build.h"
 #include "base/clock.h"
 #include "base/log.h"
-#include "base/printable.h"
-#include "base/span.h"
+#include "base/text.h"
+#include "base/trace.h"
 
 namespace kiwi::metrics {
 namespace {

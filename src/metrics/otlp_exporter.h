@@ -9,10 +9,10 @@
 #include <span>
 #include <string>
 
-#include "base/log_limiter.h"
-#include "base/service_thread.h"
-#include "base/span.h"
+#include "base/log.h"
 #include "base/status.h"
+#include "base/thread.h"
+#include "base/trace.h"
 #include "metrics/otlp_client.h"
 
 namespace kiwi::metrics {

@@ -3,7 +3,7 @@
 #include <prometheus/text_serializer.h>
 
 #include "base/check.h"
-#include "base/printable.h"
+#include "base/text.h"
 
 namespace kiwi::metrics {
 namespace {

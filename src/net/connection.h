@@ -17,10 +17,9 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "net/address.h"
-#include "net/input_buffer.h"
+#include "net/buffers.h"
 #include "net/loop.h"
-#include "net/output_queue.h"
+#include "net/socket.h"
 #include "tls/session.h"
 
 struct uv_timer_s;

@@ -3,7 +3,9 @@
 
 #include <uv.h>
 
+#include <algorithm>
 #include <atomic>
+#include <cstdint>
 #include <functional>
 #include <list>
 #include <map>
@@ -11,13 +13,102 @@
 #include <thread>
 #include <vector>
 
-#include "net/input_buffer.h"
+#include "base/check.h"
+#include "net/buffers.h"
 #include "net/loop.h"
-#include "net/output_queue.h"
-#include "net/spinning.h"
-#include "net/task_stack.h"
 
 namespace kiwi::net {
+
+// Tasks that other threads pass to a loop: an intrusive lock-free stack. The loop takes all tasks
+// at once and reverses them, so they run in FIFO order. One compare-and-swap per post, no
+// allocation.
+class TaskStack {
+ public:
+  // Returns false if the stack is sealed.
+  bool Push(LoopTask* task) {
+    KIWI_CHECK(!task->posted_.exchange(true, std::memory_order_relaxed),
+               "a task is posted again before it ran");
+    LoopTask* head = head_.load(std::memory_order_relaxed);
+    do {
+      if (head == Seal()) {
+        task->posted_.store(false, std::memory_order_relaxed);
+        return false;
+      }
+      task->next_ = head;
+    } while (!head_.compare_exchange_weak(head, task, std::memory_order_seq_cst,
+                                          std::memory_order_relaxed));
+    return true;
+  }
+
+  bool empty() const { return head_.load(std::memory_order_seq_cst) == nullptr; }
+
+  // Runs all tasks that are on the stack now; tasks pushed meanwhile wait for the next call.
+  // Returns their number.
+  size_t RunAll() {
+    if (head_.load(std::memory_order_relaxed) == nullptr) return 0;
+    LoopTask* newest = head_.exchange(nullptr, std::memory_order_acquire);
+    LoopTask* oldest = nullptr;
+    while (newest != nullptr) {
+      LoopTask* next = newest->next_;
+      newest->next_ = oldest;
+      oldest = newest;
+      newest = next;
+    }
+    size_t n = 0;
+    while (oldest != nullptr) {
+      LoopTask* task = oldest;
+      oldest = task->next_;
+      task->posted_.store(false, std::memory_order_relaxed);
+      task->RunOnLoop();  // may destroy the task
+      ++n;
+    }
+    return n;
+  }
+
+  // Seals an empty stack, so that every later Push fails. Returns false if it is not empty.
+  bool SealIfEmpty() {
+    LoopTask* expected = nullptr;
+    return head_.compare_exchange_strong(expected, Seal(), std::memory_order_acq_rel);
+  }
+
+ private:
+  // An address that no task can have.
+  LoopTask* Seal() const { return reinterpret_cast<LoopTask*>(const_cast<TaskStack*>(this)); }
+
+  std::atomic<LoopTask*> head_{nullptr};
+};
+
+// Decides whether a loop keeps polling briefly before it sleeps, since a wake-up costs more than a
+// short spin. When spins end without an event, it backs off exponentially. Loop thread only.
+class Spinning {
+ public:
+  // Spins for up to `ns` after an event. 0 disables spinning.
+  explicit Spinning(int64_t ns) : ns_(ns) {}
+
+  // Call after each iteration. Returns true if the loop should poll again without sleeping.
+  bool KeepPolling(bool had_event, int64_t now_ns) {
+    if (had_event) {
+      if (spinning_) misses_ = std::max(0, misses_ - 1);
+      if (events_to_skip_ > 0) --events_to_skip_;
+      since_ns_ = now_ns;
+      spinning_ = ns_ > 0 && events_to_skip_ == 0;
+    } else if (spinning_ && now_ns - since_ns_ >= ns_) {
+      spinning_ = false;
+      misses_ = std::min(misses_ + 1, kMissesMax);
+      events_to_skip_ = 1 << misses_;
+    }
+    return spinning_;
+  }
+
+ private:
+  static constexpr int kMissesMax = 8;
+
+  const int64_t ns_;
+  int64_t since_ns_ = 0;  // time of the last event
+  bool spinning_ = false;
+  int misses_ = 0;          // failed spins minus successful ones
+  int events_to_skip_ = 0;  // events left until the next spin
+};
 
 class Connection;
 

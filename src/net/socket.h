@@ -1,15 +1,29 @@
-// A connected socket that no loop owns yet.
+// Connected sockets and their addresses.
 #pragma once
 
+#include <sys/socket.h>
+
 #include <memory>
+#include <string>
 
 #include "tls/session.h"
 
 namespace kiwi::net {
 
+// A connected socket that no loop owns yet.
 struct Socket {
   int fd = -1;                                  // Non-blocking. The receiver of the struct owns it.
   std::shared_ptr<tls::Session> tls = nullptr;  // Past its handshake. Null for plain text.
 };
+
+struct Endpoint {
+  std::string text;  // "127.0.0.1:6379", "[::1]:6379", "/path:0"; "?:0" if unknown
+  bool is_unix = false;
+  bool is_loopback = false;  // also true for unix sockets
+};
+
+Endpoint PeerEndpoint(int fd);
+// Address of this end of the socket.
+Endpoint LocalEndpoint(int fd);
 
 }  // namespace kiwi::net

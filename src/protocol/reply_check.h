@@ -1,3 +1,4 @@
+// Inspects replies that are already encoded.
 #pragma once
 
 #include <string_view>

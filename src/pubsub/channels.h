@@ -15,8 +15,8 @@
 #include <vector>
 
 #include "base/function_ref.h"
+#include "base/hash.h"
 #include "base/mutex.h"
-#include "base/string_hash.h"
 #include "commands/views/pubsub_view.h"
 #include "connection/push_queue.h"
 

@@ -6,7 +6,6 @@
 #include "base/fields.h"
 #include "base/glob.h"
 #include "base/log.h"
-#include "base/log_limiter.h"
 #include "base/random.h"
 
 namespace kiwi::pubsub {

@@ -18,8 +18,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/mutex.h"
-#include "base/string_hash.h"
 #include "commands/views/pubsub_view.h"
 #include "pubsub/channels.h"
 #include "pubsub/holdback_queue.h"

@@ -18,8 +18,8 @@
 #include <unordered_map>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/mutex.h"
-#include "base/string_hash.h"
 #include "commands/views/tracking_view.h"
 #include "connection/client_registry.h"
 #include "keyspace/change.h"

@@ -4,7 +4,7 @@
 #include <memory>
 #include <utility>
 
-#include "base/random_id.h"
+#include "base/random.h"
 #include "commands/types/effects.h"
 
 namespace kiwi::replication {

@@ -36,8 +36,8 @@
 #include <string_view>
 #include <vector>
 
+#include "base/clock.h"
 #include "base/function_ref.h"
-#include "base/ticks.h"
 #include "base/trace.h"
 #include "commands/core/command.h"
 #include "commands/core/deferred_reply.h"

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "base/ticks.h"
+#include "base/clock.h"
 
 namespace kiwi::request {
 

@@ -3,7 +3,7 @@
 
 #include <cstdint>
 
-#include "base/may_block.h"
+#include "base/thread.h"
 #include "net/loop.h"
 
 namespace kiwi::request {

@@ -3,9 +3,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "runtime/sleep_gate.h"
+#include "runtime/channel_impl.h"
 #include "runtime/smooth_weights.h"
-#include "runtime/task_queue.h"
 
 namespace kiwi::runtime {
 namespace {

@@ -6,7 +6,7 @@
 #include <cmath>
 #include <optional>
 
-#include "base/mpfr_thread.h"
+#include "base/extended.h"
 #include "script/runtime.h"
 
 namespace kiwi::script {

@@ -1,5 +1,7 @@
-#include "script/overrides.h"
-
+// Replaces a few functions inside the Lua library, where Lua offers no hook: the operator ^, number
+// conversions, weak tables, the string hash, and charges for work that counts as no instruction.
+// The linker redirects the calls (--wrap in src/CMakeLists.txt). See
+// docs/decisions/051-no-layout-in-results.md.
 #include <climits>
 #include <cstdarg>
 #include <cstdio>
@@ -144,7 +146,7 @@ namespace {
 
 const State& StateOf(lua_State* L) { return *reinterpret_cast<const State*>(L); }
 
-// Returns null for the interpreter of standard.cc, which has another allocator and no budget.
+// Returns null for the interpreter that holds Lua's own libraries (sandbox.cc), which has no budget.
 HeapState* FindHeap(lua_State* L) {
   if (L == nullptr) return nullptr;
   const Global& global = *StateOf(L).global;

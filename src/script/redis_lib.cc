@@ -5,11 +5,10 @@
 #include <string>
 #include <vector>
 
+#include "base/build.h"
+#include "base/hash.h"
 #include "base/numbers.h"
-#include "base/redis_version.h"
-#include "base/sha1.h"
 #include "protocol/reply_check.h"
-#include "script/reply.h"
 #include "script/runtime.h"
 
 namespace kiwi::script {

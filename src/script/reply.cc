@@ -1,5 +1,4 @@
-#include "script/reply.h"
-
+// Converts RESP2 and RESP3 replies to Lua values and back, as Valkey does.
 #include <cmath>
 #include <cstdint>
 #include <string>

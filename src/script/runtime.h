@@ -11,9 +11,12 @@
 #include <string_view>
 #include <vector>
 
+#include "protocol/reply_writer.h"
 #include "script/function.h"
 #include "script/heap.h"
 #include "script/host.h"
+
+struct lua_State;
 
 namespace kiwi::script {
 
@@ -99,8 +102,6 @@ inline int64_t TruncateToInt64(double number) {
 }
 // Returns base^exponent, correctly rounded, and charges the script unless `L` is null.
 double Power(lua_State* L, double base, double exponent);
-// Implements string.format.
-int FormatString(lua_State* L);
 
 // Indexes in the Lua registry.
 enum Slot : int {
@@ -163,5 +164,27 @@ void OpenStandard(lua_State* L, std::string_view library);  // pushes a table of
 inline void SetFunctions(lua_State* L, const luaL_Reg* functions) {
   luaL_register(L, nullptr, functions);
 }
+
+// --- overrides.cc ---
+
+// Marks `L` as this thread's running interpreter for the scope, so that overrides.cc can charge it.
+class RunningState {
+ public:
+  explicit RunningState(lua_State* L);
+  ~RunningState();
+  RunningState(const RunningState&) = delete;
+  RunningState& operator=(const RunningState&) = delete;
+
+ private:
+  lua_State* const outer_;
+};
+
+// --- reply.cc ---
+
+// Converts one complete RESP reply to a Lua value, as Valkey does, and pushes it.
+void PushReply(lua_State* L, std::string_view reply);
+// Pops a Lua value and writes it as a reply, as Valkey does. `script_resp3` means that the script
+// called redis.setresp(3).
+void WriteValue(lua_State* L, bool script_resp3, protocol::ReplyWriter& reply);
 
 }  // namespace kiwi::script

@@ -1,14 +1,451 @@
 // The string library. Pattern matching is reimplemented so that it can be interrupted, and `format`
 // so that it is portable. The rest is Lua's own.
 #include <algorithm>
+#include <array>
+#include <cctype>
+#include <cstddef>
+#include <cstdint>
+#include <cstdio>
 #include <cstring>
 #include <string>
+#include <string_view>
 
-#include "script/pattern.h"
 #include "script/runtime.h"
 
 namespace kiwi::script {
 namespace {
+
+// --- patterns ---
+//
+// A matcher for Lua patterns that counts its steps, because backtracking can take exponential time.
+
+class PatternMatch {
+ public:
+  static constexpr int kCapturesMax = 32;
+
+  struct Capture {
+    static constexpr ptrdiff_t kPosition = -2;  // a position capture, "()"
+    static constexpr ptrdiff_t kOpen = -1;
+    size_t begin = 0;
+    ptrdiff_t size = 0;
+  };
+
+  // Gives up after `steps_max` steps; see out_of_steps().
+  PatternMatch(std::string_view subject, std::string_view pattern, int64_t steps_max)
+      : subject_(subject), pattern_(pattern), steps_left_(steps_max) {}
+
+  // Matches exactly at `at`, ignoring the pattern's anchor. On success, sets *end to the end of the
+  // match.
+  bool MatchAt(size_t at, size_t* end);
+
+  // The text of the error, if the pattern is malformed; null otherwise.
+  const char* error() const { return error_; }
+  bool out_of_steps() const { return steps_left_ < 0; }
+  int64_t steps_left() const { return steps_left_; }
+  void set_steps_left(int64_t steps) { steps_left_ = steps; }
+  int captures() const { return level_; }
+  const Capture& capture(int i) const { return captures_[static_cast<size_t>(i)]; }
+
+ private:
+  static constexpr size_t kNone = static_cast<size_t>(-1);
+  static constexpr int kDepthMax = 200;
+
+  size_t Fail(const char* error) {
+    error_ = error;
+    return kNone;
+  }
+  bool failed() const { return error_ != nullptr || steps_left_ < 0; }
+
+  size_t Match(size_t s, size_t p);
+  size_t ItemEnd(size_t p);
+  bool MatchesItem(size_t s, size_t p, size_t item_end);
+  bool MatchesSet(char c, size_t p, size_t last);
+  size_t MatchRepeated(size_t s, size_t p, size_t item_end, size_t least);
+  size_t MatchShortest(size_t s, size_t p, size_t item_end);
+  size_t MatchBalanced(size_t s, size_t p);
+  size_t MatchOpened(size_t s, size_t p, ptrdiff_t kind);
+  size_t MatchClosed(size_t s, size_t p);
+  size_t MatchBackReference(size_t s, char digit);
+
+  const std::string_view subject_;
+  const std::string_view pattern_;
+  int64_t steps_left_;
+  const char* error_ = nullptr;
+  int level_ = 0;
+  int depth_ = 0;
+  std::array<Capture, kCapturesMax> captures_;
+};
+
+constexpr int64_t kStepCost = 3;  // in VM instructions
+
+unsigned char Byte(char c) { return static_cast<unsigned char>(c); }
+
+// Matches a class such as %a. An upper-case letter means the complement.
+bool InClass(char c, char letter) {
+  const int byte = Byte(c);
+  bool in = false;
+  switch (std::tolower(Byte(letter))) {
+    case 'a':
+      in = std::isalpha(byte) != 0;
+      break;
+    case 'c':
+      in = std::iscntrl(byte) != 0;
+      break;
+    case 'd':
+      in = std::isdigit(byte) != 0;
+      break;
+    case 'l':
+      in = std::islower(byte) != 0;
+      break;
+    case 'p':
+      in = std::ispunct(byte) != 0;
+      break;
+    case 's':
+      in = std::isspace(byte) != 0;
+      break;
+    case 'u':
+      in = std::isupper(byte) != 0;
+      break;
+    case 'w':
+      in = std::isalnum(byte) != 0;
+      break;
+    case 'x':
+      in = std::isxdigit(byte) != 0;
+      break;
+    case 'z':
+      in = byte == 0;
+      break;
+    default:
+      return letter == c;
+  }
+  return std::isupper(Byte(letter)) ? !in : in;
+}
+
+// Returns true if the pattern has no special characters.
+bool IsPlain(std::string_view pattern) {
+  return pattern.find_first_of("^$*+?.([%-") == std::string_view::npos;
+}
+
+bool PatternMatch::MatchAt(size_t at, size_t* end) {
+  level_ = 0;
+  depth_ = 0;
+  *end = Match(at, 0);
+  return *end != kNone;
+}
+
+// Returns the end of the single-character item that begins at p.
+size_t PatternMatch::ItemEnd(size_t p) {
+  const char first = pattern_[p++];
+  if (first == '%') {
+    return p == pattern_.size() ? Fail("malformed pattern (ends with '%')") : p + 1;
+  }
+  if (first != '[') return p;
+  if (p < pattern_.size() && pattern_[p] == '^') ++p;
+  do {  // A leading ']' is a member of the set.
+    --steps_left_;
+    if (p >= pattern_.size()) return Fail("malformed pattern (missing ']')");
+    if (pattern_[p++] == '%') ++p;
+  } while (p >= pattern_.size() || pattern_[p] != ']');
+  return p + 1;
+}
+
+// p is at the '[', last at its ']'.
+bool PatternMatch::MatchesSet(char c, size_t p, size_t last) {
+  steps_left_ -= static_cast<int64_t>((last - p) / 2);
+  bool wanted = true;
+  if (pattern_[p + 1] == '^') {
+    wanted = false;
+    ++p;
+  }
+  while (++p < last) {
+    if (pattern_[p] == '%') {
+      if (InClass(c, pattern_[++p])) return wanted;
+    } else if (p + 2 < last && pattern_[p + 1] == '-') {
+      if (Byte(pattern_[p]) <= Byte(c) && Byte(c) <= Byte(pattern_[p + 2])) return wanted;
+      p += 2;
+    } else if (pattern_[p] == c) {
+      return wanted;
+    }
+  }
+  return !wanted;
+}
+
+bool PatternMatch::MatchesItem(size_t s, size_t p, size_t item_end) {
+  if (s >= subject_.size()) return false;
+  const char c = subject_[s];
+  switch (pattern_[p]) {
+    case '.':
+      return true;
+    case '%':
+      return InClass(c, pattern_[p + 1]);
+    case '[':
+      return MatchesSet(c, p, item_end - 1);
+    default:
+      return pattern_[p] == c;
+  }
+}
+
+size_t PatternMatch::Match(size_t s, size_t p) {
+  if (depth_ >= kDepthMax) return Fail("pattern too complex");
+  ++depth_;
+  size_t result = kNone;
+  for (;;) {
+    steps_left_ -= kStepCost;
+    if (steps_left_ < 0) break;
+    if (p == pattern_.size()) {
+      result = s;
+      break;
+    }
+    const char c = pattern_[p];
+    const char next = p + 1 < pattern_.size() ? pattern_[p + 1] : '\0';
+    if (c == '(') {
+      result = next == ')' ? MatchOpened(s, p + 2, Capture::kPosition)
+                           : MatchOpened(s, p + 1, Capture::kOpen);
+      break;
+    }
+    if (c == ')') {
+      result = MatchClosed(s, p + 1);
+      break;
+    }
+    if (c == '$' && p + 1 == pattern_.size()) {
+      result = s == subject_.size() ? s : kNone;
+      break;
+    }
+    if (c == '%' && next == 'b') {
+      s = MatchBalanced(s, p + 2);
+      if (s == kNone) break;
+      p += 4;
+      continue;
+    }
+    if (c == '%' && next == 'f') {
+      p += 2;
+      if (p >= pattern_.size() || pattern_[p] != '[') {
+        result = Fail("missing '[' after '%f' in pattern");
+        break;
+      }
+      const size_t end = ItemEnd(p);
+      if (end == kNone) break;
+      const char before = s == 0 ? '\0' : subject_[s - 1];
+      const char here = s < subject_.size() ? subject_[s] : '\0';
+      if (MatchesSet(before, p, end - 1) || !MatchesSet(here, p, end - 1)) break;
+      p = end;
+      continue;
+    }
+    if (c == '%' && next >= '0' && next <= '9') {
+      s = MatchBackReference(s, next);
+      if (s == kNone) break;
+      p += 2;
+      continue;
+    }
+    const size_t end = ItemEnd(p);
+    if (end == kNone) break;
+    const char suffix = end < pattern_.size() ? pattern_[end] : '\0';
+    if (suffix == '*' || suffix == '+') {
+      result = MatchRepeated(s, p, end, suffix == '+' ? 1 : 0);
+      break;
+    }
+    if (suffix == '-') {
+      result = MatchShortest(s, p, end);
+      break;
+    }
+    const bool matches = MatchesItem(s, p, end);
+    if (suffix == '?') {
+      if (matches) result = Match(s + 1, end + 1);
+      if (result != kNone || failed()) break;
+      p = end + 1;
+      continue;
+    }
+    if (!matches) break;
+    ++s;
+    p = end;
+  }
+  --depth_;
+  return failed() ? kNone : result;
+}
+
+size_t PatternMatch::MatchRepeated(size_t s, size_t p, size_t item_end, size_t least) {
+  size_t count = 0;
+  while (steps_left_ >= 0 && MatchesItem(s + count, p, item_end)) ++count;
+  steps_left_ -= static_cast<int64_t>(count / 4);
+  for (; count + 1 > least; --count) {
+    const size_t end = Match(s + count, item_end + 1);
+    if (end != kNone || failed()) return end;
+    if (count == 0) break;
+  }
+  return kNone;
+}
+
+size_t PatternMatch::MatchShortest(size_t s, size_t p, size_t item_end) {
+  for (;; ++s) {
+    const size_t end = Match(s, item_end + 1);
+    if (end != kNone || failed()) return end;
+    if (!MatchesItem(s, p, item_end)) return kNone;
+  }
+}
+
+size_t PatternMatch::MatchBalanced(size_t s, size_t p) {
+  if (p + 1 >= pattern_.size()) return Fail("unbalanced pattern");
+  if (s >= subject_.size() || subject_[s] != pattern_[p]) return kNone;
+  const char open = pattern_[p];
+  const char close = pattern_[p + 1];
+  size_t depth = 1;
+  for (size_t at = s + 1; at < subject_.size(); ++at) {
+    if (subject_[at] == close) {
+      if (--depth == 0) {
+        steps_left_ -= static_cast<int64_t>((at - s) / 4);
+        return at + 1;
+      }
+    } else if (subject_[at] == open) {
+      ++depth;
+    }
+  }
+  steps_left_ -= static_cast<int64_t>((subject_.size() - s) / 4);
+  return kNone;
+}
+
+size_t PatternMatch::MatchOpened(size_t s, size_t p, ptrdiff_t kind) {
+  if (level_ >= kCapturesMax) return Fail("too many captures");
+  captures_[static_cast<size_t>(level_++)] = {.begin = s, .size = kind};
+  const size_t end = Match(s, p);
+  if (end == kNone) --level_;
+  return end;
+}
+
+size_t PatternMatch::MatchClosed(size_t s, size_t p) {
+  int open = level_ - 1;
+  while (open >= 0 && captures_[static_cast<size_t>(open)].size != Capture::kOpen) --open;
+  if (open < 0) return Fail("invalid pattern capture");
+  Capture& capture = captures_[static_cast<size_t>(open)];
+  capture.size = static_cast<ptrdiff_t>(s - capture.begin);
+  const size_t end = Match(s, p);
+  if (end == kNone) capture.size = Capture::kOpen;
+  return end;
+}
+
+size_t PatternMatch::MatchBackReference(size_t s, char digit) {
+  const int index = digit - '1';
+  if (index < 0 || index >= level_ || capture(index).size == Capture::kOpen) {
+    return Fail("invalid capture index");
+  }
+  const Capture& referred = capture(index);
+  if (referred.size < 0) return kNone;  // a position has no text
+  const auto size = static_cast<size_t>(referred.size);
+  steps_left_ -= static_cast<int64_t>(size / 16);
+  const bool same = subject_.size() - s >= size &&
+                    subject_.substr(s, size) == subject_.substr(referred.begin, size);
+  return same ? s + size : kNone;
+}
+
+// --- string.format ---
+//
+// Implements string.format. In Lua's own, the processor decides about numbers that do not fit an integer:
+// `%x` of -1 is ffffffffffffffff on x86-64, and 0 on ARM. This one gives the result of x86-64 everywhere.
+
+// Consumes the flags, width and precision of a conversion, and returns them with a leading %.
+std::string TakeModifiers(lua_State* L, std::string_view* format) {
+  constexpr std::string_view kConversionFlags = "-+ #0";
+  size_t end = 0;
+  const auto skip = [&](std::string_view characters) {
+    const size_t begin = end;
+    end = std::min(format->find_first_not_of(characters, begin), format->size());
+    return end - begin;
+  };
+  if (skip(kConversionFlags) > kConversionFlags.size()) {
+    luaL_error(L, "invalid format (repeated flags)");
+  }
+  size_t digits = skip("0123456789");
+  if (format->substr(end).starts_with('.')) {
+    ++end;
+    digits = std::max(digits, skip("0123456789"));
+  }
+  if (digits > 2) luaL_error(L, "invalid format (width or precision too long)");
+  std::string modifiers = "%" + std::string(format->substr(0, end));
+  format->remove_prefix(end);
+  return modifiers;
+}
+
+// As in Lua, the text ends at its first NUL.
+template <typename Value>
+void AppendPrinted(const std::string& conversion, Value value, std::string* out) {
+  std::array<char, 512> text;  // The longest text is that of 1e308 by %99.99f.
+  std::snprintf(text.data(), text.size(), conversion.c_str(), value);
+  out->append(text.data());
+}
+
+void AppendLuaLiteral(std::string_view text, std::string* out) {
+  out->push_back('"');
+  for (const char c : text) {
+    if (c == '\r') {
+      out->append("\\r");
+    } else if (c == '\0') {
+      out->append("\\000");
+    } else {
+      if (c == '"' || c == '\\' || c == '\n') out->push_back('\\');
+      out->push_back(c);
+    }
+  }
+  out->push_back('"');
+}
+
+unsigned long long TruncateToUnsigned(double number) {
+  if (number >= 0x1.0p64) return 0;
+  if (number >= 0x1.0p63) return static_cast<unsigned long long>(number);
+  return static_cast<unsigned long long>(TruncateToInt64(number));
+}
+
+void AppendConverted(lua_State* L, int argument, const std::string& modifiers, char kind,
+                     std::string* out) {
+  const auto is = [kind](std::string_view kinds) { return kinds.find(kind) != kinds.npos; };
+  if (is("di")) {
+    const long long number = TruncateToInt64(luaL_checknumber(L, argument));
+    AppendPrinted(modifiers + "ll" + kind, number, out);
+  } else if (is("ouxX")) {
+    AppendPrinted(modifiers + "ll" + kind, TruncateToUnsigned(luaL_checknumber(L, argument)), out);
+  } else if (is("eEfgG")) {
+    AppendPrinted(modifiers + kind, CanonicalNumber(luaL_checknumber(L, argument)), out);
+  } else if (kind == 'c') {
+    const double number = luaL_checknumber(L, argument);
+    AppendPrinted(modifiers + kind, std::abs(number) < 0x1.0p31 ? static_cast<int>(number) : 0,
+                  out);
+  } else if (kind == 'q') {
+    AppendLuaLiteral(CheckString(L, argument), out);
+  } else if (kind == 's') {
+    const std::string_view text = CheckString(L, argument);
+    if (text.size() >= 100 && modifiers.find('.') == std::string::npos) {
+      out->append(text);
+    } else {
+      AppendPrinted(modifiers + kind, text.data(), out);
+    }
+  } else {
+    luaL_error(L, "invalid option '%%%c' to 'format'", kind);
+  }
+}
+
+int FormatString(lua_State* L) {
+  std::string_view format = CheckString(L, 1);
+  Charge(L, static_cast<int64_t>(format.size() / 4));
+  std::string out;
+  int argument = 1;
+  for (size_t at = format.find('%'); at != std::string_view::npos; at = format.find('%')) {
+    out.append(format.substr(0, at));
+    format.remove_prefix(at + 1);
+    if (format.starts_with('%')) {
+      out.push_back('%');
+    } else {
+      if (++argument > lua_gettop(L)) return luaL_argerror(L, argument, "no value");
+      const std::string modifiers = TakeModifiers(L, &format);
+      const size_t before = out.size();
+      AppendConverted(L, argument, modifiers, format.empty() ? '\0' : format.front(), &out);
+      Charge(L, kNumberTextWork + static_cast<int64_t>((out.size() - before) / 2));
+      if (out.size() > Heap::kBytes) return luaL_error(L, "not enough memory");
+    }
+    format.remove_prefix(1);
+  }
+  PushString(L, out.append(format));
+  return 1;
+}
+
+// --- the library ---
 
 // Charges the steps of a match, and raises its error, if any.
 void Finish(lua_State* L, const PatternMatch& match) {

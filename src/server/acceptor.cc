@@ -7,7 +7,6 @@
 #include <vector>
 
 #include "base/log.h"
-#include "base/log_limiter.h"
 #include "net/connection.h"
 #include "net/loop_pool.h"
 #include "request/session/loop_state.h"

@@ -3,7 +3,7 @@
 #include <cstdint>
 #include <memory>
 
-#include "base/ticks.h"
+#include "base/clock.h"
 #include "request/session/loop_state.h"
 #include "request/thread_state.h"
 

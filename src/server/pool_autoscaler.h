@@ -8,7 +8,7 @@
 
 #include "base/clock.h"
 #include "base/mutex.h"
-#include "base/service_thread.h"
+#include "base/thread.h"
 #include "net/loop_pool.h"
 #include "raft/node/node.h"
 #include "request/admission/dispatcher.h"

@@ -6,7 +6,7 @@
 #include <utility>
 
 #include "base/log.h"
-#include "net/listen_socket.h"
+#include "net/listener.h"
 #include "server/sharding.h"
 #include "shard/node/bus.h"
 

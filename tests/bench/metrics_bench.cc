@@ -8,7 +8,7 @@
 #include <memory>
 #include <span>
 
-#include "base/ticks.h"
+#include "base/clock.h"
 #include "metrics/histogram.h"
 #include "metrics/thread_blocks.h"
 #include "request/stage_stats.h"

@@ -4,9 +4,8 @@
 // server has no switch for it. A level's depth is everybody's.
 #include <utility>
 
+#include "runtime/channel_impl.h"
 #include "runtime/priority_channel.h"
-#include "runtime/sleep_gate.h"
-#include "runtime/task_queue.h"
 
 namespace kiwi::runtime {
 namespace {

@@ -7,7 +7,7 @@
 #include "archive/frame.h"
 #include "archive/manifest.h"
 #include "base/coding.h"
-#include "base/crc32c.h"
+#include "base/hash.h"
 
 namespace {
 

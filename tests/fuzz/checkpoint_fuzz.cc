@@ -4,9 +4,8 @@
 #include <string>
 #include <string_view>
 
-#include "keyspace/meta.h"
-#include "keyspace/page.h"
-#include "keyspace/types/packed_hash.h"
+#include "keyspace/checkpoint_file.h"
+#include "keyspace/types/hash_value.h"
 #include "keyspace/types/type.h"
 
 namespace {

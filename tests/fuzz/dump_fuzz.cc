@@ -4,7 +4,7 @@
 #include <string_view>
 #include <vector>
 
-#include "rdb/format/payload.h"
+#include "rdb/format/encoding.h"
 #include "rdb/values/decoder.h"
 #include "rdb/values/packed.h"
 

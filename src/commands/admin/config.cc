@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/glob.h"
-#include "base/string_hash.h"
+#include "base/hash.h"
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/redact.h"

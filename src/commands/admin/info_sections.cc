@@ -3,9 +3,9 @@
 #include <algorithm>
 #include <variant>
 
-#include "base/redis_version.h"
+#include "base/build.h"
 #include "commands/core/command.h"
-#include "script/pool.h"
+#include "script/interpreter.h"
 
 namespace kiwi::commands {
 namespace {

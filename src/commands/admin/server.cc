@@ -1,8 +1,8 @@
 // The server as a whole: its clock, its role, making data durable at once, and shutting down.
 #include <string>
 
+#include "base/build.h"
 #include "base/numbers.h"
-#include "base/redis_version.h"
 #include "commands/cluster/cluster_topology.h"
 #include "commands/core/args.h"
 #include "commands/core/spec.h"

@@ -8,8 +8,8 @@
 #include <utility>
 #include <vector>
 
+#include "base/hash.h"
 #include "base/numbers.h"
-#include "base/sha1.h"
 #include "commands/cluster/cluster.h"
 #include "commands/cluster/map_reply.h"
 #include "commands/cluster/shard_state.h"

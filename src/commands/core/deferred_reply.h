@@ -9,7 +9,7 @@
 #include <string>
 #include <vector>
 
-#include "base/may_block.h"
+#include "base/thread.h"
 #include "base/thresholds.h"
 #include "protocol/reply_writer.h"
 

@@ -8,7 +8,6 @@
 #include "keyspace/change.h"
 #include "keyspace/declared_keys.h"
 #include "keyspace/slot_states.h"
-#include "keyspace/slot_watch.h"
 
 namespace kiwi::commands {
 

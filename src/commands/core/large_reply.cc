@@ -6,7 +6,6 @@
 
 #include "base/thresholds.h"
 #include "keyspace/types/hash_value.h"
-#include "keyspace/types/live_hash.h"
 #include "keyspace/types/string_value.h"
 #include "keyspace/types/value_cursor.h"
 

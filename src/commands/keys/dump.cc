@@ -11,7 +11,7 @@
 #include "commands/core/spec.h"
 #include "commands/keys/value_transfer.h"
 #include "commands/types/effects.h"
-#include "rdb/format/payload.h"
+#include "rdb/format/encoding.h"
 #include "rdb/values/decoder.h"
 #include "rdb/values/encoder.h"
 

@@ -5,7 +5,6 @@
 
 #include "base/coding.h"
 #include "base/hash.h"
-#include "base/sha1.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/cluster_mode.h"

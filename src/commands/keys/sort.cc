@@ -18,10 +18,10 @@
 #include "commands/core/spec.h"
 #include "commands/types/effects.h"
 #include "commands/types/member_table.h"
-#include "keyspace/types/element_cursor.h"
+#include "keyspace/types/hash_value.h"
 #include "keyspace/types/list_value.h"
-#include "keyspace/types/live_hash.h"
 #include "keyspace/types/string_value.h"
+#include "keyspace/types/type.h"
 
 namespace kiwi::commands {
 namespace {

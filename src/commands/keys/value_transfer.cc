@@ -7,12 +7,12 @@
 
 #include "base/thresholds.h"
 #include "commands/core/large_reply.h"
-#include "keyspace/types/element_cursor.h"
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/list_value.h"
 #include "keyspace/types/set_value.h"
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
+#include "keyspace/types/type.h"
 #include "keyspace/types/value_cursor.h"
 #include "keyspace/types/zset_value.h"
 #include "rdb/values/encoder.h"

@@ -20,10 +20,9 @@
 #include "keyspace/scripts.h"
 #include "keyspace/slot_states.h"
 #include "rdb/format/codes.h"
-#include "rdb/format/input.h"
-#include "rdb/format/payload.h"
+#include "rdb/format/encoding.h"
 #include "rdb/values/encoder.h"
-#include "script/pool.h"
+#include "script/interpreter.h"
 #include "script/watch.h"
 
 namespace kiwi::commands {

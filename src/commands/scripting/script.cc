@@ -1,14 +1,14 @@
 // SCRIPT: the scripts that are stored, and the one that runs.
 #include <string>
 
-#include "base/sha1.h"
+#include "base/hash.h"
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
 #include "commands/core/spec.h"
 #include "commands/scripting/script_call.h"
 #include "keyspace/scripts.h"
-#include "script/pool.h"
+#include "script/interpreter.h"
 #include "script/watch.h"
 
 namespace kiwi::commands {

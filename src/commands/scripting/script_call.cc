@@ -6,8 +6,8 @@
 
 #include "base/check.h"
 #include "base/coding.h"
+#include "base/hash.h"
 #include "base/numbers.h"
-#include "base/sha1.h"
 #include "base/text.h"
 #include "commands/core/args.h"
 #include "commands/core/budget.h"
@@ -15,7 +15,7 @@
 #include "commands/scripting/script_host.h"
 #include "commands/views/session_view.h"
 #include "keyspace/write_checksum.h"
-#include "script/pool.h"
+#include "script/interpreter.h"
 
 namespace kiwi::commands {
 namespace {

@@ -5,11 +5,11 @@
 #include <chrono>
 #include <thread>
 
+#include "base/clock.h"
 #include "base/hash.h"
 #include "base/log.h"
 #include "base/numbers.h"
 #include "base/random.h"
-#include "base/ticks.h"
 #include "commands/core/args.h"
 #include "commands/core/handler_call.h"
 #include "commands/core/renames.h"

@@ -4,8 +4,8 @@
 #include <string>
 
 #include "acl/users.h"
+#include "base/build.h"
 #include "base/numbers.h"
-#include "base/redis_version.h"
 #include "commands/core/args.h"
 #include "commands/views/client_info.h"
 

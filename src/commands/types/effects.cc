@@ -7,11 +7,11 @@
 #include "commands/core/set_options.h"
 #include "commands/types/stream_args.h"
 #include "commands/types/stream_removal.h"
-#include "keyspace/types/live_hash.h"
+#include "keyspace/types/hash_value.h"
 #include "keyspace/types/string_value.h"
 #include "protocol/reply_writer.h"
 #include "rdb/format/codes.h"
-#include "rdb/format/payload.h"
+#include "rdb/format/encoding.h"
 #include "rdb/values/encoder.h"
 
 namespace kiwi::commands {

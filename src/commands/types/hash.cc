@@ -29,7 +29,6 @@
 #include "commands/types/random_fields.h"
 #include "keyspace/slot_states.h"
 #include "keyspace/types/hash_value.h"
-#include "keyspace/types/live_hash.h"
 #include "keyspace/types/value_cursor.h"
 
 namespace kiwi::commands {

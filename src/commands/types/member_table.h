@@ -8,7 +8,7 @@
 #include <unordered_map>
 #include <unordered_set>
 
-#include "base/string_hash.h"
+#include "base/hash.h"
 #include "commands/core/budget.h"
 
 namespace kiwi::commands {

@@ -23,7 +23,7 @@
 #include "commands/types/pop_args.h"
 #include "commands/types/random_fields.h"
 #include "commands/types/zset_args.h"
-#include "keyspace/types/element_cursor.h"
+#include "keyspace/types/type.h"
 
 namespace kiwi::commands {
 namespace {

@@ -11,7 +11,7 @@
 
 #include "archive/reader.h"
 #include "archive/target.h"
-#include "base/sha1.h"
+#include "base/hash.h"
 #include "base/text.h"
 #include "commands/admin/bans.h"
 #include "commands/scripting/script_call.h"

@@ -10,7 +10,7 @@
 #include "ctl/offline/stored_checkpoint.h"
 #include "keyspace/write_checksum.h"
 #include "request/apply/applier.h"
-#include "script/pool.h"
+#include "script/interpreter.h"
 #include "storage/crypt/sealed_files.h"
 #include "storage/fs/filesystem.h"
 

@@ -14,8 +14,8 @@
 #include "keyspace/checkpoint_file.h"
 #include "keyspace/checkpoint_loader.h"
 #include "shard/core/state.h"
-#include "storage/crypt/binding.h"
 #include "storage/crypt/keyring.h"
+#include "storage/crypt/sealed_files.h"
 
 namespace kiwi::ctl {
 

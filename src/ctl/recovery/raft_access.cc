@@ -7,7 +7,7 @@
 #include <thread>
 #include <utility>
 
-#include "base/process_list.h"
+#include "base/process.h"
 #include "config/ini_file.h"
 #include "membership/remote_nodes.h"
 #include "raft/transport/transport.h"

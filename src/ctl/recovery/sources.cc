@@ -10,7 +10,7 @@
 #include "commands/keys/value_transfer.h"
 #include "ctl/shards/backup_folder.h"
 #include "rdb/values/encoder.h"
-#include "script/pool.h"
+#include "script/interpreter.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::ctl {

@@ -7,7 +7,7 @@
 #include "base/hash.h"
 #include "keyspace/body_cursor.h"
 #include "keyspace/memory.h"
-#include "keyspace/types/packed_hash.h"
+#include "keyspace/types/hash_value.h"
 
 namespace kiwi::keyspace {
 namespace {

@@ -8,7 +8,7 @@
 #include <string_view>
 #include <vector>
 
-#include "keyspace/pieced_body.h"
+#include "keyspace/body.h"
 #include "keyspace/types/field_expiries.h"
 #include "keyspace/types/field_index.h"
 #include "keyspace/types/hash_value.h"

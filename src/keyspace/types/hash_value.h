@@ -6,13 +6,17 @@
 
 #include <cstdint>
 #include <optional>
+#include <string>
 #include <string_view>
 #include <utility>
+#include <vector>
 
+#include "base/coding.h"
+#include "base/function_ref.h"
 #include "keyspace/body.h"
 #include "keyspace/edit.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/types/element_cursor.h"
+#include "keyspace/types/type.h"
 
 namespace kiwi::keyspace {
 
@@ -104,5 +108,95 @@ class HashWriter {
 bool ValidPackedFields(uint8_t encoding, std::string_view value);
 Body* LoadFields(uint8_t encoding, int home, uint64_t hash_seed, ValueSource& in);
 ElementCursor WalkFields(const Object& object, const ElementRange& range, Keyspace* hold);
+
+// --- the packed form ---
+//
+// A small hash is one block of bytes. A 4-byte count, then for each field, in the
+// order of insertion: varint length, field, varint length, value.
+
+class PackedHash {
+ public:
+  static constexpr size_t kHeaderBytes = 4;
+
+  // The position of an entry in the block.
+  struct Place {
+    size_t begin = 0;        // of the entry
+    size_t value_begin = 0;  // of the value's length
+    size_t end = 0;
+    std::string_view value;
+  };
+
+  explicit PackedHash(std::string_view block) : block_(block) {}
+
+  uint32_t size() const {
+    uint32_t n = 0;
+    std::memcpy(&n, block_.data(), sizeof(n));
+    return n;
+  }
+  std::optional<Place> Find(std::string_view field) const;
+  // Stops when `visit` returns false.
+  void ForEach(FunctionRef<bool(HashField)> visit) const;
+  // Returns true if the block is well-formed. For blocks from the disk.
+  bool Valid() const;
+
+  static size_t EntryBytes(std::string_view field, std::string_view value) {
+    return ValueBytes(field) + ValueBytes(value);
+  }
+  static size_t ValueBytes(std::string_view value) {
+    return VarintLength(value.size()) + value.size();
+  }
+  static char* Write(char* out, std::string_view s) {
+    out = EncodeVarint(out, s.size());
+    s.copy(out, s.size());
+    return out + s.size();
+  }
+
+ private:
+  std::string_view block_;
+};
+
+// --- live fields ---
+//
+// LiveHash and LiveFields read a hash as clients see it, without the fields that have expired at
+// the Db's moment. The key's stripe must be held, and views stay valid until the hash is changed.
+// The fields that are read are reported to AccessContext::due.
+
+// Reads single fields. The cost does not depend on how many have expired.
+class LiveHash {
+ public:
+  LiveHash(const Db& db, const Object& object) : db_(db), object_(object) {}
+
+  std::optional<std::string_view> Get(std::string_view field) const {
+    return object_.has_expiring_fields() ? GetInTable(field) : HashReader(object_).Get(field);
+  }
+  // Returns the field's time or kNoExpiry, and nullopt if the field is missing.
+  std::optional<int64_t> GetExpiry(std::string_view field) const;
+  // Works like HashReader::Scan. Expired fields use up `count`, too.
+  uint64_t Scan(uint64_t cursor, size_t count, FunctionRef<void(HashField)> visit) const;
+  // Returns the number of expired fields that are still stored, but at most `count_max`.
+  size_t CountExpired(size_t count_max) const;
+
+ private:
+  const HashTable& table() const;
+  std::optional<std::string_view> GetInTable(std::string_view field) const;
+  bool IsLive(size_t position) const;
+
+  const Db& db_;
+  const Object& object_;
+};
+
+// Reads all live fields as a list. Construction is linear in the number of expired fields.
+class LiveFields {
+ public:
+  LiveFields(const Db& db, const Object& object);
+
+  size_t size() const { return stored_.size() - expired_.size(); }
+  HashField At(size_t i) const;  // i < size()
+  void ForEach(FunctionRef<void(HashField)> visit) const;
+
+ private:
+  const HashReader stored_;
+  std::vector<uint32_t> expired_;  // sorted positions
+};
 
 }  // namespace kiwi::keyspace

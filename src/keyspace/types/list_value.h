@@ -2,16 +2,191 @@
 // ("quicklist"). The object is of Type::kList; mutations need the key's stripe held exclusively.
 #pragma once
 
+#include <atomic>
 #include <cstdint>
+#include <cstring>
+#include <memory>
 #include <string>
 #include <string_view>
 
+#include "base/check.h"
 #include "base/function_ref.h"
+#include "keyspace/body.h"
 #include "keyspace/edit.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/types/large_list.h"
+#include "keyspace/types/chunk_directory.h"
+#include "keyspace/types/listpack.h"
 
 namespace kiwi::keyspace {
+
+// --- the packed form ---
+//
+// A block of packed strings: a small list, or a chunk of a large one. It has a 6-byte header,
+// followed by the elements (listpack.h). The header holds the count and a mark, which is the
+// index and offset of one element. Searches start at the mark, so a change at the end need not scan
+// the block.
+
+class PackedList {
+  struct Header {
+    uint16_t count;
+    uint16_t mark_index;
+    uint16_t mark_offset;
+  };
+
+ public:
+  static constexpr size_t kHeaderBytes = sizeof(Header);
+
+  explicit PackedList(std::string_view block) : block_(block) {}
+  // Makes a block of packed elements.
+  static std::string Make(std::string_view elements, size_t count);
+  bool Valid() const;  // for untrusted blocks
+
+  size_t size() const { return header().count; }
+  std::string_view block() const { return block_; }
+  std::string_view elements() const { return ElementsFrom(0); }
+  // Returns the offset of element i in elements(). For i == size(), returns the end.
+  size_t OffsetOf(size_t i) const { return Find(i).at.offset; }
+  // The element as it is packed.
+  std::string_view At(size_t i) const {
+    std::string_view rest = ElementsFrom(OffsetOf(i));
+    return Take(&rest);
+  }
+  // Visits the packed elements of [begin, end).
+  template <typename Visit>
+  void ForEach(size_t begin, size_t end, Visit visit) const {
+    if (begin >= end) return;
+    std::string_view rest = ElementsFrom(OffsetOf(begin));
+    for (; begin < end; ++begin) visit(Take(&rest));
+  }
+
+  // Replaces `removed` elements at position `at` with `added` packed ones. The views must stay
+  // valid until Apply.
+  class Change {
+   public:
+    Change(PackedList list, size_t at, size_t removed, std::string_view packed, size_t added);
+    // Returns the packed elements to be removed. The view is valid until the block changes or
+    // moves.
+    std::string_view removed() const { return removed_; }
+    size_t new_size() const { return old_size_ - removed_.size() + packed_.size(); }
+    // `block` must have room for both the old and the new size.
+    void Apply(char* block) const;
+
+   private:
+    const size_t old_size_;
+    const std::string_view packed_;
+    size_t offset_ = 0;
+    std::string_view removed_;
+    Header header_;
+  };
+
+ private:
+  struct Spot {
+    size_t index = 0;
+    size_t offset = 0;  // after the header
+  };
+  struct Found {
+    Spot at;
+    Spot mark;  // new mark: near `at`, or the header's own
+  };
+  static constexpr size_t kMarkDistance = 16;
+
+  Header header() const {
+    Header header;
+    std::memcpy(&header, block_.data(), sizeof(header));
+    return header;
+  }
+  std::string_view ElementsFrom(size_t offset) const {
+    return block_.substr(kHeaderBytes + offset);
+  }
+  static std::string_view Take(std::string_view* rest) {
+    std::string_view element;
+    const bool taken = TakeElement(rest, &element);
+    KIWI_CHECK(taken, "a packed list is cut short");
+    return element;
+  }
+  Found Find(size_t i) const;
+
+  std::string_view block_;
+};
+
+// --- the large form ---
+//
+// A large list has packed blocks of up to 4 KiB in a ChunkDirectory. A longer element has
+// its own block.
+
+// One allocation: this header and the block.
+class ListChunk {
+ public:
+  struct Bound {};  // Lists are not searched by key.
+  std::atomic<uint32_t> refs{1};
+
+  static ListChunk* New(std::string_view block);
+  static void Free(ListChunk* chunk) { std::free(chunk); }
+  ListChunk* Copy() const { return New(list().block()); }
+  // Returns the changed chunk, which may have moved.
+  static ListChunk* Apply(ListChunk* chunk, const PackedList::Change& change);
+
+  PackedList list() const { return PackedList({reinterpret_cast<const char*>(this + 1), size_}); }
+  size_t count() const { return list().size(); }
+  Bound bound() const { return {}; }
+  size_t memory_bytes() const { return AllocationSize(sizeof(ListChunk) + size_); }
+
+ private:
+  explicit ListChunk(size_t size) : size_(static_cast<uint32_t>(size)) {}
+  static ListChunk* Resize(ListChunk* chunk, size_t size);
+  char* bytes() { return reinterpret_cast<char*>(this + 1); }
+
+  uint32_t size_;  // of the block
+};
+
+using ListChunks = ChunkDirectory<ListChunk>;
+
+class LargeList final : public Body {
+ public:
+  explicit LargeList(int home) : Body(home) {}
+  LargeList(int home, ListChunks chunks) : Body(home), chunks_(std::move(chunks)) {}
+
+  size_t size() const override { return chunks_.size(); }
+  const ListChunks& chunks() const { return chunks_; }
+
+  // Elements are given as they are packed (listpack.h).
+  void Insert(size_t rank, std::string_view element);
+  void Replace(size_t rank, std::string_view element);
+  // Returns the removed chunks, so that the caller can free them in the background.
+  ListChunks Erase(size_t begin, size_t end);
+  // Passes the packed first or last element to `show`, and erases it. Returns false, and does
+  // nothing, if it is alone in its block.
+  bool Pop(bool last, FunctionRef<void(std::string_view)> show);
+  // Erases the first or last `limit` elements that equal `element`. Returns their number.
+  size_t EraseEqual(std::string_view element, size_t limit, bool from_end);
+
+  size_t memory_bytes() const override {
+    return AllocationSize(sizeof(LargeList)) + chunks_.memory_bytes();
+  }
+  size_t allocation_count() const override { return chunks_.chunk_count(); }
+  Body* Clone(int home) const override { return new LargeList(home, chunks_); }
+  void Save(ValueSink& out) const override;
+  std::unique_ptr<ValueImage> Capture(Keyspace& keyspace) override;
+  static LargeList* Load(int home, ValueSource& in);  // null: malformed
+
+ private:
+  using Place = ListChunks::Place;
+
+  void Change(const Place& place, size_t at, size_t removed, std::string_view packed, size_t added);
+  // Merges the chunk with the next one if both are small. Returns true if it did, which invalidates
+  // places.
+  bool JoinWithNext(const Place& place);
+  // Like JoinWithNext, with either neighbour.
+  void JoinWithNeighbour(const Place& place);
+
+  ListChunks chunks_;
+};
+
+// Like LargeList::EraseEqual, for one block. Stores the remaining packed elements in *rest.
+size_t EraseEqualFrom(PackedList list, std::string_view element, size_t limit, bool from_end,
+                      std::string* rest);
+
+// --- reader and writer ---
 
 // The encodings of a list. The numbers are part of the stored format.
 enum ListEncoding : uint8_t {

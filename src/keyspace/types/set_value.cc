@@ -7,7 +7,7 @@
 #include "base/check.h"
 #include "base/numbers.h"
 #include "keyspace/blob.h"
-#include "keyspace/types/packed_hash.h"
+#include "keyspace/types/hash_value.h"
 #include "keyspace/types/type.h"
 
 namespace kiwi::keyspace {

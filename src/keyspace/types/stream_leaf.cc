@@ -4,7 +4,6 @@
 
 #include "keyspace/memory.h"
 #include "keyspace/types/listpack.h"
-#include "keyspace/types/packed_element.h"
 
 namespace kiwi::keyspace {
 namespace {

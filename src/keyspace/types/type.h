@@ -2,15 +2,80 @@
 // only through its TypeSpec and its Body. README.md explains how to add a type.
 #pragma once
 
+#include <array>
+#include <cstddef>
 #include <cstdint>
+#include <cstring>
+#include <functional>
 #include <string_view>
 
+#include "base/function_ref.h"
+#include "base/hash.h"
 #include "keyspace/body.h"
-#include "keyspace/digest.h"
 #include "keyspace/object.h"
-#include "keyspace/types/element_cursor.h"
 
 namespace kiwi::keyspace {
+
+// The digest for DEBUG DIGEST: a sum of hashes, so it does not depend on the order of keys and
+// members.
+class Digest {
+ public:
+  void Add(std::string_view bytes) {
+    for (size_t i = 0; i < lanes_.size(); ++i) lanes_[i] += Hash64(bytes, kSeeds[i]);
+  }
+  std::array<uint8_t, 20> Bytes() const {
+    std::array<uint8_t, 20> bytes;
+    std::memcpy(bytes.data(), lanes_.data(), bytes.size());
+    return bytes;
+  }
+  // Returns the full state, for nesting in another digest.
+  std::string_view Raw() const {
+    return {reinterpret_cast<const char*>(lanes_.data()), sizeof(lanes_)};
+  }
+
+ private:
+  static constexpr std::array<uint64_t, 3> kSeeds = {0x6b69776931, 0x6b69776932, 0x6b69776933};
+  std::array<uint64_t, 3> lanes_{};
+};
+
+// --- elements ---
+//
+// Reads the elements of a list, set, sorted set or hash through one interface, which each TypeSpec
+// implements. Commands for a single type use its reader instead, which is faster.
+
+class Keyspace;
+
+struct Element {
+  std::string_view text;             // list element, member or field
+  std::string_view value = {};       // hashes only
+  double score = 0;                  // sorted sets only
+  int64_t expire_at_ms = kNoExpiry;  // hashes only; expired fields are visited too
+};
+
+// Positions [begin, end) in the value's own order.
+struct ElementRange {
+  size_t begin = 0;
+  size_t end = SIZE_MAX;  // may exceed the size
+  bool reverse = false;   // from the last to the first; only for lists and sorted sets
+};
+
+struct ElementCursor {
+  size_t size = 0;  // of the whole value
+  // Visits the elements of the range. Call it only once. Views are valid during the visit, or for a
+  // held sorted set as long as the cursor.
+  std::function<void(FunctionRef<void(const Element&)>)> for_each;
+  bool is_held = false;  // reads a snapshot, and needs no lock
+  bool has_expiring_fields = false;
+};
+
+// The caller must hold the stripe, and leave the value unchanged, until the elements are visited.
+ElementCursor WalkElements(const Object& object, const ElementRange& range = {});
+// Returns a cursor over a snapshot of the value. The stripe must be held during this call, and
+// released before the cursor is used.
+ElementCursor HoldElements(Keyspace& keyspace, const Object& object,
+                           const ElementRange& range = {});
+
+// --- the table ---
 
 struct TypeSpec {
   std::string_view name;  // as TYPE answers

@@ -2,7 +2,7 @@
 
 #include <utility>
 
-#include "keyspace/types/packed_hash.h"
+#include "keyspace/types/hash_value.h"
 
 namespace kiwi::keyspace {
 

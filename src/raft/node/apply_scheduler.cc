@@ -7,9 +7,8 @@
 #include <string_view>
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/log.h"
-#include "base/log_limiter.h"
-#include "base/ticks.h"
 #include "raft/core/confchange.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/entry_spans.h"

@@ -13,8 +13,8 @@
 #include <utility>
 
 #include "base/function_ref.h"
-#include "base/may_block.h"
 #include "base/mutex.h"
+#include "base/thread.h"
 #include "metrics/histogram.h"
 #include "raft/node/applied_state.h"
 #include "raft/node/checkpointer.h"

@@ -15,9 +15,9 @@
 #include <thread>
 
 #include "base/clock.h"
-#include "base/may_block.h"
 #include "base/mutex.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "raft/core/types.h"
 #include "raft/node/checkpoint_pacer.h"
 #include "raft/node/node_options.h"

@@ -1,4 +1,4 @@
-// Makes spans (base/span.h) for the sampled requests in log entries. Each node has one span per
+// Makes spans (base/trace.h) for the sampled requests in log entries. Each node has one span per
 // request, which lasts from the append of the entry to the end of its apply:
 //
 //   the request, on the client's node
@@ -13,7 +13,7 @@
 #include <map>
 
 #include "base/mutex.h"
-#include "base/span.h"
+#include "base/trace.h"
 #include "raft/core/types.h"
 
 namespace kiwi::raft {

@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "base/service_thread.h"
+#include "base/thread.h"
 #include "raft/core/storage.h"
 
 namespace kiwi::raft {

@@ -4,9 +4,9 @@
 #include <chrono>
 #include <limits>
 
+#include "base/clock.h"
 #include "base/log.h"
 #include "base/thread.h"
-#include "base/ticks.h"
 #include "raft/node/entry_trace.h"
 
 namespace kiwi::raft {

@@ -13,8 +13,8 @@
 
 #include "base/clock.h"
 #include "base/function_ref.h"
-#include "base/may_block.h"
 #include "base/mutex.h"
+#include "base/thread.h"
 #include "raft/core/storage.h"
 #include "raft/node/apply_scheduler.h"
 #include "raft/node/checkpointer.h"

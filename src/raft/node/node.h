@@ -22,7 +22,7 @@
 #include <vector>
 
 #include "base/clock.h"
-#include "base/may_block.h"
+#include "base/thread.h"
 #include "raft/node/apply_scheduler.h"
 #include "raft/node/handover.h"
 #include "raft/node/log_fetcher.h"

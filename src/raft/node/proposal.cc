@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/ticks.h"
+#include "base/clock.h"
 
 namespace kiwi::raft {
 

@@ -38,7 +38,7 @@ enum class ProposalError : uint8_t {
   kOutOfMemory,  // The leader has too little memory for the proposal.
 };
 
-// Holds the times at which a proposal reached each step, in Ticks (base/ticks.h). A time is 0 if this node has not
+// Holds the times at which a proposal reached each step, in Ticks (base/clock.h). A time is 0 if this node has not
 // seen the step. A follower knows only `proposed`, the time at which it forwarded the proposal.
 struct LogTimes {
   uint64_t proposed = 0;  // The entry was built.

@@ -4,8 +4,8 @@
 #include <memory>
 #include <utility>
 
+#include "base/clock.h"
 #include "base/log.h"
-#include "base/ticks.h"
 #include "base/trace.h"
 #include "raft/node/entry_codec.h"
 

@@ -5,8 +5,8 @@
 #include <utility>
 
 #include "base/check.h"
+#include "base/clock.h"
 #include "base/log.h"
-#include "base/ticks.h"
 #include "raft/node/entry_spans.h"
 #include "raft/node/entry_trace.h"
 

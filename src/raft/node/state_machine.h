@@ -7,8 +7,8 @@
 #include <span>
 #include <string>
 
-#include "base/may_block.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "raft/core/types.h"
 #include "raft/node/entry_codec.h"
 #include "raft/node/poison_tracker.h"

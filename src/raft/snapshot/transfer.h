@@ -30,7 +30,7 @@
 
 #include "base/clock.h"
 #include "base/mutex.h"
-#include "base/service_thread.h"
+#include "base/thread.h"
 #include "raft/node/state_machine.h"
 #include "raft/snapshot/host.h"
 

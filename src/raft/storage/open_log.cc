@@ -9,7 +9,7 @@
 
 #include "raft/storage/log_storage.h"
 #include "raft/storage/segment_log.h"
-#include "storage/fs/disk_files.h"
+#include "storage/fs/files.h"
 #include "storage/fs/filesystem.h"
 #include "storage/kv/factory.h"
 

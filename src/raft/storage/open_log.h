@@ -6,7 +6,7 @@
 
 #include "base/status.h"
 #include "raft/storage/durable_log.h"
-#include "storage/kv/backend_options.h"
+#include "storage/kv/backend.h"
 
 namespace kiwi::raft {
 

@@ -7,7 +7,7 @@
 #include "base/random.h"
 #include "raft/storage/frame_reader.h"
 #include "raft/storage/segment_items.h"
-#include "storage/fs/disk_files.h"
+#include "storage/fs/files.h"
 
 namespace kiwi::raft {
 namespace {

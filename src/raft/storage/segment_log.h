@@ -25,7 +25,6 @@
 #include "raft/storage/segment_pool.h"
 #include "storage/fs/block_folder.h"
 #include "storage/fs/directory_lock.h"
-#include "storage/fs/folder_watch.h"
 #include "storage/fs/sectors.h"
 #include "storage/kv/failure_latch.h"
 #include "storage/kv/io_meter.h"

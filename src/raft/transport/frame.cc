@@ -5,7 +5,7 @@
 #include <cstring>
 
 #include "base/coding.h"
-#include "base/crc32c.h"
+#include "base/hash.h"
 
 namespace kiwi::raft {
 namespace {

@@ -4,7 +4,7 @@
 #include <limits>
 #include <utility>
 
-#include "base/crc64.h"
+#include "base/hash.h"
 #include "rdb/format/value_parser.h"
 
 namespace kiwi::rdb {

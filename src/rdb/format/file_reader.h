@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 #include "rdb/format/codes.h"
-#include "rdb/format/input.h"
+#include "rdb/format/encoding.h"
 
 namespace kiwi::rdb {
 

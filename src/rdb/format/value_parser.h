@@ -8,7 +8,7 @@
 #include <string_view>
 
 #include "rdb/format/codes.h"
-#include "rdb/format/input.h"
+#include "rdb/format/encoding.h"
 
 namespace kiwi::rdb {
 

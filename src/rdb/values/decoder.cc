@@ -5,8 +5,8 @@
 #include <functional>
 #include <unordered_set>
 
+#include "base/hash.h"
 #include "base/numbers.h"
-#include "base/string_hash.h"
 #include "keyspace/settings.h"
 #include "keyspace/types/listpack.h"
 #include "rdb/format/value_parser.h"

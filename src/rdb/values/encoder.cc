@@ -9,8 +9,7 @@
 #include "keyspace/types/stream_value.h"
 #include "keyspace/types/string_value.h"
 #include "rdb/format/codes.h"
-#include "rdb/format/output.h"
-#include "rdb/format/payload.h"
+#include "rdb/format/encoding.h"
 #include "rdb/values/packed.h"
 
 namespace kiwi::rdb {

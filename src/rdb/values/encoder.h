@@ -8,8 +8,8 @@
 
 #include "keyspace/keyspace.h"
 #include "keyspace/object.h"
-#include "keyspace/types/element_cursor.h"
 #include "keyspace/types/stream.h"
+#include "keyspace/types/type.h"
 
 namespace kiwi::rdb {
 

@@ -2,11 +2,11 @@
 
 #include <spdlog/fmt/fmt.h>
 
+#include "base/build.h"
 #include "base/coding.h"
-#include "base/crc64.h"
-#include "base/redis_version.h"
+#include "base/hash.h"
 #include "rdb/format/codes.h"
-#include "rdb/format/output.h"
+#include "rdb/format/encoding.h"
 #include "rdb/values/encoder.h"
 
 namespace kiwi::rdb {

@@ -5,7 +5,7 @@
 
 #include "base/coding.h"
 #include "keyspace/types/listpack.h"
-#include "rdb/format/output.h"
+#include "rdb/format/encoding.h"
 
 namespace kiwi::rdb {
 namespace {

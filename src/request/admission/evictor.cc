@@ -5,9 +5,9 @@
 #include <map>
 #include <utility>
 
+#include "base/clock.h"
 #include "base/hash.h"
 #include "base/numbers.h"
-#include "base/ticks.h"
 #include "commands/keys/once.h"
 #include "request/admission/removal.h"
 

@@ -16,7 +16,7 @@
 
 #include "base/clock.h"
 #include "base/coding.h"
-#include "base/crc32c.h"
+#include "base/hash.h"
 #include "base/log.h"
 #include "datadir/small_file.h"
 #include "storage/fs/filesystem.h"

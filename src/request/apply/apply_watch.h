@@ -21,8 +21,8 @@
 #include <vector>
 
 #include "base/mutex.h"
-#include "base/service_thread.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "raft/node/poison_tracker.h"
 
 namespace kiwi::request {

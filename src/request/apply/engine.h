@@ -31,7 +31,6 @@
 #include "request/apply/applier.h"
 #include "storage/crypt/keyring.h"
 #include "storage/fs/directory_lock.h"
-#include "storage/fs/folder_watch.h"
 
 namespace kiwi::request {
 

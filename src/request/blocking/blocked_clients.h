@@ -23,8 +23,8 @@
 
 #include "base/clock.h"
 #include "base/function_ref.h"
+#include "base/hash.h"
 #include "base/mutex.h"
-#include "base/string_hash.h"
 #include "commands/core/blocking.h"
 #include "keyspace/change.h"
 #include "keyspace/slot_states.h"

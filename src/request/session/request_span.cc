@@ -6,7 +6,6 @@
 #include <utility>
 
 #include "base/clock.h"
-#include "base/ticks.h"
 #include "connection/client_registry.h"
 #include "request/session/requests.h"
 #include "request/stage_stats.h"

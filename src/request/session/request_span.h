@@ -1,4 +1,4 @@
-// Makes the span of a sampled batch (base/span.h), and a child span for each of its stages. The
+// Makes the span of a sampled batch (base/trace.h), and a child span for each of its stages. The
 // attributes follow OpenTelemetry's conventions for databases. They never include an argument or a
 // reply, so neither keys nor values nor passwords leave the server.
 #pragma once
@@ -7,7 +7,7 @@
 #include <memory>
 #include <string_view>
 
-#include "base/span.h"
+#include "base/trace.h"
 
 namespace kiwi::connection {
 struct ClientEndpoint;

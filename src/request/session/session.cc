@@ -5,10 +5,9 @@
 #include <span>
 #include <utility>
 
+#include "base/clock.h"
 #include "base/log.h"
-#include "base/log_limiter.h"
 #include "base/thresholds.h"
-#include "base/ticks.h"
 #include "commands/core/args.h"
 #include "commands/core/renames.h"
 #include "net/loop_pool.h"

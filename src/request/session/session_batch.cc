@@ -1,6 +1,5 @@
 // Implements Session::OwnBatch, which connects the batch to the batch runner and the applier.
 #include "base/clock.h"
-#include "base/ticks.h"
 #include "request/admission/errors.h"
 #include "request/apply/applier.h"
 #include "request/execute/batch_runner.h"

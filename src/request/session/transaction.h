@@ -9,7 +9,7 @@
 #include <unordered_set>
 #include <vector>
 
-#include "base/string_hash.h"
+#include "base/hash.h"
 #include "commands/core/command.h"
 #include "raft/node/entry_codec.h"
 

@@ -5,8 +5,8 @@
 #include <string>
 
 #include "base/mutex.h"
-#include "base/service_thread.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "request/apply/engine.h"
 
 namespace kiwi::server {

@@ -3,7 +3,7 @@
 #include <utility>
 
 #include "acl/rules.h"
-#include "base/random_id.h"
+#include "base/random.h"
 
 namespace kiwi::server {
 

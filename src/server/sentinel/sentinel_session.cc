@@ -11,7 +11,6 @@
 #include "base/build.h"
 #include "base/clock.h"
 #include "base/glob.h"
-#include "base/redis_version.h"
 #include "commands/admin/info_writer.h"
 #include "commands/cluster/sentinel.h"
 #include "commands/core/args.h"

@@ -1,6 +1,6 @@
 #include "server/stats/diagnostics.h"
 
-#include "base/free_memory.h"
+#include "base/process.h"
 #include "server/stats/allocator.h"
 
 namespace kiwi::server {

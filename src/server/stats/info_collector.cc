@@ -9,7 +9,7 @@
 #include <cmath>
 
 #include "base/build.h"
-#include "base/random_id.h"
+#include "base/random.h"
 #include "commands/views/info_stats.h"
 #include "server/components.h"
 #include "server/service.h"

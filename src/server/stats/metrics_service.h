@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/clock.h"
-#include "base/service_thread.h"
+#include "base/thread.h"
 #include "commands/views/info_stats.h"
 #include "metrics/history.h"
 #include "metrics/http_endpoint.h"

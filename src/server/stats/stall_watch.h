@@ -6,7 +6,7 @@
 #include <string>
 #include <string_view>
 
-#include "base/log_limiter.h"
+#include "base/log.h"
 #include "raft/node/node.h"
 #include "server/stats/latency.h"
 

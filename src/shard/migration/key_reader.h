@@ -16,12 +16,12 @@
 #include <vector>
 
 #include "base/function_ref.h"
+#include "base/hash.h"
 #include "base/mutex.h"
 #include "base/status.h"
-#include "base/string_hash.h"
 #include "commands/cluster/migration_log.h"
 #include "commands/keys/value_transfer.h"
-#include "keyspace/slot_watch.h"
+#include "keyspace/change.h"
 #include "shard/node/service.h"
 
 namespace kiwi::shard {

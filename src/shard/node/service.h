@@ -7,8 +7,8 @@
 #include <string>
 
 #include "base/clock.h"
-#include "base/service_thread.h"
 #include "base/status.h"
+#include "base/thread.h"
 #include "identity/protocol.h"
 #include "keyspace/keyspace.h"
 #include "raft/node/node.h"

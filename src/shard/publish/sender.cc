@@ -7,7 +7,6 @@
 
 #include "base/coding.h"
 #include "base/log.h"
-#include "base/log_limiter.h"
 #include "base/random.h"
 
 namespace kiwi::shard {

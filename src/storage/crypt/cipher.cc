@@ -5,6 +5,7 @@
 #include <openssl/evp.h>
 #include <openssl/rand.h>
 #include <openssl/sha.h>
+#include <spdlog/fmt/fmt.h>
 
 #include <algorithm>
 #include <cctype>
@@ -13,6 +14,15 @@
 #include "base/coding.h"
 
 namespace kiwi::storage {
+
+std::string KeyName(KeyId id) { return id == kNoKey ? "none" : fmt::format("{:016x}", id); }
+
+std::string KeyNames(const std::vector<KeyId>& ids) {
+  std::string names;
+  for (const KeyId id : ids) names += (names.empty() ? "" : ",") + KeyName(id);
+  return names;
+}
+
 namespace {
 
 constexpr size_t kUpdateBytesMax = size_t{1} << 30;  // OpenSSL takes sizes as int.

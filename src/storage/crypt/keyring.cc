@@ -1,15 +1,159 @@
 #include "storage/crypt/keyring.h"
 
+#include <fcntl.h>
 #include <openssl/crypto.h>
+#include <poll.h>
+#include <spawn.h>
 #include <spdlog/fmt/fmt.h>
+#include <sys/wait.h>
+#include <unistd.h>
 
 #include <algorithm>
+#include <array>
+#include <cerrno>
+#include <chrono>
+#include <csignal>
+#include <cstring>
+#include <thread>
 #include <utility>
+#include <vector>
 
 #include "base/coding.h"
 #include "storage/fs/filesystem.h"
 
 namespace kiwi::storage {
+
+// --- fetching keys ---
+
+namespace {
+
+constexpr int kKeyPollMs = 50;  // Bounds the delay of a cancellation.
+
+struct KeyDeadline {
+  std::chrono::steady_clock::time_point time;
+  const std::atomic<bool>* cancelled;
+
+  bool Passed() const {
+    return std::chrono::steady_clock::now() >= time || (cancelled != nullptr && cancelled->load());
+  }
+};
+
+Status KeySourceError(std::string message) { return {StatusCode::kConfig, std::move(message)}; }
+Status KeySourceTimedOut() { return KeySourceError("it did not finish in time"); }
+
+// Reads `fd` to its end.
+Result<std::string> ReadKeyText(int fd, KeyDeadline deadline) {
+  std::string text(kKeyTextBytesMax + 1, '\0');  // Growing would leave copies of keys behind.
+  for (size_t size = 0; size < text.size();) {
+    if (deadline.Passed()) return KeySourceTimedOut();
+    pollfd wanted{.fd = fd, .events = POLLIN, .revents = 0};
+    if (poll(&wanted, 1, kKeyPollMs) <= 0) continue;
+    const ssize_t n = read(fd, text.data() + size, text.size() - size);
+    if (n == 0) {
+      text.resize(size);
+      return text;
+    }
+    if (n > 0) size += static_cast<size_t>(n);
+    if (n < 0 && errno != EINTR && errno != EAGAIN) return KeySourceError(std::strerror(errno));
+  }
+  return KeySourceError("it has more than 64 KiB");
+}
+
+Result<std::string> ReadKeyFile(const std::string& path, KeyDeadline deadline) {
+  const int fd = open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+  if (fd < 0) return KeySourceError(std::strerror(errno));
+  Result<std::string> text = ReadKeyText(fd, deadline);
+  close(fd);
+  return text;
+}
+
+// Starts a shell in a process group of its own, without the server's descriptors and signal settings. The command
+// may hold a secret, so it travels in the environment: every user of the machine can read the arguments.
+Result<pid_t> SpawnShell(const std::string& command, int output) {
+  posix_spawn_file_actions_t actions;
+  posix_spawn_file_actions_init(&actions);
+  posix_spawn_file_actions_adddup2(&actions, output, STDOUT_FILENO);
+  posix_spawn_file_actions_addopen(&actions, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
+  posix_spawn_file_actions_addclosefrom_np(&actions, STDERR_FILENO + 1);
+  posix_spawnattr_t attributes;
+  posix_spawnattr_init(&attributes);
+  sigset_t signals;
+  sigemptyset(&signals);
+  posix_spawnattr_setsigmask(&attributes, &signals);
+  sigaddset(&signals, SIGPIPE);
+  posix_spawnattr_setsigdefault(&attributes, &signals);
+  posix_spawnattr_setflags(&attributes,
+                           POSIX_SPAWN_SETPGROUP | POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF);
+  std::string shell = "/bin/sh";
+  std::string option = "-c";
+  std::string script = R"(eval "unset KIWI_SHELL_COMMAND; $KIWI_SHELL_COMMAND")";
+  const std::array<char*, 4> argv = {shell.data(), option.data(), script.data(), nullptr};
+  std::string variable = "KIWI_SHELL_COMMAND=" + command;
+  std::vector<char*> variables;
+  for (char** inherited = environ; *inherited != nullptr; ++inherited)
+    variables.push_back(*inherited);
+  variables.insert(variables.end(), {variable.data(), nullptr});
+  pid_t pid = 0;
+  const int error =
+      posix_spawn(&pid, shell.c_str(), &actions, &attributes, argv.data(), variables.data());
+  posix_spawnattr_destroy(&attributes);
+  posix_spawn_file_actions_destroy(&actions);
+  if (error != 0) return KeySourceError(std::string("cannot start it: ") + std::strerror(error));
+  return pid;
+}
+
+// Waits for the shell's exit. At the deadline, it kills the whole process group.
+Status ReapShell(pid_t pid, KeyDeadline deadline) {
+  int status = 0;
+  pid_t reaped = 0;
+  while ((reaped = waitpid(pid, &status, WNOHANG)) == 0) {
+    if (deadline.Passed()) {
+      kill(-pid, SIGKILL);
+      waitpid(pid, &status, 0);
+      return KeySourceTimedOut();
+    }
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  }
+  if (reaped < 0) return KeySourceError(std::string("cannot wait for it: ") + std::strerror(errno));
+  if (!WIFEXITED(status)) return KeySourceError("a signal ended it");
+  if (WEXITSTATUS(status) == 0) return {};
+  return KeySourceError("it exited with " + std::to_string(WEXITSTATUS(status)));
+}
+
+Result<std::string> RunKeyCommand(const std::string& command, KeyDeadline deadline) {
+  std::array<int, 2> ends{};
+  if (pipe2(ends.data(), O_CLOEXEC) != 0) return KeySourceError(std::strerror(errno));
+  const Result<pid_t> pid = SpawnShell(command, ends[1]);
+  close(ends[1]);
+  Result<std::string> text = pid.ok() ? ReadKeyText(ends[0], deadline) : pid.status();
+  close(ends[0]);
+  if (!pid.ok()) return text;
+  if (!text.ok()) kill(-*pid, SIGKILL);
+  const Status exited = ReapShell(*pid, deadline);
+  if (text.ok() && !exited.ok()) return exited;
+  return text;
+}
+
+}  // namespace
+
+std::string KeySource::Describe() const {
+  if (empty()) return "the list of keys";
+  return file.empty() ? "the key command" : "the key file " + file;
+}
+
+Result<std::string> KeySource::Fetch(const std::atomic<bool>* cancelled) const {
+  if (!file.empty() && !command.empty())
+    return KeySourceError("set either a key file or a key command, not both");
+  const KeyDeadline deadline{
+      std::chrono::steady_clock::now() + std::chrono::milliseconds(timeout_ms), cancelled};
+  Result<std::string> text =
+      file.empty() ? RunKeyCommand(command, deadline) : ReadKeyFile(file, deadline);
+  if (!text.ok()) return text.status().WithContext("cannot get keys from " + Describe());
+  return text;
+}
+
+// --- the keyring ---
+
 namespace {
 
 // Removes and returns the next word that is not in a comment. The result is empty at the end.

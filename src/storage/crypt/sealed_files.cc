@@ -7,7 +7,7 @@
 #include <utility>
 
 #include "base/coding.h"
-#include "base/crc32c.h"
+#include "base/hash.h"
 
 namespace kiwi::storage {
 namespace {

@@ -13,7 +13,6 @@
 #include "base/check.h"
 #include "base/mutex.h"
 #include "storage/fs/filesystem.h"
-#include "storage/fs/read_error.h"
 
 namespace kiwi::storage {
 namespace {

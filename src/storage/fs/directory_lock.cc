@@ -2,6 +2,7 @@
 
 #include <fcntl.h>
 #include <sys/file.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <array>
@@ -57,5 +58,25 @@ Result<std::unique_ptr<DirectoryLock>> DirectoryLock::TakeForReading(const std::
 }
 
 DirectoryLock::~DirectoryLock() { close(fd_); }
+
+FolderWatch::FolderWatch(const std::string& folder)
+    : folder_(folder), lock_file_(folder + "/" + DirectoryLock::kFileName) {
+  struct stat found = {};
+  if (stat(lock_file_.c_str(), &found) != 0) return;
+  device_ = found.st_dev;
+  inode_ = found.st_ino;
+}
+
+Status FolderWatch::Check() const {
+  if (inode_ == 0) return {};
+  struct stat found = {};
+  if (stat(lock_file_.c_str(), &found) == 0 && found.st_dev == device_ && found.st_ino == inode_) {
+    return {};
+  }
+  return {StatusCode::kIo,
+          "the folder " + folder_ +
+              " was deleted, replaced or unmounted while the server uses it: bring "
+              "it back, or restart the server"};
+}
 
 }  // namespace kiwi::storage

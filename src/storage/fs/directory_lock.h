@@ -1,7 +1,7 @@
-// An exclusive lock on a directory, held until destruction or the end of the process. The engines'
-// own locks come too late, because Kiwi checks and repairs their files before it opens them.
+// Guards a directory that is in use against other processes, and against being deleted or replaced.
 #pragma once
 
+#include <cstdint>
 #include <memory>
 #include <string>
 
@@ -9,6 +9,8 @@
 
 namespace kiwi::storage {
 
+// An exclusive lock on a directory, held until destruction or the end of the process. The engines'
+// own locks come too late, because Kiwi checks and repairs their files before it opens them.
 class DirectoryLock {
  public:
   // kBusy names the process that holds the lock.
@@ -25,6 +27,24 @@ class DirectoryLock {
  private:
   explicit DirectoryLock(int fd) : fd_(fd) {}
   const int fd_;
+};
+
+// Detects that a folder in use was deleted or replaced, or that its disk was unmounted. Writes
+// through open files would then succeed without an error, but nobody could find the data again.
+class FolderWatch {
+ public:
+  // Watches a folder that this process has locked (DirectoryLock). A folder without a lock is
+  // ignored.
+  explicit FolderWatch(const std::string& folder);
+  // Returns kIo while the path leads to another folder, or to none. Costs one stat, so the thread
+  // must be allowed to block.
+  Status Check() const;
+
+ private:
+  std::string folder_;
+  std::string lock_file_;
+  uint64_t device_ = 0;
+  uint64_t inode_ = 0;  // The lock file's, which also detects an emptied folder. 0 if not watched.
 };
 
 }  // namespace kiwi::storage

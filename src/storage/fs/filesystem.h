@@ -8,9 +8,12 @@
 // All functions are thread-safe and wait for the disk. Errors name the path: kNotFound, kNoSpace, kIo.
 #pragma once
 
+#include <cerrno>
 #include <cstdint>
+#include <cstring>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "base/status.h"
@@ -134,5 +137,35 @@ class NewFile {
 // access rights as far as it can.
 Status CreateFile(const std::string& path, std::string_view content);
 Status ReplaceFile(const std::string& path, std::string_view content);
+
+// Returns the error of a read that has just set errno: kCorruption if the disk or the file system
+// reports lost data, and otherwise kIo.
+inline Status ReadError(const std::string& path) {
+  const int error = errno;
+  const bool lost = error == EIO || error == EBADMSG || error == EUCLEAN;
+  return {lost ? StatusCode::kCorruption : StatusCode::kIo,
+          "cannot read " + path + ": " + std::strerror(error)};
+}
+
+// --- Reserved space ---
+//
+// Reserves disk space in an unnamed file, so that no copy or backup of the folder contains it. The
+// kernel frees it when the process ends. Not thread-safe.
+
+class ReservedSpace {
+ public:
+  ReservedSpace(std::string folder, uint64_t bytes) : folder_(std::move(folder)), bytes_(bytes) {}
+
+  // Reserves the space unless it is held already. Returns false unless 125 % of it is free.
+  // Succeeds on a file system that cannot reserve space.
+  bool Take();
+  void Release();
+
+ private:
+  const std::string folder_;
+  const uint64_t bytes_;
+  Descriptor fd_;
+  bool held_ = false;
+};
 
 }  // namespace kiwi::storage

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/check.h"
-#include "base/crc32c.h"
+#include "base/hash.h"
 
 namespace kiwi::storage {
 namespace {

@@ -9,7 +9,7 @@
 
 #include "base/status.h"
 #include "storage/fs/files.h"
-#include "storage/kv/backend_options.h"
+#include "storage/kv/backend.h"
 
 namespace kiwi::storage {
 

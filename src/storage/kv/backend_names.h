@@ -1,3 +1,4 @@
+// Lets config list the backends without including their interface.
 #pragma once
 
 #include <string_view>

@@ -1,9 +1,5 @@
 // The only symbol in this object file, so that a program can replace it at link time.
-#include "storage/kv/backends.h"
-
-#include "storage/kv/leveldb/backend.h"
-#include "storage/kv/memory_backend.h"
-#include "storage/kv/rocksdb/backend.h"
+#include "storage/kv/factory.h"
 
 namespace kiwi::storage {
 

@@ -7,7 +7,6 @@
 
 #include "storage/fs/filesystem.h"
 #include "storage/kv/backend_names.h"
-#include "storage/kv/backends.h"
 
 namespace kiwi::storage {
 

@@ -5,8 +5,8 @@
 #include <atomic>
 #include <cstdint>
 
+#include "base/clock.h"
 #include "base/mutex.h"
-#include "base/ticks.h"
 #include "metrics/histogram.h"
 #include "storage/kv/backend.h"
 

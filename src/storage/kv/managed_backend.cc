@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "base/check.h"
-#include "storage/fs/disk_files.h"
+#include "storage/fs/files.h"
 #include "storage/kv/wal_order.h"
 
 namespace kiwi::storage {

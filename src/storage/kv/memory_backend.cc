@@ -1,5 +1,4 @@
-#include "storage/kv/memory_backend.h"
-
+// The memory backend: an ordered map with multi-version values.
 #include <map>
 #include <optional>
 #include <set>
@@ -9,6 +8,7 @@
 
 #include "base/mutex.h"
 #include "storage/kv/bounded_iterator.h"
+#include "storage/kv/factory.h"
 
 namespace kiwi::storage {
 namespace {

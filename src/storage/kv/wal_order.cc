@@ -4,7 +4,7 @@
 #include <charconv>
 
 #include "base/coding.h"
-#include "base/crc32c.h"
+#include "base/hash.h"
 
 namespace kiwi::storage {
 namespace {

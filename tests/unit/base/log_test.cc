@@ -2,7 +2,6 @@
 
 #include <gtest/gtest.h>
 
-#include "base/log_json.h"
 #include "base/trace.h"
 
 namespace kiwi {

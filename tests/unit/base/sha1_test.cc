@@ -1,8 +1,8 @@
-#include "base/sha1.h"
-
 #include <gtest/gtest.h>
 
 #include <string>
+
+#include "base/hash.h"
 
 namespace kiwi {
 namespace {

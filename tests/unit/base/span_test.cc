@@ -1,8 +1,8 @@
-#include "base/span.h"
-
 #include <gtest/gtest.h>
 
 #include <string>
+
+#include "base/trace.h"
 
 namespace kiwi {
 namespace {

@@ -1,5 +1,3 @@
-#include "base/ticks.h"
-
 #include <gtest/gtest.h>
 
 #include "base/clock.h"

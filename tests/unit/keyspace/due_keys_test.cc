@@ -8,7 +8,7 @@
 
 #include "base/random.h"
 #include "keyspace/keyspace.h"
-#include "keyspace/types/live_hash.h"
+#include "keyspace/types/hash_value.h"
 #include "keyspace/types/string_value.h"
 
 namespace kiwi::keyspace {

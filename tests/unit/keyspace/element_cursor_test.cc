@@ -1,6 +1,4 @@
 // The elements of a value are read alike, whatever its type and size.
-#include "keyspace/types/element_cursor.h"
-
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -10,6 +8,7 @@
 #include "keyspace/types/hash_value.h"
 #include "keyspace/types/list_value.h"
 #include "keyspace/types/set_value.h"
+#include "keyspace/types/type.h"
 #include "keyspace/types/zset_value.h"
 
 namespace kiwi::keyspace {

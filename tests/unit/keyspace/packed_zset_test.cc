@@ -1,5 +1,3 @@
-#include "keyspace/types/packed_zset.h"
-
 #include <gtest/gtest.h>
 
 #include <algorithm>
@@ -8,6 +6,7 @@
 #include <string>
 
 #include "base/random.h"
+#include "keyspace/types/zset_value.h"
 
 namespace kiwi::keyspace {
 namespace {

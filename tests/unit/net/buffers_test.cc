@@ -1,12 +1,12 @@
 // Compares the buffers with plain strings under random operations. The seed is printed.
+#include "net/buffers.h"
+
 #include <algorithm>
 #include <cstring>
 #include <random>
 #include <string>
 #include <vector>
 
-#include "net/input_buffer.h"
-#include "net/output_queue.h"
 #include "unit/net/net_test_util.h"
 
 namespace kiwi::net {

@@ -1,6 +1,6 @@
-#include "net/spinning.h"
-
 #include <gtest/gtest.h>
+
+#include "net/loop_impl.h"
 
 namespace kiwi::net {
 namespace {

@@ -4,7 +4,7 @@
 
 #include <thread>
 
-#include "base/ticks.h"
+#include "base/clock.h"
 
 namespace kiwi::request {
 namespace {

@@ -1,5 +1,4 @@
-#include "storage/kv/leveldb/backend.h"
-
+// The adapter of LevelDB 1.23.
 #include <leveldb/cache.h>
 #include <leveldb/comparator.h>
 #include <leveldb/db.h>
@@ -26,12 +25,10 @@
 
 #include "base/coding.h"
 #include "base/mutex.h"
-#include "storage/fs/disk_files.h"
+#include "storage/fs/files.h"
 #include "storage/kv/bounded_iterator.h"
-#include "storage/kv/engine.h"
-#include "storage/kv/engine_text.h"
+#include "storage/kv/factory.h"
 #include "storage/kv/leveldb/env.h"
-#include "storage/kv/log_scan.h"
 #include "storage/kv/managed_backend.h"
 #include "storage/kv/recovery_check.h"
 #include "storage/kv/wal_order.h"

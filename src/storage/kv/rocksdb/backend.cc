@@ -1,5 +1,4 @@
-#include "storage/kv/rocksdb/backend.h"
-
+// The adapter of RocksDB 7.8.
 #include <rocksdb/cache.h>
 #include <rocksdb/db.h>
 #include <rocksdb/env.h>
@@ -18,9 +17,8 @@
 #include <utility>
 
 #include "base/log.h"
-#include "storage/fs/disk_files.h"
-#include "storage/kv/engine.h"
-#include "storage/kv/engine_text.h"
+#include "storage/fs/files.h"
+#include "storage/kv/factory.h"
 #include "storage/kv/managed_backend.h"
 #include "storage/kv/recovery_check.h"
 #include "storage/kv/rocksdb/files.h"

@@ -1,7 +1,7 @@
 #include <string>
 
 #include "base/coding.h"
-#include "base/crc64.h"
+#include "base/hash.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {

@@ -6,7 +6,7 @@
 #include "base/random.h"
 #include "commands/core/expiry_args.h"
 #include "keyspace/write_checksum.h"
-#include "rdb/format/payload.h"
+#include "rdb/format/encoding.h"
 #include "unit/commands/harness.h"
 
 namespace kiwi::commands {

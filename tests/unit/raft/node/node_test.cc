@@ -5,7 +5,7 @@
 
 #include <thread>
 
-#include "base/ticks.h"
+#include "base/clock.h"
 #include "raft/node/entry_codec.h"
 #include "testing/memory_storage.h"
 #include "testing/wait.h"

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/coding.h"
-#include "base/crc64.h"
+#include "base/hash.h"
 
 namespace kiwi::rdb {
 namespace {

@@ -1,8 +1,6 @@
-#include "rdb/format/input.h"
-
 #include <gtest/gtest.h>
 
-#include "rdb/format/output.h"
+#include "rdb/format/encoding.h"
 
 namespace kiwi::rdb {
 namespace {

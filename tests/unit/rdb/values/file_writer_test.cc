@@ -3,8 +3,8 @@
 #include <gtest/gtest.h>
 
 #include "keyspace/types/string_value.h"
+#include "rdb/format/encoding.h"
 #include "rdb/format/file_reader.h"
-#include "rdb/format/payload.h"
 #include "rdb/values/encoder.h"
 
 namespace kiwi::rdb {

@@ -5,7 +5,7 @@
 #include <cstring>
 #include <string>
 
-#include "base/crc32c.h"
+#include "base/hash.h"
 #include "base/random.h"
 
 namespace kiwi::storage {

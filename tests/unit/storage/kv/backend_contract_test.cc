@@ -1,4 +1,4 @@
-// The contract of storage::Backend, tested with every backend of the program (storage/kv/backends.h).
+// The contract of storage::Backend, tested with every backend of the program (storage/kv/factory.h).
 #include <gtest/gtest.h>
 #include <sys/resource.h>
 #include <unistd.h>
@@ -14,7 +14,6 @@
 #include <vector>
 
 #include "base/random.h"
-#include "storage/kv/backends.h"
 #include "storage/kv/factory.h"
 #include "testing/damage.h"
 #include "testing/temp_dir.h"

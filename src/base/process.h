@@ -1,0 +1,32 @@
+// Operations on the whole process: its allocator, and what `ps` shows of it.
+#pragma once
+
+#include <span>
+#include <string>
+#include <string_view>
+
+namespace kiwi {
+
+// --- memory ---
+
+// Returns the allocator's free pages to the system. Thread-safe. Takes time proportional to the
+// memory freed since the last call.
+void ReleaseFreeMemory();
+
+// --- the process list ---
+//
+// Removes secrets from what `ps` and /proc show of this process. Call these functions before threads
+// start.
+
+// Replaces a secret argument. One byte long, so that it fits in place of any secret.
+inline constexpr std::string_view kMaskedArgument = "*";
+
+// Overwrites each argument of main() in `argv` with the text at the same index in `shown`, which is
+// cut if it is longer.
+void OverwriteArguments(std::span<char*> argv, std::span<const std::string> shown);
+
+// Returns the value of an environment variable, or "" if it is not set. The variable stays set for
+// getenv() and exec(), but the process list no longer shows its value.
+std::string ReadSecretVariable(const std::string& name);
+
+}  // namespace kiwi

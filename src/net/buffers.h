@@ -1,0 +1,189 @@
+// The buffers of a connection. Both borrow memory from the loop, so an idle connection needs none.
+#pragma once
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <list>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+#include <vector>
+
+#include "tls/session.h"
+
+namespace kiwi::net {
+
+// --- input ---
+//
+// Received bytes that the connection's owner has not consumed yet, stored contiguously.
+//
+// The bytes are in reference-counted blocks. A loop reads into one shared block (the slab), so an
+// idle connection needs no memory, and a busy one reads into memory that is in the cache. Only
+// unconsumed bytes are copied to a block of the connection.
+//
+// While the owner does not read its input, further bytes are stored in additional blocks, which the
+// owner then pulls one after the other. So even large inputs are copied only a few times.
+
+// A reference to a block of received bytes, which keeps views into the block valid. Small (a
+// pointer), and may be dropped on any thread. Do not keep one for long (for a blocked client, for
+// example), because it may hold a whole slab for a few bytes: copy those instead.
+class InputBlock {
+ public:
+  InputBlock() = default;
+  static InputBlock Allocate(size_t capacity);
+  InputBlock(InputBlock&& other) noexcept : rep_(std::exchange(other.rep_, nullptr)) {}
+  InputBlock& operator=(InputBlock&& other) noexcept;
+  ~InputBlock() { Reset(); }
+
+  InputBlock Share() const;
+  // Makes a large block larger without copying it; it may move. Returns false if it is small, or shared.
+  bool Grow(size_t capacity);
+  void Reset();
+  explicit operator bool() const { return rep_ != nullptr; }
+  bool shared() const { return rep_->refs.load(std::memory_order_acquire) > 1; }
+  char* bytes() const { return reinterpret_cast<char*>(rep_ + 1); }
+  size_t capacity() const { return rep_->capacity; }
+  bool SameAs(const InputBlock& other) const { return rep_ == other.rep_; }
+
+ private:
+  struct Rep {
+    std::atomic<uint32_t> refs;
+    size_t capacity;
+  };
+  explicit InputBlock(Rep* rep) : rep_(rep) {}
+  static void Free(Rep* rep);
+
+  Rep* rep_ = nullptr;  // the bytes follow it
+};
+
+// Maximum size of an incomplete request that is copied before the next read in the slab. Larger
+// ones get a block of their own.
+inline constexpr size_t kSlabCarryMax = 4096;
+
+// Used by one thread at a time (the connection's loop).
+class InputBuffer {
+ public:
+  InputBuffer() = default;
+  InputBuffer(InputBuffer&& other) noexcept = default;
+  InputBuffer& operator=(InputBuffer&& other) noexcept = default;
+  ~InputBuffer() = default;
+
+  std::string_view data() const {
+    return block_ ? std::string_view(block_.bytes() + begin_, end_ - begin_) : std::string_view();
+  }
+  void Consume(size_t n) { begin_ += n; }
+  // Received and unconsumed bytes: data() and everything that was read ahead.
+  size_t size() const { return end_ - begin_ + ahead_bytes_; }
+  // Moves bytes that were read ahead into data(), until data() has `wanted` bytes, or at least
+  // twice as many as before if it had less than a request. Returns false if nothing was read ahead.
+  bool Pull(size_t wanted);
+  // Returns a reference to the block that holds data(). Existing views into data() stay valid while
+  // it lives, whatever the connection reads or consumes. Empty if there is no data yet.
+  InputBlock Take() const { return block_ ? block_.Share() : InputBlock(); }
+
+  // Makes room for at least n more bytes after data(), in a block of its own, and moves or grows
+  // the block if needed. Bytes to which somebody holds a reference are not moved.
+  char* Reserve(size_t n, size_t* capacity);
+  void Commit(size_t n);
+  size_t capacity() const;
+  void Clear();
+
+  // --- for the connection ---
+  // Continues in slab[offset, limit), and copies data() to its start.
+  void MoveToSlab(const InputBlock& slab, size_t offset, size_t limit);
+  // Call after the owner has seen the bytes. Frees an empty block. Remaining bytes in a slab, and
+  // few bytes in a large block, move to a block of suitable size.
+  void Park(const InputBlock& slab);
+  // Makes room after all received bytes, without changing data().
+  void ReserveAhead();
+  bool has_ahead() const { return !ahead_.empty(); }
+  // End of data() in the block; position and size of the free space after it.
+  size_t end_offset() const { return end_; }
+  char* tail() const;
+  size_t room() const;
+  bool in(const InputBlock& block) const { return block_.SameAs(block); }
+  // Bytes that can be read after data() without growing, in a block of its own; 0 in a slab.
+  size_t own_room() const;
+
+ private:
+  void MoveTo(InputBlock block, size_t offset, size_t limit);
+  void FreeBlock();
+  size_t block_room() const { return limit_ - end_; }
+
+  struct Ahead {
+    InputBlock block;
+    size_t begin = 0;
+    size_t end = 0;
+  };
+
+  InputBlock block_;
+  size_t begin_ = 0;
+  size_t end_ = 0;
+  size_t limit_ = 0;  // end of our part of the block
+  std::list<Ahead> ahead_;
+  size_t ahead_bytes_ = 0;
+};
+
+// --- output ---
+//
+// Output of a connection. Replies of one iteration are collected in the loop's arena, which is in
+// the cache and costs idle connections nothing. Output that the socket does not accept at the end
+// of the iteration is copied to buffers of the connection.
+
+// Memory for the output of one iteration. Loop thread only.
+class OutputArena {
+ public:
+  // Returns n bytes that stay valid until Reset().
+  char* Allocate(size_t n);
+  // True if the next Allocate(n) would start at p, so that a piece that ends there can grow in
+  // place.
+  bool IsNext(const char* p, size_t n) const { return p == next_ && n <= left_; }
+  void Reset();
+
+ private:
+  static constexpr size_t kBlockBytes = 128 << 10;
+
+  std::vector<std::unique_ptr<char[]>> blocks_;  // the first one is kept
+  char* next_ = nullptr;
+  size_t left_ = 0;
+};
+
+class OutputQueue {
+ public:
+  enum class FlushResult { kAll, kBlocked, kError };
+
+  void Append(std::string_view bytes, OutputArena& arena);
+  // Takes over the buffer of a large string and copies a small one.
+  void Append(std::string&& bytes, OutputArena& arena);
+  // The bytes must live as long as the owner does. They are not copied, unless they are few.
+  void AppendShared(std::shared_ptr<const void> owner, std::string_view bytes, OutputArena& arena);
+  // Writes as much as the socket accepts. After kBlocked the queue no longer uses the arena, until
+  // everything is written. For kError, see errno. With `tls`, the bytes go through that session.
+  FlushResult Flush(int fd, tls::Session* tls = nullptr);
+  // Keeps the output beyond this iteration, as if Flush had returned kBlocked.
+  void Block();
+  void Clear();
+
+  size_t size() const { return size_; }
+
+ private:
+  struct Piece {
+    const char* data;
+    size_t size;
+    std::string owned;  // holds the data, or is empty if the arena or an owner does
+    bool in_arena;
+    std::shared_ptr<const void> owner;
+  };
+  void LeaveArena();
+  void AppendOwned(std::string_view bytes);
+  void Drop(size_t n);
+
+  std::vector<Piece> pieces_;
+  size_t first_ = 0;  // earlier pieces are written
+  size_t size_ = 0;
+  bool blocked_ = false;
+};
+
+}  // namespace kiwi::net

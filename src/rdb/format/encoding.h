@@ -1,0 +1,104 @@
+// The primitives of the RDB format: lengths, strings, and the frame of a DUMP payload.
+#pragma once
+
+#include <cstdint>
+#include <functional>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "base/coding.h"
+#include "base/status.h"
+
+namespace kiwi::rdb {
+
+// --- reading ---
+
+// An Input belongs to one thread. Its methods return false if the bytes are malformed or truncated;
+// status() then gives the reason, and reading must stop. Memory grows with the bytes that have
+// arrived, never with a length that they claim.
+class Input {
+ public:
+  static constexpr uint64_t kStringBytesMax = uint64_t{1} << 30;
+
+  // Returns the next chunk, which stays valid until the next call. An empty chunk ends the input.
+  using Refill = std::function<Result<std::string_view>()>;
+
+  // Reads `bytes`, which must outlive the Input.
+  explicit Input(std::string_view bytes) : rest_(bytes), end_offset_(bytes.size()) {}
+  // Calls `refill` whenever more bytes are needed and the last chunk is used up.
+  explicit Input(Refill refill) : refill_(std::move(refill)) {}
+
+  // Appends `size` bytes to *out, or skips them if `out` is null.
+  bool ReadBytes(uint64_t size, std::string* out);
+  // Reads a little-endian number or a code.
+  template <typename T>
+  bool ReadFixed(T* value) {
+    return ReadNumber<T, GetFixed<T>>(value);
+  }
+  template <typename T>
+  bool ReadBigEndian(T* value) {
+    return ReadNumber<T, GetBigEndian<T>>(value);
+  }
+  bool ReadLength(uint64_t* n);
+  // Replaces *out by a decompressed string of at most kStringBytesMax bytes.
+  bool ReadString(std::string* out);
+  // Skips a string of any size. Sets *size_max, if given, to a bound on the size that ReadString
+  // would have produced.
+  bool SkipString(uint64_t* size_max = nullptr);
+
+  // Returns the size to which the next string expands if it is compressed and valid, or else 0. The
+  // input must be in memory.
+  uint64_t NextDecompressedBytes() const;
+
+  // Records a corruption at the current offset and returns false.
+  bool Fail(const std::string& reason);
+  const Status& status() const { return status_; }
+  // Returns the number of bytes consumed.
+  uint64_t offset() const { return end_offset_ - rest_.size(); }
+  // Returns the unread part of the current chunk.
+  std::string_view rest() const { return rest_; }
+
+ private:
+  struct StringHeader;
+
+  template <typename T, bool (*kGet)(std::string_view*, T*)>
+  bool ReadNumber(T* value) {
+    if (kGet(&rest_, value)) return true;
+    std::string joined;  // The number spans chunks.
+    if (!ReadBytes(sizeof(T), &joined)) return false;
+    std::string_view bytes = joined;
+    return kGet(&bytes, value);
+  }
+  template <typename Int>
+  bool ReadIntHeader(StringHeader* header);
+  bool ReadStringHeader(StringHeader* header);
+  bool FinishLength(uint8_t first, uint64_t* n);
+  bool NextChunk();
+
+  Refill refill_;
+  std::string_view rest_;
+  uint64_t end_offset_ = 0;
+  Status status_;
+};
+
+// --- writing ---
+
+// Appends a length, or any other unsigned number, in 1 to 9 bytes.
+void PutLength(std::string* out, uint64_t n);
+// Appends a string without compression. The digits of a 32-bit integer become that integer.
+void PutString(std::string* out, std::string_view bytes);
+
+// --- payloads ---
+//
+// The payload of DUMP or FUNCTION DUMP is a body, followed by a footer with a version and a CRC-64.
+
+// Returns `body` followed by its footer. The version is kVersion, unless the type code needs a newer one.
+std::string SealPayload(std::string body);
+// Returns a view of the body, or nullopt if the version is too new or the checksum is wrong.
+std::optional<std::string_view> OpenPayload(std::string_view payload);
+// Returns the version that a server must know to restore a payload, which OpenPayload has accepted.
+uint16_t PayloadVersion(std::string_view payload);
+
+}  // namespace kiwi::rdb
