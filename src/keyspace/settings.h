@@ -122,7 +122,7 @@ inline constexpr Setting kSettings[] = {
     {"storage.apply-growth-limit", &KeyspaceOptions::apply_growth_limit, 0, kApplyLimitMax},
 };
 
-// Null: there is none of this name.
+// Returns null for an unknown name.
 constexpr const Setting* FindSetting(std::string_view name) {
   for (const Setting& setting : kSettings) {
     if (setting.name == name) return &setting;

@@ -293,7 +293,7 @@ Function NamedFunction(lua_State* L) {
   }
   Function function;
   bool named = false;
-  lua_pushnil(L);  // placeholder for the callback, at index 2
+  lua_pushnil(L);  // reserves index 2 for the callback
   for (lua_pushnil(L); lua_next(L, 1) != 0; lua_pop(L, 1)) {
     if (lua_type(L, -2) != LUA_TSTRING) {
       RaiseError(L, "ERR named argument key given to server.register_function is not a string");

@@ -30,7 +30,7 @@ void Append(const ScoredMember& item, std::string* out) {
   PutFixed(out, item.score);
 }
 
-// False: malformed.
+// Returns false if the entry is malformed.
 bool Take(std::string_view* in, ScoredMember* item) {
   uint64_t number = 0;
   if (!GetLengthPrefixed(in, &item->member) || !GetVarint(in, &number)) return false;

@@ -95,7 +95,7 @@ TEST_F(SortedChunksTest, MatchesMapAndKeepsSnapshots) {
     if (random_.OneIn(2000)) {
       kept.emplace_back(chunks_, model_);
       if (kept.size() > 4) kept.erase(kept.begin());
-      auto& [chunks, model] = kept[random_.Below(kept.size())];  // goes on with an earlier copy
+      auto& [chunks, model] = kept[random_.Below(kept.size())];  // continue with an earlier copy
       std::swap(chunks, chunks_);
       std::swap(model, model_);
     }
